@@ -23,13 +23,13 @@ mod status;
 mod topology;
 
 pub use self::{
-    bounded_listener::{BoundedListener, Guests, StreamPermit},
-    call::authentication::NameNeeded,
-    listener::{Beside, Limits, ListenError, bind, serve, serve_reloadable, tell_where},
+    bounded_listener::{BoundedListener, Connections, StreamPermit},
+    call::authentication::AuthenticationRequired,
+    listener::{ExtraServer, Limits, ListenError, bind, log_bound_address, serve, serve_reloadable},
     status::{DOMAIN, ErrorInfo, error_info},
 };
 /// The PEM files of the client port.
-pub use crate::wire::Files as ClientTls;
+pub use crate::wire::CertificateFiles as ClientTls;
 
 use std::sync::Arc;
 
@@ -47,14 +47,14 @@ use crate::proto::v1::{
 /// The maximum size of a request.
 pub const REQUEST_BYTES_MAX: usize = 1 << 20;
 /// The maximum size of a response.
-pub const ANSWER_BYTES_MAX: usize = 32 << 20;
+pub const RESPONSE_BYTES_MAX: usize = 32 << 20;
 
 macro_rules! mount {
     ($routes:expr, $dispatcher:expr, $($server:ident: $module:ident::$service:ident),* $(,)?) => { $(
         $routes.add_service(
             $server::new($module::$service { dispatcher: $dispatcher.clone() })
                 .max_decoding_message_size(REQUEST_BYTES_MAX)
-                .max_encoding_message_size(ANSWER_BYTES_MAX),
+                .max_encoding_message_size(RESPONSE_BYTES_MAX),
         );
     )* };
 }
@@ -66,20 +66,20 @@ where
     G: Interceptor + Clone + Send + Sync + 'static,
 {
     let applied = backend.applied();
-    let routes = mounted(Dispatcher { backend, applied, port: Port::Nodes, rules: None });
+    let routes = mount_services(Dispatcher { backend, applied, port: Port::Nodes, rules: None });
     let limited = limit::limited(
         routes,
-        limit::Rules { places: Some(limit::Places::of_nodes()), ..Default::default() },
+        limit::Guards { places: Some(limit::Permits::for_nodes()), ..Default::default() },
     );
     Routes::from(limited.into_axum_router().layer(InterceptorLayer::new(gate)))
 }
 
 /// Returns the client services for the client port.
 fn routes(backend: Arc<dyn Backend>, applied: watch::Receiver<u64>, rules: SharedRules) -> Routes {
-    mounted(Dispatcher { backend, applied, port: Port::Clients, rules: Some(rules) })
+    mount_services(Dispatcher { backend, applied, port: Port::Clients, rules: Some(rules) })
 }
 
-fn mounted(dispatcher: Dispatcher) -> Routes {
+fn mount_services(dispatcher: Dispatcher) -> Routes {
     let mut routes = RoutesBuilder::default();
     mount!(
         routes,

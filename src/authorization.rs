@@ -54,7 +54,7 @@ impl Role {
 
 /// An authenticated caller's name, by method of authentication.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Name {
+pub enum Principal {
     /// The first name in a client certificate issued by the client CA.
     Certificate(String),
     /// A user from the users file who gave the right password.
@@ -65,7 +65,7 @@ pub enum Name {
     Account(String),
 }
 
-impl Name {
+impl Principal {
     /// Returns the name as it is written in role lists. A local account has the prefix `local:`, so that it
     /// cannot be confused with a user or a certificate.
     pub fn text(&self) -> String {
@@ -76,7 +76,7 @@ impl Name {
     }
 
     /// Returns the name with its method of authentication, for the audit log.
-    pub fn vouched(&self) -> String {
+    pub fn audit_label(&self) -> String {
         match self {
             Self::Certificate(name) => format!("certificate of {name}"),
             Self::User(name) => format!("user {name}"),
@@ -131,14 +131,14 @@ impl Rules {
     }
 
     /// Returns whether a role list contains exactly this name. `*` does not count.
-    pub fn lists(&self, name: &Name) -> bool {
+    pub fn lists(&self, name: &Principal) -> bool {
         let lists =
             [&self.admins, &self.operators, &self.viewers].into_iter().chain(self.operators_of.values());
         lists.flatten().any(|listed| *listed == name.text())
     }
 
     /// Returns the permissions of a caller on this port. `name` is `None` for an unauthenticated caller.
-    pub fn grant(&self, port: Port, name: Option<Name>) -> Grant {
+    pub fn grant(&self, port: Port, name: Option<Principal>) -> Grant {
         if !self.are_set() {
             let role = match (port, &name) {
                 (Port::Client, _) | (Port::Http { .. }, Some(_)) => Some(Role::Admin),
@@ -146,7 +146,7 @@ impl Rules {
             };
             return Grant { role, name, clusters: Vec::new() };
         }
-        let text = name.as_ref().map(Name::text);
+        let text = name.as_ref().map(Principal::text);
         let includes_caller =
             |names: &[String]| names.iter().any(|n| n == ANYBODY || Some(n) == text.as_ref());
         let lists =
@@ -167,7 +167,7 @@ impl Rules {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grant {
     /// The caller's name; `None` if unauthenticated.
-    pub name: Option<Name>,
+    pub name: Option<Principal>,
     /// The caller's role on all clusters; `None` allows nothing.
     pub role: Option<Role>,
     /// Patterns of the clusters on which the caller is also an operator.
@@ -176,7 +176,7 @@ pub struct Grant {
 
 /// The names by which a rule can match a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Named {
+pub struct ClusterNames {
     pub id: String,
     pub alias: Option<String>,
 }
@@ -188,35 +188,37 @@ impl Grant {
         let somewhere = needed == Role::Operator && !self.clusters.is_empty();
         match self.role >= Some(needed) || somewhere {
             true => Ok(()),
-            false => Err(self.lacks(needed)),
+            false => Err(self.denial_message(needed)),
         }
     }
 
     /// Checks that the caller may operate on all these clusters. An empty list means a request that affects
     /// every cluster.
-    pub fn may_act_on(&self, clusters: &[Named]) -> Result<(), String> {
+    pub fn may_act_on(&self, clusters: &[ClusterNames]) -> Result<(), String> {
         if self.role >= Some(Role::Operator) {
             return Ok(());
         }
-        let is_allowed = |cluster: &Named| {
+        let is_allowed = |cluster: &ClusterNames| {
             let names = [Some(&cluster.id), cluster.alias.as_ref()];
-            self.clusters.iter().any(|pattern| names.into_iter().flatten().any(|name| fits(pattern, name)))
+            self.clusters
+                .iter()
+                .any(|pattern| names.into_iter().flatten().any(|name| matches_pattern(pattern, name)))
         };
         match clusters.iter().find(|cluster| !is_allowed(cluster)) {
             None if !clusters.is_empty() => Ok(()),
             None => Err(format!(
                 "{}; this request is not limited to specific clusters",
-                self.lacks(Role::Operator)
+                self.denial_message(Role::Operator)
             )),
             Some(denied) => {
                 let denied = denied.alias.as_ref().unwrap_or(&denied.id);
-                Err(format!("{}; this request affects {denied}", self.lacks(Role::Operator)))
+                Err(format!("{}; this request affects {denied}", self.denial_message(Role::Operator)))
             }
         }
     }
 
-    fn lacks(&self, needed: Role) -> String {
-        let caller = self.name.as_ref().map_or("an unauthenticated caller".to_owned(), Name::text);
+    fn denial_message(&self, needed: Role) -> String {
+        let caller = self.name.as_ref().map_or("an unauthenticated caller".to_owned(), Principal::text);
         let has = match (self.role, self.clusters.as_slice()) {
             (None, []) => "has no role".to_owned(),
             (role, []) => format!("has the role {}", role.map_or("none", Role::name)),
@@ -229,7 +231,7 @@ impl Grant {
     }
 }
 
-fn fits(pattern: &str, name: &str) -> bool {
+fn matches_pattern(pattern: &str, name: &str) -> bool {
     match pattern.strip_suffix('*') {
         Some(start) => name.starts_with(start),
         None => pattern == name,

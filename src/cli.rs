@@ -19,22 +19,22 @@ use std::{
 use clap::FromArgMatches as _;
 
 use self::show::{
-    layout::fit,
-    style::{Paint, harmless},
+    layout::render,
+    style::{Style, sanitize},
 };
 pub use self::{
-    args::{Cli, Color, Connect, NodesVerb, ProxyArgs, Verb},
-    connect::{login, ways},
+    args::{Cli, Color, Command, Connect, NodesCommand, ProxyArgs},
+    connect::{channels, login},
     error::{CliError, EXIT_FAILED, EXIT_NO_LEADER, EXIT_UNREACHABLE, EXIT_USAGE},
 };
 
 /// A reported terminal width below this is treated as unknown.
-const NARROWEST: usize = 40;
+const MIN_COLUMNS: usize = 40;
 
 /// The output format of a subcommand.
 pub struct Printer {
     json: bool,
-    paint: Paint,
+    paint: Style,
     /// Width of the terminal, or `None` if the output goes to a pipe or a file.
     columns: Option<usize>,
 }
@@ -47,40 +47,40 @@ impl Printer {
             Color::Always => true,
             Color::Never => false,
         };
-        Self { json: cli.json, paint: Paint(paint), columns: columns() }
+        Self { json: cli.json, paint: Style(paint), columns: terminal_columns() }
     }
 
     /// Prints a response as JSON or as text, as the user requested.
     fn print(
         &self,
         json: impl FnOnce() -> serde_json::Value,
-        human: impl FnOnce(Paint) -> String,
+        human: impl FnOnce(Style) -> String,
     ) -> Result<(), CliError> {
         let text = match self.json {
             true => format!("{:#}\n", json()),
-            false => fit(&human(self.paint), self.columns),
+            false => render(&human(self.paint), self.columns),
         };
-        write_out(&harmless(&text, self.json))
+        write_out(&sanitize(&text, self.json))
     }
 
     /// Prints one item of a stream on one line.
     fn print_line(
         &self,
         json: impl FnOnce() -> serde_json::Value,
-        human: impl FnOnce(Paint) -> String,
+        human: impl FnOnce(Style) -> String,
     ) -> Result<(), CliError> {
         let text = if self.json { format!("{}\n", json()) } else { human(self.paint) };
-        write_out(&harmless(&text, self.json))
+        write_out(&sanitize(&text, self.json))
     }
 }
 
 /// Returns the width of the terminal on standard output. `COLUMNS` overrides it, and also applies when there
 /// is no terminal.
-fn columns() -> Option<usize> {
+fn terminal_columns() -> Option<usize> {
     let from_env = std::env::var("COLUMNS").ok().and_then(|text| text.parse().ok());
     let from_terminal =
         || rustix::termios::tcgetwinsize(std::io::stdout()).ok().map(|size| usize::from(size.ws_col));
-    from_env.or_else(from_terminal).filter(|columns| *columns >= NARROWEST)
+    from_env.or_else(from_terminal).filter(|columns| *columns >= MIN_COLUMNS)
 }
 
 /// Writes to standard output. Exits successfully if the reader has closed the pipe, as `| head` does.
@@ -129,6 +129,6 @@ pub async fn run(cli: Cli) -> ExitCode {
 /// Prints an error to standard error, as JSON with `--json`, and returns its exit code.
 pub fn report(error: &CliError, json: bool) -> ExitCode {
     let text = if json { error.json().to_string() } else { error.human() };
-    eprintln!("{}", harmless(&text, json));
+    eprintln!("{}", sanitize(&text, json));
     ExitCode::from(error.exit)
 }

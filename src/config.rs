@@ -19,8 +19,8 @@ use std::{
 use serde::Deserialize;
 
 pub use self::sinks::{Store, Webhook};
-use self::source::Place;
-pub use self::{certificates::ends as certificate_ends, error::ConfigError, secret::Secret};
+use self::source::ConfigSource;
+pub use self::{certificates::expiry as certificate_ends, error::ConfigError, secret::Secret};
 use crate::{
     model::{
         address::Address,
@@ -363,28 +363,28 @@ impl Config {
         let text = String::from_utf8(pem::read(file).map_err(read_error)?)
             .map_err(|error| read_error(io::Error::new(io::ErrorKind::InvalidData, error.utf8_error())))?;
         let mut config = Self::parse(file, &text)?;
-        config.anchor(file.parent().unwrap_or(Path::new("")));
-        certificates::check(&config, &Place { file, text: &text })?;
-        config.load_passwords(&Place { file, text: &text })?;
-        config.check_users(&Place { file, text: &text })?;
+        config.resolve_paths(file.parent().unwrap_or(Path::new("")));
+        certificates::check(&config, &ConfigSource { file, text: &text })?;
+        config.load_passwords(&ConfigSource { file, text: &text })?;
+        config.check_users(&ConfigSource { file, text: &text })?;
         for (key, path) in sinks::files(&mut config.webhooks, &mut config.stores) {
-            Place { file, text: &text }.read(&key, path)?;
+            ConfigSource { file, text: &text }.read(&key, path)?;
         }
-        sinks::check_files(&config, &Place { file, text: &text })?;
+        sinks::check_files(&config, &ConfigSource { file, text: &text })?;
         config.file = Some(file.to_owned());
         Ok(config)
     }
 
     /// Parses and validates the text. Opens no file or socket.
     pub fn parse(file: &Path, text: &str) -> Result<Self, ConfigError> {
-        let source = Place { file, text };
-        let config: Self = toml::from_str(text).map_err(|error| source.explain(&error))?;
+        let source = ConfigSource { file, text };
+        let config: Self = toml::from_str(text).map_err(|error| source.toml_error(&error))?;
         check::check(&config, &source)?;
         Ok(config)
     }
 
     /// Resolves relative paths against `folder`, the directory of the configuration file.
-    fn anchor(&mut self, folder: &Path) {
+    fn resolve_paths(&mut self, folder: &Path) {
         let sink_files = sinks::files(&mut self.webhooks, &mut self.stores);
         sink_files.for_each(|(_, path)| *path = folder.join(&*path));
         let paths = [
@@ -407,10 +407,10 @@ impl Config {
     }
 
     /// Checks that the users file can be read. While the node runs, the file is reloaded whenever it changes.
-    fn check_users(&self, source: &Place<'_>) -> Result<(), ConfigError> {
+    fn check_users(&self, source: &ConfigSource<'_>) -> Result<(), ConfigError> {
         let Some(users) = &self.rights.users_file else { return Ok(()) };
         let unusable = |error| {
-            source.wrong(
+            source.invalid(
                 "rights.users_file",
                 format!("names {}, which cannot be used: {error}", users.display()),
             )
@@ -418,7 +418,7 @@ impl Config {
         crate::authorization::users::read(users).map(|_| ()).map_err(unusable)
     }
 
-    fn load_passwords(&mut self, source: &Place<'_>) -> Result<(), ConfigError> {
+    fn load_passwords(&mut self, source: &ConfigSource<'_>) -> Result<(), ConfigError> {
         let (file, variable) = (&self.servers.password_file, &self.servers.password_env);
         self.servers.password = secret::load(source, "servers", file, variable)?;
         let (file, variable) = (&self.replication.password_file, &self.replication.password_env);

@@ -51,20 +51,20 @@ use tonic::{service::RoutesBuilder, transport::Server};
 
 use self::{
     backend::NodeBackend,
-    peer::{Answers, service::PeerApi},
-    ports::{Ports, host::Machine, peers::GrpcPeers, servers::SqlServers},
+    peer::{PeerHandler, service::PeerApi},
+    ports::{Ports, host::SystemHost, peers::GrpcPeers, servers::SqlServers},
 };
 use crate::{
     api, authorization,
     config::{self, Config},
     core::analysis::checks::grants,
-    executor::{Channels, Executor, ExecutorOptions},
+    executor::{ChannelConfig, Executor, ExecutorOptions},
     model::server::ServerId,
     proto::node::v1::peer_server::PeerServer,
     raft::{NodeTls, Options, Profile, Raft},
     session::{Account, Secret, Tls},
     web,
-    wire::Secured,
+    wire::TlsIncoming,
 };
 
 /// Connection limit of the node port: three from each other node, plus headroom for short-lived connections.
@@ -75,7 +75,7 @@ const NODE_STREAM_WINDOW: u32 = 1 << 20;
 const NODE_CONNECTION_WINDOW: u32 = 2 << 20;
 /// Keepalive interval and timeout of the node port, so that the connections of a node that has vanished are
 /// closed.
-const NODE_SILENCE: Duration = Duration::from_secs(5);
+const NODE_KEEPALIVE: Duration = Duration::from_secs(5);
 /// Maximum number of concurrent streams per connection to the node port.
 const NODE_STREAMS: u32 = 512;
 
@@ -97,7 +97,7 @@ pub async fn run(config: Config, observe_only: bool) -> anyhow::Result<()> {
     let replication = replication_account(&config);
     let passwords =
         renewal::Passwords { servers: account.password.clone(), replication: replication.password.clone() };
-    let sink_endpoints = Arc::new(publisher::Outlets::of(&config));
+    let sink_endpoints = Arc::new(publisher::SinkEndpoints::from_config(&config));
     let actors =
         actors::start(ports(&config, &raft, (account, replication), sink_endpoints.clone(), observe_only));
     let backend = Arc::new(NodeBackend {
@@ -109,8 +109,8 @@ pub async fn run(config: Config, observe_only: bool) -> anyhow::Result<()> {
         discovery: actors.discovery.clone(),
         leads: follow_leader(&raft),
     });
-    systemd::inform(&raft, &actors);
-    renewal::follow(&raft, &actors, config.clone(), passwords, client_cert.clone());
+    systemd::start_notifications(&raft, &actors);
+    renewal::watch_files(&raft, &actors, config.clone(), passwords, client_cert.clone());
     publisher::publish(actors.tools.clone(), sink_endpoints.clone());
     if observe_only {
         tracing::warn!("started with --observe-only: this node will not change any server");
@@ -119,17 +119,17 @@ pub async fn run(config: Config, observe_only: bool) -> anyhow::Result<()> {
     let (stop, stopping) = watch::channel(false);
     let peers =
         tokio::spawn(serve_peers(raft.clone(), actors.answers, backend.clone(), node_port, stopping.clone()));
-    let rules = authorization::SharedRules::new(rules(&config));
+    let rules = authorization::SharedRules::new(authorization_rules(&config));
     tokio::spawn(reload::on_hangup(hangups, config.clone(), sink_endpoints, rules.clone()));
     let http_service = http_port.map(|listener| {
-        served_beside(web::Port {
+        http_service_of(web::Port {
             listener,
             tls: client_tls.clone(),
             connections: limits.connections,
             names: config.listen.names(),
             answers_alone: config.listen.http_without_leader == config::WithoutLeader::Last,
             changes_by_get: config.listen.http_changes_by_get,
-            gauge: gauges::of(&raft, config.data_dir.clone(), client_cert),
+            gauge: gauges::collector(&raft, config.data_dir.clone(), client_cert),
         })
     });
     let clients = tokio::spawn(async move {
@@ -150,7 +150,7 @@ pub async fn run(config: Config, observe_only: bool) -> anyhow::Result<()> {
         error = raft.stopped() => (format!("raft stopped: {error}"), true),
     };
     tracing::info!(why, "stopping");
-    hand_over(&raft).await;
+    transfer_leadership(&raft).await;
     let _ = stop.send(true);
     let _ = tokio::time::timeout(Duration::from_secs(3), async { (peers.await, clients.await) }).await;
     raft.shutdown().await;
@@ -165,7 +165,7 @@ fn ports(
     config: &Config,
     raft: &Raft,
     (account, replication): (Account, Account),
-    sink_endpoints: Arc<publisher::Outlets>,
+    sink_endpoints: Arc<publisher::SinkEndpoints>,
     observe_only: bool,
 ) -> Ports {
     let executor = Executor::new(ExecutorOptions {
@@ -176,7 +176,7 @@ fn ports(
         channels: channels(config, raft),
         nodes: raft.membership().nodes.keys().copied().collect(),
     });
-    let host = Arc::new(Machine::new(executor.pulse(), sink_endpoints));
+    let host = Arc::new(SystemHost::new(executor.stall_detector(), sink_endpoints));
     Ports {
         log: Arc::new(raft.clone()),
         peers: Arc::new(GrpcPeers::new(raft.clone())),
@@ -187,7 +187,7 @@ fn ports(
 
 /// Returns the TLS settings for replication channels, from the configuration file and the per-cluster
 /// `replication_tls` policy.
-fn channels(config: &Config, raft: &Raft) -> Channels {
+fn channels(config: &Config, raft: &Raft) -> ChannelConfig {
     let raft = raft.clone();
     let by_policy = move |server: &ServerId| {
         raft.read(|state| {
@@ -196,12 +196,12 @@ fn channels(config: &Config, raft: &Raft) -> Channels {
             tls_by_cluster.get(cluster.name()).or_else(|| tls_by_cluster.get(&cluster.id.0)).copied()
         })
     };
-    Channels {
+    ChannelConfig {
         wish: config.replication.tls,
         options: config.replication.tls_options(),
-        hinder: Some(grants::hinder),
+        hinder: Some(grants::missing_for_promotion),
         by_policy: Some(Arc::new(by_policy)),
-        ..Channels::default()
+        ..ChannelConfig::default()
     }
 }
 
@@ -223,7 +223,7 @@ fn raft_options(config: &Config) -> Options {
 fn limits(config: &Config) -> api::Limits {
     let configured = config.limits.client_connections;
     let ports = if config.listen.http.is_some() { 2 } else { 1 };
-    let connections = configured.min(file_limit::most() / 2 / ports);
+    let connections = configured.min(file_limit::raise_limit() / 2 / ports);
     if connections < configured {
         tracing::warn!(
             connections,
@@ -261,7 +261,7 @@ async fn bind_node(config: &Config) -> anyhow::Result<TcpListener> {
     let listener = TcpListener::bind(address.to_string())
         .await
         .with_context(|| format!("cannot open the node port at {address} (key `listen.node`)"))?;
-    api::tell_where("node", &address.to_string(), &listener);
+    api::log_bound_address("node", &address.to_string(), &listener);
     if config.tls.node().is_none() && listener.local_addr().is_ok_and(|bound| !bound.ip().is_loopback()) {
         tracing::warn!(
             "THE NODE PORT {address} IS OPEN TO THE NETWORK WITHOUT TLS: anyone who can reach it can \
@@ -271,7 +271,7 @@ async fn bind_node(config: &Config) -> anyhow::Result<TcpListener> {
     Ok(listener)
 }
 
-fn rules(config: &Config) -> authorization::Rules {
+fn authorization_rules(config: &Config) -> authorization::Rules {
     let config::Rights { admins, operators, viewers, operators_of, users_file, proxy_header, proxies } =
         config.rights.clone();
     let proxy_header = proxy_header.map(|name| name.to_ascii_lowercase());
@@ -284,7 +284,7 @@ async fn bind_http(config: &Config) -> anyhow::Result<Option<std::net::TcpListen
     let listener = TcpListener::bind(address.to_string())
         .await
         .with_context(|| format!("cannot open the HTTP port at {address} (key `listen.http`)"))?;
-    api::tell_where("HTTP", &address.to_string(), &listener);
+    api::log_bound_address("HTTP", &address.to_string(), &listener);
     if config.tls.client().is_none() && listener.local_addr().is_ok_and(|bound| !bound.ip().is_loopback()) {
         tracing::warn!(
             "the HTTP port {address} is open to the network without TLS: responses and passwords can \
@@ -296,7 +296,7 @@ async fn bind_http(config: &Config) -> anyhow::Result<Option<std::net::TcpListen
 }
 
 /// Wraps the HTTP port so that it runs on the thread that serves API clients.
-fn served_beside(port: web::Port) -> api::Beside {
+fn http_service_of(port: web::Port) -> api::ExtraServer {
     Box::new(move |node, api| {
         async move {
             if let Err(error) = port.serve(node, api).await {
@@ -309,28 +309,28 @@ fn served_beside(port: web::Port) -> api::Beside {
 
 async fn serve_peers(
     raft: Raft,
-    handler: Answers,
+    handler: PeerHandler,
     backend: Arc<NodeBackend>,
     listener: TcpListener,
     mut stop: watch::Receiver<bool>,
 ) -> anyhow::Result<()> {
     let peer = PeerServer::with_interceptor(PeerApi { raft: raft.clone(), answers: handler }, raft.gate());
     let mut server = Server::builder()
-        .http2_keepalive_interval(Some(NODE_SILENCE))
-        .http2_keepalive_timeout(Some(NODE_SILENCE))
+        .http2_keepalive_interval(Some(NODE_KEEPALIVE))
+        .http2_keepalive_timeout(Some(NODE_KEEPALIVE))
         .max_concurrent_streams(NODE_STREAMS)
         .initial_stream_window_size(NODE_STREAM_WINDOW)
         .initial_connection_window_size(NODE_CONNECTION_WINDOW);
     let bounded_listener = api::BoundedListener::new(listener, "the node port", NODE_CONNECTIONS);
     let mut routes = RoutesBuilder::from(api::peer_routes(backend, raft.gate()));
     routes.add_service(raft.grpc_service()).add_service(peer);
-    let router = server.add_routes(bounded_listener.noting(routes.routes()));
+    let router = server.add_routes(bounded_listener.track_requests(routes.routes()));
     let stopped = async move {
         let _ = stop.wait_for(|stop| *stop).await;
     };
     match raft.server_tls() {
         Some(tls) => {
-            router.serve_with_incoming_shutdown(Secured::new(bounded_listener, tls), stopped).await?
+            router.serve_with_incoming_shutdown(TlsIncoming::new(bounded_listener, tls), stopped).await?
         }
         None => router.serve_with_incoming_shutdown(bounded_listener, stopped).await?,
     }
@@ -352,7 +352,7 @@ fn follow_leader(raft: &Raft) -> watch::Receiver<Option<u64>> {
 
 /// Transfers leadership to the most up-to-date voter before a clean shutdown, so that the group does not wait
 /// for an election.
-async fn hand_over(raft: &Raft) {
+async fn transfer_leadership(raft: &Raft) {
     if !raft.leadership().borrow().is_leader {
         return;
     }

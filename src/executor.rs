@@ -27,15 +27,15 @@ use std::{
 use tokio::time::Instant;
 
 use self::{
-    batch::Run,
-    session_cache::Slot,
-    session_lock::Marks,
+    batch::StepRun,
+    session_cache::SessionCache,
+    session_lock::SessionLocks,
     write_probe::{WriteProbe, WriteProbes},
 };
-pub use self::{inspect::Channels, permit::Permit, stall_detector::Pulse};
+pub use self::{inspect::ChannelConfig, permit::Permit, stall_detector::StallDetector};
 use crate::{
     core::{
-        step::{Action, Chore, Step, StepEnd},
+        step::{Action, ServerCommand, Step, StepEnd},
         structure::Target,
     },
     model::server::ServerId,
@@ -54,7 +54,7 @@ pub struct ExecutorOptions {
     /// The account that replicas are given when they are pointed at a source.
     pub replication: Account,
     /// The TLS settings of replication channels, and what is known about access to each server.
-    pub channels: Channels,
+    pub channels: ChannelConfig,
     /// The ids of all nodes that may have sessions on servers, including this one.
     pub nodes: Vec<u64>,
 }
@@ -63,8 +63,8 @@ pub struct ExecutorOptions {
 #[derive(Debug)]
 pub struct Executor {
     options: Mutex<Arc<ExecutorOptions>>,
-    pulse: Arc<Pulse>,
-    slots: Mutex<BTreeMap<ServerId, Arc<Slot>>>,
+    stall_detector: Arc<StallDetector>,
+    sessions: Mutex<BTreeMap<ServerId, Arc<SessionCache>>>,
     write_probes: WriteProbes,
 }
 
@@ -76,37 +76,37 @@ impl Executor {
     pub fn new(options: ExecutorOptions) -> Self {
         Self {
             options: Mutex::new(Arc::new(options)),
-            pulse: Arc::default(),
-            slots: Mutex::default(),
+            stall_detector: Arc::default(),
+            sessions: Mutex::default(),
             write_probes: WriteProbes::default(),
         }
     }
 
     /// Returns the stall detector, which the node must keep updated. A stall of this process invalidates all
     /// earlier permits.
-    pub fn pulse(&self) -> Arc<Pulse> {
-        self.pulse.clone()
+    pub fn stall_detector(&self) -> Arc<StallDetector> {
+        self.stall_detector.clone()
     }
 
     /// Opens a session to the server in the background, and keeps it alive by pinging and reconnecting. If
     /// the server's address has changed, the session is replaced.
     pub fn prepare(&self, target: &Target) {
-        let slot = self.slot(target);
-        slot.keep(self.options());
+        let slot = self.session_cache(target);
+        slot.start_keepalive(self.options());
     }
 
     /// Closes the session to a server and stops reconnecting.
     pub fn forget(&self, server: &ServerId) {
-        if let Some(slot) = self.slots.lock().expect(NOT_POISONED).remove(server) {
-            slot.end();
+        if let Some(slot) = self.sessions.lock().expect(NOT_POISONED).remove(server) {
+            slot.close();
         }
     }
 
     /// Drops every session after this node has stalled, because the permits of earlier statements are no
     /// longer valid. Running steps end as *unknown*. The sessions are reopened in the background.
     pub fn drop_all(&self) {
-        for slot in self.slots.lock().expect(NOT_POISONED).values() {
-            slot.cut();
+        for slot in self.sessions.lock().expect(NOT_POISONED).values() {
+            slot.disconnect();
         }
     }
 
@@ -114,8 +114,8 @@ impl Executor {
     /// leader, because permits from an earlier term are not valid. Idle sessions are kept, as they will be
     /// needed soon.
     pub fn drop_busy(&self) {
-        for slot in self.slots.lock().expect(NOT_POISONED).values().filter(|slot| slot.is_lent()) {
-            slot.cut();
+        for slot in self.sessions.lock().expect(NOT_POISONED).values().filter(|slot| slot.is_busy()) {
+            slot.disconnect();
         }
     }
 
@@ -129,7 +129,7 @@ impl Executor {
     /// is confirmed after that time covers the session ([`Permit::confirmed`]).
     pub async fn open(&self, target: &Target, deadline: Duration) -> Result<Instant, String> {
         let until = Instant::now() + deadline;
-        self.slot(target).ready(&self.options(), &target.identity, until).await
+        self.session_cache(target).ready(&self.options(), &target.identity, until).await
     }
 
     /// Runs one step on the open session, within `deadline`. Before every statement it checks that the permit
@@ -138,17 +138,22 @@ impl Executor {
     pub async fn run(&self, permit: &Permit, step: &Step, deadline: Duration) -> StepEnd {
         let until = Instant::now() + deadline;
         let options = self.options();
-        if step.action == Action::Tend(Chore::WriteProbe) {
-            let probe =
-                WriteProbe { options: &options, target: &step.target, permit, pulse: &self.pulse, until };
+        if step.action == Action::Tend(ServerCommand::WriteProbe) {
+            let probe = WriteProbe {
+                options: &options,
+                target: &step.target,
+                permit,
+                stall_detector: &self.stall_detector,
+                until,
+            };
             return self.write_probes.run(probe).await;
         }
-        let slot = self.slot(&step.target);
-        let session = match slot.lend(permit, &self.pulse, until).await {
+        let slot = self.session_cache(&step.target);
+        let session = match slot.lend(permit, &self.stall_detector, until).await {
             Ok(session) => session,
             Err(end) => return end,
         };
-        let mut run = Run::new(session, options, permit, &self.pulse, step, until);
+        let mut run = StepRun::new(session, options, permit, &self.stall_detector, step, until);
         let end = actions::run(&mut run, &step.action).await;
         run.finish(end)
     }
@@ -157,20 +162,21 @@ impl Executor {
         self.options.lock().expect(NOT_POISONED).clone()
     }
 
-    fn slot(&self, target: &Target) -> Arc<Slot> {
-        let mut slots = self.slots.lock().expect(NOT_POISONED);
-        let slot =
-            slots.entry(target.server.clone()).or_insert_with(|| Arc::new(Slot::new(target.address.clone())));
+    fn session_cache(&self, target: &Target) -> Arc<SessionCache> {
+        let mut slots = self.sessions.lock().expect(NOT_POISONED);
+        let slot = slots
+            .entry(target.server.clone())
+            .or_insert_with(|| Arc::new(SessionCache::new(target.address.clone())));
         if slot.address() != &target.address {
-            slot.end();
-            *slot = Arc::new(Slot::new(target.address.clone()));
+            slot.close();
+            *slot = Arc::new(SessionCache::new(target.address.clone()));
         }
         slot.clone()
     }
 }
 
 impl ExecutorOptions {
-    fn marks(&self) -> Marks {
-        Marks::new(&self.group)
+    fn session_locks(&self) -> SessionLocks {
+        SessionLocks::new(&self.group)
     }
 }

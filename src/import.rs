@@ -10,7 +10,7 @@ mod tables;
 
 use std::{collections::BTreeMap, path::Path};
 
-pub use self::keys::Fate;
+pub use self::keys::Migration;
 
 /// Where orchestrator's state is read from.
 #[derive(Debug, Clone)]
@@ -69,13 +69,13 @@ pub struct Downtime {
 pub async fn read(source: &Source<'_>) -> Result<State, String> {
     match source {
         Source::Api(url) => api::read(url).await,
-        Source::Sqlite(file) => tables::of_sqlite(file),
-        Source::MySql(address) => tables::of_mysql(address).await,
+        Source::Sqlite(file) => tables::read_sqlite(file),
+        Source::MySql(address) => tables::read_mysql(address).await,
     }
 }
 
 /// Formats an address as `HOST:PORT`, with IPv6 in brackets. Returns `None` if it is invalid.
 fn server(host: &str, port: &str) -> Option<String> {
     let port: u16 = port.parse().ok()?;
-    crate::model::address::Address::told(host, port).map(|address| address.to_string())
+    crate::model::address::Address::from_reported(host, port).map(|address| address.to_string())
 }

@@ -5,9 +5,9 @@
 use std::{future::Future, io::IsTerminal, path::Path, process::ExitCode};
 
 use quorate::{
-    cli::{self, CliError, Color, Connect, NodesVerb, ProxyArgs, Verb},
+    cli::{self, CliError, Color, Command, Connect, NodesCommand, ProxyArgs},
     config::Config,
-    daemon::{self, disaster_recovery::Rescued, log_writer::Journal},
+    daemon::{self, disaster_recovery::RecoveredGroup, log_writer::LogWriter},
     mutant, proxy,
 };
 
@@ -18,7 +18,7 @@ const WORKERS: usize = 1;
 
 fn main() -> ExitCode {
     let mut arguments = std::env::args_os();
-    let is_orchestrator = cli::orchestrator::is_called(arguments.next().as_ref());
+    let is_orchestrator = cli::orchestrator::is_invoked_as_orchestrator(arguments.next().as_ref());
     let cli = if is_orchestrator { None } else { Some(cli::parse()) };
     let json = cli.as_ref().is_some_and(|cli| cli.json);
     let runtime =
@@ -29,14 +29,14 @@ fn main() -> ExitCode {
     let Some(cli) = cli else { return runtime.block_on(cli::orchestrator::run(arguments)) };
     let result = runtime.block_on(async {
         match &cli.verb {
-            Verb::Serve { config, check: true, .. } => check(config, json),
-            Verb::Serve { config, observe_only, .. } => serve(config, *observe_only, cli.color).await,
-            Verb::Proxy(args) => proxy(args.clone(), &cli.connect, cli.color).await,
-            Verb::Nodes(NodesVerb::Restore { config, backup }) => {
+            Command::Serve { config, check: true, .. } => check(config, json),
+            Command::Serve { config, observe_only, .. } => serve(config, *observe_only, cli.color).await,
+            Command::Proxy(args) => proxy(args.clone(), &cli.connect, cli.color).await,
+            Command::Nodes(NodesCommand::Restore { config, backup }) => {
                 let config = load(config)?;
                 rescue(daemon::disaster_recovery::restore(&config, backup), json).await
             }
-            Verb::Nodes(NodesVerb::Rebuild { config, .. }) => {
+            Command::Nodes(NodesCommand::Rebuild { config, .. }) => {
                 let config = load(config)?;
                 rescue(daemon::disaster_recovery::rebuild(&config), json).await
             }
@@ -84,7 +84,7 @@ async fn proxy(args: ProxyArgs, connect: &Connect, color: Color) -> Result<(), C
     let options = proxy::Options { listen, config, hold: hold.0, held_max, threads, http };
     let nodes = || {
         let text = |error: CliError| anyhow::anyhow!(error.text);
-        let (ways, login) = (cli::ways(connect).map_err(text)?, cli::login(connect).map_err(text)?);
+        let (ways, login) = (cli::channels(connect).map_err(text)?, cli::login(connect).map_err(text)?);
         Ok(proxy::Nodes { ways, login, timeout: connect.timeout.0 })
     };
     let result = proxy::run_with(options, nodes).await;
@@ -92,14 +92,17 @@ async fn proxy(args: ProxyArgs, connect: &Connect, color: Color) -> Result<(), C
     result.map_err(|error| CliError::local(chain(&error)))
 }
 
-fn journal() -> Result<Journal, CliError> {
-    Journal::start(std::io::stderr())
+fn journal() -> Result<LogWriter, CliError> {
+    LogWriter::start(std::io::stderr())
         .map_err(|error| CliError::local(format!("cannot start the log writer: {error}")))
 }
 
-async fn rescue(work: impl Future<Output = anyhow::Result<Rescued>>, json: bool) -> Result<(), CliError> {
+async fn rescue(
+    work: impl Future<Output = anyhow::Result<RecoveredGroup>>,
+    json: bool,
+) -> Result<(), CliError> {
     let group = work.await.map_err(|error| CliError::local(chain(&error)))?;
-    let Rescued { incarnation, generation, log_index, kept } = group;
+    let RecoveredGroup { incarnation, generation, log_index, kept } = group;
     if json {
         let kept = kept.map(|path| path.display().to_string());
         println!(
@@ -122,7 +125,7 @@ async fn rescue(work: impl Future<Output = anyhow::Result<Rescued>>, json: bool)
     Ok(())
 }
 
-fn start_log(journal: Journal, color: Color) {
+fn start_log(journal: LogWriter, color: Color) {
     // h2 warns about every malformed frame, so anyone who can reach a port could fill the disk. openraft
     // warns about every heartbeat to a node that is down, which `raft::peers` reports only once.
     let filter = std::env::var("QUORATE_LOG")

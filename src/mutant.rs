@@ -7,7 +7,7 @@
 
 use std::fmt;
 
-use crate::model::suggest::near;
+use crate::model::suggest::similar_names;
 
 #[cfg(all(feature = "planted-mistakes", not(debug_assertions)))]
 compile_error!("the feature `planted-mistakes` injects bugs and is not allowed in a release build");
@@ -65,7 +65,7 @@ impl Mutant {
         let found = TABLE.iter().find(|row| row.name == name);
         found.map(|row| row.mistake).ok_or_else(|| UnknownMutant {
             name: name.to_owned(),
-            near: near(name, TABLE.iter().map(|row| row.name.to_owned())),
+            near: similar_names(name, TABLE.iter().map(|row| row.name.to_owned())),
         })
     }
 }

@@ -26,33 +26,33 @@ mod wait;
 
 pub use self::{
     completion::complete,
-    request::{decode, newest},
-    unsupported::{is_unsupported, is_word},
+    request::{canonical_endpoint, decode},
+    unsupported::{is_no_op_or_unsupported, is_unsupported},
 };
 pub use self::{
-    group::{Failed, Group, Raw, reads},
-    request::Asked,
-    response::Answer,
+    group::{ApiError, Group, RawCodec, is_read_only},
+    request::ApiRequest,
+    response::ApiResponse,
 };
 
 /// Handles one request and returns the complete response, which may describe an error.
-pub async fn answer(group: &dyn Group, request: &Asked) -> Answer {
-    let mut answer = respond(group, request).await.unwrap_or_else(|failed| Answer::failed(&failed));
+pub async fn answer(group: &dyn Group, request: &ApiRequest) -> ApiResponse {
+    let mut answer = respond(group, request).await.unwrap_or_else(|failed| ApiResponse::failed(&failed));
     complete(group, &mut answer.body).await;
     answer
 }
 
 /// Carries out one request. The response lacks the fields that [`complete`] fills in.
-pub async fn respond(group: &dyn Group, request: &Asked) -> Result<Answer, Failed> {
+pub async fn respond(group: &dyn Group, request: &ApiRequest) -> Result<ApiResponse, ApiError> {
     if let Some(unsupported) = unsupported::unsupported(&request.word) {
         return Err(unsupported);
     }
     parameters::check(request)?;
-    find(group, request).await.unwrap_or_else(|| Err(unsupported::unknown(request)))
+    dispatch(group, request).await.unwrap_or_else(|| Err(unsupported::unknown(request)))
 }
 
 /// Offers the request to each module in turn. Returns `None` if none has the endpoint.
-async fn find(group: &dyn Group, request: &Asked) -> Option<response::Told> {
+async fn dispatch(group: &dyn Group, request: &ApiRequest) -> Option<response::ApiResult> {
     if let Some(result) = clusters::answer(group, request).await {
         return Some(result);
     }

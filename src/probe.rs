@@ -18,7 +18,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::{mpsc, oneshot};
 
 pub use self::event::{Mode, Outcome, ProbeEvent, ProbeSettings, ProbeTarget, Silence};
-pub use self::schedule::Pace;
+pub use self::schedule::ProbeSchedule;
 use crate::{
     model::address::Address,
     session::{Account, FactsReader, Purpose, ReadError, Reading, Session, SessionOptions},
@@ -27,7 +27,7 @@ use crate::{
 /// A request to a prober.
 #[derive(Debug)]
 enum Command {
-    Urgent { bound: Duration, answer: oneshot::Sender<ProbeEvent> },
+    Urgent { timeout: Duration, reply: oneshot::Sender<ProbeEvent> },
     Reprobe,
     Inventory,
     Settings(ProbeSettings),
@@ -49,34 +49,34 @@ impl ProbeHandle {
     /// event also goes to the prober's event channel.
     pub fn urgent(&self, timeout: Duration) -> oneshot::Receiver<ProbeEvent> {
         let (reply, receiver) = oneshot::channel();
-        self.tell(Command::Urgent { bound: timeout, answer: reply });
+        self.send(Command::Urgent { bound: timeout, answer: reply });
         receiver
     }
 
     /// Probes now, without waiting for the next interval.
     pub fn reprobe(&self) {
-        self.tell(Command::Reprobe);
+        self.send(Command::Reprobe);
     }
 
     /// Reads a full inventory now.
     pub fn inventory_now(&self) {
-        self.tell(Command::Inventory);
+        self.send(Command::Inventory);
     }
 
     /// Changes the intervals and the mode.
     pub fn set(&self, settings: ProbeSettings) {
-        self.tell(Command::Settings(settings));
+        self.send(Command::Settings(settings));
     }
 
     /// Discards the running attempts and starts again. Use this after the node has stalled, which makes their
     /// timings meaningless.
     pub fn discard(&self) {
-        self.tell(Command::Discard);
+        self.send(Command::Discard);
     }
 
     /// Sends a command. It is dropped if the queue is full, because the prober then already has plenty of
     /// immediate work.
-    fn tell(&self, command: Command) {
+    fn send(&self, command: Command) {
         let _ = self.commands.try_send(command);
     }
 }

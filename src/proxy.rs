@@ -39,7 +39,9 @@ use tonic::{
     transport::Channel,
 };
 
-use self::{accept::Doors, files::FileBudget, listener::Terms, state::Board, workers::Workers};
+use self::{
+    accept::ListenerSet, files::FileBudget, listener::SharedResources, state::ProxyState, workers::Workers,
+};
 use crate::model::address::Address;
 
 /// The minimum of `--hold`. With less, a connection to a healthy server could time out.
@@ -65,13 +67,13 @@ pub struct Options {
 }
 
 /// A node's name and its gRPC channel.
-pub type Way = (String, Channel);
+pub type Endpoint = (String, Channel);
 
 /// The nodes to watch, and how to call them.
 #[derive(Clone)]
 pub struct Nodes {
     /// The name and the channel of each node.
-    pub ways: Vec<Way>,
+    pub ways: Vec<Endpoint>,
     /// The value of the `authorization` header, if the nodes require a password.
     pub login: Option<MetadataValue<Ascii>>,
     /// The longest wait for one response.
@@ -79,13 +81,16 @@ pub struct Nodes {
 }
 
 /// Runs the proxy without a login. See [`run_with`].
-pub async fn run(options: Options, endpoints: impl Fn() -> anyhow::Result<Vec<Way>>) -> anyhow::Result<()> {
+pub async fn run(
+    options: Options,
+    endpoints: impl Fn() -> anyhow::Result<Vec<Endpoint>>,
+) -> anyhow::Result<()> {
     run_with(options, || Ok(Nodes { ways: endpoints()?, login: None, timeout: DEFAULT_TIMEOUT })).await
 }
 
 /// Runs the proxy until SIGTERM or SIGINT. `nodes` is called again on SIGHUP, because certificates and passwords may have changed.
 pub async fn run_with(options: Options, nodes: impl Fn() -> anyhow::Result<Nodes>) -> anyhow::Result<()> {
-    let specs = spec::all(&options.listen, options.config.as_deref())?;
+    let specs = spec::load(&options.listen, options.config.as_deref())?;
     anyhow::ensure!(
         !specs.is_empty(),
         "no listeners are configured; pass --listen ADDRESS=CLUSTER or --config FILE"
@@ -99,10 +104,10 @@ pub async fn run_with(options: Options, nodes: impl Fn() -> anyhow::Result<Nodes
     files::raise_limit();
     let (first_nodes, workers) = (nodes()?, Workers::start(options.threads)?);
     let files = FileBudget::new(specs.len(), first_nodes.ways.len());
-    let state = Arc::new(Board::default());
-    let shared = Arc::new(Terms::new(options.hold, options.held_max, files));
-    let mut listeners = Doors::new(state.clone(), workers, shared.clone());
-    listeners.open(specs).await?;
+    let state = Arc::new(ProxyState::default());
+    let shared = Arc::new(SharedResources::new(options.hold, options.held_max, files));
+    let mut listeners = ListenerSet::new(state.clone(), workers, shared.clone());
+    listeners.configure(specs).await?;
     let mut watchers = watch::start(&state, first_nodes);
     tokio::spawn(health::supervise(state.clone(), shared));
     if let Some(address) = &options.http {
@@ -114,8 +119,8 @@ pub async fn run_with(options: Options, nodes: impl Fn() -> anyhow::Result<Nodes
             _ = interrupt.recv() => break,
             _ = reload.recv() => {
                 let reloaded = async {
-                    let (specs, nodes) = (spec::all(&options.listen, options.config.as_deref())?, nodes()?);
-                    listeners.open(specs).await?;
+                    let (specs, nodes) = (spec::load(&options.listen, options.config.as_deref())?, nodes()?);
+                    listeners.configure(specs).await?;
                     anyhow::Ok(nodes)
                 };
                 match reloaded.await.context("reload failed; the previous configuration stays in effect") {

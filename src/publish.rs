@@ -37,7 +37,7 @@ impl fmt::Display for DeliveryError {
 async fn read_secret(file: &Path) -> Result<Vec<u8>, String> {
     let bytes =
         tokio::fs::read(file).await.map_err(|error| format!("{} cannot be read: {error}", file.display()))?;
-    Ok(pem::plain(bytes))
+    Ok(pem::normalize(bytes))
 }
 
 fn first_line(text: &[u8]) -> &[u8] {

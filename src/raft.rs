@@ -24,11 +24,11 @@ mod tls;
 mod types;
 mod validate;
 
-pub use self::disaster_recovery::{Rebuilt, RescueError, rebuild_unsafe, restore_into};
+pub use self::disaster_recovery::{DisasterRecoveryError, RebuiltGroup, rebuild_unsafe, restore_into};
 pub use self::error::{ChangeError, InitError, OpenError, PeerError, ProposeError, ReadError};
-pub use self::gate::{Gate, Peer, Stamp, Wiped};
-pub use self::machine::Image;
-pub use self::node::{Committed, Identified, Leadership, Membership, PeerStatus, Raft, Status};
+pub use self::gate::{Gate, IdentityInterceptor, Peer, Wiped};
+pub use self::machine::SnapshotImage;
+pub use self::node::{Committed, IdentifiedNode, Leadership, Membership, PeerStatus, Raft, Status};
 pub use self::options::{NodeTls, Options, Profile};
 pub use self::peers::PeerChannel;
 pub use self::runtime::within;

@@ -23,12 +23,12 @@ pub(crate) use self::facts::inventory as scheduled_events;
 pub use self::facts::parse_recorded;
 pub use self::{
     account::{Account, Purpose, Secret, Tls},
-    connection::{Answer, Session, SessionOptions},
+    connection::{BatchResult, Session, SessionOptions},
     error::SessionError,
     facts::{FactsReader, ReadError, Reading},
     grants::MissingGrant,
     rows::{ResultSet, Row},
-    transport::{DIAL_AGAIN, DIAL_AGAIN_SOON, LineEnd},
+    transport::{REDIAL_INTERVAL, REDIAL_INTERVAL_FAST, TransportHandle},
 };
 pub(crate) use self::{
     dialect::{Profile, SemiSyncNames},

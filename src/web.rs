@@ -25,15 +25,15 @@ use tokio::net::TcpListener;
 use tonic::{service::Routes, transport::Server};
 
 use crate::{
-    api::{BoundedListener, Guests, backend::Backend},
-    wire::{Files, Secured},
+    api::{BoundedListener, Connections, backend::Backend},
+    wire::{CertificateFiles, TlsIncoming},
 };
 
 /// The HTTP port, bound but not yet served.
 pub struct Port {
     pub listener: std::net::TcpListener,
     /// The TLS certificate files, or `None` for plain HTTP.
-    pub tls: Option<Files>,
+    pub tls: Option<CertificateFiles>,
     /// Maximum number of open connections.
     pub connections: usize,
     /// Host names under which browsers may reach this node, in addition to IP addresses and `localhost`.
@@ -47,19 +47,19 @@ pub struct Port {
 }
 
 /// State shared by all request handlers.
-struct Inside {
+struct HttpState {
     node: Arc<dyn Backend>,
     /// The gRPC services, with their request limits applied.
     api: Routes,
     /// The open connections of the port.
-    connections: Guests,
+    connections: Connections,
     names: Vec<String>,
     answers_alone: bool,
     changes_by_get: bool,
-    seen: checks::Sight,
+    replica_cache: checks::ReplicaCache,
     gauge: metrics::Gauge,
     phases: Arc<Mutex<metrics::Phases>>,
-    last: metrics::Last,
+    last_scrape: metrics::ScrapeCache,
 }
 
 impl Port {
@@ -70,42 +70,43 @@ impl Port {
         let phases = Arc::<Mutex<metrics::Phases>>::default();
         tokio::spawn(metrics::follow(node.clone(), phases.clone()));
         let (replica_cache, last_scrape) = Default::default();
-        let state = Inside {
+        let state = HttpState {
             node,
             api,
-            connections: bounded.guests(),
+            connections: bounded.connections(),
             names,
             answers_alone,
             changes_by_get,
-            seen: replica_cache,
+            replica_cache,
             gauge,
             phases,
-            last: last_scrape,
+            last_scrape,
         };
         let routes = routes(Arc::new(state));
-        let server = Server::builder().accept_http1(true).add_routes(bounded.noting(Routes::from(routes)));
-        match tls.map(certificates::shown).transpose()? {
-            Some(tls_config) => server.serve_with_incoming(Secured::new(bounded, tls_config)).await?,
+        let server =
+            Server::builder().accept_http1(true).add_routes(bounded.track_requests(Routes::from(routes)));
+        match tls.map(certificates::reloading_config).transpose()? {
+            Some(tls_config) => server.serve_with_incoming(TlsIncoming::new(bounded, tls_config)).await?,
             None => server.serve_with_incoming(bounded).await?,
         }
         Ok(())
     }
 }
 
-fn routes(state: Arc<Inside>) -> Router {
+fn routes(state: Arc<HttpState>) -> Router {
     let guarded = Router::new()
         .route("/api/v1/events", get(events::watch))
-        .route("/api/v1/{service}/{method}", any(json_api::answer))
+        .route("/api/v1/{service}/{method}", any(json_api::handle))
         .layer(middleware::from_fn_with_state(state.clone(), csrf::guard));
     guarded
-        .route("/api/{*words}", get(orchestrator::answer))
+        .route("/api/{*words}", get(orchestrator::handle))
         .route("/primary/{cluster}/{server}", get(checks::primary))
         .route("/replica/{cluster}/{server}", get(checks::replica))
         .route("/health/live", get(checks::live))
         .route("/health/ready", get(checks::ready))
         .route("/health/leader", get(checks::leader))
-        .route("/metrics", get(metrics::show))
+        .route("/metrics", get(metrics::handle))
         .merge(page::routes())
-        .fallback(error::no_such_page)
+        .fallback(error::not_found)
         .with_state(state)
 }

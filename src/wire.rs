@@ -10,6 +10,6 @@ pub mod metrics;
 pub mod pem;
 
 pub use self::{
-    accept::{Current, Secured},
-    certificates::{Files, Pems},
+    accept::{ReloadableTls, TlsIncoming},
+    certificates::{CertificateFiles, Pems},
 };

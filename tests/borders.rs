@@ -9,7 +9,7 @@ use std::{
 };
 
 /// Returns each module with the modules or submodules that the table allows it to import.
-fn arrows() -> Vec<(String, Vec<String>)> {
+fn allowed_imports() -> Vec<(String, Vec<String>)> {
     let page = fs::read_to_string(root().join("docs/ARCHITECTURE.md")).expect("the page");
     let table = page.split("| module | responsibility | may import |\n").nth(1).expect("the table of parts");
     let rows = table.lines().skip(1).take_while(|line| line.starts_with('|'));
@@ -101,7 +101,7 @@ const NEVER_IN_ACTORS: &[&str] = &[
 ];
 
 /// A longer file has more than one job and should be split.
-const MOST_LINES: usize = 600;
+const MAX_LINES: usize = 600;
 
 struct Source {
     path: PathBuf,
@@ -218,7 +218,7 @@ fn use_trees_are_read() {
 
 #[test]
 fn imports_match_the_architecture_table() {
-    let (table, mut broken, mut used) = (arrows(), Vec::new(), BTreeSet::new());
+    let (table, mut broken, mut used) = (allowed_imports(), Vec::new(), BTreeSet::new());
     let parts: BTreeSet<&str> = table.iter().map(|(part, _)| part.as_str()).chain(["proto"]).collect();
     for source in sources().iter().filter(|s| s.part != "lib" && s.part != "compat") {
         let Some((part, allowed)) = table.iter().find(|(part, _)| *part == source.part) else {
@@ -324,7 +324,7 @@ fn actors_do_io_only_through_ports() {
         let in_daemon = parts.next().is_some_and(|first| first == "daemon");
         let actor = in_daemon && parts.next().is_some_and(|name| ACTORS.contains(&name.as_ref()));
         let mut found: Vec<&str> =
-            NEVER_IN_ACTORS.iter().copied().filter(|word| names(&source.code, word)).collect();
+            NEVER_IN_ACTORS.iter().copied().filter(|word| contains_identifier(&source.code, word)).collect();
         // Actors must use `tokio::time::Instant`, which the simulation can control.
         found.extend(crate_paths(&source.code, "std").contains("time::Instant").then_some("std Instant"));
         if !actor || DAEMON_ONLY.iter().any(|file| path == Path::new(file)) {
@@ -347,7 +347,7 @@ fn actors_do_io_only_through_ports() {
 }
 
 /// Returns whether the code contains `name` as a whole identifier.
-fn names(code: &str, name: &str) -> bool {
+fn contains_identifier(code: &str, name: &str) -> bool {
     let part = |c: char| c.is_alphanumeric() || c == '_';
     code.match_indices(name).any(|(at, _)| {
         let before = code[..at].chars().next_back();
@@ -364,7 +364,7 @@ fn files_have_a_module_comment_and_stay_short() {
             broken.push(format!("{} does not begin with `//!`", source.path.display()));
         }
         let lines = source.text.lines().count();
-        if lines > MOST_LINES {
+        if lines > MAX_LINES {
             broken.push(format!("{} has {lines} lines", source.path.display()));
         }
         if source.path.ends_with("mod.rs") {

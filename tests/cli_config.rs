@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 const CANARY: &str = "canary-7f3a";
 
-const GOOD: &str = r#"
+const VALID: &str = r#"
 node_id  = 1
 group    = "demo"
 data_dir = "data"
@@ -56,15 +56,15 @@ fn error(text: &str) -> String {
     load(&folder(), text).expect_err("the configuration is invalid")
 }
 
-fn with(from: &str, to: &str) -> String {
-    assert!(GOOD.contains(from), "{from}");
-    GOOD.replace(from, to)
+fn valid_with(from: &str, to: &str) -> String {
+    assert!(VALID.contains(from), "{from}");
+    VALID.replace(from, to)
 }
 
 #[test]
 fn a_minimal_file_is_accepted() {
     let folder = folder();
-    let config = load(&folder, GOOD).unwrap();
+    let config = load(&folder, VALID).unwrap();
     assert_eq!(config.data_dir, folder.path().join("data"));
     assert_eq!(config.servers.password, Secret::new(CANARY));
     assert_eq!(config.replication.password, Secret::new(format!("{CANARY}-2")));
@@ -75,7 +75,7 @@ fn a_minimal_file_is_accepted() {
 
 #[test]
 fn no_output_format_shows_a_password() {
-    let config = load(&folder(), GOOD).unwrap();
+    let config = load(&folder(), VALID).unwrap();
     let secret = &config.servers.password;
     for text in [
         format!("{config:?}"),
@@ -115,14 +115,15 @@ fn unknown_keys_get_a_suggestion() {
         ),
         ("[tls]", "[tsl]\n[tls]", "unknown key `tsl`; did you mean `tls`?"),
     ] {
-        let error = error(&with(from, to));
+        let error = error(&valid_with(from, to));
         assert!(error.contains(expected), "\n{error}\nlacks\n{expected}");
     }
 }
 
 #[test]
 fn a_password_in_the_file_is_refused_and_not_shown() {
-    let error = error(&with("password_file = \"servers.password\"", &format!("password = \"{CANARY}\"")));
+    let error =
+        error(&valid_with("password_file = \"servers.password\"", &format!("password = \"{CANARY}\"")));
     assert!(
         error.contains("unknown key `servers.password`; passwords cannot be stored in this file"),
         "{error}"
@@ -131,7 +132,7 @@ fn a_password_in_the_file_is_refused_and_not_shown() {
 
 #[test]
 fn a_password_given_as_a_variable_name_is_not_shown() {
-    let text = with("password_file = \"servers.password\"", &format!("password_env = \"{CANARY}\""));
+    let text = valid_with("password_file = \"servers.password\"", &format!("password_env = \"{CANARY}\""));
     assert!(error(&text).contains("`servers.password_env` names an environment variable that is not set"));
 }
 
@@ -179,16 +180,16 @@ fn wrong_values_name_the_key_and_what_is_allowed() {
         ("group    = \"demo\"", "group = demo", "quorate.toml:3: "),
         ("node_id  = 1", "node_id = 1\nnode_id = 2", "duplicate key"),
     ] {
-        let error = error(&with(from, to));
+        let error = error(&valid_with(from, to));
         assert!(error.contains(expected), "\n{error}\nlacks\n{expected}");
     }
 }
 
 #[test]
 fn client_limits_have_defaults_and_a_valid_range() {
-    let limits = load(&folder(), GOOD).unwrap().limits;
+    let limits = load(&folder(), VALID).unwrap().limits;
     assert_eq!((limits.client_connections, limits.client_streams), (1_024, 16_384));
-    let with = |line: &str| with("[tls]", &format!("[limits]\n{line}\n[tls]"));
+    let with = |line: &str| valid_with("[tls]", &format!("[limits]\n{line}\n[tls]"));
     let limits = load(&folder(), &with("client_streams = 100")).unwrap().limits;
     assert_eq!((limits.client_connections, limits.client_streams), (1_024, 100));
     for (line, expected) in [
@@ -207,7 +208,7 @@ fn client_limits_have_defaults_and_a_valid_range() {
 
 #[test]
 fn a_missing_section_is_named() {
-    let text = GOOD.split("[replication]").next().unwrap().to_owned();
+    let text = VALID.split("[replication]").next().unwrap().to_owned();
     assert!(
         error(&text).contains("`replication` is missing: add a section `[replication]`"),
         "{}",
@@ -219,7 +220,7 @@ fn a_missing_section_is_named() {
 fn an_empty_password_is_refused() {
     let folder = folder();
     fs::write(folder.path().join("servers.password"), "\n").unwrap();
-    assert!(load(&folder, GOOD).unwrap_err().contains("`servers.password_file` names an empty password"));
+    assert!(load(&folder, VALID).unwrap_err().contains("`servers.password_file` names an empty password"));
 }
 
 /// Certificate problems are reported when the file is loaded, not later when connections to the node fail.
@@ -227,7 +228,7 @@ mod certificates {
     use super::*;
     use rcgen::{CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
 
-    fn authority(name: &str) -> CertifiedIssuer<'static, KeyPair> {
+    fn new_ca(name: &str) -> CertifiedIssuer<'static, KeyPair> {
         let mut params = CertificateParams::new(vec![]).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
@@ -255,7 +256,7 @@ mod certificates {
     }
 
     fn with_tls() -> String {
-        with(
+        valid_with(
             "plaintext = true",
             "node_ca = \"ca.pem\"\nnode_cert = \"node.pem\"\nnode_key = \"node.key\"\n\
              client_ca = \"ca.pem\"\nclient_cert = \"client.pem\"\nclient_key = \"client.key\"",
@@ -264,7 +265,7 @@ mod certificates {
 
     fn prepared() -> (TempDir, CertifiedIssuer<'static, KeyPair>) {
         let folder = folder();
-        let ca = authority("ours");
+        let ca = new_ca("ours");
         fs::write(folder.path().join("ca.pem"), ca.pem()).unwrap();
         leaf(folder.path(), "node", &["node-1.demo.quorate"], &ca, false);
         leaf(folder.path(), "client", &["localhost"], &ca, false);
@@ -302,7 +303,7 @@ mod certificates {
             "`tls.node_cert` names node.pem, which expired 2",
         );
         assert_rejected(
-            &|f, _| leaf(f, "node", &["node-1.demo.quorate"], &authority("theirs"), false),
+            &|f, _| leaf(f, "node", &["node-1.demo.quorate"], &new_ca("theirs"), false),
             "`tls.node_cert` names node.pem, which was not issued by the CA in `tls.node_ca`",
         );
         assert_rejected(

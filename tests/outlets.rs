@@ -23,7 +23,7 @@ use quorate::{
         store::{Kind, Store},
         webhook::{Message, post},
     },
-    wire::http::{ANSWER_MAX, Ask, ask},
+    wire::http::{HttpRequest, RESPONSE_BYTES_MAX, send_once},
 };
 use serde_json::{Value, json};
 use tokio::{
@@ -32,21 +32,21 @@ use tokio::{
 };
 
 /// A private etcd or Consul process, killed on drop.
-struct Running {
+struct StoreProcess {
     kind: Kind,
     process: Child,
     url: String,
     _data: tempfile::TempDir,
 }
 
-impl Drop for Running {
+impl Drop for StoreProcess {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
 }
 
-fn free() -> String {
+fn free_url() -> String {
     format!("http://127.0.0.1:{}", ports::free_port())
 }
 
@@ -58,7 +58,7 @@ fn etcd(data: &Path, url: &str) -> Command {
     let target = std::env::var_os("CARGO_TARGET_DIR")
         .map_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("target"), PathBuf::from);
     let unpacked = target.join("servers/etcd/bin/etcd");
-    let peers = free();
+    let peers = free_url();
     let mut command = Command::new(if unpacked.exists() { unpacked } else { "etcd".into() });
     command.arg("--data-dir").arg(data);
     command.args(["--listen-client-urls", url, "--advertise-client-urls", url]);
@@ -68,7 +68,7 @@ fn etcd(data: &Path, url: &str) -> Command {
 }
 
 fn consul(data: &Path, url: &str) -> Command {
-    let others = [free(), free(), free()];
+    let others = [free_url(), free_url(), free_url()];
     let [server, lan, wan] = others.each_ref().map(|url| port(url));
     let ports = format!(
         "ports {{ http = {} dns = -1 grpc = -1 server = {server} serf_lan = {lan} serf_wan = {wan} }}",
@@ -80,10 +80,10 @@ fn consul(data: &Path, url: &str) -> Command {
     command
 }
 
-impl Running {
+impl StoreProcess {
     /// Starts the store. Returns `None` if it is installed neither on the host nor by `cargo chaos install`.
     async fn start(kind: Kind) -> Option<Self> {
-        let (data, url) = (tempfile::tempdir().unwrap(), free());
+        let (data, url) = (tempfile::tempdir().unwrap(), free_url());
         let mut command = match kind {
             Kind::Etcd => etcd(data.path(), &url),
             Kind::Consul => consul(data.path(), &url),
@@ -101,7 +101,11 @@ impl Running {
 
     async fn call(&self, method: Method, path: &str, body: Vec<u8>) -> Option<Vec<u8>> {
         let url = format!("{}/{path}", self.url);
-        ask(Ask { method, url, headers: vec![], body, ca: None, most: ANSWER_MAX }).await.ok()?.taken().ok()
+        send_once(HttpRequest { method, url, headers: vec![], body, ca: None, most: RESPONSE_BYTES_MAX })
+            .await
+            .ok()?
+            .into_success_body()
+            .ok()
     }
 
     /// Overwrites the key as another program would. Returns whether that succeeded.
@@ -115,7 +119,7 @@ impl Running {
     }
 
     /// Reads the key's current value.
-    async fn shown(&self) -> String {
+    async fn get(&self) -> String {
         let value = match self.kind {
             Kind::Etcd => {
                 let body = json!({"key": BASE64_STANDARD.encode(KEY)}).to_string();
@@ -131,12 +135,12 @@ impl Running {
 
 const KEY: &str = "mysql/master/orders";
 
-async fn shows_the_newest_primary_whoever_writes(kind: Kind) {
-    let Some(running) = Running::start(kind).await else { return };
+async fn check_store_keeps_the_newest_primary(kind: Kind) {
+    let Some(running) = StoreProcess::start(kind).await else { return };
     let store = Store {
         kind,
         // Nothing listens at the first URL.
-        urls: vec![free(), running.url.clone()],
+        urls: vec![free_url(), running.url.clone()],
         prefix: "mysql/master/".into(),
         login: None,
         ca: None,
@@ -147,30 +151,30 @@ async fn shows_the_newest_primary_whoever_writes(kind: Kind) {
         epoch,
         address: format!("127.0.0.1:{port}").parse().unwrap(),
     };
-    assert_eq!(store.keep(&primary(1, 3306)).await, Ok(true));
-    assert_eq!(store.keep(&primary(1, 3306)).await, Ok(false));
-    assert_eq!(running.shown().await, "127.0.0.1:3306");
-    assert_eq!(store.keep(&primary(2, 3307)).await, Ok(true));
+    assert_eq!(store.publish(&primary(1, 3306)).await, Ok(true));
+    assert_eq!(store.publish(&primary(1, 3306)).await, Ok(false));
+    assert_eq!(running.get().await, "127.0.0.1:3306");
+    assert_eq!(store.publish(&primary(2, 3307)).await, Ok(true));
     // A deposed leader that missed the change must not overwrite the newer epoch.
-    assert_eq!(store.keep(&primary(1, 3306)).await, Ok(false));
-    assert_eq!(running.shown().await, "127.0.0.1:3307");
+    assert_eq!(store.publish(&primary(1, 3306)).await, Ok(false));
+    assert_eq!(running.get().await, "127.0.0.1:3307");
     assert!(running.put("elsewhere").await);
-    assert_eq!(store.keep(&primary(2, 3307)).await, Ok(true));
-    assert_eq!(running.shown().await, "127.0.0.1:3307");
+    assert_eq!(store.publish(&primary(2, 3307)).await, Ok(true));
+    assert_eq!(running.get().await, "127.0.0.1:3307");
 }
 
 #[tokio::test]
 async fn etcd_keeps_the_newest_primary_despite_other_writers() {
-    shows_the_newest_primary_whoever_writes(Kind::Etcd).await;
+    check_store_keeps_the_newest_primary(Kind::Etcd).await;
 }
 
 #[tokio::test]
 async fn consul_keeps_the_newest_primary_despite_other_writers() {
-    shows_the_newest_primary_whoever_writes(Kind::Consul).await;
+    check_store_keeps_the_newest_primary(Kind::Consul).await;
 }
 
 /// Responds to one request with `status`, and returns the request's text.
-async fn answer(listener: &net::TcpListener, status: &str) -> String {
+async fn serve_one(listener: &net::TcpListener, status: &str) -> String {
     let (mut stream, _) = listener.accept().await.unwrap();
     let (mut request, mut part) = (String::new(), [0; 4_096]);
     while !request.ends_with('}') {
@@ -196,14 +200,14 @@ async fn a_webhook_is_signed_and_its_errors_do_not_reveal_the_url_path() {
         secret: Some(secret),
         ca: None,
     };
-    let (request, result) = tokio::join!(answer(&listener, "200 OK"), post(message.clone()));
+    let (request, result) = tokio::join!(serve_one(&listener, "200 OK"), post(message.clone()));
     assert_eq!(result, Ok(()));
     assert!(request.starts_with("POST /hooks/s3cret HTTP/1.1\r\n"), "{request}");
     assert!(
         request.contains("idempotency-key: 42.0\r\n") && request.contains("x-hub-signature-256: sha256="),
         "{request}"
     );
-    let (_, result) = tokio::join!(answer(&listener, "404 Not Found"), post(message.clone()));
+    let (_, result) = tokio::join!(serve_one(&listener, "404 Not Found"), post(message.clone()));
     assert_eq!(result, Err("HTTP 404 Not Found: no such channel".to_owned()));
     drop(listener);
     let why = post(message).await.unwrap_err();

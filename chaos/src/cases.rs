@@ -1,7 +1,7 @@
 //! `cargo chaos case`: runs Quorate's analysis on server states described by another tool. See
 //! `tests/analysis_cases/orchestrator_cases.rs`.
 
-use crate::{harness_error::rig_failure, paths, sim};
+use crate::{harness_error::harness_failure, paths, sim};
 use anyhow::Result;
 use clap::Args;
 use std::{path::PathBuf, process::Command};
@@ -18,7 +18,7 @@ pub struct CaseArgs {
 /// differs unexpectedly.
 pub fn run(args: &CaseArgs) -> Result<u8> {
     let whole = args.files.iter().map(std::path::absolute).collect::<Result<Vec<PathBuf>, _>>()?;
-    let files = std::env::join_paths(&whole).map_err(|error| rig_failure(error.to_string()))?;
+    let files = std::env::join_paths(&whole).map_err(|error| harness_failure(error.to_string()))?;
     let program = sim::build("analysis_cases", true)?;
     let mut command = Command::new(program);
     command.args(["--exact", "orchestrator_cases::named_cases", "--nocapture"]).env("QUORATE_CASES", files);

@@ -16,7 +16,7 @@ static ISSUER: LazyLock<Option<CertifiedIssuer<'static, KeyPair>>> = LazyLock::n
 
 /// The PEM files of one certificate.
 #[derive(Clone, Debug)]
-pub struct Files {
+pub struct CertFiles {
     /// The CA certificate.
     pub ca: PathBuf,
     pub cert: PathBuf,
@@ -26,7 +26,7 @@ pub struct Files {
 
 /// Writes `NAME-ca.pem`, `NAME.pem` and `NAME.key` into `dir`, with `known_as` as the subject alternative
 /// names.
-pub fn issue(dir: &Path, name: &str, known_as: &[String]) -> Result<Files> {
+pub fn issue(dir: &Path, name: &str, known_as: &[String]) -> Result<CertFiles> {
     let issuer = ISSUER.as_ref().context("could not create the CA")?;
     let mut params = CertificateParams::new(known_as)?;
     // OpenSSL treats a certificate with the same name as its issuer as self-signed.
@@ -36,7 +36,7 @@ pub fn issue(dir: &Path, name: &str, known_as: &[String]) -> Result<Files> {
     let key = KeyPair::generate()?;
     let cert = params.signed_by(&key, issuer)?;
     let file = |end: &str| dir.join(format!("{name}{end}"));
-    let files = Files { ca: file("-ca.pem"), cert: file(".pem"), key: file(".key") };
+    let files = CertFiles { ca: file("-ca.pem"), cert: file(".pem"), key: file(".key") };
     for (path, text) in
         [(&files.ca, issuer.pem()), (&files.cert, cert.pem()), (&files.key, key.serialize_pem())]
     {
@@ -49,7 +49,7 @@ pub fn issue(dir: &Path, name: &str, known_as: &[String]) -> Result<Files> {
 pub fn section(dir: &Path, id: u64, group: &str, ip: IpAddr) -> Result<String> {
     let mut lines = String::new();
     for (port, name) in [("node", format!("node-{id}.{group}.quorate")), ("client", ip.to_string())] {
-        let Files { ca, cert, key } = issue(dir, port, &[name])?;
+        let CertFiles { ca, cert, key } = issue(dir, port, &[name])?;
         for (what, path) in [("ca", ca), ("cert", cert), ("key", key)] {
             lines += &format!("{port}_{what} = \"{}\"\n", path.display());
         }

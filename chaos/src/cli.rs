@@ -5,9 +5,9 @@ pub mod play;
 use crate::{
     cases::{self, CaseArgs},
     cost::Cost,
-    demo::Show,
+    demo::Demo,
     flavor::Flavor,
-    harness_error::RigError,
+    harness_error::HarnessError,
     install,
     kill_matrix::{self, KillMatrixArgs},
     load::Load,
@@ -23,7 +23,7 @@ use crate::{
     server::options::Settings,
     sim::{self, SimArgs},
     suite::{self, SuiteArgs},
-    topology::Shape,
+    topology::TopologySpec,
 };
 use anyhow::Result;
 use clap::{Args, Parser, Subcommand};
@@ -41,11 +41,11 @@ use tokio::signal::unix::{SignalKind, signal};
 #[command(name = "cargo chaos", bin_name = "cargo chaos", disable_version_flag = true)]
 struct Cli {
     #[command(subcommand)]
-    verb: Verb,
+    verb: ChaosCommand,
 }
 
 #[derive(Subcommand)]
-enum Verb {
+enum ChaosCommand {
     /// Install MySQL, MariaDB and the network tools under target/, without root
     Install {
         /// Install only this flavor
@@ -148,7 +148,7 @@ pub struct StageArgs {
 }
 
 impl StageArgs {
-    fn shape(&self) -> Shape {
+    fn shape(&self) -> TopologySpec {
         let settings = Settings {
             semi_sync: self.semi_sync,
             durable: self.durable,
@@ -157,7 +157,7 @@ impl StageArgs {
         };
         let heartbeat = Duration::from_secs_f64(self.heartbeat.clamp(0.001, 4_294_967.0));
         let (replicas, below_first) = (self.replicas, self.below_first);
-        Shape { replicas, below_first, heartbeat, settings, ..Shape::default() }
+        TopologySpec { replicas, below_first, heartbeat, settings, ..TopologySpec::default() }
     }
 
     fn build(&self) -> Build {
@@ -171,18 +171,18 @@ pub fn main() -> ExitCode {
         Ok(code) => ExitCode::from(code),
         Err(error) => {
             eprintln!("chaos: {error:#}");
-            ExitCode::from(if error.downcast_ref::<RigError>().is_some() { 2 } else { 1 })
+            ExitCode::from(if error.downcast_ref::<HarnessError>().is_some() { 2 } else { 1 })
         }
     }
 }
 
-fn dispatch(verb: Verb) -> Result<u8> {
+fn dispatch(verb: ChaosCommand) -> Result<u8> {
     match verb {
-        Verb::Install { mariadb_11_8: true, .. } => install::later_mariadb().map(|()| 0),
-        Verb::Install { flavor, write_lock, .. } => {
+        ChaosCommand::Install { mariadb_11_8: true, .. } => install::later_mariadb().map(|()| 0),
+        ChaosCommand::Install { flavor, write_lock, .. } => {
             install::command(&flavors(flavor), write_lock).map(|()| 0)
         }
-        Verb::List => {
+        ChaosCommand::List => {
             for scenario in Scenario::all() {
                 let needs = if scenario.needs.namespaces { " (needs namespaces)" } else { "" };
                 let ends: Vec<String> = scenario.ends.iter().map(|end| format!("{end:?}")).collect();
@@ -190,45 +190,45 @@ fn dispatch(verb: Verb) -> Result<u8> {
             }
             Ok(0)
         }
-        Verb::Run(args) => play::run(&args),
-        Verb::KillMatrix(args) => kill_matrix::command(&args),
-        Verb::Suite(args) => suite::command(&args),
-        Verb::Report(args) => report::command(&args),
-        Verb::Up(args) => {
+        ChaosCommand::Run(args) => play::run(&args),
+        ChaosCommand::KillMatrix(args) => kill_matrix::command(&args),
+        ChaosCommand::Suite(args) => suite::command(&args),
+        ChaosCommand::Report(args) => report::command(&args),
+        ChaosCommand::Up(args) => {
             let (show, run) = show(&args)?;
-            to_the_end(&run, show.up(&run)).map(|()| 0)
+            run_interruptible(&run, show.up(&run)).map(|()| 0)
         }
-        Verb::Demo { stage, keep } => {
+        ChaosCommand::Demo { stage, keep } => {
             let (show, run) = show(&stage)?;
-            to_the_end(&run, show.demo(&run, keep)).map(|()| 0)
+            run_interruptible(&run, show.demo(&run, keep)).map(|()| 0)
         }
-        Verb::Cost { stage, clusters, seconds } => {
-            let (Show { flavor, nodes, shape, product }, run) = show(&stage)?;
+        ChaosCommand::Cost { stage, clusters, seconds } => {
+            let (Demo { flavor, nodes, shape, product }, run) = show(&stage)?;
             let cost = Cost { flavor, nodes, clusters, shape, seconds, product };
-            to_the_end(&run, cost.measure(&run)).map(|()| 0)
+            run_interruptible(&run, cost.measure(&run)).map(|()| 0)
         }
-        Verb::Load { stage, watchers, seconds } => {
-            let (Show { flavor, nodes, shape, product }, run) = show(&stage)?;
+        ChaosCommand::Load { stage, watchers, seconds } => {
+            let (Demo { flavor, nodes, shape, product }, run) = show(&stage)?;
             let during = Duration::from_secs(seconds);
             let load = Load { flavor, nodes, shape, watchers, during, product };
-            to_the_end(&run, load.play(&run))
+            run_interruptible(&run, load.play(&run))
         }
-        Verb::Sim(args) => sim::run(&args),
-        Verb::Mutants(args) => mutants::run(&args),
-        Verb::Case(args) => cases::run(&args),
-        Verb::Model(args) => model::run(&args),
-        Verb::Selftest { flavor } => examine(&flavors(flavor)),
+        ChaosCommand::Sim(args) => sim::run(&args),
+        ChaosCommand::Mutants(args) => mutants::run(&args),
+        ChaosCommand::Case(args) => cases::run(&args),
+        ChaosCommand::Model(args) => model::run(&args),
+        ChaosCommand::Selftest { flavor } => run_selftest(&flavors(flavor)),
     }
 }
 
-fn show(args: &StageArgs) -> Result<(Show, RunDir)> {
+fn show(args: &StageArgs) -> Result<(Demo, RunDir)> {
     let product = args.build().make()?;
     let flavor = args.flavor.unwrap_or(Flavor::Mysql);
     prepare(&[flavor], false)?;
-    Ok((Show { flavor, nodes: args.nodes, shape: args.shape(), product }, RunDir::create(false)?))
+    Ok((Demo { flavor, nodes: args.nodes, shape: args.shape(), product }, RunDir::create(false)?))
 }
 
-fn examine(flavors: &[Flavor]) -> Result<u8> {
+fn run_selftest(flavors: &[Flavor]) -> Result<u8> {
     let mut partitions = true;
     if !reexec::is_inside() {
         prepare(flavors, true)?;
@@ -237,11 +237,11 @@ fn examine(flavors: &[Flavor]) -> Result<u8> {
         partitions = false;
     }
     let run = RunDir::create(false)?;
-    to_the_end(&run, selftest::run(&run, flavors, partitions)).map(|()| 0)
+    run_interruptible(&run, selftest::run(&run, flavors, partitions)).map(|()| 0)
 }
 
 /// Runs `work` until it finishes or until SIGINT or SIGTERM, and stops all child processes either way.
-pub fn to_the_end<T>(run: &RunDir, work: impl Future<Output = Result<T>>) -> Result<T> {
+pub fn run_interruptible<T>(run: &RunDir, work: impl Future<Output = Result<T>>) -> Result<T> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let outcome = runtime.block_on(async {
         let mut interrupt = signal(SignalKind::interrupt())?;

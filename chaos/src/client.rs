@@ -11,7 +11,7 @@
 //!
 //! A write without a response has an unknown outcome and never counts as acknowledged.
 
-use crate::{evidence_level::Depth, server::Server, topology::Topology};
+use crate::{evidence_level::EvidenceLevel, server::Server, topology::Topology};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -19,15 +19,15 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
 /// Write interval of the main client.
-const QUICK: Duration = Duration::from_millis(5);
+const MAIN_INTERVAL: Duration = Duration::from_millis(5);
 /// Write interval of a roaming client.
-const ROAMING: Duration = Duration::from_millis(25);
+const ROAMING_INTERVAL: Duration = Duration::from_millis(25);
 /// Write interval of a fixed client.
-const STUBBORN: Duration = Duration::from_millis(50);
+const FIXED_INTERVAL: Duration = Duration::from_millis(50);
 /// Number of roaming clients.
 const ROAMERS: usize = 2;
 /// Timeout of a write or connection attempt, after which the connection is dropped.
-const PATIENCE: Duration = Duration::from_millis(250);
+const WRITE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// One acknowledged write.
 #[derive(Clone, Copy, Debug)]
@@ -62,7 +62,7 @@ struct Shared {
 
 impl Client {
     /// Starts writing.
-    pub fn start(topology: &Topology, depth: Depth) -> Client {
+    pub fn start(topology: &Topology, depth: EvidenceLevel) -> Client {
         let shared = Arc::new(Shared {
             next_id: AtomicI64::new(1),
             current: AtomicUsize::new(1),
@@ -70,14 +70,19 @@ impl Client {
         });
         let mut tasks = JoinSet::new();
         for server in &topology.servers {
-            tasks.spawn(quick(shared.clone(), server.clone(), topology.paced(QUICK)));
+            tasks.spawn(run_main_client(shared.clone(), server.clone(), topology.paced(MAIN_INTERVAL)));
         }
-        if depth == Depth::Full {
+        if depth == EvidenceLevel::Full {
             for roamer in 0..ROAMERS {
-                tasks.spawn(roam(shared.clone(), topology.servers.clone(), roamer, topology.paced(ROAMING)));
+                tasks.spawn(run_roaming_client(
+                    shared.clone(),
+                    topology.servers.clone(),
+                    roamer,
+                    topology.paced(ROAMING_INTERVAL),
+                ));
             }
             for server in &topology.servers {
-                tasks.spawn(insist(shared.clone(), server.clone(), topology.paced(STUBBORN)));
+                tasks.spawn(run_fixed_client(shared.clone(), server.clone(), topology.paced(FIXED_INTERVAL)));
             }
         }
         Client { shared, tasks }
@@ -146,9 +151,9 @@ impl Shared {
     }
 }
 
-async fn quick(shared: Arc<Shared>, server: Arc<Server>, every: Duration) {
+async fn run_main_client(shared: Arc<Shared>, server: Arc<Server>, every: Duration) {
     let me = server.number;
-    let mut db = server.app(PATIENCE);
+    let mut db = server.app(WRITE_TIMEOUT);
     // Log in before anything is measured, as an application's connection pool would.
     let _ = db.exec("SELECT 1").await;
     let mut ticks = ticks(every);
@@ -164,8 +169,8 @@ async fn quick(shared: Arc<Shared>, server: Arc<Server>, every: Duration) {
     }
 }
 
-async fn roam(shared: Arc<Shared>, servers: Vec<Arc<Server>>, start: usize, every: Duration) {
-    let mut sessions: Vec<_> = servers.iter().map(|server| server.app(PATIENCE)).collect();
+async fn run_roaming_client(shared: Arc<Shared>, servers: Vec<Arc<Server>>, start: usize, every: Duration) {
+    let mut sessions: Vec<_> = servers.iter().map(|server| server.app(WRITE_TIMEOUT)).collect();
     let mut at = start % servers.len();
     let mut ticks = ticks(every);
     while !shared.is(&shared.stop) {
@@ -176,8 +181,8 @@ async fn roam(shared: Arc<Shared>, servers: Vec<Arc<Server>>, start: usize, ever
     }
 }
 
-async fn insist(shared: Arc<Shared>, server: Arc<Server>, every: Duration) {
-    let mut db = server.app(PATIENCE);
+async fn run_fixed_client(shared: Arc<Shared>, server: Arc<Server>, every: Duration) {
+    let mut db = server.app(WRITE_TIMEOUT);
     let mut ticks = ticks(every);
     while !shared.is(&shared.stop) {
         ticks.tick().await;

@@ -6,11 +6,11 @@ use crate::{
     group::Group,
     install,
     net::Net,
-    node::Kit,
+    node::NodeSpec,
     process::{Proc, run, status_number},
     product::Product,
     run_dir::RunDir,
-    topology::{Shape, Topology},
+    topology::{Topology, TopologySpec},
 };
 use anyhow::{Context, Result};
 use std::time::{Duration, Instant};
@@ -23,7 +23,7 @@ pub struct Cost {
     /// Number of clusters.
     pub clusters: usize,
     /// The topology of each cluster.
-    pub shape: Shape,
+    pub shape: TopologySpec,
     /// Duration of the measurement.
     pub seconds: u64,
     /// The binary.
@@ -39,7 +39,7 @@ impl Cost {
             topologies
                 .push(Topology::start(run_dir, &install, &net, &self.shape, &format!("c{number}")).await?);
         }
-        let group = Group::start(run_dir, &net, Kit::plain(&self.product), self.nodes, "cost").await?;
+        let group = Group::start(run_dir, &net, NodeSpec::plain(&self.product), self.nodes, "cost").await?;
         group.init().await?;
         for topology in &topologies {
             group.discover(topology, &topology.server(1).address()).await?;

@@ -1,17 +1,17 @@
 //! `cargo chaos up` and `cargo chaos demo`: the scenarios' test environment, for interactive use.
 
 use crate::{
-    evidence_level::Depth,
+    evidence_level::EvidenceLevel,
     flavor::Flavor,
     gather, install,
     net::Net,
-    node::Kit,
+    node::NodeSpec,
     product::Product,
     proxy_app::{App, Proxy},
     record::{Outcome, Record},
     run_dir::RunDir,
-    test_env::{Setup, Stage},
-    topology::Shape,
+    test_env::{Setup, TestEnv},
+    topology::TopologySpec,
     wait,
 };
 use anyhow::{Context, Result};
@@ -19,38 +19,38 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 /// The parameters of `up` and `demo`.
-pub struct Show {
+pub struct Demo {
     pub flavor: Flavor,
     /// Number of nodes.
     pub nodes: u64,
     /// The topology.
-    pub shape: Shape,
+    pub shape: TopologySpec,
     /// The binary.
     pub product: Product,
 }
 
-impl Show {
+impl Demo {
     async fn stage<'a>(
         &'a self,
         run_dir: &'a RunDir,
         install: &'a install::Install,
         net: &'a Net,
-    ) -> Result<Stage<'a>> {
+    ) -> Result<TestEnv<'a>> {
         let mut record = Record::begin("demo", self.flavor, self.nodes, 1, 1);
         let setup = Setup {
             run_dir,
             install,
             net,
-            kit: Kit { http: true, ..Kit::plain(&self.product) },
+            kit: NodeSpec { http: true, ..NodeSpec::plain(&self.product) },
             shape: self.shape.clone(),
             nodes: self.nodes,
             name: "demo".into(),
             seed: u64::from(std::process::id()),
             pause_dir: None,
-            depth: Depth::Light,
+            depth: EvidenceLevel::Light,
             act: None,
         };
-        Stage::set(setup, &mut record).await
+        TestEnv::start(setup, &mut record).await
     }
 
     /// Starts everything, prints the commands to try, and waits to be interrupted.
@@ -63,7 +63,7 @@ impl Show {
     /// Runs one failover from beginning to end and prints what happens.
     pub async fn demo(&self, run_dir: &RunDir, keep: bool) -> Result<()> {
         let (install, net) = (install::ensure(self.flavor)?, Net::loopback());
-        say(&format!(
+        print_heading(&format!(
             "Starting {} Quorate nodes and a {} {} cluster: one primary, {} replicas.",
             self.nodes,
             self.flavor,
@@ -74,13 +74,13 @@ impl Show {
         let cluster = stage.primary().address();
         let proxy = Proxy::start(&stage)?;
         let app = App::start(&stage, &proxy).await?;
-        say(
+        print_heading(
             "The topology as Quorate sees it. Two clients write every 5 ms. One finds the\n   primary by trying each server; the other knows only the address of",
         );
         println!("   `quorate proxy --listen 127.0.0.1:{}={cluster}`.", proxy.port);
         self.print(&stage, &["topology", &cluster])?;
 
-        say(&format!("Killing the primary {cluster} (kill -9).",));
+        print_heading(&format!("Killing the primary {cluster} (kill -9).",));
         let newest =
             stage.group.events().await?.iter().filter_map(|e| e["index"].as_u64()).max().unwrap_or(0);
         let from = (newest + 1).to_string();
@@ -101,7 +101,7 @@ impl Show {
             anyhow::bail!("the primary was not replaced: {}\n{}", record.reason, stage.group.log_tails());
         }
         let at = |t: Option<f64>| t.map_or("-".to_string(), |t| format!("{t:.0} ms"));
-        say("Failover complete. Time since the kill:");
+        print_heading("Failover complete. Time since the kill:");
         println!("  failure detected              {}", at(record.detected_ms));
         println!("  recovery started              {}", at(record.started_ms));
         println!("  new primary accepts writes    {}", at(record.writable_ms));
@@ -109,16 +109,16 @@ impl Show {
         println!("  all replicas repointed        {}", at(record.repointed_ms));
         let now = stage.primary().address();
         app.wait_writes(stage.primary().server_id(), since).await?;
-        println!("The proxy now routes to {now}. Its client saw {}.", app.story(since));
-        self.wait_calm(&stage).await;
+        println!("The proxy now routes to {now}. Its client saw {}.", app.summary(since));
+        self.wait_for_no_problems(&stage).await;
         self.print(&stage, &["topology", &now])?;
 
-        say("A cooldown now blocks further automatic failovers of this cluster.");
+        print_heading("A cooldown now blocks further automatic failovers of this cluster.");
         self.print(&stage, &["clusters"])?;
-        say("Acknowledging the failover, which ends the cooldown.");
+        print_heading("Acknowledging the failover, which ends the cooldown.");
         self.print(&stage, &["ack", "--cluster", &now, "--comment", "demo"])?;
 
-        say("Restarting the old primary. It comes back writable, as it would in production.");
+        print_heading("Restarting the old primary. It comes back writable, as it would in production.");
         stage
             .old_primary_returns(1, async |stage| {
                 let old = stage.topology.server(1);
@@ -134,7 +134,7 @@ impl Show {
             "rejoined as a replica"
         };
         println!("  It accepted writes for {acked:.0} ms, was fenced, and has been {result}.");
-        self.wait_calm(&stage).await;
+        self.wait_for_no_problems(&stage).await;
         self.print(&stage, &["topology", &now])?;
         for violation in &stage.record.violations {
             println!("  VIOLATION: {violation}");
@@ -142,7 +142,7 @@ impl Show {
         if keep {
             return self.leave_running(&stage).await;
         }
-        say("Done. All servers and nodes are stopped and removed.");
+        print_heading("Done. All servers and nodes are stopped and removed.");
         if stage.record.violations.is_empty() {
             Ok(())
         } else {
@@ -151,7 +151,7 @@ impl Show {
     }
 
     /// Waits briefly until the group has probed every server again, so that the printed topology is current.
-    async fn wait_calm(&self, stage: &Stage<'_>) {
+    async fn wait_for_no_problems(&self, stage: &TestEnv<'_>) {
         let _ = wait::every(
             Duration::from_millis(100),
             "a cluster without problems",
@@ -168,10 +168,10 @@ impl Show {
         .await;
     }
 
-    async fn leave_running(&self, stage: &Stage<'_>) -> Result<()> {
+    async fn leave_running(&self, stage: &TestEnv<'_>) -> Result<()> {
         let program = self.product.program.display();
         let primary = stage.primary();
-        say("Everything is running. Try these commands in another shell:");
+        print_heading("Everything is running. Try these commands in another shell:");
         println!("  export QUORATE_ENDPOINTS={}", stage.group.endpoints().join(","));
         for verb in [
             "nodes status",
@@ -200,11 +200,11 @@ impl Show {
                 println!("  kill -9 {}    # node {}, log {}", process.pid(), node.id, node.log().display());
             }
         }
-        say("Ctrl-C stops and removes everything.");
+        print_heading("Ctrl-C stops and removes everything.");
         std::future::pending().await
     }
 
-    fn command(&self, stage: &Stage<'_>, words: &[&str]) -> Command {
+    fn command(&self, stage: &TestEnv<'_>, words: &[&str]) -> Command {
         let mut command = Command::new(&self.product.program);
         for endpoint in stage.group.endpoints() {
             command.args(["--endpoint", &endpoint]);
@@ -213,7 +213,7 @@ impl Show {
         command
     }
 
-    fn print(&self, stage: &Stage<'_>, words: &[&str]) -> Result<()> {
+    fn print(&self, stage: &TestEnv<'_>, words: &[&str]) -> Result<()> {
         println!("$ quorate {}", words.join(" "));
         let status = self.command(stage, words).stdin(Stdio::null()).status().context("run quorate")?;
         anyhow::ensure!(status.success(), "quorate {}: {status}", words.join(" "));
@@ -221,6 +221,6 @@ impl Show {
     }
 }
 
-fn say(text: &str) {
+fn print_heading(text: &str) {
     println!("\n== {text}");
 }

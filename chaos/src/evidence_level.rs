@@ -6,7 +6,7 @@ use serde::Serialize;
 /// evidence.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
-pub enum Depth {
+pub enum EvidenceLevel {
     /// General logs on every server, and clients that keep writing to every server
     #[default]
     Full,

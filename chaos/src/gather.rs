@@ -12,7 +12,7 @@ use crate::{
     client::Ack,
     group::Group,
     server::Server,
-    test_env::Stage,
+    test_env::TestEnv,
     topology::Topology,
     wait, wall,
 };
@@ -22,15 +22,15 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-const PATIENT: Duration = Duration::from_secs(30);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time for every node of a healed, idle group to reach the leader's log index.
-const LEVEL_WITHIN: Duration = Duration::from_secs(20);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Policy defaults, used if no node returns the policy.
 const FRESH_FOR_MS: u64 = 2_000;
 const BLOCK_FOR_MS: u64 = 1_800_000;
 
 /// Collects all evidence. The clients must have stopped.
-pub async fn evidence(stage: &Stage<'_>, acks: &[Ack]) -> Result<Evidence> {
+pub async fn evidence(stage: &TestEnv<'_>, acks: &[Ack]) -> Result<Evidence> {
     let topology = &stage.topology;
     let (group, policy) = (&stage.group, policy(&stage.group).await);
     let setting = |key: &str, default: u64| policy["settings"][key].as_u64().unwrap_or(default);
@@ -67,11 +67,11 @@ pub async fn evidence(stage: &Stage<'_>, acks: &[Ack]) -> Result<Evidence> {
 }
 
 fn write(ack: &Ack) -> Write {
-    Write { id: ack.id, server: ack.server, sent_ms: wall::of(ack.sent), at_ms: wall::of(ack.at) }
+    Write { id: ack.id, server: ack.server, sent_ms: wall::unix_ms(ack.sent), at_ms: wall::unix_ms(ack.at) }
 }
 
 /// Returns the rows on each server that answers. The primary must answer: if it is dead or frozen, it is brought back.
-async fn held(stage: &Stage<'_>) -> Result<BTreeMap<usize, BTreeSet<i64>>> {
+async fn held(stage: &TestEnv<'_>) -> Result<BTreeMap<usize, BTreeSet<i64>>> {
     revive(&stage.primary(), stage).await.context("bringing the primary back to read its rows")?;
     let mut held = BTreeMap::new();
     for server in stage.topology.servers.iter().filter(|server| server.is_running()) {
@@ -84,7 +84,7 @@ async fn held(stage: &Stage<'_>) -> Result<BTreeMap<usize, BTreeSet<i64>>> {
     Ok(held)
 }
 
-async fn revive(server: &Server, stage: &Stage<'_>) -> Result<()> {
+async fn revive(server: &Server, stage: &TestEnv<'_>) -> Result<()> {
     if server.is_running() {
         return Ok(());
     }
@@ -96,7 +96,7 @@ async fn revive(server: &Server, stage: &Stage<'_>) -> Result<()> {
 }
 
 async fn ids(server: &Server) -> Result<BTreeSet<i64>> {
-    let column = server.root(PATIENT).column("SELECT id FROM app.writes").await?;
+    let column = server.root(QUERY_TIMEOUT).column("SELECT id FROM app.writes").await?;
     Ok(column.iter().filter_map(|id| id.parse().ok()).collect())
 }
 
@@ -124,15 +124,15 @@ pub fn statements(topology: &Topology) -> Result<Vec<Statement>> {
 }
 
 async fn policy(group: &Group) -> Value {
-    told(group, &["policy", "get"]).await.unwrap_or_default()
+    query_any_node(group, &["policy", "get"]).await.unwrap_or_default()
 }
 
 async fn list(group: &Group, words: &[&str]) -> Option<Vec<Value>> {
-    told(group, words).await?.as_array().cloned()
+    query_any_node(group, words).await?.as_array().cloned()
 }
 
 /// Queries the leader or, if that fails, any node's local copy of the state.
-async fn told(group: &Group, words: &[&str]) -> Option<Value> {
+async fn query_any_node(group: &Group, words: &[&str]) -> Option<Value> {
     if group.has_majority()
         && let Ok(value) = group.json(words).await
     {
@@ -158,7 +158,7 @@ async fn states(group: &Group) -> Option<Vec<NodeState>> {
     let caught_up = wait::every(
         Duration::from_millis(100),
         "all nodes to reach the same log index",
-        LEVEL_WITHIN,
+        CATCH_UP_TIMEOUT,
         async || {
             let status = group.json(&["--stale", "nodes", "status"]).await.ok()?;
             let reported: Vec<NodeState> = status["nodes"].as_array()?.iter().filter_map(state).collect();

@@ -2,9 +2,9 @@
 //! read here.
 
 use crate::{
-    certificates::{self, Files},
+    certificates::{self, CertFiles},
     net::Net,
-    node::{Kit, Node},
+    node::{Node, NodeSpec},
     process,
     run_dir::RunDir,
     topology::Topology,
@@ -21,14 +21,14 @@ use std::time::{Duration, Instant};
 pub struct Group {
     /// In order of their ids, from 1.
     pub nodes: Vec<Arc<Node>>,
-    kit: Kit,
+    kit: NodeSpec,
     name: String,
     /// The CLI's certificate, if the nodes use TLS.
-    identity: Option<Files>,
+    identity: Option<CertFiles>,
 }
 
 /// Value of `--limit` for events. It exceeds what any run produces; the default is 50.
-const EVENTS: &str = "10000";
+const EVENT_LIMIT: &str = "10000";
 
 /// Timeout for the group to become ready.
 const READY_WITHIN: Duration = Duration::from_secs(60);
@@ -55,7 +55,7 @@ pub struct Recovery {
 
 impl Group {
     /// Starts the nodes, without forming a group yet.
-    pub async fn start(run: &RunDir, net: &Net, kit: Kit, count: u64, name: &str) -> Result<Group> {
+    pub async fn start(run: &RunDir, net: &Net, kit: NodeSpec, count: u64, name: &str) -> Result<Group> {
         let mut nodes = Vec::new();
         for id in 1..=count {
             nodes.push(Arc::new(Node::start(run, net, &kit, id, name).await?));
@@ -83,7 +83,7 @@ impl Group {
     }
 
     /// Starts further nodes that belong to no group.
-    pub async fn strangers(&self, run: &RunDir, net: &Net, count: u64, name: &str) -> Result<Group> {
+    pub async fn start_unjoined(&self, run: &RunDir, net: &Net, count: u64, name: &str) -> Result<Group> {
         Group::start(run, net, self.kit.clone(), count, &format!("{}-{name}", self.name)).await
     }
 
@@ -197,7 +197,7 @@ impl Group {
             "a failover plan that relies on the semi-sync replicas",
             READY_WITHIN,
             async || {
-                let (_, output) = self.verb(&plan).await.ok()?;
+                let (_, output) = self.run_json(&plan).await.ok()?;
                 (!output.contains("POSSIBLE_DATA_LOSS")).then_some(())
             },
         )
@@ -240,7 +240,7 @@ impl Group {
     }
 
     async fn events_with(&self, flags: &[&str]) -> Result<Vec<Value>> {
-        let words = [flags, &["--json", "events", "--from", "0", "--limit", EVENTS]].concat();
+        let words = [flags, &["--json", "events", "--from", "0", "--limit", EVENT_LIMIT]].concat();
         let (code, text) = self.run(&self.endpoints(), &words, 30).await?;
         if code != 0 {
             bail!("events: exit code {code}: {text}");
@@ -250,7 +250,7 @@ impl Group {
 
     /// Runs a subcommand and parses its JSON output.
     pub async fn json(&self, words: &[&str]) -> Result<Value> {
-        Self::answer(words, self.verb(words).await?)
+        Self::parse_output(words, self.run_json(words).await?)
     }
 
     /// Like `json`, but retries while there is no quorum. Nodes that share two cores with starting servers
@@ -258,16 +258,16 @@ impl Group {
     pub async fn change(&self, words: &[&str]) -> Result<Value> {
         let until = Instant::now() + ELECTED_WITHIN;
         loop {
-            match self.verb(words).await? {
+            match self.run_json(words).await? {
                 (NO_MAJORITY, _) if Instant::now() < until => {
                     tokio::time::sleep(Duration::from_millis(200)).await;
                 }
-                result => return Self::answer(words, result),
+                result => return Self::parse_output(words, result),
             }
         }
     }
 
-    fn answer(words: &[&str], (code, text): (i32, String)) -> Result<Value> {
+    fn parse_output(words: &[&str], (code, text): (i32, String)) -> Result<Value> {
         if code != 0 {
             bail!("quorate {}: exit code {code}: {}", words.join(" "), text.trim());
         }
@@ -275,7 +275,7 @@ impl Group {
     }
 
     /// Runs a subcommand with `--json` and returns its exit code and output.
-    pub async fn verb(&self, words: &[&str]) -> Result<(i32, String)> {
+    pub async fn run_json(&self, words: &[&str]) -> Result<(i32, String)> {
         let all: Vec<&str> = ["--json"].into_iter().chain(words.iter().copied()).collect();
         self.run(&self.endpoints(), &all, 90).await
     }
@@ -296,7 +296,7 @@ impl Group {
         // Use `timeout`, so that a hanging CLI cannot hang the harness.
         let mut command = std::process::Command::new("timeout");
         command.args(["-k", "1", &seconds.to_string()]).arg(&self.kit.product.program);
-        command.args(self.ways(endpoints)).args(words).stdin(std::process::Stdio::null());
+        command.args(self.connection_flags(endpoints)).args(words).stdin(std::process::Stdio::null());
         let output = tokio::task::spawn_blocking(move || command.output()).await?.context("run quorate")?;
         let code = output.status.code().unwrap_or(-1);
         let printed = if code == 0 { output.stdout } else { [output.stderr, output.stdout].concat() };
@@ -305,13 +305,13 @@ impl Group {
 
     /// Returns the program and the flags that connect it to these nodes.
     pub fn client(&self) -> (PathBuf, Vec<OsString>) {
-        (self.kit.product.program.clone(), self.ways(&self.endpoints()))
+        (self.kit.product.program.clone(), self.connection_flags(&self.endpoints()))
     }
 
-    fn ways(&self, endpoints: &[String]) -> Vec<OsString> {
+    fn connection_flags(&self, endpoints: &[String]) -> Vec<OsString> {
         let mut words: Vec<OsString> =
             endpoints.iter().flat_map(|endpoint| ["--endpoint".into(), endpoint.into()]).collect();
-        if let Some(Files { ca, cert, key }) = &self.identity {
+        if let Some(CertFiles { ca, cert, key }) = &self.identity {
             let files = [("--tls-ca", ca), ("--tls-cert", cert), ("--tls-key", key)];
             words.extend(files.into_iter().flat_map(|(name, file)| [name.into(), file.into()]));
         }

@@ -5,7 +5,7 @@ use std::fmt;
 
 /// Why the harness could not run a test.
 #[derive(Debug)]
-pub enum RigError {
+pub enum HarnessError {
     /// Something that the harness needs is broken: a server cannot be installed, or a fault did not take
     /// effect.
     Failed(String),
@@ -13,18 +13,18 @@ pub enum RigError {
     Skipped(String),
 }
 
-impl fmt::Display for RigError {
+impl fmt::Display for HarnessError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            RigError::Failed(why) => write!(f, "rig failure: {why}"),
-            RigError::Skipped(why) => write!(f, "skipped: {why}"),
+            HarnessError::Failed(why) => write!(f, "rig failure: {why}"),
+            HarnessError::Skipped(why) => write!(f, "skipped: {why}"),
         }
     }
 }
 
-impl std::error::Error for RigError {}
+impl std::error::Error for HarnessError {}
 
 /// Returns a harness failure as an `anyhow` error.
-pub fn rig_failure(why: impl Into<String>) -> anyhow::Error {
-    RigError::Failed(why.into()).into()
+pub fn harness_failure(why: impl Into<String>) -> anyhow::Error {
+    HarnessError::Failed(why.into()).into()
 }

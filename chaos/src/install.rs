@@ -9,7 +9,7 @@ pub mod bundle;
 pub mod fetch;
 pub mod lock;
 
-use crate::{flavor::Flavor, harness_error::rig_failure, paths, release::Release};
+use crate::{flavor::Flavor, harness_error::harness_failure, paths, release::Release};
 use anyhow::Result;
 use bundle::Bundle;
 use std::path::{Path, PathBuf};
@@ -36,7 +36,7 @@ pub fn ensure(flavor: Flavor) -> Result<Install> {
     if let Some(program) = std::env::var_os(flavor.variable()).filter(|p| !p.is_empty()) {
         let program = PathBuf::from(program);
         return on_host(flavor, &program).ok_or_else(|| {
-            rig_failure(format!(
+            harness_failure(format!(
                 "{} names {}, which does not run as {flavor}",
                 flavor.variable(),
                 program.display()
@@ -56,7 +56,7 @@ pub fn ensure(flavor: Flavor) -> Result<Install> {
             );
             Ok(found)
         }
-        None => Err(rig_failure(format!("{flavor} could not be installed: {error:#}"))),
+        None => Err(harness_failure(format!("{flavor} could not be installed: {error:#}"))),
     }
 }
 
@@ -71,15 +71,15 @@ pub fn program(bundle: &Bundle, name: &str) -> Result<PathBuf> {
         return Ok(found);
     }
     if !bundle.is_current() {
-        bundle
-            .install()
-            .map_err(|e| rig_failure(format!("{name} was not found and could not be installed: {e:#}")))?;
+        bundle.install().map_err(|e| {
+            harness_failure(format!("{name} was not found and could not be installed: {e:#}"))
+        })?;
     }
     let path = bundle.program(name);
     if path.exists() {
         Ok(path)
     } else {
-        Err(rig_failure(format!("{name}: not on PATH and not in {}", path.display())))
+        Err(harness_failure(format!("{name}: not on PATH and not in {}", path.display())))
     }
 }
 
@@ -93,7 +93,7 @@ pub fn on_path(name: &str) -> Option<PathBuf> {
 fn unpacked(flavor: Flavor, bundle: &Bundle) -> Result<Install> {
     let program = bundle.program(flavor.program());
     let release = release_of(flavor, &program)
-        .ok_or_else(|| rig_failure(format!("{} cannot be executed", program.display())))?;
+        .ok_or_else(|| harness_failure(format!("{} cannot be executed", program.display())))?;
     let usr = bundle.root().join("usr");
     Ok(install(flavor, release, program, usr))
 }
@@ -158,7 +158,9 @@ pub fn command(flavors: &[Flavor], write_lock: bool) -> Result<()> {
 pub fn later_mariadb() -> Result<()> {
     let bundle = Bundle::mariadb_11_8();
     if !bundle.is_current() {
-        bundle.install().map_err(|e| rig_failure(format!("MariaDB 11.8 could not be installed: {e:#}")))?;
+        bundle
+            .install()
+            .map_err(|e| harness_failure(format!("MariaDB 11.8 could not be installed: {e:#}")))?;
     }
     let found = unpacked(Flavor::Mariadb, &bundle)?;
     println!(

@@ -9,7 +9,7 @@ use crate::{
     client::Ack,
     gather,
     record::Outcome,
-    test_env::Stage,
+    test_env::TestEnv,
     wait,
 };
 use anyhow::Result;
@@ -25,16 +25,16 @@ pub struct Judgement {
 }
 
 /// Stops the clients and completes the record.
-pub async fn judge(stage: &mut Stage<'_>) -> Result<Judgement> {
+pub async fn judge(stage: &mut TestEnv<'_>) -> Result<Judgement> {
     let acks = stage.take_client()?.stop().await;
     if matches!(stage.record.outcome, Outcome::Failed | Outcome::RigFailed) {
         stage.primary = primary_after_failure(stage, &acks).await;
     }
     // Check this first, because collecting the evidence restarts a dead primary.
-    writers_left(stage).await;
+    check_single_writer(stage).await;
     let evidence = gather::evidence(stage, &acks).await?;
     fill(stage, &evidence);
-    group_view(stage, &evidence);
+    check_recoveries(stage, &evidence);
     let findings = check::all(&evidence);
     for finding in &findings {
         let record = &mut stage.record;
@@ -48,7 +48,7 @@ pub async fn judge(stage: &mut Stage<'_>) -> Result<Judgement> {
 
 /// Returns the server on which the acknowledged writes must be after a scenario gave up, perhaps in the middle of a recovery.
 /// That is the group's primary, or, if that one is dead, the server that acknowledged the last write.
-async fn primary_after_failure(stage: &Stage<'_>, acks: &[Ack]) -> usize {
+async fn primary_after_failure(stage: &TestEnv<'_>, acks: &[Ack]) -> usize {
     let clusters = stage.group.json(&["--stale", "clusters"]).await.unwrap_or_default();
     let recorded = stage.topology.servers.iter().find(|server| clusters[0]["primary"] == server.address());
     match recorded.filter(|server| server.is_running()) {
@@ -58,7 +58,7 @@ async fn primary_after_failure(stage: &Stage<'_>, acks: &[Ack]) -> usize {
 }
 
 /// Records a violation for each operation that does not end, so that a run which waited for one is not taken for a slow run.
-pub async fn report_open_operations(stage: &mut Stage<'_>) {
+pub async fn report_open_operations(stage: &mut TestEnv<'_>) {
     let mut open = Vec::new();
     let ended = wait::every(Duration::from_millis(200), "operations to end", GRACE, async || {
         let operations = stage.group.json(&["--stale", "operations"]).await.ok()?;
@@ -72,7 +72,7 @@ pub async fn report_open_operations(stage: &mut Stage<'_>) {
     stage.record.violations.extend(open.iter().map(|o| format!("operation {} did not finish: {o}", o["id"])));
 }
 
-fn fill(stage: &mut Stage<'_>, evidence: &Evidence) {
+fn fill(stage: &mut TestEnv<'_>, evidence: &Evidence) {
     stage.read_event_times(evidence.events.as_deref().unwrap_or_default());
     let record = &mut stage.record;
     record.acked_writes = evidence.acks.len();
@@ -88,7 +88,7 @@ fn round(ms: f64) -> f64 {
 }
 
 /// Compares the group's recorded recoveries with what happened in the run.
-fn group_view(stage: &mut Stage<'_>, evidence: &Evidence) {
+fn check_recoveries(stage: &mut TestEnv<'_>, evidence: &Evidence) {
     // The checks that need the recoveries report that they could not run.
     let Some(recoveries) = &evidence.recoveries else { return };
     let record = &mut stage.record;
@@ -116,7 +116,7 @@ fn group_view(stage: &mut Stage<'_>, evidence: &Evidence) {
 }
 
 /// Checks that at most one server accepts writes at the end.
-async fn writers_left(stage: &mut Stage<'_>) {
+async fn check_single_writer(stage: &mut TestEnv<'_>) {
     let mut writable = Vec::new();
     for server in stage.topology.servers.iter().filter(|server| server.is_running()) {
         let what = format!("{server} to report whether it is read-only");

@@ -13,12 +13,12 @@ mod play;
 mod table;
 
 use crate::{
-    cli::play::{PlayArgs, ready},
+    cli::play::{CommonRunArgs, ready},
     run_dir::RunDir,
     runner::{self, Plan},
     scenario::{STEPS, needs_semi_sync},
-    test_case::Act,
-    topology::Shape,
+    test_case::TestCase,
+    topology::TopologySpec,
 };
 use anyhow::{Result, ensure};
 use clap::Args;
@@ -28,7 +28,7 @@ use std::fmt;
 #[derive(Args)]
 pub struct KillMatrixArgs {
     #[command(flatten)]
-    play: PlayArgs,
+    play: CommonRunArgs,
     /// Run only cases whose name contains this, e.g. `intent`, `after`, `frozen others`, `publish:before
     /// killed back`
     #[arg(long)]
@@ -40,7 +40,7 @@ pub struct KillMatrixArgs {
 
 /// What happens to the executing leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum LeaderFault {
     /// SIGKILL.
     Killed,
     /// SIGSTOP, later SIGCONT.
@@ -63,18 +63,18 @@ pub enum After {
 pub struct Case {
     step: &'static str,
     before: bool,
-    fate: Fate,
+    fate: LeaderFault,
     after: After,
 }
 
 /// The columns, in the order of the table.
-const COLUMNS: [(Fate, After); 6] = [
-    (Fate::Killed, After::Back),
-    (Fate::Killed, After::Others),
-    (Fate::Killed, After::CutOff),
-    (Fate::Frozen, After::Back),
-    (Fate::Frozen, After::Others),
-    (Fate::Frozen, After::CutOff),
+const COLUMNS: [(LeaderFault, After); 6] = [
+    (LeaderFault::Killed, After::Back),
+    (LeaderFault::Killed, After::Others),
+    (LeaderFault::Killed, After::CutOff),
+    (LeaderFault::Frozen, After::Back),
+    (LeaderFault::Frozen, After::Others),
+    (LeaderFault::Frozen, After::CutOff),
 ];
 
 impl Case {
@@ -93,8 +93,8 @@ impl Case {
 
     fn column(&self) -> String {
         let fate = match self.fate {
-            Fate::Killed => "killed",
-            Fate::Frozen => "frozen",
+            LeaderFault::Killed => "killed",
+            LeaderFault::Frozen => "frozen",
         };
         let after = match self.after {
             After::Back => "back",
@@ -110,7 +110,7 @@ impl Case {
     }
 
     /// Returns the topology for this case.
-    pub fn shape(&self, asked: &Shape) -> Shape {
+    pub fn shape(&self, asked: &TopologySpec) -> TopologySpec {
         let mut shape = asked.clone();
         let needed = needs_semi_sync(&self.point()).then_some(1);
         shape.settings.semi_sync = shape.settings.semi_sync.or(needed);
@@ -135,19 +135,19 @@ pub fn command(args: &KillMatrixArgs) -> Result<u8> {
         cases.iter().for_each(|case| println!("{case}"));
         return Ok(0);
     }
-    let ask = args.play.ask();
+    let ask = args.play.options();
     let skip = ready(&ask, true, cases.iter().any(Case::needs_namespaces))?;
     let run_dir = RunDir::create(args.play.keep)?;
-    crate::cli::to_the_end(&run_dir, async {
+    crate::cli::run_interruptible(&run_dir, async {
         let mut records = Vec::new();
         let mut played = Vec::new();
         for flavor in &ask.flavors {
             for (number, case) in (1..).zip(&cases) {
-                let act = Act::Kill(*case);
-                let plan = Plan { ask: &ask, act, flavor: *flavor, number };
+                let act = TestCase::Kill(*case);
+                let plan = Plan { options: &ask, test_case: act, flavor: *flavor, number };
                 let record = match &skip {
                     Some(why) if case.needs_namespaces() => runner::skipped(&plan, &why.to_string()),
-                    _ => runner::one(&run_dir, &plan).await?,
+                    _ => runner::run_once(&run_dir, &plan).await?,
                 };
                 println!("{}", record.line());
                 records.push(record);
@@ -159,7 +159,7 @@ pub fn command(args: &KillMatrixArgs) -> Result<u8> {
             let of_flavor = played.iter().zip(&records).filter(|(_, record)| record.flavor == *flavor);
             println!("\nkill matrix, {flavor}\n{}", table::table(of_flavor));
         }
-        let pairs = played.iter().map(|case| Act::Kill(*case)).zip(&records);
+        let pairs = played.iter().map(|case| TestCase::Kill(*case)).zip(&records);
         Ok(runner::exit_code(pairs))
     })
 }
@@ -178,7 +178,7 @@ mod tests {
 
     #[test]
     fn only_semi_sync_has_ackers() {
-        let asked = Shape::default();
+        let asked = TopologySpec::default();
         let semi_sync = |case: &Case| case.shape(&asked).settings.semi_sync.is_some();
         assert!(Case::all().iter().all(|case| semi_sync(case) == case.step.starts_with("acker")));
     }

@@ -7,33 +7,33 @@ mod monitor;
 mod wire;
 
 use crate::{
-    evidence_level::Depth,
+    evidence_level::EvidenceLevel,
     flavor::Flavor,
     install,
     judge::judge,
     net::Net,
-    node::Kit,
     node::Node,
+    node::NodeSpec,
     process::Proc,
     product::Product,
     record::{Outcome, Record},
     run_dir::RunDir,
-    test_env::{Setup, Stage},
-    topology::Shape,
+    test_env::{Setup, TestEnv},
+    topology::TopologySpec,
     wait,
 };
 use anyhow::{Context, Result, anyhow};
-use attacks::{Attack, Elsewhere, Fates, MARK, Watchers};
-use monitor::{ANSWERED_WITHIN, Meanwhile, cpu_s};
+use attacks::{Attack, AttackRuntime, CallResults, MARK, Watchers};
+use monitor::{ANSWERED_WITHIN, Monitor, cpu_s};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use wire::Fate;
+use wire::CallResult;
 
 /// Maximum resident memory of the node under load, in MiB.
-const MEMORY_MOST_MIB: f64 = 512.0;
+const MAX_MEMORY_MIB: f64 = 512.0;
 /// Timeout for an event to reach every stream.
-const TOLD_WITHIN: Duration = Duration::from_secs(60);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Number of half-open connections on each port.
 const HALF_OPEN: usize = 400;
 /// Connections of clients that never read.
@@ -51,7 +51,7 @@ pub struct Load {
     /// Number of nodes.
     pub nodes: u64,
     /// The topology.
-    pub shape: Shape,
+    pub shape: TopologySpec,
     /// Number of event streams.
     pub watchers: usize,
     /// Duration of each attack.
@@ -64,7 +64,7 @@ pub struct Load {
 struct Target {
     node: Arc<Node>,
     process: Arc<Proc>,
-    meanwhile: Meanwhile,
+    meanwhile: Monitor,
     during: Duration,
     /// Processor time at the end of the last row.
     cpu: (Instant, (f64, f64)),
@@ -74,26 +74,26 @@ struct Target {
 impl Load {
     /// Runs all attacks and prints a table row for each. Returns exit code 0 if there was no violation.
     pub async fn play(&self, run_dir: &RunDir) -> Result<u8> {
-        many_files()?;
+        raise_file_limit()?;
         let (install, net) = (install::ensure(self.flavor)?, Net::loopback());
         let mut record = Record::begin("load", self.flavor, self.nodes, 1, 1);
         let setup = Setup {
             run_dir,
             install: &install,
             net: &net,
-            kit: Kit::plain(&self.product),
+            kit: NodeSpec::plain(&self.product),
             shape: self.shape.clone(),
             nodes: self.nodes,
             name: "load".into(),
             seed: 1,
             pause_dir: None,
-            depth: Depth::Light,
+            depth: EvidenceLevel::Light,
             act: None,
         };
-        let mut stage = Stage::set(setup, &mut record).await?;
+        let mut stage = TestEnv::start(setup, &mut record).await?;
         let node = stage.group.node(stage.group.leader().await?);
         let process = node.process().context("the leader is not running")?;
-        let meanwhile = Meanwhile::begin(&node.endpoint(), process.clone());
+        let meanwhile = Monitor::begin(&node.endpoint(), process.clone());
         let cpu = (Instant::now(), cpu_s(&process)?);
         let mut target =
             Target { node, process, meanwhile, during: self.during, cpu, violations: Vec::new() };
@@ -121,15 +121,15 @@ impl Load {
         Ok(u8::from(!target.violations.is_empty()))
     }
 
-    async fn attack(&self, stage: &mut Stage<'_>, target: &mut Target) -> Result<()> {
-        let elsewhere = Elsewhere::begin()?;
+    async fn attack(&self, stage: &mut TestEnv<'_>, target: &mut Target) -> Result<()> {
+        let elsewhere = AttackRuntime::begin()?;
         let at = elsewhere.handle();
         let (client, node) = (target.node.endpoint(), target.node.node_endpoint());
         target.row("none", &[]).await;
         let watchers = at.spawn(Watchers::open(client.clone(), self.watchers)).await?;
         let watchers = watchers.map_err(|fate| anyhow!("could not open a stream: {fate}"))?;
         target.row(&format!("{} streams", self.watchers), &[&watchers.fates]).await;
-        self.tell(stage, &watchers, "1").await?;
+        self.broadcast_event(stage, &watchers, "1").await?;
         target.row("one event to every stream", &[&watchers.fates]).await;
 
         let never = || vec![attacks::never_read(&at, &client, NEVER_READ)];
@@ -146,10 +146,10 @@ impl Load {
         let all: Vec<Attack> = [never(), oversized(), half(), floods()].into_iter().flatten().collect();
         self.fail_over(stage).await?;
         target.under("all at once, with a failover", all).await;
-        self.tell(stage, &watchers, "2").await?;
+        self.broadcast_event(stage, &watchers, "2").await?;
         target.row("one event to every stream, afterwards", &[&watchers.fates]).await;
         if !watchers.fates.all().is_empty() {
-            target.violations.push(format!("streams ended: {}", told(&[&watchers.fates])));
+            target.violations.push(format!("streams ended: {}", format_results(&[&watchers.fates])));
         }
         drop(watchers);
         target.row("none, afterwards", &[]).await;
@@ -157,15 +157,17 @@ impl Load {
     }
 
     /// Triggers an event and waits until every stream has received it.
-    async fn tell(&self, stage: &Stage<'_>, watchers: &Watchers, number: &str) -> Result<()> {
+    async fn broadcast_event(&self, stage: &TestEnv<'_>, watchers: &Watchers, number: &str) -> Result<()> {
         let mark = format!("{MARK}{number}");
         let begun = Instant::now();
         stage.group.json(&["recoveries-enabled", "on", "--why", &mark]).await?;
-        wait::until("every stream to receive an event", TOLD_WITHIN, async || {
-            (watchers.told(&mark) >= self.watchers).then_some(())
+        wait::until("every stream to receive an event", DELIVERY_TIMEOUT, async || {
+            (watchers.received_count(&mark) >= self.watchers).then_some(())
         })
         .await
-        .with_context(|| format!("{} of {} streams received it", watchers.told(&mark), self.watchers))?;
+        .with_context(|| {
+            format!("{} of {} streams received it", watchers.received_count(&mark), self.watchers)
+        })?;
         println!(
             "{} streams received the event within {:.0} ms",
             self.watchers,
@@ -174,7 +176,7 @@ impl Load {
         Ok(())
     }
 
-    async fn fail_over(&self, stage: &mut Stage<'_>) -> Result<()> {
+    async fn fail_over(&self, stage: &mut TestEnv<'_>) -> Result<()> {
         let primary = stage.primary();
         let since = stage.mark_fault();
         primary.kill().await?;
@@ -200,12 +202,12 @@ impl Load {
 impl Target {
     /// Measures while the attacks run, prints a row, and stops them.
     async fn under(&mut self, name: &str, attacks: Vec<Attack>) {
-        let fates: Vec<&Fates> = attacks.iter().map(|attack| &attack.fates).collect();
+        let fates: Vec<&CallResults> = attacks.iter().map(|attack| &attack.fates).collect();
         self.row(name, &fates).await;
-        self.judge_fates(name, &fates);
+        self.check_call_results(name, &fates);
     }
 
-    async fn row(&mut self, name: &str, fates: &[&Fates]) {
+    async fn row(&mut self, name: &str, fates: &[&CallResults]) {
         tokio::time::sleep(self.during).await;
         let seen = self.meanwhile.take();
         let mib = seen.memory_kib / 1024.0;
@@ -221,7 +223,7 @@ impl Target {
             seen.quantile(1.0),
             percent(cpu.0, before.0),
             percent(cpu.1, before.1),
-            told(fates),
+            format_results(fates),
         );
         if seen.took.is_empty() && seen.lost.is_empty() {
             self.violations.push(format!("{name}: the normal client received no response at all"));
@@ -231,10 +233,9 @@ impl Target {
                 "{name}: the normal client received no response within {ANSWERED_WITHIN:?}: {lost}"
             ));
         }
-        if mib > MEMORY_MOST_MIB {
-            self.violations.push(format!(
-                "{name}: the node used {mib:.0} MiB of memory; the limit is {MEMORY_MOST_MIB}"
-            ));
+        if mib > MAX_MEMORY_MIB {
+            self.violations
+                .push(format!("{name}: the node used {mib:.0} MiB of memory; the limit is {MAX_MEMORY_MIB}"));
         }
         if self.process.ended() {
             self.violations.push(format!("{name}: the node has exited"));
@@ -242,9 +243,15 @@ impl Target {
     }
 
     /// Checks that every call succeeded or was rejected in one of the expected ways.
-    fn judge_fates(&mut self, name: &str, fates: &[&Fates]) {
+    fn check_call_results(&mut self, name: &str, fates: &[&CallResults]) {
         for (fate, count) in fates.iter().flat_map(|fates| fates.all()) {
-            let named = [Fate::OK, Fate::OVERLOADED, Fate::TOO_LONG, Fate::Closed, Fate::Reset];
+            let named = [
+                CallResult::OK,
+                CallResult::OVERLOADED,
+                CallResult::TOO_LONG,
+                CallResult::Closed,
+                CallResult::Reset,
+            ];
             if !named.contains(&fate) {
                 self.violations.push(format!("{name}: {count} calls had the unexpected result {fate}"));
             }
@@ -252,13 +259,13 @@ impl Target {
     }
 }
 
-fn told(fates: &[&Fates]) -> String {
+fn format_results(fates: &[&CallResults]) -> String {
     let all = fates.iter().flat_map(|fates| fates.all());
     all.map(|(fate, count)| format!("{fate} {count}")).collect::<Vec<_>>().join(", ")
 }
 
 /// Raises the limit on open files, because each connection needs a descriptor.
-fn many_files() -> Result<()> {
+fn raise_file_limit() -> Result<()> {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })?;
     Ok(())

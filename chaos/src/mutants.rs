@@ -13,9 +13,9 @@ use clap::Args;
 
 use self::{
     detectors::{By, WAYS, Way},
-    programs::{Hunted, Planted, Programs},
+    programs::{Mutant, Programs, SimResult},
 };
-use crate::{harness_error::rig_failure, install};
+use crate::{harness_error::harness_failure, install};
 
 /// Arguments of `cargo chaos mutants`.
 #[derive(Args)]
@@ -47,15 +47,15 @@ pub struct Catch {
 }
 
 /// A mutant and its results.
-struct Tried {
-    planted: Planted,
+struct MutantResult {
+    planted: Mutant,
     /// For each detector, the detection or why there was none.
     ends: Vec<Result<Catch, String>>,
     /// The simulation's checks that failed, each with the number of seeds needed.
     checks: BTreeMap<String, u64>,
 }
 
-impl Tried {
+impl MutantResult {
     fn caught(&self) -> bool {
         !self.ends.is_empty() && self.ends.iter().all(Result::is_ok)
     }
@@ -69,15 +69,15 @@ pub fn run(args: &MutantsArgs) -> Result<u8> {
     let planted = programs.planted()?;
     for name in &args.only {
         if !planted.contains_key(name) {
-            return Err(rig_failure(programs.refusal_of(name)?));
+            return Err(harness_failure(programs.refusal_of(name)?));
         }
     }
-    agree(&planted)?;
+    check_lists_match(&planted)?;
     let began = Instant::now();
     for flavor in ways.iter().flat_map(|way| way.by).flat_map(|by| by.servers()) {
         install::ensure(*flavor)?;
     }
-    if !green(&programs, &ways, args)? {
+    if !baseline_passes(&programs, &ways, args)? {
         println!("mutants: the checks fail even without a mutant");
         return Ok(1);
     }
@@ -102,14 +102,14 @@ pub fn run(args: &MutantsArgs) -> Result<u8> {
 }
 
 /// Verifies that the mutants in the build and those in [`WAYS`] are the same.
-fn agree(planted: &BTreeMap<String, Planted>) -> Result<()> {
+fn check_lists_match(planted: &BTreeMap<String, Mutant>) -> Result<()> {
     let known = |name: &str| WAYS.iter().any(|way| way.mistake == name);
     let nameless: Vec<&str> = planted.keys().map(String::as_str).filter(|name| !known(name)).collect();
     let gone: Vec<&str> =
         WAYS.iter().map(|way| way.mistake).filter(|name| !planted.contains_key(*name)).collect();
     match nameless.is_empty() && gone.is_empty() {
         true => Ok(()),
-        false => Err(rig_failure(format!(
+        false => Err(harness_failure(format!(
             "the mutant lists in chaos/src/mutants and src/mutant.rs differ: no detector for \
              {nameless:?}, no such mutant {gone:?}"
         ))),
@@ -117,7 +117,7 @@ fn agree(planted: &BTreeMap<String, Planted>) -> Result<()> {
 }
 
 /// Returns whether every detector passes on the same build when no mutant is enabled.
-fn green(programs: &Programs, ways: &[&Way], args: &MutantsArgs) -> Result<bool> {
+fn baseline_passes(programs: &Programs, ways: &[&Way], args: &MutantsArgs) -> Result<bool> {
     let mut all: Vec<&By> = ways.iter().flat_map(|way| way.by).collect();
     all.sort();
     all.dedup();
@@ -140,8 +140,8 @@ fn green(programs: &Programs, ways: &[&Way], args: &MutantsArgs) -> Result<bool>
     Ok(green)
 }
 
-fn attempt(programs: &Programs, way: &Way, planted: &Planted, args: &MutantsArgs) -> Result<Tried> {
-    let mut tried = Tried { planted: planted.clone(), ends: Vec::new(), checks: BTreeMap::new() };
+fn attempt(programs: &Programs, way: &Way, planted: &Mutant, args: &MutantsArgs) -> Result<MutantResult> {
+    let mut tried = MutantResult { planted: planted.clone(), ends: Vec::new(), checks: BTreeMap::new() };
     for by in way.by {
         let end = match by {
             By::Sim => {
@@ -160,7 +160,7 @@ fn attempt(programs: &Programs, way: &Way, planted: &Planted, args: &MutantsArgs
 }
 
 /// Returns the checks that failed in the earliest failing seed.
-fn first(hunted: &Hunted) -> Result<Catch, String> {
+fn first(hunted: &SimResult) -> Result<Catch, String> {
     let Some(least) = hunted.broken.iter().min_by_key(|one| one.seeds) else {
         return Err(format!("no check failed in {} seeds", hunted.seeds));
     };

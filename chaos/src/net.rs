@@ -8,9 +8,9 @@ pub mod firewall;
 pub mod reexec;
 
 use crate::{
-    harness_error::rig_failure,
+    harness_error::harness_failure,
     install,
-    process::{self, Proc, Start},
+    process::{self, Proc, ProcessSpec},
     run_dir::RunDir,
     wait,
 };
@@ -24,7 +24,7 @@ use std::time::Duration;
 
 /// A simulated host: an IP address, and its network namespace if it has one.
 #[derive(Clone)]
-pub struct Place {
+pub struct NetHost {
     /// Servers and nodes listen here.
     pub ip: IpAddr,
     /// A process that holds the namespace open.
@@ -32,11 +32,11 @@ pub struct Place {
     _holder: Option<Arc<Proc>>,
 }
 
-impl Place {
+impl NetHost {
     /// Simulates replacing the network card: the IP address stays and the MAC address changes. A server
     /// notices at its next start.
     pub fn change_card(&self) -> Result<()> {
-        let holder = self.namespace.ok_or_else(|| rig_failure("a network card needs namespaces"))?;
+        let holder = self.namespace.ok_or_else(|| harness_failure("a network card needs namespaces"))?;
         let inside = format!("--net=/proc/{holder}/ns/net");
         let ip = install::tool("ip")?.display().to_string();
         let [a, b, c, d]: [u8; 4] = rand::random();
@@ -85,12 +85,12 @@ impl Net {
     }
 
     /// Allocates a host for one process.
-    pub async fn place(&self, run: &RunDir) -> Result<Place> {
+    pub async fn place(&self, run: &RunDir) -> Result<NetHost> {
         if !self.namespaces {
-            return Ok(Place { ip: IpAddr::V4(Ipv4Addr::LOCALHOST), namespace: None, _holder: None });
+            return Ok(NetHost { ip: IpAddr::V4(Ipv4Addr::LOCALHOST), namespace: None, _holder: None });
         }
         let host = self.next_host.fetch_add(1, Ordering::Relaxed);
-        let start = Start {
+        let start = ProcessSpec {
             name: format!("namespace {host}"),
             program: PathBuf::from("unshare"),
             args: ["--net", "sleep", "infinity"].map(Into::into).to_vec(),
@@ -126,7 +126,7 @@ impl Net {
             process::run("nsenter", &all)?;
         }
         let address = IpAddr::V4(Ipv4Addr::new(10, 77, 0, host));
-        Ok(Place { ip: address, namespace: Some(pid), _holder: Some(Arc::new(holder)) })
+        Ok(NetHost { ip: address, namespace: Some(pid), _holder: Some(Arc::new(holder)) })
     }
 
     /// Returns a free port. With namespaces every process has its own address, so that is `preferred`.
@@ -140,6 +140,6 @@ impl Net {
                 return Ok(port);
             }
         }
-        Err(rig_failure("no free port on 127.0.0.1"))
+        Err(harness_failure("no free port on 127.0.0.1"))
     }
 }

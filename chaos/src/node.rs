@@ -2,9 +2,9 @@
 
 use crate::{
     certificates,
-    net::{Net, Place},
-    preload::{self, Dials},
-    process::{Proc, Start},
+    net::{Net, NetHost},
+    preload::{self, FaultControls},
+    process::{Proc, ProcessSpec},
     product::Product,
     run_dir::RunDir,
     sql::{QUORATE, REPL},
@@ -18,7 +18,7 @@ use std::time::Duration;
 
 /// The binary and settings shared by all nodes of a group.
 #[derive(Clone)]
-pub struct Kit {
+pub struct NodeSpec {
     /// The binary.
     pub product: Product,
     /// The binary of an earlier release, with which the nodes start if it is set.
@@ -33,10 +33,10 @@ pub struct Kit {
     pub env: Vec<(String, String)>,
 }
 
-impl Kit {
+impl NodeSpec {
     /// Returns settings without TLS, HTTP or extra environment.
-    pub fn plain(product: &Product) -> Kit {
-        Kit {
+    pub fn plain(product: &Product) -> NodeSpec {
+        NodeSpec {
             product: product.clone(),
             previous: None,
             tls: false,
@@ -54,23 +54,23 @@ const GROUP: &str = "chaos";
 pub struct Node {
     pub id: u64,
     /// IP address and network namespace.
-    pub place: Place,
+    pub place: NetHost,
     node_port: u16,
     client_port: u16,
     http_port: u16,
     dir: PathBuf,
-    kit: Kit,
+    kit: NodeSpec,
     /// Whether the node runs the earlier release.
-    of_old: AtomicBool,
+    runs_previous: AtomicBool,
     /// Controls for the node's clocks and syncs, if the scenario uses them.
-    dials: Option<Dials>,
+    dials: Option<FaultControls>,
     process: Mutex<Option<Arc<Proc>>>,
-    outside: AtomicBool,
+    has_left: AtomicBool,
 }
 
 impl Node {
     /// Writes the node's configuration file and starts it.
-    pub async fn start(run: &RunDir, net: &Net, kit: &Kit, id: u64, name: &str) -> Result<Node> {
+    pub async fn start(run: &RunDir, net: &Net, kit: &NodeSpec, id: u64, name: &str) -> Result<Node> {
         let place = net.place(run).await?;
         let (node_port, client_port, http_port) = (net.port(7101)?, net.port(7201)?, net.port(7301)?);
         let dir = run.path().join(format!("{name}-node{id}"));
@@ -80,7 +80,7 @@ impl Node {
         }
         let mut kit = kit.clone();
         let own = kit.env.iter().any(|(name, _)| name == preload::PRELOAD);
-        let dials = own.then(|| Dials::create(&dir.join("dials"))).transpose()?;
+        let dials = own.then(|| FaultControls::create(&dir.join("dials"))).transpose()?;
         if own {
             kit.env.push((preload::FILE.to_string(), dir.join("dials").display().to_string()));
         }
@@ -91,11 +91,11 @@ impl Node {
             client_port,
             http_port,
             dir,
-            of_old: AtomicBool::new(kit.previous.is_some()),
+            runs_previous: AtomicBool::new(kit.previous.is_some()),
             kit,
             dials,
             process: Mutex::new(None),
-            outside: AtomicBool::new(false),
+            has_left: AtomicBool::new(false),
         };
         std::fs::write(node.config_file(), node.config()?)?;
         node.launch(run)?;
@@ -111,7 +111,7 @@ impl Node {
     pub fn launch_with(&self, run: &RunDir, flags: &[&str]) -> Result<()> {
         let mut args = vec!["serve".into(), "--config".into(), self.config_file().into()];
         args.extend(flags.iter().map(std::ffi::OsString::from));
-        let start = Start {
+        let start = ProcessSpec {
             name: format!("node {}", self.id),
             program: self.program().clone(),
             args,
@@ -119,13 +119,13 @@ impl Node {
             log: self.log(),
             namespace: self.place.namespace,
         };
-        *self.slot() = Some(Arc::new(Proc::start(run, start)?));
+        *self.process_guard() = Some(Arc::new(Proc::start(run, start)?));
         Ok(())
     }
 
     fn program(&self) -> &PathBuf {
         match &self.kit.previous {
-            Some(old) if self.of_old.load(Ordering::Relaxed) => old,
+            Some(old) if self.runs_previous.load(Ordering::Relaxed) => old,
             _ => &self.kit.product.program,
         }
     }
@@ -135,7 +135,7 @@ impl Node {
     pub async fn change_release(&self, run: &RunDir, to_old: bool) -> Result<()> {
         self.signal(Signal::TERM)?;
         self.process().context("no process")?.wait_end(Duration::from_secs(30)).await?;
-        self.of_old.store(to_old, Ordering::Relaxed);
+        self.runs_previous.store(to_old, Ordering::Relaxed);
         self.launch(run)
     }
 
@@ -202,7 +202,7 @@ impl Node {
     }
 
     /// Returns the controls for the node's clocks and syncs.
-    pub fn dials(&self) -> Result<&Dials> {
+    pub fn fault_controls(&self) -> Result<&FaultControls> {
         self.dials
             .as_ref()
             .with_context(|| format!("node {} was started without the preload library", self.id))
@@ -210,7 +210,7 @@ impl Node {
 
     /// Returns the most recently started process.
     pub fn process(&self) -> Option<Arc<Proc>> {
-        self.slot().clone()
+        self.process_guard().clone()
     }
 
     /// Returns whether the process exists.
@@ -233,12 +233,12 @@ impl Node {
     /// Returns whether the node is a running member of the group. Wiped and frozen nodes are not.
     pub fn is_member(&self) -> bool {
         let runs = |process: Arc<Proc>| !process.ended() && process.state() != Some('T');
-        self.process().is_some_and(runs) && !self.outside.load(Ordering::Relaxed)
+        self.process().is_some_and(runs) && !self.has_left.load(Ordering::Relaxed)
     }
 
     /// Marks the node as no longer a member, so that the harness stops querying it.
     pub fn leave(&self) {
-        self.outside.store(true, Ordering::Relaxed);
+        self.has_left.store(true, Ordering::Relaxed);
     }
 
     /// Deletes the data directory, as a lost disk would. The harness stops querying the node.
@@ -247,7 +247,7 @@ impl Node {
         std::fs::remove_dir_all(self.data_dir()).context("wipe the data directory")
     }
 
-    fn slot(&self) -> std::sync::MutexGuard<'_, Option<Arc<Proc>>> {
+    fn process_guard(&self) -> std::sync::MutexGuard<'_, Option<Arc<Proc>>> {
         self.process.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

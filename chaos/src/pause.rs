@@ -1,6 +1,6 @@
 //! Pauses the leader at a named point of a recovery (see Quorate's `pause_point` module).
 
-use crate::{harness_error::rig_failure, node::Node, test_env::Stage, wait};
+use crate::{harness_error::harness_failure, node::Node, test_env::TestEnv, wait};
 use anyhow::{Context, Result};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ const POINT_WITHIN: Duration = Duration::from_secs(30);
 
 /// Waits until the leader pauses at `point` and returns it. If it never does, the fault was not injected,
 /// which is a harness failure.
-pub async fn held(stage: &mut Stage<'_>, point: &str) -> Result<Arc<Node>> {
+pub async fn wait_for_pause(stage: &mut TestEnv<'_>, point: &str) -> Result<Arc<Node>> {
     let dir = stage.pause_dir.clone().context("no pause directory")?;
     let what = format!("a node to pause at {point}");
     let held = wait::until(&what, POINT_WITHIN, async || {
@@ -19,19 +19,19 @@ pub async fn held(stage: &mut Stage<'_>, point: &str) -> Result<Arc<Node>> {
     });
     match held.await {
         Ok(node) => {
-            stage.say(format!("node {} is paused at {point}", node.id));
+            stage.log_action(format!("node {} is paused at {point}", node.id));
             Ok(node)
         }
         Err(_) => {
             // Release the pause point, so that no node waits there forever.
-            go_on(stage)?;
-            Err(rig_failure(format!("timed out waiting for {what}; the fault was not injected")))
+            release_pause(stage)?;
+            Err(harness_failure(format!("timed out waiting for {what}; the fault was not injected")))
         }
     }
 }
 
 /// Releases the pause point for all nodes.
-pub fn go_on(stage: &Stage<'_>) -> Result<()> {
+pub fn release_pause(stage: &TestEnv<'_>) -> Result<()> {
     let dir = stage.pause_dir.as_ref().context("no pause directory")?;
     std::fs::write(dir.join("continue"), "").map_err(Into::into)
 }

@@ -1,7 +1,7 @@
 //! Controls one node's clocks and syncs through a file that the preloaded library (chaos/preload) reads.
 //! Stopping a process and holding its monotonic clock back by the same time simulates a suspended machine.
 
-use crate::{harness_error::rig_failure, paths};
+use crate::{harness_error::harness_failure, paths};
 use anyhow::{Context, Result};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -29,7 +29,7 @@ pub fn make() -> Result<()> {
     command.args(["build", "--quiet", "--package", "chaos-preload"]).current_dir(paths::root());
     let status = command.status()?;
     if !status.success() {
-        return Err(rig_failure(format!("the preload library does not build ({status})")));
+        return Err(harness_failure(format!("the preload library does not build ({status})")));
     }
     let library = library();
     std::fs::create_dir_all(library.parent().expect("the library's path has a parent directory"))?;
@@ -44,15 +44,15 @@ pub fn library() -> PathBuf {
 }
 
 /// The control file of one node. Initially it changes nothing.
-pub struct Dials(File);
+pub struct FaultControls(File);
 
-impl Dials {
+impl FaultControls {
     /// Creates the file, which must exist before the node starts.
-    pub fn create(path: &Path) -> Result<Dials> {
+    pub fn create(path: &Path) -> Result<FaultControls> {
         let file = File::options().read(true).write(true).create(true).truncate(true).open(path);
         let file = file.with_context(|| path.display().to_string())?;
         file.write_all_at(&[0; BYTES], 0)?;
-        Ok(Dials(file))
+        Ok(FaultControls(file))
     }
 
     /// Sets the offset of the wall clock in seconds.
@@ -76,7 +76,7 @@ impl Dials {
     }
 
     /// Returns how many syncs were delayed or failed.
-    pub fn syncs_met(&self) -> Result<i64> {
+    pub fn affected_syncs(&self) -> Result<i64> {
         self.read(SYNCS_MET)
     }
 

@@ -15,7 +15,7 @@ use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 /// The description of a process to start.
-pub struct Start {
+pub struct ProcessSpec {
     /// Name used in messages.
     pub name: String,
     pub program: PathBuf,
@@ -37,7 +37,7 @@ pub struct Proc {
 
 impl Proc {
     /// Starts a process in its own process group. It is killed when the harness exits.
-    pub fn start(run: &RunDir, start: Start) -> Result<Proc> {
+    pub fn start(run: &RunDir, start: ProcessSpec) -> Result<Proc> {
         let log = File::options()
             .create(true)
             .append(true)

@@ -1,20 +1,20 @@
 //! The `quorate` binary under test. It is built before use, and every record names its commit.
 
-use crate::{harness_error::rig_failure, paths, process};
+use crate::{harness_error::harness_failure, paths, process};
 use anyhow::Result;
 use std::path::PathBuf;
 use std::process::Command;
 
 /// Environment variable that names a binary to test instead of building one, such as an older release. A file
 /// next to it with the extension `commit` gives its commit.
-const GIVEN: &str = "QUORATE_CHAOS_BINARY";
+const BINARY_VARIABLE: &str = "QUORATE_CHAOS_BINARY";
 
 /// Environment variable that names the binary of an earlier release, for upgrade scenarios.
-const PREVIOUS: &str = "QUORATE_CHAOS_PREVIOUS";
+const PREVIOUS_VARIABLE: &str = "QUORATE_CHAOS_PREVIOUS";
 
 /// Returns the binary of the earlier release, if one was given.
 pub fn previous() -> Option<PathBuf> {
-    std::env::var_os(PREVIOUS).map(PathBuf::from)
+    std::env::var_os(PREVIOUS_VARIABLE).map(PathBuf::from)
 }
 
 /// A built binary.
@@ -37,7 +37,7 @@ pub struct Build {
 impl Build {
     /// Builds the binary and copies it aside, so that a later build does not replace it while it runs.
     pub fn make(self) -> Result<Product> {
-        if std::env::var_os(GIVEN).is_some() {
+        if std::env::var_os(BINARY_VARIABLE).is_some() {
             return self.found();
         }
         let profile = if self.release { "release" } else { "debug" };
@@ -49,7 +49,7 @@ impl Build {
         }
         let status = command.status()?;
         if !status.success() {
-            return Err(rig_failure(format!("quorate does not build ({status})")));
+            return Err(harness_failure(format!("quorate does not build ({status})")));
         }
         let program = self.program();
         std::fs::create_dir_all(paths::runs().join("bin"))?;
@@ -64,7 +64,7 @@ impl Build {
 
     /// Returns the binary that `make` built, without building: cargo has no network inside a namespace.
     pub fn found(self) -> Result<Product> {
-        if let Some(given) = std::env::var_os(GIVEN) {
+        if let Some(given) = std::env::var_os(BINARY_VARIABLE) {
             let program = PathBuf::from(given);
             let commit = std::fs::read_to_string(program.with_extension("commit"));
             return Ok(Product {
@@ -75,7 +75,7 @@ impl Build {
         }
         let program = self.program();
         if !program.exists() {
-            return Err(rig_failure(format!("{} was not built", program.display())));
+            return Err(harness_failure(format!("{} was not built", program.display())));
         }
         let profile = if self.release { "release" } else { "debug" };
         let commit = std::fs::read_to_string(program.with_extension("commit"));

@@ -2,9 +2,9 @@
 
 use crate::{
     net::Net,
-    process::{Proc, Start},
+    process::{Proc, ProcessSpec},
     sql::Db,
-    test_env::{Stage, millis},
+    test_env::{TestEnv, millis},
     wait,
 };
 use anyhow::{Context, Result};
@@ -14,13 +14,13 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
 /// Interval between two writes of one session.
-const EVERY: Duration = Duration::from_millis(5);
+const WRITE_INTERVAL: Duration = Duration::from_millis(5);
 /// Sessions of the application.
 const SESSIONS: usize = 4;
 /// Query timeout through the proxy. It is longer than the proxy holds a connection while there is no primary.
-const PATIENCE: Duration = Duration::from_secs(20);
+const PROXY_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long an application without a proxy waits for one server.
-const TRY_FOR: Duration = Duration::from_secs(1);
+const DIRECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A proxy that routes to the primary of the test cluster.
 pub struct Proxy {
@@ -31,14 +31,15 @@ pub struct Proxy {
 
 impl Proxy {
     /// Starts the proxy as an operator would, without waiting for it to listen.
-    pub fn start(stage: &Stage<'_>) -> Result<Proxy> {
+    pub fn start(stage: &TestEnv<'_>) -> Result<Proxy> {
         // The proxy runs in the harness's own network namespace, wherever the servers run.
         let port = Net::loopback().port(0)?;
         let (program, mut args) = stage.group.client();
         let listen = format!("127.0.0.1:{port}={}", stage.topology.server(1).address());
         args.extend(["proxy", "--listen", &listen].map(Into::into));
         let log = stage.group.nodes[0].log().with_file_name("proxy.log");
-        let start = Start { name: "proxy".into(), program, args, env: Vec::new(), log, namespace: None };
+        let start =
+            ProcessSpec { name: "proxy".into(), program, args, env: Vec::new(), log, namespace: None };
         Ok(Proxy { process: Proc::start(stage.run_dir, start)?, port })
     }
 
@@ -53,14 +54,14 @@ impl Proxy {
     }
 
     /// Returns an application connection through the proxy.
-    pub fn app(&self, stage: &Stage<'_>) -> Db {
-        stage.topology.server(1).app_by_way_of(self.port, PATIENCE)
+    pub fn app(&self, stage: &TestEnv<'_>) -> Db {
+        stage.topology.server(1).app_via_port(self.port, PROXY_TIMEOUT)
     }
 }
 
 /// One write that was acknowledged.
 #[derive(Clone, Copy, Debug)]
-pub struct Led {
+pub struct AppWrite {
     /// `server_id` of the server that accepted the write.
     pub server: u32,
     /// When the acknowledgement came.
@@ -76,7 +77,7 @@ pub struct App {
 #[derive(Default)]
 struct Shared {
     next_id: AtomicU64,
-    acks: Mutex<Vec<Led>>,
+    acks: Mutex<Vec<AppWrite>>,
     errors: Mutex<Vec<(Instant, String)>>,
     stop: AtomicBool,
 }
@@ -87,16 +88,17 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl App {
     /// Begins to write through the proxy.
-    pub async fn start(stage: &Stage<'_>, proxy: &Proxy) -> Result<App> {
+    pub async fn start(stage: &TestEnv<'_>, proxy: &Proxy) -> Result<App> {
         Self::over(stage, || vec![proxy.app(stage)]).await
     }
 
     /// Begins to write without a proxy. After each error a session tries the next server.
-    pub async fn trying_each(stage: &Stage<'_>) -> Result<App> {
-        Self::over(stage, || stage.topology.servers.iter().map(|server| server.app(TRY_FOR)).collect()).await
+    pub async fn trying_each(stage: &TestEnv<'_>) -> Result<App> {
+        Self::over(stage, || stage.topology.servers.iter().map(|server| server.app(DIRECT_TIMEOUT)).collect())
+            .await
     }
 
-    async fn over(stage: &Stage<'_>, connections: impl Fn() -> Vec<Db>) -> Result<App> {
+    async fn over(stage: &TestEnv<'_>, connections: impl Fn() -> Vec<Db>) -> Result<App> {
         let mut root = stage.primary().root(Duration::from_secs(5));
         root.exec("CREATE TABLE app.led (id BIGINT PRIMARY KEY, server BIGINT NOT NULL)").await?;
         let shared = Arc::new(Shared::default());
@@ -124,7 +126,7 @@ impl App {
     }
 
     /// Returns all acknowledgements so far, in order.
-    pub fn acks(&self) -> Vec<Led> {
+    pub fn acks(&self) -> Vec<AppWrite> {
         lock(&self.shared.acks).clone()
     }
 
@@ -134,7 +136,7 @@ impl App {
     }
 
     /// Describes the errors and the longest write outage after `since`.
-    pub fn story(&self, since: Instant) -> String {
+    pub fn summary(&self, since: Instant) -> String {
         let errors = self.errors().into_iter().filter(|(at, _)| *at >= since).count();
         let times: Vec<Instant> = self.acks().iter().map(|ack| ack.at).collect();
         let from = times.iter().rposition(|at| *at <= since).unwrap_or(0);
@@ -150,15 +152,15 @@ impl Drop for App {
 }
 
 async fn write(shared: Arc<Shared>, mut connections: Vec<Db>) {
-    let mut ticks = tokio::time::interval(EVERY);
+    let mut ticks = tokio::time::interval(WRITE_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut server = None;
     while !shared.stop.load(Ordering::Relaxed) {
         ticks.tick().await;
-        match one(&shared, &mut connections[0], server).await {
+        match write_row(&shared, &mut connections[0], server).await {
             Ok(by) => {
                 server = Some(by);
-                lock(&shared.acks).push(Led { server: by, at: Instant::now() });
+                lock(&shared.acks).push(AppWrite { server: by, at: Instant::now() });
             }
             Err(error) => {
                 server = None;
@@ -171,7 +173,7 @@ async fn write(shared: Arc<Shared>, mut connections: Vec<Db>) {
 
 /// Inserts one row and returns the `server_id` of the server that accepted it. The id is queried once per
 /// connection.
-async fn one(shared: &Shared, db: &mut Db, server: Option<u32>) -> Result<u32> {
+async fn write_row(shared: &Shared, db: &mut Db, server: Option<u32>) -> Result<u32> {
     let server = match server {
         Some(server) => server,
         None => db.value("SELECT @@server_id").await?.context("no id")?.parse()?,

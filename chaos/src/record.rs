@@ -1,6 +1,6 @@
 //! The record of a run: one JSON object with stable keys.
 
-use crate::{evidence_level::Depth, flavor::Flavor};
+use crate::{evidence_level::EvidenceLevel, flavor::Flavor};
 use serde::Serialize;
 
 /// How a run ended.
@@ -79,7 +79,7 @@ pub struct Record {
     /// Cargo profile of the binary.
     pub profile: String,
     /// How much evidence was collected.
-    pub evidence: Depth,
+    pub evidence: EvidenceLevel,
     /// Whether the nodes had TLS on both ports.
     pub tls: bool,
     /// Checks that could not run, and why. Any entry fails the run.
@@ -122,7 +122,7 @@ impl Record {
             server_options: Vec::new(),
             commit: String::new(),
             profile: String::new(),
-            evidence: Depth::Full,
+            evidence: EvidenceLevel::Full,
             tls: false,
             unchecked: Vec::new(),
             notes: Vec::new(),

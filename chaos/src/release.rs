@@ -18,11 +18,11 @@ impl std::fmt::Display for Release {
 }
 
 /// Pairs of newest and older spelling. Where one spelling contains another, the longer comes first.
-type Words = &'static [(&'static str, &'static str)];
+type Replacements = &'static [(&'static str, &'static str)];
 
 /// MySQL 8.0 is configured like an installation upgraded from 5.7: semi-sync plugins under their old names,
 /// and accounts with `mysql_native_password`.
-const BEFORE_8_4: Words = &[
+const BEFORE_8_4: Replacements = &[
     ("RESET BINARY LOGS AND GTIDS", "RESET MASTER"),
     ("SHOW BINARY LOG STATUS", "SHOW MASTER STATUS"),
     (" IDENTIFIED BY ", " IDENTIFIED WITH mysql_native_password BY "),
@@ -37,8 +37,8 @@ const BEFORE_8_4: Words = &[
     ("semi-sync-source", "semi-sync-master"),
     ("semi-sync-replica", "semi-sync-slave"),
 ];
-const BEFORE_8_0_30: Words = &[("--innodb-redo-log-capacity=", "--innodb-log-file-size=")];
-const BEFORE_8_0_26: Words = &[
+const BEFORE_8_0_30: Replacements = &[("--innodb-redo-log-capacity=", "--innodb-log-file-size=")];
+const BEFORE_8_0_26: Replacements = &[
     ("--log-replica-updates", "--log-slave-updates"),
     ("--replica-net-timeout", "--slave-net-timeout"),
     ("--skip-replica-start", "--skip-slave-start"),

@@ -8,7 +8,7 @@ mod html;
 mod page;
 mod timeline;
 
-use crate::{harness_error::rig_failure, trace};
+use crate::{harness_error::harness_failure, trace};
 use anyhow::{Context, Result};
 use clap::Args;
 use serde_json::{Value, json};
@@ -28,7 +28,7 @@ pub struct ReportArgs {
 pub fn command(args: &ReportArgs) -> Result<u8> {
     let stories = if args.path.is_dir() { in_directory(&args.path)? } else { of_records(&args.path)? };
     if stories.is_empty() {
-        return Err(rig_failure(format!("no runs found in {}", args.path.display())));
+        return Err(harness_failure(format!("no runs found in {}", args.path.display())));
     }
     let output = args.output.clone().unwrap_or_else(|| args.path.with_extension("html"));
     let title = args.path.file_name().unwrap_or_default().to_string_lossy().into_owned();

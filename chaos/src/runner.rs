@@ -1,21 +1,21 @@
 //! Executes a run from beginning to end, and derives the exit code from the records.
 
 use crate::{
-    evidence_level::Depth,
+    evidence_level::EvidenceLevel,
     flavor::Flavor,
-    harness_error::{RigError, rig_failure},
+    harness_error::{HarnessError, harness_failure},
     install,
     judge::{judge, report_open_operations},
     net::{Net, reexec},
-    node::Kit,
+    node::NodeSpec,
     preload,
     product::{self, Build, Product},
     record::{Outcome, Record},
     run_dir::RunDir,
     server::options::Tls,
-    test_case::Act,
-    test_env::{Setup, Stage},
-    topology::Shape,
+    test_case::TestCase,
+    test_env::{Setup, TestEnv},
+    topology::TopologySpec,
     trace,
     wait::DeadlineMissed,
 };
@@ -25,7 +25,7 @@ use std::time::Duration;
 
 /// The command-line options that apply to every run.
 #[derive(Clone, Debug)]
-pub struct Ask {
+pub struct RunOptions {
     pub flavors: Vec<Flavor>,
     /// Number of nodes.
     pub nodes: u64,
@@ -34,10 +34,10 @@ pub struct Ask {
     /// File to which the records are written.
     pub json: Option<PathBuf>,
     /// The requested topology, which a test case may extend.
-    pub shape: Shape,
+    pub shape: TopologySpec,
     pub build: Build,
     /// How much evidence is collected.
-    pub depth: Depth,
+    pub depth: EvidenceLevel,
     /// TLS on both ports of the nodes.
     pub tls: bool,
     /// How long a scenario of variable length runs, instead of its default.
@@ -47,8 +47,8 @@ pub struct Ask {
 /// The parameters of one run.
 #[derive(Clone, Debug)]
 pub struct Plan<'a> {
-    pub ask: &'a Ask,
-    pub act: Act,
+    pub options: &'a RunOptions,
+    pub test_case: TestCase,
     pub flavor: Flavor,
     /// Number of the run, from 1.
     pub number: u64,
@@ -58,17 +58,18 @@ pub struct Plan<'a> {
 const RUN_WITHIN: Duration = Duration::from_secs(300);
 
 /// Runs a scenario `runs` times per flavor. The exit code is 0 only if every run had an expected outcome.
-pub async fn run(run_dir: &RunDir, ask: &Ask, act: Act, runs: u64) -> Result<u8> {
+pub async fn run(run_dir: &RunDir, ask: &RunOptions, act: TestCase, runs: u64) -> Result<u8> {
     let mut records = Vec::new();
-    let flavors: Vec<Flavor> = ask.flavors.iter().copied().filter(|flavor| act.plays_on(*flavor)).collect();
+    let flavors: Vec<Flavor> = ask.flavors.iter().copied().filter(|flavor| act.runs_on(*flavor)).collect();
     if flavors.is_empty() {
-        return Err(rig_failure(format!("{} does not run on {}", act.name(), ask.flavors[0])));
+        return Err(harness_failure(format!("{} does not run on {}", act.name(), ask.flavors[0])));
     }
     for flavor in &flavors {
         for number in 1..=runs {
-            let record = one(run_dir, &Plan { ask, act, flavor: *flavor, number }).await?;
+            let record =
+                run_once(run_dir, &Plan { options: ask, test_case: act, flavor: *flavor, number }).await?;
             println!("{}", record.line());
-            if let Some(failure) = record.failure(act.demand()) {
+            if let Some(failure) = record.failure(act.expected_outcomes()) {
                 println!("{failure}");
             }
             records.push(record);
@@ -141,8 +142,8 @@ pub fn write(file: Option<&Path>, records: &[Record]) -> Result<()> {
 }
 
 /// Returns 0 if every run passed, 1 if a run failed, and otherwise 2 if the harness failed or skipped a run.
-pub fn exit_code<'a>(records: impl Iterator<Item = (Act, &'a Record)>) -> u8 {
-    let worst = records.map(|(act, record)| match record.verdict(act.demand()) {
+pub fn exit_code<'a>(records: impl Iterator<Item = (TestCase, &'a Record)>) -> u8 {
+    let worst = records.map(|(act, record)| match record.verdict(act.expected_outcomes()) {
         Verdict::Passed => 0,
         // A violation takes precedence over a skip.
         Verdict::NoResult => 1,
@@ -192,7 +193,7 @@ impl Record {
 }
 
 fn begin(plan: &Plan<'_>) -> Record {
-    let Plan { ask, act, flavor, number } = plan;
+    let Plan { options: ask, test_case: act, flavor, number } = plan;
     let seed = ask.seed.wrapping_add(number - 1);
     let mut record = Record::begin(&act.name(), *flavor, ask.nodes, *number, seed);
     record.variant = act.variant(ask.seed, *number);
@@ -202,16 +203,16 @@ fn begin(plan: &Plan<'_>) -> Record {
 }
 
 /// Executes one run.
-pub async fn one(run_dir: &RunDir, plan: &Plan<'_>) -> Result<Record> {
-    let act = plan.act;
+pub async fn run_once(run_dir: &RunDir, plan: &Plan<'_>) -> Result<Record> {
+    let act = plan.test_case;
     let mut record = begin(plan);
-    let product = plan.ask.build.found()?;
+    let product = plan.options.build.found()?;
     record.commit = product.commit.clone();
     record.profile = product.profile.to_string();
     let variant: String = record.variant.chars().map(|c| if c.is_alphanumeric() { c } else { '-' }).collect();
     let name = format!("{}-{}-{}{variant}", act.name(), plan.flavor, plan.number);
     let played = play(run_dir, plan, &product, &name, &mut record);
-    let within = RUN_WITHIN + act.duration(plan.ask.duration);
+    let within = RUN_WITHIN + act.duration(plan.options.duration);
     let played = match tokio::time::timeout(within, played).await {
         Ok(played) => played,
         Err(_) => Err(anyhow::anyhow!("the run did not finish within {within:?}")),
@@ -223,9 +224,9 @@ pub async fn one(run_dir: &RunDir, plan: &Plan<'_>) -> Result<Record> {
         }
         Ok(()) => {}
         Err(error) => {
-            record.outcome = match error.downcast_ref::<RigError>() {
-                Some(RigError::Skipped(_)) => Outcome::Skipped,
-                Some(RigError::Failed(_)) => Outcome::RigFailed,
+            record.outcome = match error.downcast_ref::<HarnessError>() {
+                Some(HarnessError::Skipped(_)) => Outcome::Skipped,
+                Some(HarnessError::Failed(_)) => Outcome::RigFailed,
                 None => Outcome::Failed,
             };
             record.deadline_missed = error.is::<DeadlineMissed>();
@@ -244,15 +245,17 @@ async fn play(
     name: &str,
     record: &mut Record,
 ) -> Result<()> {
-    let (ask, act) = (plan.ask, plan.act);
+    let (ask, act) = (plan.options, plan.test_case);
     let install = install::ensure(plan.flavor)?;
     let net = if reexec::is_inside() { Net::namespaces()? } else { Net::loopback() };
     if act.needs_maxscale() && crate::scenario::maxscale().is_none() {
-        return Err(RigError::Skipped("QUORATE_MAXSCALE is not set to a MaxScale program".into()).into());
+        return Err(HarnessError::Skipped("QUORATE_MAXSCALE is not set to a MaxScale program".into()).into());
     }
     let previous = match act.needs_previous() {
         true => Some(product::previous().ok_or_else(|| {
-            RigError::Skipped("QUORATE_CHAOS_PREVIOUS is not set to the binary of an earlier release".into())
+            HarnessError::Skipped(
+                "QUORATE_CHAOS_PREVIOUS is not set to the binary of an earlier release".into(),
+            )
         })?),
         false => None,
     };
@@ -265,7 +268,7 @@ async fn play(
         env.push(("QUORATE_PAUSE_DIR".to_string(), dir.display().to_string()));
         pause_dir = Some(dir);
     }
-    if act.needs_dials() {
+    if act.needs_preload() {
         env.push((preload::PRELOAD.to_string(), preload::library().display().to_string()));
     }
     let shape = act.shape(&ask.shape, &record.variant);
@@ -273,7 +276,7 @@ async fn play(
         run_dir,
         install: &install,
         net: &net,
-        kit: Kit {
+        kit: NodeSpec {
             product: product.clone(),
             previous,
             tls: ask.tls,
@@ -289,7 +292,7 @@ async fn play(
         depth: ask.depth,
         act: Some(act),
     };
-    let mut stage = Stage::set(setup, record).await?;
+    let mut stage = TestEnv::start(setup, record).await?;
     stage.duration = act.duration(ask.duration);
     let played = act.play(&mut stage).await;
     if played.is_err() || stage.record.deadline_missed {
@@ -309,11 +312,11 @@ async fn play(
 /// Saves a run's artefacts next to the `--json` file, and under `target/chaos/failed` if the run did not
 /// pass.
 fn keep(run_dir: &RunDir, plan: &Plan<'_>, name: &str, record: &mut Record) {
-    let passed = record.verdict(plan.act.demand()) == Verdict::Passed;
-    let beside = plan.ask.json.as_deref().filter(|file| *file != Path::new("-"));
+    let passed = record.verdict(plan.test_case.expected_outcomes()) == Verdict::Passed;
+    let beside = plan.options.json.as_deref().filter(|file| *file != Path::new("-"));
     let mut places = Vec::new();
     if let Some(file) = beside {
-        let dir = trace::beside(file).join(name);
+        let dir = trace::artefact_dir(file).join(name);
         let last = dir.iter().rev().take(2).collect::<Vec<_>>();
         record.artefacts = Some(last.iter().rev().collect::<PathBuf>().display().to_string());
         places.push(dir);
@@ -398,8 +401,8 @@ mod tests {
 
     #[test]
     fn a_missed_deadline_is_recognized_under_context() {
-        let error = crate::wait::ensure_in_time(false, "late").context(RigError::Failed("start".into()));
+        let error = crate::wait::ensure_in_time(false, "late").context(HarnessError::Failed("start".into()));
         let error = error.context("outer").unwrap_err();
-        assert!(error.is::<DeadlineMissed>() && error.is::<RigError>());
+        assert!(error.is::<DeadlineMissed>() && error.is::<HarnessError>());
     }
 }

@@ -54,15 +54,15 @@ pub use steps::{STEPS, needs_semi_sync};
 use crate::{
     flavor::Flavor,
     record::Outcome,
-    test_env::{Stage, Terms},
-    topology::Shape,
+    test_env::{Guarantees, TestEnv},
+    topology::TopologySpec,
 };
 use anyhow::Result;
 use std::fmt;
 use std::pin::Pin;
 use std::time::Duration;
 
-const FILES: &[&[Scenario]] = &[
+const MODULES: &[&[Scenario]] = &[
     primary_faults::ALL,
     frozen::ALL,
     overload::ALL,
@@ -114,20 +114,20 @@ pub struct Scenario {
     pub ends: &'static [Outcome],
     pub needs: Needs,
     /// The guarantees to clients that are checked after the run.
-    pub terms: Terms,
+    pub terms: Guarantees,
     /// The only flavor that the scenario applies to, or `None` for both.
     pub flavor: Option<Flavor>,
     /// How long a scenario of variable length runs unless `--seconds` is given; zero for the others.
     pub duration: Duration,
     variants: &'static [&'static str],
-    shape: fn(&mut Shape),
-    before: Option<Part>,
-    play: Part,
+    shape: fn(&mut TopologySpec),
+    before: Option<ScenarioFn>,
+    body: ScenarioFn,
 }
 
 /// An async function that acts on the test environment.
-type Part = for<'a, 's> fn(&'a mut Stage<'s>) -> Played<'a>;
-type Played<'a> = Pin<Box<dyn Future<Output = Result<()>> + 'a>>;
+type ScenarioFn = for<'a, 's> fn(&'a mut TestEnv<'s>) -> ScenarioFuture<'a>;
+type ScenarioFuture<'a> = Pin<Box<dyn Future<Output = Result<()>> + 'a>>;
 
 /// Requirements that not every machine or binary meets.
 #[derive(Clone, Copy, Debug, Default)]
@@ -148,7 +148,7 @@ pub struct Needs {
 
 impl Scenario {
     /// Creates a scenario with the defaults. Pass its body as `|stage| Box::pin(function(stage))`.
-    pub const fn new(name: &'static str, about: &'static str, play: Part) -> Scenario {
+    pub const fn new(name: &'static str, about: &'static str, play: ScenarioFn) -> Scenario {
         Scenario {
             name,
             about,
@@ -161,25 +161,25 @@ impl Scenario {
                 previous: false,
                 maxscale: false,
             },
-            terms: Terms { lossless: false, may_overlap: false },
+            terms: Guarantees { lossless: false, may_overlap: false },
             flavor: None,
             duration: Duration::ZERO,
             variants: &[],
             shape: |_| (),
             before: None,
-            play,
+            body: play,
         }
     }
 
     /// Sets the accepted outcomes.
-    pub const fn ends(mut self, ends: &'static [Outcome]) -> Scenario {
+    pub const fn with_outcomes(mut self, ends: &'static [Outcome]) -> Scenario {
         self.ends = ends;
         self
     }
 
     /// Sets the values of `record.variant`. Successive runs cycle through them, starting at an index that the
     /// seed chooses. A variant whose name starts with `semi-sync` runs with semi-sync enabled.
-    pub const fn varying(mut self, variants: &'static [&'static str]) -> Scenario {
+    pub const fn with_variants(mut self, variants: &'static [&'static str]) -> Scenario {
         self.variants = variants;
         self
     }
@@ -210,7 +210,7 @@ impl Scenario {
     }
 
     /// Starts the nodes on the earlier release that `QUORATE_CHAOS_PREVIOUS` points to.
-    pub const fn beginning_with_previous(mut self) -> Scenario {
+    pub const fn starting_on_previous_release(mut self) -> Scenario {
         self.needs.previous = true;
         self
     }
@@ -241,26 +241,26 @@ impl Scenario {
     }
 
     /// Makes the scenario run for `stage.duration`, which is `default` unless `--seconds` is given.
-    pub const fn lasting(mut self, default: Duration) -> Scenario {
+    pub const fn with_duration(mut self, default: Duration) -> Scenario {
         self.duration = default;
         self
     }
 
     /// Sets a function that adjusts the topology given on the command line.
-    pub const fn on(mut self, shape: fn(&mut Shape)) -> Scenario {
+    pub const fn with_topology(mut self, shape: fn(&mut TopologySpec)) -> Scenario {
         self.shape = shape;
         self
     }
 
     /// Sets a step that runs after replication is set up and before the group discovers the servers.
-    pub const fn after(mut self, before: Part) -> Scenario {
+    pub const fn before_discovery(mut self, before: ScenarioFn) -> Scenario {
         self.before = Some(before);
         self
     }
 
     /// Returns all scenarios.
     pub fn all() -> impl Iterator<Item = &'static Scenario> {
-        FILES.iter().copied().flatten()
+        MODULES.iter().copied().flatten()
     }
 
     /// Looks up a scenario by name.
@@ -282,7 +282,7 @@ impl Scenario {
     }
 
     /// Returns the topology to run on, derived from the one given on the command line.
-    pub fn shape(&self, requested: &Shape, variant: &str) -> Shape {
+    pub fn shape(&self, requested: &TopologySpec, variant: &str) -> TopologySpec {
         let mut shape = requested.clone();
         if variant.starts_with("semi-sync") || needs_semi_sync(variant) {
             shape.wait_for_acks();
@@ -293,7 +293,7 @@ impl Scenario {
     }
 
     /// Runs the step that precedes discovery, if the scenario has one.
-    pub async fn prepare(&self, stage: &mut Stage<'_>) -> Result<()> {
+    pub async fn prepare(&self, stage: &mut TestEnv<'_>) -> Result<()> {
         match self.before {
             Some(before) => before(stage).await,
             None => Ok(()),
@@ -301,8 +301,8 @@ impl Scenario {
     }
 
     /// Runs the body of the scenario.
-    pub async fn play(&self, stage: &mut Stage<'_>) -> Result<()> {
-        (self.play)(stage).await
+    pub async fn run(&self, stage: &mut TestEnv<'_>) -> Result<()> {
+        (self.body)(stage).await
     }
 }
 

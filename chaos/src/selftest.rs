@@ -2,21 +2,21 @@
 
 use crate::{
     client::Client,
-    evidence_level::Depth,
+    evidence_level::EvidenceLevel,
     flavor::Flavor,
     gather, install,
     net::{Net, firewall::Cut, reexec},
     run_dir::RunDir,
-    topology::{Shape, Topology},
+    topology::{Topology, TopologySpec},
     wait,
-    watch::{Seen, Watch},
+    watch::{ServerState, Watch},
 };
 use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-const PATIENT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs the self-test for each flavor. With `partitions` it also tests the packet filters, which need a
 /// namespace.
@@ -33,12 +33,12 @@ async fn one(run: &RunDir, flavor: Flavor, partitions: bool) -> Result<()> {
     let install = install::ensure(flavor)?;
     let net = if partitions { Net::namespaces()? } else { Net::loopback() };
     let began = Instant::now();
-    let topology = Topology::start(run, &install, &net, &Shape::default(), flavor.name()).await?;
+    let topology = Topology::start(run, &install, &net, &TopologySpec::default(), flavor.name()).await?;
     println!("selftest {flavor}: 1 primary and 3 replicas in {:.2} s", began.elapsed().as_secs_f64());
 
-    let client = Client::start(&topology, Depth::Full);
-    let watch = Watch::start(&topology, Depth::Full);
-    wait::until("200 acknowledged writes", PATIENT, async || (client.count() >= 200).then_some(())).await?;
+    let client = Client::start(&topology, EvidenceLevel::Full);
+    let watch = Watch::start(&topology, EvidenceLevel::Full);
+    wait::until("200 acknowledged writes", TIMEOUT, async || (client.count() >= 200).then_some(())).await?;
     let sql =
         topology.server(2).app(Duration::from_secs(2)).exec("INSERT INTO app.writes VALUES (-1, 0)").await;
     ensure!(sql.is_err(), "a replica accepted an application's write");
@@ -50,24 +50,24 @@ async fn one(run: &RunDir, flavor: Flavor, partitions: bool) -> Result<()> {
     }
     let killed = Instant::now();
     primary.kill().await?;
-    wait::until("the poller to notice that the primary is down", PATIENT, async || {
-        watch.first(1, Seen::Silent, killed)
+    wait::until("the poller to notice that the primary is down", TIMEOUT, async || {
+        watch.first(1, ServerState::Silent, killed)
     })
     .await?;
     primary.launch(run)?;
     primary.wait_answer().await?;
     ensure!(primary.is_read_only().await == Some(false), "the restarted primary should be writable");
     let restarted = Instant::now();
-    wait::until("writes after the restart", PATIENT, async || {
+    wait::until("writes after the restart", TIMEOUT, async || {
         client.acks().iter().any(|a| a.sent > restarted).then_some(())
     })
     .await?;
 
     let acks = client.stop().await;
-    topology.wait_equal(&primary, &topology.others(1), PATIENT).await?;
+    topology.wait_equal(&primary, &topology.others(1), TIMEOUT).await?;
     for server in &topology.servers {
         let there: BTreeSet<String> =
-            server.root(PATIENT).column("SELECT id FROM app.writes").await?.into_iter().collect();
+            server.root(TIMEOUT).column("SELECT id FROM app.writes").await?.into_iter().collect();
         let lost = acks.iter().filter(|a| !there.contains(&a.id.to_string())).count();
         ensure!(lost == 0, "{server} lacks {lost} of {} acknowledged writes", acks.len());
     }
@@ -84,12 +84,12 @@ async fn freeze(topology: &Topology, client: &Client) -> Result<()> {
     primary.signal(Signal::STOP)?;
     primary.process().context("no process")?.wait_stopped().await?;
     let stopped = Instant::now();
-    wait::until("the client to drop its connection", PATIENT, async || client.is_searching().then_some(()))
+    wait::until("the client to drop its connection", TIMEOUT, async || client.is_searching().then_some(()))
         .await?;
     let late = client.acks().iter().filter(|a| a.sent > stopped).count();
     ensure!(late == 0, "a stopped server acknowledged {late} writes");
     primary.signal(Signal::CONT)?;
-    wait::until("writes after SIGCONT", PATIENT, async || {
+    wait::until("writes after SIGCONT", TIMEOUT, async || {
         client.acks().iter().any(|a| a.sent > stopped).then_some(())
     })
     .await
@@ -104,7 +104,7 @@ async fn cut(topology: &Topology, client: &Client) -> Result<()> {
     let late = client.acks().iter().filter(|a| a.sent > installed).count();
     ensure!(late == 0, "a server that was cut off acknowledged {late} writes");
     cut.heal()?;
-    wait::until("writes after healing", PATIENT, async || {
+    wait::until("writes after healing", TIMEOUT, async || {
         client.acks().iter().any(|a| a.sent > installed).then_some(())
     })
     .await

@@ -8,8 +8,8 @@ use crate::{
     certificates,
     flavor::Flavor,
     install::Install,
-    net::Place,
-    process::{Proc, Start},
+    net::NetHost,
+    process::{Proc, ProcessSpec},
     run_dir::RunDir,
     sql::{APP, Account, Address, Db, ROOT, dialect::ReplicaStatus},
     template::{self, tail},
@@ -29,7 +29,7 @@ pub struct Server {
     /// Position in the topology; 1 is the first primary.
     pub number: usize,
     /// IP address and network namespace.
-    pub place: Place,
+    pub place: NetHost,
     pub port: u16,
     install: Install,
     settings: Settings,
@@ -42,7 +42,7 @@ pub struct Server {
 }
 
 /// Options of a server that replaces another at the same address.
-const STRANGER: [&str; 2] = ["--server-id=199", "--read-only=ON"];
+const REPLACEMENT_OPTIONS: [&str; 2] = ["--server-id=199", "--read-only=ON"];
 
 impl Server {
     /// Starts a server on a copy of the template, without waiting for it to respond.
@@ -51,7 +51,7 @@ impl Server {
         install: &Install,
         settings: Settings,
         number: usize,
-        place: Place,
+        place: NetHost,
         port: u16,
         data: PathBuf,
     ) -> Result<Server> {
@@ -70,7 +70,7 @@ impl Server {
             added: Mutex::default(),
         };
         if server.settings.tls != Tls::AsItComes {
-            let certificates::Files { ca, cert, key } =
+            let certificates::CertFiles { ca, cert, key } =
                 certificates::issue(run.path(), &server.data_name(), &[server.place.ip.to_string()])?;
             let options = [("ca", ca), ("cert", cert), ("key", key)];
             let options = options.map(|(name, path)| format!("--ssl-{name}={}", path.display()));
@@ -104,7 +104,7 @@ impl Server {
         let own = self.added().clone();
         let added = own.iter().map(String::as_str).chain(more.iter().copied());
         args.extend(added.map(|option| self.install.release.words(option).into()));
-        let start = Start {
+        let start = ProcessSpec {
             name: self.to_string(),
             program: self.install.program.clone(),
             args,
@@ -112,7 +112,7 @@ impl Server {
             log: self.log.clone(),
             namespace: self.place.namespace,
         };
-        *self.slot() = Some(Arc::new(Proc::start(run, start)?));
+        *self.process_guard() = Some(Arc::new(Proc::start(run, start)?));
         Ok(())
     }
 
@@ -120,7 +120,7 @@ impl Server {
     pub async fn replace(&self, run: &RunDir) -> Result<()> {
         std::fs::remove_dir_all(&self.data)?;
         template::copy(&template::ensure(run, &self.install).await?, &self.data)?;
-        self.add_options(&STRANGER);
+        self.add_options(&REPLACEMENT_OPTIONS);
         self.launch(run)?;
         self.wait_answer().await
     }
@@ -156,14 +156,14 @@ impl Server {
     }
 
     /// Returns an application connection through a proxy on a local port.
-    pub fn app_by_way_of(&self, port: u16, deadline: Duration) -> Db {
+    pub fn app_via_port(&self, port: u16, deadline: Duration) -> Db {
         let way = Address::Tcp(Ipv4Addr::LOCALHOST.into(), port);
         let db = Db::new(&way, APP, deadline, self.install.release).greeting(self.settings.greeting);
         if self.settings.tls == Tls::Used { db.over_tls() } else { db }
     }
 
     /// Returns an unencrypted connection for `account` through a proxy on a local port.
-    pub fn plain_by_way_of(&self, port: u16, account: Account, deadline: Duration) -> Db {
+    pub fn plaintext_via_port(&self, port: u16, account: Account, deadline: Duration) -> Db {
         Db::new(&Address::Tcp(Ipv4Addr::LOCALHOST.into(), port), account, deadline, self.install.release)
     }
 
@@ -232,7 +232,7 @@ impl Server {
 
     /// Returns the most recently started process.
     pub fn process(&self) -> Option<Arc<Proc>> {
-        self.slot().clone()
+        self.process_guard().clone()
     }
 
     /// Returns whether the server refuses ordinary writes; `None` if it does not respond.
@@ -262,7 +262,7 @@ impl Server {
         Ok(())
     }
 
-    fn slot(&self) -> std::sync::MutexGuard<'_, Option<Arc<Proc>>> {
+    fn process_guard(&self) -> std::sync::MutexGuard<'_, Option<Arc<Proc>>> {
         self.process.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -42,7 +42,7 @@ pub enum Address {
 }
 
 /// A row by column name.
-pub type Named = BTreeMap<String, Option<String>>;
+pub type NamedRow = BTreeMap<String, Option<String>>;
 
 /// The error of a query.
 #[derive(Debug)]
@@ -128,7 +128,7 @@ impl Db {
     }
 
     /// Returns every row, by column name.
-    pub async fn named(&mut self, sql: &str) -> Result<Vec<Named>, SqlError> {
+    pub async fn named(&mut self, sql: &str) -> Result<Vec<NamedRow>, SqlError> {
         let rows = self.rows(sql).await?;
         let name = |row: &Row, i: usize| row.columns_ref()[i].name_str().into_owned();
         Ok(rows
@@ -141,7 +141,7 @@ impl Db {
         let mut conn = match self.conn.take() {
             Some(conn) => conn,
             None => match timeout(self.deadline, Conn::new(self.opts.clone())).await {
-                Ok(conn) => conn.map_err(sort)?,
+                Ok(conn) => conn.map_err(classify_error)?,
                 Err(_) => return Err(SqlError::Timeout),
             },
         };
@@ -151,7 +151,7 @@ impl Db {
                 Ok(rows)
             }
             Ok(Err(error)) => {
-                let error = sort(error);
+                let error = classify_error(error);
                 if matches!(error, SqlError::Server { .. }) {
                     self.conn = Some(conn);
                 }
@@ -162,7 +162,7 @@ impl Db {
     }
 }
 
-fn sort(error: Error) -> SqlError {
+fn classify_error(error: Error) -> SqlError {
     match error {
         // Errors 1053, 1927 and 3169 mean shutdown or a killed session, so the connection is gone.
         Error::Server(e) if ![1053, 1927, 3169].contains(&e.code) => {

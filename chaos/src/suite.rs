@@ -5,13 +5,13 @@
 //! counted.
 
 use crate::{
-    cli::play::{PlayArgs, ready},
+    cli::play::{CommonRunArgs, ready},
     flavor::Flavor,
     record::Record,
     run_dir::RunDir,
-    runner::{self, Ask, Plan, Verdict},
+    runner::{self, Plan, RunOptions, Verdict},
     scenario::Scenario,
-    test_case::Act,
+    test_case::TestCase,
 };
 use anyhow::{Context, Result};
 use clap::Args;
@@ -33,7 +33,7 @@ pub struct SuiteArgs {
     #[arg(long)]
     minutes: f64,
     #[command(flatten)]
-    play: PlayArgs,
+    play: CommonRunArgs,
 }
 
 /// One line of the summary.
@@ -52,13 +52,13 @@ pub struct Line {
 
 /// Runs scenarios until the time is up.
 pub fn command(args: &SuiteArgs) -> Result<u8> {
-    let ask = args.play.ask();
+    let ask = args.play.options();
     let end = Instant::now() + Duration::from_secs_f64(args.minutes.max(0.0) * 60.0);
     let skip = ready(&ask, true, true)?;
     let skip = skip.map(|why| why.to_string());
     println!("suite: {} minutes, seed {}", args.minutes, ask.seed);
     let run_dir = RunDir::create(args.play.keep)?;
-    crate::cli::to_the_end(&run_dir, async {
+    crate::cli::run_interruptible(&run_dir, async {
         let mut suite = Suite {
             ask: &ask,
             rng: StdRng::seed_from_u64(ask.seed),
@@ -81,27 +81,30 @@ pub fn command(args: &SuiteArgs) -> Result<u8> {
         let lines = summary(&suite.played);
         println!("\n{}", table(&lines));
         let runs = suite.played.len();
-        let broken =
-            suite.played.iter().filter(|(act, r)| r.verdict(act.demand()) == Verdict::Broken).count();
+        let broken = suite
+            .played
+            .iter()
+            .filter(|(act, r)| r.verdict(act.expected_outcomes()) == Verdict::Broken)
+            .count();
         println!("suite: {runs} runs, {broken} broken, seed {}", ask.seed);
         Ok(runner::exit_code(suite.played.iter().map(|(act, record)| (*act, record))))
     })
 }
 
 struct Suite<'a> {
-    ask: &'a Ask,
+    ask: &'a RunOptions,
     rng: StdRng,
     /// Duration of each scenario's last run.
     took: BTreeMap<String, Duration>,
-    played: Vec<(Act, Record)>,
+    played: Vec<(TestCase, Record)>,
 }
 
 impl Suite<'_> {
     /// Chooses the next scenario and flavor; `None` if it would not finish in time.
-    fn next(&mut self, end: Instant) -> Option<(Act, Flavor)> {
+    fn next(&mut self, end: Instant) -> Option<(TestCase, Flavor)> {
         let scenario = Scenario::all().choose(&mut self.rng)?;
-        let act = Act::Scenario(scenario);
-        let flavors = self.ask.flavors.iter().filter(|flavor| act.plays_on(**flavor));
+        let act = TestCase::Scenario(scenario);
+        let flavors = self.ask.flavors.iter().filter(|flavor| act.runs_on(**flavor));
         let Some(flavor) = flavors.choose(&mut self.rng).copied() else { return self.next(end) };
         let duration = act.duration(self.ask.duration);
         let expected = self.took.get(&act.name()).copied().unwrap_or(EXPECTED + duration);
@@ -116,7 +119,7 @@ impl Suite<'_> {
     async fn play(
         &mut self,
         run_dir: &RunDir,
-        act: Act,
+        act: TestCase,
         flavor: Flavor,
         skip: Option<&str>,
     ) -> Result<Record> {
@@ -127,10 +130,10 @@ impl Suite<'_> {
         }
         // Runs are numbered per scenario, because the number selects the variant.
         let number = 1 + self.played.iter().filter(|(played, _)| *played == act).count() as u64;
-        let plan = Plan { ask: &ask, act, flavor, number };
+        let plan = Plan { options: &ask, test_case: act, flavor, number };
         match skip.filter(|_| act.needs_namespaces()) {
             Some(why) => Ok(runner::skipped(&plan, why)),
-            None => runner::one(run_dir, &plan).await,
+            None => runner::run_once(run_dir, &plan).await,
         }
     }
 
@@ -148,7 +151,7 @@ impl Suite<'_> {
 }
 
 /// Summarizes the runs by scenario and flavor.
-fn summary(played: &[(Act, Record)]) -> Vec<Line> {
+fn summary(played: &[(TestCase, Record)]) -> Vec<Line> {
     let mut lines: BTreeMap<(String, String), Line> = BTreeMap::new();
     for (act, record) in played {
         let key = (record.scenario.clone(), record.flavor.to_string());
@@ -156,7 +159,7 @@ fn summary(played: &[(Act, Record)]) -> Vec<Line> {
         (line.scenario, line.flavor) = key;
         line.runs += 1;
         *line.outcomes.entry(record.outcome_name()).or_default() += 1;
-        line.passed += usize::from(record.verdict(act.demand()) == Verdict::Passed);
+        line.passed += usize::from(record.verdict(act.expected_outcomes()) == Verdict::Passed);
         line.violations += record.violations.len();
     }
     lines.into_values().collect()
@@ -185,7 +188,7 @@ mod tests {
     fn runs_are_counted_by_scenario_and_flavour() {
         let played = |name, outcome, violations: Vec<String>| {
             let record = Record::begin(name, Flavor::Mysql, 3, 1, 1);
-            (Act::Scenario(Scenario::named(name).unwrap()), Record { outcome, violations, ..record })
+            (TestCase::Scenario(Scenario::named(name).unwrap()), Record { outcome, violations, ..record })
         };
         let lines = summary(&[
             played("kill-primary", Outcome::Recovered, vec![]),

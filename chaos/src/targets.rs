@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::Result;
 
-use crate::{harness_error::rig_failure, paths};
+use crate::{harness_error::harness_failure, paths};
 
 /// The target name that stands for the library's unit tests.
 pub const LIB: &str = "lib";
@@ -44,7 +44,7 @@ pub fn build_with(
     }
     let built = command.current_dir(paths::root()).stderr(Stdio::inherit()).output()?;
     if !built.status.success() {
-        return Err(rig_failure(format!("{targets:?} do not build ({})", built.status)));
+        return Err(harness_failure(format!("{targets:?} do not build ({})", built.status)));
     }
     let messages = String::from_utf8_lossy(&built.stdout);
     let messages = messages.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
@@ -60,6 +60,6 @@ pub fn build_with(
     }
     match targets.iter().find(|target| !programs.contains_key(**target)) {
         None => Ok(programs),
-        Some(missing) => Err(rig_failure(format!("cargo reported no executable for {missing}"))),
+        Some(missing) => Err(harness_failure(format!("cargo reported no executable for {missing}"))),
     }
 }

@@ -5,7 +5,7 @@ use crate::{
     flavor::Flavor,
     install::Install,
     paths,
-    process::{Proc, Start},
+    process::{Proc, ProcessSpec},
     run_dir::RunDir,
     server::options,
     sql::{APP, Address, Db, QUORATE, REPL, ROOT},
@@ -70,7 +70,7 @@ async fn make(run: &RunDir, install: &Install, dir: &Path) -> Result<()> {
     if install.flavor == Flavor::Mysql {
         args.extend(["--gtid-mode=ON", "--enforce-gtid-consistency=ON"].map(OsString::from));
     }
-    let start = Start {
+    let start = ProcessSpec {
         name: format!("{} template", install.flavor),
         program: install.program.clone(),
         args,

@@ -5,135 +5,137 @@ use crate::{
     kill_matrix::Case,
     record::Outcome,
     scenario::Scenario,
-    test_env::{Stage, Terms},
-    topology::Shape,
+    test_env::{Guarantees, TestEnv},
+    topology::TopologySpec,
 };
 use anyhow::Result;
 use std::time::Duration;
 
 /// The test case that a run executes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Act {
+pub enum TestCase {
     /// A named scenario.
     Scenario(&'static Scenario),
     /// A case of the kill matrix.
     Kill(Case),
 }
 
-impl Act {
+impl TestCase {
     /// Returns the record's `scenario`.
     pub fn name(self) -> String {
         match self {
-            Act::Scenario(scenario) => scenario.name.into(),
-            Act::Kill(_) => "kill-matrix".into(),
+            TestCase::Scenario(scenario) => scenario.name.into(),
+            TestCase::Kill(_) => "kill-matrix".into(),
         }
     }
 
     /// Returns the record's `variant`.
     pub fn variant(self, seed: u64, run: u64) -> String {
         match self {
-            Act::Scenario(scenario) => scenario.variant(seed, run),
-            Act::Kill(case) => case.to_string(),
+            TestCase::Scenario(scenario) => scenario.variant(seed, run),
+            TestCase::Kill(case) => case.to_string(),
         }
     }
 
     /// Returns the outcomes with which a run passes.
-    pub fn demand(self) -> &'static [Outcome] {
+    pub fn expected_outcomes(self) -> &'static [Outcome] {
         match self {
-            Act::Scenario(scenario) => scenario.ends,
-            Act::Kill(_) => &[Outcome::Recovered],
+            TestCase::Scenario(scenario) => scenario.ends,
+            TestCase::Kill(_) => &[Outcome::Recovered],
         }
     }
 
     /// Returns the guarantees that clients have in this run.
-    pub fn terms(self) -> Terms {
+    pub fn guarantees(self) -> Guarantees {
         match self {
-            Act::Scenario(scenario) => scenario.terms,
-            Act::Kill(_) => Terms::default(),
+            TestCase::Scenario(scenario) => scenario.terms,
+            TestCase::Kill(_) => Guarantees::default(),
         }
     }
 
     /// Returns how long a scenario of variable length runs, given the value of `--seconds`; zero for all others.
     pub fn duration(self, asked: Option<Duration>) -> Duration {
         match self {
-            Act::Scenario(scenario) if !scenario.duration.is_zero() => asked.unwrap_or(scenario.duration),
+            TestCase::Scenario(scenario) if !scenario.duration.is_zero() => {
+                asked.unwrap_or(scenario.duration)
+            }
             _ => Duration::ZERO,
         }
     }
 
     /// Returns whether the case can run on `flavor`.
-    pub fn plays_on(self, flavor: Flavor) -> bool {
+    pub fn runs_on(self, flavor: Flavor) -> bool {
         match self {
-            Act::Scenario(scenario) => scenario.flavor.is_none_or(|only| only == flavor),
-            Act::Kill(_) => true,
+            TestCase::Scenario(scenario) => scenario.flavor.is_none_or(|only| only == flavor),
+            TestCase::Kill(_) => true,
         }
     }
 
     /// Returns whether the case drops packets or mounts a file system.
     pub fn needs_namespaces(self) -> bool {
         match self {
-            Act::Scenario(scenario) => scenario.needs.namespaces,
-            Act::Kill(case) => case.needs_namespaces(),
+            TestCase::Scenario(scenario) => scenario.needs.namespaces,
+            TestCase::Kill(case) => case.needs_namespaces(),
         }
     }
 
     /// Returns whether the binary must have pause points.
     pub fn needs_pause_points(self) -> bool {
         match self {
-            Act::Scenario(scenario) => scenario.needs.pause_points,
-            Act::Kill(_) => true,
+            TestCase::Scenario(scenario) => scenario.needs.pause_points,
+            TestCase::Kill(_) => true,
         }
     }
 
     /// Returns whether the nodes need an HTTP port.
     pub fn needs_http(self) -> bool {
-        matches!(self, Act::Scenario(scenario) if scenario.needs.http)
+        matches!(self, TestCase::Scenario(scenario) if scenario.needs.http)
     }
 
     /// Returns whether the case needs an earlier release.
     pub fn needs_previous(self) -> bool {
-        matches!(self, Act::Scenario(scenario) if scenario.needs.previous)
+        matches!(self, TestCase::Scenario(scenario) if scenario.needs.previous)
     }
 
     /// Returns whether the case needs MaxScale.
     pub fn needs_maxscale(self) -> bool {
-        matches!(self, Act::Scenario(scenario) if scenario.needs.maxscale)
+        matches!(self, TestCase::Scenario(scenario) if scenario.needs.maxscale)
     }
 
     /// Returns whether the case manipulates the nodes' clocks or syncs.
-    pub fn needs_dials(self) -> bool {
-        matches!(self, Act::Scenario(scenario) if scenario.needs.dials)
+    pub fn needs_preload(self) -> bool {
+        matches!(self, TestCase::Scenario(scenario) if scenario.needs.dials)
     }
 
     /// Returns the pause point, as the value of `QUORATE_PAUSE`.
     pub fn pause_point(self, variant: &str) -> String {
         match self {
-            Act::Scenario(scenario) => scenario.pause_point(variant),
-            Act::Kill(case) => case.point(),
+            TestCase::Scenario(scenario) => scenario.pause_point(variant),
+            TestCase::Kill(case) => case.point(),
         }
     }
 
     /// Returns the topology for this case, starting from the one requested on the command line.
-    pub fn shape(self, asked: &Shape, variant: &str) -> Shape {
+    pub fn shape(self, asked: &TopologySpec, variant: &str) -> TopologySpec {
         match self {
-            Act::Scenario(scenario) => scenario.shape(asked, variant),
-            Act::Kill(case) => case.shape(asked),
+            TestCase::Scenario(scenario) => scenario.shape(asked, variant),
+            TestCase::Kill(case) => case.shape(asked),
         }
     }
 
     /// Prepares the servers before the group discovers them.
-    pub async fn prepare(self, stage: &mut Stage<'_>) -> Result<()> {
+    pub async fn prepare(self, stage: &mut TestEnv<'_>) -> Result<()> {
         match self {
-            Act::Scenario(scenario) => scenario.prepare(stage).await,
-            Act::Kill(_) => Ok(()),
+            TestCase::Scenario(scenario) => scenario.prepare(stage).await,
+            TestCase::Kill(_) => Ok(()),
         }
     }
 
     /// Runs the test case.
-    pub async fn play(self, stage: &mut Stage<'_>) -> Result<()> {
+    pub async fn play(self, stage: &mut TestEnv<'_>) -> Result<()> {
         match self {
-            Act::Scenario(scenario) => scenario.play(stage).await,
-            Act::Kill(case) => case.play(stage).await,
+            TestCase::Scenario(scenario) => scenario.run(stage).await,
+            TestCase::Kill(case) => case.play(stage).await,
         }
     }
 }

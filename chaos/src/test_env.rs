@@ -4,19 +4,19 @@
 use crate::{
     check::evidence::{Event, Thawed},
     client::Client,
-    evidence_level::Depth,
+    evidence_level::EvidenceLevel,
     flavor::Flavor,
     gather::usage::Meter,
     group::{Group, Recovery},
-    harness_error::RigError,
+    harness_error::HarnessError,
     install::Install,
     net::Net,
-    node::Kit,
+    node::NodeSpec,
     record::{Outcome, Record},
     run_dir::RunDir,
     server::{Server, options},
-    test_case::Act,
-    topology::{Shape, Topology},
+    test_case::TestCase,
+    topology::{Topology, TopologySpec},
     wait, wall,
     watch::Watch,
 };
@@ -35,9 +35,9 @@ pub struct Setup<'a> {
     /// Loopback or namespaces.
     pub net: &'a Net,
     /// The binary and configuration of the nodes.
-    pub kit: Kit,
+    pub kit: NodeSpec,
     /// The topology.
-    pub shape: Shape,
+    pub shape: TopologySpec,
     /// Number of nodes.
     pub nodes: u64,
     /// Prefix of directory names.
@@ -47,14 +47,14 @@ pub struct Setup<'a> {
     /// Directory through which paused nodes and the harness signal each other.
     pub pause_dir: Option<PathBuf>,
     /// How much evidence is collected.
-    pub depth: Depth,
+    pub depth: EvidenceLevel,
     /// The test case; `None` for interactive use.
-    pub act: Option<Act>,
+    pub act: Option<TestCase>,
 }
 
 /// What clients are guaranteed in a run, in any durability mode.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Terms {
+pub struct Guarantees {
     /// No acknowledged write may be lost.
     pub lossless: bool,
     /// The old primary may take writes while the new one does.
@@ -62,7 +62,7 @@ pub struct Terms {
 }
 
 /// The test environment of one run.
-pub struct Stage<'a> {
+pub struct TestEnv<'a> {
     /// This process's directory.
     pub run_dir: &'a RunDir,
     /// Loopback or namespaces.
@@ -90,9 +90,9 @@ pub struct Stage<'a> {
     /// Directory through which paused nodes and the harness signal each other.
     pub pause_dir: Option<PathBuf>,
     /// How much evidence is collected.
-    pub depth: Depth,
+    pub depth: EvidenceLevel,
     /// What clients are guaranteed in this run.
-    pub terms: Terms,
+    pub terms: Guarantees,
     /// Watches the nodes' memory and disk.
     pub meter: Meter,
     /// Servers that were cut off with the old primary.
@@ -100,7 +100,7 @@ pub struct Stage<'a> {
     /// Nodes that were frozen and resumed.
     pub thawed: Vec<Thawed>,
     /// The harness's actions, with their times in Unix milliseconds.
-    pub told: Vec<(f64, String)>,
+    pub actions: Vec<(f64, String)>,
     /// How long a scenario of variable length runs.
     pub duration: Duration,
 }
@@ -109,20 +109,20 @@ pub struct Stage<'a> {
 pub const RECOVER_WITHIN: Duration = Duration::from_secs(60);
 
 /// Interval at which the primary is polled for the ownership marker.
-const AT_REST: Duration = Duration::from_secs(1);
+const MARKER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-impl<'a> Stage<'a> {
+impl<'a> TestEnv<'a> {
     /// Starts servers and nodes, lets the group adopt the topology, and begins the load.
-    pub async fn set(setup: Setup<'a>, record: &mut Record) -> Result<Stage<'a>> {
+    pub async fn start(setup: Setup<'a>, record: &mut Record) -> Result<TestEnv<'a>> {
         let Setup { run_dir, install, net, kit, shape, nodes, name, seed, pause_dir, depth, act } = setup;
         let flavor: Flavor = install.flavor;
         record.server_options = options::named(flavor, &shape.settings);
         let topology = Topology::start(run_dir, install, net, &shape, &name)
             .await
-            .context(RigError::Failed(format!("the {flavor} topology did not start")))?;
+            .context(HarnessError::Failed(format!("the {flavor} topology did not start")))?;
         let group = Group::start(run_dir, net, kit, nodes, &name).await?;
         let meter = Meter::start(&group);
-        let mut stage = Stage {
+        let mut stage = TestEnv {
             run_dir,
             net,
             voters: group.nodes.len(),
@@ -137,18 +137,18 @@ impl<'a> Stage<'a> {
             primary: 1,
             pause_dir,
             depth,
-            terms: act.map(Act::terms).unwrap_or_default(),
+            terms: act.map(TestCase::guarantees).unwrap_or_default(),
             meter,
             cut_off: Vec::new(),
             thawed: Vec::new(),
-            told: Vec::new(),
+            actions: Vec::new(),
             duration: Duration::ZERO,
         };
         stage.get_ready(act).await?;
         Ok(stage)
     }
 
-    async fn get_ready(&mut self, act: Option<Act>) -> Result<()> {
+    async fn get_ready(&mut self, act: Option<TestCase>) -> Result<()> {
         self.group.init().await.context("the group did not form")?;
         if let Some(act) = act {
             act.prepare(self).await.context("preparing the servers before discovery")?;
@@ -162,8 +162,8 @@ impl<'a> Stage<'a> {
             self.group.wait_durability("semi_sync").await?;
             self.group.wait_ackers_known(&self.primary().address()).await?;
         }
-        if self.depth == Depth::Light {
-            self.wait_at_rest().await;
+        if self.depth == EvidenceLevel::Light {
+            self.wait_for_ownership_marker().await;
         }
         self.client = Some(Client::start(&self.topology, self.depth));
         self.watch = Some(Watch::start(&self.topology, self.depth));
@@ -178,13 +178,14 @@ impl<'a> Stage<'a> {
 
     /// Waits until the primary has the group's ownership marker, so that timings are not measured right after
     /// adoption. An earlier release creates no marker, and the wait then times out harmlessly.
-    async fn wait_at_rest(&self) {
+    async fn wait_for_ownership_marker(&self) {
         const MARKS: &str = "SELECT COUNT(*)>0 FROM information_schema.TABLES WHERE TABLE_SCHEMA='quorate' \
             AND TABLE_NAME LIKE 'in_care_of_%'";
         let mut primary = self.primary().root(Duration::from_secs(5));
-        let marked = wait::every(AT_REST, "the ownership marker", AT_REST * 5, async || {
-            (primary.value(MARKS).await.ok()?.as_deref() == Some("1")).then_some(())
-        });
+        let marked =
+            wait::every(MARKER_POLL_INTERVAL, "the ownership marker", MARKER_POLL_INTERVAL * 5, async || {
+                (primary.value(MARKS).await.ok()?.as_deref() == Some("1")).then_some(())
+            });
         let _ = marked.await;
     }
 
@@ -218,13 +219,13 @@ impl<'a> Stage<'a> {
 
     fn fault_was(&mut self, at: Instant) -> Instant {
         self.fault = Some(at);
-        self.told.push((wall::of(at), "the fault".into()));
+        self.actions.push((wall::unix_ms(at), "the fault".into()));
         at
     }
 
     /// Records an action of the harness for the report.
-    pub fn say(&mut self, what: impl Into<String>) {
-        self.told.push((wall::now(), what.into()));
+    pub fn log_action(&mut self, what: impl Into<String>) {
+        self.actions.push((wall::now(), what.into()));
     }
 
     /// Records that the fault was confirmed to be in effect.
@@ -332,7 +333,7 @@ impl<'a> Stage<'a> {
     pub async fn old_primary_returns(
         &mut self,
         old: usize,
-        action: impl AsyncFnOnce(&Stage) -> Result<Option<Instant>>,
+        action: impl AsyncFnOnce(&TestEnv) -> Result<Option<Instant>>,
     ) -> Result<()> {
         // A client that missed the failover keeps trying it.
         self.client().pin(old);
@@ -354,7 +355,7 @@ impl<'a> Stage<'a> {
             },
         )
         .await;
-        let greeted = self.watch().greets_since(old, back).unwrap_or(back);
+        let greeted = self.watch().responding_since(old, back).unwrap_or(back);
         let last_ack =
             self.client().acks().into_iter().filter(|a| a.server == old && a.at > back).map(|a| a.at).max();
         self.record.returned_acks_ms =
@@ -381,7 +382,7 @@ impl<'a> Stage<'a> {
     pub fn read_event_times(&mut self, events: &[Event]) {
         let Some(fault) = self.fault else { return };
         // The nodes' times are whole milliseconds.
-        let fault = wall::of(fault).floor();
+        let fault = wall::unix_ms(fault).floor();
         let first = |kind: &str| {
             let times = events.iter().filter(|e| e.kind == kind).map(|e| e.time_ms);
             times.filter(|at| *at >= fault).min_by(f64::total_cmp).map(|at| at - fault)

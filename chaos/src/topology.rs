@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// The description of a topology to start.
 #[derive(Clone, Debug)]
-pub struct Shape {
+pub struct TopologySpec {
     /// Replicas of the primary.
     pub replicas: usize,
     /// Further replicas below the first replica.
@@ -27,9 +27,9 @@ pub struct Shape {
     pub settings: Settings,
 }
 
-impl Default for Shape {
-    fn default() -> Shape {
-        Shape {
+impl Default for TopologySpec {
+    fn default() -> TopologySpec {
+        TopologySpec {
             replicas: 3,
             below_first: 0,
             heartbeat: Duration::from_millis(500),
@@ -39,7 +39,7 @@ impl Default for Shape {
     }
 }
 
-impl Shape {
+impl TopologySpec {
     /// Enables semi-sync with one acknowledgement, unless a count was already set.
     pub fn wait_for_acks(&mut self) {
         self.settings.semi_sync.get_or_insert(1);
@@ -60,7 +60,7 @@ pub struct Topology {
     /// All servers, in order of their numbers.
     pub servers: Vec<Arc<Server>>,
     pub flavor: Flavor,
-    shape: Shape,
+    shape: TopologySpec,
 }
 
 /// Timeout for replication to start.
@@ -79,7 +79,7 @@ impl Topology {
         run: &RunDir,
         install: &Install,
         net: &Net,
-        shape: &Shape,
+        shape: &TopologySpec,
         name: &str,
     ) -> Result<Topology> {
         let template = template::ensure(run, install).await?;

@@ -5,9 +5,9 @@ use crate::{
     check::evidence::{Evidence, Statement, Write},
     judge::Judgement,
     record::Record,
-    test_env::Stage,
+    test_env::TestEnv,
     wall,
-    watch::Seen,
+    watch::ServerState,
 };
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
@@ -23,32 +23,32 @@ const SPAN_MS: f64 = 50.0;
 const STATEMENTS_MAX: usize = 2_000;
 
 /// Returns the directory for the artefacts of the records in `file`.
-pub fn beside(file: &Path) -> PathBuf {
+pub fn artefact_dir(file: &Path) -> PathBuf {
     let mut name = file.file_name().unwrap_or_default().to_os_string();
     name.push(".d");
     file.with_file_name(name)
 }
 
 /// Writes the trace. `seal` adds the record once that is complete.
-pub fn write(file: &Path, stage: &Stage<'_>, judgement: &Judgement) -> Result<()> {
+pub fn write(file: &Path, stage: &TestEnv<'_>, judgement: &Judgement) -> Result<()> {
     let Judgement { evidence, findings } = judgement;
-    let origin = stage.fault.map_or_else(wall::now, wall::of);
+    let origin = stage.fault.map_or_else(wall::now, wall::unix_ms);
     let since = |at: f64| rounded(at - origin);
     let story = json!({
         "record": null,
         "origin_unix_ms": rounded(origin),
         "servers": evidence.servers,
         "nodes": stage.group.nodes.iter().map(|node| json!({"id": node.id, "endpoint": node.endpoint()})).collect::<Vec<_>>(),
-        "rig": stage.told.iter().map(|(at, text)| json!({"at": since(*at), "text": text})).collect::<Vec<_>>(),
+        "rig": stage.actions.iter().map(|(at, text)| json!({"at": since(*at), "text": text})).collect::<Vec<_>>(),
         "changes": stage.watch().changes().iter().map(|change| json!({
-            "at": since(wall::of(change.at)), "server": change.server, "seen": seen(change.seen),
+            "at": since(wall::unix_ms(change.at)), "server": change.server, "seen": seen(change.seen),
         })).collect::<Vec<_>>(),
-        "acks": thinned(&evidence.acks, origin),
+        "acks": summarize_acks(&evidence.acks, origin),
         "events": evidence.events.iter().flatten().map(|event| json!({
             "at": since(event.time_ms), "index": event.index, "kind": event.kind, "server": event.server,
             "recovery": event.recovery, "text": event.text,
         })).collect::<Vec<_>>(),
-        "recoveries": evidence.recoveries.iter().flatten().map(|recovery| told(recovery, origin)).collect::<Vec<_>>(),
+        "recoveries": evidence.recoveries.iter().flatten().map(|recovery| with_relative_times(recovery, origin)).collect::<Vec<_>>(),
         "statements": statements(evidence, origin),
         "states": evidence.states,
         "usage": evidence.usage.iter().map(|(node, usage)| json!({"node": node, "usage": usage})).collect::<Vec<_>>(),
@@ -68,16 +68,16 @@ fn rounded(ms: f64) -> f64 {
     (ms * 100.0).round() / 100.0
 }
 
-fn seen(seen: Seen) -> &'static str {
+fn seen(seen: ServerState) -> &'static str {
     match seen {
-        Seen::Writable => "writable",
-        Seen::ReadOnly => "read-only",
-        Seen::Silent => "silent",
+        ServerState::Writable => "writable",
+        ServerState::ReadOnly => "read-only",
+        ServerState::Silent => "silent",
     }
 }
 
 /// Summarizes acknowledgements per server and interval: first time, last time and count.
-fn thinned(acks: &[Write], origin: f64) -> Vec<Value> {
+fn summarize_acks(acks: &[Write], origin: f64) -> Vec<Value> {
     let mut spans: BTreeMap<(usize, i64), Vec<f64>> = BTreeMap::new();
     for ack in acks {
         let at = ack.at_ms - origin;
@@ -91,7 +91,7 @@ fn thinned(acks: &[Write], origin: f64) -> Vec<Value> {
     spans.into_iter().map(to_json).collect()
 }
 
-fn told(recovery: &Value, origin: f64) -> Value {
+fn with_relative_times(recovery: &Value, origin: f64) -> Value {
     let mut told = recovery.clone();
     for key in ["started_ms", "ended_ms"] {
         if let Some(at) = recovery[key].as_f64() {
@@ -121,7 +121,7 @@ mod tests {
     #[test]
     fn acknowledgements_are_counted_by_span_and_server() {
         let acks = [write(1, 1, 1000.0), write(2, 1, 1010.0), write(3, 2, 1011.0), write(4, 1, 1060.0)];
-        let summary = thinned(&acks, 1000.0);
+        let summary = summarize_acks(&acks, 1000.0);
         assert_eq!(summary[0], json!({"server": 1, "from": 2.0, "to": 12.0, "count": 2}));
         assert_eq!(summary[1]["from"], json!(62.0));
         assert_eq!(summary[2], json!({"server": 2, "from": 13.0, "to": 13.0, "count": 1}));
@@ -129,6 +129,6 @@ mod tests {
 
     #[test]
     fn artefacts_are_stored_next_to_the_records() {
-        assert_eq!(beside(Path::new("a/runs.json")), Path::new("a/runs.json.d"));
+        assert_eq!(artefact_dir(Path::new("a/runs.json")), Path::new("a/runs.json.d"));
     }
 }

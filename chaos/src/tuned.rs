@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context, Result};
 
-use crate::{harness_error::rig_failure, paths, targets};
+use crate::{harness_error::harness_failure, paths, targets};
 
 /// Seeds that the instrumented build runs, by tier.
 const MEASURED: [(&str, &str); 2] = [("a", "1..251"), ("b", "1..6")];
@@ -40,7 +40,7 @@ fn measure(profile: &Path) -> Result<()> {
     for (tier, seeds) in MEASURED {
         let played = Command::new(&program).args(["--tier", tier, "--seeds", seeds]).status()?;
         if !played.success() {
-            return Err(rig_failure(format!(
+            return Err(harness_failure(format!(
                 "tier {tier}, seeds {seeds}: {played}; a profile needs passing seeds"
             )));
         }
@@ -48,7 +48,7 @@ fn measure(profile: &Path) -> Result<()> {
     let part = profile.with_extension("part");
     let merged = Command::new(&merger).arg("merge").arg("-o").arg(&part).arg(&raw).status()?;
     if !merged.success() {
-        return Err(rig_failure(format!("{} could not merge the profile: {merged}", merger.display())));
+        return Err(harness_failure(format!("{} could not merge the profile: {merged}", merger.display())));
     }
     std::fs::rename(&part, profile)?;
     Ok(std::fs::remove_dir_all(folder().join("measured"))?)
@@ -81,7 +81,7 @@ fn merger() -> Result<PathBuf> {
         reported.is_some_and(|reported| reported.contains(&format!("version {major}.")))
     };
     candidates.into_iter().find(fits).ok_or_else(|| {
-        rig_failure(format!(
+        harness_failure(format!(
             "no llvm-profdata of LLVM {version}: `rustup component add llvm-tools`, or Debian's package llvm-{major}; \
              without it leave --tuned out"
         ))

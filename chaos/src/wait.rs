@@ -4,7 +4,7 @@ use anyhow::Result;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The error for something that did not happen in time. It is the only failure that `scripts/test` may retry.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ pub fn ensure_in_time(in_time: bool, otherwise: impl Into<String>) -> Result<()>
 
 /// Polls until `fact` returns a value. On timeout, the error names `what` was awaited.
 pub async fn until<T>(what: &str, within: Duration, fact: impl AsyncFnMut() -> Option<T>) -> Result<T> {
-    every(LOOK_EVERY, what, within, fact).await
+    every(POLL_INTERVAL, what, within, fact).await
 }
 
 /// Like `until`, with a custom interval for conditions that are expensive to poll.

@@ -11,7 +11,7 @@ static ORIGIN: LazyLock<(Instant, f64)> = LazyLock::new(|| {
 });
 
 /// Converts an instant to Unix milliseconds. Steps of the wall clock while the harness runs are ignored.
-pub fn of(at: Instant) -> f64 {
+pub fn unix_ms(at: Instant) -> f64 {
     let (origin, wall_ms) = *ORIGIN;
     match at.checked_duration_since(origin) {
         Some(since) => wall_ms + since.as_secs_f64() * 1000.0,
@@ -21,7 +21,7 @@ pub fn of(at: Instant) -> f64 {
 
 /// Returns the current time in Unix milliseconds.
 pub fn now() -> f64 {
-    of(Instant::now())
+    unix_ms(Instant::now())
 }
 
 #[cfg(test)]
@@ -32,7 +32,7 @@ mod tests {
     #[test]
     fn instants_before_and_after_the_origin_are_converted() {
         let at = Instant::now();
-        let apart = of(at + Duration::from_secs(3)) - of(at - Duration::from_millis(500));
+        let apart = unix_ms(at + Duration::from_secs(3)) - unix_ms(at - Duration::from_millis(500));
         assert!((apart - 3500.0).abs() < 0.01, "{apart}");
         let real = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs_f64() * 1000.0;
         assert!((now() - real).abs() < 1000.0);

@@ -1,16 +1,18 @@
 //! Polls every server every 5 ms over its Unix socket, to record which servers accept writes and when.
 
-use crate::{evidence_level::Depth, gather::general_log::stamped, server::Server, topology::Topology, wall};
+use crate::{
+    evidence_level::EvidenceLevel, gather::general_log::stamped, server::Server, topology::Topology, wall,
+};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
-const EVERY: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The observed state of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Seen {
+pub enum ServerState {
     /// Ordinary accounts can write.
     Writable,
     /// Ordinary accounts cannot write.
@@ -25,7 +27,7 @@ pub struct Change {
     /// Server number.
     pub server: usize,
     /// The new state.
-    pub seen: Seen,
+    pub seen: ServerState,
     /// When the state was first observed.
     pub at: Instant,
 }
@@ -38,11 +40,11 @@ pub struct Watch {
 
 impl Watch {
     /// Starts polling.
-    pub fn start(topology: &Topology, depth: Depth) -> Watch {
+    pub fn start(topology: &Topology, depth: EvidenceLevel) -> Watch {
         let changes = Arc::new(Mutex::new(Vec::new()));
         let mut tasks = JoinSet::new();
         for server in &topology.servers {
-            tasks.spawn(look(server.clone(), changes.clone(), depth, topology.paced(EVERY)));
+            tasks.spawn(poll_server(server.clone(), changes.clone(), depth, topology.paced(POLL_INTERVAL)));
         }
         Watch { changes, _tasks: tasks }
     }
@@ -54,21 +56,23 @@ impl Watch {
 
     /// Returns the first change after `since` that made a server other than `not` writable.
     pub fn first_writable_elsewhere(&self, not: usize, since: Instant) -> Option<Change> {
-        self.changes().into_iter().find(|c| c.server != not && c.seen == Seen::Writable && c.at >= since)
+        self.changes()
+            .into_iter()
+            .find(|c| c.server != not && c.seen == ServerState::Writable && c.at >= since)
     }
 
     /// Returns the first time at or after `since` at which the server responded.
-    pub fn greets_since(&self, server: usize, since: Instant) -> Option<Instant> {
+    pub fn responding_since(&self, server: usize, since: Instant) -> Option<Instant> {
         let changes: Vec<Change> = self.changes().into_iter().filter(|c| c.server == server).collect();
         let before = changes.iter().rev().find(|c| c.at < since);
-        if before.is_some_and(|c| c.seen != Seen::Silent) {
+        if before.is_some_and(|c| c.seen != ServerState::Silent) {
             return Some(since);
         }
-        changes.iter().find(|c| c.at >= since && c.seen != Seen::Silent).map(|c| c.at)
+        changes.iter().find(|c| c.at >= since && c.seen != ServerState::Silent).map(|c| c.at)
     }
 
     /// Returns when the server first changed to this state after `since`.
-    pub fn first(&self, server: usize, seen: Seen, since: Instant) -> Option<Instant> {
+    pub fn first(&self, server: usize, seen: ServerState, since: Instant) -> Option<Instant> {
         self.changes()
             .into_iter()
             .find(|c| c.server == server && c.seen == seen && c.at >= since)
@@ -76,7 +80,12 @@ impl Watch {
     }
 }
 
-async fn look(server: Arc<Server>, changes: Arc<Mutex<Vec<Change>>>, depth: Depth, every: Duration) {
+async fn poll_server(
+    server: Arc<Server>,
+    changes: Arc<Mutex<Vec<Change>>>,
+    depth: EvidenceLevel,
+    every: Duration,
+) {
     let query = server.flavor().is_read_only();
     let mut db = server.root(Duration::from_millis(250));
     let mut ticks = interval(every);
@@ -86,13 +95,13 @@ async fn look(server: Arc<Server>, changes: Arc<Mutex<Vec<Change>>>, depth: Dept
         ticks.tick().await;
         // In the general log, these polls date the statements between them.
         let dated = match depth {
-            Depth::Full => stamped(query, wall::now()),
-            Depth::Light => query.to_owned(),
+            EvidenceLevel::Full => stamped(query, wall::now()),
+            EvidenceLevel::Light => query.to_owned(),
         };
         let seen = match db.value(&dated).await {
-            Ok(Some(value)) if value == "0" => Seen::Writable,
-            Ok(_) => Seen::ReadOnly,
-            Err(_) => Seen::Silent,
+            Ok(Some(value)) if value == "0" => ServerState::Writable,
+            Ok(_) => ServerState::ReadOnly,
+            Err(_) => ServerState::Silent,
         };
         if last != Some(seen) {
             last = Some(seen);

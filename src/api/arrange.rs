@@ -8,18 +8,18 @@ use tonic::Status;
 
 use super::{
     convert::arrange::{operation, planned},
-    dispatcher::{Dispatcher, Mutation, found},
+    dispatcher::{Dispatcher, Mutation, or_status},
     drain::{drain_servers, return_servers},
     forward::service,
     lists::{self, LIST_MAX},
-    status::{bad_field, check_words, refused},
+    status::{bad_field, check_free_text, refused},
 };
 use crate::{
     core::{
         analysis::Severity,
         plan::arrange::{
-            self, Ask, Want,
-            change_request::{self, Reading, Wish as Resolved},
+            self, MoveRequest, ServerRequest,
+            change_request::{self, ChangeRequest as Resolved, ClusterReading},
         },
         refusal::Refusal,
         replicated::{Change, Outcome, State},
@@ -60,18 +60,18 @@ service!(Arrange: arrange_server::Arrange, ArrangeClient<crate::api::backend::Le
 
 pub async fn arrange(dispatcher: Dispatcher, input: pb::ArrangeRequest) -> Result<pb::Operation, Status> {
     match dispatcher.replayed(&input.request_id) {
-        Some(Outcome::Done { id, .. }) => return operation_of(&dispatcher, id),
+        Some(Outcome::Done { id, .. }) => return find_operation(&dispatcher, id),
         Some(Outcome::Refused(refusal)) => return Err(refused(&refusal)),
         _ => {}
     }
     let requested = input.wish.ok_or_else(|| bad_field("wish", "is required"))?;
-    let (cluster, request) = dispatcher.look(|state| Names::of(state).ask(requested))?;
-    let reading = read(&dispatcher, &cluster).await?;
+    let (cluster, request) = dispatcher.read_state(|state| NameResolver::new(state).resolve(requested))?;
+    let reading = read_servers(&dispatcher, &cluster).await?;
     let _planning = PLANNING.lock().await;
     let (start, notes) = dispatcher
-        .look(|state| change_request::start(state, &reading, &request))
+        .read_state(|state| change_request::start(state, &reading, &request))
         .map_err(|why| refused(&why))?;
-    let as_planned = pb::Operation { notes, ..dispatcher.look(|state| planned(state, &start)) };
+    let as_planned = pb::Operation { notes, ..dispatcher.read_state(|state| planned(state, &start)) };
     if start.stages.is_empty() {
         return Ok(as_planned);
     }
@@ -80,50 +80,51 @@ pub async fn arrange(dispatcher: Dispatcher, input: pb::ArrangeRequest) -> Resul
     let effect = dispatcher.mutate(mutation, |_| Ok(Change::StartOperation(Box::new(start)))).await?;
     match input.validate_only {
         true => Ok(as_planned),
-        false => operation_of(&dispatcher, effect.index),
+        false => find_operation(&dispatcher, effect.index),
     }
 }
 
 /// Reads the servers of a cluster. A running automatic repair is waited for briefly, so that it does not refuse the request.
-async fn read(dispatcher: &Dispatcher, cluster: &ClusterId) -> Result<Reading, Status> {
-    let no_repair = |state: &State| state.open_operations(cluster).all(|operation| !operation.each);
+async fn read_servers(dispatcher: &Dispatcher, cluster: &ClusterId) -> Result<ClusterReading, Status> {
+    let no_repair = |state: &State| state.active_operations(cluster).all(|operation| !operation.each);
     let mut attempts = 0;
     loop {
         attempts += 1;
-        if !dispatcher.look(no_repair) {
+        if !dispatcher.read_state(no_repair) {
             lists::wait(dispatcher, REPAIR_WAIT_MS, no_repair).await?;
         }
-        let (mut reading, since_ms) = dispatcher.look(|state| {
-            found(state.find_cluster(&cluster.0)).map(|cluster| (Reading::begin(cluster), state.log_time_ms))
+        let (mut reading, since_ms) = dispatcher.read_state(|state| {
+            or_status(state.find_cluster(&cluster.0))
+                .map(|cluster| (ClusterReading::begin(cluster), state.log_time_ms))
         })?;
         reading.since_ms = since_ms;
         // The observer's facts may predate the last operation.
         reading.facts = dispatcher.backend.facts(cluster).await;
         let is_current =
             |state: &State| no_repair(state) && !reading.overtaken_by(state).any(|other| other.each);
-        if attempts == READ_ATTEMPTS || dispatcher.look(is_current) {
+        if attempts == READ_ATTEMPTS || dispatcher.read_state(is_current) {
             return Ok(reading);
         }
     }
 }
 
-fn want(want: pb::arrange_request::tend::Want) -> Result<Want, Status> {
+fn server_request(want: pb::arrange_request::tend::Want) -> Result<ServerRequest, Status> {
     use pb::arrange_request::tend::Want as Asked;
     Ok(match want {
-        Asked::Replicate(true) => Want::Start,
-        Asked::Replicate(false) => Want::Stop,
-        Asked::Restart(true) => Want::Restart,
-        Asked::ReadOnly(on) => Want::ReadOnly(on),
-        Asked::DelayS(seconds) => Want::Delay(seconds),
-        Asked::FlushLogs(true) => Want::FlushLogs,
-        Asked::PurgeLogs(before) => Want::PurgeLogs(plain_text("purge_logs", before)?),
-        Asked::Skip(true) => Want::Skip,
-        Asked::ReceiveAnew(true) => Want::ReceiveAnew,
-        Asked::AdoptErrant(true) => Want::AdoptErrant,
-        Asked::RebuildErrant(true) => Want::RebuildErrant,
-        Asked::RenewAccount(true) => Want::RenewAccount,
-        Asked::Acknowledge(on) => Want::Acknowledge(on),
-        Asked::Pair(on) => Want::Pair(on),
+        Asked::Replicate(true) => ServerRequest::Start,
+        Asked::Replicate(false) => ServerRequest::Stop,
+        Asked::Restart(true) => ServerRequest::Restart,
+        Asked::ReadOnly(on) => ServerRequest::ReadOnly(on),
+        Asked::DelayS(seconds) => ServerRequest::Delay(seconds),
+        Asked::FlushLogs(true) => ServerRequest::FlushLogs,
+        Asked::PurgeLogs(before) => ServerRequest::PurgeLogs(plain_text("purge_logs", before)?),
+        Asked::Skip(true) => ServerRequest::Skip,
+        Asked::ReceiveAnew(true) => ServerRequest::ReceiveAnew,
+        Asked::AdoptErrant(true) => ServerRequest::AdoptErrant,
+        Asked::RebuildErrant(true) => ServerRequest::RebuildErrant,
+        Asked::RenewAccount(true) => ServerRequest::RenewAccount,
+        Asked::Acknowledge(on) => ServerRequest::Acknowledge(on),
+        Asked::Pair(on) => ServerRequest::Pair(on),
         Asked::Restart(false)
         | Asked::FlushLogs(false)
         | Asked::Skip(false)
@@ -139,59 +140,60 @@ fn want(want: pb::arrange_request::tend::Want) -> Result<Want, Status> {
 /// Validates an optional text that ends up in the audit log.
 fn plain_text(field: &str, text: String) -> Result<String, Status> {
     if !text.is_empty() {
-        check_words(field, &text, "is blank")?;
+        check_free_text(field, &text, "is blank")?;
     }
     Ok(text)
 }
 
 /// Resolves the server names of a request and checks that they all belong to one cluster.
-struct Names<'a> {
+struct NameResolver<'a> {
     state: &'a State,
     cluster: Option<&'a ClusterId>,
 }
 
-impl<'a> Names<'a> {
-    fn of(state: &'a State) -> Self {
+impl<'a> NameResolver<'a> {
+    fn new(state: &'a State) -> Self {
         Self { state, cluster: None }
     }
 
-    fn ask(mut self, wish: Wish) -> Result<(ClusterId, Resolved), Status> {
+    fn resolve(mut self, wish: Wish) -> Result<(ClusterId, Resolved), Status> {
         let request = match wish {
             Wish::Tend(tend) => {
                 let server = self.server(&tend.server)?;
                 let action = tend.want.ok_or_else(|| bad_field("want", "is required"))?;
-                return Ok((self.cluster()?, Resolved::Tend(server, want(action)?)));
+                return Ok((self.cluster()?, Resolved::Tend(server, server_request(action)?)));
             }
-            Wish::Below(below) => {
-                Ask::Below { servers: self.servers(&below.servers)?, target: self.server(&below.target)? }
-            }
-            Wish::Replicas(replicas) => Ask::Replicas {
+            Wish::Below(below) => MoveRequest::Below {
+                servers: self.servers(&below.servers)?,
+                target: self.server(&below.target)?,
+            },
+            Wish::Replicas(replicas) => MoveRequest::Replicas {
                 of: self.server(&replicas.of)?,
                 target: self.server(&replicas.target)?,
                 matching: Some(plain_text("matching", replicas.matching)?)
                     .filter(|pattern| !pattern.is_empty()),
             },
-            Wish::Up(up) => Ask::Up { servers: self.servers(&up.servers)? },
-            Wish::Regroup(of) => Ask::Regroup { of: self.server(&of)? },
-            Wish::Swap(server) => Ask::Swap { server: self.server(&server)? },
-            Wish::Drain(drain) => Ask::Drain { servers: self.servers(&drain.servers)? },
-            Wish::GiveBack(back) => Ask::Return { servers: self.servers(&back.servers)? },
-            Wish::Attach(attach) => Ask::Attach { servers: self.servers(&attach.servers)? },
+            Wish::Up(up) => MoveRequest::Up { servers: self.servers(&up.servers)? },
+            Wish::Regroup(of) => MoveRequest::Regroup { of: self.server(&of)? },
+            Wish::Swap(server) => MoveRequest::Swap { server: self.server(&server)? },
+            Wish::Drain(drain) => MoveRequest::Drain { servers: self.servers(&drain.servers)? },
+            Wish::GiveBack(back) => MoveRequest::Return { servers: self.servers(&back.servers)? },
+            Wish::Attach(attach) => MoveRequest::Attach { servers: self.servers(&attach.servers)? },
             Wish::Detach(detach) => {
                 let servers = self.servers(&detach.servers)?;
                 return Ok((self.cluster()?, Resolved::Detach(servers)));
             }
             Wish::SemiSync(semi) => {
-                let cluster = found(self.state.find_cluster(&semi.cluster))?;
+                let cluster = or_status(self.state.find_cluster(&semi.cluster))?;
                 return Ok((cluster.id.clone(), Resolved::SemiSync(semi.acks)));
             }
             Wish::Tree(tree) => {
                 check_length(tree.edges.len())?;
                 if !tree.cluster.is_empty() {
-                    self.cluster = Some(&found(self.state.find_cluster(&tree.cluster))?.id);
+                    self.cluster = Some(&or_status(self.state.find_cluster(&tree.cluster))?.id);
                 }
                 let edges = tree.edges.iter().map(|e| Ok((self.server(&e.server)?, self.server(&e.source)?)));
-                Ask::Tree { edges: edges.collect::<Result<_, Status>>()? }
+                MoveRequest::Tree { edges: edges.collect::<Result<_, Status>>()? }
             }
         };
         Ok((self.cluster()?, Resolved::Edges(request)))
@@ -207,7 +209,7 @@ impl<'a> Names<'a> {
     }
 
     fn server(&mut self, name: &str) -> Result<ServerId, Status> {
-        let (cluster, member) = found(self.state.find_server(name))?;
+        let (cluster, member) = or_status(self.state.find_server(name))?;
         if *self.cluster.get_or_insert(&cluster.id) != &cluster.id {
             let why = format!("{} belongs to another cluster ({})", member.address, cluster.name());
             return Err(bad_field("wish", why));
@@ -223,7 +225,7 @@ fn check_length(names: usize) -> Result<(), Status> {
     }
 }
 
-pub fn operation_of(dispatcher: &Dispatcher, id: u64) -> Result<pb::Operation, Status> {
+pub fn find_operation(dispatcher: &Dispatcher, id: u64) -> Result<pb::Operation, Status> {
     dispatcher.read_with_time(|state, now_ms| match state.operations.get(&id) {
         Some(found) => Ok(operation(state, found, now_ms)),
         None => {
@@ -241,9 +243,9 @@ async fn list_operations(
     dispatcher: Dispatcher,
     input: pb::ListOperationsRequest,
 ) -> Result<pb::ListOperationsResponse, Status> {
-    let limit = lists::wanted(input.limit)?;
+    let limit = lists::effective_limit(input.limit)?;
     dispatcher.read_with_time(|state, now_ms| {
-        let cluster = lists::of_cluster(state, &input.cluster)?;
+        let cluster = lists::cluster_filter(state, &input.cluster)?;
         let wanted =
             state.operations.values().rev().filter(|o| cluster.as_ref().is_none_or(|id| &o.cluster == id));
         let operations = wanted.take(limit).map(|found| operation(state, found, now_ms)).collect();
@@ -255,8 +257,8 @@ async fn list_errant(
     dispatcher: Dispatcher,
     input: pb::ListErrantRequest,
 ) -> Result<pb::ListErrantResponse, Status> {
-    let (cluster, member) = dispatcher.look(|state| {
-        let (cluster, member) = found(state.find_server(&input.server))?;
+    let (cluster, member) = dispatcher.read_state(|state| {
+        let (cluster, member) = or_status(state.find_server(&input.server))?;
         Ok::<_, Status>((cluster.clone(), member.clone()))
     })?;
     let facts = dispatcher.backend.facts(&cluster.id).await;
@@ -298,8 +300,8 @@ async fn get_binlog_positions(
     }
     let mut addresses = BTreeMap::new();
     for name in &input.servers {
-        let (cluster, member) = dispatcher.look(|state| {
-            found(state.find_server(name)).map(|(cluster, member)| (cluster.id.clone(), member.clone()))
+        let (cluster, member) = dispatcher.read_state(|state| {
+            or_status(state.find_server(name)).map(|(cluster, member)| (cluster.id.clone(), member.clone()))
         })?;
         // The statement would hang behind stalled commits.
         let is_critical = dispatcher.backend.problems(&cluster).iter().any(|problem| {
@@ -326,5 +328,5 @@ pub async fn wait_operation(
         found.is_some_and(|o| o.course.ended() || o.steps.len() > input.steps as usize)
     };
     lists::wait(&dispatcher, input.timeout_ms, has_progress).await?;
-    operation_of(&dispatcher, input.operation)
+    find_operation(&dispatcher, input.operation)
 }

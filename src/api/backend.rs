@@ -22,15 +22,15 @@ use tonic::{
 use crate::{
     core::{
         agreement::DatedVerdict,
-        analysis::{Class, Code, Severity, observation::AttemptEnd},
+        analysis::{Class, Code, Severity, observation::ProbeResult},
         refusal::{Considered, Refusal},
-        replicated::{Change, Kind, Outcome, State, recovery::Waiver},
+        replicated::{Change, Outcome, RecoveryKind, State, recovery::Waiver},
         step::Step,
         structure::Member,
     },
     model::{
         address::Address,
-        binlog_transaction::Written,
+        binlog_transaction::BinlogTransaction,
         facts::ServerFacts,
         gtid::GtidSet,
         server::{ClusterId, ServerId},
@@ -64,7 +64,7 @@ pub enum Failure {
     /// A database server cannot be used as requested.
     #[error("{address}: {why}")]
     Server {
-        trouble: ServerTrouble,
+        trouble: ServerErrorKind,
         address: Address,
         /// One sentence that says what was observed and what to do. It never contains a secret.
         why: String,
@@ -72,7 +72,7 @@ pub enum Failure {
     /// The Raft group cannot be changed as requested.
     #[error("{why}")]
     Group {
-        trouble: GroupTrouble,
+        trouble: GroupErrorKind,
         /// One sentence that explains the error.
         why: String,
     },
@@ -92,7 +92,7 @@ impl From<Refusal> for Failure {
 
 /// The reason why a database server cannot be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ServerTrouble {
+pub enum ServerErrorKind {
     /// The connection failed.
     Unreachable,
     /// The password is wrong, or a privilege is missing.
@@ -107,7 +107,7 @@ pub enum ServerTrouble {
 
 /// The reason why the Raft group cannot be changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum GroupTrouble {
+pub enum GroupErrorKind {
     /// `init` has already been run.
     AlreadyInitialised,
     /// `init` has not been run yet.
@@ -132,7 +132,7 @@ pub struct LiveServer {
     /// The facts from the last successful probe, and their age in milliseconds.
     pub facts: Option<(ServerFacts, u64)>,
     /// The result of the last probe, and its age in milliseconds.
-    pub last_attempt: Option<(AttemptEnd, u64)>,
+    pub last_attempt: Option<(ProbeResult, u64)>,
 }
 
 /// A problem of a cluster.
@@ -159,7 +159,7 @@ pub const UNKNOWN_AGE: u64 = u64::MAX;
 
 /// A request to discover a replication topology.
 #[derive(Debug, Clone, PartialEq)]
-pub struct DiscoverWish {
+pub struct DiscoveryRequest {
     /// Any server of the topology.
     pub address: Address,
     /// The name to give a new cluster.
@@ -176,7 +176,7 @@ pub struct DiscoverWish {
 
 /// The result of a discovery.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Discovered {
+pub struct DiscoveryResult {
     /// The cluster that was adopted, or that would be in a dry run.
     pub cluster: ClusterId,
     pub alias: Option<String>,
@@ -195,7 +195,7 @@ pub struct Discovered {
 #[derive(Debug, Clone, PartialEq)]
 pub struct RoleChange {
     /// `Failover` is valid only for plans, and shows what would happen if the primary died now.
-    pub kind: Kind,
+    pub kind: RecoveryKind,
     pub cluster: ClusterId,
     /// The requested candidate.
     pub to: Option<ServerId>,
@@ -226,23 +226,23 @@ pub struct PlanView {
 pub type Backup = (u64, BoxStream<'static, Result<Vec<u8>, Failure>>);
 
 /// A connection to the leader's node port.
-pub type LeaderChannel = InterceptedService<Channel, Stamped>;
+pub type LeaderChannel = InterceptedService<Channel, IdentityInterceptor>;
 
 /// An interceptor that adds this node's identity to a forwarded call, so that the leader admits it.
 #[derive(Clone)]
-pub struct Stamped(pub Arc<Stamp>);
+pub struct IdentityInterceptor(pub Arc<AddIdentity>);
 
 /// A function that adds this node's identity to one call.
-pub type Stamp = dyn Fn(Request<()>) -> Result<Request<()>, Status> + Send + Sync;
+pub type AddIdentity = dyn Fn(Request<()>) -> Result<Request<()>, Status> + Send + Sync;
 
-impl Stamped {
+impl IdentityInterceptor {
     /// Returns an interceptor that adds nothing.
     pub fn bare() -> Self {
         Self(Arc::new(Ok))
     }
 }
 
-impl Interceptor for Stamped {
+impl Interceptor for IdentityInterceptor {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
         (self.0)(request)
     }
@@ -250,8 +250,8 @@ impl Interceptor for Stamped {
 
 /// The result of `quorate check`.
 #[derive(Debug, Clone, Default)]
-pub struct Checked {
-    pub findings: Vec<Found>,
+pub struct CheckReport {
+    pub findings: Vec<CheckFinding>,
     /// The addresses of the servers that were checked.
     pub servers: Vec<String>,
     /// The nodes that ran the checks.
@@ -260,7 +260,7 @@ pub struct Checked {
 
 /// One finding of a check.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Found {
+pub struct CheckFinding {
     /// The name of the check.
     pub check: String,
     /// The address of the server. Empty if the finding is about a node.
@@ -324,7 +324,7 @@ pub trait Backend: Send + Sync + 'static {
         _address: &Address,
         _executed: GtidSet,
         _wanted: GtidSet,
-    ) -> Result<Vec<Written>, String> {
+    ) -> Result<Vec<BinlogTransaction>, String> {
         Err("this node cannot read binlogs".into())
     }
 
@@ -334,7 +334,7 @@ pub trait Backend: Send + Sync + 'static {
     }
 
     /// Returns the warnings of `check` about a cluster, or about one server of it.
-    async fn check_warnings(&self, _cluster: &ClusterId, _server: Option<&ServerId>) -> Vec<Found> {
+    async fn check_warnings(&self, _cluster: &ClusterId, _server: Option<&ServerId>) -> Vec<CheckFinding> {
         Vec::new()
     }
 
@@ -366,7 +366,7 @@ pub trait Backend: Send + Sync + 'static {
     async fn dated_verdicts(&self, cluster: &ClusterId) -> Vec<DatedVerdict>;
 
     /// Discovers a whole replication topology and commits it.
-    async fn discover(&self, wish: DiscoverWish) -> Result<Discovered, Failure>;
+    async fn discover(&self, wish: DiscoveryRequest) -> Result<DiscoveryResult, Failure>;
 
     /// Checks the prerequisites of a failover on one server or on the whole cluster. With `own`, only this
     /// node runs the checks.
@@ -375,8 +375,8 @@ pub trait Backend: Send + Sync + 'static {
         _cluster: &ClusterId,
         _server: Option<&ServerId>,
         _own: bool,
-    ) -> Result<Checked, Failure> {
-        Ok(Checked::default())
+    ) -> Result<CheckReport, Failure> {
+        Ok(CheckReport::default())
     }
 
     /// Plans a change of primary. This may read servers, but changes nothing.
@@ -399,7 +399,7 @@ pub trait Backend: Send + Sync + 'static {
 }
 
 /// Returns the result of `read` on the state that this node has applied.
-pub fn look<T>(backend: &dyn Backend, read: impl FnOnce(&State) -> T) -> T {
+pub fn read_state<T>(backend: &dyn Backend, read: impl FnOnce(&State) -> T) -> T {
     let mut read = Some(read);
     let mut result = None;
     backend.look(&mut |state| {

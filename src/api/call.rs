@@ -9,7 +9,7 @@ use tonic::{Request, Status, metadata::MetadataMap};
 use self::authentication::{Admitted, denied};
 use super::status::bad_field;
 use crate::{
-    authorization::Name,
+    authorization::Principal,
     core::replicated::State,
     proto::{Effect, Rpc, v1 as pb},
 };
@@ -17,7 +17,7 @@ use crate::{
 /// The maximum length of `request_id` and `by`.
 const NAME_MAX: usize = 64;
 /// The maximum length of `by` after the authenticated name has been appended.
-const CERTIFIED_MAX: usize = 160;
+const AUTHENTICATED_BY_MAX: usize = 160;
 
 /// The node that handles a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,12 +76,12 @@ impl<R: Rpc> Input for R {}
 fn complete_by(by: &mut String, caller: &Caller) -> Result<(), Status> {
     if caller.port == Port::Nodes {
         // The forwarding node, which is an authenticated member of the group, has already completed the name.
-        return check_length("by", by, CERTIFIED_MAX);
+        return check_length("by", by, AUTHENTICATED_BY_MAX);
     }
     check_length("by", by, NAME_MAX)?;
-    match caller.known() {
+    match caller.authenticated_name() {
         Some(name) if by.is_empty() => *by = name.text(),
-        Some(name) if *by != name.text() => *by = format!("{by} ({})", name.vouched()),
+        Some(name) if *by != name.text() => *by = format!("{by} ({})", name.audit_label()),
         Some(_) => {}
         None if by.is_empty() => caller.name.clone_into(by),
         None => {}
@@ -129,7 +129,7 @@ pub struct Caller {
 
 impl Caller {
     /// Reads the caller from a request.
-    pub fn of<T>(request: &Request<T>, port: Port) -> Self {
+    pub fn from_request<T>(request: &Request<T>, port: Port) -> Self {
         let name = match request.remote_addr() {
             Some(address) => format!("client at {address}"),
             None => "a local client".to_owned(),
@@ -147,7 +147,7 @@ impl Caller {
         }
     }
 
-    fn known(&self) -> Option<&Name> {
+    fn authenticated_name(&self) -> Option<&Principal> {
         self.admitted.as_ref()?.grant.name.as_ref()
     }
 
@@ -211,7 +211,7 @@ mod tests {
             name: "client at 10.0.0.1:5".into(),
             admitted: certified.map(|name| Admitted {
                 grant: Rules::default()
-                    .grant(crate::authorization::Port::Client, Some(Name::Certificate(name.to_owned()))),
+                    .grant(crate::authorization::Port::Client, Some(Principal::Certificate(name.to_owned()))),
             }),
             timeout: None,
         }

@@ -41,7 +41,7 @@ pub struct Addresses(BTreeMap<ServerId, String>);
 
 impl Addresses {
     /// Collects the addresses of a cluster's members.
-    pub fn of(cluster: Option<&Cluster>) -> Self {
+    pub fn from_cluster(cluster: Option<&Cluster>) -> Self {
         let members = cluster.into_iter().flat_map(|c| c.members.values());
         Self(members.map(|m| (m.server.clone(), m.address.to_string())).collect())
     }

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Code, Request, Response, Status};
 
 use super::{
-    backend::{Backend, Failure, GroupTrouble, LeaderChannel, look},
+    backend::{Backend, Failure, GroupErrorKind, LeaderChannel, read_state},
     call::{Caller, Input, Port, Route},
     status::{bad_field, error_info, no_leader, refused, status},
 };
@@ -32,7 +32,7 @@ use crate::{
 /// How long a node waits for a leader before it reports that there is none. A refusal must take at most 2 s
 /// (P7).
 const LEADER_WAIT: Duration = Duration::from_millis(1_600);
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// The maximum duration of a call, and the timeout if the client set none.
 const CALL_MAX: Duration = Duration::from_secs(60);
 
@@ -74,7 +74,7 @@ pub struct Mutation<'a> {
 
 impl Dispatcher {
     /// Handles a unary call, with `local` on this node or with `remote` over a channel to the leader.
-    pub async fn answer<I, O, L, LF, R, RF>(
+    pub async fn dispatch<I, O, L, LF, R, RF>(
         &self,
         request: Request<I>,
         local: L,
@@ -87,10 +87,10 @@ impl Dispatcher {
         R: Fn(LeaderChannel, Request<I>) -> RF,
         RF: Future<Output = Result<Response<O>, Status>>,
     {
-        let caller = Caller::of(&request, self.port);
+        let caller = Caller::from_request(&request, self.port);
         let mut input = request.into_inner();
         input.complete(&caller)?;
-        self.look(|state| caller.authorize(&mut input, state))?;
+        self.read_state(|state| caller.authorize(&mut input, state))?;
         let time_limit = caller.timeout.unwrap_or(CALL_MAX).min(CALL_MAX);
         let work = self.route(&caller, input, local, remote);
         match timeout(time_limit, work).await {
@@ -116,7 +116,7 @@ impl Dispatcher {
         RF: Future<Output = Result<Response<O>, Status>>,
     {
         let handle_locally = async |mut input: I| {
-            self.name_request(&mut input)?;
+            self.assign_request_key(&mut input)?;
             local(self.clone(), input).await.map(Response::new)
         };
         if input.route() == Route::Here {
@@ -144,11 +144,13 @@ impl Dispatcher {
                             deadline = deadline.max(Instant::now() + LEADER_WAIT / 2);
                             no_leader()
                         }
-                        None => return Err(lost_answer()),
+                        None => return Err(lost_response()),
                         Some(Err(status)) if is_not_leader(&status) => status,
                         Some(Err(status)) if is_transport(&status) && input.repeatable() => status,
-                        Some(Err(status)) if is_transport(&status) => return Err(lost_answer()),
-                        Some(Err(status)) if is_turned_away(&status) => return Err(not_a_member(&status)),
+                        Some(Err(status)) if is_transport(&status) => return Err(lost_response()),
+                        Some(Err(status)) if is_rejected_by_peer(&status) => {
+                            return Err(not_a_member(&status));
+                        }
                         Some(response) => return response,
                     }
                 }
@@ -156,19 +158,19 @@ impl Dispatcher {
             if Instant::now() >= deadline {
                 return match input.route() {
                     Route::Preferred => handle_locally(input).await,
-                    _ => Err(self.worded(failed).await),
+                    _ => Err(self.final_error(failed).await),
                 };
             }
-            self.pause(deadline).await;
+            self.wait_before_retry(deadline).await;
         }
     }
 
     /// Replaces the request id of a mutation by the key under which the log stores its outcome.
-    fn name_request<I: Input>(&self, input: &mut I) -> Result<(), Status> {
+    fn assign_request_key<I: Input>(&self, input: &mut I) -> Result<(), Status> {
         let Some(bytes) = input.asked() else { return Ok(()) };
         let fingerprint = request_id::fingerprint(&bytes);
         let Some(id) = input.request_id_mut() else { return Ok(()) };
-        let key = self.look(|state| request_id::key(state, id, &fingerprint));
+        let key = self.read_state(|state| request_id::key(state, id, &fingerprint));
         *id = key.ok_or_else(|| {
             bad_field("request_id", "was already used for a different request; omit it or use a new one")
         })?;
@@ -176,7 +178,7 @@ impl Dispatcher {
     }
 
     /// Returns the error that the client gets after the last attempt has failed with `status`.
-    async fn worded(&self, status: Status) -> Status {
+    async fn final_error(&self, status: Status) -> Status {
         let leaderless = is_transport(&status)
             || error_info(&status)
                 .is_some_and(|info| matches!(info.reason.as_str(), "NOT_LEADER" | "NO_LEADER"));
@@ -189,7 +191,7 @@ impl Dispatcher {
         }
         let new = "this node is not in a group yet; create one with `quorate nodes init ID=HOST:PORT ...`";
         let why = group.wiped.unwrap_or_else(|| new.to_owned());
-        Failure::Group { trouble: GroupTrouble::NotInitialised, why }.into()
+        Failure::Group { trouble: GroupErrorKind::NotInitialised, why }.into()
     }
 
     /// Returns the response to a call to `leader`, or `None` once another node has been the leader for
@@ -216,30 +218,30 @@ impl Dispatcher {
     }
 
     /// Waits until the leader changes, or for one retry interval.
-    async fn pause(&self, until: Instant) {
+    async fn wait_before_retry(&self, until: Instant) {
         let mut leader = self.backend.leader();
         leader.mark_unchanged();
-        let soon = (Instant::now() + RETRY_PAUSE).min(until);
+        let soon = (Instant::now() + RETRY_INTERVAL).min(until);
         if timeout_at(soon, leader.changed()).await.is_ok_and(|changed| changed.is_err()) {
-            sleep(RETRY_PAUSE).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
 
     /// Reads the state that this node has applied.
-    pub fn look<T>(&self, read: impl FnOnce(&State) -> T) -> T {
-        look(self.backend.as_ref(), read)
+    pub fn read_state<T>(&self, read: impl FnOnce(&State) -> T) -> T {
+        read_state(self.backend.as_ref(), read)
     }
 
     /// Reads the state together with the current log time, from which countdowns and running times are computed.
     pub fn read_with_time<T>(&self, read: impl FnOnce(&State, u64) -> T) -> T {
         let now_ms = self.backend.log_now_ms().unwrap_or(0);
-        self.look(|state| read(state, now_ms.max(state.log_time_ms)))
+        self.read_state(|state| read(state, now_ms.max(state.log_time_ms)))
     }
 
     /// Returns the stored outcome of a request id. A repeated request gets its first response, whatever the
     /// current state is.
     pub fn replayed(&self, request_id: &str) -> Option<Outcome> {
-        self.look(|state| state.requests.get(request_id).cloned())
+        self.read_state(|state| state.requests.get(request_id).cloned())
     }
 
     /// Runs a mutation. `build` resolves names against the state and creates the change.
@@ -251,7 +253,7 @@ impl Dispatcher {
         if let Some(outcome) = self.replayed(mutation.request_id) {
             return self.effect(None, outcome);
         }
-        let change = self.look(build)?;
+        let change = self.read_state(build)?;
         if mutation.validate_only && !is_injected(Mutant::DryRunThatActs) {
             return self.validate(change, mutation.by);
         }
@@ -271,7 +273,7 @@ impl Dispatcher {
             }
             Outcome::Done { id, acknowledged } => {
                 let index = index.unwrap_or(id);
-                let texts = self.look(|state| texts_of(state, index));
+                let texts = self.read_state(|state| audit_texts(state, index));
                 Ok(Effect { index, acknowledged, texts })
             }
         }
@@ -279,7 +281,7 @@ impl Dispatcher {
 
     /// Performs a dry run by applying the change to a copy of the state.
     fn validate(&self, change: Change, by: &str) -> Result<Effect, Status> {
-        self.look(|state| {
+        self.read_state(|state| {
             let mut copy = state.clone();
             let index = u64::MAX;
             let command = Command {
@@ -294,7 +296,7 @@ impl Dispatcher {
             match copy.apply(index, &command) {
                 Outcome::Refused(refusal) => Err(refused(&refusal)),
                 Outcome::Done { acknowledged, .. } => {
-                    Ok(Effect { index: 0, acknowledged, texts: texts_of(&copy, index) })
+                    Ok(Effect { index: 0, acknowledged, texts: audit_texts(&copy, index) })
                 }
                 Outcome::None => Ok(Effect { index: 0, acknowledged: vec![], texts: vec![] }),
             }
@@ -302,7 +304,7 @@ impl Dispatcher {
     }
 }
 
-fn texts_of(state: &State, index: u64) -> Vec<String> {
+fn audit_texts(state: &State, index: u64) -> Vec<String> {
     let start = state.audit.partition_point(|entry| entry.index < index);
     state.audit.range(start..).take_while(|e| e.index == index).map(|e| e.text.clone()).collect()
 }
@@ -326,7 +328,7 @@ fn is_transport(status: &Status) -> bool {
 
 /// Returns whether the leader's node port rejected this node. A refusal by the API itself, in contrast, has a
 /// reason.
-fn is_turned_away(status: &Status) -> bool {
+fn is_rejected_by_peer(status: &Status) -> bool {
     let codes = [Code::FailedPrecondition, Code::PermissionDenied];
     error_info(status).is_none() && codes.contains(&status.code())
 }
@@ -334,18 +336,18 @@ fn is_turned_away(status: &Status) -> bool {
 /// Returns the error for a client of a node that was removed, wiped or replaced.
 fn not_a_member(status: &Status) -> Status {
     let why = format!("the group has rejected this node: {}; connect to another node", status.message());
-    Failure::Group { trouble: GroupTrouble::NotAMember, why }.into()
+    Failure::Group { trouble: GroupErrorKind::NotAMember, why }.into()
 }
 
 /// Returns the error for a call that cannot be retried and whose response never arrived.
-fn lost_answer() -> Status {
+fn lost_response() -> Status {
     let text = "the connection to the leader broke before it responded, so the change may or may not have \
          been made; check `quorate nodes status` before you retry";
     status(Code::DeadlineExceeded, "FATE_UNKNOWN", text, vec![], None)
 }
 
 /// Converts the refusal of a name lookup to a status.
-pub fn found<T>(result: Result<T, Refusal>) -> Result<T, Status> {
+pub fn or_status<T>(result: Result<T, Refusal>) -> Result<T, Status> {
     result.map_err(|refusal| refused(&refusal))
 }
 

@@ -14,14 +14,14 @@ use tonic::Status;
 use self::tasks::Progress;
 use super::{
     call::authentication::denied,
-    dispatcher::{Dispatcher, found},
+    dispatcher::{Dispatcher, or_status},
     lists::LIST_MAX,
-    status::{bad_field, check_words, status_as_message},
+    status::{bad_field, check_free_text, status_as_message},
 };
 use crate::{
     core::{
         plan::outage::datacenter_of,
-        replicated::{Kind, State},
+        replicated::{RecoveryKind, State},
         structure::{Cluster, Member},
     },
     model::server::{ClusterId, ServerId},
@@ -79,9 +79,9 @@ pub async fn drain_servers(
         validate_only,
         by,
     } = input;
-    super::recovery::waivers(Kind::Switchover, &waive)?;
+    super::recovery::waivers(RecoveryKind::Switchover, &waive)?;
     if !validate_only {
-        check_words("why", &why, "give a reason")?;
+        check_free_text("why", &why, "give a reason")?;
         if for_ms == 0 {
             return Err(bad_field("for_ms", "give the duration of the downtime"));
         }
@@ -113,7 +113,7 @@ async fn start_or_follow(
         dry_run: request.dry_run,
     };
     let start = || {
-        let targets = dispatcher.look(|state| selection.resolve(state))?;
+        let targets = dispatcher.read_state(|state| selection.resolve(state))?;
         let progress = Progress::new(targets.iter().map(|target| target.initial.clone()).collect());
         Ok((progress.clone(), run(dispatcher.clone(), request, targets, progress)))
     };
@@ -166,10 +166,10 @@ impl Selection {
     }
 
     fn named(&self, state: &State) -> Result<Target, Status> {
-        let (cluster, _) = found(state.find_server(&self.servers[0]))?;
+        let (cluster, _) = or_status(state.find_server(&self.servers[0]))?;
         let (mut members, mut listed) = (Vec::new(), BTreeSet::new());
         for name in &self.servers {
-            let (other, member) = found(state.find_server(name))?;
+            let (other, member) = or_status(state.find_server(name))?;
             if other.id != cluster.id {
                 let why = format!("{} belongs to another cluster ({})", member.address, other.name());
                 return Err(bad_field("servers", why));

@@ -12,13 +12,13 @@ use tonic::{Code, Request, Response, Status};
 
 use super::{
     convert::alias_of,
-    dispatcher::{Dispatcher, found},
+    dispatcher::{Dispatcher, or_status},
     forward::service,
     status::{bad_field, status},
 };
 use crate::{
     core::replicated::{AuditEntry, EventKind, State},
-    model::{server::ClusterId, suggest::near, text::tame},
+    model::{server::ClusterId, suggest::similar_names, text::sanitize_text},
     proto::v1::{self as pb, events_client::EventsClient, events_server},
 };
 
@@ -26,7 +26,7 @@ use crate::{
 /// larger.
 const BATCH_EVENTS: usize = 64;
 /// An empty batch with the current position is sent after this long without an event.
-const BOOKMARK_EVERY: Duration = Duration::from_secs(10);
+const BOOKMARK_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum number of events in one list.
 const LIST_MAX: u32 = 10_000;
 /// The maximum number of event kinds in a filter, and the maximum length of each.
@@ -53,13 +53,13 @@ service!(Events: events_server::Events, EventsClient<crate::api::backend::Leader
         if input.only_new && input.from_index != 0 {
             return Err(bad_field("from_index", "must be 0 when `only_new` is set"));
         }
-        let filter = self.dispatcher.look(|state| Filter::read(state, input.filter.as_ref()))?;
+        let filter = self.dispatcher.read_state(|state| Filter::read(state, input.filter.as_ref()))?;
         let from = match input.only_new {
             true => self.dispatcher.backend.applied().borrow().saturating_add(1),
             false => input.from_index,
         };
         let (dispatcher, applied) = (self.dispatcher.clone(), self.dispatcher.applied.clone());
-        let watcher = Watcher { dispatcher, filter, from, applied, caught_up: false, silent: false, over: false };
+        let watcher = Watcher { dispatcher, filter, from, applied, caught_up: false, skip_empty: false, failed: false };
         let batches = futures::stream::unfold(watcher, |mut watcher| async move {
             let next = watcher.next().await?;
             Some((next, watcher))
@@ -92,7 +92,7 @@ async fn list_events(dispatcher: Dispatcher, input: pb::ListEventsRequest) -> Re
         return Err(bad_field("limit", format!("at most {LIST_MAX}")));
     }
     let limit = if input.limit == 0 { 1_000 } else { input.limit } as usize;
-    dispatcher.look(|state| {
+    dispatcher.read_state(|state| {
         let filter = Filter::read(state, input.filter.as_ref())?;
         let applied = *dispatcher.backend.applied().borrow();
         if !input.newest {
@@ -100,7 +100,7 @@ async fn list_events(dispatcher: Dispatcher, input: pb::ListEventsRequest) -> Re
         }
         let newest = state.audit.iter().rev().take_while(|e| e.index >= input.from_index);
         let mut events: Vec<pb::Event> =
-            newest.filter(|e| filter.wants(e)).take(limit).map(|e| event(state, e)).collect();
+            newest.filter(|e| filter.matches(e)).take(limit).map(|e| event(state, e)).collect();
         events.reverse();
         Ok(pb::EventBatch { events, next_index: applied.saturating_add(1) })
     })
@@ -123,19 +123,19 @@ impl Filter {
         }
         let is_unknown = |kind: &&String| serde_json::from_value::<EventKind>(kind.as_str().into()).is_err();
         if let Some(kind) = filter.kinds.iter().find(is_unknown) {
-            let near = near(kind, EventKind::ALL.iter().map(|kind| kind.name()));
+            let near = similar_names(kind, EventKind::ALL.iter().map(|kind| kind.name()));
             let hint =
                 if near.is_empty() { String::new() } else { format!("; did you mean {}?", near.join(", ")) };
             return Err(bad_field("filter.kinds", format!("unknown event kind {kind:?}{hint}")));
         }
         let cluster = match filter.cluster.is_empty() {
             true => None,
-            false => Some(found(state.find_cluster(&filter.cluster))?.id.clone()),
+            false => Some(or_status(state.find_cluster(&filter.cluster))?.id.clone()),
         };
         Ok(Self { cluster, kinds: filter.kinds.clone() })
     }
 
-    fn wants(&self, entry: &AuditEntry) -> bool {
+    fn matches(&self, entry: &AuditEntry) -> bool {
         let cluster = self.cluster.is_none() || entry.cluster == self.cluster;
         cluster && (self.kinds.is_empty() || self.kinds.contains(&entry.kind.name()))
     }
@@ -160,7 +160,7 @@ fn batch(
             break;
         }
         next_index = next_index.max(entry.index.saturating_add(1));
-        if filter.wants(entry) {
+        if filter.matches(entry) {
             events.push(event(state, entry));
         }
     }
@@ -201,8 +201,8 @@ fn event(state: &State, entry: &AuditEntry) -> pb::Event {
         alias: entry.cluster.as_ref().map(|c| alias_of(state, c)).unwrap_or_default(),
         server: entry.server.clone().unwrap_or_default(),
         recovery: entry.recovery.unwrap_or_default(),
-        by: tame(&entry.by, usize::MAX),
-        text: tame(&entry.text, usize::MAX),
+        by: sanitize_text(&entry.by, usize::MAX),
+        text: sanitize_text(&entry.text, usize::MAX),
     }
 }
 
@@ -217,30 +217,31 @@ struct Watcher {
     /// All applied entries have been examined.
     caught_up: bool,
     /// The next batch is skipped if it has no events.
-    silent: bool,
-    over: bool,
+    skip_empty: bool,
+    failed: bool,
 }
 
 impl Watcher {
     /// Returns the next batch. The stream ends after an error.
     async fn next(&mut self) -> Option<Result<pb::EventBatch, Status>> {
-        while !self.over {
+        while !self.failed {
             if self.caught_up && !self.wait().await {
                 break;
             }
             let index = *self.applied.borrow_and_update();
-            let next =
-                self.dispatcher.look(|state| batch(state, &self.filter, self.from, index, BATCH_EVENTS));
+            let next = self
+                .dispatcher
+                .read_state(|state| batch(state, &self.filter, self.from, index, BATCH_EVENTS));
             match next {
                 Ok(batch) => {
                     self.from = batch.next_index;
                     self.caught_up = self.from > index;
-                    if !batch.events.is_empty() || !std::mem::replace(&mut self.silent, true) {
+                    if !batch.events.is_empty() || !std::mem::replace(&mut self.skip_empty, true) {
                         return Some(Ok(batch));
                     }
                 }
                 Err(status) => {
-                    self.over = true;
+                    self.failed = true;
                     return Some(Err(status));
                 }
             }
@@ -250,13 +251,13 @@ impl Watcher {
 
     /// Waits for a new log entry, or until a bookmark is due. Returns `false` if the node is shutting down.
     async fn wait(&mut self) -> bool {
-        match timeout(BOOKMARK_EVERY, self.applied.changed()).await {
+        match timeout(BOOKMARK_INTERVAL, self.applied.changed()).await {
             Ok(changed) => {
-                self.silent = true;
+                self.skip_empty = true;
                 changed.is_ok()
             }
             Err(_) => {
-                self.silent = false;
+                self.skip_empty = false;
                 true
             }
         }

@@ -13,9 +13,9 @@ macro_rules! service {
                     request: tonic::Request<pb::$request>,
                 ) -> Result<tonic::Response<pb::$response>, tonic::Status> {
                     self.dispatcher
-                        .answer(request, $method, |channel, request| async move {
+                        .dispatch(request, $method, |channel, request| async move {
                             let client = <$client>::new(channel);
-                            client.max_decoding_message_size(crate::api::ANSWER_BYTES_MAX).$method(request).await
+                            client.max_decoding_message_size(crate::api::RESPONSE_BYTES_MAX).$method(request).await
                         })
                         .await
                 }

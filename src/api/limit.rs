@@ -25,89 +25,89 @@ use tonic::{
 };
 
 use super::{
-    bounded_listener::{Guests, StreamPermit, remote},
-    call::authentication::Entry,
+    bounded_listener::{Connections, StreamPermit, remote},
+    call::authentication::Authenticator,
     status::status,
 };
 use crate::proto::{Rpc as _, v1 as pb};
 
 /// The maximum number of concurrent short requests.
-const AT_ONCE: usize = 256;
+const MAX_CONCURRENT_REQUESTS: usize = 256;
 /// The share of one client connection, as pairs of (free permits at least, concurrent requests at most). The
 /// share shrinks as the node fills up, so that a client with one request at a time is served even while
 /// others flood the node.
-const OF_ONE_CLIENT: [(usize, usize); 3] = [(128, 64), (64, 8), (0, 1)];
+const CLIENT_CONNECTION_SHARE: [(usize, usize); 3] = [(128, 64), (64, 8), (0, 1)];
 /// The share of another node's connection, which carries the calls of many clients.
-const OF_ONE_NODE: [(usize, usize); 1] = [(0, AT_ONCE)];
+const NODE_CONNECTION_SHARE: [(usize, usize); 1] = [(0, MAX_CONCURRENT_REQUESTS)];
 /// The maximum number of concurrent backups. Each holds a copy of the whole state.
-const BACKUPS: usize = 2;
+const MAX_CONCURRENT_BACKUPS: usize = 2;
 /// The time within which a request must have arrived completely.
-const ARRIVES_WITHIN: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time within which the client must have read a response or a backup.
-const TAKEN_WITHIN: Duration = Duration::from_secs(60);
-const BACKUP_WITHIN: Duration = Duration::from_secs(300);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+const BACKUP_TIMEOUT: Duration = Duration::from_secs(300);
 /// The delay after which a refused client is told to retry.
-const AGAIN_MS: u64 = 500;
+const RETRY_AFTER_MS: u64 = 500;
 
 /// The methods that keep their connection for as long as the client likes.
 const STREAMS: [&str; 2] = [pb::WatchEventsRequest::PATH, pb::WatchHoldsRequest::PATH];
 
 /// The class of a call. Each class has its own limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum CallClass {
     /// An ordinary request with a prompt response.
     Short,
     /// A stream or a long poll.
-    Lasting,
+    LongRunning,
     /// A stream of the whole state.
     Backup,
 }
 
-impl Kind {
-    fn of(path: &str) -> Self {
+impl CallClass {
+    fn from_path(path: &str) -> Self {
         match path {
             "/quorate.v1.Events/WatchEvents"
             | "/quorate.v1.Events/WatchHolds"
             | "/quorate.v1.Recovery/WaitRecovery"
             | "/quorate.v1.Arrange/WaitOperation"
-            | "/grpc.health.v1.Health/Watch" => Self::Lasting,
+            | "/grpc.health.v1.Health/Watch" => Self::LongRunning,
             "/quorate.v1.Nodes/Backup" => Self::Backup,
-            path if path.starts_with("/grpc.reflection.") => Self::Lasting,
+            path if path.starts_with("/grpc.reflection.") => Self::LongRunning,
             _ => Self::Short,
         }
     }
 
-    fn taken_within(self) -> Option<Duration> {
+    fn response_timeout(self) -> Option<Duration> {
         match self {
-            Self::Short => Some(TAKEN_WITHIN),
-            Self::Backup => Some(BACKUP_WITHIN),
-            Self::Lasting => None,
+            Self::Short => Some(RESPONSE_TIMEOUT),
+            Self::Backup => Some(BACKUP_TIMEOUT),
+            Self::LongRunning => None,
         }
     }
 }
 
 /// The permits for concurrent requests.
 #[derive(Clone)]
-pub struct Places {
+pub struct Permits {
     short: Arc<Semaphore>,
-    lasting: Arc<Semaphore>,
+    long_running: Arc<Semaphore>,
     backups: Arc<Semaphore>,
-    most_lasting: usize,
-    of_one: &'static [(usize, usize)],
+    max_long_running: usize,
+    connection_share: &'static [(usize, usize)],
     /// The number of running short requests of each connection.
     by_connection: Arc<Mutex<HashMap<SocketAddr, usize>>>,
 }
 
 /// The permit of one request. It is released when dropped.
-struct Place {
+struct Permit {
     _permit: OwnedSemaphorePermit,
-    of: Option<(Places, SocketAddr)>,
+    counted_for: Option<(Permits, SocketAddr)>,
     stream: Option<StreamPermit>,
 }
 
-impl Drop for Place {
+impl Drop for Permit {
     fn drop(&mut self) {
-        let Some((places, from)) = &self.of else { return };
+        let Some((places, from)) = &self.counted_for else { return };
         let mut by_connection = places.by_connection.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(count) = by_connection.get_mut(from) {
             *count -= 1;
@@ -118,71 +118,80 @@ impl Drop for Place {
     }
 }
 
-impl Places {
+impl Permits {
     /// Returns the permits of the client port, which allows `max_long_running` streams and long polls.
-    pub fn of_clients(max_long_running: usize) -> Self {
-        Self::new(max_long_running, &OF_ONE_CLIENT)
+    pub fn for_clients(max_long_running: usize) -> Self {
+        Self::new(max_long_running, &CLIENT_CONNECTION_SHARE)
     }
 
     /// Returns the permits for calls that other nodes forward, each over one connection.
-    pub fn of_nodes() -> Self {
-        Self::new(AT_ONCE, &OF_ONE_NODE)
+    pub fn for_nodes() -> Self {
+        Self::new(MAX_CONCURRENT_REQUESTS, &NODE_CONNECTION_SHARE)
     }
 
     fn new(most_lasting: usize, of_one: &'static [(usize, usize)]) -> Self {
         Self {
-            short: Arc::new(Semaphore::new(AT_ONCE)),
-            lasting: Arc::new(Semaphore::new(most_lasting)),
-            backups: Arc::new(Semaphore::new(BACKUPS)),
-            most_lasting,
-            of_one,
+            short: Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS)),
+            long_running: Arc::new(Semaphore::new(most_lasting)),
+            backups: Arc::new(Semaphore::new(MAX_CONCURRENT_BACKUPS)),
+            max_long_running: most_lasting,
+            connection_share: of_one,
             by_connection: Arc::default(),
         }
     }
 
-    fn take(&self, kind: Kind, from: Option<SocketAddr>) -> Result<Place, Status> {
+    fn acquire(&self, kind: CallClass, from: Option<SocketAddr>) -> Result<Permit, Status> {
         let (semaphore, max, what) = match kind {
-            Kind::Short => (&self.short, AT_ONCE, "requests"),
-            Kind::Lasting => (&self.lasting, self.most_lasting, "streams and waits"),
-            Kind::Backup => (&self.backups, BACKUPS, "backups"),
+            CallClass::Short => (&self.short, MAX_CONCURRENT_REQUESTS, "requests"),
+            Kind::LongRunning => (&self.long_running, self.max_long_running, "streams and waits"),
+            CallClass::Backup => (&self.backups, MAX_CONCURRENT_BACKUPS, "backups"),
         };
         let permit =
             semaphore.clone().try_acquire_owned().map_err(|_| overloaded(max, what, "on this node"))?;
-        let from = from.filter(|_| kind == Kind::Short);
+        let from = from.filter(|_| kind == CallClass::Short);
         if let Some(from) = from {
             let mut by_connection = self.by_connection.lock().unwrap_or_else(PoisonError::into_inner);
             let count = by_connection.entry(from).or_default();
             let free = self.short.available_permits();
-            let of_one =
-                self.of_one.iter().find(|(min_free, _)| free >= *min_free).map_or(1, |(_, max)| *max);
+            let of_one = self
+                .connection_share
+                .iter()
+                .find(|(min_free, _)| free >= *min_free)
+                .map_or(1, |(_, max)| *max);
             if *count >= of_one {
                 return Err(overloaded(of_one, what, "on this connection"));
             }
             *count += 1;
         }
-        Ok(Place { _permit: permit, of: from.map(|from| (self.clone(), from)), stream: None })
+        Ok(Permit { _permit: permit, counted_for: from.map(|from| (self.clone(), from)), stream: None })
     }
 }
 
 /// Returns the error for a request that exceeds a limit.
 pub fn overloaded(most: usize, what: &str, scope: &str) -> Status {
     let text = format!("too many concurrent {what} {scope} (limit: {most}); nothing was done, try again");
-    status(Code::ResourceExhausted, "OVERLOADED", text, vec![("most", most.to_string())], Some(AGAIN_MS))
+    status(
+        Code::ResourceExhausted,
+        "OVERLOADED",
+        text,
+        vec![("most", most.to_string())],
+        Some(RETRY_AFTER_MS),
+    )
 }
 
 /// The checks that run before a request reaches its route.
 #[derive(Clone, Default)]
-pub struct Rules {
+pub struct Guards {
     /// The limits on concurrent requests.
-    pub places: Option<Places>,
+    pub places: Option<Permits>,
     /// The connection table, which is notified of each request.
-    pub guests: Option<Guests>,
+    pub guests: Option<Connections>,
     /// Authentication and authorization.
-    pub entry: Option<Arc<Entry>>,
+    pub entry: Option<Arc<Authenticator>>,
 }
 
 /// Wraps the routes in the given checks.
-pub fn limited(routes: Routes, rules: Rules) -> Routes {
+pub fn limited(routes: Routes, rules: Guards) -> Routes {
     let inner = routes.into_axum_router();
     Routes::from(AxumRouter::new().fallback_service(Limited { inner, rules }))
 }
@@ -190,40 +199,40 @@ pub fn limited(routes: Routes, rules: Rules) -> Routes {
 #[derive(Clone)]
 struct Limited {
     inner: AxumRouter,
-    rules: Rules,
+    rules: Guards,
 }
 
-type Answer = http::Response<AxumBody>;
+type HttpResponse = http::Response<AxumBody>;
 
 impl Service<http::Request<AxumBody>> for Limited {
-    type Response = Answer;
+    type Response = HttpResponse;
     type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Answer, Infallible>>;
+    type Future = BoxFuture<'static, Result<HttpResponse, Infallible>>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         Service::<http::Request<AxumBody>>::poll_ready(&mut self.inner, context)
     }
 
     fn call(&mut self, request: http::Request<AxumBody>) -> Self::Future {
-        let Rules { places, guests, entry } = &self.rules;
+        let Guards { places, guests, entry } = &self.rules;
         if let Some(guests) = guests {
-            guests.called(request.extensions());
+            guests.record_request(request.extensions());
         }
         let Some(places) = places else {
             return self.inner.call(request).boxed();
         };
-        let kind = Kind::of(request.uri().path());
-        let mut request_permit = match places.take(kind, remote(request.extensions())) {
+        let kind = CallClass::from_path(request.uri().path());
+        let mut request_permit = match places.acquire(kind, remote(request.extensions())) {
             Ok(request_permit) => request_permit,
             Err(status) => return std::future::ready(Ok(status.into_http())).boxed(),
         };
         let request = match kind {
             // Reflection is the only method whose requests are a stream.
-            Kind::Lasting if request.uri().path().starts_with("/grpc.reflection.") => request,
-            Kind::Short | Kind::Lasting | Kind::Backup => request.map(arriving),
+            Kind::LongRunning if request.uri().path().starts_with("/grpc.reflection.") => request,
+            CallClass::Short | Kind::LongRunning | CallClass::Backup => request.map(with_request_timeout),
         };
         let (mut request, mut inner) = (request, self.inner.clone());
-        let entry = entry.clone().map(|entry| (entry.signs(&request), entry));
+        let entry = entry.clone().map(|entry| (entry.evidence(&request), entry));
         let streams = guests.clone().filter(|_| STREAMS.contains(&request.uri().path()));
         async move {
             if let Some((evidence, entry)) = entry {
@@ -239,20 +248,21 @@ impl Service<http::Request<AxumBody>> for Limited {
                 }
             }
             let response = inner.call(request).await?;
-            Ok(response.map(|body| AxumBody::new(Taken::new(body, request_permit, kind.taken_within()))))
+            Ok(response
+                .map(|body| AxumBody::new(TimedBody::new(body, request_permit, kind.response_timeout()))))
         }
         .boxed()
     }
 }
 
-/// Wraps a request body so that it fails unless it arrives within [`ARRIVES_WITHIN`].
-fn arriving(body: AxumBody) -> AxumBody {
-    let until = tokio::time::Instant::now() + ARRIVES_WITHIN;
+/// Wraps a request body so that it fails unless it arrives within [`REQUEST_TIMEOUT`].
+fn with_request_timeout(body: AxumBody) -> AxumBody {
+    let until = tokio::time::Instant::now() + REQUEST_TIMEOUT;
     let parts = futures::stream::try_unfold(body.into_data_stream(), move |mut parts| async move {
         match timeout_at(until, parts.try_next()).await {
             Ok(part) => Ok(part?.map(|part| (part, parts))),
             Err(_) => {
-                let text = format!("the request did not arrive within {} s", ARRIVES_WITHIN.as_secs());
+                let text = format!("the request did not arrive within {} s", REQUEST_TIMEOUT.as_secs());
                 let late = status(Code::DeadlineExceeded, "REQUEST_TOO_SLOW", text, vec![], None);
                 Err(Box::<dyn std::error::Error + Send + Sync>::from(late))
             }
@@ -262,16 +272,16 @@ fn arriving(body: AxumBody) -> AxumBody {
 }
 
 /// A response body that is discarded if the client does not read it in time. It holds the request's permit.
-struct Taken {
-    inner: Arc<Mutex<Option<(AxumBody, Place)>>>,
+struct TimedBody {
+    inner: Arc<Mutex<Option<(AxumBody, Permit)>>>,
     /// The task that discards the body.
-    end: Option<AbortHandle>,
+    timer: Option<AbortHandle>,
 }
 
-impl Taken {
-    fn new(body: AxumBody, place: Place, within: Option<Duration>) -> Self {
+impl TimedBody {
+    fn new(body: AxumBody, place: Permit, within: Option<Duration>) -> Self {
         let inner = Arc::new(Mutex::new(Some((body, place))));
-        let end = within.filter(|_| !is_whole(&inner)).map(|within| {
+        let end = within.filter(|_| !is_finished(&inner)).map(|within| {
             let inner = inner.clone();
             let end = async move {
                 sleep(within).await;
@@ -279,25 +289,25 @@ impl Taken {
             };
             tokio::spawn(end).abort_handle()
         });
-        Self { inner, end }
+        Self { inner, timer: end }
     }
 }
 
 /// Returns whether the body has nothing more to send.
-fn is_whole(inner: &Mutex<Option<(AxumBody, Place)>>) -> bool {
+fn is_finished(inner: &Mutex<Option<(AxumBody, Permit)>>) -> bool {
     let inner = inner.lock().unwrap_or_else(PoisonError::into_inner);
     inner.as_ref().is_none_or(|(body, _)| body.is_end_stream())
 }
 
-impl Drop for Taken {
+impl Drop for TimedBody {
     fn drop(&mut self) {
-        if let Some(end) = &self.end {
+        if let Some(end) = &self.timer {
             end.abort();
         }
     }
 }
 
-impl Body for Taken {
+impl Body for TimedBody {
     type Data = Bytes;
     type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -317,6 +327,6 @@ impl Body for Taken {
     }
 
     fn is_end_stream(&self) -> bool {
-        is_whole(&self.inner)
+        is_finished(&self.inner)
     }
 }

@@ -20,14 +20,14 @@ use tonic_health::server::HealthReporter;
 use super::{
     backend::Backend,
     bounded_listener::BoundedListener,
-    call::authentication::Entry,
-    limit::{Places, Rules, limited},
+    call::authentication::Authenticator,
+    limit::{Guards, Permits, limited},
     node_client::NodeClient,
     routes,
 };
 use crate::{
     authorization,
-    wire::{Current, Files, Secured, accept},
+    wire::{CertificateFiles, ReloadableTls, TlsIncoming, accept},
 };
 
 /// The maximum number of open HTTP/2 streams per connection.
@@ -37,7 +37,7 @@ const STREAMS_MAX: u32 = 128;
 const STREAM_WINDOW: u32 = 256 << 10;
 const CONNECTION_WINDOW: u32 = 512 << 10;
 /// The interval between pings on an idle connection.
-const KEEPALIVE_EVERY: Duration = Duration::from_secs(20);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
 /// A connection is closed if a ping gets no response within this time.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The services that are reported as healthy only while there is a leader.
@@ -49,7 +49,7 @@ const NEEDS_LEADER: [&str; 5] = [
     "quorate.v1.Topology",
 ];
 /// The services that any node can serve without a leader.
-const ALONE: [&str; 3] = ["", "quorate.v1.Events", "quorate.v1.Nodes"];
+const NEEDS_NO_LEADER: [&str; 3] = ["", "quorate.v1.Events", "quorate.v1.Nodes"];
 
 /// The limits on concurrent clients (`limits` in the node's configuration file).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,7 +68,7 @@ impl Default for Limits {
 
 /// Starts another server on the client thread. The function gets the backend, and the API routes behind the
 /// same limits.
-pub type Beside = Box<dyn FnOnce(Arc<dyn Backend>, Routes) -> BoxFuture<'static, ()> + Send>;
+pub type ExtraServer = Box<dyn FnOnce(Arc<dyn Backend>, Routes) -> BoxFuture<'static, ()> + Send>;
 
 /// The reason why the client port cannot be served.
 #[derive(Debug, thiserror::Error)]
@@ -110,7 +110,7 @@ pub async fn bind(address: &str, tls: bool) -> Result<TcpListener, ListenError> 
     let listener = TcpListener::bind(address)
         .await
         .map_err(|source| ListenError::Bind { address: address.to_owned(), source })?;
-    tell_where("client", address, &listener);
+    log_bound_address("client", address, &listener);
     let bound = listener.local_addr();
     if !tls && bound.is_ok_and(|bound: SocketAddr| !bound.ip().is_loopback()) {
         tracing::warn!(
@@ -124,7 +124,7 @@ pub async fn bind(address: &str, tls: bool) -> Result<TcpListener, ListenError> 
 
 /// Logs the address that a port was bound to, if it differs from the configured one. A name such as
 /// `localhost` can resolve to several addresses, and clients can connect only to the one that was bound.
-pub fn tell_where(port: &str, address: &str, listener: &TcpListener) {
+pub fn log_bound_address(port: &str, address: &str, listener: &TcpListener) {
     if let Some(bound) = listener.local_addr().ok().filter(|bound| bound.to_string() != address) {
         tracing::info!("the {port} port {address} is listening only on {bound}");
     }
@@ -135,11 +135,11 @@ pub fn tell_where(port: &str, address: &str, listener: &TcpListener) {
 pub async fn serve(
     backend: Arc<dyn Backend>,
     listener: TcpListener,
-    tls: Option<&Files>,
+    tls: Option<&CertificateFiles>,
     limits: Limits,
     stop: watch::Receiver<bool>,
     rights: authorization::Rules,
-    beside: Option<Beside>,
+    beside: Option<ExtraServer>,
 ) -> Result<(), ListenError> {
     serve_reloadable(backend, listener, tls, limits, stop, authorization::SharedRules::new(rights), beside)
         .await
@@ -149,18 +149,26 @@ pub async fn serve(
 pub async fn serve_reloadable(
     backend: Arc<dyn Backend>,
     listener: TcpListener,
-    tls: Option<&Files>,
+    tls: Option<&CertificateFiles>,
     limits: Limits,
     stop: watch::Receiver<bool>,
     rights: authorization::SharedRules,
-    beside: Option<Beside>,
+    beside: Option<ExtraServer>,
 ) -> Result<(), ListenError> {
     let address = listener.local_addr().map(|a| a.to_string()).unwrap_or_default();
     let broken = |source| ListenError::Thread { address: address.clone(), source };
     let listener = listener.into_std().map_err(broken)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(broken)?;
     let (tls, node_client) = (tls.cloned(), Handle::current());
-    let port = Port { backend, tls, limits, node_client, address: address.clone(), rights, beside };
+    let port = ClientThread {
+        backend,
+        tls,
+        limits,
+        node_runtime: node_client,
+        address: address.clone(),
+        rights,
+        extra_server: beside,
+    };
     let (mut done, ended) = oneshot::channel();
     let work = move || {
         let served = runtime.block_on(async {
@@ -178,23 +186,24 @@ pub async fn serve_reloadable(
 }
 
 /// The settings of the client thread.
-struct Port {
+struct ClientThread {
     backend: Arc<dyn Backend>,
-    tls: Option<Files>,
+    tls: Option<CertificateFiles>,
     limits: Limits,
-    node_client: Handle,
+    node_runtime: Handle,
     address: String,
     rights: authorization::SharedRules,
-    beside: Option<Beside>,
+    extra_server: Option<ExtraServer>,
 }
 
-impl Port {
+impl ClientThread {
     async fn serve(
         self,
         listener: std::net::TcpListener,
         mut stop: watch::Receiver<bool>,
     ) -> Result<(), ListenError> {
-        let Self { backend, tls, limits, node_client, address, rights, beside } = self;
+        let Self { backend, tls, limits, node_runtime: node_client, address, rights, extra_server: beside } =
+            self;
         let listener = TcpListener::from_std(listener)
             .map_err(|source| ListenError::Thread { address: address.clone(), source })?;
         let fail = |source| ListenError::Transport { address: address.clone(), source };
@@ -202,35 +211,35 @@ impl Port {
             .max_concurrent_streams(STREAMS_MAX)
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
-            .http2_keepalive_interval(Some(KEEPALIVE_EVERY))
+            .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
             .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT));
-        let shown = tls.map(shown).transpose()?;
+        let shown = tls.map(load_tls).transpose()?;
         let (reporter, health) = tonic_health::server::health_reporter();
         tokio::spawn(follow_health(reporter, backend.leader()));
         let applied = relayed(backend.applied());
         let backend = Arc::new(NodeClient::new(backend, node_client));
-        let places = Places::of_clients(limits.streams);
+        let places = Permits::for_clients(limits.streams);
         let services = routes(backend.clone(), applied, rights.clone());
         if let Some(beside) = beside {
             let http = authorization::Port::Http { open: shown.is_none() };
-            let entry = Some(Arc::new(Entry::new(http, rights.clone())));
-            let rules = Rules { places: Some(places.clone()), guests: None, entry };
+            let entry = Some(Arc::new(Authenticator::new(http, rights.clone())));
+            let rules = Guards { places: Some(places.clone()), guests: None, entry };
             tokio::spawn(beside(backend, limited(services.clone(), rules)));
         }
         let mut all = RoutesBuilder::from(services);
         all.add_service(health)
-            .add_service(described().build_v1()?)
-            .add_service(described().build_v1alpha()?);
+            .add_service(reflection_builder().build_v1()?)
+            .add_service(reflection_builder().build_v1alpha()?);
         let bounded_listener = BoundedListener::new(listener, "the client port", limits.connections);
-        let entry = Some(Arc::new(Entry::new(authorization::Port::Client, rights)));
-        let rules = Rules { places: Some(places), guests: Some(bounded_listener.guests()), entry };
+        let entry = Some(Arc::new(Authenticator::new(authorization::Port::Client, rights)));
+        let rules = Guards { places: Some(places), guests: Some(bounded_listener.connections()), entry };
         let served = server.add_routes(limited(all.routes(), rules));
         let stopped = async move {
             let _sender_gone = stop.wait_for(|stop| *stop).await;
         };
         match shown {
             Some(shown) => {
-                served.serve_with_incoming_shutdown(Secured::new(bounded_listener, shown), stopped).await
+                served.serve_with_incoming_shutdown(TlsIncoming::new(bounded_listener, shown), stopped).await
             }
             None => served.serve_with_incoming_shutdown(bounded_listener, stopped).await,
         }
@@ -251,18 +260,18 @@ fn relayed(mut from: watch::Receiver<u64>) -> watch::Receiver<u64> {
 }
 
 /// Loads the port's TLS configuration, and reloads it whenever the files change.
-fn shown(files: Files) -> Result<Current, ListenError> {
+fn load_tls(files: CertificateFiles) -> Result<ReloadableTls, ListenError> {
     let certificates = |what: String| ListenError::Certificates { what };
     let pems = files.read().map_err(|error| certificates(error.to_string()))?;
-    let current = Current::new(pems.listener().map_err(certificates)?);
-    tokio::spawn(accept::follow(files, pems, current.clone(), "the client port"));
+    let current = ReloadableTls::new(pems.listener().map_err(certificates)?);
+    tokio::spawn(accept::reload_on_change(files, pems, current.clone(), "the client port"));
     Ok(current)
 }
 
 /// Updates the health service: services that need a leader are reported as not serving while there is none.
 async fn follow_health(reporter: HealthReporter, mut leader: watch::Receiver<Option<u64>>) {
     use tonic_health::ServingStatus::{NotServing, Serving};
-    for service in ALONE {
+    for service in NEEDS_NO_LEADER {
         reporter.set_service_status(service, Serving).await;
     }
     loop {
@@ -278,8 +287,8 @@ async fn follow_health(reporter: HealthReporter, mut leader: watch::Receiver<Opt
 
 /// Returns the reflection service. It lists the public API, but not the services that nodes use among
 /// themselves.
-fn described() -> tonic_reflection::server::Builder<'static> {
-    let public = NEEDS_LEADER.into_iter().chain(ALONE).filter(|name| !name.is_empty());
+fn reflection_builder() -> tonic_reflection::server::Builder<'static> {
+    let public = NEEDS_LEADER.into_iter().chain(NEEDS_NO_LEADER).filter(|name| !name.is_empty());
     public.chain(["grpc.health.v1.Health"]).fold(
         tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(crate::proto::DESCRIPTORS)

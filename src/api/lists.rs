@@ -6,7 +6,7 @@ use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
 use super::{
-    dispatcher::{Dispatcher, found},
+    dispatcher::{Dispatcher, or_status},
     status::bad_field,
 };
 use crate::{core::replicated::State, model::server::ClusterId};
@@ -17,7 +17,7 @@ pub const LIST_MAX: u32 = 1_000;
 const WAIT_MAX_MS: u32 = 30_000;
 
 /// Returns the number of records to list. A limit of 0 means 100.
-pub fn wanted(limit: u32) -> Result<usize, Status> {
+pub fn effective_limit(limit: u32) -> Result<usize, Status> {
     match limit {
         0 => Ok(100),
         1..=LIST_MAX => Ok(limit as usize),
@@ -26,10 +26,10 @@ pub fn wanted(limit: u32) -> Result<usize, Status> {
 }
 
 /// Resolves an optional cluster filter. An empty name means all clusters, and gives `None`.
-pub fn of_cluster(state: &State, name: &str) -> Result<Option<ClusterId>, Status> {
+pub fn cluster_filter(state: &State, name: &str) -> Result<Option<ClusterId>, Status> {
     match name {
         "" => Ok(None),
-        name => Ok(Some(found(state.find_cluster(name))?.id.clone())),
+        name => Ok(Some(or_status(state.find_cluster(name))?.id.clone())),
     }
 }
 
@@ -48,7 +48,7 @@ pub async fn wait(
     let mut applied = dispatcher.backend.applied();
     loop {
         applied.mark_unchanged();
-        if dispatcher.look(&mut condition)
+        if dispatcher.read_state(&mut condition)
             || !matches!(timeout_at(deadline, applied.changed()).await, Ok(Ok(())))
         {
             return Ok(());

@@ -19,8 +19,8 @@ use tokio::{
 };
 
 use super::backend::{
-    Backend, Backup, Checked, DiscoverWish, Discovered, Failure, Found, GroupChange, GroupView,
-    LeaderChannel, LiveServer, PlanView, ProblemView, RoleChange,
+    Backend, Backup, CheckFinding, CheckReport, DiscoveryRequest, DiscoveryResult, Failure, GroupChange,
+    GroupView, LeaderChannel, LiveServer, PlanView, ProblemView, RoleChange,
 };
 use crate::{
     core::{
@@ -29,7 +29,7 @@ use crate::{
     },
     model::{
         address::Address,
-        binlog_transaction::Written,
+        binlog_transaction::BinlogTransaction,
         facts::ServerFacts,
         gtid::GtidSet,
         server::{ClusterId, ServerId},
@@ -38,29 +38,34 @@ use crate::{
 };
 
 /// The maximum number of concurrent calls of one merged kind. Further callers share the next call.
-const AT_ONCE: usize = 4;
+const MAX_CONCURRENT_CALLS: usize = 4;
 
 /// A backend that runs on a different runtime than its caller.
 pub struct NodeClient {
     node: Arc<dyn Backend>,
-    node_client: Handle,
-    barriers: Together<Result<(), Failure>>,
-    groups: Together<GroupView>,
+    runtime: Handle,
+    barriers: Coalescer<Result<(), Failure>>,
+    groups: Coalescer<GroupView>,
 }
 
 impl NodeClient {
     /// Wraps `node`, whose work runs on the given runtime.
     pub fn new(node: Arc<dyn Backend>, node_client: Handle) -> Self {
-        Self { node, node_client, barriers: Together::new(AT_ONCE), groups: Together::new(AT_ONCE) }
+        Self {
+            node,
+            runtime: node_client,
+            barriers: Coalescer::new(MAX_CONCURRENT_CALLS),
+            groups: Coalescer::new(MAX_CONCURRENT_CALLS),
+        }
     }
 
     /// Runs `work` on the node's runtime. Dropping the returned future cancels it.
-    fn there<T, F>(&self, work: impl FnOnce(Arc<dyn Backend>) -> F) -> BoxFuture<'static, T>
+    fn run_on_node<T, F>(&self, work: impl FnOnce(Arc<dyn Backend>) -> F) -> BoxFuture<'static, T>
     where
         T: Send + 'static,
         F: Future<Output = T> + Send + 'static,
     {
-        let (work, node_client) = (work(self.node.clone()), self.node_client.clone());
+        let (work, node_client) = (work(self.node.clone()), self.runtime.clone());
         async move {
             let mut task = JoinSet::new();
             task.spawn_on(work, &node_client);
@@ -107,23 +112,23 @@ impl Backend for NodeClient {
 
     fn leader_channel(&self) -> Option<LeaderChannel> {
         // The first caller opens the shared channel, which must belong to the node's runtime.
-        let _runtime = self.node_client.enter();
+        let _runtime = self.runtime.enter();
         self.node.leader_channel()
     }
 
     async fn binlog_position(&self, address: &Address) -> Option<String> {
         let address = address.clone();
-        self.there(|node| async move { node.binlog_position(&address).await }).await
+        self.run_on_node(|node| async move { node.binlog_position(&address).await }).await
     }
 
-    async fn check_warnings(&self, cluster: &ClusterId, server: Option<&ServerId>) -> Vec<Found> {
+    async fn check_warnings(&self, cluster: &ClusterId, server: Option<&ServerId>) -> Vec<CheckFinding> {
         let (cluster, server) = (cluster.clone(), server.cloned());
-        self.there(|node| async move { node.check_warnings(&cluster, server.as_ref()).await }).await
+        self.run_on_node(|node| async move { node.check_warnings(&cluster, server.as_ref()).await }).await
     }
 
     async fn barrier(&self) -> Result<(), Failure> {
-        let call = self.there(|node| async move { node.barrier().await });
-        self.barriers.ask(call).await
+        let call = self.run_on_node(|node| async move { node.barrier().await });
+        self.barriers.call(call).await
     }
 
     async fn submit(
@@ -133,7 +138,7 @@ impl Backend for NodeClient {
         request_id: Option<&str>,
     ) -> Result<(u64, Outcome), Failure> {
         let (by, id) = (by.to_owned(), request_id.map(str::to_owned));
-        self.there(|node| async move { node.submit(change, &by, id.as_deref()).await }).await
+        self.run_on_node(|node| async move { node.submit(change, &by, id.as_deref()).await }).await
     }
 
     fn live(&self, cluster: &ClusterId) -> BTreeMap<ServerId, LiveServer> {
@@ -149,9 +154,9 @@ impl Backend for NodeClient {
         address: &Address,
         executed: GtidSet,
         wanted: GtidSet,
-    ) -> Result<Vec<Written>, String> {
+    ) -> Result<Vec<BinlogTransaction>, String> {
         let address = address.clone();
-        self.there(|node| async move { node.trail(&address, executed, wanted).await }).await
+        self.run_on_node(|node| async move { node.trail(&address, executed, wanted).await }).await
     }
 
     fn problems(&self, cluster: &ClusterId) -> Vec<ProblemView> {
@@ -160,21 +165,21 @@ impl Backend for NodeClient {
 
     async fn problems_elsewhere(&self, cluster: &str) -> BTreeMap<u64, Vec<pb::Problem>> {
         let cluster = cluster.to_owned();
-        self.there(|node| async move { node.problems_elsewhere(&cluster).await }).await
+        self.run_on_node(|node| async move { node.problems_elsewhere(&cluster).await }).await
     }
 
     async fn members_elsewhere(&self, cluster: &ClusterId) -> BTreeMap<u64, Vec<pb::Member>> {
         let cluster = cluster.clone();
-        self.there(|node| async move { node.members_elsewhere(&cluster).await }).await
+        self.run_on_node(|node| async move { node.members_elsewhere(&cluster).await }).await
     }
 
     async fn dated_verdicts(&self, cluster: &ClusterId) -> Vec<DatedVerdict> {
         let cluster = cluster.clone();
-        self.there(|node| async move { node.dated_verdicts(&cluster).await }).await
+        self.run_on_node(|node| async move { node.dated_verdicts(&cluster).await }).await
     }
 
-    async fn discover(&self, request: DiscoverWish) -> Result<Discovered, Failure> {
-        self.there(|node| async move { node.discover(request).await }).await
+    async fn discover(&self, request: DiscoveryRequest) -> Result<DiscoveryResult, Failure> {
+        self.run_on_node(|node| async move { node.discover(request).await }).await
     }
 
     async fn check(
@@ -182,62 +187,62 @@ impl Backend for NodeClient {
         cluster: &ClusterId,
         server: Option<&ServerId>,
         own: bool,
-    ) -> Result<Checked, Failure> {
+    ) -> Result<CheckReport, Failure> {
         let (cluster, server) = (cluster.clone(), server.cloned());
-        self.there(|node| async move { node.check(&cluster, server.as_ref(), own).await }).await
+        self.run_on_node(|node| async move { node.check(&cluster, server.as_ref(), own).await }).await
     }
 
     async fn plan(&self, request: &RoleChange) -> Result<PlanView, Failure> {
         let request = request.clone();
-        self.there(|node| async move { node.plan(&request).await }).await
+        self.run_on_node(|node| async move { node.plan(&request).await }).await
     }
 
     async fn start(&self, request: &RoleChange, by: &str, request_id: Option<&str>) -> Result<u64, Failure> {
         let (request, by, id) = (request.clone(), by.to_owned(), request_id.map(str::to_owned));
-        self.there(|node| async move { node.start(&request, &by, id.as_deref()).await }).await
+        self.run_on_node(|node| async move { node.start(&request, &by, id.as_deref()).await }).await
     }
 
     async fn init_group(&self, nodes: Vec<(u64, Address)>) -> Result<GroupView, Failure> {
-        self.there(|node| async move { node.init_group(nodes).await }).await
+        self.run_on_node(|node| async move { node.init_group(nodes).await }).await
     }
 
     async fn group(&self) -> GroupView {
-        let call = self.there(|node| async move { node.group().await });
-        self.groups.ask(call).await
+        let call = self.run_on_node(|node| async move { node.group().await });
+        self.groups.call(call).await
     }
 
     async fn change_group(&self, change: GroupChange, by: &str) -> Result<String, Failure> {
         let by = by.to_owned();
-        self.there(|node| async move { node.change_group(change, &by).await }).await
+        self.run_on_node(|node| async move { node.change_group(change, &by).await }).await
     }
 
     async fn backup(&self) -> Result<Backup, Failure> {
-        self.there(|node| async move { node.backup().await }).await
+        self.run_on_node(|node| async move { node.backup().await }).await
     }
 }
 
 /// Merges identical concurrent calls. A caller never gets the result of a call that started before its own
 /// request.
-struct Together<T: Clone> {
-    turns: Arc<Semaphore>,
+struct Coalescer<T: Clone> {
+    permits: Arc<Semaphore>,
     /// The call that is waiting for a permit.
-    next: Arc<Mutex<Option<Answer<T>>>>,
+    next: Arc<Mutex<Option<SharedCall<T>>>>,
 }
 
-type Answer<T> = Shared<BoxFuture<'static, T>>;
+type SharedCall<T> = Shared<BoxFuture<'static, T>>;
 
-impl<T: Clone + Send + Sync + 'static> Together<T> {
+impl<T: Clone + Send + Sync + 'static> Coalescer<T> {
     fn new(at_once: usize) -> Self {
-        Self { turns: Arc::new(Semaphore::new(at_once)), next: Arc::default() }
+        Self { permits: Arc::new(Semaphore::new(at_once)), next: Arc::default() }
     }
 
     /// Returns the result of `call`, or of an earlier call that has not started yet.
-    fn ask(&self, ask: BoxFuture<'static, T>) -> Answer<T> {
+    fn call(&self, ask: BoxFuture<'static, T>) -> SharedCall<T> {
         let mut next = lock(&self.next);
         if let Some(shared) = &*next {
             return shared.clone();
         }
-        let (turns, waiting) = (self.turns.clone(), self.next.clone());
+        let (turns, waiting) = (self.permits.clone(), self.next.clone());
         let shared = async move {
             let _permit = turns.acquire().await;
             lock(&waiting).take();
@@ -247,7 +252,7 @@ impl<T: Clone + Send + Sync + 'static> Together<T> {
     }
 }
 
-fn lock<T: Clone>(next: &Mutex<Option<Answer<T>>>) -> std::sync::MutexGuard<'_, Option<Answer<T>>> {
+fn lock<T: Clone>(next: &Mutex<Option<SharedCall<T>>>) -> std::sync::MutexGuard<'_, Option<SharedCall<T>>> {
     next.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -271,11 +276,11 @@ mod tests {
             }
             .boxed()
         };
-        let coalescer = Together::new(2);
-        let (mut first, mut second) = (coalescer.ask(ask()), None);
+        let coalescer = Coalescer::new(2);
+        let (mut first, mut second) = (coalescer.call(ask()), None);
         assert!((&mut first).now_or_never().is_none());
-        assert!(second.insert(coalescer.ask(ask())).now_or_never().is_none());
-        let crowd: Vec<_> = (0..100).map(|_| tokio::spawn(coalescer.ask(ask()))).collect();
+        assert!(second.insert(coalescer.call(ask())).now_or_never().is_none());
+        let crowd: Vec<_> = (0..100).map(|_| tokio::spawn(coalescer.call(ask()))).collect();
         tokio::task::yield_now().await;
         assert_eq!(started.load(Ordering::SeqCst), 2);
         // A caller that goes away does not cancel the call for the others.
@@ -285,6 +290,6 @@ mod tests {
         let answers = join_all(crowd.into_iter().skip(1)).await;
         assert!(answers.into_iter().all(|answer| answer.expect("answered") == 3));
         gate.add_permits(1);
-        assert_eq!(coalescer.ask(ask()).await, 4);
+        assert_eq!(coalescer.call(ask()).await, 4);
     }
 }

@@ -43,7 +43,7 @@ service!(Nodes: nodes_server::Nodes, NodesClient<crate::api::backend::LeaderChan
             let parts = NodesClient::new(channel).backup(request).await?;
             Ok(parts.map(|parts| Box::pin(parts) as BackupParts))
         };
-        self.dispatcher.answer(request, backup, from_leader).await
+        self.dispatcher.dispatch(request, backup, from_leader).await
     }
 );
 
@@ -67,7 +67,7 @@ async fn init(dispatcher: Dispatcher, input: pb::InitRequest) -> Result<pb::Init
     }
     let mut nodes: Vec<(u64, Address)> = Vec::new();
     for node in &input.nodes {
-        let (id, address) = checked(node)?;
+        let (id, address) = checked_node(node)?;
         if nodes.iter().any(|(other, _)| *other == id) {
             return Err(bad_field("nodes", format!("node {id} is listed twice")));
         }
@@ -102,7 +102,7 @@ async fn status(dispatcher: Dispatcher, _input: pb::StatusRequest) -> Result<pb:
 }
 
 async fn add(dispatcher: Dispatcher, input: pb::AddNodeRequest) -> Result<pb::NodesChanged, Status> {
-    let (id, address) = checked(input.node.as_ref().ok_or_else(|| bad_field("node", "is missing"))?)?;
+    let (id, address) = checked_node(input.node.as_ref().ok_or_else(|| bad_field("node", "is missing"))?)?;
     change(dispatcher, GroupChange::Add { id, address }, &input.by).await
 }
 
@@ -115,7 +115,7 @@ async fn remove(dispatcher: Dispatcher, input: pb::RemoveNodeRequest) -> Result<
 }
 
 async fn replace(dispatcher: Dispatcher, input: pb::ReplaceNodeRequest) -> Result<pb::NodesChanged, Status> {
-    let (id, address) = checked(input.node.as_ref().ok_or_else(|| bad_field("node", "is missing"))?)?;
+    let (id, address) = checked_node(input.node.as_ref().ok_or_else(|| bad_field("node", "is missing"))?)?;
     let old = checked_id("old_id", input.old_id)?;
     if old == id {
         return Err(bad_field("node.id", format!("{id} is the old node's id, and ids are never reused")));
@@ -141,7 +141,7 @@ fn checked_id(field: &str, id: u64) -> Result<u64, Status> {
     if id == 0 { Err(bad_field(field, "nodes are numbered from 1")) } else { Ok(id) }
 }
 
-fn checked(node: &pb::NodeAddress) -> Result<(u64, Address), Status> {
+fn checked_node(node: &pb::NodeAddress) -> Result<(u64, Address), Status> {
     let id = checked_id("node.id", node.id)?;
     let address = Address::from_str(&node.address).map_err(|error| bad_field("node.address", error))?;
     Ok((id, address))
@@ -153,7 +153,7 @@ fn group_status(dispatcher: &Dispatcher, view: GroupView) -> pb::GroupStatus {
         leader: view.leader.unwrap_or_default(),
         term: view.term,
         log_index: view.log_index,
-        feature_level: dispatcher.look(|state| state.feature_level),
+        feature_level: dispatcher.read_state(|state| state.feature_level),
         answered_by: view.node,
         nodes: view.nodes.into_iter().map(node).collect(),
         initialised: view.initialised,

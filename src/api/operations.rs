@@ -9,13 +9,13 @@ use super::{
         alias_of,
         cluster::{block, pause, switch},
     },
-    dispatcher::{Dispatcher, Mutation, find_target, found},
+    dispatcher::{Dispatcher, Mutation, find_target, or_status},
     forward::service,
-    status::{bad_field, check_words},
+    status::{bad_field, check_free_text},
 };
 use crate::{
     core::replicated::Change,
-    model::{policy::PromotionRule, text::is_plain},
+    model::{policy::PromotionRule, text::is_printable},
     proto::v1::{self as pb, operations_client::OperationsClient, operations_server},
 };
 
@@ -43,12 +43,12 @@ async fn set_recoveries(
         return Err(bad_field("observe", "cannot be combined with `enabled`"));
     }
     if !enabled || !why.is_empty() {
-        check_words("why", &why, "give a reason for disabling recoveries")?;
+        check_free_text("why", &why, "give a reason for disabling recoveries")?;
     }
     let effect = dispatcher.mutate(mutation, |state| {
         let cluster = match cluster.is_empty() {
             true => None,
-            false => Some(found(state.find_cluster(&cluster))?.id.clone()),
+            false => Some(or_status(state.find_cluster(&cluster))?.id.clone()),
         };
         Ok(match observe {
             true => Change::ObserveRecoveries { cluster, why },
@@ -60,10 +60,10 @@ async fn set_recoveries(
 
 async fn set_downtime(dispatcher: Dispatcher, input: pb::SetDowntimeRequest) -> Result<pb::Changed, Status> {
     let pb::SetDowntimeRequest { server, for_ms, why, request_id, validate_only, by } = input;
-    check_pause(for_ms, &why)?;
+    check_reason(for_ms, &why)?;
     let mutation = Mutation { request_id: &request_id, validate_only, by: &by };
     let effect = dispatcher.mutate(mutation, |state| {
-        let server = found(state.find_server(&server))?.1.server.clone();
+        let server = or_status(state.find_server(&server))?.1.server.clone();
         Ok(Change::SetDowntime { server, for_ms: (for_ms > 0).then_some(for_ms), why })
     });
     Ok(effect.await?.changed())
@@ -74,10 +74,10 @@ async fn set_maintenance(
     input: pb::SetMaintenanceRequest,
 ) -> Result<pb::Changed, Status> {
     let pb::SetMaintenanceRequest { cluster, for_ms, why, request_id, validate_only, by } = input;
-    check_pause(for_ms, &why)?;
+    check_reason(for_ms, &why)?;
     let mutation = Mutation { request_id: &request_id, validate_only, by: &by };
     let effect = dispatcher.mutate(mutation, |state| {
-        let cluster = found(state.find_cluster(&cluster))?.id.clone();
+        let cluster = or_status(state.find_cluster(&cluster))?.id.clone();
         Ok(Change::SetMaintenance { cluster, for_ms: (for_ms > 0).then_some(for_ms), why })
     });
     Ok(effect.await?.changed())
@@ -88,13 +88,13 @@ async fn set_server_lock(
     input: pb::SetServerLockRequest,
 ) -> Result<pb::Changed, Status> {
     let pb::SetServerLockRequest { server, for_ms, why, lock, request_id, validate_only, by } = input;
-    check_pause(for_ms, &why)?;
+    check_reason(for_ms, &why)?;
     if for_ms > 0 && lock > 0 {
         return Err(bad_field("lock", "names a lock to release, so `for_ms` must be 0"));
     }
     let mutation = Mutation { request_id: &request_id, validate_only, by: &by };
     let effect = dispatcher.mutate(mutation, |state| {
-        let server = found(state.find_server(&server))?.1.server.clone();
+        let server = or_status(state.find_server(&server))?.1.server.clone();
         Ok(match for_ms {
             0 => Change::UnlockServer { server, lock: (lock > 0).then_some(lock) },
             _ => Change::LockServer { server, for_ms, why },
@@ -103,9 +103,9 @@ async fn set_server_lock(
     Ok(effect.await?.changed())
 }
 
-fn check_pause(for_ms: u64, why: &str) -> Result<(), Status> {
+fn check_reason(for_ms: u64, why: &str) -> Result<(), Status> {
     match for_ms > 0 || !why.is_empty() {
-        true => check_words("why", why, "give a reason"),
+        true => check_free_text("why", why, "give a reason"),
         false => Ok(()),
     }
 }
@@ -120,7 +120,7 @@ async fn set_promotion_rule(
     })?;
     let mutation = Mutation { request_id: &request_id, validate_only, by: &by };
     let effect = dispatcher.mutate(mutation, |state| {
-        let server = found(state.find_server(&server))?.1.server.clone();
+        let server = or_status(state.find_server(&server))?.1.server.clone();
         Ok(Change::SetPromotionRule { server, rule, for_ms: (for_ms > 0).then_some(for_ms) })
     });
     Ok(effect.await?.changed())
@@ -134,7 +134,7 @@ const TARGETS_MAX: usize = 1_000;
 
 async fn set_tag(dispatcher: Dispatcher, input: pb::SetTagRequest) -> Result<pb::Changed, Status> {
     let pb::SetTagRequest { targets, tag, tag_value, remove, request_id, validate_only, by } = input;
-    let is_valid = |text: &str, max| text.len() <= max && text.chars().all(is_plain);
+    let is_valid = |text: &str, max| text.len() <= max && text.chars().all(is_printable);
     if tag.is_empty() || !is_valid(&tag, TAG_MAX) || tag.contains(['=', ',']) || tag.trim() != tag {
         let why = format!(
             "must have 1 to {TAG_MAX} characters, without `=`, `,`, control characters or \
@@ -161,7 +161,7 @@ async fn set_tag(dispatcher: Dispatcher, input: pb::SetTagRequest) -> Result<pb:
     let effect = dispatcher.mutate(mutation, |state| {
         let (mut servers, mut clusters) = (BTreeSet::new(), BTreeSet::new());
         for target in &targets {
-            match found(find_target(state, target))? {
+            match or_status(find_target(state, target))? {
                 (_, Some(member)) => servers.insert(member.server.clone()),
                 (cluster, None) => clusters.insert(cluster.id.clone()),
             };

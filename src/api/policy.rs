@@ -4,7 +4,7 @@ use serde_json::{Map, Value};
 use tonic::{Code, Status};
 
 use super::{
-    dispatcher::{Dispatcher, Mutation, found},
+    dispatcher::{Dispatcher, Mutation, or_status},
     forward::service,
     status::{bad_field, status},
 };
@@ -36,7 +36,7 @@ async fn get_policy(
     dispatcher: Dispatcher,
     _input: pb::GetPolicyRequest,
 ) -> Result<pb::PolicyDocument, Status> {
-    Ok(dispatcher.look(|state| document(state.policy_version, &state.policy, 0)))
+    Ok(dispatcher.read_state(|state| document(state.policy_version, &state.policy, 0)))
 }
 
 async fn set_policy(
@@ -57,8 +57,8 @@ async fn set_policy(
     });
     let effect = effect.await?;
     Ok(match wanted.filter(|_| validate_only) {
-        Some(policy) => document(dispatcher.look(|state| state.policy_version), &policy, 0),
-        None => dispatcher.look(|state| document(state.policy_version, &state.policy, effect.index)),
+        Some(policy) => document(dispatcher.read_state(|state| state.policy_version), &policy, 0),
+        None => dispatcher.read_state(|state| document(state.policy_version, &state.policy, effect.index)),
     })
 }
 
@@ -66,8 +66,8 @@ async fn get_cluster_policy(
     dispatcher: Dispatcher,
     input: pb::GetClusterPolicyRequest,
 ) -> Result<pb::ClusterPolicyDocument, Status> {
-    dispatcher.look(|state| {
-        let cluster = found(state.find_cluster(&input.cluster))?;
+    dispatcher.read_state(|state| {
+        let cluster = or_status(state.find_cluster(&input.cluster))?;
         Ok(cluster_document(state, cluster, state.cluster_policies.get(&cluster.id), 0))
     })
 }
@@ -83,7 +83,7 @@ async fn set_cluster_policy(
         Mutation { request_id: &input.request_id, validate_only: input.validate_only, by: &input.by };
     let mut wanted = None;
     let effect = dispatcher.mutate(mutation, |state| {
-        let cluster = found(state.find_cluster(&input.cluster))?;
+        let cluster = or_status(state.find_cluster(&input.cluster))?;
         let own = with_changes(state, cluster, &input)?;
         let (cluster, overrides) = (cluster.id.clone(), own.overrides.clone());
         wanted = Some(own);
@@ -91,8 +91,8 @@ async fn set_cluster_policy(
         Ok(Change::SetClusterPolicy { cluster, version, overrides })
     });
     let effect = effect.await?;
-    dispatcher.look(|state| {
-        let cluster = found(state.find_cluster(&input.cluster))?;
+    dispatcher.read_state(|state| {
+        let cluster = or_status(state.find_cluster(&input.cluster))?;
         Ok(match wanted.filter(|_| input.validate_only) {
             Some(own) => cluster_document(state, cluster, Some(&own), 0),
             None => cluster_document(state, cluster, state.cluster_policies.get(&cluster.id), effect.index),
@@ -173,7 +173,7 @@ fn unit_of(key: &str) -> &'static str {
 }
 
 fn unknown_key<'a>(key: &str, keys: impl Iterator<Item = &'a String>) -> Status {
-    let near = crate::model::suggest::near(key, keys.cloned());
+    let near = crate::model::suggest::similar_names(key, keys.cloned());
     let hint = if near.is_empty() { String::new() } else { format!("; did you mean {}?", near.join(", ")) };
     bad_field(key, format!("unknown policy key{hint}"))
 }

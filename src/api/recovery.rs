@@ -6,23 +6,23 @@ use super::{
     backend::{Failure, RoleChange},
     convert::{
         alias_of,
-        cluster::{against, stage_name, standing_blocks, whole},
+        cluster::{active_blocks, cluster_details, failover_obstacles, stage_name},
         counted_down,
-        explain::{agreement, no_verdict},
+        explain::{agreement, missing_agreement},
         plan::plan,
         reach::reach,
         recovery::{observation, record, waiver_from},
     },
-    dispatcher::{Dispatcher, Mutation, found},
+    dispatcher::{Dispatcher, Mutation, or_status},
     forward::service,
     lists,
-    status::{as_message, bad_field, check_words, refused, status_as_message},
+    status::{as_message, bad_field, check_free_text, refused, status_as_message},
 };
 use crate::{
     core::{
         refusal::Refusal,
-        replicated::{Change, EventKind, Kind, Outcome, State, command::AckScope, recovery::Waiver},
-        structure::rejoin_tasks::{Cause, OrderStage, quarantine_text},
+        replicated::{Change, EventKind, Outcome, RecoveryKind, State, command::AckScope, recovery::Waiver},
+        structure::rejoin_tasks::{RejoinCause, RejoinTaskStage, quarantine_text},
     },
     model::server::{ClusterId, ServerId},
     proto::v1::{self as pb, acknowledge_request::Scope, recovery_client::RecoveryClient, recovery_server},
@@ -51,10 +51,10 @@ async fn list_recoveries(
     dispatcher: Dispatcher,
     input: pb::ListRecoveriesRequest,
 ) -> Result<pb::ListRecoveriesResponse, Status> {
-    let limit = lists::wanted(input.limit)?;
+    let limit = lists::effective_limit(input.limit)?;
     let before = if input.before == 0 { u64::MAX } else { input.before };
     dispatcher.read_with_time(|state, now_ms| {
-        let cluster = lists::of_cluster(state, &input.cluster)?;
+        let cluster = lists::cluster_filter(state, &input.cluster)?;
         let wanted = state
             .recoveries
             .range(..before)
@@ -70,9 +70,9 @@ async fn list_observations(
     dispatcher: Dispatcher,
     input: pb::ListObservationsRequest,
 ) -> Result<pb::ListObservationsResponse, Status> {
-    let limit = lists::wanted(input.limit)?;
-    dispatcher.look(|state| {
-        let cluster = lists::of_cluster(state, &input.cluster)?;
+    let limit = lists::effective_limit(input.limit)?;
+    dispatcher.read_state(|state| {
+        let cluster = lists::cluster_filter(state, &input.cluster)?;
         let wanted = state.observations.values().rev();
         let wanted = wanted.filter(|known| cluster.as_ref().is_none_or(|id| &known.seen.cluster == id));
         let observations = wanted.take(limit).map(|known| observation(state, known)).collect();
@@ -84,10 +84,10 @@ async fn get_recovery(
     dispatcher: Dispatcher,
     input: pb::GetRecoveryRequest,
 ) -> Result<pb::RecoveryRecord, Status> {
-    record_of(&dispatcher, input.recovery)
+    find_record(&dispatcher, input.recovery)
 }
 
-pub fn record_of(dispatcher: &Dispatcher, id: u64) -> Result<pb::RecoveryRecord, Status> {
+pub fn find_record(dispatcher: &Dispatcher, id: u64) -> Result<pb::RecoveryRecord, Status> {
     dispatcher.read_with_time(|state, now_ms| match state.recoveries.get(&id) {
         Some(recovery) => Ok(record(state, recovery, now_ms)),
         None => Err(refused(&unknown_recovery(state, id))),
@@ -105,7 +105,7 @@ pub async fn wait_recovery(
 ) -> Result<pb::RecoveryRecord, Status> {
     let ended = |state: &State| state.recoveries.get(&input.recovery).is_some_and(|r| !r.running());
     lists::wait(&dispatcher, input.timeout_ms, ended).await?;
-    record_of(&dispatcher, input.recovery)
+    find_record(&dispatcher, input.recovery)
 }
 
 async fn acknowledge(
@@ -113,13 +113,13 @@ async fn acknowledge(
     input: pb::AcknowledgeRequest,
 ) -> Result<pb::AcknowledgeResponse, Status> {
     let pb::AcknowledgeRequest { scope, comment, request_id, validate_only, by } = input;
-    check_words("comment", &comment, "describe what you found; it is kept in the audit log")?;
+    check_free_text("comment", &comment, "describe what you found; it is kept in the audit log")?;
     let mutation = Mutation { request_id: &request_id, validate_only, by: &by };
     let effect = dispatcher.mutate(mutation, |state| {
         let scope = match scope {
             Some(Scope::Recovery(id)) if state.recoveries.contains_key(&id) => AckScope::Recovery(id),
             Some(Scope::Recovery(id)) => return Err(refused(&unknown_recovery(state, id))),
-            Some(Scope::Cluster(name)) => AckScope::Cluster(found(state.find_cluster(&name))?.id.clone()),
+            Some(Scope::Cluster(name)) => AckScope::Cluster(or_status(state.find_cluster(&name))?.id.clone()),
             Some(Scope::All(true)) => AckScope::All,
             Some(Scope::All(false)) => return Err(bad_field("all", "must be true where it is given")),
             None => return Err(bad_field("scope", "give a recovery, a cluster, or `all`")),
@@ -135,9 +135,15 @@ async fn failover(
     input: pb::FailoverRequest,
 ) -> Result<pb::OperationResponse, Status> {
     let pb::FailoverRequest { cluster, to, waive, request_id, validate_only, by } = input;
-    let waived = waivers(Kind::Forced, &waive)?;
-    let request = Ask { kind: Kind::Forced, waived, kill_writers: false, cluster: &cluster, to: &to };
-    operate(dispatcher, request, Mutation { request_id: &request_id, validate_only, by: &by }).await
+    let waived = waivers(RecoveryKind::Forced, &waive)?;
+    let request = UnresolvedRoleChange {
+        kind: RecoveryKind::Forced,
+        waived,
+        kill_writers: false,
+        cluster: &cluster,
+        to: &to,
+    };
+    start_or_plan(dispatcher, request, Mutation { request_id: &request_id, validate_only, by: &by }).await
 }
 
 pub async fn switchover(
@@ -145,17 +151,23 @@ pub async fn switchover(
     input: pb::SwitchoverRequest,
 ) -> Result<pb::OperationResponse, Status> {
     let pb::SwitchoverRequest { cluster, to, kill_writers, waive, request_id, validate_only, by } = input;
-    let waived = waivers(Kind::Switchover, &waive)?;
-    let request = Ask { kind: Kind::Switchover, waived, kill_writers, cluster: &cluster, to: &to };
-    operate(dispatcher, request, Mutation { request_id: &request_id, validate_only, by: &by }).await
+    let waived = waivers(RecoveryKind::Switchover, &waive)?;
+    let request = UnresolvedRoleChange {
+        kind: RecoveryKind::Switchover,
+        waived,
+        kill_writers,
+        cluster: &cluster,
+        to: &to,
+    };
+    start_or_plan(dispatcher, request, Mutation { request_id: &request_id, validate_only, by: &by }).await
 }
 
 /// Converts the waivers of a request. A switchover takes the waiver for prepared XA transactions, and a failover all others.
-pub fn waivers(kind: Kind, numbers: &[i32]) -> Result<Vec<Waiver>, Status> {
+pub fn waivers(kind: RecoveryKind, numbers: &[i32]) -> Result<Vec<Waiver>, Status> {
     if numbers.len() > WAIVERS_MAX {
         return Err(bad_field("waive", format!("at most {WAIVERS_MAX} rules")));
     }
-    let convert = |number: &i32| match (waiver_from(*number), kind == Kind::Switchover) {
+    let convert = |number: &i32| match (waiver_from(*number), kind == RecoveryKind::Switchover) {
         (None, _) => Err(bad_field("waive", "unknown rule")),
         (Some(Waiver::PreparedXa), false) => {
             Err(bad_field("waive", "only a switchover checks for prepared XA transactions"))
@@ -169,32 +181,32 @@ pub fn waivers(kind: Kind, numbers: &[i32]) -> Result<Vec<Waiver>, Status> {
 }
 
 /// A failover or switchover request whose names have not been resolved yet.
-struct Ask<'a> {
-    kind: Kind,
+struct UnresolvedRoleChange<'a> {
+    kind: RecoveryKind,
     waived: Vec<Waiver>,
     kill_writers: bool,
     cluster: &'a str,
     to: &'a str,
 }
 
-async fn operate(
+async fn start_or_plan(
     dispatcher: Dispatcher,
-    ask: Ask<'_>,
+    ask: UnresolvedRoleChange<'_>,
     mutation: Mutation<'_>,
 ) -> Result<pb::OperationResponse, Status> {
     match dispatcher.replayed(mutation.request_id) {
-        Some(Outcome::Done { id, .. }) => return Ok(started(record_of(&dispatcher, id)?)),
+        Some(Outcome::Done { id, .. }) => return Ok(started(find_record(&dispatcher, id)?)),
         Some(Outcome::Refused(refusal)) => return Err(refused(&refusal)),
         _ => {}
     }
-    let wish = dispatcher.look(|state| wish(state, ask))?;
+    let wish = dispatcher.read_state(|state| resolve_role_change(state, ask))?;
     if mutation.validate_only {
         let mut plan = planned(&dispatcher, &wish).await?;
-        plan.blocked_by.extend(unproven(&dispatcher, &wish).await?);
+        plan.blocked_by.extend(verdict_refusal(&dispatcher, &wish).await?);
         return Ok(pb::OperationResponse { recovery: None, plan: Some(plan) });
     }
     match dispatcher.backend.start(&wish, mutation.by, Some(mutation.request_id)).await {
-        Ok(id) => Ok(started(record_of(&dispatcher, id)?)),
+        Ok(id) => Ok(started(find_record(&dispatcher, id)?)),
         Err(Failure::Refused(refusal)) => {
             Err(refused(&dispatcher.read_with_time(|state, now_ms| counted_down(refusal, state, now_ms))))
         }
@@ -203,14 +215,17 @@ async fn operate(
 }
 
 /// Returns the refusal of a forced failover that lacks a majority's verdicts, unless that rule is waived.
-async fn unproven(dispatcher: &Dispatcher, change: &RoleChange) -> Result<Option<pb::Refusal>, Status> {
-    if change.kind != Kind::Forced || change.waived.contains(&Waiver::Verdict) {
+async fn verdict_refusal(
+    dispatcher: &Dispatcher,
+    change: &RoleChange,
+) -> Result<Option<pb::Refusal>, Status> {
+    if change.kind != RecoveryKind::Forced || change.waived.contains(&Waiver::Verdict) {
         return Ok(None);
     }
     let dated_verdicts = dispatcher.backend.dated_verdicts(&change.cluster).await;
-    dispatcher.look(|state| {
-        let cluster = found(state.find_cluster(&change.cluster.0))?;
-        Ok(no_verdict(state, cluster, &dated_verdicts).as_ref().map(as_message))
+    dispatcher.read_state(|state| {
+        let cluster = or_status(state.find_cluster(&change.cluster.0))?;
+        Ok(missing_agreement(state, cluster, &dated_verdicts).as_ref().map(as_message))
     })
 }
 
@@ -220,11 +235,11 @@ fn started(recovery: pb::RecoveryRecord) -> pb::OperationResponse {
 
 /// Resolves the names of a request. The requested candidate must be a member of the same cluster, and not its
 /// primary.
-fn wish(state: &State, ask: Ask<'_>) -> Result<RoleChange, Status> {
-    let cluster = found(state.find_cluster(ask.cluster))?;
+fn resolve_role_change(state: &State, ask: UnresolvedRoleChange<'_>) -> Result<RoleChange, Status> {
+    let cluster = or_status(state.find_cluster(ask.cluster))?;
     let mut to: Option<ServerId> = None;
     if !ask.to.is_empty() {
-        let (of, member) = found(state.find_server(ask.to))?;
+        let (of, member) = or_status(state.find_server(ask.to))?;
         if of.id != cluster.id {
             let why =
                 format!("{} belongs to cluster {}, not to {}", member.address, of.name(), cluster.name());
@@ -245,25 +260,27 @@ async fn planned(dispatcher: &Dispatcher, change: &RoleChange) -> Result<pb::Pla
     dispatcher.read_with_time(|state, now_ms| {
         view.refused_by =
             view.refused_by.into_iter().map(|refusal| counted_down(refusal, state, now_ms)).collect();
-        let cluster = found(state.find_cluster(&change.cluster.0))?;
+        let cluster = or_status(state.find_cluster(&change.cluster.0))?;
         Ok(plan(cluster, change.kind, &view, index))
     })
 }
 
-fn if_it_died(cluster: &ClusterId) -> RoleChange {
+fn hypothetical_failover(cluster: &ClusterId) -> RoleChange {
     let cluster = cluster.clone();
-    RoleChange { kind: Kind::Failover, cluster, to: None, waived: vec![], kill_writers: false }
+    RoleChange { kind: RecoveryKind::Failover, cluster, to: None, waived: vec![], kill_writers: false }
 }
 
 async fn get_plan(dispatcher: Dispatcher, input: pb::GetPlanRequest) -> Result<pb::Plan, Status> {
-    let id = dispatcher.look(|state| found(state.find_cluster(&input.cluster)).map(|c| c.id.clone()))?;
-    planned(&dispatcher, &if_it_died(&id)).await
+    let id =
+        dispatcher.read_state(|state| or_status(state.find_cluster(&input.cluster)).map(|c| c.id.clone()))?;
+    planned(&dispatcher, &hypothetical_failover(&id)).await
 }
 
 async fn explain(dispatcher: Dispatcher, input: pb::ExplainRequest) -> Result<pb::ExplainResponse, Status> {
-    let id = dispatcher.look(|state| found(state.find_cluster(&input.cluster)).map(|c| c.id.clone()))?;
+    let id =
+        dispatcher.read_state(|state| or_status(state.find_cluster(&input.cluster)).map(|c| c.id.clone()))?;
     let dated_verdicts = dispatcher.backend.dated_verdicts(&id).await;
-    let (plan, plan_refusal) = match planned(&dispatcher, &if_it_died(&id)).await {
+    let (plan, plan_refusal) = match planned(&dispatcher, &hypothetical_failover(&id)).await {
         Ok(plan) => (Some(plan), None),
         Err(why) => (None, Some(status_as_message(&why))),
     };
@@ -272,13 +289,13 @@ async fn explain(dispatcher: Dispatcher, input: pb::ExplainRequest) -> Result<pb
     let live = dispatcher.backend.live(&id);
     let me = dispatcher.backend.node_id();
     dispatcher.read_with_time(|state, now_ms| {
-        let cluster = found(state.find_cluster(&id.0))?;
-        let members = whole(state, cluster, &live, &[], log_index, now_ms).members;
+        let cluster = or_status(state.find_cluster(&id.0))?;
+        let members = cluster_details(state, cluster, &live, &[], log_index, now_ms).members;
         let (witnesses, agreement) = agreement(state, cluster, &dated_verdicts);
-        let mut against = against(state, cluster, now_ms);
+        let mut against = failover_obstacles(state, cluster, now_ms);
         // If a majority agrees on a failure and no recovery is running, the leader's last refusal explains
         // why.
-        let refused = refused_last(state, &id).filter(|_| agreement.agreed && cluster.slot.is_none());
+        let refused = last_refusal(state, &id).filter(|_| agreement.agreed && cluster.slot.is_none());
         against.extend(refused.filter(|last| against.iter().all(|known| known.reason != last.reason)));
         Ok(pb::ExplainResponse {
             cluster: id.0.clone(),
@@ -287,7 +304,7 @@ async fn explain(dispatcher: Dispatcher, input: pb::ExplainRequest) -> Result<pb
             primary_epoch: cluster.epoch,
             witnesses,
             agreement: Some(agreement),
-            blocks: standing_blocks(state, cluster, now_ms),
+            blocks: active_blocks(state, cluster, now_ms),
             against,
             recovery: cluster.slot,
             orders: orders(state, &id),
@@ -300,7 +317,7 @@ async fn explain(dispatcher: Dispatcher, input: pb::ExplainRequest) -> Result<pb
 }
 
 /// Returns the leader's last refusal to start a recovery, unless it has started one since.
-fn refused_last(state: &State, cluster: &ClusterId) -> Option<pb::Refusal> {
+fn last_refusal(state: &State, cluster: &ClusterId) -> Option<pb::Refusal> {
     let of_start = |kind| matches!(kind, EventKind::RecoveryRefused | EventKind::RecoveryStarted);
     let last = state.audit.iter().rev().find(|e| e.cluster.as_ref() == Some(cluster) && of_start(e.kind))?;
     let (reason, text) = last.text.split_once(": ").filter(|_| last.kind == EventKind::RecoveryRefused)?;
@@ -316,19 +333,19 @@ fn orders(state: &State, cluster: &ClusterId) -> Vec<pb::StandingOrder> {
             stage: stage_name(&order.stage).to_owned(),
             recovery: order.recovery,
             text: match &order.stage {
-                OrderStage::Waiting if order.cause == Cause::LeftBehind => {
+                RejoinTaskStage::Waiting if order.cause == RejoinCause::LeftBehind => {
                     "was not repointed at the last change of primary, and has not responded since".into()
                 }
-                OrderStage::Fenced if order.cause == Cause::LeftBehind => {
+                RejoinTaskStage::Fenced if order.cause == RejoinCause::LeftBehind => {
                     "was not repointed at the last change of primary; it will be as soon as possible".into()
                 }
-                OrderStage::Waiting => "will be fenced by the first node that reaches it".into(),
-                OrderStage::Fenced => {
+                RejoinTaskStage::Waiting => "will be fenced by the first node that reaches it".into(),
+                RejoinTaskStage::Fenced => {
                     "is read-only; its transactions are being compared with the primary's".into()
                 }
-                OrderStage::Rejoining => "is being repointed to the primary".into(),
-                OrderStage::Quarantined { errant, why } => quarantine_text(errant, why),
-                OrderStage::Rejoined => "is replicating again".into(),
+                RejoinTaskStage::Rejoining => "is being repointed to the primary".into(),
+                RejoinTaskStage::Quarantined { errant, why } => quarantine_text(errant, why),
+                RejoinTaskStage::Rejoined => "is replicating again".into(),
             },
         })
         .collect()

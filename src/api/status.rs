@@ -7,8 +7,8 @@ use tonic::{Code, Status};
 pub use tonic_types::pb::ErrorInfo;
 use tonic_types::{ErrorDetail, RetryInfo, StatusExt as _};
 
-use super::backend::{Failure, GroupTrouble, ServerTrouble};
-use crate::{core::refusal::Refusal, model::text::is_plain, proto::v1 as pb};
+use super::backend::{Failure, GroupErrorKind, ServerErrorKind};
+use crate::{core::refusal::Refusal, model::text::is_printable, proto::v1 as pb};
 
 /// The `ErrorInfo` domain of every reason.
 pub const DOMAIN: &str = "quorate";
@@ -17,12 +17,12 @@ pub const DOMAIN: &str = "quorate";
 /// clients accept about 16 KB. Percent-encoding can triple the message, and base64 makes its copy in the
 /// details and the metadata a third larger.
 const TEXT_MAX: usize = 2_000;
-const NUMBERS_MAX: usize = 3_000;
+const METADATA_MAX: usize = 3_000;
 /// The maximum size of one metadata value, which can be a list of names.
-const NUMBER_MAX: usize = 1_000;
+const METADATA_VALUE_MAX: usize = 1_000;
 
 /// Truncates a text at a character boundary.
-fn cut(text: String, max: usize) -> String {
+fn truncate(text: String, max: usize) -> String {
     match text.len() > max {
         true => format!("{} ...", &text[..text.floor_char_boundary(max)]),
         false => text,
@@ -30,10 +30,10 @@ fn cut(text: String, max: usize) -> String {
 }
 
 /// Truncates metadata values. Later values get whatever room is left.
-fn cut_numbers(metadata: Vec<(&str, String)>) -> HashMap<String, String> {
-    let mut room = NUMBERS_MAX;
+fn truncate_metadata(metadata: Vec<(&str, String)>) -> HashMap<String, String> {
+    let mut room = METADATA_MAX;
     let each = metadata.into_iter().map(|(key, value)| {
-        let value = cut(value, NUMBER_MAX.min(room));
+        let value = truncate(value, METADATA_VALUE_MAX.min(room));
         room = room.saturating_sub(key.len() + value.len());
         (key.to_owned(), value)
     });
@@ -48,9 +48,9 @@ pub fn status(
     metadata: Vec<(&str, String)>,
     retry_ms: Option<u64>,
 ) -> Status {
-    let info = ErrorDetail::from(tonic_types::ErrorInfo::new(reason, DOMAIN, cut_numbers(metadata)));
+    let info = ErrorDetail::from(tonic_types::ErrorInfo::new(reason, DOMAIN, truncate_metadata(metadata)));
     let retry = retry_ms.map(|ms| ErrorDetail::from(RetryInfo::new(Some(Duration::from_millis(ms)))));
-    Status::with_error_details_vec(code, cut(text.into(), TEXT_MAX), [info].into_iter().chain(retry))
+    Status::with_error_details_vec(code, truncate(text.into(), TEXT_MAX), [info].into_iter().chain(retry))
 }
 
 /// Returns the `ErrorInfo` of a status, if it has one.
@@ -66,17 +66,17 @@ pub fn bad_field(field: &str, why: impl std::fmt::Display) -> Status {
 }
 
 /// The maximum length of a reason or comment. Every node stores it with the record that it explains.
-const WORDS_MAX: usize = 1_000;
+const FREE_TEXT_MAX: usize = 1_000;
 
 /// Validates a reason or comment from a user. `if_empty` is the error message for a blank text.
-pub fn check_words(field: &str, text: &str, if_empty: &str) -> Result<(), Status> {
+pub fn check_free_text(field: &str, text: &str, if_empty: &str) -> Result<(), Status> {
     if text.trim().is_empty() {
         return Err(bad_field(field, if_empty));
     }
-    match text.chars().nth(WORDS_MAX).is_some() || !text.chars().all(is_plain) {
+    match text.chars().nth(FREE_TEXT_MAX).is_some() || !text.chars().all(is_printable) {
         true => Err(bad_field(
             field,
-            format!("must have at most {WORDS_MAX} characters and no control characters"),
+            format!("must have at most {FREE_TEXT_MAX} characters and no control characters"),
         )),
         false => Ok(()),
     }
@@ -117,11 +117,11 @@ impl From<Failure> for Status {
                 Some(1_000),
             ),
             Failure::Server { trouble, address, .. } => {
-                let (code, reason) = server_trouble(trouble);
+                let (code, reason) = server_error_code(trouble);
                 status(code, reason, text, vec![("server", address.to_string())], None)
             }
             Failure::Group { trouble, .. } => {
-                let (code, reason) = group_trouble(trouble);
+                let (code, reason) = group_error_code(trouble);
                 status(code, reason, text, vec![], None)
             }
             Failure::NotYet(_) => status(Code::Unimplemented, "NOT_IMPLEMENTED", text, vec![], None),
@@ -131,26 +131,26 @@ impl From<Failure> for Status {
     }
 }
 
-fn server_trouble(trouble: ServerTrouble) -> (Code, &'static str) {
+fn server_error_code(trouble: ServerErrorKind) -> (Code, &'static str) {
     match trouble {
-        ServerTrouble::Unreachable => (Code::FailedPrecondition, "SERVER_UNREACHABLE"),
-        ServerTrouble::LoginFailed => (Code::FailedPrecondition, "LOGIN_FAILED"),
-        ServerTrouble::NotAServer => (Code::FailedPrecondition, "NOT_A_SERVER"),
-        ServerTrouble::DuplicateId => (Code::FailedPrecondition, "DUPLICATE_SERVER_ID"),
-        ServerTrouble::Loop => (Code::FailedPrecondition, "REPLICATION_LOOP"),
+        ServerErrorKind::Unreachable => (Code::FailedPrecondition, "SERVER_UNREACHABLE"),
+        ServerErrorKind::LoginFailed => (Code::FailedPrecondition, "LOGIN_FAILED"),
+        ServerErrorKind::NotAServer => (Code::FailedPrecondition, "NOT_A_SERVER"),
+        ServerErrorKind::DuplicateId => (Code::FailedPrecondition, "DUPLICATE_SERVER_ID"),
+        ServerErrorKind::Loop => (Code::FailedPrecondition, "REPLICATION_LOOP"),
     }
 }
 
-fn group_trouble(trouble: GroupTrouble) -> (Code, &'static str) {
+fn group_error_code(trouble: GroupErrorKind) -> (Code, &'static str) {
     match trouble {
-        GroupTrouble::AlreadyInitialised => (Code::AlreadyExists, "ALREADY_INITIALISED"),
-        GroupTrouble::NotInitialised => (Code::FailedPrecondition, "NOT_INITIALISED"),
-        GroupTrouble::NotAMember => (Code::FailedPrecondition, "NOT_A_MEMBER"),
-        GroupTrouble::Unreachable => (Code::FailedPrecondition, "NODE_UNREACHABLE"),
-        GroupTrouble::OtherNode => (Code::FailedPrecondition, "OTHER_NODE"),
-        GroupTrouble::UnknownNode => (Code::NotFound, "NOT_FOUND"),
-        GroupTrouble::Refused => (Code::FailedPrecondition, "MEMBERSHIP_REFUSED"),
-        GroupTrouble::Busy => (Code::Aborted, "MEMBERSHIP_BUSY"),
+        GroupErrorKind::AlreadyInitialised => (Code::AlreadyExists, "ALREADY_INITIALISED"),
+        GroupErrorKind::NotInitialised => (Code::FailedPrecondition, "NOT_INITIALISED"),
+        GroupErrorKind::NotAMember => (Code::FailedPrecondition, "NOT_A_MEMBER"),
+        GroupErrorKind::Unreachable => (Code::FailedPrecondition, "NODE_UNREACHABLE"),
+        GroupErrorKind::OtherNode => (Code::FailedPrecondition, "OTHER_NODE"),
+        GroupErrorKind::UnknownNode => (Code::NotFound, "NOT_FOUND"),
+        GroupErrorKind::Refused => (Code::FailedPrecondition, "MEMBERSHIP_REFUSED"),
+        GroupErrorKind::Busy => (Code::Aborted, "MEMBERSHIP_BUSY"),
     }
 }
 
@@ -170,7 +170,7 @@ pub fn refused(refusal: &Refusal) -> Status {
         Refusal::BackOff { left_ms, .. } => Some(*left_ms),
         _ => None,
     };
-    status(code, refusal.reason(), refusal.to_string(), numbers(refusal), retry_ms)
+    status(code, refusal.reason(), refusal.to_string(), refusal_metadata(refusal), retry_ms)
 }
 
 /// Converts a refusal to a message that can be part of a response.
@@ -178,7 +178,7 @@ pub fn as_message(refusal: &Refusal) -> pb::Refusal {
     pb::Refusal {
         reason: refusal.reason().to_owned(),
         text: refusal.to_string(),
-        metadata: numbers(refusal).into_iter().map(|(k, v)| (k.to_owned(), v)).collect(),
+        metadata: refusal_metadata(refusal).into_iter().map(|(k, v)| (k.to_owned(), v)).collect(),
     }
 }
 
@@ -189,7 +189,7 @@ pub fn status_as_message(status: &Status) -> pb::Refusal {
 }
 
 /// Returns the metadata of a refusal.
-fn numbers(refusal: &Refusal) -> Vec<(&'static str, String)> {
+fn refusal_metadata(refusal: &Refusal) -> Vec<(&'static str, String)> {
     match refusal {
         Refusal::NoMajority { have, need, voters, missing } => {
             let missing: Vec<String> = missing.iter().map(|(node, why)| format!("{node}: {why}")).collect();

@@ -6,9 +6,9 @@ mod stalled;
 use tonic::Status;
 
 use super::{
-    backend::{Checked, DiscoverWish, Discovered, Found},
-    convert::cluster::{members_found, summary, whole},
-    dispatcher::{Dispatcher, Mutation, find_target, found},
+    backend::{CheckFinding, CheckReport, DiscoveryRequest, DiscoveryResult},
+    convert::cluster::{cluster_details, discovered_members, summary},
+    dispatcher::{Dispatcher, Mutation, find_target, or_status},
     forward::service,
     status::bad_field,
 };
@@ -47,32 +47,32 @@ async fn check(dispatcher: Dispatcher, input: pb::CheckRequest) -> Result<pb::Ch
     let pb::CheckRequest { target, own } = input;
     let (cluster, server) = match target.is_empty() {
         true => (ClusterId(String::new()), None),
-        false => dispatcher.look(|state| {
-            found(find_target(state, &target))
+        false => dispatcher.read_state(|state| {
+            or_status(find_target(state, &target))
                 .map(|(cluster, member)| (cluster.id.clone(), member.map(|member| member.server.clone())))
         })?,
     };
-    let Checked { findings, servers, nodes } =
+    let CheckReport { findings, servers, nodes } =
         dispatcher.backend.check(&cluster, server.as_ref(), own).await?;
     let mut warnings = match own {
         true => Vec::new(),
         false => dispatcher.backend.check_warnings(&cluster, server.as_ref()).await,
     };
     warnings.extend(missing_roles(&dispatcher));
-    let convert = |all: Vec<Found>| all.into_iter().map(finding).collect();
+    let convert = |all: Vec<CheckFinding>| all.into_iter().map(finding).collect();
     Ok(pb::CheckResponse { findings: convert(findings), servers, nodes, warnings: convert(warnings) })
 }
 
-fn finding(found: Found) -> pb::Finding {
-    let Found { check, server, text, mend, nodes } = found;
+fn finding(found: CheckFinding) -> pb::Finding {
+    let CheckFinding { check, server, text, mend, nodes } = found;
     pb::Finding { check, server, text, mend, nodes: nodes.into_iter().collect() }
 }
 
 /// Returns a warning if this node's configuration file defines no roles.
-fn missing_roles(dispatcher: &Dispatcher) -> Option<Found> {
+fn missing_roles(dispatcher: &Dispatcher) -> Option<CheckFinding> {
     let has_roles = dispatcher.rules.as_ref()?.active().rules.are_set();
     let node = dispatcher.backend.node_id();
-    (!has_roles).then(|| Found {
+    (!has_roles).then(|| CheckFinding {
         check: "roles".into(),
         server: String::new(),
         text: format!(
@@ -93,14 +93,14 @@ async fn discover(
     // A take-over that adopted the cluster may still have failed to replace the ownership markers.
     if !input.take_over
         && let Some(Outcome::Done { id, .. }) = dispatcher.replayed(&input.request_id)
-        && let Some(response) = dispatcher.look(|state| {
+        && let Some(response) = dispatcher.read_state(|state| {
             let (cluster, _) = state.member_at(&address)?;
-            Some(discovered_again(cluster, id))
+            Some(replayed_discovery(cluster, id))
         })
     {
         return Ok(response);
     }
-    let request = DiscoverWish {
+    let request = DiscoveryRequest {
         address,
         alias: Some(input.alias).filter(|alias| !alias.is_empty()),
         dry_run: input.validate_only,
@@ -109,31 +109,31 @@ async fn discover(
         request_id: Some(input.request_id),
     };
     let found = dispatcher.backend.discover(request).await?;
-    let cluster = dispatcher.look(|state| state.clusters.get(&found.cluster).cloned());
+    let cluster = dispatcher.read_state(|state| state.clusters.get(&found.cluster).cloned());
     let cluster = cluster.filter(|_| found.index > 0).unwrap_or_else(|| as_cluster(&found));
     Ok(pb::DiscoverResponse {
         cluster: found.cluster.0,
         alias: cluster.alias.clone().unwrap_or_default(),
         adopted: found.adopted,
-        members: members_found(&cluster),
+        members: discovered_members(&cluster),
         warnings: found.warnings,
         log_index: found.index,
     })
 }
 
-fn discovered_again(cluster: &Cluster, index: u64) -> pb::DiscoverResponse {
+fn replayed_discovery(cluster: &Cluster, index: u64) -> pb::DiscoverResponse {
     pb::DiscoverResponse {
         cluster: cluster.id.0.clone(),
         alias: cluster.alias.clone().unwrap_or_default(),
         adopted: true,
-        members: members_found(cluster),
+        members: discovered_members(cluster),
         warnings: Vec::new(),
         log_index: index,
     }
 }
 
 /// Converts a discovery result to a cluster, so that it can be displayed like one.
-fn as_cluster(found: &Discovered) -> Cluster {
+fn as_cluster(found: &DiscoveryResult) -> Cluster {
     Cluster {
         alias: found.alias.clone(),
         primary: found.primary.clone(),
@@ -152,7 +152,7 @@ async fn forget_server(
     let pb::ForgetServerRequest { server, request_id, validate_only, by } = input;
     let mutation = Mutation { request_id: &request_id, validate_only, by: &by };
     let effect = dispatcher.mutate(mutation, |state| {
-        let (cluster, member) = found(state.find_server(&server))?;
+        let (cluster, member) = or_status(state.find_server(&server))?;
         Ok(Change::ForgetServer { cluster: cluster.id.clone(), server: member.server.clone() })
     });
     Ok(effect.await?.changed())
@@ -165,7 +165,7 @@ async fn forget_cluster(
     let pb::ForgetClusterRequest { cluster, request_id, validate_only, by } = input;
     let mutation = Mutation { request_id: &request_id, validate_only, by: &by };
     let effect = dispatcher.mutate(mutation, |state| {
-        Ok(Change::ForgetCluster { cluster: found(state.find_cluster(&cluster))?.id.clone() })
+        Ok(Change::ForgetCluster { cluster: or_status(state.find_cluster(&cluster))?.id.clone() })
     });
     Ok(effect.await?.changed())
 }
@@ -174,7 +174,7 @@ async fn set_alias(dispatcher: Dispatcher, input: pb::SetAliasRequest) -> Result
     let pb::SetAliasRequest { cluster, alias, request_id, validate_only, by } = input;
     let mutation = Mutation { request_id: &request_id, validate_only, by: &by };
     let effect = dispatcher.mutate(mutation, |state| {
-        let cluster = found(state.find_cluster(&cluster))?.id.clone();
+        let cluster = or_status(state.find_cluster(&cluster))?.id.clone();
         Ok(Change::SetAlias { cluster, alias: Some(alias).filter(|a| !a.is_empty()) })
     });
     Ok(effect.await?.changed())
@@ -187,7 +187,7 @@ async fn confirm_member(
     let pb::ConfirmMemberRequest { server, request_id, validate_only, by } = input;
     let mutation = Mutation { request_id: &request_id, validate_only, by: &by };
     let effect = dispatcher.mutate(mutation, |state| {
-        let (cluster, member) = found(state.find_server(&server))?;
+        let (cluster, member) = or_status(state.find_server(&server))?;
         Ok(Change::ConfirmMember { cluster: cluster.id.clone(), server: member.server.clone() })
     });
     Ok(effect.await?.changed())
@@ -197,9 +197,9 @@ async fn list_clusters(
     dispatcher: Dispatcher,
     input: pb::ListClustersRequest,
 ) -> Result<pb::ListClustersResponse, Status> {
-    let mut problems = problems::of(&dispatcher, "", input.stale).await;
+    let mut problems = problems::collect(&dispatcher, "", input.stale).await;
     let mut clusters: Vec<pb::ClusterSummary> = dispatcher
-        .look(|state| state.clusters.values().map(|cluster| summary(state, cluster, &[])).collect());
+        .read_state(|state| state.clusters.values().map(|cluster| summary(state, cluster, &[])).collect());
     for cluster in &mut clusters {
         cluster.problems = problems.get(&cluster.cluster).map(|of| problems::codes(of)).unwrap_or_default();
     }
@@ -222,16 +222,18 @@ fn whole_cluster(
     let live = dispatcher.backend.live(id);
     let index = *dispatcher.backend.applied().borrow();
     dispatcher.read_with_time(|state, now_ms| {
-        let cluster = found(state.find_cluster(&id.0))?;
-        let mut shown = pb::Cluster { problems, ..whole(state, cluster, &live, &[], index, now_ms) };
+        let cluster = or_status(state.find_cluster(&id.0))?;
+        let mut shown =
+            pb::Cluster { problems, ..cluster_details(state, cluster, &live, &[], index, now_ms) };
         stalled::correct_status(&mut shown);
         Ok(shown)
     })
 }
 
 async fn get_cluster(dispatcher: Dispatcher, input: pb::GetClusterRequest) -> Result<pb::Cluster, Status> {
-    let id = dispatcher.look(|state| found(state.find_cluster(&input.cluster)).map(|c| c.id.clone()))?;
-    let problems = problems::of(&dispatcher, &id.0, input.stale).await.remove(&id.0).unwrap_or_default();
+    let id =
+        dispatcher.read_state(|state| or_status(state.find_cluster(&input.cluster)).map(|c| c.id.clone()))?;
+    let problems = problems::collect(&dispatcher, &id.0, input.stale).await.remove(&id.0).unwrap_or_default();
     whole_cluster(&dispatcher, &id, problems)
 }
 
@@ -241,11 +243,10 @@ async fn list_problems(
 ) -> Result<pb::ListProblemsResponse, Status> {
     let id = match input.cluster.is_empty() {
         true => String::new(),
-        false => {
-            dispatcher.look(|state| found(state.find_cluster(&input.cluster)).map(|c| c.id.0.clone()))?
-        }
+        false => dispatcher
+            .read_state(|state| or_status(state.find_cluster(&input.cluster)).map(|c| c.id.0.clone()))?,
     };
-    let of_each = problems::of(&dispatcher, &id, input.stale).await;
+    let of_each = problems::collect(&dispatcher, &id, input.stale).await;
     let mut problems: Vec<pb::Problem> = of_each.into_values().flatten().collect();
     problems.sort_by_key(|problem| problems::rank(&problem.severity));
     Ok(pb::ListProblemsResponse { problems })

@@ -10,7 +10,7 @@ use std::{
 
 /// The user ids of human users: `UID_MIN` to `UID_MAX` of login.defs(5), and the range of systemd-homed that
 /// follows it. systemd's dynamic users (61184 to 65519) and `nobody` are above this range.
-const PEOPLE: std::ops::RangeInclusive<u32> = 1_000..=60_513;
+const HUMAN_UIDS: std::ops::RangeInclusive<u32> = 1_000..=60_513;
 
 /// An account of this host.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub struct Account {
 
 /// Returns the account that connected from `from` to `to`, if both are loopback addresses.
 pub fn find(from: SocketAddr, to: SocketAddr) -> Option<Account> {
-    let (from, to) = (plain(from), plain(to));
+    let (from, to) = (canonical(from), canonical(to));
     if !from.ip().is_loopback() || !to.ip().is_loopback() {
         return None;
     }
@@ -35,11 +35,11 @@ pub fn find(from: SocketAddr, to: SocketAddr) -> Option<Account> {
 }
 
 /// Returns the name of the account that [`find`] returns, unless it is a system account.
-pub fn behind(from: SocketAddr, to: SocketAddr) -> Option<String> {
+pub fn login_name(from: SocketAddr, to: SocketAddr) -> Option<String> {
     find(from, to).filter(|account| !account.is_system).map(|account| account.name)
 }
 
-fn plain(address: SocketAddr) -> SocketAddr {
+fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
@@ -47,7 +47,7 @@ fn plain(address: SocketAddr) -> SocketAddr {
 fn owner(table: &str, from: SocketAddr, to: SocketAddr) -> Option<u32> {
     let row = |line: &str| {
         let mut cells = line.split_whitespace().skip(1);
-        let (local, remote) = (socket(cells.next()?)?, socket(cells.next()?)?);
+        let (local, remote) = (parse_socket_address(cells.next()?)?, parse_socket_address(cells.next()?)?);
         let uid = cells.nth(4)?.parse().ok()?;
         // A socket that its process has closed has no inode, and the kernel lists it as root's.
         let is_open = cells.nth(1)? != "0";
@@ -58,7 +58,7 @@ fn owner(table: &str, from: SocketAddr, to: SocketAddr) -> Option<u32> {
 
 /// Parses an address such as `0100007F:1C85`: 32-bit words in native byte order, then the port, all in
 /// hexadecimal.
-fn socket(text: &str) -> Option<SocketAddr> {
+fn parse_socket_address(text: &str) -> Option<SocketAddr> {
     let (address, port) = text.split_once(':')?;
     let word = |n: usize| u32::from_str_radix(address.get(n * 8..n * 8 + 8)?, 16).ok().map(u32::to_ne_bytes);
     let ip: IpAddr = match address.len() {
@@ -69,7 +69,7 @@ fn socket(text: &str) -> Option<SocketAddr> {
         }
         _ => return None,
     };
-    Some(plain(SocketAddr::new(ip, u16::from_str_radix(port, 16).ok()?)))
+    Some(canonical(SocketAddr::new(ip, u16::from_str_radix(port, 16).ok()?)))
 }
 
 /// Looks `uid` up in the text of /etc/passwd. `own` is the user id of this process.
@@ -77,7 +77,7 @@ fn account(passwd: &str, uid: u32, own: Option<u32>) -> Account {
     let mut entries = passwd.lines().map(|line| line.split(':').collect::<Vec<_>>());
     let entry = entries.find(|cells| cells.get(2).is_some_and(|id| id.parse() == Ok(uid)));
     let shell = entry.as_ref().and_then(|cells| cells.get(6)).copied().unwrap_or_default();
-    let is_person = PEOPLE.contains(&uid) && !shell.ends_with("/nologin") && !shell.ends_with("/false");
+    let is_person = HUMAN_UIDS.contains(&uid) && !shell.ends_with("/nologin") && !shell.ends_with("/false");
     Account {
         name: entry.map_or_else(|| uid.to_string(), |cells| cells[0].to_owned()),
         is_system: !is_person && uid != 0 && Some(uid) != own,
@@ -98,10 +98,10 @@ mod tests {
             let (from, to) = (stream.local_addr().unwrap(), stream.peer_addr().unwrap());
             let own = fs::metadata("/proc/self").unwrap().uid();
             let own = account(&fs::read_to_string("/etc/passwd").unwrap(), own, None).name;
-            assert_eq!(behind(from, to), Some(own));
-            assert_eq!(behind(to, to), None);
+            assert_eq!(login_name(from, to), Some(own));
+            assert_eq!(login_name(to, to), None);
         }
-        assert_eq!(behind("10.0.0.1:5".parse().unwrap(), "127.0.0.1:7301".parse().unwrap()), None);
+        assert_eq!(login_name("10.0.0.1:5".parse().unwrap(), "127.0.0.1:7301".parse().unwrap()), None);
     }
 
     #[test]

@@ -24,8 +24,8 @@ const HTTPS: Port = Port::Http { open: false };
 
 #[test]
 fn without_rules_the_client_port_is_open_and_http_changes_need_authentication() {
-    let anna = || Some(Name::Certificate("anna".into()));
-    let root = || Some(Name::Account("root".into()));
+    let anna = || Some(Principal::Certificate("anna".into()));
+    let root = || Some(Principal::Account("root".into()));
     for (port, name, expected) in [
         (Port::Client, None, Some(Role::Admin)),
         (Port::Client, anna(), Some(Role::Admin)),
@@ -40,14 +40,14 @@ fn without_rules_the_client_port_is_open_and_http_changes_need_authentication() 
 
 #[test]
 fn configured_roles_apply_on_every_port() {
-    let certificate = |name: &str| Some(Name::Certificate(name.into()));
+    let certificate = |name: &str| Some(Principal::Certificate(name.into()));
     for (name, expected, clusters) in [
         (certificate("anna"), Some(Role::Admin), 0),
-        (Some(Name::User("anna".into())), Some(Role::Admin), 0),
-        (Some(Name::Proxied("anna".into())), Some(Role::Admin), 0),
+        (Some(Principal::User("anna".into())), Some(Role::Admin), 0),
+        (Some(Principal::Proxied("anna".into())), Some(Role::Admin), 0),
         // Creating a local account with an admin's name must not grant that admin's role.
-        (Some(Name::Account("anna".into())), None, 0),
-        (Some(Name::Account("root".into())), Some(Role::Admin), 0),
+        (Some(Principal::Account("anna".into())), None, 0),
+        (Some(Principal::Account("root".into())), Some(Role::Admin), 0),
         (certificate("bert"), Some(Role::Operator), 1),
         (certificate("monitor"), Some(Role::Viewer), 0),
         (certificate("deploy"), Some(Role::Viewer), 2),
@@ -66,9 +66,10 @@ fn configured_roles_apply_on_every_port() {
 
 #[test]
 fn an_operator_of_some_clusters_acts_on_those_only() {
-    let deploy = rules().grant(HTTP, Some(Name::Certificate("deploy".into())));
-    let cluster = |id: &str, alias: Option<&str>| Named { id: id.into(), alias: alias.map(str::to_owned) };
-    let check = |clusters: &[Named]| deploy.may_act_on(clusters);
+    let deploy = rules().grant(HTTP, Some(Principal::Certificate("deploy".into())));
+    let cluster =
+        |id: &str, alias: Option<&str>| ClusterNames { id: id.into(), alias: alias.map(str::to_owned) };
+    let check = |clusters: &[ClusterNames]| deploy.may_act_on(clusters);
     assert_eq!(deploy.may(Role::Operator), Ok(()));
     assert!(deploy.may(Role::Admin).unwrap_err().contains("deploy is an operator only of c7, shop-*"));
     assert_eq!(check(&[cluster("c1", Some("shop-eu"))]), Ok(()));
@@ -78,7 +79,7 @@ fn an_operator_of_some_clusters_acts_on_those_only() {
     {
         assert!(check(&denied).is_err(), "{denied:?}");
     }
-    let bert = rules().grant(HTTP, Some(Name::Certificate("bert".into())));
+    let bert = rules().grant(HTTP, Some(Principal::Certificate("bert".into())));
     assert_eq!(bert.may_act_on(&[]), Ok(()));
 }
 

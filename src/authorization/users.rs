@@ -17,47 +17,47 @@ type Hashes = HashMap<String, String>;
 /// The users of one file, which is reloaded whenever it changes.
 pub struct Users {
     file: PathBuf,
-    known: Mutex<Known>,
+    cache: Mutex<UserCache>,
 }
 
 #[derive(Default)]
-struct Known {
+struct UserCache {
     stamp: Option<(SystemTime, u64)>,
     hashes: Hashes,
     /// For each user, a digest of the hash and the last correct password, so that the slow hash is computed
     /// only once.
-    right: HashMap<String, [u8; 32]>,
+    verified: HashMap<String, [u8; 32]>,
 }
 
 impl Users {
     pub fn new(file: PathBuf) -> Self {
-        Self { file, known: Mutex::default() }
+        Self { file, cache: Mutex::default() }
     }
 
-    /// Checks a password against the cache. Returns `None` if [`Users::compare`] is needed to decide.
-    pub fn remembers(&self, name: &str, password: &str) -> io::Result<Option<bool>> {
-        let cache = self.known()?;
+    /// Checks a password against the cache. Returns `None` if [`Users::verify`] is needed to decide.
+    pub fn verify_cached(&self, name: &str, password: &str) -> io::Result<Option<bool>> {
+        let cache = self.current()?;
         let Some(hash) = cache.hashes.get(name) else { return Ok(Some(false)) };
-        Ok((cache.right.get(name) == Some(&digest(hash, password))).then_some(true))
+        Ok((cache.verified.get(name) == Some(&digest(hash, password))).then_some(true))
     }
 
     /// Checks a password by computing its hash, which takes milliseconds.
-    pub fn compare(&self, name: &str, password: &str) -> io::Result<bool> {
-        let Some(hash) = self.known()?.hashes.get(name).cloned() else { return Ok(false) };
-        let is_correct = fits(&hash, password);
+    pub fn verify(&self, name: &str, password: &str) -> io::Result<bool> {
+        let Some(hash) = self.current()?.hashes.get(name).cloned() else { return Ok(false) };
+        let is_correct = matches_hash(&hash, password);
         if is_correct {
-            self.known()?.right.insert(name.to_owned(), digest(&hash, password));
+            self.current()?.verified.insert(name.to_owned(), digest(&hash, password));
         }
         Ok(is_correct)
     }
 
     /// Locks the cache, after reloading the file if it has changed.
-    fn known(&self) -> io::Result<MutexGuard<'_, Known>> {
+    fn current(&self) -> io::Result<MutexGuard<'_, UserCache>> {
         let metadata = fs::metadata(&self.file)?;
         let stamp = Some((metadata.modified()?, metadata.len()));
-        let mut cache = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
         if cache.stamp != stamp {
-            *cache = Known { stamp, hashes: read(&self.file)?, right: HashMap::new() };
+            *cache = UserCache { stamp, hashes: read(&self.file)?, verified: HashMap::new() };
         }
         Ok(cache)
     }
@@ -101,7 +101,7 @@ fn split(hash: &str) -> Option<(usize, &str, &str)> {
     (result.len() == 86).then_some((rounds, salt, result))
 }
 
-fn fits(hash: &str, password: &str) -> bool {
+fn matches_hash(hash: &str, password: &str) -> bool {
     let Some((rounds, salt, result)) = split(hash) else { return false };
     let computed = Sha512Params::new(rounds)
         .and_then(|params| sha512_crypt_b64(password.as_bytes(), salt.as_bytes(), &params));
@@ -118,9 +118,9 @@ mod tests {
 
     #[test]
     fn passwords_are_verified_against_an_openssl_hash() {
-        assert!(fits(HASH, "secret"));
-        assert!(!fits(HASH, "Secret"));
-        assert!(!fits(HASH, ""));
+        assert!(matches_hash(HASH, "secret"));
+        assert!(!matches_hash(HASH, "Secret"));
+        assert!(!matches_hash(HASH, ""));
     }
 
     #[test]
@@ -129,17 +129,17 @@ mod tests {
         let file = folder.path().join("users");
         fs::write(&file, format!("# people\nanna:{}\n", HASH)).unwrap();
         let users = Users::new(file.clone());
-        assert_eq!(users.remembers("anna", "secret").unwrap(), None);
-        assert!(!users.compare("anna", "other").unwrap());
-        assert!(users.compare("anna", "secret").unwrap());
-        assert_eq!(users.remembers("anna", "secret").unwrap(), Some(true));
-        assert_eq!(users.remembers("anna", "other").unwrap(), None);
-        assert_eq!(users.remembers("bert", "secret").unwrap(), Some(false));
+        assert_eq!(users.verify_cached("anna", "secret").unwrap(), None);
+        assert!(!users.verify("anna", "other").unwrap());
+        assert!(users.verify("anna", "secret").unwrap());
+        assert_eq!(users.verify_cached("anna", "secret").unwrap(), Some(true));
+        assert_eq!(users.verify_cached("anna", "other").unwrap(), None);
+        assert_eq!(users.verify_cached("bert", "secret").unwrap(), Some(false));
         fs::write(&file, "").unwrap();
-        assert_eq!(users.remembers("anna", "secret").unwrap(), Some(false));
-        assert!(!users.compare("anna", "secret").unwrap());
+        assert_eq!(users.verify_cached("anna", "secret").unwrap(), Some(false));
+        assert!(!users.verify("anna", "secret").unwrap());
         fs::write(&file, "anna:secret\n").unwrap();
-        let why = users.compare("anna", "secret").unwrap_err().to_string();
+        let why = users.verify("anna", "secret").unwrap_err().to_string();
         assert!(why.contains("line 1") && !why.contains("secret"), "{why}");
     }
 }

@@ -14,15 +14,15 @@ use clap::{ArgGroup, Args, Parser, Subcommand};
 
 pub(super) use self::{applicable::check_applicable, help::parser};
 pub use self::{
-    arrange::{ArrangeVerb, Switch, Threads, Way, WorkArgs},
-    groups::{NodesVerb, PolicyVerb},
-    import::{ImportArgs, ImportVerb},
+    arrange::{ArrangeCommand, DrainArgs, ReplicaAction, RunFlags, Switch},
+    groups::{NodesCommand, PolicyCommand},
+    import::{ImportArgs, ImportCommand},
     proxy::ProxyArgs,
-    values::{Color, OnOff, Rule, SwitchoverWaive, Waive},
+    values::{Color, RecoveryMode, Rule, SwitchoverWaive, Waive},
 };
-use super::duration::{Span, span};
+use super::duration::{DurationArg, parse_duration};
 
-const AFTER: &str = "\
+const MAIN_HELP_FOOTER: &str = "\
 Names:
   CLUSTER  an alias, a cluster id, or the address of any member
   SERVER   HOST:PORT, a server id, or HOST alone if that is unambiguous
@@ -48,7 +48,7 @@ Run `quorate help COMMAND` for a command's options and examples.";
 
 /// Automatic failover for MySQL and MariaDB replication.
 #[derive(Debug, Parser)]
-#[command(name = "quorate", version, after_help = AFTER, max_term_width = 110)]
+#[command(name = "quorate", version, after_help = MAIN_HELP_FOOTER, max_term_width = 110)]
 pub struct Cli {
     #[command(flatten)]
     pub connect: Connect,
@@ -59,7 +59,7 @@ pub struct Cli {
     #[arg(long, global = true, value_enum, default_value_t, value_name = "WHEN", help_heading = "Output")]
     pub color: Color,
     #[command(subcommand)]
-    pub verb: Verb,
+    pub verb: Command,
 }
 
 /// Options for connecting to a node.
@@ -93,7 +93,7 @@ pub struct Connect {
     pub login_file: Option<PathBuf>,
     /// How long to wait for each response.
     #[arg(long, global = true, value_name = "TIME", default_value = "30s", value_parser = span)]
-    pub timeout: Span,
+    pub timeout: DurationArg,
     /// Read the node's local state, even without a leader; it may be out of date.
     #[arg(long, global = true)]
     pub stale: bool,
@@ -107,7 +107,7 @@ pub struct Connect {
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum Command {
     /// Show nodes, primaries, problems and cooldowns at a glance.
     #[command(after_help = STATUS_HELP)]
     Status {
@@ -278,10 +278,10 @@ pub enum Verb {
         dry_run: bool,
     },
     #[command(flatten)]
-    Arrange(ArrangeVerb),
+    Arrange(ArrangeCommand),
     /// Import clusters and settings from another tool.
     #[command(subcommand)]
-    Import(ImportVerb),
+    Import(ImportCommand),
     /// Stop managing a cluster or a server.
     #[command(group = ArgGroup::new("what").required(true).args(["cluster", "server"]), after_help = "Nothing is changed on the servers.")]
     Forget {
@@ -319,7 +319,7 @@ pub enum Verb {
     RecoveriesEnabled {
         /// New mode of automatic recoveries.
         #[arg(value_enum)]
-        switch: OnOff,
+        switch: RecoveryMode,
         /// Apply to this cluster only (default: all clusters).
         #[arg(long)]
         cluster: Option<String>,
@@ -332,14 +332,14 @@ pub enum Verb {
         /// Server whose failure must not start a recovery.
         server: String,
         #[command(flatten)]
-        pause: PauseArgs,
+        pause: SuspensionArgs,
     },
     /// Suspend automatic recovery for a cluster.
     Maintenance {
         /// Cluster in which no automatic recovery may start.
         cluster: String,
         #[command(flatten)]
-        pause: PauseArgs,
+        pause: SuspensionArgs,
     },
     /// Prefer or avoid a server as the new primary.
     PromotionRule {
@@ -350,7 +350,7 @@ pub enum Verb {
         rule: Rule,
         /// How long the rule applies (default: until it is changed).
         #[arg(long = "for", value_name = "TIME", value_parser = span)]
-        for_: Option<Span>,
+        for_: Option<DurationArg>,
     },
     /// Set or remove a tag on servers or clusters.
     #[command(
@@ -372,10 +372,10 @@ pub enum Verb {
     Settings,
     /// Show or change the policy, which all nodes share.
     #[command(subcommand)]
-    Policy(PolicyVerb),
+    Policy(PolicyCommand),
     /// Create, inspect or change the Raft group.
     #[command(subcommand)]
-    Nodes(NodesVerb),
+    Nodes(NodesCommand),
     /// Run a Quorate node.
     Serve {
         /// The node's configuration file; see deploy/quorate.toml.
@@ -445,10 +445,10 @@ pub struct EventArgs {
 /// The duration and reason of a downtime or maintenance.
 #[derive(Debug, Args)]
 #[group(skip)]
-pub struct PauseArgs {
+pub struct SuspensionArgs {
     /// Duration, such as 30m, 2h or 1d.
     #[arg(long = "for", value_name = "TIME", value_parser = span, required_unless_present = "end")]
-    pub for_: Option<Span>,
+    pub for_: Option<DurationArg>,
     /// Reason, recorded in the audit log.
     #[arg(long, required_unless_present = "end")]
     pub why: Option<String>,

@@ -13,11 +13,11 @@ use tonic::transport::Channel;
 
 use super::{
     Printer,
-    args::{Cli, ImportVerb, Verb},
+    args::{Cli, Command, ImportCommand},
     connect::Session,
     error::{CliError, EXIT_FAILED},
     json, show,
-    show::style::{Paint, harmless},
+    show::style::{Style, sanitize},
     write_out,
 };
 use crate::{
@@ -26,14 +26,14 @@ use crate::{
 };
 
 /// The largest response that is accepted.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 fn topology(channel: Channel) -> TopologyClient<Channel> {
-    TopologyClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
+    TopologyClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }
 
 fn recovery(channel: Channel) -> RecoveryClient<Channel> {
-    RecoveryClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
+    RecoveryClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }
 
 /// Calls a gRPC method through the session, which tries each endpoint: `ask!(session, client, method,
@@ -41,7 +41,7 @@ fn recovery(channel: Channel) -> RecoveryClient<Channel> {
 macro_rules! ask {
     ($session:expr, $client:expr, $method:ident, $request:expr) => {
         $session
-            .ask($request, |channel, request| async move { $client(channel).$method(request).await })
+            .call($request, |channel, request| async move { $client(channel).$method(request).await })
             .await
     };
 }
@@ -49,11 +49,11 @@ pub(super) use ask;
 
 /// Runs a subcommand.
 pub async fn run(cli: Cli, out: &Printer) -> Result<(), CliError> {
-    if let Verb::Completions { shell } = cli.verb {
+    if let Command::Completions { shell } = cli.verb {
         return completions(shell);
     }
-    if let Verb::Explain { what } = &cli.verb
-        && let Some((code, text)) = guide::about(what)
+    if let Command::Explain { what } = &cli.verb
+        && let Some((code, text)) = guide::lookup(what)
     {
         return out
             .print(|| serde_json::json!({"code": code, "text": text}), |_| format!("{code}\n\n{text}\n"));
@@ -61,28 +61,30 @@ pub async fn run(cli: Cli, out: &Printer) -> Result<(), CliError> {
     let mut session = Session::new(&cli.connect)?;
     let session = &mut session;
     match cli.verb {
-        Verb::Clusters => clusters(session, out).await,
-        Verb::Status { cluster } => status::run(session, out, cluster).await,
-        Verb::Topology { cluster, plain, table } => show_topology(session, out, cluster, plain, table).await,
-        Verb::Problems { cluster } => problems(session, out, cluster).await,
-        Verb::Check { target } => check::run(session, out, target).await,
-        Verb::Explain { what } => explain(session, out, what).await,
-        Verb::Plan { cluster } => plan(session, out, cluster).await,
-        Verb::Candidate { cluster } => candidate(session, out, cluster).await,
-        Verb::Recoveries { cluster, limit } => recoveries(session, out, cluster, limit).await,
-        Verb::Observations { cluster, limit } => observations(session, out, cluster, limit).await,
-        Verb::Recovery { id } => one_recovery(session, out, id).await,
-        Verb::Events(args) => events::run(session, out, args).await,
-        Verb::Discover { address, alias, dry_run } => {
+        Command::Clusters => clusters(session, out).await,
+        Command::Status { cluster } => status::run(session, out, cluster).await,
+        Command::Topology { cluster, plain, table } => {
+            show_topology(session, out, cluster, plain, table).await
+        }
+        Command::Problems { cluster } => problems(session, out, cluster).await,
+        Command::Check { target } => check::run(session, out, target).await,
+        Command::Explain { what } => explain(session, out, what).await,
+        Command::Plan { cluster } => plan(session, out, cluster).await,
+        Command::Candidate { cluster } => candidate(session, out, cluster).await,
+        Command::Recoveries { cluster, limit } => recoveries(session, out, cluster, limit).await,
+        Command::Observations { cluster, limit } => observations(session, out, cluster, limit).await,
+        Command::Recovery { id } => one_recovery(session, out, id).await,
+        Command::Events(args) => events::run(session, out, args).await,
+        Command::Discover { address, alias, dry_run } => {
             discover(session, out, (address, alias), dry_run, false).await
         }
-        Verb::TakeOver { address, alias, dry_run } => {
+        Command::TakeOver { address, alias, dry_run } => {
             discover(session, out, (address, alias), dry_run, true).await
         }
-        Verb::Ack { recovery, cluster, comment, .. } => {
+        Command::Ack { recovery, cluster, comment, .. } => {
             operate::acknowledge(session, out, recovery, cluster, comment).await
         }
-        Verb::Switchover { cluster, to, dry_run, kill_writers, waive, no_wait } => {
+        Command::Switchover { cluster, to, dry_run, kill_writers, waive, no_wait } => {
             let request = pb::SwitchoverRequest {
                 cluster,
                 to: to.unwrap_or_default(),
@@ -95,7 +97,7 @@ pub async fn run(cli: Cli, out: &Printer) -> Result<(), CliError> {
             let response = ask!(session, recovery, switchover, request)?;
             operate::finish(session, out, response, no_wait).await
         }
-        Verb::Failover { cluster, to, dry_run, waive, no_wait } => {
+        Command::Failover { cluster, to, dry_run, waive, no_wait } => {
             let request = pb::FailoverRequest {
                 cluster,
                 to: to.unwrap_or_default(),
@@ -107,12 +109,12 @@ pub async fn run(cli: Cli, out: &Printer) -> Result<(), CliError> {
             let response = ask!(session, recovery, failover, request).map_err(operate::with_waiver)?;
             operate::finish(session, out, response, no_wait).await
         }
-        Verb::Nodes(verb) => nodes::run(session, out, verb).await,
-        Verb::Serve { .. } | Verb::Proxy(_) | Verb::Completions { .. } => {
+        Command::Nodes(verb) => nodes::run(session, out, verb).await,
+        Command::Serve { .. } | Command::Proxy(_) | Command::Completions { .. } => {
             Err(CliError::usage("not a client command"))
         }
-        Verb::Import(ImportVerb::Orchestrator(args)) => import::run(session, out, args).await,
-        Verb::Arrange(verb) => arrange::run(session, out, verb).await,
+        Command::Import(ImportCommand::Orchestrator(args)) => import::run(session, out, args).await,
+        Command::Arrange(verb) => arrange::run(session, out, verb).await,
         other => settings::run(session, out, other).await,
     }
 }
@@ -160,8 +162,8 @@ async fn show_topology(
     };
     let response = ask!(session, topology, get_cluster, pb::GetClusterRequest { cluster, stale })?;
     if plain {
-        let tree = show::tree::members(&response.members, Paint(false));
-        return write_out(&harmless(&show::layout::fit(&tree, None), false));
+        let tree = show::tree::members(&response.members, Style(false));
+        return write_out(&sanitize(&show::layout::render(&tree, None), false));
     }
     out.print(|| json::cluster(&response), |paint| show::tree::cluster(&response, table, paint))
 }
@@ -240,7 +242,7 @@ async fn observations(
 async fn one_recovery(session: &mut Session, out: &Printer, id: u64) -> Result<(), CliError> {
     let request = pb::GetRecoveryRequest { recovery: id, stale: session.stale };
     let record = ask!(session, recovery, get_recovery, request)?;
-    out.print(|| json::derive(&record), |paint| show::recovery::whole(&record, paint))
+    out.print(|| json::derive(&record), |paint| show::recovery::details(&record, paint))
 }
 
 async fn discover(

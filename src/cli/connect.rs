@@ -13,26 +13,26 @@ use tonic::{
 use super::{
     args::Connect,
     error::{CliError, EXIT_NO_LEADER, EXIT_UNREACHABLE, error_info, is_transport, transport_text},
-    retry::{self, Asked, Fate, is_late, is_unknown},
+    retry::{self, ApiRequest, RetrySafety, is_outcome_unknown, is_timeout},
 };
 use crate::{
     proto::v1::{self as pb, nodes_client::NodesClient},
     wire::{
         certificates,
-        dial::{self, Bounds},
+        dial::{self, ConnectTimeouts},
         pem,
     },
 };
 
 /// Timeout for opening one connection.
-const DIAL_MAX: Duration = Duration::from_secs(3);
+const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Longest silence during a call before the client sends an HTTP/2 keep-alive ping.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
+const KEEP_ALIVE_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
 /// A client's channels to the nodes, with the options that apply to every request.
 pub struct Session {
-    ways: Vec<(String, Channel)>,
-    first: usize,
+    endpoints: Vec<(String, Channel)>,
+    current: usize,
     timeout: Duration,
     /// Reads may be served from a node's local state, without a leader.
     pub stale: bool,
@@ -48,13 +48,13 @@ pub struct Session {
 impl Session {
     /// Creates a channel for each endpoint. Channels connect on first use.
     pub fn new(connect: &Connect) -> Result<Self, CliError> {
-        let tls = tls_of(connect)?;
+        let tls = tls_config(connect)?;
         let login = login(connect)?;
         let mut ways = Vec::new();
         // Each endpoint gets a share of the timeout, so that a node that hangs leaves time to try the others.
         let share = connect.timeout.0 / u32::try_from(connect.endpoints.len() + 1).unwrap_or(u32::MAX);
         for text in &connect.endpoints {
-            ways.push((text.clone(), way(text, tls.as_ref(), share)?));
+            ways.push((text.clone(), create_channel(text, tls.as_ref(), share)?));
         }
         if ways.is_empty() {
             return Err(CliError::usage(
@@ -62,8 +62,8 @@ impl Session {
             ));
         }
         Ok(Self {
-            ways,
-            first: 0,
+            endpoints: ways,
+            current: 0,
             timeout: connect.timeout.0,
             stale: connect.stale,
             by: connect.by.clone().unwrap_or_else(whoami),
@@ -83,31 +83,31 @@ impl Session {
     }
 
     /// Returns the number of endpoints.
-    pub fn ways(&self) -> usize {
-        self.ways.len()
+    pub fn endpoint_count(&self) -> usize {
+        self.endpoints.len()
     }
 
     /// Moves on to the next endpoint.
-    pub fn turn(&mut self) {
-        self.first = (self.first + 1) % self.ways.len();
+    pub fn next_endpoint(&mut self) {
+        self.current = (self.current + 1) % self.endpoints.len();
     }
 
     /// Returns the name and channel of the current endpoint.
     pub fn channel(&self) -> (String, Channel) {
-        self.ways[self.first].clone()
+        self.endpoints[self.current].clone()
     }
 
     /// Sends a request to each node in turn until one responds.
     ///
     /// An idempotent write carries its request id, so it is safe to resend after a broken connection. Any
     /// other write is sent only once, to a node that has just responded to a ping.
-    pub async fn ask<I, O, F>(
+    pub async fn call<I, O, F>(
         &mut self,
         input: I,
         call: impl Fn(Channel, Request<I>) -> F,
     ) -> Result<O, CliError>
     where
-        I: Asked,
+        I: ApiRequest,
         F: Future<Output = Result<Response<O>, Status>>,
     {
         self.check_flags(I::FATE)?;
@@ -115,36 +115,36 @@ impl Session {
         let (mut unreachable, mut timed_out) = (Vec::new(), Vec::new());
         let mut leaderless: Option<CliError> = None;
         let until = Instant::now() + time_limit;
-        for _ in 0..self.ways.len() {
+        for _ in 0..self.endpoints.len() {
             let (name, channel) = self.channel();
             let mut request = self.request(input.clone());
             let left = until.saturating_duration_since(Instant::now());
             request.set_timeout(left);
-            if I::FATE == Fate::ChangesAgain
-                && let Err(status) = answers(&channel, left).await
+            if I::FATE == Fate::NonIdempotentWrite
+                && let Err(status) = ping(&channel, left).await
             {
                 unreachable.push(format!("{name}: {}", transport_text(&status)));
-                self.turn();
+                self.next_endpoint();
                 continue;
             }
             // tonic's own timeout only starts once the connection is open.
             let response = timeout(left, call(channel, request)).await;
             match response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response in time"))) {
                 Ok(response) => return Ok(response.into_inner()),
-                Err(status) if is_late(&status) && I::FATE == Fate::Reads => timed_out.push(name),
-                Err(status) if error_info(&status).is_none() && is_unknown(&status, I::FATE) => {
-                    let cause = match is_late(&status) {
+                Err(status) if is_timeout(&status) && I::FATE == Fate::Read => timed_out.push(name),
+                Err(status) if error_info(&status).is_none() && is_outcome_unknown(&status, I::FATE) => {
+                    let cause = match is_timeout(&status) {
                         true => format!("no response within {} ms", time_limit.as_millis()),
                         false => transport_text(&status),
                     };
-                    return Err(retry::unknown(I::FATE, &name, &cause, &self.request_id));
+                    return Err(retry::unknown_outcome_error(I::FATE, &name, &cause, &self.request_id));
                 }
                 Err(status) if is_transport(&status) => {
                     unreachable.push(format!("{name}: {}", transport_text(&status)));
                 }
                 Err(status) => {
                     let mut error = CliError::from_status(&status);
-                    if error.reason == "FATE_UNKNOWN" && I::FATE == Fate::ChangesOnce {
+                    if error.reason == "FATE_UNKNOWN" && I::FATE == Fate::IdempotentWrite {
                         error.text.push_str(&format!(" (--request-id {})", self.request_id));
                     }
                     if error.exit != EXIT_NO_LEADER {
@@ -153,20 +153,20 @@ impl Session {
                     leaderless = Some(error);
                 }
             }
-            self.turn();
+            self.next_endpoint();
         }
         Err(leaderless.unwrap_or_else(|| match timed_out.is_empty() {
             true => none_reachable(&unreachable),
-            false => too_late(&timed_out, time_limit),
+            false => timeout_error(&timed_out, time_limit),
         }))
     }
 
     /// Refuses the flags that a request of this kind cannot honour.
-    fn check_flags(&self, fate: Fate) -> Result<(), CliError> {
-        if self.stale && fate != Fate::Reads {
+    fn check_flags(&self, fate: RetrySafety) -> Result<(), CliError> {
+        if self.stale && fate != Fate::Read {
             return Err(CliError::usage("--stale is for reads; this command needs the leader"));
         }
-        if self.has_given_request_id && fate == Fate::ChangesAgain {
+        if self.has_given_request_id && fate == Fate::NonIdempotentWrite {
             return Err(CliError::usage(
                 "--request-id cannot make this command safe to repeat; check `quorate nodes status` \
                  before you repeat it",
@@ -183,25 +183,25 @@ impl Session {
 }
 
 /// Returns the name and channel of every endpoint, for callers that watch all nodes at once.
-pub fn ways(connect: &Connect) -> Result<Vec<(String, Channel)>, CliError> {
-    Session::new(connect).map(|session| session.ways)
+pub fn channels(connect: &Connect) -> Result<Vec<(String, Channel)>, CliError> {
+    Session::new(connect).map(|session| session.endpoints)
 }
 
 /// Checks that a node responds, using a read that needs no leader.
-async fn answers(channel: &Channel, time_limit: Duration) -> Result<(), Status> {
+async fn ping(channel: &Channel, time_limit: Duration) -> Result<(), Status> {
     let call = async {
         let mut nodes = NodesClient::new(channel.clone());
         nodes.status(pb::StatusRequest { stale: true }).await
     };
     let timed_out = |_| Err(Status::deadline_exceeded("no response in time"));
     match timeout(time_limit, call).await.unwrap_or_else(timed_out) {
-        Err(status) if is_transport(&status) || is_late(&status) => Err(status),
+        Err(status) if is_transport(&status) || is_timeout(&status) => Err(status),
         _ => Ok(()),
     }
 }
 
 /// Returns the error for a read that timed out on every node that was reachable.
-fn too_late(nodes: &[String], time_limit: Duration) -> CliError {
+fn timeout_error(nodes: &[String], time_limit: Duration) -> CliError {
     let (nodes, ms) = (nodes.join(", "), time_limit.as_millis());
     let text = format!(
         "no response from {nodes} within {ms} ms; nothing was changed. Retry, or pass a longer \
@@ -230,7 +230,7 @@ pub fn none_reachable(failures: &[String]) -> CliError {
 
 /// Creates the channel for one endpoint. A dead node is detected within `share`, both while connecting and
 /// during a call.
-fn way(text: &str, tls: Option<&ClientTlsConfig>, share: Duration) -> Result<Channel, CliError> {
+fn create_channel(text: &str, tls: Option<&ClientTlsConfig>, share: Duration) -> Result<Channel, CliError> {
     let bad = |why: String| CliError::usage(format!("endpoint `{text}`: {why}"));
     let bare = text.strip_prefix("https://").or_else(|| text.strip_prefix("http://")).unwrap_or(text);
     let address: crate::model::address::Address =
@@ -244,17 +244,17 @@ fn way(text: &str, tls: Option<&ClientTlsConfig>, share: Duration) -> Result<Cha
     let scheme = if tls.is_some() { "https" } else { "http" };
     let mut endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
         .map_err(|e| bad(e.to_string()))?
-        .http2_keep_alive_interval((share * 2 / 3).min(SILENCE_MAX))
-        .keep_alive_timeout((share / 3).min(SILENCE_MAX / 2));
-    let bounds = Bounds::each(share.min(DIAL_MAX));
+        .http2_keep_alive_interval((share * 2 / 3).min(KEEP_ALIVE_INTERVAL_MAX))
+        .keep_alive_timeout((share / 3).min(KEEP_ALIVE_INTERVAL_MAX / 2));
+    let bounds = ConnectTimeouts::each(share.min(DIAL_TIMEOUT));
     if let Some(tls) = tls {
         let tls = tls.clone().timeout(bounds.handshake);
         endpoint = endpoint.tls_config(tls).map_err(|e| bad(e.to_string()))?;
     }
-    Ok(dial::lazily(&endpoint, bounds))
+    Ok(dial::lazy_channel(&endpoint, bounds))
 }
 
-fn tls_of(connect: &Connect) -> Result<Option<ClientTlsConfig>, CliError> {
+fn tls_config(connect: &Connect) -> Result<Option<ClientTlsConfig>, CliError> {
     let read = |path: &std::path::Path| {
         pem::read(path).map_err(|e| CliError::usage(format!("{} cannot be read: {e}", path.display())))
     };

@@ -6,9 +6,9 @@ use crate::model::duration::{self, DurationError};
 
 /// A duration given on the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Span(pub Duration);
+pub struct DurationArg(pub Duration);
 
-impl Span {
+impl DurationArg {
     /// Returns the duration in whole milliseconds.
     pub fn ms(self) -> u64 {
         u64::try_from(self.0.as_millis()).unwrap_or(u64::MAX)
@@ -16,17 +16,17 @@ impl Span {
 }
 
 /// Parses a duration that may be zero.
-pub fn span_or_none(text: &str) -> Result<Span, DurationError> {
-    duration::parse_or_zero(text).map(Span)
+pub fn parse_duration_or_zero(text: &str) -> Result<DurationArg, DurationError> {
+    duration::parse_or_zero(text).map(DurationArg)
 }
 
 /// Parses a positive duration.
-pub fn span(text: &str) -> Result<Span, DurationError> {
-    duration::parse(text).map(Span)
+pub fn parse_duration(text: &str) -> Result<DurationArg, DurationError> {
+    duration::parse(text).map(DurationArg)
 }
 
 /// Formats a duration with its two largest units.
-pub fn spoken(ms: u64) -> String {
+pub fn format_duration(ms: u64) -> String {
     let (s, rest_ms) = (ms / 1_000, ms % 1_000);
     match s {
         0 => format!("{rest_ms} ms"),
@@ -44,12 +44,15 @@ mod tests {
 
     #[test]
     fn durations_need_a_unit() {
-        assert_eq!(span("250ms").unwrap().ms(), 250);
-        assert_eq!(span("2h").unwrap().ms(), 7_200_000);
-        assert_eq!(["0", "0s", "5s"].map(|text| span_or_none(text).unwrap().ms()), [0, 0, 5_000]);
-        assert_eq!(["5min", "5m", "1d"].map(|text| span(text).unwrap().ms()), [300_000, 300_000, 86_400_000]);
-        assert!(matches!(span("30"), Err(DurationError::MissingUnit(_))));
-        assert!(matches!(span("0s"), Err(DurationError::OutOfRange(_))));
+        assert_eq!(parse_duration("250ms").unwrap().ms(), 250);
+        assert_eq!(parse_duration("2h").unwrap().ms(), 7_200_000);
+        assert_eq!(["0", "0s", "5s"].map(|text| parse_duration_or_zero(text).unwrap().ms()), [0, 0, 5_000]);
+        assert_eq!(
+            ["5min", "5m", "1d"].map(|text| parse_duration(text).unwrap().ms()),
+            [300_000, 300_000, 86_400_000]
+        );
+        assert!(matches!(parse_duration("30"), Err(DurationError::MissingUnit(_))));
+        assert!(matches!(parse_duration("0s"), Err(DurationError::OutOfRange(_))));
     }
 
     #[test]
@@ -63,7 +66,7 @@ mod tests {
             (7_500_000, "2h 5m"),
             (200_000_000, "2d 7h"),
         ] {
-            assert_eq!(spoken(ms), text);
+            assert_eq!(format_duration(ms), text);
         }
     }
 }

@@ -17,36 +17,36 @@ use self::{
     commands::Command,
     nodes::{DRY_RUN, Nodes},
     options::Options,
-    show::Show,
+    show::OutputFormat,
 };
-use super::{Cli, connect::Session, error::CliError, show::style::harmless, write_out};
+use super::{Cli, connect::Session, error::CliError, show::style::sanitize, write_out};
 use crate::{
     import::config::Config,
-    orchestrator::{self, Answer, Asked, Failed},
+    orchestrator::{self, ApiError, ApiRequest, ApiResponse},
 };
 
 /// The program names that select this client.
-const NAMES: [&str; 2] = ["orchestrator", "orchestrator-client"];
+const PROGRAM_NAMES: [&str; 2] = ["orchestrator", "orchestrator-client"];
 
 /// Returns whether the program was started under one of orchestrator's names.
-pub fn is_called(program: Option<&OsString>) -> bool {
+pub fn is_invoked_as_orchestrator(program: Option<&OsString>) -> bool {
     let name = program.map(Path::new).and_then(Path::file_name).and_then(|name| name.to_str());
-    name.is_some_and(|name| NAMES.contains(&name))
+    name.is_some_and(|name| PROGRAM_NAMES.contains(&name))
 }
 
 /// Runs the command that the arguments name.
 pub async fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let arguments = arguments.map(|argument| argument.to_string_lossy().into_owned());
-    match answered(arguments.collect()).await {
+    match try_run(arguments.collect()).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("{}", harmless(&error.text, false));
+            eprintln!("{}", sanitize(&error.text, false));
             ExitCode::from(error.exit)
         }
     }
 }
 
-async fn answered(arguments: Vec<String>) -> Result<(), CliError> {
+async fn try_run(arguments: Vec<String>) -> Result<(), CliError> {
     let mut options = Options::read(arguments).map_err(CliError::usage)?;
     if options.is_on("version") {
         return write_out(concat!("quorate ", env!("CARGO_PKG_VERSION"), "\n"));
@@ -64,8 +64,8 @@ async fn answered(arguments: Vec<String>) -> Result<(), CliError> {
     let session = Mutex::new(Session::new(&connect)?);
     let nodes =
         Nodes { session, noop: options.is_on("noop"), owner: options.get("owner").map(str::to_owned) };
-    for options in options.each(command) {
-        let text = match once(&nodes, command, &options).await {
+    for options in options.per_server(command) {
+        let text = match run_command(&nodes, command, &options).await {
             Ok(text) => text,
             Err(failed) if failed.reason == DRY_RUN => {
                 format!("noop, nothing was changed: {}\n", failed.text)
@@ -76,7 +76,7 @@ async fn answered(arguments: Vec<String>) -> Result<(), CliError> {
             Err(failed) => return Err(CliError::local(failed.text)),
         };
         // Tabs separate the columns of some commands.
-        let columns: Vec<String> = text.split('\t').map(|column| harmless(column, false)).collect();
+        let columns: Vec<String> = text.split('\t').map(|column| sanitize(column, false)).collect();
         write_out(&columns.join("\t"))?;
     }
     Ok(())
@@ -100,33 +100,34 @@ fn read_config(options: &mut Options) -> Result<(), CliError> {
 
 /// Returns whether the program stands in for the `orchestrator` binary, whose output differs in places from
 /// that of the `orchestrator-client` script.
-fn is_binary() -> bool {
-    std::env::args_os().next().is_some_and(|program| Path::new(&program).ends_with(NAMES[0]))
+fn is_orchestrator_binary() -> bool {
+    std::env::args_os().next().is_some_and(|program| Path::new(&program).ends_with(PROGRAM_NAMES[0]))
 }
 
-async fn once(nodes: &Nodes, command: &Command, options: &Options) -> Result<String, Failed> {
-    let (path, query) = command.request(options).map_err(Failed::invalid)?;
+async fn run_command(nodes: &Nodes, command: &Command, options: &Options) -> Result<String, ApiError> {
+    let (path, query) = command.request(options).map_err(ApiError::invalid)?;
     if options.is_on("debug") || options.is_on("verbose") {
-        eprintln!("request: /api/{}", harmless(&path, false));
+        eprintln!("request: /api/{}", sanitize(&path, false));
     }
     if let (Some(alias), Some(server)) = (options.get("alias"), options.given("instance")) {
         let server = options.with_port(server);
         if cluster_name(nodes, alias).await? != cluster_name(nodes, &server).await? {
-            return Err(Failed::invalid(format!("{server} is not in the cluster {alias}")));
+            return Err(ApiError::invalid(format!("{server} is not in the cluster {alias}")));
         }
     }
-    let Answer { status, mut body } = orchestrator::respond(nodes, &Asked::read(&path, query)?).await?;
+    let ApiResponse { status, mut body } =
+        orchestrator::respond(nodes, &ApiRequest::parse(&path, query)?).await?;
     if status != 200 {
-        return Err(Failed::new("NOT_SUCCEEDED", body.as_str().unwrap_or("failed")));
+        return Err(ApiError::new("NOT_SUCCEEDED", body.as_str().unwrap_or("failed")));
     }
-    let show = if is_binary() { command.show_of_binary() } else { command.show };
-    if show == Show::Json {
+    let show = if is_orchestrator_binary() { command.binary_output_format() } else { command.show };
+    if show == OutputFormat::Json {
         orchestrator::complete(nodes, &mut body).await;
     }
     Ok(show::text(show, &body))
 }
 
-async fn cluster_name(nodes: &Nodes, hint: &str) -> Result<serde_json::Value, Failed> {
-    let request = Asked::read(&format!("cluster-info/{}", commands::coded(hint)), Vec::new())?;
+async fn cluster_name(nodes: &Nodes, hint: &str) -> Result<serde_json::Value, ApiError> {
+    let request = ApiRequest::parse(&format!("cluster-info/{}", commands::percent_encode(hint)), Vec::new())?;
     Ok(orchestrator::respond(nodes, &request).await?.body["ClusterName"].take())
 }

@@ -7,30 +7,30 @@ use crate::proto::{Effect, Rpc};
 
 /// Whether a request is safe to send again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
+pub enum RetrySafety {
     /// A read, which any node may serve.
-    Reads,
+    Read,
     /// A write whose request id ensures that it is applied only once.
-    ChangesOnce,
+    IdempotentWrite,
     /// A write without a request id, such as a change of the Raft membership. It must be sent only once.
-    ChangesAgain,
+    NonIdempotentWrite,
 }
 
 /// A request message of the API.
-pub trait Asked: Clone {
-    const FATE: Fate;
+pub trait ApiRequest: Clone {
+    const FATE: RetrySafety;
 }
 
-impl<R: Rpc> Asked for R {
-    const FATE: Fate = match R::EFFECT {
-        Effect::Read => Fate::Reads,
-        Effect::IdempotentWrite => Fate::ChangesOnce,
-        Effect::Write => Fate::ChangesAgain,
+impl<R: Rpc> ApiRequest for R {
+    const FATE: RetrySafety = match R::EFFECT {
+        Effect::Read => Fate::Read,
+        Effect::IdempotentWrite => Fate::IdempotentWrite,
+        Effect::Write => Fate::NonIdempotentWrite,
     };
 }
 
 /// Returns whether the request timed out, in the client or on the node.
-pub fn is_late(status: &Status) -> bool {
+pub fn is_timeout(status: &Status) -> bool {
     let reported = error_info(status).map(|info| info.reason);
     match reported.as_deref() {
         Some(reason) => reason == "FATE_UNKNOWN",
@@ -40,14 +40,14 @@ pub fn is_late(status: &Status) -> bool {
 
 /// Returns whether a write's outcome must be reported as unknown: it timed out, or the connection broke and
 /// it cannot be resent.
-pub fn is_unknown(status: &Status, safety: Fate) -> bool {
-    is_late(status) || safety == Fate::ChangesAgain && is_transport(status)
+pub fn is_outcome_unknown(status: &Status, safety: RetrySafety) -> bool {
+    is_timeout(status) || safety == Fate::NonIdempotentWrite && is_transport(status)
 }
 
 /// Returns the error for a write that may or may not have been applied.
-pub fn unknown(safety: Fate, node: &str, cause: &str, request_id: &str) -> CliError {
+pub fn unknown_outcome_error(safety: RetrySafety, node: &str, cause: &str, request_id: &str) -> CliError {
     let advice = match safety {
-        Fate::ChangesAgain => "Check `quorate nodes status` before you retry".to_owned(),
+        Fate::NonIdempotentWrite => "Check `quorate nodes status` before you retry".to_owned(),
         _ => format!("Retry with --request-id {request_id}, which prevents it from being applied twice"),
     };
     let text = format!("{node}: {cause}; the change may or may not have been applied. {advice}");
@@ -62,12 +62,20 @@ mod tests {
     fn a_timeout_is_an_unknown_outcome_and_says_how_to_retry() {
         let late = Status::deadline_exceeded("no answer in time");
         let broken = Status::unavailable("connection reset");
-        assert!(is_unknown(&late, Fate::ChangesOnce) && is_unknown(&late, Fate::ChangesAgain));
+        assert!(
+            is_outcome_unknown(&late, Fate::IdempotentWrite)
+                && is_outcome_unknown(&late, Fate::NonIdempotentWrite)
+        );
         // A write with a request id can be resent after a broken connection; any other write cannot.
-        assert!(!is_unknown(&broken, Fate::ChangesOnce) && is_unknown(&broken, Fate::ChangesAgain));
-        let message = unknown(Fate::ChangesOnce, "db1:7102", "no answer within 5000 ms", "r7").human();
+        assert!(
+            !is_outcome_unknown(&broken, Fate::IdempotentWrite)
+                && is_outcome_unknown(&broken, Fate::NonIdempotentWrite)
+        );
+        let message =
+            unknown_outcome_error(Fate::IdempotentWrite, "db1:7102", "no answer within 5000 ms", "r7")
+                .human();
         assert!(message.starts_with("unknown: db1:7102") && message.contains("--request-id r7"), "{message}");
-        let message = unknown(Fate::ChangesAgain, "db1:7102", "it broke", "r7").human();
+        let message = unknown_outcome_error(Fate::NonIdempotentWrite, "db1:7102", "it broke", "r7").human();
         assert!(message.contains("nodes status") && !message.contains("r7"), "{message}");
     }
 }

@@ -9,7 +9,7 @@ pub mod status;
 pub mod style;
 pub mod tree;
 
-pub use crate::model::datetime::time;
+pub use crate::model::datetime::format_utc;
 use crate::proto::v1 as pb;
 
 /// Returns a cluster's alias, or its id if it has no alias.
@@ -33,7 +33,7 @@ pub fn or_dash(text: &str) -> &str {
 /// padding.
 pub fn table(head: &[&str], rows: &[Vec<String>]) -> String {
     let line = |cells: &mut dyn Iterator<Item = &str>| {
-        let cells: Vec<String> = cells.map(|cell| cell.replace(layout::MARKS, " ")).collect();
+        let cells: Vec<String> = cells.map(|cell| cell.replace(layout::MARKERS, " ")).collect();
         cells.join(&layout::COLUMN.to_string()) + "\n"
     };
     let mut text = format!("{}{}", layout::TABLE, line(&mut head.iter().copied()));

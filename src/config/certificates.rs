@@ -7,13 +7,13 @@ use std::{path::Path, time::SystemTime};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject};
 use webpki::{EndEntityCert, Error, KeyUsage, anchor_from_trusted_cert};
 
-use super::{Config, ConfigError, PemFiles, Place, Secret, secret};
+use super::{Config, ConfigError, ConfigSource, PemFiles, Secret, secret};
 use crate::wire::{certificates, pem};
 
 impl Config {
     /// Reloads the passwords of the `[servers]` account and the `[replication]` account.
-    pub fn passwords_now(&self) -> Result<(Secret, Secret), ConfigError> {
-        let source = Place { file: Path::new(""), text: "" };
+    pub fn reload_passwords(&self) -> Result<(Secret, Secret), ConfigError> {
+        let source = ConfigSource { file: Path::new(""), text: "" };
         let (servers, replication) = (&self.servers, &self.replication);
         Ok((
             secret::load(&source, "servers", &servers.password_file, &servers.password_env)?,
@@ -28,7 +28,7 @@ impl Config {
         let expired = self
             .tls
             .client()
-            .and_then(|files| ends(&files.cert))
+            .and_then(|files| expiry(&files.cert))
             .filter(|expiry| *expiry < SystemTime::now());
         let warning = |_| {
             "the client port's certificate (`tls.client_cert`) or another certificate in its chain \
@@ -40,7 +40,7 @@ impl Config {
 }
 
 /// Checks all certificate and key files of `[tls]` and `[servers]`.
-pub fn check(config: &Config, source: &Place<'_>) -> Result<(), ConfigError> {
+pub fn check(config: &Config, source: &ConfigSource<'_>) -> Result<(), ConfigError> {
     if let Some(files) = config.tls.node() {
         let name = format!("node-{}.{}.quorate", config.node_id, config.group);
         check_port(source, "node", &files, Some(&name))?;
@@ -61,14 +61,14 @@ pub fn check(config: &Config, source: &Place<'_>) -> Result<(), ConfigError> {
 }
 
 /// Returns the earliest expiry of the certificates in a PEM file, or `None` if the file cannot be read.
-pub fn ends(file: &Path) -> Option<SystemTime> {
-    certificates::first_end(&certificates::chain(&pem::read(file).ok()?).ok()?)
+pub fn expiry(file: &Path) -> Option<SystemTime> {
+    certificates::earliest_expiry(&certificates::chain(&pem::read(file).ok()?).ok()?)
 }
 
 /// Checks the files of one port. With a `name`, it is the node port: the certificate must have that name and
 /// come from the configured CA. Without one, it is the client port, whose clients choose which CA they trust.
 fn check_port(
-    source: &Place<'_>,
+    source: &ConfigSource<'_>,
     port: &str,
     files: &PemFiles,
     name: Option<&str>,
@@ -79,27 +79,30 @@ fn check_port(
     let chain = read(source, &cert_key, &files.cert)?;
     check_key(source, &key_key, &files.key)?;
     let cert_path = files.cert.display();
-    let wrong = |what: String| source.wrong(&cert_key, format!("names {cert_path}, {what}"));
+    let wrong = |what: String| source.invalid(&cert_key, format!("names {cert_path}, {what}"));
     let mut anchors = Vec::new();
     for authority in &authorities {
         anchors.push(anchor_from_trusted_cert(authority).map_err(|error| {
-            source.wrong(
+            source.invalid(
                 &ca_key,
                 format!("names {}, which is not a valid CA certificate: {error}", files.ca.display()),
             )
         })?);
     }
     let Some((leaf, intermediates)) = chain.split_first() else { return Err(wrong("which is empty".into())) };
-    let leaf = EndEntityCert::try_from(leaf).map_err(|error| wrong(in_words(&error, &ca_key)))?;
+    let leaf = EndEntityCert::try_from(leaf).map_err(|error| wrong(describe_error(&error, &ca_key)))?;
     // Build the listener's configuration exactly as `serve` does.
-    let paths =
-        certificates::Files { ca: Some(files.ca.clone()), cert: files.cert.clone(), key: files.key.clone() };
+    let paths = certificates::CertificateFiles {
+        ca: Some(files.ca.clone()),
+        cert: files.cert.clone(),
+        key: files.key.clone(),
+    };
     let pems = paths.read().map_err(|error| wrong(format!("which cannot be used: {error}")))?;
     if let Err(reason) = pems.server_config() {
         return Err(match reason.is_key_mismatch() {
             true => {
                 let key = files.key.display();
-                source.wrong(
+                source.invalid(
                     &key_key,
                     format!("names {key}, which is not the key of the certificate in {cert_path}"),
                 )
@@ -123,7 +126,7 @@ fn check_port(
         // node runs.
         Err(Error::UnknownIssuer | Error::CertExpired { .. } | Error::CertNotValidYet { .. })
             if name.is_none() => {}
-        Err(error) => return Err(wrong(in_words(&error, &ca_key))),
+        Err(error) => return Err(wrong(describe_error(&error, &ca_key))),
     }
     match name {
         Some(name) if !leaf.valid_dns_names().any(|n| n.eq_ignore_ascii_case(name)) => {
@@ -135,7 +138,7 @@ fn check_port(
     }
 }
 
-fn in_words(error: &Error, ca_key: &str) -> String {
+fn describe_error(error: &Error, ca_key: &str) -> String {
     match error {
         Error::CertExpired { not_after, .. } => {
             let days = UnixTime::now().as_secs().saturating_sub(not_after.as_secs()) / 86_400;
@@ -152,30 +155,34 @@ fn in_words(error: &Error, ca_key: &str) -> String {
     }
 }
 
-fn read(source: &Place<'_>, key: &str, file: &Path) -> Result<Vec<CertificateDer<'static>>, ConfigError> {
+fn read(
+    source: &ConfigSource<'_>,
+    key: &str,
+    file: &Path,
+) -> Result<Vec<CertificateDer<'static>>, ConfigError> {
     let pem = source.read(key, file)?;
     let shown = file.display();
     match certificates::chain(&pem) {
         Ok(list) if list.is_empty() => {
-            Err(source.wrong(key, format!("names {shown}, which contains no PEM certificate")))
+            Err(source.invalid(key, format!("names {shown}, which contains no PEM certificate")))
         }
         Ok(list) => Ok(list),
-        Err(error) => Err(source.wrong(key, format!("names {shown}, which cannot be read: {error}"))),
+        Err(error) => Err(source.invalid(key, format!("names {shown}, which cannot be read: {error}"))),
     }
 }
 
-fn check_key(source: &Place<'_>, key: &str, file: &Path) -> Result<(), ConfigError> {
+fn check_key(source: &ConfigSource<'_>, key: &str, file: &Path) -> Result<(), ConfigError> {
     let pem = source.read(key, file)?;
     let text = String::from_utf8_lossy(&pem);
     match PrivateKeyDer::from_pem_slice(&pem) {
         _ if text.contains("ENCRYPTED") => {
             let what = "which is encrypted, but the node cannot prompt for a passphrase; decrypt it with \
                  `openssl pkey -in FILE -out PLAIN`";
-            Err(source.wrong(key, format!("names {}, {what}", file.display())))
+            Err(source.invalid(key, format!("names {}, {what}", file.display())))
         }
         Ok(_) => Ok(()),
         Err(_) => {
-            Err(source.wrong(key, format!("names {}, which contains no PEM private key", file.display())))
+            Err(source.invalid(key, format!("names {}, which contains no PEM private key", file.display())))
         }
     }
 }
@@ -196,9 +203,9 @@ mod tests {
         let own = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
         std::fs::write(&file, own.pem()).unwrap();
         let days = |ends: SystemTime| ends.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs() / 86_400;
-        assert_eq!(ends(&file).map(days), Some(23_148));
+        assert_eq!(expiry(&file).map(days), Some(23_148));
         std::fs::write(&file, "no certificate").unwrap();
-        assert_eq!(ends(&file), None);
+        assert_eq!(expiry(&file), None);
     }
 
     /// Returns a root CA, an intermediate CA, a leaf certificate and the leaf's key, as PEM.
@@ -232,7 +239,7 @@ mod tests {
             file
         };
         let files = PemFiles { ca: save("ca", ca), cert: save("cert", cert), key: save("key", key) };
-        let place = Place { file: Path::new("quorate.toml"), text: "" };
+        let place = ConfigSource { file: Path::new("quorate.toml"), text: "" };
         check_port(&place, "client", &files, None).map_err(|error| error.to_string())
     }
 

@@ -1,6 +1,6 @@
 //! Validation of the configuration's values and their combinations, before any socket or directory is opened.
 
-use super::{Config, ConfigError, Place, ServerTls, WithoutLeader, sinks};
+use super::{Config, ConfigError, ConfigSource, ServerTls, WithoutLeader, sinks};
 use crate::model::{address::Address, replication_tls::ReplicationTls};
 
 type Checked = Result<(), ConfigError>;
@@ -10,7 +10,7 @@ type Checked = Result<(), ConfigError>;
 const LIMITS: std::ops::RangeInclusive<usize> = 8..=1_000_000;
 
 /// Runs all checks.
-pub fn check(config: &Config, source: &Place<'_>) -> Checked {
+pub fn check(config: &Config, source: &ConfigSource<'_>) -> Checked {
     check_names(config, source)?;
     check_listen(config, source)?;
     check_tls(config, source)?;
@@ -48,7 +48,7 @@ impl Config {
 }
 
 /// Refuses the entries of `[rights]` that could never match.
-fn check_rights_can_match(config: &Config, source: &Place<'_>) -> Checked {
+fn check_rights_can_match(config: &Config, source: &ConfigSource<'_>) -> Checked {
     let rights = &config.rights;
     let roles = [("admins", &rights.admins), ("operators", &rights.operators), ("viewers", &rights.viewers)];
     for (key, names) in
@@ -59,13 +59,13 @@ fn check_rights_can_match(config: &Config, source: &Place<'_>) -> Checked {
         if let Some(name) = names.iter().find(is_pattern) {
             let what =
                 format!("has {name:?}; names are matched exactly, and only \"*\" alone stands for everybody");
-            return Err(source.wrong(&format!("rights.{key}"), what));
+            return Err(source.invalid(&format!("rights.{key}"), what));
         }
     }
     let has_inner_star = |pattern: &&String| pattern.strip_suffix('*').unwrap_or(pattern).contains('*');
     if let Some(pattern) = rights.operators_of.keys().find(has_inner_star) {
         let what = format!("has the pattern {pattern:?}; `*` is only allowed at the end");
-        return Err(source.wrong("rights.operators_of", what));
+        return Err(source.invalid("rights.operators_of", what));
     }
     for proxy in &rights.proxies {
         let what = match proxy.parse::<std::net::IpAddr>().map(|ip| ip.to_canonical().to_string()) {
@@ -77,87 +77,87 @@ fn check_rights_can_match(config: &Config, source: &Place<'_>) -> Checked {
             }
             _ => continue,
         };
-        return Err(source.wrong("rights.proxies", what));
+        return Err(source.invalid("rights.proxies", what));
     }
     let is_header =
         |name: &String| !name.is_empty() && name.chars().all(|c| c.is_ascii_graphic() && c != ':');
     match rights.proxy_header.as_ref().is_none_or(is_header) {
         true => Ok(()),
-        false => Err(source.wrong("rights.proxy_header", "is not the name of an HTTP header")),
+        false => Err(source.invalid("rights.proxy_header", "is not the name of an HTTP header")),
     }
 }
 
-fn check_rights(config: &Config, source: &Place<'_>) -> Checked {
+fn check_rights(config: &Config, source: &ConfigSource<'_>) -> Checked {
     let rights = &config.rights;
     let lists = [&rights.admins, &rights.operators, &rights.viewers];
     let has_roles = lists.iter().any(|names| !names.is_empty()) || !rights.operators_of.is_empty();
     if has_roles && rights.admins.is_empty() {
         let what = "is empty, but other roles are assigned, so nobody could change the group or its policy";
-        return Err(source.wrong("rights.admins", what));
+        return Err(source.invalid("rights.admins", what));
     }
     if rights.users_file.is_some() && !has_roles {
         return Err(
-            source.wrong("rights.users_file", "is set, but no roles are assigned: set `rights.admins`")
+            source.invalid("rights.users_file", "is set, but no roles are assigned: set `rights.admins`")
         );
     }
     match (&rights.proxy_header, rights.proxies.is_empty()) {
-        (Some(_), true) => Err(source.wrong("rights.proxies", "is empty; `rights.proxy_header` needs it")),
-        (None, false) => Err(source.wrong("rights.proxy_header", "is missing; `rights.proxies` needs it")),
+        (Some(_), true) => Err(source.invalid("rights.proxies", "is empty; `rights.proxy_header` needs it")),
+        (None, false) => Err(source.invalid("rights.proxy_header", "is missing; `rights.proxies` needs it")),
         _ => Ok(()),
     }
 }
 
-fn check_commands(config: &Config, source: &Place<'_>) -> Checked {
+fn check_commands(config: &Config, source: &ConfigSource<'_>) -> Checked {
     let is_path = |argv: &Vec<String>| argv.first().is_some_and(|path| path.starts_with('/'));
     match config.commands.iter().find(|(_, argv)| !is_path(argv)) {
         Some((name, _)) => {
             let what = "must be a list that starts with the absolute path of a program";
-            Err(source.wrong(&format!("commands.{name}"), what))
+            Err(source.invalid(&format!("commands.{name}"), what))
         }
         None => Ok(()),
     }
 }
 
-fn check_limits(config: &Config, source: &Place<'_>) -> Checked {
+fn check_limits(config: &Config, source: &ConfigSource<'_>) -> Checked {
     let limits = &config.limits;
     for (key, value) in
         [("client_connections", limits.client_connections), ("client_streams", limits.client_streams)]
     {
         if !LIMITS.contains(&value) {
             let what = format!("is {value}; it must be {} to {}", LIMITS.start(), LIMITS.end());
-            return Err(source.wrong(&format!("limits.{key}"), what));
+            return Err(source.invalid(&format!("limits.{key}"), what));
         }
     }
     Ok(())
 }
 
-fn check_names(config: &Config, source: &Place<'_>) -> Checked {
+fn check_names(config: &Config, source: &ConfigSource<'_>) -> Checked {
     if config.node_id == 0 {
-        return Err(source.wrong("node_id", "is 0; nodes are numbered from 1"));
+        return Err(source.invalid("node_id", "is 0; nodes are numbered from 1"));
     }
     let group = config.group.as_str();
     let plain = group.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-');
     if group.is_empty() || group.len() > 40 || !plain || group.starts_with('-') || group.ends_with('-') {
         let what = "must be 1 to 40 characters from a-z, 0-9 and `-`, and must not begin or end with `-`";
-        return Err(source.wrong("group", what));
+        return Err(source.invalid("group", what));
     }
     if config.data_dir.as_os_str().is_empty() {
-        return Err(source.wrong("data_dir", "is empty"));
+        return Err(source.invalid("data_dir", "is empty"));
     }
     for (key, text) in
         [("servers.user", &config.servers.user), ("replication.user", &config.replication.user)]
     {
         if text.is_empty() {
-            return Err(source.wrong(key, "is empty"));
+            return Err(source.invalid(key, "is empty"));
         }
     }
     Ok(())
 }
 
-fn check_listen(config: &Config, source: &Place<'_>) -> Checked {
+fn check_listen(config: &Config, source: &ConfigSource<'_>) -> Checked {
     let listen = &config.listen;
     if listen.node == listen.client {
-        return Err(source.wrong(
+        return Err(source.invalid(
             "listen.client",
             format!("is {}, the same as `listen.node`; each port needs its own address", listen.client),
         ));
@@ -167,19 +167,19 @@ fn check_listen(config: &Config, source: &Place<'_>) -> Checked {
             .into_iter()
             .find(|(_, address)| *address == http)
     {
-        return Err(source.wrong(
+        return Err(source.invalid(
             "listen.http",
             format!("is {http}, the same as `listen.{other}`; each port needs its own address"),
         ));
     }
     if listen.http.is_none() && !listen.http_names.is_empty() {
-        return Err(source.wrong("listen.http_names", "is given, but `listen.http` is not"));
+        return Err(source.invalid("listen.http_names", "is given, but `listen.http` is not"));
     }
     let has_more_than_host =
         |name: &&String| name.contains(['/', '*']) || name.contains(':') && !name.ends_with(']');
     if let Some(name) = listen.http_names.iter().find(has_more_than_host) {
         let what = format!("has {name:?}; write a host name without scheme, port or wildcard");
-        return Err(source.wrong("listen.http_names", what));
+        return Err(source.invalid("listen.http_names", what));
     }
     for (key, address, advertised) in
         [("node", &listen.node, &listen.advertise_node), ("client", &listen.client, &listen.advertise_client)]
@@ -188,10 +188,10 @@ fn check_listen(config: &Config, source: &Place<'_>) -> Checked {
             let what = format!(
                 "is {address}, a wildcard address that others cannot connect to: set `listen.advertise_{key}`"
             );
-            return Err(source.wrong(&format!("listen.{key}"), what));
+            return Err(source.invalid(&format!("listen.{key}"), what));
         }
         if advertised.as_ref().is_some_and(any_interface) {
-            return Err(source.wrong(
+            return Err(source.invalid(
                 &format!("listen.advertise_{key}"),
                 "is a wildcard address that others cannot connect to",
             ));
@@ -204,7 +204,7 @@ fn any_interface(address: &Address) -> bool {
     matches!(address.host.as_str(), "0.0.0.0" | "::" | "0")
 }
 
-fn check_tls(config: &Config, source: &Place<'_>) -> Checked {
+fn check_tls(config: &Config, source: &ConfigSource<'_>) -> Checked {
     let tls = &config.tls;
     let mut plain = Vec::new();
     for (port, files) in [
@@ -216,7 +216,7 @@ fn check_tls(config: &Config, source: &Place<'_>) -> Checked {
             let what = format!(
                 "is missing; the {port} port needs `{port}_ca`, `{port}_cert` and `{port}_key`, or none"
             );
-            return Err(source.wrong(&format!("tls.{port}_{name}"), what));
+            return Err(source.invalid(&format!("tls.{port}_{name}"), what));
         }
         if given == 0 {
             plain.push(port);
@@ -224,48 +224,47 @@ fn check_tls(config: &Config, source: &Place<'_>) -> Checked {
     }
     match (tls.plaintext, plain.as_slice()) {
         (true, []) => Err(source
-            .wrong("tls.plaintext", "is true, but both ports have certificates; remove one or the other")),
+            .invalid("tls.plaintext", "is true, but both ports have certificates; remove one or the other")),
         (false, [port, ..]) => {
             let what =
                 format!("is missing: the {port} port has no certificates, and `tls.plaintext` is not true");
-            Err(source.wrong(&format!("tls.{port}_cert"), what))
+            Err(source.invalid(&format!("tls.{port}_cert"), what))
         }
         _ => Ok(()),
     }
 }
 
-fn check_servers(config: &Config, source: &Place<'_>) -> Checked {
+fn check_servers(config: &Config, source: &ConfigSource<'_>) -> Checked {
     let servers = &config.servers;
     match (servers.tls, &servers.tls_ca) {
         (ServerTls::Required, None) => {
-            return Err(source.wrong("servers.tls_ca", "is missing; `servers.tls = \"required\"` needs it"));
+            return Err(source.invalid("servers.tls_ca", "is missing; `servers.tls = \"required\"` needs it"));
         }
         (ServerTls::Off, Some(_)) => {
-            return Err(
-                source.wrong("servers.tls_ca", "is given, but `servers.tls` is off; set it to \"required\"")
-            );
+            return Err(source
+                .invalid("servers.tls_ca", "is given, but `servers.tls` is off; set it to \"required\""));
         }
         _ => {}
     }
     if servers.tls_check_names && servers.tls == ServerTls::Off {
         let what = "is true, but `servers.tls` is off; set it to \"required\"";
-        return Err(source.wrong("servers.tls_check_names", what));
+        return Err(source.invalid("servers.tls_check_names", what));
     }
     match (&servers.tls_cert, &servers.tls_key) {
-        (Some(_), None) => Err(source.wrong("servers.tls_key", "is missing; `servers.tls_cert` needs it")),
-        (None, Some(_)) => Err(source.wrong("servers.tls_cert", "is missing; `servers.tls_key` needs it")),
+        (Some(_), None) => Err(source.invalid("servers.tls_key", "is missing; `servers.tls_cert` needs it")),
+        (None, Some(_)) => Err(source.invalid("servers.tls_cert", "is missing; `servers.tls_key` needs it")),
         (Some(_), Some(_)) if servers.tls == ServerTls::Off => {
             Err(source
-                .wrong("servers.tls_cert", "is given, but `servers.tls` is off; set it to \"required\""))
+                .invalid("servers.tls_cert", "is given, but `servers.tls` is off; set it to \"required\""))
         }
         _ => Ok(()),
     }
 }
 
-fn check_replication(config: &Config, source: &Place<'_>) -> Checked {
+fn check_replication(config: &Config, source: &ConfigSource<'_>) -> Checked {
     let replication = &config.replication;
     let given = [&replication.tls_ca, &replication.tls_cert, &replication.tls_key];
-    let invalid = |key: &str, what: &str| Err(source.wrong(&format!("replication.{key}"), what));
+    let invalid = |key: &str, what: &str| Err(source.invalid(&format!("replication.{key}"), what));
     if replication.tls == ReplicationTls::Off && given.iter().any(|path| path.is_some()) {
         return invalid("tls", "is off, but certificate paths are set; remove one or the other");
     }

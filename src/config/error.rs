@@ -56,9 +56,9 @@ pub enum ConfigError {
     },
 }
 
-struct At(Option<usize>);
+struct LineSuffix(Option<usize>);
 
-impl fmt::Display for At {
+impl fmt::Display for LineSuffix {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.map_or(Ok(()), |line| write!(f, ":{line}"))
     }

@@ -2,7 +2,7 @@
 
 use std::{fmt, path::PathBuf};
 
-use super::{ConfigError, Place};
+use super::{ConfigError, ConfigSource};
 
 /// A password. Only [`Secret::reveal`] returns its text. Formatting and serialization produce `***`.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -40,7 +40,7 @@ impl serde::Serialize for Secret {
 /// Reads a password from the file or the environment variable configured in `section`. Exactly one of them
 /// must be set. Surrounding whitespace and empty lines are not part of the password.
 pub(super) fn load(
-    source: &Place<'_>,
+    source: &ConfigSource<'_>,
     section: &str,
     file: &Option<PathBuf>,
     variable: &Option<String>,
@@ -50,7 +50,7 @@ pub(super) fn load(
         (Some(path), None) => {
             let bytes = source.read(&file_key, path)?;
             let text = String::from_utf8(bytes)
-                .map_err(|_| source.wrong(&file_key, "names a file that is not valid UTF-8"))?;
+                .map_err(|_| source.invalid(&file_key, "names a file that is not valid UTF-8"))?;
             let first =
                 text.lines().map(str::trim).find(|line| !line.is_empty()).unwrap_or_default().to_owned();
             (file_key, first)
@@ -58,18 +58,18 @@ pub(super) fn load(
         // The error omits the variable's name, because a user may have put the password itself in this key.
         (None, Some(name)) => {
             let what = "names an environment variable that is not set or not valid UTF-8";
-            let text = std::env::var(name).map_err(|_| source.wrong(&env_key, what))?;
+            let text = std::env::var(name).map_err(|_| source.invalid(&env_key, what))?;
             (env_key, text.trim().to_owned())
         }
         (Some(_), Some(_)) => {
-            return Err(source.wrong(&env_key, "and `password_file` are both set; set only one of them"));
+            return Err(source.invalid(&env_key, "and `password_file` are both set; set only one of them"));
         }
         (None, None) => {
-            return Err(source.wrong(&file_key, "is missing; set it or `password_env`"));
+            return Err(source.invalid(&file_key, "is missing; set it or `password_env`"));
         }
     };
     match text.is_empty() {
-        true => Err(source.wrong(&key, "names an empty password")),
+        true => Err(source.invalid(&key, "names an empty password")),
         false => Ok(Secret::new(text)),
     }
 }
@@ -80,11 +80,11 @@ mod tests {
 
     use super::*;
 
-    fn saved(bytes: &[u8]) -> Result<String, String> {
+    fn load_from_file(bytes: &[u8]) -> Result<String, String> {
         let folder = tempfile::tempdir().expect("a folder");
         let file = folder.path().join("password");
         std::fs::write(&file, bytes).expect("written");
-        let source = Place { file: Path::new("quorate.toml"), text: "" };
+        let source = ConfigSource { file: Path::new("quorate.toml"), text: "" };
         let read = load(&source, "servers", &Some(file), &None);
         read.map(|secret| secret.reveal().to_owned()).map_err(|error| error.to_string())
     }
@@ -102,11 +102,11 @@ mod tests {
             &wide,
         ] {
             match bytes {
-                b"\n\xef" => assert!(saved(bytes).expect_err("no text").contains("UTF-8")),
-                _ => assert_eq!(saved(bytes).as_deref(), Ok("s3cret"), "{bytes:?}"),
+                b"\n\xef" => assert!(load_from_file(bytes).expect_err("no text").contains("UTF-8")),
+                _ => assert_eq!(load_from_file(bytes).as_deref(), Ok("s3cret"), "{bytes:?}"),
             }
         }
-        assert_eq!(saved(b"s3cret\nwhat it is for\n").as_deref(), Ok("s3cret"));
-        assert!(saved(b" \n").expect_err("empty").contains("empty password"));
+        assert_eq!(load_from_file(b"s3cret\nwhat it is for\n").as_deref(), Ok("s3cret"));
+        assert!(load_from_file(b" \n").expect_err("empty").contains("empty password"));
     }
 }

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, fmt, ops::RangeInclusive, path::PathBuf};
 use reqwest::Url;
 use serde::Deserialize;
 
-use super::{Config, ConfigError, Place};
+use super::{Config, ConfigError, ConfigSource};
 use crate::wire::http::{ClientCertificate, check_tls, header_map, hide_urls, parse_headers};
 
 /// The allowed values of `endpoint_timeout_ms`.
@@ -111,9 +111,9 @@ pub fn files<'a>(
 }
 
 /// Validates webhooks and stores, and refuses every setting or part of a URL that would have no effect. No error quotes a URL.
-pub fn check(config: &Config, source: &Place<'_>) -> Result<(), ConfigError> {
+pub fn check(config: &Config, source: &ConfigSource<'_>) -> Result<(), ConfigError> {
     for (name, hook) in &config.webhooks {
-        let wrong = |key: &str, what: String| source.wrong(&format!("webhooks.{name}.{key}"), what);
+        let wrong = |key: &str, what: String| source.invalid(&format!("webhooks.{name}.{key}"), what);
         let url = parse_url(&hook.url).map_err(|what| wrong("url", what))?;
         if hook.ca.is_some() && url.scheme() != "https" {
             return Err(wrong("ca", "is given, but `url` does not begin with https://".into()));
@@ -124,29 +124,29 @@ pub fn check(config: &Config, source: &Place<'_>) -> Result<(), ConfigError> {
         check_headers(hook, &[]).map_err(|what| wrong("headers", what))?;
     }
     for (name, store) in &config.stores {
-        check_store(store).map_err(|what| source.wrong(&format!("stores.{name}"), what))?;
+        check_store(store).map_err(|what| source.invalid(&format!("stores.{name}"), what))?;
     }
     Ok(())
 }
 
 /// Validates the contents of the files that webhooks and stores name, so that a mistake does not first show in a failover.
-pub fn check_files(config: &Config, source: &Place<'_>) -> Result<(), ConfigError> {
+pub fn check_files(config: &Config, source: &ConfigSource<'_>) -> Result<(), ConfigError> {
     let check_login = |key: String, file: &Option<PathBuf>| {
         let Some(file) = file else { return Ok(()) };
         let text = source.read(&key, file)?;
         match text.iter().take_while(|byte| **byte != b'\n').any(|byte| *byte == b':') {
             true => Ok(()),
-            false => Err(source.wrong(&key, "names a file whose first line is not NAME:PASSWORD")),
+            false => Err(source.invalid(&key, "names a file whose first line is not NAME:PASSWORD")),
         }
     };
-    let unusable = |key: String, why: String| source.wrong(&key, format!("cannot be used: {why}"));
+    let unusable = |key: String, why: String| source.invalid(&key, format!("cannot be used: {why}"));
     for (name, hook) in &config.webhooks {
         check_login(format!("webhooks.{name}.login_file"), &hook.login_file)?;
         if let Some(file) = &hook.headers_file {
             let key = format!("webhooks.{name}.headers_file");
             let headers =
                 parse_headers(&source.read(&key, file)?).map_err(|why| unusable(key.clone(), why))?;
-            check_headers(hook, &headers).map_err(|what| source.wrong(&key, what))?;
+            check_headers(hook, &headers).map_err(|what| source.invalid(&key, what))?;
         }
         if let Some(ca) = &hook.ca {
             check_tls(Some(ca), None).map_err(|why| unusable(format!("webhooks.{name}.ca"), why))?;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::ConfigError;
 use crate::{
-    model::{policy::Policy, suggest::near},
+    model::{policy::Policy, suggest::similar_names},
     wire::pem,
 };
 
@@ -62,14 +62,14 @@ const KEYS: [(&str, &[&str]); 10] = [
 ];
 
 /// The configuration file's path and text.
-pub struct Place<'a> {
+pub struct ConfigSource<'a> {
     pub file: &'a Path,
     pub text: &'a str,
 }
 
-impl Place<'_> {
+impl ConfigSource<'_> {
     /// Returns an error for an invalid value of `key`, which includes its section.
-    pub fn wrong(&self, key: &str, what: impl Into<String>) -> ConfigError {
+    pub fn invalid(&self, key: &str, what: impl Into<String>) -> ConfigError {
         let (file, line) = (self.file.to_owned(), self.line_of(key));
         ConfigError::Value { file, line, key: key.to_owned(), what: what.into() }
     }
@@ -100,7 +100,7 @@ impl Place<'_> {
     }
 
     /// Converts a TOML error to an error that names the key.
-    pub fn explain(&self, error: &toml::de::Error) -> ConfigError {
+    pub fn toml_error(&self, error: &toml::de::Error) -> ConfigError {
         let message = error.message();
         let offset = error.span().map(|span| span.start.min(self.text.len()));
         let line =
@@ -137,7 +137,7 @@ impl Place<'_> {
         }
         match line.and_then(|line| self.text.lines().nth(line - 1)).and_then(key_of) {
             Some(key) if message.starts_with("invalid type") || message.starts_with("invalid value") => {
-                ConfigError::Value { file, line, key: qualified(key), what: typed(message) }
+                ConfigError::Value { file, line, key: qualified(key), what: describe_type_error(message) }
             }
             Some(key) if message.starts_with("unknown variant") => {
                 let allowed: Vec<&str> = quoted.iter().skip(1).copied().collect();
@@ -167,7 +167,7 @@ fn key_of(line: &str) -> Option<&str> {
 }
 
 /// Rewords a message such as `invalid type: string "5", expected u64` so that it omits the value.
-fn typed(message: &str) -> String {
+fn describe_type_error(message: &str) -> String {
     let expected = message.rsplit_once("expected ").map_or(message, |(_, expected)| expected);
     let found = message
         .split(": ")
@@ -193,7 +193,7 @@ fn hint(section: &str, key: &str) -> String {
     }
     let allowed = KEYS.iter().find(|(name, _)| *name == section).map(|(_, keys)| *keys).unwrap_or_default();
     let elsewhere = KEYS.iter().find(|(name, keys)| *name != section && keys.contains(&key));
-    let suggestions = near(key, allowed.iter().map(|k| (*k).to_owned()));
+    let suggestions = similar_names(key, allowed.iter().map(|k| (*k).to_owned()));
     if !suggestions.is_empty() {
         return format!(
             "did you mean `{}`? (allowed here: {})",

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     core::{
-        analysis::{Class, Code, Finding, PrimarySign, Verdict},
+        analysis::{Class, Code, Finding, PrimaryEvidence, Verdict},
         refusal::Refusal,
     },
     model::server::{ClusterId, ServerId},
@@ -25,7 +25,7 @@ pub struct DatedVerdict {
 
 /// The context in which verdicts on one primary are counted.
 #[derive(Debug, Clone)]
-pub struct Question<'a> {
+pub struct VoteContext<'a> {
     /// The voters and their incarnations.
     pub voters: &'a BTreeMap<u64, String>,
     pub cluster: &'a ClusterId,
@@ -41,7 +41,7 @@ pub struct Question<'a> {
 
 /// A failure that a majority of the voters agree on.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Agreed {
+pub struct AgreedFailure {
     pub class: Class,
     /// The code that most of the agreeing voters report.
     pub code: Code,
@@ -58,21 +58,21 @@ pub fn majority(voters: usize) -> usize {
 
 /// Returns the failure that a majority of the voters agree on. Each voter counts once. Verdicts from learners
 /// or unknown nodes, stale verdicts and verdicts without probe results do not count.
-pub fn agree(question: &Question<'_>, dated_verdicts: &[DatedVerdict]) -> Result<Agreed, Refusal> {
+pub fn agree(question: &VoteContext<'_>, dated_verdicts: &[DatedVerdict]) -> Result<AgreedFailure, Refusal> {
     let mut counted: BTreeMap<u64, (&Verdict, Class, Code, bool)> = BTreeMap::new();
     let mut missing: BTreeMap<u64, String> =
         question.voters.keys().map(|node| (*node, "no verdict".to_owned())).collect();
     let mut alive: Option<(u64, String)> = None;
     for dated in dated_verdicts {
         let verdict = &dated.verdict;
-        match weigh(question, dated) {
+        match count_verdict(question, dated) {
             Ok(None) => {}
             Ok(Some((class, code, hard))) => {
                 counted.insert(verdict.node, (verdict, class, code, hard));
                 missing.remove(&verdict.node);
             }
             Err(why) => {
-                if let Some(seen) = answer_seen(question, dated) {
+                if let Some(seen) = sign_of_life(question, dated) {
                     alive = Some((verdict.node, seen));
                 }
                 missing.insert(verdict.node, why);
@@ -89,7 +89,7 @@ pub fn agree(question: &Question<'_>, dated_verdicts: &[DatedVerdict]) -> Result
         .map(|(node, _)| *node)
         .collect();
     if stalled.len() >= need {
-        return Ok(Agreed {
+        return Ok(AgreedFailure {
             class: Class::Primary,
             code: Code::PrimaryCannotCommit,
             hard: false,
@@ -124,14 +124,19 @@ pub fn agree(question: &Question<'_>, dated_verdicts: &[DatedVerdict]) -> Result
     if let (false, Some((node, what))) = (hard, alive) {
         return Err(Refusal::StillAnswers { node, what });
     }
-    Ok(Agreed { class, code: most_named(&nodes, &counted), hard, nodes: nodes.into_iter().collect() })
+    Ok(AgreedFailure {
+        class,
+        code: most_reported_code(&nodes, &counted),
+        hard,
+        nodes: nodes.into_iter().collect(),
+    })
 }
 
 /// Returns whether the agreed failure may start an automatic failover now. Stalled commits may do so only
 /// after a majority has seen them for `stalled_for_ms` (policy `failover_stalled_commits_ms`), and never if
 /// that is 0.
 pub fn is_failover_due(
-    agreed: &Agreed,
+    agreed: &AgreedFailure,
     voters: usize,
     dated_verdicts: &[DatedVerdict],
     stalled_for_ms: u64,
@@ -142,7 +147,7 @@ pub fn is_failover_due(
     let is_due = |verdict: &&Verdict| {
         let sign = verdict.failure().map(|(_, _, evidence)| &evidence.primary);
         agreed.nodes.contains(&verdict.node)
-            && matches!(sign, Some(PrimarySign::CannotCommit { for_ms }) if *for_ms >= stalled_for_ms)
+            && matches!(sign, Some(PrimaryEvidence::CannotCommit { for_ms }) if *for_ms >= stalled_for_ms)
     };
     let verdicts = dated_verdicts.iter().map(|dated| &dated.verdict);
     let nodes: BTreeSet<u64> = verdicts.filter(is_due).map(|verdict| verdict.node).collect();
@@ -151,8 +156,8 @@ pub fn is_failover_due(
 
 /// Returns the voters that request a canary check, if they are a majority and no voter reaches the primary.
 /// Each needs a fresh verdict and a completed urgent probe round.
-pub fn agree_on_witness(
-    question: &Question<'_>,
+pub fn agree_on_canary_check(
+    question: &VoteContext<'_>,
     dated_verdicts: &[DatedVerdict],
 ) -> Result<BTreeSet<u64>, Refusal> {
     let mut nodes = BTreeSet::new();
@@ -160,7 +165,7 @@ pub fn agree_on_witness(
         question.voters.keys().map(|node| (*node, "no verdict".to_owned())).collect();
     for dated in dated_verdicts {
         let verdict = &dated.verdict;
-        match attend(question, dated) {
+        match check_verdict(question, dated) {
             Ok(false) => {}
             Err(why) => {
                 missing.insert(verdict.node, why);
@@ -171,7 +176,7 @@ pub fn agree_on_witness(
                     missing.remove(&verdict.node);
                 }
                 _ => {
-                    if let Some(what) = answer_seen(question, dated) {
+                    if let Some(what) = sign_of_life(question, dated) {
                         return Err(Refusal::StillAnswers { node: verdict.node, what });
                     }
                     missing.insert(verdict.node, format!("its verdict is {}", verdict.label()));
@@ -192,9 +197,9 @@ pub fn agree_on_witness(
 }
 
 /// Returns whether a majority of the voters have a fresh verdict that the primary is healthy again.
-pub fn is_over(question: &Question<'_>, dated_verdicts: &[DatedVerdict]) -> bool {
+pub fn is_healthy_again(question: &VoteContext<'_>, dated_verdicts: &[DatedVerdict]) -> bool {
     let healthy = |dated: &&DatedVerdict| {
-        dated.verdict.finding == Finding::Healthy && attend(question, dated) == Ok(true)
+        dated.verdict.finding == Finding::Healthy && check_verdict(question, dated) == Ok(true)
     };
     let nodes: BTreeSet<u64> =
         dated_verdicts.iter().filter(healthy).map(|dated| dated.verdict.node).collect();
@@ -203,8 +208,11 @@ pub fn is_over(question: &Question<'_>, dated_verdicts: &[DatedVerdict]) -> bool
 
 /// Returns the class, the code and the hardness of a verdict that counts. Returns `Ok(None)` for a verdict
 /// from a non-voter, and the reason for a voter's verdict that does not count.
-fn weigh(question: &Question<'_>, dated: &DatedVerdict) -> Result<Option<(Class, Code, bool)>, String> {
-    if !attend(question, dated)? {
+fn count_verdict(
+    question: &VoteContext<'_>,
+    dated: &DatedVerdict,
+) -> Result<Option<(Class, Code, bool)>, String> {
+    if !check_verdict(question, dated)? {
         return Ok(None);
     }
     match &dated.verdict.finding {
@@ -229,7 +237,7 @@ fn weigh(question: &Question<'_>, dated: &DatedVerdict) -> Result<Option<(Class,
 
 /// Returns `Ok(true)` if the verdict is a voter's newest, is fresh and concerns this primary. Returns
 /// `Ok(false)` for a non-voter, and otherwise the reason why the verdict does not count.
-fn attend(question: &Question<'_>, dated: &DatedVerdict) -> Result<bool, String> {
+fn check_verdict(question: &VoteContext<'_>, dated: &DatedVerdict) -> Result<bool, String> {
     let verdict = &dated.verdict;
     let Some(incarnation) = question.voters.get(&verdict.node) else {
         return Ok(false);
@@ -254,7 +262,7 @@ fn attend(question: &Question<'_>, dated: &DatedVerdict) -> Result<bool, String>
 }
 
 /// Returns the finding of a voter's fresh verdict, if that shows that the primary responds.
-fn answer_seen(question: &Question<'_>, dated: &DatedVerdict) -> Option<String> {
+fn sign_of_life(question: &VoteContext<'_>, dated: &DatedVerdict) -> Option<String> {
     let verdict = &dated.verdict;
     let about_this = &verdict.cluster == question.cluster
         && verdict.epoch == question.epoch
@@ -265,7 +273,7 @@ fn answer_seen(question: &Question<'_>, dated: &DatedVerdict) -> Option<String> 
         (Finding::Healthy, true) => Some("healthy".into()),
         (Finding::Failure { code: code @ Code::PrimaryCannotCommit, .. }, true) => Some(code.to_string()),
         (Finding::Failure { class: Class::None, code, evidence }, true)
-            if !matches!(evidence.primary, PrimarySign::Silent { .. }) || !evidence.urgent_round_done =>
+            if !matches!(evidence.primary, PrimaryEvidence::Silent { .. }) || !evidence.urgent_round_done =>
         {
             Some(code.to_string())
         }
@@ -273,7 +281,7 @@ fn answer_seen(question: &Question<'_>, dated: &DatedVerdict) -> Option<String> 
     }
 }
 
-fn most_named(nodes: &[u64], counted: &BTreeMap<u64, (&Verdict, Class, Code, bool)>) -> Code {
+fn most_reported_code(nodes: &[u64], counted: &BTreeMap<u64, (&Verdict, Class, Code, bool)>) -> Code {
     let mut votes: BTreeMap<Code, usize> = BTreeMap::new();
     for node in nodes {
         *votes.entry(counted[node].2).or_default() += 1;

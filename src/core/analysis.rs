@@ -93,7 +93,7 @@ pub enum Repair {
 /// What a replica's IO thread shows about its source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum ReplicaSign {
+pub enum ReplicaEvidence {
     /// The source responds to this node, or the replica has received from it since it stopped responding.
     Connected,
     /// The replica lost its source: the IO thread has a connection error, or has received nothing for more
@@ -110,7 +110,7 @@ pub enum ReplicaSign {
 /// What a node's own probes show about the primary.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum PrimarySign {
+pub enum PrimaryEvidence {
     /// The primary refuses connections or is shutting down.
     Gone {
         /// A description of the failure.
@@ -131,8 +131,8 @@ pub enum PrimarySign {
 /// The evidence for a node's verdict. It is stored in the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Evidence {
-    pub primary: PrimarySign,
-    pub replicas: Vec<(ServerId, ReplicaSign)>,
+    pub primary: PrimaryEvidence,
+    pub replicas: Vec<(ServerId, ReplicaEvidence)>,
     /// Whether the evidence is hard: the primary refuses connections or is shutting down, at least one
     /// replica is reachable, and all reachable replicas have lost it.
     pub hard: bool,

@@ -12,7 +12,7 @@ pub use self::validation::{check, required};
 use crate::{
     core::{
         analysis::Code,
-        replicated::{AuditEntry, Ending, Kind, Phase, Recovery, State},
+        replicated::{AuditEntry, Ending, Phase, Recovery, RecoveryKind, State},
         structure::Cluster,
     },
     model::{
@@ -40,15 +40,15 @@ pub struct Event {
     pub by: String,
     /// A description that starts with the cluster's name, if the event belongs to a cluster.
     pub text: String,
-    pub recovery: Option<Change>,
+    pub recovery: Option<RecoverySummary>,
 }
 
 /// The current state of the failover or switchover that an event belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Change {
+pub struct RecoverySummary {
     pub id: u64,
     /// `failover`, `forced` or `switchover`.
-    pub kind: Kind,
+    pub kind: RecoveryKind,
     /// `running`, `succeeded`, `failed` or `cancelled`.
     pub state: &'static str,
     /// The code of the problem that caused the failover.
@@ -68,7 +68,7 @@ pub struct Change {
 
 impl Event {
     /// Builds the event for an audit entry.
-    pub fn of(state: &State, entry: &AuditEntry) -> Self {
+    pub fn from_entry(state: &State, entry: &AuditEntry) -> Self {
         let cluster = entry.cluster.as_ref();
         let recovery = entry.recovery.and_then(|id| state.recoveries.get(&id));
         Self {
@@ -80,7 +80,7 @@ impl Event {
             server: entry.server.clone(),
             by: entry.by.clone(),
             text: with_cluster_name(cluster.and_then(|id| state.clusters.get(id)), &entry.text),
-            recovery: recovery.map(|recovery| Change::of(state, recovery)),
+            recovery: recovery.map(|recovery| RecoverySummary::from_recovery(state, recovery)),
         }
     }
 }
@@ -90,8 +90,8 @@ fn with_cluster_name(cluster: Option<&Cluster>, text: &str) -> String {
     cluster.map_or_else(|| text.to_owned(), |cluster| format!("cluster {}: {text}", cluster.name()))
 }
 
-impl Change {
-    fn of(state: &State, recovery: &Recovery) -> Self {
+impl RecoverySummary {
+    fn from_recovery(state: &State, recovery: &Recovery) -> Self {
         let members = state.clusters.get(&recovery.cluster).map(|cluster| &cluster.members);
         let address = |server| members.and_then(|all| all.get(server)).map(|m| m.address.to_string());
         let decision = recovery.decision.as_ref();
@@ -102,7 +102,7 @@ impl Change {
             code: recovery.code.map(|code| code.to_string()),
             epoch: recovery.epoch + 1,
             old_primary: recovery.old_primary.address.to_string(),
-            new_primary: decision.filter(|_| serves(recovery)).map(|d| d.candidate.address.to_string()),
+            new_primary: decision.filter(|_| has_promoted(recovery)).map(|d| d.candidate.address.to_string()),
             lost: decision.map(|d| d.lost.to_string()).unwrap_or_default(),
             left_behind: recovery.left_behind.iter().filter_map(|(server, _)| address(server)).collect(),
             reason: recovery.reason.clone(),
@@ -111,13 +111,13 @@ impl Change {
 }
 
 /// Returns whether the recovery's candidate has become the primary.
-fn serves(recovery: &Recovery) -> bool {
+fn has_promoted(recovery: &Recovery) -> bool {
     recovery.phase == Phase::Published || recovery.ending == Some(Ending::Succeeded)
 }
 
 /// An event with everything that is needed to deliver it.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Next {
+pub struct Notification {
     pub id: EventId,
     /// `None` for an event about the whole group.
     pub cluster: Option<ClusterId>,
@@ -126,24 +126,24 @@ pub struct Next {
     /// The JSON payload.
     pub event: Event,
     /// The placeholders and environment variables of orchestrator's hooks.
-    pub names: orchestrator::Names,
+    pub names: orchestrator::HookVariables,
 }
 
 /// Returns a sink's next notification after both its cursor and `seen`.
-pub fn next(state: &State, name: &str, seen: EventId) -> Option<Next> {
+pub fn next(state: &State, name: &str, seen: EventId) -> Option<Notification> {
     let (sink, cursor) = (state.policy.sinks.get(name)?, state.cursors.get(name)?);
-    Some(Next::of(state, state.next_event(sink, seen.max(*cursor))?))
+    Some(Notification::from_entry(state, state.next_event(sink, seen.max(*cursor))?))
 }
 
-impl Next {
+impl Notification {
     /// Returns the notification about an event.
-    pub fn of(state: &State, entry: &AuditEntry) -> Self {
+    pub fn from_entry(state: &State, entry: &AuditEntry) -> Self {
         Self {
             id: entry.id(),
             cluster: entry.cluster.clone(),
             primary: entry.cluster.as_ref().and_then(|id| primary(state.clusters.get(id)?)),
-            event: Event::of(state, entry),
-            names: orchestrator::Names::of(state, entry),
+            event: Event::from_entry(state, entry),
+            names: orchestrator::HookVariables::from_entry(state, entry),
         }
     }
 }
@@ -189,7 +189,7 @@ pub fn is_superseded(state: &State, recipient: &Recipient, event: EventId, has_f
     let Some(entry) = state.event(event) else { return false };
     let Some(recovery) = entry.recovery.and_then(|id| state.recoveries.get(&id)) else { return false };
     // A running recovery is about to raise the epoch itself.
-    let own_epoch = recovery.epoch + u64::from(serves(recovery) || recovery.ending.is_none());
+    let own_epoch = recovery.epoch + u64::from(has_promoted(recovery) || recovery.ending.is_none());
     let is_outdated = state.clusters.get(&recovery.cluster).is_some_and(|cluster| cluster.epoch > own_epoch);
     let announces_primary = |entry: &AuditEntry| {
         entry.recovery.is_some() && state.change_outcome(entry) == Some(ChangeOutcome::Succeeded)
@@ -198,7 +198,8 @@ pub fn is_superseded(state: &State, recipient: &Recipient, event: EventId, has_f
         let later = state.audit.iter().rev().take_while(|other| other.id() > event);
         let mut of_later_recoveries =
             later.filter(|other| other.cluster == entry.cluster && other.recovery != entry.recovery);
-        of_later_recoveries.any(|other| announces_primary(other) && state.concerns(&recipient.sink, other))
+        of_later_recoveries
+            .any(|other| announces_primary(other) && state.sink_selects(&recipient.sink, other))
     };
     recipient.on_failure == OnFailure::Retry
         && is_outdated
@@ -206,13 +207,14 @@ pub fn is_superseded(state: &State, recipient: &Recipient, event: EventId, has_f
 }
 
 /// Returns the input of the hooks that run before an automatic failover.
-pub fn question(state: &State, cluster: &Cluster, code: Code, wall_ms: u64) -> Next {
-    pre_hooks::Occasion::failover(cluster, code).input(state, cluster, wall_ms)
+pub fn pre_failover_input(state: &State, cluster: &Cluster, code: Code, wall_ms: u64) -> Notification {
+    pre_hooks::HookTrigger::failover(cluster, code).input(state, cluster, wall_ms)
 }
 
 /// Returns the primaries of all clusters that a sink subscribes to.
 pub fn primaries(state: &State, sink: &Sink) -> Vec<Primary> {
-    let selected = state.clusters.values().filter(|cluster| state.of_its_clusters(sink, Some(&cluster.id)));
+    let selected =
+        state.clusters.values().filter(|cluster| state.sink_covers_cluster(sink, Some(&cluster.id)));
     selected.filter_map(primary).collect()
 }
 

@@ -13,7 +13,7 @@ pub mod state;
 pub use self::{
     audit::{AuditEntry, EventKind},
     command::{Change, Command, Outcome},
-    operation::{Agreement, Course, Deed, Job, Operation},
-    recovery::{Decision, Ending, Kind, Phase, Recovery, StepRecord},
+    operation::{Agreement, Job, JobKind, Operation, OperationStatus},
+    recovery::{Decision, Ending, Phase, Recovery, RecoveryKind, StepRecord},
     state::State,
 };

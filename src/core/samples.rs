@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 use crate::{
     core::{
         agreement::DatedVerdict,
-        analysis::{Class, Code, Evidence, Finding, PrimarySign, ReplicaSign, Verdict},
-        plan::watermarks::{Marks, Remembered},
-        replicated::recovery::{Kind, Phase, Recovery},
+        analysis::{Class, Code, Evidence, Finding, PrimaryEvidence, ReplicaEvidence, Verdict},
+        plan::watermarks::{Watermark, Watermarks},
+        replicated::recovery::{Phase, Recovery, RecoveryKind},
         structure::{
             Cluster, Member, MemberState,
-            rejoin_tasks::{Cause, OrderStage, StandingOrder},
+            rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
         },
     },
     model::{
@@ -44,8 +44,8 @@ pub fn set(text: &str) -> GtidSet {
 }
 
 /// Returns empty GTID watermarks for servers that a voter has seen caught up since they started.
-pub fn caught_up(servers: impl IntoIterator<Item = u32>) -> Marks {
-    let mark = Remembered { held: GtidSet::empty(Flavor::MySql), caught_up: BTreeSet::from([1]) };
+pub fn caught_up(servers: impl IntoIterator<Item = u32>) -> Watermarks {
+    let mark = Watermark { held: GtidSet::empty(Flavor::MySql), caught_up: BTreeSet::from([1]) };
     servers.into_iter().map(|n| (id(n), mark.clone())).collect()
 }
 
@@ -78,7 +78,7 @@ pub fn recovery(flavor: Flavor) -> Recovery {
     Recovery {
         id: 0,
         cluster: ClusterId("c".into()),
-        kind: Kind::Failover,
+        kind: RecoveryKind::Failover,
         class: Class::Primary,
         code: None,
         epoch: 1,
@@ -111,17 +111,17 @@ pub fn recovery(flavor: Flavor) -> Recovery {
 }
 
 /// Returns rejoin task 7 for MySQL server `n`, which was replaced and is fenced.
-pub fn order(n: u32) -> StandingOrder {
-    StandingOrder {
+pub fn order(n: u32) -> RejoinTask {
+    RejoinTask {
         id: 7,
         cluster: ClusterId("c".into()),
         target: member(Flavor::MySql, n).target(),
         epoch: 1,
         recovery: 0,
         semi_sync: false,
-        stage: OrderStage::Fenced,
+        stage: RejoinTaskStage::Fenced,
         since_ms: 0,
-        cause: Cause::Replaced,
+        cause: RejoinCause::Replaced,
     }
 }
 
@@ -194,8 +194,8 @@ fn version(flavor: Flavor) -> &'static str {
 /// connection to it.
 pub fn dead(node: u64) -> DatedVerdict {
     let evidence = Evidence {
-        primary: PrimarySign::Gone { how: "refused".into() },
-        replicas: (2..=4).map(|n| (id(n), ReplicaSign::Lost)).collect(),
+        primary: PrimaryEvidence::Gone { how: "refused".into() },
+        replicas: (2..=4).map(|n| (id(n), ReplicaEvidence::Lost)).collect(),
         hard: true,
         urgent_round_done: false,
         needs_witness: false,

@@ -6,7 +6,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::server_command::Chore;
+pub use self::server_command::ServerCommand;
 use crate::{
     core::structure::{Member, Target},
     model::{
@@ -14,7 +14,7 @@ use crate::{
         facts::{SemiSync, ServerFacts},
         gtid::GtidSet,
         inventory::ScheduledEvent,
-        ownership::Claim,
+        ownership::OwnershipMarker,
         policy::Policy,
     },
 };
@@ -34,15 +34,15 @@ pub struct SourceOptions {
 
 impl SourceOptions {
     /// Returns the options that `policy` prescribes for replicating from `source`.
-    pub fn of(source: &Address, policy: &Policy) -> Self {
+    pub fn for_address(source: &Address, policy: &Policy) -> Self {
         let (heartbeat_ms, connect_retry_s) = (policy.heartbeat_ms, policy.connect_retry_s);
         Self { source: source.clone(), heartbeat_ms, connect_retry_s, gtid_slave_pos: None }
     }
 
     /// Returns the options for replicating from a member. A binlog server's heartbeat period is rounded up to
     /// whole seconds, because it sends no heartbeats for a shorter one.
-    pub fn to(source: &Member, policy: &Policy) -> Self {
-        let mut options = Self::of(&source.address, policy);
+    pub fn for_member(source: &Member, policy: &Policy) -> Self {
+        let mut options = Self::for_address(&source.address, policy);
         if source.is_binlog_server() {
             options.heartbeat_ms = options.heartbeat_ms.next_multiple_of(1_000);
         }
@@ -54,7 +54,7 @@ impl SourceOptions {
 pub type Coordinates = (String, u64);
 
 /// An action on one server. Actions are idempotent: a repeated one finds its work done and succeeds. For the
-/// exception see [`Chore::names_an_end`].
+/// exception see [`ServerCommand::names_an_end`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
@@ -153,9 +153,9 @@ pub enum Action {
     /// Create and remove ownership markers in the `quorate` schema of a primary.
     Mark {
         /// The marker to create. `None` if this group stops managing the cluster.
-        claim: Option<Claim>,
+        claim: Option<OwnershipMarker>,
         /// The markers to remove.
-        instead_of: Vec<Claim>,
+        instead_of: Vec<OwnershipMarker>,
     },
     /// Enable the scheduled events that are disabled only because they arrived by replication.
     EnableEvents {
@@ -163,7 +163,7 @@ pub enum Action {
         events: Vec<ScheduledEvent>,
     },
     /// Run a server command.
-    Tend(Chore),
+    Tend(ServerCommand),
     /// List client sessions that hold table locks, or whose statement or transaction is older than
     /// `older_than_ms`.
     ListBlockers { older_than_ms: u64 },
@@ -261,7 +261,7 @@ pub struct Blocker {
 
 /// Binlog coordinates, with the Pseudo-GTID marker and offset that identify the same event on other servers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Place {
+pub struct MarkerPosition {
     /// The nearest Pseudo-GTID marker before the coordinates.
     pub mark: String,
     /// The number of transactions after the marker, counting those from the server that wrote it.
@@ -273,7 +273,7 @@ pub struct Place {
 
 /// A replica's coordinates in its source's binlogs and in its own, read at the same moment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stand {
+pub struct CoordinatePair {
     /// How far the replica has applied its source's binlogs.
     pub applied: Coordinates,
     /// The end of the replica's own binlogs.
@@ -296,10 +296,10 @@ pub struct StepReport {
     pub held_off: Option<String>,
     /// The result of `FindPlace`, if the position was found.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub place: Option<Place>,
-    /// The coordinates read by [`Chore::Stand`].
+    pub place: Option<MarkerPosition>,
+    /// The coordinates read by [`ServerCommand::CoordinatePair`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub stand: Option<Stand>,
+    pub stand: Option<CoordinatePair>,
 }
 
 /// The result of a step. A timeout counts as unknown, because the statement may still take effect.

@@ -20,8 +20,8 @@ use self::{desired::Desired, starts::Starts};
 use crate::model::{
     address::Address,
     facts::{Channel, ServerFacts},
-    server::{ClusterId, Flavor, Identity, ServerId, names_a_binlog_server},
-    sinks::Untold,
+    server::{ClusterId, Flavor, Identity, ServerId, is_binlog_server_version},
+    sinks::DeliveryFailure,
 };
 
 /// The server that a step runs on: its expected identity and its last known address.
@@ -54,7 +54,7 @@ impl Default for Switch {
 
 /// A downtime, a maintenance window or a lock, with its owner, reason and expiry.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Pause {
+pub struct Suspension {
     pub by: String,
     pub why: String,
     /// The log time of the expiry.
@@ -109,7 +109,7 @@ impl Durability {
     }
 
     /// Adds servers to the semi-sync replicas. It has no effect without semi-sync.
-    pub fn with(self, more: impl IntoIterator<Item = ServerId>) -> Self {
+    pub fn with_ackers(self, more: impl IntoIterator<Item = ServerId>) -> Self {
         match self {
             Self::SemiSync { acks, ackers } => {
                 let all: BTreeSet<ServerId> = ackers.into_iter().chain(more).collect();
@@ -185,7 +185,7 @@ impl Member {
 
     /// Returns whether the member only stores and serves binlogs.
     pub fn is_binlog_server(&self) -> bool {
-        names_a_binlog_server(&self.version)
+        is_binlog_server_version(&self.version)
     }
 }
 
@@ -217,10 +217,10 @@ pub struct Cluster {
     pub retry_not_before_ms: u64,
     /// The last canary check under the current primary.
     #[serde(default)]
-    pub witness: Option<Witness>,
+    pub witness: Option<CanaryCheck>,
     /// Delivery failures of this cluster's events, by the sink's name in policy.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub untold: BTreeMap<String, Untold>,
+    pub untold: BTreeMap<String, DeliveryFailure>,
     /// The state that operators requested.
     #[serde(default, skip_serializing_if = "Desired::is_default")]
     pub desired: Desired,
@@ -232,7 +232,7 @@ pub struct Cluster {
 /// A canary check: one replica's IO thread is restarted to test whether an unresponsive primary still accepts
 /// connections (ADR 0005).
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Witness {
+pub struct CanaryCheck {
     /// The index of the log entry that authorizes the check.
     pub id: u64,
     /// The canary replica.
@@ -296,7 +296,7 @@ impl Cluster {
 
     /// Returns the intermediate source between `primary` and a second-tier member; `None` for any other
     /// member.
-    pub fn between(&self, primary: &ServerId, member: &Member) -> Option<&Member> {
+    pub fn intermediate_source(&self, primary: &ServerId, member: &Member) -> Option<&Member> {
         let source = self.members.get(member.source.as_ref().filter(|_| member.server != *primary)?)?;
         (source.server != *primary && source.source.as_ref() == Some(primary)).then_some(source)
     }

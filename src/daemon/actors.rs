@@ -6,25 +6,25 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 
 use super::{
-    context::Tools,
+    context::NodeContext,
     discovery::Discovery,
     fencer::Fencer,
     isolation,
     leader::{self, LeaderHandle},
     observer::{self, ObserverHandle},
-    peer::Answers,
+    peer::PeerHandler,
     ports::Ports,
     reporter,
 };
 
 /// Capacity of the channel from the observer to the reporter.
-const SIGHTINGS: usize = 1_024;
+const OBSERVER_EVENT_CAPACITY: usize = 1_024;
 
 /// Handles to a node's running tasks. The simulation can stop the tasks through [`super::ports::Host::task`].
 #[derive(Clone)]
 pub struct Actors {
     /// The context that all tasks share.
-    pub tools: Tools,
+    pub tools: NodeContext,
     /// The task that probes servers and forms verdicts.
     pub observer: ObserverHandle,
     /// The task that starts and executes recoveries while this node is the leader.
@@ -32,18 +32,18 @@ pub struct Actors {
     /// The crawler that finds servers which are not on record yet.
     pub discovery: Arc<Discovery>,
     /// The handler of requests from other nodes.
-    pub answers: Answers,
+    pub answers: PeerHandler,
 }
 
 /// Starts all tasks of a node.
 pub fn start(ports: Ports) -> Actors {
-    let context = Tools::new(ports.clone());
+    let context = NodeContext::new(ports.clone());
     let discovery = Arc::new(Discovery::new(ports));
-    let (event_sender, event_receiver) = mpsc::channel(SIGHTINGS);
+    let (event_sender, event_receiver) = mpsc::channel(OBSERVER_EVENT_CAPACITY);
     let observer = observer::observe(context.clone(), event_sender);
     let leader = leader::lead(context.clone(), observer.clone(), discovery.clone());
     reporter::report(context.clone(), leader.clone(), Fencer::new(context.clone()), event_receiver);
     isolation::watch(context.clone(), observer.clone());
-    let answers = Answers { tools: context.clone(), observer: observer.clone(), leader: leader.clone() };
+    let answers = PeerHandler { tools: context.clone(), observer: observer.clone(), leader: leader.clone() };
     Actors { tools: context, observer, leader, discovery, answers }
 }

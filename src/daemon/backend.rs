@@ -19,9 +19,9 @@ use tonic::service::Interceptor;
 
 use crate::{
     api::backend::{
-        Backend, Backup, Checked, DiscoverWish, Discovered, Failure, Found, GroupChange, GroupTrouble,
-        GroupView, LeaderChannel, LiveServer, NodeRole, NodeView, PlanView, ProblemView, Program, RoleChange,
-        Stamped, StateHash, UNKNOWN_AGE,
+        Backend, Backup, CheckFinding, CheckReport, DiscoveryRequest, DiscoveryResult, Failure, GroupChange,
+        GroupErrorKind, GroupView, IdentityInterceptor, LeaderChannel, LiveServer, NodeRole, NodeView,
+        PlanView, ProblemView, Program, RoleChange, StateHash, UNKNOWN_AGE,
     },
     core::{
         agreement::DatedVerdict,
@@ -30,16 +30,16 @@ use crate::{
         structure::Cluster,
     },
     daemon::{
-        context::Tools,
+        context::NodeContext,
         discovery::Discovery,
         driver::proxies::Hold,
         group::SubmitError,
         leader::LeaderHandle,
-        observer::{ObserverHandle, Views},
+        observer::{ObserverHandle, Snapshots},
     },
     model::{
         address::Address,
-        binlog_transaction::Written,
+        binlog_transaction::BinlogTransaction,
         facts::ServerFacts,
         gtid::GtidSet,
         server::{ClusterId, ServerId},
@@ -52,23 +52,23 @@ use crate::{
 };
 
 /// How long to wait for the members' current facts. A member that responds later is left out of the plan.
-const READ: Duration = Duration::from_secs(3);
+const READ_FACTS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Timeout for asking another node for its version.
-const HELLO: Duration = Duration::from_millis(300);
+const HELLO_TIMEOUT: Duration = Duration::from_millis(300);
 /// Time within which a leader with a quorum can confirm its leadership, even just after an election.
-const CONFIRMED: Duration = Duration::from_millis(700);
+const CONFIRM_LEADER_TIMEOUT: Duration = Duration::from_millis(700);
 /// Interval between two attempts to confirm the leader.
-const CONFIRM_AGAIN: Duration = Duration::from_millis(50);
+const CONFIRM_LEADER_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The [`Backend`] of a real node.
 pub struct NodeBackend {
     /// This node's Raft instance, used for membership, status, backups and the connection to the leader.
     pub raft: Raft,
     /// The context shared by the node's tasks.
-    pub tools: Tools,
+    pub tools: NodeContext,
     /// The observer's most recently published snapshots.
-    pub views: Views,
+    pub views: Snapshots,
     pub observer: ObserverHandle,
     /// Handle to this node's leader task.
     pub leader: LeaderHandle,
@@ -94,15 +94,15 @@ impl NodeBackend {
         }
         let confirmed = async {
             while raft.read_barrier().await.is_err() {
-                tokio::time::sleep(CONFIRM_AGAIN).await;
+                tokio::time::sleep(CONFIRM_LEADER_INTERVAL).await;
             }
         };
-        tokio::time::timeout(CONFIRMED, confirmed).await.ok()?;
+        tokio::time::timeout(CONFIRM_LEADER_TIMEOUT, confirmed).await.ok()?;
         raft.leadership().borrow().leader
     }
 
     /// Returns the version, feature level and state hash of each of `nodes` that responds in time.
-    async fn programs(&self, nodes: impl Iterator<Item = u64>) -> BTreeMap<u64, Program> {
+    async fn node_versions(&self, nodes: impl Iterator<Item = u64>) -> BTreeMap<u64, Program> {
         let raft = &self.raft;
         let query = async |node: u64| {
             if node == raft.node_id() {
@@ -112,7 +112,8 @@ impl NodeBackend {
             }
             let mut peer = PeerClient::new(raft.peer_channel(node).ok()?);
             let request = HelloRequest { with_state: true, ..HelloRequest::default() };
-            let hello = tokio::time::timeout(HELLO, peer.hello(request)).await.ok()?.ok()?.into_inner();
+            let hello =
+                tokio::time::timeout(HELLO_TIMEOUT, peer.hello(request)).await.ok()?.ok()?.into_inner();
             let HelloResponse { version, feature_level, state_hash: hash, state_index: index, .. } = hello;
             let state = (!hash.is_empty()).then_some(StateHash { index, hash });
             Some((node, Program { version, feature_level, state }))
@@ -149,7 +150,7 @@ impl Backend for NodeBackend {
         let leader = raft.leadership().borrow().leader.filter(|l| *l != raft.node_id())?;
         let (channel, stamp) = raft.peer_parts(leader).ok()?;
         // Each call carries this node's identity, which the leader's gate checks.
-        let stamped = Stamped(Arc::new(move |request| stamp.clone().call(request)));
+        let stamped = IdentityInterceptor(Arc::new(move |request| stamp.clone().call(request)));
         Some(LeaderChannel::new(channel, stamped))
     }
 
@@ -175,16 +176,16 @@ impl Backend for NodeBackend {
         request_id: Option<&str>,
     ) -> Result<(u64, Outcome), Failure> {
         match &change {
-            Change::ConfirmMember { cluster, server } => self.bind_anew(cluster, server, by).await?,
-            Change::ForgetCluster { cluster } => self.take_marks_off(cluster).await,
+            Change::ConfirmMember { cluster, server } => self.rebind_identity(cluster, server, by).await?,
+            Change::ForgetCluster { cluster } => self.remove_ownership_marker(cluster).await,
             _ => {}
         }
         let submitted = self.tools.group.submit(change, by, request_id.map(str::to_owned)).await;
-        submitted.map_err(not_submitted)
+        submitted.map_err(submit_failure)
     }
 
     fn live(&self, cluster: &ClusterId) -> BTreeMap<ServerId, LiveServer> {
-        let Some(snapshot) = self.views.of(cluster) else { return BTreeMap::new() };
+        let Some(snapshot) = self.views.get(cluster) else { return BTreeMap::new() };
         let now = self.tools.now_ms();
         let live = |o: &crate::core::analysis::observation::Observation| LiveServer {
             facts: o.facts.as_deref().cloned().zip(o.answered_ms.map(|at| now.saturating_sub(at))),
@@ -198,7 +199,7 @@ impl Backend for NodeBackend {
         address: &Address,
         executed: GtidSet,
         wanted: GtidSet,
-    ) -> Result<Vec<Written>, String> {
+    ) -> Result<Vec<BinlogTransaction>, String> {
         self.tools.ports.servers.trail(address, executed, wanted).await
     }
 
@@ -227,20 +228,20 @@ impl Backend for NodeBackend {
     }
 
     async fn facts(&self, cluster: &ClusterId) -> BTreeMap<ServerId, ServerFacts> {
-        let readings = self.observer.ask_all(&self.tools, cluster, READ).await;
+        let readings = self.observer.probe_all(&self.tools, cluster, READ_FACTS_TIMEOUT).await;
         readings.into_iter().map(|(server, facts)| (server, Arc::unwrap_or_clone(facts))).collect()
     }
 
     fn problems(&self, cluster: &ClusterId) -> Vec<ProblemView> {
-        self.problems_here(cluster)
+        self.local_problems(cluster)
     }
 
     async fn problems_elsewhere(&self, cluster: &str) -> BTreeMap<u64, Vec<pb::Problem>> {
-        self.problems_there(cluster).await
+        self.remote_problems(cluster).await
     }
 
     async fn members_elsewhere(&self, cluster: &ClusterId) -> BTreeMap<u64, Vec<pb::Member>> {
-        self.members_there(cluster).await
+        self.remote_members(cluster).await
     }
 
     async fn dated_verdicts(&self, cluster: &ClusterId) -> Vec<DatedVerdict> {
@@ -254,7 +255,7 @@ impl Backend for NodeBackend {
         })
     }
 
-    async fn discover(&self, request: DiscoverWish) -> Result<Discovered, Failure> {
+    async fn discover(&self, request: DiscoveryRequest) -> Result<DiscoveryResult, Failure> {
         self.discover_now(request).await
     }
 
@@ -263,11 +264,11 @@ impl Backend for NodeBackend {
         cluster: &ClusterId,
         server: Option<&ServerId>,
         own: bool,
-    ) -> Result<Checked, Failure> {
+    ) -> Result<CheckReport, Failure> {
         self.check_now(cluster, server, own).await
     }
 
-    async fn check_warnings(&self, cluster: &ClusterId, server: Option<&ServerId>) -> Vec<Found> {
+    async fn check_warnings(&self, cluster: &ClusterId, server: Option<&ServerId>) -> Vec<CheckFinding> {
         self.warnings(cluster, server).await
     }
 
@@ -304,7 +305,7 @@ impl Backend for NodeBackend {
         let me = raft.node_id();
         let members = raft.membership().nodes;
         let (versions, leader) =
-            tokio::join!(self.programs(members.keys().copied()), self.confirmed_leader());
+            tokio::join!(self.node_versions(members.keys().copied()), self.confirmed_leader());
         let status = raft.status();
         let nodes = status
             .membership
@@ -370,15 +371,15 @@ fn role(id: u64, voter: bool, peer: &PeerStatus, leader: Option<u64>, me: u64) -
 
 fn init_failure(error: InitError) -> Failure {
     let kind = match &error {
-        InitError::AlreadyInitialised { .. } => GroupTrouble::AlreadyInitialised,
-        InitError::Unreachable { .. } => GroupTrouble::Unreachable,
-        InitError::OtherNode { .. } | InitError::NotThisNode { .. } => GroupTrouble::OtherNode,
-        InitError::Failed { .. } => GroupTrouble::Refused,
+        InitError::AlreadyInitialised { .. } => GroupErrorKind::AlreadyInitialised,
+        InitError::Unreachable { .. } => GroupErrorKind::Unreachable,
+        InitError::OtherNode { .. } | InitError::NotThisNode { .. } => GroupErrorKind::OtherNode,
+        InitError::Failed { .. } => GroupErrorKind::Refused,
     };
     Failure::Group { trouble: kind, why: error.to_string() }
 }
 
-fn not_submitted(error: SubmitError) -> Failure {
+fn submit_failure(error: SubmitError) -> Failure {
     match error {
         SubmitError::NoLeader => Failure::NotLeader { leader: None },
         SubmitError::Refused(ProposeError::NoQuorum) => Failure::NoQuorum,

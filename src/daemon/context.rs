@@ -10,7 +10,7 @@ use crate::{core::replicated::State, raft::Leadership};
 
 /// A node's ports and its interface to the Raft group, with shortcuts for the most common calls.
 #[derive(Clone)]
-pub struct Tools {
+pub struct NodeContext {
     pub ports: Ports,
     /// Proposes changes to the group.
     pub group: Arc<Group>,
@@ -18,7 +18,7 @@ pub struct Tools {
     pub proxies: Arc<Proxies>,
 }
 
-impl Tools {
+impl NodeContext {
     pub fn new(ports: Ports) -> Self {
         Self { group: Arc::new(Group::new(ports.clone())), proxies: Arc::default(), ports }
     }
@@ -34,11 +34,11 @@ impl Tools {
     }
 
     /// Returns the current leadership, as far as this node knows.
-    pub fn leads(&self) -> Leadership {
+    pub fn leadership(&self) -> Leadership {
         self.ports.log.leads()
     }
 
-    /// Returns whether the machine was suspended since [`Tools::suspended_ms`] returned `before_ms`.
+    /// Returns whether the machine was suspended since [`NodeContext::suspended_ms`] returned `before_ms`.
     pub fn was_suspended_since(&self, before_ms: u64) -> bool {
         // Allow some slack, because the two clocks are not read at the same instant.
         self.suspended_ms().abs_diff(before_ms) > 100

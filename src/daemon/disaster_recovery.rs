@@ -14,13 +14,13 @@ use crate::{
         replicated::{Ending, Phase, State},
         structure::Switch,
     },
-    daemon::{group::SELF, raft_options},
-    raft::{self, Rebuilt},
+    daemon::{group::SYSTEM_USER, raft_options},
+    raft::{self, RebuiltGroup},
 };
 
 /// The new single-node group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Rescued {
+pub struct RecoveredGroup {
     /// The id of the new data directory.
     pub incarnation: String,
     /// The number of times that the group has been rebuilt.
@@ -31,31 +31,32 @@ pub struct Rescued {
     pub kept: Option<PathBuf>,
 }
 
-impl From<Rebuilt> for Rescued {
-    fn from(rebuilt: Rebuilt) -> Self {
-        let Rebuilt { incarnation, generation, index, kept } = rebuilt;
+impl From<RebuiltGroup> for RecoveredGroup {
+    fn from(rebuilt: RebuiltGroup) -> Self {
+        let RebuiltGroup { incarnation, generation, index, kept } = rebuilt;
         Self { incarnation, generation, log_index: index, kept }
     }
 }
 
 /// Turns a surviving node into a new single-node group. UNSAFE: see `quorate nodes rebuild --help`.
-pub async fn rebuild(config: &Config) -> anyhow::Result<Rescued> {
+pub async fn rebuild(config: &Config) -> anyhow::Result<RecoveredGroup> {
     let options = raft_options(config);
     let owner = owner_of(&config.data_dir);
     let rebuilt =
-        raft::rebuild_unsafe(&options, |state| set_at_rest(state, "rebuilt from one survivor")).await;
-    hand_over(&config.data_dir, owner)?;
+        raft::rebuild_unsafe(&options, |state| suspend_automation(state, "rebuilt from one survivor")).await;
+    restore_ownership(&config.data_dir, owner)?;
     Ok(rebuilt.with_context(|| format!("{} was not rebuilt", config.data_dir.display()))?.into())
 }
 
 /// Restores a backup into an empty data directory, as a new single-node group.
-pub async fn restore(config: &Config, backup: &Path) -> anyhow::Result<Rescued> {
+pub async fn restore(config: &Config, backup: &Path) -> anyhow::Result<RecoveredGroup> {
     let bytes = std::fs::read(backup).with_context(|| format!("{} cannot be read", backup.display()))?;
     let options = raft_options(config);
     let owner = owner_of(&config.data_dir);
     let rebuilt =
-        raft::restore_into(&options, &bytes, |state| set_at_rest(state, "restored from a backup")).await;
-    hand_over(&config.data_dir, owner)?;
+        raft::restore_into(&options, &bytes, |state| suspend_automation(state, "restored from a backup"))
+            .await;
+    restore_ownership(&config.data_dir, owner)?;
     Ok(rebuilt.with_context(|| format!("{} was not restored", backup.display()))?.into())
 }
 
@@ -67,7 +68,7 @@ fn owner_of(folder: &Path) -> Option<(u32, u32)> {
 
 /// Gives the data directory back to its owner. This command is often run as root, while the node runs as
 /// another user.
-fn hand_over(folder: &Path, owner: Option<(u32, u32)>) -> anyhow::Result<()> {
+fn restore_ownership(folder: &Path, owner: Option<(u32, u32)>) -> anyhow::Result<()> {
     let Some((user, group)) = owner.filter(|(user, _)| *user != 0 && rustix::process::geteuid().is_root())
     else {
         return Ok(());
@@ -88,10 +89,10 @@ fn hand_over(folder: &Path, owner: Option<(u32, u32)>) -> anyhow::Result<()> {
 /// Stops all automatic action until an operator has reviewed the state, which may be older than what the lost
 /// nodes knew. Disables recoveries, cancels running ones, and drops pending fences, which could hit a server
 /// that has been promoted since.
-fn set_at_rest(state: &mut State, origin: &str) {
+fn suspend_automation(state: &mut State, origin: &str) {
     let why = format!("the group was {origin}; check each cluster, then enable recoveries");
     let at_ms = state.log_time_ms;
-    state.recoveries_switch = Switch { enabled: false, by: SELF.into(), why, at_ms, observe: false };
+    state.recoveries_switch = Switch { enabled: false, by: SYSTEM_USER.into(), why, at_ms, observe: false };
     state.orders.clear();
     state.verdicts.clear();
     for cluster in state.clusters.values_mut() {

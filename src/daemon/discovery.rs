@@ -19,21 +19,21 @@ use crate::{
     model::{
         address::Address,
         facts::{Channel, ListedReplica, ServerFacts},
-        ownership::Claim,
-        server::{Alliance, ClusterId, Flavor, ServerId},
+        ownership::OwnershipMarker,
+        server::{ClusterId, Flavor, ReplicationGroup, ServerId},
     },
     session::ReadError,
 };
 
 pub use history::add_inherited_gtids;
-pub use name::as_others_dial;
+pub use name::externally_reachable;
 pub use topology::member_of;
 
 /// Maximum number of servers that one discovery reads.
 const SERVERS_MAX: usize = 1_000;
 
 /// Time within which this group's own sessions disappear from a server that the group has forgotten.
-const SESSIONS_END: Duration = Duration::from_secs(1);
+const SESSION_CLOSE_DELAY: Duration = Duration::from_secs(1);
 
 /// The topology crawler.
 pub struct Discovery {
@@ -42,14 +42,14 @@ pub struct Discovery {
 
 /// The result of a discovery.
 #[derive(Debug, Clone)]
-pub struct Found {
+pub struct DiscoveredTopology {
     pub flavor: Flavor,
     /// The members, each with its source.
     pub members: Vec<Member>,
     /// The only member without a source, or the writable side of a master-master pair.
     pub primary: Option<ServerId>,
     /// The replication group (Group Replication, Galera) that the primary belongs to.
-    pub alliance: Option<Alliance>,
+    pub alliance: Option<ReplicationGroup>,
     /// The semi-sync protection observed on the primary and its replicas. Asynchronous if there is no
     /// primary.
     pub durability: Durability,
@@ -60,12 +60,12 @@ pub struct Found {
     /// Additional notes for the operator.
     pub remarks: Vec<String>,
     /// Ownership markers of other Quorate groups that manage these servers.
-    pub claims: Vec<Claim>,
+    pub claims: Vec<OwnershipMarker>,
 }
 
 /// A reason why this group cannot adopt the discovered servers as a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Unfit {
+pub enum NotAdoptable {
     /// A source cannot be read, so the topology above it is unknown.
     #[error(
         "{replica} replicates from {source_address}, which cannot be read ({why}), so the primary \
@@ -134,7 +134,7 @@ pub enum DiscoverError {
     },
     /// The servers were read, but cannot be adopted as a cluster.
     #[error(transparent)]
-    Alone(#[from] Unfit),
+    Alone(#[from] NotAdoptable),
     /// Two servers with one identity.
     #[error(
         "{what} is used by both {first} and {second}, but must be unique within a topology. Change \
@@ -166,20 +166,20 @@ pub enum DiscoverError {
 }
 
 /// A server that was read.
-pub(crate) type Read = (Address, ServerFacts);
+pub(crate) type ServerReading = (Address, ServerFacts);
 
 /// The way in which the crawl reached a server.
 #[derive(Clone)]
 enum Via {
     /// The server is the seed, or the source of another server.
-    Above {
+    Source {
         /// The server that replicates from it; `None` for the seed.
         replica: Option<Address>,
     },
     /// The server is listed as a replica by the server at index `lister` of the readings.
-    Below { lister: usize, listed: ListedReplica },
+    Replica { lister: usize, listed: ListedReplica },
     /// The server is in the same replication group (Group Replication, Galera) as another server.
-    Beside,
+    GroupPeer,
 }
 
 impl Discovery {
@@ -193,16 +193,21 @@ impl Discovery {
     }
 
     /// Crawls the topology from `seed`. Fails if another group manages the servers.
-    pub async fn crawl(&self, seed: &Address) -> Result<Found, DiscoverError> {
+    pub async fn crawl(&self, seed: &Address) -> Result<DiscoveredTopology, DiscoverError> {
         self.crawl_for(seed, false).await
     }
 
     /// Crawls the topology from `seed`. With `take_over`, servers that another group manages are accepted.
-    pub async fn crawl_for(&self, seed: &Address, take_over: bool) -> Result<Found, DiscoverError> {
+    pub async fn crawl_for(
+        &self,
+        seed: &Address,
+        take_over: bool,
+    ) -> Result<DiscoveredTopology, DiscoverError> {
         let facts = self.read(seed).await;
         let facts = facts.map_err(|why| DiscoverError::Seed { address: seed.clone(), why })?;
-        let seed = self.seed(seed, &facts).await?;
-        let mut crawl = Crawl::new(seed.clone(), self.ports.log.read(|state| known_as(state, &seed, &facts)));
+        let seed = self.resolve_seed(seed, &facts).await?;
+        let mut crawl =
+            Crawl::new(seed.clone(), self.ports.log.read(|state| recorded_cluster(state, &seed, &facts)));
         let mut first = Some(facts);
         while let Some((address, via)) = crawl.queue.pop_front() {
             let facts = match first.take() {
@@ -210,43 +215,50 @@ impl Discovery {
                 None => match self.read(&address).await {
                     Ok(facts) => facts,
                     Err(why) => {
-                        crawl.unread(address, &via, why.to_string())?;
+                        crawl.record_unreadable(address, &via, why.to_string())?;
                         continue;
                     }
                 },
             };
-            let known_cluster = self.ports.log.read(|state| known_as(state, &address, &facts));
-            crawl.take(address, via, facts, known_cluster)?;
+            let known_cluster = self.ports.log.read(|state| recorded_cluster(state, &address, &facts));
+            crawl.visit(address, via, facts, known_cluster)?;
         }
         let group = self.ports.log.read(|state| state.group_id.clone()).unwrap_or_default();
-        let Crawl { read, unread, remarks, home, .. } = crawl;
-        let mut claims = claims(&group, &read);
+        let Crawl { read, unread, remarks, seed_cluster: home, .. } = crawl;
+        let mut claims = foreign_markers(&group, &read);
         if home.is_none() && !take_over {
-            if let Some((address, claim)) = claims.iter().find(|(_, claim)| claim.is_mark()) {
-                let Claim { group, cluster, says } = claim.clone();
-                return Err(Unfit::Claimed { address: address.clone(), says, group, cluster }.into());
+            if let Some((address, claim)) = claims.iter().find(|(_, claim)| claim.is_table()) {
+                let OwnershipMarker { group, cluster, says } = claim.clone();
+                return Err(NotAdoptable::Claimed { address: address.clone(), says, group, cluster }.into());
             }
-            if let Some((address, says)) = self.watched(&claims).await {
-                return Err(Unfit::Watched { address, says }.into());
+            if let Some((address, says)) = self.find_foreign_sessions(&claims).await {
+                return Err(NotAdoptable::Watched { address, says }.into());
             }
         }
-        claims.retain(|(_, claim)| claim.is_mark());
-        let mut found = topology::found(&seed, read, unread, &|| self.ports.host.unique())?;
+        claims.retain(|(_, claim)| claim.is_table());
+        let mut found = topology::build_topology(&seed, read, unread, &|| self.ports.host.unique())?;
         let remarks = [remarks, std::mem::take(&mut found.remarks)].concat();
-        Ok(Found { remarks, claims: claims.into_iter().map(|(_, claim)| claim).collect(), ..found })
+        Ok(DiscoveredTopology {
+            remarks,
+            claims: claims.into_iter().map(|(_, claim)| claim).collect(),
+            ..found
+        })
     }
 
     /// Returns a server on which another group has sessions. Reads it again after a delay, because this
     /// group's own sessions linger briefly after it has forgotten a server.
-    async fn watched(&self, claims: &[(Address, Claim)]) -> Option<(Address, String)> {
-        let (address, _) = claims.iter().find(|(_, claim)| !claim.is_mark())?;
-        self.ports.host.sleep(SESSIONS_END).await;
-        let still = self.read(address).await.ok()?.claims?.into_iter().find(|claim| !claim.is_mark())?;
+    async fn find_foreign_sessions(
+        &self,
+        claims: &[(Address, OwnershipMarker)],
+    ) -> Option<(Address, String)> {
+        let (address, _) = claims.iter().find(|(_, claim)| !claim.is_table())?;
+        self.ports.host.sleep(SESSION_CLOSE_DELAY).await;
+        let still = self.read(address).await.ok()?.claims?.into_iter().find(|claim| !claim.is_table())?;
         Some((address.clone(), still.says))
     }
 
     /// Returns an address of the seed that refers to the same server on every node.
-    async fn seed(&self, seed: &Address, facts: &ServerFacts) -> Result<Address, DiscoverError> {
+    async fn resolve_seed(&self, seed: &Address, facts: &ServerFacts) -> Result<Address, DiscoverError> {
         let nodes = self.ports.log.membership().nodes;
         let is_local =
             |address: &str| address.parse::<Address>().is_ok_and(|address| name::is_loopback(&address));
@@ -254,26 +266,26 @@ impl Discovery {
             return Ok(seed.clone());
         }
         let reported = facts.reports_as.clone().filter(|address| !name::is_loopback(address));
-        let reported = reported.ok_or_else(|| Unfit::Loopback(seed.clone()))?;
+        let reported = reported.ok_or_else(|| NotAdoptable::Loopback(seed.clone()))?;
         match self.read(&reported).await {
             Ok(there) if there.identity == facts.identity => Ok(reported),
-            _ => Err(Unfit::Loopback(seed.clone()).into()),
+            _ => Err(NotAdoptable::Loopback(seed.clone()).into()),
         }
     }
 }
 
 /// Returns the cluster that a server already belongs to.
-fn known_as(state: &State, address: &Address, facts: &ServerFacts) -> Option<ClusterId> {
+fn recorded_cluster(state: &State, address: &Address, facts: &ServerFacts) -> Option<ClusterId> {
     let by_uuid = || state.cluster_of(&ServerId(facts.identity.server_uuid.clone()?));
     state.member_at(address).map(|(cluster, _)| cluster).or_else(by_uuid).map(|cluster| cluster.id.clone())
 }
 
 /// Returns the distinct ownership markers of other groups, each with the first server on which it was found.
-fn claims(group: &str, read: &[Read]) -> Vec<(Address, Claim)> {
-    let mut seen: Vec<(Address, Claim)> = Vec::new();
+fn foreign_markers(group: &str, read: &[ServerReading]) -> Vec<(Address, OwnershipMarker)> {
+    let mut seen: Vec<(Address, OwnershipMarker)> = Vec::new();
     for (address, facts) in read {
-        for claim in ownership::others(group, facts.claims.as_deref().unwrap_or_default()) {
-            if !seen.iter().any(|(_, known)| known.is(claim)) {
+        for claim in ownership::foreign_claims(group, facts.claims.as_deref().unwrap_or_default()) {
+            if !seen.iter().any(|(_, known)| known.has_same_owner(claim)) {
                 seen.push((address.clone(), claim.clone()));
             }
         }
@@ -286,34 +298,37 @@ struct Crawl {
     queue: VecDeque<(Address, Via)>,
     /// Addresses that were read or are queued. A server may list any number of replicas, so this set is
     /// bounded.
-    named: BTreeSet<Address>,
-    read: Vec<Read>,
+    visited: BTreeSet<Address>,
+    read: Vec<ServerReading>,
     unread: Vec<(Address, String)>,
     remarks: Vec<String>,
     /// The seed's cluster, if the seed is already a member.
-    home: Option<ClusterId>,
+    seed_cluster: Option<ClusterId>,
 }
 
 impl Crawl {
     fn new(seed: Address, home: Option<ClusterId>) -> Self {
         Self {
-            named: BTreeSet::from([seed.clone()]),
-            queue: VecDeque::from([(seed, Via::Above { replica: None })]),
+            visited: BTreeSet::from([seed.clone()]),
+            queue: VecDeque::from([(seed, Via::Source { replica: None })]),
             read: Vec::new(),
             unread: Vec::new(),
             remarks: Vec::new(),
-            home,
+            seed_cluster: home,
         }
     }
 
-    fn unread(&mut self, address: Address, via: &Via, why: String) -> Result<(), DiscoverError> {
+    fn record_unreadable(&mut self, address: Address, via: &Via, why: String) -> Result<(), DiscoverError> {
         let is_left_over = |replica: &Address| {
             self.read.iter().any(|(at, facts)| at == replica && topology::has_leftover_channel(facts))
         };
         match via {
             // An unreadable source is fatal only when a new cluster would be created.
-            Via::Above { replica: Some(replica) } if self.home.is_none() && !is_left_over(replica) => {
-                Err(Unfit::SourceUnread { replica: replica.clone(), source_address: address, why }.into())
+            Via::Source { replica: Some(replica) }
+                if self.seed_cluster.is_none() && !is_left_over(replica) =>
+            {
+                Err(NotAdoptable::SourceUnread { replica: replica.clone(), source_address: address, why }
+                    .into())
             }
             _ => {
                 self.unread.push((address, why));
@@ -324,18 +339,18 @@ impl Crawl {
 
     /// Records a server that was read, and queues its source, replicas and replication group peers.
     /// `known_cluster` is the cluster that the server already belongs to.
-    fn take(
+    fn visit(
         &mut self,
         address: Address,
         via: Via,
         facts: ServerFacts,
         known_cluster: Option<ClusterId>,
     ) -> Result<(), DiscoverError> {
-        if topology::same_server(&self.read, &address, &facts)? {
+        if topology::is_already_read(&self.read, &address, &facts)? {
             return Ok(());
         }
         let channel = match &via {
-            Via::Below { lister, listed } => {
+            Via::Replica { lister, listed } => {
                 if !is_listed(listed, &facts) {
                     let why =
                         format!("the replica that reports this address has server_id {}", listed.server_id);
@@ -350,9 +365,9 @@ impl Crawl {
             }
             _ => None,
         };
-        let channel = channel.or_else(|| home_channel(&facts)).cloned();
+        let channel = channel.or_else(|| preferred_channel(&facts)).cloned();
         if let Some(cluster) =
-            known_cluster.filter(|c| Some(c) != self.home.as_ref() && facts.channels.len() > 1)
+            known_cluster.filter(|c| Some(c) != self.seed_cluster.as_ref() && facts.channels.len() > 1)
         {
             self.remarks
                 .push(format!("{address} has several sources and already belongs to cluster {cluster}"));
@@ -368,27 +383,27 @@ impl Crawl {
             ));
         }
         if let Some(channel) = &channel {
-            let above = Via::Above { replica: Some(address.clone()) };
-            self.queue_up(as_others_dial(&channel.source, &address), above)?;
+            let above = Via::Source { replica: Some(address.clone()) };
+            self.enqueue(externally_reachable(&channel.source, &address), above)?;
         }
         for peer in facts.alliance.iter().flat_map(|alliance| &alliance.members) {
-            self.queue_up(as_others_dial(peer, &address), Via::Beside)?;
+            self.enqueue(externally_reachable(peer, &address), Via::GroupPeer)?;
         }
         let lister = self.read.len();
         for listed in facts.replicas.iter().flatten() {
             let Some(reported) = &listed.address else { continue };
-            let below = Via::Below { lister, listed: listed.clone() };
-            self.queue_up(as_others_dial(reported, &address), below)?;
+            let below = Via::Replica { lister, listed: listed.clone() };
+            self.enqueue(externally_reachable(reported, &address), below)?;
         }
         self.read.push((address, facts));
         Ok(())
     }
 
-    fn queue_up(&mut self, address: Address, via: Via) -> Result<(), DiscoverError> {
-        if self.named.insert(address.clone()) {
+    fn enqueue(&mut self, address: Address, via: Via) -> Result<(), DiscoverError> {
+        if self.visited.insert(address.clone()) {
             self.queue.push_back((address, via));
         }
-        match self.named.len() > SERVERS_MAX {
+        match self.visited.len() > SERVERS_MAX {
             true => Err(DiscoverError::TooLarge),
             false => Ok(()),
         }
@@ -404,6 +419,6 @@ pub fn is_listed(listed: &ListedReplica, facts: &ServerFacts) -> bool {
 
 /// Returns the channel to follow on a multi-source replica when nothing else ties it to a topology: the
 /// default channel, or else the first.
-fn home_channel(facts: &ServerFacts) -> Option<&Channel> {
+fn preferred_channel(facts: &ServerFacts) -> Option<&Channel> {
     facts.channels.iter().min_by_key(|channel| !channel.name.is_empty())
 }

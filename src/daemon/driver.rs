@@ -7,6 +7,6 @@ mod sequence;
 
 pub use self::{
     isolated::demote,
-    promotion::{Driven, drive},
-    sequence::{Driver, Hindered},
+    promotion::{RecoveryHandle, drive},
+    sequence::{Driver, StepError},
 };

@@ -11,63 +11,64 @@ use std::{
 
 use crate::{
     core::{
-        operation::authorization::Warrant,
-        plan::placement::{self, Beside},
+        operation::authorization::Authorization,
+        plan::placement::{self, WritableReplica},
         replicated::{Change, StepRecord},
         step::{Action, Step, StepEnd},
-        structure::rejoin_tasks::{Cause, OrderStage, StandingOrder},
+        structure::rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
     },
-    daemon::{context::Tools, driver::Driver, group::SELF},
+    daemon::{context::NodeContext, driver::Driver, group::SYSTEM_USER},
     model::{facts::ServerFacts, server::ServerId},
     mutant::{Mutant, is_injected},
 };
 
 /// Timeout of one fence attempt.
-const ATTEMPT: Duration = Duration::from_secs(5);
+const FENCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for reading the primary when a second server is writable. A busy machine can be slow to accept a
 /// connection.
-const READ: Duration = Duration::from_secs(3);
+const READ_PRIMARY_TIMEOUT: Duration = Duration::from_secs(3);
 /// If a server has not been seen writable for this long, its writable time is counted from zero again.
-const FORGOTTEN_MS: u64 = 5_000;
+const WRITABLE_EXPIRY_MS: u64 = 5_000;
 
 /// Fences servers that are not the primary.
 #[derive(Clone)]
 pub struct Fencer {
-    tools: Tools,
+    context: NodeContext,
     busy: Arc<Mutex<BTreeSet<ServerId>>>,
     /// For each writable server that is not the primary, when it was first and last seen writable.
-    beside: Arc<Mutex<BTreeMap<ServerId, (u64, u64)>>>,
+    seen_writable: Arc<Mutex<BTreeMap<ServerId, (u64, u64)>>>,
 }
 
 impl Fencer {
-    pub fn new(context: Tools) -> Self {
-        Self { tools: context, busy: Arc::default(), beside: Arc::default() }
+    pub fn new(context: NodeContext) -> Self {
+        Self { context, busy: Arc::default(), seen_writable: Arc::default() }
     }
 
     /// Handles a probe response from a server that has a pending fence, or that is writable and not the
     /// primary.
-    pub fn answered(&self, server: &ServerId, facts: &ServerFacts) {
+    pub fn on_probe_response(&self, server: &ServerId, facts: &ServerFacts) {
         let writable = facts.writable();
-        let Some(order) = self.tools.read(|state| state.order_of(server).cloned()) else {
-            return self.takes_writes(server, facts);
+        let Some(order) = self.context.read(|state| state.rejoin_task_of(server).cloned()) else {
+            return self.on_unexpected_writer(server, facts);
         };
-        if !writable && order.stage != OrderStage::Waiting || is_injected(Mutant::ReturnedPrimaryLeftWritable)
+        if !writable && order.stage != RejoinTaskStage::Waiting
+            || is_injected(Mutant::ReturnedPrimaryLeftWritable)
         {
             return;
         }
         // A read-only replica has readers, which a fence would disconnect. A server that is only in
         // `offline_mode` has none: it is halfway through a fence that may have been aborted.
-        let fence = !facts.read_only || order.cause == Cause::Replaced;
-        self.once(server, move |this| async move {
+        let fence = !facts.read_only || order.cause == RejoinCause::Replaced;
+        self.spawn_exclusive(server, move |this| async move {
             match fence {
                 true => this.fence(order).await,
-                false => this.advance(&order).await,
+                false => this.record_fenced(&order).await,
             }
         });
     }
 
     /// Spawns `work` for a server, unless other work on that server is running.
-    fn once<F: Future<Output = ()> + Send + 'static>(
+    fn spawn_exclusive<F: Future<Output = ()> + Send + 'static>(
         &self,
         server: &ServerId,
         work: impl FnOnce(Self) -> F + Send + 'static,
@@ -76,7 +77,7 @@ impl Fencer {
             return;
         }
         let (this, server) = (self.clone(), server.clone());
-        self.tools.start(async move {
+        self.context.start(async move {
             work(this.clone()).await;
             this.busy.lock().unwrap_or_else(PoisonError::into_inner).remove(&server);
         });
@@ -84,34 +85,40 @@ impl Fencer {
 
     /// Handles a writable server that has no pending fence. One is requested if the primary turns out to be
     /// writable too.
-    fn takes_writes(&self, server: &ServerId, facts: &ServerFacts) {
-        let Some(second_writer) = self.tools.read(|state| placement::beside(state, server, facts)) else {
+    fn on_unexpected_writer(&self, server: &ServerId, facts: &ServerFacts) {
+        let Some(second_writer) =
+            self.context.read(|state| placement::writable_replica(state, server, facts))
+        else {
             return;
         };
-        if self.heard_for_ms(server) < if second_writer.detached { placement::DETACHED_FOR_MS } else { 0 } {
+        if self.writable_for_ms(server) < if second_writer.detached { placement::DETACHED_FOR_MS } else { 0 }
+        {
             return;
         }
         let id = server.clone();
-        self.once(server, move |this| async move { this.order(&id, &second_writer).await });
+        self.spawn_exclusive(
+            server,
+            move |this| async move { this.request_fence(&id, &second_writer).await },
+        );
     }
 
-    fn heard_for_ms(&self, server: &ServerId) -> u64 {
-        let now_ms = self.tools.now_ms();
-        let mut writers = self.beside.lock().unwrap_or_else(PoisonError::into_inner);
-        writers.retain(|_, (_, last)| now_ms.saturating_sub(*last) < FORGOTTEN_MS);
+    fn writable_for_ms(&self, server: &ServerId) -> u64 {
+        let now_ms = self.context.now_ms();
+        let mut writers = self.seen_writable.lock().unwrap_or_else(PoisonError::into_inner);
+        writers.retain(|_, (_, last)| now_ms.saturating_sub(*last) < WRITABLE_EXPIRY_MS);
         let (since, last) = writers.entry(server.clone()).or_insert((now_ms, now_ms));
         *last = now_ms;
         now_ms.saturating_sub(*since)
     }
 
-    async fn order(&self, server: &ServerId, second_writer: &Beside) {
-        let read = self.tools.ports.servers.read(&second_writer.primary.address);
-        let Some(Ok(primary)) = self.tools.within(READ, read).await else {
+    async fn request_fence(&self, server: &ServerId, second_writer: &WritableReplica) {
+        let read = self.context.ports.servers.read(&second_writer.primary.address);
+        let Some(Ok(primary)) = self.context.within(READ_PRIMARY_TIMEOUT, read).await else {
             return tracing::warn!(%server, "a server other than the primary is writable, but is not fenced because the primary \
                  could not be read");
         };
         let Some(change) = second_writer.order(server, &primary) else { return };
-        match self.tools.group.submit(change, SELF, None).await {
+        match self.context.group.submit(change, SYSTEM_USER, None).await {
             Ok((_, outcome)) => {
                 tracing::warn!(%server, ?outcome, "a second server is writable besides the primary; requested its fence")
             }
@@ -121,57 +128,58 @@ impl Fencer {
             }
         }
         // Fence now: the next probe is a second away, and clients keep writing meanwhile.
-        let _ = self.tools.ports.log.read_barrier().await;
-        let order = self.tools.read(|state| state.order_of(server).cloned());
-        if let Some(order) = order.filter(|order| order.stage == OrderStage::Waiting) {
+        let _ = self.context.ports.log.read_barrier().await;
+        let order = self.context.read(|state| state.rejoin_task_of(server).cloned());
+        if let Some(order) = order.filter(|order| order.stage == RejoinTaskStage::Waiting) {
             self.fence(order).await;
         }
     }
 
-    async fn fence(&self, order: StandingOrder) {
-        let driver = Driver::new(&self.tools, self.tools.leads().term, Warrant::Fence(order.id));
+    async fn fence(&self, order: RejoinTask) {
+        let driver =
+            Driver::new(&self.context, self.context.leadership().term, Authorization::Fence(order.id));
         let step = Step::new(order.target.clone(), Action::Fence);
-        let began_ms = self.tools.now_ms();
-        let end = match driver.step(step.clone(), ATTEMPT).await {
+        let began_ms = self.context.now_ms();
+        let end = match driver.step(step.clone(), FENCE_TIMEOUT).await {
             Ok(end) => end,
-            Err(_) if !driver.stands() => return,
+            Err(_) if !driver.is_authorized() => return,
             Err(why) => {
                 return tracing::warn!(server = %order.target.address, %why, "this node could not fence the server");
             }
         };
         tracing::warn!(order = order.id, step = %step, end = %end, "fence attempt on {} finished", order.cause.subject());
-        if end.is_done() && order.stage == OrderStage::Waiting {
-            self.advance(&order).await;
+        if end.is_done() && order.stage == RejoinTaskStage::Waiting {
+            self.record_fenced(&order).await;
             self.record(&order, &step, &end, began_ms).await;
         }
     }
 
     /// Adds the fence's notes (its side effects, and writers that it cannot stop) to the record of the
     /// recovery that required it.
-    async fn record(&self, order: &StandingOrder, step: &Step, end: &StepEnd, began_ms: u64) {
+    async fn record(&self, order: &RejoinTask, step: &Step, end: &StepEnd, began_ms: u64) {
         let has_more = matches!(end, StepEnd::Done(report) if !report.note.is_empty());
-        let Some(recovery) = order.of_recovery().filter(|_| has_more) else { return };
+        let Some(recovery) = order.recovery_id().filter(|_| has_more) else { return };
         let record = StepRecord {
             step: step.action.name().to_owned(),
             server: step.target.address.to_string(),
-            node: self.tools.node_id(),
+            node: self.context.node_id(),
             outcome: end.to_string(),
-            at_ms: self.tools.read(|state| {
+            at_ms: self.context.read(|state| {
                 let started = state.recoveries.get(&recovery).map_or(0, |recovery| recovery.started_ms);
                 state.log_time_ms.saturating_sub(started)
             }),
-            took_ms: self.tools.now_ms().saturating_sub(began_ms),
+            took_ms: self.context.now_ms().saturating_sub(began_ms),
         };
         let change = Change::RecordSteps { recovery, steps: vec![record] };
-        if let Err(error) = self.tools.group.submit(change, SELF, None).await {
+        if let Err(error) = self.context.group.submit(change, SYSTEM_USER, None).await {
             tracing::info!(recovery, %error, %end, "could not add the fence's result to the recovery record");
         }
     }
 
     /// Records in the log that the server is fenced.
-    async fn advance(&self, order: &StandingOrder) {
-        let change = Change::AdvanceOrder { order: order.id, stage: OrderStage::Fenced };
-        if let Err(error) = self.tools.group.submit(change, SELF, None).await {
+    async fn record_fenced(&self, order: &RejoinTask) {
+        let change = Change::AdvanceOrder { order: order.id, stage: RejoinTaskStage::Fenced };
+        if let Err(error) = self.context.group.submit(change, SYSTEM_USER, None).await {
             tracing::warn!(order = order.id, %error, "the server is read-only, but that could not be recorded in the log yet");
         }
     }

@@ -18,15 +18,15 @@ use crate::{
 };
 
 /// Interval at which the event loop's delay is sampled.
-const TRIED_EVERY: Duration = Duration::from_millis(100);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 /// Length of the window over which the maximum delay is kept.
-const TOLD_FOR: Duration = Duration::from_secs(60);
+const WINDOW: Duration = Duration::from_secs(60);
 
 /// Returns the function that collects this node's metrics. Call it on the runtime of the node's tasks,
 /// because it measures that runtime's delay.
-pub fn of(raft: &Raft, data_dir: PathBuf, client_cert: Option<PathBuf>) -> Gauge {
+pub fn collector(raft: &Raft, data_dir: PathBuf, client_cert: Option<PathBuf>) -> Gauge {
     let max_delay_us = Arc::new([AtomicU64::new(0), AtomicU64::new(0)]);
-    tokio::spawn(try_again_and_again(max_delay_us.clone()));
+    tokio::spawn(sample_event_loop_delay(max_delay_us.clone()));
     let raft = raft.clone();
     Arc::new(move || {
         let status = raft.status();
@@ -59,13 +59,13 @@ pub fn of(raft: &Raft, data_dir: PathBuf, client_cert: Option<PathBuf>) -> Gauge
 }
 
 /// Records the maximum timer delay of the current and the previous window, in microseconds.
-async fn try_again_and_again(max_delay_us: Arc<[AtomicU64; 2]>) {
+async fn sample_event_loop_delay(max_delay_us: Arc<[AtomicU64; 2]>) {
     let mut window_start = Instant::now();
     loop {
-        let due = Instant::now() + TRIED_EVERY;
-        sleep(TRIED_EVERY).await;
+        let due = Instant::now() + SAMPLE_INTERVAL;
+        sleep(SAMPLE_INTERVAL).await;
         let delay_us = u64::try_from(due.elapsed().as_micros()).unwrap_or(u64::MAX);
-        if window_start.elapsed() >= TOLD_FOR {
+        if window_start.elapsed() >= WINDOW {
             window_start = Instant::now();
             max_delay_us[1].store(max_delay_us[0].swap(0, Ordering::Relaxed), Ordering::Relaxed);
         }

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// The user name recorded for changes that Quorate makes automatically.
-pub const SELF: &str = "quorate";
+pub const SYSTEM_USER: &str = "quorate";
 
 /// A leader's log time: the state's last time when the term began, plus its own CLOCK_BOOTTIME progress (P10).
 #[derive(Debug, Default)]
@@ -67,7 +67,7 @@ impl Group {
         by: &str,
         request_id: Option<String>,
     ) -> Result<Committed, ProposeError> {
-        let refused = self.above_level(&change).or_else(|| self.only_observed(&change));
+        let refused = self.feature_level_refusal(&change).or_else(|| self.observe_only_refusal(&change));
         if let Some(outcome) = refused {
             return Ok(Committed { index: self.ports.log.applied_now(), term, outcome });
         }
@@ -76,14 +76,14 @@ impl Group {
     }
 
     /// Refuses a change that needs a higher feature level than the group has.
-    fn above_level(&self, change: &Change) -> Option<Outcome> {
+    fn feature_level_refusal(&self, change: &Change) -> Option<Outcome> {
         let (needs, has) = (change.level(), self.ports.log.read(|state| state.feature_level));
         (needs > has).then_some(Outcome::Refused(Refusal::FeatureLevel { needs, has }))
     }
 
     /// Refuses a change that would modify servers, if this node runs with `--observe-only`.
-    fn only_observed(&self, change: &Change) -> Option<Outcome> {
-        let refused = self.ports.servers.only_observed() && change.begins_something();
+    fn observe_only_refusal(&self, change: &Change) -> Option<Outcome> {
+        let refused = self.ports.servers.only_observed() && change.starts_server_changes();
         refused.then_some(Outcome::Refused(Refusal::OnlyObserves))
     }
 

@@ -14,38 +14,38 @@ use tokio::time::Instant;
 
 use crate::{
     core::{
-        analysis::observation::{AttemptEnd, Observation},
+        analysis::observation::{Observation, ProbeResult},
         replicated::State,
         structure::{Cluster, Target},
     },
     daemon::{
-        context::Tools,
+        context::NodeContext,
         driver,
-        observer::{ObserverHandle, Seen},
+        observer::{ObserverHandle, ProbeSnapshot},
     },
     model::server::{ClusterId, ServerId},
 };
 
 /// Interval between two checks for a quorum.
-const ASK_EVERY: Duration = Duration::from_millis(100);
+const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Starts the task that detects this node's isolation.
-pub fn watch(context: Tools, observer: ObserverHandle) {
-    let isolation = Isolation { tools: context.clone(), observer };
+pub fn watch(context: NodeContext, observer: ObserverHandle) {
+    let isolation = Isolation { context: context.clone(), observer };
     context.start(isolation.run());
 }
 
 struct Isolation {
-    tools: Tools,
+    context: NodeContext,
     observer: ObserverHandle,
 }
 
 impl Isolation {
     async fn run(self) {
-        let mut applied = self.tools.ports.log.applied();
+        let mut applied = self.context.ports.log.applied();
         let mut last_quorum = Instant::now();
         loop {
-            let after_ms = self.tools.read(shortest_delay_ms);
+            let after_ms = self.context.read(shortest_delay_ms);
             if after_ms == 0 {
                 if applied.changed().await.is_err() {
                     return;
@@ -55,35 +55,36 @@ impl Isolation {
             }
             let after = Duration::from_millis(after_ms);
             let checked_at = Instant::now();
-            let left = (last_quorum + after).saturating_duration_since(checked_at).max(ASK_EVERY);
-            let barrier = self.tools.within(left, self.tools.ports.log.read_barrier()).await;
+            let left = (last_quorum + after).saturating_duration_since(checked_at).max(QUORUM_CHECK_INTERVAL);
+            let barrier = self.context.within(left, self.context.ports.log.read_barrier()).await;
             match barrier {
                 Some(Ok(_)) => last_quorum = checked_at,
-                _ if last_quorum.elapsed() >= after => self.close_primaries(last_quorum.elapsed()).await,
+                _ if last_quorum.elapsed() >= after => self.fence_primaries(last_quorum.elapsed()).await,
                 _ => {}
             }
-            self.tools.sleep(ASK_EVERY).await;
+            self.context.sleep(QUORUM_CHECK_INTERVAL).await;
         }
     }
 
-    async fn close_primaries(&self, cut_off_for: Duration) {
-        let ids: Vec<ClusterId> = self.tools.read(|state| {
+    async fn fence_primaries(&self, cut_off_for: Duration) {
+        let ids: Vec<ClusterId> = self.context.read(|state| {
             let is_due = |id: &&ClusterId| {
                 (1..=cut_off_for.as_millis()).contains(&state.policy_of(id).demote_isolated_ms.into())
             };
             state.clusters.keys().filter(is_due).cloned().collect()
         });
-        join_all(ids.into_iter().map(|id| self.close_primary(id))).await;
+        join_all(ids.into_iter().map(|id| self.fence_primary(id))).await;
     }
 
-    async fn close_primary(&self, id: ClusterId) {
-        let Some(snapshot) = self.observer.look(id.clone()).await else { return };
-        let Some(primary) = self.tools.read(|state| isolated(state, state.clusters.get(&id)?, &snapshot))
+    async fn fence_primary(&self, id: ClusterId) {
+        let Some(snapshot) = self.observer.snapshot(id.clone()).await else { return };
+        let Some(primary) =
+            self.context.read(|state| isolated_primary(state, state.clusters.get(&id)?, &snapshot))
         else {
             return;
         };
         let server = primary.address.clone();
-        match driver::demote(&self.tools, primary).await {
+        match driver::demote(&self.context, primary).await {
             Ok(end) => {
                 tracing::warn!(cluster = %id, %server, %end, "this node and the primary are partitioned from the quorum; fence attempt on the \
                      primary finished")
@@ -104,9 +105,9 @@ fn shortest_delay_ms(state: &State) -> u64 {
 
 /// Returns the primary if it is writable and reachable while this node reaches at most half of its replicas.
 /// The remaining replicas are presumably on the other side of the partition.
-fn isolated(state: &State, cluster: &Cluster, snapshot: &Seen) -> Option<Target> {
+fn isolated_primary(state: &State, cluster: &Cluster, snapshot: &ProbeSnapshot) -> Option<Target> {
     let primary = cluster.primary_member()?;
-    let responds = |o: &Observation| matches!(o.last_attempt, Some((_, AttemptEnd::Answered)));
+    let responds = |o: &Observation| matches!(o.last_attempt, Some((_, ProbeResult::Answered)));
     let policy = state.policy_of(&cluster.id);
     let fresh_ms = policy.silence_ms.max(policy.replica_probe_interval_ms * 2);
     let is_reached = |server: &ServerId| {

@@ -14,7 +14,7 @@ mod refusals;
 pub mod start;
 pub mod verdicts;
 
-pub use crate::core::structure::ownership::left_to;
+pub use crate::core::structure::ownership::replication_group_reason;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,7 +30,7 @@ use tokio::{
 
 use self::{
     refusals::Refusals,
-    verdicts::{Gathered, Remembered},
+    verdicts::{LoggedSequences, VerdictTable},
 };
 use crate::{
     core::{
@@ -40,40 +40,40 @@ use crate::{
         replicated::{Change, Outcome, command::StartRecovery},
     },
     daemon::{
-        context::Tools, discovery::Discovery, driver::Driven, group::SELF, observer::ObserverHandle,
-        ports::Said, reconciler,
+        context::NodeContext, discovery::Discovery, driver::RecoveryHandle, group::SYSTEM_USER,
+        observer::ObserverHandle, ports::HookResult, reconciler,
     },
     model::server::ClusterId,
     raft::{Committed, Leadership, ProposeError},
 };
 
 /// Capacity of the leader task's mailbox.
-const INBOX: usize = 1_024;
+const INBOX_CAPACITY: usize = 1_024;
 /// Tick interval while a recovery is running or being resumed.
 const TICK: Duration = Duration::from_millis(50);
 /// Tick interval otherwise. It can be long, because a recovery always begins with a message or a log entry.
-const CALM_TICK: Duration = Duration::from_millis(250);
+const IDLE_TICK: Duration = Duration::from_millis(250);
 
 /// The time of a proposal, on the clocks that are needed to detect a late commit.
 #[derive(Debug, Clone, Copy)]
-pub struct Proposed {
+pub struct ProposalTime {
     /// Monotonic time, used for permits: the commit confirms leadership as of this instant.
     at: Instant,
     /// CLOCK_BOOTTIME in milliseconds, so that a suspension of the machine counts as delay.
     boottime_ms: u64,
-    /// The value of [`Tools::suspended_ms`] at that time.
+    /// The value of [`NodeContext::suspended_ms`] at that time.
     suspended_ms: u64,
 }
 
-impl Proposed {
+impl ProposalTime {
     /// Returns the current time. Call it before reading the verdicts on which the proposal is based.
-    pub fn now(context: &Tools) -> Self {
+    pub fn now(context: &NodeContext) -> Self {
         let (boottime_ms, suspended_ms) = (context.boottime_ms(), context.suspended_ms());
         Self { at: Instant::now(), boottime_ms, suspended_ms }
     }
 
     /// Returns the time since the proposal, including suspensions of the machine.
-    fn elapsed_ms(&self, context: &Tools) -> u64 {
+    fn elapsed_ms(&self, context: &NodeContext) -> u64 {
         context.boottime_ms().saturating_sub(self.boottime_ms)
     }
 }
@@ -98,10 +98,10 @@ pub enum Message {
     /// The proposal to start a recovery has completed.
     Started {
         cluster: ClusterId,
-        proposed: Proposed,
+        proposed: ProposalTime,
         result: Result<Committed, ProposeError>,
         /// The reply channel, if an operator requested the start.
-        reply: Option<Asked>,
+        reply: Option<StartReply>,
     },
     /// An operator's request to start a recovery, already validated.
     Operator {
@@ -111,7 +111,7 @@ pub enum Message {
         /// The client's idempotency key.
         request_id: Option<String>,
         /// Receives the recovery's id or the error.
-        reply: Asked,
+        reply: StartReply,
     },
     /// A detection hook or pre-failover hook has finished.
     Consent {
@@ -119,7 +119,7 @@ pub enum Message {
         /// The primary epoch for which the hook ran.
         epoch: u64,
         /// The hook's result.
-        said: Said,
+        said: HookResult,
     },
     /// The event that reports a refused recovery was not committed, or its outcome is unknown.
     RefusalUntold {
@@ -131,7 +131,7 @@ pub enum Message {
     TakenOver {
         /// The recovery's id.
         id: u64,
-        proposed: Proposed,
+        proposed: ProposalTime,
         result: Result<Committed, ProposeError>,
     },
     /// A query for the nodes' current verdicts on a cluster's primary.
@@ -150,7 +150,7 @@ pub enum Message {
 }
 
 /// The channel on which the requester of a recovery receives the result.
-pub type Asked = oneshot::Sender<Result<u64, StartError>>;
+pub type StartReply = oneshot::Sender<Result<u64, StartError>>;
 
 /// The reason why a requested recovery was not started.
 #[derive(Debug, PartialEq, thiserror::Error)]
@@ -171,43 +171,43 @@ pub struct LeaderHandle {
 
 impl LeaderHandle {
     /// Sends a message, waiting if the mailbox is full.
-    pub async fn tell(&self, message: Message) {
+    pub async fn send(&self, message: Message) {
         let _ = self.inbox.send(message).await;
     }
 
     /// Returns the verdicts that the leader holds for a cluster.
     pub async fn evidence(&self, cluster: &ClusterId) -> Vec<DatedVerdict> {
         let (reply, response) = oneshot::channel();
-        self.tell(Message::Evidence { cluster: cluster.clone(), reply }).await;
+        self.send(Message::Evidence { cluster: cluster.clone(), reply }).await;
         response.await.unwrap_or_default()
     }
 
     /// Delivers a verdict of any node. It was reached no earlier than `judged_ms` on this node's
     /// CLOCK_BOOTTIME.
     pub async fn verdict(&self, verdict: Verdict, judged_ms: Option<u64>) {
-        self.tell(Message::Verdict { verdict, judged_ms }).await;
+        self.send(Message::Verdict { verdict, judged_ms }).await;
     }
 }
 
 /// Starts the task and returns its mailbox.
-pub fn lead(context: Tools, observer: ObserverHandle, _discovery: Arc<Discovery>) -> LeaderHandle {
-    let (inbox, messages) = mpsc::channel(INBOX);
+pub fn lead(context: NodeContext, observer: ObserverHandle, _discovery: Arc<Discovery>) -> LeaderHandle {
+    let (inbox, messages) = mpsc::channel(INBOX_CAPACITY);
     let spawner = context.clone();
     let leader = Leader {
-        tools: context,
+        context,
         observer,
         inbox: inbox.clone(),
         leadership: Leadership::default(),
-        gathered: Gathered::default(),
-        driven: BTreeMap::new(),
-        gathering: BTreeMap::new(),
+        verdicts: VerdictTable::default(),
+        running_recoveries: BTreeMap::new(),
+        awaiting_verdicts: BTreeMap::new(),
         takeovers: BTreeMap::new(),
         operations: BTreeMap::new(),
-        witnesses: BTreeSet::new(),
+        canary_tasks: BTreeSet::new(),
         refusals: Refusals::default(),
-        consents: hooks::Consents::default(),
+        hook_runs: hooks::HookRuns::default(),
         logged: BTreeMap::new(),
-        remembered: Remembered::default(),
+        logged_sequences: LoggedSequences::default(),
         work: JoinSet::new(),
     };
     spawner.start(leader.run(messages));
@@ -215,34 +215,34 @@ pub fn lead(context: Tools, observer: ObserverHandle, _discovery: Arc<Discovery>
 }
 
 struct Leader {
-    tools: Tools,
+    context: NodeContext,
     observer: ObserverHandle,
     inbox: mpsc::Sender<Message>,
     leadership: Leadership,
-    gathered: Gathered,
+    verdicts: VerdictTable,
     /// Recoveries that this node is executing.
-    driven: BTreeMap<u64, Driven>,
+    running_recoveries: BTreeMap<u64, RecoveryHandle>,
     /// Recoveries that wait for fresh verdicts before they are taken over, each with its deadline.
-    gathering: BTreeMap<u64, u64>,
+    awaiting_verdicts: BTreeMap<u64, u64>,
     /// Recoveries whose takeover is being committed, each with the reason to cancel it afterwards, if any.
     takeovers: BTreeMap<u64, Option<String>>,
     /// Operations that have a running worker.
     operations: BTreeMap<u64, AbortHandle>,
     /// Clusters with a running task for their canary replica.
-    witnesses: BTreeSet<ClusterId>,
+    canary_tasks: BTreeSet<ClusterId>,
     refusals: Refusals,
-    consents: hooks::Consents,
+    hook_runs: hooks::HookRuns,
     /// For each cluster and node, the label of the last verdict proposed to the log, and when it was
     /// proposed.
     logged: BTreeMap<(ClusterId, u64), (String, u64)>,
-    remembered: Remembered,
+    logged_sequences: LoggedSequences,
     work: JoinSet<()>,
 }
 
 impl Leader {
     async fn run(mut self, mut messages: mpsc::Receiver<Message>) {
-        let mut leadership = self.tools.ports.log.leadership();
-        let mut applied = self.tools.ports.log.applied();
+        let mut leadership = self.context.ports.log.leadership();
+        let mut applied = self.context.ports.log.applied();
         loop {
             let tick = self.tick();
             let message = tokio::select! {
@@ -250,22 +250,24 @@ impl Leader {
                 Ok(()) = leadership.changed() => None,
                 Some(message) = messages.recv() => Some(message),
                 Ok(()) = applied.changed() => None,
-                () = self.tools.sleep(tick), if self.leadership.is_leader => None,
+                () = self.context.sleep(tick), if self.leadership.is_leader => None,
                 else => return,
             };
             self.follow_leadership(*leadership.borrow_and_update());
             if let Some(message) = message {
-                self.hear(message);
+                self.handle_message(message);
             }
             if self.leadership.is_leader {
-                self.tend();
+                self.reconcile();
             }
         }
     }
 
     fn tick(&self) -> Duration {
-        let is_idle = self.driven.is_empty() && self.gathering.is_empty() && self.takeovers.is_empty();
-        if is_idle { CALM_TICK } else { TICK }
+        let is_idle = self.running_recoveries.is_empty()
+            && self.awaiting_verdicts.is_empty()
+            && self.takeovers.is_empty();
+        if is_idle { IDLE_TICK } else { TICK }
     }
 
     fn follow_leadership(&mut self, now: Leadership) {
@@ -274,69 +276,69 @@ impl Leader {
         }
         tracing::info!(term = now.term, leader = ?now.leader, is_leader = now.is_leader, "Raft leadership changed");
         // Abort all work of the old term, including running statements. A new term starts without verdicts.
-        for (_, driven) in std::mem::take(&mut self.driven) {
+        for (_, driven) in std::mem::take(&mut self.running_recoveries) {
             driven.task.abort();
         }
         self.work.abort_all();
-        self.gathered = Gathered::default();
-        self.gathering.clear();
+        self.verdicts = VerdictTable::default();
+        self.awaiting_verdicts.clear();
         self.takeovers.clear();
         self.operations.clear();
-        self.witnesses.clear();
+        self.canary_tasks.clear();
         self.refusals = Refusals::default();
-        self.forget_consents();
+        self.clear_hook_runs();
         self.logged.clear();
-        self.remembered = Remembered::default();
+        self.logged_sequences = LoggedSequences::default();
         self.leadership = now;
         if now.is_leader {
-            self.tools.ports.servers.drop_busy();
+            self.context.ports.servers.drop_busy();
             let leader = LeaderHandle { inbox: self.inbox.clone() };
-            let reconcile = reconciler::run(self.tools.clone(), self.observer.clone(), leader, now.term);
-            self.work.spawn(self.tools.task(reconcile));
+            let reconcile = reconciler::run(self.context.clone(), self.observer.clone(), leader, now.term);
+            self.work.spawn(self.context.task(reconcile));
         }
     }
 
-    fn hear(&mut self, message: Message) {
+    fn handle_message(&mut self, message: Message) {
         match message {
-            Message::Verdict { verdict, judged_ms } => self.hear_verdict(verdict, judged_ms),
+            Message::Verdict { verdict, judged_ms } => self.on_verdict(verdict, judged_ms),
             Message::RoundEnded { cluster, called_ms, verdict } => {
                 self.round_ended(&cluster, called_ms, verdict);
             }
             Message::Started { cluster, proposed, result, reply } => {
-                self.started(&cluster, proposed, result, reply);
+                self.on_start_committed(&cluster, proposed, result, reply);
             }
             Message::Operator { start, by, request_id, reply } => {
-                let proposed = Proposed::now(&self.tools);
+                let proposed = ProposalTime::now(&self.context);
                 self.propose_start((*start, proposed), by, request_id, Some(reply))
             }
-            Message::Consent { cluster, epoch, said } => self.hear_consent(&cluster, epoch, said),
-            Message::RefusalUntold { cluster, request } => self.refusal_untold(&cluster, &request),
-            Message::TakenOver { id, proposed, result } => self.taken_over(id, proposed, result),
+            Message::Consent { cluster, epoch, said } => self.on_hook_finished(&cluster, epoch, said),
+            Message::RefusalUntold { cluster, request } => self.on_refusal_not_committed(&cluster, &request),
+            Message::TakenOver { id, proposed, result } => self.on_takeover_committed(id, proposed, result),
             Message::Evidence { cluster, reply } => {
-                let _ = reply.send(self.gathered.dated_verdicts(&cluster, self.tools.boottime_ms()));
+                let _ = reply.send(self.verdicts.dated_verdicts(&cluster, self.context.boottime_ms()));
             }
             Message::WitnessDone(cluster) => {
-                self.witnesses.remove(&cluster);
+                self.canary_tasks.remove(&cluster);
             }
             Message::OrderDone(_) | Message::UpkeepDone | Message::RescuesDone => {}
         }
     }
 
     /// Starts and stops work according to the applied state and the elapsed time.
-    fn tend(&mut self) {
+    fn reconcile(&mut self) {
         while self.work.try_join_next().is_some() {}
         self.stop_operations();
-        self.tend_recoveries();
-        self.tend_operations();
-        self.tend_witnesses();
+        self.reconcile_recoveries();
+        self.start_operation_workers();
+        self.reconcile_canaries();
     }
 
     /// Commits a change in the background. A failure is only logged; callers propose important changes again.
-    fn commit_aside(&mut self, change: Change) {
-        let (group, term) = (self.tools.group.clone(), self.leadership.term);
-        self.work.spawn(self.tools.task(async move {
+    fn commit_in_background(&mut self, change: Change) {
+        let (group, term) = (self.context.group.clone(), self.leadership.term);
+        self.work.spawn(self.context.task(async move {
             let name = change.name();
-            match group.propose(term, change, SELF, None).await {
+            match group.propose(term, change, SYSTEM_USER, None).await {
                 Ok(Committed { outcome: Outcome::Refused(refusal), .. }) => {
                     tracing::info!(command = name, %refusal, "a background command was refused");
                 }

@@ -12,9 +12,9 @@ use std::{
 };
 
 /// Maximum number of queued lines.
-const LINES: usize = 4_096;
-/// How long [`Journal::finish`] waits for the queued lines.
-const LAST_WITHIN: Duration = Duration::from_secs(1);
+const QUEUE_CAPACITY: usize = 4_096;
+/// How long [`LogWriter::finish`] waits for the queued lines.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
 
 enum Message {
     Line(Vec<u8>),
@@ -24,15 +24,15 @@ enum Message {
 
 /// A log writer that never blocks.
 #[derive(Clone)]
-pub struct Journal {
+pub struct LogWriter {
     lines: SyncSender<Message>,
     lost: Arc<AtomicU64>,
 }
 
-impl Journal {
+impl LogWriter {
     /// Starts the thread that writes to `to`.
     pub fn start(to: impl Write + Send + 'static) -> io::Result<Self> {
-        let (lines, messages) = sync_channel(LINES);
+        let (lines, messages) = sync_channel(QUEUE_CAPACITY);
         let lost = Arc::new(AtomicU64::new(0));
         let missing = lost.clone();
         std::thread::Builder::new()
@@ -45,12 +45,12 @@ impl Journal {
     pub fn finish(&self) {
         let (done, written) = sync_channel(1);
         if self.lines.try_send(Message::Done(done)).is_ok() {
-            let _ = written.recv_timeout(LAST_WITHIN);
+            let _ = written.recv_timeout(FINISH_TIMEOUT);
         }
     }
 }
 
-impl Write for Journal {
+impl Write for LogWriter {
     /// Queues one line. The tracing subscriber always writes whole lines.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         if self.lines.try_send(Message::Line(line.to_vec())).is_err() {
@@ -85,12 +85,12 @@ mod tests {
     use super::*;
 
     /// Whether the writer is unblocked, and the bytes written to it.
-    type Taken = (bool, Vec<u8>);
+    type WriterState = (bool, Vec<u8>);
 
     #[derive(Clone, Default)]
-    struct Stuck(Arc<(Mutex<Taken>, Condvar)>);
+    struct BlockedWriter(Arc<(Mutex<WriterState>, Condvar)>);
 
-    impl Write for Stuck {
+    impl Write for BlockedWriter {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             let (state, opened) = &*self.0;
             let mut state = opened.wait_while(state.lock().unwrap(), |state| !state.0).unwrap();
@@ -105,15 +105,15 @@ mod tests {
 
     #[test]
     fn blocked_output_does_not_block_logging_and_dropped_lines_are_reported() {
-        let reader = Stuck::default();
-        let mut journal = Journal::start(reader.clone()).unwrap();
-        for _ in 0..LINES + 100 {
+        let reader = BlockedWriter::default();
+        let mut journal = LogWriter::start(reader.clone()).unwrap();
+        for _ in 0..QUEUE_CAPACITY + 100 {
             journal.write_all(b"a line\n").unwrap();
         }
         reader.0.0.lock().unwrap().0 = true;
         reader.0.1.notify_all();
         // Wait until the queue has drained, so that there is room for another line.
-        while reader.0.0.lock().unwrap().1.len() < LINES * b"a line\n".len() {
+        while reader.0.0.lock().unwrap().1.len() < QUEUE_CAPACITY * b"a line\n".len() {
             std::thread::yield_now();
         }
         journal.write_all(b"the last\n").unwrap();

@@ -5,16 +5,16 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::time::timeout;
 
-use super::group::SELF;
+use super::group::SYSTEM_USER;
 use crate::{
-    api::backend::{Backend, Failure, PlanView, RoleChange, look},
+    api::backend::{Backend, Failure, PlanView, RoleChange, read_state},
     core::{
         agreement,
-        analysis::{Code, observation::AttemptEnd},
+        analysis::{Code, observation::ProbeResult},
         refusal::Refusal,
         replicated::{
-            Change, Kind, State,
-            observation::{Observed, successor},
+            Change, RecoveryKind, State,
+            observation::{ObservedFailure, successor},
         },
         structure::Cluster,
     },
@@ -25,9 +25,9 @@ use crate::{
 };
 
 /// Polling interval while a failure is being observed.
-const EVERY: Duration = Duration::from_millis(250);
+const ACTIVE_INTERVAL: Duration = Duration::from_millis(250);
 /// Polling interval otherwise. It can be long, because every failure begins with a log entry.
-const CALM: Duration = Duration::from_secs(5);
+const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Records observations until the future is dropped. With `always`, all clusters are observed, whatever their
 /// recovery settings.
@@ -35,11 +35,14 @@ pub async fn observe(node: Arc<dyn Backend>, always: bool) {
     let mut applied = node.applied();
     loop {
         let is_leader = *node.leader().borrow() == Some(node.node_id());
-        let clusters =
-            if is_leader { look(node.as_ref(), |state| at_hand(state, always)) } else { Vec::new() };
-        let interval = if clusters.is_empty() { CALM } else { EVERY };
+        let clusters = if is_leader {
+            read_state(node.as_ref(), |state| clusters_to_observe(state, always))
+        } else {
+            Vec::new()
+        };
+        let interval = if clusters.is_empty() { IDLE_INTERVAL } else { ACTIVE_INTERVAL };
         for cluster in clusters {
-            if let Err(why) = tend(node.as_ref(), &cluster).await {
+            if let Err(why) = update_observation(node.as_ref(), &cluster).await {
                 tracing::debug!(cluster = %cluster.id, %why, "could not record the observe-mode result; will retry");
             }
         }
@@ -51,7 +54,7 @@ pub async fn observe(node: Arc<dyn Backend>, always: bool) {
 
 /// Returns the clusters that have an open observation, or that are in observe mode and have a failure
 /// verdict.
-fn at_hand(state: &State, always: bool) -> Vec<Cluster> {
+fn clusters_to_observe(state: &State, always: bool) -> Vec<Cluster> {
     let failing = |id: &ClusterId| {
         state.verdicts.get(id).is_some_and(|of| of.values().any(|verdict| verdict.failure().is_some()))
     };
@@ -62,8 +65,8 @@ fn at_hand(state: &State, always: bool) -> Vec<Cluster> {
     state.clusters.values().filter(wanted).cloned().collect()
 }
 
-async fn tend(node: &dyn Backend, cluster: &Cluster) -> Result<(), Failure> {
-    let open = look(node, |state| state.open_observation(&cluster.id).cloned());
+async fn update_observation(node: &dyn Backend, cluster: &Cluster) -> Result<(), Failure> {
+    let open = read_state(node, |state| state.open_observation(&cluster.id).cloned());
     let change = match open {
         None => record(node, cluster).await?,
         Some(open) if cluster.epoch > open.seen.epoch => {
@@ -71,19 +74,19 @@ async fn tend(node: &dyn Backend, cluster: &Cluster) -> Result<(), Failure> {
             let what = format!("{now} was made the primary of {} outside Quorate", cluster.name());
             Some(Change::EndObservation { observation: open.id, primary: cluster.primary.clone(), what })
         }
-        Some(open) => follow(node, cluster, open.id).await,
+        Some(open) => detect_outcome(node, cluster, open.id).await,
     };
     if let Some(change) = change {
-        node.submit(change, SELF, None).await?;
+        node.submit(change, SYSTEM_USER, None).await?;
     }
     Ok(())
 }
 
 /// Returns a record of the failover that would run now, if a majority agrees that one is due.
 async fn record(node: &dyn Backend, cluster: &Cluster) -> Result<Option<Change>, Failure> {
-    let Some(code) = agreed(node, cluster).await else { return Ok(None) };
+    let Some(code) = agreed_failure(node, cluster).await else { return Ok(None) };
     let request = RoleChange {
-        kind: Kind::Failover,
+        kind: RecoveryKind::Failover,
         cluster: cluster.id.clone(),
         to: None,
         waived: Vec::new(),
@@ -93,10 +96,10 @@ async fn record(node: &dyn Backend, cluster: &Cluster) -> Result<Option<Change>,
     Ok(Some(Change::RecordObservation(Box::new(observed(cluster, code, plan)))))
 }
 
-async fn agreed(node: &dyn Backend, cluster: &Cluster) -> Option<Code> {
+async fn agreed_failure(node: &dyn Backend, cluster: &Cluster) -> Option<Code> {
     let verdicts = node.dated_verdicts(&cluster.id).await;
-    look(node, |state| {
-        let question = state.question(&cluster.id, cluster.epoch, cluster.primary.as_ref()?);
+    read_state(node, |state| {
+        let question = state.vote_context(&cluster.id, cluster.epoch, cluster.primary.as_ref()?);
         let agreed = agreement::agree(&question, &verdicts).ok()?;
         let stalled_for_ms = state.policy_of(&cluster.id).failover_stalled_commits_ms;
         agreement::is_failover_due(&agreed, state.voters.len(), &verdicts, stalled_for_ms)
@@ -104,13 +107,13 @@ async fn agreed(node: &dyn Backend, cluster: &Cluster) -> Option<Code> {
     })
 }
 
-fn observed(cluster: &Cluster, code: Code, plan: PlanView) -> Observed {
+fn observed(cluster: &Cluster, code: Code, plan: PlanView) -> ObservedFailure {
     let address = |server: &ServerId| cluster.members.get(server).map(|member| member.address.to_string());
     // Leave out the refusal that observe mode itself causes.
     let refusals =
         plan.refused_by.iter().filter(|refusal| !matches!(refusal, Refusal::RecoveriesDisabled { .. }));
     let why: Vec<String> = refusals.map(ToString::to_string).chain(plan.warnings.iter().cloned()).collect();
-    Observed {
+    ObservedFailure {
         cluster: cluster.id.clone(),
         epoch: cluster.epoch,
         code,
@@ -124,8 +127,8 @@ fn observed(cluster: &Cluster, code: Code, plan: PlanView) -> Observed {
 
 /// Returns the change that ends an observation, if another tool has replaced the primary or the primary has
 /// come back.
-async fn follow(node: &dyn Backend, cluster: &Cluster, observation: u64) -> Option<Change> {
-    let facts = answering(node, &cluster.id);
+async fn detect_outcome(node: &dyn Backend, cluster: &Cluster, observation: u64) -> Option<Change> {
+    let facts = facts_of_responding_servers(node, &cluster.id);
     if let Some(primary) = successor(cluster, &facts) {
         let address = &cluster.members[primary].address;
         let why = format!("{address} was made the primary outside Quorate: it is writable and has replicas");
@@ -134,15 +137,15 @@ async fn follow(node: &dyn Backend, cluster: &Cluster, observation: u64) -> Opti
     }
     let back =
         cluster.primary.as_ref().and_then(|primary| facts.get(primary)).is_some_and(ServerFacts::writable);
-    let healthy = back && agreed(node, cluster).await.is_none();
+    let healthy = back && agreed_failure(node, cluster).await.is_none();
     let what = || format!("the primary of {} is responding again and was not replaced", cluster.name());
     healthy.then(|| Change::EndObservation { observation, primary: None, what: what() })
 }
 
-fn answering(node: &dyn Backend, cluster: &ClusterId) -> BTreeMap<ServerId, ServerFacts> {
+fn facts_of_responding_servers(node: &dyn Backend, cluster: &ClusterId) -> BTreeMap<ServerId, ServerFacts> {
     let live = node.live(cluster).into_iter();
     let responding = live.filter(|(_, status)| {
-        status.last_attempt.as_ref().is_none_or(|(end, _)| *end == AttemptEnd::Answered)
+        status.last_attempt.as_ref().is_none_or(|(end, _)| *end == ProbeResult::Answered)
     });
     responding.filter_map(|(server, status)| Some((server, status.facts?.0))).collect()
 }

@@ -16,13 +16,15 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::sync::{mpsc, oneshot, watch as watch_channel};
 
-use self::cluster_watch::{Scene, Weight};
-pub use self::handle::{Input, ObserverHandle, SETTLED_MS, Seen, Shown, Sighting, Views};
+use self::cluster_watch::{ClusterWatch, VerdictKey};
+pub use self::handle::{
+    Input, ObserverEvent, ObserverHandle, ProbeSnapshot, PublishedSnapshot, SETTLED_MS, Snapshots,
+};
 use crate::{
     core::{
         analysis::{
             Code, Finding, Verdict,
-            observation::AttemptEnd,
+            observation::ProbeResult,
             problem::{self, View},
             repairable,
         },
@@ -30,7 +32,7 @@ use crate::{
         replicated::{State, state::DESIRED_STATE_LEVEL},
         structure::Cluster,
     },
-    daemon::{context::Tools, discovery::add_inherited_gtids, leader::verdicts::RESTART_GAP},
+    daemon::{context::NodeContext, discovery::add_inherited_gtids, leader::verdicts::RESTART_GAP},
     model::{
         commits::CommitQueue,
         facts::ServerFacts,
@@ -41,70 +43,70 @@ use crate::{
 };
 
 /// Capacity of the probe result channel. Probers wait when it is full.
-const PROBES: usize = 4_096;
+const PROBE_CAPACITY: usize = 4_096;
 /// Capacity of the request channel.
-const INPUTS: usize = 256;
+const INPUT_CAPACITY: usize = 256;
 /// Probe interval for the replicas of a primary that refuses or closes connections.
-const HASTY_MS: u64 = 15;
+const FAST_PROBE_INTERVAL_MS: u64 = 15;
 /// Probe interval for the replicas of a silent primary.
-const BRISK_MS: u64 = 150;
+const MEDIUM_PROBE_INTERVAL_MS: u64 = 150;
 /// Tick interval while a primary is suspected. At other times a tick is needed only when a primary's response
 /// becomes overdue.
 const TICK_MS: u64 = 50;
 /// Minimum interval between two published snapshots of a cluster.
-const PUBLISH_MS: u64 = 200;
+const PUBLISH_INTERVAL_MS: u64 = 200;
 /// How long the fast probe interval is used.
-const HASTY_FOR_MS: u64 = 3_000;
+const FAST_PROBE_DURATION_MS: u64 = 3_000;
 /// Interval at which an unchanged failure verdict is repeated, so that it stays fresh at the leader.
-const FAILURE_AGAIN_MS: u64 = 200;
+const FAILURE_REPEAT_INTERVAL_MS: u64 = 200;
 /// Interval at which any other unchanged verdict is repeated.
-const AGAIN_MS: u64 = 2_000;
+const REPEAT_INTERVAL_MS: u64 = 2_000;
 
 struct Observer {
-    tools: Tools,
+    context: NodeContext,
     probes: mpsc::Sender<ProbeEvent>,
     inputs: mpsc::Sender<Input>,
-    out: mpsc::Sender<Sighting>,
-    scenes: BTreeMap<ClusterId, Scene>,
+    reporter: mpsc::Sender<ObserverEvent>,
+    watches: BTreeMap<ClusterId, ClusterWatch>,
     /// The cluster of each watched server.
-    homes: BTreeMap<ServerId, ClusterId>,
+    cluster_by_server: BTreeMap<ServerId, ClusterId>,
     sequence: u64,
-    views: Views,
+    views: Snapshots,
     ticked_ms: u64,
     /// The machine's total suspended time as of the last event.
     suspended_ms: u64,
     /// The total time for which this process has stalled, in milliseconds.
-    pauses: watch_channel::Receiver<u64>,
+    stalls: watch_channel::Receiver<u64>,
     /// The part of that total which has been handled.
-    stood_ms: u64,
+    handled_stall_ms: u64,
     /// When observations were last discarded after a stall.
     discarded_ms: Option<u64>,
     /// When handling of the current event began, in milliseconds of CLOCK_BOOTTIME. Verdicts are dated with
     /// it, because they use no later information.
-    turn_ms: u64,
+    event_began_ms: u64,
 }
 
 /// Starts the observer task.
-pub fn observe(context: Tools, out: mpsc::Sender<Sighting>) -> ObserverHandle {
-    let (inputs, inbox) = mpsc::channel(INPUTS);
-    let (probes, probe_results) = mpsc::channel(PROBES);
-    let views = Views::default();
+pub fn observe(context: NodeContext, out: mpsc::Sender<ObserverEvent>) -> ObserverHandle {
+    let (inputs, inbox) = mpsc::channel(INPUT_CAPACITY);
+    let (probes, probe_results) = mpsc::channel(PROBE_CAPACITY);
+    let views = Snapshots::default();
     let spawner = context.clone();
     let observer = Observer {
-        tools: context,
+        context,
         probes,
         inputs: inputs.clone(),
-        out,
-        scenes: BTreeMap::new(),
-        homes: BTreeMap::new(),
+        reporter: out,
+        watches: BTreeMap::new(),
+        cluster_by_server: BTreeMap::new(),
         sequence: 0,
         views: views.clone(),
         ticked_ms: 0,
         suspended_ms: 0,
-        pauses: spawner.ports.host.pauses(),
-        stood_ms: 0,
+        stalls: spawner.ports.host.pauses(),
+        handled_stall_ms: 0,
         discarded_ms: None,
-        turn_ms: 0,
+        event_began_ms: 0,
     };
     spawner.start(observer.run(inbox, probe_results));
     ObserverHandle { inputs, views }
@@ -112,10 +114,10 @@ pub fn observe(context: Tools, out: mpsc::Sender<Sighting>) -> ObserverHandle {
 
 impl Observer {
     async fn run(mut self, mut inbox: mpsc::Receiver<Input>, mut probe_results: mpsc::Receiver<ProbeEvent>) {
-        let mut applied = self.tools.ports.log.applied();
-        let mut stalls = self.pauses.clone();
+        let mut applied = self.context.ports.log.applied();
+        let mut stalls = self.stalls.clone();
         self.sequence = self.first_sequence();
-        (self.turn_ms, self.suspended_ms) = (self.tools.boottime_ms(), self.tools.suspended_ms());
+        (self.event_began_ms, self.suspended_ms) = (self.context.boottime_ms(), self.context.suspended_ms());
         self.follow_state();
         // The earliest time at which a tick can be due. It is cached because a probe affects only its own
         // cluster, so the others need not be scanned after each probe.
@@ -125,8 +127,8 @@ impl Observer {
                 due_ms = due_ms.or_else(|| self.next_tick());
                 match due_ms {
                     Some(at_ms) => {
-                        self.tools
-                            .sleep(Duration::from_millis(at_ms.saturating_sub(self.tools.now_ms())))
+                        self.context
+                            .sleep(Duration::from_millis(at_ms.saturating_sub(self.context.now_ms())))
                             .await
                     }
                     None => std::future::pending().await,
@@ -135,25 +137,25 @@ impl Observer {
             tokio::select! {
                 biased;
                 Some(event) = probe_results.recv() => {
-                    self.woken();
-                    let cluster = event.server.as_ref().and_then(|server| self.homes.get(server)).cloned();
-                    self.probe_ended(event);
-                    let own_ms = cluster.and_then(|id| self.next_tick_of(self.scenes.get(&id)?));
+                    self.check_for_stall();
+                    let cluster = event.server.as_ref().and_then(|server| self.cluster_by_server.get(server)).cloned();
+                    self.on_probe_result(event);
+                    let own_ms = cluster.and_then(|id| self.next_tick_of(self.watches.get(&id)?));
                     due_ms = due_ms.map(|at_ms| at_ms.min(own_ms.unwrap_or(at_ms)));
                     continue;
                 }
                 Some(input) = inbox.recv() => {
-                    self.woken();
-                    self.input(input)
+                    self.check_for_stall();
+                    self.on_input(input)
                 }
                 Ok(()) = applied.changed() => {
-                    self.woken();
+                    self.check_for_stall();
                     self.follow_state()
                 }
-                Ok(()) = stalls.changed() => self.woken(),
+                Ok(()) = stalls.changed() => self.check_for_stall(),
                 () = wake => {
-                    self.woken();
-                    if self.next_tick().is_some_and(|at_ms| at_ms <= self.tools.now_ms()) {
+                    self.check_for_stall();
+                    if self.next_tick().is_some_and(|at_ms| at_ms <= self.context.now_ms()) {
                         self.tick()
                     }
                 }
@@ -165,33 +167,33 @@ impl Observer {
     /// Returns a sequence number above any that this node may have used before it restarted, including in
     /// reports still in flight.
     fn first_sequence(&self) -> u64 {
-        let me = self.tools.node_id();
+        let me = self.context.node_id();
         let newest = |state: &State| {
             state.verdicts.values().filter_map(|of| of.get(&me)).map(|v| v.sequence).max().unwrap_or(0)
         };
-        self.tools.read(newest).saturating_add(RESTART_GAP)
+        self.context.read(newest).saturating_add(RESTART_GAP)
     }
 
     // ---- Probes.
 
-    fn probe_ended(&mut self, mut event: ProbeEvent) {
+    fn on_probe_result(&mut self, mut event: ProbeEvent) {
         let Some(server) = event.server else { return };
-        let Some(id) = self.homes.get(&server).cloned() else { return };
+        let Some(id) = self.cluster_by_server.get(&server).cloned() else { return };
         if let Outcome::Inspected(access) = event.outcome {
             let observation = self
-                .scenes
+                .watches
                 .get_mut(&id)
                 .and_then(|cluster_watch| cluster_watch.observations.get_mut(&server));
             observation.into_iter().for_each(|observation| observation.access = Some(access.clone()));
             return self.publish(&id);
         }
-        let at_ms = self.tools.now_ms().saturating_sub(event.ended.elapsed().as_millis() as u64);
+        let at_ms = self.context.now_ms().saturating_sub(event.ended.elapsed().as_millis() as u64);
         if let Outcome::Beats(heartbeats) = event.outcome {
-            let Some(cluster_watch) = self.scenes.get_mut(&id) else { return };
+            let Some(cluster_watch) = self.watches.get_mut(&id) else { return };
             let is_primary = cluster_watch.primary.as_ref() == Some(&server);
-            return cluster_watch.lags.hear(&server, is_primary, heartbeats, at_ms);
+            return cluster_watch.lags.record(&server, is_primary, heartbeats, at_ms);
         }
-        let began_ms = self.tools.now_ms().saturating_sub(event.began.elapsed().as_millis() as u64);
+        let began_ms = self.context.now_ms().saturating_sub(event.began.elapsed().as_millis() as u64);
         let commits = match &mut event.outcome {
             Outcome::Answered { commits, .. } => commits.take(),
             _ => None,
@@ -200,36 +202,42 @@ impl Observer {
         // broken before and after it.
         let is_unbroken = !event.fresh && matches!(event.outcome, Outcome::Answered { .. });
         let interrupt = |this: &mut Self| {
-            let cluster_watch = this.scenes.get_mut(&id).filter(|_| !is_unbroken);
-            cluster_watch.into_iter().for_each(|cluster_watch| cluster_watch.interrupt_life(&server));
+            let cluster_watch = this.watches.get_mut(&id).filter(|_| !is_unbroken);
+            cluster_watch.into_iter().for_each(|cluster_watch| cluster_watch.interrupt_catch_up(&server));
         };
         interrupt(self);
-        self.take_in(&id, &server, (began_ms, at_ms), outcome(event.outcome, event.fresh), commits.as_ref());
+        self.record_probe(
+            &id,
+            &server,
+            (began_ms, at_ms),
+            outcome(event.outcome, event.fresh),
+            commits.as_ref(),
+        );
         interrupt(self);
-        let Some(cluster_watch) = self.scenes.get(&id) else { return };
-        self.tell_answered(cluster_watch, &server);
+        let Some(cluster_watch) = self.watches.get(&id) else { return };
+        self.notify_fencer(cluster_watch, &server);
         match cluster_watch.primary.as_ref() == Some(&server) {
             true => {
-                self.ask_lost_sources(&id);
-                self.look_after_replicas(&id);
+                self.reprobe_failed_sources(&id);
+                self.reprobe_replicas_if_suspected(&id);
             }
-            false => self.ask_those_behind(&id, &server),
+            false => self.reprobe_replicas_of_failed_source(&id, &server),
         }
-        self.judge(&id);
+        self.report_verdict(&id);
         self.publish(&id);
     }
 
-    fn take_in(
+    fn record_probe(
         &mut self,
         id: &ClusterId,
         server: &ServerId,
         (began_ms, at_ms): (u64, u64),
-        (end, facts): (AttemptEnd, Option<Box<ServerFacts>>),
+        (end, facts): (ProbeResult, Option<Box<ServerFacts>>),
         commits: Option<&CommitQueue>,
     ) {
-        let Some(cluster_watch) = self.scenes.get_mut(id) else { return };
+        let Some(cluster_watch) = self.watches.get_mut(id) else { return };
         let facts = facts.map(|mut facts| {
-            add_inherited_gtids(&self.tools, id, &cluster_watch.observations, server, &mut facts);
+            add_inherited_gtids(&self.context, id, &cluster_watch.observations, server, &mut facts);
             facts
         });
         let (Some(watched), Some(observation)) =
@@ -241,16 +249,17 @@ impl Observer {
             // The probe began before the observations were discarded, so its result is stale.
             return;
         }
-        if facts.is_none() && watched.watch.was_away(began_ms) {
+        if facts.is_none() && watched.watch.overlaps_stall(began_ms) {
             return watched.probe.reprobe();
         }
         let facts = facts.map(|facts| {
-            let mut facts = watch::complete(observation, *facts);
+            let mut facts = watch::fill_from_last_inventory(observation, *facts);
             if cluster_watch.policy.lag_by.is_some() {
-                let channel = self.tools.read(|state| channel_at(state.clusters.get(id)?, server, &facts));
+                let channel =
+                    self.context.read(|state| cluster_channel_index(state.clusters.get(id)?, server, &facts));
                 let channel = channel.and_then(|at| facts.channels.get_mut(at));
                 channel.into_iter().for_each(|channel| {
-                    (channel.lag_s, channel.lag_by) = cluster_watch.lags.of(server, channel.lag_s, at_ms);
+                    (channel.lag_s, channel.lag_by) = cluster_watch.lags.lag_of(server, channel.lag_s, at_ms);
                 });
             }
             Arc::new(facts)
@@ -263,7 +272,7 @@ impl Observer {
         }
         let position_moved =
             facts.as_ref().map(|f| &f.executed) != observation.facts.as_ref().map(|f| &f.executed);
-        let receiver = self.tools.read(|state| {
+        let receiver = self.context.read(|state| {
             let channel = facts.as_ref().and_then(|facts| {
                 let cluster = state.clusters.get(id)?;
                 cluster.channel_of(cluster.members.get(server)?, facts)
@@ -275,14 +284,14 @@ impl Observer {
             watched.watch.attempt(observation, at_ms, end, facts.clone(), expected, channel);
             channel.map(|channel| channel.receiver)
         });
-        if let (Some((_, AttemptEnd::Answered)), Some(facts)) = (&observation.last_attempt, facts) {
+        if let (Some((_, ProbeResult::Answered)), Some(facts)) = (&observation.last_attempt, facts) {
             (watched.watch.asked_ms, observation.asked_ms) = (Some(began_ms), Some(began_ms));
             if cluster_watch.primary.as_ref() == Some(server) && events::needs_inventory(&facts) {
                 watched.probe.inventory_without_inspection();
             }
             observation.pending_commits.record(commits, position_moved, at_ms);
-            cluster_watch.follow_life(server, &facts, receiver, (began_ms, at_ms));
-            self.tools.read(|state| {
+            cluster_watch.track_catch_up(server, &facts, receiver, (began_ms, at_ms));
+            self.context.read(|state| {
                 state
                     .clusters
                     .get(id)
@@ -294,34 +303,36 @@ impl Observer {
 
     /// Notifies the fencer of a response from a server that has a pending fence, or that is writable and not
     /// the primary.
-    fn tell_answered(&self, cluster_watch: &Scene, server: &ServerId) {
+    fn notify_fencer(&self, cluster_watch: &ClusterWatch, server: &ServerId) {
         let Some(observation) = cluster_watch.observations.get(server) else { return };
-        let ordered = cluster_watch.servers.get(server).is_some_and(|watched| watched.standing.ordered());
+        let ordered =
+            cluster_watch.servers.get(server).is_some_and(|watched| watched.status.may_need_fence());
         let is_primary = cluster_watch.primary.as_ref() == Some(server);
-        let answered = matches!(observation.last_attempt, Some((_, AttemptEnd::Answered)));
+        let answered = matches!(observation.last_attempt, Some((_, ProbeResult::Answered)));
         if let (true, Some(facts)) = (answered, &observation.facts)
             && (ordered || facts.writable() && !is_primary)
         {
-            let event = Sighting::Answered { server: server.clone(), facts: facts.clone() };
-            let _ = self.out.try_send(event);
+            let event = ObserverEvent::Answered { server: server.clone(), facts: facts.clone() };
+            let _ = self.reporter.try_send(event);
         }
     }
 
     /// Probes the replicas of a suspected primary more often, because their receivers show whether it is
     /// alive.
-    fn look_after_replicas(&mut self, id: &ClusterId) {
-        let now = self.tools.now_ms();
+    fn reprobe_replicas_if_suspected(&mut self, id: &ClusterId) {
+        let now = self.context.now_ms();
         let Some(suspected) = self.with_view(id, now, problem::suspected) else { return };
-        let Some(cluster_watch) = self.scenes.get_mut(id) else { return };
+        let Some(cluster_watch) = self.watches.get_mut(id) else { return };
         if !suspected {
-            cluster_watch.round.hasty_since_ms = None;
+            cluster_watch.round.suspected_since_ms = None;
             return;
         }
-        let since = *cluster_watch.round.hasty_since_ms.get_or_insert(now);
-        let interval_ms = match cluster_watch.primary_gone() && now.saturating_sub(since) < HASTY_FOR_MS {
-            true => HASTY_MS,
-            false => BRISK_MS,
-        };
+        let since = *cluster_watch.round.suspected_since_ms.get_or_insert(now);
+        let interval_ms =
+            match cluster_watch.primary_gone() && now.saturating_sub(since) < FAST_PROBE_DURATION_MS {
+                true => FAST_PROBE_INTERVAL_MS,
+                false => MEDIUM_PROBE_INTERVAL_MS,
+            };
         if now.saturating_sub(cluster_watch.round.reprobed_ms) >= interval_ms {
             cluster_watch.round.reprobed_ms = now;
             cluster_watch.reprobe_replicas();
@@ -331,10 +342,10 @@ impl Observer {
     /// Reprobes intermediate sources that have just failed, at the primary's probe rate, which in turn
     /// reprobes their replicas. MySQL replicas still report a running receiver at first, and their next
     /// regular probe would be a second away.
-    fn ask_lost_sources(&self, id: &ClusterId) {
-        let Some(cluster_watch) = self.scenes.get(id) else { return };
-        for (server, watched) in cluster_watch.just_gone(self.tools.now_ms()) {
-            let is_source = self.tools.read(|state| {
+    fn reprobe_failed_sources(&self, id: &ClusterId) {
+        let Some(cluster_watch) = self.watches.get(id) else { return };
+        for (server, watched) in cluster_watch.recently_failed(self.context.now_ms()) {
+            let is_source = self.context.read(|state| {
                 state.clusters.get(id).is_some_and(|cluster| cluster.replicas_of(server).next().is_some())
             });
             if is_source {
@@ -345,14 +356,15 @@ impl Observer {
 
     /// If `server` refuses or closes connections, probes its replicas at once to see whether they have lost
     /// it too.
-    fn ask_those_behind(&self, id: &ClusterId, server: &ServerId) {
-        let Some(cluster_watch) = self.scenes.get(id) else { return };
+    fn reprobe_replicas_of_failed_source(&self, id: &ClusterId, server: &ServerId) {
+        let Some(cluster_watch) = self.watches.get(id) else { return };
         let last =
             cluster_watch.observations.get(server).and_then(|observation| observation.last_attempt.as_ref());
-        if !matches!(last, Some((_, AttemptEnd::Refused | AttemptEnd::ShuttingDown | AttemptEnd::Closed))) {
+        if !matches!(last, Some((_, ProbeResult::Refused | ProbeResult::ShuttingDown | ProbeResult::Closed)))
+        {
             return;
         }
-        self.tools.read(|state| {
+        self.context.read(|state| {
             let cluster = state.clusters.get(id);
             let replicas = cluster.into_iter().flat_map(|cluster| cluster.replicas_of(server));
             // Skip the primary: its response reprobes the failed source, so a master-master pair would loop
@@ -367,14 +379,14 @@ impl Observer {
     // ---- Verdicts.
 
     fn with_view<T>(&self, id: &ClusterId, now_ms: u64, reader: impl FnOnce(&View<'_>) -> T) -> Option<T> {
-        let cluster_watch = self.scenes.get(id)?;
-        self.tools.read(|state| Some(reader(&cluster_watch.view(state.clusters.get(id)?, state, now_ms))))
+        let cluster_watch = self.watches.get(id)?;
+        self.context.read(|state| Some(reader(&cluster_watch.view(state.clusters.get(id)?, state, now_ms))))
     }
 
     /// Returns this node's finding on a cluster's primary, with the epoch and the primary's id.
     fn finding(&self, id: &ClusterId) -> Option<(u64, ServerId, Finding)> {
-        let level = self.tools.read(|state| state.feature_level);
-        self.with_view(id, self.tools.now_ms(), |view| {
+        let level = self.context.read(|state| state.feature_level);
+        self.with_view(id, self.context.now_ms(), |view| {
             let subject = view.cluster.primary.clone()?;
             let finding = match problem::finding(view) {
                 // Nodes of the previous release cannot decode this verdict. The problem is still shown to
@@ -391,8 +403,8 @@ impl Observer {
     fn verdict(&mut self, id: &ClusterId, (epoch, subject, finding): (u64, ServerId, Finding)) -> Verdict {
         self.sequence += 1;
         Verdict {
-            node: self.tools.node_id(),
-            incarnation: self.tools.ports.log.incarnation().to_owned(),
+            node: self.context.node_id(),
+            incarnation: self.context.ports.log.incarnation().to_owned(),
             sequence: self.sequence,
             cluster: id.clone(),
             epoch,
@@ -402,53 +414,55 @@ impl Observer {
     }
 
     /// Sends a changed verdict at once, and repeats an unchanged one periodically.
-    fn judge(&mut self, id: &ClusterId) {
+    fn report_verdict(&mut self, id: &ClusterId) {
         let Some(found) = self.finding(id) else { return };
-        let (now, key) = (self.tools.now_ms(), Weight::of(found.0, &found.2));
+        let (now, key) = (self.context.now_ms(), VerdictKey::new(found.0, &found.2));
         let repeat_ms = match found.2 {
-            Finding::Failure { .. } => FAILURE_AGAIN_MS,
-            _ => AGAIN_MS,
+            Finding::Failure { .. } => FAILURE_REPEAT_INTERVAL_MS,
+            _ => REPEAT_INTERVAL_MS,
         };
-        let was_healthy = Some(Weight::of(found.0, &Finding::Healthy));
-        let is_refreshing = self.looks_anew(&found.2, now);
-        let Some(cluster_watch) = self.scenes.get_mut(id) else { return };
-        if is_refreshing && cluster_watch.said.map(|(last_key, _)| last_key) == was_healthy {
+        let was_healthy = Some(VerdictKey::new(found.0, &Finding::Healthy));
+        let is_refreshing = self.is_refreshing_after_stall(&found.2, now);
+        let Some(cluster_watch) = self.watches.get_mut(id) else { return };
+        if is_refreshing && cluster_watch.last_report.map(|(last_key, _)| last_key) == was_healthy {
             return;
         }
         if cluster_watch
-            .said
+            .last_report
             .is_some_and(|(last_key, at)| last_key == key && now.saturating_sub(at) < repeat_ms)
         {
             return;
         }
-        cluster_watch.said = Some((key, now));
+        cluster_watch.last_report = Some((key, now));
         let verdict = self.verdict(id, found);
-        if self.out.try_send(Sighting::Verdict { verdict, judged_ms: self.turn_ms }).is_err() {
+        if self.reporter.try_send(ObserverEvent::Verdict { verdict, judged_ms: self.event_began_ms }).is_err()
+        {
             tracing::warn!(cluster = %id, "dropped a verdict because the reporter's queue is full");
         }
     }
 
     // ---- Requests.
 
-    fn input(&mut self, input: Input) {
+    fn on_input(&mut self, input: Input) {
         match input {
             Input::Urgent { cluster, bound_ms, reply } => self.start_urgent(cluster, bound_ms, reply),
             Input::UrgentEnded { cluster, of, began_ms, silent } => {
                 self.urgent_ended(&cluster, &of, began_ms, silent)
             }
             Input::Look { cluster, reply } => {
-                let now_ms = self.tools.now_ms();
-                let _ = reply.send(self.scenes.get(&cluster).map(|cluster_watch| cluster_watch.seen(now_ms)));
+                let now_ms = self.context.now_ms();
+                let _ = reply
+                    .send(self.watches.get(&cluster).map(|cluster_watch| cluster_watch.snapshot(now_ms)));
             }
             Input::Ailing { cluster, reply } => {
-                let _ = reply.send(self.with_view(&cluster, self.tools.now_ms(), repairable::seen));
+                let _ = reply.send(self.with_view(&cluster, self.context.now_ms(), repairable::find));
             }
-            Input::Reprobe(cluster) => self.scenes.get(&cluster).into_iter().for_each(Scene::reprobe),
+            Input::Reprobe(cluster) => self.watches.get(&cluster).into_iter().for_each(ClusterWatch::reprobe),
             Input::Answers { cluster, since_ms, reply } => {
                 let _ = reply.send(
-                    self.scenes
+                    self.watches
                         .get(&cluster)
-                        .map(|cluster_watch| cluster_watch.answers(since_ms))
+                        .map(|cluster_watch| cluster_watch.responses_since(since_ms))
                         .unwrap_or_default(),
                 );
             }
@@ -457,14 +471,15 @@ impl Observer {
     }
 
     fn inventory(&self, server: &ServerId) {
-        let cluster_watch = self.homes.get(server).and_then(|cluster_id| self.scenes.get(cluster_id));
+        let cluster_watch =
+            self.cluster_by_server.get(server).and_then(|cluster_id| self.watches.get(cluster_id));
         if let Some(watched) = cluster_watch.and_then(|cluster_watch| cluster_watch.servers.get(server)) {
             watched.probe.inventory_now();
         }
     }
 
     fn start_urgent(&mut self, id: ClusterId, timeout_ms: u64, reply: oneshot::Sender<Option<Verdict>>) {
-        let Some(cluster_watch) = self.scenes.get_mut(&id) else {
+        let Some(cluster_watch) = self.watches.get_mut(&id) else {
             let _ = reply.send(None);
             return;
         };
@@ -477,7 +492,7 @@ impl Observer {
         if std::mem::replace(&mut cluster_watch.round.running, true) {
             return;
         }
-        let began_ms = self.tools.now_ms();
+        let began_ms = self.context.now_ms();
         let Some(attempt) =
             cluster_watch.primary_probe().map(|probe| probe.urgent(Duration::from_millis(timeout_ms)))
         else {
@@ -485,10 +500,10 @@ impl Observer {
         };
         cluster_watch.reprobe_replicas();
         let inputs = self.inputs.clone();
-        self.tools.start(async move {
+        self.context.start(async move {
             // A refused, unreachable or closed connection also counts as silent: the server sent nothing
             // before the timeout.
-            let silent = attempt.await.is_ok_and(|event| !event.outcome.spoke());
+            let silent = attempt.await.is_ok_and(|event| !event.outcome.server_responded());
             let _ = inputs.send(Input::UrgentEnded { cluster: id, of: primary, began_ms, silent }).await;
         });
     }
@@ -496,15 +511,16 @@ impl Observer {
     /// Handles the end of an urgent probe. The result is ignored if the probed server is no longer the
     /// primary, or if the observations were discarded after the probe began.
     fn urgent_ended(&mut self, id: &ClusterId, primary: &ServerId, began_ms: u64, silent: bool) {
-        let now_ms = self.tools.now_ms();
+        let now_ms = self.context.now_ms();
         let cluster_watch =
-            self.scenes.get_mut(id).filter(|cluster_watch| cluster_watch.primary.as_ref() == Some(primary));
+            self.watches.get_mut(id).filter(|cluster_watch| cluster_watch.primary.as_ref() == Some(primary));
         let Some(cluster_watch) = cluster_watch else { return };
-        let since_ms = cluster_watch.of_primary().and_then(|observation| observation.watched_since_ms);
+        let since_ms =
+            cluster_watch.primary_observation().and_then(|observation| observation.watched_since_ms);
         if since_ms.is_some_and(|since| began_ms < since) {
             return;
         }
-        let answered_ms = cluster_watch.of_primary().and_then(|observation| observation.answered_ms);
+        let answered_ms = cluster_watch.primary_observation().and_then(|observation| observation.answered_ms);
         let answered_since = answered_ms.is_some_and(|at| at >= began_ms);
         cluster_watch.round.running = false;
         cluster_watch.round.silent_ms = (silent && !answered_since).then_some(now_ms);
@@ -513,73 +529,73 @@ impl Observer {
         for reply in waiting {
             let _ = reply.send(verdict.clone());
         }
-        self.judge(id);
+        self.report_verdict(id);
     }
 
     fn clusters(&self) -> Vec<ClusterId> {
-        self.scenes.keys().cloned().collect()
+        self.watches.keys().cloned().collect()
     }
 
     /// Returns the earliest time at which a verdict can change without a new event.
     fn next_tick(&self) -> Option<u64> {
-        self.scenes.values().filter_map(|cluster_watch| self.next_tick_of(cluster_watch)).min()
+        self.watches.values().filter_map(|cluster_watch| self.next_tick_of(cluster_watch)).min()
     }
 
-    fn next_tick_of(&self, cluster_watch: &Scene) -> Option<u64> {
-        let primary = cluster_watch.of_primary()?;
-        match cluster_watch.round.hasty_since_ms.is_some() {
+    fn next_tick_of(&self, cluster_watch: &ClusterWatch) -> Option<u64> {
+        let primary = cluster_watch.primary_observation()?;
+        match cluster_watch.round.suspected_since_ms.is_some() {
             true => Some(self.ticked_ms + TICK_MS),
             false => problem::suspected_from_ms(primary, &cluster_watch.policy),
         }
     }
 
     fn tick(&mut self) {
-        self.ticked_ms = self.tools.now_ms();
+        self.ticked_ms = self.context.now_ms();
         for id in self.clusters() {
-            self.look_after_replicas(&id);
-            self.judge(&id);
+            self.reprobe_replicas_if_suspected(&id);
+            self.report_verdict(&id);
             self.publish(&id);
         }
     }
 
     /// Publishes a snapshot of a cluster for readers that must not wait for the observer task.
     fn publish(&mut self, id: &ClusterId) {
-        let now_ms = self.tools.now_ms();
-        let due = |cluster_watch: &Scene| {
-            cluster_watch.published_ms.is_none_or(|at| now_ms.saturating_sub(at) >= PUBLISH_MS)
+        let now_ms = self.context.now_ms();
+        let due = |cluster_watch: &ClusterWatch| {
+            cluster_watch.published_ms.is_none_or(|at| now_ms.saturating_sub(at) >= PUBLISH_INTERVAL_MS)
         };
-        if !self.views.wanted() || !self.scenes.get(id).is_some_and(due) {
+        if !self.views.has_readers() || !self.watches.get(id).is_some_and(due) {
             return;
         }
-        let Some(problems) = self.with_view(id, now_ms, problem::of_primary) else { return };
-        let Some(cluster_watch) = self.scenes.get_mut(id) else { return };
+        let Some(problems) = self.with_view(id, now_ms, problem::primary_problems) else { return };
+        let Some(cluster_watch) = self.watches.get_mut(id) else { return };
         cluster_watch.published_ms = Some(now_ms);
-        self.views.show(id.clone(), Shown { seen: cluster_watch.seen(now_ms), problems });
+        self.views.publish(id.clone(), PublishedSnapshot { seen: cluster_watch.snapshot(now_ms), problems });
     }
 }
 
 /// Returns the index of the channel through which a member replicates within its cluster.
-fn channel_at(cluster: &Cluster, server: &ServerId, facts: &ServerFacts) -> Option<usize> {
+fn cluster_channel_index(cluster: &Cluster, server: &ServerId, facts: &ServerFacts) -> Option<usize> {
     let channel = cluster.channel_of(cluster.members.get(server)?, facts)?;
     facts.channels.iter().position(|other| other.name == channel.name)
 }
 
 /// Converts a probe's outcome for the analysis. Only a new connection can distinguish a server that still
 /// sends its handshake from a frozen one; on an existing connection both are silent.
-fn outcome(outcome: Outcome, fresh: bool) -> (AttemptEnd, Option<Box<ServerFacts>>) {
+fn outcome(outcome: Outcome, fresh: bool) -> (ProbeResult, Option<Box<ServerFacts>>) {
     let end = match outcome {
-        Outcome::Answered { facts, .. } => return (AttemptEnd::Answered, Some(facts)),
+        Outcome::Answered { facts, .. } => return (ProbeResult::Answered, Some(facts)),
         // These are not probe attempts, and the caller has already handled them.
-        Outcome::Inspected(_) | Outcome::Beats(_) => AttemptEnd::Answered,
-        Outcome::Refused => AttemptEnd::Refused,
-        Outcome::Silent(silence) => AttemptEnd::Silent { greeted: fresh && silence.greeted },
-        Outcome::Closed(_) => AttemptEnd::Closed,
-        Outcome::TooManyConnections(_) => AttemptEnd::TooManyConnections,
-        Outcome::ShuttingDown(_) => AttemptEnd::ShuttingDown,
-        Outcome::AccessDenied(why) | Outcome::OfflineMode(why) => AttemptEnd::LoginFailed { why },
-        Outcome::MissingGrant(missing) => AttemptEnd::LoginFailed { why: missing.to_string() },
+        Outcome::Inspected(_) | Outcome::Beats(_) => ProbeResult::Answered,
+        Outcome::Refused => ProbeResult::Refused,
+        Outcome::Silent(silence) => ProbeResult::Silent { greeted: fresh && silence.greeted },
+        Outcome::Closed(_) => ProbeResult::Closed,
+        Outcome::TooManyConnections(_) => ProbeResult::TooManyConnections,
+        Outcome::ShuttingDown(_) => ProbeResult::ShuttingDown,
+        Outcome::AccessDenied(why) | Outcome::OfflineMode(why) => ProbeResult::LoginFailed { why },
+        Outcome::MissingGrant(missing) => ProbeResult::LoginFailed { why: missing.to_string() },
         Outcome::Unreachable(why) | Outcome::NotMySql(why) | Outcome::Tls(why) | Outcome::Failed(why) => {
-            AttemptEnd::Failed { why }
+            ProbeResult::Failed { why }
         }
     };
     (end, None)

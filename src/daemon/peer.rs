@@ -8,17 +8,17 @@ use tokio::time::Instant;
 
 use crate::{
     core::{
-        analysis::{Verdict, repairable::Ailing},
-        plan::watermarks::Marks,
+        analysis::{Verdict, repairable::RepairableProblems},
+        plan::watermarks::Watermarks,
         replicated::{Change, Outcome, State, state::FEATURE_LEVEL},
         step::{Action, StepEnd},
     },
     daemon::{
-        context::Tools,
+        context::NodeContext,
         group::SubmitError,
         leader::LeaderHandle,
         observer::ObserverHandle,
-        ports::{Delegation, Judged, Stamp},
+        ports::{Delegation, LeaderTimestamp, VerdictTime},
     },
     executor::Permit,
     model::server::ClusterId,
@@ -30,27 +30,27 @@ const URGENT_MAX_MS: u64 = 5_000;
 /// Maximum timeout of a delegated step.
 const STEP_MAX: Duration = Duration::from_secs(30);
 /// How long this node waits to apply the entry that authorizes a delegated step.
-const APPLY_WITHIN: Duration = Duration::from_millis(500);
+const APPLY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The handler of requests from other nodes.
 #[derive(Clone)]
-pub struct Answers {
+pub struct PeerHandler {
     /// The context shared by the node's tasks.
-    pub tools: Tools,
+    pub tools: NodeContext,
     pub observer: ObserverHandle,
     /// Handle to this node's leader task.
     pub leader: LeaderHandle,
 }
 
-impl Answers {
+impl PeerHandler {
     /// Accepts a verdict if this node is the leader, and returns a timestamp with which the sender dates its
     /// next verdict.
-    pub async fn report(&self, verdict: Verdict, judged: Option<Judged>) -> Option<Stamp> {
-        let leadership = self.tools.leads();
+    pub async fn report(&self, verdict: Verdict, judged: Option<VerdictTime>) -> Option<LeaderTimestamp> {
+        let leadership = self.tools.leadership();
         if !leadership.is_leader {
             return None;
         }
-        let now = Stamp { term: leadership.term, at_ms: self.tools.boottime_ms() };
+        let now = LeaderTimestamp { term: leadership.term, at_ms: self.tools.boottime_ms() };
         self.leader.verdict(verdict, judged.and_then(|judged| judged.at_ms(now))).await;
         Some(now)
     }
@@ -65,7 +65,7 @@ impl Answers {
     pub async fn delegate(&self, delegation: Delegation) -> StepEnd {
         let within = delegation.within.min(STEP_MAX);
         let expires = Instant::now() + within;
-        let confirmed = match self.allowed(&delegation, within).await {
+        let confirmed = match self.authorize(&delegation, within).await {
             Ok(confirmed) => confirmed,
             Err(why) => return StepEnd::Refused { why },
         };
@@ -86,34 +86,34 @@ impl Answers {
     /// session opened to the step's server. The request may have been stuck in a broken connection for
     /// minutes, so a read barrier and a second check follow, and no fence begins after the recovery was
     /// aborted.
-    async fn allowed(&self, delegation: &Delegation, within: Duration) -> Result<Instant, String> {
+    async fn authorize(&self, delegation: &Delegation, within: Duration) -> Result<Instant, String> {
         let log = &self.tools.ports.log;
         let (mut applied, index) = (log.applied(), delegation.recovery);
         let reached = applied.wait_for(|applied| *applied >= index);
-        if self.tools.within(APPLY_WITHIN, reached).await.is_none() {
+        if self.tools.within(APPLY_TIMEOUT, reached).await.is_none() {
             return Err(format!("this node has not applied log index {index} yet"));
         }
-        self.tools.read(|state| stands(state, delegation))?;
+        self.tools.read(|state| check_delegation(state, delegation))?;
         self.tools.ports.servers.open(&delegation.step.target, within).await?;
         let began = Instant::now();
-        match self.tools.within(APPLY_WITHIN, log.read_barrier()).await {
+        match self.tools.within(APPLY_TIMEOUT, log.read_barrier()).await {
             Some(Ok(_)) => {}
             Some(Err(error)) => return Err(error.to_string()),
             None => return Err("this node could not confirm in time that its state is current".into()),
         }
-        self.tools.read(|state| stands(state, delegation)).map(|()| began)
+        self.tools.read(|state| check_delegation(state, delegation)).map(|()| began)
     }
 
     /// Returns this node's GTID watermarks for a cluster's members (P6), or `None` if it does not watch the
     /// cluster.
-    pub async fn marks(&self, cluster: ClusterId) -> Option<Marks> {
-        Some(self.observer.look(cluster).await?.sets.marks)
+    pub async fn watermarks(&self, cluster: ClusterId) -> Option<Watermarks> {
+        Some(self.observer.snapshot(cluster).await?.sets.marks)
     }
 
     /// Returns a cluster's automatically repairable problems, other than a failed primary, or `None` if this
     /// node does not watch it.
-    pub async fn ailing(&self, cluster: ClusterId) -> Option<Ailing> {
-        self.observer.ailing(cluster).await
+    pub async fn repairable_problems(&self, cluster: ClusterId) -> Option<RepairableProblems> {
+        self.observer.repairable_problems(cluster).await
     }
 
     /// Returns the highest feature level that this node supports.
@@ -128,7 +128,7 @@ impl Answers {
         by: &str,
         request_id: Option<String>,
     ) -> Result<(u64, Outcome), SubmitError> {
-        match self.tools.leads().is_leader {
+        match self.tools.leadership().is_leader {
             true => self.tools.group.submit(change, by, request_id).await,
             false => Err(SubmitError::NoLeader),
         }
@@ -136,14 +136,14 @@ impl Answers {
 }
 
 /// Checks that the state authorizes a delegated step.
-fn stands(state: &State, delegation: &Delegation) -> Result<(), String> {
+fn check_delegation(state: &State, delegation: &Delegation) -> Result<(), String> {
     if is_injected(Mutant::DelegationNotChecked) {
         return Ok(());
     }
     let Delegation { recovery: id, term, step, .. } = delegation;
     let recovery = state.recoveries.get(id).filter(|r| r.running());
     let recovery = recovery.ok_or_else(|| format!("recovery {id} is not running"))?;
-    if recovery.undoing() {
+    if recovery.is_rolling_back() {
         return Err(format!("recovery {id} was aborted"));
     }
     if recovery.owner.1 != *term {

@@ -23,9 +23,9 @@ use tokio::{
 
 use crate::{
     core::{
-        analysis::{Verdict, repairable::Ailing},
-        plan::watermarks::Marks,
-        publish::Next,
+        analysis::{Verdict, repairable::RepairableProblems},
+        plan::watermarks::Watermarks,
+        publish::Notification,
         replicated::{Change, Command, Outcome, State},
         step::{Step, StepEnd},
         structure::Target,
@@ -34,7 +34,7 @@ use crate::{
     model::{
         access::Access,
         address::Address,
-        binlog_transaction::Written,
+        binlog_transaction::BinlogTransaction,
         facts::ServerFacts,
         gtid::GtidSet,
         lag::LagSource,
@@ -107,7 +107,7 @@ pub struct Delegation {
 /// verdicts by it, so the leader knows a verdict's age even if it was delayed by a broken connection or a
 /// frozen process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Stamp {
+pub struct LeaderTimestamp {
     /// The leader's term. A timestamp from another term is meaningless.
     pub term: u64,
     /// Milliseconds of the leader's CLOCK_BOOTTIME. Its monotonic clock stops while the machine is suspended,
@@ -117,18 +117,18 @@ pub struct Stamp {
 
 /// A lower bound of the time at which a verdict was reached, on the leader's clock: `stamp` plus `since_ms`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Judged {
+pub struct VerdictTime {
     /// The latest leader timestamp that the node had received.
-    pub stamp: Stamp,
+    pub stamp: LeaderTimestamp,
     /// Milliseconds of the node's CLOCK_BOOTTIME from receiving the timestamp to reaching the verdict.
     /// Negative if the verdict came first.
     pub since_ms: i64,
 }
 
-impl Judged {
+impl VerdictTime {
     /// Returns the time on the leader's clock, capped at `now`. Returns `None` if the timestamp is from
     /// another term.
-    pub fn at_ms(&self, now: Stamp) -> Option<u64> {
+    pub fn at_ms(&self, now: LeaderTimestamp) -> Option<u64> {
         let at_ms = self.stamp.at_ms.saturating_add_signed(self.since_ms);
         (self.stamp.term == now.term).then_some(at_ms.min(now.at_ms))
     }
@@ -142,8 +142,8 @@ pub trait Peers: Send + Sync + 'static {
         &self,
         node: u64,
         verdict: Verdict,
-        judged: Option<Judged>,
-    ) -> BoxFuture<'static, Result<Option<Stamp>, String>>;
+        judged: Option<VerdictTime>,
+    ) -> BoxFuture<'static, Result<Option<LeaderTimestamp>, String>>;
     /// Asks a node to run its part of an urgent probe round, and returns its verdict.
     fn urgent(
         &self,
@@ -154,9 +154,10 @@ pub trait Peers: Send + Sync + 'static {
     /// Asks a node to run a step.
     fn delegate(&self, node: u64, delegation: Delegation) -> BoxFuture<'static, Result<StepEnd, String>>;
     /// Returns a node's GTID watermarks for a cluster's members (P6).
-    fn marks(&self, node: u64, cluster: ClusterId) -> BoxFuture<'static, Result<Marks, String>>;
+    fn marks(&self, node: u64, cluster: ClusterId) -> BoxFuture<'static, Result<Watermarks, String>>;
     /// Returns the automatically repairable problems that a node sees, other than a failed primary.
-    fn ailing(&self, node: u64, cluster: ClusterId) -> BoxFuture<'static, Result<Ailing, String>>;
+    fn ailing(&self, node: u64, cluster: ClusterId)
+    -> BoxFuture<'static, Result<RepairableProblems, String>>;
     /// Returns the highest feature level that a node supports.
     fn level(&self, node: u64) -> BoxFuture<'static, Result<u32, String>>;
     /// Forwards a change to the leader.
@@ -223,7 +224,7 @@ pub trait Servers: Send + Sync + 'static {
         _address: &Address,
         _executed: GtidSet,
         _wanted: GtidSet,
-    ) -> BoxFuture<'_, Result<Vec<Written>, String>> {
+    ) -> BoxFuture<'_, Result<Vec<BinlogTransaction>, String>> {
         Box::pin(std::future::ready(Err("reading binlogs is not supported".to_owned())))
     }
     /// Runs an operator-defined query over a new connection and returns its first row.
@@ -262,7 +263,7 @@ pub trait Servers: Send + Sync + 'static {
 
 /// The result of a hook that can veto a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Said {
+pub enum HookResult {
     /// The hook succeeded and allows the change.
     Yes,
     /// The hook failed and vetoes the change, with the reason.
@@ -297,8 +298,8 @@ pub trait Host: Send + Sync + 'static {
     /// Returns a future that completes `pause` after this call, or at once if `pause` is zero.
     fn sleep(&self, pause: Duration) -> BoxFuture<'static, ()>;
     /// Runs the command that this node's configuration file defines under the name `program`, as a hook.
-    fn ask(&self, program: &str, _question: Next) -> BoxFuture<'static, Said> {
-        Box::pin(future::ready(Said::Nothing(format!("command `{program}` is not defined"))))
+    fn ask(&self, program: &str, _question: Notification) -> BoxFuture<'static, HookResult> {
+        Box::pin(future::ready(HookResult::Nothing(format!("command `{program}` is not defined"))))
     }
     /// Returns whether this node's file defines a command, webhook or store.
     fn defines(&self, _destination: &Destination) -> bool {

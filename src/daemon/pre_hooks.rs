@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt as _};
 
-use super::{context::Tools, group::SELF, ports::Said};
+use super::{context::NodeContext, group::SYSTEM_USER, ports::HookResult};
 use crate::{
     core::{
-        publish::pre_hooks::{self, Occasion},
+        publish::pre_hooks::{self, HookTrigger},
         refusal::Refusal,
         replicated::{Change, Command, EventKind, Outcome, State, state::DESIRED_STATE_LEVEL},
         structure::Cluster,
@@ -22,8 +22,8 @@ use crate::{
 /// Runs the pre-hooks of a change that is about to be proposed, in order, and returns the first veto.
 ///
 /// No hook runs for a change that the state would refuse: a hook that fences must not stop a primary which then is not replaced.
-pub async fn before(context: &Tools, term: u64, change: &Change) -> Result<(), Refusal> {
-    let Some((id, occasion)) = Occasion::of(change) else { return Ok(()) };
+pub async fn run_all(context: &NodeContext, term: u64, change: &Change) -> Result<(), Refusal> {
+    let Some((id, occasion)) = HookTrigger::from_change(change) else { return Ok(()) };
     let Some(cluster) = context.read(|state| state.clusters.get(id).cloned()) else { return Ok(()) };
     if context.ports.servers.only_observed() {
         return Ok(());
@@ -42,7 +42,7 @@ pub async fn before(context: &Tools, term: u64, change: &Change) -> Result<(), R
     }
     for (hook, occasion) in hooks {
         let result = run(context, &hook, &cluster, occasion).await;
-        if let Some(alert) = judge(&hook, occasion.kind, id, result)? {
+        if let Some(alert) = evaluate(&hook, occasion.kind, id, result)? {
             commit(context, term, alert).await;
         }
     }
@@ -50,7 +50,7 @@ pub async fn before(context: &Tools, term: u64, change: &Change) -> Result<(), R
 }
 
 fn dry_run(state: &State, change: &Change, node: u64, term: u64) -> Result<(), Refusal> {
-    let (at_ms, by, change) = (state.log_time_ms, SELF.to_owned(), change.clone());
+    let (at_ms, by, change) = (state.log_time_ms, SYSTEM_USER.to_owned(), change.clone());
     let command = Command { at_ms, wall_ms: 0, node, term, by, request_id: None, change };
     match state.clone().apply(u64::MAX, &command) {
         Outcome::Refused(refusal) => Err(refusal),
@@ -58,14 +58,14 @@ fn dry_run(state: &State, change: &Change, node: u64, term: u64) -> Result<(), R
     }
 }
 
-async fn commit(context: &Tools, term: u64, note: Change) {
-    if let Err(error) = context.group.propose(term, note, SELF, None).await {
+async fn commit(context: &NodeContext, term: u64, note: Change) {
+    if let Err(error) = context.group.propose(term, note, SYSTEM_USER, None).await {
         tracing::info!(%error, "could not commit the event about a pre-hook");
     }
 }
 
 /// Returns the `failure_detected` event, if a sink selects it. Otherwise it would only lengthen the failover.
-pub fn detection_event(context: &Tools, cluster: &Cluster, detection: &Occasion) -> Option<Change> {
+pub fn detection_event(context: &NodeContext, cluster: &Cluster, detection: &HookTrigger) -> Option<Change> {
     let kind = EventKind::FailureDetected;
     let is_selected = context.read(|state| {
         state.feature_level >= DESIRED_STATE_LEVEL
@@ -81,41 +81,41 @@ pub fn detection_event(context: &Tools, cluster: &Cluster, detection: &Occasion)
 
 /// Runs one hook within its timeout.
 pub fn run(
-    context: &Tools,
+    context: &NodeContext,
     hook: &PreHook,
     cluster: &Cluster,
-    occasion: &Occasion,
-) -> BoxFuture<'static, Said> {
+    occasion: &HookTrigger,
+) -> BoxFuture<'static, HookResult> {
     let host = &context.ports.host;
     let input = context.read(|state| occasion.input(state, cluster, host.wall_ms()));
     tracing::info!(cluster = %cluster.id, command = hook.command, event = input.event.kind, "running a pre-hook");
     let (context, running, timeout_ms) = (context.clone(), host.ask(&hook.command, input), hook.timeout_ms);
     async move {
         let result = context.within(Duration::from_millis(timeout_ms), running).await;
-        result.unwrap_or_else(|| Said::Nothing(format!("timed out after {timeout_ms} ms")))
+        result.unwrap_or_else(|| HookResult::Nothing(format!("timed out after {timeout_ms} ms")))
     }
     .boxed()
 }
 
 /// Returns the veto of a hook, or else the alert to record if the change continues although the hook failed.
-pub fn judge(
+pub fn evaluate(
     hook: &PreHook,
     kind: ChangeKind,
     cluster: &ClusterId,
-    result: Said,
+    result: HookResult,
 ) -> Result<Option<Change>, Refusal> {
     let command = &hook.command;
     let veto = |why| Err(Refusal::Vetoed { by: command.clone(), why });
     let text = match result {
-        Said::Yes => return Ok(None),
-        Said::No(why) | Said::Nothing(why) if kind == ChangeKind::Detection => {
+        HookResult::Yes => return Ok(None),
+        HookResult::No(why) | HookResult::Nothing(why) if kind == ChangeKind::Detection => {
             format!("detection hook `{command}` failed: {why}")
         }
-        Said::No(why) => return veto(why),
-        Said::Nothing(why) if hook.unanswered == Unanswered::Refuse => {
+        HookResult::No(why) => return veto(why),
+        HookResult::Nothing(why) if hook.unanswered == Unanswered::Refuse => {
             return veto(format!("{why}, and the policy refuses the change when a hook gives no result"));
         }
-        Said::Nothing(why) => {
+        HookResult::Nothing(why) => {
             format!("pre-hook `{command}` gave no result: {why}; the policy allows the change to continue")
         }
     };

@@ -12,12 +12,12 @@ use futures::future::{self, BoxFuture, FutureExt as _};
 use tokio::task::JoinHandle;
 
 use self::deliveries::Deliveries;
-pub use self::endpoints::Outlets;
-use super::{context::Tools, group::SELF};
+pub use self::endpoints::SinkEndpoints;
+use super::{context::NodeContext, group::SYSTEM_USER};
 use crate::{
     core::{
-        publish::Next,
-        replicated::{Change, command::Told},
+        publish::Notification,
+        replicated::{Change, command::DeliveryStatus},
     },
     model::{
         server::ClusterId,
@@ -27,14 +27,14 @@ use crate::{
 };
 
 /// Delay before a failed commit or read barrier is retried.
-const AGAIN: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The transport that delivers events to sinks. Dropping a returned future cancels the delivery.
-pub trait Tell: Send + Sync + 'static {
+pub trait SinkTransport: Send + Sync + 'static {
     /// Makes one attempt to deliver an event to a sink. The error is a human-readable message.
-    fn tell(&self, sink: &Sink, next: Next) -> BoxFuture<'static, Result<(), String>>;
+    fn tell(&self, sink: &Sink, next: Notification) -> BoxFuture<'static, Result<(), String>>;
     /// Delivers an event once, like `tell`. An error also says whether and when a retry can succeed.
-    fn deliver(&self, sink: &Sink, next: Next) -> BoxFuture<'static, Result<(), DeliveryError>> {
+    fn deliver(&self, sink: &Sink, next: Notification) -> BoxFuture<'static, Result<(), DeliveryError>> {
         self.tell(sink, next).map(|result| result.map_err(DeliveryError::from)).boxed()
     }
     /// Corrects a store's entries for these primaries, even if another program changed them.
@@ -44,18 +44,17 @@ pub trait Tell: Send + Sync + 'static {
 }
 
 /// Starts the publisher task. It is idle while another node is the leader or the policy has no sinks.
-pub fn publish(context: Tools, transport: Arc<dyn Tell>) {
+pub fn publish(context: NodeContext, transport: Arc<dyn SinkTransport>) {
     let spawner = context.clone();
-    spawner
-        .start(Publisher { tools: context, outlets: transport, at_work: BTreeMap::new(), of: (0, 0) }.run());
+    spawner.start(Publisher { context, transport, workers: BTreeMap::new(), started_for: (0, 0) }.run());
 }
 
 struct Publisher {
-    tools: Tools,
-    outlets: Arc<dyn Tell>,
-    at_work: BTreeMap<String, Worker>,
+    context: NodeContext,
+    transport: Arc<dyn SinkTransport>,
+    workers: BTreeMap<String, Worker>,
     /// The term and policy version for which `workers` were started.
-    of: (u64, u64),
+    started_for: (u64, u64),
 }
 
 /// The delivery task of one sink, which is aborted when this is dropped.
@@ -75,13 +74,13 @@ impl Drop for OwnedTask {
 
 impl Publisher {
     async fn run(mut self) {
-        let mut leadership = self.tools.ports.log.leadership();
-        let mut applied = self.tools.ports.log.applied();
+        let mut leadership = self.context.ports.log.leadership();
+        let mut applied = self.context.ports.log.applied();
         loop {
             let now = *leadership.borrow_and_update();
             match now.is_leader {
                 true => self.follow_policy(now.term),
-                false => self.at_work.clear(),
+                false => self.workers.clear(),
             }
             let changed = tokio::select! {
                 biased;
@@ -95,28 +94,28 @@ impl Publisher {
     }
 
     fn follow_policy(&mut self, term: u64) {
-        let current = (term, self.tools.read(|state| state.policy_version));
-        let before = std::mem::replace(&mut self.of, current);
+        let current = (term, self.context.read(|state| state.policy_version));
+        let before = std::mem::replace(&mut self.started_for, current);
         if before == current {
             return;
         }
         // Workers of an earlier term can no longer commit.
         if before.0 != term {
-            self.at_work.clear();
+            self.workers.clear();
         }
-        let sinks = self.tools.read(|state| state.policy.sinks.clone());
-        self.at_work.retain(|name, worker| sinks.get(name) == Some(&worker.sink));
+        let sinks = self.context.read(|state| state.policy.sinks.clone());
+        self.workers.retain(|name, worker| sinks.get(name) == Some(&worker.sink));
         for (name, sink) in sinks {
-            if !self.at_work.contains_key(&name) {
-                let sender = Teller {
-                    tools: self.tools.clone(),
-                    outlets: self.outlets.clone(),
+            if !self.workers.contains_key(&name) {
+                let sender = SinkSender {
+                    context: self.context.clone(),
+                    transport: self.transport.clone(),
                     name: name.clone(),
                     sink: sink.clone(),
                     term,
                 };
-                let task = OwnedTask(self.tools.start(sender.run()));
-                self.at_work.insert(name, Worker { sink, _task: task });
+                let task = OwnedTask(self.context.start(sender.run()));
+                self.workers.insert(name, Worker { sink, _task: task });
             }
         }
     }
@@ -124,19 +123,19 @@ impl Publisher {
 
 /// Delivers events to one sink during one term.
 #[derive(Clone)]
-struct Teller {
-    tools: Tools,
-    outlets: Arc<dyn Tell>,
+struct SinkSender {
+    context: NodeContext,
+    transport: Arc<dyn SinkTransport>,
     name: String,
     sink: Sink,
     term: u64,
 }
 
-impl Teller {
+impl SinkSender {
     async fn run(self) {
         // The previous leader's deliveries are known only after all entries of earlier terms are applied.
-        while self.tools.ports.log.read_barrier().await.is_err() {
-            self.tools.sleep(AGAIN).await;
+        while self.context.ports.log.read_barrier().await.is_err() {
+            self.context.sleep(RETRY_DELAY).await;
         }
         match self.sink.to {
             Destination::Store(_) => store_sync::run(self).await,
@@ -145,12 +144,13 @@ impl Teller {
     }
 
     /// Commits a delivery status, retrying until it succeeds or the task is aborted at the end of the term.
-    async fn record(&self, event: EventId, cluster: Option<ClusterId>, status: Told) {
+    async fn record(&self, event: EventId, cluster: Option<ClusterId>, status: DeliveryStatus) {
         let sink = self.name.clone();
         let change = Change::RecordTold { sink, event, cluster, told: status };
-        while let Err(error) = self.tools.group.propose(self.term, change.clone(), SELF, None).await {
+        while let Err(error) = self.context.group.propose(self.term, change.clone(), SYSTEM_USER, None).await
+        {
             tracing::debug!(sink = self.name, %event, %error, "could not commit the delivery status of an event; will retry");
-            self.tools.sleep(AGAIN).await;
+            self.context.sleep(RETRY_DELAY).await;
         }
     }
 }

@@ -11,7 +11,7 @@ use std::{
 use tokio::{sync::mpsc, task::JoinSet};
 
 use self::tasks::Worker;
-use super::{context::Tools, group::SELF, leader::LeaderHandle, observer::ObserverHandle};
+use super::{context::NodeContext, group::SYSTEM_USER, leader::LeaderHandle, observer::ObserverHandle};
 use crate::{
     core::{
         reconcile::{self, ClusterView, Failure, GroupView, Intent, Key, Memory, Outcome, rules::Report},
@@ -73,7 +73,7 @@ struct Reconciler {
 }
 
 /// Reconciles until the task is aborted, which the leader does when its term ends. Running intents are aborted with it.
-pub(super) async fn run(context: Tools, observer: ObserverHandle, leader: LeaderHandle, term: u64) {
+pub(super) async fn run(context: NodeContext, observer: ObserverHandle, leader: LeaderHandle, term: u64) {
     let mut applied = context.ports.log.applied();
     let (outcomes, mut ended) = mpsc::unbounded_channel();
     let mut this = Reconciler {
@@ -107,7 +107,7 @@ pub(super) async fn run(context: Tools, observer: ObserverHandle, leader: Leader
 impl Reconciler {
     /// Schedules the clusters that new log entries changed. A cluster in a recovery is left alone until that ends.
     fn schedule_changed(&mut self) {
-        let (context, seen_index) = (&self.worker.tools, self.seen_index);
+        let (context, seen_index) = (&self.worker.context, self.seen_index);
         let (changed, newest): (BTreeSet<ClusterId>, u64) = context.read(|state| {
             let events = state.audit.iter().rev().take_while(|entry| entry.index > seen_index);
             let clusters = events.filter_map(|entry| state.clusters.get(entry.cluster.as_ref()?));
@@ -120,8 +120,8 @@ impl Reconciler {
     }
 
     async fn cluster_pass(&mut self, id: ClusterId) {
-        let context = self.worker.tools.clone();
-        let snapshot = self.worker.observer.look(id.clone()).await.unwrap_or_default();
+        let context = self.worker.context.clone();
+        let snapshot = self.worker.observer.snapshot(id.clone()).await.unwrap_or_default();
         let (node, now_ms) = (context.node_id(), context.now_ms());
         let pass = context.read(|state| {
             let cluster = state.clusters.get(&id)?;
@@ -138,7 +138,7 @@ impl Reconciler {
                 now_ms,
                 node,
                 term: self.worker.term,
-                own_name: SELF,
+                own_name: SYSTEM_USER,
             };
             Some((reconcile::reconcile(state, &view, &mut self.memory), reconcile::interval_ms(&view)))
         });
@@ -148,7 +148,7 @@ impl Reconciler {
     }
 
     fn group_pass(&mut self) {
-        let context = self.worker.tools.clone();
+        let context = self.worker.context.clone();
         let (membership, now_ms) = (context.ports.log.membership(), context.now_ms());
         let placed =
             membership.nodes.iter().filter_map(|(node, info)| Some((*node, info.datacenter.clone()?)));
@@ -175,14 +175,14 @@ impl Reconciler {
 
     fn start(&mut self, Intent { key, task }: Intent) {
         let (worker, outcomes) = (self.worker.clone(), self.outcomes.clone());
-        self.running.spawn(self.worker.tools.task(async move {
+        self.running.spawn(self.worker.context.task(async move {
             let outcome = worker.perform(key.cluster.as_ref(), task).await;
             let _ = outcomes.send((key, outcome));
         }));
     }
 
     fn finish(&mut self, key: Key, outcome: Outcome) {
-        let now_ms = self.worker.tools.now_ms();
+        let now_ms = self.worker.context.now_ms();
         // A rule continues with its response at once. Any other change is seen with its log entry or at the next pass.
         if matches!(outcome, Outcome::Answered(_)) {
             self.schedule.add(key.cluster.clone(), now_ms);
@@ -202,7 +202,7 @@ impl Reconciler {
             let server = Some(subject).filter(|subject| !subject.is_empty());
             let note = Change::Note { kind: EventKind::Alert, cluster, server, text };
             let worker = self.worker.clone();
-            self.running.spawn(self.worker.tools.task(async move { drop(worker.propose(note).await) }));
+            self.running.spawn(self.worker.context.task(async move { drop(worker.propose(note).await) }));
         }
     }
 }

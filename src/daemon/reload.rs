@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use tokio::{signal::unix::Signal, task::spawn_blocking};
 
-use super::publisher::Outlets;
+use super::publisher::SinkEndpoints;
 use crate::{authorization::SharedRules, config::Config};
 
 /// Reloads at each signal. A file with an error changes nothing.
 pub async fn on_hangup(
     mut hangups: Signal,
     started_with: Config,
-    sink_endpoints: Arc<Outlets>,
+    sink_endpoints: Arc<SinkEndpoints>,
     rules: SharedRules,
 ) {
     while hangups.recv().await.is_some() {
@@ -35,7 +35,7 @@ pub async fn on_hangup(
             listen: started_with.listen.clone(),
             ..config.clone()
         });
-        rules.replace(super::rules(&config));
+        rules.replace(super::authorization_rules(&config));
         config.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
         let ignored = needs_restart(&started_with, &config);
         if !ignored.is_empty() {

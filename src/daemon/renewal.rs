@@ -13,19 +13,19 @@ use crate::{
     daemon::actors::Actors,
     raft::Raft,
     session::Secret,
-    wire::accept::LOOK_EVERY,
+    wire::accept::RELOAD_INTERVAL,
 };
 
 /// Polling interval for the password files. It is short because an operator who has changed a password is
 /// waiting.
-const PASSWORDS_EVERY: Duration = Duration::from_secs(1);
+const PASSWORD_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long before a certificate expires the warnings begin.
-const AHEAD: Duration = Duration::from_secs(14 * 86_400);
+const EXPIRY_WARNING_PERIOD: Duration = Duration::from_secs(14 * 86_400);
 /// Interval between two warnings.
-const EVERY: Duration = Duration::from_secs(86_400);
+const WARNING_INTERVAL: Duration = Duration::from_secs(86_400);
 /// Interval at which expiry dates are checked before the warnings begin.
-const LOOK_AT_ENDS: Duration = Duration::from_secs(3_600);
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(3_600);
 
 /// The passwords that this node's sessions use, shared so that they can be replaced.
 #[derive(Clone)]
@@ -37,7 +37,7 @@ pub struct Passwords {
 }
 
 /// Starts the tasks that watch the files.
-pub fn follow(
+pub fn watch_files(
     raft: &Raft,
     actors: &Actors,
     config: Config,
@@ -47,23 +47,24 @@ pub fn follow(
     let node_raft = raft.clone();
     tokio::spawn(async move {
         let reload = move || node_raft.renew_certificates().map_err(|error| error.to_string());
-        follow_one("the certificates of the node port", LOOK_EVERY, reload, || ready(())).await
+        poll_for_changes("the certificates of the node port", RELOAD_INTERVAL, reload, || ready(())).await
     });
     let actors = actors.clone();
     tokio::spawn(async move {
         let reload = move || renew_passwords(&config, &passwords);
-        follow_one("the passwords", PASSWORDS_EVERY, reload, || log_in_anew(actors.clone())).await
+        poll_for_changes("the passwords", PASSWORD_POLL_INTERVAL, reload, || retry_logins(actors.clone()))
+            .await
     });
     let node_raft = raft.clone();
     let node = "THE CERTIFICATE OF THE NODE PORT (key `tls.node_cert`), or one in its chain,";
-    tokio::spawn(warn_of_end(node, move || node_raft.certificate_expires()));
+    tokio::spawn(warn_before_expiry(node, move || node_raft.certificate_expires()));
     let client = "THE CERTIFICATE OF THE CLIENT PORT (key `tls.client_cert`), or one in its chain,";
-    tokio::spawn(warn_of_end(client, move || config::certificate_ends(client_cert.as_deref()?)));
+    tokio::spawn(warn_before_expiry(client, move || config::certificate_ends(client_cert.as_deref()?)));
 }
 
 /// Probes every server with the new passwords at once. Logins to a server that rejected the old ones would
 /// otherwise keep backing off.
-async fn log_in_anew(actors: Actors) {
+async fn retry_logins(actors: Actors) {
     let servers = actors.tools.read(|state| {
         let members = state.clusters.values().flat_map(|cluster| cluster.members.keys());
         members.cloned().collect()
@@ -73,7 +74,7 @@ async fn log_in_anew(actors: Actors) {
 
 /// Calls `renew` periodically on a blocking thread, and `renewed` after each change. Each error is logged
 /// once, and the previous value stays in use until the new one is valid.
-async fn follow_one<F: Future<Output = ()>>(
+async fn poll_for_changes<F: Future<Output = ()>>(
     what: &str,
     interval: Duration,
     renew: impl Fn() -> Result<bool, String> + Clone + Send + 'static,
@@ -102,12 +103,12 @@ async fn follow_one<F: Future<Output = ()>>(
 }
 
 fn renew_passwords(config: &Config, known: &Passwords) -> Result<bool, String> {
-    let (servers, replication) = config.passwords_now().map_err(|error| error.to_string())?;
+    let (servers, replication) = config.reload_passwords().map_err(|error| error.to_string())?;
     let servers = known.servers.replace(servers.reveal());
     Ok(known.replication.replace(replication.reveal()) || servers)
 }
 
-async fn warn_of_end(what: &str, expiry: impl Fn() -> Option<SystemTime> + Clone + Send + 'static) {
+async fn warn_before_expiry(what: &str, expiry: impl Fn() -> Option<SystemTime> + Clone + Send + 'static) {
     loop {
         let read = expiry.clone();
         let end = tokio::task::spawn_blocking(read).await.ok().flatten();
@@ -123,14 +124,14 @@ async fn warn_of_end(what: &str, expiry: impl Fn() -> Option<SystemTime> + Clone
                 "{what} {when}: replace the file, and this node will reload it automatically"
             );
         }
-        tokio::time::sleep(if days.is_some() { EVERY } else { LOOK_AT_ENDS }).await;
+        tokio::time::sleep(if days.is_some() { WARNING_INTERVAL } else { EXPIRY_CHECK_INTERVAL }).await;
     }
 }
 
 /// Returns the whole days until expiry if that is within the warning period, and 0 after expiry.
 fn days_left(expires: SystemTime, now: SystemTime) -> Option<u64> {
     let left = expires.duration_since(now).unwrap_or_default();
-    (left <= AHEAD).then_some(left.as_secs() / 86_400)
+    (left <= EXPIRY_WARNING_PERIOD).then_some(left.as_secs() / 86_400)
 }
 
 #[cfg(test)]

@@ -18,35 +18,35 @@ use super::actors::Actors;
 use crate::{model::server::ClusterId, raft::Raft};
 
 /// Interval between two checks whether this node has caught up.
-const AGAIN: Duration = Duration::from_millis(200);
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Extension of systemd's start timeout, requested each time this node finds that it is not ready.
 const START_EXTENSION: Duration = Duration::from_secs(120);
 /// Number of watchdog pings per watchdog timeout.
-const SIGNS_WITHIN: u32 = 4;
+const PINGS_PER_TIMEOUT: u32 = 4;
 
 /// A client of systemd's notification socket.
-struct Manager {
+struct Notifier {
     socket: UnixDatagram,
     address: SocketAddr,
 }
 
 /// Starts notifying systemd, if `NOTIFY_SOCKET` is set.
-pub fn inform(raft: &Raft, actors: &Actors) {
-    let Some(notifier) = Manager::named(std::env::var_os("NOTIFY_SOCKET")) else { return };
-    let limit = watchdog(|name| std::env::var(name).ok(), std::process::id());
+pub fn start_notifications(raft: &Raft, actors: &Actors) {
+    let Some(notifier) = Notifier::connect(std::env::var_os("NOTIFY_SOCKET")) else { return };
+    let limit = watchdog_timeout(|name| std::env::var(name).ok(), std::process::id());
     let (raft, actors) = (raft.clone(), actors.clone());
     tokio::spawn(async move {
         let pings = async {
             match limit {
-                Some(limit) => show_life(&notifier, &raft, &actors, limit / SIGNS_WITHIN).await,
+                Some(limit) => ping_watchdog(&notifier, &raft, &actors, limit / PINGS_PER_TIMEOUT).await,
                 None => std::future::pending().await,
             }
         };
-        tokio::join!(tell_ready(&notifier, &raft), pings)
+        tokio::join!(notify_when_ready(&notifier, &raft), pings)
     });
 }
 
-async fn tell_ready(notifier: &Manager, raft: &Raft) {
+async fn notify_when_ready(notifier: &Notifier, raft: &Raft) {
     loop {
         let status = match raft.membership().nodes.is_empty() {
             true => "belongs to no group yet".to_owned(),
@@ -56,27 +56,27 @@ async fn tell_ready(notifier: &Manager, raft: &Raft) {
                     // A restart would not restore the quorum, and would interrupt the requests that this node
                     // can still serve.
                     let extension = START_EXTENSION.as_micros();
-                    notifier.tell(&format!("STATUS=not ready: {why}\nEXTEND_TIMEOUT_USEC={extension}"));
-                    sleep(AGAIN).await;
+                    notifier.notify(&format!("STATUS=not ready: {why}\nEXTEND_TIMEOUT_USEC={extension}"));
+                    sleep(READY_POLL_INTERVAL).await;
                     continue;
                 }
             },
         };
-        return notifier.tell(&format!("READY=1\nSTATUS={status}"));
+        return notifier.notify(&format!("READY=1\nSTATUS={status}"));
     }
 }
 
-async fn show_life(notifier: &Manager, raft: &Raft, actors: &Actors, interval: Duration) {
+async fn ping_watchdog(notifier: &Notifier, raft: &Raft, actors: &Actors, interval: Duration) {
     let no_cluster = ClusterId(String::new());
     loop {
         // Each response proves that the corresponding task is still processing messages.
         let alive = async {
-            actors.observer.look(no_cluster.clone()).await;
+            actors.observer.snapshot(no_cluster.clone()).await;
             actors.leader.evidence(&no_cluster).await;
-            raft.answers().await
+            raft.is_responsive().await
         };
         match timeout(interval, alive).await {
-            Ok(true) => notifier.tell("WATCHDOG=1"),
+            Ok(true) => notifier.notify("WATCHDOG=1"),
             Ok(false) => {}
             Err(_) => {
                 tracing::warn!("a task of this node is not responding; skipping the systemd watchdog ping")
@@ -86,8 +86,8 @@ async fn show_life(notifier: &Manager, raft: &Raft, actors: &Actors, interval: D
     }
 }
 
-impl Manager {
-    fn named(name: Option<std::ffi::OsString>) -> Option<Self> {
+impl Notifier {
+    fn connect(name: Option<std::ffi::OsString>) -> Option<Self> {
         let name = name?.into_encoded_bytes();
         let address = match name.strip_prefix(b"@") {
             Some(abstract_name) => SocketAddr::from_abstract_name(abstract_name),
@@ -101,7 +101,7 @@ impl Manager {
     }
 
     /// Sends a notification. A failure does not affect the node.
-    fn tell(&self, message: &str) {
+    fn notify(&self, message: &str) {
         if let Err(error) = self.socket.send_to_addr(message.as_bytes(), &self.address) {
             tracing::debug!(%error, "could not send a notification to systemd");
         }
@@ -109,7 +109,7 @@ impl Manager {
 }
 
 /// Returns systemd's watchdog timeout, if one applies to the process `own_pid`.
-fn watchdog(variable: impl Fn(&str) -> Option<String>, own_pid: u32) -> Option<Duration> {
+fn watchdog_timeout(variable: impl Fn(&str) -> Option<String>, own_pid: u32) -> Option<Duration> {
     if variable("WATCHDOG_PID").is_some_and(|pid| pid != own_pid.to_string()) {
         return None;
     }
@@ -129,16 +129,16 @@ mod tests {
                 _ => Some(pid.to_owned()),
             }
         };
-        assert_eq!(watchdog(environment("7"), 7), Some(Duration::from_secs(20)));
-        assert_eq!(watchdog(environment("8"), 7), None);
-        assert_eq!(watchdog(|_| None, 7), None);
+        assert_eq!(watchdog_timeout(environment("7"), 7), Some(Duration::from_secs(20)));
+        assert_eq!(watchdog_timeout(environment("8"), 7), None);
+        assert_eq!(watchdog_timeout(|_| None, 7), None);
     }
 
     #[test]
     fn a_hidden_socket_is_found() {
         let name = format!("quorate-test-{}", std::process::id());
         let socket = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
-        Manager::named(Some(format!("@{name}").into())).unwrap().tell("READY=1");
+        Notifier::connect(Some(format!("@{name}").into())).unwrap().notify("READY=1");
         let mut received = [0; 16];
         let length = socket.recv(&mut received).unwrap();
         assert_eq!(&received[..length], b"READY=1");

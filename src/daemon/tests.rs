@@ -14,34 +14,34 @@ use tokio::{
     time::{Duration, Instant, timeout},
 };
 
-use self::fake_ports::{World, start};
+use self::fake_ports::{FakePorts, start};
 use super::{
     actors,
-    context::Tools,
-    driver::{self, Driven},
+    context::NodeContext,
+    driver::{self, RecoveryHandle},
     leader::{Message, StartError},
 };
 use crate::{
-    core::replicated::{Change, Kind, Outcome},
+    core::replicated::{Change, Outcome, RecoveryKind},
     raft::ProposeError,
 };
 
 /// Requests a switchover from the leader, as the API does for an operator.
-async fn ask(leader: &super::leader::LeaderHandle) -> Result<u64, StartError> {
+async fn request_switchover(leader: &super::leader::LeaderHandle) -> Result<u64, StartError> {
     let (reply, response) = oneshot::channel();
-    let start = Box::new(start(Kind::Switchover));
+    let start = Box::new(start(RecoveryKind::Switchover));
     let (by, request_id) = ("dba".to_owned(), Some("r1".to_owned()));
-    leader.tell(Message::Operator { start, by, request_id, reply }).await;
+    leader.send(Message::Operator { start, by, request_id, reply }).await;
     response.await.expect("the leader replies")
 }
 
 /// A refusal would tell the operator that nothing was started, which may be false.
 #[tokio::test(start_paused = true)]
 async fn a_start_with_an_unknown_outcome_is_not_reported_as_refused() {
-    let world = World::new();
+    let world = FakePorts::new();
     let actors = actors::start(world.ports());
     world.lose("start_recovery");
-    let response = ask(&actors.leader).await;
+    let response = request_switchover(&actors.leader).await;
     assert!(matches!(response, Err(StartError::NotCommitted(ProposeError::Unknown { .. }))), "{response:?}");
 }
 
@@ -49,42 +49,43 @@ async fn a_start_with_an_unknown_outcome_is_not_reported_as_refused() {
 /// the first request started, which belongs to the earlier term until it is taken over.
 #[tokio::test(start_paused = true)]
 async fn a_retried_request_does_not_resume_a_recovery_before_its_takeover() {
-    let world = World::new();
+    let world = FakePorts::new();
     let actors = actors::start(world.ports());
-    let first = ask(&actors.leader).await.expect("started");
-    world.sees(&format!("driver of {first} in term 1")).await;
+    let first = request_switchover(&actors.leader).await.expect("started");
+    world.wait_for_start(&format!("driver of {first} in term 1")).await;
 
     world.hold("take_over");
     world.leads_in(2);
-    assert_eq!(ask(&actors.leader).await, Ok(first));
+    assert_eq!(request_switchover(&actors.leader).await, Ok(first));
     // Give any work that the retry triggered time to run.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let (all, foreign) = world.begun();
     assert!(foreign.is_empty(), "{foreign:?}");
     assert!(all.iter().all(|what| what.ends_with("in term 1")), "{all:?}");
 
-    world.let_go();
-    world.sees(&format!("driver of {first} in term 2")).await;
+    world.release();
+    world.wait_for_start(&format!("driver of {first} in term 2")).await;
     assert_eq!(world.begun().1, Vec::<String>::new());
     assert_eq!(world.recovery(first).owner, (fake_ports::ME, 2));
 }
 
 /// Commits the start of a failover and starts its driver in term 1.
-fn driven(world: &std::sync::Arc<World>) -> (u64, Driven) {
-    let Outcome::Done { id, .. } = world.commit(Change::StartRecovery(Box::new(start(Kind::Failover))))
+fn start_failover(world: &std::sync::Arc<FakePorts>) -> (u64, RecoveryHandle) {
+    let Outcome::Done { id, .. } =
+        world.commit(Change::StartRecovery(Box::new(start(RecoveryKind::Failover))))
     else {
         panic!("not started")
     };
-    let context = Tools::new(world.ports());
+    let context = NodeContext::new(world.ports());
     (id, driver::drive(context, world.recovery(id), (1, Instant::now()), Default::default(), false))
 }
 
 /// P1. An undisturbed driver reaches the `drain` step.
 #[tokio::test(start_paused = true)]
 async fn a_recovery_owned_by_this_node_is_executed() {
-    let world = World::new();
-    let (id, _driven) = driven(&world);
-    world.sees(&format!("drain of {id}")).await;
+    let world = FakePorts::new();
+    let (id, _driven) = start_failover(&world);
+    world.wait_for_start(&format!("drain of {id}")).await;
     assert_eq!(world.begun().1, Vec::<String>::new());
 }
 
@@ -92,27 +93,27 @@ async fn a_recovery_owned_by_this_node_is_executed() {
 /// session, the driver confirms leadership again.
 #[tokio::test(start_paused = true)]
 async fn leadership_is_confirmed_again_after_opening_a_session() {
-    let world = World::new();
-    world.opens_anew();
-    let (_, mut driven) = driven(&world);
+    let world = FakePorts::new();
+    world.require_new_sessions();
+    let (_, mut driven) = start_failover(&world);
     world.led_by(2, 2);
     let ended = timeout(Duration::from_secs(30), &mut driven.task).await;
     assert!(ended.is_ok(), "the driver is still running: {:?}", world.begun());
     assert_eq!(world.ran(), Vec::<String>::new());
 
-    let world = World::new();
-    world.opens_anew();
-    let (id, _driven) = self::driven(&world);
-    world.sees(&format!("drain of {id}")).await;
+    let world = FakePorts::new();
+    world.require_new_sessions();
+    let (id, _driven) = self::start_failover(&world);
+    world.wait_for_start(&format!("drain of {id}")).await;
 }
 
 /// P1. Another node takes the recovery over right after the decision. The driver learns that its decision was
 /// committed before it is stopped, and must not send another step.
 #[tokio::test(start_paused = true)]
 async fn a_driver_stops_as_soon_as_another_node_owns_the_recovery() {
-    let world = World::new();
-    let (id, mut driven) = driven(&world);
-    world.commit_behind("decide_promotion", Change::TakeOver { recovery: id, evidence: vec![] });
+    let world = FakePorts::new();
+    let (id, mut driven) = start_failover(&world);
+    world.commit_after("decide_promotion", Change::TakeOver { recovery: id, evidence: vec![] });
     let ended = timeout(Duration::from_secs(30), &mut driven.task).await;
     assert!(ended.is_ok(), "the driver is still running: {:?}", world.begun());
     let (all, foreign) = world.begun();

@@ -3,21 +3,24 @@
 
 use std::time::Duration;
 
-use super::context::Tools;
-use crate::{core::plan::watermarks::Marks, model::server::ClusterId};
+use super::context::NodeContext;
+use crate::{core::plan::watermarks::Watermarks, model::server::ClusterId};
 
 /// Timeout of the requests. Callers usually run them concurrently with work that takes as long.
-const WITHIN: Duration = Duration::from_millis(200);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Queries all other voters concurrently. Voters that do not respond in time are left out.
-pub fn of_others(context: &Tools, cluster: &ClusterId) -> impl Future<Output = Vec<Marks>> + Send + use<> {
+pub fn fetch_from_peers(
+    context: &NodeContext,
+    cluster: &ClusterId,
+) -> impl Future<Output = Vec<Watermarks>> + Send + use<> {
     let me = context.node_id();
     let others = context.ports.log.membership().voters.into_iter().filter(|node| *node != me);
     let requests: Vec<_> = others
         .map(|node| {
             let (ports, cluster) = (context.ports.clone(), cluster.clone());
             async move {
-                let response = ports.within(WITHIN, ports.peers.marks(node, cluster)).await;
+                let response = ports.within(REQUEST_TIMEOUT, ports.peers.marks(node, cluster)).await;
                 let watermarks = response.unwrap_or_else(|| Err("the request timed out".to_owned()));
                 watermarks
                     .map_err(|why| {

@@ -24,16 +24,16 @@ mod source;
 mod verify;
 mod write_probe;
 
-pub(super) use self::sessions::{LOOK_AFTER, NO_SUCH_THREAD, kill_connection};
-use super::batch::{Run, done};
+pub(super) use self::sessions::{KILL_POLL_INTERVAL, NO_SUCH_THREAD, kill_connection};
+use super::batch::{StepRun, done};
 use crate::core::step::{Action, StepEnd};
 
 /// Runs one action and returns its result.
-pub(super) async fn run(run: &mut Run<'_>, action: &Action) -> StepEnd {
+pub(super) async fn run(run: &mut StepRun<'_>, action: &Action) -> StepEnd {
     perform(run, action).await.unwrap_or_else(|end| end)
 }
 
-async fn perform(run: &mut Run<'_>, action: &Action) -> Result<StepEnd, StepEnd> {
+async fn perform(run: &mut StepRun<'_>, action: &Action) -> Result<StepEnd, StepEnd> {
     if run.profile()?.version.is_binlog_server() {
         return binlog_server::perform(run, action).await;
     }
@@ -57,14 +57,16 @@ async fn perform(run: &mut Run<'_>, action: &Action) -> Result<StepEnd, StepEnd>
             point::point(run, channel, options, *semi_sync_replica, *wait).await
         }
         Action::EnableSemiSyncSource { acks } => semi_sync::enable(run, *acks).await,
-        Action::DisableSemiSyncSource => semi_sync::disable(run, semi_sync::Waiting::Refused).await,
+        Action::DisableSemiSyncSource => semi_sync::disable(run, semi_sync::Waiting::Refuse).await,
         Action::RestoreSemiSyncSource { before } => semi_sync::restore(run, before).await,
         Action::MakeWritable { must_hold } => fence::make_writable(run, must_hold).await,
         Action::MakeReadOnly { lock_wait_s } => fence::make_read_only(run, *lock_wait_s).await,
         Action::VerifyWrite { recovery, epoch } => verify::write(run, recovery, *epoch).await,
-        Action::Mark { claim: marker, instead_of } => ownership::mark(run, marker.as_ref(), instead_of).await,
+        Action::Mark { claim: marker, instead_of } => {
+            ownership::write_markers(run, marker.as_ref(), instead_of).await
+        }
         Action::EnableEvents { events } => events::enable(run, events).await,
-        Action::Tend(command) => server_command::tend(run, command).await,
+        Action::Tend(command) => server_command::run_command(run, command).await,
         Action::ListBlockers { older_than_ms } => sessions::list_blockers(run, *older_than_ms).await,
         Action::KillWriters => sessions::kill_writers(run).await,
         Action::KillPredecessors => sessions::kill_predecessors(run).await,

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// Timeout of each query in this module.
-const WITHIN: Duration = Duration::from_secs(1);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the address of the server's administrative port and a session on it, if it is usable.
 pub(super) async fn find(
@@ -25,9 +25,10 @@ pub(super) async fn find(
     if ordinary.flavor() != Flavor::MySql {
         return None;
     }
-    let sets = ordinary.run("SELECT @@admin_address AS host, @@admin_port AS port", WITHIN).await.ok()?;
+    let sets =
+        ordinary.run("SELECT @@admin_address AS host, @@admin_port AS port", QUERY_TIMEOUT).await.ok()?;
     let row = sets.first()?.first()?;
-    let admin = dialled(row.filled("host")?, row.number("port")?, address)?;
+    let admin = admin_address(row.non_empty("host")?, row.number("port")?, address)?;
     let opened = Session::open(&admin, account, options).await;
     let mut session = opened
         .map_err(|error| tracing::debug!(%admin, %error, "cannot connect to the administrative port"))
@@ -38,14 +39,14 @@ pub(super) async fn find(
 }
 
 async fn identity(session: &mut Session) -> Option<String> {
-    let sets = session.run("SELECT @@server_uuid AS uuid", WITHIN).await.ok()?;
-    sets.first()?.first()?.filled("uuid").map(str::to_owned)
+    let sets = session.run("SELECT @@server_uuid AS uuid", QUERY_TIMEOUT).await.ok()?;
+    sets.first()?.first()?.non_empty("uuid").map(str::to_owned)
 }
 
 /// Returns the address to connect to, or `None` if the port listens on loopback and the server is remote.
-fn dialled(host: &str, port: u16, address: &Address) -> Option<Address> {
+fn admin_address(host: &str, port: u16, address: &Address) -> Option<Address> {
     let loopback = |host: &str| host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-    Address::told(host, port).filter(|_| !loopback(host) || loopback(&address.host))
+    Address::from_reported(host, port).filter(|_| !loopback(host) || loopback(&address.host))
 }
 
 #[cfg(test)]
@@ -55,9 +56,9 @@ mod tests {
     #[test]
     fn loopback_admin_address_is_used_only_for_a_local_server() {
         let (remote, local) = (Address::new("db1", 3306), Address::new("127.0.0.1", 3306));
-        assert_eq!(dialled("127.0.0.1", 33062, &remote), None);
-        assert_eq!(dialled("::1", 33062, &remote), None);
-        assert_eq!(dialled("127.0.0.1", 33062, &local), Some(Address::new("127.0.0.1", 33062)));
-        assert_eq!(dialled("10.9.0.4", 33062, &remote), Some(Address::new("10.9.0.4", 33062)));
+        assert_eq!(admin_address("127.0.0.1", 33062, &remote), None);
+        assert_eq!(admin_address("::1", 33062, &remote), None);
+        assert_eq!(admin_address("127.0.0.1", 33062, &local), Some(Address::new("127.0.0.1", 33062)));
+        assert_eq!(admin_address("10.9.0.4", 33062, &remote), Some(Address::new("10.9.0.4", 33062)));
     }
 }

@@ -6,8 +6,8 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use super::{
-    ExecutorOptions, Permit, Pulse,
-    session_cache::{self, Lent},
+    ExecutorOptions, Permit, StallDetector,
+    session_cache::{self, SessionLease},
     write_blockers,
 };
 use crate::{
@@ -17,15 +17,17 @@ use crate::{
     },
     model::{facts::ServerFacts, gtid::GtidSet, server::Flavor},
     mutant::{Mutant, is_injected},
-    session::{Answer, Profile, ReadError, ResultSet, SessionError, identity_condition, lacks_privilege},
+    session::{
+        BatchResult, Profile, ReadError, ResultSet, SessionError, identity_condition, lacks_privilege,
+    },
 };
 
 /// The state of one running step.
-pub(super) struct Run<'a> {
-    lent: Lent<'a>,
+pub(super) struct StepRun<'a> {
+    lease: SessionLease<'a>,
     pub(super) options: Arc<ExecutorOptions>,
     permit: &'a Permit,
-    pulse: &'a Pulse,
+    stall_detector: &'a StallDetector,
     target: &'a Target,
     action: &'a Action,
     brief: bool,
@@ -35,68 +37,68 @@ pub(super) struct Run<'a> {
     pub(super) changed: bool,
     pub(super) notes: Vec<String>,
     /// Why writes would block if the server were made writable, according to the last reading that checked.
-    held_off: Option<String>,
+    write_blocker: Option<String>,
     /// Whether a statement failed because of a missing privilege.
     denied: bool,
 }
 
 /// The reason why a batch ended early.
-pub(super) enum Stopped {
+pub(super) enum BatchError {
     /// The statement with this index failed. All earlier ones succeeded.
-    At(usize, SessionError),
+    Statement(usize, SessionError),
     /// The whole step has ended with this result.
-    End(StepEnd),
+    StepEnded(StepEnd),
 }
 
-impl From<StepEnd> for Stopped {
+impl From<StepEnd> for BatchError {
     fn from(end: StepEnd) -> Self {
-        Self::End(end)
+        Self::StepEnded(end)
     }
 }
 
 /// The error that guard statements raise on purpose: BIGINT UNSIGNED value is out of range.
-pub(super) const GUARD_RAISES: u16 = 1690;
+pub(super) const GUARD_ERROR: u16 = 1690;
 const SYNTAX_ERROR: u16 = 1064;
 /// Unknown system variable. In the identity guard it means that the server has another flavor.
 const UNKNOWN_VARIABLE: u16 = 1193;
 
-impl<'a> Run<'a> {
+impl<'a> StepRun<'a> {
     pub(super) fn new(
-        lease: Lent<'a>,
+        lease: SessionLease<'a>,
         options: Arc<ExecutorOptions>,
         permit: &'a Permit,
-        stall_detector: &'a Pulse,
+        stall_detector: &'a StallDetector,
         step: &'a Step,
         until: Instant,
     ) -> Self {
         let (target, action, brief) = (&step.target, &step.action, step.brief);
         let (changed, notes, write_blocker) = (false, Vec::new(), None);
         Self {
-            lent: lease,
+            lease,
             options,
             permit,
-            pulse: stall_detector,
+            stall_detector,
             target,
             action,
             brief,
             until,
             changed,
             notes,
-            held_off: write_blocker,
+            write_blocker,
             denied: false,
         }
     }
 
     /// Returns whether the step's readings also check for locks that would block writes, because a candidate
     /// is chosen from them.
-    fn asks_for_opening(&self) -> bool {
+    fn checks_write_blockers(&self) -> bool {
         !self.brief
             && matches!(self.action, Action::StopReceiver { .. } | Action::ReadFacts | Action::Drain { .. })
     }
 
     /// Returns whether the last reading found that writes would block.
-    pub(super) fn is_held_off(&self) -> bool {
-        self.held_off.is_some()
+    pub(super) fn writes_would_block(&self) -> bool {
+        self.write_blocker.is_some()
     }
 
     pub(super) fn target(&self) -> &'a Target {
@@ -109,7 +111,7 @@ impl<'a> Run<'a> {
 
     /// Returns the server's version and capabilities.
     pub(super) fn profile(&self) -> Result<Profile, StepEnd> {
-        self.lent
+        self.lease
             .inner
             .reader
             .profile()
@@ -118,10 +120,10 @@ impl<'a> Run<'a> {
     }
 
     /// Reads the profile again, because a plugin may have been loaded since the session was opened.
-    pub(super) async fn renewed_profile(&mut self) -> Result<Profile, StepEnd> {
-        let within = self.left();
-        let inner = &mut *self.lent.inner;
-        let renewed = match inner.opened.as_mut() {
+    pub(super) async fn refresh_profile(&mut self) -> Result<Profile, StepEnd> {
+        let within = self.time_left();
+        let inner = &mut *self.lease.inner;
+        let renewed = match inner.current.as_mut() {
             Some(opened) => {
                 inner.reader.forget();
                 inner.reader.prepare(&mut opened.session, within).await
@@ -135,26 +137,30 @@ impl<'a> Run<'a> {
     }
 
     /// Returns the time until the step's deadline.
-    pub(super) fn left(&self) -> Duration {
+    pub(super) fn time_left(&self) -> Duration {
         self.until.saturating_duration_since(Instant::now())
     }
 
     /// Returns whether the other nodes' sessions were confirmed gone in the permit's term.
-    pub(super) fn is_alone(&self) -> bool {
-        self.lent.inner.opened.as_ref().is_some_and(|opened| opened.alone_in == Some(self.permit.term))
+    pub(super) fn stale_sessions_are_gone(&self) -> bool {
+        self.lease
+            .inner
+            .current
+            .as_ref()
+            .is_some_and(|opened| opened.cleared_in_term == Some(self.permit.term))
     }
 
     /// Records that the other nodes' sessions are confirmed gone.
-    pub(super) fn set_alone(&mut self) {
-        if let Some(opened) = self.lent.inner.opened.as_mut() {
-            opened.alone_in = Some(self.permit.term);
+    pub(super) fn set_stale_sessions_gone(&mut self) {
+        if let Some(opened) = self.lease.inner.current.as_mut() {
+            opened.cleared_in_term = Some(self.permit.term);
         }
     }
 
     /// Returns whether a reading on this same session showed all of `set` as executed. That still holds,
     /// because a server can only lose transactions by restarting, which ends the session.
     pub(super) fn has_seen_executed(&self, set: &GtidSet) -> bool {
-        let seen = self.lent.inner.opened.as_ref().and_then(|opened| opened.executed.as_ref());
+        let seen = self.lease.inner.current.as_ref().and_then(|opened| opened.executed.as_ref());
         seen.is_some_and(|seen| seen.contains(set))
     }
 
@@ -175,25 +181,25 @@ impl<'a> Run<'a> {
     }
 
     /// Runs statements that change nothing, in one round trip.
-    pub(super) async fn ask(&mut self, sql: &str) -> Result<Vec<ResultSet>, StepEnd> {
+    pub(super) async fn query(&mut self, sql: &str) -> Result<Vec<ResultSet>, StepEnd> {
         let response = self.send(sql).await?;
         match response.error {
             None => Ok(response.sets),
-            Some(error) => Err(self.refuse(in_words(&error))),
+            Some(error) => Err(self.refuse(describe_error(&error))),
         }
     }
 
     /// Runs the identity guard and `statements`, then reads the facts, all in one round trip.
-    pub(super) async fn change(&mut self, statements: &[String]) -> Result<ServerFacts, Stopped> {
+    pub(super) async fn change(&mut self, statements: &[String]) -> Result<ServerFacts, BatchError> {
         Ok(self.change_and_read(statements).await?.0)
     }
 
     /// Like [`Self::change`], and also runs `query` between the statements and the facts.
-    pub(super) async fn change_and_ask(
+    pub(super) async fn change_and_query(
         &mut self,
         statements: &[String],
         query: &str,
-    ) -> Result<(ServerFacts, ResultSet), Stopped> {
+    ) -> Result<(ServerFacts, ResultSet), BatchError> {
         let all: Vec<String> = statements.iter().cloned().chain([query.to_owned()]).collect();
         let (facts, mut sets) = self.change_and_read(&all).await?;
         let result =
@@ -201,18 +207,18 @@ impl<'a> Run<'a> {
         Ok((facts, result))
     }
 
-    /// Like [`Self::change_and_ask`] with several queries. If one of them fails, no results are returned, but
+    /// Like [`Self::change_and_query`] with several queries. If one of them fails, no results are returned, but
     /// `statements` still count as done.
-    pub(super) async fn change_and_ask_all(
+    pub(super) async fn change_and_query_all(
         &mut self,
         statements: &[String],
         queries: &[&str],
-    ) -> Result<(ServerFacts, Vec<ResultSet>), Stopped> {
+    ) -> Result<(ServerFacts, Vec<ResultSet>), BatchError> {
         let extra = queries.iter().map(|query| (*query).to_owned());
         let all: Vec<String> = statements.iter().cloned().chain(extra).collect();
         match self.change_and_read(&all).await {
             Ok((facts, mut sets)) => Ok((facts, sets.split_off(statements.len().min(sets.len())))),
-            Err(Stopped::At(at, error)) if at >= statements.len() => {
+            Err(Stopped::Statement(at, error)) if at >= statements.len() => {
                 tracing::debug!(%error, "a follow-up query failed after a change");
                 Ok((self.facts().await?, Vec::new()))
             }
@@ -223,27 +229,29 @@ impl<'a> Run<'a> {
     async fn change_and_read(
         &mut self,
         statements: &[String],
-    ) -> Result<(ServerFacts, Vec<ResultSet>), Stopped> {
+    ) -> Result<(ServerFacts, Vec<ResultSet>), BatchError> {
         let result = self.guarded(statements).await;
-        self.denied |= matches!(&result, Err(Stopped::At(_, error)) if lacks_privilege(error));
+        self.denied |= matches!(&result, Err(Stopped::Statement(_, error)) if lacks_privilege(error));
         self.changed |= match &result {
             Ok(_) => statements.iter().any(|statement| is_change(statement)),
-            Err(Stopped::At(done, _)) => statements[..*done].iter().any(|statement| is_change(statement)),
-            Err(Stopped::End(_)) => false,
+            Err(Stopped::Statement(done, _)) => {
+                statements[..*done].iter().any(|statement| is_change(statement))
+            }
+            Err(Stopped::StepEnded(_)) => false,
         };
         result
     }
 
     /// Runs read-only `statements` under the identity guard, and returns the facts read after them.
-    pub(super) async fn look(&mut self, statements: &[String]) -> Result<ServerFacts, StepEnd> {
+    pub(super) async fn read_after(&mut self, statements: &[String]) -> Result<ServerFacts, StepEnd> {
         let result = self.guarded(statements).await;
-        result.map(|(facts, _)| facts).map_err(|stopped| self.ended(stopped))
+        result.map(|(facts, _)| facts).map_err(|stopped| self.fail(stopped))
     }
 
     /// Sends one guarded batch. Returns the facts and the result of each statement.
-    async fn guarded(&mut self, statements: &[String]) -> Result<(ServerFacts, Vec<ResultSet>), Stopped> {
-        let facts_sql = self.lent.inner.reader.sql(self.brief);
-        let preamble = self.lead();
+    async fn guarded(&mut self, statements: &[String]) -> Result<(ServerFacts, Vec<ResultSet>), BatchError> {
+        let facts_sql = self.lease.inner.reader.sql(self.brief);
+        let preamble = self.preamble();
         let mut sql = preamble.join("; ");
         for statement in statements {
             sql += "; ";
@@ -251,28 +259,28 @@ impl<'a> Run<'a> {
         }
         sql += "; ";
         sql += &facts_sql;
-        if self.asks_for_opening() {
+        if self.checks_write_blockers() {
             sql += "; ";
-            sql += &write_blockers::question(self.flavor());
+            sql += &write_blockers::query(self.flavor());
         }
         let mut response = self.send(&sql).await?;
-        if self.asks_for_opening() {
-            self.held_off = write_blockers::take(&mut response);
+        if self.checks_write_blockers() {
+            self.write_blocker = write_blockers::take_result(&mut response);
         }
-        let Answer { mut sets, error } = response;
+        let BatchResult { mut sets, error } = response;
         match error {
-            Some(error) if sets.len() < preamble.len() => Err(self.mismatch(error).await.into()),
+            Some(error) if sets.len() < preamble.len() => Err(self.on_guard_failed(error).await.into()),
             Some(error) if sets.len() < preamble.len() + statements.len() => {
-                Err(Stopped::At(sets.len() - preamble.len(), error))
+                Err(Stopped::Statement(sets.len() - preamble.len(), error))
             }
             // Every statement succeeded but reading the facts failed. A separate read recovers or finds the
             // cause.
-            Some(_) => Ok((self.read().await?, answers_of(&mut sets, preamble.len(), statements.len()).0)),
+            Some(_) => Ok((self.read().await?, split_results(&mut sets, preamble.len(), statements.len()).0)),
             None => {
-                let (results, read) = answers_of(&mut sets, preamble.len(), statements.len());
-                let facts = self.lent.inner.reader.parse(&read, self.brief);
+                let (results, read) = split_results(&mut sets, preamble.len(), statements.len());
+                let facts = self.lease.inner.reader.parse(&read, self.brief);
                 let facts = self.with_inherited(facts.map_err(|error| self.unknown(error.to_string()))?);
-                if let Some(opened) = self.lent.inner.opened.as_mut() {
+                if let Some(opened) = self.lease.inner.current.as_mut() {
                     opened.executed = Some(facts.executed.clone());
                 }
                 Ok((facts, results))
@@ -282,27 +290,27 @@ impl<'a> Run<'a> {
 
     /// Like [`Self::change`], but any failed statement ends the step.
     pub(super) async fn change_all(&mut self, statements: &[String]) -> Result<ServerFacts, StepEnd> {
-        self.change(statements).await.map_err(|stopped| self.ended(stopped))
+        self.change(statements).await.map_err(|stopped| self.fail(stopped))
     }
 
     /// Converts a batch error into the step's result, for errors that need no special handling.
-    pub(super) fn ended(&self, stopped: Stopped) -> StepEnd {
+    pub(super) fn fail(&self, stopped: BatchError) -> StepEnd {
         match stopped {
-            Stopped::End(end) => end,
-            Stopped::At(_, error) => self.refuse(in_words(&error)),
+            Stopped::StepEnded(end) => end,
+            Stopped::Statement(_, error) => self.refuse(describe_error(&error)),
         }
     }
 
     /// Checks the server's identity and reads its facts.
     pub(super) async fn facts(&mut self) -> Result<ServerFacts, StepEnd> {
-        self.look(&[]).await
+        self.read_after(&[]).await
     }
 
     /// Reads the facts without checking the server's identity.
     pub(super) async fn read(&mut self) -> Result<ServerFacts, StepEnd> {
-        let within = self.left();
-        let inner = &mut *self.lent.inner;
-        let Some(opened) = inner.opened.as_mut() else {
+        let within = self.time_left();
+        let inner = &mut *self.lease.inner;
+        let Some(opened) = inner.current.as_mut() else {
             return Err(self.unknown("the session was closed".to_owned()));
         };
         match inner.reader.read(&mut opened.session, false, within).await {
@@ -327,11 +335,11 @@ impl<'a> Run<'a> {
     /// guard then raises an error on any other server, so that the rest of the batch does not run. As the
     /// check and the change share a round trip, nothing can come between them. The server's start time need
     /// not be compared, because a restart ends the session.
-    fn lead(&self) -> Vec<String> {
+    fn preamble(&self) -> Vec<String> {
         let mut preamble = Vec::new();
         if self.flavor() == Flavor::MariaDb {
             // A statement ends on the server one second after this node has stopped waiting for it.
-            let timeout_s = (self.left() + Duration::from_secs(1)).as_secs_f64();
+            let timeout_s = (self.time_left() + Duration::from_secs(1)).as_secs_f64();
             preamble.push(format!("SET SESSION max_statement_time={timeout_s:.3}"));
         }
         let condition = match is_injected(Mutant::IdentityNotChecked) {
@@ -342,9 +350,9 @@ impl<'a> Run<'a> {
         preamble
     }
 
-    async fn mismatch(&mut self, error: SessionError) -> StepEnd {
-        if !matches!(error.code(), Some(GUARD_RAISES | UNKNOWN_VARIABLE)) {
-            return self.refuse(in_words(&error));
+    async fn on_guard_failed(&mut self, error: SessionError) -> StepEnd {
+        if !matches!(error.code(), Some(GUARD_ERROR | UNKNOWN_VARIABLE)) {
+            return self.refuse(describe_error(&error));
         }
         let found = match self.read().await {
             Ok(facts) => facts.identity.to_string(),
@@ -357,21 +365,21 @@ impl<'a> Run<'a> {
     }
 
     /// Sends one round trip, if the permit is still valid and the deadline has not passed.
-    async fn send(&mut self, sql: &str) -> Result<Answer, StepEnd> {
-        if let Some(reason) = session_cache::void(self.permit, self.pulse) {
+    async fn send(&mut self, sql: &str) -> Result<BatchResult, StepEnd> {
+        if let Some(reason) = session_cache::invalid_permit_reason(self.permit, self.stall_detector) {
             return Err(self.refuse(reason));
         }
-        let within = self.left();
+        let within = self.time_left();
         if within.is_zero() {
             return Err(self.refuse("the step's deadline has passed"));
         }
-        let Some(opened) = self.lent.inner.opened.as_mut() else {
+        let Some(opened) = self.lease.inner.current.as_mut() else {
             return Err(self.unknown("the session was closed".to_owned()));
         };
         match opened.session.run_all(sql, within).await {
             Ok(response) => Ok(response),
             Err(error) => {
-                self.lent.inner.opened = None;
+                self.lease.inner.current = None;
                 Err(self.unknown(error.to_string()))
             }
         }
@@ -382,12 +390,13 @@ impl<'a> Run<'a> {
         // New grants apply only to new sessions, and an operator who sees a missing grant will add it and
         // retry. A failover keeps its session, because a login may hang then.
         if self.denied && matches!(self.action, Action::Tend(_)) {
-            self.lent.inner.opened = None;
+            self.lease.inner.current = None;
         }
         // Besides a lock, a missing grant can also keep the server from being made writable.
-        let missing_grant =
-            self.asks_for_opening().then(|| self.options.channels.hinders(&self.target.address));
-        let held_off = self.held_off.or(missing_grant.flatten());
+        let missing_grant = self
+            .checks_write_blockers()
+            .then(|| self.options.channels.promotion_obstacle(&self.target.address));
+        let held_off = self.write_blocker.or(missing_grant.flatten());
         let notes = self.notes;
         match end {
             StepEnd::Done(report) => {
@@ -402,7 +411,7 @@ impl<'a> Run<'a> {
 
 /// Drops the first `preamble` results, and splits the rest into those of the statements and those of the
 /// facts.
-fn answers_of(
+fn split_results(
     sets: &mut Vec<ResultSet>,
     preamble: usize,
     statements: usize,
@@ -418,7 +427,7 @@ fn is_change(statement: &str) -> bool {
 
 /// Formats a server error for the history. The text of a syntax error is dropped, because it quotes the
 /// statement, which may contain a password.
-fn in_words(error: &SessionError) -> String {
+fn describe_error(error: &SessionError) -> String {
     match error.code() {
         Some(SYNTAX_ERROR) => {
             "the server rejected a statement of this step with a syntax error (1064)".to_owned()

@@ -16,18 +16,18 @@ use crate::{
     },
     session::{
         Account, SessionError,
-        access::{self, Accesses},
+        access::{self, AccessCache},
     },
 };
 
 /// Returns the `replication_tls` policy of a server's cluster, if one is set.
-pub type ByPolicy = Arc<dyn Fn(&ServerId) -> Option<ReplicationTls> + Send + Sync>;
+pub type TlsPolicyLookup = Arc<dyn Fn(&ServerId) -> Option<ReplicationTls> + Send + Sync>;
 
 /// The TLS configuration of replication channels, and what is known about access to each server.
 #[derive(Clone, Default)]
-pub struct Channels {
+pub struct ChannelConfig {
     /// The results of inspecting each server.
-    pub known: Accesses,
+    pub known: AccessCache,
     /// The TLS mode from this node's configuration file, used for clusters whose policy sets none.
     pub wish: ReplicationTls,
     /// The TLS options from this node's configuration file. Paths refer to files on the servers.
@@ -35,32 +35,32 @@ pub struct Channels {
     /// Returns why a server cannot be promoted, given its inspection result.
     pub hinder: Option<fn(&Access) -> Option<String>>,
     /// The per-cluster override of the TLS mode.
-    pub by_policy: Option<ByPolicy>,
+    pub by_policy: Option<TlsPolicyLookup>,
     /// GTIDs that restored MariaDB servers have executed but do not report.
     pub inherited: InheritedGtids,
 }
 
-impl fmt::Debug for Channels {
+impl fmt::Debug for ChannelConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Channels({:?}, {:?})", self.wish, self.options)
     }
 }
 
-impl Channels {
+impl ChannelConfig {
     /// Returns a known reason why the server at `address` cannot be promoted.
-    pub(super) fn hinders(&self, address: &Address) -> Option<String> {
-        self.hinder.zip(self.known.of(address)).and_then(|(hinder, access)| hinder(&access))
+    pub(super) fn promotion_obstacle(&self, address: &Address) -> Option<String> {
+        self.hinder.zip(self.known.get(address)).and_then(|(hinder, access)| hinder(&access))
     }
 
     /// Returns the TLS mode for the server's channel.
-    pub fn wish_for(&self, server: &ServerId) -> ReplicationTls {
+    pub fn tls_mode_for(&self, server: &ServerId) -> ReplicationTls {
         self.by_policy.as_ref().and_then(|lookup| lookup(server)).unwrap_or(self.wish)
     }
 }
 
 impl ExecutorOptions {
     /// Returns the replication account with this node's own TLS settings, for a test login from this node.
-    pub(super) fn as_replicas(&self) -> Account {
+    pub(super) fn replication_test_account(&self) -> Account {
         Account { tls: self.account.tls.clone(), ..self.replication.clone() }
     }
 }
@@ -81,14 +81,18 @@ impl Executor {
     ) -> Result<Arc<Access>, SessionError> {
         let options = self.options();
         let known = &options.channels.known;
-        let replication = options.as_replicas();
+        let replication = options.replication_test_account();
         let tried = force || known.may_try(address);
         let replication = Some(&replication).filter(|_| tried);
-        let found = access::look(address, &options.account, replication, options.node, within).await?;
-        let found = known.note(address, found, tried);
+        let found =
+            access::check_access(address, &options.account, replication, options.node, within).await?;
+        let found = known.record(address, found, tried);
         if let Some(grants) = &found.grants {
-            let caches = self.slots.lock().expect(NOT_POISONED);
-            caches.values().filter(|cache| cache.address() == address).for_each(|cache| cache.renew(grants));
+            let caches = self.sessions.lock().expect(NOT_POISONED);
+            caches
+                .values()
+                .filter(|cache| cache.address() == address)
+                .for_each(|cache| cache.reconnect_if_grants_changed(grants));
         }
         Ok(found)
     }

@@ -38,7 +38,7 @@ impl Permit {
     }
 
     /// Returns whether the permit has not expired at `now`.
-    pub fn holds(&self, now: Instant) -> bool {
+    pub fn is_unexpired(&self, now: Instant) -> bool {
         now < self.expires || is_injected(Mutant::PermitNotChecked)
     }
 }

@@ -13,8 +13,8 @@ use tokio::{
 };
 
 use super::{
-    ExecutorOptions, NOT_POISONED, Permit, Pulse,
-    actions::{LOOK_AFTER, NO_SUCH_THREAD, kill_connection},
+    ExecutorOptions, NOT_POISONED, Permit, StallDetector,
+    actions::{KILL_POLL_INTERVAL, NO_SUCH_THREAD, kill_connection},
     admin, session_lock,
 };
 use crate::{
@@ -22,22 +22,22 @@ use crate::{
     model::{address::Address, grants::Grants, gtid::GtidSet, server::Identity},
     mutant::{Mutant, is_injected},
     session::{
-        DIAL_AGAIN_SOON, FactsReader, LineEnd, Purpose, Session, SessionError, SessionOptions,
+        FactsReader, Purpose, REDIAL_INTERVAL_FAST, Session, SessionError, SessionOptions, TransportHandle,
         identity_condition,
     },
 };
 
 /// Idle sessions are pinged at this interval, so that a dead one is found before it is needed.
-const PING_EVERY: Duration = Duration::from_secs(10);
+const PING_INTERVAL: Duration = Duration::from_secs(10);
 /// Timeout of a ping, and of the first statements on a new session.
-const PING_WITHIN: Duration = Duration::from_secs(1);
+const PING_TIMEOUT: Duration = Duration::from_secs(1);
 /// Retry interval while there is no session, or it lacks the session lock. It doubles with each failed login
 /// up to the maximum, because a frozen host still accepts connections and they pile up.
-const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(500);
-const LOOK_AGAIN_AFTER_MAX: Duration = Duration::from_secs(8);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(8);
 
 /// An open session and what was learned on it.
-pub(super) struct Opened {
+pub(super) struct OpenSession {
     pub(super) session: Session,
     /// When the session acquired the session lock or, while another session holds that, when it was opened.
     since: Instant,
@@ -46,7 +46,7 @@ pub(super) struct Opened {
     predecessor: Option<u64>,
     /// The term in which the other nodes' sessions were confirmed gone from the server. No earlier leader can
     /// confirm a permit in that term, so their later sessions carry no old statements.
-    pub(super) alone_in: Option<u64>,
+    pub(super) cleared_in_term: Option<u64>,
     /// The executed set of the last reading. It cannot shrink while the session is open.
     pub(super) executed: Option<GtidSet>,
     /// The account's grants when the session was opened, or when they first became known. Later grants apply
@@ -54,39 +54,43 @@ pub(super) struct Opened {
     grants: Option<Grants>,
 }
 
-pub(super) struct Inner {
-    pub(super) opened: Option<Opened>,
+pub(super) struct CacheState {
+    pub(super) current: Option<OpenSession>,
     /// The number of consecutive failed background logins.
-    failed: u32,
+    failed_logins: u32,
     pub(super) reader: FactsReader,
     /// The server's administrative port, once it has been found.
     admin: Option<Address>,
 }
 
-pub(super) struct Slot {
+pub(super) struct SessionCache {
     address: Address,
-    inner: Mutex<Inner>,
+    inner: Mutex<CacheState>,
     /// A handle for dropping the connection while a step has locked `inner`.
-    line: SyncMutex<Option<LineEnd>>,
-    keeper: SyncMutex<Option<AbortHandle>>,
+    connection: SyncMutex<Option<TransportHandle>>,
+    keepalive_task: SyncMutex<Option<AbortHandle>>,
 }
 
 /// Exclusive use of a server's session by one step.
-pub(super) struct Lent<'a> {
-    pub(super) inner: MutexGuard<'a, Inner>,
+pub(super) struct SessionLease<'a> {
+    pub(super) inner: MutexGuard<'a, CacheState>,
 }
 
-impl std::fmt::Debug for Slot {
+impl std::fmt::Debug for SessionCache {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "SessionCache({})", self.address)
     }
 }
 
-impl Slot {
+impl SessionCache {
     pub(super) fn new(address: Address) -> Self {
-        let inner =
-            Mutex::new(Inner { opened: None, failed: 0, reader: FactsReader::default(), admin: None });
-        Self { address, inner, line: SyncMutex::default(), keeper: SyncMutex::default() }
+        let inner = Mutex::new(CacheState {
+            current: None,
+            failed_logins: 0,
+            reader: FactsReader::default(),
+            admin: None,
+        });
+        Self { address, inner, connection: SyncMutex::default(), keepalive_task: SyncMutex::default() }
     }
 
     pub(super) fn address(&self) -> &Address {
@@ -94,14 +98,14 @@ impl Slot {
     }
 
     /// Starts the task that keeps a session open, unless it is already running.
-    pub(super) fn keep(self: &Arc<Self>, options: Arc<ExecutorOptions>) {
-        let mut task = self.keeper.lock().expect(NOT_POISONED);
+    pub(super) fn start_keepalive(self: &Arc<Self>, options: Arc<ExecutorOptions>) {
+        let mut task = self.keepalive_task.lock().expect(NOT_POISONED);
         if task.as_ref().is_none_or(AbortHandle::is_finished) {
             let cache = Arc::downgrade(self);
             *task = Some(
                 tokio::spawn(async move {
                     while let Some(cache) = cache.upgrade() {
-                        let (ended, interval) = cache.look_after(&options).await;
+                        let (ended, interval) = cache.keep_alive(&options).await;
                         drop(cache);
                         tokio::select! {
                             _ = ended => {}
@@ -115,71 +119,71 @@ impl Slot {
     }
 
     /// Drops the session and stops the keepalive task.
-    pub(super) fn end(&self) {
-        if let Some(task) = self.keeper.lock().expect(NOT_POISONED).take() {
+    pub(super) fn close(&self) {
+        if let Some(task) = self.keepalive_task.lock().expect(NOT_POISONED).take() {
             task.abort();
         }
-        self.cut();
+        self.disconnect();
     }
 
     /// Returns whether a step or the keepalive task is using the session.
-    pub(super) fn is_lent(&self) -> bool {
+    pub(super) fn is_busy(&self) -> bool {
         self.inner.try_lock().is_err()
     }
 
     /// Drops the connection, even if it is in use.
-    pub(super) fn cut(&self) {
-        if let Some(line) = self.line.lock().expect(NOT_POISONED).take() {
-            line.cut();
+    pub(super) fn disconnect(&self) {
+        if let Some(line) = self.connection.lock().expect(NOT_POISONED).take() {
+            line.abort();
         }
     }
 
     /// Reconnects if the account's grants have changed, because they apply only to new sessions. Does nothing
     /// while a step is running.
-    pub(super) fn renew(&self, grants: &Grants) {
+    pub(super) fn reconnect_if_grants_changed(&self, grants: &Grants) {
         if let Ok(mut inner) = self.inner.try_lock()
-            && inner.opened.as_mut().is_some_and(|opened| opened.lacks(grants))
+            && inner.current.as_mut().is_some_and(|opened| opened.grants_changed(grants))
         {
-            inner.opened = None;
+            inner.current = None;
             // This wakes the keepalive task.
-            self.cut();
+            self.disconnect();
         }
     }
 
     /// Pings the session or opens one. Returns a future that completes when the session ends, and the
     /// interval until the next check.
-    async fn look_after(
+    async fn keep_alive(
         &self,
         options: &ExecutorOptions,
     ) -> (impl Future<Output = ()> + Send + use<>, Duration) {
         let mut inner = self.inner.lock().await;
-        if let Some(opened) = inner.opened.as_mut().filter(|opened| opened.session.is_open()) {
+        if let Some(opened) = inner.current.as_mut().filter(|opened| opened.session.is_open()) {
             let result = match opened.predecessor {
-                None => opened.session.run("SELECT 1", PING_WITHIN).await.map(|_| None),
+                None => opened.session.run("SELECT 1", PING_TIMEOUT).await.map(|_| None),
                 Some(_) => {
-                    let sql = options.marks().take(options.node);
-                    opened.session.run(&sql, PING_WITHIN).await.map(|sets| session_lock::holder(&sets))
+                    let sql = options.session_locks().acquire_statement(options.node);
+                    opened.session.run(&sql, PING_TIMEOUT).await.map(|sets| session_lock::holder(&sets))
                 }
             };
             match result {
-                Ok(holder) => opened.hear_of(holder),
-                Err(_) => inner.opened = None,
+                Ok(holder) => opened.set_lock_holder(holder),
+                Err(_) => inner.current = None,
             }
         }
         if !inner.is_open() {
-            inner.opened = None;
+            inner.current = None;
             match self.open(&mut inner, options, true).await {
-                Ok(()) => inner.failed = 0,
+                Ok(()) => inner.failed_logins = 0,
                 Err(error) => {
-                    inner.failed = inner.failed.saturating_add(1);
+                    inner.failed_logins = inner.failed_logins.saturating_add(1);
                     tracing::debug!(server = %self.address, %error, "cannot open an executor session");
                 }
             }
         }
-        let ended = inner.opened.as_ref().map(|opened| opened.session.ended());
-        let holds_lock = inner.opened.as_ref().is_some_and(|opened| opened.predecessor.is_none());
-        let backoff = (LOOK_AGAIN_AFTER * 2u32.pow(inner.failed.min(8))).min(LOOK_AGAIN_AFTER_MAX);
-        let interval = if holds_lock { PING_EVERY } else { backoff };
+        let ended = inner.current.as_ref().map(|opened| opened.session.ended());
+        let holds_lock = inner.current.as_ref().is_some_and(|opened| opened.predecessor.is_none());
+        let backoff = (RETRY_INTERVAL * 2u32.pow(inner.failed_logins.min(8))).min(MAX_RETRY_INTERVAL);
+        let interval = if holds_lock { PING_INTERVAL } else { backoff };
         let ended = async move {
             match ended {
                 Some(ended) => drop(ended.await),
@@ -193,12 +197,12 @@ impl Slot {
     /// administrative port.
     async fn open(
         &self,
-        inner: &mut Inner,
+        inner: &mut CacheState,
         options: &ExecutorOptions,
         in_background: bool,
     ) -> Result<(), SessionError> {
         let session_options = SessionOptions {
-            dial_again: DIAL_AGAIN_SOON,
+            dial_again: REDIAL_INTERVAL_FAST,
             ..SessionOptions::new(Purpose::Executor, options.node)
         };
         let account = &options.account;
@@ -217,21 +221,22 @@ impl Slot {
             inner.admin = Some(admin_address);
             std::mem::replace(&mut session, admin_session).close().await;
         }
-        *self.line.lock().expect(NOT_POISONED) = Some(session.line());
+        *self.connection.lock().expect(NOT_POISONED) = Some(session.transport());
         let predecessor = match session.version().is_binlog_server() {
             // A binlog server has no user-level locks.
             true => None,
-            false => {
-                session_lock::holder(&session.run(&options.marks().take(options.node), PING_WITHIN).await?)
-            }
+            false => session_lock::holder(
+                &session.run(&options.session_locks().acquire_statement(options.node), PING_TIMEOUT).await?,
+            ),
         };
         if inner.reader.profile().is_none() {
             inner.reader = FactsReader::new(&options.account.user);
         }
-        inner.reader.prepare(&mut session, PING_WITHIN).await?;
-        let grants = options.channels.known.of(&self.address).and_then(|access| access.grants.clone());
+        inner.reader.prepare(&mut session, PING_TIMEOUT).await?;
+        let grants = options.channels.known.get(&self.address).and_then(|access| access.grants.clone());
         let since = Instant::now();
-        inner.opened = Some(Opened { session, since, predecessor, alone_in: None, executed: None, grants });
+        inner.current =
+            Some(OpenSession { session, since, predecessor, cleared_in_term: None, executed: None, grants });
         Ok(())
     }
 
@@ -247,23 +252,23 @@ impl Slot {
         if !inner.is_open() {
             self.open_by(&mut inner, options, until).await?;
         }
-        let opened = inner.opened.as_mut().ok_or("the session was closed")?;
+        let opened = inner.current.as_mut().ok_or("the session was closed")?;
         opened.end_predecessor(options, identity, until).await?;
         Ok(opened.since)
     }
 
-    async fn wait(&self, until: Instant) -> Result<MutexGuard<'_, Inner>, String> {
+    async fn wait(&self, until: Instant) -> Result<MutexGuard<'_, CacheState>, String> {
         let waited = timeout_at(until, self.inner.lock()).await;
         waited.map_err(|_| format!("another step is still running on {}", self.address))
     }
 
     async fn open_by(
         &self,
-        inner: &mut Inner,
+        inner: &mut CacheState,
         options: &ExecutorOptions,
         until: Instant,
     ) -> Result<(), String> {
-        inner.opened = None;
+        inner.current = None;
         match timeout_at(until, self.open(inner, options, false)).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(error)) => Err(format!("cannot connect to {}: {error}", self.address)),
@@ -272,22 +277,22 @@ impl Slot {
     }
 
     /// Lends the session to a step if its permit covers it. This never opens a session, because no existing
-    /// permit would cover a new one. Callers open it first ([`Slot::ready`]) and confirm the permit
+    /// permit would cover a new one. Callers open it first ([`SessionCache::ready`]) and confirm the permit
     /// afterwards.
     pub(super) async fn lend(
         &self,
         permit: &Permit,
-        stall_detector: &Pulse,
+        stall_detector: &StallDetector,
         until: Instant,
-    ) -> Result<Lent<'_>, StepEnd> {
+    ) -> Result<SessionLease<'_>, StepEnd> {
         let refused = |why: String| StepEnd::Refused { why };
         let inner = self.wait(until).await.map_err(refused)?;
-        if let Some(reason) = void(permit, stall_detector) {
+        if let Some(reason) = invalid_permit_reason(permit, stall_detector) {
             return Err(refused(reason.to_owned()));
         }
-        match inner.opened.as_ref().filter(|opened| opened.session.is_open()) {
-            Some(opened) if opened.since <= permit.confirmed => Ok(Lent { inner }),
-            Some(_) if is_injected(Mutant::YoungerSessionLent) => Ok(Lent { inner }),
+        match inner.current.as_ref().filter(|opened| opened.session.is_open()) {
+            Some(opened) if opened.since <= permit.confirmed => Ok(SessionLease { inner }),
+            Some(_) if is_injected(Mutant::YoungerSessionLent) => Ok(SessionLease { inner }),
             Some(_) => Err(refused(format!(
                 "the session to {} was opened after the permit was confirmed",
                 self.address
@@ -297,15 +302,15 @@ impl Slot {
     }
 }
 
-impl Opened {
+impl OpenSession {
     /// Returns whether the account's grants have changed since the session was opened.
-    fn lacks(&mut self, current: &Grants) -> bool {
+    fn grants_changed(&mut self, current: &Grants) -> bool {
         self.grants.get_or_insert_with(|| current.clone()) != current
     }
 
     /// Records which connection holds the session lock. Acquiring the lock resets `since`: other nodes find
     /// this node's session only by that lock, so a new leader may have seen none until now.
-    fn hear_of(&mut self, holder: Option<u64>) {
+    fn set_lock_holder(&mut self, holder: Option<u64>) {
         if self.predecessor.is_some() && holder.is_none() {
             self.since = Instant::now();
         }
@@ -334,18 +339,18 @@ impl Opened {
         }
         let mut killed = BTreeSet::new();
         while let Some(holder) = self.predecessor {
-            if left() <= LOOK_AFTER {
+            if left() <= KILL_POLL_INTERVAL {
                 return Err(format!(
                     "an earlier executor session of this node (connection {holder}) is still open"
                 ));
             }
             match holder != 0 && killed.insert(holder) {
                 true => self.kill(holder, left()).await.map_err(|error| error.to_string())?,
-                false => tokio::time::sleep(LOOK_AFTER).await,
+                false => tokio::time::sleep(KILL_POLL_INTERVAL).await,
             }
-            let sql = options.marks().take(options.node);
+            let sql = options.session_locks().acquire_statement(options.node);
             let sets = self.session.run(&sql, left()).await.map_err(|error| error.to_string())?;
-            self.hear_of(session_lock::holder(&sets));
+            self.set_lock_holder(session_lock::holder(&sets));
         }
         if !killed.is_empty() {
             tracing::info!(?killed, "killed earlier executor sessions of this node");
@@ -361,15 +366,15 @@ impl Opened {
     }
 }
 
-impl Inner {
+impl CacheState {
     fn is_open(&self) -> bool {
-        self.opened.as_ref().is_some_and(|opened| opened.session.is_open())
+        self.current.as_ref().is_some_and(|opened| opened.session.is_open())
     }
 }
 
 /// Returns why a permit is no longer valid, or `None` if it still is.
-pub(super) fn void(permit: &Permit, stall_detector: &Pulse) -> Option<&'static str> {
-    match permit.holds(Instant::now()) {
+pub(super) fn invalid_permit_reason(permit: &Permit, stall_detector: &StallDetector) -> Option<&'static str> {
+    match permit.is_unexpired(Instant::now()) {
         false => Some("the permit has expired"),
         true if !stall_detector.ran_since(permit.confirmed) => {
             Some("this node paused after the permit was issued")

@@ -6,13 +6,13 @@ use crate::session::{ResultSet, literal};
 
 /// The session lock names of one group. A lock name has at most 64 characters (MySQL 8.4 manual, 14.14).
 #[derive(Debug, Clone)]
-pub(super) struct Marks {
+pub(super) struct SessionLocks {
     prefix: String,
 }
 
 const GROUP_MAX: usize = 32;
 
-impl Marks {
+impl SessionLocks {
     pub(super) fn new(group: &str) -> Self {
         let short: String = group.chars().take(GROUP_MAX).collect();
         let prefix = match short.len() == group.len() && group.is_ascii() {
@@ -23,14 +23,14 @@ impl Marks {
     }
 
     /// Returns the name of a node's session lock.
-    pub(super) fn of(&self, node: u64) -> String {
+    pub(super) fn name(&self, node: u64) -> String {
         format!("{}{node}", self.prefix)
     }
 
     /// Returns the statement that takes a node's session lock without waiting, or reports the connection that
     /// holds it.
-    pub(super) fn take(&self, node: u64) -> String {
-        let lock = literal(&self.of(node));
+    pub(super) fn acquire_statement(&self, node: u64) -> String {
+        let lock = literal(&self.name(node));
         format!("SELECT GET_LOCK({lock},0) AS got, IFNULL(IS_USED_LOCK({lock}),0) AS holder")
     }
 }
@@ -51,9 +51,9 @@ mod tests {
 
     #[test]
     fn lock_name_has_at_most_64_characters() {
-        assert_eq!(Marks::new("demo").of(3), "quorate/exec/demo/3");
+        assert_eq!(SessionLocks::new("demo").name(3), "quorate/exec/demo/3");
         for group in ["x".repeat(200), "ä".repeat(30)] {
-            assert!(Marks::new(&group).of(u64::MAX).chars().count() <= 64);
+            assert!(SessionLocks::new(&group).name(u64::MAX).chars().count() <= 64);
         }
     }
 }

@@ -20,28 +20,28 @@ use crate::mutant::{Mutant, is_injected};
 
 /// The process counts as stalled after this long without a heartbeat: the timer loop's tolerance plus one
 /// interval.
-const STALE: Duration = Duration::from_millis(225);
+const STALL_THRESHOLD: Duration = Duration::from_millis(225);
 
 /// Tracks this process's heartbeats and its last stall.
 #[derive(Debug, Default)]
-pub struct Pulse {
+pub struct StallDetector {
     /// The time of the last heartbeat by `CLOCK_BOOTTIME`, which keeps running while the machine is
     /// suspended. 0 before the first one.
-    beaten_ms: AtomicU64,
+    last_heartbeat_ms: AtomicU64,
     /// The end of the last stall that was detected.
-    woke: Mutex<Option<Instant>>,
+    last_stall_end: Mutex<Option<Instant>>,
 }
 
-impl Pulse {
+impl StallDetector {
     /// Records a heartbeat. `stalled` says that the caller detected a stall since the previous one.
-    pub fn beat(&self, stalled: bool) {
-        self.beat_at(boottime_ms(), stalled);
+    pub fn heartbeat(&self, stalled: bool) {
+        self.heartbeat_at(boottime_ms(), stalled);
     }
 
     /// Returns the time since the last heartbeat, including any suspension of the machine, or `None` before
     /// the first one.
-    pub fn since_beat(&self) -> Option<Duration> {
-        let last_ms = self.beaten_ms.load(Ordering::SeqCst);
+    pub fn since_heartbeat(&self) -> Option<Duration> {
+        let last_ms = self.last_heartbeat_ms.load(Ordering::SeqCst);
         (last_ms != 0).then(|| Duration::from_millis(boottime_ms().saturating_sub(last_ms)))
     }
 
@@ -51,24 +51,24 @@ impl Pulse {
         self.ran_at(boottime_ms(), since)
     }
 
-    fn beat_at(&self, now_ms: u64, stalled: bool) {
+    fn heartbeat_at(&self, now_ms: u64, stalled: bool) {
         // Stay consistent with any check just before this heartbeat, which would have found a stall.
         if stalled || self.is_stale(now_ms) {
             // Record the stall first, because the new heartbeat hides it from `ran_at`.
-            *self.woke.lock().expect(NOT_POISONED) = Some(Instant::now());
+            *self.last_stall_end.lock().expect(NOT_POISONED) = Some(Instant::now());
         }
-        self.beaten_ms.store(now_ms, Ordering::SeqCst);
+        self.last_heartbeat_ms.store(now_ms, Ordering::SeqCst);
     }
 
     fn ran_at(&self, now_ms: u64, since: Instant) -> bool {
         let ran = !self.is_stale(now_ms)
-            && self.woke.lock().expect(NOT_POISONED).is_none_or(|stall_end| stall_end <= since);
+            && self.last_stall_end.lock().expect(NOT_POISONED).is_none_or(|stall_end| stall_end <= since);
         ran || is_injected(Mutant::PermitOutlivesPause)
     }
 
     fn is_stale(&self, now_ms: u64) -> bool {
-        let last_ms = self.beaten_ms.load(Ordering::SeqCst);
-        last_ms != 0 && now_ms.saturating_sub(last_ms) > STALE.as_millis() as u64
+        let last_ms = self.last_heartbeat_ms.load(Ordering::SeqCst);
+        last_ms != 0 && now_ms.saturating_sub(last_ms) > STALL_THRESHOLD.as_millis() as u64
     }
 }
 
@@ -83,14 +83,14 @@ mod tests {
 
     #[test]
     fn stall_is_detected_before_and_after_the_next_heartbeat() {
-        let (detector, before) = (Pulse::default(), Instant::now());
+        let (detector, before) = (StallDetector::default(), Instant::now());
         // There has been no heartbeat yet.
         assert!(detector.ran_at(5_000, before));
-        detector.beat_at(1_000, false);
+        detector.heartbeat_at(1_000, false);
         assert!(detector.ran_at(1_225, before));
         // After a stall, whichever task runs first finds the heartbeat overdue.
         assert!(!detector.ran_at(1_226, before));
-        detector.beat_at(4_000, true);
+        detector.heartbeat_at(4_000, true);
         assert!(!detector.ran_at(4_001, before));
         // A permit that was confirmed after the stall is valid.
         assert!(detector.ran_at(4_001, Instant::now()));

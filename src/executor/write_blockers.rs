@@ -13,36 +13,37 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::{
     model::server::Flavor,
-    session::{Answer, ResultSet},
+    session::{BatchResult, ResultSet},
 };
 
 /// How long MySQL waits for a lock before it aborts the read. MariaDB does not need to wait at all.
-const PATIENCE_MS: u64 = 20;
+const LOCK_WAIT_MS: u64 = 20;
 /// The column of the check's first result set. Its value says whether clients' transactions would be
 /// read-only.
-const MARK: &str = "quorate_opening";
+const FIRST_COLUMN: &str = "quorate_opening";
 /// Lock wait timeout exceeded; maximum execution time exceeded (MySQL, MariaDB).
-const HELD_OFF: [u16; 3] = [1205, 3024, 1969];
+const LOCK_ERRORS: [u16; 3] = [1205, 3024, 1969];
 
 /// The message for those errors.
 const LOCKED: &str =
     "writes would wait for a lock (a backup, FLUSH TABLES WITH READ LOCK, LOCK TABLES or a running ALTER)";
 
 /// A counter that makes each XA id unique, because a transaction whose session was killed keeps its id.
-static ASKED: AtomicU32 = AtomicU32::new(0);
+static XA_COUNTER: AtomicU32 = AtomicU32::new(0);
 
 /// Returns the SQL of the check, to be appended to the query for the facts.
-pub(super) fn question(flavor: Flavor) -> String {
+pub(super) fn query(flavor: Flavor) -> String {
     let read = "1 FROM quorate.verified_write LIMIT 0 FOR UPDATE";
     match flavor {
         // On MySQL, `make_writable` also switches `transaction_read_only` off, so it is no obstacle.
         Flavor::MySql => {
-            format!("SELECT 0 AS {MARK}; SELECT /*+ MAX_EXECUTION_TIME({PATIENCE_MS}) */ {read}")
+            format!("SELECT 0 AS {FIRST_COLUMN}; SELECT /*+ MAX_EXECUTION_TIME({LOCK_WAIT_MS}) */ {read}")
         }
         Flavor::MariaDb => {
-            let xid = format!("'quorate/{}/{}'", std::process::id(), ASKED.fetch_add(1, Ordering::Relaxed));
+            let xid =
+                format!("'quorate/{}/{}'", std::process::id(), XA_COUNTER.fetch_add(1, Ordering::Relaxed));
             format!(
-                "SELECT @@GLOBAL.tx_read_only AS {MARK}; XA START {xid}; XA END {xid}; \
+                "SELECT @@GLOBAL.tx_read_only AS {FIRST_COLUMN}; XA START {xid}; XA END {xid}; \
                  SET STATEMENT lock_wait_timeout=0 FOR XA PREPARE {xid}; XA ROLLBACK {xid}; \
                  SET STATEMENT lock_wait_timeout=0 FOR SELECT {read}"
             )
@@ -52,13 +53,13 @@ pub(super) fn question(flavor: Flavor) -> String {
 
 /// Removes the check's results from `response`, and returns why writes would block or fail. Other errors,
 /// such as a missing table or grant, do not affect clients and are ignored.
-pub(super) fn take(response: &mut Answer) -> Option<String> {
-    let first_column = |set: &ResultSet| set.first().and_then(|row| row.switch(MARK));
+pub(super) fn take_result(response: &mut BatchResult) -> Option<String> {
+    let first_column = |set: &ResultSet| set.first().and_then(|row| row.switch(FIRST_COLUMN));
     let at = response.sets.iter().rposition(|set| first_column(set).is_some())?;
     let transactions_read_only = first_column(&response.sets[at]) == Some(true);
     response.sets.truncate(at);
     let error = response.error.take();
-    let locked = error.filter(|error| error.code().is_some_and(|code| HELD_OFF.contains(&code)));
+    let locked = error.filter(|error| error.code().is_some_and(|code| LOCK_ERRORS.contains(&code)));
     if let Some(error) = locked {
         tracing::debug!(%error, "a lock would block writes on the server");
         return Some(LOCKED.to_owned());
@@ -79,37 +80,37 @@ mod tests {
         ResultSet::new(vec![column.to_owned()], vec![vec![Some(value.to_owned())]])
     }
 
-    fn answer(sets: usize, with_check: bool, error: Option<u16>) -> Answer {
+    fn answer(sets: usize, with_check: bool, error: Option<u16>) -> BatchResult {
         let mut sets: Vec<ResultSet> = (0..sets).map(|_| set("facts", "1")).collect();
-        sets.extend(with_check.then(|| set(MARK, "0")));
+        sets.extend(with_check.then(|| set(FIRST_COLUMN, "0")));
         let error =
             error.map(|code| SessionError::Server { code, state: String::new(), message: "words".into() });
-        Answer { sets, error }
+        BatchResult { sets, error }
     }
 
     #[test]
     fn only_lock_errors_count_as_blocking_writes() {
         for (error, held) in [(None, false), (Some(1290), false), (Some(1146), false), (Some(1142), false)]
             .into_iter()
-            .chain(HELD_OFF.map(|code| (Some(code), true)))
+            .chain(LOCK_ERRORS.map(|code| (Some(code), true)))
         {
             let mut answer = answer(2, true, error);
-            assert_eq!(take(&mut answer).is_some(), held, "{error:?}");
+            assert_eq!(take_result(&mut answer).is_some(), held, "{error:?}");
             assert_eq!((answer.sets.len(), answer.error), (2, None), "{error:?}");
         }
     }
 
     #[test]
     fn global_tx_read_only_is_reported() {
-        let mut answer = Answer { sets: vec![set("facts", "1"), set(MARK, "1")], error: None };
-        assert!(take(&mut answer).is_some_and(|why| why.contains("SET GLOBAL tx_read_only=OFF")));
+        let mut answer = BatchResult { sets: vec![set("facts", "1"), set(FIRST_COLUMN, "1")], error: None };
+        assert!(take_result(&mut answer).is_some_and(|why| why.contains("SET GLOBAL tx_read_only=OFF")));
     }
 
     /// The error belongs to an earlier statement of the batch.
     #[test]
     fn error_before_the_check_is_kept() {
         let mut answer = answer(1, false, Some(1205));
-        assert_eq!(take(&mut answer), None);
+        assert_eq!(take_result(&mut answer), None);
         assert!(answer.sets.len() == 1 && answer.error.is_some());
     }
 }

@@ -13,7 +13,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::{ExecutorOptions, NOT_POISONED, Permit, Pulse, batch::GUARD_RAISES, session_cache};
+use super::{ExecutorOptions, NOT_POISONED, Permit, StallDetector, batch::GUARD_ERROR, session_cache};
 use crate::{
     core::{
         step::{StepEnd, StepReport},
@@ -30,7 +30,7 @@ pub(super) const LOCK: &str = "quorate/write_probe";
 /// runs what it was sent when it resumes, and may have been replaced by then.
 const DEADLINE_S: f64 = 0.5;
 /// A session that was not used for this long is closed.
-const IDLE_FOR: Duration = Duration::from_secs(20);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The server closes a session after this many idle seconds, which releases the lock if this node was cut off while it held it.
 const WAIT_TIMEOUT_S: u64 = 60;
 /// Bytes of padding in the row. A full file system still accepts writes into the last 4 KiB page of the binlog. The binlog gets
@@ -44,7 +44,7 @@ pub(super) const CREATE_TABLE: &str = "CREATE TABLE IF NOT EXISTS quorate.write_
 /// Unknown database, and unknown table.
 const NO_TABLE: [u16; 2] = [1049, 1146];
 /// Errors that only postpone the write: the guard's, a lock wait timeout (a backup), and a server that was made read-only.
-const POSTPONED: [u16; 3] = [GUARD_RAISES, 1205, 1290];
+const POSTPONED: [u16; 3] = [GUARD_ERROR, 1205, 1290];
 
 /// Idle sessions by server, each with the time of its last use.
 type Sessions = BTreeMap<Address, (Session, Instant)>;
@@ -60,7 +60,7 @@ pub(super) struct WriteProbe<'a> {
     pub(super) options: &'a ExecutorOptions,
     pub(super) target: &'a Target,
     pub(super) permit: &'a Permit,
-    pub(super) pulse: &'a Pulse,
+    pub(super) stall_detector: &'a StallDetector,
     pub(super) until: Instant,
 }
 
@@ -96,7 +96,7 @@ impl WriteProbes {
         self.idle.lock().expect(NOT_POISONED).insert(address.clone(), (session, used));
         let idle = Arc::downgrade(&self.idle);
         tokio::spawn(async move {
-            tokio::time::sleep(IDLE_FOR).await;
+            tokio::time::sleep(IDLE_TIMEOUT).await;
             let unused = idle.upgrade().and_then(|idle| {
                 let mut idle = idle.lock().expect(NOT_POISONED);
                 idle.get(&address).filter(|(_, last)| *last == used)?;
@@ -110,19 +110,19 @@ impl WriteProbes {
 }
 
 impl WriteProbe<'_> {
-    fn left(&self) -> Duration {
+    fn time_left(&self) -> Duration {
         self.until.saturating_duration_since(Instant::now())
     }
 
     async fn connect(&self) -> Result<Session, SessionError> {
         let options = SessionOptions::new(Purpose::Executor, self.options.node);
         let mut session = Session::open(&self.target.address, &self.options.account, &options).await?;
-        session.run(&format!("SET SESSION wait_timeout={WAIT_TIMEOUT_S}"), self.left()).await?;
+        session.run(&format!("SET SESSION wait_timeout={WAIT_TIMEOUT_S}"), self.time_left()).await?;
         Ok(session)
     }
 
     async fn write(&self, session: &mut Session) -> Result<StepEnd, SessionError> {
-        let clock = session.run("SELECT UNIX_TIMESTAMP(NOW(6)) AS now_s", self.left()).await?;
+        let clock = session.run("SELECT UNIX_TIMESTAMP(NOW(6)) AS now_s", self.time_left()).await?;
         let now_s: Option<f64> = clock.first().and_then(|set| set.first()?.number("now_s"));
         let now_s =
             now_s.ok_or_else(|| SessionError::Protocol("the server did not report its time".to_owned()))?;
@@ -152,7 +152,7 @@ impl WriteProbe<'_> {
         allowed: &str,
         statements: &str,
     ) -> Result<StepEnd, SessionError> {
-        if let Some(why) = session_cache::void(self.permit, self.pulse) {
+        if let Some(why) = session_cache::invalid_permit_reason(self.permit, self.stall_detector) {
             return Ok(postponed(why));
         }
         let identity = identity_condition(&self.target.identity);
@@ -160,9 +160,9 @@ impl WriteProbe<'_> {
         let guard = format!(
             "SELECT ~0 + IF(({identity}) AND {allowed} AND GET_LOCK('{LOCK}',0)=1,0,1) AS quorate_write_probe"
         );
-        let answer = session.run_all(&format!("{guard}; {statements}; {release}"), self.left()).await?;
+        let answer = session.run_all(&format!("{guard}; {statements}; {release}"), self.time_left()).await?;
         let Some(error) = answer.error else { return Ok(StepEnd::Done(StepReport::default())) };
-        session.run(&release, self.left()).await?;
+        session.run(&release, self.time_left()).await?;
         Err(error)
     }
 }

@@ -7,11 +7,11 @@ use serde_json::Value;
 use super::{Downtime, State, server};
 use crate::{
     model::datetime,
-    wire::http::{Answer, Ask, ask},
+    wire::http::{HttpRequest, HttpResponse, send_once},
 };
 
 /// The largest response. A fleet of ten thousand servers takes about 40 MB.
-const MOST: usize = 256 << 20;
+const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 /// Reads the state from `http://[USER:PASSWORD@]HOST:PORT[/api]`.
 pub async fn read(url: &str) -> Result<State, String> {
@@ -34,7 +34,7 @@ pub async fn read(url: &str) -> Result<State, String> {
             state.datacenters.insert(address.clone(), datacenter);
         }
         if instance["IsDowntimed"] == true
-            && let Some(until_s) = datetime::seconds(&text(&instance, "DowntimeEndTimestamp"))
+            && let Some(until_s) = datetime::parse_unix_seconds(&text(&instance, "DowntimeEndTimestamp"))
         {
             let (owner, reason) = (text(&instance, "DowntimeOwner"), text(&instance, "DowntimeReason"));
             state.downtimes.push(Downtime { server: address.clone(), owner, reason, until_s });
@@ -88,9 +88,17 @@ impl Node {
         }
     }
 
-    async fn request(&self, path: &str) -> Result<Answer, String> {
+    async fn request(&self, path: &str) -> Result<HttpResponse, String> {
         let (url, headers) = (format!("{}/{path}", self.url), self.headers.clone());
-        ask(Ask { method: Method::GET, url, headers, body: Vec::new(), ca: None, most: MOST }).await
+        send_once(HttpRequest {
+            method: Method::GET,
+            url,
+            headers,
+            body: Vec::new(),
+            ca: None,
+            most: RESPONSE_BYTES_MAX,
+        })
+        .await
     }
 
     async fn list(&self, path: &str) -> Result<Vec<Value>, String> {
@@ -106,14 +114,14 @@ impl Node {
     }
 }
 
-fn parse_json(path: &str, response: Answer) -> Result<Value, String> {
-    let body = response.taken().map_err(|error| format!("/api/{path}: {error}"))?;
+fn parse_json(path: &str, response: HttpResponse) -> Result<Value, String> {
+    let body = response.into_success_body().map_err(|error| format!("/api/{path}: {error}"))?;
     serde_json::from_slice(&body).map_err(|error| format!("the response of /api/{path} is not JSON: {error}"))
 }
 
 /// Returns whether orchestrator refused a request for lack of permission. It usually reports that as status 500 with the
 /// message `Unauthorized`.
-fn is_unauthorized(response: &Answer) -> bool {
+fn is_unauthorized(response: &HttpResponse) -> bool {
     let status = response.status;
     status == StatusCode::UNAUTHORIZED
         || !status.is_success() && String::from_utf8_lossy(&response.body).contains("Unauthorized")

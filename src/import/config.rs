@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::{
     hooks,
-    keys::{Fate, fate},
+    keys::{Migration, migration_of},
 };
 use crate::model::{
     address::Address,
@@ -22,7 +22,7 @@ pub struct Line {
     /// The key as it is spelled in the file.
     pub key: String,
     /// How the key is migrated.
-    pub fate: Fate,
+    pub fate: Migration,
     /// An explanation for the user.
     pub note: String,
 }
@@ -90,7 +90,7 @@ impl Keys {
     fn get(&self, name: &str) -> Option<&Value> {
         self.0
             .iter()
-            .find(|(key, value)| key.eq_ignore_ascii_case(name) && !is_nothing(value))
+            .find(|(key, value)| key.eq_ignore_ascii_case(name) && !is_unset(value))
             .map(|(_, value)| value)
     }
 
@@ -115,7 +115,7 @@ fn from_file<T>(file: &Path, parse: impl FnOnce(&[u8]) -> Result<T, String>) -> 
 impl Config {
     /// Reads and translates a configuration file. An error is a message for the user.
     pub fn read(file: &Path) -> Result<Self, String> {
-        from_file(file, Self::of)
+        from_file(file, Self::parse)
     }
 
     /// Reads only `DefaultInstancePort` from a file.
@@ -123,7 +123,7 @@ impl Config {
         from_file(file, |bytes| Keys::parse(bytes)?.default_port())
     }
 
-    fn of(bytes: &[u8]) -> Result<Self, String> {
+    fn parse(bytes: &[u8]) -> Result<Self, String> {
         let mut keys = Keys::parse(bytes)?;
         // A missing filter has an effect, so the report lists it.
         for (name, ..) in CLUSTER_FILTERS {
@@ -178,29 +178,29 @@ impl Config {
             .any(|filter| Filter::from(filter.as_str()).matches_cluster(primary.as_ref(), alias))
     }
 
-    fn take_key(&mut self, key: &str, value: &Value, keys: &Keys) -> Result<(Fate, String), String> {
+    fn take_key(&mut self, key: &str, value: &Value, keys: &Keys) -> Result<(Migration, String), String> {
         let is = |name: &str| key.eq_ignore_ascii_case(name);
         if let Some((_, policy_key, if_empty)) = CLUSTER_FILTERS.into_iter().find(|(name, ..)| is(name)) {
             return self.cluster_filters(policy_key, if_empty, value);
         }
-        if is_nothing(value) {
-            return Ok((Fate::Needless, "not set".into()));
+        if is_unset(value) {
+            return Ok((Migration::Needless, "not set".into()));
         }
         if let Some(list) = hooks::list_named(key) {
             return Ok(self.hook_list(list, texts(value)?, keys.shell()));
         }
         if let Some((_, meaning)) = ALWAYS_ON.into_iter().find(|(name, _)| is(name)) {
             return Ok(match switch(value)? {
-                true => (Fate::Needless, meaning.to_owned()),
-                false => (Fate::NotSupported, format!("false is not supported: {meaning}")),
+                true => (Migration::Needless, meaning.to_owned()),
+                false => (Migration::NotSupported, format!("false is not supported: {meaning}")),
             });
         }
-        let taken = |note: String| Ok((Fate::Taken, note));
+        let taken = |note: String| Ok((Migration::Taken, note));
         let mut policy = |name: &'static str, value: Value| {
             let note =
                 format!("policy {name}={}", value.as_str().map_or_else(|| value.to_string(), str::to_owned));
             self.policy.insert(name, value);
-            Ok((Fate::Taken, note))
+            Ok((Migration::Taken, note))
         };
         match () {
             () if is("RecoveryPeriodBlockSeconds") => {
@@ -233,13 +233,13 @@ impl Config {
                 || is("DelayMasterPromotionIfSQLThreadNotUpToDate") =>
             {
                 Ok((
-                    Fate::Differently,
+                    Migration::Differently,
                     "a candidate always applies its relay log before promotion; see policy drain_policy"
                         .into(),
                 ))
             }
             () if is("FailMasterPromotionOnLagMinutes") => match number(value)? {
-                0 => Ok((Fate::Needless, "0: no limit".into())),
+                0 => Ok((Migration::Needless, "0: no limit".into())),
                 minutes => policy("failover_lag_max_s", json!(minutes.saturating_mul(60) - 1)),
             },
             () if is("AutoPseudoGTID") => {
@@ -247,19 +247,19 @@ impl Config {
             }
             () if is("ReplicationLagQuery") || is("SlaveLagQuery") => match statement(value) {
                 Ok(sql) => policy("lag_by", json!({ "query": sql })),
-                Err(why) => Ok((Fate::NotSupported, why)),
+                Err(why) => Ok((Migration::NotSupported, why)),
             },
             () if is("DetectDataCenterQuery") || is("DetectRegionQuery") => match statement(value) {
                 Ok(sql) => {
                     self.site_queries[usize::from(is("DetectRegionQuery"))] = Some(sql);
                     taken("policy datacenter_query".into())
                 }
-                Err(why) => Ok((Fate::NotSupported, why)),
+                Err(why) => Ok((Migration::NotSupported, why)),
             },
             () if is("DetectClusterAliasQuery") || is("DetectInstanceAliasQuery") => match statement(value) {
                 Ok(sql) if is("DetectClusterAliasQuery") => policy("cluster_alias_query", json!(sql)),
                 Ok(sql) => policy("server_alias_query", json!(sql)),
-                Err(why) => Ok((Fate::NotSupported, why)),
+                Err(why) => Ok((Migration::NotSupported, why)),
             },
             () if is("RecoveryIgnoreHostnameFilters") => {
                 policy("never_recover", json!(server_filters(value)?))
@@ -285,22 +285,22 @@ impl Config {
             }
             () if is("ProcessesShellCommand") => match shell::is_shell(keys.shell()) {
                 true => taken("used as the shell in `commands`".into()),
-                false => Ok((Fate::NotSupported, "hooks need a shell with POSIX quoting".into())),
+                false => Ok((Migration::NotSupported, "hooks need a shell with POSIX quoting".into())),
             },
             () if is("DefaultInstancePort") => match number(value)? {
-                3_306 => Ok((Fate::Needless, "Quorate's default port is also 3306".into())),
+                3_306 => Ok((Migration::Needless, "Quorate's default port is also 3306".into())),
                 port => Ok((
-                    Fate::Differently,
+                    Migration::Differently,
                     format!("write HOST:{port}; a server without a port means port 3306"),
                 )),
             },
             () if is("ConsulAddress") || is("KVClusterMasterPrefix") => {
                 let note = "define a store in each node's configuration file: stores = { kv = { consul = \
                      [\"http://HOST:8500\"] } } (docs/publishing.md)";
-                Ok((Fate::Differently, note.into()))
+                Ok((Migration::Differently, note.into()))
             }
             () => {
-                let (fate, note) = fate(key);
+                let (fate, note) = migration_of(key);
                 Ok((fate, note.to_owned()))
             }
         }
@@ -311,7 +311,7 @@ impl Config {
         policy_key: &'static str,
         if_empty: &str,
         value: &Value,
-    ) -> Result<(Fate, String), String> {
+    ) -> Result<(Migration, String), String> {
         // Importing an alias replaces its invalid characters, so a filter for that alias needs the same
         // replacement.
         let adapted = |text: String| match text.strip_prefix("alias=") {
@@ -330,20 +330,28 @@ impl Config {
         if policy_key == "failover_clusters" && !value.is_null() {
             self.recovers = Some(texts);
         }
-        Ok((Fate::Taken, note))
+        Ok((Migration::Taken, note))
     }
 
-    fn hook_list(&mut self, list: &'static str, mut scripts: Vec<String>, shell: &str) -> (Fate, String) {
+    fn hook_list(
+        &mut self,
+        list: &'static str,
+        mut scripts: Vec<String>,
+        shell: &str,
+    ) -> (Migration, String) {
         scripts.retain(|script| !script.trim().is_empty());
         if scripts.is_empty() {
-            return (Fate::Needless, "the list has no commands".into());
+            return (Migration::Needless, "the list has no commands".into());
         }
         if !shell::is_shell(shell) {
-            return (Fate::NotSupported, format!("values cannot be passed safely to scripts of `{shell}`"));
+            return (
+                Migration::NotSupported,
+                format!("values cannot be passed safely to scripts of `{shell}`"),
+            );
         }
         let note = hooks::note(list, &scripts);
         self.scripts.insert(list, scripts);
-        (Fate::Differently, note)
+        (Migration::Differently, note)
     }
 }
 
@@ -365,7 +373,7 @@ fn decoded(bytes: &[u8]) -> Result<String, String> {
 }
 
 /// Returns whether orchestrator treats this value like a missing key.
-fn is_nothing(value: &Value) -> bool {
+fn is_unset(value: &Value) -> bool {
     match value {
         Value::Null => true,
         Value::String(text) => text.trim().is_empty(),
@@ -444,10 +452,10 @@ mod tests {
 
     #[test]
     fn each_key_is_translated_and_reported() {
-        let config = Config::of(SAMPLE.as_bytes()).unwrap();
+        let config = Config::parse(SAMPLE.as_bytes()).unwrap();
         let fate = |key: &str| config.lines.iter().find(|line| line.key == key).unwrap().fate;
-        assert_eq!((fate("Debug"), fate("Colour")), (Fate::Needless, Fate::Unknown));
-        assert_eq!(fate("recoveryperiodblockseconds"), Fate::Taken);
+        assert_eq!((fate("Debug"), fate("Colour")), (Migration::Needless, Migration::Unknown));
+        assert_eq!(fate("recoveryperiodblockseconds"), Migration::Taken);
         assert_eq!(config.policy["block_for_ms"], json!(600_000));
         assert_eq!(config.policy["allow_other_datacenter"], json!(false));
         assert_eq!((config.alias("db1:3306"), config.alias("db2:3306")), (Some("orders"), None));
@@ -470,7 +478,7 @@ mod tests {
     fn queries_become_policy_keys() {
         let text = r#"{"DetectRegionQuery": "select 'eu';", "DetectDataCenterQuery": "select dc from m.h",
             "ReplicationLagQuery": "select lag from m.h", "SlaveLagQuery": "call lag()"}"#;
-        let config = Config::of(text.as_bytes()).unwrap();
+        let config = Config::parse(text.as_bytes()).unwrap();
         assert_eq!(config.policy["datacenter_query"], "SELECT (select dc from m.h), (select 'eu')");
         assert_eq!(config.policy["lag_by"], json!({"query": "select lag from m.h"}));
         assert_eq!(
@@ -481,20 +489,20 @@ mod tests {
 
     #[test]
     fn missing_filters_select_no_cluster_and_opposites_are_reported() {
-        let config = Config::of(br#"{"ApplyMySQLPromotionAfterMasterFailover": false}"#).unwrap();
+        let config = Config::parse(br#"{"ApplyMySQLPromotionAfterMasterFailover": false}"#).unwrap();
         assert_eq!(
             [&config.policy["failover_clusters"], &config.policy["source_repair_clusters"]],
             [&json!([]); 2]
         );
         assert!(!config.recovered("db1:3306", "orders"));
-        assert_eq!((config.lines[0].fate, config.lines.len()), (Fate::NotSupported, 3));
+        assert_eq!((config.lines[0].fate, config.lines.len()), (Migration::NotSupported, 3));
     }
 
     #[test]
     fn hooks_become_a_valid_policy() {
         let text = r#"{"PreFailoverProcesses": ["a", "b; c &"], "OnFailureDetectionProcesses": ["d"], "PreGracefulTakeoverProcesses": ["e"],
             "PostUnsuccessfulFailoverProcesses": ["f"], "PostIntermediateMasterFailoverProcesses": ["g"]}"#;
-        let config = Config::of(text.as_bytes()).unwrap();
+        let config = Config::parse(text.as_bytes()).unwrap();
         let policy = json!({"pre_hooks": config.pre_hooks, "sinks": config.sinks});
         let policy: crate::model::policy::Policy = serde_json::from_value(policy).unwrap();
         policy.check().unwrap();
@@ -519,7 +527,7 @@ mod tests {
             SAMPLE.replace("600,", "600.0,").into_bytes(),
             [&[0xff, 0xfe][..], &wide].concat(),
         ] {
-            assert_eq!(Config::of(&bytes).unwrap().policy["block_for_ms"], json!(600_000));
+            assert_eq!(Config::parse(&bytes).unwrap().policy["block_for_ms"], json!(600_000));
         }
         for (text, part) in [
             (&b"[1]"[..], "not a JSON object"),
@@ -528,7 +536,7 @@ mod tests {
             (b"{\"RecoveryPeriodBlockSeconds\": \"soon\"}", "not a whole number"),
             (b"{\"PromotionIgnoreHostnameFilters\": [\"db(\"]}", "not a valid regular expression"),
         ] {
-            let error = Config::of(text).unwrap_err();
+            let error = Config::parse(text).unwrap_err();
             assert!(error.contains(part), "{error}");
         }
     }

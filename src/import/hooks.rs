@@ -16,7 +16,7 @@ const ALL_CHANGES: &[&str] = &["failover", "forced", "switchover", "intermediate
 const ENDED: &[&str] = &["recovery_ended", "operation_ended"];
 
 /// When the hooks of a list run.
-enum Moment {
+enum Timing {
     Before,
     /// After one of these events, if the change had this outcome.
     After(&'static [&'static str], Option<&'static str>),
@@ -24,19 +24,19 @@ enum Moment {
 
 /// The lists, in the order in which orchestrator runs them, with the kinds of change that each is for. orchestrator treats a
 /// graceful takeover as a failover, so the failover lists run for it too.
-const LISTS: [(&str, Moment, &[&str]); 8] = [
-    ("PreGracefulTakeoverProcesses", Moment::Before, &["switchover"]),
-    ("OnFailureDetectionProcesses", Moment::Before, &["detection", "switchover"]),
-    ("PreFailoverProcesses", Moment::Before, ALL_CHANGES),
-    ("PostMasterFailoverProcesses", Moment::After(&["published"], None), PRIMARY_CHANGES),
+const LISTS: [(&str, Timing, &[&str]); 8] = [
+    ("PreGracefulTakeoverProcesses", Timing::Before, &["switchover"]),
+    ("OnFailureDetectionProcesses", Timing::Before, &["detection", "switchover"]),
+    ("PreFailoverProcesses", Timing::Before, ALL_CHANGES),
+    ("PostMasterFailoverProcesses", Timing::After(&["published"], None), PRIMARY_CHANGES),
     (
         "PostIntermediateMasterFailoverProcesses",
-        Moment::After(&["operation_ended"], Some("succeeded")),
+        Timing::After(&["operation_ended"], Some("succeeded")),
         &["intermediate_source"],
     ),
-    ("PostFailoverProcesses", Moment::After(ENDED, Some("succeeded")), ALL_CHANGES),
-    ("PostUnsuccessfulFailoverProcesses", Moment::After(ENDED, Some("failed")), ALL_CHANGES),
-    ("PostGracefulTakeoverProcesses", Moment::After(&["recovery_ended"], Some("succeeded")), &["switchover"]),
+    ("PostFailoverProcesses", Timing::After(ENDED, Some("succeeded")), ALL_CHANGES),
+    ("PostUnsuccessfulFailoverProcesses", Timing::After(ENDED, Some("failed")), ALL_CHANGES),
+    ("PostGracefulTakeoverProcesses", Timing::After(&["recovery_ended"], Some("succeeded")), &["switchover"]),
 ];
 
 /// The scripts of each list, by the list's name.
@@ -86,10 +86,10 @@ pub fn translate(scripts: &Scripts, shell: &str) -> Translated {
         for (index, script) in scripts.get(list).into_iter().flatten().enumerate() {
             let name = command_name(list, index + 1);
             match moment {
-                Moment::Before => translated
+                Timing::Before => translated
                     .pre_hooks
                     .push(json!({"command": name, "kinds": kinds, "timeout_ms": TIMEOUT_MS})),
-                Moment::After(events, outcome) => {
+                Timing::After(events, outcome) => {
                     let mut hook =
                         json!({"command": name, "events": events, "kinds": kinds, "on_failure": "continue"});
                     if let Some(outcome) = outcome {

@@ -5,7 +5,7 @@ use serde::Serialize;
 /// How a configuration key is migrated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Fate {
+pub enum Migration {
     /// The setting is imported.
     Taken,
     /// Quorate achieves the same in another way, which the note describes.
@@ -18,10 +18,10 @@ pub enum Fate {
     Unknown,
 }
 
-use Fate::{Differently, Needless, NotSupported};
+use Migration::{Differently, Needless, NotSupported};
 
 /// Groups of space-separated keys, each with its migration and the note for the report.
-const KEYS: &[(&str, Fate, &str)] = &[
+const KEYS: &[(&str, Migration, &str)] = &[
     (
         "Debug EnableSyslog AuditLogFile AuditToSyslog AuditToBackendDB AuditPurgeDays",
         Needless,
@@ -201,10 +201,10 @@ const KEYS: &[(&str, Fate, &str)] = &[
 
 /// Returns how a key is migrated, with the note for the report. Like orchestrator, this ignores the key's
 /// case.
-pub fn fate(key: &str) -> (Fate, &'static str) {
+pub fn migration_of(key: &str) -> (Migration, &'static str) {
     let has = |names: &str| names.split_whitespace().any(|name| name.eq_ignore_ascii_case(key));
     let known = KEYS.iter().find(|(names, _, _)| has(names));
-    known.map_or((Fate::Unknown, "orchestrator has no such key, and ignores it"), |(_, fate, why)| {
+    known.map_or((Migration::Unknown, "orchestrator has no such key, and ignores it"), |(_, fate, why)| {
         (*fate, why)
     })
 }
@@ -220,7 +220,7 @@ mod tests {
         names.sort_unstable();
         names.dedup();
         assert_eq!(names.len(), count);
-        assert_eq!(fate("debug").0, Fate::Needless);
-        assert_eq!(fate("Colour").0, Fate::Unknown);
+        assert_eq!(migration_of("debug").0, Migration::Needless);
+        assert_eq!(migration_of("Colour").0, Migration::Unknown);
     }
 }

@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// The timeout for reading one table.
-const READ: Duration = Duration::from_secs(30);
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The tables and columns to read, in the order that [`join`] expects. A downtime's end is in Unix seconds or
 /// is UTC text.
@@ -31,7 +31,7 @@ const TABLES: [(&str, &[&str]); 8] = [
 type Tables = [Vec<Vec<String>>; 8];
 
 /// Reads the state from the SQLite file of an orchestrator node.
-pub fn of_sqlite(file: &Path) -> Result<State, String> {
+pub fn read_sqlite(file: &Path) -> Result<State, String> {
     let describe = |error| format!("{}: {error}", file.display());
     let database = Database::open(file).map_err(describe)?;
     let mut tables = Tables::default();
@@ -45,7 +45,7 @@ pub fn of_sqlite(file: &Path) -> Result<State, String> {
 }
 
 /// Reads the state from a MySQL backend at `USER:PASSWORD@HOST:PORT/SCHEMA`.
-pub async fn of_mysql(address: &str) -> Result<State, String> {
+pub async fn read_mysql(address: &str) -> Result<State, String> {
     let usage = || "write --mysql USER:PASSWORD@HOST:PORT/SCHEMA".to_owned();
     let (login, location) = address.rsplit_once('@').ok_or_else(usage)?;
     let (user, password) = login.split_once(':').ok_or_else(usage)?;
@@ -69,7 +69,8 @@ pub async fn of_mysql(address: &str) -> Result<State, String> {
         });
         let columns: Vec<String> = each.collect();
         let query = format!("SELECT {} FROM `{schema}`.`{table}`", columns.join(", "));
-        let read = session.run(&query, READ).await.map_err(|error| format!("{schema}.{table}: {error}"))?;
+        let read =
+            session.run(&query, READ_TIMEOUT).await.map_err(|error| format!("{schema}.{table}: {error}"))?;
         let value =
             |row: &crate::session::Row<'_>, n| row.get(&format!("c{n}")).unwrap_or_default().to_owned();
         let found = read.first().into_iter().flat_map(|set| set.rows());
@@ -125,7 +126,7 @@ fn join(tables: &Tables) -> State {
     let active = downtimes.iter().filter(|row| row.get(2).is_some_and(|active| active == "1"));
     let downtime = |row: &Vec<String>| {
         let [_, _, _, until, owner, reason] = &row[..] else { return None };
-        let until_s = until.parse().ok().or_else(|| datetime::seconds(until))?;
+        let until_s = until.parse().ok().or_else(|| datetime::parse_unix_seconds(until))?;
         Some(Downtime { server: server_of(row)?, owner: owner.clone(), reason: reason.clone(), until_s })
     };
     state.downtimes = active.filter_map(downtime).collect();

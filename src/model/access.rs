@@ -30,11 +30,11 @@ pub struct Access {
     pub demands_tls: bool,
     /// The server's replication connections. For a primary, the last ones that this node saw while it was a
     /// replica.
-    pub channels: Vec<Follows>,
+    pub channels: Vec<ChannelConnection>,
     /// Whether the server has enabled scheduled events.
     pub has_events: bool,
     /// Mechanisms outside Quorate that can re-point this server to another source.
-    pub movers: Vec<Mover>,
+    pub movers: Vec<ExternalFailover>,
     /// How far the server's clock is ahead of this node's, in milliseconds. Negative if it is behind.
     pub clock_off_ms: Option<i64>,
     /// The server variables that the checks use, under their newer names (`replica`, `source`).
@@ -43,7 +43,7 @@ pub struct Access {
 
 /// The connection settings of a replication channel, without the password.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Follows {
+pub struct ChannelConnection {
     pub source: Address,
     /// The account that the channel uses on the source.
     pub user: String,
@@ -53,7 +53,7 @@ pub struct Follows {
 
 /// A mechanism outside Quorate that re-points replicas automatically.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Mover {
+pub struct ExternalFailover {
     /// A human-readable description of the mechanism.
     pub what: String,
     /// How to disable the mechanism: an SQL statement or an instruction.
@@ -89,7 +89,7 @@ pub enum Login {
 
 impl Login {
     /// Returns whether a replica with these credentials can log in and replicate.
-    pub fn serves(&self) -> bool {
+    pub fn allows_replication(&self) -> bool {
         matches!(self, Self::Works { may_replicate, .. } if *may_replicate != Some(false))
     }
 }
@@ -97,7 +97,7 @@ impl Login {
 impl Access {
     /// Returns whether replicas would certainly be unable to replicate from this server if it became the
     /// primary.
-    pub fn turns_replicas_away(&self) -> bool {
+    pub fn rejects_replicas(&self) -> bool {
         match &self.replication {
             Login::Works { may_replicate, .. } => *may_replicate == Some(false),
             Login::Refused { worked, .. } => *worked,

@@ -4,7 +4,7 @@ use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-use super::text::tame;
+use super::text::sanitize_text;
 
 /// A network address. The host may be a name, which is resolved again for each connection.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -29,9 +29,9 @@ impl Address {
 
     /// Builds an address from values that a server reported. Returns `None` if they are not valid, so every
     /// result can be printed and parsed again.
-    pub fn told(host: &str, port: u16) -> Option<Self> {
+    pub fn from_reported(host: &str, port: u16) -> Option<Self> {
         let is_valid =
-            port != 0 && !host.is_empty() && host.len() <= HOST_MAX && host.chars().all(is_of_host);
+            port != 0 && !host.is_empty() && host.len() <= HOST_MAX && host.chars().all(is_host_char);
         is_valid.then(|| Self::new(host, port))
     }
 
@@ -58,8 +58,8 @@ impl Address {
 /// Longest host name (RFC 1035, 2.3.4).
 const HOST_MAX: usize = 255;
 
-fn is_of_host(c: char) -> bool {
-    super::text::is_plain(c) && !c.is_whitespace() && !matches!(c, '/' | '@' | '[' | ']')
+fn is_host_char(c: char) -> bool {
+    super::text::is_printable(c) && !c.is_whitespace() && !matches!(c, '/' | '@' | '[' | ']')
 }
 
 impl fmt::Display for Address {
@@ -76,7 +76,7 @@ impl FromStr for Address {
     type Err = AddressError;
 
     fn from_str(text: &str) -> Result<Self, AddressError> {
-        let fail = |why| AddressError { text: tame(text, 300), why };
+        let fail = |why| AddressError { text: sanitize_text(text, 300), why };
         let (host, port) = match text.strip_prefix('[') {
             Some(rest) => rest.split_once("]:").ok_or_else(|| fail("no `]:PORT` after the IPv6 address"))?,
             None => text.rsplit_once(':').ok_or_else(|| fail("no port"))?,
@@ -90,7 +90,7 @@ impl FromStr for Address {
         if host.len() > HOST_MAX {
             return Err(fail("the host name is longer than 255 bytes"));
         }
-        if !host.chars().all(is_of_host) {
+        if !host.chars().all(is_host_char) {
             return Err(fail("the host name has an invalid character"));
         }
         let port: u16 = port.parse().map_err(|_| fail("the port is not a number from 1 to 65535"))?;
@@ -135,13 +135,13 @@ mod tests {
         for host in
             ["db1", "10.0.0.1", "fe80::1%eth0", "a b", "a/b", "a@b", "[::1]", "", "a\nb", "\u{202e}a", &long]
         {
-            if let Some(reported) = Address::told(host, 3306) {
+            if let Some(reported) = Address::from_reported(host, 3306) {
                 assert_eq!(reported.to_string().parse(), Ok(reported), "{host}");
             } else {
                 assert!(!["db1", "10.0.0.1", "fe80::1%eth0"].contains(&host), "{host}");
             }
         }
-        assert_eq!(Address::told("db1", 0), None);
+        assert_eq!(Address::from_reported("db1", 0), None);
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 /// A summary of one transaction in a binlog.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Written {
+pub struct BinlogTransaction {
     pub gtid: String,
     /// The binlog file that holds the transaction; empty if that is unknown.
     pub binlog: String,

@@ -8,7 +8,7 @@ const UNIX_EPOCH: DateTime = date(1970, 1, 1).at(0, 0, 0, 0);
 
 /// Formats Unix milliseconds as `2026-01-31 12:34:56.789` in UTC. Zero means "never" and gives `-`.
 /// Times after the year 9999 are shown as the end of that year.
-pub fn time(unix_ms: u64) -> String {
+pub fn format_utc(unix_ms: u64) -> String {
     if unix_ms == 0 {
         return "-".into();
     }
@@ -16,7 +16,7 @@ pub fn time(unix_ms: u64) -> String {
 }
 
 /// Parses a UTC time such as `2026-01-31 12:34:56` into Unix seconds. Any text after the seconds is ignored.
-pub fn seconds(text: &str) -> Option<u64> {
+pub fn parse_unix_seconds(text: &str) -> Option<u64> {
     let time: DateTime = text.get(.."2026-01-31 12:34:56".len())?.parse().ok()?;
     u64::try_from(time.duration_since(UNIX_EPOCH).as_secs()).ok()
 }
@@ -36,7 +36,7 @@ mod tests {
             "2026-12-23",
             "yesterday at ten, or so",
         ] {
-            assert_eq!(seconds(text), None, "{text}");
+            assert_eq!(parse_unix_seconds(text), None, "{text}");
         }
     }
 
@@ -49,14 +49,14 @@ mod tests {
             (4_107_542_400_000, "2100-03-01 00:00:00.000"),
             (253_402_300_799_000, "9999-12-31 23:59:59.000"),
         ] {
-            assert_eq!(time(ms), text);
-            assert_eq!(seconds(text), Some(ms / 1_000));
+            assert_eq!(format_utc(ms), text);
+            assert_eq!(parse_unix_seconds(text), Some(ms / 1_000));
         }
     }
 
     #[test]
     fn extreme_times_and_rfc_3339_are_handled() {
-        assert_eq!([time(0), time(u64::MAX)], ["-", "9999-12-31 23:59:59.999"]);
-        assert_eq!(seconds("2026-12-23T04:00:00Z"), Some(1_797_998_400));
+        assert_eq!([format_utc(0), format_utc(u64::MAX)], ["-", "9999-12-31 23:59:59.999"]);
+        assert_eq!(parse_unix_seconds("2026-12-23T04:00:00Z"), Some(1_797_998_400));
     }
 }

@@ -5,10 +5,10 @@ use serde::{Deserialize, Serialize};
 use super::{
     address::Address,
     gtid::GtidSet,
-    inventory::Routine,
+    inventory::FiltersAndEvents,
     lag::LagBy,
-    ownership::Claim,
-    server::{Alliance, Identity, Version},
+    ownership::OwnershipMarker,
+    server::{Identity, ReplicationGroup, Version},
 };
 
 /// Returns whether two start times, in Unix seconds, describe the same start of a server. A start time is the
@@ -21,7 +21,7 @@ pub fn is_same_start(one: u64, other: u64) -> bool {
 /// The uptime, in seconds, from which a restart is certain to be detected by [`is_same_start`]. That function
 /// tolerates two seconds, each of the two start times may be off by almost one, and a second may pass between
 /// reading the clock and the uptime.
-pub const DATED_FROM_S: u64 = 5;
+pub const RESTART_DETECTABLE_UPTIME_S: u64 = 5;
 
 /// The result of one completed probe of a server. Fields marked "inventory only" are read by a full
 /// inventory, not by every probe.
@@ -67,13 +67,13 @@ pub struct ServerFacts {
     pub durability: Option<(u32, u32)>,
     /// The ownership markers in the server's schema `quorate`. On MySQL, inventory only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub claims: Option<Vec<Claim>>,
+    pub claims: Option<Vec<OwnershipMarker>>,
     /// The Group Replication or Galera group that the server belongs to; inventory only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub alliance: Option<Alliance>,
+    pub alliance: Option<ReplicationGroup>,
     /// The server's binlog filters and scheduled events; inventory only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub routine: Option<Routine>,
+    pub routine: Option<FiltersAndEvents>,
 }
 
 impl ServerFacts {
@@ -84,7 +84,7 @@ impl ServerFacts {
     }
 
     /// Returns all transactions that the server has executed or received into its relay logs.
-    pub fn in_hand(&self) -> GtidSet {
+    pub fn executed_or_received(&self) -> GtidSet {
         let mut all = self.executed.clone();
         for channel in &self.channels {
             all.merge(&channel.received);
@@ -96,7 +96,7 @@ impl ServerFacts {
     /// Returns `None` if there are none, or if the purged set was not read.
     pub fn has_purged_for(&self, held: &GtidSet) -> Option<GtidSet> {
         let purged = self.purged.as_ref()?;
-        Some(purged.subtract(held).subtract(&purged.passed_at(held))).filter(|gone| !gone.is_empty())
+        Some(purged.subtract(held).subtract(&purged.at_or_before(held))).filter(|gone| !gone.is_empty())
     }
 
     /// Returns the channel with this name, ignoring case.

@@ -22,7 +22,7 @@ impl Grants {
     pub fn parse<'a>(lines: impl IntoIterator<Item = &'a str>) -> Self {
         let mut grants = Self::default();
         for line in lines {
-            let Some((is_grant, privileges, schema)) = read(line) else { continue };
+            let Some((is_grant, privileges, schema)) = parse_line(line) else { continue };
             match (is_grant, schema.as_deref()) {
                 (true, None) => grants.global.extend(privileges),
                 (true, Some(schema)) => grants.schemas.push((schema.to_owned(), privileges)),
@@ -35,12 +35,12 @@ impl Grants {
 
     /// Returns whether the privilege is granted globally.
     pub fn has(&self, privilege: &str) -> bool {
-        holds(&self.global, &spelling(privilege))
+        holds(&self.global, &normalize_privilege(privilege))
     }
 
     /// Returns whether the privilege is granted on the whole schema.
     pub fn has_on(&self, schema: &str, privilege: &str) -> bool {
-        let privilege = spelling(privilege);
+        let privilege = normalize_privilege(privilege);
         let listed_in = |list: &[(String, BTreeSet<String>)]| {
             list.iter().any(|(pattern, held)| is_like(schema, pattern) && holds(held, &privilege))
         };
@@ -60,7 +60,7 @@ fn holds(held: &BTreeSet<String>, privilege: &str) -> bool {
 
 /// Normalizes a privilege name. MySQL writes dynamic privileges with underscores, MariaDB uses spaces, and
 /// `READ_ONLY ADMIN` has both.
-fn spelling(privilege: &str) -> String {
+fn normalize_privilege(privilege: &str) -> String {
     let upper = privilege.trim().to_ascii_uppercase().replace('_', " ");
     match upper.as_str() {
         "ALL" => ALL.to_owned(),
@@ -74,8 +74,8 @@ fn spelling(privilege: &str) -> String {
 
 /// Parses one line into whether it is a `GRANT` (not a `REVOKE`), its privileges, and its schema (`None` for
 /// `*.*`).
-fn read(line: &str) -> Option<(bool, BTreeSet<String>, Option<String>)> {
-    let tokens = pieces(line);
+fn parse_line(line: &str) -> Option<(bool, BTreeSet<String>, Option<String>)> {
+    let tokens = tokenize(line);
     let verb = tokens.first()?.bare()?;
     let is_grant = match verb.to_ascii_uppercase().as_str() {
         "GRANT" => true,
@@ -84,7 +84,7 @@ fn read(line: &str) -> Option<(bool, BTreeSet<String>, Option<String>)> {
     };
     let on = tokens.iter().position(|word| word.is("ON"))?;
     let (schema, object) = match &tokens[on + 1..] {
-        [schema, Piece::Mark('.'), object, ..] => (schema, object),
+        [schema, Piece::Punctuation('.'), object, ..] => (schema, object),
         // For example `PROCEDURE schema.name`, which is not a schema-level grant.
         _ => return None,
     };
@@ -92,30 +92,30 @@ fn read(line: &str) -> Option<(bool, BTreeSet<String>, Option<String>)> {
         return None;
     }
     let mut privileges = BTreeSet::new();
-    for privilege in tokens[1..on].split(|word| matches!(word, Piece::Mark(','))) {
+    for privilege in tokens[1..on].split(|word| matches!(word, Piece::Punctuation(','))) {
         // Skip column privileges such as `SELECT (a, b)`. Each of their parts contains a parenthesis or a
         // quoted name.
         if privilege.iter().all(|word| word.bare().is_some()) && !privilege.is_empty() {
-            let names: Vec<&str> = privilege.iter().filter_map(Piece::bare).collect();
-            privileges.insert(spelling(&names.join(" ")));
+            let names: Vec<&str> = privilege.iter().filter_map(Token::bare).collect();
+            privileges.insert(normalize_privilege(&names.join(" ")));
         }
     }
     let schema = match schema {
-        Piece::Bare(name) if name == "*" => None,
-        Piece::Bare(name) | Piece::Quoted(name) => Some(name.clone()),
-        Piece::Mark(_) => return None,
+        Token::Bare(name) if name == "*" => None,
+        Token::Bare(name) | Token::Quoted(name) => Some(name.clone()),
+        Piece::Punctuation(_) => return None,
     };
     Some((is_grant, privileges, schema))
 }
 
 #[derive(Debug, PartialEq)]
-enum Piece {
+enum Token {
     Bare(String),
     Quoted(String),
-    Mark(char),
+    Punctuation(char),
 }
 
-impl Piece {
+impl Token {
     fn bare(&self) -> Option<&str> {
         match self {
             Self::Bare(text) => Some(text),
@@ -130,7 +130,7 @@ impl Piece {
 
 /// Splits a line into words, quoted names and punctuation. A quoted name may contain anything, including
 /// keywords.
-fn pieces(line: &str) -> Vec<Piece> {
+fn tokenize(line: &str) -> Vec<Token> {
     let mut pieces = Vec::new();
     let mut rest = line.chars().peekable();
     while let Some(c) = rest.next() {
@@ -146,10 +146,10 @@ fn pieces(line: &str) -> Vec<Piece> {
                         break;
                     }
                 }
-                pieces.push(Piece::Quoted(name));
+                pieces.push(Token::Quoted(name));
             }
             c if c.is_whitespace() => {}
-            ',' | '.' | '(' | ')' | '@' => pieces.push(Piece::Mark(c)),
+            ',' | '.' | '(' | ')' | '@' => pieces.push(Piece::Punctuation(c)),
             c => {
                 let mut word = String::from(c);
                 while let Some(next) = rest.next_if(|next| {
@@ -157,7 +157,7 @@ fn pieces(line: &str) -> Vec<Piece> {
                 }) {
                     word.push(next);
                 }
-                pieces.push(Piece::Bare(word));
+                pieces.push(Token::Bare(word));
             }
         }
     }

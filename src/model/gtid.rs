@@ -92,19 +92,19 @@ impl GtidSet {
 
     /// Returns how many transactions of `other` are missing from `self`. For MariaDB this is an upper bound,
     /// because sequence numbers may have gaps.
-    pub fn lacks(&self, other: &Self) -> u64 {
+    pub fn count_missing(&self, other: &Self) -> u64 {
         match (self, other) {
             (Self::MySql(a), Self::MySql(b)) => b.subtract(a).count(),
-            (Self::MariaDb(a), Self::MariaDb(b)) => a.lacks(b),
+            (Self::MariaDb(a), Self::MariaDb(b)) => a.count_missing(b),
             _ => u64::from(!other.is_empty()),
         }
     }
 
     /// Returns the transactions that are in both sets.
-    pub fn meet(&self, other: &Self) -> Self {
+    pub fn intersection(&self, other: &Self) -> Self {
         match (self, other) {
             (Self::MySql(a), Self::MySql(b)) => Self::MySql(a.subtract(&a.subtract(b))),
-            (Self::MariaDb(a), Self::MariaDb(b)) => Self::MariaDb(a.meet(b)),
+            (Self::MariaDb(a), Self::MariaDb(b)) => Self::MariaDb(a.intersection(b)),
             _ => Self::empty(self.flavor()),
         }
     }
@@ -125,10 +125,10 @@ impl GtidSet {
     pub fn written_by(&self, identity: &super::server::Identity) -> Self {
         match self {
             Self::MySql(set) => match &identity.server_uuid {
-                Some(uuid) => Self::MySql(set.of_source(uuid)),
+                Some(uuid) => Self::MySql(set.written_by(uuid)),
                 None => Self::empty(Flavor::MySql),
             },
-            Self::MariaDb(set) => Self::MariaDb(set.of_server(identity.server_id)),
+            Self::MariaDb(set) => Self::MariaDb(set.written_by(identity.server_id)),
         }
     }
 
@@ -139,11 +139,11 @@ impl GtidSet {
     /// advances its position past them (measured on MySQL 9.7 and MariaDB 10.11). On MariaDB, a set without
     /// any entry for this server in a domain may come from a restore, so the missing entry counts only if its
     /// sequence number is beyond the server's position in that domain.
-    pub fn lost_of_its_own(&self, identity: &super::server::Identity, source: &Self) -> Self {
+    pub fn missing_own_writes(&self, identity: &super::server::Identity, source: &Self) -> Self {
         let missing = source.written_by(identity).subtract(self);
         match (missing, self) {
             (Self::MariaDb(missing), Self::MariaDb(all)) => {
-                let mut lost = missing.of_pairs_in(all);
+                let mut lost = missing.restricted_to_pairs_of(all);
                 lost.merge(&missing.ahead_of(all));
                 Self::MariaDb(lost)
             }
@@ -154,9 +154,9 @@ impl GtidSet {
     /// Returns the entries of this set that are at or before `position`. This applies to MariaDB, where
     /// sequence numbers increase within a domain. For MySQL the result is empty, because its sets already
     /// list every transaction.
-    pub fn passed_at(&self, position: &Self) -> Self {
+    pub fn at_or_before(&self, position: &Self) -> Self {
         match (self, position) {
-            (Self::MariaDb(set), Self::MariaDb(position)) => Self::MariaDb(set.passed_at(position)),
+            (Self::MariaDb(set), Self::MariaDb(position)) => Self::MariaDb(set.at_or_before(position)),
             _ => Self::empty(self.flavor()),
         }
     }

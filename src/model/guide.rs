@@ -8,7 +8,7 @@ pub const REFUSALS: &str = include_str!("guide/refusals.md");
 
 /// Looks up a problem code or refusal reason, and returns its canonical spelling and its runbook. Codes match
 /// in any case. Reasons must match exactly, because a cluster may be named `maintenance`.
-pub fn about(word: &str) -> Option<(&'static str, &'static str)> {
+pub fn lookup(word: &str) -> Option<(&'static str, &'static str)> {
     let mut problems = PROBLEMS.split("\n### ").skip(1).filter_map(|section| section.split_once("\n\n"));
     let mut refusals = REFUSALS.lines().filter_map(|row| row.strip_prefix("| `")?.split_once("` | "));
     let problem = problems.find(|(code, _)| code.eq_ignore_ascii_case(word));
@@ -22,14 +22,14 @@ mod tests {
 
     #[test]
     fn codes_and_reasons_can_be_looked_up() {
-        let (code, text) = about("deadprimary").unwrap();
+        let (code, text) = lookup("deadprimary").unwrap();
         assert_eq!(code, "DeadPrimary");
         assert!(
             text.starts_with("*Critical") && text.contains("--waive verdict") && !text.contains("###"),
             "{text}"
         );
-        let (_, text) = about("MAINTENANCE").unwrap();
+        let (_, text) = lookup("MAINTENANCE").unwrap();
         assert!(text.ends_with("`quorate maintenance CLUSTER --end`."), "{text}");
-        assert_eq!((about("maintenance"), about("orders"), about("")), (None, None, None));
+        assert_eq!((lookup("maintenance"), lookup("orders"), lookup("")), (None, None, None));
     }
 }

@@ -6,7 +6,7 @@ use super::gtid::GtidSet;
 
 /// The binlog filters and scheduled events of a server. Only a full inventory reads them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Routine {
+pub struct FiltersAndEvents {
     /// A description of `binlog_do_db` and `binlog_ignore_db`. Empty if everything is logged.
     pub unlogged: String,
     /// Scheduled events in any status. An account sees only the events of databases on which it has the
@@ -23,7 +23,7 @@ pub struct Routine {
     pub binlogs_begin_after: Option<GtidSet>,
 }
 
-impl Routine {
+impl FiltersAndEvents {
     /// Returns what is known after a probe: its own result if it was an inventory, otherwise the previous one.
     pub fn latest(probed: Option<Self>, previous: Option<&Self>) -> Option<Self> {
         let Some(mut probed) = probed else { return previous.cloned() };

@@ -53,7 +53,7 @@ fn table(name: &str) -> Option<(&str, &str)> {
 
 /// One server's result for [`LagSource::sql`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Beats {
+pub enum LagReading {
     /// The latest heartbeat of each `server_id` in the table, in microseconds of the writer's clock.
     Of(BTreeMap<u32, i64>),
     /// The lag in seconds, or `None` if the query returned no value.
@@ -86,7 +86,7 @@ impl LagBy {
     }
 
     /// Returns why the policy's lag source was not used, or an empty string if it was.
-    pub fn why(&self) -> &str {
+    pub fn fallback_reason(&self) -> &str {
         match self {
             Self::ServerSince(why) => why,
             _ => "",
@@ -94,7 +94,7 @@ impl LagBy {
     }
 
     /// Returns whether this is the default, which is omitted from serialized data.
-    pub fn is_usual(&self) -> bool {
+    pub fn is_default(&self) -> bool {
         *self == Self::Server
     }
 }

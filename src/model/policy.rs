@@ -156,12 +156,12 @@ pub enum ScheduledEvents {
     Leave,
 }
 
-/// Returns whether a key has its default value and is therefore not serialized. See [`ADDED`].
+/// Returns whether a key has its default value and is therefore not serialized. See [`ADDED_KEYS`].
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-fn is_usual_moves(moves: &u32) -> bool {
+fn is_default_moves_at_once(moves: &u32) -> bool {
     *moves == MOVES_AT_ONCE
 }
 
@@ -189,7 +189,7 @@ fn is_true(value: &bool) -> bool {
 /// The keys added after feature level 1, each with its default in JSON and its level. Older nodes reject a
 /// policy that has unknown keys. So these keys are serialized only if they differ from their default, and
 /// setting one requires its feature level.
-const ADDED: &[(&str, &str, u32)] = &[
+const ADDED_KEYS: &[(&str, &str, u32)] = &[
     ("semi_sync_ackers", r#""enough""#, 4),
     ("on_read_only_primary", r#""tell""#, 4),
     ("regions", "{}", 4),
@@ -485,7 +485,7 @@ impl Policy {
         let Ok(Value::Object(mut keys)) = serde_json::to_value(self) else {
             unreachable!("a policy is a plain struct")
         };
-        for (key, default, _) in ADDED {
+        for (key, default, _) in ADDED_KEYS {
             let default =
                 || serde_json::from_str(default).expect("the defaults of added keys are valid JSON");
             keys.entry(*key).or_insert_with(default);
@@ -496,7 +496,7 @@ impl Policy {
     /// Returns the feature level that every voter needs in order to read this policy.
     pub fn level(&self) -> u32 {
         let written = serde_json::to_value(self).unwrap_or_default();
-        let added = ADDED.iter().filter(|(key, ..)| written.get(key).is_some());
+        let added = ADDED_KEYS.iter().filter(|(key, ..)| written.get(key).is_some());
         let sinks_level = self.sinks.values().any(Sink::uses_hook_selection).then_some(8);
         added.map(|(.., level)| *level).chain(sinks_level).max().unwrap_or(1)
     }

@@ -23,7 +23,7 @@ pub type TlsOptions = BTreeMap<String, String>;
 
 /// The known TLS state of a replica and its new source.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Known {
+pub struct TlsContext {
     /// Whether the source offers TLS, or `None` if that has not been observed yet.
     pub offered: Option<bool>,
     /// Whether the channel uses TLS now, or `None` if there is no channel yet. An existing channel keeps any
@@ -36,7 +36,7 @@ pub struct Known {
 
 /// The TLS settings to send when a channel is re-pointed.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Choice {
+pub struct TlsChoice {
     /// Whether to enable TLS. `None` leaves the setting unchanged.
     pub on: Option<bool>,
     /// The options to set. All others keep their values.
@@ -48,7 +48,7 @@ pub struct Choice {
 
 /// Chooses the TLS settings. An existing channel keeps its CA and its certificate verification; only a new
 /// channel inherits them from `known.before`.
-pub fn choose(mode: ReplicationTls, known: &Known, configured: &TlsOptions) -> Choice {
+pub fn choose(mode: ReplicationTls, known: &TlsContext, configured: &TlsOptions) -> TlsChoice {
     let was_on = known.in_use == Some(true) || known.in_use.is_none() && known.before.is_some();
     let on = match mode {
         ReplicationTls::Required => Some(true),
@@ -70,7 +70,7 @@ pub fn choose(mode: ReplicationTls, known: &Known, configured: &TlsOptions) -> C
     };
     let may_fall_back =
         on == Some(true) && mode == ReplicationTls::Preferred && !was_on && configured.is_empty();
-    Choice { on, options, may_fall_back }
+    TlsChoice { on, options, may_fall_back }
 }
 
 #[cfg(test)]
@@ -86,7 +86,7 @@ mod tests {
         let none = TlsOptions::new();
         for in_use in [None, Some(false), Some(true)] {
             for offered in [true, false] {
-                let known = Known { offered: Some(offered), in_use, before: None };
+                let known = TlsContext { offered: Some(offered), in_use, before: None };
                 assert_eq!(choose(ReplicationTls::Preferred, &known, &none).on, Some(offered));
                 assert_eq!(choose(ReplicationTls::Required, &known, &none).on, Some(true));
                 assert_eq!(choose(ReplicationTls::Off, &known, &none).on, Some(false));
@@ -96,9 +96,9 @@ mod tests {
 
     #[test]
     fn an_unobserved_source_leaves_the_channel_unchanged() {
-        let known = |in_use, before| Known { offered: None, in_use, before };
+        let known = |in_use, before| TlsContext { offered: None, in_use, before };
         let choice = |known| choose(ReplicationTls::Preferred, &known, &TlsOptions::new());
-        assert_eq!(choice(known(Some(true), None)), Choice::default());
+        assert_eq!(choice(known(Some(true), None)), TlsChoice::default());
         assert_eq!(choice(known(None, None)).on, Some(false));
         let before = options(&[("SSL_CA", "/etc/ca.pem")]);
         let again = choice(known(None, Some(before.clone())));
@@ -108,14 +108,14 @@ mod tests {
     #[test]
     fn a_new_channel_inherits_the_ca_and_does_not_fall_back() {
         let before = options(&[("SSL_CA", "/etc/ca.pem"), ("SSL_VERIFY_SERVER_CERT", "1")]);
-        let known = Known { offered: Some(true), in_use: None, before: Some(before.clone()) };
+        let known = TlsContext { offered: Some(true), in_use: None, before: Some(before.clone()) };
         let choice = choose(ReplicationTls::Preferred, &known, &TlsOptions::new());
         assert_eq!((choice.options, choice.may_fall_back), (before, false));
         let file = options(&[("SSL_CA", "/etc/new.pem")]);
         let choice = choose(ReplicationTls::Preferred, &known, &file);
         assert_eq!(choice.options["SSL_CA"], "/etc/new.pem");
         assert_eq!(choice.options["SSL_VERIFY_SERVER_CERT"], "1");
-        let plain_before = Known { offered: Some(true), in_use: Some(false), before: None };
+        let plain_before = TlsContext { offered: Some(true), in_use: Some(false), before: None };
         assert!(choose(ReplicationTls::Preferred, &plain_before, &TlsOptions::new()).may_fall_back);
     }
 }

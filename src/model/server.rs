@@ -4,7 +4,7 @@ use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-use super::{address::Address, text::tame};
+use super::{address::Address, text::sanitize_text};
 
 /// The two kinds of server that Quorate supports. They share the client protocol, but their replication
 /// differs.
@@ -64,7 +64,7 @@ pub struct Identity {
 impl Identity {
     /// Returns whether flavor, `server_id` and `server_uuid` are equal. `server_uid` is ignored, because it
     /// depends on the host's network card.
-    pub fn is_alike(&self, observed: &Identity) -> bool {
+    pub fn matches_ignoring_uid(&self, observed: &Identity) -> bool {
         (self.flavor, self.server_id, &self.server_uuid)
             == (observed.flavor, observed.server_id, &observed.server_uuid)
     }
@@ -99,14 +99,14 @@ impl fmt::Display for Identity {
 /// A replication technology that handles its own failover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum AllianceKind {
+pub enum ReplicationGroupKind {
     /// MySQL Group Replication, InnoDB Cluster.
     GroupReplication,
     /// Galera: MariaDB, Percona XtraDB Cluster.
     Galera,
 }
 
-impl fmt::Display for AllianceKind {
+impl fmt::Display for ReplicationGroupKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::GroupReplication => "Group Replication",
@@ -117,8 +117,8 @@ impl fmt::Display for AllianceKind {
 
 /// A Group Replication or Galera group, as one of its members reports it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Alliance {
-    pub kind: AllianceKind,
+pub struct ReplicationGroup {
+    pub kind: ReplicationGroupKind,
     /// The group's name or id.
     pub name: String,
     /// This member's state, as the server reports it.
@@ -127,7 +127,7 @@ pub struct Alliance {
     pub members: Vec<Address>,
 }
 
-impl fmt::Display for Alliance {
+impl fmt::Display for ReplicationGroup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} `{}`", self.kind, self.name)
     }
@@ -147,16 +147,16 @@ impl Version {
         self.number >= number
     }
 
-    /// See [`names_a_binlog_server`].
+    /// See [`is_binlog_server_version`].
     pub fn is_binlog_server(&self) -> bool {
-        names_a_binlog_server(&self.text)
+        is_binlog_server_version(&self.text)
     }
 }
 
 /// Returns whether a version string belongs to MaxScale's `binlogrouter`, which stores a MariaDB server's
 /// binlogs, serves them by GTID, and holds no data. Its version numbers are those of the oldest server behind
 /// it.
-pub fn names_a_binlog_server(version: &str) -> bool {
+pub fn is_binlog_server_version(version: &str) -> bool {
     version.contains("-BinlogRouter")
 }
 
@@ -172,7 +172,7 @@ impl FromStr for Version {
     type Err = VersionError;
 
     fn from_str(text: &str) -> Result<Self, VersionError> {
-        let fail = || VersionError(tame(text, 80));
+        let fail = || VersionError(sanitize_text(text, 80));
         // MariaDB before 11 may add the prefix `5.5.5-` for compatibility with old replicas.
         let body = text.strip_prefix("5.5.5-").unwrap_or(text);
         let mut parts = body.splitn(3, '.');
@@ -182,7 +182,7 @@ impl FromStr for Version {
             digits.parse().map_err(|_| fail())
         };
         let number = (next()?, next()?, next()?);
-        Ok(Self { number, text: tame(text, TEXT_MAX) })
+        Ok(Self { number, text: sanitize_text(text, TEXT_MAX) })
     }
 }
 

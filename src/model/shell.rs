@@ -13,7 +13,7 @@ const INERT: &str = " ._-:,/@=+";
 
 /// A script whose placeholders were replaced.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Bound {
+pub struct BoundScript {
     /// The script to run.
     pub script: String,
     /// The environment variables that the script refers to, with their values.
@@ -44,7 +44,7 @@ pub fn sanitize(value: &str) -> String {
     value.chars().map(|c| if c.is_alphanumeric() || INERT.contains(c) { c } else { '_' }).collect()
 }
 
-impl Bound {
+impl BoundScript {
     /// Returns a script that sets its variables itself, for a shell behind a program that clears the environment, such as `sudo`.
     pub fn self_contained(&self) -> String {
         let assign =
@@ -83,14 +83,14 @@ pub fn evaluates_again(script: &str) -> bool {
 /// Replaces each `{name}` for which `value_of` has a value. The shell's own `${name}` is left alone.
 ///
 /// If the script [passes text to another shell](evaluates_again), characters of a value that mean something to a shell become `_`.
-pub fn bind(script: &str, value_of: impl Fn(&str) -> Option<String>) -> Bound {
+pub fn bind(script: &str, value_of: impl Fn(&str) -> Option<String>) -> BoundScript {
     let mut binder = Binder {
         rest: script,
         value_of: &value_of,
         sanitize: evaluates_again(script),
         contexts: Vec::new(),
         here_documents: Vec::new(),
-        bound: Bound::default(),
+        bound: BoundScript::default(),
     };
     while !binder.rest.is_empty() {
         binder.step();
@@ -128,7 +128,7 @@ struct Binder<'a> {
     contexts: Vec<Context>,
     /// The here-documents whose bodies start on the next line.
     here_documents: Vec<HereDocument>,
-    bound: Bound,
+    bound: BoundScript,
 }
 
 impl Binder<'_> {

@@ -11,15 +11,15 @@ pub use self::hooks::{ChangeKind, ChangeOutcome, Hook, OnFailure, PreHook, check
 use super::address::Address;
 
 /// The maximum number of sinks, and of entries in any list of a sink or hook.
-const MOST: usize = 100;
+const ENTRIES_MAX: usize = 100;
 /// The longest name of a sink, destination, event kind or cluster.
 const NAME_MAX: usize = 200;
 /// The allowed timeouts of one delivery attempt.
-const ATTEMPT_MS: RangeInclusive<u64> = 100..=3_600_000;
+const ATTEMPT_TIMEOUT_MS: RangeInclusive<u64> = 100..=3_600_000;
 /// The allowed timeouts of the `ask_first` hook.
-const ASKED_MS: RangeInclusive<u64> = 50..=60_000;
+const ASK_FIRST_TIMEOUT_MS: RangeInclusive<u64> = 50..=60_000;
 /// The allowed values of `give_up_after_ms`: up to 30 days.
-const TRIED_MS: RangeInclusive<u64> = 1_000..=2_592_000_000;
+const GIVE_UP_AFTER_MS: RangeInclusive<u64> = 1_000..=2_592_000_000;
 
 /// A destination and the events that are delivered to it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,20 +130,23 @@ pub enum Unanswered {
 impl AskFirst {
     /// Validates the hook. The error message names the policy key.
     pub fn check(&self) -> Result<(), String> {
-        let too_many_clusters = self.clusters.len() > MOST;
-        match ASKED_MS.contains(&self.timeout_ms) && !self.command.is_empty() && !too_many_clusters {
+        let too_many_clusters = self.clusters.len() > ENTRIES_MAX;
+        match ASK_FIRST_TIMEOUT_MS.contains(&self.timeout_ms)
+            && !self.command.is_empty()
+            && !too_many_clusters
+        {
             true => Ok(()),
             false => {
-                let (min, max) = (ASKED_MS.start(), ASKED_MS.end());
+                let (min, max) = (ASK_FIRST_TIMEOUT_MS.start(), ASK_FIRST_TIMEOUT_MS.end());
                 Err(format!(
-                    "policy key `ask_first` needs a `command`, a `timeout_ms` of {min} to {max}, and at most {MOST} clusters"
+                    "policy key `ask_first` needs a `command`, a `timeout_ms` of {min} to {max}, and at most {ENTRIES_MAX} clusters"
                 ))
             }
         }
     }
 }
 
-fn two_seconds() -> u64 {
+fn default_ask_first_timeout_ms() -> u64 {
     2_000
 }
 
@@ -159,15 +162,15 @@ pub struct Primary {
     pub address: Address,
 }
 
-fn new_primary() -> Vec<String> {
+fn default_events() -> Vec<String> {
     vec!["published".to_owned()]
 }
 
-fn half_a_minute() -> u64 {
+fn default_timeout_ms() -> u64 {
     30_000
 }
 
-fn an_hour() -> u64 {
+fn default_give_up_after_ms() -> u64 {
     3_600_000
 }
 
@@ -195,7 +198,7 @@ impl fmt::Display for EventId {
 
 /// An event that could not be delivered to a sink.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Untold {
+pub struct DeliveryFailure {
     pub event: EventId,
     /// The human-readable cause.
     pub why: String,
@@ -216,8 +219,8 @@ pub struct SinkProgress {
 /// Validates the policy key `sinks`. The error message names the key.
 pub fn check(sinks: &BTreeMap<String, Sink>) -> Result<(), String> {
     let invalid = |what: String| Err(format!("policy key `sinks` {what}"));
-    if sinks.len() > MOST {
-        return invalid(format!("has {} entries; the limit is {MOST}", sinks.len()));
+    if sinks.len() > ENTRIES_MAX {
+        return invalid(format!("has {} entries; the limit is {ENTRIES_MAX}", sinks.len()));
     }
     for (name, sink) in sinks {
         let hooks = sink.hooks();
@@ -234,15 +237,15 @@ pub fn check(sinks: &BTreeMap<String, Sink>) -> Result<(), String> {
             .chain([name.as_str(), sink.to.name()]);
         let kinds = hooks.iter().map(|hook| hook.kinds.len()).chain([sink.kinds.len()]);
         let mut lengths = lists.map(Vec::len).chain(kinds).chain([hooks.len()]);
-        if lengths.any(|length| length > MOST) || names.any(|n| n.is_empty() || n.len() > NAME_MAX) {
+        if lengths.any(|length| length > ENTRIES_MAX) || names.any(|n| n.is_empty() || n.len() > NAME_MAX) {
             return invalid(format!(
-                "has an invalid entry `{name}`: lists may have at most {MOST} items, and names need \
+                "has an invalid entry `{name}`: lists may have at most {ENTRIES_MAX} items, and names need \
                  1 to {NAME_MAX} characters"
             ));
         }
         let times = [
-            ("timeout_ms", sink.timeout_ms, ATTEMPT_MS),
-            ("give_up_after_ms", sink.give_up_after_ms, TRIED_MS),
+            ("timeout_ms", sink.timeout_ms, ATTEMPT_TIMEOUT_MS),
+            ("give_up_after_ms", sink.give_up_after_ms, GIVE_UP_AFTER_MS),
         ];
         for (key, value, allowed) in times {
             if !allowed.contains(&value) {

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::text::tame;
+use super::text::sanitize_text;
 
 /// The longest name of a datacenter or region.
 const NAME_MAX: usize = 100;
@@ -21,8 +21,9 @@ pub struct Site {
 impl Site {
     /// Parses the first row of the result.
     pub fn read(row: &[Option<String>]) -> Result<Self, String> {
-        let name =
-            |at: usize| Some(tame(row.get(at)?.as_deref()?.trim(), NAME_MAX)).filter(|name| !name.is_empty());
+        let name = |at: usize| {
+            Some(sanitize_text(row.get(at)?.as_deref()?.trim(), NAME_MAX)).filter(|name| !name.is_empty())
+        };
         Ok(Self { datacenter: name(0).ok_or("the query returned no datacenter")?, region: name(1) })
     }
 }

@@ -5,7 +5,7 @@ const NAME_MAX: usize = 100;
 
 /// Returns up to three of `names` that contain `name` or are within a small edit distance of it, closest
 /// first. A very long name gets no suggestions.
-pub fn near(name: &str, names: impl Iterator<Item = String>) -> Vec<String> {
+pub fn similar_names(name: &str, names: impl Iterator<Item = String>) -> Vec<String> {
     if name.len() > NAME_MAX {
         return Vec::new();
     }
@@ -27,9 +27,9 @@ mod tests {
     #[test]
     fn similar_names_are_suggested() {
         let names = || ["orders".to_owned(), "order-items".to_owned(), "users".to_owned()].into_iter();
-        assert_eq!(near("ordes", names()), ["orders"]);
-        assert_eq!(near("order", names()), ["order-items", "orders"]);
-        assert!(near("zzz", names()).is_empty());
-        assert_eq!(near("tsl", ["tls".to_owned()].into_iter()), ["tls"]);
+        assert_eq!(similar_names("ordes", names()), ["orders"]);
+        assert_eq!(similar_names("order", names()), ["order-items", "orders"]);
+        assert!(similar_names("zzz", names()).is_empty());
+        assert_eq!(similar_names("tsl", ["tls".to_owned()].into_iter()), ["tls"]);
     }
 }

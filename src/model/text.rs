@@ -6,14 +6,14 @@ pub use self::redact::redact_passwords;
 
 /// Returns at most `max_chars` characters of `text`, followed by ` ...` if it was truncated. Control
 /// characters, invisible characters and changes of text direction are escaped, as in `\u{1b}`.
-pub fn tame(text: &str, max_chars: usize) -> String {
+pub fn sanitize_text(text: &str, max_chars: usize) -> String {
     let mut sanitized = String::with_capacity(text.len().min(max_chars));
     for (n, c) in text.chars().enumerate() {
         if n == max_chars {
             sanitized.push_str(" ...");
             break;
         }
-        match is_plain(c) {
+        match is_printable(c) {
             true => sanitized.push(c),
             false => sanitized.extend(c.escape_default()),
         }
@@ -22,7 +22,7 @@ pub fn tame(text: &str, max_chars: usize) -> String {
 }
 
 /// Returns whether a character is safe to print: it is neither a control character nor invisible.
-pub fn is_plain(c: char) -> bool {
+pub fn is_printable(c: char) -> bool {
     // Direction marks and invisible characters (Unicode 16, general category Cf), and line and paragraph
     // separators.
     let hidden = matches!(
@@ -43,7 +43,7 @@ pub fn is_uuid(text: &str) -> bool {
 }
 
 /// Returns whether the text matches a pattern in which `*` is a wildcard.
-pub fn is_like(text: &str, pattern: &str) -> bool {
+pub fn matches_wildcard(text: &str, pattern: &str) -> bool {
     let mut parts = pattern.split('*');
     let (Some(start), Some(end)) = (parts.next(), parts.next_back()) else { return text == pattern };
     let Some(mut left) = text.strip_prefix(start).and_then(|left| left.strip_suffix(end)) else {
@@ -64,11 +64,11 @@ mod tests {
 
     #[test]
     fn control_characters_are_escaped() {
-        assert_eq!(tame("Zugriff verweigert für 'ä'", 99), "Zugriff verweigert für 'ä'");
-        assert_eq!(tame("a\x1b[2J\nb\tc", 99), "a\\u{1b}[2J\\nb\\tc");
-        assert_eq!(tame("\u{9b}2J \u{202e}gnp", 99), "\\u{9b}2J \\u{202e}gnp");
-        assert_eq!(tame("abcdef", 3), "abc ...");
-        assert_eq!(tame("abc", 3), "abc");
+        assert_eq!(sanitize_text("Zugriff verweigert für 'ä'", 99), "Zugriff verweigert für 'ä'");
+        assert_eq!(sanitize_text("a\x1b[2J\nb\tc", 99), "a\\u{1b}[2J\\nb\\tc");
+        assert_eq!(sanitize_text("\u{9b}2J \u{202e}gnp", 99), "\\u{9b}2J \\u{202e}gnp");
+        assert_eq!(sanitize_text("abcdef", 3), "abc ...");
+        assert_eq!(sanitize_text("abc", 3), "abc");
     }
 
     #[test]

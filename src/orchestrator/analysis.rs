@@ -10,17 +10,18 @@ use super::{
     instance::{Threads, errant, is_fresh, key, now_ms, timestamp},
     lookup,
 };
-use crate::{model::server::names_a_binlog_server, proto::v1 as pb};
+use crate::{model::server::is_binlog_server_version, proto::v1 as pb};
 
 /// Problems that orchestrator reports only in `/api/problems`. They are omitted here, because users page on
 /// any analysis entry.
-const OF_ONE_REPLICA: [&str; 3] = ["UnreachableReplica", "StoppedReplica", "LaggingReplica"];
+const SINGLE_REPLICA_PROBLEMS: [&str; 3] = ["UnreachableReplica", "StoppedReplica", "LaggingReplica"];
 
 /// Returns the analysis entries of a cluster, or of one of its servers.
-pub fn of(cluster: &pb::Cluster, server: Option<&str>) -> Vec<Value> {
+pub fn entries(cluster: &pb::Cluster, server: Option<&str>) -> Vec<Value> {
     let wanted = |problem: &&pb::Problem| server.is_none_or(|server| server == subject(cluster, problem));
-    let analysed = cluster.problems.iter().filter(|problem| !OF_ONE_REPLICA.contains(&problem.code.as_str()));
-    analysed.filter(wanted).map(|problem| one(cluster, problem)).collect()
+    let analysed =
+        cluster.problems.iter().filter(|problem| !SINGLE_REPLICA_PROBLEMS.contains(&problem.code.as_str()));
+    analysed.filter(wanted).map(|problem| entry(cluster, problem)).collect()
 }
 
 /// Returns the server that a problem concerns, or the primary for a problem of the whole cluster.
@@ -31,7 +32,7 @@ fn subject(cluster: &pb::Cluster, problem: &pb::Problem) -> String {
     }
 }
 
-fn one(cluster: &pb::Cluster, problem: &pb::Problem) -> Value {
+fn entry(cluster: &pb::Cluster, problem: &pb::Problem) -> Value {
     let server = subject(cluster, problem);
     let member = cluster.members.iter().find(|member| member.address == server);
     let replicas: Vec<&pb::Member> =
@@ -55,14 +56,14 @@ fn one(cluster: &pb::Cluster, problem: &pb::Problem) -> Value {
         "AnalyzedInstanceRegion": member.map_or("", |member| &member.region),
         "AnalyzedInstancePhysicalEnvironment": "",
         "IsMaster": server == cluster.primary,
-        "IsCoMaster": member.is_some_and(|member| lookup::in_ring(cluster).contains(&member.server.as_str())),
+        "IsCoMaster": member.is_some_and(|member| lookup::in_replication_loop(cluster).contains(&member.server.as_str())),
         "IsReplicationGroupMember": false,
         "LastCheckValid": member.is_some_and(is_fresh),
         "LastCheckPartialSuccess": false,
         "CountReplicas": replicas.len(),
         "CountValidReplicas": count(&is_fresh),
-        "CountValidReplicatingReplicas": count(&|replica| is_fresh(replica) && Threads::of(replica).run()),
-        "CountReplicasFailingToConnectToMaster": count(&|replica| is_fresh(replica) && Threads::of(replica).io == 2),
+        "CountValidReplicatingReplicas": count(&|replica| is_fresh(replica) && Threads::from_member(replica).are_running()),
+        "CountReplicasFailingToConnectToMaster": count(&|replica| is_fresh(replica) && Threads::from_member(replica).io == 2),
         "CountDowntimedReplicas": count(&|replica| replica.downtime.is_some()),
         "ReplicationDepth": member.map_or(0, |member| member.depth),
         "Replicas": keys,
@@ -80,7 +81,7 @@ fn one(cluster: &pb::Cluster, problem: &pb::Problem) -> Value {
         "DowntimeEndTimestamp": downtime.map_or(String::new(), |downtime| timestamp(now_ms() + downtime.left_ms)),
         "SkippableDueToDowntime": downtime.is_some(),
     });
-    let details = around(cluster, member, &replicas);
+    let details = configuration_fields(cluster, member, &replicas);
     if let (Value::Object(all), Value::Object(more)) = (&mut analysis, details) {
         all.extend(more);
     }
@@ -88,7 +89,11 @@ fn one(cluster: &pb::Cluster, problem: &pb::Problem) -> Value {
 }
 
 /// Returns the fields of an entry that describe the configuration of the server and its replicas.
-fn around(cluster: &pb::Cluster, member: Option<&pb::Member>, replicas: &[&pb::Member]) -> Value {
+fn configuration_fields(
+    cluster: &pb::Cluster,
+    member: Option<&pb::Member>,
+    replicas: &[&pb::Member],
+) -> Value {
     let live = member.and_then(|member| member.live.clone()).unwrap_or_default();
     let all: Vec<&pb::Live> = replicas.iter().filter_map(|replica| replica.live.as_ref()).collect();
     let count = |predicate: &dyn Fn(&pb::Live) -> bool| all.iter().filter(|live| predicate(live)).count();
@@ -109,10 +114,10 @@ fn around(cluster: &pb::Cluster, member: Option<&pb::Member>, replicas: &[&pb::M
     };
     json!({
         "AnalyzedInstanceBinlogCoordinates": { "LogFile": "", "LogPos": 0, "Type": 0 },
-        "IsFailingToConnectToMaster": member.is_some_and(|member| Threads::of(member).io == 2),
+        "IsFailingToConnectToMaster": member.is_some_and(|member| Threads::from_member(member).io == 2),
         "IsReplicasDowntimed": !replicas.is_empty() && replicas.iter().all(|replica| replica.downtime.is_some()),
-        "IsBinlogServer": member.is_some_and(|member| names_a_binlog_server(&member.version)),
-        "BinlogServerImmediateTopology": !replicas.is_empty() && replicas.iter().all(|replica| names_a_binlog_server(&replica.version)),
+        "IsBinlogServer": member.is_some_and(|member| is_binlog_server_version(&member.version)),
+        "BinlogServerImmediateTopology": !replicas.is_empty() && replicas.iter().all(|replica| is_binlog_server_version(&replica.version)),
         "PseudoGTIDImmediateTopology": false,
         "OracleGTIDImmediateTopology": by_gtid && !is_mariadb,
         "MariaDBGTIDImmediateTopology": by_gtid && is_mariadb,

@@ -4,51 +4,53 @@ use serde_json::{Value, json};
 
 use super::{
     analysis,
-    group::{Failed, Group, ask},
+    group::{ApiError, Group, rpc},
     instance::{self, Threads, is_fresh},
     lookup::{self, Server},
-    request::Asked,
-    response::{Answer, Told},
-    tree::{self, Form},
+    request::ApiRequest,
+    response::{ApiResponse, ApiResult},
+    tree::{self, TreeFormat},
     wait,
 };
 use crate::proto::v1 as pb;
 
 /// The number of replicas per category that `cluster-osc-replicas` returns.
-const OF_EACH: usize = 2;
+const OSC_REPLICAS_PER_CATEGORY: usize = 2;
 
 /// Handles this module's endpoints. Returns `None` for any other endpoint.
-pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
+pub async fn answer(group: &dyn Group, request: &ApiRequest) -> Option<ApiResult> {
     let (endpoint, parts) = request.route();
     let result = match (endpoint, &parts[..]) {
-        ("clusters", []) => of_all(group, |all| all.iter().map(lookup::name).collect()).await,
-        ("clusters-info", []) => of_all(group, |all| all.iter().map(info).collect()).await,
-        ("masters", []) => of_all(group, |all| all.iter().filter_map(writable_primary).collect()).await,
+        ("clusters", []) => from_all_clusters(group, |all| all.iter().map(lookup::name).collect()).await,
+        ("clusters-info", []) => from_all_clusters(group, |all| all.iter().map(info).collect()).await,
+        ("masters", []) => {
+            from_all_clusters(group, |all| all.iter().filter_map(writable_primary).collect()).await
+        }
         ("all-instances", []) => search(group, "").await,
         ("bulk-instances", []) => {
             let keys =
                 |cluster: &pb::Cluster| cluster.members.iter().map(|m| instance::key(&m.address)).collect();
-            of_all(group, |all| all.iter().flat_map::<Vec<Value>, _>(keys).collect()).await
+            from_all_clusters(group, |all| all.iter().flat_map::<Vec<Value>, _>(keys).collect()).await
         }
-        ("search", []) => search(group, request.said("s")).await,
+        ("search", []) => search(group, request.parameter("s")).await,
         ("search", [text]) => search(group, text).await,
         ("downtimed", []) => members(group, "", is_downtimed).await,
         ("downtimed", [hint]) => members(group, hint, is_downtimed).await,
         ("problems", []) => members(group, "", |_, member| has_problem(member)).await,
         ("problems", [hint]) => members(group, hint, |_, member| has_problem(member)).await,
         ("cluster", [hint] | ["alias", hint]) => members(group, hint, |_, _| true).await,
-        ("cluster", ["instance", host, port]) => whole_of(group, host, port).await,
+        ("cluster", ["instance", host, port]) => cluster_of_server(group, host, port).await,
         ("cluster-info", [hint] | ["alias", hint]) => {
-            lookup::cluster(group, hint).await.and_then(|cluster| Answer::plain(info(&cluster)))
+            lookup::cluster(group, hint).await.and_then(|cluster| ApiResponse::plain(info(&cluster)))
         }
-        ("cluster-osc-replicas", [hint]) => schema_replicas(group, hint).await,
+        ("cluster-osc-replicas", [hint]) => osc_replicas(group, hint).await,
         ("master", [hint]) => primary(group, hint).await,
-        ("instance", [host, port]) => {
-            lookup::server(group, host, port).await.and_then(|server| Answer::plain(one(&server)))
-        }
+        ("instance", [host, port]) => lookup::server(group, host, port)
+            .await
+            .and_then(|server| ApiResponse::plain(server_json(&server))),
         ("instance-replicas", [host, port]) => lookup::server(group, host, port)
             .await
-            .and_then(|server| Answer::plain(instance::list(&server.cluster, server.replicas()))),
+            .and_then(|server| ApiResponse::plain(instance::list(&server.cluster, server.replicas()))),
         ("topology" | "topology-tabulated" | "topology-tags", [..]) => {
             topology(group, endpoint, &parts).await
         }
@@ -59,34 +61,38 @@ pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
             Err(unknown) => Err(unknown),
         },
         ("can-replicate-from" | "can-replicate-from-gtid", [host, port, source_host, source_port]) => {
-            can_follow(group, (host, port), (source_host, source_port)).await
+            can_replicate_from(group, (host, port), (source_host, source_port)).await
         }
         ("locate-gtid-errant", [host, port]) => errant_binlogs(group, host, port).await,
-        ("find", []) => find(group, request.said("pattern")).await,
+        ("find", []) => find(group, request.parameter("pattern")).await,
         ("lost-in-recovery", []) => members(group, "", is_lost).await,
         ("instance-status", [host, port]) => lookup::server(group, host, port)
             .await
-            .and_then(|server| Answer::plain(tree::status(&server.cluster, server.member()))),
+            .and_then(|server| ApiResponse::plain(tree::status(&server.cluster, server.member()))),
         ("master-pos-wait", [host, port, position]) => wait_for_position(group, (host, port), position).await,
         ("resolve", [host, port]) => lookup::server(group, host, port)
             .await
-            .and_then(|server| Answer::done("Instance resolved", instance::key(server.address()))),
+            .and_then(|server| ApiResponse::done("Instance resolved", instance::key(server.address()))),
         _ => return None,
     };
     Some(result)
 }
 
 /// Returns a server as orchestrator's instance object.
-pub fn one(server: &Server) -> Value {
-    instance::of(&server.cluster, server.member())
+pub fn server_json(server: &Server) -> Value {
+    instance::to_json(&server.cluster, server.member())
 }
 
-async fn of_all(group: &dyn Group, render: impl FnOnce(&[pb::Cluster]) -> Value) -> Told {
-    Answer::plain(render(&lookup::all(group).await?))
+async fn from_all_clusters(group: &dyn Group, render: impl FnOnce(&[pb::Cluster]) -> Value) -> ApiResult {
+    ApiResponse::plain(render(&lookup::all(group).await?))
 }
 
 /// Lists the matching servers of one cluster, or of all clusters if `hint` is empty.
-async fn members(group: &dyn Group, hint: &str, matches: impl Fn(&pb::Cluster, &pb::Member) -> bool) -> Told {
+async fn members(
+    group: &dyn Group,
+    hint: &str,
+    matches: impl Fn(&pb::Cluster, &pb::Member) -> bool,
+) -> ApiResult {
     let clusters = match hint {
         "" => lookup::all(group).await?,
         hint => vec![lookup::cluster(group, hint).await?],
@@ -94,7 +100,7 @@ async fn members(group: &dyn Group, hint: &str, matches: impl Fn(&pb::Cluster, &
     let instances = clusters.iter().flat_map(|cluster| {
         instance::list(cluster, cluster.members.iter().filter(|member| matches(cluster, member)))
     });
-    Answer::plain(instances.collect::<Vec<_>>())
+    ApiResponse::plain(instances.collect::<Vec<_>>())
 }
 
 fn is_downtimed(cluster: &pb::Cluster, member: &pb::Member) -> bool {
@@ -106,17 +112,17 @@ fn is_lost(cluster: &pb::Cluster, member: &pb::Member) -> bool {
 }
 
 /// Lists the servers whose `HOST:PORT` matches a regular expression.
-async fn find(group: &dyn Group, pattern: &str) -> Told {
+async fn find(group: &dyn Group, pattern: &str) -> ApiResult {
     let pattern = lookup::pattern(pattern)?;
     members(group, "", |_, member| pattern.is_match(&member.address)).await
 }
 
 /// Lists the binlogs of a server that hold its errant transactions.
-async fn errant_binlogs(group: &dyn Group, host: &str, port: &str) -> Told {
+async fn errant_binlogs(group: &dyn Group, host: &str, port: &str) -> ApiResult {
     let server = lookup::server(group, host, port).await?.address().to_owned();
-    let errant = ask(group, pb::ListErrantRequest { server: server.clone(), stale: false }).await?;
+    let errant = rpc(group, pb::ListErrantRequest { server: server.clone(), stale: false }).await?;
     if errant.set.is_empty() {
-        return Err(Failed::invalid(format!("locate-errant-gtid: no errant-gtid on {server}")));
+        return Err(ApiError::invalid(format!("locate-errant-gtid: no errant-gtid on {server}")));
     }
     let mut binlogs: Vec<String> =
         errant.transactions.into_iter().map(|transaction| transaction.binlog).collect();
@@ -124,29 +130,29 @@ async fn errant_binlogs(group: &dyn Group, host: &str, port: &str) -> Told {
     binlogs.dedup();
     if binlogs.is_empty() {
         let cause = if errant.unread.is_empty() { "they may have been purged" } else { &errant.unread };
-        return Err(Failed::unknown(format!("no binlog of {server} contains {}: {cause}", errant.set)));
+        return Err(ApiError::unknown(format!("no binlog of {server} contains {}: {cause}", errant.set)));
     }
-    Answer::done("located errant GTID", binlogs)
+    ApiResponse::done("located errant GTID", binlogs)
 }
 
-async fn wait_for_position(group: &dyn Group, (host, port): (&str, &str), position: &str) -> Told {
+async fn wait_for_position(group: &dyn Group, (host, port): (&str, &str), position: &str) -> ApiResult {
     let server = lookup::server(group, host, port).await?;
     wait::until_applied(group, server.address(), position).await?;
-    Answer::done(format!("{} has reached {position}", server.address()), instance::key(server.address()))
+    ApiResponse::done(format!("{} has reached {position}", server.address()), instance::key(server.address()))
 }
 
 fn has_problem(member: &pb::Member) -> bool {
     member.downtime.is_none() && !instance::problems(member).is_empty()
 }
 
-async fn whole_of(group: &dyn Group, host: &str, port: &str) -> Told {
+async fn cluster_of_server(group: &dyn Group, host: &str, port: &str) -> ApiResult {
     let server = lookup::server(group, host, port).await?;
-    Answer::plain(instance::list(&server.cluster, &server.cluster.members))
+    ApiResponse::plain(instance::list(&server.cluster, &server.cluster.members))
 }
 
 /// Lists the servers whose address, version, cluster name or cluster alias contains `text`, or whose
 /// `server_id` equals it.
-async fn search(group: &dyn Group, text: &str) -> Told {
+async fn search(group: &dyn Group, text: &str) -> ApiResult {
     let matches = |cluster: &pb::Cluster, member: &pb::Member| {
         let names = [&member.address, &member.version, &cluster.alias];
         names.into_iter().any(|name| name.contains(text))
@@ -183,67 +189,72 @@ pub fn info(cluster: &pb::Cluster) -> Value {
 fn writable_primary(cluster: &pb::Cluster) -> Option<Value> {
     let primary = cluster.members.iter().find(|member| member.server == cluster.primary_server)?;
     let writable = primary.live.as_ref().is_some_and(|live| live.writable);
-    writable.then(|| instance::of(cluster, primary))
+    writable.then(|| instance::to_json(cluster, primary))
 }
 
-async fn primary(group: &dyn Group, hint: &str) -> Told {
+async fn primary(group: &dyn Group, hint: &str) -> ApiResult {
     let cluster = lookup::cluster(group, hint).await?;
     let primary = cluster.members.iter().find(|member| member.server == cluster.primary_server);
     let primary = primary
-        .ok_or_else(|| Failed::unknown(format!("{} has no single primary", lookup::alias(&cluster))))?;
-    Answer::plain(instance::of(&cluster, primary))
+        .ok_or_else(|| ApiError::unknown(format!("{} has no single primary", lookup::alias(&cluster))))?;
+    ApiResponse::plain(instance::to_json(&cluster, primary))
 }
 
 /// Lists the replicas whose lag an online schema change should throttle on: the intermediate sources with the
 /// most replicas, some of their replicas, some third-tier replicas, and some leaf replicas of the primary.
-async fn schema_replicas(group: &dyn Group, hint: &str) -> Told {
+async fn osc_replicas(group: &dyn Group, hint: &str) -> ApiResult {
     let cluster = lookup::cluster(group, hint).await?;
     let replica_count = |member: &pb::Member| lookup::replicas(&cluster, member).count();
     let reachable_at = |depth: u32| cluster.members.iter().filter(move |m| m.depth == depth && is_fresh(m));
     let mut intermediates: Vec<&pb::Member> =
         reachable_at(1).filter(|member| replica_count(member) > 0).collect();
     intermediates.sort_by_key(|member| std::cmp::Reverse(replica_count(member)));
-    intermediates.truncate(OF_EACH);
-    let share = if intermediates.len() == 1 { OF_EACH } else { 1 };
+    intermediates.truncate(OSC_REPLICAS_PER_CATEGORY);
+    let share = if intermediates.len() == 1 { OSC_REPLICAS_PER_CATEGORY } else { 1 };
     let second_tier = intermediates.iter().flat_map(|source| {
         lookup::replicas(&cluster, source).filter(|replica| is_fresh(replica)).take(share).collect::<Vec<_>>()
     });
     let mut chosen: Vec<&pb::Member> = intermediates.iter().copied().chain(second_tier).collect();
-    chosen.extend(reachable_at(3).take(OF_EACH));
-    chosen.extend(reachable_at(1).filter(|member| replica_count(member) == 0).take(OF_EACH));
-    Answer::plain(chosen.into_iter().map(|member| instance::of(&cluster, member)).collect::<Vec<_>>())
+    chosen.extend(reachable_at(3).take(OSC_REPLICAS_PER_CATEGORY));
+    chosen
+        .extend(reachable_at(1).filter(|member| replica_count(member) == 0).take(OSC_REPLICAS_PER_CATEGORY));
+    ApiResponse::plain(
+        chosen.into_iter().map(|member| instance::to_json(&cluster, member)).collect::<Vec<_>>(),
+    )
 }
 
-async fn topology(group: &dyn Group, endpoint: &str, parts: &[&str]) -> Told {
+async fn topology(group: &dyn Group, endpoint: &str, parts: &[&str]) -> ApiResult {
     let form = match endpoint {
-        "topology-tabulated" => Form::Tabulated,
-        "topology-tags" => Form::Tags,
-        _ => Form::Plain,
+        "topology-tabulated" => TreeFormat::Tabulated,
+        "topology-tags" => TreeFormat::Tags,
+        _ => TreeFormat::Plain,
     };
     let cluster = match parts {
         [hint] => lookup::cluster(group, hint).await?,
         [host, port] => lookup::server(group, host, port).await?.cluster,
-        _ => return Err(Failed::invalid("the cluster is missing; name a cluster or one of its servers")),
+        _ => return Err(ApiError::invalid("the cluster is missing; name a cluster or one of its servers")),
     };
-    Answer::done(format!("Topology for cluster {}", lookup::name(&cluster)), tree::text(&cluster, form))
+    ApiResponse::done(format!("Topology for cluster {}", lookup::name(&cluster)), tree::text(&cluster, form))
 }
 
-async fn analyses(group: &dyn Group, hint: Option<&str>, server: Option<&str>) -> Told {
+async fn analyses(group: &dyn Group, hint: Option<&str>, server: Option<&str>) -> ApiResult {
     let clusters = match hint {
         None => lookup::all(group).await?,
         Some(hint) => vec![lookup::cluster(group, hint).await?],
     };
-    let found = clusters.iter().flat_map(|cluster| analysis::of(cluster, server));
-    Answer::done("Analysis", found.collect::<Vec<_>>())
+    let found = clusters.iter().flat_map(|cluster| analysis::entries(cluster, server));
+    ApiResponse::done("Analysis", found.collect::<Vec<_>>())
 }
 
 /// Checks whether a server could replicate from another, by planning the move without running it.
-async fn can_follow(group: &dyn Group, replica: (&str, &str), source: (&str, &str)) -> Told {
+async fn can_replicate_from(group: &dyn Group, replica: (&str, &str), source: (&str, &str)) -> ApiResult {
     let server = lookup::server(group, replica.0, replica.1).await?;
     let target = lookup::server(group, source.0, source.1).await?;
     let key = instance::key(target.address());
-    if server.member().source_server != target.member().server || !Threads::of(server.member()).run() {
+    if server.member().source_server != target.member().server
+        || !Threads::from_member(server.member()).are_running()
+    {
         super::moves::plan_below(group, server.address(), target.address()).await?;
     }
-    Answer::done("true", key)
+    ApiResponse::done("true", key)
 }

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::{
-    group::{Group, ask},
+    group::{Group, rpc},
     instance::coordinates,
     policy,
 };
@@ -47,7 +47,7 @@ async fn add_positions(group: &dyn Group, mut servers: Vec<&mut Value>) {
         return;
     }
     let addresses = servers.iter().filter_map(|server| address_of(server)).collect();
-    let Ok(read) = ask(group, pb::GetBinlogPositionsRequest { servers: addresses, stale: false }).await
+    let Ok(read) = rpc(group, pb::GetBinlogPositionsRequest { servers: addresses, stale: false }).await
     else {
         return;
     };

@@ -7,7 +7,7 @@ use crate::{
 
 /// Returns the transactions that a server has but neither the primary nor its own source has. Errant
 /// transactions are thus reported where they originated, and not on every replica below.
-pub fn of(cluster: &pb::Cluster, member: &pb::Member) -> String {
+pub fn gtid_set(cluster: &pb::Cluster, member: &pb::Member) -> String {
     let ahead = member.live.as_ref().map_or("", |live| &live.gtid_ahead);
     let Some(set) = GtidSet::parse(Flavor::MySql, ahead).ok().filter(|set| !set.is_empty()) else {
         return ahead.to_owned();
@@ -41,7 +41,7 @@ mod tests {
             ..Default::default()
         };
         let cluster = pb::Cluster { members: vec![member("2", "1"), member("3", "2")], ..Default::default() };
-        assert_eq!(of(&cluster, &cluster.members[0]), format!("{A}:1:job:4-5"));
-        assert_eq!(of(&cluster, &cluster.members[1]), "");
+        assert_eq!(gtid_set(&cluster, &cluster.members[0]), format!("{A}:1:job:4-5"));
+        assert_eq!(gtid_set(&cluster, &cluster.members[1]), "");
     }
 }

@@ -1,13 +1,13 @@
 //! Endpoints that change a cluster's primary: failovers and switchovers.
 
 use super::{
-    group::{Failed, Group, ask},
+    group::{ApiError, Group, rpc},
     history, instance,
     lookup::{self, Server},
     policy,
-    request::Asked,
-    response::{Answer, Told},
-    wait::{as_now, changed, fulfil},
+    request::ApiRequest,
+    response::{ApiResponse, ApiResult},
+    wait::{current_instance, run_operation, wait_for_recovery},
 };
 use crate::proto::v1::{
     self as pb, Waiver,
@@ -15,7 +15,7 @@ use crate::proto::v1::{
 };
 
 /// Handles this module's endpoints. Returns `None` for any other endpoint.
-pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
+pub async fn answer(group: &dyn Group, request: &ApiRequest) -> Option<ApiResult> {
     let (endpoint, parts) = request.route();
     let planned = matches!(endpoint, "graceful-master-takeover" | "graceful-master-takeover-auto");
     let forced = matches!(endpoint, "force-master-failover" | "force-master-takeover");
@@ -34,7 +34,7 @@ pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
         _ => return None,
     };
     if recover {
-        let skip_hooks = endpoint == "recover-lite" || request.said("skipProcesses") == "true";
+        let skip_hooks = endpoint == "recover-lite" || request.parameter("skipProcesses") == "true";
         return Some(recover_server(group, &cluster, &to, skip_hooks).await);
     }
     if endpoint == "graceful-master-takeover" && to.is_empty() {
@@ -49,14 +49,14 @@ pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
 }
 
 /// Recovers a failed server on an operator's request, even if automatic recovery is disabled or blocked.
-async fn recover_server(group: &dyn Group, failed: &str, to: &str, skip_hooks: bool) -> Told {
+async fn recover_server(group: &dyn Group, failed: &str, to: &str, skip_hooks: bool) -> ApiResult {
     let cluster = lookup::cluster(group, failed).await?;
     let member = lookup::member(&cluster, failed).map(|at| &cluster.members[at]);
     if let Some(source) = member.filter(|member| member.server != cluster.primary_server) {
         return recover_source(group, &cluster, source, to).await;
     }
     if skip_hooks && policy::has_hooks(&policy::read(group, &cluster.cluster).await?) {
-        return Err(Failed::invalid(
+        return Err(ApiError::invalid(
             "a failover always runs the hooks in the policy: use `recover`, or remove the hooks first",
         ));
     }
@@ -64,10 +64,15 @@ async fn recover_server(group: &dyn Group, failed: &str, to: &str, skip_hooks: b
 }
 
 /// Moves the replicas of a dead intermediate source.
-async fn recover_source(group: &dyn Group, cluster: &pb::Cluster, source: &pb::Member, to: &str) -> Told {
+async fn recover_source(
+    group: &dyn Group,
+    cluster: &pb::Cluster,
+    source: &pb::Member,
+    to: &str,
+) -> ApiResult {
     let of = source.address.clone();
     if instance::is_fresh(source) || lookup::replicas(cluster, source).next().is_none() {
-        return Err(Failed::invalid(format!(
+        return Err(ApiError::invalid(format!(
             "Recovery not attempted: {of} is neither the primary nor a dead intermediate source"
         )));
     }
@@ -78,15 +83,15 @@ async fn recover_source(group: &dyn Group, cluster: &pb::Cluster, source: &pb::M
             Wish::Replicas(Replicas { of: of.clone(), target, matching: String::new() })
         }
     };
-    let operation = fulfil(group, request).await?;
+    let operation = run_operation(group, request).await?;
     let successor = operation.jobs.iter().find(|job| !job.to.is_empty());
-    let successor = successor.ok_or_else(|| Failed::invalid(format!("no replica of {of} was moved")))?;
-    Answer::done(format!("Recovery executed on {of}"), instance::key(&successor.to))
+    let successor = successor.ok_or_else(|| ApiError::invalid(format!("no replica of {of} was moved")))?;
+    ApiResponse::done(format!("Recovery executed on {of}"), instance::key(&successor.to))
 }
 
 /// Returns the cluster's id and the full address of the requested primary, which is empty if none was
 /// requested.
-async fn resolved(group: &dyn Group, cluster: &str, to: &str) -> Result<(String, String), Failed> {
+async fn resolved(group: &dyn Group, cluster: &str, to: &str) -> Result<(String, String), ApiError> {
     let cluster = lookup::cluster(group, cluster).await?.cluster;
     let to = match to {
         "" => String::new(),
@@ -97,7 +102,7 @@ async fn resolved(group: &dyn Group, cluster: &str, to: &str) -> Result<(String,
 
 /// Switches over to the primary's only replica. With several replicas, only the `-auto` endpoint may choose
 /// one.
-async fn only_replica(group: &dyn Group, cluster: &str) -> Told {
+async fn only_replica(group: &dyn Group, cluster: &str) -> ApiResult {
     let found = lookup::cluster(group, cluster).await?;
     let primary = found.members.iter().find(|member| member.server == found.primary_server);
     let replicas: Vec<&str> = primary
@@ -105,7 +110,7 @@ async fn only_replica(group: &dyn Group, cluster: &str) -> Told {
         .unwrap_or_default();
     match replicas[..] {
         [only] => switchover(group, cluster, only).await,
-        _ => Err(Failed::invalid(format!(
+        _ => Err(ApiError::invalid(format!(
             "GracefulMasterTakeover: target instance not indicated, and {} has {} replicas: name one, or let \
              graceful-master-takeover-auto choose",
             found.primary,
@@ -116,7 +121,7 @@ async fn only_replica(group: &dyn Group, cluster: &str) -> Told {
 
 /// Rejects the takeovers that orchestrator rejects, with the wording that scripts match. Unlike `quorate
 /// switchover --to`, this endpoint crosses regions only if the policy allows it.
-async fn may_take_over(group: &dyn Group, cluster: &pb::Cluster, to: &str) -> Result<(), Failed> {
+async fn check_takeover(group: &dyn Group, cluster: &pb::Cluster, to: &str) -> Result<(), ApiError> {
     let Some(primary) = cluster.members.iter().find(|member| member.server == cluster.primary_server) else {
         return Ok(());
     };
@@ -136,42 +141,47 @@ async fn may_take_over(group: &dyn Group, cluster: &pb::Cluster, to: &str) -> Re
         }
         Some(_) => return Ok(()),
     };
-    Err(Failed::invalid(message))
+    Err(ApiError::invalid(message))
 }
 
-async fn switchover(group: &dyn Group, cluster: &str, to: &str) -> Told {
+async fn switchover(group: &dyn Group, cluster: &str, to: &str) -> ApiResult {
     if !to.is_empty() {
-        may_take_over(group, &lookup::cluster(group, cluster).await?, to).await?;
+        check_takeover(group, &lookup::cluster(group, cluster).await?, to).await?;
     }
     let (cluster, to) = resolved(group, cluster, to).await?;
-    let started = ask(group, pb::SwitchoverRequest { cluster, to, ..Default::default() }).await?;
-    let record = changed(group, started).await?;
-    Answer::done("graceful-master-takeover: successor promoted", history::recovery(&record))
+    let started = rpc(group, pb::SwitchoverRequest { cluster, to, ..Default::default() }).await?;
+    let record = wait_for_recovery(group, started).await?;
+    ApiResponse::done("graceful-master-takeover: successor promoted", history::recovery(&record))
 }
 
-async fn failover(group: &dyn Group, (cluster, to): (&str, &str), waived: &[Waiver], recover: bool) -> Told {
+async fn failover(
+    group: &dyn Group,
+    (cluster, to): (&str, &str),
+    waived: &[Waiver],
+    recover: bool,
+) -> ApiResult {
     let (cluster, to) = resolved(group, cluster, to).await?;
     let waive = waived.iter().map(|rule| i32::from(*rule)).collect();
-    let started = ask(group, pb::FailoverRequest { cluster, to, waive, ..Default::default() }).await?;
-    let record = changed(group, started).await?;
+    let started = rpc(group, pb::FailoverRequest { cluster, to, waive, ..Default::default() }).await?;
+    let record = wait_for_recovery(group, started).await?;
     match recover {
-        true => Answer::done(
+        true => ApiResponse::done(
             format!("Recovery executed on {}", record.old_primary),
             instance::key(&record.new_primary),
         ),
-        false => Answer::done("Master failed over", history::recovery(&record)),
+        false => ApiResponse::done("Master failed over", history::recovery(&record)),
     }
 }
 
 /// Handles `take-master` for a direct replica of the primary, which is a switchover.
-pub async fn take_over_from(group: &dyn Group, server: &Server) -> Told {
+pub async fn take_over_from(group: &dyn Group, server: &Server) -> ApiResult {
     let (cluster, to) = (server.cluster.cluster.clone(), server.address().to_owned());
-    let started = ask(group, pb::SwitchoverRequest { cluster, to: to.clone(), ..Default::default() }).await?;
-    changed(group, started).await?;
-    Answer::done(format!("{to} took its master"), as_now(group, &to).await?)
+    let started = rpc(group, pb::SwitchoverRequest { cluster, to: to.clone(), ..Default::default() }).await?;
+    wait_for_recovery(group, started).await?;
+    ApiResponse::done(format!("{to} took its master"), current_instance(group, &to).await?)
 }
 
 /// Returns the address for an error message, or a placeholder if no candidate was chosen.
-pub fn or_nobody(address: &str) -> &str {
+pub fn candidate_name(address: &str) -> &str {
     if address.is_empty() { "a new primary" } else { address }
 }

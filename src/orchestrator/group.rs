@@ -12,7 +12,7 @@ use crate::proto::{Effect, v1 as pb};
 
 /// The error of a request or call.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Failed {
+pub struct ApiError {
     /// A stable upper-case code; see docs/refusals.md.
     pub reason: String,
     /// A human-readable message.
@@ -21,7 +21,7 @@ pub struct Failed {
     pub details: Value,
 }
 
-impl Failed {
+impl ApiError {
     /// Creates an error without details.
     pub fn new(reason: &str, text: impl Into<String>) -> Self {
         Self { reason: reason.to_owned(), text: text.into(), details: Value::Null }
@@ -42,11 +42,11 @@ impl Failed {
 #[tonic::async_trait]
 pub trait Group: Send + Sync {
     /// Calls `/PACKAGE.SERVICE/METHOD` with an encoded request and returns the encoded response.
-    async fn call(&self, path: &'static str, message: Vec<u8>) -> Result<Vec<u8>, Failed>;
+    async fn call(&self, path: &'static str, message: Vec<u8>) -> Result<Vec<u8>, ApiError>;
 
     /// Returns whether the node that receives the calls is the leader.
-    async fn leads(&self) -> Result<bool, Failed> {
-        let status = ask(self, pb::StatusRequest { stale: true }).await?;
+    async fn leads(&self) -> Result<bool, ApiError> {
+        let status = rpc(self, pb::StatusRequest { stale: true }).await?;
         Ok(status.leader != 0 && status.leader == status.answered_by)
     }
 }
@@ -121,22 +121,22 @@ calls! {
 }
 
 /// Returns whether the method at this path is read-only.
-pub fn reads(path: &str) -> bool {
+pub fn is_read_only(path: &str) -> bool {
     Effect::of(path) == Some(Effect::Read)
 }
 
 /// Sends a request and decodes the response.
-pub async fn ask<C: Call, G: Group + ?Sized>(group: &G, request: C) -> Result<C::Answer, Failed> {
+pub async fn rpc<C: Call, G: Group + ?Sized>(group: &G, request: C) -> Result<C::Answer, ApiError> {
     let answer = group.call(C::PATH, request.encode_to_vec()).await?;
     C::Answer::decode(&answer[..])
-        .map_err(|error| Failed::new("INTERNAL", format!("cannot decode the node's response: {error}")))
+        .map_err(|error| ApiError::new("INTERNAL", format!("cannot decode the node's response: {error}")))
 }
 
 /// A codec that passes encoded messages through unchanged.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Raw;
+pub struct RawCodec;
 
-impl Codec for Raw {
+impl Codec for RawCodec {
     type Encode = Vec<u8>;
     type Decode = Vec<u8>;
     type Encoder = Self;
@@ -151,7 +151,7 @@ impl Codec for Raw {
     }
 }
 
-impl Encoder for Raw {
+impl Encoder for RawCodec {
     type Item = Vec<u8>;
     type Error = Status;
 
@@ -161,7 +161,7 @@ impl Encoder for Raw {
     }
 }
 
-impl Decoder for Raw {
+impl Decoder for RawCodec {
     type Item = Vec<u8>;
     type Error = Status;
 

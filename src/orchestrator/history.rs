@@ -3,25 +3,25 @@
 use serde_json::{Value, json};
 
 use super::{
-    group::{Failed, Group, ask},
+    group::{ApiError, Group, rpc},
     instance::{key, timestamp},
     lookup,
-    request::Asked,
-    response::{Answer, Told},
+    request::ApiRequest,
+    response::{ApiResponse, ApiResult},
 };
 use crate::proto::v1 as pb;
 
 /// The number of entries per page.
-const PAGE: usize = 20;
+const PAGE_SIZE: usize = 20;
 /// The maximum number of recoveries that a node returns in one response.
 pub const RECOVERIES_MAX: u32 = 1_000;
 /// The maximum number of events that a node returns in one response.
 const EVENTS_MAX: usize = 10_000;
 
 /// Handles this module's endpoints. Returns `None` for any other endpoint.
-pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
+pub async fn answer(group: &dyn Group, request: &ApiRequest) -> Option<ApiResult> {
     let (endpoint, parts) = request.route();
-    let unacknowledged_only = request.said("unacknowledged") == "true";
+    let unacknowledged_only = request.parameter("unacknowledged") == "true";
     let wanted = move |record: &pb::RecoveryRecord| !unacknowledged_only || record.acknowledged.is_none();
     let result = match (endpoint, &parts[..]) {
         ("audit", []) => audit(group, "", "0").await,
@@ -62,20 +62,20 @@ fn is_recent(record: &pb::RecoveryRecord) -> bool {
     is_running(record) || record.acknowledged.is_none()
 }
 
-fn page_of(text: &str) -> Result<usize, Failed> {
-    text.parse().map_err(|_| Failed::invalid(format!("invalid page number `{text}`; pages start at 0")))
+fn page_of(text: &str) -> Result<usize, ApiError> {
+    text.parse().map_err(|_| ApiError::invalid(format!("invalid page number `{text}`; pages start at 0")))
 }
 
-async fn audit(group: &dyn Group, server: &str, page: &str) -> Told {
+async fn audit(group: &dyn Group, server: &str, page: &str) -> ApiResult {
     let page = page_of(page)?;
     let limit = match server {
-        "" => page.saturating_add(1).saturating_mul(PAGE).min(EVENTS_MAX),
+        "" => page.saturating_add(1).saturating_mul(PAGE_SIZE).min(EVENTS_MAX),
         _ => EVENTS_MAX,
     };
     let request = pb::ListEventsRequest { limit: limit as u32, newest: true, ..Default::default() };
-    let events = ask(group, request).await?.events;
+    let events = rpc(group, request).await?.events;
     let about = events.iter().rev().filter(|event| server.is_empty() || event.server == server);
-    let entries = about.skip(page.saturating_mul(PAGE)).take(PAGE).map(|event| {
+    let entries = about.skip(page.saturating_mul(PAGE_SIZE)).take(PAGE_SIZE).map(|event| {
         json!({
             "AuditId": event.index,
             "AuditTimestamp": timestamp(event.time_unix_ms),
@@ -84,7 +84,7 @@ async fn audit(group: &dyn Group, server: &str, page: &str) -> Told {
             "Message": event.text,
         })
     });
-    Answer::plain(entries.collect::<Vec<_>>())
+    ApiResponse::plain(entries.collect::<Vec<_>>())
 }
 
 async fn recoveries(
@@ -92,16 +92,17 @@ async fn recoveries(
     cluster: &str,
     page: &str,
     wanted: impl Fn(&pb::RecoveryRecord) -> bool,
-) -> Told {
+) -> ApiResult {
     let page = page_of(page)?;
     let cluster = match cluster {
         "" => String::new(),
         hint => lookup::cluster(group, hint).await?.cluster,
     };
     let request = pb::ListRecoveriesRequest { cluster, limit: RECOVERIES_MAX, ..Default::default() };
-    let records = ask(group, request).await?.recoveries;
-    let selected = records.iter().filter(|record| wanted(record)).skip(page.saturating_mul(PAGE)).take(PAGE);
-    Answer::plain(selected.map(recovery).collect::<Vec<_>>())
+    let records = rpc(group, request).await?.recoveries;
+    let selected =
+        records.iter().filter(|record| wanted(record)).skip(page.saturating_mul(PAGE_SIZE)).take(PAGE_SIZE);
+    ApiResponse::plain(selected.map(recovery).collect::<Vec<_>>())
 }
 
 /// Returns a recovery or switchover as orchestrator's recovery object.
@@ -152,11 +153,11 @@ pub fn recovery(record: &pb::RecoveryRecord) -> Value {
     })
 }
 
-async fn steps(group: &dyn Group, id: &str) -> Told {
+async fn steps(group: &dyn Group, id: &str) -> ApiResult {
     let request = pb::ListRecoveriesRequest { limit: RECOVERIES_MAX, ..Default::default() };
-    let known = ask(group, request).await?.recoveries;
+    let known = rpc(group, request).await?.recoveries;
     let record = known.iter().find(|record| record.id.to_string() == id);
-    let record = record.ok_or_else(|| Failed::unknown(format!("there is no recovery {id}")))?;
+    let record = record.ok_or_else(|| ApiError::unknown(format!("there is no recovery {id}")))?;
     let each = record.steps.iter().enumerate().map(|(n, step)| {
         json!({
             "Id": n + 1,
@@ -165,10 +166,10 @@ async fn steps(group: &dyn Group, id: &str) -> Told {
             "Message": format!("{} on {}: {}", step.step, step.server, step.outcome),
         })
     });
-    Answer::plain(each.collect::<Vec<_>>())
+    ApiResponse::plain(each.collect::<Vec<_>>())
 }
 
-async fn blocked(group: &dyn Group, cluster: &str) -> Told {
+async fn blocked(group: &dyn Group, cluster: &str) -> ApiResult {
     let clusters = match cluster {
         "" => lookup::all(group).await?,
         hint => vec![lookup::cluster(group, hint).await?],
@@ -184,5 +185,5 @@ async fn blocked(group: &dyn Group, cluster: &str) -> Told {
             })
         })
     });
-    Answer::plain(entries.collect::<Vec<_>>())
+    ApiResponse::plain(entries.collect::<Vec<_>>())
 }

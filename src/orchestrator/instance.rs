@@ -22,7 +22,7 @@ pub fn key(address: &str) -> Value {
 pub fn timestamp(unix_ms: u64) -> String {
     match unix_ms {
         0 => String::new(),
-        _ => datetime::time(unix_ms).chars().take(19).collect(),
+        _ => datetime::format_utc(unix_ms).chars().take(19).collect(),
     }
 }
 
@@ -41,7 +41,7 @@ pub struct Threads {
 
 impl Threads {
     /// Returns the thread states from the server's last probe.
-    pub fn of(member: &pb::Member) -> Self {
+    pub fn from_member(member: &pb::Member) -> Self {
         let live = member.live.as_ref();
         let io = match live.map_or("", |live| live.receiver.as_str()) {
             "" => -1,
@@ -54,7 +54,7 @@ impl Threads {
     }
 
     /// Returns whether both threads are running.
-    pub fn run(self) -> bool {
+    pub fn are_running(self) -> bool {
         self.io == 1 && self.sql == 1
     }
 }
@@ -84,21 +84,21 @@ pub fn downtime(cluster: &pb::Cluster, member: &pb::Member) -> Option<pb::Pause>
 /// Returns the instance objects of these members, sorted by host and port.
 pub fn list<'a>(cluster: &pb::Cluster, members: impl IntoIterator<Item = &'a pb::Member>) -> Vec<Value> {
     let mut members: Vec<&pb::Member> = members.into_iter().collect();
-    members.sort_by_key(|member| place(&member.address));
-    members.into_iter().map(|member| of(cluster, member)).collect()
+    members.sort_by_key(|member| sort_key(&member.address));
+    members.into_iter().map(|member| to_json(cluster, member)).collect()
 }
 
 /// Returns the key that sorts addresses by host and port.
-pub fn place(address: &str) -> (String, u16) {
+pub fn sort_key(address: &str) -> (String, u16) {
     let address: Option<Address> = address.parse().ok();
     address.map(|address| (address.host, address.port)).unwrap_or_default()
 }
 
 /// Returns the instance object of one server.
-pub fn of(cluster: &pb::Cluster, member: &pb::Member) -> Value {
+pub fn to_json(cluster: &pb::Cluster, member: &pb::Member) -> Value {
     let unprobed = pb::Live::default();
     let live = member.live.as_ref().unwrap_or(&unprobed);
-    let threads = Threads::of(member);
+    let threads = Threads::from_member(member);
     let is_mariadb = cluster.flavor == "mariadb";
     let is_primary = member.role() == pb::Role::Primary;
     let lag = live.lag_s.filter(|_| !is_primary);
@@ -136,7 +136,7 @@ pub fn of(cluster: &pb::Cluster, member: &pb::Member) -> Value {
         "UsingPseudoGTID": false,
         "ExecutedGtidSet": live.gtid_executed,
         "GtidPurged": live.gtid_purged,
-        "GtidErrant": super::errant::of(cluster, member),
+        "GtidErrant": super::errant::gtid_set(cluster, member),
         "SlaveHosts": replicas,
         "Replicas": replicas,
         "ClusterName": lookup::name(cluster),
@@ -145,7 +145,7 @@ pub fn of(cluster: &pb::Cluster, member: &pb::Member) -> Value {
         "Region": member.region,
         "PhysicalEnvironment": "",
         "ReplicationDepth": member.depth,
-        "IsCoMaster": lookup::in_ring(cluster).contains(&member.server.as_str()),
+        "IsCoMaster": lookup::in_replication_loop(cluster).contains(&member.server.as_str()),
         "HasReplicationCredentials": true,
         "ReplicationCredentialsAvailable": false,
         "AllowTLS": false,
@@ -228,7 +228,7 @@ fn ancestry(cluster: &pb::Cluster, member: &pb::Member) -> String {
 
 fn sorted<'a>(members: impl Iterator<Item = &'a pb::Member>) -> Vec<Value> {
     let mut addresses: Vec<&str> = members.map(|member| member.address.as_str()).collect();
-    addresses.sort_by_key(|address| place(address));
+    addresses.sort_by_key(|address| sort_key(address));
     addresses.into_iter().map(key).collect()
 }
 

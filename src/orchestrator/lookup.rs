@@ -4,22 +4,22 @@
 
 use regex::Regex;
 
-use super::group::{Failed, Group, ask};
+use super::group::{ApiError, Group, rpc};
 use crate::{model::address::Address, proto::v1 as pb};
 
 /// The port that is assumed when a name has none.
 const SERVER_PORT: u16 = 3306;
 
 /// Returns all clusters, sorted by their orchestrator name.
-pub async fn all(group: &dyn Group) -> Result<Vec<pb::Cluster>, Failed> {
-    let mut clusters = ask(group, pb::ListClustersRequest { whole: true, stale: false }).await?.whole;
+pub async fn all(group: &dyn Group) -> Result<Vec<pb::Cluster>, ApiError> {
+    let mut clusters = rpc(group, pb::ListClustersRequest { whole: true, stale: false }).await?.whole;
     clusters.sort_by_key(name);
     Ok(clusters)
 }
 
 /// Returns the cluster that `hint` names. If there is none, retries with the default port appended.
-pub async fn cluster(group: &dyn Group, hint: &str) -> Result<pb::Cluster, Failed> {
-    let get = |cluster: String| ask(group, pb::GetClusterRequest { cluster, stale: false });
+pub async fn cluster(group: &dyn Group, hint: &str) -> Result<pb::Cluster, ApiError> {
+    let get = |cluster: String| rpc(group, pb::GetClusterRequest { cluster, stale: false });
     match (get(hint.to_owned()).await, Address::parse_with_port(hint, SERVER_PORT)) {
         (Err(unknown), Ok(address)) if unknown.reason == "NOT_FOUND" && address.to_string() != hint => {
             get(address.to_string()).await.map_err(|_| unknown)
@@ -31,12 +31,12 @@ pub async fn cluster(group: &dyn Group, hint: &str) -> Result<pb::Cluster, Faile
 /// A server together with its cluster.
 pub struct Server {
     pub cluster: pb::Cluster,
-    at: usize,
+    index: usize,
 }
 
 impl Server {
     pub fn member(&self) -> &pb::Member {
-        &self.cluster.members[self.at]
+        &self.cluster.members[self.index]
     }
 
     /// Returns the server's `HOST:PORT`.
@@ -51,17 +51,17 @@ impl Server {
 }
 
 /// Looks up a server by host and port.
-pub async fn server(group: &dyn Group, host: &str, port: &str) -> Result<Server, Failed> {
-    let port: u16 = port.parse().map_err(|_| Failed::invalid(format!("invalid port `{port}`")))?;
+pub async fn server(group: &dyn Group, host: &str, port: &str) -> Result<Server, ApiError> {
+    let port: u16 = port.parse().map_err(|_| ApiError::invalid(format!("invalid port `{port}`")))?;
     server_at(group, &Address::new(host, port).to_string()).await
 }
 
 /// Looks up a server by `HOST[:PORT]` or by id.
-pub async fn server_at(group: &dyn Group, name: &str) -> Result<Server, Failed> {
+pub async fn server_at(group: &dyn Group, name: &str) -> Result<Server, ApiError> {
     let cluster = cluster(group, name).await?;
     let at = member(&cluster, name);
-    let at = at.ok_or_else(|| Failed::unknown(format!("{} has no server {name}", self::name(&cluster))))?;
-    Ok(Server { cluster, at })
+    let at = at.ok_or_else(|| ApiError::unknown(format!("{} has no server {name}", self::name(&cluster))))?;
+    Ok(Server { cluster, index: at })
 }
 
 /// Returns the index of the member with this address or id, or else of the only member whose host name has
@@ -83,8 +83,8 @@ pub fn member(cluster: &pb::Cluster, name: &str) -> Option<usize> {
 }
 
 /// Compiles the parameter `pattern`. An empty pattern matches every server.
-pub fn pattern(text: &str) -> Result<Regex, Failed> {
-    Regex::new(text).map_err(|_| Failed::invalid(format!("invalid regular expression `{text}`")))
+pub fn pattern(text: &str) -> Result<Regex, ApiError> {
+    Regex::new(text).map_err(|_| ApiError::invalid(format!("invalid regular expression `{text}`")))
 }
 
 /// Returns a cluster's orchestrator name: the address of its primary, or of its first member if it has no
@@ -108,7 +108,7 @@ pub fn replicas<'a>(
 }
 
 /// Returns the ids of the servers in a replication loop. orchestrator calls them co-masters.
-pub fn in_ring(cluster: &pb::Cluster) -> Vec<&str> {
+pub fn in_replication_loop(cluster: &pb::Cluster) -> Vec<&str> {
     let source = |server: &str| {
         let member = cluster.members.iter().find(|member| member.server == server);
         member.map(|member| member.source_server.as_str()).filter(|source| !source.is_empty())

@@ -3,11 +3,11 @@
 use serde_json::json;
 
 use super::{
-    group::{Failed, Group, ask},
+    group::{ApiError, Group, rpc},
     instance::key,
     lookup,
-    request::Asked,
-    response::{Answer, Told},
+    request::ApiRequest,
+    response::{ApiResponse, ApiResult},
     settings::duration_ms,
 };
 use crate::proto::v1 as pb;
@@ -16,24 +16,27 @@ use crate::proto::v1 as pb;
 const DOWNTIME_PREFIX: &str = "maintenance: ";
 
 /// Handles this module's endpoints. Returns `None` for any other endpoint.
-pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
+pub async fn answer(group: &dyn Group, request: &ApiRequest) -> Option<ApiResult> {
     let (endpoint, parts) = request.route();
     Some(match (endpoint, &parts[..]) {
         ("begin-maintenance", [host, port, owner, reason]) => {
-            begin(group, (host, port), (owner, reason), request.said("duration")).await
+            begin(group, (host, port), (owner, reason), request.parameter("duration")).await
         }
         ("end-maintenance", [host, port]) => end_on_server(group, host, port).await,
         ("end-maintenance", [id]) => end_by_id(group, id).await,
         ("in-maintenance", [host, port]) => lock_of(group, host, port).await.and_then(|(address, lock)| {
-            Answer::done(lock.is_some().to_string(), if lock.is_some() { address } else { String::new() })
+            ApiResponse::done(
+                lock.is_some().to_string(),
+                if lock.is_some() { address } else { String::new() },
+            )
         }),
         ("maintenance", []) => list(group).await,
         _ => return None,
     })
 }
 
-async fn locks(group: &dyn Group) -> Result<Vec<pb::ServerLock>, Failed> {
-    let pb::Settings { mut locks, downtimes, .. } = ask(group, pb::GetSettingsRequest::default()).await?;
+async fn locks(group: &dyn Group) -> Result<Vec<pb::ServerLock>, ApiError> {
+    let pb::Settings { mut locks, downtimes, .. } = rpc(group, pb::GetSettingsRequest::default()).await?;
     // Such a downtime is listed with the id 0, which no lock has.
     locks.extend(downtimes.into_iter().filter_map(|downtime| {
         let mut pause = downtime.pause?;
@@ -48,7 +51,7 @@ async fn lock_of(
     group: &dyn Group,
     host: &str,
     port: &str,
-) -> Result<(String, Option<pb::ServerLock>), Failed> {
+) -> Result<(String, Option<pb::ServerLock>), ApiError> {
     let address = lookup::server(group, host, port).await?.address().to_owned();
     let lock = locks(group).await?.into_iter().find(|lock| lock.address == address);
     Ok((address, lock))
@@ -59,56 +62,56 @@ async fn begin(
     (host, port): (&str, &str),
     (by, why): (&str, &str),
     duration: &str,
-) -> Told {
+) -> ApiResult {
     let for_ms = duration_ms(duration)?;
     let address = lookup::server(group, host, port).await?.address().to_owned();
     let (server, by, why) = (address.clone(), by.to_owned(), why.to_owned());
     let request = pb::SetServerLockRequest { server, for_ms, why, by, ..Default::default() };
-    match ask(group, request.clone()).await {
+    match rpc(group, request.clone()).await {
         Err(failed) if ["FEATURE_LEVEL", "UNIMPLEMENTED"].contains(&failed.reason.as_str()) => {
             let pb::SetServerLockRequest { server, why, by, .. } = request;
             let why = format!("{DOWNTIME_PREFIX}{why}");
-            ask(group, pb::SetDowntimeRequest { server, for_ms, why, by, ..Default::default() }).await?;
+            rpc(group, pb::SetDowntimeRequest { server, for_ms, why, by, ..Default::default() }).await?;
         }
         result => drop(result?),
     }
-    Answer::done(format!("Maintenance begun: {address}"), key(&address))
+    ApiResponse::done(format!("Maintenance begun: {address}"), key(&address))
 }
 
-async fn end(group: &dyn Group, lock: pb::ServerLock) -> Result<(), Failed> {
+async fn end(group: &dyn Group, lock: pb::ServerLock) -> Result<(), ApiError> {
     if lock.id == 0 {
-        return ask(group, pb::SetDowntimeRequest { server: lock.address, ..Default::default() })
+        return rpc(group, pb::SetDowntimeRequest { server: lock.address, ..Default::default() })
             .await
             .map(drop);
     }
-    ask(group, pb::SetServerLockRequest { server: lock.address, lock: lock.id, ..Default::default() })
+    rpc(group, pb::SetServerLockRequest { server: lock.address, lock: lock.id, ..Default::default() })
         .await
         .map(drop)
 }
 
-async fn end_on_server(group: &dyn Group, host: &str, port: &str) -> Told {
+async fn end_on_server(group: &dyn Group, host: &str, port: &str) -> ApiResult {
     let (address, lock) = lock_of(group, host, port).await?;
     let Some(lock) = lock else {
-        return Answer::done(format!("{address} was not in maintenance"), key(&address));
+        return ApiResponse::done(format!("{address} was not in maintenance"), key(&address));
     };
     end(group, lock).await?;
-    Answer::done(format!("Maintenance ended: {address}"), key(&address))
+    ApiResponse::done(format!("Maintenance ended: {address}"), key(&address))
 }
 
-async fn end_by_id(group: &dyn Group, id: &str) -> Told {
+async fn end_by_id(group: &dyn Group, id: &str) -> ApiResult {
     let lock = locks(group).await?.into_iter().find(|lock| lock.id.to_string() == id);
     let lock = lock.ok_or_else(|| {
-        Failed::unknown(format!("there is no maintenance {id}; /api/maintenance lists them"))
+        ApiError::unknown(format!("there is no maintenance {id}; /api/maintenance lists them"))
     })?;
     let id = lock.id;
     end(group, lock).await?;
-    Answer::done(format!("Maintenance ended: {id}"), id)
+    ApiResponse::done(format!("Maintenance ended: {id}"), id)
 }
 
-async fn list(group: &dyn Group) -> Told {
+async fn list(group: &dyn Group) -> ApiResult {
     let entries = locks(group).await?.into_iter().map(|lock| {
         let pause = lock.pause.unwrap_or_default();
         json!({ "MaintenanceId": lock.id, "Key": key(&lock.address), "IsActive": true, "Owner": pause.by, "Reason": pause.why })
     });
-    Answer::plain(entries.collect::<Vec<_>>())
+    ApiResponse::plain(entries.collect::<Vec<_>>())
 }

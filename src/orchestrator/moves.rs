@@ -1,12 +1,12 @@
 //! Endpoints that move replicas or run a command on one server. They are translated into `Arrange` requests.
 
 use super::{
-    group::{Failed, Group, ask},
+    group::{ApiError, Group, rpc},
     instance,
     lookup::{self, Server},
-    request::Asked,
-    response::{Answer, Told},
-    wait::{as_now, fulfil},
+    request::ApiRequest,
+    response::{ApiResponse, ApiResult},
+    wait::{current_instance, run_operation},
 };
 use crate::proto::v1::{
     self as pb,
@@ -14,9 +14,9 @@ use crate::proto::v1::{
 };
 
 /// Handles this module's endpoints. Returns `None` for any other endpoint.
-pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
+pub async fn answer(group: &dyn Group, request: &ApiRequest) -> Option<ApiResult> {
     let (endpoint, parts) = request.route();
-    let pattern = request.said("pattern");
+    let pattern = request.parameter("pattern");
     let result = match (endpoint, &parts[..]) {
         (
             "relocate" | "move-below" | "move-gtid" | "match" | "move-equivalent" | "repoint",
@@ -27,8 +27,8 @@ pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
             [host, port, target_host, target_port],
         ) => relocate_replicas(group, (host, port), (target_host, target_port), pattern).await,
         ("get-candidate-replica", [host, port]) => candidate(group, host, port).await,
-        (endpoint, [host, port, arguments @ ..]) if of_one(endpoint, arguments).is_some() => {
-            let action = of_one(endpoint, arguments)?;
+        (endpoint, [host, port, arguments @ ..]) if parse_action(endpoint, arguments).is_some() => {
+            let action = parse_action(endpoint, arguments)?;
             change(group, (host, port), &action, pattern).await
         }
         _ => return None,
@@ -37,9 +37,9 @@ pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
 }
 
 /// An action that is requested for one server.
-enum One {
+enum ServerAction {
     /// Run a command on the server without moving it.
-    Tend(Want),
+    Command(Want),
     /// Move the server up to become a sibling of its source.
     Up,
     /// Move the server's replicas up to become its siblings.
@@ -53,89 +53,97 @@ enum One {
     /// Swap the server with its source.
     Swap,
     /// Detach the server from its source (`true`) or reattach it (`false`).
-    Apart(bool),
+    Detach(bool),
     /// Enable or disable semi-sync for the server's cluster.
     SemiSync(bool),
 }
 
-fn of_one(endpoint: &str, arguments: &[&str]) -> Option<One> {
+fn parse_action(endpoint: &str, arguments: &[&str]) -> Option<ServerAction> {
     let action = match (endpoint, arguments) {
-        ("start-replica", []) => One::Tend(Want::Replicate(true)),
-        ("stop-replica" | "stop-replica-nice", []) => One::Tend(Want::Replicate(false)),
-        ("restart-replica" | "repoint" | "rematch", []) => One::Tend(Want::Restart(true)),
-        ("skip-query", []) => One::Tend(Want::Skip(true)),
-        ("set-read-only", []) => One::Tend(Want::ReadOnly(true)),
-        ("set-writeable", []) => One::Tend(Want::ReadOnly(false)),
-        ("flush-binary-logs", []) => One::Tend(Want::FlushLogs(true)),
-        ("purge-binary-logs", ["latest"]) => One::Tend(Want::PurgeLogs(String::new())),
-        ("purge-binary-logs", [before]) => One::Tend(Want::PurgeLogs((*before).to_owned())),
-        ("delay-replication", [seconds]) => One::Tend(Want::DelayS(seconds.parse().ok()?)),
-        ("gtid-errant-inject-empty", []) => One::Tend(Want::AdoptErrant(true)),
-        ("gtid-errant-reset-master", []) => One::Tend(Want::RebuildErrant(true)),
-        ("change-master-credentials", []) => One::Tend(Want::RenewAccount(true)),
-        ("enable-semi-sync-replica", []) => One::Tend(Want::Acknowledge(true)),
-        ("disable-semi-sync-replica", []) => One::Tend(Want::Acknowledge(false)),
-        ("make-co-master", []) => One::Tend(Want::Pair(true)),
-        ("move-up" | "match-up", []) => One::Up,
-        ("move-up-replicas" | "match-up-replicas", []) => One::ReplicasUp,
-        ("repoint-replicas", []) => One::Repoint,
+        ("start-replica", []) => One::Command(Want::Replicate(true)),
+        ("stop-replica" | "stop-replica-nice", []) => One::Command(Want::Replicate(false)),
+        ("restart-replica" | "repoint" | "rematch", []) => One::Command(Want::Restart(true)),
+        ("skip-query", []) => One::Command(Want::Skip(true)),
+        ("set-read-only", []) => One::Command(Want::ReadOnly(true)),
+        ("set-writeable", []) => One::Command(Want::ReadOnly(false)),
+        ("flush-binary-logs", []) => One::Command(Want::FlushLogs(true)),
+        ("purge-binary-logs", ["latest"]) => One::Command(Want::PurgeLogs(String::new())),
+        ("purge-binary-logs", [before]) => One::Command(Want::PurgeLogs((*before).to_owned())),
+        ("delay-replication", [seconds]) => One::Command(Want::DelayS(seconds.parse().ok()?)),
+        ("gtid-errant-inject-empty", []) => One::Command(Want::AdoptErrant(true)),
+        ("gtid-errant-reset-master", []) => One::Command(Want::RebuildErrant(true)),
+        ("change-master-credentials", []) => One::Command(Want::RenewAccount(true)),
+        ("enable-semi-sync-replica", []) => One::Command(Want::Acknowledge(true)),
+        ("disable-semi-sync-replica", []) => One::Command(Want::Acknowledge(false)),
+        ("make-co-master", []) => One::Command(Want::Pair(true)),
+        ("move-up" | "match-up", []) => ServerAction::Up,
+        ("move-up-replicas" | "match-up-replicas", []) => ServerAction::ReplicasUp,
+        ("repoint-replicas", []) => ServerAction::Repoint,
         (
             "regroup-replicas" | "regroup-replicas-gtid" | "regroup-replicas-pgtid" | "regroup-replicas-bls",
             [],
-        ) => One::Regroup,
-        ("take-siblings", []) => One::Siblings,
-        ("take-master" | "make-local-master", []) => One::Swap,
-        ("reset-replica" | "detach-replica" | "detach-replica-master-host", []) => One::Apart(true),
-        ("reattach-replica" | "reattach-replica-master-host", []) => One::Apart(false),
-        ("enable-semi-sync-master", []) => One::SemiSync(true),
-        ("disable-semi-sync-master", []) => One::SemiSync(false),
+        ) => ServerAction::Regroup,
+        ("take-siblings", []) => ServerAction::Siblings,
+        ("take-master" | "make-local-master", []) => ServerAction::Swap,
+        ("reset-replica" | "detach-replica" | "detach-replica-master-host", []) => One::Detach(true),
+        ("reattach-replica" | "reattach-replica-master-host", []) => One::Detach(false),
+        ("enable-semi-sync-master", []) => ServerAction::SemiSync(true),
+        ("disable-semi-sync-master", []) => ServerAction::SemiSync(false),
         _ => return None,
     };
     Some(action)
 }
 
-async fn change(group: &dyn Group, host_port: (&str, &str), action: &One, pattern: &str) -> Told {
+async fn change(
+    group: &dyn Group,
+    host_port: (&str, &str),
+    action: &ServerAction,
+    pattern: &str,
+) -> ApiResult {
     let server = lookup::server(group, host_port.0, host_port.1).await?;
     let address = server.address().to_owned();
-    is_new(&server, action)?;
+    reject_no_op(&server, action)?;
     let is_primary = address == server.cluster.primary;
     let itself = || Servers { servers: vec![address.clone()] };
     let action = match action {
-        One::Tend(command) => Wish::Tend(Tend { server: address.clone(), want: Some(command.clone()) }),
-        One::Up => Wish::Up(itself()),
-        One::Apart(true) if is_primary && !server.member().source.is_empty() => {
+        One::Command(command) => Wish::Tend(Tend { server: address.clone(), want: Some(command.clone()) }),
+        ServerAction::Up => Wish::Up(itself()),
+        One::Detach(true) if is_primary && !server.member().source.is_empty() => {
             Wish::Tend(Tend { server: server.member().source.clone(), want: Some(Want::Pair(false)) })
         }
-        One::Apart(true) => Wish::Detach(itself()),
-        One::Apart(false) => Wish::Attach(itself()),
-        One::ReplicasUp => {
+        One::Detach(true) => Wish::Detach(itself()),
+        One::Detach(false) => Wish::Attach(itself()),
+        ServerAction::ReplicasUp => {
             let servers = replicas(&server, pattern)?;
             return if servers.is_empty() {
                 none_moved()
             } else {
-                many(group, Wish::Up(Servers { servers })).await
+                move_replicas(group, Wish::Up(Servers { servers })).await
             };
         }
-        One::Repoint => return reconnect(group, replicas(&server, pattern)?).await,
-        One::Regroup => return regroup(group, &server).await,
-        One::Siblings => return take_siblings(group, &server).await,
-        One::Swap if server.member().source == server.cluster.primary => {
+        ServerAction::Repoint => return reconnect(group, replicas(&server, pattern)?).await,
+        ServerAction::Regroup => return regroup(group, &server).await,
+        ServerAction::Siblings => return take_siblings(group, &server).await,
+        ServerAction::Swap if server.member().source == server.cluster.primary => {
             return super::failover::take_over_from(group, &server).await;
         }
-        One::Swap => Wish::Swap(address.clone()),
+        ServerAction::Swap => Wish::Swap(address.clone()),
         // Scripts send this to every server in turn, so a request for a replica must not change the primary's
         // semi-sync.
-        One::SemiSync(on) if !is_primary => {
+        ServerAction::SemiSync(on) if !is_primary => {
             let is_on = server.member().live.as_ref().is_some_and(|live| live.semi_sync_source == Some(true));
             let message = format!(
                 "{address} is not the primary; the source side of semi-sync is switched when a server is promoted"
             );
             return match *on == is_on {
-                true => Answer::done(format!("nothing to do: {message}"), super::clusters::one(&server)),
-                false => Err(Failed::invalid(message)),
+                true => ApiResponse::done(
+                    format!("nothing to do: {message}"),
+                    super::clusters::server_json(&server),
+                ),
+                false => Err(ApiError::invalid(message)),
             };
         }
-        One::SemiSync(on) => {
+        ServerAction::SemiSync(on) => {
             let durability = server.cluster.durability.as_ref();
             let acks = if *on { durability.map_or(1, |current| current.acks.max(1)) } else { 0 };
             Wish::SemiSync(SemiSync { cluster: server.cluster.cluster.clone(), acks })
@@ -145,35 +153,37 @@ async fn change(group: &dyn Group, host_port: (&str, &str), action: &One, patter
         Wish::Tend(Tend { want: Some(Want::DelayS(seconds)), .. }) => Some(*seconds),
         _ => None,
     };
-    let operation = fulfil(group, action).await?;
+    let operation = run_operation(group, action).await?;
     let details = match seconds {
         Some(seconds) => seconds.into(),
-        None => as_now(group, &address).await?,
+        None => current_instance(group, &address).await?,
     };
-    Answer::done(format!("{address}: {}", operation.wish), details)
+    ApiResponse::done(format!("{address}: {}", operation.wish), details)
 }
 
 /// Rejects the requests that orchestrator rejects when there is nothing to do, because scripts expect those
 /// errors.
-fn is_new(server: &Server, action: &One) -> Result<(), Failed> {
+fn reject_no_op(server: &Server, action: &ServerAction) -> Result<(), ApiError> {
     let (address, member) = (server.address(), server.member());
     let message = match action {
-        One::Tend(Want::AdoptErrant(_)) if instance::errant(member).is_empty() => {
+        One::Command(Want::AdoptErrant(_)) if instance::errant(member).is_empty() => {
             format!("gtid-errant-inject-empty will not operate on {address}: it holds no errant GTID")
         }
-        One::Tend(Want::RebuildErrant(_)) if instance::errant(member).is_empty() => {
+        One::Command(Want::RebuildErrant(_)) if instance::errant(member).is_empty() => {
             format!("gtid-errant-reset-master will not operate on {address}: it holds no errant GTID")
         }
-        One::Tend(Want::Pair(_)) if lookup::in_ring(&server.cluster).contains(&member.server.as_str()) => {
+        One::Command(Want::Pair(_))
+            if lookup::in_replication_loop(&server.cluster).contains(&member.server.as_str()) =>
+        {
             format!("instance {address} is already co master of {}", member.source)
         }
         _ => return Ok(()),
     };
-    Err(Failed::invalid(message))
+    Err(ApiError::invalid(message))
 }
 
 /// Returns the addresses of a server's replicas that match a regular expression.
-fn replicas(server: &Server, pattern: &str) -> Result<Vec<String>, Failed> {
+fn replicas(server: &Server, pattern: &str) -> Result<Vec<String>, ApiError> {
     let pattern = lookup::pattern(pattern)?;
     Ok(server
         .replicas()
@@ -182,40 +192,46 @@ fn replicas(server: &Server, pattern: &str) -> Result<Vec<String>, Failed> {
         .collect())
 }
 
-fn none_moved() -> Told {
-    Answer::done("Moved 0 replicas", Vec::<serde_json::Value>::new())
+fn none_moved() -> ApiResult {
+    ApiResponse::done("Moved 0 replicas", Vec::<serde_json::Value>::new())
 }
 
 /// Restarts replication on each server.
-async fn reconnect(group: &dyn Group, servers: Vec<String>) -> Told {
+async fn reconnect(group: &dyn Group, servers: Vec<String>) -> ApiResult {
     let mut repointed = Vec::new();
     for server in servers {
-        fulfil(group, Wish::Tend(Tend { server: server.clone(), want: Some(Want::Restart(true)) })).await?;
-        repointed.push(as_now(group, &server).await?);
+        run_operation(group, Wish::Tend(Tend { server: server.clone(), want: Some(Want::Restart(true)) }))
+            .await?;
+        repointed.push(current_instance(group, &server).await?);
     }
-    Answer::done(format!("Repointed {} replicas", repointed.len()), repointed)
+    ApiResponse::done(format!("Repointed {} replicas", repointed.len()), repointed)
 }
 
-fn below(servers: Vec<String>, target: &str) -> Wish {
+fn move_below(servers: Vec<String>, target: &str) -> Wish {
     Wish::Below(Below { servers, target: target.to_owned() })
 }
 
-async fn relocate(group: &dyn Group, replica: (&str, &str), target: (&str, &str)) -> Told {
+async fn relocate(group: &dyn Group, replica: (&str, &str), target: (&str, &str)) -> ApiResult {
     let server = lookup::server(group, replica.0, replica.1).await?;
     let target = lookup::server(group, target.0, target.1).await?;
     let address = server.address();
-    fulfil(group, below(vec![address.to_owned()], target.address())).await?;
+    run_operation(group, move_below(vec![address.to_owned()], target.address())).await?;
     let message = format!("Instance {address} relocated below {}", target.address());
-    Answer::done(message, as_now(group, address).await?)
+    ApiResponse::done(message, current_instance(group, address).await?)
 }
 
 /// Validates the move of a server below `target` without running it.
-pub async fn plan_below(group: &dyn Group, server: &str, target: &str) -> Result<(), Failed> {
-    let wish = Some(below(vec![server.to_owned()], target));
-    ask(group, pb::ArrangeRequest { wish, validate_only: true, ..Default::default() }).await.map(|_| ())
+pub async fn plan_below(group: &dyn Group, server: &str, target: &str) -> Result<(), ApiError> {
+    let wish = Some(move_below(vec![server.to_owned()], target));
+    rpc(group, pb::ArrangeRequest { wish, validate_only: true, ..Default::default() }).await.map(|_| ())
 }
 
-async fn relocate_replicas(group: &dyn Group, of: (&str, &str), target: (&str, &str), pattern: &str) -> Told {
+async fn relocate_replicas(
+    group: &dyn Group,
+    of: (&str, &str),
+    target: (&str, &str),
+    pattern: &str,
+) -> ApiResult {
     let server = lookup::server(group, of.0, of.1).await?;
     let target = lookup::server(group, target.0, target.1).await?;
     let mut servers = replicas(&server, pattern)?;
@@ -225,12 +241,12 @@ async fn relocate_replicas(group: &dyn Group, of: (&str, &str), target: (&str, &
     }
     let (of, target) = (server.address().to_owned(), target.address().to_owned());
     match pattern {
-        "" => many(group, Wish::Replicas(Replicas { of, target, matching: String::new() })).await,
-        _ => many(group, below(servers, &target)).await,
+        "" => move_replicas(group, Wish::Replicas(Replicas { of, target, matching: String::new() })).await,
+        _ => move_replicas(group, move_below(servers, &target)).await,
     }
 }
 
-async fn take_siblings(group: &dyn Group, server: &Server) -> Told {
+async fn take_siblings(group: &dyn Group, server: &Server) -> ApiResult {
     let (address, source) = (server.address(), &server.member().source_server);
     let same_source =
         server.cluster.members.iter().filter(|member| {
@@ -239,52 +255,53 @@ async fn take_siblings(group: &dyn Group, server: &Server) -> Told {
     let siblings: Vec<String> = same_source.map(|member| member.address.clone()).collect();
     let count = siblings.len();
     if count > 0 {
-        fulfil(group, below(siblings, address)).await?;
+        run_operation(group, move_below(siblings, address)).await?;
     }
-    Answer::done(format!("Took {count} siblings of {address}"), as_now(group, address).await?)
+    ApiResponse::done(format!("Took {count} siblings of {address}"), current_instance(group, address).await?)
 }
 
 /// Returns the replica that a regrouping puts above the others: the target of its moves, or else the only replica.
-fn regrouped_below(server: &Server, operation: &pb::Operation) -> Result<String, Failed> {
+fn regrouped_below(server: &Server, operation: &pb::Operation) -> Result<String, ApiError> {
     let mut targets = operation.jobs.iter().map(|job| &job.to);
     let above = targets.find(|to| !to.is_empty() && *to != server.address());
     let above = above.or_else(|| server.replicas().next().map(|replica| &replica.address));
-    above.cloned().ok_or_else(|| Failed::invalid(format!("{} has no replicas", server.address())))
+    above.cloned().ok_or_else(|| ApiError::invalid(format!("{} has no replicas", server.address())))
 }
 
-async fn regroup(group: &dyn Group, server: &Server) -> Told {
-    let above = regrouped_below(server, &fulfil(group, Wish::Regroup(server.address().to_owned())).await?)?;
-    Answer::done(format!("promoted replica: {above}"), instance::key(&above))
+async fn regroup(group: &dyn Group, server: &Server) -> ApiResult {
+    let above =
+        regrouped_below(server, &run_operation(group, Wish::Regroup(server.address().to_owned())).await?)?;
+    ApiResponse::done(format!("promoted replica: {above}"), instance::key(&above))
 }
 
 /// Names the replica that would replace a server.
-async fn candidate(group: &dyn Group, host: &str, port: &str) -> Told {
+async fn candidate(group: &dyn Group, host: &str, port: &str) -> ApiResult {
     let server = lookup::server(group, host, port).await?;
     let best = if server.address() == server.cluster.primary {
-        ask(group, pb::GetPlanRequest { cluster: server.cluster.cluster.clone(), stale: false })
+        rpc(group, pb::GetPlanRequest { cluster: server.cluster.cluster.clone(), stale: false })
             .await?
             .new_primary
     } else {
         let wish = Some(Wish::Regroup(server.address().to_owned()));
         regrouped_below(
             &server,
-            &ask(group, pb::ArrangeRequest { wish, validate_only: true, ..Default::default() }).await?,
+            &rpc(group, pb::ArrangeRequest { wish, validate_only: true, ..Default::default() }).await?,
         )?
     };
     match best.as_str() {
-        "" => Err(Failed::unknown(format!(
+        "" => Err(ApiError::unknown(format!(
             "no replica of {} can be promoted; `quorate plan` says why",
             server.address()
         ))),
-        best => Answer::plain(instance::key(best)),
+        best => ApiResponse::plain(instance::key(best)),
     }
 }
 
 /// Runs a move of several replicas and returns those that were moved.
-async fn many(group: &dyn Group, request: Wish) -> Told {
-    let operation = fulfil(group, request).await?;
+async fn move_replicas(group: &dyn Group, request: Wish) -> ApiResult {
+    let operation = run_operation(group, request).await?;
     let cluster = lookup::cluster(group, &operation.cluster).await?;
     let is_moved = |member: &&pb::Member| operation.jobs.iter().any(|job| job.server == member.address);
     let moved = instance::list(&cluster, cluster.members.iter().filter(is_moved));
-    Answer::done(format!("Moved {} replicas", moved.len()), moved)
+    ApiResponse::done(format!("Moved {} replicas", moved.len()), moved)
 }

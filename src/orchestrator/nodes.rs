@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use super::{
-    group::{Failed, Group, ask},
-    request::Asked,
-    response::{Answer, Told},
+    group::{ApiError, Group, rpc},
+    request::ApiRequest,
+    response::{ApiResponse, ApiResult},
 };
 use crate::{model::address::Address, proto::v1 as pb};
 
@@ -13,28 +13,30 @@ use crate::{model::address::Address, proto::v1 as pb};
 const NOT_FOUND: u16 = 404;
 
 /// Handles this module's endpoints. Returns `None` for any other endpoint.
-pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
+pub async fn answer(group: &dyn Group, request: &ApiRequest) -> Option<ApiResult> {
     let (endpoint, parts) = request.route();
     let result = match (endpoint, &parts[..]) {
-        ("lb-check" | "_ping", []) => Answer::plain("OK"),
+        ("lb-check" | "_ping", []) => ApiResponse::plain("OK"),
         ("leader-check", []) => leader_check(group, NOT_FOUND).await,
         ("leader-check", [code]) => match code.parse() {
             Ok(status @ 200..=599) => leader_check(group, status).await,
-            _ => Err(Failed::invalid(format!("invalid HTTP status `{code}`"))),
+            _ => Err(ApiError::invalid(format!("invalid HTTP status `{code}`"))),
         },
         ("routed-leader-check", []) => routed(group).await,
         ("health" | "status", []) => health(group).await,
-        ("raft-state", []) => here(group).await.and_then(|status| Answer::plain(state(&status))),
-        ("raft-leader", []) => here(group).await.and_then(|status| Answer::plain(leader(&status))),
-        ("raft-health", []) => here(group).await.and_then(|status| match status.leader {
-            0 => Err(Failed::new("NO_LEADER", "unhealthy")),
-            _ => Answer::plain("healthy"),
+        ("raft-state", []) => local_status(group).await.and_then(|status| ApiResponse::plain(state(&status))),
+        ("raft-leader", []) => {
+            local_status(group).await.and_then(|status| ApiResponse::plain(leader(&status)))
+        }
+        ("raft-health", []) => local_status(group).await.and_then(|status| match status.leader {
+            0 => Err(ApiError::new("NO_LEADER", "unhealthy")),
+            _ => ApiResponse::plain("healthy"),
         }),
-        ("raft-peers", []) => here(group).await.and_then(|status| Answer::plain(peers(&status))),
-        ("raft-status", []) => here(group).await.and_then(|status| raft_status(&status)),
+        ("raft-peers", []) => local_status(group).await.and_then(|status| ApiResponse::plain(peers(&status))),
+        ("raft-status", []) => local_status(group).await.and_then(|status| raft_status(&status)),
         ("raft-yield" | "raft-yield-hint", [hint]) => yield_to(group, hint).await,
         ("reelect", []) => transfer(group, 0, "Set re-elections".into(), Value::Null).await,
-        ("grab-election", []) => match here(group).await {
+        ("grab-election", []) => match local_status(group).await {
             Ok(status) => {
                 transfer(group, status.answered_by, "Node elected as leader".into(), Value::Null).await
             }
@@ -46,22 +48,22 @@ pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
 }
 
 /// Returns the group's status as the queried node sees it, without asking the leader.
-async fn here(group: &dyn Group) -> Result<pb::GroupStatus, Failed> {
-    ask(group, pb::StatusRequest { stale: true }).await
+async fn local_status(group: &dyn Group) -> Result<pb::GroupStatus, ApiError> {
+    rpc(group, pb::StatusRequest { stale: true }).await
 }
 
-async fn leader_check(group: &dyn Group, follower_status: u16) -> Told {
+async fn leader_check(group: &dyn Group, follower_status: u16) -> ApiResult {
     match group.leads().await? {
-        true => Answer::plain("OK"),
-        false => Ok(Answer { status: follower_status, body: json!("Not leader") }),
+        true => ApiResponse::plain("OK"),
+        false => Ok(ApiResponse { status: follower_status, body: json!("Not leader") }),
     }
 }
 
 /// Succeeds on any node that knows the leader, because every node forwards requests to the leader.
-async fn routed(group: &dyn Group) -> Told {
-    match group.leads().await? || here(group).await?.leader != 0 {
-        true => Answer::plain("OK"),
-        false => Ok(Answer { status: NOT_FOUND, body: json!("Not leader") }),
+async fn routed(group: &dyn Group) -> ApiResult {
+    match group.leads().await? || local_status(group).await?.leader != 0 {
+        true => ApiResponse::plain("OK"),
+        false => Ok(ApiResponse { status: NOT_FOUND, body: json!("Not leader") }),
     }
 }
 
@@ -89,7 +91,7 @@ fn state(status: &pb::GroupStatus) -> &'static str {
     }
 }
 
-fn one(node: &pb::Node) -> Value {
+fn node_json(node: &pb::Node) -> Value {
     json!({
         "Hostname": host(node),
         "Token": node.incarnation,
@@ -103,8 +105,8 @@ fn one(node: &pb::Node) -> Value {
     })
 }
 
-async fn health(group: &dyn Group) -> Told {
-    let status = here(group).await?;
+async fn health(group: &dyn Group) -> ApiResult {
+    let status = local_status(group).await?;
     let own = node(&status, status.answered_by);
     let is_reachable = |node: &&pb::Node| node.role() != pb::NodeRole::Unreachable;
     let health = json!({
@@ -112,9 +114,9 @@ async fn health(group: &dyn Group) -> Told {
         "Hostname": own.map(host).unwrap_or_default(),
         "Token": own.map_or("", |node| &node.incarnation),
         "IsActiveNode": status.leader == status.answered_by,
-        "ActiveNode": node(&status, status.leader).map(one).unwrap_or_default(),
+        "ActiveNode": node(&status, status.leader).map(node_json).unwrap_or_default(),
         "Error": null,
-        "AvailableNodes": status.nodes.iter().filter(is_reachable).map(one).collect::<Vec<_>>(),
+        "AvailableNodes": status.nodes.iter().filter(is_reachable).map(node_json).collect::<Vec<_>>(),
         "RaftLeader": leader(&status),
         "IsRaftLeader": status.leader == status.answered_by,
         "RaftLeaderURI": "",
@@ -124,15 +126,15 @@ async fn health(group: &dyn Group) -> Told {
     match status.leader {
         0 => {
             let text = "Application node is unhealthy: no leader is known";
-            Err(Failed { details: health, ..Failed::new("NO_LEADER", text) })
+            Err(ApiError { details: health, ..ApiError::new("NO_LEADER", text) })
         }
-        _ => Answer::done("Application node is healthy", health),
+        _ => ApiResponse::done("Application node is healthy", health),
     }
 }
 
-fn raft_status(status: &pb::GroupStatus) -> Told {
+fn raft_status(status: &pb::GroupStatus) -> ApiResult {
     let own = node(status, status.answered_by).map_or("", |node| &node.address);
-    Answer::plain(json!({
+    ApiResponse::plain(json!({
         "RaftBind": own,
         "RaftAdvertise": own,
         "State": state(status),
@@ -145,8 +147,8 @@ fn raft_status(status: &pb::GroupStatus) -> Told {
 }
 
 /// Transfers leadership to a voter whose id equals `hint`, or whose addresses or datacenter contain it.
-async fn yield_to(group: &dyn Group, hint: &str) -> Told {
-    let status = here(group).await?;
+async fn yield_to(group: &dyn Group, hint: &str) -> ApiResult {
+    let status = local_status(group).await?;
     let matches = |node: &&pb::Node| {
         let names = [&node.address, &node.client_address, &node.datacenter];
         node.voter && (node.id.to_string() == hint || names.into_iter().any(|name| name.contains(hint)))
@@ -154,15 +156,15 @@ async fn yield_to(group: &dyn Group, hint: &str) -> Told {
     // As in orchestrator, any matching node may lead, so a matching leader keeps its role.
     let mut matching: Vec<&pb::Node> = status.nodes.iter().filter(matches).collect();
     matching.sort_by_key(|node| (node.id != status.leader, node.id));
-    let to = matching.first().ok_or_else(|| Failed::unknown(format!("no voting node matches `{hint}`")))?;
+    let to = matching.first().ok_or_else(|| ApiError::unknown(format!("no voting node matches `{hint}`")))?;
     let text = format!("Asynchronously yielded by hint {hint}");
     match to.id == status.leader {
-        true => Answer::done(text, hint),
+        true => ApiResponse::done(text, hint),
         false => transfer(group, to.id, text, json!(hint)).await,
     }
 }
 
-async fn transfer(group: &dyn Group, to: u64, text: String, details: Value) -> Told {
-    ask(group, pb::TransferLeaderRequest { to, ..Default::default() }).await?;
-    Answer::done(text, details)
+async fn transfer(group: &dyn Group, to: u64, text: String, details: Value) -> ApiResult {
+    rpc(group, pb::TransferLeaderRequest { to, ..Default::default() }).await?;
+    ApiResponse::done(text, details)
 }

@@ -1,6 +1,6 @@
 //! The query parameters of each endpoint. Any other parameter is refused, because the caller expects it to have an effect.
 
-use super::{group::Failed, request::Asked};
+use super::{group::ApiError, request::ApiRequest};
 
 /// jQuery appends this parameter to defeat caches. Responses are never cached, so it is always honoured.
 const CACHE_BUSTER: &str = "_";
@@ -29,7 +29,7 @@ fn accepted(endpoint: &str, parts: &[&str]) -> Option<&'static str> {
 }
 
 /// Refuses a parameter that the endpoint would not honour.
-pub fn check(request: &Asked) -> Result<(), Failed> {
+pub fn check(request: &ApiRequest) -> Result<(), ApiError> {
     let (endpoint, parts) = request.route();
     let accepted = accepted(endpoint, &parts);
     for (name, value) in request.parameters().filter(|(name, _)| *name != CACHE_BUSTER) {
@@ -38,7 +38,9 @@ pub fn check(request: &Asked) -> Result<(), Failed> {
             Some(only) if only != name => {
                 format!("{endpoint} takes only the parameter `{only}`, not `{name}`")
             }
-            _ if value != request.said(name) => format!("the parameter `{name}` has two different values"),
+            _ if value != request.parameter(name) => {
+                format!("the parameter `{name}` has two different values")
+            }
             _ if SWITCHES.contains(&name) && !matches!(value, "true" | "false" | "") => {
                 format!("the parameter `{name}` must be true or false, not `{value}`")
             }
@@ -48,7 +50,7 @@ pub fn check(request: &Asked) -> Result<(), Failed> {
             }
             _ => continue,
         };
-        return Err(Failed::invalid(message));
+        return Err(ApiError::invalid(message));
     }
     Ok(())
 }

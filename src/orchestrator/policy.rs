@@ -3,15 +3,15 @@
 use serde_json::{Map, Value, json};
 
 use super::{
-    group::{Failed, Group, ask},
+    group::{ApiError, Group, rpc},
     lookup,
-    request::Asked,
-    response::{Answer, Told},
+    request::ApiRequest,
+    response::{ApiResponse, ApiResult},
 };
 use crate::proto::v1 as pb;
 
 /// Handles this module's endpoints. Returns `None` for any other endpoint.
-pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
+pub async fn answer(group: &dyn Group, request: &ApiRequest) -> Option<ApiResult> {
     let (endpoint, parts) = request.route();
     Some(match (endpoint, &parts[..]) {
         ("automated-recovery-filters", []) => filters(group).await,
@@ -22,11 +22,11 @@ pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
 }
 
 /// Returns the policy of the cluster with this id as a JSON object, or the group's policy if the id is empty.
-pub async fn read(group: &dyn Group, cluster: &str) -> Result<Value, Failed> {
+pub async fn read(group: &dyn Group, cluster: &str) -> Result<Value, ApiError> {
     let settings = match cluster {
-        "" => ask(group, pb::GetPolicyRequest::default()).await?.settings,
+        "" => rpc(group, pb::GetPolicyRequest::default()).await?.settings,
         id => {
-            ask(group, pb::GetClusterPolicyRequest { cluster: id.to_owned(), stale: false })
+            rpc(group, pb::GetClusterPolicyRequest { cluster: id.to_owned(), stale: false })
                 .await?
                 .policy
                 .unwrap_or_default()
@@ -50,25 +50,25 @@ pub fn has_hooks(policy: &Value) -> bool {
         || destinations(policy).any(|to| to.get("command").or(to.get("hooks")).is_some())
 }
 
-async fn filters(group: &dyn Group) -> Told {
+async fn filters(group: &dyn Group) -> ApiResult {
     let policy = read(group, "").await?;
     let filters = json!({
         "RecoverMasterClusterFilters": policy["failover_clusters"],
         "RecoverIntermediateMasterClusterFilters": policy["source_repair_clusters"],
         "RecoveryIgnoreHostnameFilters": policy["never_recover"],
     });
-    Answer::done("Automated recovery configuration details", filters)
+    ApiResponse::done("Automated recovery configuration details", filters)
 }
 
 /// Checks only that a key-value store is configured, because the leader keeps the stores up to date.
-async fn stores(group: &dyn Group, hint: Option<&str>) -> Told {
+async fn stores(group: &dyn Group, hint: Option<&str>) -> ApiResult {
     if let Some(hint) = hint {
         lookup::cluster(group, hint).await?;
     }
     match destinations(&read(group, "").await?).any(|to| to.get("store").is_some()) {
-        true => Answer::done("The leader keeps the stores in policy `sinks` current", json!([])),
-        false => {
-            Err(Failed::invalid("nothing was submitted: policy `sinks` names no store (docs/publishing.md)"))
-        }
+        true => ApiResponse::done("The leader keeps the stores in policy `sinks` current", json!([])),
+        false => Err(ApiError::invalid(
+            "nothing was submitted: policy `sinks` names no store (docs/publishing.md)",
+        )),
     }
 }

@@ -1,10 +1,10 @@
 //! A parsed request to the orchestrator API: its path segments and query parameters.
 
-use super::group::Failed;
+use super::group::ApiError;
 
 /// A request of the form `ENDPOINT/SEGMENT/SEGMENT?name=value`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Asked {
+pub struct ApiRequest {
     /// The endpoint: the first path segment, with aliases replaced by the canonical name.
     pub word: String,
     /// The remaining path segments, percent-decoded.
@@ -12,20 +12,20 @@ pub struct Asked {
     query: Vec<(String, String)>,
 }
 
-impl Asked {
+impl ApiRequest {
     /// Parses the path after `/api/`. Segments are decoded after splitting, so that a reason may contain an
     /// encoded slash.
-    pub fn read(path: &str, query: Vec<(String, String)>) -> Result<Self, Failed> {
+    pub fn parse(path: &str, query: Vec<(String, String)>) -> Result<Self, ApiError> {
         let parts: Vec<&str> = path.trim_end_matches('/').split('/').collect();
         let parts: Option<Vec<String>> = parts.into_iter().map(decode).collect();
         let mut parts =
-            parts.ok_or_else(|| Failed::invalid("the URL path is not valid percent-encoded UTF-8"))?;
-        let word = newest(&parts.remove(0));
+            parts.ok_or_else(|| ApiError::invalid("the URL path is not valid percent-encoded UTF-8"))?;
+        let word = canonical_endpoint(&parts.remove(0));
         Ok(Self { word, parts, query })
     }
 
     /// Returns the trimmed value of a query parameter, or an empty string if it is absent.
-    pub fn said(&self, name: &str) -> &str {
+    pub fn parameter(&self, name: &str) -> &str {
         let mut pairs = self.query.iter().filter(|(known, _)| known == name);
         pairs.next().map_or("", |(_, value)| value.trim())
     }
@@ -42,7 +42,7 @@ impl Asked {
 }
 
 /// Returns the canonical name of an endpoint. orchestrator has both an old and a new name for many.
-pub fn newest(endpoint: &str) -> String {
+pub fn canonical_endpoint(endpoint: &str) -> String {
     let canonical = match endpoint {
         "enslave-siblings" => "take-siblings",
         "enslave-master" => "take-master",
@@ -72,10 +72,10 @@ mod tests {
 
     #[test]
     fn segments_are_decoded_separately_and_aliases_resolved() {
-        let read = |path: &str| Asked::read(path, vec![("tag".into(), " a=b ".into())]);
+        let read = |path: &str| ApiRequest::parse(path, vec![("tag".into(), " a=b ".into())]);
         let asked = read("begin-downtime/db1/3306/anna%0A/disk%2Fraid%20%C3%A4/2h/").unwrap();
         assert_eq!(asked.route(), ("begin-downtime", vec!["db1", "3306", "anna", "disk/raid ä", "2h"]));
-        assert_eq!((asked.said("tag"), asked.said("owner")), ("a=b", ""));
+        assert_eq!((asked.parameter("tag"), asked.parameter("owner")), ("a=b", ""));
         for (old, new) in [
             ("start-slave", "start-replica"),
             ("detach-slave-master-host", "detach-replica-master-host"),

@@ -4,36 +4,36 @@
 use serde_json::{Value, json};
 
 use super::{
-    clusters::one,
-    group::{Failed, Group, ask},
+    clusters::server_json,
+    group::{ApiError, Group, rpc},
     history::RECOVERIES_MAX,
     instance::{self, key, now_ms, timestamp},
     lookup,
-    request::Asked,
-    response::{Answer, Told},
+    request::ApiRequest,
+    response::{ApiResponse, ApiResult},
     wait,
 };
 use crate::proto::v1::{self as pb, acknowledge_request::Scope};
 
 /// orchestrator's default duration of a downtime or maintenance.
-const PAUSE: &str = "10m";
+const DEFAULT_DURATION: &str = "10m";
 /// How long a promotion rule lasts. Scripts written for orchestrator renew their rules periodically.
-const RULE_MS: u64 = 3_600_000;
+const PROMOTION_RULE_TTL_MS: u64 = 3_600_000;
 
 /// Handles this module's endpoints. Returns `None` for any other endpoint.
-pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
+pub async fn answer(group: &dyn Group, request: &ApiRequest) -> Option<ApiResult> {
     let (endpoint, parts) = request.route();
     let result = match (endpoint, &parts[..]) {
         ("discover" | "async-discover", [host, port]) => discover(group, host, port).await,
         ("refresh", [host, port]) => refresh(group, host, port).await,
         ("forget", [host, port]) => forget(group, host, port).await,
         ("forget-cluster", [hint]) => forget_cluster(group, hint).await,
-        ("set-cluster-alias", [cluster]) => set_alias(group, cluster, request.said("alias")).await,
+        ("set-cluster-alias", [cluster]) => set_alias(group, cluster, request.parameter("alias")).await,
         ("begin-downtime", [host, port, owner, reason]) => {
-            pause(group, (host, port), (owner, reason), PAUSE).await
+            begin_downtime(group, (host, port), (owner, reason), DEFAULT_DURATION).await
         }
         ("begin-downtime", [host, port, owner, reason, duration]) => {
-            pause(group, (host, port), (owner, reason), duration).await
+            begin_downtime(group, (host, port), (owner, reason), duration).await
         }
         ("end-downtime", [host, port]) => end_downtime(group, host, port).await,
         ("register-candidate", [host, port, rule]) => register(group, (host, port), rule).await,
@@ -50,23 +50,23 @@ pub async fn answer(group: &dyn Group, request: &Asked) -> Option<Told> {
         ("ack-recovery", ["instance", host, port]) => acknowledge_server(group, (host, port), request).await,
         ("ack-recovery", [id] | ["uid", id]) => match id.parse() {
             Ok(number) => acknowledge(group, Scope::Recovery(number), request, json!(id)).await,
-            Err(_) => Err(Failed::invalid(format!("invalid recovery id `{id}`"))),
+            Err(_) => Err(ApiError::invalid(format!("invalid recovery id `{id}`"))),
         },
         ("ack-all-recoveries", []) => {
-            acknowledge(group, Scope::All(true), request, json!(request.said("comment"))).await
+            acknowledge(group, Scope::All(true), request, json!(request.parameter("comment"))).await
         }
-        ("disable-global-recoveries", []) => switch(group, false).await,
-        ("enable-global-recoveries", []) => switch(group, true).await,
-        ("check-global-recoveries", []) => check_switch(group).await,
+        ("disable-global-recoveries", []) => set_global_recoveries(group, false).await,
+        ("enable-global-recoveries", []) => set_global_recoveries(group, true).await,
+        ("check-global-recoveries", []) => check_global_recoveries(group).await,
         _ => return None,
     };
     Some(result)
 }
 
-async fn discover(group: &dyn Group, host: &str, port: &str) -> Told {
-    let port: u16 = port.parse().map_err(|_| Failed::invalid(format!("invalid port `{port}`")))?;
+async fn discover(group: &dyn Group, host: &str, port: &str) -> ApiResult {
+    let port: u16 = port.parse().map_err(|_| ApiError::invalid(format!("invalid port `{port}`")))?;
     let address = crate::model::address::Address::new(host, port).to_string();
-    let found = ask(group, pb::DiscoverRequest { address: address.clone(), ..Default::default() }).await?;
+    let found = rpc(group, pb::DiscoverRequest { address: address.clone(), ..Default::default() }).await?;
     // The server may be registered under another address that it reports. In that case, return the cluster's
     // primary.
     let server = match lookup::server_at(group, &address).await {
@@ -76,78 +76,87 @@ async fn discover(group: &dyn Group, host: &str, port: &str) -> Told {
         }
         found => found?,
     };
-    Answer::done(format!("Instance discovered: {}", server.address()), one(&server))
+    ApiResponse::done(format!("Instance discovered: {}", server.address()), server_json(&server))
 }
 
-async fn forget(group: &dyn Group, host: &str, port: &str) -> Told {
+async fn forget(group: &dyn Group, host: &str, port: &str) -> ApiResult {
     let server = lookup::server(group, host, port).await?;
     let address = server.address();
-    ask(group, pb::ForgetServerRequest { server: address.to_owned(), ..Default::default() }).await?;
-    Answer::done(format!("Instance forgotten: {address}"), key(address))
+    rpc(group, pb::ForgetServerRequest { server: address.to_owned(), ..Default::default() }).await?;
+    ApiResponse::done(format!("Instance forgotten: {address}"), key(address))
 }
 
-async fn forget_cluster(group: &dyn Group, hint: &str) -> Told {
+async fn forget_cluster(group: &dyn Group, hint: &str) -> ApiResult {
     let cluster = lookup::cluster(group, hint).await?;
     let name = lookup::name(&cluster);
-    ask(group, pb::ForgetClusterRequest { cluster: cluster.cluster, ..Default::default() }).await?;
-    Answer::done(format!("Cluster forgotten: {name}"), Value::Null)
+    rpc(group, pb::ForgetClusterRequest { cluster: cluster.cluster, ..Default::default() }).await?;
+    ApiResponse::done(format!("Cluster forgotten: {name}"), Value::Null)
 }
 
-async fn set_alias(group: &dyn Group, cluster: &str, alias: &str) -> Told {
+async fn set_alias(group: &dyn Group, cluster: &str, alias: &str) -> ApiResult {
     let cluster = lookup::cluster(group, cluster).await?;
     let (name, alias) = (lookup::name(&cluster), alias.to_owned());
     let text = format!("Cluster {name} now has alias '{alias}'");
-    ask(group, pb::SetAliasRequest { cluster: cluster.cluster, alias, ..Default::default() }).await?;
-    Answer::done(text, Value::Null)
+    rpc(group, pb::SetAliasRequest { cluster: cluster.cluster, alias, ..Default::default() }).await?;
+    ApiResponse::done(text, Value::Null)
 }
 
-async fn pause(group: &dyn Group, host_port: (&str, &str), (by, why): (&str, &str), duration: &str) -> Told {
+async fn begin_downtime(
+    group: &dyn Group,
+    host_port: (&str, &str),
+    (by, why): (&str, &str),
+    duration: &str,
+) -> ApiResult {
     let for_ms = duration_ms(duration)?;
     let server = lookup::server(group, host_port.0, host_port.1).await?;
     let address = server.address();
     let (by, why) = (by.to_owned(), why.to_owned());
     let request =
         pb::SetDowntimeRequest { server: address.to_owned(), for_ms, why, by, ..Default::default() };
-    ask(group, request).await?;
-    Answer::done(format!("Downtime begun: {address}"), key(address))
+    rpc(group, request).await?;
+    ApiResponse::done(format!("Downtime begun: {address}"), key(address))
 }
 
-async fn end_downtime(group: &dyn Group, host: &str, port: &str) -> Told {
+async fn end_downtime(group: &dyn Group, host: &str, port: &str) -> ApiResult {
     let server = lookup::server(group, host, port).await?;
     let address = server.address();
     if server.member().downtime.is_some() {
-        ask(group, pb::SetDowntimeRequest { server: address.to_owned(), ..Default::default() }).await?;
-        return Answer::done(format!("Downtime ended: {address}"), key(address));
+        rpc(group, pb::SetDowntimeRequest { server: address.to_owned(), ..Default::default() }).await?;
+        return ApiResponse::done(format!("Downtime ended: {address}"), key(address));
     }
     match instance::downtime(&server.cluster, server.member()) {
-        Some(_) => Err(Failed::invalid(format!(
+        Some(_) => Err(ApiError::invalid(format!(
             "{address} counts as lost-in-recovery until it rejoins its cluster or is forgotten"
         ))),
-        None => Answer::done(format!("{address} had no downtime"), key(address)),
+        None => ApiResponse::done(format!("{address} had no downtime"), key(address)),
     }
 }
 
 /// Waits for the next probe of the server.
-async fn refresh(group: &dyn Group, host: &str, port: &str) -> Told {
+async fn refresh(group: &dyn Group, host: &str, port: &str) -> ApiResult {
     let server = lookup::server(group, host, port).await?;
     let address = server.address();
-    wait::seen(group, &server.cluster.cluster, &[address]).await?;
+    wait::until_probed(group, &server.cluster.cluster, &[address]).await?;
     match instance::is_fresh(lookup::server_at(group, address).await?.member()) {
-        true => Answer::done(format!("Instance refreshed: {address}"), key(address)),
-        false => Err(Failed::new("SERVER_UNREACHABLE", format!("{address} is unreachable"))),
+        true => ApiResponse::done(format!("Instance refreshed: {address}"), key(address)),
+        false => Err(ApiError::new("SERVER_UNREACHABLE", format!("{address} is unreachable"))),
     }
 }
 
-async fn register(group: &dyn Group, host_port: (&str, &str), rule: &str) -> Told {
+async fn register(group: &dyn Group, host_port: (&str, &str), rule: &str) -> ApiResult {
     let server = lookup::server(group, host_port.0, host_port.1).await?;
     let address = server.address();
     let (server, rule) = (address.to_owned(), rule.to_owned());
-    ask(group, pb::SetPromotionRuleRequest { server, rule, for_ms: RULE_MS, ..Default::default() }).await?;
-    Answer::done("Registered candidate", key(address))
+    rpc(
+        group,
+        pb::SetPromotionRuleRequest { server, rule, for_ms: PROMOTION_RULE_TTL_MS, ..Default::default() },
+    )
+    .await?;
+    ApiResponse::done("Registered candidate", key(address))
 }
 
-async fn rules(group: &dyn Group) -> Told {
-    let settings = ask(group, pb::GetSettingsRequest::default()).await?;
+async fn rules(group: &dyn Group) -> ApiResult {
+    let settings = rpc(group, pb::GetSettingsRequest::default()).await?;
     let entries = settings.rules.iter().map(|rule| {
         let Value::Object(mut entry) = key(&rule.address) else { return Value::Null };
         let expiry = rule.left_ms.map_or(String::new(), |left_ms| timestamp(now_ms() + left_ms));
@@ -156,52 +165,57 @@ async fn rules(group: &dyn Group) -> Told {
         entry.insert("PromotionRuleExpiry".into(), json!(expiry));
         Value::Object(entry)
     });
-    Answer::plain(entries.collect::<Vec<_>>())
+    ApiResponse::plain(entries.collect::<Vec<_>>())
 }
 
-async fn acknowledge(group: &dyn Group, scope: Scope, api_request: &Asked, details: Value) -> Told {
-    let comment = api_request.said("comment").to_owned();
+async fn acknowledge(group: &dyn Group, scope: Scope, api_request: &ApiRequest, details: Value) -> ApiResult {
+    let comment = api_request.parameter("comment").to_owned();
     let request = pb::AcknowledgeRequest { scope: Some(scope), comment, ..Default::default() };
-    let done = ask(group, request).await?;
-    Answer::done(format!("Acknowledged {} recoveries", done.acknowledged.len()), details)
+    let done = rpc(group, request).await?;
+    ApiResponse::done(format!("Acknowledged {} recoveries", done.acknowledged.len()), details)
 }
 
 /// Acknowledges the recoveries in which this server was the failed primary, and no others of its cluster.
-async fn acknowledge_server(group: &dyn Group, (host, port): (&str, &str), api_request: &Asked) -> Told {
+async fn acknowledge_server(
+    group: &dyn Group,
+    (host, port): (&str, &str),
+    api_request: &ApiRequest,
+) -> ApiResult {
     let server = lookup::server(group, host, port).await?;
     let cluster = server.cluster.cluster.clone();
     let request = pb::ListRecoveriesRequest { cluster, limit: RECOVERIES_MAX, ..Default::default() };
-    let mut unacknowledged = ask(group, request).await?.recoveries;
+    let mut unacknowledged = rpc(group, request).await?.recoveries;
     unacknowledged.retain(|record| record.old_primary == server.address() && record.acknowledged.is_none());
     let mut count = 0;
     for record in unacknowledged {
-        let (scope, comment) = (Some(Scope::Recovery(record.id)), api_request.said("comment").to_owned());
-        count += ask(group, pb::AcknowledgeRequest { scope, comment, ..Default::default() })
+        let (scope, comment) =
+            (Some(Scope::Recovery(record.id)), api_request.parameter("comment").to_owned());
+        count += rpc(group, pb::AcknowledgeRequest { scope, comment, ..Default::default() })
             .await?
             .acknowledged
             .len();
     }
-    Answer::done(format!("Acknowledged {count} recoveries"), key(server.address()))
+    ApiResponse::done(format!("Acknowledged {count} recoveries"), key(server.address()))
 }
 
-async fn switch(group: &dyn Group, enabled: bool) -> Told {
+async fn set_global_recoveries(group: &dyn Group, enabled: bool) -> ApiResult {
     let state = if enabled { "enabled" } else { "disabled" };
     let why = format!("{}-global-recoveries", state.trim_end_matches('d'));
-    ask(group, pb::SetRecoveriesRequest { enabled, why, ..Default::default() }).await?;
-    Answer::done(format!("Globally {state} recoveries"), state)
+    rpc(group, pb::SetRecoveriesRequest { enabled, why, ..Default::default() }).await?;
+    ApiResponse::done(format!("Globally {state} recoveries"), state)
 }
 
-async fn check_switch(group: &dyn Group) -> Told {
-    let settings = ask(group, pb::GetSettingsRequest::default()).await?;
+async fn check_global_recoveries(group: &dyn Group) -> ApiResult {
+    let settings = rpc(group, pb::GetSettingsRequest::default()).await?;
     let enabled = settings.recoveries.is_none_or(|switch| switch.enabled);
     let state = if enabled { "enabled" } else { "disabled" };
-    Answer::done(format!("Global recoveries {state}"), state)
+    ApiResponse::done(format!("Global recoveries {state}"), state)
 }
 
 /// Returns the duration of a downtime or maintenance; an empty text means the default.
-pub fn duration_ms(text: &str) -> Result<u64, Failed> {
-    milliseconds(if text.is_empty() { PAUSE } else { text }).ok_or_else(|| {
-        Failed::invalid(format!("invalid duration `{text}`; use a form such as 59s, 59m, 23h, 6d or 4w"))
+pub fn duration_ms(text: &str) -> Result<u64, ApiError> {
+    milliseconds(if text.is_empty() { DEFAULT_DURATION } else { text }).ok_or_else(|| {
+        ApiError::invalid(format!("invalid duration `{text}`; use a form such as 59s, 59m, 23h, 6d or 4w"))
     })
 }
 

@@ -1,14 +1,14 @@
 //! Prints a topology tree exactly as orchestrator does, because scripts parse its lines.
 
 use super::{
-    instance::{Threads, is_fresh, place},
+    instance::{Threads, is_fresh, sort_key},
     lookup,
 };
 use crate::proto::v1 as pb;
 
 /// How the tree is printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Form {
+pub enum TreeFormat {
     /// Each server's status is in brackets.
     Plain,
     /// Each server's status is in columns.
@@ -18,9 +18,9 @@ pub enum Form {
 }
 
 /// Returns the whole tree.
-pub fn text(cluster: &pb::Cluster, tree_format: Form) -> String {
+pub fn text(cluster: &pb::Cluster, tree_format: TreeFormat) -> String {
     let mut lines = Vec::new();
-    let co_primaries = lookup::in_ring(cluster);
+    let co_primaries = lookup::in_replication_loop(cluster);
     for member in in_order(cluster.members.iter()) {
         let is_co_primary = co_primaries.contains(&member.server.as_str());
         let is_root = !cluster.members.iter().any(|source| source.server == member.source_server);
@@ -29,15 +29,15 @@ pub fn text(cluster: &pb::Cluster, tree_format: Form) -> String {
         }
     }
     match tree_format {
-        Form::Tabulated => columns(&lines),
-        Form::Plain | Form::Tags => aligned(&lines),
+        TreeFormat::Tabulated => columns(&lines),
+        TreeFormat::Plain | TreeFormat::Tags => aligned(&lines),
     }
     .join("\n")
 }
 
 fn in_order<'a>(members: impl Iterator<Item = &'a pb::Member>) -> Vec<&'a pb::Member> {
     let mut members: Vec<&pb::Member> = members.collect();
-    members.sort_by_key(|member| place(&member.address));
+    members.sort_by_key(|member| sort_key(&member.address));
     members
 }
 
@@ -45,22 +45,22 @@ fn branch(
     cluster: &pb::Cluster,
     member: &pb::Member,
     depth: usize,
-    (tree_format, co_primaries): (Form, &[&str]),
+    (tree_format, co_primaries): (TreeFormat, &[&str]),
     lines: &mut Vec<String>,
 ) {
-    let replicates = Threads::of(member).run() && is_fresh(member);
+    let replicates = Threads::from_member(member).are_running() && is_fresh(member);
     let prefix = match (depth, replicates) {
         (0, _) => String::new(),
         (_, true) => "  ".repeat(depth - 1) + "+ ",
         (_, false) => "  ".repeat(depth - 1) + "- ",
     };
     let status_text = match tree_format {
-        Form::Tabulated => format!("|{}", facts(cluster, member).join("|")),
-        Form::Plain | Form::Tags => format!(" {}", status(cluster, member)),
+        TreeFormat::Tabulated => format!("|{}", facts(cluster, member).join("|")),
+        TreeFormat::Plain | TreeFormat::Tags => format!(" {}", status(cluster, member)),
     };
     let tags = match tree_format {
-        Form::Tags => format!(" [{}]", tags(member)),
-        Form::Plain | Form::Tabulated => String::new(),
+        TreeFormat::Tags => format!(" [{}]", tags(member)),
+        TreeFormat::Plain | TreeFormat::Tabulated => String::new(),
     };
     lines.push(format!("{prefix}{}{status_text}{tags}", member.address));
     for replica in in_order(lookup::replicas(cluster, member)) {
@@ -81,7 +81,7 @@ fn tags(member: &pb::Member) -> String {
         "" => name.to_owned(),
         value => format!("{name}={value}"),
     };
-    super::tags::of(member).into_iter().map(one).collect::<Vec<_>>().join(",")
+    super::tags::user_tags(member).into_iter().map(one).collect::<Vec<_>>().join(",")
 }
 
 /// Returns a server's status fields: lag, status, version, `ro` or `rw`, binlog format and flags.
@@ -93,12 +93,12 @@ fn facts(cluster: &pb::Cluster, member: &pb::Member) -> Vec<String> {
         _ if member.role() == pb::Role::Detached => "detached".to_owned(),
         _ if !live.fresh => "unknown".to_owned(),
         None if is_replica => "null".to_owned(),
-        _ if is_replica && !Threads::of(member).run() => "null".to_owned(),
+        _ if is_replica && !Threads::from_member(member).are_running() => "null".to_owned(),
         lag => format!("{}s", lag.unwrap_or_default()),
     };
     // GTIDs are always on in MariaDB, so the flag only shows whether a replica uses them.
     let can_gtid = live.gtid_on && !member.version.contains("MariaDB");
-    let gtid = match (live.by_gtid || can_gtid, super::errant::of(cluster, member).as_str()) {
+    let gtid = match (live.by_gtid || can_gtid, super::errant::gtid_set(cluster, member).as_str()) {
         (false, _) => "",
         (true, "") => "GTID",
         (true, _) => "GTID:errant",
@@ -201,15 +201,15 @@ mod tests {
             "+ db2:3306   [0s,ok,8.4.2,ro,ROW,>>,GTID]",
             "  + db3:3306 [70s,lag,8.4.2,ro,ROW,>>,GTID:errant,downtimed]",
         ];
-        assert_eq!(text(&cluster(), Form::Plain), lines.join("\n"));
+        assert_eq!(text(&cluster(), TreeFormat::Plain), lines.join("\n"));
         let lines = [
             "db1:3306    |     0s|ok     |8.4.2|rw|ROW|>>,GTID                 ",
             "- db10:3306 |unknown|invalid|8.4.2|ro|ROW|>>,GTID                 ",
             "+ db2:3306  |     0s|ok     |8.4.2|ro|ROW|>>,GTID                 ",
             "  + db3:3306|    70s|lag    |8.4.2|ro|ROW|>>,GTID:errant,downtimed",
         ];
-        assert_eq!(text(&cluster(), Form::Tabulated), lines.join("\n"));
-        let tagged = text(&cluster(), Form::Tags);
+        assert_eq!(text(&cluster(), TreeFormat::Tabulated), lines.join("\n"));
+        let tagged = text(&cluster(), TreeFormat::Tags);
         assert!(
             tagged.contains(",GTID] []\n") && tagged.ends_with("downtimed] [old,role=backup]"),
             "{tagged}"
@@ -222,7 +222,7 @@ mod tests {
             .map(|host| member(host, if host == "db1" { "db2" } else { "db1" }, pb::Role::Intermediate));
         let below = member("db3", "db1", pb::Role::Replica);
         let cluster = pb::Cluster { members: [ring.to_vec(), vec![below]].concat(), ..Default::default() };
-        let hosts: Vec<String> = text(&cluster, Form::Plain)
+        let hosts: Vec<String> = text(&cluster, TreeFormat::Plain)
             .lines()
             .map(|line| line.split('[').next().unwrap().trim_end().to_owned())
             .collect();

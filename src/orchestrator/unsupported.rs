@@ -2,21 +2,21 @@
 //! hint at the alternative.
 
 use super::{
-    group::Failed,
-    request::Asked,
-    response::{Answer, Told},
+    group::ApiError,
+    request::ApiRequest,
+    response::{ApiResponse, ApiResult},
 };
-use crate::model::suggest::near;
+use crate::model::suggest::similar_names;
 
 /// Endpoints that succeed without doing anything, each with the reason why it is unnecessary.
-const NEEDLESS: &[(&str, &str)] = &[
+const NO_OPS: &[(&str, &str)] = &[
     ("hostname-resolve-cache", "host names are resolved on every connection, so there is no cache"),
     ("reset-hostname-resolve-cache", "host names are resolved on every connection, so there is no cache"),
     ("reload-cluster-alias", "aliases take effect immediately"),
 ];
 
 /// Endpoints that always fail, each with what to do instead.
-const INSTEAD: &[(&str, &str)] = &[
+const ALTERNATIVES: &[(&str, &str)] = &[
     (
         "enable-gtid",
         "set SOURCE_AUTO_POSITION=1 (MariaDB: MASTER_USE_GTID=slave_pos) on the replica yourself",
@@ -50,7 +50,7 @@ const INSTEAD: &[(&str, &str)] = &[
 ];
 
 /// Prefixes of the unsupported agent and metrics endpoints, with what to do instead.
-const KINDS: &[(&[&str], &str)] = &[
+const ALTERNATIVES_BY_PREFIX: &[(&[&str], &str)] = &[
     (&["agent", "seed"], "there are no agents on database hosts: build replicas with your own backups"),
     (
         &["discovery-metrics", "discovery-queue", "backend-query", "write-buffer"],
@@ -59,18 +59,18 @@ const KINDS: &[(&[&str], &str)] = &[
 ];
 
 /// Returns whether this is an orchestrator endpoint that is a no-op or unsupported in Quorate.
-pub fn is_word(endpoint: &str) -> bool {
-    NEEDLESS.iter().any(|(known, _)| *known == endpoint) || is_unsupported(endpoint)
+pub fn is_no_op_or_unsupported(endpoint: &str) -> bool {
+    NO_OPS.iter().any(|(known, _)| *known == endpoint) || is_unsupported(endpoint)
 }
 
 /// Handles the no-op endpoints. Returns `None` for any other endpoint.
-pub fn answer(request: &Asked) -> Option<Told> {
-    let (_, hint) = NEEDLESS.iter().find(|(known, _)| *known == request.word)?;
+pub fn answer(request: &ApiRequest) -> Option<ApiResult> {
+    let (_, hint) = NO_OPS.iter().find(|(known, _)| *known == request.word)?;
     Some(match request.parts.first() {
         Some(part) => {
-            Err(Failed::invalid(format!("{} takes no argument, but `{part}` was given", request.word)))
+            Err(ApiError::invalid(format!("{} takes no argument, but `{part}` was given", request.word)))
         }
-        None => Answer::done(format!("nothing to do: {hint}"), *hint),
+        None => ApiResponse::done(format!("nothing to do: {hint}"), *hint),
     })
 }
 
@@ -80,16 +80,17 @@ pub fn is_unsupported(endpoint: &str) -> bool {
 }
 
 /// Returns the error for an unsupported endpoint, which says what to do instead.
-pub fn unsupported(endpoint: &str) -> Option<Failed> {
-    let by_prefix =
-        KINDS.iter().filter(|(prefixes, _)| prefixes.iter().any(|prefix| endpoint.starts_with(prefix)));
-    let known = INSTEAD.iter().filter(|(known, _)| *known == endpoint);
+pub fn unsupported(endpoint: &str) -> Option<ApiError> {
+    let by_prefix = ALTERNATIVES_BY_PREFIX
+        .iter()
+        .filter(|(prefixes, _)| prefixes.iter().any(|prefix| endpoint.starts_with(prefix)));
+    let known = ALTERNATIVES.iter().filter(|(known, _)| *known == endpoint);
     let hint = known.map(|(_, hint)| *hint).chain(by_prefix.map(|(_, hint)| *hint)).next()?;
-    Some(Failed::new("UNIMPLEMENTED", format!("{endpoint} is not supported by Quorate: {hint}")))
+    Some(ApiError::new("UNIMPLEMENTED", format!("{endpoint} is not supported by Quorate: {hint}")))
 }
 
 /// The usage of common endpoints, shown when a request has the wrong arguments or a misspelled name.
-const FORMS: &[&str] = &[
+const USAGES: &[&str] = &[
     "ack-all-recoveries?comment=",
     "ack-recovery/cluster/CLUSTER?comment=",
     "all-instances",
@@ -133,15 +134,15 @@ const FORMS: &[&str] = &[
 ];
 
 /// Returns the error for a request that matches no endpoint, with the correct usage or similar names.
-pub fn unknown(request: &Asked) -> Failed {
+pub fn unknown(request: &ApiRequest) -> ApiError {
     let name = |usage: &&&str| usage.split(['/', '?']).next() == Some(&request.word);
-    if let Some(usage) = FORMS.iter().find(name) {
-        return Failed::invalid(format!("wrong arguments; usage: /api/{usage}"));
+    if let Some(usage) = USAGES.iter().find(name) {
+        return ApiError::invalid(format!("wrong arguments; usage: /api/{usage}"));
     }
-    let names = FORMS.iter().filter_map(|usage| usage.split(['/', '?']).next()).map(str::to_owned);
-    let suggestions = match near(&request.word, names) {
+    let names = USAGES.iter().filter_map(|usage| usage.split(['/', '?']).next()).map(str::to_owned);
+    let suggestions = match similar_names(&request.word, names) {
         suggestions if suggestions.is_empty() => String::new(),
         suggestions => format!("; did you mean {}?", suggestions.join(", ")),
     };
-    Failed::unknown(format!("unknown orchestrator endpoint `{}`{suggestions}", request.word))
+    ApiError::unknown(format!("unknown orchestrator endpoint `{}`{suggestions}", request.word))
 }

@@ -13,16 +13,16 @@ use crate::{
 };
 
 /// The timeout for connecting and logging in on a new connection, and again for the probe's response.
-pub(super) const FRESH_WITHIN: Duration = Duration::from_secs(1);
+pub(super) const NEW_CONNECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long the persistent connection waits for a late response. A frozen server that resumes answers the
 /// pending probe at once.
-pub(super) const LINGER: Duration = Duration::from_secs(60);
+pub(super) const LATE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The connection that an attempt uses.
-pub(super) enum Over {
+pub(super) enum AttemptConnection {
     /// The persistent connection, which is lent to the attempt.
-    Held(Session),
+    Persistent(Session),
     /// A new connection.
     Fresh,
 }
@@ -53,24 +53,32 @@ pub(super) struct Attempt {
     pub(super) scope: Scope,
     pub(super) hung: HungProbes,
     /// The interval between parallel connection attempts.
-    pub(super) dial_again: Duration,
+    pub(super) redial_interval: Duration,
 }
 
 impl Attempt {
     /// Starts the attempt, which sends its result to `done`. Aborting the task closes its connection and
     /// sends nothing.
-    pub(super) fn start(mut self, connection: Over, done: mpsc::UnboundedSender<Finished>) -> AbortHandle {
+    pub(super) fn start(
+        mut self,
+        connection: AttemptConnection,
+        done: mpsc::UnboundedSender<Finished>,
+    ) -> AbortHandle {
         let began = Instant::now();
         tokio::spawn(async move {
             let (fresh, opened, timeout) = match connection {
-                Over::Held(session) => (false, Ok(session), LINGER),
-                Over::Fresh => {
+                Over::Persistent(session) => (false, Ok(session), LATE_RESPONSE_TIMEOUT),
+                AttemptConnection::Fresh => {
                     let options = SessionOptions {
-                        login_within: FRESH_WITHIN,
-                        dial_again: self.dial_again,
+                        login_within: NEW_CONNECTION_TIMEOUT,
+                        dial_again: self.redial_interval,
                         ..SessionOptions::new(Purpose::Probe, self.node)
                     };
-                    (true, Session::open(&self.address, &self.account, &options).await, FRESH_WITHIN)
+                    (
+                        true,
+                        Session::open(&self.address, &self.account, &options).await,
+                        NEW_CONNECTION_TIMEOUT,
+                    )
                 }
             };
             let (mut hung, mut not_hung) = (None, Vec::new());
@@ -128,6 +136,6 @@ impl Attempt {
 /// Ends an attempt whose probe would hang like the earlier ones, with the same result and at the same pace as if it had.
 async fn withhold(session: Session) -> ReadError {
     session.close().await;
-    tokio::time::sleep(FRESH_WITHIN).await;
-    SessionError::Silent { awaited: "answer", after: FRESH_WITHIN }.into()
+    tokio::time::sleep(NEW_CONNECTION_TIMEOUT).await;
+    SessionError::Silent { awaited: "answer", after: NEW_CONNECTION_TIMEOUT }.into()
 }

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use crate::{
     model::{
-        access::Access, address::Address, commits::CommitQueue, facts::ServerFacts, lag::Beats,
+        access::Access, address::Address, commits::CommitQueue, facts::ServerFacts, lag::LagReading,
         server::ServerId,
     },
     session::{MissingGrant, ReadError, SessionError},
@@ -120,12 +120,12 @@ pub enum Outcome {
     /// silence.
     Inspected(Arc<Access>),
     /// The result of the policy's `lag_by` query, or its error. It does not come from the prober either.
-    Beats(Result<Beats, String>),
+    Beats(Result<LagReading, String>),
 }
 
 impl Outcome {
     /// Returns whether a running server process sent any response, including an error.
-    pub fn spoke(&self) -> bool {
+    pub fn server_responded(&self) -> bool {
         !matches!(
             self,
             Self::Refused
@@ -139,7 +139,7 @@ impl Outcome {
 
     /// Returns whether this outcome completes an urgent probe. Only a timeout, a closed connection or an
     /// unreachable host does not.
-    pub(super) fn settles(&self) -> bool {
+    pub(super) fn is_conclusive(&self) -> bool {
         !matches!(self, Self::Silent(_) | Self::Closed(_) | Self::Unreachable(_))
     }
 }

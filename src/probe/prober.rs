@@ -27,56 +27,56 @@ use tokio::{
 
 use super::{
     Command, Outcome, ProbeEvent, ProbeSettings, ProbeTarget, Silence,
-    attempt::{Attempt, Finished, Over},
+    attempt::{Attempt, AttemptConnection, Finished},
     hung::HungProbes,
     sampler::CommitSampler,
-    schedule::Pace,
-    urgent::{Urgent, Urgents},
+    schedule::ProbeSchedule,
+    urgent::{UrgentWaiter, UrgentWaiters},
 };
 use crate::session::{Account, FactsReader, Reading, Session};
 
 /// A probe without a response for this long is reported as [`Outcome::Silent`].
 const SILENT_AFTER: Duration = Duration::from_secs(1);
 /// How long a stopping prober waits for a pending response, so that it can close the connection cleanly.
-const GOODBYE_WITHIN: Duration = Duration::from_millis(200);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The state of the persistent connection.
-enum Held {
+enum PersistentConnection {
     None,
     Idle(Session),
-    Busy { seq: u64, id: Option<u32>, began: Instant, told_silent: bool, task: AbortHandle },
+    Busy { seq: u64, id: Option<u32>, began: Instant, reported_silent: bool, task: AbortHandle },
 }
 
 /// A running attempt on a new connection.
-struct Fresh {
+struct FreshAttempt {
     seq: u64,
     urgent: bool,
     task: AbortHandle,
 }
 
-enum Woke {
+enum Wakeup {
     Command(Command),
     Finished(Finished),
-    Ended(String),
-    Time,
-    Over,
+    ConnectionClosed(String),
+    Timer,
+    Shutdown,
 }
 
 pub(super) struct Prober {
     target: ProbeTarget,
     account: Arc<Account>,
     node: u64,
-    pace: Pace,
+    schedule: ProbeSchedule,
     events: mpsc::Sender<ProbeEvent>,
     commands: mpsc::Receiver<Command>,
     done: mpsc::UnboundedSender<Finished>,
     finished: mpsc::UnboundedReceiver<Finished>,
     reader: FactsReader,
-    held: Held,
+    connection: PersistentConnection,
     /// The running attempts on new connections: at most one scheduled and one urgent.
-    fresh: Vec<Fresh>,
+    fresh: Vec<FreshAttempt>,
     seq: u64,
-    urgents: Urgents,
+    urgents: UrgentWaiters,
     hung: HungProbes,
     sampler: CommitSampler,
 }
@@ -93,22 +93,22 @@ impl Prober {
         let (done, finished) = mpsc::unbounded_channel();
         let mut spread = DefaultHasher::new();
         (&target.address, node).hash(&mut spread);
-        let pace = Pace::new(settings, spread.finish(), Instant::now());
+        let pace = ProbeSchedule::new(settings, spread.finish(), Instant::now());
         let reader = FactsReader::new(&account.user);
         Self {
             target,
             account,
             node,
-            pace,
+            schedule: pace,
             events,
             commands,
             done,
             finished,
             reader,
-            held: Held::None,
+            connection: PersistentConnection::None,
             fresh: Vec::new(),
             seq: 0,
-            urgents: Urgents::default(),
+            urgents: UrgentWaiters::default(),
             hung: HungProbes::default(),
             sampler: CommitSampler::default(),
         }
@@ -117,8 +117,8 @@ impl Prober {
     pub(super) async fn run(mut self) {
         loop {
             let events = match self.wait().await {
-                Woke::Over => break,
-                wakeup => self.take(wakeup),
+                Woke::Shutdown => break,
+                wakeup => self.handle_wakeup(wakeup),
             };
             for event in events {
                 if self.events.send(event).await.is_err() {
@@ -135,9 +135,9 @@ impl Prober {
         for fresh in &self.fresh {
             fresh.task.abort();
         }
-        match self.held {
-            Held::Idle(session) => session.close().await,
-            Held::Busy { seq, task, .. } => {
+        match self.connection {
+            PersistentConnection::Idle(session) => session.close().await,
+            PersistentConnection::Busy { seq, task, .. } => {
                 let response = async {
                     while let Some(finished) = self.finished.recv().await {
                         if finished.seq == seq {
@@ -146,19 +146,19 @@ impl Prober {
                     }
                     None
                 };
-                if let Ok(Some(session)) = timeout(GOODBYE_WITHIN, response).await {
+                if let Ok(Some(session)) = timeout(SHUTDOWN_TIMEOUT, response).await {
                     session.close().await;
                 }
                 task.abort();
             }
-            Held::None => {}
+            PersistentConnection::None => {}
         }
     }
 
-    async fn wait(&mut self) -> Woke {
+    async fn wait(&mut self) -> Wakeup {
         let wake = self.next_wake();
-        let ended = match &self.held {
-            Held::Idle(session) => Some(session.ended()),
+        let ended = match &self.connection {
+            PersistentConnection::Idle(session) => Some(session.ended()),
             _ => None,
         };
         let ended = async {
@@ -169,38 +169,38 @@ impl Prober {
         };
         tokio::select! {
             biased;
-            command = self.commands.recv() => command.map_or(Woke::Over, Woke::Command),
-            why = ended => Woke::Ended(why),
-            Some(finished) = self.finished.recv() => Woke::Finished(finished),
-            () = sleep_until(wake) => Woke::Time,
+            command = self.commands.recv() => command.map_or(Woke::Shutdown, Wakeup::Command),
+            why = ended => Woke::ConnectionClosed(why),
+            Some(finished) = self.finished.recv() => Wakeup::Finished(finished),
+            () = sleep_until(wake) => Woke::Timer,
         }
     }
 
     fn next_wake(&self) -> Instant {
-        let late = match &self.held {
-            Held::Busy { began, told_silent: false, .. } => Some(*began + SILENT_AFTER),
+        let late = match &self.connection {
+            PersistentConnection::Busy { began, reported_silent: false, .. } => Some(*began + SILENT_AFTER),
             _ => None,
         };
-        late.into_iter().chain(self.urgents.next_end()).fold(self.pace.next(), Instant::min)
+        late.into_iter().chain(self.urgents.next_deadline()).fold(self.schedule.next(), Instant::min)
     }
 
     /// Handles a wakeup without blocking, and returns the events to report.
-    fn take(&mut self, wakeup: Woke) -> Vec<ProbeEvent> {
+    fn handle_wakeup(&mut self, wakeup: Wakeup) -> Vec<ProbeEvent> {
         let now = Instant::now();
         let mut events = Vec::new();
         match wakeup {
-            Woke::Over => {}
-            Woke::Command(command) => self.obey(command, now),
-            Woke::Ended(why) => {
-                self.held = Held::None;
+            Woke::Shutdown => {}
+            Wakeup::Command(command) => self.handle_command(command, now),
+            Woke::ConnectionClosed(why) => {
+                self.connection = PersistentConnection::None;
                 self.seq += 1;
                 events.push(self.event(self.seq, now, now, false, Outcome::Closed(why)));
                 // Reconnect at once, because the next response or refusal decides the verdict.
                 self.start_fresh(false);
-                self.pace.began(now);
+                self.schedule.began(now);
             }
-            Woke::Finished(finished) => self.finish(finished, now, &mut events),
-            Woke::Time => {}
+            Wakeup::Finished(finished) => self.finish(finished, now, &mut events),
+            Woke::Timer => {}
         }
         for event in &events {
             self.urgents.settle(event);
@@ -210,64 +210,64 @@ impl Prober {
             events.push(silent);
         }
         self.urgents.expire(now);
-        if self.pace.take_retry(now) && self.fresh.is_empty() {
+        if self.schedule.take_retry(now) && self.fresh.is_empty() {
             self.start_fresh(!self.urgents.is_empty());
         }
-        if self.pace.is_due(now) {
+        if self.schedule.is_due(now) {
             self.probe(now);
         }
         events
     }
 
-    fn obey(&mut self, command: Command, now: Instant) {
+    fn handle_command(&mut self, command: Command, now: Instant) {
         match command {
-            Command::Urgent { bound: timeout, answer: reply } => {
+            Command::Urgent { timeout, reply } => {
                 if !self.fresh.iter().any(|fresh| fresh.urgent) {
                     self.start_fresh(true);
                 }
                 let seq = self.fresh.iter().filter(|f| f.urgent).map(|f| f.seq).max().unwrap_or(self.seq);
-                self.start_held(now);
+                self.start_on_persistent(now);
                 let why = format!("no answer within {} ms", timeout.as_millis());
                 let silence = Outcome::Silent(Silence { greeted: true, why });
                 let silent = self.event(seq, now, now + timeout, true, silence);
-                self.urgents.add(Urgent { until: now + timeout, seq, last: None, silent, answer: reply });
+                self.urgents.add(UrgentWaiter { deadline: now + timeout, seq, last: None, silent, reply });
             }
-            Command::Reprobe => self.pace.hurry(now),
+            Command::Reprobe => self.schedule.hurry(now),
             // An immediate probe would skip the inventory again, and the caller would repeat its request in a
             // tight loop.
-            Command::Inventory if !self.hung.is_empty() => self.pace.make_inventory_due(now),
-            Command::Inventory => self.pace.hurry_inventory(now),
+            Command::Inventory if !self.hung.is_empty() => self.schedule.make_inventory_due(now),
+            Command::Inventory => self.schedule.hurry_inventory(now),
             Command::Settings(settings) => {
-                let previous_interval = self.pace.dial_again(now);
-                self.pace.set(settings, now);
-                if self.pace.dial_again(now) < previous_interval && !self.fresh.is_empty() {
+                let previous_interval = self.schedule.redial_interval(now);
+                self.schedule.set(settings, now);
+                if self.schedule.redial_interval(now) < previous_interval && !self.fresh.is_empty() {
                     self.abort_fresh();
                     self.start_fresh(!self.urgents.is_empty());
                 }
             }
             Command::Discard => {
                 self.abort_fresh();
-                if let Held::Busy { task, .. } = &self.held {
+                if let PersistentConnection::Busy { task, .. } = &self.connection {
                     task.abort();
-                    self.held = Held::None;
+                    self.connection = PersistentConnection::None;
                 }
-                self.pace.hurry(now);
+                self.schedule.hurry(now);
             }
         }
     }
 
     /// Starts a probe that is due, on the persistent connection if it is idle, and otherwise on a new one.
     fn probe(&mut self, now: Instant) {
-        match &self.held {
-            Held::Idle(_) => self.start_held(now),
-            Held::Busy { told_silent: false, .. } => {}
-            Held::Busy { .. } | Held::None => {
+        match &self.connection {
+            PersistentConnection::Idle(_) => self.start_on_persistent(now),
+            PersistentConnection::Busy { reported_silent: false, .. } => {}
+            PersistentConnection::Busy { .. } | PersistentConnection::None => {
                 if self.fresh.is_empty() {
                     self.start_fresh(false);
                 }
             }
         }
-        self.pace.began(now);
+        self.schedule.began(now);
     }
 
     fn attempt(&mut self, inventory: bool) -> Attempt {
@@ -280,19 +280,20 @@ impl Prober {
             reader: self.reader.clone(),
             scope: self.sampler.scope(inventory),
             hung: self.hung.clone(),
-            dial_again: self.pace.dial_again(Instant::now()),
+            redial_interval: self.schedule.redial_interval(Instant::now()),
         }
     }
 
-    fn start_held(&mut self, now: Instant) {
-        match std::mem::replace(&mut self.held, Held::None) {
-            Held::Idle(session) => {
-                let inventory = self.pace.is_inventory_due(now);
+    fn start_on_persistent(&mut self, now: Instant) {
+        match std::mem::replace(&mut self.connection, PersistentConnection::None) {
+            PersistentConnection::Idle(session) => {
+                let inventory = self.schedule.is_inventory_due(now);
                 let (attempt, id) = (self.attempt(inventory), session.id());
-                let task = attempt.start(Over::Held(session), self.done.clone());
-                self.held = Held::Busy { seq: self.seq, id, began: now, told_silent: false, task };
+                let task = attempt.start(Over::Persistent(session), self.done.clone());
+                self.connection =
+                    PersistentConnection::Busy { seq: self.seq, id, began: now, told_silent: false, task };
             }
-            other => self.held = other,
+            other => self.connection = other,
         }
     }
 
@@ -304,8 +305,8 @@ impl Prober {
 
     fn start_fresh(&mut self, urgent: bool) {
         let attempt = self.attempt(false);
-        let task = attempt.start(Over::Fresh, self.done.clone());
-        self.fresh.push(Fresh { seq: self.seq, urgent, task });
+        let task = attempt.start(AttemptConnection::Fresh, self.done.clone());
+        self.fresh.push(FreshAttempt { seq: self.seq, urgent, task });
     }
 
     fn finish(&mut self, finished: Finished, now: Instant, events: &mut Vec<ProbeEvent>) {
@@ -315,7 +316,7 @@ impl Prober {
         hung.into_iter().for_each(|id| self.hung.add(id));
         let is_current = match fresh {
             true => self.fresh.iter().any(|f| f.seq == seq),
-            false => matches!(self.held, Held::Busy { seq: held, .. } if held == seq),
+            false => matches!(self.connection, PersistentConnection::Busy { seq: held, .. } if held == seq),
         };
         if !is_current {
             // The attempt was discarded while its result was in the queue.
@@ -326,7 +327,7 @@ impl Prober {
         if answered {
             self.reader = reader;
             if inventory {
-                self.pace.inventoried(now);
+                self.schedule.inventoried(now);
             }
         }
         let outcome = match result {
@@ -338,17 +339,20 @@ impl Prober {
             Err(error) => error.into(),
         };
         match &outcome {
-            Outcome::Closed(_) if fresh => self.pace.reset(!self.urgents.is_empty(), now),
-            _ => self.pace.not_reset(),
+            Outcome::Closed(_) if fresh => self.schedule.reset(!self.urgents.is_empty(), now),
+            _ => self.schedule.not_reset(),
         }
         let lost_held = !fresh && session.is_none();
         self.keep(session, fresh);
         events.push(self.event(seq, began, ended, fresh, outcome));
         if lost_held && self.fresh.is_empty() {
             self.start_fresh(false);
-            self.pace.began(now);
-        } else if !answered && self.fresh.is_empty() && !matches!(self.held, Held::Idle(_)) {
-            self.pace.failed(now);
+            self.schedule.began(now);
+        } else if !answered
+            && self.fresh.is_empty()
+            && !matches!(self.connection, PersistentConnection::Idle(_))
+        {
+            self.schedule.failed(now);
         }
     }
 
@@ -356,32 +360,39 @@ impl Prober {
     fn keep(&mut self, session: Option<Session>, fresh: bool) {
         let Some(session) = session else {
             if !fresh {
-                self.held = Held::None;
+                self.connection = PersistentConnection::None;
             }
             return;
         };
-        match (&self.held, fresh) {
-            (Held::Idle(_) | Held::Busy { told_silent: false, .. }, true) => {
+        match (&self.connection, fresh) {
+            (
+                PersistentConnection::Idle(_) | PersistentConnection::Busy { reported_silent: false, .. },
+                true,
+            ) => {
                 tokio::spawn(session.close());
             }
-            (Held::Busy { task, .. }, true) => {
+            (PersistentConnection::Busy { task, .. }, true) => {
                 task.abort();
-                self.held = Held::Idle(session);
+                self.connection = PersistentConnection::Idle(session);
             }
-            _ => self.held = Held::Idle(session),
+            _ => self.connection = PersistentConnection::Idle(session),
         }
     }
 
     /// Returns a `Silent` event if the probe on the persistent connection has just become overdue.
     fn silence(&mut self, now: Instant) -> Option<ProbeEvent> {
-        let Held::Busy { seq, id, began, told_silent, .. } = &mut self.held else { return None };
+        let PersistentConnection::Busy { seq, id, began, reported_silent: told_silent, .. } =
+            &mut self.connection
+        else {
+            return None;
+        };
         if *told_silent || now < *began + SILENT_AFTER {
             return None;
         }
         *told_silent = true;
         id.iter().for_each(|id| self.hung.add(*id));
         let (seq, began) = (*seq, *began);
-        self.pace.hurry(now);
+        self.schedule.hurry(now);
         let why = format!("no answer within {} ms", SILENT_AFTER.as_millis());
         Some(self.event(seq, began, now, false, Outcome::Silent(Silence { greeted: true, why })))
     }

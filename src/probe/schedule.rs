@@ -5,22 +5,22 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{Mode, ProbeSettings};
-use crate::session::{DIAL_AGAIN, DIAL_AGAIN_SOON};
+use crate::session::{REDIAL_INTERVAL, REDIAL_INTERVAL_FAST};
 
 /// The first delay before retrying a connection that was accepted and then reset. A dying server closes its
 /// connections before its listening socket, so a reset is inconclusive. The delay doubles up to
 /// `RESET_BACKOFF_MAX`. Retries stop after `RESET_RETRIES`, unless an urgent probe is waiting.
-const RESET_PAUSE: Duration = Duration::from_millis(2);
-const RESET_PAUSE_MAX: Duration = Duration::from_millis(50);
+const RESET_BACKOFF: Duration = Duration::from_millis(2);
+const RESET_BACKOFF_MAX: Duration = Duration::from_millis(50);
 const RESET_RETRIES: u32 = 10;
 /// The delay between attempts on a suspected server, initially and after [`SUSPECTED_FOR`].
-const SUSPECTED_PAUSE: Duration = Duration::from_millis(50);
-const SUSPECTED_PAUSE_LATER: Duration = Duration::from_secs(1);
+const SUSPECTED_INTERVAL: Duration = Duration::from_millis(50);
+const SUSPECTED_INTERVAL_LATER: Duration = Duration::from_secs(1);
 /// How long a suspected server is probed at the fast interval.
 const SUSPECTED_FOR: Duration = Duration::from_secs(600);
 
 /// The schedule of one prober.
-pub struct Pace {
+pub struct ProbeSchedule {
     settings: ProbeSettings,
     suspected_since: Option<Instant>,
     due: Instant,
@@ -33,7 +33,7 @@ pub struct Pace {
     spread: Option<u64>,
 }
 
-impl Pace {
+impl ProbeSchedule {
     /// Creates a schedule whose first probe is due at once. `spread` is any number that differs between
     /// servers.
     pub fn new(settings: ProbeSettings, spread: u64, now: Instant) -> Self {
@@ -55,7 +55,7 @@ impl Pace {
             Mode::Suspected => Some(self.suspected_since.unwrap_or(now)),
         };
         self.settings = settings;
-        self.due = self.due.min(now + self.pause(now));
+        self.due = self.due.min(now + self.retry_delay(now));
         self.inventory_due = self.inventory_due.min(now + self.settings.inventory_interval);
     }
 
@@ -110,13 +110,13 @@ impl Pace {
 
     /// Records that an attempt failed and there is no connection, and schedules the next attempt.
     pub fn failed(&mut self, now: Instant) {
-        self.due = self.due.min(now + self.pause(now)).max(now + SUSPECTED_PAUSE);
+        self.due = self.due.min(now + self.retry_delay(now)).max(now + SUSPECTED_INTERVAL);
     }
 
     /// Records that a connection was accepted and then reset. `urgent` says that an urgent probe is waiting.
     pub fn reset(&mut self, urgent: bool, now: Instant) {
         if self.resets < RESET_RETRIES || urgent {
-            self.retry = Some(now + (RESET_PAUSE * 2u32.pow(self.resets.min(10))).min(RESET_PAUSE_MAX));
+            self.retry = Some(now + (RESET_BACKOFF * 2u32.pow(self.resets.min(10))).min(RESET_BACKOFF_MAX));
             self.resets += 1;
         }
     }
@@ -137,19 +137,19 @@ impl Pace {
 
     /// Returns the interval between parallel connection attempts. It is short for a suspected server, so that
     /// the end of a partition is noticed at once.
-    pub fn dial_again(&self, now: Instant) -> Duration {
-        match self.pause(now) == SUSPECTED_PAUSE {
-            true => DIAL_AGAIN_SOON,
-            false => DIAL_AGAIN,
+    pub fn redial_interval(&self, now: Instant) -> Duration {
+        match self.retry_delay(now) == SUSPECTED_INTERVAL {
+            true => REDIAL_INTERVAL_FAST,
+            false => REDIAL_INTERVAL,
         }
     }
 
     /// Returns the delay from the end of a failed attempt to the next one.
-    fn pause(&self, now: Instant) -> Duration {
+    fn retry_delay(&self, now: Instant) -> Duration {
         match self.suspected_since {
             None => self.settings.interval,
-            Some(since) if now.duration_since(since) < SUSPECTED_FOR => SUSPECTED_PAUSE,
-            Some(_) => SUSPECTED_PAUSE_LATER,
+            Some(since) if now.duration_since(since) < SUSPECTED_FOR => SUSPECTED_INTERVAL,
+            Some(_) => SUSPECTED_INTERVAL_LATER,
         }
     }
 }
@@ -167,7 +167,7 @@ mod tests {
     #[test]
     fn only_the_second_probe_is_offset() {
         let t = Instant::now();
-        let mut pace = Pace::new(settings(Mode::Steady), 1_000_100_000, t);
+        let mut pace = ProbeSchedule::new(settings(Mode::Steady), 1_000_100_000, t);
         assert!(pace.is_due(t) && pace.is_inventory_due(t));
         pace.began(t);
         assert_eq!(pace.next(), t + 350 * MS);
@@ -178,7 +178,7 @@ mod tests {
     #[test]
     fn a_shorter_interval_takes_effect_at_once() {
         let t = Instant::now();
-        let mut pace = Pace::new(settings(Mode::Steady), 0, t);
+        let mut pace = ProbeSchedule::new(settings(Mode::Steady), 0, t);
         pace.began(t);
         pace.inventoried(t);
         let often =
@@ -191,7 +191,7 @@ mod tests {
     #[test]
     fn a_late_probe_does_not_shift_the_schedule() {
         let t = Instant::now();
-        let mut pace = Pace::new(settings(Mode::Steady), 0, t);
+        let mut pace = ProbeSchedule::new(settings(Mode::Steady), 0, t);
         pace.began(t);
         for (late, next) in [(251, 500), (790, 1_000), (1_700, 1_750)] {
             pace.began(t + late * MS);
@@ -205,7 +205,7 @@ mod tests {
     #[test]
     fn a_suspected_server_is_tried_often_for_ten_minutes_and_then_each_second() {
         let t = Instant::now();
-        let mut pace = Pace::new(settings(Mode::Steady), 0, t);
+        let mut pace = ProbeSchedule::new(settings(Mode::Steady), 0, t);
         pace.set(ProbeSettings { interval: Duration::from_secs(5), ..settings(Mode::Suspected) }, t);
         pace.began(t);
         pace.failed(t + 1000 * MS);
@@ -221,22 +221,25 @@ mod tests {
     #[test]
     fn resets_are_retried_with_backoff_up_to_a_limit() {
         let t = Instant::now();
-        let mut pace =
-            Pace::new(ProbeSettings { interval: Duration::from_secs(60), ..settings(Mode::Steady) }, 0, t);
+        let mut pace = ProbeSchedule::new(
+            ProbeSettings { interval: Duration::from_secs(60), ..settings(Mode::Steady) },
+            0,
+            t,
+        );
         pace.began(t);
         let mut pauses = Vec::new();
         for _ in 0..RESET_RETRIES {
             pace.reset(false, t);
             pauses.push((pace.next() - t).as_millis());
-            assert!(pace.take_retry(t + RESET_PAUSE_MAX) && !pace.take_retry(t + RESET_PAUSE_MAX));
+            assert!(pace.take_retry(t + RESET_BACKOFF_MAX) && !pace.take_retry(t + RESET_BACKOFF_MAX));
         }
         assert_eq!(pauses, [2, 4, 8, 16, 32, 50, 50, 50, 50, 50]);
         pace.reset(false, t);
-        assert!(!pace.take_retry(t + RESET_PAUSE_MAX));
+        assert!(!pace.take_retry(t + RESET_BACKOFF_MAX));
         pace.reset(true, t);
-        assert!(pace.take_retry(t + RESET_PAUSE_MAX));
+        assert!(pace.take_retry(t + RESET_BACKOFF_MAX));
         pace.not_reset();
         pace.reset(false, t);
-        assert!(pace.take_retry(t + RESET_PAUSE));
+        assert!(pace.take_retry(t + RESET_BACKOFF));
     }
 }

@@ -7,23 +7,23 @@ use tokio::sync::oneshot;
 use super::ProbeEvent;
 
 /// One caller that waits for an urgent probe.
-pub(super) struct Urgent {
-    pub(super) until: Instant,
+pub(super) struct UrgentWaiter {
+    pub(super) deadline: Instant,
     /// The attempt that was started for this caller. A refusal from an earlier attempt does not count.
     pub(super) seq: u64,
     /// The latest inconclusive event.
     pub(super) last: Option<ProbeEvent>,
     /// The event to return if there is no other by the deadline.
     pub(super) silent: ProbeEvent,
-    pub(super) answer: oneshot::Sender<ProbeEvent>,
+    pub(super) reply: oneshot::Sender<ProbeEvent>,
 }
 
 /// All waiting callers. Their number is limited by the command queue and by their deadlines.
 #[derive(Default)]
-pub(super) struct Urgents(Vec<Urgent>);
+pub(super) struct UrgentWaiters(Vec<UrgentWaiter>);
 
-impl Urgents {
-    pub(super) fn add(&mut self, urgent: Urgent) {
+impl UrgentWaiters {
+    pub(super) fn add(&mut self, urgent: UrgentWaiter) {
         self.0.push(urgent);
     }
 
@@ -32,17 +32,17 @@ impl Urgents {
     }
 
     /// Returns the earliest deadline.
-    pub(super) fn next_end(&self) -> Option<Instant> {
-        self.0.iter().map(|urgent| urgent.until).min()
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        self.0.iter().map(|urgent| urgent.deadline).min()
     }
 
     /// Sends the event to each caller for which it is conclusive.
     pub(super) fn settle(&mut self, event: &ProbeEvent) {
         for mut urgent in std::mem::take(&mut self.0) {
-            let counts = event.outcome.spoke() || event.seq >= urgent.seq;
-            if event.outcome.settles() && counts {
+            let counts = event.outcome.server_responded() || event.seq >= urgent.seq;
+            if event.outcome.is_conclusive() && counts {
                 // The caller may have stopped waiting.
-                let _ = urgent.answer.send(event.clone());
+                let _ = urgent.reply.send(event.clone());
                 continue;
             }
             if event.seq >= urgent.seq {
@@ -55,8 +55,8 @@ impl Urgents {
     /// Replies to the callers whose deadline has passed.
     pub(super) fn expire(&mut self, now: Instant) {
         for urgent in std::mem::take(&mut self.0) {
-            if urgent.until <= now {
-                let _ = urgent.answer.send(urgent.last.unwrap_or(urgent.silent));
+            if urgent.deadline <= now {
+                let _ = urgent.reply.send(urgent.last.unwrap_or(urgent.silent));
             } else {
                 self.0.push(urgent);
             }

@@ -25,20 +25,20 @@ use tokio::{
 };
 
 use super::{
-    connection::lead,
+    connection::serve_client,
     files::FilePermit,
     keepalive,
-    listener::{Listener, Terms},
+    listener::{Listener, SharedResources},
     packet, socket_activation,
-    spec::{At, Wish},
-    state::Board,
+    spec::{ListenAddress, ListenerSpec},
+    state::ProxyState,
     workers::Workers,
 };
 
 /// The maximum number of connections that wait in the kernel to be accepted.
 const BACKLOG: i32 = 4_096;
 /// The delay after an `accept` error that is likely to persist, such as too many open files.
-const PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// A listening TCP or Unix socket. tokio's listener types would register accepted connections with this
 /// thread's runtime instead of a worker's, so the socket is wrapped as a stream, which is only used to wait
@@ -46,35 +46,35 @@ const PAUSE: Duration = Duration::from_millis(100);
 type Socket = tokio::net::TcpStream;
 
 /// The set of active listeners and the state needed to start more.
-pub struct Doors {
-    board: Arc<Board>,
+pub struct ListenerSet {
+    state: Arc<ProxyState>,
     workers: Arc<Workers>,
-    terms: Arc<Terms>,
-    open: Vec<Door>,
+    shared: Arc<SharedResources>,
+    open: Vec<BoundListener>,
 }
 
-struct Door {
-    wish: Wish,
+struct BoundListener {
+    spec: ListenerSpec,
     socket: Arc<Socket>,
-    accepting: JoinHandle<()>,
+    accept_task: JoinHandle<()>,
 }
 
-impl Drop for Door {
+impl Drop for BoundListener {
     fn drop(&mut self) {
-        self.accepting.abort();
+        self.accept_task.abort();
     }
 }
 
-impl Doors {
-    pub fn new(board: Arc<Board>, workers: Workers, terms: Arc<Terms>) -> Self {
-        Self { board, workers: Arc::new(workers), terms, open: Vec::new() }
+impl ListenerSet {
+    pub fn new(board: Arc<ProxyState>, workers: Workers, terms: Arc<SharedResources>) -> Self {
+        Self { state: board, workers: Arc::new(workers), shared: terms, open: Vec::new() }
     }
 
     /// Starts the given listeners and closes all others. If any socket cannot be bound, nothing changes.
-    pub async fn open(&mut self, specs: Vec<Wish>) -> anyhow::Result<()> {
+    pub async fn configure(&mut self, specs: Vec<ListenerSpec>) -> anyhow::Result<()> {
         let mut sockets = Vec::new();
         for spec in &specs {
-            let old = self.open.iter().find(|bound| bound.wish.at == spec.at);
+            let old = self.open.iter().find(|bound| bound.spec.at == spec.at);
             sockets.push(match old {
                 Some(bound) => bound.socket.clone(),
                 None => {
@@ -86,35 +86,36 @@ impl Doors {
         }
         let mut previous = std::mem::take(&mut self.open);
         for (spec, socket) in specs.into_iter().zip(sockets) {
-            let unchanged = previous.iter().position(|bound| bound.wish == spec);
-            let bound =
-                unchanged.map(|index| previous.swap_remove(index)).unwrap_or_else(|| self.door(spec, socket));
+            let unchanged = previous.iter().position(|bound| bound.spec == spec);
+            let bound = unchanged
+                .map(|index| previous.swap_remove(index))
+                .unwrap_or_else(|| self.start_listener(spec, socket));
             self.open.push(bound);
         }
         for removed in
-            previous.iter().filter(|old| self.open.iter().all(|bound| bound.wish.at != old.wish.at))
+            previous.iter().filter(|old| self.open.iter().all(|bound| bound.spec.at != old.spec.at))
         {
-            remove_file(&removed.wish.at);
+            remove_file(&removed.spec.at);
         }
         Ok(())
     }
 
-    fn door(&self, spec: Wish, socket: Arc<Socket>) -> Door {
+    fn start_listener(&self, spec: ListenerSpec, socket: Arc<Socket>) -> BoundListener {
         tracing::info!(at = %spec.at, cluster = spec.cluster, to = %spec.to, "listening");
-        let listener = Arc::new(Listener::new(spec.clone(), self.terms.clone()));
-        self.board.admit(&listener);
+        let listener = Arc::new(Listener::new(spec.clone(), self.shared.clone()));
+        self.state.register(&listener);
         let accepting = tokio::spawn(accept(socket.clone(), listener, self.workers.clone()));
-        Door { wish: spec, socket, accepting }
+        BoundListener { spec, socket, accept_task: accepting }
     }
 
     /// Closes all listeners and removes their Unix socket files.
     pub fn close(self) {
-        self.open.iter().for_each(|bound| remove_file(&bound.wish.at));
+        self.open.iter().for_each(|bound| remove_file(&bound.spec.at));
     }
 }
 
-fn remove_file(address: &At) {
-    if let At::Unix(path) = address {
+fn remove_file(address: &ListenAddress) {
+    if let ListenAddress::Unix(path) = address {
         let _ = fs::remove_file(path);
     }
 }
@@ -135,7 +136,7 @@ async fn accept(socket: Arc<Socket>, listener: Arc<Listener>, workers: Arc<Worke
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => continue,
             Err(error) => {
                 tracing::warn!(at = %listener.wish.at, "cannot accept a connection: {error}");
-                sleep(PAUSE).await;
+                sleep(ACCEPT_BACKOFF).await;
                 continue;
             }
         };
@@ -146,8 +147,8 @@ async fn accept(socket: Arc<Socket>, listener: Arc<Listener>, workers: Arc<Worke
         };
         deadline = None;
         match is_unix {
-            true => workers.spawn(serve_file(client, listener.clone(), permit)),
-            false => workers.spawn(serve_port(client, listener.clone(), permit)),
+            true => workers.spawn(serve_unix(client, listener.clone(), permit)),
+            false => workers.spawn(serve_tcp(client, listener.clone(), permit)),
         }
     }
 }
@@ -156,33 +157,33 @@ fn refuse(client: &OwnedFd, listener: &Listener) {
     listener.counts.refused.fetch_add(1, Relaxed);
     let text =
         "quorate proxy: too many connections for its limit of open files; raise the limit (LimitNOFILE)";
-    let _ = send(client, &packet::error(packet::TOO_MANY, text), SendFlags::NOSIGNAL);
+    let _ = send(client, &packet::error(packet::ER_CON_COUNT_ERROR, text), SendFlags::NOSIGNAL);
 }
 
 /// Serves a TCP client. This runs on the worker thread, because a socket is registered with the runtime that
 /// creates it.
-async fn serve_port(client: OwnedFd, listener: Arc<Listener>, permit: FilePermit) {
+async fn serve_tcp(client: OwnedFd, listener: Arc<Listener>, permit: FilePermit) {
     let _ = keepalive::enable(&client);
     if let Ok(client) = tokio::net::TcpStream::from_std(client.into()) {
         let _ = client.set_nodelay(true);
-        lead(client, listener, permit).await;
+        serve_client(client, listener, permit).await;
     }
 }
 
-async fn serve_file(client: OwnedFd, listener: Arc<Listener>, permit: FilePermit) {
+async fn serve_unix(client: OwnedFd, listener: Arc<Listener>, permit: FilePermit) {
     if let Ok(client) = tokio::net::UnixStream::from_std(client.into()) {
-        lead(client, listener, permit).await;
+        serve_client(client, listener, permit).await;
     }
 }
 
-async fn bind(at: &At) -> anyhow::Result<OwnedFd> {
+async fn bind(at: &ListenAddress) -> anyhow::Result<OwnedFd> {
     let socket: OwnedFd = match at {
-        At::Tcp(address) => {
+        ListenAddress::Tcp(address) => {
             let found: Vec<_> = lookup_host((address.host.as_str(), address.port)).await?.collect();
             TcpListener::bind(&found[..])?.into()
         }
-        At::Unix(path) => bind_file(path)?.into(),
-        At::Systemd(name) => socket_activation::socket(name)?,
+        ListenAddress::Unix(path) => bind_unix(path)?.into(),
+        ListenAddress::Systemd(name) => socket_activation::socket(name)?,
     };
     rustix::io::ioctl_fionbio(&socket, true)?;
     listen(&socket, BACKLOG)?;
@@ -191,7 +192,7 @@ async fn bind(at: &At) -> anyhow::Result<OwnedFd> {
 
 /// Binds a Unix socket, replacing a stale socket file. The file is world-writable, because the servers
 /// authenticate clients.
-fn bind_file(path: &Path) -> io::Result<UnixListener> {
+fn bind_unix(path: &Path) -> io::Result<UnixListener> {
     let is_stale =
         || UnixStream::connect(path).is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused);
     let listener = match UnixListener::bind(path) {

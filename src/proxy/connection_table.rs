@@ -65,46 +65,46 @@ impl Traffic {
 
 /// The open connections of one listener.
 #[derive(Debug, Default)]
-pub struct Live(Mutex<Inner>);
+pub struct ConnectionTable(Mutex<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    next: u64,
+    last_id: u64,
     open: HashMap<u64, Connection>,
     servers: HashMap<Address, usize>,
     /// Bytes from and to the clients of closed connections.
-    passed: (u64, u64),
+    closed_bytes: (u64, u64),
 }
 
 #[derive(Debug)]
 struct Connection {
     server: Address,
-    end: AbortHandle,
+    abort: AbortHandle,
     traffic: Arc<Traffic>,
 }
 
-impl Live {
+impl ConnectionTable {
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Adds a connection and returns its id.
-    pub fn enter(&self, server: Address, end: AbortHandle, traffic: Arc<Traffic>) -> u64 {
+    pub fn insert(&self, server: Address, end: AbortHandle, traffic: Arc<Traffic>) -> u64 {
         let mut inner = self.lock();
-        inner.next += 1;
-        let id = inner.next;
+        inner.last_id += 1;
+        let id = inner.last_id;
         *inner.servers.entry(server.clone()).or_default() += 1;
-        inner.open.insert(id, Connection { server, end, traffic });
+        inner.open.insert(id, Connection { server, abort: end, traffic });
         id
     }
 
     /// Removes a closed connection and adds its bytes to the totals.
-    pub fn leave(&self, id: u64) {
+    pub fn remove(&self, id: u64) {
         let mut inner = self.lock();
         let Some(Connection { server, traffic, .. }) = inner.open.remove(&id) else { return };
         let (up, down) = traffic.read();
-        inner.passed.0 += up;
-        inner.passed.1 += down;
+        inner.closed_bytes.0 += up;
+        inner.closed_bytes.1 += down;
         let remaining = inner.servers.get_mut(&server).map(|count| {
             *count -= 1;
             *count
@@ -115,13 +115,13 @@ impl Live {
     }
 
     /// Closes the connections to all servers for which `stays` returns false.
-    pub fn keep(&self, stays: impl Fn(&Address) -> bool) {
+    pub fn retain_servers(&self, stays: impl Fn(&Address) -> bool) {
         let inner = self.lock();
         inner
             .open
             .values()
             .filter(|connection| !stays(&connection.server))
-            .for_each(|connection| connection.end.abort());
+            .for_each(|connection| connection.abort.abort());
     }
 
     /// Starts or stops draining all connections.
@@ -144,14 +144,14 @@ impl Live {
     }
 
     /// Returns the number of connections to this server.
-    pub fn of(&self, server: &Address) -> usize {
+    pub fn count_for(&self, server: &Address) -> usize {
         self.lock().servers.get(server).copied().unwrap_or_default()
     }
 
     /// Returns the total bytes from and to clients, including closed connections.
-    pub fn passed(&self) -> (u64, u64) {
+    pub fn total_bytes(&self) -> (u64, u64) {
         let inner = self.lock();
         let open = inner.open.values().map(|connection| connection.traffic.read());
-        open.fold(inner.passed, |(up, down), (more_up, more_down)| (up + more_up, down + more_down))
+        open.fold(inner.closed_bytes, |(up, down), (more_up, more_down)| (up + more_up, down + more_down))
     }
 }

@@ -16,26 +16,26 @@ use tokio::{
     time::timeout,
 };
 
-use super::{files::FilePermit, handshake, keepalive, listener::Terms, packet};
+use super::{files::FilePermit, handshake, keepalive, listener::SharedResources, packet};
 use crate::model::address::Address;
 
 /// How long a DNS result is cached.
-const FRESH: Duration = Duration::from_secs(5);
+const DNS_TTL: Duration = Duration::from_secs(5);
 /// The timeout of one connection attempt. A new attempt is faster than the kernel's exponential SYN
 /// retransmission.
-const CONNECT_WITHIN: Duration = Duration::from_secs(4);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A DNS cache. If a lookup fails, the expired entry is used.
 #[derive(Debug, Default)]
-pub struct Names(Mutex<HashMap<Address, (Instant, Vec<SocketAddr>)>>);
+pub struct DnsCache(Mutex<HashMap<Address, (Instant, Vec<SocketAddr>)>>);
 
-impl Names {
+impl DnsCache {
     async fn resolve(&self, server: &Address) -> io::Result<Vec<SocketAddr>> {
         if let Ok(ip) = server.host.parse() {
             return Ok(vec![SocketAddr::new(ip, server.port)]);
         }
         let cached = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(server).cloned();
-        if let Some((_, addresses)) = cached.as_ref().filter(|(since, _)| since.elapsed() < FRESH) {
+        if let Some((_, addresses)) = cached.as_ref().filter(|(since, _)| since.elapsed() < DNS_TTL) {
             return Ok(addresses.clone());
         }
         match (lookup_host((server.host.as_str(), server.port)).await, cached) {
@@ -52,7 +52,7 @@ impl Names {
 }
 
 /// A connection on which the server has sent its first packet, which is still unread.
-pub struct Greeted {
+pub struct ServerConnection {
     pub stream: TcpStream,
     /// The error that the server sent in place of a greeting, such as "Too many connections".
     pub refusal: Option<String>,
@@ -60,21 +60,26 @@ pub struct Greeted {
 
 /// A connection attempt for one client. If it is dropped unfinished, its handshake is finished in the background.
 pub struct Dial {
-    task: Option<JoinHandle<io::Result<Greeted>>>,
-    terms: Arc<Terms>,
+    task: Option<JoinHandle<io::Result<ServerConnection>>>,
+    terms: Arc<SharedResources>,
     permit: Arc<FilePermit>,
 }
 
 impl Dial {
     /// Starts to connect. `permit` is the client's permit for open files.
-    pub fn start(terms: &Arc<Terms>, server: &Address, proxy_header: &str, permit: &Arc<FilePermit>) -> Self {
+    pub fn start(
+        terms: &Arc<SharedResources>,
+        server: &Address,
+        proxy_header: &str,
+        permit: &Arc<FilePermit>,
+    ) -> Self {
         let (shared, server, proxy_header) = (terms.clone(), server.clone(), proxy_header.to_owned());
-        let task = tokio::spawn(async move { greeted(&shared.names, &server, &proxy_header).await });
+        let task = tokio::spawn(async move { connect(&shared.names, &server, &proxy_header).await });
         Self { task: Some(task), terms: terms.clone(), permit: permit.clone() }
     }
 
     /// Waits for the server's first packet.
-    pub async fn finish(mut self) -> io::Result<Greeted> {
+    pub async fn finish(mut self) -> io::Result<ServerConnection> {
         let result = self.task.as_mut().expect("only `finish` and `drop` take the task").await;
         self.task = None;
         result?
@@ -89,7 +94,7 @@ impl Drop for Dial {
             // If the client has disconnected, its permit is reused. If it is trying another server, a new
             // permit is needed.
             if let Some(_permit) = Arc::into_inner(permit).or_else(|| terms.files.try_acquire())
-                && let Ok(Ok(Ok(greeted))) = timeout(handshake::FINISH_WITHIN, &mut task).await
+                && let Ok(Ok(Ok(greeted))) = timeout(handshake::FINISH_TIMEOUT, &mut task).await
             {
                 handshake::finish(greeted.stream).await;
             }
@@ -99,10 +104,10 @@ impl Drop for Dial {
 }
 
 /// Connects, sends `proxy_header` unless it is empty, and waits for the server's first packet.
-pub async fn greeted(names: &Names, server: &Address, proxy_header: &str) -> io::Result<Greeted> {
+pub async fn connect(names: &DnsCache, server: &Address, proxy_header: &str) -> io::Result<ServerConnection> {
     let mut last_error = io::Error::new(io::ErrorKind::NotFound, "the host name resolves to no address");
     for address in names.resolve(server).await? {
-        match greets(address, proxy_header).await {
+        match connect_to(address, proxy_header).await {
             Ok(greeted) => return Ok(greeted),
             Err(error) => last_error = error,
         }
@@ -110,8 +115,8 @@ pub async fn greeted(names: &Names, server: &Address, proxy_header: &str) -> io:
     Err(last_error)
 }
 
-async fn greets(address: SocketAddr, proxy_header: &str) -> io::Result<Greeted> {
-    let mut stream = timeout(CONNECT_WITHIN, TcpStream::connect(address)).await??;
+async fn connect_to(address: SocketAddr, proxy_header: &str) -> io::Result<ServerConnection> {
+    let mut stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
     stream.set_nodelay(true)?;
     keepalive::enable(&stream)?;
     if !proxy_header.is_empty() {
@@ -123,6 +128,6 @@ async fn greets(address: SocketAddr, proxy_header: &str) -> io::Result<Greeted> 
             io::ErrorKind::UnexpectedEof,
             "the server closed the connection without a greeting",
         )),
-        length => Ok(Greeted { stream, refusal: packet::refusal(&start[..length]) }),
+        length => Ok(ServerConnection { stream, refusal: packet::refusal(&start[..length]) }),
     }
 }

@@ -9,7 +9,7 @@ use crate::model::address::Address;
 
 /// A cluster's state as reported by one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Reading {
+pub struct ClusterSnapshot {
     /// The log index at which the snapshot was taken.
     pub index: u64,
     /// The cluster's id.
@@ -51,7 +51,7 @@ pub struct Replica {
 impl Replica {
     /// Copies the replication state and lag from an earlier snapshot, so that reads continue while the
     /// primary is down.
-    fn judge_as(&mut self, before: &[Self]) {
+    fn keep_replication_state(&mut self, before: &[Self]) {
         if let Some(before) = before.iter().find(|replica| replica.address == self.address) {
             (self.replicates, self.in_time, self.lag_s) = (before.replicates, before.in_time, before.lag_s);
         }
@@ -60,7 +60,7 @@ impl Replica {
 
 /// An event that affects where a cluster's writes are routed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Told {
+pub enum PrimaryEvent {
     /// A new primary has been chosen. The old one is fenced, or the nodes cannot reach it.
     Promoting(Option<Address>),
     /// This server is now the writable primary.
@@ -79,7 +79,7 @@ pub enum Told {
 
 /// The merged state of one cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Known {
+pub struct ClusterView {
     /// The cluster's id. Empty until a node has reported on the cluster.
     pub cluster: String,
     /// The primary epoch, which increases with each change of primary.
@@ -104,9 +104,9 @@ pub struct Known {
     pub unreachable: BTreeSet<Address>,
 }
 
-impl Known {
+impl ClusterView {
     /// Returns whether a promotion is in progress, so that neither the old nor the new primary may be used.
-    pub fn is_between(&self) -> bool {
+    pub fn is_promoting(&self) -> bool {
         self.promoting > self.settled
     }
 
@@ -117,7 +117,7 @@ impl Known {
 
     /// Returns the server that is being promoted.
     pub fn candidate(&self) -> Option<&Address> {
-        self.candidate.as_ref().filter(|_| self.is_between())
+        self.candidate.as_ref().filter(|_| self.is_promoting())
     }
 
     /// Returns whether neither a node nor the proxy can reach the replica.
@@ -131,7 +131,7 @@ impl Known {
     }
 
     /// Replaces the replicas that a snapshot's node could not reach with their last known state.
-    pub fn fill_gaps(&self, snapshot: &mut Reading) {
+    pub fn fill_gaps(&self, snapshot: &mut ClusterSnapshot) {
         for replica in snapshot.replicas.iter_mut().filter(|replica| !replica.answers) {
             if let Some(known) = self.replicas.iter().find(|known| known.address == replica.address) {
                 *replica = Replica { in_service: replica.in_service, ..known.clone() };
@@ -144,14 +144,15 @@ impl Known {
     /// For a linearizable read, `linearizable_after` is the highest index known when the read was sent. If
     /// such a read returns an older index, the Raft group has been restored or recreated, and the view starts
     /// over.
-    pub fn read(&mut self, snapshot: Reading, linearizable_after: Option<u64>) -> bool {
+    pub fn apply_snapshot(&mut self, snapshot: ClusterSnapshot, linearizable_after: Option<u64>) -> bool {
         if snapshot.index < self.index {
             if linearizable_after != Some(self.index) {
                 return false;
             }
             *self = Self::default();
         }
-        let Reading { index, cluster, epoch, mut primary, idle, hears_primary, mut replicas } = snapshot;
+        let ClusterSnapshot { index, cluster, epoch, mut primary, idle, hears_primary, mut replicas } =
+            snapshot;
         let same_epoch = (&cluster, epoch) == (&self.cluster, self.epoch);
         if idle || !same_epoch {
             self.settle(index);
@@ -160,29 +161,29 @@ impl Known {
             primary = primary.or(self.primary.take());
         }
         if !hears_primary {
-            replicas.iter_mut().for_each(|replica| replica.judge_as(&self.replicas));
+            replicas.iter_mut().for_each(|replica| replica.keep_replication_state(&self.replicas));
         }
         *self = Self { cluster, epoch, primary, replicas, index, ..std::mem::take(self) };
         true
     }
 
     /// Applies the event at this log index.
-    pub fn hear(&mut self, index: u64, event: Told) {
+    pub fn apply_event(&mut self, index: u64, event: PrimaryEvent) {
         match event {
-            Told::Promoting(candidate) if index >= self.promoting => {
+            PrimaryEvent::Promoting(candidate) if index >= self.promoting => {
                 (self.promoting, self.candidate) = (index, candidate)
             }
-            Told::Promoting(_) => {}
-            Told::Undoing => self.settled = self.settled.max(index),
-            Told::Settled => self.settle(index),
-            Told::Holding => self.held = self.held.max(index),
-            Told::HoldExpired => self.released = self.released.max(index),
+            PrimaryEvent::Promoting(_) => {}
+            PrimaryEvent::Undoing => self.settled = self.settled.max(index),
+            PrimaryEvent::Settled => self.settle(index),
+            PrimaryEvent::Holding => self.held = self.held.max(index),
+            PrimaryEvent::HoldExpired => self.released = self.released.max(index),
             // The old primary is read-only, so it can serve reads, and writes if an operator makes it writable again.
-            Told::SwitchoverAbandoned if self.settled < index => {
+            PrimaryEvent::SwitchoverAbandoned if self.settled < index => {
                 self.settled = self.promoting.max(self.settled)
             }
-            Told::SwitchoverAbandoned => {}
-            Told::Promoted(primary) => {
+            PrimaryEvent::SwitchoverAbandoned => {}
+            PrimaryEvent::Promoted(primary) => {
                 self.settle(index);
                 if index > self.index {
                     self.index = index;
@@ -203,10 +204,10 @@ mod tests {
     #[test]
     fn stale_reports_do_not_restore_the_old_primary() {
         let mut view = view_with(Vec::new());
-        view.read(snapshot(20, 2, 2), None);
-        view.read(snapshot(15, 1, 1), None);
+        view.apply_snapshot(snapshot(20, 2, 2), None);
+        view.apply_snapshot(snapshot(15, 1, 1), None);
         assert_eq!(view.primary, Some(db(2)));
-        view.hear(12, Told::Promoted(db(1)));
+        view.apply_event(12, PrimaryEvent::Promoted(db(1)));
         assert_eq!((view.primary, view.epoch), (Some(db(2)), 2));
     }
 
@@ -214,8 +215,8 @@ mod tests {
     fn an_older_linearizable_snapshot_resets_the_view() {
         let mut view = view_with(Vec::new());
         // Another node reported a newer index after this read was sent.
-        assert!(!view.read(snapshot(3, 1, 3), Some(9)));
-        assert!(view.read(snapshot(3, 1, 3), Some(10)));
+        assert!(!view.apply_snapshot(snapshot(3, 1, 3), Some(9)));
+        assert!(view.apply_snapshot(snapshot(3, 1, 3), Some(10)));
         assert_eq!((view.primary, view.index), (Some(db(3)), 3));
     }
 
@@ -224,59 +225,60 @@ mod tests {
         let healthy = replica(2, "", 0);
         let stopped = Replica { replicates: false, in_time: false, lag_s: None, ..healthy.clone() };
         let mut view = view_with(Vec::new());
-        view.read(Reading { replicas: vec![healthy.clone()], ..snapshot(11, 1, 1) }, None);
-        let primary_down = Reading { hears_primary: false, replicas: vec![stopped], ..snapshot(12, 1, 1) };
-        view.read(primary_down, None);
+        view.apply_snapshot(ClusterSnapshot { replicas: vec![healthy.clone()], ..snapshot(11, 1, 1) }, None);
+        let primary_down =
+            ClusterSnapshot { hears_primary: false, replicas: vec![stopped], ..snapshot(12, 1, 1) };
+        view.apply_snapshot(primary_down, None);
         assert_eq!(view.replicas, [healthy]);
         // With two writable servers the node reports no primary, and the last known one stays in use.
-        view.read(Reading { primary: None, ..snapshot(13, 1, 1) }, None);
+        view.apply_snapshot(ClusterSnapshot { primary: None, ..snapshot(13, 1, 1) }, None);
         assert_eq!(view.primary, Some(db(1)));
     }
 
     #[test]
     fn no_primary_is_used_during_a_promotion() {
         let mut view = view_with(Vec::new());
-        view.hear(12, Told::Promoting(None));
-        assert!(view.is_between());
+        view.apply_event(12, PrimaryEvent::Promoting(None));
+        assert!(view.is_promoting());
         // A snapshot from a node that has not applied the event yet.
-        view.read(snapshot(11, 1, 1), None);
-        assert!(view.is_between());
-        view.read(Reading { idle: false, ..snapshot(12, 1, 1) }, None);
-        assert!(view.is_between());
-        view.hear(13, Told::Promoted(db(2)));
-        assert!(!view.is_between());
+        view.apply_snapshot(snapshot(11, 1, 1), None);
+        assert!(view.is_promoting());
+        view.apply_snapshot(ClusterSnapshot { idle: false, ..snapshot(12, 1, 1) }, None);
+        assert!(view.is_promoting());
+        view.apply_event(13, PrimaryEvent::Promoted(db(2)));
+        assert!(!view.is_promoting());
         assert_eq!((view.primary.clone(), view.epoch), (Some(db(2)), 2));
         // The same events arrive again from a lagging node.
-        view.hear(12, Told::Promoting(None));
-        view.hear(13, Told::Promoted(db(2)));
-        assert!(!view.is_between());
+        view.apply_event(12, PrimaryEvent::Promoting(None));
+        view.apply_event(13, PrimaryEvent::Promoted(db(2)));
+        assert!(!view.is_promoting());
         assert_eq!(view.epoch, 2);
     }
 
     #[test]
     fn an_aborted_promotion_keeps_the_old_primary() {
         let mut view = view_with(Vec::new());
-        view.hear(12, Told::Promoting(None));
-        view.hear(14, Told::Settled);
-        assert_eq!((view.is_between(), view.primary.clone()), (false, Some(db(1))));
+        view.apply_event(12, PrimaryEvent::Promoting(None));
+        view.apply_event(14, PrimaryEvent::Settled);
+        assert_eq!((view.is_promoting(), view.primary.clone()), (false, Some(db(1))));
         // If the final event is missed, the next snapshot ends the promotion.
-        view.hear(16, Told::Promoting(None));
-        view.read(snapshot(20, 1, 1), None);
-        assert!(!view.is_between());
+        view.apply_event(16, PrimaryEvent::Promoting(None));
+        view.apply_snapshot(snapshot(20, 1, 1), None);
+        assert!(!view.is_promoting());
     }
 
     #[test]
     fn an_abandoned_switchover_routes_to_the_old_primary() {
         let mut view = view_with(Vec::new());
-        view.hear(11, Told::Holding);
-        view.hear(12, Told::Promoting(Some(db(2))));
-        view.hear(11, Told::HoldExpired);
+        view.apply_event(11, PrimaryEvent::Holding);
+        view.apply_event(12, PrimaryEvent::Promoting(Some(db(2))));
+        view.apply_event(11, PrimaryEvent::HoldExpired);
         assert_eq!((view.is_held(), view.candidate()), (false, Some(&db(2))));
-        view.hear(11, Told::SwitchoverAbandoned);
-        assert!(!view.is_between());
+        view.apply_event(11, PrimaryEvent::SwitchoverAbandoned);
+        assert!(!view.is_promoting());
         // The timer of an earlier switchover does not end a later failover.
-        view.hear(20, Told::Promoting(Some(db(2))));
-        view.hear(11, Told::SwitchoverAbandoned);
-        assert!(view.is_between());
+        view.apply_event(20, PrimaryEvent::Promoting(Some(db(2))));
+        view.apply_event(11, PrimaryEvent::SwitchoverAbandoned);
+        assert!(view.is_promoting());
     }
 }

@@ -1,6 +1,6 @@
 //! Cluster states for the unit tests of `facts` and `route`.
 
-use super::facts::{Known, Reading, Replica};
+use super::facts::{ClusterSnapshot, ClusterView, Replica};
 use crate::model::address::Address;
 
 pub fn db(port: u16) -> Address {
@@ -22,8 +22,8 @@ pub fn replica(port: u16, datacenter: &str, lag_s: u64) -> Replica {
 }
 
 /// Returns a snapshot of an idle cluster with a reachable primary and no replicas.
-pub fn snapshot(index: u64, epoch: u64, primary_port: u16) -> Reading {
-    Reading {
+pub fn snapshot(index: u64, epoch: u64, primary_port: u16) -> ClusterSnapshot {
+    ClusterSnapshot {
         index,
         cluster: "c".to_owned(),
         epoch,
@@ -35,8 +35,8 @@ pub fn snapshot(index: u64, epoch: u64, primary_port: u16) -> Reading {
 }
 
 /// Returns a view at log index 10 and epoch 1, whose primary is `db(1)`.
-pub fn view_with(replicas: Vec<Replica>) -> Known {
-    let mut view = Known::default();
-    view.read(Reading { replicas, ..snapshot(10, 1, 1) }, None);
+pub fn view_with(replicas: Vec<Replica>) -> ClusterView {
+    let mut view = ClusterView::default();
+    view.apply_snapshot(ClusterSnapshot { replicas, ..snapshot(10, 1, 1) }, None);
     view
 }

@@ -19,20 +19,20 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::connection_table::Traffic;
 
 /// The maximum size of one read.
-const BUFFER: usize = 64 << 10;
+const BUFFER_SIZE: usize = 64 << 10;
 /// The time within which a server starts to run a request. Setting `read_only` waits for statements that are running.
 pub const REQUEST_STARTS_WITHIN: Duration = Duration::from_millis(100);
 
 thread_local! {
-    static BUFFER_OF_THREAD: RefCell<Vec<u8>> = RefCell::new(vec![0; BUFFER]);
+    static BUFFER_OF_THREAD: RefCell<Vec<u8>> = RefCell::new(vec![0; BUFFER_SIZE]);
 }
 
 /// The state of one direction of a connection.
 #[derive(Debug, Default)]
 struct Flow {
     /// Bytes that the receiver could not take yet. The first `written` of them have been sent since.
-    kept: Vec<u8>,
-    taken: usize,
+    pending: Vec<u8>,
+    written: usize,
     /// The sender has closed its side.
     ended: bool,
     /// The total number of bytes read from the sender.
@@ -67,7 +67,7 @@ where
         let draining = traffic.drain.is_requested(context);
         let (up_before, down_before) = (up.bytes, down.bytes);
         let upstream =
-            if draining { up.poll_kept(context, server) } else { up.poll(context, client, server) };
+            if draining { up.poll_pending(context, server) } else { up.poll(context, client, server) };
         let downstream = down.poll(context, server, client);
         traffic.up.store(up.bytes, Relaxed);
         traffic.down.store(down.bytes, Relaxed);
@@ -85,7 +85,7 @@ where
             return Poll::Ready(Ok(End::Closed));
         }
         if draining {
-            let is_answered = unanswered_since.is_none() && down.kept.is_empty();
+            let is_answered = unanswered_since.is_none() && down.pending.is_empty();
             // Some requests have no response, such as closing a prepared statement. A further request from
             // the client shows that the last one is complete.
             if is_answered || !up.ended && has_input(context, client) {
@@ -114,31 +114,31 @@ impl Flow {
         to: &mut (impl AsyncWrite + Unpin),
     ) -> Poll<io::Result<()>> {
         loop {
-            ready!(self.poll_kept(context, to))?;
+            ready!(self.poll_pending(context, to))?;
             if self.ended && self.bytes == 0 {
                 return Poll::Ready(Ok(()));
             }
             if self.ended {
                 return Pin::new(to).poll_shutdown(context);
             }
-            ready!(BUFFER_OF_THREAD.with_borrow_mut(|buffer| self.poll_fresh(context, buffer, from, to)))?;
+            ready!(BUFFER_OF_THREAD.with_borrow_mut(|buffer| self.poll_copy(context, buffer, from, to)))?;
         }
     }
 
-    fn poll_kept(
+    fn poll_pending(
         &mut self,
         context: &mut Context<'_>,
         to: &mut (impl AsyncWrite + Unpin),
     ) -> Poll<io::Result<()>> {
-        while self.taken < self.kept.len() {
-            self.taken += ready!(write(context, to, &self.kept[self.taken..]))?;
+        while self.written < self.pending.len() {
+            self.written += ready!(write(context, to, &self.pending[self.written..]))?;
         }
-        (self.kept, self.taken) = (Vec::new(), 0);
+        (self.pending, self.written) = (Vec::new(), 0);
         Poll::Ready(Ok(()))
     }
 
     /// Reads once and writes the data, keeping whatever the receiver cannot take yet.
-    fn poll_fresh(
+    fn poll_copy(
         &mut self,
         context: &mut Context<'_>,
         buffer: &mut [u8],
@@ -154,7 +154,7 @@ impl Flow {
             match write(context, to, rest) {
                 Poll::Ready(written) => rest = &rest[written?..],
                 Poll::Pending => {
-                    self.kept = rest.to_vec();
+                    self.pending = rest.to_vec();
                     return Poll::Pending;
                 }
             }

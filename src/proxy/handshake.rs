@@ -15,7 +15,7 @@ use super::packet::{ERROR, frame};
 /// The user name that appears in the server's log.
 const USER: &str = "quorate-proxy-unused-connection";
 /// How long the server gets to deny the login.
-pub const FINISH_WITHIN: Duration = Duration::from_secs(10);
+pub const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of packets to read before the server denies the login.
 const PACKETS_MAX: usize = 6;
 /// `CLIENT_LONG_PASSWORD`, `CLIENT_PROTOCOL_41`, `CLIENT_SECURE_CONNECTION` and `CLIENT_PLUGIN_AUTH`.
@@ -25,7 +25,7 @@ const COM_QUIT: u8 = 1;
 
 /// Attempts a login and closes the connection. The server's greeting may or may not have been read already.
 pub async fn finish(mut server: impl AsyncRead + AsyncWrite + Unpin) {
-    let _ = timeout(FINISH_WITHIN, attempt_login(&mut server)).await;
+    let _ = timeout(FINISH_TIMEOUT, attempt_login(&mut server)).await;
 }
 
 async fn attempt_login(server: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> io::Result<()> {

@@ -17,10 +17,10 @@ use tokio::{
 };
 
 use super::{
-    dial::{self, Greeted},
+    dial::{self, ServerConnection},
     handshake,
-    listener::Terms,
-    state::Board,
+    listener::SharedResources,
+    state::ProxyState,
 };
 use crate::model::address::Address;
 
@@ -53,7 +53,7 @@ impl FailingReplicas {
 }
 
 /// Keeps one probe running for each replica that has failed an attempt or does not answer the nodes.
-pub async fn supervise(state: Arc<Board>, shared: Arc<Terms>) {
+pub async fn supervise(state: Arc<ProxyState>, shared: Arc<SharedResources>) {
     let mut probes: BTreeMap<Address, JoinHandle<()>> = BTreeMap::new();
     loop {
         sleep(REVIEW_INTERVAL).await;
@@ -75,9 +75,9 @@ pub async fn supervise(state: Arc<Board>, shared: Arc<Terms>) {
     }
 }
 
-async fn probe(server: Address, state: Arc<Board>, shared: Arc<Terms>) {
+async fn probe(server: Address, state: Arc<ProxyState>, shared: Arc<SharedResources>) {
     loop {
-        let mut attempt = pin!(dial::greeted(&shared.names, &server, ""));
+        let mut attempt = pin!(dial::connect(&shared.names, &server, ""));
         let result = match timeout(UNREACHABLE_AFTER, &mut attempt).await {
             Ok(result) => result,
             Err(_) => {
@@ -88,7 +88,7 @@ async fn probe(server: Address, state: Arc<Board>, shared: Arc<Terms>) {
             }
         };
         state.set_unreachable(&server, result.as_ref().is_err_and(|error| is_unreachable(error.kind())));
-        if let Ok(Greeted { stream, refusal: None }) = result {
+        if let Ok(ServerConnection { stream, refusal: None }) = result {
             handshake::finish(stream).await;
             shared.failing.lock().remove(&server);
             sleep(RECHECK_INTERVAL).await;

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic::{Code, Status};
 
-use super::{facts::Told, forward::REQUEST_STARTS_WITHIN, node::Node, state::Board};
+use super::{facts::PrimaryEvent, forward::REQUEST_STARTS_WITHIN, node::Node, state::ProxyState};
 use crate::proto::v1 as pb;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -14,7 +14,7 @@ const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 const ABANDON_AFTER: Duration = Duration::from_secs(10);
 
 /// Serves a node's requests to hold clients. Returns if the node's version does not support holds.
-pub async fn serve(node: &Node, state: &Arc<Board>) {
+pub async fn serve(node: &Node, state: &Arc<ProxyState>) {
     loop {
         match subscribe(node, state).await {
             Ok(()) => {}
@@ -28,7 +28,7 @@ pub async fn serve(node: &Node, state: &Arc<Board>) {
 }
 
 /// Serves requests until the subscription must be renewed, because the id of a cluster has become known.
-async fn subscribe(node: &Node, state: &Arc<Board>) -> Result<(), Status> {
+async fn subscribe(node: &Node, state: &Arc<ProxyState>) -> Result<(), Status> {
     let clusters = state.primary_names_and_ids();
     let mut holds = node.watch_holds(clusters.clone()).await?;
     loop {
@@ -38,7 +38,7 @@ async fn subscribe(node: &Node, state: &Arc<Board>) -> Result<(), Status> {
                 let hold = hold?.ok_or_else(|| Status::unavailable("the node closed the stream"))?;
                 // The hold must expire even if this node is lost.
                 tokio::spawn(expire(hold.clone(), state.clone()));
-                state.hear(&hold.cluster, hold.recovery, &Told::Holding);
+                state.apply_event(&hold.cluster, hold.recovery, &PrimaryEvent::Holding);
                 tokio::spawn(confirm(hold, node.clone(), state.clone()));
             }
             () = sleep(RETRY_INTERVAL) => {
@@ -51,7 +51,7 @@ async fn subscribe(node: &Node, state: &Arc<Board>) -> Result<(), Status> {
 }
 
 /// Confirms the hold once no request is in flight to the primary.
-async fn confirm(hold: pb::Hold, node: Node, state: Arc<Board>) {
+async fn confirm(hold: pb::Hold, node: Node, state: Arc<ProxyState>) {
     let deadline = Instant::now() + REQUEST_STARTS_WITHIN;
     while !state.is_drained(&hold.cluster) && Instant::now() < deadline {
         sleep_until(deadline.min(Instant::now() + DRAIN_POLL_INTERVAL)).await;
@@ -62,9 +62,9 @@ async fn confirm(hold: pb::Hold, node: Node, state: Arc<Board>) {
 }
 
 /// Releases the clients if the nodes are lost in the middle of the switchover. The fence keeps this safe.
-async fn expire(hold: pb::Hold, state: Arc<Board>) {
+async fn expire(hold: pb::Hold, state: Arc<ProxyState>) {
     sleep(Duration::from_millis(hold.expires_in_ms)).await;
-    state.hear(&hold.cluster, hold.recovery, &Told::HoldExpired);
+    state.apply_event(&hold.cluster, hold.recovery, &PrimaryEvent::HoldExpired);
     sleep(ABANDON_AFTER).await;
-    state.hear(&hold.cluster, hold.recovery, &Told::SwitchoverAbandoned);
+    state.apply_event(&hold.cluster, hold.recovery, &PrimaryEvent::SwitchoverAbandoned);
 }

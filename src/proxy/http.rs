@@ -11,7 +11,7 @@ use tokio::{net::TcpListener, task::JoinHandle};
 
 use super::{
     listener::Listener,
-    state::{Board, Seen},
+    state::{NodeHealth, ProxyState},
 };
 use crate::{
     model::address::Address,
@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// Binds the port and serves it until the returned task is aborted.
-pub async fn serve(address: &Address, board: Arc<Board>) -> anyhow::Result<JoinHandle<()>> {
+pub async fn serve(address: &Address, board: Arc<ProxyState>) -> anyhow::Result<JoinHandle<()>> {
     let socket = TcpListener::bind((address.host.as_str(), address.port)).await;
     let socket = socket.with_context(|| format!("cannot listen on {address}"))?;
     let router = Router::new()
@@ -35,7 +35,7 @@ pub async fn serve(address: &Address, board: Arc<Board>) -> anyhow::Result<JoinH
 }
 
 /// Reports ready if every listener currently has a server to route to.
-async fn ready(State(board): State<Arc<Board>>) -> (StatusCode, String) {
+async fn ready(State(board): State<Arc<ProxyState>>) -> (StatusCode, String) {
     let unavailable =
         board.listeners().into_iter().filter(|listener| listener.route().borrow().groups.is_empty());
     let unavailable: Vec<String> =
@@ -46,7 +46,7 @@ async fn ready(State(board): State<Arc<Board>>) -> (StatusCode, String) {
     }
 }
 
-async fn metrics(State(board): State<Arc<Board>>) -> ([(&'static str, &'static str); 1], String) {
+async fn metrics(State(board): State<Arc<ProxyState>>) -> ([(&'static str, &'static str); 1], String) {
     ([("content-type", CONTENT_TYPE)], scrape(&board).into_text())
 }
 
@@ -67,7 +67,7 @@ impl Totals {
         self.routed += listener.counts.led.load(Relaxed);
         self.refused += listener.counts.refused.load(Relaxed);
         self.ended += listener.counts.ended.load(Relaxed);
-        let (received, sent) = listener.live.passed();
+        let (received, sent) = listener.live.total_bytes();
         self.received += received;
         self.sent += sent;
         self.waiting += listener.waiting();
@@ -77,7 +77,7 @@ impl Totals {
     }
 }
 
-fn scrape(board: &Board) -> Scrape {
+fn scrape(board: &ProxyState) -> Scrape {
     let mut listeners: BTreeMap<(String, String), Totals> = BTreeMap::new();
     for listener in board.listeners() {
         let key = (listener.wish.at.to_string(), listener.wish.cluster.clone());
@@ -111,7 +111,7 @@ fn scrape(board: &Board) -> Scrape {
     }
     for (node, health) in board.nodes() {
         let (help, is_connected) =
-            ("Whether the proxy is connected to the node.", u8::from(health != Seen::Lost));
+            ("Whether the proxy is connected to the node.", u8::from(health != NodeHealth::Lost));
         scrape.gauge("quorate_proxy_node_heard", help, &[("node", &node)], is_connected.into());
     }
     scrape

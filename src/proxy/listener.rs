@@ -12,31 +12,31 @@ use futures::future::{AbortHandle, AbortRegistration};
 use tokio::sync::watch;
 
 use super::{
-    connection_table::{Live, Traffic},
-    dial::Names,
+    connection_table::{ConnectionTable, Traffic},
+    dial::DnsCache,
     files::FileBudget,
     health::FailingReplicas,
     route::Route,
-    spec::{To, Wish},
+    spec::{ListenerSpec, Target},
 };
 use crate::model::address::Address;
 
 /// The limits and caches that all listeners share.
 #[derive(Debug)]
-pub struct Terms {
+pub struct SharedResources {
     /// How long a client waits for a server to become available.
     pub hold: Duration,
     held_max: usize,
     held: AtomicUsize,
     /// The DNS cache for server host names.
-    pub names: Names,
+    pub names: DnsCache,
     /// The permits for open files.
     pub files: FileBudget,
     /// The replicas that are tried last.
     pub failing: FailingReplicas,
 }
 
-impl Terms {
+impl SharedResources {
     pub fn new(hold: Duration, held_max: usize, files: FileBudget) -> Self {
         let (names, failing) = Default::default();
         Self { hold, held_max, held: AtomicUsize::new(0), names, files, failing }
@@ -44,9 +44,9 @@ impl Terms {
 }
 
 /// A waiting client's slot, which is released on drop.
-pub struct Held<'a>(&'a Listener);
+pub struct WaitSlot<'a>(&'a Listener);
 
-impl Drop for Held<'_> {
+impl Drop for WaitSlot<'_> {
     fn drop(&mut self) {
         self.0.waiting.fetch_sub(1, Relaxed);
         self.0.terms.held.fetch_sub(1, Relaxed);
@@ -68,10 +68,10 @@ pub struct Counts {
 #[derive(Debug)]
 pub struct Listener {
     /// The listener's configuration.
-    pub wish: Wish,
-    pub terms: Arc<Terms>,
+    pub wish: ListenerSpec,
+    pub terms: Arc<SharedResources>,
     /// Open connections.
-    pub live: Live,
+    pub live: ConnectionTable,
     pub counts: Counts,
     route: watch::Sender<Route>,
     waiting: AtomicUsize,
@@ -79,14 +79,14 @@ pub struct Listener {
 
 impl Listener {
     /// Creates a listener with an empty route.
-    pub fn new(wish: Wish, terms: Arc<Terms>) -> Self {
-        let (live, counts) = (Live::default(), Counts::default());
+    pub fn new(wish: ListenerSpec, terms: Arc<SharedResources>) -> Self {
+        let (live, counts) = (ConnectionTable::default(), Counts::default());
         Self { wish, terms, live, counts, route: watch::Sender::default(), waiting: AtomicUsize::new(0) }
     }
 
     /// Sets the route for new connections, and closes existing connections to servers that it no longer
     /// allows.
-    pub fn lead(&self, route: Route) {
+    pub fn set_route(&self, route: Route) {
         let changed = self.route.send_if_modified(|old| {
             let changed = *old != route;
             *old = route;
@@ -94,7 +94,7 @@ impl Listener {
         });
         if changed {
             let route = self.route.borrow();
-            self.live.keep(|server| route.lets_stay(server));
+            self.live.retain_servers(|server| route.keeps_connections_to(server));
             self.live.set_draining(route.draining);
         }
     }
@@ -107,25 +107,25 @@ impl Listener {
     /// Returns the next server to try, excluding `failed`. Replicas that recently failed for other clients
     /// are tried last.
     pub fn choose(&self, route: &Route, failed: &[Address]) -> Option<Address> {
-        let choose = |avoided: &[Address]| route.choose(avoided, |server| self.live.of(server));
+        let choose = |avoided: &[Address]| route.choose(avoided, |server| self.live.count_for(server));
         match self.wish.to {
-            To::Primary => choose(failed),
-            To::Replicas { .. } => {
+            Target::Primary => choose(failed),
+            Target::Replicas { .. } => {
                 choose(&[failed, &self.terms.failing.list()].concat()).or_else(|| choose(failed))
             }
         }
     }
 
     /// Registers a connection to the server. Returns `None` if the route no longer allows it.
-    pub fn enter(self: &Arc<Self>, server: Address) -> Option<(Entered, AbortRegistration)> {
+    pub fn register(self: &Arc<Self>, server: Address) -> Option<(ConnectionGuard, AbortRegistration)> {
         let (abort, registration) = AbortHandle::new_pair();
         let traffic = Arc::new(Traffic::default());
-        let id = self.live.enter(server.clone(), abort, traffic.clone());
-        let entered = Entered { listener: self.clone(), number: id, traffic };
+        let id = self.live.insert(server.clone(), abort, traffic.clone());
+        let entered = ConnectionGuard { listener: self.clone(), id, traffic };
         // The route is checked after registering, so a concurrent `set_route` either closes this connection
         // or is seen here.
         let route = self.route.borrow();
-        (route.lets_stay(&server) && !route.draining).then_some((entered, registration))
+        (route.keeps_connections_to(&server) && !route.draining).then_some((entered, registration))
     }
 
     /// Returns the number of waiting clients.
@@ -134,22 +134,22 @@ impl Listener {
     }
 
     /// Takes a waiting slot. Returns `None` if the limit is reached.
-    pub fn hold(&self) -> Option<Held<'_>> {
-        let held = Held(self);
+    pub fn hold(&self) -> Option<WaitSlot<'_>> {
+        let held = WaitSlot(self);
         self.waiting.fetch_add(1, Relaxed);
         (self.terms.held.fetch_add(1, Relaxed) < self.terms.held_max).then_some(held)
     }
 }
 
 /// The registration of an open connection, which is removed on drop.
-pub struct Entered {
+pub struct ConnectionGuard {
     listener: Arc<Listener>,
-    number: u64,
+    id: u64,
     pub traffic: Arc<Traffic>,
 }
 
-impl Drop for Entered {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
-        self.listener.live.leave(self.number);
+        self.listener.live.remove(self.id);
     }
 }

@@ -6,9 +6,9 @@ use std::net::{IpAddr, SocketAddr};
 /// The first byte of an error packet.
 pub const ERROR: u8 = 0xff;
 /// The MySQL error "Too many connections".
-pub const TOO_MANY: u16 = 1040;
+pub const ER_CON_COUNT_ERROR: u16 = 1040;
 /// The MySQL error that is sent when no server is available. Drivers reconnect after it.
-pub const NOBODY: u16 = 1053;
+pub const ER_SERVER_SHUTDOWN: u16 = 1053;
 
 /// Returns an error packet to send instead of a greeting. It has no SQLSTATE, because the client has not
 /// announced protocol 4.1 yet.
@@ -30,7 +30,7 @@ pub fn refusal(start: &[u8]) -> Option<String> {
 }
 
 /// Returns a PROXY protocol version 1 header for the client's address and the address that it connected to.
-pub fn introduction(addresses: Option<(SocketAddr, SocketAddr)>) -> String {
+pub fn proxy_header(addresses: Option<(SocketAddr, SocketAddr)>) -> String {
     let addresses = addresses
         .map(|(from, to)| (from.ip().to_canonical(), to.ip().to_canonical(), from.port(), to.port()));
     match addresses {
@@ -50,19 +50,19 @@ mod tests {
 
     #[test]
     fn error_packets_are_framed_and_truncated() {
-        assert_eq!(error(NOBODY, "no"), [5, 0, 0, 0, 0xff, 0x1d, 0x04, b'n', b'o']);
-        assert_eq!(error(TOO_MANY, &"x".repeat(1_000))[..4], [0x93, 1, 0, 0]);
+        assert_eq!(error(ER_SERVER_SHUTDOWN, "no"), [5, 0, 0, 0, 0xff, 0x1d, 0x04, b'n', b'o']);
+        assert_eq!(error(ER_CON_COUNT_ERROR, &"x".repeat(1_000))[..4], [0x93, 1, 0, 0]);
     }
 
     #[test]
     fn proxy_headers_match_the_address_family() {
-        let ends = |from: &str, to: &str| introduction(Some((from.parse().unwrap(), to.parse().unwrap())));
+        let ends = |from: &str, to: &str| proxy_header(Some((from.parse().unwrap(), to.parse().unwrap())));
         assert_eq!(ends("10.0.0.1:5", "10.0.0.2:3306"), "PROXY TCP4 10.0.0.1 10.0.0.2 5 3306\r\n");
         assert_eq!(
             ends("[::ffff:10.0.0.1]:5", "[::ffff:10.0.0.2]:6"),
             "PROXY TCP4 10.0.0.1 10.0.0.2 5 6\r\n"
         );
         assert_eq!(ends("[::1]:5", "[::1]:6"), "PROXY TCP6 ::1 ::1 5 6\r\n");
-        assert_eq!(introduction(None), "PROXY UNKNOWN\r\n");
+        assert_eq!(proxy_header(None), "PROXY UNKNOWN\r\n");
     }
 }

@@ -1,8 +1,8 @@
 //! Computes where a listener's new connections go, and which existing connections stay open.
 
 use super::{
-    facts::{Known, Replica},
-    spec::To,
+    facts::{ClusterView, Replica},
+    spec::Target,
 };
 use crate::model::address::Address;
 
@@ -13,7 +13,7 @@ pub struct Route {
     /// groups fail.
     pub groups: Vec<Vec<Address>>,
     /// The servers whose existing connections stay open. `None` means all servers.
-    stay: Option<Vec<Address>>,
+    keep_open: Option<Vec<Address>>,
     /// The server that is being promoted, to which waiting clients connect in advance.
     pub candidate: Option<Address>,
     /// Connections are closed as soon as their running statement has been answered.
@@ -22,23 +22,23 @@ pub struct Route {
 
 impl Route {
     /// Computes the route to a target from the current view of its cluster.
-    pub fn of(known: &Known, to: &To) -> Self {
+    pub fn compute(known: &ClusterView, to: &Target) -> Self {
         match to {
-            To::Primary => to_primary(known),
-            To::Replicas { max_lag_s, datacenter, or_primary } => {
+            Target::Primary => to_primary(known),
+            Target::Replicas { max_lag_s, datacenter, or_primary } => {
                 to_replicas(known, *max_lag_s, datacenter.as_deref(), *or_primary)
             }
         }
     }
 
     /// Returns whether new connections may go to this server.
-    pub fn leads_to(&self, server: &Address) -> bool {
+    pub fn routes_to(&self, server: &Address) -> bool {
         self.groups.iter().flatten().any(|address| address == server)
     }
 
     /// Returns whether existing connections to this server stay open.
-    pub fn lets_stay(&self, server: &Address) -> bool {
-        self.stay.as_ref().is_none_or(|stay| stay.contains(server))
+    pub fn keeps_connections_to(&self, server: &Address) -> bool {
+        self.keep_open.as_ref().is_none_or(|stay| stay.contains(server))
     }
 
     /// Returns the server with the fewest connections in the first group that has a server not in `failed`.
@@ -49,18 +49,27 @@ impl Route {
     }
 }
 
-fn to_primary(known: &Known) -> Route {
-    if known.is_between() {
-        return Route { stay: Some(Vec::new()), candidate: known.candidate().cloned(), ..Route::default() };
+fn to_primary(known: &ClusterView) -> Route {
+    if known.is_promoting() {
+        return Route {
+            keep_open: Some(Vec::new()),
+            candidate: known.candidate().cloned(),
+            ..Route::default()
+        };
     }
     // No single primary is known, so existing connections stay open and new ones wait.
     let Some(primary) = &known.primary else { return Route::default() };
     let draining = known.is_held();
     let groups = if draining { Vec::new() } else { vec![vec![primary.clone()]] };
-    Route { groups, stay: Some(vec![primary.clone()]), candidate: None, draining }
+    Route { groups, keep_open: Some(vec![primary.clone()]), candidate: None, draining }
 }
 
-fn to_replicas(known: &Known, max_lag_s: Option<u64>, datacenter: Option<&str>, or_primary: bool) -> Route {
+fn to_replicas(
+    known: &ClusterView,
+    max_lag_s: Option<u64>,
+    datacenter: Option<&str>,
+    or_primary: bool,
+) -> Route {
     let in_time = |replica: &Replica| match max_lag_s {
         Some(limit) => replica.lag_s.is_some_and(|lag| lag <= limit),
         None => replica.in_time,
@@ -74,13 +83,13 @@ fn to_replicas(known: &Known, max_lag_s: Option<u64>, datacenter: Option<&str>, 
     let addresses = |replicas: Vec<&Replica>| {
         replicas.into_iter().map(|server| server.address.clone()).collect::<Vec<_>>()
     };
-    let fallback = known.primary.iter().filter(|_| or_primary && !known.is_between()).cloned().collect();
+    let fallback = known.primary.iter().filter(|_| or_primary && !known.is_promoting()).cloned().collect();
     // A replica at `max_connections` may have room again by now, so it is the last resort.
     let groups = [addresses(local), addresses(remote), fallback, addresses(full)];
     let stay = in_service().map(|server| &server.address).chain(&known.primary).cloned().collect();
     Route {
         groups: groups.into_iter().filter(|group| !group.is_empty()).collect(),
-        stay: (!known.cluster.is_empty()).then_some(stay),
+        keep_open: (!known.cluster.is_empty()).then_some(stay),
         ..Route::default()
     }
 }
@@ -89,27 +98,31 @@ fn to_replicas(known: &Known, max_lag_s: Option<u64>, datacenter: Option<&str>, 
 mod tests {
     use super::*;
     use crate::proxy::{
-        facts::Told,
+        facts::PrimaryEvent,
         fixtures::{db, replica, view_with},
     };
 
     #[test]
     fn connections_to_a_replaced_primary_are_closed() {
         let mut view = view_with(vec![replica(2, "", 0)]);
-        let before = Route::of(&view, &To::Primary);
-        assert!(before.leads_to(&db(1)) && before.lets_stay(&db(1)) && !before.lets_stay(&db(2)));
-        view.hear(11, Told::Promoting(None));
-        let between = Route::of(&view, &To::Primary);
-        assert!(between.groups.is_empty() && !between.lets_stay(&db(1)));
-        view.hear(12, Told::Promoted(db(2)));
-        let after = Route::of(&view, &To::Primary);
-        assert!(after.leads_to(&db(2)) && !after.lets_stay(&db(1)));
+        let before = Route::compute(&view, &Target::Primary);
+        assert!(
+            before.routes_to(&db(1))
+                && before.keeps_connections_to(&db(1))
+                && !before.keeps_connections_to(&db(2))
+        );
+        view.apply_event(11, PrimaryEvent::Promoting(None));
+        let between = Route::compute(&view, &Target::Primary);
+        assert!(between.groups.is_empty() && !between.keeps_connections_to(&db(1)));
+        view.apply_event(12, PrimaryEvent::Promoted(db(2)));
+        let after = Route::compute(&view, &Target::Primary);
+        assert!(after.routes_to(&db(2)) && !after.keeps_connections_to(&db(1)));
     }
 
     #[test]
     fn without_a_known_primary_connections_stay_and_new_ones_wait() {
-        let route = Route::of(&Known::default(), &To::Primary);
-        assert!(route.groups.is_empty() && route.lets_stay(&db(1)));
+        let route = Route::compute(&ClusterView::default(), &Target::Primary);
+        assert!(route.groups.is_empty() && route.keeps_connections_to(&db(1)));
     }
 
     #[test]
@@ -117,8 +130,8 @@ mod tests {
         let view =
             view_with(vec![replica(2, "a", 0), replica(3, "b", 3), replica(4, "b", 7), replica(5, "b", 60)]);
         let groups_for = |max_lag_s, datacenter: Option<&str>, or_primary| {
-            let to = To::Replicas { max_lag_s, datacenter: datacenter.map(str::to_owned), or_primary };
-            Route::of(&view, &to).groups
+            let to = Target::Replicas { max_lag_s, datacenter: datacenter.map(str::to_owned), or_primary };
+            Route::compute(&view, &to).groups
         };
         assert_eq!(groups_for(None, None, false), [vec![db(2), db(3), db(4)]]);
         assert_eq!(groups_for(Some(5), Some("b"), false), [vec![db(3)], vec![db(2)]]);
@@ -134,11 +147,15 @@ mod tests {
     #[test]
     fn lagging_replicas_keep_connections_but_out_of_service_replicas_do_not() {
         let out_of_service = Replica { in_service: false, ..replica(3, "", 0) };
-        let route = Route::of(
+        let route = Route::compute(
             &view_with(vec![replica(2, "", 60), out_of_service]),
-            &To::Replicas { max_lag_s: None, datacenter: None, or_primary: false },
+            &Target::Replicas { max_lag_s: None, datacenter: None, or_primary: false },
         );
         assert!(route.groups.is_empty());
-        assert!(route.lets_stay(&db(1)) && route.lets_stay(&db(2)) && !route.lets_stay(&db(3)));
+        assert!(
+            route.keeps_connections_to(&db(1))
+                && route.keeps_connections_to(&db(2))
+                && !route.keeps_connections_to(&db(3))
+        );
     }
 }

@@ -1,12 +1,12 @@
 //! Converts a node's `Cluster` response into the snapshot that routing is based on.
 
-use super::facts::{Reading, Replica};
+use super::facts::{ClusterSnapshot, Replica};
 use crate::proto::v1 as pb;
 
-pub fn of(cluster: &pb::Cluster) -> Reading {
+pub fn from_cluster(cluster: &pb::Cluster) -> ClusterSnapshot {
     let (primary, others): (Vec<_>, Vec<_>) =
         cluster.members.iter().partition(|member| member.address == cluster.primary);
-    Reading {
+    ClusterSnapshot {
         index: cluster.log_index,
         cluster: cluster.cluster.clone(),
         epoch: cluster.primary_epoch,

@@ -9,18 +9,19 @@ use std::{
 use rustix::process::{PidfdFlags, PidfdGetfdFlags, getpid, pidfd_getfd, pidfd_open};
 
 /// The first file descriptor that systemd passes.
-const FIRST: RawFd = 3;
+const LISTEN_FDS_START: RawFd = 3;
 
 /// Returns the inherited socket with this name. Sockets without a name are called `unknown`.
 pub fn socket(name: &str) -> anyhow::Result<OwnedFd> {
     let read = |variable: &str| env::var(variable).unwrap_or_default();
     let is_for_this_process = read("LISTEN_PID").parse() == Ok(getpid().as_raw_nonzero().get());
     let count = if is_for_this_process { read("LISTEN_FDS").parse().unwrap_or(0) } else { 0 };
-    let index = place(name, count, &read("LISTEN_FDNAMES"))?;
-    copy(FIRST + index).map_err(|error| anyhow::anyhow!("systemd's socket `{name}` cannot be used: {error}"))
+    let index = index_of(name, count, &read("LISTEN_FDNAMES"))?;
+    duplicate(LISTEN_FDS_START + index)
+        .map_err(|error| anyhow::anyhow!("systemd's socket `{name}` cannot be used: {error}"))
 }
 
-fn place(name: &str, count: i32, names: &str) -> anyhow::Result<i32> {
+fn index_of(name: &str, count: i32, names: &str) -> anyhow::Result<i32> {
     let mut names = names.split(':').filter(|name| !name.is_empty());
     let names: Vec<&str> = (0..count).map(|_| names.next().unwrap_or("unknown")).collect();
     let found = names.iter().position(|other| *other == name).and_then(|index| i32::try_from(index).ok());
@@ -31,7 +32,7 @@ fn place(name: &str, count: i32, names: &str) -> anyhow::Result<i32> {
 }
 
 /// Duplicates an inherited descriptor, which yields an `OwnedFd` without unsafe code.
-fn copy(number: RawFd) -> io::Result<OwnedFd> {
+fn duplicate(number: RawFd) -> io::Result<OwnedFd> {
     let this = pidfd_open(getpid(), PidfdFlags::empty())?;
     Ok(pidfd_getfd(this, number, PidfdGetfdFlags::empty())?)
 }
@@ -42,10 +43,10 @@ mod tests {
 
     #[test]
     fn sockets_are_found_by_name() {
-        assert_eq!(place("reads", 2, "orders:reads").unwrap(), 1);
-        assert_eq!(place("unknown", 1, "").unwrap(), 0);
-        let other = place("users", 2, "orders:reads").unwrap_err().to_string();
+        assert_eq!(index_of("reads", 2, "orders:reads").unwrap(), 1);
+        assert_eq!(index_of("unknown", 1, "").unwrap(), 0);
+        let other = index_of("users", 2, "orders:reads").unwrap_err().to_string();
         assert!(other.contains("no socket named `users`, only: orders, reads"), "{other}");
-        assert!(place("orders", 0, "orders").unwrap_err().to_string().contains("no socket;"));
+        assert!(index_of("orders", 0, "orders").unwrap_err().to_string().contains("no socket;"));
     }
 }

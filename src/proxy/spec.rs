@@ -13,7 +13,7 @@ use crate::{model::address::Address, wire::pem};
 
 /// The address that applications connect to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum At {
+pub enum ListenAddress {
     Tcp(Address),
     /// The path of a Unix socket.
     Unix(PathBuf),
@@ -23,7 +23,7 @@ pub enum At {
 
 /// The servers that a listener routes to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum To {
+pub enum Target {
     Primary,
     Replicas {
         /// The maximum lag in seconds. `None` means the policy's limit.
@@ -37,18 +37,18 @@ pub enum To {
 
 /// The configuration of one listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Wish {
-    pub at: At,
+pub struct ListenerSpec {
+    pub at: ListenAddress,
     /// The cluster's id or alias, or the `HOST:PORT` of a member.
     pub cluster: String,
-    pub to: To,
+    pub to: Target,
     /// Whether to send servers a PROXY protocol header with the client's address.
     pub proxy_protocol: bool,
 }
 
 /// Returns the listeners from the command line and from the file. Fails if two have the same address.
-pub fn all(arguments: &[String], file: Option<&Path>) -> anyhow::Result<Vec<Wish>> {
-    let mut specs: Vec<Wish> = arguments.iter().map(|text| text.parse()).collect::<Result<_, _>>()?;
+pub fn load(arguments: &[String], file: Option<&Path>) -> anyhow::Result<Vec<ListenerSpec>> {
+    let mut specs: Vec<ListenerSpec> = arguments.iter().map(|text| text.parse()).collect::<Result<_, _>>()?;
     if let Some(file) = file {
         let bytes = pem::read(file).with_context(|| format!("cannot read {}", file.display()))?;
         let text =
@@ -61,7 +61,7 @@ pub fn all(arguments: &[String], file: Option<&Path>) -> anyhow::Result<Vec<Wish
             }
         }
     }
-    let mut addresses: Vec<&At> = specs.iter().map(|spec| &spec.at).collect();
+    let mut addresses: Vec<&ListenAddress> = specs.iter().map(|spec| &spec.at).collect();
     addresses.sort();
     if let Some(pair) = addresses.windows(2).find(|pair| pair[0] == pair[1]) {
         bail!("there are two listeners at {}", pair[0]);
@@ -69,7 +69,7 @@ pub fn all(arguments: &[String], file: Option<&Path>) -> anyhow::Result<Vec<Wish
     Ok(specs)
 }
 
-impl FromStr for Wish {
+impl FromStr for ListenerSpec {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> anyhow::Result<Self> {
@@ -113,8 +113,8 @@ impl FromStr for Wish {
             }
         }
         let to = match replicas {
-            true => To::Replicas { max_lag_s, datacenter, or_primary },
-            false => To::Primary,
+            true => Target::Replicas { max_lag_s, datacenter, or_primary },
+            false => Target::Primary,
         };
         Ok(Self {
             at: at.trim().parse().map_err(|reason: anyhow::Error| invalid(&reason.to_string()))?,
@@ -125,7 +125,7 @@ impl FromStr for Wish {
     }
 }
 
-impl FromStr for At {
+impl FromStr for ListenAddress {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> anyhow::Result<Self> {
@@ -138,7 +138,7 @@ impl FromStr for At {
     }
 }
 
-impl fmt::Display for To {
+impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Primary => "primary",
@@ -147,7 +147,7 @@ impl fmt::Display for To {
     }
 }
 
-impl fmt::Display for At {
+impl fmt::Display for ListenAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Tcp(address) => address.fmt(f),
@@ -161,19 +161,22 @@ impl fmt::Display for At {
 mod tests {
     use super::*;
 
-    fn read(text: &str) -> Wish {
+    fn read(text: &str) -> ListenerSpec {
         text.parse().unwrap()
     }
 
     #[test]
     fn parses_addresses_targets_and_options() {
         let plain = read("127.0.0.1:3306=orders");
-        assert_eq!((plain.cluster.as_str(), plain.to, plain.proxy_protocol), ("orders", To::Primary, false));
+        assert_eq!(
+            (plain.cluster.as_str(), plain.to, plain.proxy_protocol),
+            ("orders", Target::Primary, false)
+        );
         assert_eq!(read("/run/orders.sock=db1.example:3306").cluster, "db1.example:3306");
         assert_eq!(read("[::1]:3306=db1.example:3306:replicas").cluster, "db1.example:3306");
-        assert_eq!(read("systemd:orders=orders").at, At::Systemd("orders".into()));
+        assert_eq!(read("systemd:orders=orders").at, ListenAddress::Systemd("orders".into()));
         let rich = read("127.0.0.1:3307=orders:replicas,max-lag=5s,datacenter=dc1,or-primary,proxy-protocol");
-        let to = To::Replicas { max_lag_s: Some(5), datacenter: Some("dc1".into()), or_primary: true };
+        let to = Target::Replicas { max_lag_s: Some(5), datacenter: Some("dc1".into()), or_primary: true };
         assert_eq!((rich.to, rich.proxy_protocol), (to, true));
     }
 
@@ -189,7 +192,7 @@ mod tests {
             ("127.0.0.1:1=orders:replicas,max-lag=5", "whole seconds"),
             ("127.0.0.1:1=orders,fast", "unknown option `fast`"),
         ] {
-            let error = text.parse::<Wish>().unwrap_err().to_string();
+            let error = text.parse::<ListenerSpec>().unwrap_err().to_string();
             assert!(error.contains(why), "{text}: {error}");
         }
     }
@@ -198,11 +201,11 @@ mod tests {
     fn loads_one_listener_per_line() {
         let file = std::env::temp_dir().join(format!("quorate-listeners-{}", std::process::id()));
         std::fs::write(&file, "# all\n127.0.0.1:1=orders # main\n\n127.0.0.1:2=orders:replicas\n").unwrap();
-        assert_eq!(all(&["127.0.0.1:3=users".into()], Some(&file)).unwrap().len(), 3);
-        let twice = all(&["127.0.0.1:1=users".into()], Some(&file)).unwrap_err().to_string();
+        assert_eq!(load(&["127.0.0.1:3=users".into()], Some(&file)).unwrap().len(), 3);
+        let twice = load(&["127.0.0.1:1=users".into()], Some(&file)).unwrap_err().to_string();
         assert!(twice.contains("two listeners at 127.0.0.1:1"), "{twice}");
         std::fs::write(&file, "\nnonsense\n").unwrap();
-        let wrong = format!("{:#}", all(&[], Some(&file)).unwrap_err());
+        let wrong = format!("{:#}", load(&[], Some(&file)).unwrap_err());
         assert!(wrong.contains(":2: invalid listener `nonsense`"), "{wrong}");
         std::fs::remove_file(&file).unwrap();
     }

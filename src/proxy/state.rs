@@ -7,16 +7,16 @@ use std::{
 };
 
 use super::{
-    facts::{Known, Reading, Told},
+    facts::{ClusterSnapshot, ClusterView, PrimaryEvent},
     listener::Listener,
     route::Route,
-    spec::To,
+    spec::Target,
 };
 use crate::model::address::Address;
 
 /// The quality of a node's reports, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Seen {
+pub enum NodeHealth {
     /// The node reaches the primary and all replicas.
     Well,
     /// The node cannot reach some replicas.
@@ -31,27 +31,27 @@ pub enum Seen {
 /// The state shared by watchers and listeners. Clusters are keyed by the name used in the listener's
 /// configuration.
 #[derive(Debug, Default)]
-pub struct Board(Mutex<Inner>);
+pub struct ProxyState(Mutex<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    clusters: BTreeMap<String, Known>,
+    clusters: BTreeMap<String, ClusterView>,
     listeners: Vec<Arc<Listener>>,
-    nodes: BTreeMap<String, Seen>,
+    nodes: BTreeMap<String, NodeHealth>,
 }
 
-impl Board {
+impl ProxyState {
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Registers a listener. It receives route updates for as long as it is configured or has connections.
-    pub fn admit(&self, listener: &Arc<Listener>) {
+    pub fn register(&self, listener: &Arc<Listener>) {
         let mut inner = self.lock();
         inner.listeners.retain(|other| Arc::strong_count(other) > 1 || !other.live.is_empty());
         inner.listeners.push(listener.clone());
         let cluster = inner.clusters.entry(listener.wish.cluster.clone()).or_default();
-        listener.lead(Route::of(cluster, &listener.wish.to));
+        listener.set_route(Route::compute(cluster, &listener.wish.to));
     }
 
     /// Returns all listeners, including closed ones that still have connections.
@@ -65,25 +65,25 @@ impl Board {
     }
 
     /// Replaces the set of watched nodes. Each counts as unreachable until it responds.
-    pub fn watch(&self, nodes: impl Iterator<Item = String>) {
-        self.lock().nodes = nodes.map(|node| (node, Seen::Lost)).collect();
+    pub fn set_nodes(&self, nodes: impl Iterator<Item = String>) {
+        self.lock().nodes = nodes.map(|node| (node, NodeHealth::Lost)).collect();
     }
 
     /// Records a node's health. Returns whether the node changed between reachable and unreachable.
-    pub fn see(&self, node: &str, health: Seen) -> bool {
-        let before = self.lock().nodes.insert(node.to_owned(), health).unwrap_or(Seen::Lost);
-        (before == Seen::Lost) != (health == Seen::Lost)
+    pub fn set_node_health(&self, node: &str, health: NodeHealth) -> bool {
+        let before = self.lock().nodes.insert(node.to_owned(), health).unwrap_or(NodeHealth::Lost);
+        (before == NodeHealth::Lost) != (health == NodeHealth::Lost)
     }
 
     /// Prefers the other nodes to one that is slow to respond.
     pub fn demote(&self, node: &str) {
         if let Some(health) = self.lock().nodes.get_mut(node) {
-            *health = Seen::Dimly.max(*health);
+            *health = NodeHealth::Dimly.max(*health);
         }
     }
 
     /// Returns the name and health of each node.
-    pub fn nodes(&self) -> Vec<(String, Seen)> {
+    pub fn nodes(&self) -> Vec<(String, NodeHealth)> {
         self.lock().nodes.iter().map(|(node, health)| (node.clone(), *health)).collect()
     }
 
@@ -95,10 +95,10 @@ impl Board {
 
     /// Returns the names of the clusters that have a listener, or only of those that have a listener for
     /// replicas.
-    pub fn names(&self, replicas_only: bool) -> Vec<String> {
+    pub fn cluster_names(&self, replicas_only: bool) -> Vec<String> {
         let inner = self.lock();
         let listeners =
-            inner.listeners.iter().filter(|listener| !replicas_only || listener.wish.to != To::Primary);
+            inner.listeners.iter().filter(|listener| !replicas_only || listener.wish.to != Target::Primary);
         let mut names: Vec<String> = listeners.map(|listener| listener.wish.cluster.clone()).collect();
         names.sort();
         names.dedup();
@@ -111,7 +111,7 @@ impl Board {
         let names = inner
             .listeners
             .iter()
-            .filter(|listener| listener.wish.to == To::Primary)
+            .filter(|listener| listener.wish.to == Target::Primary)
             .map(|listener| &listener.wish.cluster);
         let ids = names.clone().filter_map(|name| inner.clusters.get(name)).map(|known| &known.cluster);
         let all: BTreeSet<&String> = names.chain(ids).filter(|name| !name.is_empty()).collect();
@@ -123,7 +123,7 @@ impl Board {
         let inner = self.lock();
         let is_of_cluster =
             |name: &String| inner.clusters.get(name).is_some_and(|known| known.cluster == cluster);
-        let of_primary = inner.listeners.iter().filter(|listener| listener.wish.to == To::Primary);
+        let of_primary = inner.listeners.iter().filter(|listener| listener.wish.to == Target::Primary);
         of_primary
             .filter(|listener| is_of_cluster(&listener.wish.cluster))
             .all(|listener| listener.live.is_drained())
@@ -131,7 +131,7 @@ impl Board {
 
     /// Returns the replicas that readers may be routed to, and whether each answers the nodes.
     pub fn replicas(&self) -> BTreeMap<Address, bool> {
-        let names = self.names(true);
+        let names = self.cluster_names(true);
         let inner = self.lock();
         let replicas =
             names.iter().filter_map(|name| inner.clusters.get(name)).flat_map(|known| &known.replicas);
@@ -144,8 +144,9 @@ impl Board {
     /// Records whether the proxy's own probe can reach a replica.
     pub fn set_unreachable(&self, server: &Address, unreachable: bool) {
         if unreachable {
-            let has_replica =
-                |_: &str, known: &Known| known.replicas.iter().any(|replica| replica.address == *server);
+            let has_replica = |_: &str, known: &ClusterView| {
+                known.replicas.iter().any(|replica| replica.address == *server)
+            };
             self.change(has_replica, |known| {
                 if known.unreachable.insert(server.clone()) {
                     tracing::warn!(%server, "the proxy cannot reach this replica");
@@ -162,7 +163,7 @@ impl Board {
     }
 
     /// Replaces the replicas that a snapshot's node could not reach with what other nodes reported.
-    pub fn fill_gaps(&self, name: &str, snapshot: &mut Reading) {
+    pub fn fill_gaps(&self, name: &str, snapshot: &mut ClusterSnapshot) {
         if let Some(known) = self.lock().clusters.get(name) {
             known.fill_gaps(snapshot);
         }
@@ -177,27 +178,32 @@ impl Board {
     }
 
     /// Returns the highest known log index and the id of the named cluster.
-    pub fn newest(&self, name: &str) -> (u64, String) {
+    pub fn index_and_id(&self, name: &str) -> (u64, String) {
         let inner = self.lock();
         inner.clusters.get(name).map(|known| (known.index, known.cluster.clone())).unwrap_or_default()
     }
 
-    /// Applies a node's snapshot of the named cluster. Returns whether it was accepted; see [`Known::read`].
-    pub fn read(&self, name: &str, snapshot: &Reading, linearizable_after: Option<u64>) -> bool {
+    /// Applies a node's snapshot of the named cluster. Returns whether it was accepted; see [`ClusterView::apply_snapshot`].
+    pub fn apply_snapshot(
+        &self,
+        name: &str,
+        snapshot: &ClusterSnapshot,
+        linearizable_after: Option<u64>,
+    ) -> bool {
         let mut accepted = false;
         self.change(
             |known_as, _| known_as == name,
-            |known| accepted = known.read(snapshot.clone(), linearizable_after),
+            |known| accepted = known.apply_snapshot(snapshot.clone(), linearizable_after),
         );
         accepted
     }
 
     /// Applies an event to the cluster with this id.
-    pub fn hear(&self, cluster: &str, index: u64, event: &Told) {
-        self.change(|_, known| known.cluster == cluster, |known| known.hear(index, event.clone()));
+    pub fn apply_event(&self, cluster: &str, index: u64, event: &PrimaryEvent) {
+        self.change(|_, known| known.cluster == cluster, |known| known.apply_event(index, event.clone()));
     }
 
-    fn change(&self, selects: impl Fn(&str, &Known) -> bool, mut update: impl FnMut(&mut Known)) {
+    fn change(&self, selects: impl Fn(&str, &ClusterView) -> bool, mut update: impl FnMut(&mut ClusterView)) {
         let mut inner = self.lock();
         let Inner { clusters, listeners, .. } = &mut *inner;
         for (name, known) in clusters.iter_mut().filter(|(name, known)| selects(name, known)) {
@@ -208,7 +214,7 @@ impl Board {
                 tracing::info!(cluster = name, epoch = known.epoch, %primary, "primary changed");
             }
             for listener in listeners.iter().filter(|one| one.wish.cluster == *name) {
-                listener.lead(Route::of(known, &listener.wish.to));
+                listener.set_route(Route::compute(known, &listener.wish.to));
             }
         }
     }

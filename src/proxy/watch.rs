@@ -12,24 +12,24 @@ use tonic::{Code, Status, Streaming};
 
 use super::{
     Nodes,
-    facts::{Reading, Told},
+    facts::{ClusterSnapshot, PrimaryEvent},
     hold,
     node::Node,
     snapshot,
-    state::{Board, Seen},
+    state::{NodeHealth, ProxyState},
 };
 use crate::proto::v1 as pb;
 
 /// The delay before reconnecting to a node.
-const AGAIN_AFTER: Duration = Duration::from_secs(1);
+const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 /// If a node takes longer than this to respond, another node is polled for the replicas.
 const SLOW_AFTER: Duration = Duration::from_secs(1);
 /// The timeout of the event stream. A node sends a bookmark every 10 s.
-const SILENCE_MAX: Duration = Duration::from_secs(25);
+const STREAM_TIMEOUT: Duration = Duration::from_secs(25);
 /// How often clusters with a listener for replicas are polled.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// All clusters are polled once in this many intervals. In between, events report their changes.
-const ALL_EVERY: u32 = 10;
+const FULL_POLL_EVERY: u32 = 10;
 
 /// The kinds of events that may change a cluster's routes.
 const KINDS: [&str; 12] = [
@@ -55,15 +55,15 @@ const ENDED: &str = "recovery_ended";
 
 struct Watcher {
     node: Node,
-    board: Arc<Board>,
+    state: Arc<ProxyState>,
 }
 
 /// Starts one watcher per node. Dropping the returned set stops them.
-pub fn start(board: &Arc<Board>, nodes: Nodes) -> JoinSet<()> {
+pub fn start(board: &Arc<ProxyState>, nodes: Nodes) -> JoinSet<()> {
     let Nodes { ways, login, timeout } = nodes;
-    board.watch(ways.iter().map(|(name, _)| name.clone()));
+    board.set_nodes(ways.iter().map(|(name, _)| name.clone()));
     let nodes = ways.into_iter().map(|(name, channel)| Node { name, channel, login: login.clone(), timeout });
-    nodes.map(|node| Watcher { node, board: board.clone() }.watch()).collect()
+    nodes.map(|node| Watcher { node, state: board.clone() }.watch()).collect()
 }
 
 impl Watcher {
@@ -72,7 +72,7 @@ impl Watcher {
         loop {
             let Err(status) = self.follow().await;
             // Log once per outage, not once per attempt.
-            if self.board.see(&self.node.name, Seen::Lost) || !logged {
+            if self.state.set_node_health(&self.node.name, NodeHealth::Lost) || !logged {
                 tracing::warn!(
                     node = self.node.name,
                     "cannot reach the node: {}; routing continues with the last known state",
@@ -80,7 +80,7 @@ impl Watcher {
                 );
             }
             logged = true;
-            sleep(AGAIN_AFTER).await;
+            sleep(RECONNECT_INTERVAL).await;
         }
     }
 
@@ -91,31 +91,31 @@ impl Watcher {
         // slow poll never delays an event.
         let (poll_sender, poll_requests) = mpsc::unbounded_channel();
         let holds = async {
-            hold::serve(&self.node, &self.board).await;
+            hold::serve(&self.node, &self.state).await;
             Ok(())
         };
         let (never, ..) =
-            tokio::try_join!(self.listen(events, poll_sender), self.look(poll_requests), holds)?;
+            tokio::try_join!(self.receive_events(events, poll_sender), self.poll_loop(poll_requests), holds)?;
         match never {}
     }
 
     /// Applies each event immediately, and requests a poll of the cluster that it concerns.
-    async fn listen(
+    async fn receive_events(
         &self,
         mut events: Streaming<pb::EventBatch>,
         poll_sender: mpsc::UnboundedSender<String>,
     ) -> Result<Infallible, Status> {
         loop {
             let timed_out = |_| Err(Status::unavailable("the event stream timed out"));
-            let batch = timeout(SILENCE_MAX, events.message()).await.unwrap_or_else(timed_out)?;
+            let batch = timeout(STREAM_TIMEOUT, events.message()).await.unwrap_or_else(timed_out)?;
             for event in batch.ok_or_else(|| Status::unavailable("the node closed the event stream"))?.events
             {
-                if let Some(change) = told(&event) {
-                    self.board.hear(&event.cluster, event.index, &change);
+                if let Some(change) = primary_event(&event) {
+                    self.state.apply_event(&event.cluster, event.index, &change);
                 }
                 let affected = match event.cluster.is_empty() {
-                    true => self.board.names(false),
-                    false => self.board.names_of(&event.cluster),
+                    true => self.state.cluster_names(false),
+                    false => self.state.names_of(&event.cluster),
                 };
                 affected.into_iter().for_each(|name| drop(poll_sender.send(name)));
             }
@@ -124,24 +124,27 @@ impl Watcher {
 
     /// Polls all clusters periodically, and a cluster immediately after an event. Clusters with a listener
     /// for replicas are polled more often, because no event reports lag.
-    async fn look(&self, mut poll_requests: mpsc::UnboundedReceiver<String>) -> Result<Infallible, Status> {
-        let mut names = self.board.names(false);
-        let mut ticks = interval(LOOK_EVERY);
+    async fn poll_loop(
+        &self,
+        mut poll_requests: mpsc::UnboundedReceiver<String>,
+    ) -> Result<Infallible, Status> {
+        let mut names = self.state.cluster_names(false);
+        let mut ticks = interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut count = 0u32;
         loop {
-            let mut health = Seen::Well;
+            let mut health = NodeHealth::Well;
             for name in &names {
-                let mut read = pin!(self.read(name));
+                let mut read = pin!(self.poll_cluster(name));
                 health = health.max(match timeout(SLOW_AFTER, &mut read).await {
                     Ok(read) => read?,
                     Err(_) => {
-                        self.board.demote(&self.node.name);
+                        self.state.demote(&self.node.name);
                         read.await?
                     }
                 });
             }
-            if !names.is_empty() && self.board.see(&self.node.name, health) {
+            if !names.is_empty() && self.state.set_node_health(&self.node.name, health) {
                 tracing::info!(node = self.node.name, "connected to the node");
             }
             names.clear();
@@ -153,10 +156,10 @@ impl Watcher {
                 }
                 _ = ticks.tick() => {
                     count = count.wrapping_add(1);
-                    names = match count.is_multiple_of(ALL_EVERY) {
-                        true => self.board.names(false),
+                    names = match count.is_multiple_of(FULL_POLL_EVERY) {
+                        true => self.state.cluster_names(false),
                         // Only the healthiest node is polled for replica lag.
-                        false if self.board.is_best(&self.node.name) => self.board.names(true),
+                        false if self.state.is_best(&self.node.name) => self.state.cluster_names(true),
                         false => Vec::new(),
                     };
                 }
@@ -166,36 +169,36 @@ impl Watcher {
 
     /// Polls a cluster with a stale read. If the result is older than what other nodes reported, repeats it
     /// as a linearizable read.
-    async fn read(&self, name: &str) -> Result<Seen, Status> {
-        let Some(mut snapshot) = self.ask(name, true).await? else { return Ok(Seen::Well) };
+    async fn poll_cluster(&self, name: &str) -> Result<NodeHealth, Status> {
+        let Some(mut snapshot) = self.fetch(name, true).await? else { return Ok(NodeHealth::Well) };
         let health = match snapshot.replicas.iter().all(|replica| replica.answers || !replica.in_service) {
-            _ if !snapshot.hears_primary => Seen::Dimly,
-            true => Seen::Well,
-            false => Seen::Partly,
+            _ if !snapshot.hears_primary => NodeHealth::Dimly,
+            true => NodeHealth::Well,
+            false => NodeHealth::Partly,
         };
         // A node that is partitioned from the replicas must not remove them from the routes.
-        if !self.board.is_best(&self.node.name) {
-            self.board.fill_gaps(name, &mut snapshot);
+        if !self.state.is_best(&self.node.name) {
+            self.state.fill_gaps(name, &mut snapshot);
         }
-        if self.board.read(name, &snapshot, None) {
+        if self.state.apply_snapshot(name, &snapshot, None) {
             return Ok(health);
         }
-        let (newest, _) = self.board.newest(name);
-        if let Ok(Some(snapshot)) = self.ask(name, false).await {
-            self.board.read(name, &snapshot, Some(newest));
+        let (newest, _) = self.state.index_and_id(name);
+        if let Ok(Some(snapshot)) = self.fetch(name, false).await {
+            self.state.apply_snapshot(name, &snapshot, Some(newest));
         }
-        Ok(Seen::Dimly)
+        Ok(NodeHealth::Dimly)
     }
 
     /// Fetches a cluster by its configured name, or else by its id, because the name may be the address of a
     /// forgotten server.
-    async fn ask(&self, name: &str, stale: bool) -> Result<Option<Reading>, Status> {
-        for cluster in [name.to_owned(), self.board.newest(name).1] {
+    async fn fetch(&self, name: &str, stale: bool) -> Result<Option<ClusterSnapshot>, Status> {
+        for cluster in [name.to_owned(), self.state.index_and_id(name).1] {
             if cluster.is_empty() {
                 continue;
             }
             match self.node.get_cluster(cluster, stale).await {
-                Ok(cluster) => return Ok(Some(snapshot::of(&cluster))),
+                Ok(cluster) => return Ok(Some(snapshot::from_cluster(&cluster))),
                 Err(status) if status.code() == Code::NotFound => {
                     tracing::debug!(node = self.node.name, "{}", status.message());
                 }
@@ -207,12 +210,12 @@ impl Watcher {
 }
 
 /// Converts an event that affects the primary. Returns `None` for other events.
-fn told(event: &pb::Event) -> Option<Told> {
+fn primary_event(event: &pb::Event) -> Option<PrimaryEvent> {
     match event.kind.as_str() {
-        DECIDED => Some(Told::Promoting(event.server.parse().ok())),
-        UNDOING => Some(Told::Undoing),
-        ENDED => Some(Told::Settled),
-        PUBLISHED => event.server.parse().ok().map(Told::Promoted),
+        DECIDED => Some(PrimaryEvent::Promoting(event.server.parse().ok())),
+        UNDOING => Some(PrimaryEvent::Undoing),
+        ENDED => Some(PrimaryEvent::Settled),
+        PUBLISHED => event.server.parse().ok().map(PrimaryEvent::Promoted),
         _ => None,
     }
 }

@@ -26,14 +26,14 @@ use crate::wire::http::hide_urls;
 /// passwords.
 const INHERITED: [&str; 5] = ["PATH", "HOME", "USER", "LANG", "TZ"];
 /// The variables that systemd sets for the node's process alone.
-const OF_SERVICE_MANAGER: [&str; 3] = ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC"];
+const SYSTEMD_VARIABLES: [&str; 3] = ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC"];
 /// How many bytes are kept from the end of a program's output.
 const OUTPUT_MAX: usize = 4_096;
 /// How many characters of the last output line appear in an error.
 const LINE_MAX: usize = 200;
 /// How long to keep reading output after the program exits. A background process that it started may hold the
 /// pipe open.
-const LAST_WORDS: Duration = Duration::from_millis(100);
+const OUTPUT_GRACE_PERIOD: Duration = Duration::from_millis(100);
 
 /// A program to run.
 #[derive(Debug, Clone, Default)]
@@ -61,28 +61,29 @@ pub enum Inheritance {
 
 /// Runs a program until it exits. Any result other than exit status 0 is an error.
 pub async fn run(program: Program) -> Result<(), String> {
-    ask(program).await?
+    run_for_status(program).await?
 }
 
 /// Runs a program whose exit status is a decision. The inner error is a non-zero exit status. The outer error
 /// means that the program could not be started or was killed. Dropping the future kills the program's whole
 /// process group.
-pub async fn ask(program: Program) -> Result<Result<(), String>, String> {
-    ask_inheriting(program, Inheritance::Minimal).await
+pub async fn run_for_status(program: Program) -> Result<Result<(), String>, String> {
+    run_for_status_inheriting(program, Inheritance::Minimal).await
 }
 
-/// Runs a program like [`ask`], with a choice of what it inherits.
-pub async fn ask_inheriting(
+/// Runs a program like [`run_for_status`], with a choice of what it inherits.
+pub async fn run_for_status_inheriting(
     program: Program,
     inheritance: Inheritance,
 ) -> Result<Result<(), String>, String> {
-    let (child_stdin, input) = pipe().map_err(plain)?;
-    let (output, child_output) = pipe().map_err(plain)?;
-    let mut input = Sender::from_owned_fd(OwnedFd::from(input)).map_err(plain)?;
-    let mut output = Receiver::from_owned_fd(OwnedFd::from(output)).map_err(plain)?;
-    let (kill_guard, input_bytes) = (Held::default(), program.input.clone());
+    let (child_stdin, input) = pipe().map_err(error_text)?;
+    let (output, child_output) = pipe().map_err(error_text)?;
+    let mut input = Sender::from_owned_fd(OwnedFd::from(input)).map_err(error_text)?;
+    let mut output = Receiver::from_owned_fd(OwnedFd::from(output)).map_err(error_text)?;
+    let (kill_guard, input_bytes) = (KillOnDrop::default(), program.input.clone());
     let process = kill_guard.0.clone();
-    let mut ended = spawn_blocking(move || live(&program, &inheritance, child_stdin, child_output, &process));
+    let mut ended =
+        spawn_blocking(move || spawn_and_wait(&program, &inheritance, child_stdin, child_output, &process));
 
     let captured = Mutex::new(Vec::new());
     let status = {
@@ -90,18 +91,18 @@ pub async fn ask_inheriting(
             // A program does not have to read its input.
             let _ = input.write_all(&input_bytes).await;
         };
-        let mut exchange = pin!(async { tokio::join!(feed, listen(&mut output, &captured)) });
+        let mut exchange = pin!(async { tokio::join!(feed, capture_output(&mut output, &captured)) });
         let (status, output_complete) = tokio::select! {
             biased;
             status = &mut ended => (status, false),
             _ = &mut exchange => ((&mut ended).await, true),
         };
         if !output_complete {
-            let _ = timeout(LAST_WORDS, exchange).await;
+            let _ = timeout(OUTPUT_GRACE_PERIOD, exchange).await;
         }
         status
     };
-    let status = status.map_err(plain)??;
+    let status = status.map_err(error_text)??;
     let why = || format!("{status}{}", last_line(&lock(&captured)));
     match status.code() {
         Some(0) => Ok(Ok(())),
@@ -110,7 +111,7 @@ pub async fn ask_inheriting(
     }
 }
 
-fn plain(error: impl Display) -> String {
+fn error_text(error: impl Display) -> String {
     error.to_string()
 }
 
@@ -119,7 +120,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Reads the program's output, keeping the last [`OUTPUT_MAX`] bytes.
-async fn listen(output: &mut Receiver, captured: &Mutex<Vec<u8>>) {
+async fn capture_output(output: &mut Receiver, captured: &Mutex<Vec<u8>>) {
     let mut part = [0; OUTPUT_MAX];
     while let Ok(length @ 1..) = output.read(&mut part).await {
         let mut captured = lock(captured);
@@ -140,27 +141,27 @@ fn last_line(output: &[u8]) -> String {
 /// The state of a running program, shared between the thread that waits for it and the guard that may kill
 /// it.
 #[derive(Default)]
-struct Life {
+struct ProcessState {
     /// The program's process group. It is cleared before the program is reaped, after which the id could be
     /// reused.
     group: Option<Pid>,
     /// Whether the caller has stopped waiting.
-    unwanted: bool,
+    is_cancelled: bool,
 }
 
 /// Kills the program when it is dropped.
 #[derive(Default)]
-struct Held(Arc<Mutex<Life>>);
+struct KillOnDrop(Arc<Mutex<ProcessState>>);
 
-impl Drop for Held {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         let mut process = lock(&self.0);
-        process.unwanted = true;
-        end(process.group);
+        process.is_cancelled = true;
+        kill_group(process.group);
     }
 }
 
-fn end(group: Option<Pid>) {
+fn kill_group(group: Option<Pid>) {
     if let Some(group) = group {
         let _ = kill_process_group(group, Signal::KILL);
     }
@@ -168,12 +169,12 @@ fn end(group: Option<Pid>) {
 
 /// Starts the program and waits for it. This needs its own thread, because even starting a program can block
 /// on a hung disk.
-fn live(
+fn spawn_and_wait(
     program: &Program,
     inheritance: &Inheritance,
     input: PipeReader,
     output: PipeWriter,
-    process: &Mutex<Life>,
+    process: &Mutex<ProcessState>,
 ) -> Result<ExitStatus, String> {
     let run_error = |error| format!("{} cannot be run: {error}", program.path.display());
     let mut command = Command::new(&program.path);
@@ -183,7 +184,7 @@ fn live(
             command.env_clear().envs(inherited).current_dir("/");
         }
         Inheritance::All { except } => {
-            for name in except.iter().map(String::as_str).chain(OF_SERVICE_MANAGER) {
+            for name in except.iter().map(String::as_str).chain(SYSTEMD_VARIABLES) {
                 command.env_remove(name);
             }
         }
@@ -202,8 +203,8 @@ fn live(
     {
         let mut process = lock(process);
         process.group = Some(pid);
-        if process.unwanted {
-            end(process.group);
+        if process.is_cancelled {
+            kill_group(process.group);
         }
     }
     // Wait without reaping, so that the process id cannot be reused while the guard may still kill it.

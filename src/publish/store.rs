@@ -17,7 +17,7 @@ use tokio::{net::lookup_host, sync::Mutex, time::timeout};
 
 use crate::{
     model::sinks::Primary,
-    wire::http::{ANSWER_MAX, Answer, Ask, ClientCertificate, HttpClient, Secrets},
+    wire::http::{ClientCertificate, HttpClient, HttpRequest, HttpResponse, RESPONSE_BYTES_MAX, Secrets},
 };
 
 /// The default time that one endpoint gets for a request before the next one is tried.
@@ -25,7 +25,7 @@ pub const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many times a write is tried when it conflicts with a concurrent one.
 const TRIES: usize = 3;
 /// The timeout for resolving the primary's host name. If it expires, `ipv4` and `ipv6` are written empty.
-const LOOK_UP: Duration = Duration::from_secs(2);
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The type of key-value store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,7 +54,7 @@ pub struct Store {
 type Pairs = BTreeMap<String, String>;
 
 /// The keys in the store, each with its value and its modification revision.
-type Kept = BTreeMap<String, (String, u64)>;
+type StoredKeys = BTreeMap<String, (String, u64)>;
 
 /// The reason why a request to an endpoint failed.
 enum Fault {
@@ -118,13 +118,13 @@ impl StoreClient {
     }
 
     /// Updates a cluster's keys if they are out of date, and returns whether anything was written.
-    pub async fn keep(&self, primary: &Primary) -> Result<bool, String> {
-        let wanted = self.store.wanted(primary).await;
+    pub async fn publish(&self, primary: &Primary) -> Result<bool, String> {
+        let wanted = self.store.desired_keys(primary).await;
         let (first, count) = (self.preferred.load(Ordering::Relaxed), self.endpoints.len());
         let mut failures = BTreeMap::new();
         for index in (first..count).chain(0..first) {
             let mut attempt = Attempt { client: self, index, has_succeeded: false };
-            let result = self.keep_at(&self.endpoints[index], primary, &wanted).await;
+            let result = self.publish_at(&self.endpoints[index], primary, &wanted).await;
             attempt.has_succeeded = !matches!(result, Err(Fault::Other(_)));
             drop(attempt);
             match result {
@@ -142,14 +142,21 @@ impl StoreClient {
         Err(failures.into_values().collect::<Vec<_>>().join("; "))
     }
 
-    async fn keep_at(&self, endpoint: &Endpoint, primary: &Primary, wanted: &Pairs) -> Result<bool, Fault> {
+    async fn publish_at(
+        &self,
+        endpoint: &Endpoint,
+        primary: &Primary,
+        wanted: &Pairs,
+    ) -> Result<bool, Fault> {
         let root = self.store.root(primary);
         for _ in 0..TRIES {
             let stored = match self.store.kind {
                 Kind::Etcd => etcd::read(self, endpoint, &root).await?,
                 Kind::Consul => consul::read(self, endpoint, &root).await?,
             };
-            let Some(revision) = behind(&stored, wanted, &root, primary) else { return Ok(false) };
+            let Some(revision) = revision_if_outdated(&stored, wanted, &root, primary) else {
+                return Ok(false);
+            };
             let written = match self.store.kind {
                 Kind::Etcd => etcd::write(self, endpoint, wanted, &epoch_key(&root), revision).await?,
                 Kind::Consul => consul::write(self, endpoint, wanted, &epoch_key(&root), revision).await?,
@@ -168,13 +175,13 @@ impl StoreClient {
         path: &str,
         headers: Vec<(String, String)>,
         body: Vec<u8>,
-    ) -> Result<Answer, Fault> {
+    ) -> Result<HttpResponse, Fault> {
         let (url, ca) = (format!("{}/{path}", endpoint.url), self.store.ca.clone());
-        let sent = self.http.send(Ask { method, url, headers, body, ca, most: ANSWER_MAX });
-        Ok(self.in_time(endpoint, sent).await??.answer)
+        let sent = self.http.send(HttpRequest { method, url, headers, body, ca, most: RESPONSE_BYTES_MAX });
+        Ok(self.with_timeout(endpoint, sent).await??.answer)
     }
 
-    async fn in_time<T>(&self, endpoint: &Endpoint, work: impl Future<Output = T>) -> Result<T, Fault> {
+    async fn with_timeout<T>(&self, endpoint: &Endpoint, work: impl Future<Output = T>) -> Result<T, Fault> {
         let late =
             |_| format!("{}: no response within {} ms", endpoint.name(), self.endpoint_timeout.as_millis());
         Ok(timeout(self.endpoint_timeout, work).await.map_err(late)?)
@@ -190,7 +197,7 @@ impl Endpoint {
     }
 
     /// Classifies an error response. `credential` is the token or password that was sent.
-    fn fault(&self, response: &Answer, credential: &str) -> Fault {
+    fn fault(&self, response: &HttpResponse, credential: &str) -> Fault {
         let mut secrets = Secrets::default();
         secrets.add_url(&self.url);
         secrets.add(credential);
@@ -210,8 +217,8 @@ impl Endpoint {
 
 impl Store {
     /// Updates a cluster's keys over new connections, and returns whether anything was written.
-    pub async fn keep(&self, primary: &Primary) -> Result<bool, String> {
-        StoreClient::new(self.clone(), None, ENDPOINT_TIMEOUT).keep(primary).await
+    pub async fn publish(&self, primary: &Primary) -> Result<bool, String> {
+        StoreClient::new(self.clone(), None, ENDPOINT_TIMEOUT).publish(primary).await
     }
 
     fn root(&self, primary: &Primary) -> String {
@@ -225,9 +232,9 @@ impl Store {
         }
     }
 
-    async fn wanted(&self, primary: &Primary) -> Pairs {
+    async fn desired_keys(&self, primary: &Primary) -> Pairs {
         let host = &primary.address.host;
-        let found = timeout(LOOK_UP, lookup_host((host.as_str(), 0))).await;
+        let found = timeout(RESOLVE_TIMEOUT, lookup_host((host.as_str(), 0))).await;
         let found: Vec<_> = found.ok().and_then(Result::ok).into_iter().flatten().map(|at| at.ip()).collect();
         let first = |four: bool| found.iter().find(|ip| ip.is_ipv4() == four).map(ToString::to_string);
         let root = self.root(primary);
@@ -236,7 +243,7 @@ impl Store {
             ("port", primary.address.port.to_string()),
             ("ipv4", first(true).unwrap_or_default()),
             ("ipv6", first(false).unwrap_or_default()),
-            ("epoch", mark(primary)),
+            ("epoch", epoch_value(primary)),
         ];
         let below = below.into_iter().map(|(name, value)| (format!("{root}/{name}"), value));
         below.chain([(root.clone(), primary.address.to_string())]).collect()
@@ -249,13 +256,13 @@ fn epoch_key(root: &str) -> String {
 
 /// Returns the value of the `epoch` key. It includes the cluster's id, because a cluster that is forgotten
 /// and discovered again restarts its epochs.
-fn mark(primary: &Primary) -> String {
+fn epoch_value(primary: &Primary) -> String {
     format!("{} {}", primary.id, primary.epoch)
 }
 
 /// Returns the revision of the `epoch` key (0 if it is missing) if the keys need to be written. Returns
 /// `None` if they are correct, or if the store has a newer epoch.
-fn behind(stored: &Kept, wanted: &Pairs, root: &str, primary: &Primary) -> Option<u64> {
+fn revision_if_outdated(stored: &StoredKeys, wanted: &Pairs, root: &str, primary: &Primary) -> Option<u64> {
     let epoch = stored.get(&epoch_key(root));
     let newer = epoch.and_then(|(value_text, _)| value_text.rsplit_once(' ')).is_some_and(|(id, epoch)| {
         id == primary.id && epoch.parse::<u64>().is_ok_and(|epoch| epoch > primary.epoch)
@@ -278,7 +285,7 @@ mod tests {
     async fn a_newer_epoch_is_never_overwritten() {
         let store =
             Store { kind: Kind::Etcd, urls: vec![], prefix: "mysql/master/".into(), login: None, ca: None };
-        let wanted = store.wanted(&primary(3)).await;
+        let wanted = store.desired_keys(&primary(3)).await;
         let expected = [
             ("mysql/master/orders", "127.0.0.1:3306"),
             ("mysql/master/orders/epoch", "c-1 3"),
@@ -290,12 +297,12 @@ mod tests {
         assert_eq!(wanted, expected.map(|(key, value)| (key.to_owned(), value.to_owned())).into());
         let root = store.root(&primary(3));
         let kept = |epoch: &str, address: &str| {
-            let mut kept: Kept = wanted.iter().map(|(k, v)| (k.clone(), (v.clone(), 7))).collect();
+            let mut kept: StoredKeys = wanted.iter().map(|(k, v)| (k.clone(), (v.clone(), 7))).collect();
             kept.insert(epoch_key(&root), (epoch.to_owned(), 9));
             kept.insert(root.clone(), (address.to_owned(), 7));
-            behind(&kept, &wanted, &root, &primary(3))
+            revision_if_outdated(&kept, &wanted, &root, &primary(3))
         };
-        assert_eq!(behind(&Kept::new(), &wanted, &root, &primary(3)), Some(0));
+        assert_eq!(revision_if_outdated(&StoredKeys::new(), &wanted, &root, &primary(3)), Some(0));
         assert_eq!(kept("c-1 3", "127.0.0.1:3306"), None);
         assert_eq!(kept("c-1 2", "10.0.0.1:3306"), Some(9));
         // Another program changed the address.

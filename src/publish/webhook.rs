@@ -8,7 +8,7 @@ use reqwest::{Method, StatusCode};
 use sha2::Sha256;
 
 use super::{DeliveryError, first_line, read_login, read_secret};
-use crate::wire::http::{ANSWER_MAX, Ask, HttpClient, Response, Secrets, parse_headers};
+use crate::wire::http::{HttpClient, HttpRequest, RESPONSE_BYTES_MAX, Response, Secrets, parse_headers};
 
 /// One webhook request.
 #[derive(Debug, Clone, Default)]
@@ -61,7 +61,7 @@ impl WebhookClient {
             let signed = signature(first_line(&read_secret(&file).await?), &body);
             headers.push(("x-hub-signature-256".to_owned(), signed));
         }
-        let request = Ask { method: Method::POST, url, headers, body, ca, most: ANSWER_MAX };
+        let request = HttpRequest { method: Method::POST, url, headers, body, ca, most: RESPONSE_BYTES_MAX };
         let Response { answer, retry_after } = self.http.send(request).await?;
         if answer.status.is_success() {
             return Ok(());

@@ -13,11 +13,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::error::OpenError;
-use super::machine::{Applied, Image, Machine};
+use super::machine::{AppliedState, SnapshotImage, StateMachine};
 use super::node::Raft;
 use super::options::Options;
 use super::store::Store;
-use super::store::dir::{DataDir, Identity, Made};
+use super::store::dir::{CreationState, DataDir, Identity};
 use super::types::{LogId, NodeInfo, SnapshotMeta, StoredMembership, Vote};
 use crate::core::replicated::State;
 
@@ -37,7 +37,7 @@ struct Backup {
 
 /// Failure to take a backup or to recover a group. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
-pub enum RescueError {
+pub enum DisasterRecoveryError {
     /// The data directory cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
@@ -60,7 +60,7 @@ pub enum RescueError {
 
 /// A one-node group created from a survivor or a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Rebuilt {
+pub struct RebuiltGroup {
     /// The data directory's new incarnation.
     pub incarnation: String,
     /// The group's new generation.
@@ -72,8 +72,8 @@ pub struct Rebuilt {
 }
 
 /// The final state of the old group, as far as the survivor or the backup has it.
-struct Legacy {
-    image: Image,
+struct RecoveredState {
+    image: SnapshotImage,
     term: u64,
     index: u64,
     generation: u64,
@@ -82,9 +82,9 @@ struct Legacy {
 impl Raft {
     /// Encodes the state as applied on this node, for [`restore_into`]. Call [`Raft::read_barrier`] first if
     /// the backup must contain every acknowledged write.
-    pub fn backup(&self) -> Result<Bytes, RescueError> {
+    pub fn backup(&self) -> Result<Bytes, DisasterRecoveryError> {
         let (image, last, _) = self.applied_image();
-        let state = |error: std::io::Error| RescueError::State { what: error.to_string() };
+        let state = |error: std::io::Error| DisasterRecoveryError::State { what: error.to_string() };
         let backup = Backup {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             group: self.group().to_owned(),
@@ -94,7 +94,7 @@ impl Raft {
             image: image.encode().map_err(state)?,
         };
         let body = rmp_serde::to_vec_named(&backup)
-            .map_err(|error| RescueError::State { what: error.to_string() })?;
+            .map_err(|error| DisasterRecoveryError::State { what: error.to_string() })?;
         let mut bytes = MAGIC.to_vec();
         bytes.extend_from_slice(&crc32fast::hash(&body).to_le_bytes());
         bytes.extend_from_slice(&body);
@@ -108,7 +108,7 @@ pub async fn restore_into(
     options: &Options,
     backup: &[u8],
     edit: impl FnOnce(&mut State),
-) -> Result<Rebuilt, RescueError> {
+) -> Result<RebuiltGroup, DisasterRecoveryError> {
     options.check()?;
     let backup = decode(backup)?;
     if backup.group != options.group {
@@ -116,20 +116,21 @@ pub async fn restore_into(
             "it belongs to group {:?}, but the configured group is {:?}",
             backup.group, options.group
         );
-        return Err(RescueError::Backup { what });
+        return Err(DisasterRecoveryError::Backup { what });
     }
-    let image =
-        Image::decode(&backup.image).map_err(|error| RescueError::Backup { what: error.to_string() })?;
+    let image = SnapshotImage::decode(&backup.image)
+        .map_err(|error| DisasterRecoveryError::Backup { what: error.to_string() })?;
     let dir = DataDir::lock(options)?;
-    if let Some(Identity { node_id, group, state: Made::Ready, .. }) = dir.identity()? {
-        return Err(RescueError::InUse { path: options.data_dir.clone(), node_id, group });
+    if let Some(Identity { node_id, group, state: CreationState::Ready, .. }) = dir.identity()? {
+        return Err(DisasterRecoveryError::InUse { path: options.data_dir.clone(), node_id, group });
     }
-    let recovered = Legacy { image, term: backup.term, index: backup.index, generation: backup.generation };
+    let recovered =
+        RecoveredState { image, term: backup.term, index: backup.index, generation: backup.generation };
     let identity = Identity::fresh(options);
     // The directory stays in state `creating` until it is complete, so an interrupted restore can be
     // repeated.
     dir.commit(&identity)?;
-    found(dir, options, identity, recovered, edit, None).await
+    create_group(dir, options, identity, recovered, edit, None).await
 }
 
 /// Turns the surviving node in `options.data_dir` into a one-node group, from all entries in its log,
@@ -140,26 +141,27 @@ pub async fn restore_into(
 pub async fn rebuild_unsafe(
     options: &Options,
     edit: impl FnOnce(&mut State),
-) -> Result<Rebuilt, RescueError> {
+) -> Result<RebuiltGroup, DisasterRecoveryError> {
     options.check()?;
-    let empty = || RescueError::Empty { path: options.data_dir.clone() };
+    let empty = || DisasterRecoveryError::Empty { path: options.data_dir.clone() };
     let dir = DataDir::lock(options)?;
-    let old = dir.owned_by(options)?.filter(|old| old.state == Made::Ready).ok_or_else(empty)?;
+    let old =
+        dir.checked_identity(options)?.filter(|old| old.state == CreationState::Ready).ok_or_else(empty)?;
     let kept = options.data_dir.join(&old.database);
     let recovered = {
-        let (store, _closed) = dir.open_beside(&old, options)?;
-        last_words(&store)
-            .map_err(|error| RescueError::State { what: error.to_string() })?
+        let (store, _closed) = dir.open_store(&old, options)?;
+        replay_store(&store)
+            .map_err(|error| DisasterRecoveryError::State { what: error.to_string() })?
             .ok_or_else(empty)?
     };
-    found(dir, options, Identity::fresh(options), recovered, edit, Some(kept)).await
+    create_group(dir, options, Identity::fresh(options), recovered, edit, Some(kept)).await
 }
 
 /// Rebuilds the state from the survivor's snapshot and every entry after it.
-fn last_words(store: &Arc<Store>) -> std::io::Result<Option<Legacy>> {
-    let applied = Applied::new();
+fn replay_store(store: &Arc<Store>) -> std::io::Result<Option<RecoveredState>> {
+    let applied = AppliedState::new();
     // Restoring the state machine loads the snapshot into `applied`.
-    let _machine = Machine::restore(store.clone(), applied.clone())?;
+    let _machine = StateMachine::restore(store.clone(), applied.clone())?;
     let begin = applied.last().map_or(0, |last| last.index() + 1);
     for entry in store.entries(begin.., usize::MAX)? {
         applied.apply(&entry)?;
@@ -168,33 +170,33 @@ fn last_words(store: &Arc<Store>) -> std::io::Result<Option<Legacy>> {
     let Some(last) = last else { return Ok(None) };
     let voted = store.vote()?.map_or(0, |vote| vote.leader_id.term);
     let term = voted.max(last.committed_leader_id().term);
-    Ok(Some(Legacy { image, term, index: last.index(), generation: store.generation()? }))
+    Ok(Some(RecoveredState { image, term, index: last.index(), generation: store.generation()? }))
 }
 
 /// Writes the new group's database and switches the directory to it.
-async fn found(
+async fn create_group(
     dir: DataDir,
     options: &Options,
     mut identity: Identity,
-    recovered: Legacy,
+    recovered: RecoveredState,
     edit: impl FnOnce(&mut State),
     kept: Option<PathBuf>,
-) -> Result<Rebuilt, RescueError> {
-    let Legacy { mut image, term, index, generation } = recovered;
+) -> Result<RebuiltGroup, DisasterRecoveryError> {
+    let RecoveredState { mut image, term, index, generation } = recovered;
     edit(&mut image.state);
     // The new group starts from a snapshot, so no membership entry will set the voters in its state.
     image.state.set_voters(BTreeMap::from([(options.node_id, identity.incarnation.clone())]));
     image.members_ever.insert(options.node_id, identity.incarnation.clone());
     let rebuilt =
-        Rebuilt { incarnation: identity.incarnation.clone(), generation: generation + 1, index, kept };
+        RebuiltGroup { incarnation: identity.incarnation.clone(), generation: generation + 1, index, kept };
 
     dir.make_database(&identity)?;
     {
-        let (store, _closed) = dir.open_beside(&identity, options)?;
+        let (store, _closed) = dir.open_store(&identity, options)?;
         let write = write_group(&store, options, &identity, &image, (term + 1, index + 1), generation + 1);
-        write.await.map_err(|error| RescueError::State { what: error.to_string() })?;
+        write.await.map_err(|error| DisasterRecoveryError::State { what: error.to_string() })?;
     }
-    identity.state = Made::Ready;
+    identity.state = CreationState::Ready;
     dir.commit(&identity)?;
     Ok(rebuilt)
 }
@@ -204,7 +206,7 @@ async fn write_group(
     store: &Arc<Store>,
     options: &Options,
     identity: &Identity,
-    image: &Image,
+    image: &SnapshotImage,
     (term, index): (u64, u64),
     generation: u64,
 ) -> std::io::Result<()> {
@@ -227,8 +229,8 @@ async fn write_group(
     store.save_purged(last).await
 }
 
-fn decode(bytes: &[u8]) -> Result<Backup, RescueError> {
-    let wrong = |what: String| RescueError::Backup { what };
+fn decode(bytes: &[u8]) -> Result<Backup, DisasterRecoveryError> {
+    let wrong = |what: String| DisasterRecoveryError::Backup { what };
     let body = bytes
         .strip_prefix(MAGIC)
         .ok_or_else(|| wrong("it does not start with the backup header".to_owned()))?;

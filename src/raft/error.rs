@@ -262,6 +262,6 @@ pub enum PeerError {
     Address { node: u64, address: String, what: String },
 }
 
-fn said(leader: &Option<u64>) -> String {
+fn leader_suffix(leader: &Option<u64>) -> String {
     leader.map_or_else(|| "; no leader is known".to_owned(), |id| format!("; the leader is node {id}"))
 }

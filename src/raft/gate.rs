@@ -14,7 +14,7 @@ use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
 
-use super::machine::Applied;
+use super::machine::AppliedState;
 use super::tls;
 use super::types::Types;
 use crate::mutant::{Mutant, is_injected};
@@ -23,7 +23,7 @@ use crate::mutant::{Mutant, is_injected};
 const REASON: &str = "quorate-reason";
 
 /// This node's identity in calls between nodes.
-pub struct Me {
+pub struct LocalIdentity {
     pub node_id: u64,
     pub group: String,
     /// The random id of the data directory.
@@ -70,15 +70,15 @@ pub struct Peer {
 
 /// An interceptor that adds the identities of caller and receiver to each outgoing call.
 #[derive(Clone)]
-pub struct Stamp {
-    me: Arc<Me>,
+pub struct IdentityInterceptor {
+    me: Arc<LocalIdentity>,
     fixed: Arc<[(&'static str, AsciiMetadataValue)]>,
 }
 
-impl Stamp {
+impl IdentityInterceptor {
     /// Creates the interceptor for calls to the given node and incarnation. Returns `None` if a name is not
     /// valid in ASCII metadata.
-    pub fn new(me: Arc<Me>, node_id: u64, incarnation: &str) -> Option<Self> {
+    pub fn new(me: Arc<LocalIdentity>, node_id: u64, incarnation: &str) -> Option<Self> {
         let text = |text: &str| AsciiMetadataValue::try_from(text).ok();
         let fixed = [
             ("quorate-group", text(&me.group)?),
@@ -87,11 +87,11 @@ impl Stamp {
             ("quorate-to", node_id.into()),
             ("quorate-to-incarnation", text(incarnation)?),
         ];
-        Some(Stamp { me, fixed: fixed.into() })
+        Some(IdentityInterceptor { me, fixed: fixed.into() })
     }
 }
 
-impl Interceptor for Stamp {
+impl Interceptor for IdentityInterceptor {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         let metadata = request.metadata_mut();
         for (key, value) in self.fixed.iter() {
@@ -103,7 +103,7 @@ impl Interceptor for Stamp {
 }
 
 /// The identities that an incoming call claims.
-struct Claim<'a> {
+struct CallMetadata<'a> {
     generation: u64,
     from: u64,
     from_incarnation: &'a str,
@@ -113,14 +113,14 @@ struct Claim<'a> {
 /// The check of the identities on incoming calls.
 #[derive(Clone)]
 pub struct Gate {
-    me: Arc<Me>,
-    applied: Arc<Applied>,
-    raft: openraft::Raft<Types, super::machine::Machine>,
+    me: Arc<LocalIdentity>,
+    applied: Arc<AppliedState>,
+    raft: openraft::Raft<Types, super::machine::StateMachine>,
 }
 
 /// The kind of an incoming call, which determines whether a non-member may make it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Call {
+pub enum CallKind {
     /// A call from a leader. The sender may be unknown, because this node may lag behind.
     Leading,
     /// A call from a candidate. The sender may be unknown, but must not be a removed member.
@@ -131,18 +131,18 @@ pub enum Call {
 
 impl Gate {
     pub fn new(
-        me: Arc<Me>,
-        applied: Arc<Applied>,
-        raft: openraft::Raft<Types, super::machine::Machine>,
+        me: Arc<LocalIdentity>,
+        applied: Arc<AppliedState>,
+        raft: openraft::Raft<Types, super::machine::StateMachine>,
     ) -> Self {
         Gate { me, applied, raft }
     }
 
     /// Returns the caller and its generation, or a rejection that names the mismatch.
-    pub fn admit<T>(&self, call: Call, request: &Request<T>) -> Result<(Peer, u64), Status> {
-        let claim = self.claim(request.metadata())?;
-        self.certified(request, claim.from)?;
-        self.known_here(&claim)?;
+    pub fn admit<T>(&self, call: CallKind, request: &Request<T>) -> Result<(Peer, u64), Status> {
+        let claim = self.parse_metadata(request.metadata())?;
+        self.check_certificate(request, claim.from)?;
+        self.check_own_incarnation(&claim)?;
         let generation = self.me.generation.load(Ordering::Relaxed);
         if generation != 0 && claim.generation != generation {
             return Err(refuse(
@@ -154,38 +154,38 @@ impl Gate {
                 ),
             ));
         }
-        self.known(call, &claim)?;
+        self.check_membership(call, &claim)?;
         let peer = Peer { node_id: claim.from, incarnation: claim.from_incarnation.to_owned() };
         Ok((peer, claim.generation))
     }
 
-    fn claim<'a>(&self, metadata: &'a MetadataMap) -> Result<Claim<'a>, Status> {
+    fn parse_metadata<'a>(&self, metadata: &'a MetadataMap) -> Result<CallMetadata<'a>, Status> {
         let me = &self.me;
-        let group = text(metadata, "quorate-group")?;
+        let group = metadata_text(metadata, "quorate-group")?;
         if group != me.group {
             return Err(refuse(
                 "GROUP",
                 format!("this node belongs to group {}, but the call is for group {group}", me.group),
             ));
         }
-        let to = number(metadata, "quorate-to")?;
+        let to = metadata_number(metadata, "quorate-to")?;
         if to != me.node_id {
             return Err(refuse(
                 "NODE",
                 format!("this is node {}, but the call is for node {to}", me.node_id),
             ));
         }
-        Ok(Claim {
-            generation: number(metadata, "quorate-generation")?,
-            from: number(metadata, "quorate-from")?,
-            from_incarnation: text(metadata, "quorate-from-incarnation")?,
-            to_incarnation: text(metadata, "quorate-to-incarnation")?,
+        Ok(CallMetadata {
+            generation: metadata_number(metadata, "quorate-generation")?,
+            from: metadata_number(metadata, "quorate-from")?,
+            from_incarnation: metadata_text(metadata, "quorate-from-incarnation")?,
+            to_incarnation: metadata_text(metadata, "quorate-to-incarnation")?,
         })
     }
 
     /// Checks that the call is addressed to this node's incarnation. This must run after the certificate
     /// check, because a mismatch is remembered and prevents this node from initialising a group.
-    fn known_here(&self, claim: &Claim<'_>) -> Result<(), Status> {
+    fn check_own_incarnation(&self, claim: &CallMetadata<'_>) -> Result<(), Status> {
         let (me, known_as) = (&self.me, claim.to_incarnation);
         if known_as == me.incarnation {
             return Ok(());
@@ -201,7 +201,7 @@ impl Gate {
         ))
     }
 
-    fn certified<T>(&self, request: &Request<T>, from: u64) -> Result<(), Status> {
+    fn check_certificate<T>(&self, request: &Request<T>, from: u64) -> Result<(), Status> {
         if !self.me.tls {
             return Ok(());
         }
@@ -210,19 +210,21 @@ impl Gate {
         if leaf.is_some_and(|leaf| tls::certifies(leaf, from, &self.me.group)) {
             return Ok(());
         }
-        let needed = tls::name_of(from, &self.me.group);
+        let needed = tls::certificate_name(from, &self.me.group);
         Err(Status::permission_denied(format!("the caller's certificate was not issued for {needed}")))
     }
 
-    fn known(&self, call: Call, claim: &Claim<'_>) -> Result<(), Status> {
+    fn check_membership(&self, call: CallKind, claim: &CallMetadata<'_>) -> Result<(), Status> {
         let effective = self.raft.server_metrics().borrow_watched().membership_config.clone();
         let member = effective.get_node(&claim.from).map(|node| node.incarnation.clone());
-        let recorded = self.applied.member_ever(claim.from);
+        let recorded = self.applied.recorded_incarnation(claim.from);
         let Some(expected) = member.clone().or_else(|| recorded.clone()) else {
             // The caller is unknown to this node, which may be lagging or newly added.
             return match call {
-                Call::Leading | Call::Voting => Ok(()),
-                Call::Member => Err(refuse("NOT_A_MEMBER", format!("node {} is not a member", claim.from))),
+                CallKind::Leading | CallKind::Voting => Ok(()),
+                CallKind::Member => {
+                    Err(refuse("NOT_A_MEMBER", format!("node {} is not a member", claim.from)))
+                }
             };
         };
         if expected != claim.from_incarnation && !is_injected(Mutant::IncarnationNotChecked) {
@@ -237,7 +239,7 @@ impl Gate {
             ));
         }
         let removed = member.is_none() && self.applied.membership().get_node(&claim.from).is_none();
-        if removed && call != Call::Leading {
+        if removed && call != CallKind::Leading {
             return Err(refuse("REMOVED", format!("node {} was removed from the group", claim.from)));
         }
         Ok(())
@@ -246,7 +248,7 @@ impl Gate {
 
 impl Interceptor for Gate {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        let (peer, _) = self.admit(Call::Member, &request)?;
+        let (peer, _) = self.admit(CallKind::Member, &request)?;
         request.extensions_mut().insert(peer);
         Ok(request)
     }
@@ -263,7 +265,7 @@ fn refuse(reason: &'static str, message: String) -> Status {
     status
 }
 
-fn text<'a>(metadata: &'a MetadataMap, key: &'static str) -> Result<&'a str, Status> {
+fn metadata_text<'a>(metadata: &'a MetadataMap, key: &'static str) -> Result<&'a str, Status> {
     let value = metadata.get(key).and_then(|value| value.to_str().ok());
     value.ok_or_else(|| {
         Status::invalid_argument(format!(
@@ -273,7 +275,7 @@ fn text<'a>(metadata: &'a MetadataMap, key: &'static str) -> Result<&'a str, Sta
     })
 }
 
-fn number(metadata: &MetadataMap, key: &'static str) -> Result<u64, Status> {
-    let value = text(metadata, key)?.parse().ok();
+fn metadata_number(metadata: &MetadataMap, key: &'static str) -> Result<u64, Status> {
+    let value = metadata_text(metadata, key)?.parse().ok();
     value.ok_or_else(|| Status::invalid_argument(format!("{key} is not a number")))
 }

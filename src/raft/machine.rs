@@ -16,7 +16,7 @@ use tokio::sync::watch;
 
 use super::runtime;
 use super::store::Store;
-use super::types::{LogId, Reply, Snapshot, SnapshotMeta, StoredMembership, Types, version};
+use super::types::{LogId, Reply, Snapshot, SnapshotMeta, StoredMembership, Types, sanitize_version};
 use crate::core::replicated::{Outcome, State};
 use crate::mutant::{Mutant, is_injected};
 
@@ -25,7 +25,7 @@ use crate::mutant::{Mutant, is_injected};
 pub const SNAPSHOT_FORMAT: u32 = 1;
 
 /// The applied state, shared by the state machine and its readers.
-pub struct Applied {
+pub struct AppliedState {
     inner: RwLock<Inner>,
     index: watch::Sender<u64>,
 }
@@ -40,7 +40,7 @@ struct Inner {
 
 /// The content of a snapshot.
 #[derive(Serialize, Deserialize)]
-pub struct Image {
+pub struct SnapshotImage {
     /// The writer's [`SNAPSHOT_FORMAT`].
     pub format: u32,
     /// The writer's Quorate version.
@@ -50,9 +50,9 @@ pub struct Image {
     pub state: State,
 }
 
-impl Applied {
+impl AppliedState {
     pub fn new() -> Arc<Self> {
-        Arc::new(Applied { inner: RwLock::default(), index: watch::channel(0).0 })
+        Arc::new(AppliedState { inner: RwLock::default(), index: watch::channel(0).0 })
     }
 
     /// Runs `reader` on the state. It must be quick, because it blocks `apply`.
@@ -76,14 +76,14 @@ impl Applied {
     }
 
     /// Returns the incarnation with which `node` is or was a member.
-    pub fn member_ever(&self, node: u64) -> Option<String> {
+    pub fn recorded_incarnation(&self, node: u64) -> Option<String> {
         self.lock().members_ever.get(&node).cloned()
     }
 
     /// Returns a copy of the state, with its log id and membership.
-    pub fn image(&self) -> (Image, Option<LogId>, StoredMembership) {
+    pub fn image(&self) -> (SnapshotImage, Option<LogId>, StoredMembership) {
         let inner = self.lock();
-        let image = Image::of(inner.state.clone(), inner.members_ever.clone());
+        let image = SnapshotImage::from_state(inner.state.clone(), inner.members_ever.clone());
         (image, inner.last, inner.membership.clone())
     }
 
@@ -123,12 +123,12 @@ impl Applied {
 
     /// Enlarges the state by about 100 bytes for each fictitious member id from 1,000 to `count`.
     #[cfg(test)]
-    pub fn stuff(&self, count: u64) {
+    pub fn pad_for_test(&self, count: u64) {
         let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
         inner.members_ever.extend((1_000..=count).map(|id| (id, format!("{id:-<90}"))));
     }
 
-    fn install(&self, meta: &SnapshotMeta, image: Image) {
+    fn install(&self, meta: &SnapshotMeta, image: SnapshotImage) {
         let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
         *inner = Inner {
             state: image.state,
@@ -146,9 +146,9 @@ impl Applied {
     }
 }
 
-impl Image {
+impl SnapshotImage {
     /// Wraps a state with the current format and Quorate version.
-    pub fn of(mut state: State, members_ever: BTreeMap<u64, String>) -> Self {
+    pub fn from_state(mut state: State, members_ever: BTreeMap<u64, String>) -> Self {
         if is_injected(Mutant::BlockForgottenInSnapshot) {
             state.blocks.clear();
         }
@@ -171,11 +171,12 @@ impl Image {
             format: u32,
             version: String,
         }
-        let damaged =
-            |error: rmp_serde::decode::Error| io::Error::new(io::ErrorKind::InvalidData, short(&error));
+        let damaged = |error: rmp_serde::decode::Error| {
+            io::Error::new(io::ErrorKind::InvalidData, truncated_error(&error))
+        };
         let label: Label = rmp_serde::from_slice(bytes).map_err(damaged)?;
         let unsupported = |reason: String| {
-            let writer = version(&label.version);
+            let writer = sanitize_version(&label.version);
             let message = format!(
                 "quorate {} cannot read a snapshot written by quorate {writer} ({reason}); run {writer} or \
                  newer on this node",
@@ -189,48 +190,48 @@ impl Image {
         rmp_serde::from_slice(bytes).map_err(|error| match label.version == env!("CARGO_PKG_VERSION") {
             // This version can read whatever it wrote, so the bytes must be corrupt.
             true => damaged(error),
-            false => unsupported(short(&error)),
+            false => unsupported(truncated_error(&error)),
         })
     }
 }
 
 /// openraft's interface to the applied state.
-pub struct Machine {
+pub struct StateMachine {
     store: Arc<Store>,
-    applied: Arc<Applied>,
+    applied: Arc<AppliedState>,
 }
 
-impl Machine {
+impl StateMachine {
     /// Starts from the snapshot in `store`, if there is one.
-    pub fn restore(store: Arc<Store>, applied: Arc<Applied>) -> io::Result<Self> {
+    pub fn restore(store: Arc<Store>, applied: Arc<AppliedState>) -> io::Result<Self> {
         if let Some((meta, data)) = store.snapshot()? {
-            applied.install(&meta, Image::decode(&data)?);
+            applied.install(&meta, SnapshotImage::decode(&data)?);
         }
-        Ok(Machine { store, applied })
+        Ok(StateMachine { store, applied })
     }
 }
 
 /// Builder of one snapshot, from a copy of the state taken when the builder was requested.
-pub struct Builder {
+pub struct SnapshotBuilder {
     store: Arc<Store>,
-    image: Arc<Image>,
+    image: Arc<SnapshotImage>,
     meta: SnapshotMeta,
 }
 
-impl RaftSnapshotBuilder<Types> for Builder {
+impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
     type SnapshotData = Bytes;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let image = self.image.clone();
-        let data = runtime::long(move || image.encode()).await??;
+        let data = runtime::run_blocking(move || image.encode()).await??;
         self.store.save_snapshot(&self.meta, &data).await?;
         Ok(Snapshot { meta: self.meta.clone(), snapshot: data })
     }
 }
 
-impl RaftStateMachine<Types> for Machine {
+impl RaftStateMachine<Types> for StateMachine {
     type SnapshotData = Bytes;
-    type SnapshotBuilder = Builder;
+    type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         Ok((self.applied.last(), self.applied.membership()))
@@ -250,9 +251,9 @@ impl RaftStateMachine<Types> for Machine {
         Ok(())
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         let (image, last_log_id, last_membership) = self.applied.image();
-        Builder {
+        SnapshotBuilder {
             store: self.store.clone(),
             image: Arc::new(image),
             meta: SnapshotMeta { last_log_id, last_membership },
@@ -261,7 +262,7 @@ impl RaftStateMachine<Types> for Machine {
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Bytes) -> io::Result<()> {
         // Decode before saving, so that an unreadable snapshot never replaces a readable one.
-        let image = Image::decode(&data)?;
+        let image = SnapshotImage::decode(&data)?;
         self.store.save_snapshot(meta, &data).await?;
         self.applied.install(meta, image);
         Ok(())
@@ -269,13 +270,13 @@ impl RaftStateMachine<Types> for Machine {
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         let store = self.store.clone();
-        let found = runtime::long(move || store.snapshot()).await??;
+        let found = runtime::run_blocking(move || store.snapshot()).await??;
         Ok(found.map(|(meta, data)| Snapshot { meta, snapshot: data }))
     }
 }
 
 /// Returns the start of a decoding error. The full text may list every known field name.
-fn short(error: &rmp_serde::decode::Error) -> String {
+fn truncated_error(error: &rmp_serde::decode::Error) -> String {
     const BYTES_MAX: usize = 300;
     let mut text = error.to_string();
     text.truncate(text.floor_char_boundary(BYTES_MAX));

@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 use tonic::{Code, Request, Status};
 
 use super::gate;
-use super::peers::{Lane, PeerChannel, Peers};
+use super::peers::{PeerChannel, Peers, TrafficClass};
 use super::types::{NodeInfo, Snapshot, Types, Vote};
 use super::validate::{self, InvalidMessage};
 use crate::proto::raft::v1::raft_client::RaftClient;
@@ -39,7 +39,7 @@ pub struct Factory {
 pub struct Client {
     target: u64,
     node: NodeInfo,
-    lane: Lane,
+    lane: TrafficClass,
     peers: Arc<Peers>,
     append_timeout: Duration,
 }
@@ -49,7 +49,7 @@ impl Factory {
         Factory { peers, append_timeout }
     }
 
-    fn client(&self, target: u64, node: &NodeInfo, lane: Lane) -> Client {
+    fn client(&self, target: u64, node: &NodeInfo, lane: TrafficClass) -> Client {
         let (peers, append_timeout) = (self.peers.clone(), self.append_timeout);
         Client { target, node: node.clone(), lane, peers, append_timeout }
     }
@@ -59,15 +59,15 @@ impl RaftNetworkFactory<Types> for Factory {
     type Network = Client;
 
     async fn new_client(&mut self, target: u64, node: &NodeInfo) -> Client {
-        self.client(target, node, Lane::Log)
+        self.client(target, node, TrafficClass::Log)
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &NodeInfo) -> Client {
-        self.client(target, node, Lane::Heartbeat)
+        self.client(target, node, TrafficClass::Heartbeat)
     }
 
     async fn new_snapshot_client(&mut self, target: u64, node: &NodeInfo) -> Client {
-        self.client(target, node, Lane::Snapshot)
+        self.client(target, node, TrafficClass::Snapshot)
     }
 }
 
@@ -77,7 +77,7 @@ impl Client {
             .peers
             .channel(self.target, &self.peers.current(self.target, &self.node), self.lane)
             .map_err(|error| {
-                self.peers.failed(self.target, error.to_string());
+                self.peers.record_failure(self.target, error.to_string());
                 RPCError::Unreachable(Unreachable::new(&error))
             })?;
         Ok(RaftClient::new(channel)
@@ -103,20 +103,20 @@ impl Client {
         request.set_timeout(limit);
         let response = match tokio::time::timeout(limit, send(self.connect()?, request)).await {
             Ok(Ok(response)) => response.into_inner(),
-            Ok(Err(status)) => return Err(self.trouble(action, limit, &status)),
+            Ok(Err(status)) => return Err(self.rpc_error(action, limit, &status)),
             Err(_) => {
-                return Err(self.trouble(
+                return Err(self.rpc_error(
                     action,
                     limit,
                     &Status::deadline_exceeded("no response within the timeout"),
                 ));
             }
         };
-        self.read(&response)
+        self.decode_response(&response)
     }
 
     /// Sends a vote or pre-vote request and validates the response.
-    async fn ask_vote<F>(
+    async fn request_vote<F>(
         &self,
         rpc: &VoteRequest<Types>,
         limit: Duration,
@@ -126,31 +126,31 @@ impl Client {
         F: Future<Output = Result<tonic::Response<Frame>, Status>>,
     {
         let response = self.call(RPCTypes::Vote, rpc, limit, send).await?;
-        self.believed(validate::vote_answer(rpc, &response))?;
+        self.require_valid(validate::vote_response(rpc, &response))?;
         Ok(response)
     }
 
     /// Records that the peer responded, and decodes the response.
-    fn read<A: DeserializeOwned>(&self, response: &Frame) -> Result<A, RPCError<Types>> {
-        self.peers.answered(self.target);
-        rmp_serde::from_slice(&response.body).map_err(|error| self.nonsense(&error.to_string()))
+    fn decode_response<A: DeserializeOwned>(&self, response: &Frame) -> Result<A, RPCError<Types>> {
+        self.peers.record_response(self.target);
+        rmp_serde::from_slice(&response.body).map_err(|error| self.invalid_response(&error.to_string()))
     }
 
     /// Turns a failed validation into an RPC error, so that openraft never sees the response.
-    fn believed(&self, validation: Result<(), InvalidMessage>) -> Result<(), RPCError<Types>> {
-        validation.map_err(|reason| self.nonsense(&reason.to_string()))
+    fn require_valid(&self, validation: Result<(), InvalidMessage>) -> Result<(), RPCError<Types>> {
+        validation.map_err(|reason| self.invalid_response(&reason.to_string()))
     }
 
     /// Records an invalid response. The error is `Unreachable` so that openraft backs off before it retries.
-    fn nonsense(&self, reason: &str) -> RPCError<Types> {
+    fn invalid_response(&self, reason: &str) -> RPCError<Types> {
         let reason = format!("the peer sent an invalid response: {reason}");
-        self.peers.failed(self.target, reason.clone());
+        self.peers.record_failure(self.target, reason.clone());
         RPCError::Unreachable(Unreachable::from_string(reason))
     }
 
     /// Records a failed call and converts its status to openraft's error.
-    fn trouble(&self, action: RPCTypes, timeout: Duration, status: &Status) -> RPCError<Types> {
-        self.peers.failed(self.target, say(status));
+    fn rpc_error(&self, action: RPCTypes, timeout: Duration, status: &Status) -> RPCError<Types> {
+        self.peers.record_failure(self.target, format_status(status));
         match status.code() {
             Code::DeadlineExceeded | Code::Cancelled => RPCError::Timeout(Timeout {
                 action,
@@ -158,10 +158,12 @@ impl Client {
                 target: self.target,
                 timeout,
             }),
-            Code::Unavailable => RPCError::Unreachable(Unreachable::from_string(say(status))),
+            Code::Unavailable => RPCError::Unreachable(Unreachable::from_string(format_status(status))),
             // A rejection by the gate lasts until an operator acts, so openraft should back off.
-            _ if gate::is_refusal(status) => RPCError::Unreachable(Unreachable::from_string(say(status))),
-            _ => RPCError::Network(NetworkError::from_string(say(status))),
+            _ if gate::is_refusal(status) => {
+                RPCError::Unreachable(Unreachable::from_string(format_status(status)))
+            }
+            _ => RPCError::Network(NetworkError::from_string(format_status(status))),
         }
     }
 }
@@ -171,7 +173,7 @@ impl Client {
     /// it acknowledged in this term. That happens when its data directory is restored from an older copy.
     /// openraft would keep counting the lost entries as replicated, and panics if its debug assertions are
     /// on.
-    fn remembers(
+    fn check_log_not_reverted(
         &self,
         rpc: &AppendEntriesRequest<Types>,
         response: &AppendEntriesResponse<Types>,
@@ -191,19 +193,19 @@ impl Client {
                      replace)",
                     lost.index()
                 );
-                self.peers.failed(self.target, message.clone());
+                self.peers.record_failure(self.target, message.clone());
                 return Err(RPCError::Unreachable(Unreachable::from_string(message)));
             }
         };
         if let Some(upto) = upto {
-            self.peers.acknowledged(self.target, term, upto);
+            self.peers.record_acknowledged(self.target, term, upto);
         }
         Ok(())
     }
 }
 
 /// Formats a status as its code, its message and the chain of underlying transport errors.
-pub fn say(status: &Status) -> String {
+pub fn format_status(status: &Status) -> String {
     let mut text = format!("{:?}: {}", status.code(), status.message());
     let mut cause = std::error::Error::source(status);
     while let Some(error) = cause {
@@ -227,8 +229,8 @@ impl RaftNetworkV2<Types> for Client {
                 client.append(request).await
             })
             .await?;
-        self.believed(validate::append_answer(&rpc, &response))?;
-        self.remembers(&rpc, &response)?;
+        self.require_valid(validate::append_response(&rpc, &response))?;
+        self.check_log_not_reverted(&rpc, &response)?;
         Ok(response)
     }
 
@@ -238,7 +240,7 @@ impl RaftNetworkV2<Types> for Client {
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let limit = option.soft_ttl();
-        self.ask_vote(&rpc, limit, |mut client, request| async move { client.vote(request).await }).await
+        self.request_vote(&rpc, limit, |mut client, request| async move { client.vote(request).await }).await
     }
 
     // This override is required: openraft's default always grants, which would make pre-vote ineffective.
@@ -248,7 +250,8 @@ impl RaftNetworkV2<Types> for Client {
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let limit = option.soft_ttl();
-        self.ask_vote(&rpc, limit, |mut client, request| async move { client.pre_vote(request).await }).await
+        self.request_vote(&rpc, limit, |mut client, request| async move { client.pre_vote(request).await })
+            .await
     }
 
     async fn full_snapshot(
@@ -276,14 +279,14 @@ impl RaftNetworkV2<Types> for Client {
         };
         let response = match response {
             Ok(Ok(response)) => response.into_inner(),
-            Ok(Err(status)) => return Err(self.trouble(RPCTypes::InstallSnapshot, limit, &status).into()),
+            Ok(Err(status)) => return Err(self.rpc_error(RPCTypes::InstallSnapshot, limit, &status).into()),
             Err(_) => {
                 let status = Status::deadline_exceeded("the snapshot was not installed in time");
-                return Err(self.trouble(RPCTypes::InstallSnapshot, limit, &status).into());
+                return Err(self.rpc_error(RPCTypes::InstallSnapshot, limit, &status).into());
             }
         };
-        let response = self.read(&response).map_err(StreamingError::from)?;
-        self.believed(validate::snapshot_answer(&vote, &response)).map_err(StreamingError::from)?;
+        let response = self.decode_response(&response).map_err(StreamingError::from)?;
+        self.require_valid(validate::snapshot_response(&vote, &response)).map_err(StreamingError::from)?;
         Ok(response)
     }
 

@@ -26,27 +26,27 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-pub use self::init::Identified;
+pub use self::init::IdentifiedNode;
 pub use self::propose::Committed;
 pub use self::status::{PeerStatus, Status};
 use super::error::{OpenError, PeerError};
-use super::gate::{Gate, Me, Wiped};
-use super::machine::{Applied, Image, Machine};
+use super::gate::{Gate, LocalIdentity, Wiped};
+use super::machine::{AppliedState, SnapshotImage, StateMachine};
 use super::network::Factory;
 use super::options::{Options, raft_config};
-use super::peers::{Lane, PeerChannel, Peers};
+use super::peers::{PeerChannel, Peers, TrafficClass};
 use super::ports::{Directory, Disk, Ports, Process};
 use super::runtime;
 use super::service::{self, GrpcService, Shared};
 use super::store::Store;
-use super::store::dir::{HereDisk, explain};
+use super::store::dir::{LocalDisk, to_open_error};
 use super::store::log::LogStore;
 use super::store::sync::SyncStats;
 use super::tcp::Tcp;
 use super::tls::Tls;
 use super::types::{LogId, NodeInfo, StoredMembership, Types};
 use crate::core::replicated::State;
-use crate::wire::Current;
+use crate::wire::ReloadableTls;
 
 /// How long a shutdown waits for the database to be closed.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -59,18 +59,18 @@ pub struct Raft {
 
 struct Inner {
     options: Options,
-    me: Arc<Me>,
+    me: Arc<LocalIdentity>,
     process: Option<Arc<dyn Process>>,
     tls: Option<Tls>,
     peers: Arc<Peers>,
-    applied: Arc<Applied>,
+    applied: Arc<AppliedState>,
     shared: Arc<Shared>,
     leadership: watch::Receiver<Leadership>,
     stopped: Arc<watch::Sender<Option<String>>>,
-    duties: Mutex<Option<JoinSet<()>>>,
+    background_tasks: Mutex<Option<JoinSet<()>>>,
     closed: tokio::sync::Mutex<Option<oneshot::Receiver<()>>>,
     /// The time from which peers could call this node.
-    began: Instant,
+    started_at: Instant,
 }
 
 /// This node's view of who the leader is. Use it for routing and for starting or stopping leader-only tasks,
@@ -107,8 +107,8 @@ impl Raft {
     pub async fn open(options: Options) -> Result<Raft, OpenError> {
         options.check()?;
         let tls = options.tls.as_ref().map(|files| Tls::read(&options, files)).transpose()?;
-        let disk = Arc::new(HereDisk { folder: options.data_dir.clone() });
-        let net = Tcp::ways(&options.group, options.profile, tls.clone());
+        let disk = Arc::new(LocalDisk { folder: options.data_dir.clone() });
+        let net = Tcp::network(&options.group, options.profile, tls.clone());
         Raft::start(options, Ports { disk, net, process: None }, tls).await
     }
 
@@ -123,13 +123,13 @@ impl Raft {
         let Ports { disk, net, process } = ports;
         let opened = {
             let (options, disk) = (options.clone(), disk.clone());
-            runtime::long(move || open_store(&options, &*disk)).await
+            runtime::run_blocking(move || open_store(&options, &*disk)).await
         };
-        let (incarnation, store, closed) = opened.map_err(start)??;
+        let (incarnation, store, closed) = opened.map_err(start_error)??;
         let folder = store.folder().to_owned();
         let damaged =
             |error: std::io::Error| OpenError::Corrupt { path: folder.clone(), what: error.to_string() };
-        let me = Arc::new(Me {
+        let me = Arc::new(LocalIdentity {
             node_id: options.node_id,
             group: options.group.clone(),
             incarnation,
@@ -138,16 +138,24 @@ impl Raft {
             wiped: OnceLock::new(),
         });
         let peers = Peers::new(me.clone(), net);
-        let applied = Applied::new();
-        let machine = Machine::restore(store.clone(), applied.clone()).map_err(start)?;
+        let applied = AppliedState::new();
+        let machine = StateMachine::restore(store.clone(), applied.clone()).map_err(start_error)?;
         let log = {
             let store = store.clone();
-            runtime::long(move || LogStore::new(store)).await.map_err(start)?.map_err(damaged)?
+            runtime::run_blocking(move || LogStore::new(store))
+                .await
+                .map_err(start_error)?
+                .map_err(damaged)?
         };
         let factory = Factory::new(peers.clone(), options.profile.election_timeout_max());
-        let raft =
-            openraft::Raft::<Types, Machine>::new(options.node_id, Arc::new(config), factory, log, machine);
-        let raft = raft.await.map_err(start)?;
+        let raft = openraft::Raft::<Types, StateMachine>::new(
+            options.node_id,
+            Arc::new(config),
+            factory,
+            log,
+            machine,
+        );
+        let raft = raft.await.map_err(start_error)?;
 
         let stopped = Arc::new(watch::channel(None).0);
         let (leadership, tasks) = {
@@ -174,9 +182,9 @@ impl Raft {
             shared,
             leadership,
             stopped,
-            duties: tasks,
+            background_tasks: tasks,
             closed,
-            began: Instant::now(),
+            started_at: Instant::now(),
         };
         Ok(Raft { inner: Arc::new(inner) })
     }
@@ -187,7 +195,7 @@ impl Raft {
     }
 
     /// Returns the node port's TLS configuration, or `None` if the node runs without TLS.
-    pub fn server_tls(&self) -> Option<Current> {
+    pub fn server_tls(&self) -> Option<ReloadableTls> {
         self.inner.tls.as_ref().map(Tls::server)
     }
 
@@ -195,7 +203,7 @@ impl Raft {
     pub fn renew_certificates(&self) -> Result<bool, OpenError> {
         let renewed = self.inner.tls.as_ref().map_or(Ok(false), Tls::renew)?;
         if renewed {
-            self.inner.peers.dial_anew();
+            self.inner.peers.reset_connections();
         }
         Ok(renewed)
     }
@@ -242,11 +250,11 @@ impl Raft {
     pub fn peer_parts(
         &self,
         node_id: u64,
-    ) -> Result<(tonic::transport::Channel, super::gate::Stamp), PeerError> {
+    ) -> Result<(tonic::transport::Channel, super::gate::IdentityInterceptor), PeerError> {
         let metrics = self.openraft().server_metrics();
         let stored = metrics.borrow_watched().membership_config.clone();
         let node = stored.get_node(&node_id).ok_or(PeerError::Unknown { node: node_id })?;
-        self.inner.peers.parts(node_id, node, Lane::Other)
+        self.inner.peers.parts(node_id, node, TrafficClass::Other)
     }
 
     /// Returns a persistent connection to a member, for other services on the node port. It connects on first
@@ -255,7 +263,7 @@ impl Raft {
         let metrics = self.openraft().server_metrics();
         let stored = metrics.borrow_watched().membership_config.clone();
         let node = stored.get_node(&node_id).ok_or(PeerError::Unknown { node: node_id })?;
-        self.inner.peers.channel(node_id, node, Lane::Other)
+        self.inner.peers.channel(node_id, node, TrafficClass::Other)
     }
 
     pub fn node_id(&self) -> u64 {
@@ -289,7 +297,7 @@ impl Raft {
         if let Err(error) = self.openraft().shutdown().await {
             tracing::warn!(%error, "raft did not shut down cleanly");
         }
-        let tasks = self.inner.duties.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let tasks = self.inner.background_tasks.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(mut tasks) = tasks {
             tasks.shutdown().await;
         }
@@ -304,7 +312,7 @@ impl Raft {
         }
     }
 
-    pub(super) fn applied_image(&self) -> (Image, Option<LogId>, StoredMembership) {
+    pub(super) fn applied_image(&self) -> (SnapshotImage, Option<LogId>, StoredMembership) {
         self.inner.applied.image()
     }
 
@@ -314,7 +322,7 @@ impl Raft {
         self.inner.me.generation.load(Ordering::Relaxed)
     }
 
-    fn openraft(&self) -> &openraft::Raft<Types, Machine> {
+    fn openraft(&self) -> &openraft::Raft<Types, StateMachine> {
         &self.inner.shared.raft
     }
 }
@@ -326,10 +334,11 @@ type OpenStore = (String, Arc<Store>, oneshot::Receiver<()>);
 fn open_store(options: &Options, disk: &dyn Disk) -> Result<OpenStore, OpenError> {
     let Directory { incarnation, found } = disk.open(options)?;
     let folder = found.folder.clone();
-    let (store, closed) = Store::over(found).map_err(|error| explain(disk, options, &folder, error))?;
+    let (store, closed) =
+        Store::with_backend(found).map_err(|error| to_open_error(disk, options, &folder, error))?;
     Ok((incarnation, store, closed))
 }
 
-fn start(error: impl std::fmt::Display) -> OpenError {
+fn start_error(error: impl std::fmt::Display) -> OpenError {
     OpenError::Start { what: error.to_string() }
 }

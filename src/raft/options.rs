@@ -115,7 +115,7 @@ impl Profile {
     }
 
     /// Returns the timeout after which a proposal's outcome is unknown and a read barrier fails.
-    pub fn answer_timeout(self) -> Duration {
+    pub fn response_timeout(self) -> Duration {
         self.election_timeout_max() * 5
     }
 

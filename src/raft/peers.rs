@@ -11,16 +11,16 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 
 use super::error::PeerError;
-use super::gate::{Me, Stamp};
-use super::ports::{Line, Net};
+use super::gate::{IdentityInterceptor, LocalIdentity};
+use super::ports::{Net, PeerConnection};
 use super::types::{LogId, NodeInfo};
 
 /// A connection to one peer that adds the identities of caller and receiver to each call.
-pub type PeerChannel = InterceptedService<Line, Stamp>;
+pub type PeerChannel = InterceptedService<PeerConnection, IdentityInterceptor>;
 
 /// The kind of traffic that a connection carries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Lane {
+pub enum TrafficClass {
     /// Log entries and votes.
     Log,
     Heartbeat,
@@ -40,66 +40,83 @@ pub struct Contact {
 
 /// All connections of this node.
 pub struct Peers {
-    me: Arc<Me>,
+    me: Arc<LocalIdentity>,
     net: Arc<dyn Net>,
-    lines: Mutex<HashMap<(u64, Lane), (String, Line)>>,
+    connections: Mutex<HashMap<(u64, TrafficClass), (String, PeerConnection)>>,
     contacts: Mutex<HashMap<u64, Contact>>,
     /// For each peer, this node's term as leader and the last entry that the peer acknowledged in that term.
     acknowledged: Mutex<HashMap<u64, (u64, LogId)>>,
     /// The nodes of the latest membership. openraft's clients only know the addresses from when they were
     /// created.
-    book: Mutex<HashMap<u64, NodeInfo>>,
+    members: Mutex<HashMap<u64, NodeInfo>>,
 }
 
 impl Peers {
-    pub fn new(me: Arc<Me>, net: Arc<dyn Net>) -> Arc<Self> {
+    pub fn new(me: Arc<LocalIdentity>, net: Arc<dyn Net>) -> Arc<Self> {
         Arc::new(Peers {
             me,
             net,
-            lines: Mutex::default(),
+            connections: Mutex::default(),
             contacts: Mutex::default(),
-            book: Mutex::default(),
+            members: Mutex::default(),
             acknowledged: Mutex::default(),
         })
     }
 
-    pub fn me(&self) -> &Arc<Me> {
+    pub fn me(&self) -> &Arc<LocalIdentity> {
         &self.me
     }
 
     /// Records the latest membership.
-    pub fn learn(&self, nodes: HashMap<u64, NodeInfo>) {
-        *self.book.lock().unwrap_or_else(PoisonError::into_inner) = nodes;
+    pub fn set_members(&self, nodes: HashMap<u64, NodeInfo>) {
+        *self.members.lock().unwrap_or_else(PoisonError::into_inner) = nodes;
     }
 
     /// Returns the latest membership entry of `node_id` if it has the same incarnation as `node`, and
     /// otherwise `node`. A node's address can change, but its incarnation cannot.
     pub fn current(&self, node_id: u64, node: &NodeInfo) -> NodeInfo {
-        let members = self.book.lock().unwrap_or_else(PoisonError::into_inner);
+        let members = self.members.lock().unwrap_or_else(PoisonError::into_inner);
         let newer = members.get(&node_id).filter(|newer| newer.incarnation == node.incarnation);
         newer.unwrap_or(node).clone()
     }
 
     /// Returns the channel to a node. It connects on first use.
-    pub fn channel(&self, node_id: u64, node: &NodeInfo, lane: Lane) -> Result<PeerChannel, PeerError> {
-        let (connection, stamp) = self.line(node_id, node, lane)?;
+    pub fn channel(
+        &self,
+        node_id: u64,
+        node: &NodeInfo,
+        lane: TrafficClass,
+    ) -> Result<PeerChannel, PeerError> {
+        let (connection, stamp) = self.connection(node_id, node, lane)?;
         Ok(InterceptedService::new(connection, stamp))
     }
 
     /// Returns the connection and the interceptor of [`Peers::channel`] separately, so that the caller can
     /// insert a layer between them. Works only over TCP.
-    pub fn parts(&self, node_id: u64, node: &NodeInfo, lane: Lane) -> Result<(Channel, Stamp), PeerError> {
-        match self.line(node_id, node, lane)? {
-            (Line::Tcp(channel), stamp) => Ok((channel, stamp)),
-            (Line::Other(_), _) => Err(bad(node_id, node, "the connection does not use TCP".to_owned())),
+    pub fn parts(
+        &self,
+        node_id: u64,
+        node: &NodeInfo,
+        lane: TrafficClass,
+    ) -> Result<(Channel, IdentityInterceptor), PeerError> {
+        match self.connection(node_id, node, lane)? {
+            (PeerConnection::Tcp(channel), stamp) => Ok((channel, stamp)),
+            (PeerConnection::Other(_), _) => {
+                Err(address_error(node_id, node, "the connection does not use TCP".to_owned()))
+            }
         }
     }
 
-    fn line(&self, node_id: u64, node: &NodeInfo, lane: Lane) -> Result<(Line, Stamp), PeerError> {
-        let bad = |what: String| bad(node_id, node, what);
-        let stamp = Stamp::new(self.me.clone(), node_id, &node.incarnation)
+    fn connection(
+        &self,
+        node_id: u64,
+        node: &NodeInfo,
+        lane: TrafficClass,
+    ) -> Result<(PeerConnection, IdentityInterceptor), PeerError> {
+        let bad = |what: String| address_error(node_id, node, what);
+        let stamp = IdentityInterceptor::new(self.me.clone(), node_id, &node.incarnation)
             .ok_or_else(|| bad("the node's incarnation is not printable ASCII".to_owned()))?;
-        let mut connections = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut connections = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((address, connection)) = connections.get(&(node_id, lane))
             && *address == node.node_addr
         {
@@ -111,12 +128,12 @@ impl Peers {
     }
 
     /// Drops all connections, so that the next call to each peer reconnects with the current certificates.
-    pub fn dial_anew(&self) {
-        self.lines.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    pub fn reset_connections(&self) {
+        self.connections.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
     /// Returns a new connection to `address`. With TLS, the server must prove that it is `node_id`.
-    pub fn dial_lazily(&self, node_id: u64, address: &str) -> Result<Line, String> {
+    pub fn dial_lazily(&self, node_id: u64, address: &str) -> Result<PeerConnection, String> {
         self.net.dial_lazily(node_id, address)
     }
 
@@ -127,7 +144,7 @@ impl Peers {
     }
 
     /// Records that `node_id` has acknowledged the log up to `upto` to this node as the leader of `term`.
-    pub(super) fn acknowledged(&self, node_id: u64, term: u64, upto: LogId) {
+    pub(super) fn record_acknowledged(&self, node_id: u64, term: u64, upto: LogId) {
         let mut acknowledged = self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner);
         let newest = acknowledged.entry(node_id).or_insert((term, upto));
         if newest.0 != term || newest.1 < upto {
@@ -143,7 +160,7 @@ impl Peers {
             .is_some_and(|(acknowledged_term, upto)| *acknowledged_term == term && upto >= entry)
     }
 
-    pub(super) fn answered(&self, node_id: u64) {
+    pub(super) fn record_response(&self, node_id: u64) {
         let mut contacts = self.contacts.lock().unwrap_or_else(PoisonError::into_inner);
         let contact = contacts.entry(node_id).or_default();
         contact.answered = Some(Instant::now());
@@ -152,7 +169,7 @@ impl Peers {
         }
     }
 
-    pub(super) fn failed(&self, node_id: u64, error: String) {
+    pub(super) fn record_failure(&self, node_id: u64, error: String) {
         let mut contacts = self.contacts.lock().unwrap_or_else(PoisonError::into_inner);
         let contact = contacts.entry(node_id).or_default();
         // Log only when the error changes, because many calls fail every second.
@@ -163,6 +180,6 @@ impl Peers {
     }
 }
 
-fn bad(node: u64, info: &NodeInfo, what: String) -> PeerError {
+fn address_error(node: u64, info: &NodeInfo, what: String) -> PeerError {
     PeerError::Address { node, address: info.node_addr.clone(), what }
 }

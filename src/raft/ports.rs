@@ -14,7 +14,9 @@ use tonic::transport::Channel;
 use super::error::OpenError;
 use super::options::Options;
 pub use super::store::StoreError;
-pub use super::store::backend::{Base, Batch, Found, Pair, Pairs, Slots, StartQueue, Tree};
+pub use super::store::backend::{
+    Batch, Pair, Pairs, SlotFile, StartQueue, StorageBackend, Tree, UnverifiedDatabase,
+};
 pub use super::store::high_water::{BYTES as MARK_BYTES, blank as blank_mark};
 pub use super::store::sync::{Job, Queue, Worker};
 
@@ -31,50 +33,50 @@ pub struct Directory {
     /// The directory's random id (P9).
     pub incarnation: String,
     /// The directory's database.
-    pub found: Found,
+    pub found: UnverifiedDatabase,
 }
 
 /// The network to the other nodes.
 pub trait Net: Send + Sync {
     /// Returns a connection to `address` that is opened on first use and reopened when it breaks. With TLS,
     /// the server must prove that it is `node_id`. The error is a human-readable message.
-    fn dial_lazily(&self, node_id: u64, address: &str) -> Result<Line, String>;
+    fn dial_lazily(&self, node_id: u64, address: &str) -> Result<PeerConnection, String>;
 }
 
 /// A connection that carries gRPC.
 #[derive(Clone)]
-pub enum Line {
+pub enum PeerConnection {
     /// HTTP/2 over TCP.
     Tcp(Channel),
     /// Another transport, such as the simulated network.
-    Other(Arc<dyn Carrier>),
+    Other(Arc<dyn PeerTransport>),
 }
 
 /// The future of a call's response or transport error.
-pub type Carried = BoxFuture<'static, Result<http::Response<Body>, StdError>>;
+pub type ResponseFuture = BoxFuture<'static, Result<http::Response<Body>, StdError>>;
 
 /// A transport that delivers a request to a peer and returns the response.
-pub trait Carrier: Send + Sync {
+pub trait PeerTransport: Send + Sync {
     /// Sends a request. The call starts when the future is polled, and is cancelled when it is dropped.
-    fn carry(&self, call: http::Request<Body>) -> Carried;
+    fn carry(&self, call: http::Request<Body>) -> ResponseFuture;
 }
 
-impl Service<http::Request<Body>> for Line {
+impl Service<http::Request<Body>> for PeerConnection {
     type Response = http::Response<Body>;
     type Error = StdError;
-    type Future = Carried;
+    type Future = ResponseFuture;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), StdError>> {
         match self {
-            Line::Tcp(channel) => channel.poll_ready(context).map_err(StdError::from),
-            Line::Other(_) => Poll::Ready(Ok(())),
+            PeerConnection::Tcp(channel) => channel.poll_ready(context).map_err(StdError::from),
+            PeerConnection::Other(_) => Poll::Ready(Ok(())),
         }
     }
 
-    fn call(&mut self, call: http::Request<Body>) -> Carried {
+    fn call(&mut self, call: http::Request<Body>) -> ResponseFuture {
         match self {
-            Line::Tcp(channel) => channel.call(call).map(|end| end.map_err(StdError::from)).boxed(),
-            Line::Other(carrier) => carrier.carry(call),
+            PeerConnection::Tcp(channel) => channel.call(call).map(|end| end.map_err(StdError::from)).boxed(),
+            PeerConnection::Other(carrier) => carrier.carry(call),
         }
     }
 }

@@ -76,14 +76,14 @@ where
 }
 
 /// Runs blocking work on tokio's blocking pool. In a simulated process, which has one thread, runs it inline.
-pub async fn long<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
     match PROCESS.try_with(|_| ()) {
         Ok(()) => Ok(work()),
         Err(_) => tokio::task::spawn_blocking(work).await.map_err(io::Error::other),
     }
 }
 
-fn chance() -> u64 {
+fn random_u64() -> u64 {
     PROCESS.try_with(|process| process.chance()).unwrap_or_else(|_| rand::random())
 }
 
@@ -148,7 +148,7 @@ impl AsyncRuntime for Runtime {
     }
 
     fn thread_rng() -> Self::ThreadLocalRng {
-        let generator = Seeded::scope(chance(), async { Seeded::thread_rng() });
+        let generator = Seeded::scope(random_u64(), async { Seeded::thread_rng() });
         generator.now_or_never().expect("the future has no await point")
     }
 

@@ -14,8 +14,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::gate::{Call, Gate, Peer};
-use super::machine::{Image, Machine};
+use super::gate::{CallKind, Gate, Peer};
+use super::machine::{SnapshotImage, StateMachine};
 use super::network::MESSAGE_BYTES_MAX;
 use super::options::Options;
 use super::runtime;
@@ -32,7 +32,7 @@ use crate::proto::raft::v1::{
 /// Largest snapshot that is accepted, in bytes.
 const SNAPSHOT_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Timeout for the next part of a snapshot.
-const PART_WITHIN: Duration = Duration::from_secs(10);
+const PART_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The gRPC service for peer calls, to be added to the node port's router.
 pub type GrpcService = RaftServer<Service>;
@@ -45,8 +45,8 @@ pub struct Service {
 /// The parts of a node that peer calls need.
 pub struct Shared {
     pub gate: Gate,
-    pub me: Arc<super::gate::Me>,
-    pub raft: openraft::Raft<Types, Machine>,
+    pub me: Arc<super::gate::LocalIdentity>,
+    pub raft: openraft::Raft<Types, StateMachine>,
     /// The store; `None` after shutdown.
     pub store: Mutex<Option<Arc<Store>>>,
     pub options: Options,
@@ -71,16 +71,17 @@ pub fn grpc(shared: Arc<Shared>) -> GrpcService {
 
 impl Shared {
     /// Checks the caller's identity. A node that belongs to no group yet adopts the caller's generation.
-    async fn admit<T>(&self, call: Call, request: &Request<T>) -> Result<Peer, Status> {
-        let (peer, generation) = self.gate.admit(call, request).map_err(|status| self.refused(status))?;
+    async fn admit<T>(&self, call: CallKind, request: &Request<T>) -> Result<Peer, Status> {
+        let (peer, generation) =
+            self.gate.admit(call, request).map_err(|status| self.log_rejection(status))?;
         if generation != 0 && self.me.generation.load(Ordering::Relaxed) == 0 {
-            self.join(generation).await?;
+            self.adopt_generation(generation).await?;
         }
         Ok(peer)
     }
 
     /// Logs a rejection unless it repeats the previous one, and returns it.
-    fn refused(&self, status: Status) -> Status {
+    fn log_rejection(&self, status: Status) -> Status {
         let mut last = self.refusing.lock().unwrap_or_else(PoisonError::into_inner);
         if last.as_deref() != Some(status.message()) {
             tracing::warn!("rejected a call from a peer: {}", status.message());
@@ -89,9 +90,9 @@ impl Shared {
         status
     }
 
-    fn believed(&self, peer: &Peer, validation: Result<(), InvalidMessage>) -> Result<(), Status> {
+    fn require_valid(&self, peer: &Peer, validation: Result<(), InvalidMessage>) -> Result<(), Status> {
         validation.map_err(|reason| {
-            self.refused(Status::invalid_argument(format!(
+            self.log_rejection(Status::invalid_argument(format!(
                 "node {} sent an invalid message: {reason}",
                 peer.node_id
             )))
@@ -99,7 +100,7 @@ impl Shared {
     }
 
     /// Checks that the leader does not send a different entry in place of one that is committed on this node.
-    async fn agrees(&self, rpc: &AppendEntriesRequest<Types>) -> Result<(), InvalidMessage> {
+    async fn check_committed_entries(&self, rpc: &AppendEntriesRequest<Types>) -> Result<(), InvalidMessage> {
         let Some(committed) = self.raft.metrics().borrow_watched().local_committed else { return Ok(()) };
         let sent = rpc.prev_log_id.into_iter().chain(rpc.entries.iter().map(RaftEntry::log_id));
         for id in sent.filter(|id| id.index() <= committed.index()) {
@@ -128,7 +129,7 @@ impl Shared {
         self.raft.server_metrics().borrow_watched().vote.leader_id.term
     }
 
-    async fn join(&self, generation: u64) -> Result<(), Status> {
+    async fn adopt_generation(&self, generation: u64) -> Result<(), Status> {
         let store = self.store.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let store = store.ok_or_else(|| Status::unavailable("this node is shutting down"))?;
         store
@@ -143,9 +144,9 @@ impl Shared {
     /// Waits until the gate sees the given membership. The gate reads openraft's metrics, which lag slightly
     /// behind its state. An append or a snapshot that carries a membership waits for this before it is
     /// acknowledged, or a wiped node's vote could be accepted in between (P9).
-    async fn gate_knows(&self, membership: LogId) -> Result<(), Status> {
+    async fn wait_for_gate_membership(&self, membership: LogId) -> Result<(), Status> {
         let mut metrics = self.raft.server_metrics();
-        let limit = self.options.profile.answer_timeout();
+        let limit = self.options.profile.response_timeout();
         let in_effect = async {
             while *metrics.borrow_watched().membership_config.log_id() < Some(membership) {
                 if metrics.changed().await.is_err() {
@@ -168,16 +169,16 @@ impl Shared {
 #[tonic::async_trait]
 impl raft_server::Raft for Service {
     async fn append(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
-        let peer = self.shared.admit(Call::Leading, &request).await?;
+        let peer = self.shared.admit(CallKind::Leading, &request).await?;
         let rpc: AppendEntriesRequest<Types> = decode(&request.into_inner().body)?;
-        self.shared.believed(&peer, validate::append(&rpc, peer.node_id, self.shared.term()))?;
-        self.shared.believed(&peer, self.shared.agrees(&rpc).await)?;
+        self.shared.require_valid(&peer, validate::append_request(&rpc, peer.node_id, self.shared.term()))?;
+        self.shared.require_valid(&peer, self.shared.check_committed_entries(&rpc).await)?;
         let has_entries = !rpc.entries.is_empty();
         let is_membership = |entry: &&Entry| matches!(entry.payload, openraft::EntryPayload::Membership(_));
         let membership = rpc.entries.iter().filter(is_membership).map(|entry| entry.log_id).next_back();
         let response = self.shared.raft.append_entries(rpc).await.map_err(stopped)?;
         if let (Some(membership), AppendEntriesResponse::Success) = (membership, &response) {
-            self.shared.gate_knows(membership).await?;
+            self.shared.wait_for_gate_membership(membership).await?;
         }
         if has_entries {
             self.shared.disk().promised("append reply");
@@ -186,40 +187,44 @@ impl raft_server::Raft for Service {
     }
 
     async fn vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
-        let peer = self.shared.admit(Call::Voting, &request).await?;
+        let peer = self.shared.admit(CallKind::Voting, &request).await?;
         let rpc: VoteRequest<Types> = decode(&request.into_inner().body)?;
-        self.shared.believed(&peer, validate::candidate(&rpc, peer.node_id, self.shared.term()))?;
+        self.shared.require_valid(&peer, validate::vote_request(&rpc, peer.node_id, self.shared.term()))?;
         let response = self.shared.raft.vote(rpc).await.map_err(stopped)?;
         self.shared.disk().promised("vote reply");
         encode(&response)
     }
 
     async fn pre_vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
-        let peer = self.shared.admit(Call::Voting, &request).await?;
+        let peer = self.shared.admit(CallKind::Voting, &request).await?;
         let rpc: VoteRequest<Types> = decode(&request.into_inner().body)?;
-        self.shared.believed(&peer, validate::candidate(&rpc, peer.node_id, self.shared.term()))?;
+        self.shared.require_valid(&peer, validate::vote_request(&rpc, peer.node_id, self.shared.term()))?;
         encode(&self.shared.raft.pre_vote(rpc).await.map_err(stopped)?)
     }
 
     async fn snapshot(&self, request: Request<Streaming<SnapshotPart>>) -> Result<Response<Frame>, Status> {
-        let peer = self.shared.admit(Call::Leading, &request).await?;
-        let _one_at_a_time =
-            self.shared.receiving.try_lock().map_err(|_| busy("another snapshot is being received"))?;
+        let peer = self.shared.admit(CallKind::Leading, &request).await?;
+        let _one_at_a_time = self
+            .shared
+            .receiving
+            .try_lock()
+            .map_err(|_| resource_exhausted("another snapshot is being received"))?;
         let (vote, snapshot) = self.shared.receive(&peer, request.into_inner()).await?;
         let membership = *snapshot.meta.last_membership.log_id();
         let response = self.shared.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
         // Wait for the gate, as after an append. The snapshot was installed if the response has the sender's
         // vote.
         if let (Some(membership), true) = (membership, response.vote == vote) {
-            self.shared.gate_knows(membership).await?;
+            self.shared.wait_for_gate_membership(membership).await?;
         }
         encode(&response)
     }
 
     async fn transfer_leader(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
-        let peer = self.shared.admit(Call::Leading, &request).await?;
+        let peer = self.shared.admit(CallKind::Leading, &request).await?;
         let rpc: TransferLeaderRequest<Types> = decode(&request.into_inner().body)?;
-        self.shared.believed(&peer, validate::transfer(&rpc, peer.node_id, self.shared.term()))?;
+        self.shared
+            .require_valid(&peer, validate::transfer_request(&rpc, peer.node_id, self.shared.term()))?;
         encode(&self.shared.raft.handle_transfer_leader(rpc).await.map_err(stopped)?)
     }
 
@@ -227,8 +232,8 @@ impl raft_server::Raft for Service {
         &self,
         request: Request<ReadIndexRequest>,
     ) -> Result<Response<ReadIndexResponse>, Status> {
-        self.shared.admit(Call::Member, &request).await?;
-        let limit = self.shared.options.profile.answer_timeout();
+        self.shared.admit(CallKind::Member, &request).await?;
+        let limit = self.shared.options.profile.response_timeout();
         let result =
             tokio::time::timeout(limit, self.shared.raft.get_read_log_id(ReadPolicy::ReadIndex)).await;
         let (read, _) = result
@@ -274,22 +279,24 @@ impl Shared {
         peer: &Peer,
         mut parts: Streaming<SnapshotPart>,
     ) -> Result<(Vote, Snapshot), Status> {
-        let header = match next(&mut parts).await? {
+        let header = match next_part(&mut parts).await? {
             Some(snapshot_part::Part::Head(header)) => header,
             _ => return Err(Status::invalid_argument("a snapshot must begin with its header")),
         };
         let (vote, meta): (Vote, SnapshotMeta) = decode(&header)?;
         let committed = self.raft.metrics().borrow_watched().local_committed;
-        let header = validate::snapshot(&vote, &meta, peer.node_id, self.term(), committed);
-        self.believed(peer, header)?;
+        let header = validate::snapshot_header(&vote, &meta, peer.node_id, self.term(), committed);
+        self.require_valid(peer, header)?;
         let mut data = BytesMut::new();
-        while let Some(part) = next(&mut parts).await? {
+        while let Some(part) = next_part(&mut parts).await? {
             match part {
                 snapshot_part::Part::Data(part) if data.len() + part.len() <= SNAPSHOT_BYTES_MAX => {
                     data.extend_from_slice(&part);
                 }
                 snapshot_part::Part::Data(_) => {
-                    return Err(busy(&format!("the snapshot is larger than {SNAPSHOT_BYTES_MAX} bytes")));
+                    return Err(resource_exhausted(&format!(
+                        "the snapshot is larger than {SNAPSHOT_BYTES_MAX} bytes"
+                    )));
                 }
                 snapshot_part::Part::Head(_) => {
                     return Err(Status::invalid_argument("the snapshot has more than one header"));
@@ -298,9 +305,10 @@ impl Shared {
         }
         let data = data.freeze();
         let bytes = data.clone();
-        let decoded = runtime::long(move || Image::decode(&bytes).map(drop)).await.map_err(stopped)?;
+        let decoded =
+            runtime::run_blocking(move || SnapshotImage::decode(&bytes).map(drop)).await.map_err(stopped)?;
         let corruption = decoded.err().filter(|error| error.kind() == std::io::ErrorKind::InvalidData);
-        self.believed(
+        self.require_valid(
             peer,
             corruption.map_or(Ok(()), |error| {
                 Err(InvalidMessage::BadContent(format!("the snapshot is damaged: {error}")))
@@ -310,8 +318,8 @@ impl Shared {
     }
 }
 
-async fn next(parts: &mut Streaming<SnapshotPart>) -> Result<Option<snapshot_part::Part>, Status> {
-    let part = tokio::time::timeout(PART_WITHIN, parts.message()).await;
+async fn next_part(parts: &mut Streaming<SnapshotPart>) -> Result<Option<snapshot_part::Part>, Status> {
+    let part = tokio::time::timeout(PART_TIMEOUT, parts.message()).await;
     match part
         .map_err(|_| Status::deadline_exceeded("timed out waiting for the next part of the snapshot"))??
     {
@@ -323,7 +331,7 @@ async fn next(parts: &mut Streaming<SnapshotPart>) -> Result<Option<snapshot_par
     }
 }
 
-fn busy(what: &str) -> Status {
+fn resource_exhausted(what: &str) -> Status {
     Status::resource_exhausted(what)
 }
 

@@ -28,9 +28,9 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
-use self::backend::{Base, Batch, Found, Tree};
-use self::high_water::MarkFile;
-use self::log_cache::Recent;
+use self::backend::{Batch, StorageBackend, Tree, UnverifiedDatabase};
+use self::high_water::HighWaterFile;
+use self::log_cache::LogCache;
 use self::sync::{DurableSync, Flusher, Work};
 use super::types::{LogId, Vote};
 use crate::mutant::{Mutant, is_injected};
@@ -45,8 +45,8 @@ const GENERATION: &[u8] = b"generation";
 pub struct Store {
     // Fields drop in declaration order, so the flusher stops before the database closes.
     flusher: Flusher,
-    base: Arc<dyn Base>,
-    recent: Arc<Recent>,
+    backend: Arc<dyn StorageBackend>,
+    cache: Arc<LogCache>,
     folder: PathBuf,
     saving: tokio::sync::Mutex<()>,
     // The directory's lock, and the sender whose drop signals that the store is closed.
@@ -76,23 +76,24 @@ impl Store {
         disk: Arc<dyn DurableSync>,
         guard: Box<dyn Send + Sync>,
     ) -> Result<(Arc<Self>, oneshot::Receiver<()>), StoreError> {
-        Store::over(sled_backend::find(folder, disk, guard)?)
+        Store::with_backend(sled_backend::open_existing(folder, disk, guard)?)
     }
 
     /// Opens a store like [`Store::open`], on any backend.
-    pub fn over(found: Found) -> Result<(Arc<Self>, oneshot::Receiver<()>), StoreError> {
-        let Found { folder, base, mark, queue, guard } = found;
-        let mark = MarkFile::open(mark)?;
+    pub fn with_backend(found: UnverifiedDatabase) -> Result<(Arc<Self>, oneshot::Receiver<()>), StoreError> {
+        let UnverifiedDatabase { folder, base, mark, queue, guard } = found;
+        let mark = HighWaterFile::open(mark)?;
         let (closed, ended) = oneshot::channel();
         let high_water = mark.get();
-        let recent = Arc::new(Recent::default());
+        let recent = Arc::new(LogCache::default());
         let flusher = Flusher::start(&folder, base.clone(), mark, recent.clone(), queue)?;
         let saving = Default::default();
-        let store = Store { flusher, base, recent, folder, saving, _guard: guard, _closed: closed };
-        no_panic(|| verify::verify(&store, high_water))?;
+        let store =
+            Store { flusher, backend: base, cache: recent, folder, saving, _guard: guard, _closed: closed };
+        catch_sled_panic(|| verify::verify(&store, high_water))?;
         // A killed process may have left entries or a vote that were written but not synced. This process
         // will rely on them without rewriting them, so they must be made durable now.
-        store.base.sync()?;
+        store.backend.sync()?;
         Ok((Arc::new(store), ended))
     }
 
@@ -103,8 +104,8 @@ impl Store {
 
     /// Saves the vote durably.
     pub async fn save_vote(&self, vote: &Vote) -> io::Result<()> {
-        let record = Batch::of(VOTE, record::encode(VOTE, vote)?);
-        self.recent.give(*vote);
+        let record = Batch::single(VOTE, record::encode(VOTE, vote)?);
+        self.cache.set_vote(*vote);
         if is_injected(Mutant::VoteNotFlushed) {
             return self.flusher.write(Work::Write(Tree::Meta, record)).await;
         }
@@ -118,8 +119,8 @@ impl Store {
 
     /// Saves the generation durably.
     pub async fn save_generation(&self, generation: u64) -> io::Result<()> {
-        let record = Batch::of(GENERATION, record::encode(GENERATION, &generation)?);
-        self.flusher.all(Some(Work::Write(Tree::Meta, record))).await
+        let record = Batch::single(GENERATION, record::encode(GENERATION, &generation)?);
+        self.flusher.flush(Some(Work::Write(Tree::Meta, record))).await
     }
 
     /// Returns the last log id that was purged from the start of the log.
@@ -129,7 +130,7 @@ impl Store {
 
     /// Durably records that the log starts after `upto`, and removes the entries up to there.
     pub async fn save_purged(&self, upto: LogId) -> io::Result<()> {
-        self.flusher.all(Some(Work::Purge(upto))).await
+        self.flusher.flush(Some(Work::Purge(upto))).await
     }
 
     pub fn flusher(&self) -> &Flusher {
@@ -137,7 +138,7 @@ impl Store {
     }
 
     pub fn bytes_on_disk(&self) -> io::Result<u64> {
-        self.base.bytes()
+        self.backend.bytes()
     }
 
     pub fn folder(&self) -> &Path {
@@ -145,13 +146,13 @@ impl Store {
     }
 
     fn read_meta<T: serde::de::DeserializeOwned>(&self, key: &[u8]) -> io::Result<Option<T>> {
-        self.base.get(Tree::Meta, key)?.map(|value| record::decode(key, &value)).transpose()
+        self.backend.get(Tree::Meta, key)?.map(|value| record::decode(key, &value)).transpose()
     }
 }
 
 /// Runs `work` and reports a panic as corruption. sled panics on some kinds of damage, when it opens or reads
 /// a database.
-fn no_panic<T>(work: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
+fn catch_sled_panic<T>(work: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
         let message = panic.downcast_ref::<String>().map(String::as_str);
         let message =

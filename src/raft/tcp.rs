@@ -6,12 +6,12 @@ use std::time::Duration;
 use tonic::transport::Endpoint;
 
 use super::options::Profile;
-use super::ports::{Line, Net};
+use super::ports::{Net, PeerConnection};
 use super::tls::Tls;
-use crate::wire::dial::{self, Bounds};
+use crate::wire::dial::{self, ConnectTimeouts};
 
 /// Timeout for resolving a peer's host name. Calls that wait for the connection time out sooner.
-const NAME_WITHIN: Duration = Duration::from_secs(10);
+const DNS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The real network.
 pub struct Tcp {
@@ -21,7 +21,7 @@ pub struct Tcp {
 }
 
 impl Tcp {
-    pub fn ways(group: &str, profile: Profile, tls: Option<Tls>) -> Arc<dyn Net> {
+    pub fn network(group: &str, profile: Profile, tls: Option<Tls>) -> Arc<dyn Net> {
         Arc::new(Tcp { group: group.to_owned(), profile, tls })
     }
 
@@ -31,11 +31,11 @@ impl Tcp {
 }
 
 impl Net for Tcp {
-    fn dial_lazily(&self, node_id: u64, address: &str) -> Result<Line, String> {
-        let bounds = Bounds {
-            name: NAME_WITHIN,
+    fn dial_lazily(&self, node_id: u64, address: &str) -> Result<PeerConnection, String> {
+        let bounds = ConnectTimeouts {
+            name: DNS_TIMEOUT,
             connection: self.profile.connect_timeout(),
-            handshake: self.profile.answer_timeout(),
+            handshake: self.profile.response_timeout(),
         };
         let scheme = if self.tls.is_some() { "https" } else { "http" };
         let mut endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
@@ -52,6 +52,6 @@ impl Net for Tcp {
             let tls = tls.client(node_id, &self.group).timeout(bounds.handshake);
             endpoint = endpoint.tls_config(tls).map_err(|error| error.to_string())?;
         }
-        Ok(Line::Tcp(dial::lazily(&endpoint, bounds)))
+        Ok(PeerConnection::Tcp(dial::lazy_channel(&endpoint, bounds)))
     }
 }

@@ -16,25 +16,25 @@ use webpki::{ALL_VERIFICATION_ALGS, EndEntityCert, KeyUsage, anchor_from_trusted
 
 use super::error::OpenError;
 use super::options::{NodeTls, Options};
-use crate::wire::{Current, Pems, certificates, pem};
+use crate::wire::{Pems, ReloadableTls, certificates, pem};
 
 /// The certificates of the node port, as they were last read.
 #[derive(Clone)]
 pub struct Tls {
     files: NodeTls,
     name: String,
-    now: Arc<RwLock<Now>>,
-    shown: Current,
+    loaded: Arc<RwLock<LoadedCertificates>>,
+    listener: ReloadableTls,
 }
 
-struct Now {
+struct LoadedCertificates {
     ca: Vec<u8>,
     pems: Pems,
     expires: SystemTime,
 }
 
 /// Returns the DNS name that the certificate of node `node_id` of `group` must have.
-pub fn name_of(node_id: u64, group: &str) -> String {
+pub fn certificate_name(node_id: u64, group: &str) -> String {
     format!("node-{node_id}.{group}.quorate")
 }
 
@@ -42,51 +42,52 @@ impl Tls {
     /// Reads the files and makes the checks that a peer would make later: the certificate names this node,
     /// was issued by the CA, is currently valid as both server and client, and matches the key.
     pub fn read(options: &Options, files: &NodeTls) -> Result<Self, OpenError> {
-        let name = name_of(options.node_id, &options.group);
-        let (loaded, listener) = look(files, &name)?;
-        let (files, loaded, current) = (files.clone(), Arc::new(RwLock::new(loaded)), Current::new(listener));
-        Ok(Tls { files, name, now: loaded, shown: current })
+        let name = certificate_name(options.node_id, &options.group);
+        let (loaded, listener) = load(files, &name)?;
+        let (files, loaded, current) =
+            (files.clone(), Arc::new(RwLock::new(loaded)), ReloadableTls::new(listener));
+        Ok(Tls { files, name, loaded, listener: current })
     }
 
     /// Reloads the files and returns whether they changed. If the new files fail a check, the old
     /// certificates stay in use.
     pub fn renew(&self) -> Result<bool, OpenError> {
-        let pems = pems(&self.files)?;
-        if self.now().pems == pems {
+        let pems = read_pems(&self.files)?;
+        if self.loaded().pems == pems {
             return Ok(false);
         }
-        let (loaded, listener) = look(&self.files, &self.name)?;
-        *self.now.write().unwrap_or_else(PoisonError::into_inner) = loaded;
-        self.shown.replace(listener);
+        let (loaded, listener) = load(&self.files, &self.name)?;
+        *self.loaded.write().unwrap_or_else(PoisonError::into_inner) = loaded;
+        self.listener.replace(listener);
         Ok(true)
     }
 
-    fn now(&self) -> RwLockReadGuard<'_, Now> {
-        self.now.read().unwrap_or_else(PoisonError::into_inner)
+    fn loaded(&self) -> RwLockReadGuard<'_, LoadedCertificates> {
+        self.loaded.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the earliest expiry in this node's certificate chain.
     pub fn expires(&self) -> SystemTime {
-        self.now().expires
+        self.loaded().expires
     }
 
     /// Returns the configuration for connecting to `node_id`.
     pub fn client(&self, node_id: u64, group: &str) -> ClientTlsConfig {
-        let loaded = self.now();
+        let loaded = self.loaded();
         ClientTlsConfig::new()
             .ca_certificate(Certificate::from_pem(&loaded.ca))
             .identity(Identity::from_pem(&loaded.pems.cert, &loaded.pems.key))
-            .domain_name(name_of(node_id, group))
+            .domain_name(certificate_name(node_id, group))
     }
 
     /// Returns the configuration for the node port's listener, which requires a client certificate from the
     /// CA.
-    pub fn server(&self) -> Current {
-        self.shown.clone()
+    pub fn server(&self) -> ReloadableTls {
+        self.listener.clone()
     }
 }
 
-fn pems(files: &NodeTls) -> Result<Pems, OpenError> {
+fn read_pems(files: &NodeTls) -> Result<Pems, OpenError> {
     Ok(Pems {
         ca: Some(read(&files.ca)?),
         cert: certificates::ordered(read(&files.cert)?),
@@ -94,21 +95,21 @@ fn pems(files: &NodeTls) -> Result<Pems, OpenError> {
     })
 }
 
-fn look(files: &NodeTls, name: &str) -> Result<(Now, Arc<ServerConfig>), OpenError> {
-    let pems = pems(files)?;
+fn load(files: &NodeTls, name: &str) -> Result<(LoadedCertificates, Arc<ServerConfig>), OpenError> {
+    let pems = read_pems(files)?;
     let ca = pems.ca.clone().unwrap_or_default();
     let expires = check(files, &ca, &pems.cert, name)?;
     let listener = pems.listener().map_err(|error| {
-        wrong(&files.key, &format!("cannot be used with {}: {error}", files.cert.display()))
+        file_error(&files.key, &format!("cannot be used with {}: {error}", files.cert.display()))
     })?;
-    Ok((Now { ca, pems, expires }, listener))
+    Ok((LoadedCertificates { ca, pems, expires }, listener))
 }
 
 /// Returns whether a certificate names node `node_id` of `group`. The handshake has already verified its
 /// chain.
 pub fn certifies(certificate: &CertificateDer<'_>, node_id: u64, group: &str) -> bool {
     EndEntityCert::try_from(certificate)
-        .is_ok_and(|certificate| is_named(&certificate, &name_of(node_id, group)))
+        .is_ok_and(|certificate| is_named(&certificate, &certificate_name(node_id, group)))
 }
 
 /// Returns whether the certificate has exactly this name. A wildcard does not match, because it would be
@@ -122,15 +123,15 @@ fn check(files: &NodeTls, ca: &[u8], cert: &[u8], name: &str) -> Result<SystemTi
     let authorities = chain_of(&files.ca, ca)?;
     let anchors: Result<Vec<TrustAnchor<'_>>, _> = authorities.iter().map(anchor_from_trusted_cert).collect();
     let anchors =
-        anchors.map_err(|error| wrong(&files.ca, &format!("is not a valid CA certificate: {error}")))?;
+        anchors.map_err(|error| file_error(&files.ca, &format!("is not a valid CA certificate: {error}")))?;
     let chain = chain_of(&files.cert, cert)?;
     let (leaf, intermediates) =
-        chain.split_first().ok_or_else(|| wrong(&files.cert, "contains no certificate"))?;
+        chain.split_first().ok_or_else(|| file_error(&files.cert, "contains no certificate"))?;
     let leaf = EndEntityCert::try_from(leaf)
-        .map_err(|error| wrong(&files.cert, &format!("cannot be read: {error}")))?;
+        .map_err(|error| file_error(&files.cert, &format!("cannot be read: {error}")))?;
     if !is_named(&leaf, name) {
         let names: Vec<&str> = leaf.valid_dns_names().collect();
-        return Err(wrong(
+        return Err(file_error(
             &files.cert,
             &format!("was issued for {}, but this node needs a certificate for {name}", names.join(", ")),
         ));
@@ -141,21 +142,21 @@ fn check(files: &NodeTls, ca: &[u8], cert: &[u8], name: &str) -> Result<SystemTi
     };
     for (usage, role) in [(KeyUsage::server_auth(), "server"), (KeyUsage::client_auth(), "client")] {
         verify(usage, UnixTime::now()).map_err(|error| {
-            wrong(
+            file_error(
                 &files.cert,
                 &format!(
                     "is not valid as a {role} certificate under the CA {}: {}",
                     files.ca.display(),
-                    say(&error)
+                    describe_error(&error)
                 ),
             )
         })?;
     }
-    let expiry = certificates::first_end(&chain);
-    expiry.ok_or_else(|| wrong(&files.cert, "contains a certificate whose expiry date cannot be read"))
+    let expiry = certificates::earliest_expiry(&chain);
+    expiry.ok_or_else(|| file_error(&files.cert, "contains a certificate whose expiry date cannot be read"))
 }
 
-fn say(error: &webpki::Error) -> String {
+fn describe_error(error: &webpki::Error) -> String {
     let days = |from: &UnixTime, to: &UnixTime| to.as_secs().saturating_sub(from.as_secs()) / 86_400;
     match error {
         webpki::Error::CertExpired { time, not_after } => {
@@ -174,14 +175,14 @@ fn say(error: &webpki::Error) -> String {
 
 fn chain_of(file: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, OpenError> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let found = found.map_err(|error| wrong(file, &format!("is not a valid PEM file: {error}")))?;
-    if found.is_empty() { Err(wrong(file, "contains no certificate")) } else { Ok(found) }
+    let found = found.map_err(|error| file_error(file, &format!("is not a valid PEM file: {error}")))?;
+    if found.is_empty() { Err(file_error(file, "contains no certificate")) } else { Ok(found) }
 }
 
 fn read(file: &Path) -> Result<Vec<u8>, OpenError> {
-    pem::read(file).map_err(|error| wrong(file, &format!("cannot be read: {error}")))
+    pem::read(file).map_err(|error| file_error(file, &format!("cannot be read: {error}")))
 }
 
-fn wrong(file: &Path, what: &str) -> OpenError {
+fn file_error(file: &Path, what: &str) -> OpenError {
     OpenError::Tls { what: format!("{} {what}", file.display()) }
 }

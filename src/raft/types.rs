@@ -80,7 +80,7 @@ impl Proposal {
     /// Decodes the command. The error names the version that is needed.
     pub fn decode(&self) -> Result<Command, String> {
         rmp_serde::from_slice(&self.command).map_err(|error| {
-            let proposer = version(&self.version);
+            let proposer = sanitize_version(&self.version);
             format!(
                 "quorate {} cannot decode a command proposed by quorate {proposer} ({error}); run {proposer} or \
                  newer on this node",
@@ -107,7 +107,7 @@ impl Proposal {
 }
 
 /// Sanitizes a version string from another node for display.
-pub fn version(text: &str) -> String {
+pub fn sanitize_version(text: &str) -> String {
     text.chars().filter(char::is_ascii_graphic).take(40).collect()
 }
 
@@ -123,7 +123,7 @@ pub enum EncodeError {
 // Never print the content, because openraft includes proposals in its logs and errors.
 impl fmt::Display for Proposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "command of {} bytes by {}", self.command.len(), version(&self.version))
+        write!(f, "command of {} bytes by {}", self.command.len(), sanitize_version(&self.version))
     }
 }
 

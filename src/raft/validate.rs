@@ -20,7 +20,7 @@ const TERMS_AHEAD_MAX: u64 = 1 << 32;
 /// Largest log index that a message may contain.
 const INDEX_MAX: u64 = 1 << 62;
 
-type Believed = Result<(), InvalidMessage>;
+type Validation = Result<(), InvalidMessage>;
 
 /// The reason why a peer's message is rejected.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -46,124 +46,127 @@ pub enum InvalidMessage {
 }
 
 /// Validates log entries or a heartbeat from the leader `from`.
-pub fn append(rpc: &AppendEntriesRequest<Types>, from: u64, own_term: u64) -> Believed {
-    let term = leading(&rpc.vote, from, own_term)?;
+pub fn append_request(rpc: &AppendEntriesRequest<Types>, from: u64, own_term: u64) -> Validation {
+    let term = leader_term(&rpc.vote, from, own_term)?;
     for (label, id) in [("the previous entry", rpc.prev_log_id), ("the committed entry", rpc.leader_commit)] {
-        id.map_or(Ok(()), |id| log_id(label, id, term))?;
+        id.map_or(Ok(()), |id| check_log_id(label, id, term))?;
     }
     let mut previous = rpc.prev_log_id;
     for entry in &rpc.entries {
         let id = entry.log_id();
-        log_id("an entry", id, term)?;
+        check_log_id("an entry", id, term)?;
         let follows =
             previous.map_or(id.index() == 0, |b| b.index() + 1 == id.index() && term_of(b) <= term_of(id));
         if !follows {
-            let previous = previous.map_or("the start of the log".to_owned(), said);
-            return Err(InconsistentLog(format!("entry {} does not follow {previous}", said(id))));
+            let previous = previous.map_or("the start of the log".to_owned(), format_log_id);
+            return Err(InconsistentLog(format!("entry {} does not follow {previous}", format_log_id(id))));
         }
-        payload(entry).map_err(|reason| BadContent(format!("log entry {}: {reason}", id.index())))?;
+        check_payload(entry).map_err(|reason| BadContent(format!("log entry {}: {reason}", id.index())))?;
         previous = Some(id);
     }
     Ok(())
 }
 
 /// Validates a vote or pre-vote request.
-pub fn candidate(rpc: &VoteRequest<Types>, from: u64, own_term: u64) -> Believed {
-    let term = own_word(&rpc.vote, from, own_term)?;
+pub fn vote_request(rpc: &VoteRequest<Types>, from: u64, own_term: u64) -> Validation {
+    let term = sender_term(&rpc.vote, from, own_term)?;
     if rpc.vote.is_committed() {
         return Err(InvalidMessage::AlreadyElected);
     }
-    rpc.last_log_id.map_or(Ok(()), |id| log_id("the last entry", id, term))
+    rpc.last_log_id.map_or(Ok(()), |id| check_log_id("the last entry", id, term))
 }
 
 /// Validates a request to transfer leadership.
-pub fn transfer(rpc: &TransferLeaderRequest<Types>, from: u64, own_term: u64) -> Believed {
-    let term = leading(rpc.from_leader(), from, own_term)?;
-    rpc.last_log_id().map_or(Ok(()), |id| log_id("the last entry", *id, term))
+pub fn transfer_request(rpc: &TransferLeaderRequest<Types>, from: u64, own_term: u64) -> Validation {
+    let term = leader_term(rpc.from_leader(), from, own_term)?;
+    rpc.last_log_id().map_or(Ok(()), |id| check_log_id("the last entry", *id, term))
 }
 
 /// Validates the header of a snapshot. `committed` is the last entry that this node knows to be committed.
-pub fn snapshot(
+pub fn snapshot_header(
     vote: &Vote,
     meta: &SnapshotMeta,
     from: u64,
     own_term: u64,
     committed: Option<LogId>,
-) -> Believed {
-    let term = leading(vote, from, own_term)?;
+) -> Validation {
+    let term = leader_term(vote, from, own_term)?;
     let last = meta.last_log_id.ok_or_else(|| BadContent("the snapshot has no last log id".to_owned()))?;
-    log_id("the last entry", last, term)?;
+    check_log_id("the last entry", last, term)?;
     // A snapshot with a later term but no higher index would contradict an entry that is committed here.
     if let Some(committed) =
         committed.filter(|committed| *committed < last && committed.index() >= last.index())
     {
         return Err(InconsistentLog(format!(
             "the snapshot ends at entry {}, but entry {} is committed on this node",
-            said(last),
-            said(committed)
+            format_log_id(last),
+            format_log_id(committed)
         )));
     }
     match meta.last_membership.log_id() {
         Some(id) if *id > last => Err(InconsistentLog(format!(
             "the snapshot's membership is entry {}, after its last entry {}",
-            said(*id),
-            said(last)
+            format_log_id(*id),
+            format_log_id(last)
         ))),
-        Some(_) => membership(meta.last_membership.membership()),
+        Some(_) => check_membership(meta.last_membership.membership()),
         None => Err(BadContent("the snapshot has no membership".to_owned())),
     }
 }
 
 /// Validates a follower's response to `rpc`.
-pub fn append_answer(rpc: &AppendEntriesRequest<Types>, response: &AppendEntriesResponse<Types>) -> Believed {
+pub fn append_response(
+    rpc: &AppendEntriesRequest<Types>,
+    response: &AppendEntriesResponse<Types>,
+) -> Validation {
     let sent = rpc.entries.last().map(RaftEntry::log_id).or(rpc.prev_log_id);
     match response {
         AppendEntriesResponse::Success => Ok(()),
         AppendEntriesResponse::PartialSuccess(upto) if *upto <= sent && *upto >= rpc.prev_log_id => Ok(()),
         AppendEntriesResponse::PartialSuccess(upto) => {
-            let upto = upto.map_or("(none)".to_owned(), said);
+            let upto = upto.map_or("(none)".to_owned(), format_log_id);
             Err(InconsistentLog(format!("the follower acknowledged entry {upto}, which was not sent")))
         }
         AppendEntriesResponse::Conflict if rpc.prev_log_id.is_some() => Ok(()),
         AppendEntriesResponse::Conflict => {
             Err(InconsistentLog("the follower reported a conflict with the start of the log".to_owned()))
         }
-        AppendEntriesResponse::HigherVote(vote) => higher(vote, &rpc.vote),
+        AppendEntriesResponse::HigherVote(vote) => check_higher_vote(vote, &rpc.vote),
     }
 }
 
 /// Validates a voter's response to `rpc`.
-pub fn vote_answer(rpc: &VoteRequest<Types>, response: &VoteResponse<Types>) -> Believed {
-    near(&response.vote, rpc.vote.leader_id.term)?;
-    response.last_log_id.map_or(Ok(()), |id| log_id("the last entry", id, u64::MAX))
+pub fn vote_response(rpc: &VoteRequest<Types>, response: &VoteResponse<Types>) -> Validation {
+    plausible_term(&response.vote, rpc.vote.leader_id.term)?;
+    response.last_log_id.map_or(Ok(()), |id| check_log_id("the last entry", id, u64::MAX))
 }
 
 /// Validates a follower's response to a snapshot that was sent with the vote `sent`.
-pub fn snapshot_answer(sent: &Vote, response: &SnapshotResponse<Types>) -> Believed {
-    if response.vote == *sent { Ok(()) } else { higher(&response.vote, sent) }
+pub fn snapshot_response(sent: &Vote, response: &SnapshotResponse<Types>) -> Validation {
+    if response.vote == *sent { Ok(()) } else { check_higher_vote(&response.vote, sent) }
 }
 
 /// Checks that `vote` makes the sender an elected leader, and returns its term.
-fn leading(vote: &Vote, from: u64, own_term: u64) -> Result<u64, InvalidMessage> {
+fn leader_term(vote: &Vote, from: u64, own_term: u64) -> Result<u64, InvalidMessage> {
     match vote.is_committed() {
-        true => own_word(vote, from, own_term),
+        true => sender_term(vote, from, own_term),
         false => Err(InvalidMessage::NotElected),
     }
 }
 
 /// Checks that `vote` is for the sender itself, and returns its term.
-fn own_word(vote: &Vote, from: u64, own_term: u64) -> Result<u64, InvalidMessage> {
+fn sender_term(vote: &Vote, from: u64, own_term: u64) -> Result<u64, InvalidMessage> {
     let named = vote.leader_id.voted_for;
     if named != from {
         return Err(InvalidMessage::WrongSender { from, named });
     }
-    near(vote, own_term)
+    plausible_term(vote, own_term)
 }
 
 /// Checks a vote that a peer returned to supersede `sent`. It must not be from an earlier term, and it must
 /// not claim that this node was elected.
-fn higher(vote: &Vote, sent: &Vote) -> Believed {
-    let (term, sent_term) = (near(vote, sent.leader_id.term)?, sent.leader_id.term);
+fn check_higher_vote(vote: &Vote, sent: &Vote) -> Validation {
+    let (term, sent_term) = (plausible_term(vote, sent.leader_id.term)?, sent.leader_id.term);
     let names_this_node = vote.leader_id.voted_for == sent.leader_id.voted_for;
     match term < sent_term || (names_this_node && vote.is_committed()) {
         true => Err(InvalidMessage::VoteNotHigher { term, sent_term }),
@@ -172,7 +175,7 @@ fn higher(vote: &Vote, sent: &Vote) -> Believed {
 }
 
 /// Returns the vote's term, unless it is more than [`TERMS_AHEAD_MAX`] above `own_term`.
-fn near(vote: &Vote, own_term: u64) -> Result<u64, InvalidMessage> {
+fn plausible_term(vote: &Vote, own_term: u64) -> Result<u64, InvalidMessage> {
     let term = vote.leader_id.term;
     match term > own_term.saturating_add(TERMS_AHEAD_MAX) {
         true => Err(InvalidMessage::TermTooHigh { term, own_term }),
@@ -180,7 +183,7 @@ fn near(vote: &Vote, own_term: u64) -> Result<u64, InvalidMessage> {
     }
 }
 
-fn log_id(label: &'static str, id: LogId, term: u64) -> Believed {
+fn check_log_id(label: &'static str, id: LogId, term: u64) -> Validation {
     if id.index() > INDEX_MAX {
         return Err(InvalidMessage::IndexTooHigh { label, index: id.index() });
     }
@@ -195,7 +198,7 @@ fn log_id(label: &'static str, id: LogId, term: u64) -> Believed {
 
 /// Checks an entry before it reaches the log. A command proposed by another Quorate version is accepted even
 /// if it cannot be decoded, because the group may need this node's copy.
-fn payload(entry: &Entry) -> Believed {
+fn check_payload(entry: &Entry) -> Validation {
     match &entry.payload {
         EntryPayload::Blank => Ok(()),
         EntryPayload::Normal(proposal) if proposal.len() > COMMAND_BYTES_MAX => {
@@ -205,11 +208,11 @@ fn payload(entry: &Entry) -> Believed {
             proposal.decode().map(drop).map_err(BadContent)
         }
         EntryPayload::Normal(_) => Ok(()),
-        EntryPayload::Membership(members) => membership(members),
+        EntryPayload::Membership(members) => check_membership(members),
     }
 }
 
-fn membership(members: &Membership<u64, NodeInfo>) -> Believed {
+fn check_membership(members: &Membership<u64, NodeInfo>) -> Validation {
     let configs = members.get_joint_config().clone();
     if configs.is_empty() {
         return Err(BadContent("the membership has no voters".to_owned()));
@@ -225,6 +228,6 @@ fn term_of(id: LogId) -> u64 {
     id.committed_leader_id().term
 }
 
-fn said(id: LogId) -> String {
+fn format_log_id(id: LogId) -> String {
     format!("{} of term {}", id.index(), term_of(id))
 }

@@ -12,16 +12,16 @@ use tokio::time::Instant;
 
 use super::{
     Account, Purpose, ResultSet, Row, Session, SessionError, SessionOptions, Tls,
-    rows::{literal, spelling},
-    transport::LOGIN_WITHIN,
+    rows::{literal, normalize_name},
+    transport::LOGIN_TIMEOUT,
 };
 use crate::model::{
-    access::{Access, CONFIGURED_READ_ONLY, Follows, Login, Mover, PERSISTED},
+    access::{Access, CONFIGURED_READ_ONLY, ChannelConnection, ExternalFailover, Login, PERSISTED},
     address::Address,
     grants::Grants,
     replication_tls::TlsOptions,
     server::Flavor,
-    text::{is_plain, tame},
+    text::{is_printable, sanitize_text},
 };
 
 /// The longest account name, channel name or setting that is kept.
@@ -37,7 +37,7 @@ const SETTINGS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('require_s
 
 /// Runs the access check on one server as `account`. If `replication` is given, also tests a login with that
 /// account.
-pub async fn look(
+pub async fn check_access(
     address: &Address,
     account: &Account,
     replication: Option<&Account>,
@@ -49,10 +49,10 @@ pub async fn look(
     let options = SessionOptions { login_within: timeout, ..SessionOptions::new(Purpose::Probe, node) };
     let mut session = Session::open(address, account, &options).await?;
     if session.version().is_binlog_server() {
-        return of_binlog_server(session, account, remaining()).await;
+        return check_binlog_server(session, account, remaining()).await;
     }
     let sent_at = SystemTime::now();
-    let sets = session.run(&format!("{WHO}; {SETTINGS}"), remaining()).await?;
+    let sets = session.run(&format!("{CURRENT_USER_AND_TIME}; {SETTINGS}"), remaining()).await?;
     let user_row = sets.first().and_then(ResultSet::first);
     let mut settings: Vec<(String, String)> = sets.get(1).map(settings).unwrap_or_default();
     settings.extend(boot_settings(&mut session, remaining()).await?);
@@ -65,8 +65,8 @@ pub async fn look(
         demands_tls: settings.iter().any(|(name, value)| name == "require_secure_transport" && value == "ON"),
         channels: channels(&mut session, remaining()).await?,
         has_events: !names(&mut session, EVENTS, remaining()).await?.is_empty(),
-        movers: movers(&mut session, remaining()).await?,
-        clock_off_ms: user_row.and_then(|row| clock_off_ms(row.number("now_s")?, sent_at)),
+        movers: external_failovers(&mut session, remaining()).await?,
+        clock_off_ms: user_row.and_then(|row| clock_offset_ms(row.number("now_s")?, sent_at)),
         settings,
         replication: match replication {
             Some(replication) => login(address, replication, session.offers_tls(), node, remaining()).await,
@@ -78,7 +78,7 @@ pub async fn look(
 }
 
 /// Runs the access check on a binlog server, which has no grants or settings to read and is never a primary.
-async fn of_binlog_server(
+async fn check_binlog_server(
     mut session: Session,
     account: &Account,
     timeout: Duration,
@@ -114,10 +114,11 @@ pub async fn offers_tls(address: &Address, account: &Account, node: u64) -> Opti
 const EVENTS: &str = "SELECT STATE AS name FROM information_schema.PROCESSLIST \
     WHERE USER='event_scheduler' AND STATE='Waiting for next activation'";
 
-const WHO: &str = "SELECT CURRENT_USER() AS account, UNIX_TIMESTAMP(NOW(6)) AS now_s";
+const CURRENT_USER_AND_TIME: &str = "SELECT CURRENT_USER() AS account, UNIX_TIMESTAMP(NOW(6)) AS now_s";
 
 fn settings(set: &ResultSet) -> Vec<(String, String)> {
-    let read = |row: Row<'_>| Some((spelling(row.get("variable_name")?), row.words("value", TEXT_MAX)));
+    let read =
+        |row: Row<'_>| Some((normalize_name(row.get("variable_name")?), row.sanitized("value", TEXT_MAX)));
     set.rows().filter_map(read).collect()
 }
 
@@ -145,7 +146,7 @@ async fn boot_settings(
 
 /// Returns how far the server's clock is ahead. The server read its clock after `sent_at`, so the result
 /// includes the network delay.
-fn clock_off_ms(server_s: f64, sent_at: SystemTime) -> Option<i64> {
+fn clock_offset_ms(server_s: f64, sent_at: SystemTime) -> Option<i64> {
     let own_s = sent_at.duration_since(UNIX_EPOCH).ok()?.as_secs_f64();
     Some(((server_s - own_s) * 1_000.0) as i64)
 }
@@ -166,7 +167,7 @@ const TLS_OPTIONS: [(&str, &str); 10] = [
 
 /// Reads the channels' connection settings. `RESET REPLICA ALL` erases them at a promotion, so they are kept
 /// for when the server becomes a replica again.
-async fn channels(session: &mut Session, timeout: Duration) -> Result<Vec<Follows>, SessionError> {
+async fn channels(session: &mut Session, timeout: Duration) -> Result<Vec<ChannelConnection>, SessionError> {
     let sql = match session.flavor() {
         Flavor::MySql if session.version().at_least((8, 0, 22)) => "SHOW REPLICA STATUS",
         Flavor::MySql => "SHOW SLAVE STATUS",
@@ -178,23 +179,23 @@ async fn channels(session: &mut Session, timeout: Duration) -> Result<Vec<Follow
         Err(error) => return Err(error),
     };
     let channel = |row: Row<'_>| {
-        let source = Address::told(row.filled("source_host")?, row.number("source_port")?)?;
+        let source = Address::from_reported(row.non_empty("source_host")?, row.number("source_port")?)?;
         let encrypts = row.switch("source_ssl_allowed") == Some(true);
-        let user = row.words("source_user", TEXT_MAX);
-        Some(Follows { source, user, tls: encrypts.then(|| tls_options(&row)) })
+        let user = row.sanitized("source_user", TEXT_MAX);
+        Some(ChannelConnection { source, user, tls: encrypts.then(|| tls_options(&row)) })
     };
     Ok(sets.iter().flat_map(|set| set.rows().filter_map(channel).collect::<Vec<_>>()).collect())
 }
 
 fn tls_options(row: &Row<'_>) -> TlsOptions {
     let options = TLS_OPTIONS.iter().filter_map(|(column, option)| {
-        let value = row.filled(column)?;
+        let value = row.non_empty(column)?;
         let value = match *option {
             "SSL_VERIFY_SERVER_CERT" => u8::from(row.switch(column)?).to_string(),
             _ => value.to_owned(),
         };
         // Drop values that are too long or contain control characters.
-        (value.chars().count() <= PATH_MAX && value.chars().all(is_plain))
+        (value.chars().count() <= PATH_MAX && value.chars().all(is_printable))
             .then(|| ((*option).to_owned(), value))
     });
     options.collect()
@@ -202,7 +203,7 @@ fn tls_options(row: &Row<'_>) -> TlsOptions {
 
 /// Quotes `user@host` for use in a statement.
 fn quoted(account: &str) -> String {
-    let account = tame(account, TEXT_MAX);
+    let account = sanitize_text(account, TEXT_MAX);
     match account.rsplit_once('@') {
         Some((user, host)) => format!("{}@{}", literal(user), literal(host)),
         None => literal(&account),
@@ -240,7 +241,9 @@ async fn login(
         let options =
             SessionOptions { login_within: timeout, any_tls, ..SessionOptions::new(Purpose::Probe, node) };
         match Session::open(address, replication, &options).await {
-            Ok(session) => return let_in(session, &replication.user, any_tls || !plain, timeout).await,
+            Ok(session) => {
+                return describe_login(session, &replication.user, any_tls || !plain, timeout).await;
+            }
             Err(SessionError::AccessDenied { code, message }) => {
                 return Login::Refused { user: replication.user.clone(), code, why: message, worked: false };
             }
@@ -252,11 +255,11 @@ async fn login(
 }
 
 /// Returns whether a replica could log in with this account and replicate, as far as this node can tell.
-pub async fn lets_in(address: &Address, replication: &Account, node: u64) -> bool {
-    login(address, replication, true, node, LOGIN_WITHIN).await.serves()
+pub async fn accepts_replication_login(address: &Address, replication: &Account, node: u64) -> bool {
+    login(address, replication, true, node, LOGIN_TIMEOUT).await.allows_replication()
 }
 
-async fn let_in(mut session: Session, user: &str, over_tls: bool, timeout: Duration) -> Login {
+async fn describe_login(mut session: Session, user: &str, over_tls: bool, timeout: Duration) -> Login {
     let current_user = session.run("SELECT CURRENT_USER() AS account", timeout).await;
     let account = current_user.ok().and_then(|sets| Some(quoted(sets.first()?.first()?.get("account")?)));
     let grants = grants(&mut session, timeout).await.ok().flatten();
@@ -269,13 +272,16 @@ async fn let_in(mut session: Session, user: &str, over_tls: bool, timeout: Durat
 }
 
 /// Finds mechanisms outside Quorate that can re-point this server.
-async fn movers(session: &mut Session, timeout: Duration) -> Result<Vec<Mover>, SessionError> {
+async fn external_failovers(
+    session: &mut Session,
+    timeout: Duration,
+) -> Result<Vec<ExternalFailover>, SessionError> {
     let mut found = Vec::new();
     if session.flavor() == Flavor::MySql && session.version().at_least((8, 0, 22)) {
         let sql = "SELECT CHANNEL_NAME AS name FROM performance_schema.replication_connection_configuration \
                    WHERE SOURCE_CONNECTION_AUTO_FAILOVER='1'";
         for name in names(session, sql, timeout).await? {
-            found.push(Mover {
+            found.push(ExternalFailover {
                 what: format!("channel '{name}' has SOURCE_CONNECTION_AUTO_FAILOVER=1, so it switches to \
                      another source automatically"),
                 mend: format!(
@@ -289,7 +295,7 @@ async fn movers(session: &mut Session, timeout: Duration) -> Result<Vec<Mover>, 
     // With cooperative monitoring, the active MaxScale monitor holds this lock.
     let sql = "SELECT 'MaxScale' AS name FROM DUAL WHERE IS_USED_LOCK('maxscale_mariadbmonitor') IS NOT NULL";
     for _ in names(session, sql, timeout).await? {
-        found.push(Mover {
+        found.push(ExternalFailover {
             what: "a MaxScale monitor holds its lock on this server and may promote and re-point servers"
                 .to_owned(),
             mend: "set auto_failover=false, auto_rejoin=false and enforce_read_only_slaves=false in \
@@ -300,7 +306,7 @@ async fn movers(session: &mut Session, timeout: Duration) -> Result<Vec<Mover>, 
     let sql = "SELECT DISTINCT USER AS name FROM information_schema.PROCESSLIST \
                WHERE USER IN ('orchestrator','orc_client_user','orchestrator_srv','replication-manager','mha','mhauser')";
     for name in names(session, sql, timeout).await? {
-        found.push(Mover {
+        found.push(ExternalFailover {
             what: format!(
                 "account '{name}' is connected, which suggests that another failover manager is running"
             ),
@@ -316,7 +322,7 @@ async fn names(session: &mut Session, sql: &str, timeout: Duration) -> Result<Ve
     match session.run(sql, timeout).await {
         Ok(sets) => Ok(sets
             .iter()
-            .flat_map(|set| set.rows().map(|row| row.words("name", TEXT_MAX)).collect::<Vec<_>>())
+            .flat_map(|set| set.rows().map(|row| row.sanitized("name", TEXT_MAX)).collect::<Vec<_>>())
             .collect()),
         Err(error) if error.keeps_session() => Ok(Vec::new()),
         Err(error) => Err(error),
@@ -325,13 +331,13 @@ async fn names(session: &mut Session, sql: &str, timeout: Duration) -> Result<Ve
 
 /// The backoff after the first refused login. It doubles with each refusal, because some accounts lock after
 /// a few.
-const REFUSED_PAUSE: Duration = Duration::from_secs(50);
-const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(1_600);
+const REFUSED_BACKOFF: Duration = Duration::from_secs(50);
+const REFUSED_BACKOFF_MAX: Duration = Duration::from_secs(1_600);
 
 /// The latest access check result of each server, shared between the tasks that check and those that change
 /// servers.
 #[derive(Debug, Clone, Default)]
-pub struct Accesses(Arc<Mutex<BTreeMap<Address, Entry>>>);
+pub struct AccessCache(Arc<Mutex<BTreeMap<Address, Entry>>>);
 
 #[derive(Debug, Clone)]
 struct Entry {
@@ -340,13 +346,13 @@ struct Entry {
     refused: Option<(u32, Instant)>,
 }
 
-impl Accesses {
+impl AccessCache {
     fn all(&self) -> MutexGuard<'_, BTreeMap<Address, Entry>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the latest result for the server at `address`.
-    pub fn of(&self, address: &Address) -> Option<Arc<Access>> {
+    pub fn get(&self, address: &Address) -> Option<Arc<Access>> {
         self.all().get(address).map(|entry| entry.access.clone())
     }
 
@@ -358,7 +364,7 @@ impl Accesses {
 
     /// Stores a new result. If the replication login was not `tried`, the previous login result is kept. If
     /// the server has no channel, as on a primary, its previous channels are kept.
-    pub fn note(&self, address: &Address, mut access: Access, tried: bool) -> Arc<Access> {
+    pub fn record(&self, address: &Address, mut access: Access, tried: bool) -> Arc<Access> {
         let mut all = self.all();
         let before = all.remove(address);
         if let Some(before) = &before {
@@ -378,7 +384,7 @@ impl Accesses {
             (_, refused) if !tried => refused,
             (Login::Refused { .. }, refused) => {
                 let refusals = refused.map_or(0, |(refusals, _)| refusals);
-                let backoff = (REFUSED_PAUSE * 2_u32.pow(refusals.min(5))).min(REFUSED_PAUSE_MAX);
+                let backoff = (REFUSED_BACKOFF * 2_u32.pow(refusals.min(5))).min(REFUSED_BACKOFF_MAX);
                 Some((refusals.saturating_add(1), Instant::now() + backoff))
             }
             _ => None,

@@ -11,16 +11,16 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{Session, SessionError, literal};
 use crate::model::{
-    binlog_transaction::Written,
+    binlog_transaction::BinlogTransaction,
     gtid::GtidSet,
     server::Flavor,
-    text::{redact_passwords, tame},
+    text::{redact_passwords, sanitize_text},
 };
 
 /// The base of the `server_id` under which the reader registers as a replica. Real servers use smaller ids.
-const AS_SERVER: u32 = 4_294_900_000;
+const READER_SERVER_ID_BASE: u32 = 4_294_900_000;
 /// The maximum number of transactions that are returned.
-const TOLD_MAX: usize = 100;
+const TRANSACTIONS_MAX: usize = 100;
 /// How many characters of a statement are kept.
 const STATEMENT_MAX: usize = 200;
 /// How many of the newest binlogs are searched on MariaDB, which cannot locate a transaction by its GTID.
@@ -37,12 +37,12 @@ const MARIADB_GTID: u8 = 162;
 impl Session {
     /// Returns the transactions of `wanted` that are in the server's binlogs. `executed` is the server's
     /// whole GTID set; it lets a MySQL server skip all other transactions.
-    pub async fn trail(
+    pub async fn read_transactions(
         mut self,
         executed: &GtidSet,
         wanted: &GtidSet,
         timeout: Duration,
-    ) -> Result<Vec<Written>, SessionError> {
+    ) -> Result<Vec<BinlogTransaction>, SessionError> {
         let deadline = Instant::now() + timeout;
         let files = self.binlog_files(timeout).await;
         let (file, files) = match self.flavor() {
@@ -55,7 +55,7 @@ impl Session {
         let mut binlog = file.clone();
         // Each reader needs its own id, because a server disconnects a replica when another one connects with
         // the same id.
-        let number = AS_SERVER + self.id().unwrap_or_default() % 60_000;
+        let number = READER_SERVER_ID_BASE + self.id().unwrap_or_default() % 60_000;
         let Some(conn) = self.conn.take() else {
             return Err(SessionError::Closed("by this node".to_owned()));
         };
@@ -67,7 +67,7 @@ impl Session {
         };
         let timed_out = |_| SessionError::Silent { awaited: "binlog", after: timeout };
         let mut stream = timeout_at(deadline, conn.get_binlog_stream(request)).await.map_err(timed_out)??;
-        let (mut found, mut is_wanted): (Vec<Written>, bool) = (Vec::new(), false);
+        let (mut found, mut is_wanted): (Vec<BinlogTransaction>, bool) = (Vec::new(), false);
         while let Some(event) = timeout_at(deadline, stream.next()).await.map_err(timed_out)? {
             let event = event?;
             let (header, data) = (event.header(), event.data());
@@ -79,21 +79,21 @@ impl Session {
             }
             let gtid = match header.event_type_raw() {
                 TAGGED_GTID => Some(tagged_gtid(&event)?),
-                other => named(other, header.server_id(), data),
+                other => event_gtid(other, header.server_id(), data),
             };
             if let Some(gtid) = gtid {
                 let name = GtidSet::parse(self.flavor(), &gtid).ok();
                 is_wanted = name.is_some_and(|name| wanted.contains(&name));
-                if is_wanted && found.len() == TOLD_MAX {
+                if is_wanted && found.len() == TRANSACTIONS_MAX {
                     break;
                 }
                 let (at_s, server_id) = (header.timestamp(), header.server_id());
-                found.extend(is_wanted.then(|| Written {
+                found.extend(is_wanted.then(|| BinlogTransaction {
                     gtid,
                     binlog: binlog.clone(),
                     at_s,
                     server_id,
-                    ..Written::default()
+                    ..BinlogTransaction::default()
                 }));
                 continue;
             }
@@ -105,7 +105,7 @@ impl Session {
             }
         }
         // The session cannot be used after a binlog dump.
-        self.end.cut();
+        self.transport.abort();
         Ok(found)
     }
 
@@ -143,7 +143,7 @@ impl Session {
 /// Records the connection and statement of a query event. Its layout is: thread id, execution time, length of
 /// the database name, error code, length of the status variables; then the status variables, the database
 /// name, a zero and the statement.
-fn take_query(transaction: &mut Written, data: &[u8]) {
+fn take_query(transaction: &mut BinlogTransaction, data: &[u8]) {
     let (Some(thread), Some(database), Some(status)) = (number(data, 0, 4), data.get(8), number(data, 11, 2))
     else {
         return;
@@ -152,7 +152,7 @@ fn take_query(transaction: &mut Written, data: &[u8]) {
     let begins = 13 + status as usize + usize::from(*database) + 1;
     let statement = String::from_utf8_lossy(data.get(begins..).unwrap_or_default()).into_owned();
     if !matches!(statement.as_str(), "BEGIN" | "COMMIT") && transaction.statement.is_empty() {
-        transaction.statement = tame(&redact_passwords(&statement), STATEMENT_MAX);
+        transaction.statement = sanitize_text(&redact_passwords(&statement), STATEMENT_MAX);
     }
 }
 
@@ -163,7 +163,7 @@ fn number(data: &[u8], at: usize, bytes: usize) -> Option<u64> {
 }
 
 /// Returns the GTID of the transaction that starts with this event, if it is a GTID event.
-fn named(event: u8, server_id: u32, data: &[u8]) -> Option<String> {
+fn event_gtid(event: u8, server_id: u32, data: &[u8]) -> Option<String> {
     match event {
         GTID => {
             let uuid = uuid::Uuid::from_slice(data.get(1..17)?).ok()?;
@@ -191,7 +191,7 @@ fn table(data: &[u8]) -> Option<String> {
     };
     let (database, next) = text(8)?;
     let (table, _) = text(next)?;
-    Some(tame(&format!("{database}.{table}"), STATEMENT_MAX))
+    Some(sanitize_text(&format!("{database}.{table}"), STATEMENT_MAX))
 }
 
 /// Returns a set in the form that the replication protocol uses.
@@ -208,17 +208,17 @@ mod tests {
         let mut gtid = vec![0];
         gtid.extend([0x3e; 16]);
         gtid.extend(7_u64.to_le_bytes());
-        assert_eq!(named(GTID, 1, &gtid).as_deref(), Some("3e3e3e3e-3e3e-3e3e-3e3e-3e3e3e3e3e3e:7"));
+        assert_eq!(event_gtid(GTID, 1, &gtid).as_deref(), Some("3e3e3e3e-3e3e-3e3e-3e3e-3e3e3e3e3e3e:7"));
         let mut maria = 9_u64.to_le_bytes().to_vec();
         maria.extend([2, 0, 0, 0, 0]);
-        assert_eq!(named(MARIADB_GTID, 104, &maria).as_deref(), Some("2-104-9"));
+        assert_eq!(event_gtid(MARIADB_GTID, 104, &maria).as_deref(), Some("2-104-9"));
         let mut map = vec![0; 8];
         map.extend(b"\x03app\0\x02t1\0\x01");
         assert_eq!(table(&map).as_deref(), Some("app.t1"));
         assert_eq!(table(&map[..12]), None, "a truncated event has no table");
         let mut query = vec![43, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 2, 0, 1, 1];
         query.extend(b"app\0FLUSH TABLES");
-        let mut written = Written::default();
+        let mut written = BinlogTransaction::default();
         take_query(&mut written, &query);
         assert_eq!((written.connection, written.statement.as_str()), (Some(43), "FLUSH TABLES"));
     }

@@ -11,7 +11,7 @@ use super::{
     Account, Purpose, ResultSet, SessionError, Tls,
     greeting::Greeting,
     settings::settings,
-    transport::{self, DIAL_AGAIN, LOGIN_WITHIN, LineEnd},
+    transport::{self, LOGIN_TIMEOUT, REDIAL_INTERVAL, TransportHandle},
 };
 use crate::{
     model::{
@@ -42,8 +42,8 @@ impl SessionOptions {
     /// Returns the default options for `purpose`.
     pub fn new(purpose: Purpose, node: u64) -> Self {
         Self {
-            login_within: LOGIN_WITHIN,
-            dial_again: DIAL_AGAIN,
+            login_within: LOGIN_TIMEOUT,
+            dial_again: REDIAL_INTERVAL,
             purpose,
             node,
             lock_wait_s: 1,
@@ -55,7 +55,7 @@ impl SessionOptions {
 /// The response to a multi-statement query: the result sets of the completed statements, and the error that
 /// stopped it.
 #[derive(Debug)]
-pub struct Answer {
+pub struct BatchResult {
     /// One result set per completed statement. It is empty if the statement returns no rows.
     pub sets: Vec<ResultSet>,
     /// The server's error for the next statement. Later statements did not run.
@@ -70,7 +70,7 @@ pub struct Answer {
 /// good.
 pub struct Session {
     pub(super) conn: Option<Conn>,
-    pub(super) end: LineEnd,
+    pub(super) transport: TransportHandle,
     greeting: Greeting,
     /// The `SET SESSION` statement that is still to be sent, in the same round trip as the first query.
     settings: Option<String>,
@@ -78,16 +78,16 @@ pub struct Session {
 
 /// Errors that may mean that the server requires TLS. MySQL's `require_secure_transport` gives 3159. MariaDB,
 /// and accounts that require TLS, give 1045, the same as for a wrong password.
-const INSECURE: [u16; 2] = [3159, 1045];
+const MAY_REQUIRE_TLS: [u16; 2] = [3159, 1045];
 
 /// Closes the transport when dropped, unless it was disarmed after a complete response. This handles a future
 /// that is dropped mid-await.
-struct CutOnDrop(Option<LineEnd>);
+struct CloseOnDrop(Option<TransportHandle>);
 
-impl Drop for CutOnDrop {
+impl Drop for CloseOnDrop {
     fn drop(&mut self) {
         if let Some(end) = self.0.take() {
-            end.cut();
+            end.abort();
         }
     }
 }
@@ -104,7 +104,7 @@ impl Session {
             Err(error) if account.tls == Tls::Off && !options.any_tls => error,
             done => return done,
         };
-        if !refused.code().is_some_and(|code| INSECURE.contains(&code)) {
+        if !refused.code().is_some_and(|code| MAY_REQUIRE_TLS.contains(&code)) {
             return Err(refused);
         }
         let over_tls = SessionOptions { any_tls: true, ..options.clone() };
@@ -119,25 +119,25 @@ impl Session {
         let deadline = Instant::now() + options.login_within;
         let plain = account.tls == Tls::Off && !options.any_tls;
         let transport = transport::dial(address, plain, deadline, options.dial_again).await?;
-        let mut close_guard = CutOnDrop(Some(transport.end.clone()));
+        let mut close_guard = CloseOnDrop(Some(transport.handle.clone()));
         let tls = match &account.tls {
             Tls::Off if options.any_tls => Some(SslOpts::default().with_danger_accept_invalid_certs(true)),
             tls => self::tls(address, tls).await?,
         };
-        let opts = driver_options(transport.entrance.port(), account, tls, options);
-        let login = timeout_at(deadline, unpanicked(Conn::new(opts))).await;
+        let opts = driver_options(transport.relay_address.port(), account, tls, options);
+        let login = timeout_at(deadline, catch_driver_panic(Conn::new(opts))).await;
         let conn = match login {
             Ok(Ok(Ok(conn))) => conn,
-            Ok(Ok(Err(error))) => return Err(failed_login(error.into(), &transport.end, &account.tls)),
+            Ok(Ok(Err(error))) => return Err(failed_login(error.into(), &transport.handle, &account.tls)),
             Ok(Err(driver_panic)) => return Err(driver_panic),
             Err(_) => return Err(SessionError::Silent { awaited: "login", after: options.login_within }),
         };
         close_guard.0 = None;
-        transport.end.logged_in();
+        transport.handle.logged_in();
         let Greeting { flavor, version, .. } = &transport.greeting;
         // A binlog server has no session settings, and accepts only one statement at a time.
         let settings = (!version.is_binlog_server()).then(|| settings(*flavor, version, options));
-        Ok(Self { conn: Some(conn), end: transport.end, greeting: transport.greeting, settings })
+        Ok(Self { conn: Some(conn), transport: transport.handle, greeting: transport.greeting, settings })
     }
 
     /// Returns the server's flavor, according to its greeting.
@@ -162,19 +162,19 @@ impl Session {
 
     /// Returns whether the session is still usable, as far as is known.
     pub fn is_open(&self) -> bool {
-        self.conn.is_some() && self.end.why().is_none()
+        self.conn.is_some() && self.transport.close_reason().is_none()
     }
 
     /// Resolves with the reason as soon as the server closes the connection. It is cancel-safe, and several
     /// tasks may wait.
     pub fn ended(&self) -> impl Future<Output = String> + Send + use<> {
-        let mut end = self.end.clone();
+        let mut end = self.transport.clone();
         async move { end.ended().await }
     }
 
     /// Returns a handle with which another task can close the connection.
-    pub fn line(&self) -> LineEnd {
-        self.end.clone()
+    pub fn transport(&self) -> TransportHandle {
+        self.transport.clone()
     }
 
     /// Runs `;`-separated statements in one round trip. Returns their result sets, or the first error.
@@ -188,17 +188,20 @@ impl Session {
 
     /// Runs `;`-separated statements in one round trip, and also returns the results that preceded an SQL
     /// error. `Err` means that the session is closed, and that unanswered statements may still take effect.
-    pub async fn run_all(&mut self, sql: &str, timeout: Duration) -> Result<Answer, SessionError> {
+    pub async fn run_all(&mut self, sql: &str, timeout: Duration) -> Result<BatchResult, SessionError> {
         let Some(mut conn) = self.conn.take() else {
-            return Err(SessionError::Closed(self.end.why().unwrap_or_else(|| "by this node".to_owned())));
+            return Err(SessionError::Closed(
+                self.transport.close_reason().unwrap_or_else(|| "by this node".to_owned()),
+            ));
         };
-        let mut close_guard = CutOnDrop(Some(self.end.clone()));
+        let mut close_guard = CloseOnDrop(Some(self.transport.clone()));
         let settings = self.settings.take();
         let batch = match &settings {
             Some(settings) => format!("{settings}; {sql}"),
             None => sql.to_owned(),
         };
-        let response = timeout_at(Instant::now() + timeout, unpanicked(collect(&mut conn, &batch))).await;
+        let response =
+            timeout_at(Instant::now() + timeout, catch_driver_panic(collect(&mut conn, &batch))).await;
         let (mut sets, error) = match response {
             Err(_) => return Err(SessionError::Silent { awaited: "answer", after: timeout }),
             Ok(Err(driver_panic)) => return Err(driver_panic),
@@ -206,7 +209,7 @@ impl Session {
                 // Earlier result sets are discarded with the session, because callers must not act on a
                 // partial response.
                 drop(sets);
-                return Err(refused_instead(error, &self.end));
+                return Err(prefer_guard_error(error, &self.transport));
             }
             Ok(Ok(response)) => response,
         };
@@ -217,17 +220,17 @@ impl Session {
         } else if settings.is_some() && error.is_some() {
             self.settings = settings;
         }
-        Ok(Answer { sets, error })
+        Ok(BatchResult { sets, error })
     }
 
     /// Closes the session cleanly, so that the server does not count an aborted connection. Waits at most 100
     /// ms.
     pub async fn close(mut self) {
         if let Some(conn) = self.conn.take() {
-            let goodbye = unpanicked(conn.disconnect());
+            let goodbye = catch_driver_panic(conn.disconnect());
             let _ = tokio::time::timeout(Duration::from_millis(100), goodbye).await;
         }
-        self.end.cut();
+        self.transport.abort();
     }
 }
 
@@ -241,14 +244,14 @@ impl fmt::Debug for Session {
 /// Turns a panic in the driver into an error. mysql_async 0.37 has assertions that server input can trigger:
 /// an empty row, an invalid RSA key, or a second authentication switch. Only this connection is affected, and
 /// the caller closes it.
-async fn unpanicked<T>(work: impl Future<Output = T>) -> Result<T, SessionError> {
+async fn catch_driver_panic<T>(work: impl Future<Output = T>) -> Result<T, SessionError> {
     let unparsable = |_| SessionError::Protocol("the driver cannot parse the server's data".to_owned());
     AssertUnwindSafe(work).catch_unwind().await.map_err(unparsable)
 }
 
 /// Returns the guard's reason instead of `error` if the guard rejected the server's data. The driver then saw
 /// only a closed connection.
-fn refused_instead(error: SessionError, end: &LineEnd) -> SessionError {
+fn prefer_guard_error(error: SessionError, end: &TransportHandle) -> SessionError {
     match end.refused() {
         Some(why) => SessionError::Protocol(why.to_owned()),
         None => error,
@@ -257,8 +260,8 @@ fn refused_instead(error: SessionError, end: &LineEnd) -> SessionError {
 
 /// Classifies a login error. rustls and the driver's packet reader report invalid data alike, so without TLS
 /// it is a protocol error.
-fn failed_login(error: SessionError, end: &LineEnd, tls: &Tls) -> SessionError {
-    match refused_instead(error, end) {
+fn failed_login(error: SessionError, end: &TransportHandle, tls: &Tls) -> SessionError {
+    match prefer_guard_error(error, end) {
         SessionError::Tls(why) if *tls == Tls::Off => SessionError::Protocol(why),
         error => error,
     }
@@ -281,7 +284,7 @@ async fn collect(conn: &mut Conn, sql: &str) -> (Vec<ResultSet>, Option<SessionE
         loop {
             match result.next().await {
                 Ok(Some(row)) if rows.len() < room => rows.push(row),
-                Ok(Some(_)) => return (sets, Some(too_much())),
+                Ok(Some(_)) => return (sets, Some(too_many_rows())),
                 Ok(None) => break,
                 // The statement failed while it ran, so it does not count as completed.
                 Err(error) => return (sets, Some(error.into())),
@@ -290,7 +293,7 @@ async fn collect(conn: &mut Conn, sql: &str) -> (Vec<ResultSet>, Option<SessionE
         room = room.saturating_sub(rows.len() + 1);
         sets.push(ResultSet::from_driver(columns.as_deref().unwrap_or_default(), rows));
         if room == 0 {
-            return (sets, Some(too_much()));
+            return (sets, Some(too_many_rows()));
         }
         if result.is_empty() {
             break;
@@ -308,7 +311,7 @@ async fn collect(conn: &mut Conn, sql: &str) -> (Vec<ResultSet>, Option<SessionE
     (sets, None)
 }
 
-fn too_much() -> SessionError {
+fn too_many_rows() -> SessionError {
     SessionError::Protocol(format!("the server sent more than {ROWS_MAX} rows"))
 }
 
@@ -371,7 +374,7 @@ async fn tls(address: &Address, tls: &Tls) -> Result<Option<SslOpts>, SessionErr
 
 async fn read_pem(path: &Path, what: &str) -> Result<Vec<u8>, SessionError> {
     let named = |why: &dyn fmt::Display| SessionError::Tls(format!("{}: {why}", path.display()));
-    let pem = tokio::fs::read(path).await.map(pem::plain).map_err(|error| named(&error))?;
+    let pem = tokio::fs::read(path).await.map(pem::normalize).map_err(|error| named(&error))?;
     match String::from_utf8_lossy(&pem).contains(&format!("{what}-----")) {
         true => Ok(pem),
         false => Err(named(&format!("the file has no PEM `{what}` block"))),

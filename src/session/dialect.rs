@@ -3,7 +3,7 @@
 use super::rows::{ResultSet, switch};
 use crate::model::{
     ownership,
-    server::{AllianceKind, Flavor, Version},
+    server::{Flavor, ReplicationGroupKind, Version},
 };
 
 /// Which generation of semi-sync variable names a server uses. MySQL 8.0.26 introduced the new names. A
@@ -64,10 +64,10 @@ pub(crate) struct Profile {
     /// Whether `performance_schema` is on. Otherwise its process list table is empty.
     pub(crate) performance_schema: bool,
     /// Whether Group Replication or Galera is enabled.
-    pub(crate) alliance: Option<AllianceKind>,
+    pub(crate) replication_group: Option<ReplicationGroupKind>,
     /// The parts that are skipped because they failed earlier, usually for lack of a privilege (see
     /// [`super::grants`]).
-    pub(crate) without: Vec<Part>,
+    pub(crate) skipped: Vec<Part>,
 }
 
 /// One statement of a reading.
@@ -110,7 +110,7 @@ pub(crate) enum Part {
 
 /// The query that finds a server's optional variables. `SHOW` does not fail on variables that the server
 /// lacks.
-pub(crate) const ASK_PROFILE: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('rpl_semi_sync_source_enabled',\
+pub(crate) const PROFILE_QUERY: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('rpl_semi_sync_source_enabled',\
     'rpl_semi_sync_master_enabled','rpl_semi_sync_replica_enabled','rpl_semi_sync_slave_enabled','server_uid',\
     'performance_schema','group_replication_group_name','wsrep_on')";
 
@@ -149,7 +149,7 @@ const MARIADB_VARIABLES: &[&str] = &[
 ];
 
 impl Profile {
-    /// Builds the profile from the result of [`ASK_PROFILE`].
+    /// Builds the profile from the result of [`PROFILE_QUERY`].
     pub(crate) fn new(flavor: Flavor, version: Version, result: &ResultSet) -> Self {
         let has = |name: &str| result.rows().any(|row| row.get("variable_name") == Some(name));
         let names = |new: &str, old: &str| match (has(new), has(old)) {
@@ -168,11 +168,11 @@ impl Profile {
             semi_replica: names("rpl_semi_sync_replica_enabled", "rpl_semi_sync_slave_enabled"),
             server_uid: has("server_uid"),
             performance_schema: value("performance_schema") == Some(true),
-            alliance: match value("wsrep_on") {
-                Some(true) => Some(AllianceKind::Galera),
-                _ => has("group_replication_group_name").then_some(AllianceKind::GroupReplication),
+            replication_group: match value("wsrep_on") {
+                Some(true) => Some(ReplicationGroupKind::Galera),
+                _ => has("group_replication_group_name").then_some(ReplicationGroupKind::GroupReplication),
             },
-            without: Vec::new(),
+            skipped: Vec::new(),
         }
     }
 
@@ -194,25 +194,27 @@ impl Profile {
             all.push((Part::MayProcess, MAY_PROCESS.to_owned()));
             all.push((Part::DumpThreads, self.dump_threads()));
             if self.flavor == Flavor::MySql && self.performance_schema {
-                all.push((Part::Keepers, KEEPERS.to_owned()));
+                all.push((Part::Keepers, EXECUTOR_HOSTS.to_owned()));
             }
             if self.flavor == Flavor::MariaDb {
                 all.push((Part::Purged, FIRST_EVENTS.to_owned()));
             }
-            all.extend(self.alliance.map(|kind| (Part::Alliance, alliance(kind).to_owned())));
+            all.extend(
+                self.replication_group.map(|kind| (Part::Alliance, replication_group_query(kind).to_owned())),
+            );
         }
         // On MariaDB, the ownership markers identify a server whose `server_uid` changed with its network
         // card.
         if inventory || self.flavor == Flavor::MariaDb {
-            all.push((Part::Claims, claims(inventory)));
+            all.push((Part::Claims, ownership_markers_query(inventory)));
         }
-        all.retain(|(part, _)| !self.without.contains(part));
+        all.retain(|(part, _)| !self.skipped.contains(part));
         all
     }
 
     /// Returns the probe statements that follow an executor step. `brief` keeps only the variables, channels
     /// and heartbeats.
-    pub(crate) fn behind_a_step(&self, brief: bool) -> Vec<(Part, String)> {
+    pub(crate) fn statements_after_step(&self, brief: bool) -> Vec<(Part, String)> {
         let mut all = self.statements(false);
         all.retain(|(part, _)| !brief || matches!(part, Part::Variables | Part::Channels | Part::Heartbeats));
         all
@@ -318,7 +320,7 @@ const MYSQL_HEARTBEATS: &str = "SELECT s.CHANNEL_NAME AS channel_name, s.COUNT_R
 /// Returns the query for ownership markers. It returns no rows, and no error, if the schema is missing or
 /// hidden from the account. Table comments are more expensive to read than names, so only an inventory reads
 /// them.
-fn claims(inventory: bool) -> String {
+fn ownership_markers_query(inventory: bool) -> String {
     let comment = if inventory { "TABLE_COMMENT" } else { "''" };
     format!(
         "SELECT TABLE_NAME AS name, {comment} AS says FROM information_schema.TABLES WHERE TABLE_SCHEMA='quorate' \
@@ -329,14 +331,14 @@ fn claims(inventory: bool) -> String {
 
 /// Returns the query for the replication group: one row per member for Group Replication, one row per status
 /// variable for Galera.
-fn alliance(kind: AllianceKind) -> &'static str {
+fn replication_group_query(kind: ReplicationGroupKind) -> &'static str {
     match kind {
-        AllianceKind::GroupReplication => {
+        ReplicationGroupKind::GroupReplication => {
             "SELECT MEMBER_HOST AS host, MEMBER_PORT AS port, MEMBER_STATE AS state, MEMBER_ROLE AS role, \
              MEMBER_ID=@@server_uuid AS own, @@group_replication_group_name AS name \
              FROM performance_schema.replication_group_members"
         }
-        AllianceKind::Galera => {
+        ReplicationGroupKind::Galera => {
             "SHOW GLOBAL STATUS WHERE Variable_name IN ('wsrep_cluster_state_uuid','wsrep_local_state_comment',\
              'wsrep_incoming_addresses','wsrep_cluster_status')"
         }
@@ -345,7 +347,7 @@ fn alliance(kind: AllianceKind) -> &'static str {
 
 /// The query for the hosts that have executor sessions. Only managed servers have such sessions, so they
 /// reveal a group that creates no ownership markers (the first release).
-const KEEPERS: &str = "SELECT DISTINCT t.PROCESSLIST_HOST AS host FROM performance_schema.session_connect_attrs a \
+const EXECUTOR_HOSTS: &str = "SELECT DISTINCT t.PROCESSLIST_HOST AS host FROM performance_schema.session_connect_attrs a \
     JOIN performance_schema.threads t ON t.PROCESSLIST_ID = a.PROCESSLIST_ID \
     WHERE a.ATTR_NAME='quorate_purpose' AND a.ATTR_VALUE='executor'";
 

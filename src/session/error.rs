@@ -5,7 +5,7 @@ use std::{io, time::Duration};
 
 use mysql_async::{DriverError, Error, IoError, ServerError};
 
-use crate::model::text::{redact_passwords, tame};
+use crate::model::text::{redact_passwords, sanitize_text};
 
 /// The longest server error message that is kept. Genuine messages have fewer than 512 characters.
 const MESSAGE_MAX: usize = 512;
@@ -111,7 +111,7 @@ impl SessionError {
 
     /// Classifies a server error by its number (MySQL 9.x and MariaDB 10.11 server error references).
     pub(super) fn from_server(code: u16, state: &str, message: &str) -> Self {
-        let message = tame(&redact_passwords(message.trim()), MESSAGE_MAX);
+        let message = sanitize_text(&redact_passwords(message.trim()), MESSAGE_MAX);
         match code {
             // Wrong password or account, host not allowed or blocked, locked or expired account; 1698 and 4151: MariaDB.
             1044 | 1045 | 1129 | 1130 | 1698 | 1820 | 1862 | 3118 | 4151 => {
@@ -122,7 +122,7 @@ impl SessionError {
             3032 => Self::OfflineMode { message },
             // Our session was killed, or timed out while idle; 1927: MariaDB.
             1927 | 3169 | 4031 => Self::Closed(format!("{message} ({code})")),
-            _ => Self::Server { code, state: tame(state, STATE_MAX), message },
+            _ => Self::Server { code, state: sanitize_text(state, STATE_MAX), message },
         }
     }
 
@@ -158,15 +158,15 @@ impl From<Error> for SessionError {
                 code: 2059,
                 message: format!(
                     "the account uses the authentication plug-in `{}`, which Quorate does not support",
-                    tame(&name, NAME_MAX)
+                    sanitize_text(&name, NAME_MAX)
                 ),
             },
             // The payload may contain a secret that the server echoed, so only its length is reported.
             Error::Driver(DriverError::UnexpectedPacket { payload }) => {
                 Self::Protocol(format!("an unrecognized packet of {} bytes", payload.len()))
             }
-            Error::Driver(error) => Self::Protocol(tame(&error.to_string(), MESSAGE_MAX)),
-            Error::Other(error) => Self::Protocol(tame(&error.to_string(), MESSAGE_MAX)),
+            Error::Driver(error) => Self::Protocol(sanitize_text(&error.to_string(), MESSAGE_MAX)),
+            Error::Other(error) => Self::Protocol(sanitize_text(&error.to_string(), MESSAGE_MAX)),
             Error::Url(error) => Self::Protocol(error.to_string()),
         }
     }

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::{
     MissingGrant, ResultSet, Session, SessionError,
-    dialect::{ASK_PROFILE, Part, Profile},
+    dialect::{PROFILE_QUERY, Part, Profile},
     grants::lacks_privilege,
 };
 use crate::model::{commits::CommitQueue, facts::ServerFacts};
@@ -90,7 +90,7 @@ impl FactsReader {
             self.profile =
                 Some(Profile::new(session.flavor(), session.version().clone(), &ResultSet::default()));
         } else if !self.profile.as_ref().is_some_and(is_current) {
-            let sets = session.run(ASK_PROFILE, timeout).await?;
+            let sets = session.run(PROFILE_QUERY, timeout).await?;
             let no_result = || SessionError::Protocol("the server returned no result".to_owned());
             let result = sets.into_iter().next().ok_or_else(no_result)?;
             self.profile = Some(Profile::new(session.flavor(), session.version().clone(), &result));
@@ -108,7 +108,7 @@ impl FactsReader {
     /// before [`Self::prepare`].
     pub(crate) fn sql(&self, brief: bool) -> String {
         let Some(profile) = &self.profile else { return String::new() };
-        join(&profile.behind_a_step(brief))
+        join(&profile.statements_after_step(brief))
     }
 
     /// Parses the results of [`Self::sql`].
@@ -118,7 +118,7 @@ impl FactsReader {
                 "the server's capabilities have not been read yet".to_owned(),
             ));
         };
-        parse::facts(profile, &profile.behind_a_step(brief), sets)
+        parse::facts(profile, &profile.statements_after_step(brief), sets)
     }
 
     /// Reads the facts, including a full inventory if requested. This takes one round trip if the profile is
@@ -161,7 +161,7 @@ impl FactsReader {
             let Some(error) = response.error else {
                 let facts = parse::facts(profile, &statements, &response.sets)?;
                 let commits =
-                    commits::read(&parse::Answers::new(profile.flavor, &statements, &response.sets));
+                    commits::read(&parse::PartResults::new(profile.flavor, &statements, &response.sets));
                 return Ok(Reading { facts, lacking: self.lacking.clone(), commits });
             };
             let Some((part, sql)) = statements.get(response.sets.len()) else { return Err(error.into()) };
@@ -169,18 +169,18 @@ impl FactsReader {
                 // These failures do not mean that the server is unhealthy. An operator may have deleted the
                 // oldest binlog file manually, and MariaDB cannot list events if its event tables are
                 // outdated.
-                profile.without.push(*part);
+                profile.skipped.push(*part);
             } else if matches!(part, Part::Commits | Part::Transactions) {
                 // The facts do not depend on these, and the inventory reports a missing PROCESS privilege.
-                profile.without.push(*part);
+                profile.skipped.push(*part);
             } else if lacks_privilege(&error) {
-                let missing = MissingGrant::of(profile.flavor, *part, sql, &error, &self.user);
+                let missing = MissingGrant::new(profile.flavor, *part, sql, &error, &self.user);
                 if matches!(part, Part::Variables | Part::Status | Part::Channels) {
                     return Err(missing.into());
                 }
-                profile.without.push(*part);
+                profile.skipped.push(*part);
                 if *part == Part::MayProcess {
-                    profile.without.push(Part::DumpThreads);
+                    profile.skipped.push(Part::DumpThreads);
                 }
                 self.lacking.push(missing);
             } else if profile_is_stale(&error) && !renewed {

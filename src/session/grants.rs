@@ -22,7 +22,7 @@ pub(crate) fn lacks_privilege(error: &SessionError) -> bool {
 }
 
 impl MissingGrant {
-    pub(super) fn of(flavor: Flavor, part: Part, statement: &str, error: &SessionError, user: &str) -> Self {
+    pub(super) fn new(flavor: Flavor, part: Part, statement: &str, error: &SessionError, user: &str) -> Self {
         // Tested on MySQL 9.7 and MariaDB 10.11 with an account without SUPER. MariaDB 10.5 split these
         // privileges out of REPLICATION CLIENT and SUPER (MariaDB manual, GRANT, Global Privileges).
         let (privilege, object) = match (flavor, part) {

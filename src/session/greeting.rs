@@ -1,7 +1,7 @@
 //! Parses a server's first packet before the driver sees it. The packet identifies the server, or says why it
 //! refuses the connection.
 
-use crate::model::server::{Flavor, Version, names_a_binlog_server};
+use crate::model::server::{Flavor, Version, is_binlog_server_version};
 
 use super::SessionError;
 
@@ -10,7 +10,7 @@ pub(super) const GREETING_MAX: usize = 1024;
 
 /// The error for MaxScale. Behind a proxy, each connection may reach a different server. Binlog routers
 /// before 2.5 send the same version string, and use a different protocol.
-const NO_SERVER: &str = "this is MaxScale running as a proxy, or a binlog router older than 2.5; use the addresses of \
+const MAXSCALE_UNSUPPORTED: &str = "this is MaxScale running as a proxy, or a binlog router older than 2.5; use the addresses of \
      the database servers instead";
 
 /// The capability flag of a server that supports TLS.
@@ -49,9 +49,9 @@ fn version(rest: &[u8]) -> Result<Greeting, SessionError> {
     let capabilities = rest.get(text.len() + 1 + 13..).and_then(|rest| rest.first_chunk::<2>());
     let tls = capabilities.is_some_and(|bytes| u16::from_le_bytes(*bytes) & CLIENT_SSL != 0);
     let text = String::from_utf8_lossy(text);
-    let (lower, is_binlog_server) = (text.to_ascii_lowercase(), names_a_binlog_server(&text));
+    let (lower, is_binlog_server) = (text.to_ascii_lowercase(), is_binlog_server_version(&text));
     if lower.contains("maxscale") && !is_binlog_server {
-        return Err(SessionError::NotMySql(NO_SERVER.to_owned()));
+        return Err(SessionError::NotMySql(MAXSCALE_UNSUPPORTED.to_owned()));
     }
     let flavor = if lower.contains("mariadb") || is_binlog_server { Flavor::MariaDb } else { Flavor::MySql };
     let version = text.parse().map_err(|error| SessionError::NotMySql(format!("{error}")))?;

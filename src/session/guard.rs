@@ -4,7 +4,7 @@
 //! packet.
 
 /// The largest response: two GTID sets of the maximum packet size.
-pub(super) const ANSWER_BYTES_MAX: u64 = 32 << 20;
+pub(super) const RESPONSE_BYTES_MAX: u64 = 32 << 20;
 /// The maximum number of columns in a result set (MySQL 8.4 manual, 10.4.7). The driver allocates memory for
 /// the announced number, and a failed allocation aborts the process.
 const COLUMNS_MAX: u64 = 4_096;
@@ -13,12 +13,12 @@ const COLUMNS_MAX: u64 = 4_096;
 const PARSEC_FACTOR_MAX: u8 = 8;
 /// The maximum number of consecutive server packets during login. `caching_sha2_password` sends a success
 /// marker before its OK.
-const TURNS: u8 = 2;
+const LOGIN_PACKETS_MAX: u8 = 2;
 /// The payload length of a packet that continues in the next one.
 const FULL: usize = 0xff_ffff;
 /// How much of each packet is inspected: the header, and enough payload for a column count or the start of
 /// parsec's salt packet.
-const SEEN_MAX: usize = 4 + 9;
+const PREFIX_MAX: usize = 4 + 9;
 
 /// Tracks the data that the server sends on one connection, from its first byte.
 #[derive(Debug, Default)]
@@ -26,64 +26,64 @@ pub(super) struct Guard {
     /// Whether the connection is unencrypted.
     plain: bool,
     /// The bytes received since the driver last sent anything.
-    answered: u64,
+    response_bytes: u64,
     /// The first bytes of the current packet.
-    seen: Vec<u8>,
+    prefix: Vec<u8>,
     /// The bytes of the current packet that have not arrived yet.
     left: usize,
     /// Whether the last packet header announced a continuation packet.
     continued: bool,
     /// During login, how many more packets the server may send before the driver replies.
-    turns: u8,
+    login_packets_left: u8,
 }
 
 impl Guard {
     pub(super) fn new(plain: bool) -> Self {
-        Self { plain, turns: TURNS, ..Self::default() }
+        Self { plain, login_packets_left: LOGIN_PACKETS_MAX, ..Self::default() }
     }
 
     /// Records that the driver has sent data, so the next bytes begin a new response.
-    pub(super) fn asked(&mut self) {
-        (self.answered, self.turns) = (0, TURNS);
+    pub(super) fn on_request(&mut self) {
+        (self.response_bytes, self.login_packets_left) = (0, LOGIN_PACKETS_MAX);
     }
 
     /// Checks bytes from the server, and returns the reason if they must not reach the driver. `logged_in` is
     /// set once they are responses to statements.
-    pub(super) fn pass(&mut self, bytes: &[u8], logged_in: bool) -> Result<(), String> {
-        self.answered = self.answered.saturating_add(bytes.len() as u64);
-        if self.answered > ANSWER_BYTES_MAX {
-            return Err(format!("a response longer than {} MiB", ANSWER_BYTES_MAX >> 20));
+    pub(super) fn inspect(&mut self, bytes: &[u8], logged_in: bool) -> Result<(), String> {
+        self.response_bytes = self.response_bytes.saturating_add(bytes.len() as u64);
+        if self.response_bytes > RESPONSE_BYTES_MAX {
+            return Err(format!("a response longer than {} MiB", RESPONSE_BYTES_MAX >> 20));
         }
         if self.plain { self.packets(bytes, logged_in) } else { Ok(()) }
     }
 
     fn packets(&mut self, mut bytes: &[u8], logged_in: bool) -> Result<(), String> {
         while !bytes.is_empty() {
-            if self.left == 0 && self.seen.len() < 4 {
-                self.see(&mut bytes, 4);
-                let [a, b, c, _] = self.seen[..] else { return Ok(()) };
+            if self.left == 0 && self.prefix.len() < 4 {
+                self.fill_prefix(&mut bytes, 4);
+                let [a, b, c, _] = self.prefix[..] else { return Ok(()) };
                 self.left = usize::from(a) | usize::from(b) << 8 | usize::from(c) << 16;
                 if self.left == 0 && !self.continued {
                     return Err("an empty packet".to_owned());
                 }
                 self.continued = self.left == FULL;
             }
-            let before = self.seen.len();
-            self.see(&mut bytes, (before + self.left).min(SEEN_MAX));
-            self.left -= self.seen.len() - before;
-            if before < SEEN_MAX && (self.seen.len() == SEEN_MAX || self.left == 0) {
+            let before = self.prefix.len();
+            self.fill_prefix(&mut bytes, (before + self.left).min(PREFIX_MAX));
+            self.left -= self.prefix.len() - before;
+            if before < PREFIX_MAX && (self.prefix.len() == PREFIX_MAX || self.left == 0) {
                 if !logged_in {
-                    self.turn()?;
+                    self.count_login_packet()?;
                 }
-                check(&self.seen, logged_in)?;
+                check(&self.prefix, logged_in)?;
             }
-            if self.seen.len() == SEEN_MAX {
+            if self.prefix.len() == PREFIX_MAX {
                 let skipped = self.left.min(bytes.len());
                 bytes = &bytes[skipped..];
                 self.left -= skipped;
             }
             if self.left == 0 {
-                self.seen.clear();
+                self.prefix.clear();
             }
         }
         Ok(())
@@ -91,8 +91,8 @@ impl Guard {
 
     /// Enforces that the server and the driver alternate during login. An early packet would stay in the
     /// buffer and be read as the response to the first statement, without having been checked as one.
-    fn turn(&mut self) -> Result<(), String> {
-        self.turns = match (self.turns, self.seen.get(4..)) {
+    fn count_login_packet(&mut self) -> Result<(), String> {
+        self.login_packets_left = match (self.login_packets_left, self.prefix.get(4..)) {
             // An error may come at any time, and ends the connection.
             (turns, Some([0xff, ..])) => turns,
             (0, _) => return Err("an unexpected extra packet during the login".to_owned()),
@@ -103,9 +103,9 @@ impl Guard {
         Ok(())
     }
 
-    fn see(&mut self, bytes: &mut &[u8], upto: usize) {
-        let (taken, rest) = bytes.split_at(bytes.len().min(upto.saturating_sub(self.seen.len())));
-        self.seen.extend_from_slice(taken);
+    fn fill_prefix(&mut self, bytes: &mut &[u8], upto: usize) {
+        let (taken, rest) = bytes.split_at(bytes.len().min(upto.saturating_sub(self.prefix.len())));
+        self.prefix.extend_from_slice(taken);
         *bytes = rest;
     }
 }
@@ -151,10 +151,10 @@ mod tests {
     }
 
     /// Passes the bytes through a guard, and asserts that the result does not depend on how they are split.
-    fn told(bytes: &[u8], logged_in: bool) -> Result<(), String> {
+    fn guard_result(bytes: &[u8], logged_in: bool) -> Result<(), String> {
         let whole = |step: usize| {
             let mut guard = Guard::new(true);
-            bytes.chunks(step).try_for_each(|chunk| guard.pass(chunk, logged_in))
+            bytes.chunks(step).try_for_each(|chunk| guard.inspect(chunk, logged_in))
         };
         let first = whole(1);
         for step in 2..=bytes.len().min(40) {
@@ -174,16 +174,20 @@ mod tests {
         let row = packet(b"\x03abc");
         for count in [4_097, 1 << 32, 1 << 58, u64::MAX] {
             let bytes = [row.clone(), columns(count)].concat();
-            assert_eq!(told(&bytes, true), Err(format!("a result set of {count} columns")));
-            assert_eq!(told(&columns(count), false), Ok(()), "a login may be switched to another method");
+            assert_eq!(guard_result(&bytes, true), Err(format!("a result set of {count} columns")));
+            assert_eq!(
+                guard_result(&columns(count), false),
+                Ok(()),
+                "a login may be switched to another method"
+            );
         }
-        assert!(told(&[&row[..], &[0, 0, 0, 2]].concat(), true).unwrap_err().contains("empty"));
+        assert!(guard_result(&[&row[..], &[0, 0, 0, 2]].concat(), true).unwrap_err().contains("empty"));
         let mut salt = vec![b'P', 9];
         salt.extend_from_slice(&[7; 18]);
-        assert!(told(&packet(&salt), false).unwrap_err().contains("parsec"));
-        assert!(told(&packet(&[&[1], &salt[..]].concat()), false).unwrap_err().contains("parsec"));
+        assert!(guard_result(&packet(&salt), false).unwrap_err().contains("parsec"));
+        assert!(guard_result(&packet(&[&[1], &salt[..]].concat()), false).unwrap_err().contains("parsec"));
         salt[1] = 3;
-        assert_eq!(told(&packet(&salt), false), Ok(()));
+        assert_eq!(guard_result(&packet(&salt), false), Ok(()));
     }
 
     /// A packet sent together with the end of the login would be read as the response to the first statement.
@@ -195,17 +199,17 @@ mod tests {
         for early in [columns(1 << 40), ok.clone(), packet(b"caching_sha2_password")] {
             for end in [vec![&ok], vec![&content, &ok], vec![&content, &content], vec![&greeting]] {
                 let bytes = end.into_iter().chain([&early]).flatten().copied().collect::<Vec<_>>();
-                assert!(told(&bytes, false).unwrap_err().contains("during the login"));
+                assert!(guard_result(&bytes, false).unwrap_err().contains("during the login"));
             }
         }
         for end in [[&ok, &denied].as_slice(), &[&content, &ok, &denied], &[&denied]] {
             let bytes = end.iter().flat_map(|packet| packet.iter().copied()).collect::<Vec<_>>();
-            assert_eq!(told(&bytes, false), Ok(()));
+            assert_eq!(guard_result(&bytes, false), Ok(()));
         }
         let mut guard = Guard::new(true);
         for turn in [&greeting, &columns(9), &ok] {
-            assert_eq!(guard.pass(turn, false), Ok(()));
-            guard.asked();
+            assert_eq!(guard.inspect(turn, false), Ok(()));
+            guard.on_request();
         }
     }
 
@@ -223,10 +227,10 @@ mod tests {
             bytes.extend_from_slice(&packet(payload));
         }
         bytes.extend_from_slice(&columns(4_096));
-        assert_eq!(told(&bytes, true), Ok(()));
+        assert_eq!(guard_result(&bytes, true), Ok(()));
         let mut guard = Guard::new(true);
         let full = [&[0xff, 0xff, 0xff, 1][..], &vec![b'x'; FULL], &[0, 0, 0, 2], &row_after()].concat();
-        assert_eq!(guard.pass(&full, true), Ok(()), "an empty packet may end a full one");
+        assert_eq!(guard.inspect(&full, true), Ok(()), "an empty packet may end a full one");
     }
 
     fn row_after() -> Vec<u8> {
@@ -236,10 +240,10 @@ mod tests {
     #[test]
     fn the_response_size_is_limited() {
         let mut guard = Guard::new(false);
-        let much = vec![0; ANSWER_BYTES_MAX as usize];
-        assert_eq!(guard.pass(&much, true), Ok(()));
-        assert!(guard.pass(&[0], true).unwrap_err().contains("32 MiB"));
-        guard.asked();
-        assert_eq!(guard.pass(&much, true), Ok(()));
+        let much = vec![0; RESPONSE_BYTES_MAX as usize];
+        assert_eq!(guard.inspect(&much, true), Ok(()));
+        assert!(guard.inspect(&[0], true).unwrap_err().contains("32 MiB"));
+        guard.on_request();
+        assert_eq!(guard.inspect(&much, true), Ok(()));
     }
 }

@@ -4,7 +4,7 @@ use mysql_async::{Column, Value};
 
 use crate::model::{
     server::Identity,
-    text::{redact_passwords, tame},
+    text::{redact_passwords, sanitize_text},
 };
 
 /// One result set of a text query. Column names are normalized across versions: lower case, with `source` for
@@ -16,7 +16,7 @@ pub struct ResultSet {
 }
 
 /// Normalizes a column or variable name.
-pub(crate) fn spelling(name: &str) -> String {
+pub(crate) fn normalize_name(name: &str) -> String {
     let mut name = name.to_ascii_lowercase();
     for (old, new) in [("master", "source"), ("slave", "replica")] {
         // A probe has about a hundred names, and searching is cheaper than copying each.
@@ -30,11 +30,11 @@ pub(crate) fn spelling(name: &str) -> String {
 impl ResultSet {
     /// Creates a result set from column names as the server spells them.
     pub fn new(columns: Vec<String>, rows: Vec<Vec<Option<String>>>) -> Self {
-        Self { columns: columns.iter().map(|name| spelling(name)).collect(), rows }
+        Self { columns: columns.iter().map(|name| normalize_name(name)).collect(), rows }
     }
 
     pub(super) fn from_driver(columns: &[Column], rows: Vec<mysql_async::Row>) -> Self {
-        let columns = columns.iter().map(|column| spelling(&column.name_str())).collect();
+        let columns = columns.iter().map(|column| normalize_name(&column.name_str())).collect();
         let rows = rows.into_iter().map(|row| row.unwrap().into_iter().map(text).collect()).collect();
         Self { columns, rows }
     }
@@ -90,18 +90,18 @@ impl<'a> Row<'a> {
     }
 
     /// Returns the trimmed value of a column, or `None` if it is empty.
-    pub fn filled(&self, name: &str) -> Option<&'a str> {
+    pub fn non_empty(&self, name: &str) -> Option<&'a str> {
         self.get(name).map(str::trim).filter(|text| !text.is_empty())
     }
 
     /// Returns the value of a column, sanitized and limited to `max_chars` characters.
-    pub fn words(&self, name: &str, max_chars: usize) -> String {
-        self.get(name).map(|text| tame(text, max_chars)).unwrap_or_default()
+    pub fn sanitized(&self, name: &str, max_chars: usize) -> String {
+        self.get(name).map(|text| sanitize_text(text, max_chars)).unwrap_or_default()
     }
 
-    /// Returns a statement, or a message that may quote one, as [`Self::words`] does but without passwords.
+    /// Returns a statement, or a message that may quote one, as [`Self::sanitized`] does but without passwords.
     pub fn redacted(&self, name: &str, max_chars: usize) -> String {
-        self.get(name).map(|text| tame(&redact_passwords(text), max_chars)).unwrap_or_default()
+        self.get(name).map(|text| sanitize_text(&redact_passwords(text), max_chars)).unwrap_or_default()
     }
 
     /// Parses the value of a column as a number.

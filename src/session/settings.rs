@@ -13,7 +13,7 @@ pub(super) fn settings(flavor: Flavor, version: &Version, options: &SessionOptio
     let mut all: Vec<String> = ALL.map(str::to_owned).into();
     all.push(format!("lock_wait_timeout={lock}"));
     all.push(format!("innodb_lock_wait_timeout={lock}"));
-    all.extend(own(flavor, version).map(str::to_owned));
+    all.extend(flavor_settings(flavor, version).map(str::to_owned));
     format!("SET SESSION {}", all.join(", "))
 }
 
@@ -41,7 +41,7 @@ const ALL: [&str; 12] = [
 
 /// Returns the settings whose names differ between flavors. MariaDB 11.1 adopted MySQL's names and deprecated
 /// its own.
-fn own(flavor: Flavor, version: &Version) -> [&'static str; 3] {
+fn flavor_settings(flavor: Flavor, version: &Version) -> [&'static str; 3] {
     match flavor {
         Flavor::MySql => {
             ["transaction_isolation='REPEATABLE-READ'", "transaction_read_only=0", "max_execution_time=0"]

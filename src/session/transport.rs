@@ -44,16 +44,16 @@ use super::{
 use crate::model::address::Address;
 
 /// A connection to a server that has sent its greeting.
-pub(super) struct Line {
+pub(super) struct Transport {
     pub(super) greeting: Greeting,
     /// The loopback address on which the relay accepts the driver's one connection.
-    pub(super) entrance: SocketAddr,
-    pub(super) end: LineEnd,
+    pub(super) relay_address: SocketAddr,
+    pub(super) handle: TransportHandle,
 }
 
 /// A handle with which tasks can wait for a connection to close, or close it.
 #[derive(Debug, Clone)]
-pub struct LineEnd {
+pub struct TransportHandle {
     ended: watch::Receiver<Option<String>>,
     shared: Arc<Shared>,
     task: AbortHandle,
@@ -68,9 +68,9 @@ struct Shared {
     refused: OnceLock<String>,
 }
 
-impl LineEnd {
+impl TransportHandle {
     /// Closes the connection at once. A running statement may continue on the server.
-    pub fn cut(&self) {
+    pub fn abort(&self) {
         self.task.abort();
     }
 
@@ -85,7 +85,7 @@ impl LineEnd {
     }
 
     /// Returns why the connection was closed, or `None` if the server has not closed it.
-    pub fn why(&self) -> Option<String> {
+    pub fn close_reason(&self) -> Option<String> {
         self.ended.borrow().clone()
     }
 
@@ -105,7 +105,7 @@ pub(super) async fn dial(
     plain: bool,
     deadline: Instant,
     redial_interval: Duration,
-) -> Result<Line, SessionError> {
+) -> Result<Transport, SessionError> {
     let began = Instant::now();
     let timed_out = |awaited| SessionError::Silent { awaited, after: deadline.duration_since(began) };
     let server = connect(address, deadline, redial_interval).await?;
@@ -126,12 +126,12 @@ pub(super) async fn dial(
             _ => return,
         };
         drop(listener);
-        if let Some(why) = carry(server, driver, &greeting_bytes, plain, &relay_shared).await {
+        if let Some(why) = relay(server, driver, &greeting_bytes, plain, &relay_shared).await {
             close_sender.send_replace(Some(why));
         }
     })
     .abort_handle();
-    Ok(Line { greeting, entrance, end: LineEnd { ended, shared, task } })
+    Ok(Transport { greeting, relay_address: entrance, handle: TransportHandle { ended, shared, task } })
 }
 
 /// Connects, starting a parallel attempt every `redial_interval`, and uses the first that completes. The
@@ -200,7 +200,7 @@ async fn read_greeting(mut server: TcpStream) -> Result<(TcpStream, Vec<u8>, Gre
 }
 
 /// Relays bytes in both directions until one side closes. Returns the reason if it was the server's side.
-async fn carry(
+async fn relay(
     mut server: TcpStream,
     mut driver: TcpStream,
     greeting_bytes: &[u8],
@@ -211,7 +211,7 @@ async fn carry(
     let guard = Mutex::new(Guard::new(plain));
     let guard = || guard.lock().unwrap_or_else(PoisonError::into_inner);
     let passed = |bytes: &[u8]| {
-        let passed = guard().pass(bytes, shared.logged_in.load(Ordering::Relaxed));
+        let passed = guard().inspect(bytes, shared.logged_in.load(Ordering::Relaxed));
         passed.map_err(|what| {
             let why = format!("the server sent {what}");
             // Store the reason before the driver sees its connection close, so that the waiting caller can
@@ -232,7 +232,7 @@ async fn carry(
         }
     };
     let on_request = |_: &[u8]| {
-        guard().asked();
+        guard().on_request();
         Ok(())
     };
     let up = copy(&mut from_driver, &mut to_server, &on_request);
@@ -267,10 +267,10 @@ async fn copy(
 }
 
 /// The default interval between parallel connection attempts.
-pub const DIAL_AGAIN: Duration = Duration::from_millis(250);
+pub const REDIAL_INTERVAL: Duration = Duration::from_millis(250);
 /// The interval between parallel connection attempts when any delay in noticing a returning server costs
 /// writes.
-pub const DIAL_AGAIN_SOON: Duration = Duration::from_millis(40);
+pub const REDIAL_INTERVAL_FAST: Duration = Duration::from_millis(40);
 
 /// The default login timeout.
-pub(super) const LOGIN_WITHIN: Duration = Duration::from_secs(1);
+pub(super) const LOGIN_TIMEOUT: Duration = Duration::from_secs(1);

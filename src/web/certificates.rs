@@ -8,28 +8,28 @@ use rustls_pki_types::{PrivateKeyDer, pem::PemObject};
 use tokio::task::spawn_blocking;
 use tokio_rustls::rustls::{RootCertStore, ServerConfig, crypto::ring, server::WebPkiClientVerifier};
 
-use crate::wire::{Current, Files, Pems, accept::LOOK_EVERY, certificates::chain};
+use crate::wire::{CertificateFiles, Pems, ReloadableTls, accept::RELOAD_INTERVAL, certificates::chain};
 
 /// The ALPN identifiers of HTTP/2 and HTTP/1.1.
-const SPOKEN: [&[u8]; 2] = [b"h2", b"http/1.1"];
+const ALPN_PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
 /// Returns the TLS configuration in `files`, and starts a task that reloads it when the files change.
-pub fn shown(files: Files) -> anyhow::Result<Current> {
+pub fn reloading_config(files: CertificateFiles) -> anyhow::Result<ReloadableTls> {
     let pems = files.read()?;
-    let current = Current::new(listener(&pems).map_err(anyhow::Error::msg)?);
-    tokio::spawn(follow(files, pems, current.clone()));
+    let current = ReloadableTls::new(server_config(&pems).map_err(anyhow::Error::msg)?);
+    tokio::spawn(reload_on_change(files, pems, current.clone()));
     Ok(current)
 }
 
-async fn follow(files: Files, mut pems: Pems, current: Current) {
+async fn reload_on_change(files: CertificateFiles, mut pems: Pems, current: ReloadableTls) {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(RELOAD_INTERVAL).await;
         let to_read = files.clone();
         let Ok(read) = spawn_blocking(move || to_read.read()).await else { return };
         // Unusable files are not logged here: the client port reads the same files and reports them.
         if let Ok(read) = read
             && read != pems
-            && let Ok(config) = listener(&read)
+            && let Ok(config) = server_config(&read)
         {
             current.replace(config);
             pems = read;
@@ -37,7 +37,7 @@ async fn follow(files: Files, mut pems: Pems, current: Current) {
     }
 }
 
-fn listener(pems: &Pems) -> Result<Arc<ServerConfig>, String> {
+fn server_config(pems: &Pems) -> Result<Arc<ServerConfig>, String> {
     let to_text = |error: &dyn std::fmt::Display| error.to_string();
     let provider = Arc::new(ring::default_provider());
     let builder = ServerConfig::builder_with_provider(provider.clone())
@@ -55,6 +55,6 @@ fn listener(pems: &Pems) -> Result<Arc<ServerConfig>, String> {
     };
     let key = PrivateKeyDer::from_pem_slice(&pems.key).map_err(|error| to_text(&error))?;
     let mut config = builder.with_single_cert(chain(&pems.cert)?, key).map_err(|error| to_text(&error))?;
-    config.alpn_protocols = SPOKEN.map(<[u8]>::to_vec).to_vec();
+    config.alpn_protocols = ALPN_PROTOCOLS.map(<[u8]>::to_vec).to_vec();
     Ok(Arc::new(config))
 }

@@ -14,11 +14,11 @@ use axum::{
     response::{AppendHeaders, IntoResponse as _, Response},
 };
 
-use super::{Inside, error::Refused};
+use super::{HttpState, error::HttpError};
 use crate::{
-    api::backend::{Backend, LiveServer, look},
+    api::backend::{Backend, LiveServer, read_state},
     core::{
-        analysis::observation::AttemptEnd,
+        analysis::observation::ProbeResult,
         replicated::State,
         structure::{Cluster, Member, MemberState},
     },
@@ -30,72 +30,72 @@ use crate::{
 };
 
 /// How long the probe results of a cluster are cached.
-const SEEN_FOR: Duration = Duration::from_millis(200);
+const CACHE_TTL: Duration = Duration::from_millis(200);
 /// A probe result is valid for this many probe intervals, which tolerates two missed probes.
-const INTERVALS: u64 = 3;
+const MAX_AGE_INTERVALS: u64 = 3;
 
 /// The header with the primary epoch of the cluster. A load balancer ignores a node whose epoch is out of date.
 const EPOCH_HEADER: &str = "quorate-epoch";
 
 /// An HTTP status for the load balancer, and one line of text for operators and logs.
-type Answer = (StatusCode, String);
+type CheckResponse = (StatusCode, String);
 
 /// Handles `/primary/CLUSTER/HOST:PORT`.
 pub async fn primary(
-    Extracted(http): Extracted<Arc<Inside>>,
+    Extracted(http): Extracted<Arc<HttpState>>,
     Path((cluster, server)): Path<(String, String)>,
     Query(pairs): Query<BTreeMap<String, String>>,
 ) -> Response {
     if !pairs.is_empty() {
-        return Refused::invalid("the primary check takes no parameters").into_response();
+        return HttpError::invalid("the primary check takes no parameters").into_response();
     }
     if let Some(refused) = http.without_leader() {
         return refused.into_response();
     }
-    look(http.node.as_ref(), |state| check(state, &cluster, &server, is_primary))
+    read_state(http.node.as_ref(), |state| check(state, &cluster, &server, is_primary))
 }
 
 /// Handles `/replica/CLUSTER/HOST:PORT?max_lag=5s`.
 pub async fn replica(
-    Extracted(http): Extracted<Arc<Inside>>,
+    Extracted(http): Extracted<Arc<HttpState>>,
     Path((cluster, server)): Path<(String, String)>,
     Query(pairs): Query<BTreeMap<String, String>>,
-) -> Result<Response, Refused> {
+) -> Result<Response, HttpError> {
     let max_lag = match (pairs.len(), pairs.get("max_lag")) {
         (0, _) => None,
         (1, Some(text)) => Some(
             crate::model::duration::parse_seconds(text)
-                .map_err(|_| Refused::invalid("`max_lag` must be a duration such as 5s or 2m"))?,
+                .map_err(|_| HttpError::invalid("`max_lag` must be a duration such as 5s or 2m"))?,
         ),
-        _ => return Err(Refused::invalid("the replica check takes only the parameter `max_lag`")),
+        _ => return Err(HttpError::invalid("the replica check takes only the parameter `max_lag`")),
     };
     if let Some(refused) = http.without_leader() {
         return Ok(refused.into_response());
     }
     let node = http.node.as_ref();
-    let id = look(node, |state| state.find_cluster(&cluster).ok().map(|cluster| cluster.id.clone()));
-    let statuses = id.map(|id| http.seen.of(node, &id)).unwrap_or_default();
-    Ok(look(node, |state| {
+    let id = read_state(node, |state| state.find_cluster(&cluster).ok().map(|cluster| cluster.id.clone()));
+    let statuses = id.map(|id| http.replica_cache.get(node, &id)).unwrap_or_default();
+    Ok(read_state(node, |state| {
         check(state, &cluster, &server, |cluster, member| {
             is_replica(state, cluster, member, &statuses, max_lag)
         })
     }))
 }
 
-impl Inside {
+impl HttpState {
     /// Returns a failed check if this node knows no leader and is configured not to answer in that case. Such
     /// a node may be partitioned from the others, which may have replaced a primary in the meantime.
-    fn without_leader(&self) -> Option<Answer> {
+    fn without_leader(&self) -> Option<CheckResponse> {
         let leaderless = !self.answers_alone && self.node.leader().borrow().is_none();
-        leaderless.then(|| no("this node knows no leader and is configured to fail checks without one"))
+        leaderless.then(|| fail("this node knows no leader and is configured to fail checks without one"))
     }
 }
 
-fn yes(text: impl Into<String>) -> Answer {
+fn pass(text: impl Into<String>) -> CheckResponse {
     (StatusCode::OK, text.into() + "\n")
 }
 
-fn no(text: impl Into<String>) -> Answer {
+fn fail(text: impl Into<String>) -> CheckResponse {
     (StatusCode::SERVICE_UNAVAILABLE, text.into() + "\n")
 }
 
@@ -105,7 +105,7 @@ fn check(
     state: &State,
     name: &str,
     server: &str,
-    judge: impl FnOnce(&Cluster, &Member) -> Answer,
+    judge: impl FnOnce(&Cluster, &Member) -> CheckResponse,
 ) -> Response {
     let unknown = |text: String| (StatusCode::NOT_FOUND, text + "\n");
     let cluster = match state.find_cluster(name) {
@@ -122,12 +122,12 @@ fn check(
     (AppendHeaders([(EPOCH_HEADER, cluster.epoch)]), answer).into_response()
 }
 
-fn is_primary(cluster: &Cluster, member: &Member) -> Answer {
+fn is_primary(cluster: &Cluster, member: &Member) -> CheckResponse {
     let epoch = cluster.epoch;
     match cluster.primary_member() {
-        Some(primary) if primary.server == member.server => yes(format!("the primary, epoch {epoch}")),
-        Some(primary) => no(format!("the primary is {}, epoch {epoch}", primary.address)),
-        None => no("there is no primary"),
+        Some(primary) if primary.server == member.server => pass(format!("the primary, epoch {epoch}")),
+        Some(primary) => fail(format!("the primary is {}, epoch {epoch}", primary.address)),
+        None => fail("there is no primary"),
     }
 }
 
@@ -135,13 +135,14 @@ fn is_replica(
     state: &State,
     cluster: &Cluster,
     member: &Member,
-    servers: &BTreeMap<ServerId, Seen>,
+    servers: &BTreeMap<ServerId, ReplicaStatus>,
     max_lag: Option<u64>,
-) -> Answer {
-    let Some(status) = servers.get(&member.server) else { return no("not probed yet") };
-    let age_max_ms = state.policy_of(&cluster.id).replica_probe_interval_ms.saturating_mul(INTERVALS);
-    let is_reachable = |status: &Seen| {
-        status.answers && status.age_ms.saturating_add(status.at.elapsed().as_millis() as u64) <= age_max_ms
+) -> CheckResponse {
+    let Some(status) = servers.get(&member.server) else { return fail("not probed yet") };
+    let age_max_ms = state.policy_of(&cluster.id).replica_probe_interval_ms.saturating_mul(MAX_AGE_INTERVALS);
+    let is_reachable = |status: &ReplicaStatus| {
+        status.reachable
+            && status.age_ms.saturating_add(status.cached_at.elapsed().as_millis() as u64) <= age_max_ms
     };
     // A replica whose source has stopped or is lagging reports no lag itself, so check its intermediate
     // sources too.
@@ -151,7 +152,7 @@ fn is_replica(
     };
     let sources =
         std::iter::successors(source_of(member), |member| source_of(member)).take(cluster.members.len());
-    let sources: Vec<(&Member, Option<&Seen>)> =
+    let sources: Vec<(&Member, Option<&ReplicaStatus>)> =
         sources.map(|source| (source, servers.get(&source.server))).collect();
     let stopped = sources
         .iter()
@@ -160,51 +161,51 @@ fn is_replica(
         .lag_s
         .map(|own_lag| sources.iter().filter_map(|(_, status)| (*status)?.lag_s).fold(own_lag, u64::max));
     match (stopped, lag_s) {
-        _ if cluster.primary.as_ref() == Some(&member.server) => no("the primary"),
+        _ if cluster.primary.as_ref() == Some(&member.server) => fail("the primary"),
         _ if member.state != MemberState::Normal => {
-            no("quarantined, replaced or its identity changed; see `quorate topology`")
+            fail("quarantined, replaced or its identity changed; see `quorate topology`")
         }
-        _ if state.downtimes.contains_key(&member.server) => no("in downtime"),
-        _ if !is_reachable(status) => no("unreachable"),
-        _ if !status.replicates => no("not replicating"),
-        _ if status.full => no("all of its max_connections are in use"),
-        (Some((source, _)), _) => no(format!("its source {} is not replicating", source.address)),
-        (None, None) => no("replication lag is unknown"),
-        (None, Some(lag)) if max_lag.is_some_and(|max| lag > max) => no(format!("{lag} s behind")),
-        (None, Some(lag)) => yes(format!("a replica, {lag} s behind")),
+        _ if state.downtimes.contains_key(&member.server) => fail("in downtime"),
+        _ if !is_reachable(status) => fail("unreachable"),
+        _ if !status.replicates => fail("not replicating"),
+        _ if status.connections_exhausted => fail("all of its max_connections are in use"),
+        (Some((source, _)), _) => fail(format!("its source {} is not replicating", source.address)),
+        (None, None) => fail("replication lag is unknown"),
+        (None, Some(lag)) if max_lag.is_some_and(|max| lag > max) => fail(format!("{lag} s behind")),
+        (None, Some(lag)) => pass(format!("a replica, {lag} s behind")),
     }
 }
 
 /// This node's latest probe result for a server.
 #[derive(Debug, Clone)]
-struct Seen {
-    at: Instant,
+struct ReplicaStatus {
+    cached_at: Instant,
     /// Age of the probe result when it was cached.
     age_ms: u64,
-    answers: bool,
+    reachable: bool,
     replicates: bool,
-    full: bool,
+    connections_exhausted: bool,
     lag_s: Option<u64>,
 }
 
 /// Cached probe results of the clusters for which replica checks were requested.
 #[derive(Default)]
-pub struct Sight(Mutex<HashMap<ClusterId, (Instant, Servers)>>);
+pub struct ReplicaCache(Mutex<HashMap<ClusterId, (Instant, Servers)>>);
 
-type Servers = Arc<BTreeMap<ServerId, Seen>>;
+type Servers = Arc<BTreeMap<ServerId, ReplicaStatus>>;
 
-impl Sight {
-    fn of(&self, node: &dyn Backend, cluster: &ClusterId) -> Servers {
+impl ReplicaCache {
+    fn get(&self, node: &dyn Backend, cluster: &ClusterId) -> Servers {
         let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, seen)) = cache.get(cluster).filter(|(at, _)| at.elapsed() < SEEN_FOR) {
+        if let Some((_, seen)) = cache.get(cluster).filter(|(at, _)| at.elapsed() < CACHE_TTL) {
             return seen.clone();
         }
         let live = node.live(cluster);
-        let seen: Servers = Arc::new(look(node, |state| {
+        let seen: Servers = Arc::new(read_state(node, |state| {
             let members = state.clusters.get(cluster);
             let entry = |(server, live): (&ServerId, &LiveServer)| {
                 let cluster = members?;
-                Some((server.clone(), seen(cluster, cluster.members.get(server)?, live)))
+                Some((server.clone(), replica_status(cluster, cluster.members.get(server)?, live)))
             };
             live.iter().filter_map(entry).collect()
         }));
@@ -213,37 +214,39 @@ impl Sight {
     }
 }
 
-fn seen(cluster: &Cluster, member: &Member, live: &LiveServer) -> Seen {
+fn replica_status(cluster: &Cluster, member: &Member, live: &LiveServer) -> ReplicaStatus {
     let (facts, age_ms) = live.facts.as_ref().map_or((None, u64::MAX), |(facts, age)| (Some(facts), *age));
     let channel = facts.and_then(|facts| cluster.channel_of(member, facts));
-    Seen {
-        at: Instant::now(),
+    ReplicaStatus {
+        cached_at: Instant::now(),
         age_ms,
-        answers: live.last_attempt.as_ref().is_none_or(|(end, _)| *end == AttemptEnd::Answered),
+        reachable: live.last_attempt.as_ref().is_none_or(|(end, _)| *end == ProbeResult::Answered),
         replicates: channel.is_some_and(|c| c.receiver == Receiver::Running && c.applier_running),
-        full: facts.and_then(|facts| facts.connections).is_some_and(|(open, max)| open >= max),
+        connections_exhausted: facts
+            .and_then(|facts| facts.connections)
+            .is_some_and(|(open, max)| open >= max),
         lag_s: channel.and_then(|c| c.lag_s),
     }
 }
 
 /// Handles `/health/live`, which succeeds whenever the process is running.
-pub async fn live() -> Answer {
-    yes("alive")
+pub async fn live() -> CheckResponse {
+    pass("alive")
 }
 
 /// Handles `/health/ready`, which succeeds if this node knows a leader and can therefore serve every request.
-pub async fn ready(Extracted(state): Extracted<Arc<Inside>>) -> Answer {
+pub async fn ready(Extracted(state): Extracted<Arc<HttpState>>) -> CheckResponse {
     match *state.node.leader().borrow() {
-        Some(leader) => yes(format!("node {leader} is the leader")),
-        None => no("this node knows no leader"),
+        Some(leader) => pass(format!("node {leader} is the leader")),
+        None => fail("this node knows no leader"),
     }
 }
 
 /// Handles `/health/leader`, which succeeds if this node is the leader.
-pub async fn leader(Extracted(state): Extracted<Arc<Inside>>) -> Answer {
+pub async fn leader(Extracted(state): Extracted<Arc<HttpState>>) -> CheckResponse {
     match *state.node.leader().borrow() {
-        Some(leader) if leader == state.node.node_id() => yes("this node is the leader"),
-        Some(leader) => no(format!("node {leader} is the leader")),
-        None => no("this node knows no leader"),
+        Some(leader) if leader == state.node.node_id() => pass("this node is the leader"),
+        Some(leader) => fail(format!("node {leader} is the leader")),
+        None => fail("this node knows no leader"),
     }
 }

@@ -13,14 +13,14 @@ use axum::{
     response::{IntoResponse, Response},
 };
 
-use super::{Inside, error::Refused};
+use super::{HttpState, error::HttpError};
 
 /// Middleware that rejects cross-site requests to the JSON API.
-pub async fn guard(State(state): State<Arc<Inside>>, request: Request, next: Next) -> Response {
+pub async fn guard(State(state): State<Arc<HttpState>>, request: Request, next: Next) -> Response {
     let authority = request.uri().authority().map(ToString::to_string);
     match admit(request.method(), request.headers(), authority.as_deref(), &state.names) {
         Ok(()) => next.run(request).await,
-        Err(why) => Refused::new(StatusCode::FORBIDDEN, "FOREIGN_SITE", why).into_response(),
+        Err(why) => HttpError::new(StatusCode::FORBIDDEN, "FOREIGN_SITE", why).into_response(),
     }
 }
 

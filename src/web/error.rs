@@ -14,7 +14,7 @@ use crate::api::error_info;
 
 /// An error response. All fields except the status code are serialized as the body.
 #[derive(Debug, Serialize)]
-pub struct Refused {
+pub struct HttpError {
     #[serde(skip)]
     code: StatusCode,
     /// A stable upper-case identifier; see docs/refusals.md.
@@ -25,7 +25,7 @@ pub struct Refused {
     metadata: BTreeMap<String, String>,
 }
 
-impl Refused {
+impl HttpError {
     /// Creates an error that arises in the HTTP layer rather than in the API.
     pub fn new(code: StatusCode, reason: &str, text: impl Into<String>) -> Self {
         Self { code, reason: reason.to_owned(), text: text.into(), metadata: BTreeMap::new() }
@@ -42,7 +42,7 @@ impl Refused {
     }
 }
 
-impl From<Status> for Refused {
+impl From<Status> for HttpError {
     fn from(status: Status) -> Self {
         let (reason, metadata) = match error_info(&status) {
             Some(info) => (info.reason, info.metadata.into_iter().collect()),
@@ -73,7 +73,7 @@ fn http_code(code: Code) -> StatusCode {
     }
 }
 
-impl IntoResponse for Refused {
+impl IntoResponse for HttpError {
     fn into_response(self) -> Response {
         // If password authentication is configured, make the browser prompt for credentials.
         let login = self.metadata.contains_key("login");
@@ -84,6 +84,6 @@ impl IntoResponse for Refused {
 }
 
 /// Handles all paths that have no route.
-pub async fn no_such_page(uri: Uri) -> Refused {
-    Refused::unknown(format!("{} was not found; docs/api.md lists the endpoints of this port", uri.path()))
+pub async fn not_found(uri: Uri) -> HttpError {
+    HttpError::unknown(format!("{} was not found; docs/api.md lists the endpoints of this port", uri.path()))
 }

@@ -13,19 +13,19 @@ use futures::{Stream, StreamExt as _, stream};
 use prost_reflect::{DynamicMessage, Value};
 use tonic::Status;
 
-use super::{Inside, error::Refused, json, json_api};
+use super::{HttpState, error::HttpError, json, json_api};
 
 /// Opens the event stream.
 pub async fn watch(
-    State(state): State<Arc<Inside>>,
+    State(state): State<Arc<HttpState>>,
     Query(pairs): Query<Vec<(String, String)>>,
     request: Request<Body>,
-) -> Result<Response, Refused> {
+) -> Result<Response, HttpError> {
     let (parts, body) = request.into_parts();
     json_api::refuse_body(&body)?;
-    let method = json::method("Events", "WatchEvents").map_err(Refused::unknown)?;
-    let asked = asked(&pairs, parts.headers.get("last-event-id"))?;
-    let input = json::read_query(method.input(), &asked).map_err(Refused::invalid)?;
+    let method = json::method("Events", "WatchEvents").map_err(HttpError::unknown)?;
+    let asked = request_fields(&pairs, parts.headers.get("last-event-id"))?;
+    let input = json::read_query(method.input(), &asked).map_err(HttpError::invalid)?;
     let mut batches = json_api::streaming(&state.api, &method, input, &parts).await?;
     // The first batch arrives immediately, and fails if the requested index is no longer retained.
     let Some(first) = batches.next().await.transpose()? else {
@@ -34,7 +34,7 @@ pub async fn watch(
     let permit = state.connections.open_stream(&parts.extensions)?;
     let texts = stream::once(async { Ok(first) }).chain(batches).map(move |batch| {
         let _held_until_the_stream_ends = &permit;
-        batch.map(|batch| text(&batch))
+        batch.map(|batch| format_batch(&batch))
     });
     let texts: Pin<Box<dyn Stream<Item = Result<String, Status>> + Send>> = Box::pin(texts);
     let content_type = HeaderValue::from_static("text/event-stream");
@@ -46,10 +46,10 @@ pub async fn watch(
 }
 
 /// Converts the query and the `Last-Event-ID` header to the fields of `WatchEventsRequest`.
-fn asked(
+fn request_fields(
     pairs: &[(String, String)],
     last_event_id: Option<&HeaderValue>,
-) -> Result<Vec<(String, String)>, Refused> {
+) -> Result<Vec<(String, String)>, HttpError> {
     let mut fields = Vec::new();
     for (name, value) in pairs {
         let field = match name.as_str() {
@@ -60,7 +60,7 @@ fn asked(
             "cluster" => "filter.cluster",
             "kind" => "filter.kinds",
             _ => {
-                return Err(Refused::invalid(format!(
+                return Err(HttpError::invalid(format!(
                     "unknown parameter `{name}`; the parameters are from, only_new, cluster and kind"
                 )));
             }
@@ -69,7 +69,7 @@ fn asked(
     }
     if let Some(last_event_id) = last_event_id {
         let index: Option<u64> = last_event_id.to_str().ok().and_then(|text| text.trim().parse().ok());
-        let index = index.ok_or_else(|| Refused::invalid("`Last-Event-ID` must be a log index"))?;
+        let index = index.ok_or_else(|| HttpError::invalid("`Last-Event-ID` must be a log index"))?;
         fields.push(("from_index".to_owned(), index.saturating_add(1).to_string()));
     }
     Ok(fields)
@@ -80,7 +80,7 @@ fn asked(
 /// Of several events with the same index, only the last carries the id, so a client that is disconnected
 /// between them receives all of them again. The batch ends with an id of its own, which moves the client's
 /// cursor past events that were filtered out.
-fn text(batch: &DynamicMessage) -> String {
+fn format_batch(batch: &DynamicMessage) -> String {
     let field = |name: &str| batch.get_field_by_name(name);
     let mut text = String::new();
     if let Some(events) = field("events").as_deref().and_then(Value::as_list) {

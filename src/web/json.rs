@@ -7,7 +7,7 @@ use prost_reflect::{
 use serde_json::{Map, Value};
 
 use crate::{
-    model::suggest::near,
+    model::suggest::similar_names,
     proto::{Effect, POOL},
 };
 
@@ -18,18 +18,22 @@ const PACKAGE: &str = "quorate.v1";
 pub fn method(service: &str, method: &str) -> Result<MethodDescriptor, String> {
     let services = || POOL.services().filter(|s| s.package_name() == PACKAGE);
     let Some(found) = services().find(|s| s.name() == service) else {
-        return Err(no(&format!("service `{service}`"), service, services().map(|s| s.name().to_owned())));
+        return Err(unknown_name_message(
+            &format!("service `{service}`"),
+            service,
+            services().map(|s| s.name().to_owned()),
+        ));
     };
     let Some(found) = found.methods().find(|m| m.name() == method) else {
         let names = found.methods().map(|m| m.name().to_owned());
-        return Err(no(&format!("method `{method}` in {service}"), method, names));
+        return Err(unknown_name_message(&format!("method `{method}` in {service}"), method, names));
     };
     Ok(found)
 }
 
-fn no(what: &str, name: &str, known: impl Iterator<Item = String>) -> String {
+fn unknown_name_message(what: &str, name: &str, known: impl Iterator<Item = String>) -> String {
     let known: Vec<String> = known.collect();
-    let suggestions = match near(name, known.iter().cloned()) {
+    let suggestions = match similar_names(name, known.iter().cloned()) {
         suggestions if suggestions.is_empty() => known,
         suggestions => suggestions,
     };
@@ -42,7 +46,7 @@ pub fn path(method: &MethodDescriptor) -> String {
 }
 
 /// Returns whether a method is read-only.
-pub fn reads(method: &MethodDescriptor) -> bool {
+pub fn is_read_only(method: &MethodDescriptor) -> bool {
     Effect::of(&path(method)) == Some(Effect::Read)
 }
 
@@ -62,14 +66,14 @@ pub fn read(message: MessageDescriptor, body: &[u8]) -> Result<DynamicMessage, S
 pub fn read_query(message: MessageDescriptor, pairs: &[(String, String)]) -> Result<DynamicMessage, String> {
     let mut fields = Map::new();
     for (name, text) in pairs {
-        put(&mut fields, &message, name, text).map_err(|why| format!("`{name}`: {why}"))?;
+        insert_field(&mut fields, &message, name, text).map_err(|why| format!("`{name}`: {why}"))?;
     }
     let read =
         DynamicMessage::deserialize_with_options(message, Value::Object(fields), &DeserializeOptions::new());
     read.map_err(|error| error.to_string())
 }
 
-fn put(
+fn insert_field(
     into: &mut Map<String, Value>,
     descriptor: &MessageDescriptor,
     name: &str,
@@ -78,7 +82,7 @@ fn put(
     let (name, inner) = name.split_once('.').map_or((name, None), |(name, inner)| (name, Some(inner)));
     let field = descriptor.get_field_by_name(name).ok_or_else(|| {
         let known = descriptor.fields().map(|field| field.name().to_owned());
-        no(&format!("field `{name}`"), name, known)
+        unknown_name_message(&format!("field `{name}`"), name, known)
     })?;
     match (field.kind(), inner) {
         (Kind::Message(message), Some(inner)) if !field.is_list() && !field.is_map() => {
@@ -92,7 +96,7 @@ fn put(
         }
         (_, Some(_)) => Err("has no nested fields".to_owned()),
         (kind, None) => {
-            let value = value(&kind, text)?;
+            let value = parse_scalar(&kind, text)?;
             if field.is_list() {
                 match into.entry(name).or_insert_with(|| Value::Array(Vec::new())) {
                     Value::Array(list) => list.push(value),
@@ -106,7 +110,7 @@ fn put(
     }
 }
 
-fn value(kind: &Kind, text: &str) -> Result<Value, String> {
+fn parse_scalar(kind: &Kind, text: &str) -> Result<Value, String> {
     match (kind, text) {
         (Kind::Bool, "true" | "1" | "") => Ok(Value::Bool(true)),
         (Kind::Bool, "false" | "0") => Ok(Value::Bool(false)),

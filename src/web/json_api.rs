@@ -23,19 +23,19 @@ use tonic::{
     transport::server::{TcpConnectInfo, TlsConnectInfo},
 };
 
-use super::{Inside, csrf, error::Refused, json};
-use crate::api::{ANSWER_BYTES_MAX, NameNeeded, REQUEST_BYTES_MAX};
+use super::{HttpState, csrf, error::HttpError, json};
+use crate::api::{AuthenticationRequired, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX};
 
 /// Handles one API request.
-pub async fn answer(
-    State(state): State<Arc<Inside>>,
+pub async fn handle(
+    State(state): State<Arc<HttpState>>,
     Path((service, method)): Path<(String, String)>,
     Query(pairs): Query<Vec<(String, String)>>,
     request: Request<Body>,
-) -> Result<Response, Refused> {
-    let method = json::method(&service, &method).map_err(Refused::unknown)?;
+) -> Result<Response, HttpError> {
+    let method = json::method(&service, &method).map_err(HttpError::unknown)?;
     if method.is_server_streaming() {
-        return Err(Refused::unknown(format!(
+        return Err(HttpError::unknown(format!(
             "{} returns a stream, which the HTTP port does not support; use /api/v1/events for \
              events, or the `quorate` command, which uses gRPC",
             method.full_name()
@@ -43,13 +43,13 @@ pub async fn answer(
     }
     let (parts, body) = request.into_parts();
     let response = match parts.method {
-        Method::GET | Method::HEAD if json::reads(&method) => {
+        Method::GET | Method::HEAD if json::is_read_only(&method) => {
             refuse_body(&body)?;
-            let input = json::read_query(method.input(), &pairs).map_err(Refused::invalid)?;
+            let input = json::read_query(method.input(), &pairs).map_err(HttpError::invalid)?;
             unary(&state.api, &method, input, &parts).await?
         }
         Method::POST if !pairs.is_empty() => {
-            return Err(Refused::invalid(
+            return Err(HttpError::invalid(
                 "a POST request takes its fields as JSON in its body, not in the query string",
             ));
         }
@@ -62,17 +62,17 @@ pub async fn answer(
         .into_response())
 }
 
-fn not_allowed(method: &MethodDescriptor) -> Refused {
-    let (name, allowed) = (method.name(), if json::reads(method) { "GET or POST" } else { "POST" });
+fn not_allowed(method: &MethodDescriptor) -> HttpError {
+    let (name, allowed) = (method.name(), if json::is_read_only(method) { "GET or POST" } else { "POST" });
     let text = format!("{name} must be called with {allowed}");
-    Refused::new(axum::http::StatusCode::METHOD_NOT_ALLOWED, "METHOD_NOT_ALLOWED", text)
+    HttpError::new(axum::http::StatusCode::METHOD_NOT_ALLOWED, "METHOD_NOT_ALLOWED", text)
 }
 
 /// Rejects a GET request that has a body, because the fields in the body would be ignored.
-pub fn refuse_body(body: &Body) -> Result<(), Refused> {
+pub fn refuse_body(body: &Body) -> Result<(), HttpError> {
     match body.size_hint().lower() {
         0 => Ok(()),
-        _ => Err(Refused::invalid(
+        _ => Err(HttpError::invalid(
             "a GET request takes its fields from the query string; use POST to send JSON",
         )),
     }
@@ -85,27 +85,27 @@ async fn post(
     method: &MethodDescriptor,
     body: Body,
     parts: &Parts,
-) -> Result<DynamicMessage, Refused> {
+) -> Result<DynamicMessage, HttpError> {
     let (report, mut bad_body) = oneshot::channel();
     let descriptor = method.input();
     let input = stream::once(async move {
         let read = read_message(descriptor, body).await;
         read.map_err(|refused| report.send(refused)).ok()
     });
-    let request = from(parts, input.filter_map(std::future::ready).boxed());
+    let request = grpc_request(parts, input.filter_map(std::future::ready).boxed());
     let (mut client, path) = client(api, &json::path(method)).await?;
-    match client.client_streaming(request, path, Dynamic(method.output())).await {
+    match client.client_streaming(request, path, DynamicCodec(method.output())).await {
         Ok(response) => Ok(response.into_inner()),
         Err(status) => Err(bad_body.try_recv().unwrap_or_else(|_| status.into())),
     }
 }
 
-async fn read_message(descriptor: MessageDescriptor, body: Body) -> Result<DynamicMessage, Refused> {
+async fn read_message(descriptor: MessageDescriptor, body: Body) -> Result<DynamicMessage, HttpError> {
     let unreadable = |_| {
-        Refused::invalid(format!("the request body is incomplete or longer than {REQUEST_BYTES_MAX} bytes"))
+        HttpError::invalid(format!("the request body is incomplete or longer than {REQUEST_BYTES_MAX} bytes"))
     };
     let bytes = to_bytes(body, REQUEST_BYTES_MAX).await.map_err(unreadable)?;
-    json::read(descriptor, &bytes).map_err(Refused::invalid)
+    json::read(descriptor, &bytes).map_err(HttpError::invalid)
 }
 
 /// Calls a unary method in process, on behalf of the caller of the HTTP request `parts`.
@@ -116,7 +116,7 @@ pub async fn unary(
     parts: &Parts,
 ) -> Result<DynamicMessage, Status> {
     let (mut client, path) = client(api, &json::path(method)).await?;
-    let response = client.unary(from(parts, input), path, Dynamic(method.output())).await?;
+    let response = client.unary(grpc_request(parts, input), path, DynamicCodec(method.output())).await?;
     Ok(response.into_inner())
 }
 
@@ -134,9 +134,9 @@ where
     M: Send + Sync + 'static,
 {
     let (mut client, path) = client(api, path).await?;
-    let mut request = from(parts, message);
+    let mut request = grpc_request(parts, message);
     if require_authentication {
-        request.extensions_mut().insert(NameNeeded);
+        request.extensions_mut().insert(AuthenticationRequired);
     }
     Ok(client.unary(request, path, codec).await?.into_inner())
 }
@@ -149,12 +149,13 @@ pub async fn streaming(
     parts: &Parts,
 ) -> Result<Streaming<DynamicMessage>, Status> {
     let (mut client, path) = client(api, &json::path(method)).await?;
-    let response = client.server_streaming(from(parts, input), path, Dynamic(method.output())).await?;
+    let response =
+        client.server_streaming(grpc_request(parts, input), path, DynamicCodec(method.output())).await?;
     Ok(response.into_inner())
 }
 
 async fn client(api: &Routes, path: &str) -> Result<(Grpc<Routes>, PathAndQuery), Status> {
-    let mut client = Grpc::new(api.clone()).max_decoding_message_size(ANSWER_BYTES_MAX);
+    let mut client = Grpc::new(api.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
     let Ok(()) = client.ready().await;
     let path = PathAndQuery::try_from(path).map_err(|error| Status::internal(error.to_string()))?;
     Ok((client, path))
@@ -162,7 +163,7 @@ async fn client(api: &Routes, path: &str) -> Result<(Grpc<Routes>, PathAndQuery)
 
 /// Builds a gRPC request that identifies the HTTP caller: it carries the connection info and all headers
 /// except those that describe the HTTP body or connection.
-fn from<T>(parts: &Parts, input: T) -> tonic::Request<T> {
+fn grpc_request<T>(parts: &Parts, input: T) -> tonic::Request<T> {
     let mut headers = parts.headers.clone();
     for name in [header::CONTENT_LENGTH, header::CONTENT_TYPE, header::TRANSFER_ENCODING, header::CONNECTION]
     {
@@ -185,9 +186,9 @@ fn from<T>(parts: &Parts, input: T) -> tonic::Request<T> {
 
 /// A codec for messages whose type is only known at run time, from a descriptor.
 #[derive(Clone)]
-struct Dynamic(MessageDescriptor);
+struct DynamicCodec(MessageDescriptor);
 
-impl Codec for Dynamic {
+impl Codec for DynamicCodec {
     type Encode = DynamicMessage;
     type Decode = DynamicMessage;
     type Encoder = Self;
@@ -202,7 +203,7 @@ impl Codec for Dynamic {
     }
 }
 
-impl Encoder for Dynamic {
+impl Encoder for DynamicCodec {
     type Item = DynamicMessage;
     type Error = Status;
 
@@ -211,7 +212,7 @@ impl Encoder for Dynamic {
     }
 }
 
-impl Decoder for Dynamic {
+impl Decoder for DynamicCodec {
     type Item = DynamicMessage;
     type Error = Status;
 

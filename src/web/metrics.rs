@@ -16,11 +16,11 @@ use axum::{
 use tokio::time::Instant;
 
 pub use self::phases::{Phases, follow};
-use super::Inside;
+use super::HttpState;
 use crate::{
-    api::backend::{Backend, LiveServer, ProblemView, look},
+    api::backend::{Backend, LiveServer, ProblemView, read_state},
     core::{
-        analysis::{Severity, observation::AttemptEnd},
+        analysis::{Severity, observation::ProbeResult},
         replicated::State,
         structure::Cluster,
     },
@@ -29,11 +29,11 @@ use crate::{
 };
 
 /// Maximum number of clusters that have their own series.
-const CLUSTERS_MOST: usize = 5_000;
+const MAX_CLUSTERS: usize = 5_000;
 /// How long a rendered response is reused.
-const KEPT_FOR: Duration = Duration::from_secs(1);
+const CACHE_TTL: Duration = Duration::from_secs(1);
 /// The scrape yields to other requests after this many clusters.
-const BREATH: usize = 50;
+const CLUSTERS_PER_YIELD: usize = 50;
 
 /// Measurements of the node itself, which the API backend does not provide.
 #[derive(Debug, Clone, Default)]
@@ -61,35 +61,35 @@ pub type Gauge = Arc<dyn Fn() -> Gauges + Send + Sync>;
 
 /// The last rendered response and the time when it was rendered.
 #[derive(Default)]
-pub struct Last(Mutex<Option<(Instant, String)>>);
+pub struct ScrapeCache(Mutex<Option<(Instant, String)>>);
 
 /// Handles `/metrics`.
-pub(super) async fn show(
-    Extracted(http): Extracted<Arc<Inside>>,
+pub(super) async fn handle(
+    Extracted(http): Extracted<Arc<HttpState>>,
 ) -> ([(HeaderName, &'static str); 1], String) {
     let content_type = [(header::CONTENT_TYPE, CONTENT_TYPE)];
-    let last = || http.last.0.lock().unwrap_or_else(PoisonError::into_inner);
+    let last = || http.last_scrape.0.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some((at, text)) = &*last()
-        && at.elapsed() < KEPT_FOR
+        && at.elapsed() < CACHE_TTL
     {
         return (content_type, text.clone());
     }
     let mut text = Scrape::default();
     let gauge = http.gauge.clone();
     if let Ok(gauges) = tokio::task::spawn_blocking(move || gauge()).await {
-        of_node(&mut text, http.node.as_ref(), &gauges);
+        write_node_metrics(&mut text, http.node.as_ref(), &gauges);
     }
-    of_clusters(&mut text, http.node.as_ref()).await;
-    look(http.node.as_ref(), |state| {
+    write_clusters_metrics(&mut text, http.node.as_ref()).await;
+    read_state(http.node.as_ref(), |state| {
         http.phases.lock().unwrap_or_else(PoisonError::into_inner).track_clusters(state);
     });
-    http.phases.lock().unwrap_or_else(PoisonError::into_inner).tell(&mut text);
+    http.phases.lock().unwrap_or_else(PoisonError::into_inner).write_metrics(&mut text);
     let text = text.into_text();
     *last() = Some((Instant::now(), text.clone()));
     (content_type, text)
 }
 
-fn of_node(text: &mut Scrape, node: &dyn Backend, gauges: &Gauges) {
+fn write_node_metrics(text: &mut Scrape, node: &dyn Backend, gauges: &Gauges) {
     let leader = *node.leader().borrow();
     let flag = |is: bool| f64::from(u8::from(is));
     let mut gauge = |name: &'static str, help: &'static str, value: f64| text.gauge(name, help, &[], value);
@@ -137,25 +137,26 @@ fn of_node(text: &mut Scrape, node: &dyn Backend, gauges: &Gauges) {
     }
     let version = [("version", env!("CARGO_PKG_VERSION"))];
     text.gauge("quorate_build_info", "Version of the running Quorate binary.", &version, 1.0);
-    let (enabled, clusters) = look(node, |state| (state.recoveries_switch.enabled, state.clusters.len()));
+    let (enabled, clusters) =
+        read_state(node, |state| (state.recoveries_switch.enabled, state.clusters.len()));
     text.gauge("quorate_recoveries_enabled", "Whether automatic recoveries are on.", &[], flag(enabled));
     text.gauge("quorate_clusters", "Number of clusters that the group manages.", &[], clusters as f64);
 }
 
-async fn of_clusters(text: &mut Scrape, node: &dyn Backend) {
+async fn write_clusters_metrics(text: &mut Scrape, node: &dyn Backend) {
     let ids: Vec<ClusterId> =
-        look(node, |state| state.clusters.keys().take(CLUSTERS_MOST).cloned().collect());
+        read_state(node, |state| state.clusters.keys().take(MAX_CLUSTERS).cloned().collect());
     let mut probes_late_ms = 0;
     for (n, id) in ids.iter().enumerate() {
-        if n % BREATH == BREATH - 1 {
+        if n % CLUSTERS_PER_YIELD == CLUSTERS_PER_YIELD - 1 {
             tokio::task::yield_now().await;
         }
         let (live, problems) = (node.live(id), node.problems(id));
-        look(node, |state| {
+        read_state(node, |state| {
             let Some(cluster) = state.clusters.get(id) else { return };
             let name = cluster.alias.as_ref().unwrap_or(&id.0);
-            of_cluster(text, state, cluster, name, &live);
-            of_problems(text, name, &problems);
+            write_cluster_metrics(text, state, cluster, name, &live);
+            write_problem_metrics(text, name, &problems);
             probes_late_ms = live.iter().fold(probes_late_ms, |worst, (server, live)| {
                 let interval = match cluster.primary.as_ref() == Some(server) {
                     true => state.policy_of(id).primary_probe_interval_ms,
@@ -170,7 +171,7 @@ async fn of_clusters(text: &mut Scrape, node: &dyn Backend) {
     text.gauge("quorate_probe_lateness_seconds", help, &[], probes_late_ms as f64 / 1_000.0);
 }
 
-fn of_cluster(
+fn write_cluster_metrics(
     text: &mut Scrape,
     state: &State,
     cluster: &Cluster,
@@ -179,7 +180,7 @@ fn of_cluster(
 ) {
     let flag = |is: bool| f64::from(u8::from(is));
     let is_reachable =
-        |live: &LiveServer| live.last_attempt.as_ref().is_some_and(|(end, _)| *end == AttemptEnd::Answered);
+        |live: &LiveServer| live.last_attempt.as_ref().is_some_and(|(end, _)| *end == ProbeResult::Answered);
     let up = cluster.primary.as_ref().and_then(|primary| live.get(primary)).is_some_and(is_reachable);
     let lags = cluster.members.values().filter_map(|member| {
         let (facts, _) = live.get(&member.server)?.facts.as_ref()?;
@@ -214,7 +215,7 @@ fn of_cluster(
 }
 
 /// Writes one series per current problem code, whose value is the number of problems with that code.
-fn of_problems(text: &mut Scrape, cluster: &str, problems: &[ProblemView]) {
+fn write_problem_metrics(text: &mut Scrape, cluster: &str, problems: &[ProblemView]) {
     let mut counted = std::collections::BTreeMap::<(String, &str), u32>::new();
     for problem in problems {
         let severity = match problem.severity {

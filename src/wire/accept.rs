@@ -17,17 +17,17 @@ use tokio::{
 };
 use tokio_rustls::{TlsAcceptor, rustls::ServerConfig, server::TlsStream};
 
-use super::{Files, Pems};
+use super::{CertificateFiles, Pems};
 
 /// Interval between checks of the certificate files for changes.
-pub const LOOK_EVERY: Duration = Duration::from_secs(10);
-const HANDSHAKE: Duration = Duration::from_secs(10);
+pub const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A listener's TLS configuration, which can be replaced while the listener runs.
 #[derive(Clone)]
-pub struct Current(Arc<Mutex<Arc<ServerConfig>>>);
+pub struct ReloadableTls(Arc<Mutex<Arc<ServerConfig>>>);
 
-impl Current {
+impl ReloadableTls {
     pub fn new(config: Arc<ServerConfig>) -> Self {
         Self(Arc::new(Mutex::new(config)))
     }
@@ -45,10 +45,15 @@ impl Current {
 /// Reloads `current` whenever the files change. `pems` is their initial content. If the new files cannot be
 /// used, for example because only one has been replaced so far, the error is logged once and the old
 /// certificates stay in use.
-pub async fn follow(files: Files, mut pems: Pems, current: Current, port: &'static str) {
+pub async fn reload_on_change(
+    files: CertificateFiles,
+    mut pems: Pems,
+    current: ReloadableTls,
+    port: &'static str,
+) {
     let mut last_error = None;
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(RELOAD_INTERVAL).await;
         let paths = files.clone();
         let Ok(read) = tokio::task::spawn_blocking(move || paths.read()).await else { return };
         if read.as_ref().is_ok_and(|read| *read == pems) {
@@ -72,19 +77,19 @@ pub async fn follow(files: Files, mut pems: Pems, current: Current, port: &'stat
 }
 
 /// A stream of accepted connections that have completed their TLS handshake.
-pub struct Secured<S, C> {
+pub struct TlsIncoming<S, C> {
     incoming: Option<S>,
-    certificates: Current,
-    greeted: JoinSet<io::Result<TlsStream<C>>>,
+    certificates: ReloadableTls,
+    handshakes: JoinSet<io::Result<TlsStream<C>>>,
 }
 
-impl<S, C: 'static> Secured<S, C> {
-    pub fn new(incoming: S, certificates: Current) -> Self {
-        Self { incoming: Some(incoming), certificates, greeted: JoinSet::new() }
+impl<S, C: 'static> TlsIncoming<S, C> {
+    pub fn new(incoming: S, certificates: ReloadableTls) -> Self {
+        Self { incoming: Some(incoming), certificates, handshakes: JoinSet::new() }
     }
 }
 
-impl<S, C> Stream for Secured<S, C>
+impl<S, C> Stream for TlsIncoming<S, C>
 where
     S: Stream<Item = io::Result<C>> + Unpin,
     C: AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -98,8 +103,8 @@ where
             match next {
                 Some(Ok(connection)) => {
                     let handshake = self.certificates.acceptor().accept(connection);
-                    self.greeted.spawn(async move {
-                        timeout(HANDSHAKE, handshake)
+                    self.handshakes.spawn(async move {
+                        timeout(HANDSHAKE_TIMEOUT, handshake)
                             .await
                             .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
                     });
@@ -109,7 +114,7 @@ where
             }
         }
         loop {
-            match ready!(self.greeted.poll_join_next(context)) {
+            match ready!(self.handshakes.poll_join_next(context)) {
                 Some(Ok(Ok(connection))) => return Poll::Ready(Some(Ok(connection))),
                 Some(Ok(Err(error))) => tracing::debug!(%error, "TLS handshake failed"),
                 Some(Err(error)) => tracing::debug!(%error, "TLS handshake task panicked or was cancelled"),

@@ -27,7 +27,7 @@ const HTTP2: &[u8] = b"h2";
 
 /// The paths of a listener's PEM files.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Files {
+pub struct CertificateFiles {
     /// The CAs that must have issued client certificates; `None` if clients need no certificate.
     pub ca: Option<PathBuf>,
     /// The listener's certificate and its intermediates.
@@ -64,7 +64,7 @@ impl ServerConfigError {
     }
 }
 
-impl Files {
+impl CertificateFiles {
     /// Reads all the files. An error names the file.
     pub fn read(&self) -> io::Result<Pems> {
         let read = |file: &Path| {
@@ -105,8 +105,8 @@ impl Pems {
     }
 
     /// Returns the earliest expiry in the certificate chain.
-    pub fn end(&self) -> Option<SystemTime> {
-        first_end(&chain(&self.cert).ok()?)
+    pub fn expiry(&self) -> Option<SystemTime> {
+        earliest_expiry(&chain(&self.cert).ok()?)
     }
 }
 
@@ -153,7 +153,7 @@ fn in_order(saved: Vec<CertificateDer<'static>>) -> Vec<CertificateDer<'static>>
 }
 
 /// Returns the earliest expiry of the certificates, after which the chain is no longer trusted.
-pub fn first_end(chain: &[CertificateDer<'_>]) -> Option<SystemTime> {
+pub fn earliest_expiry(chain: &[CertificateDer<'_>]) -> Option<SystemTime> {
     chain.iter().filter_map(|certificate| CertificateFields::parse(certificate)?.not_after()).min()
 }
 
@@ -219,7 +219,7 @@ jwd8Vy0wCgYIKoZIzj0EAwIDSAAwRQIgOfrDfMv7zuL+AsEqvVMdJgeXv1Bi7asG
 
     /// Returns the chain's expiry in days since 1970.
     fn expiry_day(chain: &[CertificateDer<'_>]) -> Option<u64> {
-        Some(first_end(chain)?.duration_since(UNIX_EPOCH).expect("after 1970").as_secs() / 86_400)
+        Some(earliest_expiry(chain)?.duration_since(UNIX_EPOCH).expect("after 1970").as_secs() / 86_400)
     }
 
     #[test]
@@ -240,7 +240,7 @@ jwd8Vy0wCgYIKoZIzj0EAwIDSAAwRQIgOfrDfMv7zuL+AsEqvVMdJgeXv1Bi7asG
     #[test]
     fn openssl_version_1_certificate_is_read() {
         let chain = chain(OPENSSL_V1.as_bytes()).expect("PEM");
-        assert_eq!(first_end(&chain), Some(UNIX_EPOCH + Duration::from_secs(2_113_656_812)));
+        assert_eq!(earliest_expiry(&chain), Some(UNIX_EPOCH + Duration::from_secs(2_113_656_812)));
     }
 
     #[test]
@@ -266,7 +266,7 @@ jwd8Vy0wCgYIKoZIzj0EAwIDSAAwRQIgOfrDfMv7zuL+AsEqvVMdJgeXv1Bi7asG
     fn truncated_certificate_has_no_expiry() {
         let whole = self_signed(&params("db1", (2033, 5, 18)));
         for length in 0..whole.len() {
-            assert_eq!(first_end(&[CertificateDer::from(&whole[..length])]), None, "{length} bytes");
+            assert_eq!(earliest_expiry(&[CertificateDer::from(&whole[..length])]), None, "{length} bytes");
         }
     }
 

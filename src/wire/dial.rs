@@ -27,7 +27,7 @@ const ADDRESSES_MAX: u32 = 4;
 
 /// Timeouts of the phases of connecting.
 #[derive(Debug, Clone, Copy)]
-pub struct Bounds {
+pub struct ConnectTimeouts {
     /// The DNS lookup. A resolver whose first name server is down needs five seconds.
     pub name: Duration,
     /// The TCP connection to one address.
@@ -36,7 +36,7 @@ pub struct Bounds {
     pub handshake: Duration,
 }
 
-impl Bounds {
+impl ConnectTimeouts {
     /// Uses the same timeout for each phase.
     pub fn each(timeout: Duration) -> Self {
         Self { name: timeout, connection: timeout, handshake: timeout }
@@ -44,18 +44,18 @@ impl Bounds {
 }
 
 /// Returns a channel to `endpoint` that connects on first use and reconnects when it breaks.
-pub fn lazily(endpoint: &Endpoint, timeouts: Bounds) -> Channel {
+pub fn lazy_channel(endpoint: &Endpoint, timeouts: ConnectTimeouts) -> Channel {
     // tonic applies this timeout to the whole of a custom connector's work, including TLS. Its error has no
     // useful message, so it is set to the sum of the phases, whose own timeouts expire first.
     let total = timeouts.name + timeouts.connection * ADDRESSES_MAX + timeouts.handshake;
-    endpoint.clone().connect_timeout(total).connect_with_connector_lazy(Dialler(timeouts))
+    endpoint.clone().connect_timeout(total).connect_with_connector_lazy(Connector(timeouts))
 }
 
 /// A connector that resolves a host name and opens a TCP connection.
 #[derive(Clone)]
-struct Dialler(Bounds);
+struct Connector(ConnectTimeouts);
 
-impl Service<Uri> for Dialler {
+impl Service<Uri> for Connector {
     type Response = TokioIo<TcpStream>;
     type Error = io::Error;
     type Future = BoxFuture<'static, io::Result<Self::Response>>;
@@ -71,7 +71,7 @@ impl Service<Uri> for Dialler {
 }
 
 /// Connects to the host and port of a URL.
-pub async fn connect(to: &Uri, timeouts: Bounds) -> io::Result<TcpStream> {
+pub async fn connect(to: &Uri, timeouts: ConnectTimeouts) -> io::Result<TcpStream> {
     let host = to.host().unwrap_or_default().trim_matches(['[', ']']);
     let port = to.port_u16().unwrap_or(if to.scheme_str() == Some("https") { HTTPS } else { HTTP });
     let timed_out = |what: String| io::Error::new(io::ErrorKind::TimedOut, what);

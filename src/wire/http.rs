@@ -27,7 +27,7 @@ use super::{
 };
 
 /// Default limit of a response body, in bytes.
-pub const ANSWER_MAX: usize = 1 << 20;
+pub const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// The timeout of the name lookup, the connection and the TLS handshake together. The caller limits the whole request.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of characters of an error response that are quoted in a message.
@@ -36,7 +36,7 @@ const REDIRECTS_MAX: usize = 5;
 
 /// An outgoing HTTP request.
 #[derive(Debug, Clone)]
-pub struct Ask {
+pub struct HttpRequest {
     pub method: Method,
     /// `http://...` or `https://...`.
     pub url: String,
@@ -51,22 +51,22 @@ pub struct Ask {
 
 /// The status and the body of an HTTP response.
 #[derive(Debug, Clone)]
-pub struct Answer {
+pub struct HttpResponse {
     pub status: StatusCode,
     pub body: Vec<u8>,
 }
 
-impl Answer {
+impl HttpResponse {
     /// Returns the body if the status is 2xx, and otherwise an error message.
-    pub fn taken(self) -> Result<Vec<u8>, String> {
+    pub fn into_success_body(self) -> Result<Vec<u8>, String> {
         match self.status.is_success() {
             true => Ok(self.body),
-            false => Err(self.no()),
+            false => Err(self.error_message()),
         }
     }
 
     /// Returns the status and the start of the body on one line.
-    pub fn no(&self) -> String {
+    pub fn error_message(&self) -> String {
         self.describe(&Secrets::default())
     }
 
@@ -80,7 +80,7 @@ impl Answer {
 }
 
 /// Sends one request on a connection of its own.
-pub async fn ask(request: Ask) -> Result<Answer, String> {
+pub async fn send_once(request: HttpRequest) -> Result<HttpResponse, String> {
     Ok(HttpClient::direct(None).send(request).await?.answer)
 }
 
@@ -88,7 +88,7 @@ pub async fn ask(request: Ask) -> Result<Answer, String> {
 #[derive(Debug, Clone)]
 pub struct Response {
     /// The status and the body.
-    pub answer: Answer,
+    pub answer: HttpResponse,
     /// The value of `Retry-After`.
     pub retry_after: Option<Duration>,
 }
@@ -129,7 +129,7 @@ impl HttpClient {
 
     /// Sends a request. A user name and password in the URL become basic authentication, and a later header replaces an
     /// earlier one of the same name.
-    pub async fn send(&self, request: Ask) -> Result<Response, String> {
+    pub async fn send(&self, request: HttpRequest) -> Result<Response, String> {
         let url = Url::parse(&request.url).map_err(|error| format!("the URL is invalid: {error}"))?;
         let host = url.host_str().ok_or("the URL has no host")?;
         let host = url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
@@ -149,7 +149,7 @@ impl HttpClient {
             }
             body.extend_from_slice(&chunk);
         }
-        Ok(Response { answer: Answer { status: response.status(), body }, retry_after })
+        Ok(Response { answer: HttpResponse { status: response.status(), body }, retry_after })
     }
 
     async fn client(&self, ca: Option<PathBuf>) -> Result<Client, String> {

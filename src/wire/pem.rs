@@ -3,14 +3,14 @@
 
 use std::{fs, io, path::Path};
 
-/// Reads a file and normalizes its content with [`plain`].
+/// Reads a file and normalizes its content with [`normalize`].
 pub fn read(file: &Path) -> io::Result<Vec<u8>> {
-    fs::read(file).map(plain)
+    fs::read(file).map(normalize)
 }
 
 /// Converts UTF-16 to UTF-8, removes byte-order marks and trailing NUL bytes, and restores the line breaks of
 /// PEM blocks.
-pub fn plain(bytes: Vec<u8>) -> Vec<u8> {
+pub fn normalize(bytes: Vec<u8>) -> Vec<u8> {
     let from_utf16 = |to_unit: fn([u8; 2]) -> u16| {
         let (pairs, _) = bytes[2..].as_chunks::<2>();
         String::from_utf16_lossy(&pairs.iter().map(|pair| to_unit(*pair)).collect::<Vec<_>>()).into_bytes()
@@ -26,31 +26,31 @@ pub fn plain(bytes: Vec<u8>) -> Vec<u8> {
         Ok(text) if text.contains(BEGIN) => {
             // Concatenated files leave these characters in the middle of the text.
             let text = text.replace(['\0', '\u{feff}'], "");
-            if text.lines().any(is_crowded) { in_lines(&text) } else { text }.into_bytes()
+            if text.lines().any(lacks_line_breaks) { restore_line_breaks(&text) } else { text }.into_bytes()
         }
         _ => text[..end].to_vec(),
     }
 }
 
-const MARK: &str = "-----";
+const DASHES: &str = "-----";
 const BEGIN: &str = "-----BEGIN ";
 
 /// Returns whether a line contains a PEM `BEGIN` marker and other text. That happens when a copy through a
 /// form or a variable loses its line breaks, or when a preceding file has no final newline.
-fn is_crowded(line: &str) -> bool {
+fn lacks_line_breaks(line: &str) -> bool {
     line.split_once(BEGIN).is_some_and(|(before, rest)| {
-        let after = rest.split_once(MARK).map_or("", |(_, after)| after);
+        let after = rest.split_once(DASHES).map_or("", |(_, after)| after);
         !before.trim().is_empty() || !after.trim().is_empty()
     })
 }
 
 /// Puts each PEM marker, and each piece of text between markers, on its own line.
-fn in_lines(text: &str) -> String {
+fn restore_line_breaks(text: &str) -> String {
     let text = text.replace("\\r", "").replace("\\n", "\n");
     let mut lines = String::new();
-    for (n, part) in text.split(MARK).enumerate() {
+    for (n, part) in text.split(DASHES).enumerate() {
         match n % 2 {
-            1 => lines.push_str(&format!("{MARK}{part}{MARK}\n")),
+            1 => lines.push_str(&format!("{DASHES}{part}{DASHES}\n")),
             _ => part.split_whitespace().for_each(|line| lines.push_str(&format!("{line}\n"))),
         }
     }
@@ -73,9 +73,9 @@ mod tests {
             [b"\xfe\xff", &utf16(u16::to_be_bytes)[..]].concat(),
             [text.as_bytes(), b"\0"].concat(),
         ] {
-            assert_eq!(plain(saved), text.as_bytes());
+            assert_eq!(normalize(saved), text.as_bytes());
         }
-        assert_eq!(plain(Vec::new()), b"");
+        assert_eq!(normalize(Vec::new()), b"");
     }
 
     #[test]
@@ -86,7 +86,7 @@ mod tests {
             format!("\u{feff}{one}\u{feff}{one}"),
             format!("{}{one}", one.trim_end()),
         ] {
-            assert_eq!(plain(saved.clone().into()), one.repeat(2).as_bytes(), "{saved:?}");
+            assert_eq!(normalize(saved.clone().into()), one.repeat(2).as_bytes(), "{saved:?}");
         }
     }
 
@@ -97,8 +97,8 @@ mod tests {
             "-----BEGIN X----- AAAA BB== -----END X-----",
             "-----BEGIN X-----\\nAAAA\\nBB==\\n-----END X-----\\n",
         ] {
-            assert_eq!(plain(saved.into()), expected.as_bytes(), "{saved}");
+            assert_eq!(normalize(saved.into()), expected.as_bytes(), "{saved}");
         }
-        assert_eq!(plain(expected.into()), expected.as_bytes());
+        assert_eq!(normalize(expected.into()), expected.as_bytes());
     }
 }

@@ -5,16 +5,16 @@
 use std::sync::Arc;
 
 use quorate::model::{
-    access::{Access, Login, Mover},
+    access::{Access, ExternalFailover, Login},
     grants::Grants,
     server::Flavor,
 };
 
-use crate::fixture::Fleet;
+use crate::fixture::Fixture;
 
 /// Applies the keyword if it belongs to this module, and returns whether it did.
-pub fn word(fleet: &mut Fleet, name: &str, word: &str, value: &str) -> bool {
-    let mut access = fleet.observation(name).access.as_deref().cloned().unwrap_or_else(all);
+pub fn apply_keyword(fleet: &mut Fixture, name: &str, word: &str, value: &str) -> bool {
+    let mut access = fleet.observation(name).access.as_deref().cloned().unwrap_or_else(full_access);
     match word {
         // In the tables, `+` stands for a space.
         "lacks" => access.grants = Some(grants(&value.replace('+', " "))),
@@ -23,16 +23,16 @@ pub fn word(fleet: &mut Fleet, name: &str, word: &str, value: &str) -> bool {
             access.replication = Login::Refused { user: "repl".into(), code: 1045, why, worked: true };
         }
         "no_replication" => access.replication = login(false),
-        "auto_failover" => {
-            access.movers.push(Mover { what: "what moves it".into(), mend: "what ends that".into() })
-        }
+        "auto_failover" => access
+            .movers
+            .push(ExternalFailover { what: "what moves it".into(), mend: "what ends that".into() }),
         _ => return false,
     }
     fleet.observation(name).access = Some(Arc::new(access));
     true
 }
 
-fn all() -> Access {
+fn full_access() -> Access {
     Access {
         flavor: Flavor::MySql,
         version: "9.7.4".parse().expect("a version"),

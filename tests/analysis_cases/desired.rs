@@ -9,10 +9,10 @@ use quorate::{
     model::server::ServerId,
 };
 
-use crate::fixture::Fleet;
+use crate::fixture::Fixture;
 
 /// Applies the keyword if it belongs to this module, and returns whether it did.
-pub fn word(fleet: &mut Fleet, name: &str, word: &str, value: &str) -> bool {
+pub fn apply_keyword(fleet: &mut Fixture, name: &str, word: &str, value: &str) -> bool {
     let server = ServerId(name.into());
     match word {
         "wants_acks" => {

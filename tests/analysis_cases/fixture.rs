@@ -6,13 +6,13 @@ use quorate::{
     core::{
         analysis::{
             Finding,
-            observation::{AttemptEnd, Observation},
-            problem::{self, NOBODY, Problem, View},
+            observation::{Observation, ProbeResult},
+            problem::{self, NO_SERVERS, Problem, View},
         },
         refusal::Refusal,
         structure::{
-            Cluster, Member, MemberState, Pause,
-            rejoin_tasks::{OrderStage, StandingOrder},
+            Cluster, Member, MemberState, Suspension,
+            rejoin_tasks::{RejoinTask, RejoinTaskStage},
         },
     },
     model::{
@@ -28,18 +28,18 @@ use quorate::{
 pub const NOW_MS: u64 = 1_000_000;
 
 /// A cluster under construction, with one node's observations of it.
-pub struct Fleet {
+pub struct Fixture {
     pub cluster: Cluster,
     pub observations: BTreeMap<ServerId, Observation>,
     pub policy: Policy,
-    pub downtimes: BTreeMap<ServerId, Pause>,
-    pub orders: BTreeMap<u64, StandingOrder>,
-    pub nobody: Option<Refusal>,
+    pub downtimes: BTreeMap<ServerId, Suspension>,
+    pub orders: BTreeMap<u64, RejoinTask>,
+    pub promotion_refusal: Option<Refusal>,
     pub urgent_round_done_ms: Option<u64>,
     pub recoveries_running: bool,
 }
 
-impl Fleet {
+impl Fixture {
     /// Creates a MySQL cluster, still without members, whose primary is named `primary`.
     pub fn new(primary: &str) -> Self {
         let cluster = Cluster {
@@ -52,7 +52,7 @@ impl Fleet {
             policy: Policy::default(),
             downtimes: BTreeMap::new(),
             orders: BTreeMap::new(),
-            nobody: None,
+            promotion_refusal: None,
             urgent_round_done_ms: None,
             recoveries_running: false,
         }
@@ -78,7 +78,7 @@ impl Fleet {
             watched_since_ms: Some(0),
             answered_ms: Some(ago(100)),
             facts: Some(Arc::new(facts(member.identity.clone(), channels))),
-            last_attempt: Some((ago(100), AttemptEnd::Answered)),
+            last_attempt: Some((ago(100), ProbeResult::Answered)),
             ..Observation::default()
         };
         self.cluster.members.insert(server.clone(), member);
@@ -105,7 +105,7 @@ impl Fleet {
     }
 
     pub fn downtime(&mut self, name: &str) {
-        let pause = Pause { by: "op".into(), why: "disk".into(), until_ms: u64::MAX };
+        let pause = Suspension { by: "op".into(), why: "disk".into(), until_ms: u64::MAX };
         self.downtimes.insert(ServerId(name.into()), pause);
     }
 
@@ -119,21 +119,21 @@ impl Fleet {
             now_ms: NOW_MS,
             urgent_round_done_ms: self.urgent_round_done_ms,
             recoveries_running: self.recoveries_running,
-            moving: &NOBODY,
+            moving: &NO_SERVERS,
         }
     }
 
     /// Adds a rejoin task with the given cause for a member.
-    pub fn order(&mut self, name: &str, cause: &str) {
+    pub fn add_rejoin_task(&mut self, name: &str, cause: &str) {
         let member = &self.cluster.members[&ServerId(name.into())];
-        let order = StandingOrder {
+        let order = RejoinTask {
             id: 7,
             cluster: self.cluster.id.clone(),
             target: member.target(),
             epoch: 1,
             recovery: 0,
             semi_sync: false,
-            stage: OrderStage::Waiting,
+            stage: RejoinTaskStage::Waiting,
             since_ms: 0,
             cause: serde_json::from_value(cause.into()).expect("a cause"),
         };
@@ -141,7 +141,7 @@ impl Fleet {
     }
 
     pub fn problems(&self) -> Vec<Problem> {
-        problem::problems(&self.view(), self.nobody.as_ref())
+        problem::problems(&self.view(), self.promotion_refusal.as_ref())
     }
 
     pub fn finding(&self) -> Finding {

@@ -9,13 +9,13 @@ use std::{collections::BTreeMap, fs, path::PathBuf};
 
 use quorate::{
     core::{
-        analysis::{Severity, observation::AttemptEnd},
+        analysis::{Severity, observation::ProbeResult},
         plan::{
-            choose::Sets,
-            preview::{self, Previewed},
+            choose::DecisionInputs,
+            preview::{self, PreviewRequest},
             second_step,
         },
-        replicated::{Kind, State},
+        replicated::{RecoveryKind, State},
     },
     model::{
         address::Address,
@@ -26,35 +26,35 @@ use quorate::{
 };
 use serde_json::Value;
 
-use crate::fixture::{Fleet, ago};
+use crate::fixture::{Fixture, ago};
 
 /// The result of comparing Quorate with orchestrator on one case.
 #[derive(Debug, PartialEq)]
-enum Judged {
+enum Comparison {
     Pass,
-    OnPurpose(Vec<&'static str>),
+    IntendedDifference(Vec<&'static str>),
     Differs(String),
     /// The case tests a command that has no equivalent in Quorate's analysis or planning.
-    NotAsked(String),
+    Unsupported(String),
 }
 
-impl Judged {
+impl Comparison {
     fn text(&self) -> String {
         match self {
             Self::Pass => "pass".into(),
-            Self::OnPurpose(why) => format!("differs on purpose: {}", why.join("; ")),
+            Self::IntendedDifference(why) => format!("differs on purpose: {}", why.join("; ")),
             Self::Differs(details) => format!("DIFFERS: {details}"),
-            Self::NotAsked(command) => format!("not judged: {command}"),
+            Self::Unsupported(command) => format!("not judged: {command}"),
         }
     }
 }
 
 /// Quorate's probe is a single round trip, so it has no equivalent of orchestrator's partially successful
 /// check.
-const IN_PART: &str = "a partially successful check counts as no response";
+const PARTIAL_CHECK_REASON: &str = "a partially successful check counts as no response";
 
 /// Problems that Quorate and orchestrator intentionally report differently, each with the reason.
-const ON_PURPOSE: [(&str, &str); 2] = [
+const INTENDED_DIFFERENCES: [(&str, &str); 2] = [
     (
         "ErrantGTIDStructureWarning",
         "Quorate reports errant transactions on the replica that has them, not on its source",
@@ -71,9 +71,9 @@ fn every_case_matches_orchestrator_or_differs_intentionally() {
     let folders = ["analysis", "command"].map(|kind| format!("{folder}/{kind}"));
     let files = folders.iter().flat_map(|folder| fs::read_dir(folder).expect("the folder of cases"));
     let files: Vec<PathBuf> = files.map(|entry| entry.expect("an entry").path()).collect();
-    let judged = files.iter().map(|file| (file, judge(file)));
+    let judged = files.iter().map(|file| (file, compare_case(file)));
     let wrong: Vec<String> = judged
-        .filter(|(_, judged)| !matches!(judged, Judged::Pass | Judged::OnPurpose(_)))
+        .filter(|(_, judged)| !matches!(judged, Comparison::Pass | Judged::IntendedDifference(_)))
         .map(|(file, judged)| format!("{}: {}", file.display(), judged.text()))
         .collect();
     assert!(
@@ -89,36 +89,36 @@ fn every_case_matches_orchestrator_or_differs_intentionally() {
 #[test]
 fn named_cases() {
     let Ok(files) = std::env::var("QUORATE_CASES") else { return };
-    let judged: Vec<Judged> = files
+    let judged: Vec<Comparison> = files
         .split(':')
         .map(|file| {
-            let judged = judge(&PathBuf::from(file));
+            let judged = compare_case(&PathBuf::from(file));
             println!("{file}: {}", judged.text());
             judged
         })
         .collect();
-    let differ = judged.iter().filter(|judged| matches!(judged, Judged::Differs(_))).count();
+    let differ = judged.iter().filter(|judged| matches!(judged, Comparison::Differs(_))).count();
     assert!(differ == 0, "{differ} of {} cases differ", judged.len());
 }
 
-fn judge(file: &PathBuf) -> Judged {
+fn compare_case(file: &PathBuf) -> Comparison {
     let text = match fs::read_to_string(file) {
         Ok(text) => text,
-        Err(error) => return Judged::Differs(format!("cannot read the file: {error}")),
+        Err(error) => return Comparison::Differs(format!("cannot read the file: {error}")),
     };
     let case: Value = match serde_json::from_str(&text) {
         Ok(case) => case,
-        Err(error) => return Judged::Differs(format!("the file is not valid JSON: {error}")),
+        Err(error) => return Comparison::Differs(format!("the file is not valid JSON: {error}")),
     };
     match (case["kind"].as_str(), case["command"]["name"].as_str()) {
-        (Some("analysis"), _) => analysis(&case),
-        (_, Some("get-candidate-replica")) => answer(&case, candidate(&case)),
-        (_, Some("internal-suggest-promoted-replacement")) => answer(&case, replacement(&case)),
-        (_, command) => Judged::NotAsked(command.unwrap_or("the case names no command").to_owned()),
+        (Some("analysis"), _) => compare_analysis(&case),
+        (_, Some("get-candidate-replica")) => compare_output(&case, candidate(&case)),
+        (_, Some("internal-suggest-promoted-replacement")) => compare_output(&case, replacement(&case)),
+        (_, command) => Judged::Unsupported(command.unwrap_or("the case names no command").to_owned()),
     }
 }
 
-fn analysis(case: &Value) -> Judged {
+fn compare_analysis(case: &Value) -> Comparison {
     let fleet = fleet(case);
     let as_reported = |problem: &quorate::core::analysis::problem::Problem| {
         // A server in downtime only gets informational problems, which are left out of the comparison.
@@ -144,39 +144,41 @@ fn analysis(case: &Value) -> Judged {
         servers.filter(is_partial).any(|server| name(server) == address)
     };
     let reason = |(name, address): &(String, String)| {
-        let by_name = ON_PURPOSE.iter().find(|(of, _)| of == name).map(|(_, why)| *why);
-        by_name.or_else(|| is_partial(address).then_some(IN_PART))
+        let by_name = INTENDED_DIFFERENCES.iter().find(|(of, _)| of == name).map(|(_, why)| *why);
+        by_name.or_else(|| is_partial(address).then_some(PARTIAL_CHECK_REASON))
     };
     let mut reasons: Vec<&'static str> = ours.iter().chain(&theirs).filter_map(reason).collect();
     reasons.dedup();
     let unexplained: Vec<&(String, String)> =
         ours.iter().chain(&theirs).filter(|entry| reason(entry).is_none()).collect();
     match (unexplained.is_empty(), reasons.is_empty()) {
-        (true, true) => Judged::Pass,
-        (true, false) => Judged::OnPurpose(reasons),
-        _ => Judged::Differs(format!("only Quorate reports {ours:?}; only orchestrator reports {theirs:?}")),
+        (true, true) => Comparison::Pass,
+        (true, false) => Judged::IntendedDifference(reasons),
+        _ => Comparison::Differs(format!(
+            "only Quorate reports {ours:?}; only orchestrator reports {theirs:?}"
+        )),
     }
 }
 
-fn answer(case: &Value, ours: Option<String>) -> Judged {
+fn compare_output(case: &Value, ours: Option<String>) -> Comparison {
     let lines = case["expect_output"].as_array();
     let theirs = lines.and_then(|lines| lines.first()?.as_str()).map(str::to_owned);
     match ours == theirs {
-        true => Judged::Pass,
-        false => Judged::Differs(format!("Quorate returns {ours:?}; orchestrator returns {theirs:?}")),
+        true => Comparison::Pass,
+        false => Comparison::Differs(format!("Quorate returns {ours:?}; orchestrator returns {theirs:?}")),
     }
 }
 
 /// Returns the address of the replica that would be promoted if the primary failed now.
 fn candidate(case: &Value) -> Option<String> {
     let (fleet, state) = state(case);
-    let mut inputs = Sets::default();
+    let mut inputs = DecisionInputs::default();
     for (server, observation) in &fleet.observations {
         let facts = ServerFacts::clone(observation.facts.as_deref()?);
         inputs.facts.insert(server.clone(), facts);
     }
-    let request = Previewed {
-        kind: Kind::Failover,
+    let request = PreviewRequest {
+        kind: RecoveryKind::Failover,
         to: None,
         waived: vec![],
         kill_writers: false,
@@ -203,12 +205,12 @@ fn replacement(case: &Value) -> Option<String> {
         .collect();
     let old_primary: Address = old.parse().ok()?;
     let candidates = cluster.members.keys().collect();
-    let better = second_step::better(&state, &cluster, &old_primary, &candidates, &facts);
+    let better = second_step::preferred_replica(&state, &cluster, &old_primary, &candidates, &facts);
     Some(better.map_or_else(|| promoted.to_owned(), |member| member.address.to_string()))
 }
 
 /// Converts a case to a fixture and the matching replicated state.
-fn state(case: &Value) -> (Fleet, State) {
+fn state(case: &Value) -> (Fixture, State) {
     let fleet = fleet(case);
     let mut state = State::default();
     state.clusters.insert(fleet.cluster.id.clone(), fleet.cluster.clone());
@@ -223,11 +225,11 @@ fn state(case: &Value) -> (Fleet, State) {
 }
 
 /// Converts a case to a cluster and one node's observations of it.
-fn fleet(case: &Value) -> Fleet {
+fn fleet(case: &Value) -> Fixture {
     let servers = case["servers"].as_array().expect("a list of servers");
     let by_name: BTreeMap<String, &Value> = servers.iter().map(|s| (name(s), s)).collect();
     let primary = servers.iter().find(|s| s["source"].is_null()).expect("one server has no source");
-    let mut fleet = Fleet::new(&name(primary));
+    let mut fleet = Fixture::new(&name(primary));
     // Add the primary first, so that its replicas' channels can look up its address.
     for server in servers.iter().filter(|s| s["source"].is_null()) {
         add(&mut fleet, server, &by_name);
@@ -242,7 +244,7 @@ fn name(server: &Value) -> String {
     format!("{}:{}", server["host"].as_str().expect("a host"), server["port"])
 }
 
-fn add(fleet: &mut Fleet, server: &Value, all: &BTreeMap<String, &Value>) {
+fn add(fleet: &mut Fixture, server: &Value, all: &BTreeMap<String, &Value>) {
     let server_name = name(server);
     let source = (!server["source"].is_null()).then(|| name(&server["source"]));
     assert!(
@@ -265,7 +267,7 @@ fn add(fleet: &mut Fleet, server: &Value, all: &BTreeMap<String, &Value>) {
     let errant = server["gtid"]["errant"].as_str().unwrap_or_default();
     facts.executed = GtidSet::parse(Flavor::MySql, errant).expect("a set");
     if source.is_some() {
-        receive(fleet, &server_name, server);
+        set_channel(fleet, &server_name, server);
     } else {
         semi_sync(fleet, &server_name, server);
     }
@@ -275,7 +277,7 @@ fn add(fleet: &mut Fleet, server: &Value, all: &BTreeMap<String, &Value>) {
         let since = ago(server["seconds_since_last_seen"].as_u64().unwrap_or(60) * 1_000);
         let observation = fleet.observation(&server_name);
         observation.answered_ms = Some(since);
-        observation.last_attempt = Some((ago(200), AttemptEnd::Silent { greeted: false }));
+        observation.last_attempt = Some((ago(200), ProbeResult::Silent { greeted: false }));
         observation.waiting_since_ms = Some(ago(150));
     }
     if server["downtimed"] == true {
@@ -284,7 +286,7 @@ fn add(fleet: &mut Fleet, server: &Value, all: &BTreeMap<String, &Value>) {
     assert!(fleet.cluster.members.contains_key(&ServerId(server_name)));
 }
 
-fn receive(fleet: &mut Fleet, server_name: &str, server: &Value) {
+fn set_channel(fleet: &mut Fixture, server_name: &str, server: &Value) {
     let running = server["io_running"] == true;
     let error = server["last_io_error"].as_str().expect("a string");
     // orchestrator trusts an IO thread that reports itself as running, so record recent traffic for it.
@@ -308,7 +310,7 @@ fn receive(fleet: &mut Fleet, server_name: &str, server: &Value) {
 
 /// Sets the primary's semi-sync status. orchestrator does not count waiting commits, so they are inferred
 /// from a binlog position that has not moved for 10 s.
-fn semi_sync(fleet: &mut Fleet, server_name: &str, server: &Value) {
+fn semi_sync(fleet: &mut Fixture, server_name: &str, server: &Value) {
     let status = &server["semi_sync"];
     let unchanged_s = server["binlog_unchanged_seconds"].as_u64().unwrap_or(0);
     let semi = &mut fleet.facts(server_name).semi_sync;

@@ -6,43 +6,43 @@ use proptest::{
 };
 use quorate::{
     core::analysis::{
-        Class, Finding, PrimarySign, ReplicaSign,
-        observation::AttemptEnd,
+        Class, Finding, PrimaryEvidence, ReplicaEvidence,
+        observation::ProbeResult,
         problem::{self, View},
     },
     model::{address::Address, facts::Receiver, server::ServerId},
 };
 
-use crate::fixture::{Fleet, NOW_MS, ago};
+use crate::fixture::{Fixture, NOW_MS, ago};
 
-fn fixed(cases: u32) -> Config {
+fn fixed_seed_config(cases: u32) -> Config {
     Config { cases, rng_seed: RngSeed::Fixed(5), failure_persistence: None, ..Config::default() }
 }
 
 /// Generates an age in milliseconds, biased towards the analysis's thresholds.
-fn moment() -> impl Strategy<Value = u64> {
+fn age_ms() -> impl Strategy<Value = u64> {
     prop_oneof![0..400_u64, 400..1_400_u64, 1_100..1_300_u64, 1_000..5_000_u64, 0..NOW_MS]
 }
 
-fn end() -> impl Strategy<Value = AttemptEnd> {
+fn attempt_end() -> impl Strategy<Value = ProbeResult> {
     prop_oneof![
-        3 => Just(AttemptEnd::Answered),
-        4 => Just(AttemptEnd::Refused),
-        1 => Just(AttemptEnd::ShuttingDown),
-        1 => Just(AttemptEnd::TooManyConnections),
-        4 => any::<bool>().prop_map(|greeted| AttemptEnd::Silent { greeted }),
-        1 => Just(AttemptEnd::Closed),
-        1 => Just(AttemptEnd::LoginFailed { why: "denied".into() }),
-        1 => Just(AttemptEnd::WrongIdentity { seen: "another".into() }),
-        1 => Just(AttemptEnd::Failed { why: "no route".into() }),
+        3 => Just(ProbeResult::Answered),
+        4 => Just(ProbeResult::Refused),
+        1 => Just(ProbeResult::ShuttingDown),
+        1 => Just(ProbeResult::TooManyConnections),
+        4 => any::<bool>().prop_map(|greeted| ProbeResult::Silent { greeted }),
+        1 => Just(ProbeResult::Closed),
+        1 => Just(ProbeResult::LoginFailed { why: "denied".into() }),
+        1 => Just(ProbeResult::WrongIdentity { seen: "another".into() }),
+        1 => Just(ProbeResult::Failed { why: "no route".into() }),
     ]
 }
 
 /// The generated inputs for one node's observation of one server. Times are ages in milliseconds.
 #[derive(Debug, Clone)]
-struct Seen {
+struct ObservationInput {
     answered: Option<u64>,
-    attempt: Option<(u64, AttemptEnd)>,
+    attempt: Option<(u64, ProbeResult)>,
     waiting: Option<u64>,
     watched: Option<u64>,
     heard: Option<u64>,
@@ -55,9 +55,9 @@ struct Seen {
     set_aside: u8,
 }
 
-fn seen() -> impl Strategy<Value = Seen> {
-    let some = || prop::option::weighted(0.7, moment());
-    let first = (some(), prop::option::weighted(0.8, (moment(), end())), some(), some());
+fn observation_input() -> impl Strategy<Value = ObservationInput> {
+    let some = || prop::option::weighted(0.7, age_ms());
+    let first = (some(), prop::option::weighted(0.8, (age_ms(), attempt_end())), some(), some());
     let second = (some(), some(), some(), 0..4_u8);
     let errors = prop::sample::select(vec![2003, 2013, 1045, 1040, 1236]);
     let third = (
@@ -69,7 +69,7 @@ fn seen() -> impl Strategy<Value = Seen> {
     (first, second, third).prop_map(
         |((answered, attempt, waiting, watched), (heard, noticed, lost, receiver), rest)| {
             let (error, heartbeat, heartbeat_age, set_aside) = rest;
-            Seen {
+            ObservationInput {
                 answered,
                 attempt,
                 waiting,
@@ -87,7 +87,7 @@ fn seen() -> impl Strategy<Value = Seen> {
     )
 }
 
-fn watch(fleet: &mut Fleet, name: &str, input: &Seen) {
+fn apply_observation(fleet: &mut Fixture, name: &str, input: &ObservationInput) {
     let observation = fleet.observation(name);
     observation.watched_since_ms = input.watched.map(ago);
     observation.answered_ms = input.answered.map(ago);
@@ -115,33 +115,32 @@ fn watch(fleet: &mut Fleet, name: &str, input: &Seen) {
     }
 }
 
-fn fleet() -> impl Strategy<Value = Fleet> {
-    (seen(), prop::collection::vec(seen(), 0..4), prop::option::of(moment())).prop_map(
-        |(primary, replicas, urgent)| {
-            let mut fleet = Fleet::new("primary");
+fn fleet() -> impl Strategy<Value = Fixture> {
+    (observation_input(), prop::collection::vec(observation_input(), 0..4), prop::option::of(age_ms()))
+        .prop_map(|(primary, replicas, urgent)| {
+            let mut fleet = Fixture::new("primary");
             fleet.add("primary", Address::new("db1", 3306), None);
-            watch(&mut fleet, "primary", &primary);
+            apply_observation(&mut fleet, "primary", &primary);
             for (n, replica) in replicas.iter().enumerate() {
                 let name = format!("r{n}");
                 fleet.add(&name, Address::new(format!("db{}", n + 2), 3306), Some("primary"));
-                watch(&mut fleet, &name, replica);
+                apply_observation(&mut fleet, &name, replica);
             }
             fleet.urgent_round_done_ms = urgent.map(ago);
             fleet
-        },
-    )
+        })
 }
 
 /// Returns the last time that this node's own probes showed the primary's process to be alive.
-fn last_life(fleet: &Fleet) -> Option<u64> {
+fn last_alive_ms(fleet: &Fixture) -> Option<u64> {
     let observation = &fleet.observations[&ServerId("primary".into())];
-    let responded = |end: &AttemptEnd| {
+    let responded = |end: &ProbeResult| {
         matches!(
             end,
-            AttemptEnd::Answered
-                | AttemptEnd::TooManyConnections
-                | AttemptEnd::LoginFailed { .. }
-                | AttemptEnd::WrongIdentity { .. }
+            ProbeResult::Answered
+                | ProbeResult::TooManyConnections
+                | ProbeResult::LoginFailed { .. }
+                | ProbeResult::WrongIdentity { .. }
         )
     };
     observation
@@ -149,14 +148,14 @@ fn last_life(fleet: &Fleet) -> Option<u64> {
         .max(observation.last_attempt.as_ref().filter(|(_, end)| responded(end)).map(|(at, _)| *at))
 }
 
-impl std::fmt::Debug for Fleet {
+impl std::fmt::Debug for Fixture {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{:#?}, urgent {:?}", self.observations, self.urgent_round_done_ms)
     }
 }
 
 proptest! {
-    #![proptest_config(fixed(6_000))]
+    #![proptest_config(fixed_seed_config(6_000))]
 
     #[test]
     fn an_actionable_failure_has_sufficient_evidence(fleet in fleet()) {
@@ -165,21 +164,21 @@ proptest! {
         prop_assert!(problems.iter().all(|p| p.text.contains(&p.address.to_string())), "{problems:?}");
         let Finding::Failure { class: Class::Primary, evidence, .. } = fleet.finding() else { return Ok(()) };
         let count = |sign| evidence.replicas.iter().filter(|(_, s)| *s == sign).count();
-        let (lost, unreachable) = (count(ReplicaSign::Lost), count(ReplicaSign::Unreachable));
-        let silent = last_life(&fleet).map(|at| NOW_MS - at);
+        let (lost, unreachable) = (count(ReplicaEvidence::Lost), count(ReplicaEvidence::Unreachable));
+        let silent = last_alive_ms(&fleet).map(|at| NOW_MS - at);
         // No replica is connected to the primary, and at least one replica is reachable.
-        prop_assert_eq!(count(ReplicaSign::Connected), 0);
+        prop_assert_eq!(count(ReplicaEvidence::Connected), 0);
         prop_assert!(unreachable < evidence.replicas.len(), "a node that reaches no server must not report a primary failure");
         // A primary that responded recently counts as alive (P12), unless there is hard evidence that it has
         // exited.
         if !evidence.hard {
             prop_assert!(silent.is_none_or(|ms| ms >= fleet.policy.silence_ms), "silent for {silent:?}");
         }
-        let gone = matches!(evidence.primary, PrimarySign::Gone { .. });
+        let gone = matches!(evidence.primary, PrimaryEvidence::Gone { .. });
         prop_assert!(!evidence.hard || (gone && lost > 0 && lost + unreachable == evidence.replicas.len()));
         // A replica that reports a connection without proof blocks the verdict, unless another replica has
         // lost the primary.
-        prop_assert!(lost > 0 || count(ReplicaSign::Unproven) == 0);
+        prop_assert!(lost > 0 || count(ReplicaEvidence::Unproven) == 0);
         // An urgent probe round only counts if it finished after the primary was last seen alive.
         if evidence.urgent_round_done {
             prop_assert!(silent.is_none_or(|ms| fleet.urgent_round_done_ms.is_some_and(|at| NOW_MS - at < ms)));
@@ -193,7 +192,7 @@ proptest! {
         let mut fleet = fleet;
         let o = fleet.observation("primary");
         o.answered_ms = Some(ago(at));
-        o.last_attempt = Some((ago(at), AttemptEnd::Answered));
+        o.last_attempt = Some((ago(at), ProbeResult::Answered));
         o.waiting_since_ms = None;
         prop_assert_eq!(fleet.finding(), Finding::Healthy);
     }
@@ -218,11 +217,11 @@ proptest! {
     }
 
     #[test]
-    fn a_silence_of_one_second_is_never_a_failure(fleet in fleet(), at in 0..1_000_u64, fresh in moment()) {
+    fn a_silence_of_one_second_is_never_a_failure(fleet in fleet(), at in 0..1_000_u64, fresh in age_ms()) {
         let mut fleet = fleet;
         let o = fleet.observation("primary");
         o.answered_ms = Some(ago(at));
-        o.last_attempt = Some((ago(fresh.min(at)), AttemptEnd::Silent { greeted: false }));
+        o.last_attempt = Some((ago(fresh.min(at)), ProbeResult::Silent { greeted: false }));
         let acted_on = matches!(fleet.finding(), Finding::Failure { class: Class::Primary, .. });
         prop_assert!(!acted_on);
     }
@@ -233,7 +232,7 @@ proptest! {
 fn the_generator_produces_hard_and_soft_failures() {
     use proptest::{strategy::ValueTree, test_runner::TestRunner};
 
-    let mut runner = TestRunner::new(fixed(1));
+    let mut runner = TestRunner::new(fixed_seed_config(1));
     let (mut hard, mut soft) = (0, 0);
     for _ in 0..6_000 {
         let fleet = fleet().new_tree(&mut runner).expect("a value").current();

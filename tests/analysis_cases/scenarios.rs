@@ -32,7 +32,7 @@ use std::fs;
 
 use quorate::{
     core::{
-        analysis::{Code, Finding, observation::AttemptEnd, receiver::ReceiverIdle},
+        analysis::{Code, Finding, observation::ProbeResult, receiver::ReceiverIdle},
         refusal::Refusal,
         structure::MemberState,
     },
@@ -41,16 +41,16 @@ use quorate::{
         commits::{CommitQueue, CommittingSession},
         facts::Receiver,
         gtid::GtidSet,
-        ownership::Claim,
+        ownership::OwnershipMarker,
         policy::{Ackers, OnWritableReplica},
-        server::{Alliance, AllianceKind, ClusterId, Flavor, ServerId},
-        sinks::{EventId, Untold},
+        server::{ClusterId, Flavor, ReplicationGroup, ReplicationGroupKind, ServerId},
+        sinks::{DeliveryFailure, EventId},
     },
 };
 
 use crate::{
     access,
-    fixture::{Fleet, ago, uuid_of},
+    fixture::{Fixture, ago, uuid_of},
     settings,
 };
 
@@ -66,7 +66,7 @@ fn check(code: Code) {
     let path = format!("{}/tests/scenarios/analysis/{code}.txt", env!("CARGO_MANIFEST_DIR"));
     let text = fs::read_to_string(&path).unwrap_or_else(|e| panic!("{code} has no table at {path}: {e}"));
     let (head, scenarios) = split(&text);
-    let judged: Vec<(String, Vec<Code>)> = scenarios.iter().map(|s| judge(s)).collect();
+    let judged: Vec<(String, Vec<Code>)> = scenarios.iter().map(|s| run_scenario(s)).collect();
     let fresh = format!("{head}{}", judged.iter().map(|(text, _)| text.as_str()).collect::<String>());
     if std::env::var_os("UPDATE").is_some() {
         fs::write(&path, &fresh).expect("the table can be written");
@@ -94,7 +94,7 @@ fn split(text: &str) -> (String, Vec<String>) {
 }
 
 /// Runs a scenario. Returns its text with the actual results, and the problem codes found.
-fn judge(scenario: &str) -> (String, Vec<Code>) {
+fn run_scenario(scenario: &str) -> (String, Vec<Code>) {
     let input: Vec<&str> =
         scenario.lines().filter(|l| !l.starts_with("=>") && !l.starts_with("   ") && !l.is_empty()).collect();
     let fleet = build(&input[1..]);
@@ -147,22 +147,24 @@ fn finding(finding: &Finding) -> String {
     }
 }
 
-fn build(lines: &[&str]) -> Fleet {
-    let mut fleet = Fleet::new("primary");
+fn build(lines: &[&str]) -> Fixture {
+    let mut fleet = Fixture::new("primary");
     fleet.add("primary", Address::new("db1", 3306), None);
     for line in lines {
         let (name, words) = line.split_once(':').unwrap_or_else(|| panic!("no `:` in `{line}`"));
         let words: Vec<(&str, &str)> =
             words.split_whitespace().map(|w| w.split_once('=').unwrap_or((w, ""))).collect();
         match name {
-            "cluster" => words.iter().for_each(|(word, value)| of_cluster(&mut fleet, word, value)),
+            "cluster" => {
+                words.iter().for_each(|(word, value)| apply_cluster_keyword(&mut fleet, word, value))
+            }
             _ => {
                 if name != "primary" {
                     let source = words.iter().find(|(word, _)| *word == "from").map_or("primary", |(_, v)| v);
                     let number = fleet.cluster.members.len() + 1;
                     fleet.add(name, Address::new(format!("db{number}"), 3306), Some(source));
                 }
-                words.iter().for_each(|(word, value)| of_server(&mut fleet, name, word, value));
+                words.iter().for_each(|(word, value)| apply_server_keyword(&mut fleet, name, word, value));
             }
         }
     }
@@ -173,15 +175,15 @@ fn number(word: &str, value: &str) -> u64 {
     value.parse().unwrap_or_else(|_| panic!("`{word}` needs a number, not `{value}`"))
 }
 
-fn of_cluster(fleet: &mut Fleet, word: &str, value: &str) {
+fn apply_cluster_keyword(fleet: &mut Fixture, word: &str, value: &str) {
     match word {
         "urgent" => fleet.urgent_round_done_ms = Some(ago(number(word, value))),
         "recovery" => fleet.recoveries_running = true,
-        "nobody" => fleet.nobody = Some(Refusal::NoSafeCandidate { considered: vec![] }),
+        "nobody" => fleet.promotion_refusal = Some(Refusal::NoSafeCandidate { considered: vec![] }),
         "no_primary" => fleet.cluster.primary = None,
         "untold" => {
             let (event, why) = (EventId { index: 7, part: 0 }, "exit status 1".to_owned());
-            fleet.cluster.untold.insert(value.into(), Untold { event, why });
+            fleet.cluster.untold.insert(value.into(), DeliveryFailure { event, why });
         }
         "policy.failover_stalled_commits_ms" => {
             fleet.policy.failover_stalled_commits_ms = number(word, value)
@@ -196,12 +198,12 @@ fn of_cluster(fleet: &mut Fleet, word: &str, value: &str) {
     }
 }
 
-fn of_server(fleet: &mut Fleet, name: &str, word: &str, value: &str) {
+fn apply_server_keyword(fleet: &mut Fixture, name: &str, word: &str, value: &str) {
     if let Some(end) = attempt_end(word) {
         fleet.observation(name).last_attempt = Some((ago(number(word, value)), end));
         return;
     }
-    let state = |fleet: &mut Fleet, state| {
+    let state = |fleet: &mut Fixture, state| {
         let member = fleet.cluster.members.get_mut(&ServerId(name.into())).expect("added");
         member.state = state;
     };
@@ -210,7 +212,7 @@ fn of_server(fleet: &mut Fleet, name: &str, word: &str, value: &str) {
             let at = ago(number(word, value));
             let o = fleet.observation(name);
             o.answered_ms = Some(at);
-            o.last_attempt = Some((at, AttemptEnd::Answered));
+            o.last_attempt = Some((at, ProbeResult::Answered));
         }
         "never" => {
             let o = fleet.observation(name);
@@ -252,32 +254,32 @@ fn of_server(fleet: &mut Fleet, name: &str, word: &str, value: &str) {
             state(fleet, MemberState::Quarantined { errant: "x:1".into(), why: "returned".into() });
         }
         "replaced" => state(fleet, MemberState::Replaced),
-        "order" => fleet.order(name, value),
+        "order" => fleet.add_rejoin_task(name, value),
         "from" => {}
-        _ if access::word(fleet, name, word, value)
-            || settings::word(fleet, name, word, value)
-            || crate::desired::word(fleet, name, word, value) => {}
-        _ => of_facts(fleet, name, word, value),
+        _ if access::apply_keyword(fleet, name, word, value)
+            || settings::apply_keyword(fleet, name, word, value)
+            || crate::desired::apply_keyword(fleet, name, word, value) => {}
+        _ => apply_facts_keyword(fleet, name, word, value),
     }
 }
 
-fn attempt_end(word: &str) -> Option<AttemptEnd> {
+fn attempt_end(word: &str) -> Option<ProbeResult> {
     Some(match word {
-        "refused" => AttemptEnd::Refused,
-        "shutting_down" => AttemptEnd::ShuttingDown,
-        "too_many" => AttemptEnd::TooManyConnections,
-        "silent" => AttemptEnd::Silent { greeted: false },
-        "greeted" => AttemptEnd::Silent { greeted: true },
-        "closed" => AttemptEnd::Closed,
-        "login_failed" => AttemptEnd::LoginFailed { why: "access denied for user 'quorate'".into() },
-        "wrong" => AttemptEnd::WrongIdentity { seen: "mysql server_id 77".into() },
-        "failed" => AttemptEnd::Failed { why: "no route to host".into() },
+        "refused" => ProbeResult::Refused,
+        "shutting_down" => ProbeResult::ShuttingDown,
+        "too_many" => ProbeResult::TooManyConnections,
+        "silent" => ProbeResult::Silent { greeted: false },
+        "greeted" => ProbeResult::Silent { greeted: true },
+        "closed" => ProbeResult::Closed,
+        "login_failed" => ProbeResult::LoginFailed { why: "access denied for user 'quorate'".into() },
+        "wrong" => ProbeResult::WrongIdentity { seen: "mysql server_id 77".into() },
+        "failed" => ProbeResult::Failed { why: "no route to host".into() },
         _ => return None,
     })
 }
 
 /// Parses a GTID set written as `WRITER:INTERVAL` parts joined by `+`.
-fn set(text: &str) -> GtidSet {
+fn gtid_set(text: &str) -> GtidSet {
     let parts = text.split('+').map(|part| {
         let (writer, interval) = part.split_once(':').expect("WRITER:INTERVAL");
         format!("{}:{interval}", uuid_of(writer))
@@ -286,7 +288,7 @@ fn set(text: &str) -> GtidSet {
     GtidSet::parse(Flavor::MySql, &text).unwrap_or_else(|error| panic!("{error}"))
 }
 
-fn of_facts(fleet: &mut Fleet, name: &str, word: &str, value: &str) {
+fn apply_facts_keyword(fleet: &mut Fixture, name: &str, word: &str, value: &str) {
     match word {
         "read_only" => fleet.facts(name).read_only = true,
         "writable" => {
@@ -315,8 +317,8 @@ fn of_facts(fleet: &mut Fleet, name: &str, word: &str, value: &str) {
         "applier_stopped" => fleet.channel(name).applier_running = false,
         "lag" => fleet.channel(name).lag_s = Some(number(word, value)),
         "delay" => fleet.channel(name).delay_s = number(word, value),
-        "executed" => fleet.facts(name).executed = set(value),
-        "received" => fleet.channel(name).received = set(value),
+        "executed" => fleet.facts(name).executed = gtid_set(value),
+        "received" => fleet.channel(name).received = gtid_set(value),
         "elsewhere" => {
             let channel = fleet.channel(name);
             channel.source = Address::new("elsewhere", 3306);
@@ -332,11 +334,12 @@ fn of_facts(fleet: &mut Fleet, name: &str, word: &str, value: &str) {
         "marked" => {
             let cluster = ClusterId(value.into());
             fleet.facts(name).claims =
-                Some(vec![Claim { group: "0f".into(), cluster, says: "group b".into() }]);
+                Some(vec![OwnershipMarker { group: "0f".into(), cluster, says: "group b".into() }]);
         }
         "galera" => {
-            let (kind, state) = (AllianceKind::Galera, "Synced".into());
-            fleet.facts(name).alliance = Some(Alliance { kind, name: value.into(), state, members: vec![] });
+            let (kind, state) = (ReplicationGroupKind::Galera, "Synced".into());
+            fleet.facts(name).alliance =
+                Some(ReplicationGroup { kind, name: value.into(), state, members: vec![] });
         }
         _ => panic!("unknown server keyword `{word}`"),
     }

@@ -6,14 +6,14 @@
 //!   still disabled.
 
 use quorate::model::{
-    inventory::{EventStatus, Routine, ScheduledEvent},
+    inventory::{EventStatus, FiltersAndEvents, ScheduledEvent},
     server::ServerId,
 };
 
-use crate::fixture::Fleet;
+use crate::fixture::Fixture;
 
 /// Applies the keyword if it belongs to this module, and returns whether it did.
-pub fn word(fleet: &mut Fleet, name: &str, word: &str, value: &str) -> bool {
+pub fn apply_keyword(fleet: &mut Fixture, name: &str, word: &str, value: &str) -> bool {
     match word {
         "acks" => {
             let (connected, required) = value.split_once('/').expect("acks=CONNECTED/REQUIRED");
@@ -32,11 +32,11 @@ pub fn word(fleet: &mut Fleet, name: &str, word: &str, value: &str) -> bool {
         "undecided_event" => {
             let (database, status) = ("app".to_owned(), EventStatus::Replicated);
             let event = ScheduledEvent { database, name: "nightly".into(), status, ..Default::default() };
-            fleet.facts(name).routine = Some(Routine {
+            fleet.facts(name).routine = Some(FiltersAndEvents {
                 events: vec![event],
                 writable_since_s: Some(0),
                 read_at_s: value.parse().ok(),
-                ..Routine::default()
+                ..FiltersAndEvents::default()
             });
         }
         "pairs" => {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use quorate::{
     core::analysis::{
-        ReplicaSign,
-        observation::{AttemptEnd, Observation},
+        ReplicaEvidence,
+        observation::{Observation, ProbeResult},
     },
     daemon::observer::watch::Watch,
     model::{
@@ -16,15 +16,15 @@ use quorate::{
     },
 };
 
-use crate::fixture::{Fleet, NOW_MS, ago};
+use crate::fixture::{Fixture, NOW_MS, ago};
 
 /// Builds a primary that refuses connections, and a replica whose first channel replicates from another
 /// topology.
-fn fleet() -> Fleet {
-    let mut fleet = Fleet::new("primary");
+fn fleet() -> Fixture {
+    let mut fleet = Fixture::new("primary");
     fleet.add("primary", Address::new("db1", 3306), None);
     fleet.add("r1", Address::new("db2", 3306), Some("primary"));
-    fleet.observation("primary").last_attempt = Some((ago(50), AttemptEnd::Refused));
+    fleet.observation("primary").last_attempt = Some((ago(50), ProbeResult::Refused));
     let other = Channel {
         name: "a".into(),
         source: Address::new("elsewhere", 3306),
@@ -39,13 +39,13 @@ fn fleet() -> Fleet {
 
 /// Feeds timestamped probe results of the replica to a new `Watch`, and returns it with the resulting
 /// observation.
-fn watched(fleet: &Fleet, probes: &[(u64, ServerFacts)]) -> (Watch, Observation) {
+fn watched(fleet: &Fixture, probes: &[(u64, ServerFacts)]) -> (Watch, Observation) {
     let member = &fleet.cluster.members[&ServerId("r1".into())];
     let (mut watch, mut observation) = Watch::begun(0);
     for (at_ms, facts) in probes {
         let channel = fleet.cluster.channel_of(member, facts);
         let facts = Some(Arc::new(facts.clone()));
-        watch.attempt(&mut observation, *at_ms, AttemptEnd::Answered, facts, None, channel);
+        watch.attempt(&mut observation, *at_ms, ProbeResult::Answered, facts, None, channel);
     }
     (watch, observation)
 }
@@ -55,7 +55,7 @@ fn the_channel_from_the_primary_is_used_or_else_the_recorded_one() {
     let mut fleet = fleet();
     let facts = fleet.facts("r1").clone();
     let member = fleet.cluster.members[&ServerId("r1".into())].clone();
-    let judged = |fleet: &Fleet, facts: &ServerFacts| {
+    let judged = |fleet: &Fixture, facts: &ServerFacts| {
         fleet.cluster.channel_of(&member, facts).map(|channel| channel.name.clone())
     };
     assert_eq!(judged(&fleet, &facts).as_deref(), Some("b"));
@@ -90,7 +90,7 @@ fn losing_the_primary_is_detected_while_the_first_channel_runs() {
     *fleet.observation("r1") = observation;
     let problems = fleet.problems();
     let evidence = problems[0].evidence.as_ref().expect("a problem with evidence about the primary");
-    assert_eq!(evidence.replicas, [(ServerId("r1".into()), ReplicaSign::Lost)]);
+    assert_eq!(evidence.replicas, [(ServerId("r1".into()), ReplicaEvidence::Lost)]);
 }
 
 #[test]
@@ -103,6 +103,6 @@ fn changing_the_source_resets_the_traffic_history() {
     let (mut watch, mut observation) = watched(&fleet, &[(ago(400), before)]);
     observation.source_heard_ms = Some(ago(500));
     let facts = Some(Arc::new(after.clone()));
-    watch.attempt(&mut observation, NOW_MS, AttemptEnd::Answered, facts, None, after.channels.get(1));
+    watch.attempt(&mut observation, NOW_MS, ProbeResult::Answered, facts, None, after.channels.get(1));
     assert_eq!((observation.source_heard_ms, observation.source_noticed_ms), (None, None));
 }

@@ -89,7 +89,7 @@ fn mysql_8_0_20_with_master_and_slave_column_names() {
     assert_eq!((facts.semi_sync.source_enabled, facts.semi_sync.source_wait_for), (Some(false), Some(1)));
     assert_eq!(facts.reports_as, Some(Address::new("db2", 3306)));
     assert_eq!(facts.started_at_s, Some(1_700_000_000));
-    let behind = facts.in_hand().subtract(&facts.executed);
+    let behind = facts.executed_or_received().subtract(&facts.executed);
     assert_eq!(behind, gtids(&facts, "3e11fa47-71ca-11e1-9e33-c80aa9429562:101-104"));
 }
 
@@ -127,7 +127,7 @@ fn mysql_8_4_primary_with_a_cdc_client() {
         dumps.iter().map(|dump| dump.host.as_str()).collect::<Vec<_>>(),
         ["10.0.0.3", "10.0.0.4", "kafka-1"]
     );
-    assert_eq!(GtidSet::empty(facts.executed.flavor()).lacks(&facts.executed), 80);
+    assert_eq!(GtidSet::empty(facts.executed.flavor()).count_missing(&facts.executed), 80);
 }
 
 #[test]

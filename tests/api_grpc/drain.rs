@@ -12,7 +12,7 @@ use tonic::transport::Channel;
 
 use crate::{
     fake::{Fake, connect},
-    number,
+    metadata_value,
     world::{Log, cluster_id, server},
 };
 
@@ -131,7 +131,7 @@ async fn a_drain_survives_a_lost_quorum_and_takes_effect_once() {
     assert_eq!(follow(&mut client, &request).await.state, "done");
     assert!(fake.log().state.downtimes.is_empty(), "the repetition must not start another downtime");
     let reused = pb::DrainServersRequest { servers: vec!["db3:3306".into()], ..request };
-    assert_eq!(number(&client.drain_servers(reused).await.unwrap_err(), "field"), "request_id");
+    assert_eq!(metadata_value(&client.drain_servers(reused).await.unwrap_err(), "field"), "request_id");
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use quorate::{
-    api::backend::{Failure, GroupTrouble, ServerTrouble},
+    api::backend::{Failure, GroupErrorKind, ServerErrorKind},
     core::refusal::Refusal,
     model::address::Address,
     proto::v1::{
@@ -16,7 +16,7 @@ use tonic::Code;
 
 use crate::{
     fake::{Fake, blocked, connect},
-    number, reason,
+    metadata_value, reason,
     world::Log,
 };
 
@@ -28,7 +28,7 @@ async fn an_unknown_name_gets_suggestions() {
     let error = topology.get_cluster(request).await.unwrap_err();
     assert_eq!((error.code(), reason(&error).as_str()), (Code::NotFound, "NOT_FOUND"));
     assert_eq!(error.message(), "unknown cluster `ordesr`; did you mean orders?");
-    assert_eq!(number(&error, "near"), "orders");
+    assert_eq!(metadata_value(&error, "near"), "orders");
     let request = pb::ForgetServerRequest { server: "db22:3306".into(), ..Default::default() };
     let error = topology.forget_server(request).await.unwrap_err();
     assert!(error.message().contains("did you mean db2:3306"), "{}", error.message());
@@ -182,7 +182,7 @@ async fn wrong_input_names_its_field() {
     for (response, field, expected) in cases {
         let error = response.expect_err(expected);
         assert_eq!(error.code(), Code::InvalidArgument, "{error}");
-        assert_eq!(number(&error, "field"), field, "{error}");
+        assert_eq!(metadata_value(&error, "field"), field, "{error}");
         assert!(error.message().contains(expected), "{}\nlacks\n{expected}", error.message());
     }
     assert!(fake.submitted.lock().unwrap().is_empty(), "invalid input must not be proposed");
@@ -196,7 +196,10 @@ async fn a_refusal_has_its_reason_and_metadata() {
     fake.fail_next(blocked());
     let error = recovery.failover(request.clone()).await.unwrap_err();
     assert_eq!((error.code(), reason(&error).as_str()), (Code::FailedPrecondition, "CLUSTER_BLOCKED"));
-    assert_eq!((number(&error, "recovery").as_str(), number(&error, "left_s").as_str()), ("14", "1790"));
+    assert_eq!(
+        (metadata_value(&error, "recovery").as_str(), metadata_value(&error, "left_s").as_str()),
+        ("14", "1790")
+    );
     assert!(error.message().contains("quorate ack 14"), "{}", error.message());
     let loss = Refusal::PossibleDataLoss { why: "db2 lacks 7 transactions".into() };
     fake.fail_next(loss.into());
@@ -221,11 +224,11 @@ async fn failures_of_servers_and_of_the_group_are_told_apart() {
     let channel = connect(fake.serve().await).await;
     let mut topology = TopologyClient::new(channel.clone());
     for (trouble, expected) in [
-        (ServerTrouble::Unreachable, "SERVER_UNREACHABLE"),
-        (ServerTrouble::LoginFailed, "LOGIN_FAILED"),
-        (ServerTrouble::NotAServer, "NOT_A_SERVER"),
-        (ServerTrouble::DuplicateId, "DUPLICATE_SERVER_ID"),
-        (ServerTrouble::Loop, "REPLICATION_LOOP"),
+        (ServerErrorKind::Unreachable, "SERVER_UNREACHABLE"),
+        (ServerErrorKind::LoginFailed, "LOGIN_FAILED"),
+        (ServerErrorKind::NotAServer, "NOT_A_SERVER"),
+        (ServerErrorKind::DuplicateId, "DUPLICATE_SERVER_ID"),
+        (ServerErrorKind::Loop, "REPLICATION_LOOP"),
     ] {
         fake.fail_next(Failure::Server {
             trouble,
@@ -235,11 +238,11 @@ async fn failures_of_servers_and_of_the_group_are_told_apart() {
         let request = pb::DiscoverRequest { address: "db9".into(), ..Default::default() };
         let error = topology.discover(request).await.unwrap_err();
         assert_eq!((reason(&error).as_str(), error.message()), (expected, "db9:3306: because"));
-        assert_eq!(number(&error, "server"), "db9:3306");
+        assert_eq!(metadata_value(&error, "server"), "db9:3306");
     }
     let mut nodes = NodesClient::new(channel);
     let why = "node 1 already belongs to an initialised group; nothing was changed".to_owned();
-    fake.fail_next(Failure::Group { trouble: GroupTrouble::AlreadyInitialised, why });
+    fake.fail_next(Failure::Group { trouble: GroupErrorKind::AlreadyInitialised, why });
     let one = pb::NodeAddress { id: 1, address: "a:1".into() };
     let error = nodes.init(pb::InitRequest { nodes: vec![one], ..Default::default() }).await.unwrap_err();
     assert_eq!((error.code(), reason(&error).as_str()), (Code::AlreadyExists, "ALREADY_INITIALISED"));

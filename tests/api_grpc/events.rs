@@ -12,15 +12,15 @@ use tonic::Streaming;
 
 use crate::{
     fake::{Fake, connect},
-    number, reason,
+    metadata_value, reason,
     world::Log,
 };
 
 /// A generous timeout for responses that should be immediate.
-const SOON: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn next(stream: &mut Streaming<pb::EventBatch>) -> pb::EventBatch {
-    timeout(SOON, stream.message())
+    timeout(TIMEOUT, stream.message())
         .await
         .expect("a batch in time")
         .unwrap()
@@ -105,7 +105,7 @@ async fn only_new_skips_stored_events() {
     fake.apply(note("new"));
     assert_eq!(next_events(&mut stream).await.events[0].text, "new");
     let wrong = pb::WatchEventsRequest { only_new: true, from_index: 5, ..Default::default() };
-    assert_eq!(number(&events.watch_events(wrong).await.unwrap_err(), "field"), "from_index");
+    assert_eq!(metadata_value(&events.watch_events(wrong).await.unwrap_err(), "field"), "from_index");
 }
 
 #[tokio::test]
@@ -143,7 +143,7 @@ async fn a_cursor_before_the_oldest_stored_event_is_an_error() {
     let mut stream = events.watch_events(request).await.unwrap().into_inner();
     let error = stream.message().await.unwrap_err();
     assert_eq!((error.code(), reason(&error).as_str()), (tonic::Code::OutOfRange, "EVENTS_COMPACTED"));
-    let oldest: u64 = number(&error, "oldest_index").parse().unwrap();
+    let oldest: u64 = metadata_value(&error, "oldest_index").parse().unwrap();
     let request = pb::ListEventsRequest { from_index: oldest, ..Default::default() };
     let kept = events.list_events(request).await.unwrap().into_inner().events;
     assert_eq!((kept.len(), kept[0].index), (100, oldest));
@@ -172,5 +172,5 @@ async fn a_closed_stream_releases_its_permit() {
             }
         }
     };
-    timeout(SOON, forgotten).await.expect("the closed streams release their permits");
+    timeout(TIMEOUT, forgotten).await.expect("the closed streams release their permits");
 }

@@ -11,9 +11,9 @@ use quorate::{
     api::{
         self, ClientTls, Limits,
         backend::{
-            Backend, Backup, DiscoverWish, Discovered, Failure, GroupChange, GroupTrouble, GroupView,
-            LeaderChannel, LiveServer, NodeRole, NodeView, PlanView, ProblemView, Program, RoleChange,
-            Stamped, StateHash, UNKNOWN_AGE,
+            Backend, Backup, DiscoveryRequest, DiscoveryResult, Failure, GroupChange, GroupErrorKind,
+            GroupView, IdentityInterceptor, LeaderChannel, LiveServer, NodeRole, NodeView, PlanView,
+            ProblemView, Program, RoleChange, StateHash, UNKNOWN_AGE,
         },
     },
     core::{
@@ -43,7 +43,7 @@ pub struct Fake {
     pub log: Arc<Mutex<Log>>,
     pub applied: watch::Sender<u64>,
     pub leader: watch::Sender<Option<u64>>,
-    pub way: Mutex<Option<LeaderChannel>>,
+    pub leader_channel: Mutex<Option<LeaderChannel>>,
     pub submitted: Mutex<Vec<Submission>>,
     /// The failures that the next fallible calls return, in order.
     pub failures: Mutex<VecDeque<Failure>>,
@@ -67,7 +67,7 @@ impl Fake {
             log,
             applied: watch::channel(index).0,
             leader: watch::channel(leader).0,
-            way: Mutex::new(None),
+            leader_channel: Mutex::new(None),
             submitted: Mutex::default(),
             failures: Mutex::default(),
             plan: Mutex::new(Ok(plan_view())),
@@ -98,8 +98,8 @@ impl Fake {
         self.failures.lock().unwrap().pop_front().map_or(Ok(()), Err)
     }
 
-    pub fn leads_via(&self, leader: u64, address: SocketAddr) {
-        *self.way.lock().unwrap() = Some(way(address));
+    pub fn set_remote_leader(&self, leader: u64, address: SocketAddr) {
+        *self.leader_channel.lock().unwrap() = Some(leader_channel_to(address));
         self.leader.send_replace(Some(leader));
     }
 
@@ -109,7 +109,7 @@ impl Fake {
     }
 
     /// Serves the node port with a gate that rejects every caller as a removed node.
-    pub async fn serve_nodes_to_nobody(self: &Arc<Self>) -> SocketAddr {
+    pub async fn serve_nodes_rejecting_all(self: &Arc<Self>) -> SocketAddr {
         let removed = |_| Err(Status::failed_precondition("node 2 was removed from the group"));
         self.serve_gated(removed).await
     }
@@ -156,9 +156,9 @@ impl Fake {
     }
 }
 
-pub fn way(address: SocketAddr) -> LeaderChannel {
+pub fn leader_channel_to(address: SocketAddr) -> LeaderChannel {
     let channel = Endpoint::from_shared(format!("http://{address}")).unwrap().connect_lazy();
-    LeaderChannel::new(channel, Stamped::bare())
+    LeaderChannel::new(channel, IdentityInterceptor::bare())
 }
 
 pub async fn connect(address: SocketAddr) -> Channel {
@@ -184,7 +184,7 @@ impl Backend for Fake {
     }
 
     fn leader_channel(&self) -> Option<LeaderChannel> {
-        self.way.lock().unwrap().clone()
+        self.leader_channel.lock().unwrap().clone()
     }
 
     async fn barrier(&self) -> Result<(), Failure> {
@@ -231,7 +231,7 @@ impl Backend for Fake {
         ]
     }
 
-    async fn discover(&self, request: DiscoverWish) -> Result<Discovered, Failure> {
+    async fn discover(&self, request: DiscoveryRequest) -> Result<DiscoveryResult, Failure> {
         self.may_fail()?;
         self.discovered.lock().unwrap().clone()?;
         let members = vec![member(1, None), member(2, Some(1))];
@@ -240,7 +240,7 @@ impl Backend for Fake {
             let change = super::world::adopt();
             index = self.submit(change, &request.by, request.request_id.as_deref()).await?.0;
         }
-        Ok(Discovered {
+        Ok(DiscoveryResult {
             cluster: cluster_id(),
             alias: request.alias,
             adopted: true,
@@ -301,7 +301,7 @@ impl Backend for Fake {
         match change {
             GroupChange::Remove { id } if id > 3 => {
                 let why = format!("there is no node {id}");
-                Err(Failure::Group { trouble: GroupTrouble::UnknownNode, why })
+                Err(Failure::Group { trouble: GroupErrorKind::UnknownNode, why })
             }
             other => Ok(format!("{other:?}")),
         }

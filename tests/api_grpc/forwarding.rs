@@ -26,7 +26,7 @@ use crate::{
 async fn pair() -> (Arc<Fake>, Arc<Fake>, std::net::SocketAddr) {
     let leader = Fake::leading(Log::with_orders());
     let follower = Fake::new(2, None, leader.log.clone());
-    follower.leads_via(1, leader.serve_nodes().await);
+    follower.set_remote_leader(1, leader.serve_nodes().await);
     let address = follower.serve().await;
     (leader, follower, address)
 }
@@ -63,7 +63,7 @@ async fn errors_of_the_leader_arrive_unchanged() {
 async fn a_removed_node_reports_that_it_is_not_a_member() {
     let leader = Fake::leading(Log::with_orders());
     let follower = Fake::new(2, None, leader.log.clone());
-    follower.leads_via(1, leader.serve_nodes_to_nobody().await);
+    follower.set_remote_leader(1, leader.serve_nodes_rejecting_all().await);
     let mut topology = TopologyClient::new(connect(follower.serve().await).await);
     let error = topology.list_clusters(pb::ListClustersRequest::default()).await.unwrap_err();
     assert_eq!(reason(&error), "NOT_A_MEMBER", "{error}");
@@ -91,7 +91,7 @@ async fn a_stale_read_is_served_locally() {
     let (leader, follower, address) = pair().await;
     leader.leader.send_replace(None);
     follower.leader.send_replace(None);
-    *follower.way.lock().unwrap() = None;
+    *follower.leader_channel.lock().unwrap() = None;
     let mut topology = TopologyClient::new(connect(address).await);
     let request = pb::GetClusterRequest { cluster: "orders".into(), stale: true };
     assert_eq!(topology.get_cluster(request).await.unwrap().into_inner().cluster, "c1");
@@ -102,7 +102,7 @@ async fn a_forwarded_call_is_not_forwarded_again() {
     let (leader, follower, address) = pair().await;
     // Each node takes the other for the leader.
     let nodes = follower.serve_nodes().await;
-    leader.leads_via(2, nodes);
+    leader.set_remote_leader(2, nodes);
     let mut operations = OperationsClient::new(connect(address).await);
     let error = operations.set_recoveries(enable()).await.unwrap_err();
     assert_eq!(reason(&error), "NO_LEADER", "{error}");
@@ -116,11 +116,11 @@ async fn a_forwarded_call_is_not_forwarded_again() {
 async fn a_call_waits_for_an_election() {
     let (leader, follower, address) = pair().await;
     follower.leader.send_replace(None);
-    let way = follower.way.lock().unwrap().take();
+    let way = follower.leader_channel.lock().unwrap().take();
     let later = follower.clone();
     tokio::spawn(async move {
         tokio::time::sleep(Duration::from_millis(300)).await;
-        *later.way.lock().unwrap() = way;
+        *later.leader_channel.lock().unwrap() = way;
         later.leader.send_replace(Some(1));
     });
     let mut operations = OperationsClient::new(connect(address).await);
@@ -146,11 +146,11 @@ async fn a_call_to_a_frozen_leader_moves_to_the_next_leader() {
     let next = Fake::new(3, Some(3), Fake::leading(Log::with_orders()).log.clone());
     let next_at = next.serve().await;
     let follower = Fake::new(2, None, next.log.clone());
-    follower.leads_via(1, frozen.local_addr().unwrap());
+    follower.set_remote_leader(1, frozen.local_addr().unwrap());
     let later = follower.clone();
     tokio::spawn(async move {
         tokio::time::sleep(Duration::from_millis(300)).await;
-        later.leads_via(3, next_at);
+        later.set_remote_leader(3, next_at);
     });
     let mut operations = OperationsClient::new(connect(follower.serve().await).await);
     operations.set_recoveries(enable()).await.unwrap();
@@ -171,7 +171,7 @@ async fn a_change_of_the_group_is_not_delivered_twice() {
         }
     });
     let follower = Fake::new(2, None, Fake::leading(Log::with_orders()).log.clone());
-    follower.leads_via(1, nowhere);
+    follower.set_remote_leader(1, nowhere);
     let mut nodes = NodesClient::new(connect(follower.serve().await).await);
     let error = nodes.remove(pb::RemoveNodeRequest { id: 3, by: String::new() }).await.unwrap_err();
     assert_eq!(reason(&error), "FATE_UNKNOWN", "{error}");

@@ -17,15 +17,15 @@ use tokio::time::timeout;
 use tonic::{Code, Request, Status, client::Grpc, codegen::http::uri::PathAndQuery, transport::Channel};
 
 use crate::{
-    corrupt::{cases, spoils},
+    corrupt::{cases, corruptions},
     fake::{Fake, connect},
-    number, reason,
+    metadata_value, reason,
     wire::{Raw, call, calls, descriptors, draws, request},
     world::Log,
 };
 
 /// A generous timeout for responses that should be immediate.
-const SOON: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap()
@@ -33,7 +33,7 @@ fn runtime() -> tokio::runtime::Runtime {
 
 /// Checks that an error has a canonical code and a reason. Only errors from the transport, such as for a
 /// message that cannot be decoded, may lack a reason.
-fn named(
+fn check_error(
     path: &str,
     status: &Status,
     is_well_formed: bool,
@@ -61,15 +61,15 @@ fn every_call_with_arbitrary_fields_has_an_answer_or_a_reason() {
     assert!(all.len() >= 30, "{}", all.len());
     let fake = Fake::leading(Log::after_failover());
     let channel = runtime.block_on(async { connect(fake.serve().await).await });
-    proptest!(cases(600), |(which in any::<usize>(), draws in draws(), spoils in prop::option::of(spoils()))| {
+    proptest!(cases(600), |(which in any::<usize>(), draws in draws(), spoils in prop::option::of(corruptions()))| {
         let method = &all[which % all.len()];
         let mut body = request(&set, &method.input, &mut draws.clone(), 0);
         for spoil in spoils.iter().flatten() {
             spoil.apply(&mut body);
         }
-        let end = runtime.block_on(async { timeout(SOON, call(channel.clone(), &method.path, body)).await });
+        let end = runtime.block_on(async { timeout(TIMEOUT, call(channel.clone(), &method.path, body)).await });
         if let Err(status) = end.expect("the call returns") {
-            named(&method.path, &status, spoils.is_none())?;
+            check_error(&method.path, &status, spoils.is_none())?;
         }
     });
     // The node still serves requests.
@@ -79,7 +79,7 @@ fn every_call_with_arbitrary_fields_has_an_answer_or_a_reason() {
     clusters.unwrap();
 }
 
-fn refused<T: std::fmt::Debug>(
+fn assert_refused<T: std::fmt::Debug>(
     name: &str,
     response: Result<tonic::Response<T>, Status>,
     code: Code,
@@ -102,13 +102,13 @@ async fn oversized_fields_are_refused_by_name() {
 
     for name in ["😀".repeat(200_000), "x".repeat(900_000), "%\u{7f}".repeat(100_000)] {
         let request = pb::GetClusterRequest { cluster: name, ..Default::default() };
-        refused("a long name", topology.get_cluster(request).await, Code::NotFound, "NOT_FOUND");
+        assert_refused("a long name", topology.get_cluster(request).await, Code::NotFound, "NOT_FOUND");
     }
     let setting =
         |key: &str, value: &str| pb::Setting { key: key.into(), value: value.into(), ..Default::default() };
     let settings = vec![setting("lag_s", "5"); 60_000];
     let set = policy.set_policy(pb::SetPolicyRequest { settings, ..Default::default() }).await;
-    refused("many settings", set, Code::InvalidArgument, "INVALID_ARGUMENT");
+    assert_refused("many settings", set, Code::InvalidArgument, "INVALID_ARGUMENT");
     for key in ["primary_probe_interval_ms", "silence_ms", "drain_max_ms", "lag_s", "audit_keep"] {
         for value in ["18446744073709551615", "9223372036854775808", "9223372036854775807"] {
             for validate_only in [true, false] {
@@ -129,29 +129,29 @@ async fn oversized_fields_are_refused_by_name() {
         let scope = Some(pb::acknowledge_request::Scope::All(true));
         let request = pb::AcknowledgeRequest { scope, comment: comment.clone(), ..Default::default() };
         let status = recovery.acknowledge(request).await.unwrap_err();
-        assert_eq!(number(&status, "field"), "comment");
+        assert_eq!(metadata_value(&status, "field"), "comment");
         let request = pb::SetMaintenanceRequest {
             cluster: "orders".into(),
             for_ms: 5,
             why: comment.clone(),
             ..Default::default()
         };
-        assert_eq!(number(&operations.set_maintenance(request).await.unwrap_err(), "field"), "why");
+        assert_eq!(metadata_value(&operations.set_maintenance(request).await.unwrap_err(), "field"), "why");
         let request = pb::SetRecoveriesRequest { enabled: true, why: comment, ..Default::default() };
-        assert_eq!(number(&operations.set_recoveries(request).await.unwrap_err(), "field"), "why");
+        assert_eq!(metadata_value(&operations.set_recoveries(request).await.unwrap_err(), "field"), "why");
     }
     let waive = vec![1; 100_000];
     let status = recovery
         .failover(pb::FailoverRequest { cluster: "orders".into(), waive, ..Default::default() })
         .await
         .unwrap_err();
-    assert_eq!(number(&status, "field"), "waive");
+    assert_eq!(metadata_value(&status, "field"), "waive");
     let mut events = EventsClient::new(channel.clone());
     let kinds = vec!["k".repeat(900_000)];
     let filter = Some(pb::EventFilter { kinds, ..Default::default() });
     let status =
         events.watch_events(pb::WatchEventsRequest { filter, ..Default::default() }).await.unwrap_err();
-    assert_eq!(number(&status, "field"), "filter.kinds");
+    assert_eq!(metadata_value(&status, "field"), "filter.kinds");
     // The transport rejects a request that exceeds the maximum size.
     let status = topology
         .set_alias(pb::SetAliasRequest { alias: "a".repeat(2 << 20), ..Default::default() })
@@ -163,7 +163,7 @@ async fn oversized_fields_are_refused_by_name() {
 }
 
 /// Starts a request and never finishes it. Retries while the node refuses it as overloaded.
-async fn dawdle(channel: Channel) -> Status {
+async fn stalled_request(channel: Channel) -> Status {
     loop {
         let mut grpc = Grpc::new(channel.clone());
         grpc.ready().await.unwrap();
@@ -181,7 +181,7 @@ async fn requests_that_never_end_take_no_room_from_others() {
     let fake = Fake::leading(Log::with_orders());
     let address = fake.serve().await;
     let (slow, other) = (connect(address).await, connect(address).await);
-    let stalled: Vec<_> = (0..64).map(|_| tokio::spawn(dawdle(slow.clone()))).collect();
+    let stalled: Vec<_> = (0..64).map(|_| tokio::spawn(stalled_request(slow.clone()))).collect();
     let mut topology = TopologyClient::new(slow.clone());
     let full = async {
         loop {
@@ -191,7 +191,7 @@ async fn requests_that_never_end_take_no_room_from_others() {
             }
         }
     };
-    let status = timeout(SOON, full).await.expect("the connection reaches its limit");
+    let status = timeout(TIMEOUT, full).await.expect("the connection reaches its limit");
     assert_eq!(
         (status.code(), reason(&status).as_str()),
         (Code::ResourceExhausted, "OVERLOADED"),
@@ -202,7 +202,7 @@ async fn requests_that_never_end_take_no_room_from_others() {
         .await
         .expect("others are served");
     for end in stalled {
-        let status = timeout(SOON, end).await.expect("the request times out").unwrap();
+        let status = timeout(TIMEOUT, end).await.expect("the request times out").unwrap();
         assert_eq!(reason(&status), "REQUEST_TOO_SLOW", "{status}");
     }
     topology.list_clusters(pb::ListClustersRequest::default()).await.expect("there is room again");
@@ -220,7 +220,7 @@ async fn streams_and_connections_have_a_most() {
     }
     let eleventh = events.watch_events(pb::WatchEventsRequest::default()).await.unwrap_err();
     assert_eq!((eleventh.code(), reason(&eleventh).as_str()), (Code::ResourceExhausted, "OVERLOADED"));
-    assert_eq!(number(&eleventh, "most"), "10");
+    assert_eq!(metadata_value(&eleventh, "most"), "10");
     NodesClient::new(channel.clone())
         .status(pb::StatusRequest::default())
         .await
@@ -231,7 +231,7 @@ async fn streams_and_connections_have_a_most() {
             tokio::task::yield_now().await;
         }
     };
-    timeout(SOON, again).await.expect("there is room again");
+    timeout(TIMEOUT, again).await.expect("there is room again");
 
     // Seven more connections are accepted. The ninth is rejected until another one closes.
     let get_status =
@@ -257,7 +257,7 @@ async fn streams_and_connections_have_a_most() {
             tokio::task::yield_now().await;
         }
     };
-    timeout(SOON, room).await.expect("there is room again");
+    timeout(TIMEOUT, room).await.expect("there is room again");
 }
 
 /// Nothing is buffered for a client that does not read. When it reads again, it gets an error.
@@ -281,7 +281,7 @@ async fn a_watcher_that_does_not_read_lags() {
         let index = fake.apply(note);
         // The client that reads never falls behind, because it reads each batch before the next event.
         while seen < index {
-            let batch = timeout(SOON, awake.message())
+            let batch = timeout(TIMEOUT, awake.message())
                 .await
                 .expect("in time")
                 .unwrap()
@@ -298,6 +298,6 @@ async fn a_watcher_that_does_not_read_lags() {
             }
         }
     };
-    let status = timeout(SOON, late).await.expect("the stream reports the error");
+    let status = timeout(TIMEOUT, late).await.expect("the stream reports the error");
     assert_eq!((status.code(), reason(&status).as_str()), (Code::OutOfRange, "EVENTS_COMPACTED"));
 }

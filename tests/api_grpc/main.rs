@@ -26,6 +26,6 @@ fn reason(status: &Status) -> String {
 }
 
 /// Returns one metadata value of an error.
-fn number(status: &Status, key: &str) -> String {
+fn metadata_value(status: &Status, key: &str) -> String {
     error_info(status).and_then(|info| info.metadata.get(key).cloned()).unwrap_or_default()
 }

@@ -15,7 +15,7 @@ use super::{
     world::{Log, cluster_id, dead, server, verdict},
 };
 
-async fn until(fake: &Fake, condition: impl Fn(&Observation) -> bool) -> Observation {
+async fn wait_for_observation(fake: &Fake, condition: impl Fn(&Observation) -> bool) -> Observation {
     let seen = async {
         loop {
             let known = fake.log().state.observations.values().next().cloned();
@@ -38,13 +38,13 @@ async fn an_observation_records_the_plan_and_the_actual_outcome() {
     for node in 1..=2 {
         fake.apply(Change::ReportVerdict { verdict: verdict(node, 1, dead()) });
     }
-    let open = until(&fake, |_| true).await;
+    let open = wait_for_observation(&fake, |_| true).await;
     assert_eq!((open.seen.candidate.as_deref(), open.outcome), (Some("db2:3306"), None));
 
     let generation = fake.log().state.clusters[&cluster_id()].generation;
     let (cluster, primary, why) = (cluster_id(), server(4), "another tool did it".to_owned());
     fake.apply(Change::FollowPrimary { cluster, generation, primary, why });
-    let over = until(&fake, |known| known.outcome.is_some()).await;
+    let over = wait_for_observation(&fake, |known| known.outcome.is_some()).await;
     assert_eq!((over.id, over.outcome.unwrap().primary.as_deref()), (open.id, Some("db4:3306")));
     assert_eq!(fake.log().state.observations.len(), 1);
     observing.abort();

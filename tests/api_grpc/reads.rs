@@ -56,7 +56,7 @@ async fn a_cluster_is_told_depth_first_with_roles_and_live_facts() {
 
 #[tokio::test]
 async fn a_fence_with_an_unknown_outcome_is_reported() {
-    let fake = Fake::leading(Log::given_up());
+    let fake = Fake::leading(Log::aborted_failover());
     let node = fake.serve().await;
     let mut topology = TopologyClient::new(connect(node).await);
     let request = pb::GetClusterRequest { cluster: "orders".into(), ..Default::default() };

@@ -47,7 +47,7 @@ pub fn files(folder: &Path, ca: &Authority, (cert, key): &(String, String)) -> C
     }
 }
 
-async fn ask(
+async fn list_clusters(
     address: SocketAddr,
     trusts: &Authority,
     identity: Option<(String, String)>,
@@ -68,14 +68,14 @@ async fn only_certificates_of_the_right_authority_are_let_in() {
     let (ours, theirs) = (authority(), authority());
     let fake = Fake::leading(Log::with_orders());
     let address = fake.serve_with(Some(files(folder.path(), &ours, &leaf(&ours, false)))).await;
-    ask(address, &ours, Some(leaf(&ours, false))).await.expect("a valid certificate is accepted");
+    list_clusters(address, &ours, Some(leaf(&ours, false))).await.expect("a valid certificate is accepted");
     for (case, trusts, identity) in [
         ("no certificate", &ours, None),
         ("a certificate from another CA", &ours, Some(leaf(&theirs, false))),
         ("an expired certificate", &ours, Some(leaf(&ours, true))),
         ("a client that trusts another CA", &theirs, Some(leaf(&ours, false))),
     ] {
-        let error = ask(address, trusts, identity).await.expect_err(case);
+        let error = list_clusters(address, trusts, identity).await.expect_err(case);
         assert!(error_info(&error).is_none(), "{case}: the error must come from the transport: {error}");
     }
 }
@@ -86,6 +86,6 @@ async fn a_node_with_an_expired_certificate_is_not_trusted() {
     let ours = authority();
     let fake = Fake::leading(Log::with_orders());
     let address = fake.serve_with(Some(files(folder.path(), &ours, &leaf(&ours, true)))).await;
-    let error = ask(address, &ours, Some(leaf(&ours, false))).await.unwrap_err();
+    let error = list_clusters(address, &ours, Some(leaf(&ours, false))).await.unwrap_err();
     assert!(error_info(&error).is_none(), "the error must come from the transport: {error}");
 }

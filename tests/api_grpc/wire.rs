@@ -13,7 +13,7 @@ use tonic::{
     transport::Channel,
 };
 
-use crate::corrupt::{odd_number, odd_text};
+use crate::corrupt::{edge_case_number, edge_case_text};
 
 /// A codec that passes bytes through unchanged.
 #[derive(Default)]
@@ -115,8 +115,8 @@ pub fn draws() -> impl Strategy<Value = Draws> {
         "datacenters",
         "published",
     ]);
-    let text = prop_oneof![2 => odd_text(), 3 => name.prop_map(str::to_owned)];
-    prop::collection::vec((any::<u8>(), odd_number(), text), 8..40).prop_map(|draws| Draws(draws, 0))
+    let text = prop_oneof![2 => edge_case_text(), 3 => name.prop_map(str::to_owned)];
+    prop::collection::vec((any::<u8>(), edge_case_number(), text), 8..40).prop_map(|draws| Draws(draws, 0))
 }
 
 fn varint(bytes: &mut Vec<u8>, mut n: u64) {

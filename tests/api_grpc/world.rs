@@ -7,13 +7,13 @@ use quorate::{
     core::{
         agreement::DatedVerdict,
         analysis::{
-            Class, Code, Evidence, Finding, PrimarySign, ReplicaSign, Severity, Verdict,
-            observation::AttemptEnd,
+            Class, Code, Evidence, Finding, PrimaryEvidence, ReplicaEvidence, Severity, Verdict,
+            observation::ProbeResult,
         },
         refusal::Considered,
         replicated::{
-            Change, Command, Decision, Ending, Kind, Outcome, State, StepRecord, command::StartRecovery,
-            recovery::Revoked,
+            Change, Command, Decision, Ending, Outcome, RecoveryKind, State, StepRecord,
+            command::StartRecovery, recovery::Revoked,
         },
         step::{Action, Step},
         structure::{Durability, Member, MemberState, Target},
@@ -82,7 +82,7 @@ impl Log {
         for node in 1..=3 {
             log.apply(Change::ReportVerdict { verdict: verdict(node, 1, dead()) });
         }
-        let id = log.apply(Change::StartRecovery(Box::new(start(Kind::Failover))));
+        let id = log.apply(Change::StartRecovery(Box::new(start(RecoveryKind::Failover))));
         let decision = Box::new(decision());
         log.apply(Change::DecidePromotion { recovery: id, decision });
         log.apply(Change::RecordIntent { recovery: id });
@@ -113,12 +113,12 @@ impl Log {
     }
 
     /// Returns `orders` during an aborted failover whose fence of db1 may still take effect.
-    pub fn given_up() -> Self {
+    pub fn aborted_failover() -> Self {
         let mut log = Self::with_orders();
         for node in 1..=3 {
             log.apply(Change::ReportVerdict { verdict: verdict(node, 1, dead()) });
         }
-        let recovery = log.apply(Change::StartRecovery(Box::new(start(Kind::Failover))));
+        let recovery = log.apply(Change::StartRecovery(Box::new(start(RecoveryKind::Failover))));
         let why = "no server can be promoted: db2:3306: its promotion rule is must_not".to_owned();
         log.apply(Change::BeginUndo { recovery, why, fence_unknown: true });
         log
@@ -169,9 +169,9 @@ fn target(n: u32) -> Target {
 }
 
 pub fn dead() -> Finding {
-    let replicas = vec![(server(2), ReplicaSign::Lost), (server(4), ReplicaSign::Lost)];
+    let replicas = vec![(server(2), ReplicaEvidence::Lost), (server(4), ReplicaEvidence::Lost)];
     let evidence = Evidence {
-        primary: PrimarySign::Gone { how: "connection refused".into() },
+        primary: PrimaryEvidence::Gone { how: "connection refused".into() },
         replicas,
         hard: true,
         urgent_round_done: true,
@@ -193,16 +193,16 @@ pub fn verdict(node: u64, sequence: u64, finding: Finding) -> Verdict {
     }
 }
 
-pub fn start(kind: Kind) -> StartRecovery {
+pub fn start(kind: RecoveryKind) -> StartRecovery {
     let evidence = match kind {
-        Kind::Switchover => vec![],
+        RecoveryKind::Switchover => vec![],
         _ => (1..=3).map(|n| DatedVerdict { verdict: verdict(n, 2, dead()), age_ms: 10 * n }).collect(),
     };
     StartRecovery {
         kind,
         cluster: cluster_id(),
         class: Class::Primary,
-        code: (kind != Kind::Switchover).then_some(Code::DeadPrimary),
+        code: (kind != RecoveryKind::Switchover).then_some(Code::DeadPrimary),
         epoch: 1,
         generation: 1,
         subject: server(1),
@@ -361,7 +361,7 @@ pub fn live() -> BTreeMap<ServerId, LiveServer> {
         }
         live.insert(
             server(n),
-            LiveServer { facts: Some((facts, 120)), last_attempt: Some((AttemptEnd::Answered, 120)) },
+            LiveServer { facts: Some((facts, 120)), last_attempt: Some((ProbeResult::Answered, 120)) },
         );
     }
     live

@@ -23,7 +23,7 @@ pub fn leaf(folder: &Path, file: &str, names: &[&str], by: &Authority) {
 
 /// Writes the certificates for both ports of node `id` below `folder`, and returns the body of its `[tls]`
 /// section.
-pub fn of_node(id: usize, folder: &Path, nodes: &Authority, clients: &Authority) -> String {
+pub fn node_tls_config(id: usize, folder: &Path, nodes: &Authority, clients: &Authority) -> String {
     let own = folder.join(format!("node{id}"));
     fs::create_dir_all(&own).unwrap();
     fs::write(own.join("node-ca.pem"), nodes.pem()).unwrap();
@@ -37,7 +37,7 @@ pub fn of_node(id: usize, folder: &Path, nodes: &Authority, clients: &Authority)
 
 /// Returns the CLI flags that trust `FOLDER/ca.pem` and present the certificate of `user`, or none if `user`
 /// is empty.
-pub fn of_client(folder: &Path, user: &str) -> Vec<String> {
+pub fn client_tls_args(folder: &Path, user: &str) -> Vec<String> {
     let path = |file: &str| folder.join(file).to_str().unwrap().to_owned();
     let mut args = vec!["--tls-ca".to_owned(), path("ca.pem")];
     if !user.is_empty() {

@@ -7,7 +7,7 @@ use crate::node::{Group, quorate, until};
 
 /// Asserts that the new group works, has kept its policy, and has automatic recoveries off until an operator
 /// enables them.
-fn lives(group: &Group, n: usize, lag: u64) {
+fn assert_new_group_works(group: &Group, n: usize, lag: u64) {
     until("the node is the leader of the new group", || group.at(n, &["clusters"]).code == 0);
     let policy = group.json(n, &["policy", "get"]);
     assert_eq!(policy["settings"]["lag_s"], lag);
@@ -19,7 +19,7 @@ fn lives(group: &Group, n: usize, lag: u64) {
 
 #[test]
 fn a_survivor_is_rebuilt_only_with_the_word_unsafe_and_only_stopped() {
-    let mut group = Group::of(3, None);
+    let mut group = Group::start(3, None);
     group.init();
     group.wait_for_leader();
     until("the policy is set", || group.at(1, &["policy", "set", "lag_s=33"]).code == 0);
@@ -39,7 +39,7 @@ fn a_survivor_is_rebuilt_only_with_the_word_unsafe_and_only_stopped() {
     let rebuilt: serde_json::Value = serde_json::from_str(&rebuilt.out).unwrap();
     assert_eq!(rebuilt["generation"], 2, "{rebuilt}");
     group.nodes[1].start();
-    lives(&group, 2, 33);
+    assert_new_group_works(&group, 2, 33);
     // A lost node that comes back must not join the new group.
     group.nodes[0].start();
     let status = group.json(2, &["nodes", "status"]);
@@ -48,7 +48,7 @@ fn a_survivor_is_rebuilt_only_with_the_word_unsafe_and_only_stopped() {
 
 #[test]
 fn a_backup_becomes_a_group() {
-    let mut group = Group::of(1, None);
+    let mut group = Group::start(1, None);
     group.init();
     group.wait_for_leader();
     until("the policy is set", || group.at(1, &["policy", "set", "lag_s=44"]).code == 0);
@@ -76,5 +76,5 @@ fn a_backup_becomes_a_group() {
     let output = quorate(&["nodes", "restore", "--config", &config, backup]);
     assert_eq!(output.code, 0, "{}", output.err);
     group.nodes[1].start();
-    lives(&group, 2, 44);
+    assert_new_group_works(&group, 2, 44);
 }

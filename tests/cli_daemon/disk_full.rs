@@ -91,11 +91,11 @@ fn on_a_small_disk() -> Option<(Group, Disk)> {
     });
     let disk = disk.take()?;
     group.init();
-    lead(&group, 1);
+    make_leader(&group, 1);
     Some((group, disk))
 }
 
-fn lead(group: &Group, n: usize) {
+fn make_leader(group: &Group, n: usize) {
     until("the leadership is transferred", || {
         group.at(2, &["nodes", "transfer-leader", &n.to_string()]);
         group.leader() == Some(n)
@@ -112,7 +112,7 @@ fn a_leader_whose_disk_fills_up_hands_over_first() {
         group.nodes[0].log().contains("free space in the data directory")
     });
     disk.empty();
-    lead(&group, 1);
+    make_leader(&group, 1);
 }
 
 #[test]
@@ -127,11 +127,11 @@ fn a_node_whose_disk_is_full_stops_and_nothing_acknowledged_is_lost() {
         if group.at(2, &["policy", "set", &format!("lag_s={written}")]).code == 0 {
             acknowledged = written;
         }
-        group.nodes[0].ended().is_some() && acknowledged == written
+        group.nodes[0].exit_code().is_some() && acknowledged == written
     });
     let log = group.nodes[0].log();
     let last = log.lines().last().unwrap_or_default();
-    assert_eq!(group.nodes[0].ended(), Some(1), "{log}");
+    assert_eq!(group.nodes[0].exit_code(), Some(1), "{log}");
     for word in ["data", "space"] {
         assert!(last.contains(word), "the last log line lacks {word}: {last}");
     }

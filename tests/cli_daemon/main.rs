@@ -22,7 +22,7 @@ use quorate::core::replicated::state::FEATURE_LEVEL;
 
 #[test]
 fn a_group_is_made_once_and_any_node_answers() {
-    let group = Group::of(3, None);
+    let group = Group::start(3, None);
     let before = group.at(1, &["clusters"]);
     assert_eq!(before.code, 4, "{}", before.err);
     assert!(before.err.contains("is not in a group yet"), "{}", before.err);
@@ -37,7 +37,7 @@ fn a_group_is_made_once_and_any_node_answers() {
     );
     assert_eq!((created["group"].as_str(), created["nodes"].as_array().unwrap().len()), (Some("demo"), 3));
     group.wait_for_leader();
-    let again = group.at(2, &group.init_words());
+    let again = group.at(2, &group.init_args());
     assert_eq!(again.code, 1, "{}", again.err);
     assert!(again.err.contains("already") && again.err.contains("nodes add"), "{}", again.err);
 
@@ -72,7 +72,7 @@ fn a_group_is_made_once_and_any_node_answers() {
 
 #[test]
 fn a_group_outlives_a_lost_node_and_a_restart_of_all() {
-    let mut group = Group::of(3, None);
+    let mut group = Group::start(3, None);
     group.init();
     let leader = group.wait_for_leader();
     group.nodes[leader - 1].kill();
@@ -98,7 +98,7 @@ fn a_group_outlives_a_lost_node_and_a_restart_of_all() {
 
 #[test]
 fn the_office_is_handed_over_and_members_come_and_go() {
-    let mut group = Group::of(3, None);
+    let mut group = Group::start(3, None);
     group.init();
     let leader = group.wait_for_leader();
     let next = leader % 3 + 1;

@@ -17,19 +17,19 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 /// Timeout for every wait. It is generous, because these tests do not measure speed.
-const PATIENCE: Duration = Duration::from_secs(90);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Lines of a node's log that a failed test shows.
 const LOG_TAIL: usize = 200;
 
 /// The exit code and output of a command.
-pub struct Ran {
+pub struct CommandOutput {
     pub code: i32,
     pub out: String,
     pub err: String,
 }
 
-pub fn quorate(arguments: &[&str]) -> Ran {
+pub fn quorate(arguments: &[&str]) -> CommandOutput {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
     for name in
         ["QUORATE_ENDPOINTS", "QUORATE_TLS_CA", "QUORATE_TLS_CERT", "QUORATE_TLS_KEY", "QUORATE_TLS_NAME"]
@@ -40,7 +40,7 @@ pub fn quorate(arguments: &[&str]) -> Ran {
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
     let shown = [text(run.stdout.clone()), text(run.stderr.clone())].concat();
     assert!(!shown.contains("canary-"), "{arguments:?} shows a password: {shown}");
-    Ran { code: run.status.code().unwrap_or(-1), out: text(run.stdout), err: text(run.stderr) }
+    CommandOutput { code: run.status.code().unwrap_or(-1), out: text(run.stdout), err: text(run.stderr) }
 }
 
 /// Waits for something that only takes longer on an overloaded machine. `scripts/test` may retry a failure.
@@ -50,9 +50,9 @@ pub fn until(what: &str, holds: impl FnMut() -> bool) {
 
 /// Waits for something whose absence is a safety failure, such as a lost log entry. A failure is never retried.
 pub fn require_eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + WAIT_TIMEOUT;
     while !holds() {
-        assert!(Instant::now() < end, "{what}: not within {PATIENCE:?}");
+        assert!(Instant::now() < end, "{what}: not within {WAIT_TIMEOUT:?}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }
@@ -127,7 +127,7 @@ impl Node {
 
     /// Returns the exit code if the process has exited.
     #[allow(dead_code)]
-    pub fn ended(&mut self) -> Option<i32> {
+    pub fn exit_code(&mut self) -> Option<i32> {
         self.child.as_mut()?.try_wait().unwrap()?.code()
     }
 
@@ -164,29 +164,29 @@ impl Drop for Node {
 }
 
 /// A function that writes a node's certificates below a folder and returns the body of its `[tls]` section.
-pub type TlsOf<'a> = dyn Fn(usize, &Path) -> String + 'a;
+pub type TlsSetup<'a> = dyn Fn(usize, &Path) -> String + 'a;
 
 pub struct Group {
     pub nodes: Vec<Node>,
     /// Arguments that every command needs, besides the endpoint.
-    pub client: Vec<String>,
+    pub client_args: Vec<String>,
     pub folder: TempDir,
 }
 
 impl Group {
     /// Starts `count` nodes that are not in a group yet. Without `tls`, they use plaintext.
-    pub fn of(count: usize, tls: Option<&TlsOf>) -> Self {
+    pub fn start(count: usize, tls: Option<&TlsSetup>) -> Self {
         Self::prepared(count, tls, |_| {})
     }
 
     /// Starts nodes that log in to database servers with these passwords, for live tests.
     #[allow(dead_code)]
-    pub fn watching(count: usize, servers: &str, replication: &str) -> Self {
+    pub fn with_passwords(count: usize, servers: &str, replication: &str) -> Self {
         Self::prepared(count, None, |node| node.set_passwords(servers, replication))
     }
 
-    /// Like [`Group::of`], but calls `prepare` on each node before it starts.
-    pub fn prepared(count: usize, tls: Option<&TlsOf>, prepare: impl Fn(&mut Node)) -> Self {
+    /// Like [`Group::start`], but calls `prepare` on each node before it starts.
+    pub fn prepared(count: usize, tls: Option<&TlsSetup>, prepare: impl Fn(&mut Node)) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let mut nodes = Vec::new();
         for id in 1..=count {
@@ -196,7 +196,7 @@ impl Group {
             node.start();
             nodes.push(node);
         }
-        Self { nodes, client: vec![], folder }
+        Self { nodes, client_args: vec![], folder }
     }
 
     /// Starts one more node and returns the address of its node port.
@@ -208,10 +208,10 @@ impl Group {
         address
     }
 
-    pub fn at(&self, n: usize, args: &[impl AsRef<str>]) -> Ran {
+    pub fn at(&self, n: usize, args: &[impl AsRef<str>]) -> CommandOutput {
         let endpoint = format!("127.0.0.1:{}", self.nodes[n - 1].client_port);
         let mut all = vec!["--endpoint", &endpoint];
-        all.extend(self.client.iter().map(String::as_str));
+        all.extend(self.client_args.iter().map(String::as_str));
         all.extend(args.iter().map(AsRef::as_ref));
         quorate(&all)
     }
@@ -232,14 +232,14 @@ impl Group {
         output.out.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     }
 
-    pub fn init_words(&self) -> Vec<String> {
+    pub fn init_args(&self) -> Vec<String> {
         let mut args = vec!["nodes".to_owned(), "init".to_owned()];
         args.extend(self.nodes.iter().map(|n| format!("{}=127.0.0.1:{}", n.id, n.node_port)));
         args
     }
 
     pub fn init(&self) -> Value {
-        let args = self.init_words();
+        let args = self.init_args();
         self.json(1, &args.iter().map(String::as_str).collect::<Vec<_>>())
     }
 

@@ -6,7 +6,7 @@ use std::{fs, path::Path};
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 
 use crate::{
-    certificates::{Authority, authority, leaf, of_client, of_node},
+    certificates::{Authority, authority, client_tls_args, leaf, node_tls_config},
     node::{Group, until},
 };
 
@@ -23,15 +23,15 @@ fn expired(folder: &Path, by: &Authority) {
 fn an_expired_client_certificate_is_replaced_while_the_node_runs() {
     let (nodes, clients) = (authority("nodes"), authority("clients"));
     let tls = |id: usize, folder: &Path| {
-        let body = of_node(id, folder, &nodes, &clients);
+        let body = node_tls_config(id, folder, &nodes, &clients);
         expired(&folder.join(format!("node{id}")), &clients);
         body
     };
-    let mut group = Group::of(1, Some(&tls));
+    let mut group = Group::start(1, Some(&tls));
     let folder = group.folder.path().to_owned();
     fs::write(folder.join("ca.pem"), clients.pem()).unwrap();
     leaf(&folder, "anna", &["anna"], &clients);
-    group.client = of_client(&folder, "anna");
+    group.client_args = client_tls_args(&folder, "anna");
     let refused = group.at(1, &["nodes", "status"]);
     assert_eq!(refused.code, 3, "{}", refused.err);
     assert!(refused.err.contains("the node's certificate has expired"), "{}", refused.err);

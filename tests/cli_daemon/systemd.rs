@@ -9,10 +9,10 @@ use std::{
 
 use crate::node::{Group, Node, until};
 
-struct Ear(UnixDatagram);
+struct NotifySocket(UnixDatagram);
 
-impl Ear {
-    fn of(node: &mut Node) -> Self {
+impl NotifySocket {
+    fn attach(node: &mut Node) -> Self {
         let path = node.folder.join("manager");
         let _ = std::fs::remove_file(&path);
         let socket = UnixDatagram::bind(&path).unwrap();
@@ -23,7 +23,7 @@ impl Ear {
         Self(socket)
     }
 
-    fn hear(&self) -> Option<String> {
+    fn receive(&self) -> Option<String> {
         let mut buffer = [0; 512];
         let length = self.0.recv(&mut buffer).ok()?;
         Some(String::from_utf8(buffer[..length].to_vec()).unwrap())
@@ -33,7 +33,7 @@ impl Ear {
     fn until(&self, last: &str) -> BTreeSet<String> {
         let mut all = BTreeSet::new();
         until(last, || {
-            let received = self.hear();
+            let received = self.receive();
             let found = received.as_ref().is_some_and(|message| message.contains(last));
             all.extend(received);
             found
@@ -44,9 +44,9 @@ impl Ear {
 
 #[test]
 fn a_node_is_ready_when_it_has_caught_up_and_lives_while_its_loops_answer() {
-    let mut group = Group::of(3, None);
+    let mut group = Group::start(3, None);
     group.nodes[2].kill();
-    let socket = Ear::of(&mut group.nodes[2]);
+    let socket = NotifySocket::attach(&mut group.nodes[2]);
     group.nodes[2].start();
     socket.until("READY=1\nSTATUS=belongs to no group yet");
     socket.until("WATCHDOG=1");
@@ -66,9 +66,9 @@ fn a_node_is_ready_when_it_has_caught_up_and_lives_while_its_loops_answer() {
 
     // A stopped process sends no watchdog notifications, so systemd would kill it.
     group.nodes[2].signal("STOP");
-    while socket.hear().is_some() {}
+    while socket.receive().is_some() {}
     let began = Instant::now();
-    assert_eq!(socket.hear(), None);
+    assert_eq!(socket.receive(), None);
     assert!(began.elapsed() >= Duration::from_millis(900));
     group.nodes[2].signal("CONT");
     socket.until("WATCHDOG=1");
@@ -76,7 +76,7 @@ fn a_node_is_ready_when_it_has_caught_up_and_lives_while_its_loops_answer() {
 
 #[test]
 fn sighup_reloads_commands_and_roles_and_a_broken_file_changes_nothing() {
-    let group = Group::of(1, None);
+    let group = Group::start(1, None);
     group.init();
     group.wait_for_leader();
     let node = &group.nodes[0];

@@ -3,7 +3,7 @@
 use std::{fs, path::Path};
 
 use crate::{
-    certificates::{authority, leaf, of_client, of_node},
+    certificates::{authority, client_tls_args, leaf, node_tls_config},
     node::{Group, quorate, until},
 };
 
@@ -11,7 +11,7 @@ use crate::{
 fn certificates_bind_nodes_and_clients() {
     let (nodes, clients) = (authority("nodes"), authority("clients"));
     let tls = |id: usize, folder: &Path| {
-        let body = of_node(id, folder, &nodes, &clients);
+        let body = node_tls_config(id, folder, &nodes, &clients);
         if id == 1 {
             // Node 1's files have the chain in the wrong order, with the CA first.
             for (file, authority) in [("node.pem", &nodes), ("server.pem", &clients)] {
@@ -22,14 +22,14 @@ fn certificates_bind_nodes_and_clients() {
         }
         body
     };
-    let mut group = Group::of(3, Some(&tls));
+    let mut group = Group::start(3, Some(&tls));
     let folder = group.folder.path().to_owned();
     leaf(&folder, "anna", &["anna"], &clients);
     leaf(&folder, "mallory", &["anna"], &nodes);
     fs::write(folder.join("ca.pem"), clients.pem()).unwrap();
     let path = |file: &str| folder.join(file).to_str().unwrap().to_owned();
-    let with = |who: &str| of_client(&folder, who);
-    group.client = with("anna");
+    let with = |who: &str| client_tls_args(&folder, who);
+    group.client_args = with("anna");
     group.init();
     group.wait_for_leader();
     // Send a change to each node. The two followers forward it over the node port.
@@ -44,7 +44,7 @@ fn certificates_bind_nodes_and_clients() {
     let by = "bert@db1 (certificate of anna)";
     assert_eq!(events.iter().filter(|event| event["by"] == by).count(), 3, "{events:?}");
     for who in ["", "mallory"] {
-        group.client = with(who);
+        group.client_args = with(who);
         let output = group.at(1, &["clusters"]);
         assert_eq!(output.code, 3, "`{who}` was accepted: {}{}", output.out, output.err);
     }
@@ -64,5 +64,5 @@ fn certificates_bind_nodes_and_clients() {
         "a certificate from the nodes' CA must not make a client a node: {}",
         output.out
     );
-    group.client = with("anna");
+    group.client_args = with("anna");
 }

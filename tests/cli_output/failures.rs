@@ -1,7 +1,7 @@
 //! The error messages and exit codes of failed subcommands.
 
 use quorate::{
-    api::backend::{Failure, ServerTrouble},
+    api::backend::{Failure, ServerErrorKind},
     core::refusal::Refusal,
     model::address::Address,
 };
@@ -33,7 +33,7 @@ async fn a_refusal_is_explained_and_exits_1() {
         (Some(Refusal::LongStatement { sessions: long.into() }.into()), &["switchover", "orders"]),
         (
             Some(Failure::Server {
-                trouble: ServerTrouble::LoginFailed,
+                trouble: ServerErrorKind::LoginFailed,
                 address: Address::new("db7", 3306),
                 why: login.into(),
             }),

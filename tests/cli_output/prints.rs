@@ -49,7 +49,7 @@ async fn a_pipe_gets_colour_only_on_request() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fence_with_an_unknown_outcome_is_shown() {
-    let node = Fake::leading(Log::given_up()).serve().await;
+    let node = Fake::leading(Log::aborted_failover()).serve().await;
     check_both(node, "topology-fence-unknown", &["topology"]).await;
     check_both(node, "recoveries-fence-unknown", &["recoveries"]).await;
     check_both(node, "recovery-fence-unknown", &["recovery", "15"]).await;

@@ -17,16 +17,19 @@ fn sections() -> Vec<(String, Vec<(String, String)>)> {
     let source = read("src/config.rs");
     let (mut top_level, mut sections) = (Vec::new(), Vec::new());
     for item in items(&source, "Config") {
-        match source.contains(&format!("pub struct {} {{", item.of)) {
-            true => sections.push((item.name, items(&source, &item.of).into_iter().map(left_out).collect())),
-            false => top_level.push(left_out(item)),
+        match source.contains(&format!("pub struct {} {{", item.type_name)) {
+            true => sections.push((
+                item.name,
+                items(&source, &item.type_name).into_iter().map(key_and_default).collect(),
+            )),
+            false => top_level.push(key_and_default(item)),
         }
     }
     sections.insert(0, (String::new(), top_level));
     sections
 }
 
-fn left_out(item: Item) -> (String, String) {
+fn key_and_default(item: Item) -> (String, String) {
     let default = match (item.default, item.optional) {
         (Some(text), _) => text,
         (None, false) => "required".into(),
@@ -62,8 +65,14 @@ fn the_table_of_policy_keys_is_current() {
             Value::String(text) => text.clone(),
             other => other.to_string(),
         };
-        writeln!(table, "| `{}` | {default} | {}{} |", item.name, item.says, values(&source, &item.of))
-            .unwrap();
+        writeln!(
+            table,
+            "| `{}` | {default} | {}{} |",
+            item.name,
+            item.description,
+            values(&source, &item.type_name)
+        )
+        .unwrap();
     }
     generated::part(PAGE, "policy", &table);
 }

@@ -8,7 +8,7 @@ use crate::{generated, read};
 
 const GUIDE: &str = "src/model/guide/problems.md";
 
-fn capital(text: &str) -> String {
+fn capitalize(text: &str) -> String {
     let mut letters = text.chars();
     letters.next().map(|first| first.to_uppercase().chain(letters).collect()).unwrap_or_default()
 }
@@ -21,7 +21,7 @@ fn sections() -> Vec<String> {
 fn each_runbook_starts_with_the_codes_description() {
     let sections = sections();
     for code in Code::ALL.iter().filter(|code| sections.contains(&code.to_string())) {
-        let row = rows::meaning(*code);
+        let row = rows::code_info(*code);
         let severity = serde_json::to_value(row.severity).unwrap();
         let repaired = match (row.repair, unrepaired::why(*code)) {
             (_, Some(why)) => format!(", not repaired automatically ({why})"),
@@ -31,7 +31,7 @@ fn each_runbook_starts_with_the_codes_description() {
             _ => ", repaired automatically".to_owned(),
         };
         let line =
-            format!("*{}{repaired}:* {}.", capital(severity.as_str().unwrap()), capital(row.describes));
+            format!("*{}{repaired}:* {}.", capitalize(severity.as_str().unwrap()), capitalize(row.describes));
         generated::first_line(GUIDE, &format!("### {code}"), &line);
     }
 }
@@ -56,7 +56,7 @@ fn runbooks_and_problem_codes_match() {
 fn the_table_of_problem_codes_is_current() {
     let mut table = "| code | repaired | meaning |\n|---|---|---|\n".to_owned();
     for code in Code::ALL {
-        let row = rows::meaning(*code);
+        let row = rows::code_info(*code);
         let repaired = match row.repair {
             Repair::Nothing => "",
             Repair::AdjustAckers | Repair::OpenPrimary => "policy ",

@@ -8,9 +8,9 @@ use crate::{files, read};
 pub struct Item {
     pub name: String,
     /// The type of a field. Empty for a variant.
-    pub of: String,
+    pub type_name: String,
     /// The doc comment on one line, without the default.
-    pub says: String,
+    pub description: String,
     /// The default, from `Default X.` at the end of the doc comment.
     pub default: Option<String>,
     /// Whether the key may be omitted.
@@ -39,8 +39,8 @@ pub fn items(source: &str, name: &str) -> Vec<Item> {
             if !attributes.contains("serde(skip)") {
                 found.push(Item {
                     name: name.into(),
-                    of: type_name.into(),
-                    says: description,
+                    type_name: type_name.into(),
+                    description,
                     default,
                     optional,
                 });
@@ -64,7 +64,7 @@ fn split_default(comment: &str) -> (String, Option<String>) {
 }
 
 /// Lowercases the first letter so that the text continues a sentence. An acronym such as `TLS` is unchanged.
-fn small(text: &str) -> String {
+fn uncapitalize(text: &str) -> String {
     let mut letters = text.chars();
     let first = letters.next();
     match letters.clone().next().is_some_and(char::is_uppercase) {
@@ -74,7 +74,7 @@ fn small(text: &str) -> String {
 }
 
 /// Converts a name such as `NextCandidate` to `next_candidate`.
-fn snake(name: &str) -> String {
+fn snake_case(name: &str) -> String {
     let mut text = String::new();
     for letter in name.chars() {
         if letter.is_uppercase() && !text.is_empty() {
@@ -92,7 +92,9 @@ pub fn values(source: &str, type_name: &str) -> String {
     let models = files("src/model", ".rs").into_iter().map(read);
     let defined = iter::once(source.to_owned()).chain(models).find(|text| text.contains(&head));
     let variants = defined.map(|text| items(&text, type_name)).unwrap_or_default();
-    let each: Vec<String> =
-        variants.iter().map(|v| format!("`{}`: {}", snake(&v.name), small(&v.says))).collect();
+    let each: Vec<String> = variants
+        .iter()
+        .map(|v| format!("`{}`: {}", snake_case(&v.name), uncapitalize(&v.description)))
+        .collect();
     if each.is_empty() { String::new() } else { format!(". {}", each.join("; ")) }
 }

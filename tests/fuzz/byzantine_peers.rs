@@ -24,8 +24,8 @@ use quorate::{
 use tonic::{Code as Grpc, Response, Status};
 
 use crate::{
-    corrupt::{cases, odd_number, odd_text, spoils},
-    group::{DEADLINE, Group, dead, identity, server},
+    corrupt::{cases, corruptions, edge_case_number, edge_case_text},
+    group::{DEADLINE, Group, dead_primary_verdict, identity, server},
 };
 
 fn report(verdict: &Verdict) -> ReportRequest {
@@ -33,7 +33,7 @@ fn report(verdict: &Verdict) -> ReportRequest {
     ReportRequest { reports: vec![report], ..Default::default() }
 }
 
-fn refused<T: std::fmt::Debug>(
+fn assert_rejected<T: std::fmt::Debug>(
     name: &str,
     response: Result<Response<T>, Status>,
     code: Grpc,
@@ -55,36 +55,36 @@ async fn invalid_peer_requests_are_rejected_with_a_specific_error() {
     let index = group.one.status().last_log.expect("a leader has a log");
 
     let mut send_verdict = async |verdict: &Verdict| client.report(report(verdict)).await;
-    refused(
+    assert_rejected(
         "another node's verdict",
-        send_verdict(&dead(3, "x", 1, "c1")).await,
+        send_verdict(&dead_primary_verdict(3, "x", 1, "c1")).await,
         Grpc::PermissionDenied,
         "its own verdicts only",
     );
-    refused(
+    assert_rejected(
         "a verdict from another incarnation",
-        send_verdict(&dead(2, "x", 1, "c1")).await,
+        send_verdict(&dead_primary_verdict(2, "x", 1, "c1")).await,
         Grpc::PermissionDenied,
         "its own verdicts only",
     );
     for n in 0..200 {
-        let unknown = dead(2, &two, n, &format!("c-{n}-{}", "x".repeat(2_000)));
-        refused("an unknown cluster", send_verdict(&unknown).await, Grpc::NotFound, "no cluster");
+        let unknown = dead_primary_verdict(2, &two, n, &format!("c-{n}-{}", "x".repeat(2_000)));
+        assert_rejected("an unknown cluster", send_verdict(&unknown).await, Grpc::NotFound, "no cluster");
     }
-    let mut huge = dead(2, &two, 1, "c1");
+    let mut huge = dead_primary_verdict(2, &two, 1, "c1");
     if let Finding::Failure { evidence, .. } = &mut huge.finding {
         evidence.text = "x".repeat(1 << 20);
     }
-    refused("a huge verdict", send_verdict(&huge).await, Grpc::InvalidArgument, "a verdict of");
+    assert_rejected("a huge verdict", send_verdict(&huge).await, Grpc::InvalidArgument, "a verdict of");
     let nonsense = Report { verdict_bytes: vec![0xc1; 50], ..Default::default() };
     let many = ReportRequest { reports: vec![nonsense; 3], ..Default::default() };
-    refused("nonsense", client.report(many).await, Grpc::InvalidArgument, "cannot decode");
+    assert_rejected("nonsense", client.report(many).await, Grpc::InvalidArgument, "cannot decode");
 
     let urgent =
         UrgentRequest { cluster: "nosuch".into(), bound_ms: u64::MAX, epoch: u64::MAX, ..Default::default() };
-    refused("an unknown cluster", client.urgent(urgent).await, Grpc::NotFound, "does not watch");
+    assert_rejected("an unknown cluster", client.urgent(urgent).await, Grpc::NotFound, "does not watch");
     let marks = MarksRequest { cluster: "\u{0}".repeat(100_000) };
-    refused("an unknown cluster", client.marks(marks).await, Grpc::NotFound, "does not watch");
+    assert_rejected("an unknown cluster", client.marks(marks).await, Grpc::NotFound, "does not watch");
 
     let submit = |change_bytes: Vec<u8>, by: &str, id: &str| SubmitRequest {
         change_bytes,
@@ -92,19 +92,19 @@ async fn invalid_peer_requests_are_rejected_with_a_specific_error() {
         request_id: id.into(),
     };
     let tick = encode(&Change::Tick);
-    refused(
+    assert_rejected(
         "an undecodable change",
         client.submit(submit(vec![0xc1], "b", "")).await,
         Grpc::InvalidArgument,
         "cannot decode",
     );
-    refused(
+    assert_rejected(
         "a long name",
         client.submit(submit(tick.clone(), &"b".repeat(9_999), "")).await,
         Grpc::InvalidArgument,
         "`by`",
     );
-    refused(
+    assert_rejected(
         "a long id",
         client.submit(submit(tick.clone(), "b", &"i".repeat(9_999))).await,
         Grpc::InvalidArgument,
@@ -112,8 +112,13 @@ async fn invalid_peer_requests_are_rejected_with_a_specific_error() {
     );
     let text = "x".repeat(2 << 20);
     let huge = Change::SettleWitness { cluster: ClusterId("c1".into()), witness: 1, said: text };
-    refused("a huge change", client.submit(submit(encode(&huge), "b", "")).await, Grpc::Unavailable, "bytes");
-    refused(
+    assert_rejected(
+        "a huge change",
+        client.submit(submit(encode(&huge), "b", "")).await,
+        Grpc::Unavailable,
+        "bytes",
+    );
+    assert_rejected(
         "a huge message",
         client.submit(submit(vec![0; 5 << 20], "b", "")).await,
         Grpc::OutOfRange,
@@ -134,7 +139,7 @@ async fn invalid_peer_requests_are_rejected_with_a_specific_error() {
         deadline_ms: u64::MAX,
         step_bytes,
     };
-    refused(
+    assert_rejected(
         "an empty step",
         client.delegate(delegate(vec![], 1)).await,
         Grpc::InvalidArgument,
@@ -168,9 +173,9 @@ async fn a_forged_verdict_does_not_count_towards_a_majority() {
     let group = Group::start().await;
     let two = group.two.incarnation().to_owned();
     let mut client = group.client();
-    while group.liar.rounds.load(Ordering::SeqCst) < 8 {
-        let sequence = group.liar.sequence.fetch_add(1, Ordering::SeqCst);
-        client.report(report(&dead(2, &two, sequence, "c1"))).await.unwrap();
+    while group.byzantine.rounds.load(Ordering::SeqCst) < 8 {
+        let sequence = group.byzantine.sequence.fetch_add(1, Ordering::SeqCst);
+        client.report(report(&dead_primary_verdict(2, &two, sequence, "c1"))).await.unwrap();
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let recorded = group.one.read(|state| {
@@ -202,14 +207,14 @@ fn corrupt_peer_calls_succeed_or_fail_with_a_known_status() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let group = runtime.block_on(Group::start());
     let two = group.two.incarnation().to_owned();
-    let verdict = encode(&dead(2, &two, 7, "c1"));
+    let verdict = encode(&dead_primary_verdict(2, &two, 7, "c1"));
     let step = Step::new(
         Target { server: server(1), identity: identity(1), address: Address::new("x", 1) },
         Action::Fence,
     );
     let step = encode(&step);
     let change = encode(&Change::SetAlias { cluster: ClusterId("c1".into()), alias: Some("orders".into()) });
-    proptest!(cases(120), |(call in 0..7_usize, a in odd_number(), b in odd_number(), text in odd_text(), corruptions in spoils())| {
+    proptest!(cases(120), |(call in 0..7_usize, a in edge_case_number(), b in edge_case_number(), text in edge_case_text(), corruptions in corruptions())| {
         let corrupted = |valid: &[u8]| {
             let mut bytes = valid.to_vec();
             corruptions.iter().for_each(|corruption| corruption.apply(&mut bytes));

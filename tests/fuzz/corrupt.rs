@@ -27,7 +27,7 @@ pub fn cases(cases: u32) -> Config {
 
 /// One way to corrupt bytes. The first field is an offset, taken modulo the length.
 #[derive(Debug, Clone)]
-pub enum Spoil {
+pub enum Corruption {
     /// Flips one bit.
     Flip(usize, u8),
     /// Overwrites one byte.
@@ -46,41 +46,45 @@ pub enum Spoil {
 
 /// Generates a corruption, favouring bytes that have a meaning in MessagePack, Protobuf or the MySQL
 /// protocol.
-pub fn spoil() -> impl Strategy<Value = Spoil> {
+pub fn corruption() -> impl Strategy<Value = Corruption> {
     let significant = prop::sample::select(vec![
         0x00, 0x01, 0x7f, 0x80, 0x8f, 0x90, 0x9f, 0xa0, 0xc0, 0xc1, 0xc4, 0xc6, 0xcb, 0xcf, 0xd3, 0xd9, 0xdb,
         0xdc, 0xdd, 0xde, 0xdf, 0xfb, 0xfc, 0xfd, 0xfe, 0xff,
     ]);
     let byte = prop_oneof![any::<u8>(), significant];
     prop_oneof![
-        4 => (any::<usize>(), 0..8_u8).prop_map(|(at, bit)| Spoil::Flip(at, bit)),
-        4 => (any::<usize>(), byte.clone()).prop_map(|(at, byte)| Spoil::Set(at, byte)),
-        2 => (any::<usize>(), byte.clone()).prop_map(|(at, byte)| Spoil::Fill(at, byte)),
-        1 => any::<usize>().prop_map(Spoil::Cut),
-        1 => (any::<usize>(), 1..40_usize).prop_map(|(at, length)| Spoil::Drop(at, length)),
-        1 => (any::<usize>(), 1..200_usize).prop_map(|(at, length)| Spoil::Double(at, length)),
-        1 => (any::<usize>(), prop::collection::vec(byte, 1..12)).prop_map(|(at, bytes)| Spoil::Insert(at, bytes)),
+        4 => (any::<usize>(), 0..8_u8).prop_map(|(at, bit)| Corruption::Flip(at, bit)),
+        4 => (any::<usize>(), byte.clone()).prop_map(|(at, byte)| Corruption::Set(at, byte)),
+        2 => (any::<usize>(), byte.clone()).prop_map(|(at, byte)| Corruption::Fill(at, byte)),
+        1 => any::<usize>().prop_map(Corruption::Cut),
+        1 => (any::<usize>(), 1..40_usize).prop_map(|(at, length)| Corruption::Drop(at, length)),
+        1 => (any::<usize>(), 1..200_usize).prop_map(|(at, length)| Corruption::Double(at, length)),
+        1 => (any::<usize>(), prop::collection::vec(byte, 1..12)).prop_map(|(at, bytes)| Corruption::Insert(at, bytes)),
     ]
 }
 
-impl Spoil {
+impl Corruption {
     /// Corrupts `bytes` in place.
     pub fn apply(&self, bytes: &mut Vec<u8>) {
         let length = bytes.len();
         let at = |at: usize| if length == 0 { 0 } else { at % length };
         match self {
-            Spoil::Insert(offset, more) => drop(bytes.splice(at(*offset)..at(*offset), more.iter().copied())),
+            Corruption::Insert(offset, more) => {
+                drop(bytes.splice(at(*offset)..at(*offset), more.iter().copied()))
+            }
             _ if length == 0 => {}
-            Spoil::Flip(offset, bit) => bytes[at(*offset)] ^= 1 << bit,
-            Spoil::Set(offset, byte) => bytes[at(*offset)] = *byte,
-            Spoil::Fill(offset, byte) => {
+            Corruption::Flip(offset, bit) => bytes[at(*offset)] ^= 1 << bit,
+            Corruption::Set(offset, byte) => bytes[at(*offset)] = *byte,
+            Corruption::Fill(offset, byte) => {
                 let from = at(*offset);
                 let upto = length.min(from + 8);
                 bytes[from..upto].fill(*byte);
             }
-            Spoil::Cut(offset) => bytes.truncate(at(*offset)),
-            Spoil::Drop(offset, count) => drop(bytes.drain(at(*offset)..length.min(at(*offset) + count))),
-            Spoil::Double(offset, count) => {
+            Corruption::Cut(offset) => bytes.truncate(at(*offset)),
+            Corruption::Drop(offset, count) => {
+                drop(bytes.drain(at(*offset)..length.min(at(*offset) + count)))
+            }
+            Corruption::Double(offset, count) => {
                 let piece = bytes[at(*offset)..length.min(at(*offset) + count)].to_vec();
                 bytes.splice(at(*offset)..at(*offset), piece);
             }
@@ -89,13 +93,13 @@ impl Spoil {
 }
 
 /// Generates one to five corruptions.
-pub fn spoils() -> impl Strategy<Value = Vec<Spoil>> {
-    prop::collection::vec(spoil(), 1..6)
+pub fn corruptions() -> impl Strategy<Value = Vec<Corruption>> {
+    prop::collection::vec(corruption(), 1..6)
 }
 
 /// Generates edge-case strings: empty, very long, or with terminal escapes or characters that are special to
 /// a parser.
-pub fn odd_text() -> impl Strategy<Value = String> {
+pub fn edge_case_text() -> impl Strategy<Value = String> {
     prop_oneof![
         4 => prop::sample::select(vec![
             "", " ", "0", "-1", "1", "NULL", "ON", "9e999", "NaN", "18446744073709551615", "18446744073709551616",
@@ -111,7 +115,7 @@ pub fn odd_text() -> impl Strategy<Value = String> {
 }
 
 /// Generates numbers, favouring those at which arithmetic overflows.
-pub fn odd_number() -> impl Strategy<Value = u64> {
+pub fn edge_case_number() -> impl Strategy<Value = u64> {
     prop_oneof![
         prop::sample::select(vec![
             0,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use quorate::{
-    core::analysis::observation::{AttemptEnd, Observation},
+    core::analysis::observation::{Observation, ProbeResult},
     daemon::{
         discovery::{DiscoverError, Discovery},
         observer::watch::Watch,
@@ -18,7 +18,7 @@ use quorate::{
 };
 
 use crate::{
-    group::{Fleet, identity, open, ports, server},
+    group::{FakeServers, identity, open, ports, server},
     texts::recorded,
 };
 
@@ -33,7 +33,7 @@ fn facts(n: u32) -> ServerFacts {
     ServerFacts { identity: identity(n), reports_as: None, ..facts }
 }
 
-fn at(n: u16) -> Address {
+fn address(n: u16) -> Address {
     Address::new("127.0.0.1", n)
 }
 
@@ -42,7 +42,7 @@ fn replica_of(n: u32, source: Option<u16>, listed: &[u16]) -> ServerFacts {
     let mut facts = facts(n);
     match source {
         Some(source) => {
-            facts.channels[0].source = at(source);
+            facts.channels[0].source = address(source);
             facts.channels[0].source_uuid = Some(server(source.into()).0);
             facts.channels[0].source_server_id = Some(source.into());
         }
@@ -50,44 +50,52 @@ fn replica_of(n: u32, source: Option<u16>, listed: &[u16]) -> ServerFacts {
     }
     let listed = listed.iter().map(|n| ListedReplica {
         server_id: u32::from(*n),
-        address: Some(at(*n)),
+        address: Some(address(*n)),
         server_uuid: Some(server((*n).into()).0),
     });
     ServerFacts { replicas: Some(listed.collect()), ..facts }
 }
 
-async fn crawl(fleet: Fleet) -> Result<usize, DiscoverError> {
+async fn crawl(fleet: FakeServers) -> Result<usize, DiscoverError> {
     let folder = tempfile::tempdir().unwrap();
     let (raft, _listener) = open(&folder, 1).await;
-    let found = Discovery::new(ports(&raft, fleet)).crawl(&at(1)).await;
+    let found = Discovery::new(ports(&raft, fleet)).crawl(&address(1)).await;
     raft.shutdown().await;
     found.map(|found| found.members.len())
 }
 
 #[tokio::test]
 async fn discovery_rejects_loops_duplicates_and_oversized_topologies() {
-    let itself = Fleet(BTreeMap::from([(at(1), replica_of(1, Some(1), &[1]))]));
+    let itself = FakeServers(BTreeMap::from([(address(1), replica_of(1, Some(1), &[1]))]));
     assert!(matches!(crawl(itself).await, Err(DiscoverError::Loop { .. })));
-    let circle =
-        BTreeMap::from([(at(1), replica_of(1, Some(2), &[2])), (at(2), replica_of(2, Some(1), &[1]))]);
-    assert!(matches!(crawl(Fleet(circle)).await, Err(DiscoverError::Loop { .. })));
+    let circle = BTreeMap::from([
+        (address(1), replica_of(1, Some(2), &[2])),
+        (address(2), replica_of(2, Some(1), &[1])),
+    ]);
+    assert!(matches!(crawl(FakeServers(circle)).await, Err(DiscoverError::Loop { .. })));
     let thousands: Vec<u16> = (2..20_000).collect();
-    let many = Fleet(BTreeMap::from([(at(1), replica_of(1, None, &thousands))]));
+    let many = FakeServers(BTreeMap::from([(address(1), replica_of(1, None, &thousands))]));
     assert_eq!(crawl(many).await, Err(DiscoverError::TooLarge));
     // A clone with the same UUID replicates from the original, which lists it under that UUID.
     let mut copied = replica_of(1, None, &[1]);
-    copied.replicas.iter_mut().flatten().for_each(|listed| listed.address = Some(at(2)));
+    copied.replicas.iter_mut().flatten().for_each(|listed| listed.address = Some(address(2)));
     let twins = BTreeMap::from([
-        (at(1), copied),
+        (address(1), copied),
         (
-            at(2),
-            ServerFacts { identity: identity(1), reports_as: Some(at(2)), ..replica_of(2, Some(1), &[]) },
+            address(2),
+            ServerFacts {
+                identity: identity(1),
+                reports_as: Some(address(2)),
+                ..replica_of(2, Some(1), &[])
+            },
         ),
     ]);
-    assert!(matches!(crawl(Fleet(twins)).await, Err(DiscoverError::Duplicate { .. })));
-    let healthy =
-        BTreeMap::from([(at(1), replica_of(1, None, &[2, 2, 9])), (at(2), replica_of(2, Some(1), &[]))]);
-    assert_eq!(crawl(Fleet(healthy)).await, Ok(2), "an unreachable replica is left out");
+    assert!(matches!(crawl(FakeServers(twins)).await, Err(DiscoverError::Duplicate { .. })));
+    let healthy = BTreeMap::from([
+        (address(1), replica_of(1, None, &[2, 2, 9])),
+        (address(2), replica_of(2, Some(1), &[])),
+    ]);
+    assert_eq!(crawl(FakeServers(healthy)).await, Ok(2), "an unreachable replica is left out");
 }
 
 /// Feeds contradictory probe results to a `Watch` and checks what it records.
@@ -100,7 +108,7 @@ fn contradictory_probe_results_do_not_corrupt_the_gtid_watermark() {
         watch.attempt(
             &mut observation,
             now,
-            AttemptEnd::Answered,
+            ProbeResult::Answered,
             Some(Arc::new(facts)),
             Some(&expected),
             None,
@@ -114,11 +122,11 @@ fn contradictory_probe_results_do_not_corrupt_the_gtid_watermark() {
     };
     let set = |text: &str| GtidSet::parse(Flavor::MySql, &format!("{}:{text}", server(1).0)).unwrap();
     let with_executed = |text: &str| ServerFacts { executed: set(text), channels: Vec::new(), ..facts(1) };
-    assert_eq!(probe(with_executed("1-100")), (AttemptEnd::Answered, set("1-100"), set("1-100")));
+    assert_eq!(probe(with_executed("1-100")), (ProbeResult::Answered, set("1-100"), set("1-100")));
     // A different server responds at the same address. Its facts must not be attributed to this one.
     let other = ServerFacts { identity: identity(7), ..with_executed("1-900") };
     let (end, executed, watermark) = probe(other);
-    assert!(matches!(end, AttemptEnd::WrongIdentity { .. }));
+    assert!(matches!(end, ProbeResult::WrongIdentity { .. }));
     assert_eq!((executed, watermark), (set("1-100"), set("1-100")));
     // The server loses and regains transactions, and its start time jumps by years.
     for (started_at_s, text) in [(Some(0), "1-7"), (Some(u64::MAX), "1-2:5"), (None, "1-99")] {

@@ -13,7 +13,7 @@ use std::{
 use futures::{FutureExt as _, future::BoxFuture};
 use quorate::{
     core::{
-        analysis::{Class, Code, Evidence, Finding, PrimarySign, ReplicaSign, Verdict},
+        analysis::{Class, Code, Evidence, Finding, PrimaryEvidence, ReplicaEvidence, Verdict},
         replicated::{Change, Outcome},
         step::{Step, StepEnd},
         structure::{Durability, Member, MemberState, Target},
@@ -23,7 +23,7 @@ use quorate::{
         peer::service::PeerApi,
         ports::{
             Ports, Probe, Servers,
-            host::Machine,
+            host::SystemHost,
             peers::{GrpcPeers, encode},
         },
     },
@@ -65,11 +65,11 @@ pub async fn eventually<T>(description: &str, mut condition: impl FnMut() -> Opt
 
 /// Fake servers that return fixed facts when read. Their probes never report anything.
 #[derive(Default)]
-pub struct Fleet(pub BTreeMap<Address, ServerFacts>);
+pub struct FakeServers(pub BTreeMap<Address, ServerFacts>);
 
-struct Silent;
+struct IdleProbe;
 
-impl Probe for Silent {
+impl Probe for IdleProbe {
     fn urgent(&self, _: Duration) -> oneshot::Receiver<ProbeEvent> {
         oneshot::channel().1
     }
@@ -79,9 +79,9 @@ impl Probe for Silent {
     fn discard(&self) {}
 }
 
-impl Servers for Fleet {
+impl Servers for FakeServers {
     fn watch(&self, _: ProbeTarget, _: ProbeSettings, _: mpsc::Sender<ProbeEvent>) -> Box<dyn Probe> {
-        Box::new(Silent)
+        Box::new(IdleProbe)
     }
     fn read(&self, address: &Address) -> BoxFuture<'_, Result<ServerFacts, ReadError>> {
         let facts = self.0.get(address).cloned().ok_or(ReadError::Session(SessionError::Refused));
@@ -100,12 +100,12 @@ impl Servers for Fleet {
     }
 }
 
-pub fn ports(raft: &Raft, fleet: Fleet) -> Ports {
+pub fn ports(raft: &Raft, fleet: FakeServers) -> Ports {
     Ports {
         log: Arc::new(raft.clone()),
         peers: Arc::new(GrpcPeers::new(raft.clone())),
         servers: Arc::new(fleet),
-        host: Arc::new(Machine::new(Arc::default(), Arc::default())),
+        host: Arc::new(SystemHost::new(Arc::default(), Arc::default())),
     }
 }
 
@@ -114,7 +114,7 @@ pub struct Group {
     pub one: Raft,
     pub two: Raft,
     actors: Actors,
-    pub liar: Arc<Liar>,
+    pub byzantine: Arc<ByzantinePeer>,
     _folder: TempDir,
 }
 
@@ -132,13 +132,13 @@ impl Group {
         let (one, at_one) = open(&folder, 1).await;
         let (two, at_two) = open(&folder, 2).await;
         let (three, at_three) = open(&folder, 3).await;
-        let actors = actors::start(ports(&one, Fleet::default()));
+        let actors = actors::start(ports(&one, FakeServers::default()));
         let api = PeerApi { raft: one.clone(), answers: actors.answers.clone() };
         let router = tonic::transport::Server::builder()
             .add_service(one.grpc_service())
             .add_service(PeerServer::with_interceptor(api, one.gate()));
         tokio::spawn(router.serve_with_incoming(TcpIncoming::from(at_one)));
-        let peer = Arc::new(Liar {
+        let peer = Arc::new(ByzantinePeer {
             three: three.incarnation().to_owned(),
             two: two.incarnation().to_owned(),
             rounds: AtomicU64::new(0),
@@ -160,7 +160,7 @@ impl Group {
         eventually("node 1 leads", || one.leadership().borrow().is_leader.then_some(())).await;
         serving.abort();
         three.shutdown().await;
-        let group = Self { one, two, actors, liar: peer, _folder: folder };
+        let group = Self { one, two, actors, byzantine: peer, _folder: folder };
         group.adopt().await;
         group
     }
@@ -208,10 +208,10 @@ pub fn identity(n: u32) -> Identity {
     Identity { flavor: Flavor::MySql, server_uuid: Some(server(n).0), server_id: n, server_uid: None }
 }
 
-pub fn dead(node: u64, incarnation: &str, sequence: u64, cluster: &str) -> Verdict {
+pub fn dead_primary_verdict(node: u64, incarnation: &str, sequence: u64, cluster: &str) -> Verdict {
     let evidence = Evidence {
-        primary: PrimarySign::Gone { how: "connection refused".into() },
-        replicas: vec![(server(2), ReplicaSign::Lost)],
+        primary: PrimaryEvidence::Gone { how: "connection refused".into() },
+        replicas: vec![(server(2), ReplicaEvidence::Lost)],
         hard: true,
         urgent_round_done: true,
         needs_witness: false,
@@ -230,7 +230,7 @@ pub fn dead(node: u64, incarnation: &str, sequence: u64, cluster: &str) -> Verdi
 
 /// Node 2's peer service. Every second urgent round it impersonates node 3, and most other responses are
 /// garbage.
-pub struct Liar {
+pub struct ByzantinePeer {
     two: String,
     three: String,
     pub rounds: AtomicU64,
@@ -238,7 +238,7 @@ pub struct Liar {
 }
 
 #[tonic::async_trait]
-impl Peer for Liar {
+impl Peer for ByzantinePeer {
     async fn hello(&self, _: Request<HelloRequest>) -> Result<Response<pb::HelloResponse>, Status> {
         Ok(Response::new(pb::HelloResponse { feature_level: u32::MAX, ..Default::default() }))
     }
@@ -250,8 +250,8 @@ impl Peer for Liar {
         let sequence = self.sequence.fetch_add(1, Ordering::SeqCst);
         let cluster = request.into_inner().cluster;
         let verdict = match round % 2 {
-            0 => dead(3, &self.three, sequence, &cluster),
-            _ => dead(2, &self.two, sequence, &cluster),
+            0 => dead_primary_verdict(3, &self.three, sequence, &cluster),
+            _ => dead_primary_verdict(2, &self.two, sequence, &cluster),
         };
         Ok(Response::new(pb::UrgentResponse { verdict_bytes: encode(&verdict) }))
     }

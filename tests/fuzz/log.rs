@@ -4,13 +4,13 @@
 use proptest::prelude::*;
 use quorate::core::{
     analysis::Class,
-    replicated::{Command, Kind, State},
+    replicated::{Command, RecoveryKind, State},
 };
 
 use crate::{
-    corrupt::{cases, spoils},
+    corrupt::{cases, corruptions},
     generate::{Draw, Entry, log},
-    mutate::{changed, odds},
+    mutate::{leaf_mutations, mutated},
 };
 
 fn draws() -> impl Strategy<Value = Vec<Draw>> {
@@ -18,7 +18,7 @@ fn draws() -> impl Strategy<Value = Vec<Draw>> {
 }
 
 /// Picks one command of a log. Returns the state before it, its index, the command and the entries after it.
-fn met(log: &[Entry], which: usize) -> (State, u64, Command, &[Entry]) {
+fn split_at_command(log: &[Entry], which: usize) -> (State, u64, Command, &[Entry]) {
     let commands: Vec<usize> = (0..log.len()).filter(|at| matches!(log[*at], Entry::Command(_))).collect();
     let at = commands.get(which % commands.len().max(1)).copied();
     let mut state = State::default();
@@ -43,12 +43,12 @@ fn met(log: &[Entry], which: usize) -> (State, u64, Command, &[Entry]) {
 }
 
 /// Runs the state's queries and a serialization round trip, none of which may panic.
-fn look(state: &State) {
+fn exercise_queries(state: &State) {
     for cluster in state.clusters.values() {
-        state.automatic_pause(cluster);
+        state.suspension_refusal(cluster);
         state.blocked(&cluster.id);
-        for kind in [Kind::Failover, Kind::Forced, Kind::Switchover] {
-            state.slot_refusal(cluster, kind);
+        for kind in [RecoveryKind::Failover, RecoveryKind::Forced, RecoveryKind::Switchover] {
+            state.recovery_lock_refusal(cluster, kind);
             state.rate_refusal(cluster, kind, Class::Primary, &[]);
         }
     }
@@ -58,55 +58,55 @@ fn look(state: &State) {
     assert_eq!(decoded.hash(), state.hash());
 }
 
-fn live_on(mut state: State, index: u64, later: &[Entry]) {
+fn apply_remaining(mut state: State, index: u64, later: &[Entry]) {
     for (at, entry) in later.iter().enumerate() {
         entry.apply(&mut state, index + at as u64);
     }
-    look(&state);
+    exercise_queries(&state);
 }
 
 proptest! {
     #![proptest_config(cases(150))]
 
     #[test]
-    fn a_corrupt_command_is_rejected_or_applies_without_panic(draws in draws(), which in any::<usize>(), corruptions in spoils()) {
+    fn a_corrupt_command_is_rejected_or_applies_without_panic(draws in draws(), which in any::<usize>(), corruptions in corruptions()) {
         let log = log(&draws);
-        let (mut state, index, command, later) = met(&log, which);
+        let (mut state, index, command, later) = split_at_command(&log, which);
         let mut bytes = rmp_serde::to_vec_named(&command).unwrap();
         corruptions.iter().for_each(|corruption| corruption.apply(&mut bytes));
         if let Ok(command) = rmp_serde::from_slice::<Command>(&bytes) {
             state.apply(index, &command);
-            live_on(state, index + 1, later);
+            apply_remaining(state, index + 1, later);
         }
     }
 
     #[test]
-    fn extreme_values_in_a_command_cause_no_panic(draws in draws(), which in any::<usize>(), mutations in odds()) {
+    fn extreme_values_in_a_command_cause_no_panic(draws in draws(), which in any::<usize>(), mutations in leaf_mutations()) {
         let log = log(&draws);
-        let (mut state, index, command, later) = met(&log, which);
-        if let Some(command) = changed(&command, &mutations) {
+        let (mut state, index, command, later) = split_at_command(&log, which);
+        if let Some(command) = mutated(&command, &mutations) {
             state.apply(index, &command);
-            live_on(state, index + 1, later);
+            apply_remaining(state, index + 1, later);
         }
     }
 
     #[test]
-    fn a_corrupt_state_is_rejected_or_works_without_panic(draws in draws(), which in any::<usize>(), corruptions in spoils()) {
+    fn a_corrupt_state_is_rejected_or_works_without_panic(draws in draws(), which in any::<usize>(), corruptions in corruptions()) {
         let log = log(&draws);
-        let (state, index, _, later) = met(&log, which);
+        let (state, index, _, later) = split_at_command(&log, which);
         let mut bytes = rmp_serde::to_vec_named(&state).unwrap();
         corruptions.iter().for_each(|corruption| corruption.apply(&mut bytes));
         if let Ok(state) = rmp_serde::from_slice::<State>(&bytes) {
-            live_on(state, index, later);
+            apply_remaining(state, index, later);
         }
     }
 
     #[test]
-    fn extreme_values_in_a_state_cause_no_panic(draws in draws(), which in any::<usize>(), mutations in odds()) {
+    fn extreme_values_in_a_state_cause_no_panic(draws in draws(), which in any::<usize>(), mutations in leaf_mutations()) {
         let log = log(&draws);
-        let (state, index, _, later) = met(&log, which);
-        if let Some(state) = changed(&state, &mutations) {
-            live_on(state, index, later);
+        let (state, index, _, later) = split_at_command(&log, which);
+        if let Some(state) = mutated(&state, &mutations) {
+            apply_remaining(state, index, later);
         }
     }
 }

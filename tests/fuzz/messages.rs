@@ -22,30 +22,30 @@ use quorate::{
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
-    corrupt::{Spoil, cases, odd_number, odd_text, spoils},
+    corrupt::{Corruption, cases, corruptions, edge_case_number, edge_case_text},
     generate::{Draw, Entry, log},
-    mutate::{Odd, changed, odds},
+    mutate::{LeafMutation, leaf_mutations, mutated},
     world,
 };
 
 /// Corrupts a payload and gives it extreme values. Whatever still decodes must survive another round trip.
-fn payload<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(
+fn check_payload<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(
     value: &T,
-    corruptions: &[Spoil],
-    mutations: &[Odd],
+    corruptions: &[Corruption],
+    mutations: &[LeafMutation],
 ) {
     let mut bytes = encode(value);
     corruptions.iter().for_each(|corruption| corruption.apply(&mut bytes));
     if let Ok(read) = decode::<T>(&bytes) {
         assert_eq!(decode::<T>(&encode(&read)).as_ref(), Ok(&read));
     }
-    if let Some(value) = changed(value, mutations) {
+    if let Some(value) = mutated(value, mutations) {
         assert_eq!(decode::<T>(&encode(&value)).as_ref(), Ok(&value));
     }
 }
 
 /// Corrupts a Protobuf message. If it still decodes, it must survive another round trip.
-fn message<M: Message + Default + PartialEq + std::fmt::Debug>(valid: &M, corruptions: &[Spoil]) {
+fn check_message<M: Message + Default + PartialEq + std::fmt::Debug>(valid: &M, corruptions: &[Corruption]) {
     let mut bytes = valid.encode_to_vec();
     corruptions.iter().for_each(|corruption| corruption.apply(&mut bytes));
     if let Ok(read) = M::decode(&bytes[..]) {
@@ -67,7 +67,7 @@ fn verdicts(draws: &[Draw]) -> Vec<Verdict> {
 
 fn step() -> Step {
     let until = GtidSet::parse(Flavor::MySql, "00000000-0000-0000-0000-000000000001:1-9").unwrap();
-    Step::new(world::stranger(), Action::Drain { channel: "c".into(), until })
+    Step::new(world::non_member(), Action::Drain { channel: "c".into(), until })
 }
 
 proptest! {
@@ -75,55 +75,55 @@ proptest! {
 
     #[test]
     fn corrupt_payloads_are_rejected_or_round_trip(
-        draws in prop::collection::vec(any::<Draw>(), 1..40), corruptions in spoils(), mutations in odds(), text in odd_text(),
+        draws in prop::collection::vec(any::<Draw>(), 1..40), corruptions in corruptions(), mutations in leaf_mutations(), text in edge_case_text(),
     ) {
         for verdict in verdicts(&draws) {
-            payload(&verdict, &corruptions, &mutations);
+            check_payload(&verdict, &corruptions, &mutations);
         }
         for entry in log(&draws) {
             if let Entry::Command(command) = entry {
-                payload(&command.change, &corruptions, &mutations);
+                check_payload(&command.change, &corruptions, &mutations);
             }
         }
-        payload(&step(), &corruptions, &mutations);
+        check_payload(&step(), &corruptions, &mutations);
         let report = StepReport { note: text.clone(), killed: 3, ..StepReport::default() };
         for end in [StepEnd::Done(report), StepEnd::Refused { why: text.clone() }, StepEnd::Unknown { why: text.clone() }] {
-            payload(&end, &corruptions, &mutations);
+            check_payload(&end, &corruptions, &mutations);
         }
         let refused = Refusal::Maintenance { by: text.clone(), why: text.clone(), left_s: u64::MAX };
         for outcome in [Outcome::None, Outcome::Done { id: 7, acknowledged: vec![1] }, Outcome::Refused(refused)] {
-            payload(&outcome, &corruptions, &mutations);
+            check_payload(&outcome, &corruptions, &mutations);
         }
         let marks = BTreeMap::from([(ServerId(text), GtidSet::parse(Flavor::MariaDb, "0-1-5,1-2-7").unwrap())]);
-        payload(&marks, &corruptions, &mutations);
+        check_payload(&marks, &corruptions, &mutations);
     }
 
     #[test]
     fn corrupt_messages_are_rejected_or_round_trip(
-        a in odd_number(), b in odd_number(), text in odd_text(), bytes in prop::collection::vec(any::<u8>(), 0..60), corruptions in spoils(),
+        a in edge_case_number(), b in edge_case_number(), text in edge_case_text(), bytes in prop::collection::vec(any::<u8>(), 0..60), corruptions in corruptions(),
     ) {
         let (t, p) = (|| text.clone(), || bytes.clone());
-        message(&node::HelloRequest { node_id: a, group: t(), incarnation: t(), version: t(), feature_level: b as u32, with_state: a & 1 == 1 }, &corruptions);
-        message(&node::HelloResponse { node_id: a, group: t(), incarnation: t(), version: t(), feature_level: b as u32, state_hash: t(), state_index: a }, &corruptions);
-        message(&node::UrgentRequest { cluster: t(), subject: t(), epoch: b, bound_ms: a }, &corruptions);
-        message(&node::UrgentResponse { verdict_bytes: p() }, &corruptions);
-        message(&node::DelegateRequest { recovery: a, term: b, step_bytes: p(), expires_in_ms: a, order: a, log_index: b, epoch: a, deadline_ms: b }, &corruptions);
-        message(&node::DelegateResponse { end_bytes: p() }, &corruptions);
-        message(&node::ConfirmRequest { order: a, log_index: b }, &corruptions);
-        message(&node::ConfirmResponse { read_index: a }, &corruptions);
-        message(&node::MarksRequest { cluster: t() }, &corruptions);
-        message(&node::MarksResponse { marks_bytes: p() }, &corruptions);
-        message(&node::SubmitRequest { change_bytes: p(), by: t(), request_id: t() }, &corruptions);
-        message(&node::SubmitResponse { index: a, outcome_bytes: p() }, &corruptions);
+        check_message(&node::HelloRequest { node_id: a, group: t(), incarnation: t(), version: t(), feature_level: b as u32, with_state: a & 1 == 1 }, &corruptions);
+        check_message(&node::HelloResponse { node_id: a, group: t(), incarnation: t(), version: t(), feature_level: b as u32, state_hash: t(), state_index: a }, &corruptions);
+        check_message(&node::UrgentRequest { cluster: t(), subject: t(), epoch: b, bound_ms: a }, &corruptions);
+        check_message(&node::UrgentResponse { verdict_bytes: p() }, &corruptions);
+        check_message(&node::DelegateRequest { recovery: a, term: b, step_bytes: p(), expires_in_ms: a, order: a, log_index: b, epoch: a, deadline_ms: b }, &corruptions);
+        check_message(&node::DelegateResponse { end_bytes: p() }, &corruptions);
+        check_message(&node::ConfirmRequest { order: a, log_index: b }, &corruptions);
+        check_message(&node::ConfirmResponse { read_index: a }, &corruptions);
+        check_message(&node::MarksRequest { cluster: t() }, &corruptions);
+        check_message(&node::MarksResponse { marks_bytes: p() }, &corruptions);
+        check_message(&node::SubmitRequest { change_bytes: p(), by: t(), request_id: t() }, &corruptions);
+        check_message(&node::SubmitResponse { index: a, outcome_bytes: p() }, &corruptions);
         let stamp = Some(node::Stamp { term: a, at_ms: b });
-        message(&node::ReportResponse { stamp }, &corruptions);
+        check_message(&node::ReportResponse { stamp }, &corruptions);
         let report = node::Report { verdict_bytes: p(), stamp, since_ms: b.cast_signed() };
-        message(&node::ReportRequest { reports: vec![report; 3], applied: a }, &corruptions);
-        message(&raft::Frame { body: p() }, &corruptions);
-        message(&raft::SnapshotPart { part: Some(raft::snapshot_part::Part::Head(p())) }, &corruptions);
-        message(&raft::SnapshotPart { part: Some(raft::snapshot_part::Part::Data(p())) }, &corruptions);
-        message(&raft::ReadIndexResponse { index: a }, &corruptions);
-        message(&raft::IdentifyRequest { group: t() }, &corruptions);
-        message(&raft::IdentifyResponse { node_id: a, group: t(), incarnation: t(), version: t(), ..Default::default() }, &corruptions);
+        check_message(&node::ReportRequest { reports: vec![report; 3], applied: a }, &corruptions);
+        check_message(&raft::Frame { body: p() }, &corruptions);
+        check_message(&raft::SnapshotPart { part: Some(raft::snapshot_part::Part::Head(p())) }, &corruptions);
+        check_message(&raft::SnapshotPart { part: Some(raft::snapshot_part::Part::Data(p())) }, &corruptions);
+        check_message(&raft::ReadIndexResponse { index: a }, &corruptions);
+        check_message(&raft::IdentifyRequest { group: t() }, &corruptions);
+        check_message(&raft::IdentifyResponse { node_id: a, group: t(), incarnation: t(), version: t(), ..Default::default() }, &corruptions);
     }
 }

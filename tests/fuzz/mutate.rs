@@ -4,34 +4,34 @@ use proptest::prelude::*;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
-use crate::corrupt::{odd_number, odd_text};
+use crate::corrupt::{edge_case_number, edge_case_text};
 
 /// A replacement for one leaf of a serialized value: the leaf's index (modulo the number of leaves) and its
 /// new value.
 #[derive(Debug, Clone)]
-pub struct Odd(usize, Value);
+pub struct LeafMutation(usize, Value);
 
 /// Generates one mutation.
-pub fn odd() -> impl Strategy<Value = Odd> {
+pub fn leaf_mutation() -> impl Strategy<Value = LeafMutation> {
     let leaf = prop_oneof![
-        3 => odd_number().prop_map(Value::from),
-        3 => odd_text().prop_map(Value::from),
+        3 => edge_case_number().prop_map(Value::from),
+        3 => edge_case_text().prop_map(Value::from),
         1 => any::<i64>().prop_map(Value::from),
         1 => any::<bool>().prop_map(Value::from),
         1 => Just(Value::Null),
     ];
-    (any::<usize>(), leaf).prop_map(|(at, leaf)| Odd(at, leaf))
+    (any::<usize>(), leaf).prop_map(|(at, leaf)| LeafMutation(at, leaf))
 }
 
 /// Generates one to three mutations.
-pub fn odds() -> impl Strategy<Value = Vec<Odd>> {
-    prop::collection::vec(odd(), 1..4)
+pub fn leaf_mutations() -> impl Strategy<Value = Vec<LeafMutation>> {
+    prop::collection::vec(leaf_mutation(), 1..4)
 }
 
 /// Applies the mutations to `value`. Returns `None` if the result no longer deserializes as `T`.
-pub fn changed<T: Serialize + DeserializeOwned>(value: &T, mutations: &[Odd]) -> Option<T> {
+pub fn mutated<T: Serialize + DeserializeOwned>(value: &T, mutations: &[LeafMutation]) -> Option<T> {
     let mut value = serde_json::to_value(value).unwrap();
-    for Odd(at, leaf) in mutations {
+    for LeafMutation(at, leaf) in mutations {
         let mut count = 0;
         each_leaf(&mut value, &mut |_| count += 1);
         let (mut number, target) = (0, at % count.max(1));

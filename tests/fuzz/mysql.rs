@@ -13,9 +13,9 @@ use tokio::{
 };
 
 use crate::{
-    corrupt::Spoil,
+    corrupt::Corruption,
     mysql::{
-        packets::{column, end, greeting, header, number, ok, row},
+        packets::{column, end_of_rows, greeting, header, ok, push_length_encoded_int, row},
         responses::{Table, table},
     },
 };
@@ -24,9 +24,9 @@ const MORE_RESULTS: u16 = 8;
 
 /// Misbehaviour that replaces one packet.
 #[derive(Debug, Clone)]
-pub enum What {
+pub enum Fault {
     /// Sends the packet with a corrupted payload.
-    Spoilt(Vec<Spoil>),
+    Corrupt(Vec<Corruption>),
     /// Sends this payload instead.
     Payload(Vec<u8>),
     /// Sends these payloads instead, waiting for a packet from the client between them.
@@ -53,35 +53,35 @@ pub struct Script {
     /// The recorded responses, in the format of `tests/answers`.
     pub answers: String,
     /// The number of the packet, counted per connection, at which the fault occurs. The greeting is packet 0.
-    pub from: usize,
+    pub fault_at: usize,
     /// The fault to inject, if any.
-    pub what: Option<What>,
+    pub fault: Option<Fault>,
     /// Cells to overwrite in every response: the cell's index and its new value.
     pub cells: Vec<(usize, Option<Vec<u8>>)>,
     /// `(n, count)`: from query `n` of a connection on, the last `count` results of each multi-statement
     /// query are omitted.
-    pub answers_missing: (usize, usize),
+    pub results_missing: (usize, usize),
     /// The number of the first connection that is served without faults; later ones are too.
-    pub well_from: usize,
+    pub healthy_from: usize,
 }
 
 impl Script {
     /// Creates a script without faults.
-    pub fn honest(version: &str, answers: &str) -> Self {
+    pub fn healthy(version: &str, answers: &str) -> Self {
         Self {
             version: version.to_owned(),
             answers: answers.to_owned(),
-            from: 0,
-            what: None,
+            fault_at: 0,
+            fault: None,
             cells: Vec::new(),
-            answers_missing: (0, 0),
-            well_from: usize::MAX,
+            results_missing: (0, 0),
+            healthy_from: usize::MAX,
         }
     }
 
     /// Adds a fault at the given packet.
-    pub fn but(self, from: usize, fault: What) -> Self {
-        Self { from, what: Some(fault), ..self }
+    pub fn with_fault(self, from: usize, fault: Fault) -> Self {
+        Self { fault_at: from, fault: Some(fault), ..self }
     }
 }
 
@@ -106,12 +106,12 @@ impl Server {
             let mut number = 0;
             while let Ok((stream, _)) = listener.accept().await {
                 let mut script = Script::clone(&script);
-                if number >= script.well_from {
-                    script = Script { what: None, cells: Vec::new(), answers_missing: (0, 0), ..script };
+                if number >= script.healthy_from {
+                    script = Script { fault: None, cells: Vec::new(), results_missing: (0, 0), ..script };
                 }
                 number += 1;
                 tokio::spawn(async move {
-                    let _gone = Connection { stream, script, sent: 0, asked: 0, sequence: 0 }.serve().await;
+                    let _gone = Connection { stream, script, sent: 0, queries: 0, sequence: 0 }.serve().await;
                 });
             }
         })
@@ -124,14 +124,14 @@ struct Connection {
     stream: TcpStream,
     script: Script,
     sent: usize,
-    asked: usize,
+    queries: usize,
     sequence: u8,
 }
 
-type Done = std::io::Result<()>;
+type IoResult = std::io::Result<()>;
 
 impl Connection {
-    async fn serve(mut self) -> Done {
+    async fn serve(mut self) -> IoResult {
         self.send(greeting(&self.script.version)).await?;
         self.receive().await?;
         self.send(ok(0)).await?;
@@ -145,12 +145,12 @@ impl Connection {
         }
     }
 
-    async fn answer(&mut self, sql: &str) -> Done {
+    async fn answer(&mut self, sql: &str) -> IoResult {
         let statements: Vec<&str> = sql.split("; ").collect();
-        let (from, missing) = self.script.answers_missing;
-        let missing = if self.asked < from { 0 } else { missing.min(statements.len() - 1) };
+        let (from, missing) = self.script.results_missing;
+        let missing = if self.queries < from { 0 } else { missing.min(statements.len() - 1) };
         let answered = statements.len() - missing;
-        self.asked += 1;
+        self.queries += 1;
         let mut cell = 0;
         for (n, statement) in statements.iter().take(answered).enumerate() {
             let more = if n + 1 < answered { MORE_RESULTS } else { 0 };
@@ -170,9 +170,9 @@ impl Connection {
         Ok(())
     }
 
-    async fn table(&mut self, table: &Table, more: u16) -> Done {
+    async fn table(&mut self, table: &Table, more: u16) -> IoResult {
         let mut head = Vec::new();
-        number(&mut head, table.columns.len() as u64);
+        push_length_encoded_int(&mut head, table.columns.len() as u64);
         self.send(head).await?;
         for name in &table.columns {
             self.send(column(name)).await?;
@@ -180,31 +180,31 @@ impl Connection {
         for row in &table.rows {
             self.send(self::row(row)).await?;
         }
-        self.send(end(more)).await
+        self.send(end_of_rows(more)).await
     }
 
     /// Sends one packet, or injects the script's fault instead.
-    async fn send(&mut self, payload: Vec<u8>) -> Done {
+    async fn send(&mut self, payload: Vec<u8>) -> IoResult {
         let index = self.sent;
         self.sent += 1;
-        match self.script.what.clone() {
-            Some(fault) if index == self.script.from => self.misbehave(fault, payload).await,
-            Some(What::Spoilt(corruptions)) if index > self.script.from && index.is_multiple_of(3) => {
-                self.misbehave(What::Spoilt(corruptions), payload).await
+        match self.script.fault.clone() {
+            Some(fault) if index == self.script.fault_at => self.misbehave(fault, payload).await,
+            Some(What::Corrupt(corruptions)) if index > self.script.fault_at && index.is_multiple_of(3) => {
+                self.misbehave(What::Corrupt(corruptions), payload).await
             }
             _ => self.packet(&payload).await,
         }
     }
 
-    async fn misbehave(&mut self, fault: What, mut payload: Vec<u8>) -> Done {
+    async fn misbehave(&mut self, fault: Fault, mut payload: Vec<u8>) -> IoResult {
         let close = || std::io::Error::other("closed by the script");
         match fault {
-            What::Spoilt(corruptions) => {
+            What::Corrupt(corruptions) => {
                 corruptions.iter().for_each(|corruption| corruption.apply(&mut payload));
                 self.packet(&payload).await
             }
-            What::Payload(other) => self.packet(&other).await,
-            What::Payloads(others) => {
+            Fault::Payload(other) => self.packet(&other).await,
+            Fault::Payloads(others) => {
                 for (n, other) in others.iter().enumerate() {
                     if n > 0 {
                         self.receive().await?;
@@ -213,35 +213,35 @@ impl Connection {
                 }
                 Ok(())
             }
-            What::Raw(bytes) => {
+            Fault::Raw(bytes) => {
                 self.stream.write_all(&bytes).await?;
                 self.silence().await
             }
-            What::Half | What::HalfAndSilence => {
+            Fault::Half | Fault::HalfAndSilence => {
                 let mut bytes = header(payload.len() + 10, self.sequence);
                 bytes.extend_from_slice(&payload[..payload.len() / 2]);
                 self.stream.write_all(&bytes).await?;
                 match fault {
-                    What::Half => Err(close()),
+                    Fault::Half => Err(close()),
                     _ => self.silence().await,
                 }
             }
-            What::Close => Err(close()),
-            What::Silence => self.silence().await,
-            What::Endless(payload) => loop {
+            Fault::Close => Err(close()),
+            Fault::Silence => self.silence().await,
+            Fault::Endless(payload) => loop {
                 self.packet(&payload).await?;
             },
         }
     }
 
     /// Keeps the connection open and discards all input.
-    async fn silence(&mut self) -> Done {
+    async fn silence(&mut self) -> IoResult {
         let mut buffer = [0; 4096];
         while self.stream.read(&mut buffer).await? > 0 {}
         Ok(())
     }
 
-    async fn packet(&mut self, payload: &[u8]) -> Done {
+    async fn packet(&mut self, payload: &[u8]) -> IoResult {
         let mut bytes = header(payload.len().min(0xff_fffe), self.sequence);
         bytes.extend_from_slice(&payload[..payload.len().min(0xff_fffe)]);
         self.sequence = self.sequence.wrapping_add(1);

@@ -11,13 +11,13 @@ use quorate::{
         step::{Action, SourceOptions, Step, StepEnd},
         structure::Target,
     },
-    executor::{Channels, Executor, ExecutorOptions, Permit},
+    executor::{ChannelConfig, Executor, ExecutorOptions, Permit},
     model::{
         address::Address,
         facts::ServerFacts,
         gtid::GtidSet,
         server::{Flavor, Identity, ServerId},
-        text::is_plain,
+        text::is_printable,
     },
     probe::{self, Outcome, ProbeSettings, ProbeTarget},
     session::{Account, Reading},
@@ -25,9 +25,9 @@ use quorate::{
 use tokio::{runtime::Runtime, sync::mpsc, time::timeout};
 
 use crate::{
-    corrupt::{cases, odd_text, spoil},
+    corrupt::{cases, corruption, edge_case_text},
     mysql::{
-        Script, Server, What,
+        Fault, Script, Server,
         packets::{error, greeting, header, ok, row},
     },
     texts::recorded,
@@ -36,7 +36,7 @@ use crate::{
 /// The time after which any wait fails the test.
 const DEADLINE: Duration = Duration::from_secs(60);
 /// The timeout for one read of a server.
-const WITHIN: Duration = Duration::from_millis(500);
+const READ_TIMEOUT: Duration = Duration::from_millis(500);
 
 fn runtime() -> Runtime {
     tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap()
@@ -56,12 +56,12 @@ fn replica(mariadb: bool) -> Script {
     };
     let (_, version, text) = all.iter().find(fits).expect("a recorded replica");
     let greeted = if mariadb { format!("5.5.5-{version}-MariaDB") } else { version.clone() };
-    Script::honest(&greeted, text)
+    Script::healthy(&greeted, text)
 }
 
 /// Starts a fake server and reads it once, including its inventory. An error is returned as text.
 async fn read(script: Script) -> Result<Reading, String> {
-    read_within(script, WITHIN).await
+    read_within(script, READ_TIMEOUT).await
 }
 
 async fn read_within(script: Script, within: Duration) -> Result<Reading, String> {
@@ -73,13 +73,13 @@ async fn read_within(script: Script, within: Duration) -> Result<Reading, String
     end.map_err(|error| error.to_string())
 }
 
-fn what() -> impl Strategy<Value = What> {
+fn fault() -> impl Strategy<Value = Fault> {
     let payload = || {
         prop_oneof![
             prop::collection::vec(any::<u8>(), 0..60),
-            odd_text().prop_map(String::into_bytes),
-            (any::<u16>(), odd_text()).prop_map(|(code, text)| error(code, "HY000", text.as_bytes())),
-            prop::collection::vec(odd_text(), 0..6)
+            edge_case_text().prop_map(String::into_bytes),
+            (any::<u16>(), edge_case_text()).prop_map(|(code, text)| error(code, "HY000", text.as_bytes())),
+            prop::collection::vec(edge_case_text(), 0..6)
                 .prop_map(|texts| row(&texts.into_iter().map(|t| Some(t.into_bytes())).collect::<Vec<_>>())),
             (
                 prop::sample::select(vec![0xfb_u8, 0xfc, 0xfd, 0xfe, 0x00, 0x01, 0xff]),
@@ -103,14 +103,14 @@ fn what() -> impl Strategy<Value = What> {
         .prop_map(|(plugin, data)| [&[0xfe], plugin.as_bytes(), &[0], &data[..]].concat());
     let login = prop_oneof![switch, payload(), Just(vec![1, 4]), Just(vec![1, 3])];
     prop_oneof![
-        8 => prop::collection::vec(spoil(), 1..4).prop_map(What::Spoilt),
-        4 => payload().prop_map(What::Payload),
-        4 => prop::collection::vec(login, 1..4).prop_map(What::Payloads),
-        1 => prop::collection::vec(any::<u8>(), 0..200).prop_map(What::Raw),
-        2 => Just(What::Half),
-        1 => Just(What::HalfAndSilence),
-        2 => Just(What::Close),
-        1 => Just(What::Silence),
+        8 => prop::collection::vec(corruption(), 1..4).prop_map(What::Corrupt),
+        4 => payload().prop_map(Fault::Payload),
+        4 => prop::collection::vec(login, 1..4).prop_map(Fault::Payloads),
+        1 => prop::collection::vec(any::<u8>(), 0..200).prop_map(Fault::Raw),
+        2 => Just(Fault::Half),
+        1 => Just(Fault::HalfAndSilence),
+        2 => Just(Fault::Close),
+        1 => Just(Fault::Silence),
     ]
 }
 
@@ -118,7 +118,7 @@ type Cells = Vec<(usize, Option<Vec<u8>>)>;
 
 fn cells() -> impl Strategy<Value = Cells> {
     let value = prop_oneof![
-        5 => odd_text().prop_map(|text| Some(text.into_bytes())),
+        5 => edge_case_text().prop_map(|text| Some(text.into_bytes())),
         1 => Just(None),
         1 => prop::collection::vec(any::<u8>(), 0..20).prop_map(Some),
         1 => (any::<u8>(), 100_000..400_000_usize).prop_map(|(byte, length)| Some(vec![byte; length])),
@@ -126,26 +126,26 @@ fn cells() -> impl Strategy<Value = Cells> {
     prop::collection::vec((0..150_usize, value), 0..8)
 }
 
-fn facts_are_plain(facts: &ServerFacts) -> Result<(), TestCaseError> {
+fn check_facts(facts: &ServerFacts) -> Result<(), TestCaseError> {
     let shown = format!(
         "{} {} {:?}",
         facts.identity,
         facts.version,
         facts.reports_as.as_ref().map(ToString::to_string)
     );
-    prop_assert!(shown.chars().all(is_plain), "{shown}");
+    prop_assert!(shown.chars().all(is_printable), "{shown}");
     let bytes = rmp_serde::to_vec_named(facts).unwrap();
     prop_assert_eq!(&rmp_serde::from_slice::<ServerFacts>(&bytes).unwrap(), facts);
     Ok(())
 }
 
 /// Checks that a read gave printable facts, or a printable error of limited length.
-fn judge(end: Result<Reading, String>) -> Result<(), TestCaseError> {
+fn check_result(end: Result<Reading, String>) -> Result<(), TestCaseError> {
     match end {
-        Ok(reading) => facts_are_plain(&reading.facts),
+        Ok(reading) => check_facts(&reading.facts),
         Err(error) => {
             prop_assert!(
-                !error.is_empty() && error.len() < 5_000 && error.chars().all(is_plain),
+                !error.is_empty() && error.len() < 5_000 && error.chars().all(is_printable),
                 "{}",
                 error
             );
@@ -157,20 +157,20 @@ fn judge(end: Result<Reading, String>) -> Result<(), TestCaseError> {
 /// Reads all servers concurrently, so that their timeouts do not add up.
 fn read_all(scripts: Vec<Script>) -> Result<(), TestCaseError> {
     let ends = runtime().block_on(join_all(scripts.into_iter().map(read)));
-    ends.into_iter().try_for_each(judge)
+    ends.into_iter().try_for_each(check_result)
 }
 
-fn spoiling() -> impl Strategy<Value = Script> {
+fn faulty_script() -> impl Strategy<Value = Script> {
     let from = prop_oneof![0..4_usize, 0..120_usize];
-    (any::<bool>(), from, what(), cells())
-        .prop_map(|(mariadb, from, what, cells)| Script { cells, ..replica(mariadb).but(from, what) })
+    (any::<bool>(), from, fault(), cells())
+        .prop_map(|(mariadb, from, what, cells)| Script { cells, ..replica(mariadb).with_fault(from, what) })
 }
 
-fn odd() -> impl Strategy<Value = Script> {
+fn script_with_extreme_values() -> impl Strategy<Value = Script> {
     let missing = prop_oneof![9 => Just((0, 0)), 1 => (0..3_usize, 1..4_usize)];
     (any::<bool>(), cells(), missing).prop_map(|(mariadb, cells, answers_missing)| Script {
         cells,
-        answers_missing,
+        results_missing: answers_missing,
         ..replica(mariadb)
     })
 }
@@ -179,12 +179,12 @@ proptest! {
     #![proptest_config(cases(8))]
 
     #[test]
-    fn a_read_returns_whatever_the_server_sends(scripts in prop::collection::vec(spoiling(), 1..32)) {
+    fn a_read_returns_whatever_the_server_sends(scripts in prop::collection::vec(faulty_script(), 1..32)) {
         read_all(scripts)?;
     }
 
     #[test]
-    fn extreme_values_give_valid_facts_or_an_error(scripts in prop::collection::vec(odd(), 1..32)) {
+    fn extreme_values_give_valid_facts_or_an_error(scripts in prop::collection::vec(script_with_extreme_values(), 1..32)) {
         read_all(scripts)?;
     }
 }
@@ -232,10 +232,10 @@ async fn step(script: Script, identity: Identity, action: Action) -> StepEnd {
         node: 1,
         account: account(),
         replication: account(),
-        channels: Channels::default(),
+        channels: ChannelConfig::default(),
         nodes: vec![1, 2, 3],
     });
-    let deadline = WITHIN / 2;
+    let deadline = READ_TIMEOUT / 2;
     let step = Step::new(Target { server: ServerId("s".into()), identity, address }, action);
     let ends = async {
         if let Err(why) = executor.open(&step.target, deadline).await {
@@ -250,13 +250,13 @@ async fn step(script: Script, identity: Identity, action: Action) -> StepEnd {
 #[test]
 fn a_step_returns_whatever_the_server_sends() {
     let identities = [identity(false), identity(true)];
-    let one = (any::<usize>(), 0..60_usize, prop::option::of(what()), cells());
+    let one = (any::<usize>(), 0..60_usize, prop::option::of(fault()), cells());
     proptest!(cases(8), |(mariadb in any::<bool>(), steps in prop::collection::vec(one, 1..24))| {
         let identity = &identities[usize::from(mariadb)];
         let steps = steps.into_iter().map(|(which, from, what, cells)| {
             let mut actions = actions(identity.flavor);
             let action = actions.swap_remove(which % actions.len());
-            step(Script { what, from, cells, ..replica(mariadb) }, identity.clone(), action)
+            step(Script { fault: what, fault_at: from, cells, ..replica(mariadb) }, identity.clone(), action)
         });
         for end in runtime().block_on(join_all(steps)) {
             prop_assert!(end.to_string().len() < 8_000 && !end.to_string().contains("secret"), "{}", end);
@@ -276,55 +276,60 @@ fn protocol_violations_give_specific_errors() {
     // Packets 0 to 2 are the greeting, the login and the session settings. A result set follows: its column
     // count, two column definitions and its rows.
     let (answer, row_at) = (3, 6);
-    let cases: Vec<(&str, usize, What, &str)> = vec![
+    let cases: Vec<(&str, usize, Fault, &str)> = vec![
         (
             "more columns than memory",
             answer,
-            What::Payload(count(1 << 40)),
+            Fault::Payload(count(1 << 40)),
             "a result set of 1099511627776 columns",
         ),
-        ("the largest possible column count", answer, What::Payload(count(u64::MAX)), "columns"),
+        ("the largest possible column count", answer, Fault::Payload(count(u64::MAX)), "columns"),
         (
             "a result before any query",
             1,
-            What::Raw([packet(2, &ok(0)), packet(1, &count(1 << 40))].concat()),
+            Fault::Raw([packet(2, &ok(0)), packet(1, &count(1 << 40))].concat()),
             "unexpected extra packet",
         ),
-        ("an empty packet", answer, What::Payload(Vec::new()), "an empty packet"),
-        ("an empty packet in the login", 1, What::Payload(Vec::new()), "an empty packet"),
-        ("endless rows", row_at, What::Endless(row(&[Some(b"x".to_vec()), None])), "sent more than"),
+        ("an empty packet", answer, Fault::Payload(Vec::new()), "an empty packet"),
+        ("an empty packet in the login", 1, Fault::Payload(Vec::new()), "an empty packet"),
+        ("endless rows", row_at, Fault::Endless(row(&[Some(b"x".to_vec()), None])), "sent more than"),
         (
             "endless large rows",
             row_at,
-            What::Endless(row(&[Some(vec![b'x'; 1 << 20]), None])),
+            Fault::Endless(row(&[Some(vec![b'x'; 1 << 20]), None])),
             "longer than 32 MiB",
         ),
-        ("endless results", answer, What::Endless(vec![0, 0, 0, 10, 0, 0, 0]), "sent more than"),
-        ("a LOCAL INFILE request", answer, What::Payload(b"\xfb/etc/passwd".to_vec()), "unexpected response"),
-        ("a long error", answer, What::Payload(error(1227, "42000", &[b'x'; 60_000])), "xxx ..."),
+        ("endless results", answer, Fault::Endless(vec![0, 0, 0, 10, 0, 0, 0]), "sent more than"),
+        (
+            "a LOCAL INFILE request",
+            answer,
+            Fault::Payload(b"\xfb/etc/passwd".to_vec()),
+            "unexpected response",
+        ),
+        ("a long error", answer, Fault::Payload(error(1227, "42000", &[b'x'; 60_000])), "xxx ..."),
         (
             "an error with terminal escapes",
             answer,
-            What::Payload(error(1227, "42000", b"\x1b[2J\n")),
+            Fault::Payload(error(1227, "42000", b"\x1b[2J\n")),
             "\\u{1b}[2J",
         ),
         (
             "a request for the cleartext password",
             1,
-            What::Payload(switch("mysql_clear_password", b"")),
+            Fault::Payload(switch("mysql_clear_password", b"")),
             "must be enabled on the client side",
         ),
-        ("an unknown plug-in", 1, What::Payload(switch(&"p".repeat(500), b"x")), "does not support"),
+        ("an unknown plug-in", 1, Fault::Payload(switch(&"p".repeat(500), b"x")), "does not support"),
         (
             "an empty nonce",
             1,
-            What::Payloads(vec![switch("caching_sha2_password", b""), vec![1, 4], b"\x01k".to_vec()]),
+            Fault::Payloads(vec![switch("caching_sha2_password", b""), vec![1, 4], b"\x01k".to_vec()]),
             "cannot parse",
         ),
         (
             "an invalid public key",
             1,
-            What::Payloads(vec![
+            Fault::Payloads(vec![
                 switch("caching_sha2_password", &[7; 20]),
                 vec![1, 4],
                 b"\x01no key".to_vec(),
@@ -334,37 +339,37 @@ fn protocol_violations_give_specific_errors() {
         (
             "two authentication switches",
             1,
-            What::Payloads(vec![switch("parsec", &[7; 32]), switch("parsec", &[7; 32])]),
+            Fault::Payloads(vec![switch("parsec", &[7; 32]), switch("parsec", &[7; 32])]),
             "cannot parse",
         ),
         (
             "a million rounds",
             1,
-            What::Payloads(vec![switch("parsec", &[7; 32]), parsec(20)]),
+            Fault::Payloads(vec![switch("parsec", &[7; 32]), parsec(20)]),
             "`parsec` login challenge with 1024 << 20 rounds",
         ),
-        ("half a row", row_at, What::Half, "closed"),
-        ("silence in the greeting", 0, What::Silence, "no greeting within"),
-        ("silence in the login", 1, What::Silence, "no login within"),
-        ("silence in an answer", answer, What::Silence, "no answer within"),
-        ("silence in a row", row_at, What::HalfAndSilence, "no answer within"),
+        ("half a row", row_at, Fault::Half, "closed"),
+        ("silence in the greeting", 0, Fault::Silence, "no greeting within"),
+        ("silence in the login", 1, Fault::Silence, "no login within"),
+        ("silence in an answer", answer, Fault::Silence, "no answer within"),
+        ("silence in a row", row_at, Fault::HalfAndSilence, "no answer within"),
         (
             "an unsupported protocol version",
             0,
-            What::Payload(b"\x09old".to_vec()),
+            Fault::Payload(b"\x09old".to_vec()),
             "not a MySQL or MariaDB port",
         ),
         (
             "an endless greeting",
             0,
-            What::Payload(greeting(&"9".repeat(2_000))),
+            Fault::Payload(greeting(&"9".repeat(2_000))),
             "not a MySQL or MariaDB port",
         ),
     ];
     for (name, from, what, expected) in cases {
         // An endless response must hit the size limit, so give it a timeout that cannot expire first.
-        let within = if matches!(what, What::Endless(_)) { DEADLINE / 2 } else { WITHIN };
-        let end = runtime.block_on(read_within(replica(false).but(from, what), within));
+        let within = if matches!(what, Fault::Endless(_)) { DEADLINE / 2 } else { READ_TIMEOUT };
+        let end = runtime.block_on(read_within(replica(false).with_fault(from, what), within));
         let error = end.expect_err(name);
         assert!(error.contains(expected) && error.len() < 700, "{name}: {error}");
     }
@@ -376,7 +381,7 @@ fn missing_results_and_values_are_errors() {
     for (answers_missing, expected) in
         [((1, 1), "results for"), ((1, 5), "results for"), ((0, 1), "no result")]
     {
-        let cut = Script { answers_missing, ..replica(false) };
+        let cut = Script { results_missing: answers_missing, ..replica(false) };
         let error = runtime.block_on(read(cut)).expect_err("results are missing");
         assert!(error.contains(expected), "{error}");
     }
@@ -433,12 +438,12 @@ fn a_clock_set_back_does_not_make_a_heartbeat_look_recent() {
 fn a_prober_recovers_from_protocol_violations() {
     runtime().block_on(async {
         for (from, what) in [
-            (1, What::Payloads(vec![[&[0xfe], &b"parsec"[..], &[0], &[7; 32]].concat(); 2])),
-            (2, What::Payload(Vec::new())),
-            (4, What::Half),
-            (0, What::Raw(b"SSH-2.0-x\r\n".to_vec())),
+            (1, Fault::Payloads(vec![[&[0xfe], &b"parsec"[..], &[0], &[7; 32]].concat(); 2])),
+            (2, Fault::Payload(Vec::new())),
+            (4, Fault::Half),
+            (0, Fault::Raw(b"SSH-2.0-x\r\n".to_vec())),
         ] {
-            let script = Script { well_from: 3, ..replica(false).but(from, what.clone()) };
+            let script = Script { healthy_from: 3, ..replica(false).with_fault(from, what.clone()) };
             let server = Server::start(script).await;
             let (events, mut received) = mpsc::channel(64);
             let address = Address::new("127.0.0.1", server.address.port());

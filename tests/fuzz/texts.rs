@@ -14,15 +14,15 @@ use quorate::{
         gtid::GtidSet,
         policy::Policy,
         server::{Flavor, Version},
-        suggest::near,
-        text::{is_plain, tame},
+        suggest::similar_names,
+        text::{is_printable, sanitize_text},
     },
     session::parse_recorded,
 };
 
 use crate::{
-    corrupt::{Spoil, cases, odd_text, spoils},
-    mutate::{changed, odds},
+    corrupt::{Corruption, cases, corruptions, edge_case_text},
+    mutate::{leaf_mutations, mutated},
 };
 
 const UUIDS: [&str; 2] = ["3e11fa47-71ca-11e1-9e33-c80aa9429562", "A0B1C2D3-0000-1111-2222-333344445555"];
@@ -31,7 +31,7 @@ fn flavor() -> impl Strategy<Value = Flavor> {
     prop::sample::select(vec![Flavor::MySql, Flavor::MariaDb])
 }
 
-fn spoil_text(text: &str, corruptions: &[Spoil]) -> String {
+fn corrupt_text(text: &str, corruptions: &[Corruption]) -> String {
     let mut bytes = text.as_bytes().to_vec();
     corruptions.iter().for_each(|corruption| corruption.apply(&mut bytes));
     String::from_utf8_lossy(&bytes).into_owned()
@@ -90,7 +90,7 @@ pub fn recorded() -> Vec<(Flavor, String, String)> {
 
 /// A change to one line of a recording.
 #[derive(Debug, Clone)]
-enum Line {
+enum LineMutation {
     Value(usize, String),
     Null(usize),
     Gone(usize),
@@ -98,39 +98,39 @@ enum Line {
     Name(usize, String),
 }
 
-fn line() -> impl Strategy<Value = Line> {
-    let text = || odd_text().prop_map(|text| text.replace(['\n', '\r'], " "));
+fn line_mutation() -> impl Strategy<Value = LineMutation> {
+    let text = || edge_case_text().prop_map(|text| text.replace(['\n', '\r'], " "));
     prop_oneof![
-        5 => (any::<usize>(), text()).prop_map(|(at, text)| Line::Value(at, text)),
-        1 => any::<usize>().prop_map(Line::Null),
-        1 => any::<usize>().prop_map(Line::Gone),
-        1 => any::<usize>().prop_map(Line::Twice),
-        1 => (any::<usize>(), text()).prop_map(|(at, text)| Line::Name(at, text)),
+        5 => (any::<usize>(), text()).prop_map(|(at, text)| LineMutation::Value(at, text)),
+        1 => any::<usize>().prop_map(LineMutation::Null),
+        1 => any::<usize>().prop_map(LineMutation::Gone),
+        1 => any::<usize>().prop_map(LineMutation::Twice),
+        1 => (any::<usize>(), text()).prop_map(|(at, text)| LineMutation::Name(at, text)),
     ]
 }
 
-fn with_odd_lines(text: &str, mutations: &[Line]) -> String {
+fn mutate_lines(text: &str, mutations: &[LineMutation]) -> String {
     let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
     for change in mutations {
         let valued: Vec<usize> = (0..lines.len()).filter(|at| lines[*at].contains(": ")).collect();
         let Some(at) = (!valued.is_empty()).then_some(|n: &usize| valued[n % valued.len()]) else { continue };
         let parts = |line: &str| line.split_once(": ").map(|(a, b)| (a.to_owned(), b.to_owned())).unwrap();
         match change {
-            Line::Value(n, value) => lines[at(n)] = format!("{}: {value}", parts(&lines[at(n)]).0),
-            Line::Null(n) => lines[at(n)] = format!("{}: NULL", parts(&lines[at(n)]).0),
-            Line::Gone(n) => drop(lines.remove(at(n))),
-            Line::Twice(n) => lines.insert(at(n), lines[at(n)].clone()),
-            Line::Name(n, name) => lines[at(n)] = format!("{name}: {}", parts(&lines[at(n)]).1),
+            LineMutation::Value(n, value) => lines[at(n)] = format!("{}: {value}", parts(&lines[at(n)]).0),
+            LineMutation::Null(n) => lines[at(n)] = format!("{}: NULL", parts(&lines[at(n)]).0),
+            LineMutation::Gone(n) => drop(lines.remove(at(n))),
+            LineMutation::Twice(n) => lines.insert(at(n), lines[at(n)].clone()),
+            LineMutation::Name(n, name) => lines[at(n)] = format!("{name}: {}", parts(&lines[at(n)]).1),
         }
     }
     lines.join("\n") + "\n"
 }
 
 /// Asserts that the facts survive serialization and are safe to print.
-fn facts_are_fit(facts: &ServerFacts) {
+fn assert_facts_are_usable(facts: &ServerFacts) {
     let bytes = rmp_serde::to_vec_named(facts).unwrap();
     assert_eq!(&rmp_serde::from_slice::<ServerFacts>(&bytes).expect("the facts deserialize"), facts);
-    let _ = (facts.writable(), facts.in_hand());
+    let _ = (facts.writable(), facts.executed_or_received());
     let mut shown = vec![facts.identity.to_string(), facts.version.to_string()];
     shown.extend(facts.reports_as.iter().map(ToString::to_string));
     for channel in &facts.channels {
@@ -149,7 +149,7 @@ fn facts_are_fit(facts: &ServerFacts) {
         facts.dump_clients.iter().flatten().flat_map(|client| [client.user.clone(), client.host.clone()]),
     );
     for text in shown {
-        assert!(text.chars().all(is_plain) && text.len() < 12_000, "{text:?}");
+        assert!(text.chars().all(is_printable) && text.len() < 12_000, "{text:?}");
     }
 }
 
@@ -157,28 +157,28 @@ proptest! {
     #![proptest_config(cases(200))]
 
     #[test]
-    fn gtid_sets(flavor in flavor(), numbers in prop::collection::vec(any::<(u64, u64)>(), 0..20), corruptions in spoils(), odd in odd_text()) {
-        for text in [gtids(flavor, &numbers), spoil_text(&gtids(flavor, &numbers), &corruptions), odd] {
+    fn gtid_sets(flavor in flavor(), numbers in prop::collection::vec(any::<(u64, u64)>(), 0..20), corruptions in corruptions(), odd in edge_case_text()) {
+        for text in [gtids(flavor, &numbers), corrupt_text(&gtids(flavor, &numbers), &corruptions), odd] {
             match GtidSet::parse(flavor, &text) {
                 Ok(set) => {
                     let again = GtidSet::parse(flavor, &set.to_string());
                     prop_assert_eq!(again.as_ref(), Ok(&set));
                     prop_assert!(set.contains(&set) && set.subtract(&set).is_empty());
-                    let _ = (GtidSet::empty(flavor).lacks(&set), set.position());
+                    let _ = (GtidSet::empty(flavor).count_missing(&set), set.position());
                 }
-                Err(error) => prop_assert!(error.to_string().chars().all(is_plain) && error.to_string().len() < 2_000),
+                Err(error) => prop_assert!(error.to_string().chars().all(is_printable) && error.to_string().len() < 2_000),
             }
         }
     }
 
     #[test]
-    fn configuration_files(corruptions in spoils(), odd in odd_text(), line in any::<usize>()) {
+    fn configuration_files(corruptions in corruptions(), odd in edge_case_text(), line in any::<usize>()) {
         let file = Path::new("quorate.toml");
         let lines: Vec<&str> = FILE.lines().filter(|line| line.contains('=')).collect();
         let (key, value) = lines[line % lines.len()].split_once('=').unwrap();
         let quoted = serde_json::to_string(&odd).unwrap();
         for text in [
-            spoil_text(FILE, &corruptions),
+            corrupt_text(FILE, &corruptions),
             odd.clone(),
             FILE.replace(value, &format!(" {odd}")),
             FILE.replace(value, &format!(" {quoted}")),
@@ -191,10 +191,10 @@ proptest! {
     }
 
     #[test]
-    fn policy_documents(corruptions in spoils(), mutations in odds()) {
+    fn policy_documents(corruptions in corruptions(), mutations in leaf_mutations()) {
         let document = serde_json::to_string(&Policy::default()).unwrap();
-        let corrupted = serde_json::from_str::<Policy>(&spoil_text(&document, &corruptions)).ok();
-        for policy in [corrupted, changed(&Policy::default(), &mutations)].into_iter().flatten() {
+        let corrupted = serde_json::from_str::<Policy>(&corrupt_text(&document, &corruptions)).ok();
+        for policy in [corrupted, mutated(&Policy::default(), &mutations)].into_iter().flatten() {
             match policy.check() {
                 // An accepted policy must not overflow when its intervals are doubled and added.
                 Ok(()) => prop_assert!(policy.silence_ms.checked_add(2 * policy.primary_probe_interval_ms).is_some()),
@@ -204,24 +204,24 @@ proptest! {
     }
 
     #[test]
-    fn addresses_versions_and_names(text in odd_text(), other in odd_text()) {
+    fn addresses_versions_and_names(text in edge_case_text(), other in edge_case_text()) {
         if let Ok(address) = text.parse::<Address>() {
             prop_assert_eq!(address.to_string().parse::<Address>(), Ok(address));
         }
         if let Ok(address) = Address::parse_with_port(&text, 3306) {
             prop_assert_eq!(address.to_string().parse::<Address>(), Ok(address));
         }
-        if let Some(address) = Address::told(&text, 3306) {
+        if let Some(address) = Address::from_reported(&text, 3306) {
             prop_assert_eq!(address.to_string().parse::<Address>(), Ok(address));
         }
         let _ = text.parse::<Version>();
-        near(&text, [other.clone(), text.clone()].into_iter());
-        let sanitized = tame(&text, 50);
-        prop_assert!(sanitized.chars().all(is_plain) && sanitized.chars().count() <= 50 * 10 + 4);
+        similar_names(&text, [other.clone(), text.clone()].into_iter());
+        let sanitized = sanitize_text(&text, 50);
+        prop_assert!(sanitized.chars().all(is_printable) && sanitized.chars().count() <= 50 * 10 + 4);
     }
 
     #[test]
-    fn command_line_durations(number in any::<u64>(), unit in "[a-z]{0,3}", odd in odd_text()) {
+    fn command_line_durations(number in any::<u64>(), unit in "[a-z]{0,3}", odd in edge_case_text()) {
         for text in [format!("{number}{unit}"), odd] {
             let _ = Cli::try_parse_from(["quorate", "--timeout", &text, "clusters"]);
             let _ = Cli::try_parse_from(["quorate", "downtime", "db1:3306", "--for", &text, "--why", "w"]);
@@ -230,11 +230,11 @@ proptest! {
     }
 
     #[test]
-    fn recorded_responses_with_mutated_lines(which in any::<usize>(), odd in prop::collection::vec(line(), 1..6)) {
+    fn recorded_responses_with_mutated_lines(which in any::<usize>(), odd in prop::collection::vec(line_mutation(), 1..6)) {
         let all = recorded();
         let (flavor, version, text) = &all[which % all.len()];
-        if let Ok(facts) = parse_recorded(*flavor, version, &with_odd_lines(text, &odd)) {
-            facts_are_fit(&facts);
+        if let Ok(facts) = parse_recorded(*flavor, version, &mutate_lines(text, &odd)) {
+            assert_facts_are_usable(&facts);
         }
     }
 }
@@ -253,10 +253,10 @@ fn a_million_intervals_are_compared_in_one_pass() {
     let set = |text: &str| GtidSet::parse(Flavor::MySql, text).unwrap();
     let (odd, even) = (set(&odd), set(&even));
     assert!(!odd.contains(&even) && odd.contains(&odd));
-    assert_eq!(even.lacks(&odd), 1_000_000);
+    assert_eq!(even.count_missing(&odd), 1_000_000);
     let mut both = odd.clone();
     both.merge(&even);
-    assert_eq!(GtidSet::empty(Flavor::MySql).lacks(&both), 2_000_000);
+    assert_eq!(GtidSet::empty(Flavor::MySql).count_missing(&both), 2_000_000);
     assert_eq!(both.subtract(&even), odd);
     let positions =
         (0..1_000_000_u32).map(|n| format!("{n}-{n}-{}", u64::MAX - u64::from(n))).collect::<Vec<_>>();

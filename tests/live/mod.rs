@@ -31,7 +31,7 @@ use release::Release;
 use tokio::sync::{Mutex, MutexGuard};
 
 /// Timeout for every wait in a live test. It is generous, because these tests do not measure speed.
-pub const PATIENCE: Duration = Duration::from_secs(40);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Returns a guard that lets only one live test run at a time, because the servers need a lot of memory.
 pub async fn one_at_a_time() -> MutexGuard<'static, ()> {
@@ -55,13 +55,13 @@ impl Install {
             Flavor::MySql => ("QUORATE_MYSQLD", "mysqld", "mysql"),
             Flavor::MariaDb => ("QUORATE_MARIADBD", "mariadbd", "mariadb"),
         };
-        let bundle = target().join("servers").join(bundle);
+        let bundle = target_dir().join("servers").join(bundle);
         if let Some(named) = std::env::var_os(variable).filter(|name| !name.is_empty()) {
             return Some(Self::on_host(flavor, PathBuf::from(named)));
         }
         let unpacked = bundle.join("bin").join(program);
         if unpacked.exists() {
-            return Some(Self::of(flavor, unpacked, bundle.join("root/usr")));
+            return Some(Self::new(flavor, unpacked, bundle.join("root/usr")));
         }
         let path = std::env::var_os("PATH").unwrap_or_default();
         let dirs = std::env::split_paths(&path).chain([PathBuf::from("/usr/sbin")]);
@@ -79,10 +79,10 @@ impl Install {
         let above = real.parent().and_then(Path::parent).unwrap();
         let unpacked = above.join("root/usr");
         let usr = if unpacked.exists() { unpacked } else { above.to_path_buf() };
-        Self::of(flavor, program, usr)
+        Self::new(flavor, program, usr)
     }
 
-    fn of(flavor: Flavor, program: PathBuf, usr: PathBuf) -> Self {
+    fn new(flavor: Flavor, program: PathBuf, usr: PathBuf) -> Self {
         let version = Command::new(&program).arg("--version").output().unwrap().stdout;
         let version = String::from_utf8_lossy(&version);
         let release = Release::read(&version).unwrap_or_else(|| panic!("{}: {version}", program.display()));
@@ -96,16 +96,16 @@ impl Install {
     }
 
     /// Translates a statement or an option into the syntax of this server version.
-    pub fn words(&self, text: &str) -> String {
+    pub fn translate(&self, text: &str) -> String {
         self.release.words(text)
     }
 
-    fn first(&self, choices: &[&str]) -> PathBuf {
+    fn first_existing(&self, choices: &[&str]) -> PathBuf {
         let found = choices.iter().map(|choice| self.usr.join(choice)).find(|path| path.exists());
         found.unwrap_or_else(|| self.usr.join(choices[0]))
     }
 
-    fn base(&self, data: &Path) -> Vec<String> {
+    fn base_args(&self, data: &Path) -> Vec<String> {
         // Each server needs its own tmpdir: at startup, MariaDB deletes all temporary tables in that
         // directory, including those of other servers.
         let tmp = data.with_file_name("tmp");
@@ -114,7 +114,7 @@ impl Install {
             "--no-defaults".to_owned(),
             "--user=root".into(),
             format!("--basedir={}", self.usr.display()),
-            format!("--plugin-dir={}", self.first(&["lib/mysql/plugin", "lib/plugin"]).display()),
+            format!("--plugin-dir={}", self.first_existing(&["lib/mysql/plugin", "lib/plugin"]).display()),
             format!("--lc-messages-dir={}", self.share().display()),
             format!("--datadir={}", data.display()),
             format!("--tmpdir={}", tmp.display()),
@@ -126,11 +126,11 @@ impl Install {
     }
 
     fn share(&self) -> PathBuf {
-        self.first(&["share/mysql", "share/mariadb", "share"])
+        self.first_existing(&["share/mysql", "share/mariadb", "share"])
     }
 }
 
-fn target() -> PathBuf {
+fn target_dir() -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR")
         .map_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("target"), PathBuf::from)
 }
@@ -172,7 +172,7 @@ impl Drop for Server {
 fn run_dir() -> &'static Path {
     static DIR: OnceLock<PathBuf> = OnceLock::new();
     DIR.get_or_init(|| {
-        let all = target().join("live");
+        let all = target_dir().join("live");
         let dir = all.join(std::process::id().to_string());
         fs::create_dir_all(&dir).unwrap();
         // Remove the directories of test processes that no longer exist.
@@ -211,12 +211,12 @@ impl Server {
 
     /// Starts the server on its existing data directory and waits until it accepts logins.
     pub async fn boot(&mut self) {
-        let mut args = self.install.base(&self.dir.join("data"));
+        let mut args = self.install.base_args(&self.dir.join("data"));
         args.extend(options(self.install.flavor, self.number, self.port));
         args.push(format!("--socket={}", socket(self.port)));
         args.push(format!("--pid-file={}", self.dir.join("pid").display()));
         args.extend(self.args.iter().cloned());
-        let args: Vec<String> = args.iter().map(|option| self.install.words(option)).collect();
+        let args: Vec<String> = args.iter().map(|option| self.install.translate(option)).collect();
         let log = fs::File::create(self.dir.join("log")).unwrap();
         let child = Command::new(&self.install.program)
             .args(&args)
@@ -234,7 +234,7 @@ impl Server {
             let ended = self.child.as_mut().unwrap().try_wait().unwrap();
             assert!(ended.is_none(), "{}", self.log());
             assert!(
-                began.elapsed() < PATIENCE,
+                began.elapsed() < WAIT_TIMEOUT,
                 "DEADLINE MISSED: the server does not respond: {}",
                 self.log()
             );
@@ -277,7 +277,7 @@ impl Server {
         self.signal("-STOP");
         let pid = self.child.as_ref().expect("the server is running").id();
         let deadline = std::time::Instant::now() + Duration::from_secs(30);
-        while !stands_still(pid) {
+        while !all_threads_stopped(pid) {
             assert!(std::time::Instant::now() < deadline, "process {pid} is still running after SIGSTOP");
             std::thread::sleep(Duration::from_millis(1));
         }
@@ -336,7 +336,7 @@ impl Server {
     pub async fn sql(&self, sql: &str) {
         self.root()
             .await
-            .query_drop(self.install.words(sql))
+            .query_drop(self.install.translate(sql))
             .await
             .unwrap_or_else(|error| panic!("{sql}: {error}"));
     }
@@ -347,7 +347,7 @@ impl Server {
     }
 
     async fn try_value(&self, sql: &str) -> Result<Option<String>, mysql_async::Error> {
-        let row: Option<Row> = self.root().await.query_first(self.install.words(sql)).await?;
+        let row: Option<Row> = self.root().await.query_first(self.install.translate(sql)).await?;
         let first = row.and_then(|row| row.unwrap().into_iter().next());
         Ok(first.and_then(text))
     }
@@ -361,7 +361,7 @@ impl Server {
             if condition(value.as_ref().ok().and_then(Option::as_deref)) {
                 return;
             }
-            assert!(began.elapsed() < PATIENCE, "DEADLINE MISSED: {what}: {value:?}");
+            assert!(began.elapsed() < WAIT_TIMEOUT, "DEADLINE MISSED: {what}: {value:?}");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
@@ -372,7 +372,7 @@ impl Server {
     }
 
     pub async fn reading(&self) -> Reading {
-        quorate::probe::read_once(&self.address(), &account(), 9, true, PATIENCE).await.unwrap()
+        quorate::probe::read_once(&self.address(), &account(), 9, true, WAIT_TIMEOUT).await.unwrap()
     }
 
     pub async fn target(&self) -> Target {
@@ -384,7 +384,7 @@ impl Server {
     }
 
     /// Makes this server a read-only replica of `source` and waits until its IO thread is connected.
-    pub async fn follow(&self, source: &Server) {
+    pub async fn replicate_from(&self, source: &Server) {
         let port = source.port;
         let sql = match self.install.flavor {
             Flavor::MySql => format!(
@@ -407,7 +407,7 @@ impl Server {
             .first()
             .is_none_or(|c| c.receiver != quorate::model::facts::Receiver::Running)
         {
-            assert!(began.elapsed() < PATIENCE, "DEADLINE MISSED: the replica does not connect");
+            assert!(began.elapsed() < WAIT_TIMEOUT, "DEADLINE MISSED: the replica does not connect");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
@@ -486,10 +486,10 @@ async fn template(install: &Install) -> PathBuf {
     fs::create_dir_all(&dir).unwrap();
     initialise(install, &dir.join("data"));
     let socket = socket(0);
-    let mut args = install.base(&dir.join("data"));
+    let mut args = install.base_args(&dir.join("data"));
     args.extend(options(install.flavor, 1, free_port()));
     args.push(format!("--socket={socket}"));
-    let args: Vec<String> = args.iter().map(|option| install.words(option)).collect();
+    let args: Vec<String> = args.iter().map(|option| install.translate(option)).collect();
     let log = fs::File::create(dir.join("log")).unwrap();
     let mut child =
         Command::new(&install.program).args(&args).stdout(Stdio::null()).stderr(log).spawn().unwrap();
@@ -498,12 +498,12 @@ async fn template(install: &Install) -> PathBuf {
         let opts = OptsBuilder::default().socket(Some(&socket)).user(Some("root"));
         match Conn::new(opts).await {
             Ok(conn) => break conn,
-            Err(error) => assert!(began.elapsed() < PATIENCE, "{error}"),
+            Err(error) => assert!(began.elapsed() < WAIT_TIMEOUT, "{error}"),
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     };
     for statement in accounts(install.flavor) {
-        conn.query_drop(install.words(&statement))
+        conn.query_drop(install.translate(&statement))
             .await
             .unwrap_or_else(|error| panic!("{statement}: {error}"));
     }
@@ -546,14 +546,14 @@ fn accounts(flavor: Flavor) -> Vec<String> {
 fn initialise(install: &Install, data: &Path) {
     let mut command = Command::new(&install.program);
     let log = fs::File::create(data.with_extension("log")).unwrap();
-    command.args(install.base(data)).stdout(Stdio::null()).stderr(log);
+    command.args(install.base_args(data)).stdout(Stdio::null()).stderr(log);
     // Other servers may have used up the machine's asynchronous I/O contexts.
     command.arg("--innodb-use-native-aio=OFF");
     match install.flavor {
         Flavor::MySql => {
             let status = command
                 .arg("--initialize-insecure")
-                .arg(install.words("--innodb-redo-log-capacity=8M"))
+                .arg(install.translate("--innodb-redo-log-capacity=8M"))
                 .status()
                 .unwrap();
             assert!(status.success());
@@ -591,7 +591,7 @@ fn initialise(install: &Install, data: &Path) {
 
 /// Returns whether all threads of a process are stopped. In `stat`, the state follows the parenthesised name
 /// (`proc(5)`).
-fn stands_still(pid: u32) -> bool {
+fn all_threads_stopped(pid: u32) -> bool {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("the process exists");
     threads.flatten().all(|thread| match std::fs::read_to_string(thread.path().join("stat")) {
         Ok(stat) => stat.rsplit(") ").next().is_some_and(|rest| rest.starts_with('T')),

@@ -11,8 +11,8 @@ use crate::{
 use quorate::model::server::Flavor;
 
 /// Starts a group of one node that manages no cluster.
-fn lone_node() -> Group {
-    let group = Group::watching(1, PASSWORD, REPL_PASSWORD);
+fn single_node_group() -> Group {
+    let group = Group::with_passwords(1, PASSWORD, REPL_PASSWORD);
     group.init();
     group.wait_for_leader();
     group
@@ -20,7 +20,7 @@ fn lone_node() -> Group {
 
 /// Asserts that discovery fails with `reason`, that its message contains all `fragments`, and that no cluster
 /// is adopted.
-fn refused(group: &Group, seed: &Server, reason: &str, fragments: &[&str]) {
+fn assert_discovery_refused(group: &Group, seed: &Server, reason: &str, fragments: &[&str]) {
     let output = group.at(1, &["discover", &seed.address().to_string(), "--json"]);
     let error: Value =
         serde_json::from_str(&output.err).unwrap_or_else(|_| panic!("{}{}", output.out, output.err));
@@ -50,7 +50,7 @@ async fn point(replica: &Server, source: &Server) {
     replica.sql(&sql).await;
 }
 
-async fn unpoint(replica: &Server) {
+async fn reset_replication(replica: &Server) {
     let noun = if replica.install.flavor == Flavor::MySql { "REPLICA" } else { "SLAVE" };
     replica.sql(&format!("STOP {noun}; RESET {noun} ALL")).await;
 }
@@ -58,10 +58,10 @@ async fn unpoint(replica: &Server) {
 pub async fn bad_topologies(flavor: Flavor) {
     let _turn = one_at_a_time().await;
     let Some(install) = Install::find(flavor) else { return };
-    let group = lone_node();
+    let group = single_node_group();
     let one = Server::start(&install, 1, &[]).await;
     let here = one.address().to_string();
-    refused(
+    assert_discovery_refused(
         &group,
         &one,
         "INVALID_ARGUMENT",
@@ -70,14 +70,14 @@ pub async fn bad_topologies(flavor: Flavor) {
 
     let grant = if flavor == Flavor::MySql { "REPLICATION CLIENT" } else { "SLAVE MONITOR" };
     one.sql(&format!("SET sql_log_bin=0; REVOKE {grant} ON *.* FROM 'quorate'@'%'")).await;
-    refused(&group, &one, "LOGIN_FAILED", &[&here, &format!("GRANT {grant} ON *.* TO")]);
+    assert_discovery_refused(&group, &one, "LOGIN_FAILED", &[&here, &format!("GRANT {grant} ON *.* TO")]);
     one.sql(&format!("SET sql_log_bin=0; GRANT {grant} ON *.* TO 'quorate'@'%'")).await;
 
     // A second server with server_id 1. Its replication cannot start, but the channel exists.
     let mut twin = Server::start(&install, 1, &[]).await;
     let there = twin.address().to_string();
     point(&twin, &one).await;
-    refused(
+    assert_discovery_refused(
         &group,
         &twin,
         "DUPLICATE_SERVER_ID",
@@ -86,14 +86,14 @@ pub async fn bad_topologies(flavor: Flavor) {
 
     twin.sql("SET GLOBAL server_id=2").await;
     if flavor == Flavor::MySql {
-        unpoint(&twin).await;
+        reset_replication(&twin).await;
         twin.kill();
         fs::copy(one.data().join("auto.cnf"), twin.data().join("auto.cnf")).unwrap();
         twin.boot().await;
         twin.sql("SET GLOBAL server_id=2").await;
         point(&twin, &one).await;
-        refused(&group, &twin, "DUPLICATE_SERVER_ID", &["server_uuid ", &here, &there]);
-        unpoint(&twin).await;
+        assert_discovery_refused(&group, &twin, "DUPLICATE_SERVER_ID", &["server_uuid ", &here, &there]);
+        reset_replication(&twin).await;
         twin.kill();
         fs::remove_file(twin.data().join("auto.cnf")).unwrap();
         twin.boot().await;
@@ -102,16 +102,16 @@ pub async fn bad_topologies(flavor: Flavor) {
     }
 
     point(&one, &twin).await;
-    refused(&group, &one, "REPLICATION_LOOP", &["form a replication loop", &here, &there]);
-    unpoint(&one).await;
-    unpoint(&twin).await;
+    assert_discovery_refused(&group, &one, "REPLICATION_LOOP", &["form a replication loop", &here, &there]);
+    reset_replication(&one).await;
+    reset_replication(&twin).await;
     unknown_names(&group, &one, &twin).await;
 }
 
 /// Checks that unknown names get a suggestion, and that discovering an adopted cluster again does not change
 /// it.
 async fn unknown_names(group: &Group, one: &Server, two: &Server) {
-    two.follow(one).await;
+    two.replicate_from(one).await;
     group.json(1, &["discover", &two.address().to_string(), "--alias", "orders"]);
     let member = one.address().to_string();
     let digits = (0..10).map(|digit| format!("{}{digit}", &member[..member.len() - 1]));

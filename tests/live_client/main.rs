@@ -30,13 +30,13 @@ const DURABLE: [&str; 4] = [
 ];
 
 /// A group of three nodes and three servers: s1 is the primary, s2 and s3 are its replicas.
-struct Stage {
+struct TestEnv {
     group: Group,
     servers: Vec<Server>,
 }
 
-impl Stage {
-    async fn of(flavor: Flavor, options: &[&str]) -> Option<Self> {
+impl TestEnv {
+    async fn start(flavor: Flavor, options: &[&str]) -> Option<Self> {
         let install = Install::find(flavor)?;
         let mut servers = Vec::new();
         for number in 1..=3 {
@@ -44,9 +44,9 @@ impl Stage {
         }
         servers[0].sql("INSERT INTO app.t (v) VALUES (1)").await;
         for replica in &servers[1..] {
-            replica.follow(&servers[0]).await;
+            replica.replicate_from(&servers[0]).await;
         }
-        let group = Group::watching(3, PASSWORD, REPL_PASSWORD);
+        let group = Group::with_passwords(3, PASSWORD, REPL_PASSWORD);
         group.init();
         group.wait_for_leader();
         Some(Self { group, servers })
@@ -57,7 +57,7 @@ impl Stage {
     }
 
     /// Returns whether all three members have the status `ok`.
-    fn well(&self) -> bool {
+    fn is_healthy(&self) -> bool {
         let output = self.group.at(2, &["topology", "orders", "--json"]);
         let Ok(cluster) = serde_json::from_str::<Value>(&output.out) else { return false };
         let mut members = Vec::new();
@@ -73,9 +73,9 @@ fn flatten(tree: &Value, into: &mut Vec<Value>) {
     }
 }
 
-async fn the_command_line(flavor: Flavor) {
+async fn manage_topology_with_cli(flavor: Flavor) {
     let _guard = one_at_a_time().await;
-    let Some(env) = Stage::of(flavor, &DURABLE).await else { return };
+    let Some(env) = TestEnv::start(flavor, &DURABLE).await else { return };
     for (setting, expected) in
         [("sync_binlog", "1"), ("innodb_flush_log_at_trx_commit", "1"), ("performance_schema", "1")]
     {
@@ -90,7 +90,7 @@ async fn the_command_line(flavor: Flavor) {
     // Discovery finds the whole topology even from a replica, and through a node that may be a follower.
     let found = group.json(2, &["discover", &env.address(2), "--alias", "orders"]);
     assert_eq!((&found["adopted"], found["members"].as_array().unwrap().len()), (&Value::Bool(true), 3));
-    until("all members are healthy", || env.well());
+    until("all members are healthy", || env.is_healthy());
     let clusters = group.json(3, &["clusters"]);
     assert_eq!((&clusters[0]["primary"], &clusters[0]["members"]), (&env.address(1).into(), &3.into()));
     // On a busy machine, a brief probe timeout on the primary may be reported as a problem for a while.
@@ -111,7 +111,7 @@ async fn the_command_line(flavor: Flavor) {
     assert_eq!((&done["state"], &done["new_primary"]), (&"succeeded".into(), &to.as_str().into()), "{done}");
     let repeated = group.json(3, &["switchover", "orders", "--to", &to, "--request-id", "move-1"]);
     assert_eq!(repeated["id"], done["id"], "a repeated request returns the same switchover");
-    until("all members are healthy again", || env.well());
+    until("all members are healthy again", || env.is_healthy());
     assert_eq!(group.json(1, &["recoveries", "orders"]).as_array().unwrap().len(), 1);
     let acked = group.json(1, &["ack", &done["id"].to_string(), "--comment", "seen"]);
     assert_eq!(acked["acknowledged"][0], done["id"]);
@@ -144,10 +144,10 @@ fn refused_discoveries(group: &Group) {
     assert_eq!(group.json(1, &["clusters"]), Value::Array(vec![]));
 }
 
-async fn another_language(flavor: Flavor) {
+async fn run_python_client(flavor: Flavor) {
     let _guard = one_at_a_time().await;
     let Some(python) = python() else { return };
-    let Some(env) = Stage::of(flavor, &[]).await else { return };
+    let Some(env) = TestEnv::start(flavor, &[]).await else { return };
     let endpoint = format!("127.0.0.1:{}", env.group.nodes[1].client_port);
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/python/client.py");
     let run = Command::new(python).arg(script).args([&endpoint, &env.address(2)]).output().unwrap();
@@ -190,7 +190,7 @@ fn python() -> Option<PathBuf> {
 mod mysql {
     #[tokio::test(flavor = "multi_thread")]
     async fn the_command_line_steers_a_real_topology() {
-        super::the_command_line(super::Flavor::MySql).await;
+        super::manage_topology_with_cli(super::Flavor::MySql).await;
     }
     #[tokio::test(flavor = "multi_thread")]
     async fn bad_topologies_are_refused_in_words() {
@@ -198,7 +198,7 @@ mod mysql {
     }
     #[tokio::test(flavor = "multi_thread")]
     async fn a_python_client_fails_over_and_acknowledges() {
-        super::another_language(super::Flavor::MySql).await;
+        super::run_python_client(super::Flavor::MySql).await;
     }
 }
 
@@ -209,7 +209,7 @@ mod mariadb {
     }
     #[tokio::test(flavor = "multi_thread")]
     async fn the_command_line_steers_a_real_topology() {
-        super::the_command_line(super::Flavor::MariaDb).await;
+        super::manage_topology_with_cli(super::Flavor::MariaDb).await;
     }
     #[tokio::test(flavor = "multi_thread")]
     async fn bad_topologies_are_refused_in_words() {
@@ -217,6 +217,6 @@ mod mariadb {
     }
     #[tokio::test(flavor = "multi_thread")]
     async fn a_python_client_fails_over_and_acknowledges() {
-        super::another_language(super::Flavor::MariaDb).await;
+        super::run_python_client(super::Flavor::MariaDb).await;
     }
 }

@@ -15,10 +15,10 @@ pub async fn fails_until_the_marker_is_replaced(flavor: Flavor) {
     let _turn = one_at_a_time().await;
     let Some(install) = Install::find(flavor) else { return };
     let (primary, replica) = (Server::start(&install, 1, &[]).await, Server::start(&install, 2, &[]).await);
-    replica.follow(&primary).await;
+    replica.replicate_from(&primary).await;
     let address = primary.address().to_string();
     let new_group = || {
-        let group = Group::watching(1, PASSWORD, REPL_PASSWORD);
+        let group = Group::with_passwords(1, PASSWORD, REPL_PASSWORD);
         group.init();
         group
     };

@@ -42,7 +42,7 @@ async fn an_expired_permit_sends_nothing(install: Install) {
         // refuse it.
         let expired = Permit { expires: Instant::now(), ..permit() };
         let step = Step::new(target.clone(), Action::Fence);
-        let end = executor.run(&expired, &step, PATIENCE).await;
+        let end = executor.run(&expired, &step, WAIT_TIMEOUT).await;
         let why = end.to_string();
         assert!(matches!(end, StepEnd::Refused { .. }) && why.contains("expired"), "{end}");
         // Leaves a session open for the second round.
@@ -57,15 +57,15 @@ async fn a_permit_from_before_a_pause_sends_nothing(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     let executor = executor(1);
     let target = server.target().await;
-    let pulse = executor.pulse();
-    pulse.beat(false);
+    let pulse = executor.stall_detector();
+    pulse.heartbeat(false);
     let before = permit();
     let step = Step::new(target.clone(), Action::Fence);
     for open in [false, true] {
         // Signals a stall. A permit issued afterwards is valid, so the read below works and leaves a session
         // open for the second round.
-        pulse.beat(true);
-        let end = executor.run(&before, &step, PATIENCE).await;
+        pulse.heartbeat(true);
+        let end = executor.run(&before, &step, WAIT_TIMEOUT).await;
         let why = end.to_string();
         assert!(
             matches!(end, StepEnd::Refused { .. }) && why.contains("paused"),
@@ -76,9 +76,9 @@ async fn a_permit_from_before_a_pause_sends_nothing(install: Install) {
     assert!(server.facts().await.writable());
     // The stall detector has not run yet, so the stall must be inferred from the time since its last
     // heartbeat.
-    pulse.beat(false);
+    pulse.heartbeat(false);
     tokio::time::sleep(Duration::from_millis(300)).await;
-    let end = run_within(&executor, &step, PATIENCE).await;
+    let end = run_within(&executor, &step, WAIT_TIMEOUT).await;
     assert!(matches!(end, StepEnd::Refused { .. }), "{end}");
     assert!(server.facts().await.writable());
 }
@@ -90,13 +90,13 @@ async fn a_session_younger_than_the_permit_sends_nothing(install: Install) {
     let executor = executor(1);
     let step = Step::new(server.target().await, Action::Fence);
     let before = permit();
-    let end = executor.run(&before, &step, PATIENCE).await;
+    let end = executor.run(&before, &step, WAIT_TIMEOUT).await;
     assert!(matches!(&end, StepEnd::Refused { why } if why.contains("no open session")), "{end}");
-    executor.open(&step.target, PATIENCE).await.expect("a session");
-    let end = executor.run(&before, &step, PATIENCE).await;
+    executor.open(&step.target, WAIT_TIMEOUT).await.expect("a session");
+    let end = executor.run(&before, &step, WAIT_TIMEOUT).await;
     assert!(matches!(&end, StepEnd::Refused { why } if why.contains("opened after the permit")), "{end}");
     assert!(server.facts().await.writable());
-    done(executor.run(&permit(), &step, PATIENCE).await);
+    done(executor.run(&permit(), &step, WAIT_TIMEOUT).await);
     assert!(!server.facts().await.writable());
 }
 
@@ -118,7 +118,7 @@ async fn a_step_on_a_frozen_server_has_an_unknown_outcome_and_drops_the_session(
     // the state again.
     let report = done(run(&executor, &target, make_writable(install.flavor)).await);
     eprintln!("{}", report.note);
-    assert!(since(&executor, &target).await >= thawed);
+    assert!(session_opened_at(&executor, &target).await >= thawed);
     assert!(server.facts().await.writable());
 }
 
@@ -136,7 +136,7 @@ async fn a_fence_sent_to_a_frozen_server_takes_effect_when_it_thaws(install: Ins
     server.until("the fence has taken effect", "SELECT @@GLOBAL.read_only", |on| on == Some("1")).await;
     // Only the next fence is conclusive. It runs in a new session, after the old one is gone.
     let report = done(run(&executor, &target, Action::Fence).await);
-    assert!(since(&executor, &target).await >= thawed);
+    assert!(session_opened_at(&executor, &target).await >= thawed);
     assert!(!report.facts.expect("facts").writable());
 }
 
@@ -180,7 +180,7 @@ async fn a_silent_source_does_not_delay_a_stop_beyond_its_deadline(install: Inst
     done(run(&executor, &target, Action::ReadFacts).await);
     primary.freeze();
     let stop = Step::new(target.clone(), Action::StopReceiver { channel: channel() });
-    let end = run_within(&executor, &stop, PATIENCE).await;
+    let end = run_within(&executor, &stop, WAIT_TIMEOUT).await;
     primary.thaw();
     assert!(end.is_done(), "{end}");
     // Now the IO thread connects to a host that accepts the connection but never sends a greeting.

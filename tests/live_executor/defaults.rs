@@ -7,7 +7,7 @@ on_both! {
 }
 
 /// Returns unusual global settings that operators use. The test applies all of them together.
-fn odd_defaults(flavor: Flavor) -> Vec<&'static str> {
+fn unusual_defaults(flavor: Flavor) -> Vec<&'static str> {
     let mut all = vec![
         "autocommit=0",
         "completion_type=2",
@@ -36,7 +36,7 @@ async fn a_promotion_does_not_depend_on_the_defaults_of_sessions(install: Instal
     for server in [&primary, &replica] {
         // A single statement is needed, because the next login would already be subject to these settings.
         let all: Vec<String> =
-            odd_defaults(install.flavor).into_iter().map(|setting| format!("GLOBAL {setting}")).collect();
+            unusual_defaults(install.flavor).into_iter().map(|setting| format!("GLOBAL {setting}")).collect();
         server.sql(&format!("SET {}", all.join(", "))).await;
     }
     let executor = executor(1);

@@ -22,7 +22,7 @@ mod maria {
 
 const TICK: &str =
     "CREATE EVENT app.tick ON SCHEDULE EVERY 1 SECOND DO INSERT INTO app.t (v) VALUES (@@server_id)";
-const RUN: &str = "SELECT COUNT(*) FROM app.t WHERE v=@@server_id";
+const EVENT_RUN_COUNT: &str = "SELECT COUNT(*) FROM app.t WHERE v=@@server_id";
 const STATUS: &str = "SELECT STATUS FROM information_schema.EVENTS WHERE EVENT_NAME='tick'";
 
 async fn with_scheduler(install: &Install, number: u32) -> Server {
@@ -43,7 +43,7 @@ async fn a_fence_disables_events_and_unfencing_enables_them(install: Install) {
     grant(&server, install.flavor).await;
     let (executor, target) = (executor(1), server.target().await);
     server.sql(TICK).await;
-    server.until("the event runs", RUN, |n| n.is_some_and(|n| n != "0")).await;
+    server.until("the event runs", EVENT_RUN_COUNT, |n| n.is_some_and(|n| n != "0")).await;
     for fence in [Action::MakeReadOnly { lock_wait_s: 5 }, Action::Fence] {
         let report = done(run(&executor, &target, fence).await);
         let executed_at_fence = report.facts.expect("facts").executed;
@@ -67,7 +67,7 @@ async fn a_fence_disables_events_and_unfencing_enables_them(install: Install) {
 
 async fn an_event_is_enabled_only_if_it_ran_on_the_old_primary(install: Install) {
     let (primary, replica) = (with_scheduler(&install, 1).await, Server::start(&install, 2, &[]).await);
-    replica.follow(&primary).await;
+    replica.replicate_from(&primary).await;
     grant(&primary, install.flavor).await;
     primary.sql(TICK).await;
     let disabled_on_replica =
@@ -95,7 +95,7 @@ async fn an_event_is_enabled_only_if_it_ran_on_the_old_primary(install: Install)
 async fn events_that_the_account_may_not_stop_are_told(install: Install) {
     let server = with_scheduler(&install, 1).await;
     server.sql(TICK).await;
-    server.until("the event runs", RUN, |n| n.is_some_and(|n| n != "0")).await;
+    server.until("the event runs", EVENT_RUN_COUNT, |n| n.is_some_and(|n| n != "0")).await;
     let target = server.target().await;
     let options = options(1);
     let access = Access {
@@ -112,7 +112,7 @@ async fn events_that_the_account_may_not_stop_are_told(install: Install) {
         clock_off_ms: None,
         settings: vec![],
     };
-    options.channels.known.note(&target.address, access, false);
+    options.channels.known.record(&target.address, access, false);
     let report = done(run(&Executor::new(options), &target, Action::MakeReadOnly { lock_wait_s: 5 }).await);
     assert!(report.note.contains("Grant EVENT, SET USER and BINLOG ADMIN"), "{}", report.note);
 }

@@ -106,7 +106,7 @@ async fn make_read_only_gives_up_on_a_lock_and_leaves_the_server_writable(instal
 }
 
 /// Returns a GTID set with more transactions than this server has written.
-fn more(target: &Target) -> GtidSet {
+fn unreached_gtids(target: &Target) -> GtidSet {
     let text = match &target.identity.server_uuid {
         Some(uuid) => format!("{uuid}:1-1000000"),
         None => format!("0-{}-1000000", target.identity.server_id),
@@ -120,7 +120,7 @@ async fn a_candidate_that_lost_what_it_must_hold_takes_no_writes(install: Instal
     let target = server.target().await;
     done(run(&executor, &target, Action::Fence).await);
     for _ in 0..2 {
-        let end = run(&executor, &target, Action::MakeWritable { must_hold: more(&target) }).await;
+        let end = run(&executor, &target, Action::MakeWritable { must_hold: unreached_gtids(&target) }).await;
         assert!(
             matches!(&end, StepEnd::Refused { why } if why.contains("has lost the required transactions")),
             "{end}"
@@ -142,7 +142,7 @@ async fn an_old_primary_that_lost_transactions_must_be_made_writable_manually(in
     let target = server.target().await;
     server.sql("INSERT INTO app.t (v) VALUES (1)").await;
     done(run(&executor, &target, Action::Fence).await);
-    let must_hold = more(&target);
+    let must_hold = unreached_gtids(&target);
     let unfence = || Action::Unfence { semi_sync_acks: None, must_hold: must_hold.clone() };
     let end = run(&executor, &target, unfence()).await;
     assert!(

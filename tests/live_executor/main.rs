@@ -11,13 +11,13 @@ mod live;
 
 use std::time::Duration;
 
-use live::{Install, PATIENCE, Server, account, one_at_a_time, replication};
+use live::{Install, Server, WAIT_TIMEOUT, account, one_at_a_time, replication};
 use quorate::{
     core::{
         step::{Action, Step, StepEnd, StepReport},
         structure::Target,
     },
-    executor::{Channels, Executor, ExecutorOptions, Permit},
+    executor::{ChannelConfig, Executor, ExecutorOptions, Permit},
     model::{facts::Receiver, gtid::GtidSet, server::Flavor},
 };
 use tokio::time::Instant;
@@ -61,14 +61,14 @@ fn options(node: u64) -> ExecutorOptions {
         node,
         account: account(),
         replication: replication(),
-        channels: Channels::default(),
+        channels: ChannelConfig::default(),
         // This node does not know the other nodes yet.
         nodes: vec![1],
     }
 }
 
 fn permit() -> Permit {
-    Permit::new("r1", 7, 1, Instant::now(), 4 * PATIENCE)
+    Permit::new("r1", 7, 1, Instant::now(), 4 * WAIT_TIMEOUT)
 }
 
 /// Runs a step the way a leader does: opens the session first and issues the permit afterwards.
@@ -80,13 +80,13 @@ async fn run_within(executor: &Executor, step: &Step, deadline: Duration) -> Ste
 }
 
 /// Returns when the executor's session to `target` was opened, opening one if necessary.
-async fn since(executor: &Executor, target: &Target) -> Instant {
-    executor.open(target, PATIENCE).await.expect("a session")
+async fn session_opened_at(executor: &Executor, target: &Target) -> Instant {
+    executor.open(target, WAIT_TIMEOUT).await.expect("a session")
 }
 
 async fn run(executor: &Executor, target: &Target, action: Action) -> StepEnd {
     let step = Step::new(target.clone(), action);
-    let end = run_within(executor, &step, PATIENCE).await;
+    let end = run_within(executor, &step, WAIT_TIMEOUT).await;
     assert!(!format!("{end:?} {end}").contains("canary"), "the step's result contains a secret");
     end
 }
@@ -102,7 +102,7 @@ fn done(end: StepEnd) -> StepReport {
 async fn pair(install: &Install) -> (Server, Server) {
     let primary = Server::start(install, 1, &[]).await;
     let replica = Server::start(install, 2, &[]).await;
-    replica.follow(&primary).await;
+    replica.replicate_from(&primary).await;
     (primary, replica)
 }
 
@@ -138,7 +138,7 @@ async fn a_replica_is_revoked_drained_detached_and_made_writable(install: Instal
         let report = done(run(&executor, &target, Action::StopReceiver { channel: channel() }).await);
         let facts = report.facts.expect("facts");
         assert_eq!(facts.channels[0].receiver, Receiver::Stopped, "{again}");
-        assert!(facts.in_hand().contains(&goal));
+        assert!(facts.executed_or_received().contains(&goal));
     }
     for _ in 0..2 {
         let report =

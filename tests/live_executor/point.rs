@@ -89,7 +89,7 @@ async fn a_rejected_login_gives_an_unknown_outcome_and_a_retry_fixes_it(install:
         node: 1,
         account: account(),
         replication: Account { user: "odd".into(), password: Secret::new(password), ..replication() },
-        channels: Channels::default(),
+        channels: ChannelConfig::default(),
         nodes: vec![1],
     };
     let target = replica.target().await;
@@ -106,7 +106,7 @@ async fn a_rejected_login_gives_an_unknown_outcome_and_a_retry_fixes_it(install:
     assert!(matches!(end, StepEnd::Unknown { .. }), "{end}");
     assert!(!end.to_string().contains("canary"), "{end}");
     let right = Executor::new(options(special_password));
-    let report = done(run_within(&right, &step, PATIENCE).await);
+    let report = done(run_within(&right, &step, WAIT_TIMEOUT).await);
     assert_eq!(report.facts.expect("facts").channels[0].receiver, Receiver::Running);
 }
 
@@ -151,7 +151,7 @@ async fn a_server_never_gets_back_its_own_lost_transactions(install: Install) {
     assert!(facts.channels[0].applier_running && facts.channels[0].applier_error.is_none());
     assert!(facts.executed.contains(&source.written_by(&promoted.identity)), "the old primary has caught up");
     assert_eq!(
-        facts.executed.lost_of_its_own(&returned.identity, &source),
+        facts.executed.missing_own_writes(&returned.identity, &source),
         written.subtract(&kept),
         "the old primary got its own lost transaction back"
     );

@@ -31,8 +31,8 @@ async fn with_unapplied(install: &Install, rows: u32) -> (Server, Server, Server
     }
     let facts = primary.facts().await;
     let began = Instant::now();
-    while !replica.facts().await.in_hand().contains(&facts.executed) {
-        assert!(began.elapsed() < PATIENCE, "the rows are not received");
+    while !replica.facts().await.executed_or_received().contains(&facts.executed) {
+        assert!(began.elapsed() < WAIT_TIMEOUT, "the rows are not received");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     primary.kill();
@@ -95,7 +95,10 @@ async fn stopping_the_receiver_keeps_the_relay_log_of_a_stopped_applier(install:
     let target = replica.target().await;
     let report = done(run(&executor, &target, Action::StopReceiver { channel: channel() }).await);
     eprintln!("{}", report.note);
-    assert!(report.facts.expect("facts").in_hand().contains(&facts.executed), "received sets shrank");
+    assert!(
+        report.facts.expect("facts").executed_or_received().contains(&facts.executed),
+        "received sets shrank"
+    );
     let report = done(run(&executor, &target, drain(&facts.executed)).await);
     assert!(report.facts.expect("facts").executed.contains(&facts.executed));
     assert_eq!(replica.value("SELECT COUNT(*) FROM app.t").await.as_deref(), Some("4"));
@@ -111,7 +114,10 @@ async fn a_detach_refuses_while_relay_log_is_not_applied(install: Install) {
         eprintln!("{end}");
         assert!(matches!(end, StepEnd::Refused { .. }), "{end}");
     }
-    assert!(replica.facts().await.in_hand().contains(&facts.executed), "a refused detach lost something");
+    assert!(
+        replica.facts().await.executed_or_received().contains(&facts.executed),
+        "a refused detach lost something"
+    );
 }
 
 async fn a_stopped_pair_of_threads_is_not_started_over_unapplied_relay_log(install: Install) {
@@ -119,7 +125,7 @@ async fn a_stopped_pair_of_threads_is_not_started_over_unapplied_relay_log(insta
     replica.sql(stop_receiver(install.flavor)).await;
     let executor = executor(1);
     let target = replica.target().await;
-    assert!(replica.facts().await.in_hand().contains(&facts.executed));
+    assert!(replica.facts().await.executed_or_received().contains(&facts.executed));
     let start = run(&executor, &target, Action::StartReceiver { channel: channel() }).await;
     let drained = run(&executor, &target, drain(&facts.executed)).await;
     eprintln!("{start}\n{drained}");
@@ -130,7 +136,10 @@ async fn a_stopped_pair_of_threads_is_not_started_over_unapplied_relay_log(insta
             assert!(matches!(start, StepEnd::Refused { .. }) && matches!(drained, StepEnd::Refused { .. }));
         }
     }
-    assert!(replica.facts().await.in_hand().contains(&facts.executed), "a step lost received transactions");
+    assert!(
+        replica.facts().await.executed_or_received().contains(&facts.executed),
+        "a step lost received transactions"
+    );
 }
 
 async fn catching_up_is_unknown_after_a_timeout_and_refused_after_an_error(install: Install) {
@@ -181,9 +190,9 @@ async fn pointing_elsewhere_applies_what_was_received_first(install: Install) {
     eprintln!("{end}");
     let after = replica.facts().await;
     assert!(
-        after.in_hand().contains(&facts.executed),
+        after.executed_or_received().contains(&facts.executed),
         "pointing lost what was received: {}",
-        after.in_hand()
+        after.executed_or_received()
     );
     replica.until("the relay log is applied", "SELECT COUNT(*) FROM app.t", |n| n == Some("4")).await;
 }
@@ -200,8 +209,8 @@ async fn pointing_elsewhere_keeps_the_backlog_of_a_slow_applier(install: Install
     primary.sql("INSERT INTO app.t (id, v) VALUES (101, 1)").await;
     let goal = primary.facts().await.executed;
     let began = Instant::now();
-    while !replica.facts().await.in_hand().contains(&goal) {
-        assert!(began.elapsed() < PATIENCE, "the rows are not received");
+    while !replica.facts().await.executed_or_received().contains(&goal) {
+        assert!(began.elapsed() < WAIT_TIMEOUT, "the rows are not received");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     primary.kill();
@@ -222,10 +231,10 @@ async fn pointing_elsewhere_keeps_the_backlog_of_a_slow_applier(install: Install
         // MariaDB must stop both threads, so the step waits until the relay log is applied.
         Flavor::MariaDb => assert!(matches!(end, StepEnd::Unknown { .. }), "{end}"),
     }
-    assert!(replica.facts().await.in_hand().contains(&goal), "received transactions were lost");
+    assert!(replica.facts().await.executed_or_received().contains(&goal), "received transactions were lost");
     holder.query_drop("ROLLBACK").await.expect("rollback");
     replica.until("the relay log is applied", "SELECT SUM(v) FROM app.t", |n| n == Some("3")).await;
-    done(run_within(&executor, &step, PATIENCE).await);
+    done(run_within(&executor, &step, WAIT_TIMEOUT).await);
     assert_eq!(replica.facts().await.channels[0].source, other.address());
 }
 
@@ -235,14 +244,14 @@ async fn restarting_a_canary_replicas_receiver_loses_nothing(install: Install) {
     let target = replica.target().await;
     primary.sql("INSERT INTO app.t (v) VALUES (1)").await;
     replica.until("the row", "SELECT COUNT(*) FROM app.t", |n| n == Some("1")).await;
-    let held = replica.facts().await.in_hand();
+    let held = replica.facts().await.executed_or_received();
     // The kernel still accepts connections for the frozen primary, but the receiver cannot complete its
     // login.
     primary.freeze();
     let report = done(run(&executor, &target, Action::RestartReceiver { channel: channel() }).await);
     let facts = report.facts.expect("facts");
     assert_eq!(facts.channels[0].receiver, Receiver::Connecting);
-    assert!(facts.in_hand().contains(&held), "nothing received is lost");
+    assert!(facts.executed_or_received().contains(&held), "nothing received is lost");
     primary.thaw();
     primary.sql("INSERT INTO app.t (v) VALUES (2)").await;
     replica.until("the replica receives again", "SELECT COUNT(*) FROM app.t", |n| n == Some("2")).await;
@@ -258,7 +267,10 @@ async fn the_receiver_is_not_restarted_while_the_applier_is_stopped(install: Ins
     let target = replica.target().await;
     let end = run(&executor, &target, Action::RestartReceiver { channel: channel() }).await;
     assert!(matches!(&end, StepEnd::Refused { why } if why.contains("SQL thread is not running")), "{end}");
-    assert!(replica.facts().await.in_hand().contains(&primary_facts.executed), "the relay log is intact");
+    assert!(
+        replica.facts().await.executed_or_received().contains(&primary_facts.executed),
+        "the relay log is intact"
+    );
 }
 
 async fn pointing_keeps_the_receiver_running_if_the_applier_fails_again(install: Install) {
@@ -274,10 +286,10 @@ async fn pointing_keeps_the_receiver_running_if_the_applier_fails_again(install:
     let began = Instant::now();
     loop {
         let facts = replica.facts().await;
-        if facts.in_hand().contains(&goal) && !facts.channels[0].applier_running {
+        if facts.executed_or_received().contains(&goal) && !facts.channels[0].applier_running {
             break;
         }
-        assert!(began.elapsed() < PATIENCE, "the applier has not stopped");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "the applier has not stopped");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     let executor = executor(1);
@@ -290,20 +302,24 @@ async fn pointing_keeps_the_receiver_running_if_the_applier_fails_again(install:
     };
     let end = run(&executor, &target, point).await;
     let is_intact = |facts: &ServerFacts| {
-        facts.channels[0].receiver != Receiver::Stopped && facts.in_hand().contains(&goal)
+        facts.channels[0].receiver != Receiver::Stopped && facts.executed_or_received().contains(&goal)
     };
     match install.flavor {
         Flavor::MariaDb => {
             let after = replica.facts().await;
             assert!(end.to_string().contains("the SQL thread stopped"), "{end}");
-            assert!(is_intact(&after), "{end}: {}", after.in_hand());
+            assert!(is_intact(&after), "{end}: {}", after.executed_or_received());
         }
         // MySQL's applier worker fails shortly after the thread has started. The source may have been changed
         // by then, and the replica fetches the unapplied transactions again.
         Flavor::MySql => {
             let began = Instant::now();
             while !is_intact(&replica.facts().await) {
-                assert!(began.elapsed() < PATIENCE, "{end}: {}", replica.facts().await.in_hand());
+                assert!(
+                    began.elapsed() < WAIT_TIMEOUT,
+                    "{end}: {}",
+                    replica.facts().await.executed_or_received()
+                );
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         }
@@ -338,7 +354,7 @@ async fn pointing_with_an_outdated_position_fetches_nothing_twice(install: Insta
         if facts.executed.contains(&goal) {
             break;
         }
-        assert!(began.elapsed() < PATIENCE, "the replica does not catch up: {channel:?}");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "the replica does not catch up: {channel:?}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     assert_eq!(replica.value("SELECT COUNT(*) FROM app.t").await.as_deref(), Some("5"));

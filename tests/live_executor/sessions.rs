@@ -50,7 +50,7 @@ async fn a_full_server_is_entered_by_its_administrative_port() {
             if now.flatten().is_some_and(|now| now != holder) {
                 break;
             }
-            assert!(since.elapsed() < PATIENCE, "the executor did not open a new session");
+            assert!(since.elapsed() < WAIT_TIMEOUT, "the executor did not open a new session");
         }
         done(run(&executor, &target, Action::ReadFacts).await);
     })
@@ -77,7 +77,7 @@ async fn executor_sessions_of_other_nodes_are_killed(install: Install) {
     // The former leader notices that its session is gone before it sends anything, and opens a new one only
     // for a step.
     done(run(&others[0], &target, Action::ReadFacts).await);
-    assert!(since(&others[0], &target).await >= before);
+    assert!(session_opened_at(&others[0], &target).await >= before);
 }
 
 /// A former leader keeps starting the receiver while this node stops it. The receiver must stay stopped
@@ -94,7 +94,7 @@ async fn a_receiver_that_was_stopped_is_not_started_by_another_node(install: Ins
         // The former leader gets one permit and cannot renew it, because it has lost the leadership.
         let permit = permit();
         let old_leader = tokio::spawn(async move {
-            while let StepEnd::Done(_) = other.run(&permit, &start, PATIENCE).await {}
+            while let StepEnd::Done(_) = other.run(&permit, &start, WAIT_TIMEOUT).await {}
         });
         let report = done(run(&executor, &target, stop.clone()).await);
         assert!(report.note.contains("killed 1 executor session(s) of other nodes"), "{}", report.note);
@@ -122,10 +122,9 @@ async fn a_receiver_that_was_started_is_not_stopped_by_another_node(install: Ins
         let stop = Step::new(target.clone(), Action::StopReceiver { channel: channel() });
         done(run(&other, &target, stop.action.clone()).await);
         let permit = permit();
-        let old_leader =
-            tokio::spawn(
-                async move { while let StepEnd::Done(_) = other.run(&permit, &stop, PATIENCE).await {} },
-            );
+        let old_leader = tokio::spawn(async move {
+            while let StepEnd::Done(_) = other.run(&permit, &stop, WAIT_TIMEOUT).await {}
+        });
         let report = done(run(&executor, &target, action).await);
         assert!(report.note.contains("killed 1 executor session(s) of other nodes"), "{}", report.note);
         old_leader.await.expect("the former leader notices that its session is gone");
@@ -168,7 +167,7 @@ async fn a_permit_does_not_cover_a_session_that_took_its_lock_later(install: Ins
         .until("the later session holds the lock", lock_holder, |now| now.is_some_and(|now| now != first))
         .await;
     let step = Step::new(target.clone(), make_writable(install.flavor));
-    let end = later.run(&permit, &step, PATIENCE).await;
+    let end = later.run(&permit, &step, WAIT_TIMEOUT).await;
     assert!(matches!(&end, StepEnd::Refused { why } if why.contains("opened after the permit")), "{end}");
     done(run(&later, &target, make_writable(install.flavor)).await);
 }
@@ -198,7 +197,7 @@ async fn blockers_are_listed_and_writers_killed(install: Install) {
         if kinds.contains(&"statement") && kinds.contains(&"transaction") {
             break report;
         }
-        assert!(began.elapsed() < PATIENCE, "{report:?}");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "{report:?}");
         // InnoDB refreshes its transaction list only if it has not been read for 100 ms.
         tokio::time::sleep(Duration::from_millis(200)).await;
     };
@@ -228,12 +227,12 @@ async fn a_running_scheduled_event_is_listed_as_a_blocker(install: Install) {
     let running_events = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE INFO LIKE 'DO SLEEP%'";
     server.until("the event is running", running_events, |n| n == Some("1")).await;
     let list = Action::ListBlockers { older_than_ms: 100 };
-    listed(&executor, &target, &list, |blocker| blocker.kind == "transaction").await;
+    wait_for_blocker(&executor, &target, &list, |blocker| blocker.kind == "transaction").await;
 }
 
 /// Polls until a blocker matches `predicate`, and returns it. The polls are 200 ms apart, because InnoDB
 /// refreshes its transaction list only if it has not been read for 100 ms.
-async fn listed(
+async fn wait_for_blocker(
     executor: &Executor,
     target: &Target,
     list: &Action,
@@ -245,7 +244,7 @@ async fn listed(
         if let Some(blocker) = report.blockers.iter().find(|blocker| predicate(blocker)) {
             return blocker.clone();
         }
-        assert!(began.elapsed() < PATIENCE, "{report:?}");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "{report:?}");
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
 }
@@ -256,7 +255,8 @@ async fn prepared_xa_transactions_are_named(install: Install) {
     let target = server.target().await;
     let list = Action::ListBlockers { older_than_ms: 60_000 };
     // Use a new session each time, because a grant only applies to sessions that are opened afterwards.
-    let named = async || listed(&executor(1), &target, &list, |b| b.kind == PREPARED_XA).await.statement;
+    let named =
+        async || wait_for_blocker(&executor(1), &target, &list, |b| b.kind == PREPARED_XA).await.statement;
     assert_eq!(done(run(&executor(1), &target, list.clone()).await).blockers, []);
     let mut coordinator = server.root().await;
     for sql in

@@ -19,9 +19,9 @@ on_both! {
 }
 
 /// Certificates for servers on loopback, all issued by one CA.
-struct Papers(tempfile::TempDir);
+struct ServerCertificates(tempfile::TempDir);
 
-impl Papers {
+impl ServerCertificates {
     fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let ca = authority("servers");
@@ -42,7 +42,7 @@ impl Papers {
 }
 
 /// Starts a server that offers no TLS.
-async fn bare(install: &Install, number: u32) -> Server {
+async fn start_without_tls(install: &Install, number: u32) -> Server {
     let options: &[&str] = match install.flavor {
         Flavor::MySql => &["--tls-version="],
         Flavor::MariaDb => &[],
@@ -55,8 +55,8 @@ fn pointed_at(source: &Server) -> Action {
 }
 
 async fn a_new_channel_is_encrypted_where_the_source_offers_it(install: Install) {
-    let certificates = Papers::new();
-    let (with, without) = (certificates.start(&install, 1).await, bare(&install, 2).await);
+    let certificates = ServerCertificates::new();
+    let (with, without) = (certificates.start(&install, 1).await, start_without_tls(&install, 2).await);
     let replica = Server::start(&install, 3, &[]).await;
     let executor = executor(1);
     let target = replica.target().await;
@@ -75,9 +75,9 @@ async fn a_new_channel_is_encrypted_where_the_source_offers_it(install: Install)
 }
 
 async fn a_former_primary_gets_its_earlier_tls_settings_back(install: Install) {
-    let certificates = Papers::new();
+    let certificates = ServerCertificates::new();
     let (one, two) = (certificates.start(&install, 1).await, certificates.start(&install, 2).await);
-    two.follow(&one).await;
+    two.replicate_from(&one).await;
     let ca = certificates.path("ca.pem");
     two.sql(&match install.flavor {
         Flavor::MySql => format!(
@@ -90,14 +90,14 @@ async fn a_former_primary_gets_its_earlier_tls_settings_back(install: Install) {
     })
     .await;
     let executor = executor(1);
-    executor.inspect(&two.address(), false, PATIENCE).await.expect("an inspection");
+    executor.inspect(&two.address(), false, WAIT_TIMEOUT).await.expect("an inspection");
     let until = one.facts().await.executed;
     let target = two.target().await;
     done(run(&executor, &target, Action::Detach { channel: channel(), until }).await);
     // Inspect the server again while it has no channel, as happens while it is the primary.
-    executor.inspect(&two.address(), false, PATIENCE).await.expect("an inspection");
+    executor.inspect(&two.address(), false, WAIT_TIMEOUT).await.expect("an inspection");
     done(run(&executor, &target, pointed_at(&one)).await);
-    let access = executor.inspect(&two.address(), false, PATIENCE).await.expect("an inspection");
+    let access = executor.inspect(&two.address(), false, WAIT_TIMEOUT).await.expect("an inspection");
     let tls = access.channels[0].tls.as_ref().expect("the channel is encrypted");
     assert_eq!(tls.get("SSL_CA"), Some(&ca));
     assert_eq!(tls.get("SSL_VERIFY_SERVER_CERT").map(String::as_str), Some("1"));
@@ -119,7 +119,7 @@ async fn a_replica_keeps_its_account_if_the_configured_one_is_rejected(install: 
     // host.
     let node_options = options(1);
     let known = node_options.channels.known.clone();
-    Executor::new(node_options).inspect(&three.address(), false, PATIENCE).await.expect("an inspection");
+    Executor::new(node_options).inspect(&three.address(), false, WAIT_TIMEOUT).await.expect("an inspection");
     let wrong = Account { password: Secret::new("canary-wrong"), ..replication() };
     let mut elsewhere = ExecutorOptions { replication: wrong, ..options(1) };
     elsewhere.channels.known = known;
@@ -140,10 +140,10 @@ async fn missing_grants_are_found(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     let executor = executor(1);
     let inspect_server =
-        async || executor.inspect(&server.address(), true, PATIENCE).await.expect("an inspection");
+        async || executor.inspect(&server.address(), true, WAIT_TIMEOUT).await.expect("an inspection");
     let access = inspect_server().await;
     assert_eq!(missing(&access), vec![]);
-    assert!(access.replication.serves() && access.movers.is_empty(), "{access:?}");
+    assert!(access.replication.allows_replication() && access.movers.is_empty(), "{access:?}");
     assert!(access.clock_off_ms.is_some_and(|ms| ms.abs() < 2_000), "{access:?}");
     let all: &[&str] = match install.flavor {
         Flavor::MySql => &[
@@ -183,7 +183,7 @@ async fn missing_grants_are_found(install: Install) {
     assert_eq!(missing(&*inspect_server().await), vec![]);
 
     server.sql("REVOKE REPLICATION SLAVE ON *.* FROM repl").await;
-    assert!(!inspect_server().await.replication.serves());
+    assert!(!inspect_server().await.replication.allows_replication());
     server.sql("ALTER USER repl IDENTIFIED BY 'canary-new'").await;
     let refused = inspect_server().await;
     assert!(matches!(refused.replication, Login::Refused { code: 1045, .. }), "{refused:?}");

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use quorate::{
-    core::step::Chore,
+    core::step::ServerCommand,
     model::{facts::Receiver, server::Flavor},
 };
 
@@ -30,33 +30,33 @@ pub enum Line {
     /// Sends a batch of statements from a client, without waiting for the response.
     Sends(&'static str, Vec<Statement>),
     /// Waits for the client's response and records it.
-    Hears(&'static str),
+    Response(&'static str),
     /// Records whether the client is still waiting for its response.
-    HearsNothing(&'static str),
+    NoResponseYet(&'static str),
     /// Drops the client's connection abruptly.
-    HangsUp(&'static str),
+    Disconnects(&'static str),
     /// Runs statements as an operator and records the result.
-    Does(usize, Vec<Statement>),
+    RunSql(usize, Vec<Statement>),
     /// Points the first server's default channel at the second server. The flag adds `SOURCE_AUTO_POSITION=1`
     /// on MySQL.
-    Changes(usize, usize, bool),
+    ChangeSource(usize, usize, bool),
     /// Kills a client's connection (`true`) or only its query (`false`).
     Kills(usize, &'static str, bool),
     /// Applies a fault or a setup action to a server.
     Fault(usize, Fault),
     /// Waits for a condition on a server and records whether it became true.
-    Until(usize, Fact),
+    Until(usize, Condition),
     /// Records a server's facts.
-    See(usize),
+    RecordFacts(usize),
     /// Records the rows that are visible to readers on a server.
     Rows(usize),
     /// Runs a step on node 1's executor with a timeout in milliseconds, and records its outcome and the
     /// reported facts.
-    Step(usize, Deed, u64),
+    Step(usize, ScriptAction, u64),
     /// Like `Step`, but records only the outcome, because the facts depend on timing.
-    StepEnds(usize, Deed, u64),
+    StepOutcome(usize, ScriptAction, u64),
     /// Like `Step`, but runs on node 2's executor.
-    OtherStep(usize, Deed, u64),
+    OtherStep(usize, ScriptAction, u64),
     /// Replaces node 1's executor and leaves the old one's session open, as after a crash.
     NewExecutor,
 }
@@ -90,7 +90,7 @@ pub enum Fault {
 
 /// A condition on a server that a script can wait for.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Fact {
+pub enum Condition {
     /// The server has applied everything that the given server has executed.
     HasApplied(usize),
     /// The server has received or applied everything that the given server has executed.
@@ -117,7 +117,7 @@ pub enum Fact {
 
 /// An executor action that refers to servers by number instead of by address or GTID set.
 #[derive(Debug, Clone)]
-pub enum Deed {
+pub enum ScriptAction {
     StopReceiver,
     StartReceiver,
     RestartReceiver,
@@ -138,7 +138,7 @@ pub enum Deed {
     ListBlockers(u64),
     KillWriters,
     KillPredecessors,
-    Tend(Chore),
+    Tend(ServerCommand),
     /// `ReadFacts` that expects the identity of another server, and must therefore be refused.
     ReadFactsOf(usize),
 }
@@ -150,21 +150,25 @@ impl fmt::Display for Line {
                 write!(f, "{client} logs in to server {server} as {}", account.user())
             }
             Self::Sends(client, statements) => write!(f, "{client} sends {statements:?}"),
-            Self::Hears(client) => write!(f, "{client} hears"),
-            Self::HearsNothing(client) => write!(f, "{client} has heard nothing"),
-            Self::HangsUp(client) => write!(f, "{client} hangs up"),
-            Self::Does(server, statements) => write!(f, "on server {server} an operator says {statements:?}"),
-            Self::Changes(server, to, _) => write!(f, "server {server} is told to follow server {to}"),
+            Self::Response(client) => write!(f, "{client} hears"),
+            Self::NoResponseYet(client) => write!(f, "{client} has heard nothing"),
+            Self::Disconnects(client) => write!(f, "{client} hangs up"),
+            Self::RunSql(server, statements) => {
+                write!(f, "on server {server} an operator says {statements:?}")
+            }
+            Self::ChangeSource(server, to, _) => write!(f, "server {server} is told to follow server {to}"),
             Self::Kills(server, client, true) => {
                 write!(f, "server {server} is told KILL CONNECTION of {client}")
             }
             Self::Kills(server, client, false) => write!(f, "server {server} is told KILL QUERY of {client}"),
             Self::Fault(server, fault) => write!(f, "to server {server} happens {fault:?}"),
             Self::Until(server, fact) => write!(f, "server {server} comes to {fact:?}"),
-            Self::See(server) => write!(f, "server {server} says"),
+            Self::RecordFacts(server) => write!(f, "server {server} says"),
             Self::Rows(server) => write!(f, "server {server} has rows"),
             Self::Step(server, action, _) => write!(f, "the executor does {action:?} on server {server}"),
-            Self::StepEnds(server, action, _) => write!(f, "the executor ends {action:?} on server {server}"),
+            Self::StepOutcome(server, action, _) => {
+                write!(f, "the executor ends {action:?} on server {server}")
+            }
             Self::OtherStep(server, action, _) => {
                 write!(f, "another node's executor does {action:?} on server {server}")
             }

@@ -20,7 +20,7 @@ mod sql;
 
 use std::collections::BTreeMap;
 
-use line::{Deed, Fact, Script};
+use line::{Condition, Script, ScriptAction};
 use live::Install;
 use quorate::{
     core::step::{Action, SourceOptions},
@@ -29,22 +29,24 @@ use quorate::{
 
 /// Returns whether a server's facts satisfy a condition. `other` is the executed set of the server that the
 /// condition refers to.
-fn is_so(facts: &ServerFacts, fact: &Fact, other: Option<&GtidSet>) -> bool {
+fn condition_holds(facts: &ServerFacts, fact: &Condition, other: Option<&GtidSet>) -> bool {
     let channel = facts.channels.first();
     match fact {
-        Fact::HasApplied(_) => other.is_some_and(|other| facts.executed.contains(other)),
-        Fact::HasReceived(_) => other.is_some_and(|other| facts.in_hand().contains(other)),
-        Fact::Receiver(state) => channel.is_some_and(|channel| channel.receiver == *state),
-        Fact::ReceiverFailed => channel.is_some_and(|channel| channel.receiver_error.is_some()),
-        Fact::ReceiverError(code) => {
+        Condition::HasApplied(_) => other.is_some_and(|other| facts.executed.contains(other)),
+        Condition::HasReceived(_) => other.is_some_and(|other| facts.executed_or_received().contains(other)),
+        Condition::Receiver(state) => channel.is_some_and(|channel| channel.receiver == *state),
+        Condition::ReceiverFailed => channel.is_some_and(|channel| channel.receiver_error.is_some()),
+        Condition::ReceiverError(code) => {
             channel.is_some_and(|c| c.receiver_error.as_ref().is_some_and(|(seen, _)| seen == code))
         }
-        Fact::ApplierStopped => channel.is_some_and(|channel| !channel.applier_running),
-        Fact::Ackers(n) => facts.semi_sync.source_clients == Some(*n),
-        Fact::ReadOnly => facts.read_only,
-        Fact::Heartbeat => channel.is_some_and(|channel| channel.heartbeats > Some(0)),
-        Fact::SemiSync(on) => facts.semi_sync.source_status == Some(*on),
-        Fact::CommitsWait | Fact::Busy(_) => unreachable!("this condition cannot be derived from facts"),
+        Condition::ApplierStopped => channel.is_some_and(|channel| !channel.applier_running),
+        Condition::Ackers(n) => facts.semi_sync.source_clients == Some(*n),
+        Condition::ReadOnly => facts.read_only,
+        Condition::Heartbeat => channel.is_some_and(|channel| channel.heartbeats > Some(0)),
+        Condition::SemiSync(on) => facts.semi_sync.source_status == Some(*on),
+        Condition::CommitsWait | Condition::Busy(_) => {
+            unreachable!("this condition cannot be derived from facts")
+        }
     }
 }
 
@@ -52,7 +54,7 @@ fn is_so(facts: &ServerFacts, fact: &Fact, other: Option<&GtidSet>) -> bool {
 /// server.
 fn action(
     flavor: Flavor,
-    script_action: &Deed,
+    script_action: &ScriptAction,
     source: impl Fn(usize) -> SourceOptions,
     executed: &BTreeMap<usize, GtidSet>,
 ) -> Action {
@@ -62,30 +64,32 @@ fn action(
         known.unwrap_or_else(|| GtidSet::empty(flavor))
     };
     match script_action {
-        Deed::StopReceiver => Action::StopReceiver { channel },
-        Deed::StartReceiver => Action::StartReceiver { channel },
-        Deed::RestartReceiver => Action::RestartReceiver { channel },
-        Deed::ReadFacts | Deed::ReadFactsOf(_) => Action::ReadFacts,
-        Deed::Fence => Action::Fence,
-        Deed::Unfence(acks) => Action::Unfence { semi_sync_acks: *acks, must_hold: executed_by(&None) },
-        Deed::Drain(server) => Action::Drain { channel, until: executed_by(server) },
-        Deed::Detach(server) => Action::Detach { channel, until: executed_by(server) },
-        Deed::Point(to, semi_sync_replica, wait, position) => {
+        ScriptAction::StopReceiver => Action::StopReceiver { channel },
+        ScriptAction::StartReceiver => Action::StartReceiver { channel },
+        ScriptAction::RestartReceiver => Action::RestartReceiver { channel },
+        ScriptAction::ReadFacts | ScriptAction::ReadFactsOf(_) => Action::ReadFacts,
+        ScriptAction::Fence => Action::Fence,
+        ScriptAction::Unfence(acks) => {
+            Action::Unfence { semi_sync_acks: *acks, must_hold: executed_by(&None) }
+        }
+        ScriptAction::Drain(server) => Action::Drain { channel, until: executed_by(server) },
+        ScriptAction::Detach(server) => Action::Detach { channel, until: executed_by(server) },
+        ScriptAction::Point(to, semi_sync_replica, wait, position) => {
             let mut options = source(*to);
             if *position && flavor == Flavor::MariaDb {
                 options.gtid_slave_pos = Some(executed_by(&Some(*to)).position().to_string());
             }
             Action::Point { channel, options, semi_sync_replica: *semi_sync_replica, wait: *wait }
         }
-        Deed::EnableSemiSync(acks) => Action::EnableSemiSyncSource { acks: *acks },
-        Deed::DisableSemiSync => Action::DisableSemiSyncSource,
-        Deed::MakeWritable => Action::MakeWritable { must_hold: executed_by(&None) },
-        Deed::MakeReadOnly(lock_wait_s) => Action::MakeReadOnly { lock_wait_s: *lock_wait_s },
-        Deed::VerifyWrite(epoch) => Action::VerifyWrite { recovery: "r1".into(), epoch: *epoch },
-        Deed::ListBlockers(older_than_ms) => Action::ListBlockers { older_than_ms: *older_than_ms },
-        Deed::KillWriters => Action::KillWriters,
-        Deed::KillPredecessors => Action::KillPredecessors,
-        Deed::Tend(chore) => Action::Tend(chore.clone()),
+        ScriptAction::EnableSemiSync(acks) => Action::EnableSemiSyncSource { acks: *acks },
+        ScriptAction::DisableSemiSync => Action::DisableSemiSyncSource,
+        ScriptAction::MakeWritable => Action::MakeWritable { must_hold: executed_by(&None) },
+        ScriptAction::MakeReadOnly(lock_wait_s) => Action::MakeReadOnly { lock_wait_s: *lock_wait_s },
+        ScriptAction::VerifyWrite(epoch) => Action::VerifyWrite { recovery: "r1".into(), epoch: *epoch },
+        ScriptAction::ListBlockers(older_than_ms) => Action::ListBlockers { older_than_ms: *older_than_ms },
+        ScriptAction::KillWriters => Action::KillWriters,
+        ScriptAction::KillPredecessors => Action::KillPredecessors,
+        ScriptAction::Tend(chore) => Action::Tend(chore.clone()),
     }
 }
 
@@ -107,13 +111,13 @@ async fn compare(flavor: Flavor) -> Option<String> {
         .into_iter()
         .filter(|script| script.flavors.contains(&flavor) && script.name.contains(&name_filter))
         .collect();
-    let simulated: Vec<Vec<String>> = chosen.iter().map(|script| on_sim::play(script, flavor)).collect();
+    let simulated: Vec<Vec<String>> = chosen.iter().map(|script| on_sim::run(script, flavor)).collect();
     let install = Install::find(flavor)?;
-    let mut env = on_live::Stage::start(&install).await;
+    let mut env = on_live::LiveServers::start(&install).await;
     let mut mismatches = Vec::new();
     for (script, simulated) in chosen.iter().zip(&simulated) {
         let began = std::time::Instant::now();
-        let real = env.play(script).await;
+        let real = env.run(script).await;
         eprintln!("{flavor}: {} ({} ms)", script.name, began.elapsed().as_millis());
         if let Some(difference) = difference(simulated, &real) {
             mismatches.push(format!("{}:\n{difference}", script.name));

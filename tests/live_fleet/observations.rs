@@ -11,15 +11,15 @@ use quorate::{
 
 /// Maps UUIDs and addresses to server numbers.
 #[derive(Debug, Default, Clone)]
-pub struct Names {
+pub struct ServerNumbers {
     /// Each `server_uuid` with its server's number.
     pub uuids: Vec<(String, usize)>,
     /// Each address with its server's number.
     pub addresses: Vec<(Address, usize)>,
 }
 
-impl Names {
-    fn in_numbers(&self, text: &str) -> String {
+impl ServerNumbers {
+    fn replace_uuids(&self, text: &str) -> String {
         let replaced =
             |text: String, (uuid, number): &(String, usize)| text.replace(uuid, &format!("s{number}"));
         self.uuids.iter().fold(text.to_owned(), replaced)
@@ -33,7 +33,7 @@ impl Names {
     /// Formats a GTID set with server numbers instead of UUIDs. The parts are sorted again, because UUIDs
     /// sort differently.
     pub fn set(&self, set: &impl ToString) -> String {
-        let text = self.in_numbers(&set.to_string());
+        let text = self.replace_uuids(&set.to_string());
         let mut parts: Vec<&str> = text.split(',').collect();
         parts.sort_unstable();
         parts.join(",")

@@ -9,7 +9,7 @@ use quorate::{
         step::{Action, Step, StepEnd},
         structure::Target,
     },
-    executor::{Channels, Executor, ExecutorOptions, Permit},
+    executor::{ChannelConfig, Executor, ExecutorOptions, Permit},
     model::{
         facts::ServerFacts,
         gtid::GtidSet,
@@ -20,9 +20,9 @@ use tokio::{task::JoinHandle, time::Instant};
 
 use crate::{
     fleet::{Account, Statement},
-    line::{Deed, Fact, Fault, Line, Script},
-    live::{Install, PATIENCE, Server, account, replication},
-    observations::Names,
+    line::{Condition, Fault, Line, Script, ScriptAction},
+    live::{Install, Server, WAIT_TIMEOUT, account, replication},
+    observations::ServerNumbers,
     sql::{change, sql},
 };
 
@@ -33,11 +33,11 @@ enum Client {
 }
 
 /// Three real servers, which all scripts share in turn.
-pub struct Stage {
+pub struct LiveServers {
     flavor: Flavor,
     pub servers: Vec<Server>,
     identities: Vec<quorate::model::server::Identity>,
-    names: Names,
+    names: ServerNumbers,
     frozen: Vec<bool>,
     down: Vec<bool>,
     /// The number of servers that the last script used, and that must therefore be reset.
@@ -45,17 +45,17 @@ pub struct Stage {
 }
 
 /// The state of one running script.
-struct Play<'a> {
-    stage: &'a mut Stage,
+struct ScriptRun<'a> {
+    stage: &'a mut LiveServers,
     clients: BTreeMap<&'static str, (u32, Client)>,
-    crowd: Vec<Conn>,
-    holder: Option<Conn>,
+    saturating_connections: Vec<Conn>,
+    lock_holder: Option<Conn>,
     executors: BTreeMap<u64, Executor>,
     executed: BTreeMap<usize, GtidSet>,
-    seen: Vec<String>,
+    observations: Vec<String>,
 }
 
-impl Stage {
+impl LiveServers {
     /// Starts three servers.
     pub async fn start(install: &Install) -> Self {
         let more: &[&str] = match install.flavor {
@@ -64,7 +64,7 @@ impl Stage {
         };
         let mut servers = Vec::new();
         let mut identities = Vec::new();
-        let mut names = Names::default();
+        let mut names = ServerNumbers::default();
         for number in 1..=3 {
             let server = Server::start(install, number, more).await;
             let identity = server.facts().await.identity;
@@ -78,28 +78,28 @@ impl Stage {
     }
 
     /// Resets the servers, runs one script and returns its observations.
-    pub async fn play(&mut self, script: &Script) -> Vec<String> {
-        self.renew().await;
+    pub async fn run(&mut self, script: &Script) -> Vec<String> {
+        self.reset_servers().await;
         self.used = script.servers;
-        let mut run = Play {
+        let mut run = ScriptRun {
             stage: self,
             clients: BTreeMap::new(),
-            crowd: Vec::new(),
-            holder: None,
+            saturating_connections: Vec::new(),
+            lock_holder: None,
             executors: BTreeMap::new(),
             executed: BTreeMap::new(),
-            seen: Vec::new(),
+            observations: Vec::new(),
         };
         for line in (script.lines)(run.stage.flavor) {
-            run.line(&line).await;
+            run.run_line(&line).await;
         }
-        let seen = run.seen;
-        drop((run.clients, run.crowd, run.holder, run.executors));
+        let seen = run.observations;
+        drop((run.clients, run.saturating_connections, run.lock_holder, run.executors));
         seen
     }
 
     /// Undoes everything that the last script left behind.
-    async fn renew(&mut self) {
+    async fn reset_servers(&mut self) {
         for at in 0..self.servers.len() {
             if std::mem::take(&mut self.frozen[at]) {
                 self.servers[at].thaw();
@@ -169,7 +169,7 @@ async fn reset<'a>(server: &Server, statements: &[&'a str]) -> Result<(), (&'a s
         match server.try_root().await {
             Ok(root) => break root,
             // The connections of a `Saturate` fault in the last script may still be closing.
-            Err(error) => assert!(began.elapsed() < PATIENCE, "{error}"),
+            Err(error) => assert!(began.elapsed() < WAIT_TIMEOUT, "{error}"),
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     };
@@ -181,58 +181,58 @@ async fn reset<'a>(server: &Server, statements: &[&'a str]) -> Result<(), (&'a s
         let _ = root.query_drop(format!("KILL CONNECTION {id}")).await;
     }
     for statement in statements {
-        root.query_drop(server.install.words(statement)).await.map_err(|error| (*statement, error))?;
+        root.query_drop(server.install.translate(statement)).await.map_err(|error| (*statement, error))?;
     }
     Ok(())
 }
 
-impl Play<'_> {
+impl ScriptRun<'_> {
     fn server(&self, at: usize) -> &Server {
         &self.stage.servers[at - 1]
     }
 
     /// Returns the SQL text of a statement for these servers.
-    fn said(&self, statement: &Statement) -> String {
-        self.stage.servers[0].install.words(&sql(self.stage.flavor, statement))
+    fn to_sql(&self, statement: &Statement) -> String {
+        self.stage.servers[0].install.translate(&sql(self.stage.flavor, statement))
     }
 
-    fn saw(&mut self, line: &Line, what: impl std::fmt::Display) {
-        self.seen.push(format!("{line}: {what}"));
+    fn record(&mut self, line: &Line, what: impl std::fmt::Display) {
+        self.observations.push(format!("{line}: {what}"));
     }
 
-    async fn line(&mut self, line: &Line) {
+    async fn run_line(&mut self, line: &Line) {
         match line {
             Line::Login(name, at, account) => {
                 let outcome = self.login(name, *at, *account).await;
-                self.saw(line, outcome);
+                self.record(line, outcome);
             }
             Line::Sends(name, statements) => self.send(name, statements),
-            Line::Hears(name) => {
-                let outcome = self.hear(name).await;
-                self.saw(line, outcome);
+            Line::Response(name) => {
+                let outcome = self.await_response(name).await;
+                self.record(line, outcome);
             }
-            Line::HearsNothing(name) => {
+            Line::NoResponseYet(name) => {
                 let response = match &self.clients[name].1 {
                     Client::Busy(task) if !task.is_finished() => None::<String>,
                     _ => Some("something".to_owned()),
                 };
-                self.saw(line, format!("{response:?}"));
+                self.record(line, format!("{response:?}"));
             }
-            Line::HangsUp(name) => {
+            Line::Disconnects(name) => {
                 let (_, client) = self.clients.get_mut(name).expect("a client of the script");
                 if let Client::Busy(task) = std::mem::replace(client, Client::Gone) {
                     task.abort();
                 }
             }
-            Line::Does(at, statements) => {
+            Line::RunSql(at, statements) => {
                 let outcome = self.operator(*at, statements).await;
-                self.saw(line, outcome);
+                self.record(line, outcome);
             }
-            Line::Changes(at, to, auto) => {
+            Line::ChangeSource(at, to, auto) => {
                 let text = change(self.stage.flavor, self.server(*to).port, *auto);
                 let mut conn = self.server(*at).root().await;
                 let outcome = run_all(&mut conn, &text).await;
-                self.saw(line, outcome);
+                self.record(line, outcome);
             }
             Line::Kills(at, name, connection) => {
                 let id = u64::from(self.clients[name].0);
@@ -241,26 +241,26 @@ impl Play<'_> {
                     false => Statement::KillQuery(id),
                 };
                 let outcome = self.operator(*at, &[kill]).await;
-                self.saw(line, outcome);
+                self.record(line, outcome);
             }
             Line::Fault(at, fault) => self.fault(*at, fault).await,
             Line::Until(at, fact) => {
                 let became_true = self.wait_for(*at, fact).await;
-                self.saw(line, if became_true { "yes" } else { "never" });
+                self.record(line, if became_true { "yes" } else { "never" });
             }
-            Line::See(at) => {
+            Line::RecordFacts(at) => {
                 let facts = self.facts(*at).await;
                 let outcome = self.stage.names.facts(&facts);
-                self.saw(line, outcome);
+                self.record(line, outcome);
             }
             Line::Rows(at) => {
                 let mut root = self.server(*at).root().await;
                 let rows: Vec<u64> = root.query("SELECT id FROM app.t ORDER BY id").await.expect("rows");
                 let rows: std::collections::BTreeSet<u64> = rows.into_iter().collect();
-                self.saw(line, format!("{rows:?}"));
+                self.record(line, format!("{rows:?}"));
             }
             Line::Step(at, action, ms) => self.step(line, *at, action, 1, *ms).await,
-            Line::StepEnds(at, action, ms) => self.step(line, *at, action, 1, *ms).await,
+            Line::StepOutcome(at, action, ms) => self.step(line, *at, action, 1, *ms).await,
             Line::OtherStep(at, action, ms) => self.step(line, *at, action, 2, *ms).await,
             Line::NewExecutor => {
                 // Leak the executor so that its session stays open, like that of a crashed process that the
@@ -294,7 +294,7 @@ impl Play<'_> {
     }
 
     fn send(&mut self, name: &str, statements: &[Statement]) {
-        let text: Vec<String> = statements.iter().map(|statement| self.said(statement)).collect();
+        let text: Vec<String> = statements.iter().map(|statement| self.to_sql(statement)).collect();
         let (_, client) = self.clients.get_mut(name).expect("a client of the script");
         let Client::Idle(mut conn) = std::mem::replace(client, Client::Gone) else {
             panic!("{name} is still waiting for a response");
@@ -305,11 +305,11 @@ impl Play<'_> {
         }));
     }
 
-    async fn hear(&mut self, name: &str) -> String {
+    async fn await_response(&mut self, name: &str) -> String {
         let (_, client) = self.clients.get_mut(name).expect("a client of the script");
         match std::mem::replace(client, Client::Gone) {
             Client::Busy(task) => {
-                let Ok(done) = tokio::time::timeout(PATIENCE, task).await else {
+                let Ok(done) = tokio::time::timeout(WAIT_TIMEOUT, task).await else {
                     return "nothing".to_owned();
                 };
                 let (conn, outcome) = done.expect("a client's task");
@@ -330,9 +330,9 @@ impl Play<'_> {
     }
 
     async fn operator(&mut self, at: usize, statements: &[Statement]) -> String {
-        let text: Vec<String> = statements.iter().map(|statement| self.said(statement)).collect();
+        let text: Vec<String> = statements.iter().map(|statement| self.to_sql(statement)).collect();
         let mut conn = self.server(at).root().await;
-        match tokio::time::timeout(PATIENCE, run_all(&mut conn, &text.join("; "))).await {
+        match tokio::time::timeout(WAIT_TIMEOUT, run_all(&mut conn, &text.join("; "))).await {
             Ok(outcome) => outcome,
             Err(_) => "nothing".to_owned(),
         }
@@ -345,7 +345,7 @@ impl Play<'_> {
             Fault::Kill => {
                 self.stage.down[at - 1] = true;
                 self.stage.servers[at - 1].kill();
-                self.sessions_are_gone(at).await;
+                self.wait_for_closed_sessions(at).await;
             }
             Fault::Boot => {
                 self.stage.servers[at - 1].boot().await;
@@ -359,7 +359,7 @@ impl Play<'_> {
                 self.stage.frozen[at - 1] = false;
                 self.server(at).thaw();
             }
-            Fault::Follow(source) => self.server(at).follow(self.server(*source)).await,
+            Fault::Follow(source) => self.server(at).replicate_from(self.server(*source)).await,
             Fault::Errant(row) => {
                 let insert = format!("INSERT INTO app.t (id, v) VALUES ({row}, 1)");
                 let sql = format!("SET GLOBAL read_only=OFF; {insert}; SET GLOBAL {read_only}=ON");
@@ -377,15 +377,15 @@ impl Play<'_> {
                 conn.query_drop("BEGIN").await.expect("begin");
                 let lock = format!("SELECT * FROM app.t WHERE id>={row} LOCK IN SHARE MODE");
                 conn.query_drop(lock).await.expect("lock");
-                self.holder = Some(conn);
+                self.lock_holder = Some(conn);
             }
             Fault::LetApplierGo => {
-                let mut conn = self.holder.take().expect("a holder");
+                let mut conn = self.lock_holder.take().expect("a holder");
                 conn.query_drop("ROLLBACK").await.expect("rollback");
             }
             Fault::Saturate => {
                 while let Ok(conn) = self.server(at).try_root().await {
-                    self.crowd.push(conn);
+                    self.saturating_connections.push(conn);
                 }
             }
             Fault::Rest(ms) => tokio::time::sleep(Duration::from_millis(*ms)).await,
@@ -398,10 +398,10 @@ impl Play<'_> {
         facts
     }
 
-    async fn wait_for(&mut self, at: usize, fact: &Fact) -> bool {
+    async fn wait_for(&mut self, at: usize, fact: &Condition) -> bool {
         let began = Instant::now();
-        while began.elapsed() < PATIENCE {
-            if self.is_so(at, fact).await {
+        while began.elapsed() < WAIT_TIMEOUT {
+            if self.condition_holds(at, fact).await {
                 return true;
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -409,20 +409,20 @@ impl Play<'_> {
         false
     }
 
-    async fn is_so(&mut self, at: usize, fact: &Fact) -> bool {
+    async fn condition_holds(&mut self, at: usize, fact: &Condition) -> bool {
         let mysql = self.stage.flavor == Flavor::MySql;
         let count = match (fact, mysql) {
-            (Fact::CommitsWait, true) => Some(
+            (Condition::CommitsWait, true) => Some(
                 "SELECT VARIABLE_VALUE FROM performance_schema.global_status \
                  WHERE VARIABLE_NAME='Rpl_semi_sync_source_wait_sessions'"
                     .to_owned(),
             ),
-            (Fact::CommitsWait, false) => Some(
+            (Condition::CommitsWait, false) => Some(
                 "SELECT VARIABLE_VALUE FROM information_schema.GLOBAL_STATUS \
                  WHERE VARIABLE_NAME='Rpl_semi_sync_master_wait_sessions'"
                     .to_owned(),
             ),
-            (Fact::Busy(_), _) => Some(
+            (Condition::Busy(_), _) => Some(
                 "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE COMMAND IN ('Query','Killed') AND \
                  USER IN ('app','admin') AND ID<>CONNECTION_ID()"
                     .to_owned(),
@@ -433,26 +433,33 @@ impl Play<'_> {
             let seen: u64 =
                 self.server(at).value(&count).await.and_then(|text| text.parse().ok()).unwrap_or(0);
             return match fact {
-                Fact::Busy(n) => seen == *n as u64,
+                Condition::Busy(n) => seen == *n as u64,
                 _ => seen > 0,
             };
         }
         let other = match fact {
-            Fact::HasApplied(other) | Fact::HasReceived(other)
+            Condition::HasApplied(other) | Condition::HasReceived(other)
                 if !self.stage.down[other - 1] && !self.stage.frozen[other - 1] =>
             {
                 Some(self.facts(*other).await.executed)
             }
-            Fact::HasApplied(other) | Fact::HasReceived(other) => self.executed.get(other).cloned(),
+            Condition::HasApplied(other) | Condition::HasReceived(other) => self.executed.get(other).cloned(),
             _ => None,
         };
         let facts = self.facts(at).await;
-        crate::is_so(&facts, fact, other.as_ref())
+        crate::condition_holds(&facts, fact, other.as_ref())
     }
 
-    async fn step(&mut self, line: &Line, at: usize, script_action: &Deed, node: u64, within_ms: u64) {
+    async fn step(
+        &mut self,
+        line: &Line,
+        at: usize,
+        script_action: &ScriptAction,
+        node: u64,
+        within_ms: u64,
+    ) {
         let expected_server = match script_action {
-            Deed::ReadFactsOf(other) => *other,
+            ScriptAction::ReadFactsOf(other) => *other,
             _ => at,
         };
         let target = Target {
@@ -466,22 +473,22 @@ impl Play<'_> {
         let (step, within) = (Step::new(target, action), Duration::from_millis(within_ms));
         let end = match executor.open(&step.target, within).await {
             Ok(_) => {
-                let permit = Permit::new("r1", 7, 1, Instant::now(), 4 * PATIENCE);
+                let permit = Permit::new("r1", 7, 1, Instant::now(), 4 * WAIT_TIMEOUT);
                 executor.run(&permit, &step, within).await
             }
             Err(why) => StepEnd::Refused { why },
         };
         let outcome = match line {
-            Line::StepEnds(..) => crate::observations::kind(&end).to_owned(),
+            Line::StepOutcome(..) => crate::observations::kind(&end).to_owned(),
             _ => self.stage.names.end(&end),
         };
         eprintln!("      {end}");
-        self.saw(line, outcome);
+        self.record(line, outcome);
     }
 
     /// Waits until all executors have noticed that a killed server is gone, because its connections do not
     /// close instantly.
-    async fn sessions_are_gone(&self, at: usize) {
+    async fn wait_for_closed_sessions(&self, at: usize) {
         let target = Target {
             server: ServerId(format!("s{at}")),
             identity: self.stage.identities[at - 1].clone(),
@@ -490,7 +497,7 @@ impl Play<'_> {
         for executor in self.executors.values() {
             let began = Instant::now();
             while executor.open(&target, Duration::from_secs(1)).await.is_ok() {
-                assert!(began.elapsed() < PATIENCE, "a session to a killed server stays open");
+                assert!(began.elapsed() < WAIT_TIMEOUT, "a session to a killed server stays open");
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         }
@@ -503,7 +510,7 @@ fn executor(node: u64) -> Executor {
         node,
         account: account(),
         replication: replication(),
-        channels: Channels::default(),
+        channels: ChannelConfig::default(),
         nodes: vec![1],
     })
 }

@@ -20,36 +20,36 @@ use quorate::{
 
 use crate::{
     fleet::{
-        Account, Answer, ChangeSource, Dialled, Fleet, Happened, Kill, OpenNet, ServerNo, ServerSpec,
-        SessionNo, Statement, Ticket,
-        recipe::{self, Gone, Node, Slot, Wire},
+        Account, Answer, ChangeSource, ConnectResult, Fleet, Kill, OpenNet, ServerNo, ServerOutput,
+        ServerSpec, SessionNo, Statement, Ticket,
+        recipe::{self, Node, SessionLost, SessionState, Wire},
     },
-    line::{Deed, Fact, Fault, Line, Script},
-    observations::Names,
+    line::{Condition, Fault, Line, Script, ScriptAction},
+    observations::ServerNumbers,
 };
 
 /// Timeout for every wait, in virtual milliseconds.
-const PATIENCE_MS: u64 = 120_000;
+const WAIT_TIMEOUT_MS: u64 = 120_000;
 
 struct Client {
     session: SessionNo,
     ticket: Option<Ticket>,
-    heard: Option<String>,
+    response: Option<String>,
 }
 
-pub struct OnSim {
+pub struct SimRun {
     flavor: Flavor,
     fleet: Fleet,
     now_ms: u64,
     clients: BTreeMap<&'static str, Client>,
-    executors: BTreeMap<(usize, u64), (SessionNo, Slot)>,
+    executors: BTreeMap<(usize, u64), (SessionNo, SessionState)>,
     executed: BTreeMap<usize, GtidSet>,
-    names: Names,
-    seen: Vec<String>,
+    names: ServerNumbers,
+    observations: Vec<String>,
 }
 
 /// Runs a script on simulated servers and returns its observations.
-pub fn play(script: &Script, flavor: Flavor) -> Vec<String> {
+pub fn run(script: &Script, flavor: Flavor) -> Vec<String> {
     let specs: Vec<ServerSpec> = (1..=script.servers as u32)
         .map(|number| ServerSpec {
             net_timeout_ms: 2_000,
@@ -58,11 +58,11 @@ pub fn play(script: &Script, flavor: Flavor) -> Vec<String> {
             ..ServerSpec::ordinary(flavor, number)
         })
         .collect();
-    let names = Names {
+    let names = ServerNumbers {
         uuids: specs.iter().enumerate().filter_map(|(at, spec)| Some((spec.uuid.clone()?, at + 1))).collect(),
         addresses: specs.iter().enumerate().map(|(at, spec)| (spec.address.clone(), at + 1)).collect(),
     };
-    let mut run = OnSim {
+    let mut run = SimRun {
         flavor,
         fleet: Fleet::new(specs),
         now_ms: 0,
@@ -70,35 +70,35 @@ pub fn play(script: &Script, flavor: Flavor) -> Vec<String> {
         executors: BTreeMap::new(),
         executed: BTreeMap::new(),
         names,
-        seen: Vec::new(),
+        observations: Vec::new(),
     };
     for line in (script.lines)(flavor) {
-        run.line(&line);
+        run.run_line(&line);
         run.settle();
     }
-    run.seen
+    run.observations
 }
 
-fn no(server: usize) -> ServerNo {
+fn server_no(server: usize) -> ServerNo {
     ServerNo(server - 1)
 }
 
-impl OnSim {
+impl SimRun {
     /// Processes all events that are due and delivers the responses to the clients.
     fn settle(&mut self) {
         self.fleet.advance(self.now_ms, &mut OpenNet);
         for happened in self.fleet.take_done() {
             match happened {
-                Happened::Answered { session, ticket, answer } => {
+                ServerOutput::Answered { session, ticket, answer } => {
                     let client = self.clients.values_mut().find(|client| client.session == session);
                     if let Some(client) = client.filter(|client| client.ticket == Some(ticket)) {
-                        client.heard = Some(in_words(&answer));
+                        client.response = Some(describe_answer(&answer));
                     }
                 }
-                Happened::Closed { session, .. } => {
+                ServerOutput::Closed { session, .. } => {
                     let client = self.clients.values_mut().find(|client| client.session == session);
-                    if let Some(client) = client.filter(|client| client.heard.is_none()) {
-                        client.heard = Some("closed".to_owned());
+                    if let Some(client) = client.filter(|client| client.response.is_none()) {
+                        client.response = Some("closed".to_owned());
                     }
                 }
             }
@@ -106,8 +106,8 @@ impl OnSim {
     }
 
     /// Advances virtual time until `done` returns true. Returns false on a timeout.
-    fn pass_until(&mut self, mut done: impl FnMut(&mut Self) -> bool) -> bool {
-        let end = self.now_ms + PATIENCE_MS;
+    fn advance_until(&mut self, mut done: impl FnMut(&mut Self) -> bool) -> bool {
+        let end = self.now_ms + WAIT_TIMEOUT_MS;
         loop {
             self.settle();
             if done(self) {
@@ -121,55 +121,55 @@ impl OnSim {
         }
     }
 
-    fn saw(&mut self, line: &Line, what: impl std::fmt::Display) {
-        self.seen.push(format!("{line}: {what}"));
+    fn record(&mut self, line: &Line, what: impl std::fmt::Display) {
+        self.observations.push(format!("{line}: {what}"));
     }
 
-    fn line(&mut self, line: &Line) {
+    fn run_line(&mut self, line: &Line) {
         match line {
             Line::Login(name, at, account) => {
-                let outcome = self.fleet.connect(no(*at), name, *account, self.now_ms);
-                if let Dialled::Greeted(session) = outcome {
-                    self.clients.insert(name, Client { session, ticket: None, heard: None });
+                let outcome = self.fleet.connect(server_no(*at), name, *account, self.now_ms);
+                if let ConnectResult::Greeted(session) = outcome {
+                    self.clients.insert(name, Client { session, ticket: None, response: None });
                 }
-                self.saw(line, dialled(&outcome));
+                self.record(line, describe_login(&outcome));
             }
             Line::Sends(name, statements) => {
                 let client = self.clients.get_mut(name).expect("a client of the script");
                 client.ticket = Some(self.fleet.send(client.session, statements.clone(), self.now_ms));
-                client.heard = None;
+                client.response = None;
             }
-            Line::Hears(name) => {
+            Line::Response(name) => {
                 let has_request = self.clients[name].ticket.is_some();
-                self.pass_until(|run| !has_request || run.clients[name].heard.is_some());
+                self.advance_until(|run| !has_request || run.clients[name].response.is_some());
                 let client = self.clients.get_mut(name).expect("a client of the script");
                 client.ticket = None;
                 // An idle client counts as "ok" unless it was disconnected. The real runner checks this with
                 // a query.
                 let quiet = if has_request { "nothing" } else { "ok" };
-                let heard = client.heard.take().unwrap_or_else(|| quiet.to_owned());
-                self.saw(line, heard);
+                let heard = client.response.take().unwrap_or_else(|| quiet.to_owned());
+                self.record(line, heard);
             }
-            Line::HearsNothing(name) => {
+            Line::NoResponseYet(name) => {
                 self.settle();
-                let heard = self.clients[name].heard.clone();
-                self.saw(line, format!("{heard:?}"));
+                let heard = self.clients[name].response.clone();
+                self.record(line, format!("{heard:?}"));
             }
-            Line::HangsUp(name) => {
+            Line::Disconnects(name) => {
                 let session = self.clients[name].session;
                 self.fleet.hang_up(session, self.now_ms);
             }
-            Line::Does(at, statements) => {
+            Line::RunSql(at, statements) => {
                 let result = self.operator(*at, statements.clone());
-                self.saw(line, result);
+                self.record(line, result);
             }
-            Line::Changes(at, to, sets_auto_position) => {
-                let source = self.fleet.server(no(*to)).spec.address.clone();
+            Line::ChangeSource(at, to, sets_auto_position) => {
+                let source = self.fleet.server(server_no(*to)).spec.address.clone();
                 let sets_auto_position = *sets_auto_position;
                 let change =
                     ChangeSource { source, heartbeat_ms: 500, connect_retry_s: 1, sets_auto_position };
                 let result = self.operator(*at, vec![Statement::ChangeSource(String::new(), change)]);
-                self.saw(line, result);
+                self.record(line, result);
             }
             Line::Kills(at, name, connection) => {
                 let id = Fleet::connection_id(self.clients[name].session);
@@ -178,24 +178,24 @@ impl OnSim {
                     false => Statement::KillQuery(id),
                 };
                 let result = self.operator(*at, vec![kill]);
-                self.saw(line, result);
+                self.record(line, result);
             }
             Line::Fault(at, fault) => self.fault(*at, fault),
             Line::Until(at, fact) => {
-                let became_true = self.pass_until(|run| run.is_so(*at, fact));
-                self.saw(line, if became_true { "yes" } else { "never" });
+                let became_true = self.advance_until(|run| run.condition_holds(*at, fact));
+                self.record(line, if became_true { "yes" } else { "never" });
             }
-            Line::See(at) => {
+            Line::RecordFacts(at) => {
                 let facts = self.facts(*at);
                 let result = self.names.facts(&facts);
-                self.saw(line, result);
+                self.record(line, result);
             }
             Line::Rows(at) => {
-                let rows = format!("{:?}", self.fleet.server(no(*at)).log.rows());
-                self.saw(line, rows);
+                let rows = format!("{:?}", self.fleet.server(server_no(*at)).log.rows());
+                self.record(line, rows);
             }
             Line::Step(at, action, ms) => self.step(line, *at, action, 1, *ms),
-            Line::StepEnds(at, action, ms) => self.step(line, *at, action, 1, *ms),
+            Line::StepOutcome(at, action, ms) => self.step(line, *at, action, 1, *ms),
             Line::OtherStep(at, action, ms) => self.step(line, *at, action, 2, *ms),
             Line::NewExecutor => self.executors.retain(|(_, node), _| *node != 1),
         }
@@ -203,26 +203,28 @@ impl OnSim {
 
     /// Runs statements in a new operator session and returns the outcome.
     fn operator(&mut self, at: usize, what: Vec<Statement>) -> String {
-        let Dialled::Greeted(session) = self.fleet.connect(no(at), "op", Account::Admin, self.now_ms) else {
+        let ConnectResult::Greeted(session) =
+            self.fleet.connect(server_no(at), "op", Account::Admin, self.now_ms)
+        else {
             return "not let in".to_owned();
         };
         let ticket = Some(self.fleet.send(session, what, self.now_ms));
-        self.clients.insert("operator", Client { session, ticket, heard: None });
-        self.pass_until(|stage| stage.clients["operator"].heard.is_some());
+        self.clients.insert("operator", Client { session, ticket, response: None });
+        self.advance_until(|stage| stage.clients["operator"].response.is_some());
         self.fleet.hang_up(session, self.now_ms);
         self.clients
             .remove("operator")
-            .and_then(|client| client.heard)
+            .and_then(|client| client.response)
             .unwrap_or_else(|| "nothing".to_owned())
     }
 
     fn fault(&mut self, at: usize, fault: &Fault) {
-        let (no, now) = (no(at), self.now_ms);
+        let (no, now) = (server_no(at), self.now_ms);
         match fault {
             Fault::Kill => self.fleet.kill(no, Kill::Process, now),
             Fault::Boot => {
                 self.fleet.restart(no, now);
-                self.pass_until(|stage| stage.fleet.server(no).runs());
+                self.advance_until(|stage| stage.fleet.server(no).runs());
             }
             Fault::Freeze => self.fleet.freeze(no, now),
             Fault::Thaw => self.fleet.thaw(no, now),
@@ -234,23 +236,25 @@ impl OnSim {
             Fault::Saturate => self.fleet.saturate(no, now),
             Fault::Rest(ms) => {
                 let end = now + ms;
-                self.pass_until(|stage| stage.now_ms >= end);
+                self.advance_until(|stage| stage.now_ms >= end);
             }
         }
     }
 
     fn facts(&mut self, at: usize) -> ServerFacts {
-        let session = self.fleet.connect(no(at), "looker", Account::Probe, self.now_ms);
-        let Dialled::Greeted(session) = session else { panic!("no facts of server {at}: {session:?}") };
+        let session = self.fleet.connect(server_no(at), "looker", Account::Probe, self.now_ms);
+        let ConnectResult::Greeted(session) = session else { panic!("no facts of server {at}: {session:?}") };
         self.fleet.send(session, vec![Statement::ReadFacts(true)], self.now_ms);
         self.fleet.advance(self.now_ms, &mut OpenNet);
         let done = self.fleet.take_done();
         self.fleet.hang_up(session, self.now_ms);
         let facts = done.into_iter().find_map(|happened| match happened {
-            Happened::Answered { session: of, answer, .. } if of == session => match answer.replies.last() {
-                Some(crate::fleet::Reply::Facts(facts)) => Some(ServerFacts::clone(facts)),
-                _ => None,
-            },
+            ServerOutput::Answered { session: of, answer, .. } if of == session => {
+                match answer.replies.last() {
+                    Some(crate::fleet::Reply::Facts(facts)) => Some(ServerFacts::clone(facts)),
+                    _ => None,
+                }
+            }
             _ => None,
         });
         let facts = facts.expect("facts");
@@ -258,49 +262,51 @@ impl OnSim {
         facts
     }
 
-    fn is_so(&mut self, at: usize, fact: &Fact) -> bool {
+    fn condition_holds(&mut self, at: usize, fact: &Condition) -> bool {
         self.settle();
-        let waiting = self.fleet.server(no(at)).waiting_commits();
-        let busy = self.fleet.server(no(at)).sessions.values();
+        let waiting = self.fleet.server(server_no(at)).waiting_commits();
+        let busy = self.fleet.server(server_no(at)).sessions.values();
         match fact {
-            Fact::CommitsWait => return waiting > 0,
-            Fact::Busy(n) => return busy.filter(|session| session.running.is_some()).count() == *n,
+            Condition::CommitsWait => return waiting > 0,
+            Condition::Busy(n) => return busy.filter(|session| session.running.is_some()).count() == *n,
             _ => {}
         }
         let other = match fact {
-            Fact::HasApplied(other) | Fact::HasReceived(other) if self.fleet.server(no(*other)).runs() => {
+            Condition::HasApplied(other) | Condition::HasReceived(other)
+                if self.fleet.server(server_no(*other)).runs() =>
+            {
                 Some(self.facts(*other).executed)
             }
-            Fact::HasApplied(other) | Fact::HasReceived(other) => self.executed.get(other).cloned(),
+            Condition::HasApplied(other) | Condition::HasReceived(other) => self.executed.get(other).cloned(),
             _ => None,
         };
         let facts = self.facts(at);
-        crate::is_so(&facts, fact, other.as_ref())
+        crate::condition_holds(&facts, fact, other.as_ref())
     }
 
-    fn step(&mut self, line: &Line, at: usize, script_action: &Deed, node: u64, within_ms: u64) {
+    fn step(&mut self, line: &Line, at: usize, script_action: &ScriptAction, node: u64, within_ms: u64) {
         let expected_server = match script_action {
-            Deed::ReadFactsOf(other) => *other,
+            ScriptAction::ReadFactsOf(other) => *other,
             _ => at,
         };
-        let spec = &self.fleet.server(no(at)).spec;
+        let spec = &self.fleet.server(server_no(at)).spec;
         let target = Target {
             server: ServerId(format!("s{at}")),
-            identity: self.fleet.server(no(expected_server)).spec.identity(),
+            identity: self.fleet.server(server_no(expected_server)).spec.identity(),
             address: spec.address.clone(),
         };
         let action = self.action(script_action);
         let end = self.run_step(at, node, &Step::new(target, action), within_ms);
         let outcome = match line {
-            Line::StepEnds(..) => crate::observations::kind(&end).to_owned(),
+            Line::StepOutcome(..) => crate::observations::kind(&end).to_owned(),
             _ => self.names.end(&end),
         };
-        self.saw(line, outcome);
+        self.record(line, outcome);
     }
 
-    fn action(&self, deed: &Deed) -> Action {
+    fn action(&self, deed: &ScriptAction) -> Action {
         let source = |to: usize| SourceOptions {
-            source: self.fleet.server(no(to)).spec.address.clone(),
+            source: self.fleet.server(server_no(to)).spec.address.clone(),
             heartbeat_ms: 500,
             connect_retry_s: 1,
             gtid_slave_pos: None,
@@ -318,68 +324,72 @@ impl OnSim {
         let (session, mut slot) = match open {
             Some(open) => open,
             None => {
-                let Dialled::Greeted(session) =
-                    self.fleet.connect(no(at), "node", Account::Executor, self.now_ms)
+                let ConnectResult::Greeted(session) =
+                    self.fleet.connect(server_no(at), "node", Account::Executor, self.now_ms)
                 else {
                     return StepEnd::Refused { why: "no session".to_owned() };
                 };
-                let mut wire = Direct { stage: self, session, deadline_ms };
-                match at_once(recipe::open(&mut wire, &asker)) {
+                let mut wire = DirectWire { sim: self, session, deadline_ms };
+                match poll_once(recipe::open(&mut wire, &asker)) {
                     Ok(slot) => (session, slot),
-                    Err(Gone(why)) => return StepEnd::Refused { why },
+                    Err(SessionLost(why)) => return StepEnd::Refused { why },
                 }
             }
         };
-        let mut wire = Direct { stage: self, session, deadline_ms };
-        if let Err(Gone(why)) =
-            at_once(recipe::end_predecessor(&mut wire, &asker, &step.target.identity, &mut slot))
+        let mut wire = DirectWire { sim: self, session, deadline_ms };
+        if let Err(SessionLost(why)) =
+            poll_once(recipe::end_predecessor(&mut wire, &asker, &step.target.identity, &mut slot))
         {
             return StepEnd::Refused { why };
         }
-        let mut wire = Direct { stage: self, session, deadline_ms };
-        let end = at_once(recipe::run(&mut wire, &asker, &mut slot, step));
+        let mut wire = DirectWire { sim: self, session, deadline_ms };
+        let end = poll_once(recipe::run(&mut wire, &asker, &mut slot, step));
         self.executors.insert((at, node), (session, slot));
         end
     }
 }
 
-fn in_words(answer: &Answer) -> String {
+fn describe_answer(answer: &Answer) -> String {
     answer.error.as_ref().map_or_else(|| "ok".to_owned(), |error| format!("error {}", error.code))
 }
 
-fn dialled(outcome: &Dialled) -> &'static str {
+fn describe_login(outcome: &ConnectResult) -> &'static str {
     match outcome {
-        Dialled::Greeted(_) => "let in",
-        Dialled::Refused => "refused",
-        Dialled::Silent => "silent",
-        Dialled::TooManyConnections => "too many connections",
-        Dialled::ShuttingDown => "shutting down",
-        Dialled::OfflineMode => "offline",
+        ConnectResult::Greeted(_) => "let in",
+        ConnectResult::Refused => "refused",
+        ConnectResult::Silent => "silent",
+        ConnectResult::TooManyConnections => "too many connections",
+        ConnectResult::ShuttingDown => "shutting down",
+        ConnectResult::OfflineMode => "offline",
     }
 }
 
 /// A `Wire` without network latency: a response arrives as soon as the server produces it.
-struct Direct<'a> {
-    stage: &'a mut OnSim,
+struct DirectWire<'a> {
+    sim: &'a mut SimRun,
     session: SessionNo,
     deadline_ms: u64,
 }
 
-impl Wire for Direct<'_> {
-    async fn send(&mut self, statements: Vec<Statement>) -> Result<Answer, Gone> {
-        let stage = &mut *self.stage;
+impl Wire for DirectWire<'_> {
+    async fn send(&mut self, statements: Vec<Statement>) -> Result<Answer, SessionLost> {
+        let stage = &mut *self.sim;
         let ticket = stage.fleet.send(self.session, statements, stage.now_ms);
         loop {
             stage.fleet.advance(stage.now_ms, &mut OpenNet);
             let mut mine = None;
             for happened in stage.fleet.take_done() {
                 match happened {
-                    Happened::Answered { ticket: to, answer, .. } if to == ticket => mine = Some(Ok(answer)),
-                    Happened::Closed { session, why } if session == self.session => {
-                        mine = Some(Err(Gone(why)))
+                    ServerOutput::Answered { ticket: to, answer, .. } if to == ticket => {
+                        mine = Some(Ok(answer))
                     }
-                    Happened::Answered { session, answer, .. } => stage.hear(session, in_words(&answer)),
-                    Happened::Closed { session, .. } => stage.hear(session, "closed".to_owned()),
+                    ServerOutput::Closed { session, why } if session == self.session => {
+                        mine = Some(Err(SessionLost(why)))
+                    }
+                    ServerOutput::Answered { session, answer, .. } => {
+                        stage.deliver(session, describe_answer(&answer))
+                    }
+                    ServerOutput::Closed { session, .. } => stage.deliver(session, "closed".to_owned()),
                 }
             }
             match (mine, stage.fleet.next_ms()) {
@@ -388,18 +398,18 @@ impl Wire for Direct<'_> {
                 _ => {
                     stage.now_ms = self.deadline_ms;
                     stage.fleet.hang_up(self.session, self.deadline_ms);
-                    return Err(Gone("no answer in time".to_owned()));
+                    return Err(SessionLost("no answer in time".to_owned()));
                 }
             }
         }
     }
 
     async fn sleep(&mut self, ms: u64) {
-        self.stage.now_ms += ms;
+        self.sim.now_ms += ms;
     }
 
     fn left_ms(&self) -> u64 {
-        self.deadline_ms.saturating_sub(self.stage.now_ms)
+        self.deadline_ms.saturating_sub(self.sim.now_ms)
     }
 
     fn permitted(&self) -> bool {
@@ -411,17 +421,17 @@ impl Wire for Direct<'_> {
     }
 }
 
-impl OnSim {
-    fn hear(&mut self, session: SessionNo, what: String) {
+impl SimRun {
+    fn deliver(&mut self, session: SessionNo, what: String) {
         let client = self.clients.values_mut().find(|client| client.session == session);
-        if let Some(client) = client.filter(|client| client.heard.is_none()) {
-            client.heard = Some(what);
+        if let Some(client) = client.filter(|client| client.response.is_none()) {
+            client.response = Some(what);
         }
     }
 }
 
 /// Runs a future that completes on its first poll.
-fn at_once<T>(future: impl Future<Output = T>) -> T {
+fn poll_once<T>(future: impl Future<Output = T>) -> T {
     match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(end) => end,
         Poll::Pending => unreachable!("a direct wire never waits"),

@@ -4,7 +4,8 @@
 use quorate::model::{facts::Receiver, server::Flavor};
 
 use crate::fleet::{
-    Account, Dialled, Fleet, Happened, Kill, Net, OpenNet, Reply, ServerNo, ServerSpec, SessionNo, Statement,
+    Account, ConnectResult, Fleet, Kill, Net, OpenNet, Reply, ServerNo, ServerOutput, ServerSpec, SessionNo,
+    Statement,
 };
 
 const SOURCE: ServerNo = ServerNo(0);
@@ -29,13 +30,13 @@ fn pair(flavor: Flavor, sync_binlog: u32) -> Fleet {
 
 fn login(fleet: &mut Fleet, server: ServerNo, now_ms: u64) -> SessionNo {
     match fleet.connect(server, "here", Account::App, now_ms) {
-        Dialled::Greeted(session) => session,
+        ConnectResult::Greeted(session) => session,
         other => panic!("{other:?}"),
     }
 }
 
 /// Advances virtual time to `until_ms`, event by event, and returns the responses and closed connections.
-fn pass(fleet: &mut Fleet, net: &mut dyn Net, until_ms: u64) -> Vec<Happened> {
+fn run_until(fleet: &mut Fleet, net: &mut dyn Net, until_ms: u64) -> Vec<ServerOutput> {
     while let Some(at) = fleet.next_ms().filter(|at| *at <= until_ms) {
         fleet.advance(at, net);
     }
@@ -44,18 +45,18 @@ fn pass(fleet: &mut Fleet, net: &mut dyn Net, until_ms: u64) -> Vec<Happened> {
 }
 
 fn facts(fleet: &mut Fleet, server: ServerNo, now_ms: u64) -> quorate::model::facts::ServerFacts {
-    let Dialled::Greeted(session) = fleet.connect(server, "looker", Account::Probe, now_ms) else {
+    let ConnectResult::Greeted(session) = fleet.connect(server, "looker", Account::Probe, now_ms) else {
         panic!("no login");
     };
     fleet.send(session, vec![Statement::ReadFacts(true)], now_ms);
-    let done = pass(fleet, &mut OpenNet, now_ms);
+    let done = run_until(fleet, &mut OpenNet, now_ms);
     fleet.hang_up(session, now_ms);
     let found = done.into_iter().find_map(|happened| match happened {
-        Happened::Answered { answer, .. } => match answer.replies.into_iter().next() {
+        ServerOutput::Answered { answer, .. } => match answer.replies.into_iter().next() {
             Some(Reply::Facts(facts)) => Some((*facts).clone()),
             _ => None,
         },
-        Happened::Closed { .. } => None,
+        ServerOutput::Closed { .. } => None,
     });
     found.expect("facts")
 }
@@ -64,18 +65,18 @@ fn facts(fleet: &mut Fleet, server: ServerNo, now_ms: u64) -> quorate::model::fa
 fn a_cut_towards_the_replica_is_noticed_at_its_time_out_and_loses_nothing() {
     for flavor in [Flavor::MySql, Flavor::MariaDb] {
         let mut fleet = pair(flavor, 1);
-        pass(&mut fleet, &mut Cut(None), 2_100);
+        run_until(&mut fleet, &mut Cut(None), 2_100);
         let session = login(&mut fleet, SOURCE, 2_100);
         assert!(facts(&mut fleet, REPLICA, 2_100).channels[0].heartbeats >= Some(3));
         let mut net = Cut(Some((SOURCE, REPLICA)));
         fleet.paths_changed(2_100);
         fleet.send(session, vec![Statement::Insert(1)], 2_200);
-        pass(&mut fleet, &mut net, 5_900);
+        run_until(&mut fleet, &mut net, 5_900);
         assert_eq!(facts(&mut fleet, REPLICA, 5_900).channels[0].receiver, Receiver::Running);
-        pass(&mut fleet, &mut net, 7_000);
+        run_until(&mut fleet, &mut net, 7_000);
         assert_eq!(facts(&mut fleet, REPLICA, 7_000).channels[0].receiver, Receiver::Connecting);
         fleet.paths_changed(9_000);
-        pass(&mut fleet, &mut Cut(None), 40_000);
+        run_until(&mut fleet, &mut Cut(None), 40_000);
         let source_facts = facts(&mut fleet, SOURCE, 40_000);
         let replica_facts = facts(&mut fleet, REPLICA, 40_000);
         assert_eq!(source_facts.executed, replica_facts.executed);
@@ -93,17 +94,17 @@ fn a_power_failure_takes_what_was_not_flushed_and_the_replica_is_ahead() {
     for (sync_binlog, kept) in [(0, false), (1, true)] {
         let mut fleet = pair(Flavor::MySql, sync_binlog);
         let mut net = Cut(None);
-        pass(&mut fleet, &mut net, 1_000);
+        run_until(&mut fleet, &mut net, 1_000);
         let session = login(&mut fleet, SOURCE, 1_000);
         fleet.send(session, vec![Statement::Insert(1)], 1_000);
-        pass(&mut fleet, &mut net, 5_000);
+        run_until(&mut fleet, &mut net, 5_000);
         fleet.send(session, vec![Statement::Insert(2)], 5_000);
-        pass(&mut fleet, &mut net, 5_100);
+        run_until(&mut fleet, &mut net, 5_100);
         fleet.kill(SOURCE, Kill::Power { lost_ms: 2_000 }, 5_100);
-        assert_eq!(fleet.connect(SOURCE, "here", Account::App, 5_100), Dialled::Silent);
-        pass(&mut fleet, &mut net, 6_000);
+        assert_eq!(fleet.connect(SOURCE, "here", Account::App, 5_100), ConnectResult::Silent);
+        run_until(&mut fleet, &mut net, 6_000);
         fleet.restart(SOURCE, 6_000);
-        pass(&mut fleet, &mut net, 60_000);
+        run_until(&mut fleet, &mut net, 60_000);
         assert!(fleet.server(SOURCE).log.rows().contains(&1));
         assert_eq!(fleet.server(SOURCE).log.rows().contains(&2), kept);
         assert!(fleet.server(REPLICA).log.rows().contains(&2));
@@ -121,17 +122,20 @@ fn a_hanging_disk_holds_commits_and_lets_readers_go_on() {
     let session = login(&mut fleet, SOURCE, 100);
     fleet.stall(SOURCE, 100);
     fleet.send(session, vec![Statement::Insert(1)], 100);
-    assert!(pass(&mut fleet, &mut OpenNet, 5_000).is_empty());
+    assert!(run_until(&mut fleet, &mut OpenNet, 5_000).is_empty());
     assert!(facts(&mut fleet, SOURCE, 5_000).executed.is_empty());
     fleet.unstall(SOURCE, 6_000);
-    let done = pass(&mut fleet, &mut OpenNet, 6_000);
-    assert!(matches!(&done[..], [Happened::Answered { answer, .. }] if answer.error.is_none()), "{done:?}");
+    let done = run_until(&mut fleet, &mut OpenNet, 6_000);
+    assert!(
+        matches!(&done[..], [ServerOutput::Answered { answer, .. }] if answer.error.is_none()),
+        "{done:?}"
+    );
 }
 
 #[test]
 fn a_quiet_fleet_has_nothing_to_do() {
     let mut fleet = pair(Flavor::MariaDb, 1);
-    pass(&mut fleet, &mut Cut(None), 20_000);
+    run_until(&mut fleet, &mut Cut(None), 20_000);
     assert_eq!(fleet.next_ms(), None, "heartbeats need no scheduled events");
     assert!(facts(&mut fleet, REPLICA, 60_000).channels[0].heartbeats >= Some(110));
 }
@@ -142,7 +146,7 @@ fn six_busy_servers() {
     let mut fleet = Fleet::new((1..=6).map(|number| ServerSpec::ordinary(Flavor::MySql, number)));
     (1..6).for_each(|replica| fleet.follow(ServerNo(replica), SOURCE, 500, 1));
     let mut net = Cut(None);
-    pass(&mut fleet, &mut net, 1_000);
+    run_until(&mut fleet, &mut net, 1_000);
     let writer = login(&mut fleet, SOURCE, 1_000);
     let probe_sessions: Vec<SessionNo> =
         (0..6).map(|server| login(&mut fleet, ServerNo(server), 1_000)).collect();
@@ -159,7 +163,7 @@ fn six_busy_servers() {
                 fleet.send(*probe_session, vec![Statement::ReadFacts(false)], now);
             }
         }
-        drop(pass(&mut fleet, &mut net, now + 249));
+        drop(run_until(&mut fleet, &mut net, now + 249));
     }
     let took = began.elapsed();
     eprintln!("{seconds} s of six servers in {} ms", took.as_millis());

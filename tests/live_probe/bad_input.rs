@@ -16,7 +16,7 @@ on_both! {
 }
 
 async fn read(address: &Address, account: &Account) -> Result<quorate::session::Reading, ReadError> {
-    let result = read_once(address, account, 9, true, PATIENCE).await;
+    let result = read_once(address, account, 9, true, WAIT_TIMEOUT).await;
     if let Err(error) = &result {
         let text = format!("{error} {error:?}");
         eprintln!("{error}");
@@ -66,7 +66,7 @@ async fn a_server_without_the_semi_sync_plugins_is_read(install: Install) {
         return; // semi-sync is built into MariaDB
     }
     let server = Server::start(&install, 1, &[]).await;
-    let mut watch = Watch::of(&server, ProbeSettings { interval: Duration::from_millis(50), ..slow() });
+    let mut watch = Prober::spawn(&server, ProbeSettings { interval: Duration::from_millis(50), ..slow() });
     let with = watch.until("a response", is_answer).await;
     assert_eq!(facts(&with).expect("facts").semi_sync.source_enabled, Some(false));
     server.sql("UNINSTALL PLUGIN rpl_semi_sync_source; UNINSTALL PLUGIN rpl_semi_sync_replica").await;
@@ -131,10 +131,11 @@ async fn what_is_no_mysql_port_is_told_apart() {
         drop(peer.await);
     }
     let closed = Address::new("127.0.0.1", 1);
-    let error = read_once(&closed, &account(), 9, true, PATIENCE).await.expect_err("the port is closed");
+    let error = read_once(&closed, &account(), 9, true, WAIT_TIMEOUT).await.expect_err("the port is closed");
     assert!(matches!(error, ReadError::Session(SessionError::Refused)), "{error}");
     let nowhere = Address::new("no-such-host.invalid", 3306);
-    let error =
-        read_once(&nowhere, &account(), 9, true, PATIENCE).await.expect_err("the host name does not resolve");
+    let error = read_once(&nowhere, &account(), 9, true, WAIT_TIMEOUT)
+        .await
+        .expect_err("the host name does not resolve");
     assert!(matches!(error, ReadError::Session(SessionError::Unreachable(_))), "{error}");
 }

@@ -18,7 +18,7 @@ async fn watching_four_servers(install: Install) {
     let mut servers = Vec::new();
     for number in 2..5 {
         let replica = Server::start(&install, number, &[]).await;
-        replica.follow(&primary).await;
+        replica.replicate_from(&primary).await;
         servers.push(replica);
     }
     servers.insert(0, primary);
@@ -26,8 +26,8 @@ async fn watching_four_servers(install: Install) {
         0 => ProbeSettings { interval: Duration::from_millis(250), ..ProbeSettings::default() },
         _ => ProbeSettings::default(),
     };
-    let mut watches: Vec<Watch> =
-        servers.iter().enumerate().map(|(n, s)| Watch::of(s, settings(n))).collect();
+    let mut watches: Vec<Prober> =
+        servers.iter().enumerate().map(|(n, s)| Prober::spawn(s, settings(n))).collect();
     for watch in &mut watches {
         watch.until("a response", is_answer).await;
     }
@@ -73,7 +73,7 @@ mod line {
         let mut session = Session::open(&server.address(), &account(), &options).await.unwrap();
         let (began, cpu) = (Instant::now(), cpu_s());
         for _ in 0..TRIPS {
-            session.run("SELECT 1", PATIENCE).await.unwrap();
+            session.run("SELECT 1", WAIT_TIMEOUT).await.unwrap();
         }
         let with_session = (began.elapsed() / TRIPS, (cpu_s() - cpu) * 1e6 / f64::from(TRIPS));
         println!(

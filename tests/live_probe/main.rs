@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use live::{Install, PATIENCE, Server, account, one_at_a_time};
+use live::{Install, Server, WAIT_TIMEOUT, account, one_at_a_time};
 use quorate::{
     model::{facts::ServerFacts, server::Flavor},
     probe::{self, Mode, Outcome, ProbeEvent, ProbeHandle, ProbeSettings, ProbeTarget},
@@ -63,20 +63,20 @@ async fn scenario<F: Future<Output = ()>>(flavor: Flavor, run: impl FnOnce(Insta
 }
 
 /// A running prober and the channel on which it reports.
-struct Watch {
+struct Prober {
     handle: ProbeHandle,
     events: mpsc::Receiver<ProbeEvent>,
 }
 
-impl Watch {
-    fn of(server: &Server, settings: ProbeSettings) -> Self {
+impl Prober {
+    fn spawn(server: &Server, settings: ProbeSettings) -> Self {
         let (tx, events) = mpsc::channel(64);
         let target = ProbeTarget { server: None, address: server.address() };
         Self { handle: probe::spawn(target, Arc::new(account()), 9, settings, tx), events }
     }
 
     async fn next(&mut self) -> ProbeEvent {
-        timeout(PATIENCE, self.events.recv())
+        timeout(WAIT_TIMEOUT, self.events.recv())
             .await
             .expect("DEADLINE MISSED: an event")
             .expect("the prober runs")
@@ -89,7 +89,7 @@ impl Watch {
             if condition(&event) {
                 return event;
             }
-            assert!(began.elapsed() < PATIENCE, "DEADLINE MISSED: {what}: last {event:?}");
+            assert!(began.elapsed() < WAIT_TIMEOUT, "DEADLINE MISSED: {what}: last {event:?}");
         }
     }
 }
@@ -115,7 +115,7 @@ on_both! {
 
 async fn a_closed_idle_connection_is_reported_at_once(install: Install) {
     let mut server = Server::start(&install, 1, &[]).await;
-    let mut watch = Watch::of(&server, slow());
+    let mut watch = Prober::spawn(&server, slow());
     let first = watch.next().await;
     assert!(is_answer(&first) && first.fresh, "{first:?}");
     // The next probe is 30 s away, so only the closed connection can reveal the crash.
@@ -127,7 +127,7 @@ async fn a_closed_idle_connection_is_reported_at_once(install: Install) {
     let dialled = watch.until("a new dial", |event| !matches!(event.outcome, Outcome::Closed(_))).await;
     assert!(matches!(dialled.outcome, Outcome::Refused | Outcome::Silent(_)) && dialled.fresh, "{dialled:?}");
 
-    let urgent = watch.handle.urgent(PATIENCE).await.expect("an urgent answer");
+    let urgent = watch.handle.urgent(WAIT_TIMEOUT).await.expect("an urgent answer");
     assert_eq!(urgent.outcome, Outcome::Refused);
 
     watch.handle.set(ProbeSettings { mode: Mode::Suspected, ..slow() });

@@ -19,9 +19,9 @@ on_both! {
 async fn facts_of_a_pair_are_read(install: Install) {
     let primary = Server::start(&install, 1, &[]).await;
     let replica = Server::start(&install, 2, &[]).await;
-    replica.follow(&primary).await;
+    replica.replicate_from(&primary).await;
     primary.sql("INSERT INTO app.t (v) VALUES (1)").await;
-    let mut watch = Watch::of(&replica, ProbeSettings { interval: Duration::from_millis(50), ..slow() });
+    let mut watch = Prober::spawn(&replica, ProbeSettings { interval: Duration::from_millis(50), ..slow() });
     let with_heartbeat = watch
         .until("a heartbeat", |event| facts(event).is_some_and(|f| f.channels[0].heartbeats > Some(0)))
         .await;
@@ -51,7 +51,7 @@ async fn facts_of_a_pair_are_read(install: Install) {
 
 async fn a_frozen_server_is_silent_and_its_late_response_is_reported(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
-    let mut watch = Watch::of(&server, ProbeSettings { interval: Duration::from_millis(250), ..slow() });
+    let mut watch = Prober::spawn(&server, ProbeSettings { interval: Duration::from_millis(250), ..slow() });
     watch.until("a response over the held connection", |event| is_answer(event) && !event.fresh).await;
     server.freeze();
     let silent = watch.until("silence", |event| matches!(event.outcome, Outcome::Silent(_))).await;
@@ -66,7 +66,7 @@ async fn a_frozen_server_is_silent_and_its_late_response_is_reported(install: In
 
 async fn an_urgent_probe_of_a_frozen_server_ends_at_its_timeout(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
-    let mut watch = Watch::of(&server, slow());
+    let mut watch = Prober::spawn(&server, slow());
     watch.until("a response", is_answer).await;
     server.freeze();
     let limit = Duration::from_millis(300);
@@ -75,16 +75,16 @@ async fn an_urgent_probe_of_a_frozen_server_ends_at_its_timeout(install: Install
     assert!(matches!(result.outcome, Outcome::Silent(_)), "{result:?}");
     assert!(began.elapsed() >= limit, "the probe ended before its timeout");
     // This probe starts before the thaw and gets its response afterwards.
-    let pending = watch.handle.urgent(PATIENCE);
+    let pending = watch.handle.urgent(WAIT_TIMEOUT);
     server.thaw();
     assert!(is_answer(&pending.await.expect("a probe result")));
 }
 
 async fn an_urgent_probe_of_a_healthy_server_uses_a_new_connection(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
-    let mut watch = Watch::of(&server, slow());
+    let mut watch = Prober::spawn(&server, slow());
     watch.until("a response", is_answer).await;
-    let result = watch.handle.urgent(PATIENCE).await.expect("a probe result");
+    let result = watch.handle.urgent(WAIT_TIMEOUT).await.expect("a probe result");
     assert!(is_answer(&result));
     watch.until("a response on a new connection", |event| event.fresh && is_answer(event)).await;
     watch.handle.inventory_now();
@@ -94,7 +94,7 @@ async fn an_urgent_probe_of_a_healthy_server_uses_a_new_connection(install: Inst
 async fn a_suspected_server_is_reached_soon_after_it_thaws(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
     server.freeze();
-    let mut watch = Watch::of(&server, ProbeSettings { mode: Mode::Suspected, ..slow() });
+    let mut watch = Prober::spawn(&server, ProbeSettings { mode: Mode::Suspected, ..slow() });
     for _ in 0..2 {
         let event = watch.next().await;
         assert!(matches!(event.outcome, Outcome::Silent(_)) && event.fresh, "{event:?}");
@@ -119,18 +119,18 @@ async fn a_server_without_free_connections_counts_as_alive(install: Install) {
     let began = Instant::now();
     while held.len() < 11 {
         held.extend(server.try_root().await.ok());
-        assert!(began.elapsed() < PATIENCE, "the reserved connection could not be opened");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "the reserved connection could not be opened");
     }
-    let mut watch = Watch::of(&server, slow());
+    let mut watch = Prober::spawn(&server, slow());
     let event = watch.next().await;
     eprintln!("{:?}", event.outcome);
     assert!(matches!(event.outcome, Outcome::TooManyConnections(_)), "{event:?}");
-    assert!(event.outcome.spoke());
+    assert!(event.outcome.server_responded());
 }
 
 async fn a_shutdown_is_reported(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
-    let mut watch = Watch::of(&server, slow());
+    let mut watch = Prober::spawn(&server, slow());
     watch.until("a response", is_answer).await;
     let mut admin = server.root().await;
     let _ = admin.query_drop("SHUTDOWN").await;
@@ -143,7 +143,7 @@ async fn a_shutdown_is_reported(install: Install) {
 
 async fn one_session_is_held_and_none_is_left_behind(install: Install) {
     let server = Server::start(&install, 1, &[]).await;
-    let mut watch = Watch::of(&server, ProbeSettings { interval: Duration::from_millis(20), ..slow() });
+    let mut watch = Prober::spawn(&server, ProbeSettings { interval: Duration::from_millis(20), ..slow() });
     for _ in 0..20 {
         watch.until("a response", is_answer).await;
     }

@@ -59,14 +59,14 @@ impl Authority {
     }
 }
 
-struct Wish {
+struct TlsSettings {
     ca: PathBuf,
     identity: Option<(PathBuf, PathBuf)>,
     check_name: bool,
     host_name: Option<&'static str>,
 }
 
-async fn login(server: &Server, settings: &Wish) -> Result<(), SessionError> {
+async fn login(server: &Server, settings: &TlsSettings) -> Result<(), SessionError> {
     let tls = Tls::Required {
         ca: Some(settings.ca.clone()),
         identity: settings.identity.clone(),
@@ -74,7 +74,7 @@ async fn login(server: &Server, settings: &Wish) -> Result<(), SessionError> {
         check_name: settings.check_name,
     };
     let account = Account { tls, ..account() };
-    match read_once(&server.address(), &account, 9, false, PATIENCE).await {
+    match read_once(&server.address(), &account, 9, false, WAIT_TIMEOUT).await {
         Ok(_) => Ok(()),
         Err(ReadError::Session(error)) => {
             eprintln!("{error}");
@@ -92,9 +92,9 @@ async fn the_certificate_a_mysql_makes_for_itself_is_checked_against_its_authori
     let _turn = one_at_a_time().await;
     let server = Server::start(&install, 1, &[]).await;
     let settings =
-        Wish { ca: server.data().join("ca.pem"), identity: None, check_name: false, host_name: None };
+        TlsSettings { ca: server.data().join("ca.pem"), identity: None, check_name: false, host_name: None };
     login(&server, &settings).await.expect("only the CA is checked");
-    login(&server, &Wish { check_name: true, ..settings }).await.expect_err("no host name matches");
+    login(&server, &TlsSettings { check_name: true, ..settings }).await.expect_err("no host name matches");
 }
 
 async fn start(install: &Install, options: &[String]) -> Server {
@@ -108,7 +108,7 @@ async fn certificates_are_verified_and_each_failure_is_named(install: Install) {
     ours.sign("elsewhere", [127, 0, 0, 9], 2100);
     ours.sign("expired", [127, 0, 0, 1], 2001);
     ours.sign("client", [127, 0, 0, 1], 2100);
-    let plain = || Wish { ca: ours.path("ca.pem"), identity: None, check_name: true, host_name: None };
+    let plain = || TlsSettings { ca: ours.path("ca.pem"), identity: None, check_name: true, host_name: None };
     let is_tls = |result: Result<(), SessionError>, word: &str| match result {
         Err(SessionError::Tls(text)) => assert!(text.contains(word), "{word} is not in: {text}"),
         other => panic!("{other:?}"),
@@ -116,30 +116,30 @@ async fn certificates_are_verified_and_each_failure_is_named(install: Install) {
 
     let server = start(&install, &ours.server_options("server")).await;
     login(&server, &plain()).await.expect("the CA and the name match");
-    is_tls(login(&server, &Wish { ca: theirs.path("ca.pem"), ..plain() }).await, "UnknownIssuer");
+    is_tls(login(&server, &TlsSettings { ca: theirs.path("ca.pem"), ..plain() }).await, "UnknownIssuer");
     is_tls(
-        login(&server, &Wish { host_name: Some("db.example.com"), ..plain() }).await,
+        login(&server, &TlsSettings { host_name: Some("db.example.com"), ..plain() }).await,
         "not valid for name",
     );
-    is_tls(login(&server, &Wish { ca: ours.path("no-such.pem"), ..plain() }).await, "no-such.pem");
-    is_tls(login(&server, &Wish { ca: ours.path("server.key"), ..plain() }).await, "server.key");
+    is_tls(login(&server, &TlsSettings { ca: ours.path("no-such.pem"), ..plain() }).await, "no-such.pem");
+    is_tls(login(&server, &TlsSettings { ca: ours.path("server.key"), ..plain() }).await, "server.key");
     server.sql("ALTER USER 'quorate'@'%' REQUIRE X509").await;
     let denied = login(&server, &plain()).await.expect_err("no client certificate");
     assert!(matches!(denied, SessionError::AccessDenied { .. }), "{denied:?}");
     let identity = Some((ours.path("client.pem"), ours.path("client.key")));
-    login(&server, &Wish { identity, ..plain() }).await.expect("with a client certificate");
+    login(&server, &TlsSettings { identity, ..plain() }).await.expect("with a client certificate");
     drop(server);
 
     let server = start(&install, &ours.server_options("elsewhere")).await;
     is_tls(login(&server, &plain()).await, "not valid for name");
-    login(&server, &Wish { check_name: false, ..plain() }).await.expect("only the CA is checked");
-    let settings = Wish { ca: theirs.path("ca.pem"), check_name: false, ..plain() };
+    login(&server, &TlsSettings { check_name: false, ..plain() }).await.expect("only the CA is checked");
+    let settings = TlsSettings { ca: theirs.path("ca.pem"), check_name: false, ..plain() };
     is_tls(login(&server, &settings).await, "UnknownIssuer");
     drop(server);
 
     let server = start(&install, &ours.server_options("expired")).await;
     for check_name in [true, false] {
-        is_tls(login(&server, &Wish { check_name, ..plain() }).await, "expired");
+        is_tls(login(&server, &TlsSettings { check_name, ..plain() }).await, "expired");
     }
     drop(server);
 

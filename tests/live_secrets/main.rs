@@ -26,10 +26,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use certificates::{authority, leaf, of_client, of_node};
+use certificates::{authority, client_tls_args, leaf, node_tls_config};
 use live::{Install, PASSWORD, REPL_PASSWORD, Server, one_at_a_time};
 use mysql_async::prelude::Queryable as _;
-use node::{Group, Ran, quorate, until};
+use node::{CommandOutput, Group, quorate, until};
 use quorate::{
     model::server::Flavor,
     proto::v1::{self as pb, events_client::EventsClient},
@@ -39,61 +39,61 @@ use serde_json::Value;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
 /// The replication password that the nodes are configured with. It must be escaped in SQL.
-const ODD: &str = r#"canary-odd-4d1e'; \ " --"#;
-const ODD_LITERAL: &str = r#"'canary-odd-4d1e\'; \\ " --'"#;
+const SPECIAL_PASSWORD: &str = r#"canary-odd-4d1e'; \ " --"#;
+const SPECIAL_PASSWORD_LITERAL: &str = r#"'canary-odd-4d1e\'; \\ " --'"#;
 /// A password that the nodes do not know. Setting it on a server makes their logins fail.
-const OTHER: &str = "canary-other-55aa";
+const OTHER_PASSWORD: &str = "canary-other-55aa";
 /// The cluster's alias. It is not secret, and serves as the positive control of the search.
 const ALIAS: &str = "marker-2b9e";
 
 /// A group that logs at trace level, its servers, and the collected output of all commands.
-struct Stage {
+struct TestEnv {
     group: Group,
     servers: Vec<Server>,
-    shown: RefCell<Vec<u8>>,
+    command_output: RefCell<Vec<u8>>,
 }
 
-impl Stage {
-    async fn of(install: &Install) -> Self {
+impl TestEnv {
+    async fn start(install: &Install) -> Self {
         let mut servers = Vec::new();
         for number in 1..=3 {
             servers.push(Server::start(install, number, &[]).await);
         }
         servers[0].sql("INSERT INTO app.t (v) VALUES (1)").await;
         for replica in &servers[1..] {
-            replica.follow(&servers[0]).await;
+            replica.replicate_from(&servers[0]).await;
         }
         // Connected replicas stay connected. Every new connection needs the new password.
-        servers[0].sql(&format!("ALTER USER 'repl'@'%' IDENTIFIED BY {ODD_LITERAL}")).await;
+        servers[0].sql(&format!("ALTER USER 'repl'@'%' IDENTIFIED BY {SPECIAL_PASSWORD_LITERAL}")).await;
         for server in &servers {
             let began = std::time::Instant::now();
-            while server.try_connect("repl", ODD).await.is_err() {
-                assert!(began.elapsed() < live::PATIENCE, "the new replication password does not arrive");
+            while server.try_connect("repl", SPECIAL_PASSWORD).await.is_err() {
+                assert!(began.elapsed() < live::WAIT_TIMEOUT, "the new replication password does not arrive");
                 tokio::time::sleep(std::time::Duration::from_millis(20)).await;
             }
         }
         let (nodes, clients) = (authority("nodes"), authority("clients"));
-        let tls = |id: usize, folder: &Path| of_node(id, folder, &nodes, &clients);
+        let tls = |id: usize, folder: &Path| node_tls_config(id, folder, &nodes, &clients);
         let mut group = Group::prepared(3, Some(&tls), |node| {
-            node.set_passwords(PASSWORD, ODD);
+            node.set_passwords(PASSWORD, SPECIAL_PASSWORD);
             node.log_level = Some("trace");
         });
         let folder = group.folder.path().to_owned();
         leaf(&folder, "anna", &["anna"], &clients);
         fs::write(folder.join("ca.pem"), clients.pem()).unwrap();
-        group.client = of_client(&folder, "anna");
+        group.client_args = client_tls_args(&folder, "anna");
         group.init();
         group.wait_for_leader();
-        Self { group, servers, shown: RefCell::default() }
+        Self { group, servers, command_output: RefCell::default() }
     }
 
     /// Runs a command against node `n` and collects its output.
-    fn at(&self, n: usize, args: &[&str]) -> Ran {
+    fn at(&self, n: usize, args: &[&str]) -> CommandOutput {
         self.keep(self.group.at(n, args))
     }
 
-    fn keep(&self, output: Ran) -> Ran {
-        self.shown.borrow_mut().extend([output.out.as_bytes(), output.err.as_bytes()].concat());
+    fn keep(&self, output: CommandOutput) -> CommandOutput {
+        self.command_output.borrow_mut().extend([output.out.as_bytes(), output.err.as_bytes()].concat());
         output
     }
 
@@ -108,7 +108,7 @@ impl Stage {
     }
 
     /// Runs the read-only commands and dry runs, as text and as JSON, to collect their output.
-    fn look_around(&self) {
+    fn run_read_commands(&self) {
         for words in [
             &["clusters"][..],
             &["topology", ALIAS],
@@ -128,7 +128,7 @@ impl Stage {
         }
     }
 
-    fn wait_until_well(&self) {
+    fn wait_until_healthy(&self) {
         until("all members are healthy", || {
             let tree = self.json(2, &["topology", ALIAS])["tree"].to_string();
             tree.matches("\"status\":\"ok\"").count() == 3
@@ -149,9 +149,9 @@ impl Stage {
 
 /// Makes an unmanaged server and then the primary reject Quorate's password. Both must be reported as login
 /// failures.
-async fn wrong_passwords(env: &Stage, install: &Install) {
+async fn wrong_passwords(env: &TestEnv, install: &Install) {
     let unmanaged = Server::start(install, 9, &[]).await;
-    unmanaged.sql(&format!("ALTER USER 'quorate'@'%' IDENTIFIED BY '{OTHER}'")).await;
+    unmanaged.sql(&format!("ALTER USER 'quorate'@'%' IDENTIFIED BY '{OTHER_PASSWORD}'")).await;
     let output = env.at(1, &["discover", &unmanaged.address().to_string(), "--json"]);
     let error: Value = serde_json::from_str(&output.err).unwrap();
     assert_eq!((output.code, &error["error"]["reason"]), (1, &"LOGIN_FAILED".into()), "{error}");
@@ -160,36 +160,38 @@ async fn wrong_passwords(env: &Stage, install: &Install) {
     drop(unmanaged);
 
     let primary = &env.servers[0];
-    primary.sql(&format!("SET sql_log_bin=0; ALTER USER 'quorate'@'%' IDENTIFIED BY '{OTHER}'")).await;
+    primary
+        .sql(&format!("SET sql_log_bin=0; ALTER USER 'quorate'@'%' IDENTIFIED BY '{OTHER_PASSWORD}'"))
+        .await;
     primary.kill_sessions_of("quorate").await;
     until("the failed login is a problem", || env.json(1, &["problems"]).to_string().contains("LoginFailed"));
-    env.look_around();
+    env.run_read_commands();
     primary.sql(&format!("SET sql_log_bin=0; ALTER USER 'quorate'@'%' IDENTIFIED BY '{PASSWORD}'")).await;
 }
 
 /// Runs a switchover, a failover and the rejoin of the dead primary. Each sends the replication password to
 /// servers.
-async fn change_primaries(env: &mut Stage) {
+async fn change_primaries(env: &mut TestEnv) {
     let to = env.address(3);
     // A node that logs this much may briefly lack recent probe results, and then refuses the switchover.
     until("the switchover is done", || env.at(2, &["switchover", ALIAS, "--to", &to]).code == 0);
-    env.wait_until_well();
+    env.wait_until_healthy();
     env.servers[2].kill();
     let failover = env.wait_for_success(2);
     assert_eq!(failover["old_primary"], to.as_str(), "{failover}");
-    env.look_around();
+    env.run_read_commands();
     let id = failover["id"].to_string();
     env.at(1, &["recovery", &id]);
     env.at(3, &["recovery", &id, "--json"]);
     env.servers[2].boot().await;
-    env.wait_until_well();
+    env.wait_until_healthy();
     env.at(1, &["ack", &id, "--comment", "seen"]);
-    env.look_around();
+    env.run_read_commands();
 }
 
 /// Makes statements that contain a password block a switchover, become an errant transaction, and stop an
 /// applier. Server 3 must be a replica.
-async fn passwords_in_statements(env: &Stage, flavor: Flavor) {
+async fn passwords_in_statements(env: &TestEnv, flavor: Flavor) {
     let primary = env.json(1, &["topology", ALIAS])["primary"].clone();
     let primary = env.servers.iter().find(|server| primary == server.address().to_string().as_str()).unwrap();
     let (replica, address) = (&env.servers[2], env.address(3));
@@ -201,7 +203,7 @@ async fn passwords_in_statements(env: &Stage, flavor: Flavor) {
     };
     let mut client = primary.app().await;
     let slow = tokio::spawn(async move {
-        let _killed = client.query_drop(format!("SELECT SLEEP(600) AS password, '{OTHER}'")).await;
+        let _killed = client.query_drop(format!("SELECT SLEEP(600) AS password, '{OTHER_PASSWORD}'")).await;
     });
     shows(&["switchover", ALIAS, "--dry-run"], "SLEEP(600)");
     primary.kill_sessions_of("app").await;
@@ -217,7 +219,7 @@ async fn passwords_in_statements(env: &Stage, flavor: Flavor) {
             Flavor::MariaDb => format!("SET gtid_domain_id={domain}; "),
             Flavor::MySql => String::new(),
         };
-        format!("{set_domain}CREATE USER 'report'@'%' IDENTIFIED BY '{OTHER}'")
+        format!("{set_domain}CREATE USER 'report'@'%' IDENTIFIED BY '{OTHER_PASSWORD}'")
     };
     replica.sql(&create_user(8)).await;
     shows(&["errant", &address], "CREATE USER");
@@ -229,7 +231,7 @@ async fn passwords_in_statements(env: &Stage, flavor: Flavor) {
 }
 
 /// Returns the event stream up to the first acknowledgement, both encoded and in its Debug form.
-async fn event_stream(env: &Stage) -> Vec<u8> {
+async fn event_stream(env: &TestEnv) -> Vec<u8> {
     use prost::Message;
     let read = |file: &str| fs::read(env.group.folder.path().join(file)).unwrap();
     let tls = ClientTlsConfig::new()
@@ -242,7 +244,8 @@ async fn event_stream(env: &Stage) -> Vec<u8> {
     let mut stream = EventsClient::new(channel).watch_events(request).await.unwrap().into_inner();
     let mut bytes = Vec::new();
     loop {
-        let next = tokio::time::timeout(live::PATIENCE, stream.message()).await.expect("an event in time");
+        let next =
+            tokio::time::timeout(live::WAIT_TIMEOUT, stream.message()).await.expect("an event in time");
         let batch = next.unwrap().expect("the stream stays open");
         bytes.extend(batch.encode_to_vec());
         bytes.extend(format!("{batch:?}").into_bytes());
@@ -254,7 +257,7 @@ async fn event_stream(env: &Stage) -> Vec<u8> {
 
 /// Takes a backup and restores it. Returns the backup and the restored data directory, which holds one
 /// snapshot.
-fn backup(env: &mut Stage) -> (Vec<u8>, PathBuf) {
+fn backup(env: &mut TestEnv) -> (Vec<u8>, PathBuf) {
     let file = env.group.folder.path().join("backup");
     until("a backup is taken", || env.at(1, &["nodes", "backup", file.to_str().unwrap()]).code == 0);
     let fresh = node::Node::new(9, env.group.folder.path(), "plaintext = true");
@@ -278,13 +281,13 @@ fn bytes_below(folder: &Path) -> Vec<u8> {
 }
 
 /// Returns a search for the passwords' common prefix, the rest of each password, and the nodes' private keys.
-fn secrets(env: &Stage) -> Search {
+fn secrets(env: &TestEnv) -> Search {
     let mut secrets = vec![("a password's beginning", b"canary-".to_vec())];
     for (name, password) in [
         ("the servers' password", PASSWORD),
         ("the first replication password", REPL_PASSWORD),
-        ("the replication password", ODD),
-        ("the other password", OTHER),
+        ("the replication password", SPECIAL_PASSWORD),
+        ("the other password", OTHER_PASSWORD),
     ] {
         secrets.push((name, password.as_bytes()["canary-".len()..].to_vec()));
     }
@@ -298,7 +301,7 @@ fn secrets(env: &Stage) -> Search {
             secrets.push((file, der[36..68].to_vec()));
         }
     }
-    Search::of(secrets.iter().map(|(name, secret)| (*name, secret.as_slice())))
+    Search::new(secrets.iter().map(|(name, secret)| (*name, secret.as_slice())))
 }
 
 fn base64(text: &str) -> Vec<u8> {
@@ -318,13 +321,13 @@ fn base64(text: &str) -> Vec<u8> {
 async fn no_secret_is_shown(flavor: Flavor) {
     let _guard = one_at_a_time().await;
     let Some(install) = Install::find(flavor) else { return };
-    let mut env = Stage::of(&install).await;
+    let mut env = TestEnv::start(&install).await;
     env.at(1, &["discover", &env.address(2), "--alias", ALIAS, "--dry-run"]);
     env.json(2, &["discover", &env.address(2), "--alias", ALIAS]);
-    env.wait_until_well();
-    env.look_around();
+    env.wait_until_healthy();
+    env.run_read_commands();
     wrong_passwords(&env, &install).await;
-    env.wait_until_well();
+    env.wait_until_healthy();
     change_primaries(&mut env).await;
     passwords_in_statements(&env, flavor).await;
 
@@ -332,7 +335,7 @@ async fn no_secret_is_shown(flavor: Flavor) {
     let (backup, restored) = backup(&mut env);
     places.push(("the backup".into(), backup));
     places.push(("a restored directory".into(), bytes_below(&restored)));
-    places.push(("the output of commands".into(), env.shown.take()));
+    places.push(("the output of commands".into(), env.command_output.take()));
     for node in &mut env.group.nodes {
         node.terminate();
         places.push((format!("the data of node {}", node.id), bytes_below(&node.folder.join("data"))));
@@ -344,7 +347,7 @@ async fn no_secret_is_shown(flavor: Flavor) {
     let address = env.address(3);
     for (place, bytes) in &places {
         let marker = if place.starts_with("the log") { address.as_bytes() } else { ALIAS.as_bytes() };
-        let seen = Search::of([("marker", marker)]).find(bytes);
+        let seen = Search::new([("marker", marker)]).find(bytes);
         assert!(seen.is_some(), "the search does not see {} in {place}", String::from_utf8_lossy(marker));
         let found = secrets.find(bytes);
         assert!(found.is_none(), "a secret is in {place}: {}", found.unwrap_or_default());

@@ -3,7 +3,7 @@
 /// A set of byte strings to search for.
 pub struct Search {
     /// Each secret's name with one of its encodings.
-    words: Vec<(String, Vec<u8>)>,
+    patterns: Vec<(String, Vec<u8>)>,
     /// Indexes of the patterns, keyed by their first two bytes, so that a single pass over hundreds of
     /// megabytes finds all.
     starts: Vec<Vec<u16>>,
@@ -12,14 +12,14 @@ pub struct Search {
 impl Search {
     /// Builds a search for each secret as text, in hexadecimal, as a byte list like `99, 97`, and in base64
     /// at any alignment.
-    pub fn of<'a>(secrets: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> Self {
-        let mut search = Self { words: Vec::new(), starts: vec![Vec::new(); 1 << 16] };
+    pub fn new<'a>(secrets: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> Self {
+        let mut search = Self { patterns: Vec::new(), starts: vec![Vec::new(); 1 << 16] };
         for (name, secret) in secrets {
-            for word in spellings(secret) {
+            for word in encodings(secret) {
                 assert!(word.len() >= 6, "{name} is so short that it could match by chance");
-                let number = u16::try_from(search.words.len()).unwrap();
+                let number = u16::try_from(search.patterns.len()).unwrap();
                 search.starts[start(&word)].push(number);
-                search.words.push((name.to_owned(), word));
+                search.patterns.push((name.to_owned(), word));
             }
         }
         search
@@ -29,7 +29,7 @@ impl Search {
     pub fn find(&self, bytes: &[u8]) -> Option<String> {
         for (at, pair) in bytes.windows(2).enumerate() {
             for number in &self.starts[start(pair)] {
-                let (name, word) = &self.words[usize::from(*number)];
+                let (name, word) = &self.patterns[usize::from(*number)];
                 if bytes[at..].starts_with(word) {
                     let around = &bytes[at.saturating_sub(200)..(at + word.len() + 40).min(bytes.len())];
                     return Some(format!("{name} at byte {at}: ...{}...", String::from_utf8_lossy(around)));
@@ -44,7 +44,7 @@ fn start(bytes: &[u8]) -> usize {
     usize::from(bytes[0]) << 8 | usize::from(bytes[1])
 }
 
-fn spellings(secret: &[u8]) -> Vec<Vec<u8>> {
+fn encodings(secret: &[u8]) -> Vec<Vec<u8>> {
     let lower: String = secret.iter().map(|byte| format!("{byte:02x}")).collect();
     let upper = lower.to_uppercase();
     let list = secret.iter().map(u8::to_string).collect::<Vec<_>>().join(", ");
@@ -65,7 +65,7 @@ fn base64_inner(secret: &[u8], shift: usize) -> Vec<u8> {
 
 #[test]
 fn every_spelling_is_found() {
-    let search = Search::of([("it", &b"canary-5b1d"[..])]);
+    let search = Search::new([("it", &b"canary-5b1d"[..])]);
     for shown in [
         "password=canary-5b1d;",
         "63616e6172792d35623164",

@@ -5,7 +5,7 @@ pub const USAGE: &str = "usage: model [--depth N] [--faults N] [--only TEXT]\nWi
 
 /// Command-line options, which override the scenarios' defaults.
 #[derive(Debug, Default)]
-pub struct Wish {
+pub struct Options {
     /// The maximum number of events on one path.
     pub depth: Option<usize>,
     /// The maximum number of faults on one path.
@@ -15,8 +15,8 @@ pub struct Wish {
 }
 
 /// Parses the arguments. Returns `None` for `--list`, with which test runners ask for the list of tests.
-pub fn parse(mut args: impl Iterator<Item = String>) -> Result<Option<Wish>, String> {
-    let mut options = Wish::default();
+pub fn parse(mut args: impl Iterator<Item = String>) -> Result<Option<Options>, String> {
+    let mut options = Options::default();
     while let Some(arg) = args.next() {
         let mut value = || args.next().ok_or_else(|| format!("{arg} needs a value"));
         match arg.as_str() {

@@ -5,22 +5,22 @@
 use std::rc::Rc;
 
 use quorate::core::{
-    operation::promotion::Machine,
+    operation::promotion::PromotionMachine,
     replicated::{Change, Outcome, Recovery},
     step::{Action, Step},
 };
 
 use crate::{
-    memo::{self, Input, Kept, Wanted},
+    memo::{self, DriverEffect, Input, Interned},
     samples,
-    servers::Ended,
-    world::{Driver, Flight, Origin, Pending, Place, Sender, Told, World},
+    servers::StepResult,
+    world::{Driver, InFlightStep, Origin, Pending, Progress, Proposer, QueuedInput, World},
 };
 
 impl World {
     /// Returns whether a read barrier would confirm that this node is the leader.
-    pub fn confirms(&self, node: usize) -> bool {
-        self.leader == Some(node) && self.nodes[node].believes == Some(self.term)
+    pub fn is_confirmed_leader(&self, node: usize) -> bool {
+        self.leader == Some(node) && self.nodes[node].leader_term == Some(self.term)
     }
 
     /// Starts a driver for a committed recovery on this node, after stopping any driver that the node still
@@ -31,19 +31,19 @@ impl World {
         // The state machine does not read the evidence, so drop it to reduce the number of distinct states.
         let recovery = Recovery { evidence: Vec::new(), ..recovery.clone() };
         let id = recovery.id;
-        let machine = Machine::new(recovery, self.state.value.policy.clone(), self.now_ms);
+        let machine = PromotionMachine::new(recovery, self.state.value.policy.clone(), self.now_ms);
         self.nodes[node].driver = Some(Driver {
             recovery: id,
-            term: self.nodes[node].believes.expect("only a leader drives"),
+            term: self.nodes[node].leader_term.expect("only a leader drives"),
             machine: memo::machine(machine, self.now_ms),
             known,
             waiting: false,
             todo: Vec::new(),
             inbox: Vec::new(),
         });
-        self.tell(node, Input::Begin { resumed }, 0);
+        self.deliver(node, Input::Begin { resumed }, 0);
         if cancel {
-            self.tell(node, Input::Cancel, 0);
+            self.deliver(node, Input::Cancel, 0);
         }
     }
 
@@ -56,22 +56,22 @@ impl World {
         self.flights.retain_mut(|flight| {
             let own = flight.node == node && matches!(flight.origin, Origin::Step(_) | Origin::Fence { .. });
             let asked = matches!(flight.origin, Origin::Fence { asked_by } if asked_by == node);
-            if !own && !asked || flight.heard {
+            if !own && !asked || flight.abandoned {
                 return true;
             }
-            flight.heard = true;
+            flight.abandoned = true;
             // A fence that was delegated to another node continues there.
-            flight.place == Place::Sent || flight.node != node && flight.place != Place::Landed
+            flight.progress == Progress::Sent || flight.node != node && flight.progress != Progress::Landed
         });
         self.drop_harmless();
     }
 
     /// Passes an input to the state machine, or queues it if a proposal is pending. `action_hash` identifies
     /// the action that finished.
-    pub fn tell(&mut self, node: usize, input: Input, action_hash: u64) {
+    pub fn deliver(&mut self, node: usize, input: Input, action_hash: u64) {
         let Some(driver) = &mut self.nodes[node].driver else { return };
         match driver.waiting {
-            true => driver.inbox.push(Told { input, mark: action_hash }),
+            true => driver.inbox.push(QueuedInput { input, action_hash }),
             false => self.advance(node, input),
         }
     }
@@ -82,45 +82,47 @@ impl World {
         let Some(driver) = &mut this.driver else { return };
         let moved = memo::advance(
             &driver.machine,
-            &this.seen,
+            &this.applied,
             input,
             driver.known,
             (node, self.scenario.fencers),
             now_ms,
         );
         driver.machine = moved.machine.clone();
-        self.carry_out(node, &moved.wanted);
+        self.carry_out(node, &moved.effects);
     }
 
-    fn carry_out(&mut self, node: usize, effects: &[Wanted]) {
-        let acts = effects.iter().any(|w| matches!(w, Wanted::Run { .. } | Wanted::FenceEverywhere { .. }));
-        if acts && !(self.confirms(node) && self.ours(node)) {
+    fn carry_out(&mut self, node: usize, effects: &[DriverEffect]) {
+        let acts = effects
+            .iter()
+            .any(|w| matches!(w, DriverEffect::Run { .. } | DriverEffect::FenceEverywhere { .. }));
+        if acts && !(self.is_confirmed_leader(node) && self.owns_recovery(node)) {
             return self.stop_driving(node);
         }
         for effect in effects {
             match effect {
-                Wanted::Run { id, step, mark: action_hash, deadline_ms } => {
+                DriverEffect::Run { id, step, mark: action_hash, deadline_ms } => {
                     self.permit(node, node, (step, *action_hash), Origin::Step(*id), *deadline_ms);
                 }
-                Wanted::FenceEverywhere { step, mark: action_hash, deadline_ms } => {
+                DriverEffect::FenceEverywhere { step, mark: action_hash, deadline_ms } => {
                     let origin = Origin::Fence { asked_by: node };
                     (0..self.scenario.fencers)
                         .for_each(|by| self.permit(node, by, (step, *action_hash), origin, *deadline_ms));
                 }
-                Wanted::Propose(change) => {
+                DriverEffect::Propose(change) => {
                     let driver = self.nodes[node].driver.as_mut().expect("the driver is running");
                     driver.todo.push(change.clone());
                 }
-                Wanted::Over => return self.stop_driving(node),
+                DriverEffect::Over => return self.stop_driving(node),
             }
         }
         self.propose_next(node);
     }
 
-    fn ours(&self, node: usize) -> bool {
+    fn owns_recovery(&self, node: usize) -> bool {
         let this = &self.nodes[node];
         let driver = this.driver.as_ref().expect("the driver is running");
-        let recovery = this.seen.value.recoveries.get(&driver.recovery);
+        let recovery = this.applied.value.recoveries.get(&driver.recovery);
         recovery.is_some_and(|r| r.driven_by(Self::node_id(node), driver.term))
     }
 
@@ -137,17 +139,17 @@ impl World {
         let (under, term) = (of.recovery, of.term);
         self.check_permit(driver, under, term, step);
         self.note_tried(under, samples::number(&step.target.server), &step.action);
-        self.flights.push(Flight {
+        self.flights.push(InFlightStep {
             node,
             server: samples::number(&step.target.server),
             step: step.clone(),
-            mark: action_hash,
+            action_hash,
             origin,
-            under,
+            permitted_by: under,
             term,
             expires_ms: self.now_ms + deadline_ms,
-            place: if node == driver { Place::Permitted } else { Place::Asked },
-            heard: false,
+            progress: if node == driver { Progress::Permitted } else { Progress::Asked },
+            abandoned: false,
             cleared: false,
             end: None,
         });
@@ -155,9 +157,9 @@ impl World {
 
     fn note_tried(&mut self, recovery: u64, server: usize, action: &Action) {
         match action {
-            Action::Fence | Action::MakeReadOnly { .. } => self.memory.fence_tried = recovery,
+            Action::Fence | Action::MakeReadOnly { .. } => self.history.fence_tried = recovery,
             Action::StopReceiver { .. } => {
-                let tried = &mut self.memory.stop_tried;
+                let tried = &mut self.history.stop_tried;
                 if tried.0 != recovery {
                     *tried = (recovery, Default::default());
                 }
@@ -174,7 +176,7 @@ impl World {
         };
         let (change, term) = (driver.todo.remove(0), driver.term);
         driver.waiting = true;
-        self.propose(node, term, change, None, Sender::Driver);
+        self.propose(node, term, change, None, Proposer::Driver);
     }
 
     /// Appends a proposal to the leader's log. The proposal is dropped if the node is not the current leader.
@@ -182,22 +184,22 @@ impl World {
         &mut self,
         node: usize,
         term: u64,
-        change: Rc<Kept<Change>>,
+        change: Rc<Interned<Change>>,
         request_id: Option<&'static str>,
-        sender: Sender,
+        sender: Proposer,
     ) {
-        if self.confirms(node) {
+        if self.is_confirmed_leader(node) {
             let since_ms = self.now_ms;
             self.pending.push(Pending { node, term, change, request_id, sender, since_ms });
         }
     }
 
     /// Tells the driver that its proposal has committed, after the inputs that were queued in the meantime.
-    pub fn hear_commit(&mut self, node: usize, outcome: &Outcome) {
+    pub fn on_commit(&mut self, node: usize, outcome: &Outcome) {
         let Some(driver) = self.nodes[node].driver.as_mut() else { return };
         driver.waiting = false;
         let done = !matches!(outcome, Outcome::Refused(_));
-        driver.inbox.push(Told { input: Input::Committed { done }, mark: 0 });
+        driver.inbox.push(QueuedInput { input: Input::Committed { done }, action_hash: 0 });
         self.propose_next(node);
         while let Some(driver) =
             self.nodes[node].driver.as_mut().filter(|d| !d.waiting && !d.inbox.is_empty())
@@ -208,30 +210,30 @@ impl World {
     }
 
     /// Reports a step's result to its originator, unless that has stopped waiting.
-    pub fn report(&mut self, flight: &Flight, end: Ended) {
-        if flight.heard {
+    pub fn report(&mut self, flight: &InFlightStep, end: StepResult) {
+        if flight.abandoned {
             return;
         }
         match flight.origin {
             Origin::Step(id) => {
                 self.note_stopped(flight, end);
-                self.tell(flight.node, Input::Step { id, end }, flight.mark);
+                self.deliver(flight.node, Input::Step { id, end }, flight.action_hash);
             }
             Origin::Fence { asked_by } => {
-                self.tell(asked_by, Input::Fence { node: flight.node, end }, flight.mark);
+                self.deliver(asked_by, Input::Fence { node: flight.node, end }, flight.action_hash);
             }
             Origin::Order { id, waiting } => self.order_fenced(id, waiting, end),
             Origin::Rejoin { id } => self.rejoin_ended(flight.node, id, end),
         }
     }
 
-    fn note_stopped(&mut self, flight: &Flight, end: Ended) {
+    fn note_stopped(&mut self, flight: &InFlightStep, end: StepResult) {
         if !end.is_done() || !matches!(flight.step.action, Action::StopReceiver { .. }) {
             return;
         }
-        let stopped = &mut self.memory.stopped;
-        if (stopped.0, stopped.1) != (flight.under, flight.term) {
-            *stopped = (flight.under, flight.term, Default::default());
+        let stopped = &mut self.history.stopped;
+        if (stopped.0, stopped.1) != (flight.permitted_by, flight.term) {
+            *stopped = (flight.permitted_by, flight.term, Default::default());
         }
         stopped.2[flight.server] = true;
     }

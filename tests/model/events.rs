@@ -1,26 +1,26 @@
 //! The model's transitions: which events are enabled in a world, and what each does.
 
-use quorate::core::{replicated::Kind, structure::rejoin_tasks::OrderStage};
+use quorate::core::{replicated::RecoveryKind, structure::rejoin_tasks::RejoinTaskStage};
 
 use crate::{
-    flights::How,
+    flights::StepOutcome,
     memo::Input,
     samples,
-    servers::{self, Life, SERVERS},
-    world::{Driver, NODES, Place, World},
+    servers::{self, ProcessState, SERVERS},
+    world::{Driver, NODES, Progress, World},
 };
 
 /// One transition. The scenario limits how many faults may occur on a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Event {
     /// The leader proposes a recovery.
-    Start(Kind),
+    Start(RecoveryKind),
     /// A client that got no response repeats its request after a leader change.
     AskAgain,
     /// The leader's oldest pending proposal commits.
     Commit,
     /// The in-flight step with this index makes progress.
-    Step(usize, How),
+    Step(usize, StepOutcome),
     /// `Elect(node, kept)`: a node becomes the leader, keeping `kept` of the previous leader's uncommitted
     /// entries.
     Elect(usize, usize),
@@ -64,7 +64,7 @@ impl Event {
     /// Returns whether the event counts against the scenario's fault budget.
     pub fn is_fault(self) -> bool {
         match self {
-            Self::Step(_, outcome) => How::FAULTS.contains(&outcome),
+            Self::Step(_, outcome) => StepOutcome::FAULTS.contains(&outcome),
             Self::SlowPause
             | Self::ReviveEarly(_)
             | Self::Crash(_)
@@ -96,14 +96,14 @@ impl World {
     fn log_events(&self, events: &mut Vec<Event>) {
         if self.leader.is_some() {
             events.extend((!self.pending.is_empty()).then_some(Event::Commit));
-            let automatic = (self.scenario.kind != Kind::Failover).then_some(Kind::Failover);
+            let automatic = (self.scenario.kind != RecoveryKind::Failover).then_some(RecoveryKind::Failover);
             let kinds = [self.scenario.kind].into_iter().chain(automatic);
             events.extend(kinds.filter(|kind| self.may_start(*kind)).map(Event::Start));
             events.extend(self.may_ask_again().then_some(Event::AskAgain));
             if let Some(orphan) = self.orphan() {
-                let silent = self.servers[orphan.old].life != Life::Up;
-                events.extend((!orphan.unproven || silent).then_some(Event::TakeOver(true)));
-                events.extend(orphan.unproven.then_some(Event::TakeOver(false)));
+                let silent = self.servers[orphan.old_primary].life != ProcessState::Up;
+                events.extend((!orphan.needs_verdicts || silent).then_some(Event::TakeOver(true)));
+                events.extend(orphan.needs_verdicts.then_some(Event::TakeOver(false)));
             }
         } else {
             for node in (0..NODES).filter(|node| !self.nodes[*node].cut_off) {
@@ -121,16 +121,16 @@ impl World {
         for at in (0..self.flights.len()).filter(|at| self.may_move(*at)) {
             let flight = &self.flights[at];
             let (up, frozen) =
-                (self.servers[flight.server].up(), self.servers[flight.server].life == Life::Frozen);
-            if flight.heard {
-                events.extend((!frozen).then_some(Event::Step(at, How::LandsLate)));
+                (self.servers[flight.server].up(), self.servers[flight.server].life == ProcessState::Frozen);
+            if flight.abandoned {
+                events.extend((!frozen).then_some(Event::Step(at, StepOutcome::LandsLate)));
                 continue;
             }
-            if !(frozen && flight.place == Place::Sent) {
-                events.push(Event::Step(at, How::Ends));
+            if !(frozen && flight.progress == Progress::Sent) {
+                events.push(Event::Step(at, StepOutcome::Ends));
             }
-            if self.faults > 0 && flight.place != Place::Landed {
-                let outcomes = if up { &How::FAULTS[..] } else { &How::FAULTS[..1] };
+            if self.faults > 0 && flight.progress != Progress::Landed {
+                let outcomes = if up { &StepOutcome::FAULTS[..] } else { &StepOutcome::FAULTS[..1] };
                 let outcomes = if frozen || up { outcomes } else { &[] };
                 events.extend(outcomes.iter().map(|outcome| Event::Step(at, *outcome)));
             }
@@ -145,7 +145,7 @@ impl World {
             false => {
                 events.extend(down.map(Event::Revive));
                 events.push(Event::Pause);
-                let leader = self.leader.filter(|leader| self.hears_answers(*leader));
+                let leader = self.leader.filter(|leader| self.may_see_old_primary(*leader));
                 events.extend(leader.map(|_| Event::PrimaryAnswers));
             }
             true if self.faults > 0 => {
@@ -157,23 +157,23 @@ impl World {
     }
 
     /// Returns whether the leader's driver is rolling back while the old primary is up.
-    fn hears_answers(&self, leader: usize) -> bool {
+    fn may_see_old_primary(&self, leader: usize) -> bool {
         // A second copy of the input in the queue would add states without adding behaviour.
         let not_queued = |d: &Driver| !d.inbox.iter().any(|queued| queued.input == Input::Answers);
         let drives =
             |id: u64| self.nodes[leader].driver.as_ref().is_some_and(|d| d.recovery == id && not_queued(d));
-        self.brief().running.is_some_and(|r| r.undoing && drives(r.id) && self.servers[r.old].up())
+        self.summary().running.is_some_and(|r| r.undoing && drives(r.id) && self.servers[r.old_primary].up())
     }
 
     fn fault_events(&self, events: &mut Vec<Event>) {
         if let Some(leader) = self.leader {
             events.extend([Event::Crash(leader), Event::CutOff(leader)]);
             events.extend(self.nodes[leader].driver.is_some().then_some(Event::Cancel));
-            let brief = self.brief();
+            let brief = self.summary();
             events.extend((brief.blocked && self.starts > 0).then_some(Event::Acknowledge));
             events.extend((brief.enabled && self.starts > 0).then_some(Event::SwitchOff));
         }
-        let primary = self.brief().primary;
+        let primary = self.summary().primary;
         for server in (0..SERVERS).filter(|server| self.servers[*server].up()) {
             events.push(Event::Die(server));
             events.extend((server == primary).then_some(Event::Freeze(server)));
@@ -185,20 +185,20 @@ impl World {
     pub fn after(&self, event: Event) -> World {
         let mut world = self.clone();
         world.faults -= u32::from(event.is_fault());
-        world.happen(event);
+        world.apply_event(event);
         servers::replicate(&mut world.servers);
         world.note_acknowledged();
         world
     }
 
-    fn happen(&mut self, event: Event) {
+    fn apply_event(&mut self, event: Event) {
         match event {
             Event::Start(kind) => {
                 self.starts -= 1;
                 self.start(kind);
             }
             Event::AskAgain => {
-                self.asks -= 1;
+                self.retries -= 1;
                 self.start(self.scenario.kind);
             }
             Event::Commit => self.commit(),
@@ -208,27 +208,27 @@ impl World {
             Event::TakeOver(agreed) => self.take_over(agreed),
             Event::PrimaryAnswers => {
                 let leader = self.leader.expect("enabled with a leader");
-                self.tell(leader, Input::Answers, 0);
+                self.deliver(leader, Input::Answers, 0);
             }
             Event::Cancel => {
                 let leader = self.leader.expect("enabled with a leader");
-                self.tell(leader, Input::Cancel, 0);
+                self.deliver(leader, Input::Cancel, 0);
             }
             Event::FenceByOrder(node, order) => self.fence_by_order(node, order),
             Event::Rejoin(order) => self.rejoin(order),
             Event::Revive(server) | Event::ReviveEarly(server) => self.revive(server),
-            Event::Pause | Event::SlowPause => self.pause(),
+            Event::Pause | Event::SlowPause => self.expire_deadlines(),
             Event::Crash(node) => self.crash(node),
             Event::CutOff(node) => {
                 self.nodes[node].cut_off = true;
                 self.leader = None;
             }
             Event::Die(server) => self.die(server),
-            Event::Freeze(server) => self.servers[server].life = Life::Frozen,
+            Event::Freeze(server) => self.servers[server].life = ProcessState::Frozen,
             Event::Write(server) => {
                 let semi_sync = self.servers[server].acks.is_some();
                 if servers::write(&mut self.servers, server) && semi_sync {
-                    let own = &mut self.memory.acknowledged.0[server];
+                    let own = &mut self.history.acknowledged.0[server];
                     *own = self.servers[server].executed.0[server];
                 }
             }
@@ -248,7 +248,7 @@ impl World {
                 replica.source == Some(server) && replica.received.0[server] >= written
             };
             if self.servers.iter().filter(holds).count() as u32 >= acks {
-                let own = &mut self.memory.acknowledged.0[server];
+                let own = &mut self.history.acknowledged.0[server];
                 *own = written.max(*own);
             }
         }
@@ -256,41 +256,41 @@ impl World {
 
     fn revive(&mut self, server: usize) {
         let this = &mut self.servers[server];
-        if this.life == Life::Dead && !this.keeps_switches {
+        if this.life == ProcessState::Dead && !this.persists_read_only {
             this.read_only = false;
         }
-        this.life = Life::Up;
+        this.life = ProcessState::Up;
         self.check_servers();
     }
 
     /// Returns whether the cluster is healthy: no recovery is running, every remaining rejoin task is
     /// quarantined, and only the recorded primary is writable.
-    pub fn is_well(&self) -> bool {
-        let orders = |stage: &OrderStage| matches!(stage, OrderStage::Quarantined { .. });
+    pub fn is_healthy(&self) -> bool {
+        let orders = |stage: &RejoinTaskStage| matches!(stage, RejoinTaskStage::Quarantined { .. });
         let settled = self.state.value.orders.values().all(|order| orders(&order.stage));
         let writable: Vec<usize> = (0..SERVERS).filter(|server| self.servers[*server].writable()).collect();
-        self.settled() && settled && writable == [self.brief().primary]
+        self.settled() && settled && writable == [self.summary().primary]
     }
 
     /// Describes an event for a trace. Scenarios also select their setup events by this text.
-    pub fn told(&self, event: Event) -> String {
+    pub fn describe(&self, event: Event) -> String {
         let node = |node: usize| format!("node {}", Self::node_id(node));
         match event {
             Event::Step(at, outcome) => {
                 let flight = &self.flights[at];
-                let late = if flight.heard { ", abandoned by its sender" } else { "" };
+                let late = if flight.abandoned { ", abandoned by its sender" } else { "" };
                 let by = node(flight.node);
                 let description = match outcome {
-                    How::Ends => "ends normally",
-                    How::LandsLate => "takes effect late",
-                    How::Refused => "is refused",
-                    How::Late => "ends unknown, and may still take effect",
-                    How::HeardLate => "takes effect, but its result is delayed",
-                    How::Twice => "takes effect, is reported, and may take effect again",
+                    StepOutcome::Ends => "ends normally",
+                    StepOutcome::LandsLate => "takes effect late",
+                    StepOutcome::Refused => "is refused",
+                    StepOutcome::Late => "ends unknown, and may still take effect",
+                    StepOutcome::HeardLate => "takes effect, but its result is delayed",
+                    StepOutcome::Twice => "takes effect, is reported, and may take effect again",
                 };
                 format!(
                     "{} by {by} ({:?}, term {}{late}) {description}",
-                    flight.step, flight.place, flight.term
+                    flight.step, flight.progress, flight.term
                 )
             }
             Event::Commit => {

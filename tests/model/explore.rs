@@ -6,7 +6,7 @@ use std::{collections::HashMap, time::Instant};
 use crate::{memo, scenario::Scenario, world::World};
 
 /// The result of exploring one scenario.
-pub struct Explored {
+pub struct Exploration {
     pub states: usize,
     pub transitions: usize,
     /// The length of the longest path explored.
@@ -16,10 +16,10 @@ pub struct Explored {
     /// The number of worlds in which no recovery is in progress.
     pub settled: usize,
     /// The number of worlds in which the cluster is also healthy.
-    pub well: usize,
+    pub healthy: usize,
     pub took_ms: u64,
     /// The first violation found, and the events that led to it.
-    pub wrong: Option<(String, Vec<String>)>,
+    pub violation: Option<(String, Vec<String>)>,
 }
 
 /// How a world was first reached: its parent's id, and the event's index among the parent's events.
@@ -33,14 +33,14 @@ struct Explorer {
     /// The transitions that are not faults, as `(from, to)`.
     edges: Vec<(u32, u32)>,
     settled: Vec<bool>,
-    well: Vec<bool>,
+    healthy: Vec<bool>,
     transitions: usize,
 }
 
 /// Explores every path of at most `depth` events.
-pub fn explore(scenario: &'static Scenario, faults: u32, depth: usize) -> Explored {
+pub fn explore(scenario: &'static Scenario, faults: u32, depth: usize) -> Exploration {
     let began = Instant::now();
-    memo::forget();
+    memo::clear();
     let first = scenario.begin(faults);
     let mut explorer = Explorer {
         scenario,
@@ -49,7 +49,7 @@ pub fn explore(scenario: &'static Scenario, faults: u32, depth: usize) -> Explor
         parents: vec![(0, 0)],
         edges: Vec::new(),
         settled: vec![first.settled()],
-        well: vec![false],
+        healthy: vec![false],
         transitions: 0,
     };
     let (mut layer, mut reached_depth) = (vec![(0, first)], 0);
@@ -73,25 +73,25 @@ pub fn explore(scenario: &'static Scenario, faults: u32, depth: usize) -> Explor
                 world
                     .flights
                     .iter()
-                    .map(|f| (f.node, f.step.to_string(), f.place, f.heard, f.term, f.cleared))
+                    .map(|f| (f.node, f.step.to_string(), f.progress, f.abandoned, f.term, f.cleared))
                     .collect::<Vec<_>>()
             );
-            println!("{:?} {:?} {:?}", world.servers, world.memory, world.leader);
+            println!("{:?} {:?} {:?}", world.servers, world.history, world.leader);
         }
     }
     let open: Vec<u32> = layer.iter().map(|(id, _)| *id).collect();
     if wrong.is_none() {
         wrong = explorer.stuck(&open);
     }
-    Explored {
+    Exploration {
         states: explorer.parents.len(),
         transitions: explorer.transitions,
         depth: reached_depth,
         closed: open.is_empty(),
         settled: explorer.settled.iter().filter(|is| **is).count(),
-        well: explorer.well.iter().filter(|is| **is).count(),
+        healthy: explorer.healthy.iter().filter(|is| **is).count(),
         took_ms: began.elapsed().as_millis() as u64,
-        wrong,
+        violation: wrong,
     }
 }
 
@@ -105,9 +105,9 @@ impl Explorer {
         for (nth, event) in world.events().into_iter().enumerate() {
             let after = world.after(event);
             self.transitions += 1;
-            if let Some(message) = &after.broken {
+            if let Some(message) = &after.violation {
                 let mut path = self.path(from);
-                path.push(world.told(event));
+                path.push(world.describe(event));
                 return Err((message.clone(), path));
             }
             let fingerprint = after.fingerprint();
@@ -116,7 +116,7 @@ impl Explorer {
             if to == new {
                 self.parents.push((from, nth as u16));
                 self.settled.push(after.settled());
-                self.well.push(after.is_well());
+                self.healthy.push(after.is_healthy());
                 next.push((new, after));
             }
             if !event.is_fault() {
@@ -168,7 +168,7 @@ impl Explorer {
         let mut trace = Vec::new();
         for nth in choices.into_iter().rev() {
             let event = world.events()[usize::from(nth)];
-            trace.push(world.told(event));
+            trace.push(world.describe(event));
             world = world.after(event);
         }
         trace

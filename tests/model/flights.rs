@@ -4,13 +4,13 @@ use quorate::core::{replicated::State, step::Action};
 
 use crate::{
     memo::Input,
-    servers::{self, Ended, Life},
-    world::{Flight, NODES, Origin, PAUSE_MS, Place, World},
+    servers::{self, ProcessState, StepResult},
+    world::{InFlightStep, NODES, Origin, PAUSE_MS, Progress, World},
 };
 
 /// What can happen to an in-flight step. All but the first two are faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum How {
+pub enum StepOutcome {
     /// The step is sent, takes effect and is reported, unless a normal check refuses it.
     Ends,
     /// The step takes effect after its sender has stopped waiting.
@@ -25,7 +25,7 @@ pub enum How {
     Twice,
 }
 
-impl How {
+impl StepOutcome {
     pub const FAULTS: [Self; 4] = [Self::Refused, Self::Late, Self::HeardLate, Self::Twice];
 }
 
@@ -34,21 +34,21 @@ impl World {
     pub fn may_move(&self, at: usize) -> bool {
         let flight = &self.flights[at];
         // A node has one session per server, and its steps use that session one at a time.
-        let before = |(nth, other): (usize, &Flight)| {
-            let waits = other.place == Place::Permitted && nth < at;
-            let holds = !other.heard && matches!(other.place, Place::Sent | Place::Landed);
+        let before = |(nth, other): (usize, &InFlightStep)| {
+            let waits = other.progress == Progress::Permitted && nth < at;
+            let holds = !other.abandoned && matches!(other.progress, Progress::Sent | Progress::Landed);
             other.node == flight.node && other.server == flight.server && (waits || holds)
         };
         let busy = self.flights.iter().enumerate().any(before);
-        let sent = matches!(flight.place, Place::Sent | Place::Landed);
-        let reaches = flight.place != Place::Asked || !self.nodes[flight.node].cut_off;
+        let sent = matches!(flight.progress, Progress::Sent | Progress::Landed);
+        let reaches = flight.progress != Progress::Asked || !self.nodes[flight.node].cut_off;
         sent || reaches && !busy
     }
 
     /// Advances the in-flight step at index `at`.
-    pub fn move_flight(&mut self, at: usize, outcome: How) {
+    pub fn move_flight(&mut self, at: usize, outcome: StepOutcome) {
         let flight = self.flights.remove(at);
-        if flight.place == Place::Landed {
+        if flight.progress == Progress::Landed {
             let end = flight.end.expect("a step that took effect has a result");
             return self.report(&flight, end);
         }
@@ -60,77 +60,78 @@ impl World {
 
     /// Sends a step to its server after checking delegation, permit and session. Returns the refusal if a
     /// check fails.
-    fn send(&mut self, mut flight: Flight) -> Result<Flight, (Flight, Ended)> {
-        if flight.place == Place::Asked {
+    fn send(&mut self, mut flight: InFlightStep) -> Result<InFlightStep, (InFlightStep, StepResult)> {
+        if flight.progress == Progress::Asked {
             let Some(asked) = self.receive(&flight) else {
-                return Err((flight, Ended::Refused("the delegation is not valid")));
+                return Err((flight, StepResult::Refused("the delegation is not valid")));
             };
             flight = asked;
         }
-        if flight.place == Place::Sent {
+        if flight.progress == Progress::Sent {
             return Ok(flight);
         }
         if !flight.permitted(self.now_ms) {
-            return Err((flight, Ended::Refused("the permit has expired")));
+            return Err((flight, StepResult::Refused("the permit has expired")));
         }
         if flight.cleared {
-            return Err((flight, Ended::Refused("the session is younger than the permit")));
+            return Err((flight, StepResult::Refused("the session is younger than the permit")));
         }
         let (node, server) = (flight.node, flight.server);
         match self.servers[server].life {
-            Life::Dead => return Err((flight, Ended::Refused("connection refused"))),
+            ProcessState::Dead => return Err((flight, StepResult::Refused("connection refused"))),
             // The node's only session is blocked by an earlier statement, and a frozen server accepts no new
             // login.
-            Life::Frozen
+            ProcessState::Frozen
                 if self
                     .flights
                     .iter()
-                    .any(|f| f.node == node && f.server == server && f.place == Place::Sent) =>
+                    .any(|f| f.node == node && f.server == server && f.progress == Progress::Sent) =>
             {
-                return Err((flight, Ended::Refused("no session in time")));
+                return Err((flight, StepResult::Refused("no session in time")));
             }
             _ => {}
         }
         if self.servers[server].up() && flight.step.action.changes() {
             // The node kills its own earlier session before it changes anything over the new one.
-            self.flights
-                .retain(|f| !(f.node == node && f.server == server && f.place == Place::Sent && f.heard));
+            self.flights.retain(|f| {
+                !(f.node == node && f.server == server && f.progress == Progress::Sent && f.abandoned)
+            });
         }
-        flight.place = Place::Sent;
+        flight.progress = Progress::Sent;
         Ok(flight)
     }
 
     /// Validates a delegated fence on the receiving node, as `daemon::peer` does, and starts its deadline.
-    fn receive(&mut self, asked: &Flight) -> Option<Flight> {
+    fn receive(&mut self, asked: &InFlightStep) -> Option<InFlightStep> {
         if !delegated(&self.state.value, asked) {
             return None;
         }
         let expires_ms = self.now_ms + self.state.value.policy.revoke_deadline_ms;
-        Some(Flight { place: Place::Permitted, expires_ms, ..asked.clone() })
+        Some(InFlightStep { progress: Progress::Permitted, expires_ms, ..asked.clone() })
     }
 
-    fn on_server(&mut self, flight: Flight, outcome: How) {
-        if self.servers[flight.server].life == Life::Frozen {
+    fn on_server(&mut self, flight: InFlightStep, outcome: StepOutcome) {
+        if self.servers[flight.server].life == ProcessState::Frozen {
             return match outcome {
-                How::Refused => self.report(&flight, Ended::Refused("no session in time")),
-                _ => self.left_behind(flight),
+                StepOutcome::Refused => self.report(&flight, StepResult::Refused("no session in time")),
+                _ => self.abandon(flight),
             };
         }
         match outcome {
-            How::Ends => {
+            StepOutcome::Ends => {
                 let end = self.land(&flight);
                 self.report(&flight, end);
             }
-            How::LandsLate => drop(self.land(&flight)),
-            How::Refused => self.report(&flight, Ended::Refused("the server returned an error")),
-            How::Late => self.left_behind(flight),
-            How::HeardLate => {
+            StepOutcome::LandsLate => drop(self.land(&flight)),
+            StepOutcome::Refused => self.report(&flight, StepResult::Refused("the server returned an error")),
+            StepOutcome::Late => self.abandon(flight),
+            StepOutcome::HeardLate => {
                 let end = Some(self.land(&flight));
-                self.flights.push(Flight { place: Place::Landed, end, ..flight });
+                self.flights.push(InFlightStep { progress: Progress::Landed, end, ..flight });
             }
-            How::Twice => {
+            StepOutcome::Twice => {
                 let end = self.land(&flight);
-                self.flights.push(Flight { heard: true, ..flight.clone() });
+                self.flights.push(InFlightStep { abandoned: true, ..flight.clone() });
                 self.drop_harmless();
                 self.report(&flight, end);
             }
@@ -138,26 +139,26 @@ impl World {
     }
 
     /// Reports a step's outcome as unknown, while its statement stays in transit or queued on the server.
-    fn left_behind(&mut self, flight: Flight) {
-        self.flights.push(Flight { heard: true, place: Place::Sent, ..flight.clone() });
+    fn abandon(&mut self, flight: InFlightStep) {
+        self.flights.push(InFlightStep { abandoned: true, progress: Progress::Sent, ..flight.clone() });
         self.drop_harmless();
-        self.report(&flight, Ended::Unknown("no answer"));
+        self.report(&flight, StepResult::Unknown("no answer"));
     }
 
     /// Forgets abandoned steps that have no lasting effect.
     pub fn drop_harmless(&mut self) {
-        self.flights.retain(|f| !f.heard || servers::lasts(&f.step.action));
+        self.flights.retain(|f| !f.abandoned || servers::has_lasting_effect(&f.step.action));
     }
 
-    fn land(&mut self, flight: &Flight) -> Ended {
+    fn land(&mut self, flight: &InFlightStep) -> StepResult {
         self.check_landing(flight);
         match &flight.step.action {
-            Action::KillPredecessors => self.clear(flight.node, flight.server, u64::MAX),
+            Action::KillPredecessors => self.kill_stale_sessions(flight.node, flight.server, u64::MAX),
             // Stopping an IO thread first kills stale sessions, but only those of earlier terms, so that
             // fences delegated in this term survive. If the sender is gone, only the stop statement itself
             // takes effect.
-            Action::StopReceiver { .. } if !flight.heard => {
-                self.clear(flight.node, flight.server, flight.term)
+            Action::StopReceiver { .. } if !flight.abandoned => {
+                self.kill_stale_sessions(flight.node, flight.server, flight.term)
             }
             _ => {}
         }
@@ -168,74 +169,78 @@ impl World {
 
     /// Kills the other nodes' sessions on a server, which cancels their steps that were permitted in terms
     /// before `term`.
-    pub fn clear(&mut self, node: usize, server: usize, term: u64) {
-        let (killed, rest): (Vec<Flight>, Vec<Flight>) = std::mem::take(&mut self.flights)
-            .into_iter()
-            .partition(|f| f.server == server && f.node != node && f.term < term && f.place == Place::Sent);
+    pub fn kill_stale_sessions(&mut self, node: usize, server: usize, term: u64) {
+        let (killed, rest): (Vec<InFlightStep>, Vec<InFlightStep>) =
+            std::mem::take(&mut self.flights).into_iter().partition(|f| {
+                f.server == server && f.node != node && f.term < term && f.progress == Progress::Sent
+            });
         self.flights = rest;
         for flight in &mut self.flights {
             flight.cleared |= flight.server == server
                 && flight.node != node
                 && flight.term < term
-                && flight.place == Place::Permitted;
+                && flight.progress == Progress::Permitted;
         }
         for flight in killed {
-            self.report(&flight, Ended::Unknown("its session was killed"));
+            self.report(&flight, StepResult::Unknown("its session was killed"));
         }
     }
 
     /// Advances time past every deadline. A partitioned node may also be stalled, so its unsent steps are
     /// kept: only the expiry of their permits stops them.
-    pub fn pause(&mut self) {
+    pub fn expire_deadlines(&mut self) {
         self.now_ms += PAUSE_MS;
-        let kept =
-            |world: &Self, f: &Flight| f.heard || f.place == Place::Permitted && world.nodes[f.node].cut_off;
+        let kept = |world: &Self, f: &InFlightStep| {
+            f.abandoned || f.progress == Progress::Permitted && world.nodes[f.node].cut_off
+        };
         let all = std::mem::take(&mut self.flights);
-        let (kept, bounded): (Vec<Flight>, Vec<Flight>) = all.into_iter().partition(|f| kept(self, f));
+        let (kept, bounded): (Vec<InFlightStep>, Vec<InFlightStep>) =
+            all.into_iter().partition(|f| kept(self, f));
         self.flights = kept;
-        let goes_on = bounded.iter().filter(|f| matches!(f.place, Place::Asked | Place::Sent));
-        self.flights.extend(goes_on.map(|f| Flight { heard: true, ..f.clone() }));
+        let goes_on = bounded.iter().filter(|f| matches!(f.progress, Progress::Asked | Progress::Sent));
+        self.flights.extend(goes_on.map(|f| InFlightStep { abandoned: true, ..f.clone() }));
         self.drop_harmless();
         for flight in bounded {
-            let end = match flight.place {
-                Place::Permitted => Ended::Refused("not begun in time"),
-                _ => Ended::Unknown("no answer in time"),
+            let end = match flight.progress {
+                Progress::Permitted => StepResult::Refused("not begun in time"),
+                _ => StepResult::Unknown("no answer in time"),
             };
             self.report(&flight, end);
         }
         for node in 0..NODES {
-            self.tell(node, Input::Tick, 0);
+            self.deliver(node, Input::Tick, 0);
         }
     }
 
     /// Returns whether no step can finish right now, so that time can pass without a slowness fault.
     pub fn at_rest(&self) -> bool {
-        let moves = |(at, flight): (usize, &Flight)| {
-            let stuck = flight.place == Place::Sent && self.servers[flight.server].life == Life::Frozen;
+        let moves = |(at, flight): (usize, &InFlightStep)| {
+            let stuck =
+                flight.progress == Progress::Sent && self.servers[flight.server].life == ProcessState::Frozen;
             let node = &self.nodes[flight.node];
-            !flight.heard && !stuck && !node.cut_off && self.may_move(at)
+            !flight.abandoned && !stuck && !node.cut_off && self.may_move(at)
         };
         !self.flights.iter().enumerate().any(moves)
     }
 
     /// Kills a server's process, and with it all sessions on that server.
     pub fn die(&mut self, server: usize) {
-        self.servers[server].life = Life::Dead;
-        self.memory.died = true;
-        let (gone, rest): (Vec<Flight>, Vec<Flight>) = std::mem::take(&mut self.flights)
+        self.servers[server].life = ProcessState::Dead;
+        self.history.died = true;
+        let (gone, rest): (Vec<InFlightStep>, Vec<InFlightStep>) = std::mem::take(&mut self.flights)
             .into_iter()
-            .partition(|f| f.server == server && f.place == Place::Sent);
+            .partition(|f| f.server == server && f.progress == Progress::Sent);
         self.flights = rest;
         for flight in gone {
-            self.report(&flight, Ended::Unknown("the connection ended"));
+            self.report(&flight, StepResult::Unknown("the connection ended"));
         }
     }
 }
 
 /// Mirrors the check of a delegated fence in `daemon::peer`: its recovery is running, is not being rolled
 /// back, and is owned in the same term.
-fn delegated(state: &State, asked: &Flight) -> bool {
+fn delegated(state: &State, asked: &InFlightStep) -> bool {
     let Origin::Fence { .. } = asked.origin else { return false };
-    let recovery = state.recoveries.get(&asked.under);
-    recovery.is_some_and(|r| r.running() && !r.undoing() && r.owner.1 == asked.term)
+    let recovery = state.recoveries.get(&asked.permitted_by);
+    recovery.is_some_and(|r| r.running() && !r.is_rolling_back() && r.owner.1 == asked.term)
 }

@@ -5,14 +5,16 @@
 use std::collections::BTreeSet;
 
 use quorate::core::{
-    replicated::{Change, Command, Ending, Kind, Outcome, Phase, Recovery, State, command::StartRecovery},
+    replicated::{
+        Change, Command, Ending, Outcome, Phase, Recovery, RecoveryKind, State, command::StartRecovery,
+    },
     step::{Action, Step},
 };
 
 use crate::{
     samples,
-    servers::{self, Life, SERVERS},
-    world::{Flight, Origin, Place, World},
+    servers::{self, ProcessState, SERVERS},
+    world::{InFlightStep, Origin, Progress, World},
 };
 
 impl World {
@@ -24,11 +26,12 @@ impl World {
     pub fn check_permit(&mut self, node: usize, id: u64, term: u64, step: &Step) {
         let owner = (Self::node_id(node), term);
         let Some(recovery) = self.recovery(id).filter(|r| r.running()) else {
-            return self.breaks(format!("P1: {step} is permitted under recovery {id}, which is not running"));
+            return self
+                .violate(format!("P1: {step} is permitted under recovery {id}, which is not running"));
         };
         if recovery.owner != owner {
             let is = recovery.owner;
-            self.breaks(format!(
+            self.violate(format!(
                 "P4: {step} is permitted to node {} in term {term}; {is:?} owns recovery {id}",
                 owner.0
             ));
@@ -41,7 +44,7 @@ impl World {
             return;
         }
         match change {
-            Change::StartRecovery(_) => self.memory.died = false,
+            Change::StartRecovery(_) => self.history.died = false,
             Change::DecidePromotion { recovery, .. } => self.check_decided(state, *recovery),
             Change::Publish { .. } => self.check_published(state),
             Change::FinishRecovery { recovery, ending, reason, .. } => {
@@ -53,11 +56,13 @@ impl World {
 
     /// Checks that the failover tried to stop every replica's IO thread before it chose a candidate (P5).
     fn check_decided(&mut self, state: &State, id: u64) {
-        let Some(recovery) = state.recoveries.get(&id).filter(|r| r.kind != Kind::Switchover) else { return };
-        let tried = |server: usize| self.memory.stop_tried.0 == id && self.memory.stop_tried.1[server];
+        let Some(recovery) = state.recoveries.get(&id).filter(|r| r.kind != RecoveryKind::Switchover) else {
+            return;
+        };
+        let tried = |server: usize| self.history.stop_tried.0 == id && self.history.stop_tried.1[server];
         let mut revoked = recovery.revoked.iter().map(|r| samples::number(&r.target.server));
         if let Some(server) = revoked.find(|server| !tried(*server)) {
-            self.breaks(format!(
+            self.violate(format!(
                 "P5: recovery {id} chose a candidate without trying to stop the IO thread of {}",
                 samples::letter(server)
             ));
@@ -67,7 +72,7 @@ impl World {
     fn check_published(&mut self, state: &State) {
         let primary = samples::cluster(state).primary.as_ref().map(samples::number).expect("a primary");
         if self.servers[primary].up() && self.servers[primary].read_only {
-            self.breaks(format!(
+            self.violate(format!(
                 "P5: {} is published as the primary and is read-only",
                 samples::letter(primary)
             ));
@@ -82,33 +87,37 @@ impl World {
             Ending::Succeeded => {}
             Ending::Failed => {
                 let candidate = recovery.decision.as_ref().map(|d| samples::number(&d.candidate.server));
-                let all_up = candidate.is_some_and(|c| self.servers[c].up()) && !self.memory.died;
+                let all_up = candidate.is_some_and(|c| self.servers[c].up()) && !self.history.died;
                 if all_up {
-                    self.breaks(format!("P4: recovery {id} failed although no server went down: {}", reason));
+                    self.violate(format!(
+                        "P4: recovery {id} failed although no server went down: {}",
+                        reason
+                    ));
                 }
             }
-            Ending::Cancelled => self.check_undone(recovery, reason),
+            Ending::Cancelled => self.check_rolled_back(recovery, reason),
         }
     }
 
-    fn check_undone(&mut self, recovery: &Recovery, reason: &str) {
+    fn check_rolled_back(&mut self, recovery: &Recovery, reason: &str) {
         let old = samples::number(&recovery.old_primary.server);
         let server = self.servers[old];
-        if server.life != Life::Dead && server.read_only {
-            self.breaks(format!(
+        if server.life != ProcessState::Dead && server.read_only {
+            self.violate(format!(
                 "P4: recovery {} is cancelled, but its old primary is still fenced",
                 recovery.id
             ));
         }
-        let may_fence = |f: &Flight| {
+        let may_fence = |f: &InFlightStep| {
             f.server == old
-                && f.under == recovery.id
+                && f.permitted_by == recovery.id
                 && !f.cleared
                 && matches!(f.step.action, Action::Fence | Action::MakeReadOnly { .. })
-                && (f.place == Place::Sent || f.place == Place::Permitted && f.permitted(self.now_ms))
+                && (f.progress == Progress::Sent
+                    || f.progress == Progress::Permitted && f.permitted(self.now_ms))
         };
-        if server.life != Life::Dead && self.flights.iter().any(may_fence) {
-            self.breaks(format!(
+        if server.life != ProcessState::Dead && self.flights.iter().any(may_fence) {
+            self.violate(format!(
                 "P4: recovery {} is cancelled while a fence may still take effect",
                 recovery.id
             ));
@@ -119,7 +128,7 @@ impl World {
             let restored = self.servers[at].receives && self.servers[at].source == Some(old);
             if self.servers[at].up() && !restored && !named {
                 let name = samples::letter(at);
-                self.breaks(format!(
+                self.violate(format!(
                     "P7: recovery {} is cancelled, but replication on {name} was not restored and the \
                      reason does not mention it: {}",
                     recovery.id, reason
@@ -129,9 +138,9 @@ impl World {
     }
 
     /// Checks that a statement is allowed to take effect now.
-    pub fn check_landing(&mut self, flight: &Flight) {
+    pub fn check_landing(&mut self, flight: &InFlightStep) {
         if flight.cleared {
-            return self.breaks(format!(
+            return self.violate(format!(
                 "P5: {} of node {} (term {}) takes effect after another node verified that its \
                  sessions were gone",
                 flight.step,
@@ -142,7 +151,7 @@ impl World {
         if matches!(flight.origin, Origin::Order { .. } | Origin::Rejoin { .. }) {
             return;
         }
-        let Some(recovery) = self.recovery(flight.under).cloned() else { return };
+        let Some(recovery) = self.recovery(flight.permitted_by).cloned() else { return };
         if recovery.ending == Some(Ending::Cancelled) {
             self.check_after_cancel(flight, &recovery);
         }
@@ -153,17 +162,17 @@ impl World {
 
     /// Checks that no late statement redoes what was rolled back. A late fence is allowed if the recovery was
     /// superseded, because its successor inherits the fence.
-    fn check_after_cancel(&mut self, flight: &Flight, recovery: &Recovery) {
+    fn check_after_cancel(&mut self, flight: &InFlightStep, recovery: &Recovery) {
         let superseded = self.state.value.recoveries.values().any(|r| r.supersedes == Some(recovery.id));
         let old = samples::number(&recovery.old_primary.server);
         let forward = match &flight.step.action {
             Action::Fence | Action::MakeReadOnly { .. } => !superseded,
             Action::StopReceiver { .. } | Action::Detach { .. } | Action::MakeWritable { .. } => true,
-            Action::Point { options, .. } => samples::dialled(&options.source) != old,
+            Action::Point { options, .. } => samples::server_at(&options.source) != old,
             _ => false,
         };
         if forward {
-            self.breaks(format!(
+            self.violate(format!(
                 "P4: {} takes effect after recovery {} was cancelled",
                 flight.step, recovery.id
             ));
@@ -176,64 +185,64 @@ impl World {
     fn check_writable(&mut self, server: usize, recovery: &Recovery) {
         let name = samples::letter(server);
         let Some(decision) = &recovery.decision else {
-            return self.breaks(format!("P5: {name} is made writable before a candidate was chosen"));
+            return self.violate(format!("P5: {name} is made writable before a candidate was chosen"));
         };
         let old = samples::number(&recovery.old_primary.server);
         let running = recovery.running();
         if samples::number(&decision.candidate.server) != server {
-            return self.breaks(format!(
+            return self.violate(format!(
                 "P5: {name} is made writable, but the candidate is {}",
                 decision.candidate.address
             ));
         }
         if running && recovery.phase < Phase::Intent {
-            self.breaks(format!("P5: {name} is made writable in phase {:?}", recovery.phase));
+            self.violate(format!("P5: {name} is made writable in phase {:?}", recovery.phase));
         }
         if !samples::holds(self.servers[server].executed, &decision.must_hold) {
-            self.breaks(format!("P5: {name} is made writable before it has caught up"));
+            self.violate(format!("P5: {name} is made writable before it has caught up"));
         }
-        if self.memory.fence_tried != recovery.id {
-            self.breaks(format!("P5: {name} is made writable without an attempt to fence the old primary"));
+        if self.history.fence_tried != recovery.id {
+            self.violate(format!("P5: {name} is made writable without an attempt to fence the old primary"));
         }
-        if recovery.kind == Kind::Switchover && self.servers[old].writable() {
-            self.breaks(format!("P5: {name} is made writable while {} is writable", samples::letter(old)));
+        if recovery.kind == RecoveryKind::Switchover && self.servers[old].writable() {
+            self.violate(format!("P5: {name} is made writable while {} is writable", samples::letter(old)));
         }
-        let of_owner = (self.memory.stopped.0, self.memory.stopped.1) == (recovery.id, recovery.owner.1);
-        let stopped = |at: &usize| of_owner && self.memory.stopped.2[*at];
+        let of_owner = (self.history.stopped.0, self.history.stopped.1) == (recovery.id, recovery.owner.1);
+        let stopped = |at: &usize| of_owner && self.history.stopped.2[*at];
         let follows = |at: &usize| {
             self.servers[*at].up() && self.servers[*at].receives && self.servers[*at].source == Some(old)
         };
         if running
-            && recovery.kind != Kind::Switchover
+            && recovery.kind != RecoveryKind::Switchover
             && let Some(at) = (0..SERVERS).find(|at| stopped(at) && follows(at))
         {
-            return self.breaks(format!(
+            return self.violate(format!(
                 "P5: {name} is made writable while {} replicates from the old primary again",
                 samples::letter(at)
             ));
         }
         if let Some((acks, _)) = &recovery.semi_sync
-            && recovery.kind != Kind::Switchover
+            && recovery.kind != RecoveryKind::Switchover
             && servers::ackers(&self.servers, old) >= *acks
         {
-            self.breaks(format!(
+            self.violate(format!(
                 "P6: {name} is made writable while the old primary can get {acks} acknowledgements"
             ));
         }
         let held = self.servers[server].executed.merge(self.servers[server].received);
-        if recovery.semi_sync.is_some() && !held.contains(self.memory.acknowledged) {
-            self.breaks(format!("P6: {name} is made writable, but lacks acknowledged writes"));
+        if recovery.semi_sync.is_some() && !held.contains(self.history.acknowledged) {
+            self.violate(format!("P6: {name} is made writable, but lacks acknowledged writes"));
         }
     }
 
     /// Checks that every writable server is the recorded primary, a candidate past the point of no return, or
     /// due to be fenced by a rejoin task.
     pub fn check_servers(&mut self) {
-        let (brief, servers) = (self.brief(), self.servers);
+        let (brief, servers) = (self.summary(), self.servers);
         for server in (0..SERVERS).filter(|server| servers[*server].writable() && *server != brief.primary) {
             let ordered = brief.orders.iter().any(|(_, of)| *of == server);
             if !ordered && !self.is_candidate(server) {
-                self.breaks(format!(
+                self.violate(format!(
                     "I11: {} is writable, but is not the primary or the candidate, and has no \
                      pending fence",
                     samples::letter(server)
@@ -253,7 +262,7 @@ impl World {
 
 /// Checks the invariants that involve only the replicated state. `ended` lists the recoveries whose end this
 /// entry added to the audit log.
-pub fn of_the_log(
+pub fn check_log_entry(
     before: &State,
     after: &State,
     command: &Command,
@@ -261,11 +270,11 @@ pub fn of_the_log(
     ended: Vec<u64>,
 ) -> Result<(), String> {
     ends_once(before, after, &ended)?;
-    one_slot(after)?;
+    check_recovery_lock(after)?;
     match (&command.change, outcome) {
         (_, Outcome::Refused(_)) => refusal_changes_nothing(before, after, outcome),
         (Change::StartRecovery(start), _) if after.recoveries.len() > before.recoveries.len() => {
-            allowed(before, start)
+            check_start_allowed(before, start)
         }
         _ => Ok(()),
     }
@@ -273,8 +282,8 @@ pub fn of_the_log(
 
 /// Checks that an automatic failover has a majority's verdicts, and that recoveries are enabled and not
 /// blocked (P2, P3).
-fn allowed(before: &State, start: &StartRecovery) -> Result<(), String> {
-    if start.kind != Kind::Failover {
+fn check_start_allowed(before: &State, start: &StartRecovery) -> Result<(), String> {
+    if start.kind != RecoveryKind::Failover {
         return Ok(());
     }
     let nodes: BTreeSet<u64> = start.evidence.iter().map(|t| t.verdict.node).collect();
@@ -304,7 +313,7 @@ fn ends_once(before: &State, after: &State, audited: &[u64]) -> Result<(), Strin
 }
 
 /// Checks that at most one recovery runs, and that it holds the recovery lock (P3).
-fn one_slot(state: &State) -> Result<(), String> {
+fn check_recovery_lock(state: &State) -> Result<(), String> {
     let running: Vec<u64> = state.recoveries.values().filter(|r| r.running()).map(|r| r.id).collect();
     let slot = samples::cluster(state).slot;
     match running.len() <= 1 && running.first().copied() == slot {

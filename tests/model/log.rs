@@ -4,7 +4,7 @@
 use quorate::core::{
     analysis::Class,
     replicated::{
-        Change, Kind, Outcome, Phase, Recovery,
+        Change, Outcome, Phase, Recovery, RecoveryKind,
         command::{AckScope, StartRecovery},
         recovery::{Revoked, Waiver},
     },
@@ -12,10 +12,10 @@ use quorate::core::{
 };
 
 use crate::{
-    memo::{self, Kept, Running},
+    memo::{self, Interned, RunningRecovery},
     samples,
-    servers::Life,
-    world::{Pending, Sender, World},
+    servers::ProcessState,
+    world::{Pending, Proposer, World},
 };
 
 /// The request id of the operator's request.
@@ -26,18 +26,18 @@ impl World {
     pub fn commit(&mut self) {
         let pending = self.pending.remove(0);
         let outcome = self.apply(pending.node, pending.term, &pending.change, pending.request_id);
-        self.hear(&pending, &outcome);
+        self.notify_proposer(&pending, &outcome);
     }
 
     /// Reports a committed proposal to its proposer, if that node is still the leader.
-    fn hear(&mut self, pending: &Pending, outcome: &Outcome) {
-        if !self.confirms(pending.node) {
+    fn notify_proposer(&mut self, pending: &Pending, outcome: &Outcome) {
+        if !self.is_confirmed_leader(pending.node) {
             return;
         }
         match (&pending.sender, outcome) {
-            (Sender::Driver, _) => self.hear_commit(pending.node, outcome),
-            (Sender::Start, Outcome::Done { id, .. }) => self.begin(pending.node, *id, pending.since_ms),
-            (Sender::TakeOver { cancel }, Outcome::Done { id, .. }) => {
+            (Proposer::Driver, _) => self.on_commit(pending.node, outcome),
+            (Proposer::Start, Outcome::Done { id, .. }) => self.begin(pending.node, *id, pending.since_ms),
+            (Proposer::TakeOver { cancel }, Outcome::Done { id, .. }) => {
                 let state = self.state.clone();
                 if let Some(recovery) = state.value.recoveries.get(id).filter(|r| r.running()) {
                     self.drive(pending.node, recovery, true, *cancel);
@@ -56,7 +56,7 @@ impl World {
         let recovery = state.value.recoveries.get(&id).filter(ours);
         let Some(recovery) = recovery.filter(|_| !drives) else { return };
         let late = self.now_ms - proposed_ms > state.value.policy.start_within_ms;
-        if !(late && recovery.kind == Kind::Failover) {
+        if !(late && recovery.kind == RecoveryKind::Failover) {
             self.drive(node, recovery, false, false);
         }
     }
@@ -66,18 +66,18 @@ impl World {
         &mut self,
         node: usize,
         term: u64,
-        change: &Kept<Change>,
+        change: &Interned<Change>,
         request_id: Option<&str>,
     ) -> Outcome {
         self.index += 1;
         let applied = memo::apply(self.index, &self.state, change, node, term, request_id, self.now_ms);
-        if let Some(broken) = &applied.broken {
-            self.breaks(broken.clone());
+        if let Some(broken) = &applied.violation {
+            self.violate(broken.clone());
         }
         self.check_applied(&applied.state.value, &change.value, &applied.outcome);
         self.state = applied.state.clone();
         for node in self.nodes.iter_mut().filter(|node| !node.cut_off) {
-            node.seen = self.state.clone();
+            node.applied = self.state.clone();
         }
         applied.outcome.clone()
     }
@@ -92,23 +92,23 @@ impl World {
         self.step_down(node);
         self.term += 1;
         self.leader = Some(node);
-        self.nodes[node].believes = Some(self.term);
+        self.nodes[node].leader_term = Some(self.term);
     }
 
     /// Makes a node learn that its term is over, which stops its driver and its rejoins.
     pub fn step_down(&mut self, node: usize) {
         self.stop_driving(node);
         self.stop_rejoining(node);
-        self.nodes[node].believes = None;
+        self.nodes[node].leader_term = None;
         self.nodes[node].cut_off = false;
-        self.nodes[node].seen = self.state.clone();
+        self.nodes[node].applied = self.state.clone();
     }
 
     /// Returns the running recovery if the leader is neither driving it nor about to.
-    pub fn orphan(&self) -> Option<Running> {
+    pub fn orphan(&self) -> Option<RunningRecovery> {
         let leader = self.leader?;
-        let starting = |p: &Pending| matches!(p.sender, Sender::Start | Sender::TakeOver { .. });
-        let recovery = self.brief().running?;
+        let starting = |p: &Pending| matches!(p.sender, Proposer::Start | Proposer::TakeOver { .. });
+        let recovery = self.summary().running?;
         let drives = self.nodes[leader].driver.as_ref().is_some_and(|d| d.recovery == recovery.id);
         (!drives && !self.pending.iter().any(starting)).then_some(recovery)
     }
@@ -118,18 +118,20 @@ impl World {
     pub fn take_over(&mut self, agreed: bool) {
         let Some(recovery) = self.orphan() else { return };
         let (mut evidence, mut cancel) = (Vec::new(), false);
-        if recovery.unproven {
+        if recovery.needs_verdicts {
             match agreed {
                 true => {
-                    evidence = [1, 2].map(|node| samples::dead(node, self.epoch(), recovery.old)).to_vec()
+                    evidence = [1, 2]
+                        .map(|node| samples::dead_primary_verdict(node, self.epoch(), recovery.old_primary))
+                        .to_vec()
                 }
                 false => cancel = true,
             }
         } else {
-            cancel = recovery.kind == Kind::Switchover && recovery.phase < Phase::Intent;
+            cancel = recovery.kind == RecoveryKind::Switchover && recovery.phase < Phase::Intent;
         }
         let change = Change::TakeOver { recovery: recovery.id, evidence };
-        self.lead(change, None, Sender::TakeOver { cancel });
+        self.propose_as_leader(change, None, Proposer::TakeOver { cancel });
     }
 
     fn epoch(&self) -> u64 {
@@ -137,19 +139,19 @@ impl World {
     }
 
     /// Makes a proposal on behalf of the leader's task.
-    fn lead(&mut self, change: Change, request_id: Option<&'static str>, sender: Sender) {
+    fn propose_as_leader(&mut self, change: Change, request_id: Option<&'static str>, sender: Proposer) {
         let leader = self.leader.expect("the event is only enabled with a leader");
         self.propose(leader, self.term, memo::change(change), request_id, sender);
     }
 
     /// Proposes a recovery: one of the scenario's kind, or an automatic failover of a dead primary.
-    pub fn start(&mut self, kind: Kind) {
+    pub fn start(&mut self, kind: RecoveryKind) {
         let change = Change::StartRecovery(Box::new(self.start_of(kind)));
-        self.lead(change, (kind != Kind::Failover).then_some(REQUEST), Sender::Start);
+        self.propose_as_leader(change, (kind != RecoveryKind::Failover).then_some(REQUEST), Proposer::Start);
     }
 
-    fn start_of(&self, kind: Kind) -> StartRecovery {
-        let (cluster, primary) = (samples::cluster(&self.state.value), self.brief().primary);
+    fn start_of(&self, kind: RecoveryKind) -> StartRecovery {
+        let (cluster, primary) = (samples::cluster(&self.state.value), self.summary().primary);
         let revoked: Vec<Revoked> = cluster
             .replicas_of(&samples::id(primary))
             .filter(|member| member.state == MemberState::Normal)
@@ -157,7 +159,9 @@ impl World {
             .collect();
         let ackers = revoked.iter().map(|r| r.target.server.clone()).collect();
         let evidence = match kind {
-            Kind::Failover => [1, 2].map(|node| samples::dead(node, cluster.epoch, primary)).to_vec(),
+            RecoveryKind::Failover => {
+                [1, 2].map(|node| samples::dead_primary_verdict(node, cluster.epoch, primary)).to_vec()
+            }
             _ => Vec::new(),
         };
         StartRecovery {
@@ -171,7 +175,7 @@ impl World {
             evidence,
             revoked,
             semi_sync: self.servers[primary].acks.map(|acks| (acks, ackers)),
-            waived: if kind == Kind::Forced { vec![Waiver::Verdict] } else { Vec::new() },
+            waived: if kind == RecoveryKind::Forced { vec![Waiver::Verdict] } else { Vec::new() },
             to: None,
             kill_writers: true,
         }
@@ -179,23 +183,27 @@ impl World {
 
     /// Returns whether a recovery of this kind can be proposed now. A failover needs an unresponsive primary,
     /// and an operator makes only one request.
-    pub fn may_start(&self, kind: Kind) -> bool {
-        let brief = self.brief();
-        let starting = self.pending.iter().any(|p| p.sender == Sender::Start);
-        let free = brief.running.is_none_or(|holder| holder.undoing && kind != Kind::Switchover);
-        let silent = self.servers[brief.primary].life != Life::Up;
+    pub fn may_start(&self, kind: RecoveryKind) -> bool {
+        let brief = self.summary();
+        let starting = self.pending.iter().any(|p| p.sender == Proposer::Start);
+        let free = brief.running.is_none_or(|holder| holder.undoing && kind != RecoveryKind::Switchover);
+        let silent = self.servers[brief.primary].life != ProcessState::Up;
         let fits = match kind {
-            Kind::Failover => silent,
-            Kind::Forced => silent && !brief.asked,
-            Kind::Switchover => !silent && !brief.asked,
+            RecoveryKind::Failover => silent,
+            RecoveryKind::Forced => silent && !brief.request_applied,
+            RecoveryKind::Switchover => !silent && !brief.request_applied,
         };
         self.leader.is_some() && self.starts > 0 && !starting && free && fits
     }
 
     /// Returns whether the client can repeat an operator's request that has already been applied.
     pub fn may_ask_again(&self) -> bool {
-        let starting = self.pending.iter().any(|p| p.sender == Sender::Start);
-        self.leader.is_some() && self.term > 1 && self.asks > 0 && self.brief().asked && !starting
+        let starting = self.pending.iter().any(|p| p.sender == Proposer::Start);
+        self.leader.is_some()
+            && self.term > 1
+            && self.retries > 0
+            && self.summary().request_applied
+            && !starting
     }
 
     /// Applies an operator's command: disabling recoveries, or else acknowledging them all.

@@ -29,8 +29,8 @@ mod world;
 use std::process::ExitCode;
 
 use self::{
-    args::Wish,
-    explore::{Explored, explore},
+    args::Options,
+    explore::{Exploration, explore},
     scenario::Scenario,
 };
 
@@ -45,7 +45,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(options: &Wish) -> ExitCode {
+fn run(options: &Options) -> ExitCode {
     fingerprint::check();
     let (mut states, mut transitions, mut violations) = (0, 0, 0);
     let chosen = scenario::ALL
@@ -54,17 +54,17 @@ fn run(options: &Wish) -> ExitCode {
     for scenario in chosen {
         let faults = options.faults.unwrap_or(scenario.faults);
         let explored = explore(scenario, faults, options.depth.unwrap_or(scenario.depth));
-        tell(scenario, faults, &explored);
+        print_result(scenario, faults, &explored);
         states += explored.states;
         transitions += explored.transitions;
-        violations += usize::from(explored.wrong.is_some());
+        violations += usize::from(explored.violation.is_some());
     }
     println!("model: {states} states, {transitions} transitions, {violations} broken");
     ExitCode::from(u8::from(violations > 0 || states == 0))
 }
 
-fn tell(scenario: &Scenario, faults: u32, explored: &Explored) {
-    let Explored { states, transitions, depth, settled, well, took_ms, .. } = explored;
+fn print_result(scenario: &Scenario, faults: u32, explored: &Exploration) {
+    let Exploration { states, transitions, depth, settled, healthy: well, took_ms, .. } = explored;
     let end = if explored.closed { "closed" } else { "open" };
     println!(
         "{}: {faults} faults, depth {depth} ({end}), {states} states, {transitions} transitions, {settled} settled, {well} well, {took_ms} ms",
@@ -72,7 +72,7 @@ fn tell(scenario: &Scenario, faults: u32, explored: &Explored) {
     );
     let (machines, replicated, moves) = memo::sizes();
     println!("  {machines} machines, {replicated} replicated states, {moves} moves");
-    if let Some((message, path)) = &explored.wrong {
+    if let Some((message, path)) = &explored.violation {
         println!("  {message}, after {} events:", path.len());
         path.iter().enumerate().for_each(|(at, event)| println!("  {:>3}. {event}", at + 1));
     }

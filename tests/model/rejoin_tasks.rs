@@ -4,16 +4,16 @@
 use std::rc::Rc;
 
 use quorate::core::{
-    plan::rejoin::{self, Return},
+    plan::rejoin::{self, Comparison},
     replicated::Change,
     step::{Action, SourceOptions, Step},
-    structure::rejoin_tasks::{OrderStage, StandingOrder},
+    structure::rejoin_tasks::{RejoinTask, RejoinTaskStage},
 };
 
 use crate::{
     fingerprint, memo, samples,
-    servers::Ended,
-    world::{Flight, Origin, Place, World},
+    servers::StepResult,
+    world::{InFlightStep, Origin, Progress, World},
 };
 
 /// The deadline of one attempt to fence.
@@ -27,60 +27,62 @@ impl World {
         // All nodes behave alike, so only a follower fences here. That is the harder case, because the leader
         // may have to kill its sessions.
         let reaches = !self.nodes[node].cut_off && self.leader.is_some_and(|leader| leader != node);
-        let busy = self.flights.iter().any(|f| matches!(f.origin, Origin::Order { .. }) && !f.heard);
-        if !reaches || busy || self.brief().orders.is_empty() {
+        let busy = self.flights.iter().any(|f| matches!(f.origin, Origin::Order { .. }) && !f.abandoned);
+        if !reaches || busy || self.summary().orders.is_empty() {
             return Vec::new();
         }
-        let due = |order: &&StandingOrder| {
+        let due = |order: &&RejoinTask| {
             let server = &self.servers[samples::number(&order.target.server)];
-            server.up() && (!server.read_only || order.stage == OrderStage::Waiting) && self.stands(order)
+            server.up()
+                && (!server.read_only || order.stage == RejoinTaskStage::Waiting)
+                && self.still_applies(order)
         };
         self.state.value.orders.values().filter(due).map(|order| order.id).collect()
     }
 
-    fn stands(&self, order: &StandingOrder) -> bool {
-        self.brief().primary != samples::number(&order.target.server)
+    fn still_applies(&self, order: &RejoinTask) -> bool {
+        self.summary().primary != samples::number(&order.target.server)
     }
 
     pub fn fence_by_order(&mut self, node: usize, id: u64) {
         let order = self.state.value.orders[&id].clone();
-        let waiting = order.stage == OrderStage::Waiting;
-        self.ordered(node, &order, Action::Fence, Origin::Order { id, waiting }, ATTEMPT_MS);
+        let waiting = order.stage == RejoinTaskStage::Waiting;
+        self.start_task_step(node, &order, Action::Fence, Origin::Order { id, waiting }, ATTEMPT_MS);
     }
 
-    fn ordered(
+    fn start_task_step(
         &mut self,
         node: usize,
-        order: &StandingOrder,
+        order: &RejoinTask,
         action: Action,
         origin: Origin,
         deadline_ms: u64,
     ) {
         let step = Step::new(order.target.clone(), action);
-        self.flights.push(Flight {
+        self.flights.push(InFlightStep {
             node,
             server: samples::number(&order.target.server),
-            mark: fingerprint::of(0, &step.action),
+            action_hash: fingerprint::of(0, &step.action),
             step: Rc::new(step),
             origin,
-            under: order.id,
+            permitted_by: order.id,
             term: self.term,
             expires_ms: self.now_ms + deadline_ms,
-            place: Place::Permitted,
-            heard: false,
+            progress: Progress::Permitted,
+            abandoned: false,
             cleared: false,
             end: None,
         });
     }
 
     /// Records a successful fence, if the task was still waiting for one.
-    pub fn order_fenced(&mut self, id: u64, waiting: bool, end: Ended) {
+    pub fn order_fenced(&mut self, id: u64, waiting: bool, end: StepResult) {
         if end.is_done() && waiting {
-            self.advance_order(id, OrderStage::Fenced);
+            self.advance_order(id, RejoinTaskStage::Fenced);
         }
     }
 
-    fn advance_order(&mut self, order: u64, stage: OrderStage) {
+    fn advance_order(&mut self, order: u64, stage: RejoinTaskStage) {
         if let Some(leader) = self.leader {
             let change = memo::change(Change::AdvanceOrder { order, stage });
             self.apply(leader, self.term, &change, None);
@@ -89,17 +91,17 @@ impl World {
 
     /// Returns the ids of the rejoin tasks that the leader would work on now.
     pub fn to_rejoin(&self) -> Vec<u64> {
-        let brief = self.brief();
-        let busy = self.flights.iter().any(|f| matches!(f.origin, Origin::Rejoin { .. }) && !f.heard);
+        let brief = self.summary();
+        let busy = self.flights.iter().any(|f| matches!(f.origin, Origin::Rejoin { .. }) && !f.abandoned);
         let primary_up = self.servers[brief.primary].up();
         if self.leader.is_none() || brief.orders.is_empty() || brief.running.is_some() || busy || !primary_up
         {
             return Vec::new();
         }
-        let due = |order: &&StandingOrder| {
+        let due = |order: &&RejoinTask| {
             let server = &self.servers[samples::number(&order.target.server)];
-            let stage = matches!(order.stage, OrderStage::Fenced | OrderStage::Rejoining);
-            stage && server.up() && server.read_only && self.stands(order)
+            let stage = matches!(order.stage, RejoinTaskStage::Fenced | RejoinTaskStage::Rejoining);
+            stage && server.up() && server.read_only && self.still_applies(order)
         };
         self.state.value.orders.values().filter(due).map(|order| order.id).collect()
     }
@@ -109,21 +111,22 @@ impl World {
     pub fn rejoin(&mut self, id: u64) {
         let leader = self.leader.expect("the event is only enabled with a leader");
         let order = self.state.value.orders[&id].clone();
-        let (server, primary) = (samples::number(&order.target.server), self.brief().primary);
-        self.flights
-            .retain(|f| !(f.node == leader && f.server == server && f.place == Place::Sent && f.heard));
-        self.clear(leader, server, u64::MAX);
+        let (server, primary) = (samples::number(&order.target.server), self.summary().primary);
+        self.flights.retain(|f| {
+            !(f.node == leader && f.server == server && f.progress == Progress::Sent && f.abandoned)
+        });
+        self.kill_stale_sessions(leader, server, u64::MAX);
         let facts = |of: usize| samples::facts(of, &self.servers[of]);
         match rejoin::compare(&order, false, &facts(server), &facts(primary)) {
-            Return::Errant { errant, why } => {
-                self.advance_order(id, OrderStage::Quarantined { errant: errant.to_string(), why });
+            Comparison::Errant { errant, why } => {
+                self.advance_order(id, RejoinTaskStage::Quarantined { errant: errant.to_string(), why });
             }
-            Return::Lost { why } | Return::Purged { why } => {
-                self.advance_order(id, OrderStage::Quarantined { errant: String::new(), why });
+            Comparison::Lost { why } | Comparison::Purged { why } => {
+                self.advance_order(id, RejoinTaskStage::Quarantined { errant: String::new(), why });
             }
-            Return::Contained { gtid_slave_pos } => {
-                if order.stage != OrderStage::Rejoining {
-                    self.advance_order(id, OrderStage::Rejoining);
+            Comparison::Contained { gtid_slave_pos } => {
+                if order.stage != RejoinTaskStage::Rejoining {
+                    self.advance_order(id, RejoinTaskStage::Rejoining);
                 }
                 let policy = &self.state.value.policy;
                 let options = SourceOptions {
@@ -134,14 +137,17 @@ impl World {
                 };
                 let semi_sync_replica = order.semi_sync.then_some(true);
                 let action = Action::Point { channel: String::new(), options, semi_sync_replica, wait: true };
-                self.ordered(leader, &order, action, Origin::Rejoin { id }, POINT_MS);
+                self.start_task_step(leader, &order, action, Origin::Rejoin { id }, POINT_MS);
             }
         }
     }
 
-    pub fn rejoin_ended(&mut self, node: usize, id: u64, end: Ended) {
-        if self.confirms(node) {
-            self.advance_order(id, if end.is_done() { OrderStage::Rejoined } else { OrderStage::Waiting });
+    pub fn rejoin_ended(&mut self, node: usize, id: u64, end: StepResult) {
+        if self.is_confirmed_leader(node) {
+            self.advance_order(
+                id,
+                if end.is_done() { RejoinTaskStage::Rejoined } else { RejoinTaskStage::Waiting },
+            );
         }
     }
 
@@ -149,11 +155,11 @@ impl World {
     pub fn stop_rejoining(&mut self, node: usize) {
         self.flights.retain_mut(|flight| {
             if flight.node == node && matches!(flight.origin, Origin::Rejoin { .. }) {
-                flight.heard = true;
+                flight.abandoned = true;
             }
             !(flight.node == node
-                && flight.heard
-                && flight.place != Place::Sent
+                && flight.abandoned
+                && flight.progress != Progress::Sent
                 && matches!(flight.origin, Origin::Rejoin { .. }))
         });
     }
@@ -162,18 +168,18 @@ impl World {
     pub fn crash(&mut self, node: usize) {
         self.stop_driving(node);
         self.stop_rejoining(node);
-        let (own, rest): (Vec<Flight>, Vec<Flight>) = std::mem::take(&mut self.flights)
+        let (own, rest): (Vec<InFlightStep>, Vec<InFlightStep>) = std::mem::take(&mut self.flights)
             .into_iter()
-            .partition(|f| f.node == node && f.place != Place::Asked);
+            .partition(|f| f.node == node && f.progress != Progress::Asked);
         self.flights = rest;
-        let sent = own.iter().filter(|f| f.place == Place::Sent);
-        self.flights.extend(sent.map(|f| Flight { heard: true, ..f.clone() }));
+        let sent = own.iter().filter(|f| f.progress == Progress::Sent);
+        self.flights.extend(sent.map(|f| InFlightStep { abandoned: true, ..f.clone() }));
         for flight in own {
             // A node that delegated a fence to this one gets no response.
-            self.report(&flight, Ended::Unknown("the node ended"));
+            self.report(&flight, StepResult::Unknown("the node ended"));
         }
         self.drop_harmless();
-        self.nodes[node].believes = None;
+        self.nodes[node].leader_term = None;
         self.leader = self.leader.filter(|leader| *leader != node);
     }
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use quorate::{
     core::{
         agreement::DatedVerdict,
-        analysis::{Class, Code, Evidence, Finding, PrimarySign, ReplicaSign, Verdict},
-        plan::watermarks::{Marks, Remembered},
+        analysis::{Class, Code, Evidence, Finding, PrimaryEvidence, ReplicaEvidence, Verdict},
+        plan::watermarks::{Watermark, Watermarks},
         replicated::State,
         structure::{Cluster, Durability, Member, MemberState},
     },
@@ -19,7 +19,7 @@ use quorate::{
     },
 };
 
-use crate::servers::{Held, SERVERS, Server};
+use crate::servers::{GtidCounts, SERVERS, Server};
 
 /// The number of voters. The third never leads or fences, because it could do nothing that the second does
 /// not.
@@ -53,7 +53,7 @@ pub fn address(server: usize) -> Address {
 }
 
 /// Returns the index of the server at this address.
-pub fn dialled(at: &Address) -> usize {
+pub fn server_at(at: &Address) -> usize {
     (0..SERVERS).find(|server| &address(*server) == at).expect("the address is one of the model's")
 }
 
@@ -81,7 +81,7 @@ fn member(server: usize) -> Member {
 }
 
 /// Converts transaction counts to a GTID set.
-pub fn set(held: Held) -> GtidSet {
+pub fn gtid_set(held: GtidCounts) -> GtidSet {
     let parts: Vec<String> = (0..SERVERS)
         .filter(|server| held.0[*server] > 0)
         .map(|server| format!("{}:1-{}", id(server), held.0[server]))
@@ -90,14 +90,14 @@ pub fn set(held: Held) -> GtidSet {
 }
 
 /// Returns whether `held` includes every transaction of `goal`.
-pub fn holds(held: Held, goal: &GtidSet) -> bool {
-    set(held).contains(goal)
+pub fn holds(held: GtidCounts, goal: &GtidSet) -> bool {
+    gtid_set(held).contains(goal)
 }
 
 /// Returns the nodes' GTID watermarks, which say that no server has restarted since it was last seen caught
 /// up.
-pub fn caught_up() -> Marks {
-    let mark = Remembered { held: GtidSet::empty(Flavor::MySql), caught_up: BTreeSet::from([1]) };
+pub fn caught_up() -> Watermarks {
+    let mark = Watermark { held: GtidSet::empty(Flavor::MySql), caught_up: BTreeSet::from([1]) };
     (0..SERVERS).map(|server| (id(server), mark.clone())).collect()
 }
 
@@ -113,7 +113,7 @@ pub fn facts(server: usize, now: &Server) -> ServerFacts {
         super_read_only: Some(now.read_only),
         offline_mode: Some(false),
         gtid_on: true,
-        executed: set(now.executed),
+        executed: gtid_set(now.executed),
         purged: None,
         log_bin: true,
         log_replica_updates: true,
@@ -141,7 +141,7 @@ fn channel(now: &Server) -> Channel {
         receiver_error: None,
         applier_running: true,
         applier_error: None,
-        received: set(now.received),
+        received: gtid_set(now.received),
         by_gtid: true,
         read_position: (String::new(), 0),
         executed_position: (String::new(), 0),
@@ -157,11 +157,11 @@ fn channel(now: &Server) -> Channel {
 }
 
 /// Returns a node's verdict that the primary is dead.
-pub fn dead(node: u64, epoch: u64, primary: usize) -> DatedVerdict {
+pub fn dead_primary_verdict(node: u64, epoch: u64, primary: usize) -> DatedVerdict {
     let replicas = (0..SERVERS).filter(|server| *server != primary);
     let evidence = Evidence {
-        primary: PrimarySign::Gone { how: String::new() },
-        replicas: replicas.map(|server| (id(server), ReplicaSign::Lost)).collect(),
+        primary: PrimaryEvidence::Gone { how: String::new() },
+        replicas: replicas.map(|server| (id(server), ReplicaEvidence::Lost)).collect(),
         hard: true,
         urgent_round_done: false,
         needs_witness: false,

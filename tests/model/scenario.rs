@@ -3,14 +3,14 @@
 use std::rc::Rc;
 
 use quorate::{
-    core::{replicated::Kind, structure::Durability},
+    core::{replicated::RecoveryKind, structure::Durability},
     model::policy::{DrainPolicy, Policy},
 };
 
 use crate::{
     memo, samples,
-    servers::{Held, Life, SERVERS, Server},
-    world::{BASE_MS, Memory, NODES, Node, World},
+    servers::{GtidCounts, ProcessState, SERVERS, Server},
+    world::{BASE_MS, History, NODES, Node, World},
 };
 
 /// An initial world and the limits for exploring it.
@@ -18,15 +18,15 @@ use crate::{
 pub struct Scenario {
     pub name: &'static str,
     /// The kind of recovery to start.
-    pub kind: Kind,
+    pub kind: RecoveryKind,
     /// The initial state of the primary, P.
-    pub primary: Life,
+    pub primary: ProcessState,
     /// The number of acknowledgements that a commit waits for, if semi-sync is on.
     pub semi_sync: Option<u32>,
     /// The number of nodes that attempt the fence (1 or 2).
     pub fencers: usize,
     /// The number of transactions on P that no replica has received.
-    pub tail: u8,
+    pub unreplicated: u8,
     pub drain: DrainPolicy,
     /// The maximum number of faults on one path.
     pub faults: u32,
@@ -36,44 +36,44 @@ pub struct Scenario {
     pub depth: usize,
     /// Events to apply before the exploration, each selected by part of its description. They do not use up
     /// the fault budget.
-    pub story: &'static [&'static str],
+    pub setup: &'static [&'static str],
 }
 
 const BASE: Scenario = Scenario {
     name: "",
-    kind: Kind::Failover,
-    primary: Life::Dead,
+    kind: RecoveryKind::Failover,
+    primary: ProcessState::Dead,
     semi_sync: None,
     fencers: 1,
-    tail: 0,
+    unreplicated: 0,
     drain: DrainPolicy::Wait,
     faults: 1,
     starts: 1,
     depth: 12,
-    story: &[],
+    setup: &[],
 };
 
 pub const ALL: &[Scenario] = &[
-    Scenario { name: "dead", tail: 1, ..BASE },
-    Scenario { name: "frozen", primary: Life::Frozen, fencers: 2, ..BASE },
-    Scenario { name: "frozen, semi-sync", primary: Life::Frozen, semi_sync: Some(1), ..BASE },
+    Scenario { name: "dead", unreplicated: 1, ..BASE },
+    Scenario { name: "frozen", primary: ProcessState::Frozen, fencers: 2, ..BASE },
+    Scenario { name: "frozen, semi-sync", primary: ProcessState::Frozen, semi_sync: Some(1), ..BASE },
     Scenario { name: "next candidate", drain: DrainPolicy::NextCandidate, ..BASE },
-    Scenario { name: "forced", kind: Kind::Forced, primary: Life::Frozen, ..BASE },
-    Scenario { name: "switchover", kind: Kind::Switchover, primary: Life::Up, ..BASE },
+    Scenario { name: "forced", kind: RecoveryKind::Forced, primary: ProcessState::Frozen, ..BASE },
+    Scenario { name: "switchover", kind: RecoveryKind::Switchover, primary: ProcessState::Up, ..BASE },
     Scenario {
         name: "switchover, semi-sync",
-        kind: Kind::Switchover,
-        primary: Life::Up,
+        kind: RecoveryKind::Switchover,
+        primary: ProcessState::Up,
         semi_sync: Some(1),
         ..BASE
     },
-    Scenario { name: "two in a row", primary: Life::Frozen, starts: 2, ..BASE },
+    Scenario { name: "two in a row", primary: ProcessState::Frozen, starts: 2, ..BASE },
     Scenario {
         name: "an undo by another node, left behind",
-        primary: Life::Frozen,
+        primary: ProcessState::Frozen,
         semi_sync: Some(1),
         starts: 2,
-        story: &[
+        setup: &[
             "Start",
             "start_recovery of node 1",
             "stop_receiver on a:3306 by node 1 (Permitted, term 1) ends",
@@ -95,12 +95,12 @@ const WRITTEN: u8 = 3;
 impl Scenario {
     /// Returns the world in which the exploration starts.
     pub fn begin(&'static self, faults: u32) -> World {
-        let mut world = self.first(self.story.len() as u32);
-        for text in self.story {
-            let event = world.events().into_iter().find(|event| world.told(*event).contains(text));
+        let mut world = self.first(self.setup.len() as u32);
+        for text in self.setup {
+            let event = world.events().into_iter().find(|event| world.describe(*event).contains(text));
             let event = event.unwrap_or_else(|| panic!("{}: no enabled event matches {text:?}", self.name));
             world = world.after(event);
-            assert!(world.broken.is_none(), "{}: {:?}", self.name, world.broken);
+            assert!(world.violation.is_none(), "{}: {:?}", self.name, world.violation);
         }
         World { faults, ..world }
     }
@@ -112,7 +112,8 @@ impl Scenario {
         };
         let policy = Policy { drain_policy: self.drain, ..samples::policy() };
         let state = memo::state(samples::state(policy, durability), BASE_MS);
-        let node = |believes| Node { cut_off: false, believes, seen: state.clone(), driver: None };
+        let node =
+            |believes| Node { cut_off: false, leader_term: believes, applied: state.clone(), driver: None };
         let nodes: [Node; NODES] = [node(Some(1)), node(None)];
         World {
             scenario: self,
@@ -126,17 +127,17 @@ impl Scenario {
             flights: Vec::new(),
             faults,
             starts: self.starts,
-            asks: 1,
-            memory: Memory { acknowledged: self.acknowledged(), ..Memory::default() },
-            broken: None,
+            retries: 1,
+            history: History { acknowledged: self.acknowledged(), ..History::default() },
+            violation: None,
             state: Rc::clone(&state),
         }
     }
 
-    fn acknowledged(&self) -> Held {
+    fn acknowledged(&self) -> GtidCounts {
         match self.semi_sync {
-            Some(_) => Held([WRITTEN, 0, 0]),
-            None => Held::default(),
+            Some(_) => GtidCounts([WRITTEN, 0, 0]),
+            None => GtidCounts::default(),
         }
     }
 
@@ -145,26 +146,26 @@ impl Scenario {
     /// scenarios.
     fn servers(&self) -> [Server; SERVERS] {
         let replica = Server {
-            life: Life::Up,
+            life: ProcessState::Up,
             read_only: true,
             source: Some(0),
             receives: true,
-            executed: Held([WRITTEN - 1, 0, 0]),
-            received: Held([WRITTEN, 0, 0]),
+            executed: GtidCounts([WRITTEN - 1, 0, 0]),
+            received: GtidCounts([WRITTEN, 0, 0]),
             acks: None,
-            keeps_switches: true,
+            persists_read_only: true,
         };
-        let behind = self.kind != Kind::Switchover;
-        let b = Held([if behind { WRITTEN - 1 } else { WRITTEN }, 0, 0]);
+        let behind = self.kind != RecoveryKind::Switchover;
+        let b = GtidCounts([if behind { WRITTEN - 1 } else { WRITTEN }, 0, 0]);
         let primary = Server {
             life: self.primary,
             read_only: false,
             source: None,
             receives: false,
-            executed: Held([WRITTEN + self.tail, 0, 0]),
-            received: Held::default(),
+            executed: GtidCounts([WRITTEN + self.unreplicated, 0, 0]),
+            received: GtidCounts::default(),
             acks: self.semi_sync,
-            keeps_switches: self.kind == Kind::Switchover,
+            persists_read_only: self.kind == RecoveryKind::Switchover,
         };
         let next = self.drain == DrainPolicy::NextCandidate;
         let b = if next { replica.received } else { b };

@@ -10,9 +10,9 @@ pub const SERVERS: usize = 3;
 
 /// A GTID set without gaps: the number of transactions from each originating server.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-pub struct Held(pub [u8; SERVERS]);
+pub struct GtidCounts(pub [u8; SERVERS]);
 
-impl Held {
+impl GtidCounts {
     pub fn merge(self, other: Self) -> Self {
         Self(std::array::from_fn(|server| self.0[server].max(other.0[server])))
     }
@@ -24,7 +24,7 @@ impl Held {
 
 /// The state of a server's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Life {
+pub enum ProcessState {
     Up,
     /// The server does not respond, and statements sent to it queue up in its sockets.
     Frozen,
@@ -33,20 +33,20 @@ pub enum Life {
 
 /// A compact, hashable form of `StepEnd`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Ended {
+pub enum StepResult {
     /// Success, with the server's index and its state at that time.
     Done(usize, Server),
     Refused(&'static str),
     Unknown(&'static str),
 }
 
-impl Ended {
+impl StepResult {
     pub fn is_done(self) -> bool {
         matches!(self, Self::Done(..))
     }
 
     /// Converts the result to Quorate's type.
-    pub fn told(self) -> StepEnd {
+    pub fn to_step_end(self) -> StepEnd {
         match self {
             Self::Done(server, was) => {
                 let facts = Some(Box::new(samples::facts(server, &was)));
@@ -60,26 +60,26 @@ impl Ended {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Server {
-    pub life: Life,
+    pub life: ProcessState,
     pub read_only: bool,
     /// The server that this one replicates from.
     pub source: Option<usize>,
     /// Whether the IO thread is running.
     pub receives: bool,
-    pub executed: Held,
+    pub executed: GtidCounts,
     /// The transactions received from a source, whether or not they have been applied.
-    pub received: Held,
+    pub received: GtidCounts,
     /// The number of acknowledgements that a commit waits for, if this server is a semi-sync source.
     pub acks: Option<u32>,
     /// Whether `read_only` survives a restart. If not, the server restarts writable.
-    pub keeps_switches: bool,
+    pub persists_read_only: bool,
 }
 
 pub type Servers = [Server; SERVERS];
 
 impl Server {
     pub fn up(&self) -> bool {
-        self.life == Life::Up
+        self.life == ProcessState::Up
     }
 
     /// Returns whether clients can write to this server now.
@@ -127,25 +127,27 @@ pub fn write(servers: &mut Servers, server: usize) -> bool {
 }
 
 /// Executes an action on a server, mirroring the idempotent steps in `src/executor/actions`.
-pub fn carry_out(servers: &mut Servers, server: usize, action: &Action) -> Ended {
+pub fn carry_out(servers: &mut Servers, server: usize, action: &Action) -> StepResult {
     let end = match change(servers, server, action) {
-        Ok(()) => Ended::Done(server, servers[server]),
+        Ok(()) => StepResult::Done(server, servers[server]),
         Err(end) => end,
     };
     replicate(servers);
     end
 }
 
-fn change(servers: &mut Servers, server: usize, action: &Action) -> Result<(), Ended> {
+fn change(servers: &mut Servers, server: usize, action: &Action) -> Result<(), StepResult> {
     let waits = servers[server].acks.is_some_and(|acks| ackers(servers, server) < acks);
     let this = &mut servers[server];
     match action {
         Action::StopReceiver { .. } => this.receives = false,
-        Action::StartReceiver { .. } if this.source.is_none() => return Err(Ended::Refused("no channel")),
+        Action::StartReceiver { .. } if this.source.is_none() => {
+            return Err(StepResult::Refused("no channel"));
+        }
         Action::StartReceiver { .. } => this.receives = true,
         Action::Fence | Action::MakeReadOnly { .. } => this.read_only = true,
         Action::Unfence { must_hold, .. } if this.read_only && !samples::holds(this.executed, must_hold) => {
-            return Err(Ended::Refused("the server has lost transactions"));
+            return Err(StepResult::Refused("the server has lost transactions"));
         }
         Action::Unfence { semi_sync_acks, .. } => {
             this.read_only = false;
@@ -154,34 +156,36 @@ fn change(servers: &mut Servers, server: usize, action: &Action) -> Result<(), E
         Action::Drain { until, .. } => {
             this.executed = this.executed.merge(this.received);
             if !samples::holds(this.executed, until) {
-                return Err(Ended::Unknown("still applying"));
+                return Err(StepResult::Unknown("still applying"));
             }
         }
         Action::ApplyRelayLog { .. } => this.executed = this.executed.merge(this.received),
         Action::Detach { until, .. } => {
             if !samples::holds(this.executed, until) || !this.applied() {
-                return Err(Ended::Refused("not applied yet"));
+                return Err(StepResult::Refused("not applied yet"));
             }
             (this.source, this.receives) = (None, false);
         }
         Action::Point { options, wait, .. } => {
             this.read_only = true;
             this.executed = this.executed.merge(this.received);
-            this.source = Some(samples::dialled(&options.source));
+            this.source = Some(samples::server_at(&options.source));
             this.receives = true;
             let source = this.source.expect("set above");
             if *wait && !servers[source].up() {
-                return Err(Ended::Unknown("pointed, but not connected"));
+                return Err(StepResult::Unknown("pointed, but not connected"));
             }
         }
         Action::EnableSemiSyncSource { acks } => this.acks = Some(*acks),
         Action::DisableSemiSyncSource | Action::RestoreSemiSyncSource { .. } => this.acks = None,
         Action::MakeWritable { must_hold } if !samples::holds(this.executed, must_hold) => {
-            return Err(Ended::Refused("the server lacks required transactions"));
+            return Err(StepResult::Refused("the server lacks required transactions"));
         }
         Action::MakeWritable { .. } => this.read_only = false,
-        Action::VerifyWrite { .. } if this.read_only => return Err(Ended::Refused("read only")),
-        Action::VerifyWrite { .. } if waits => return Err(Ended::Unknown("waits for an acknowledgement")),
+        Action::VerifyWrite { .. } if this.read_only => return Err(StepResult::Refused("read only")),
+        Action::VerifyWrite { .. } if waits => {
+            return Err(StepResult::Unknown("waits for an acknowledgement"));
+        }
         // The row is keyed by the recovery, so writing it again adds no transaction.
         Action::VerifyWrite { .. } => this.executed.0[server] = this.executed.0[server].max(1),
         Action::RestartReceiver { .. }
@@ -199,7 +203,7 @@ fn change(servers: &mut Servers, server: usize, action: &Action) -> Result<(), E
 }
 
 /// Returns whether the action would have a lasting effect if it took effect late.
-pub fn lasts(action: &Action) -> bool {
+pub fn has_lasting_effect(action: &Action) -> bool {
     !matches!(
         action,
         Action::ReadFacts

@@ -9,7 +9,7 @@ use std::{
 
 use quorate::{
     core::{
-        operation::promotion::{Machine, StepId},
+        operation::promotion::{PromotionMachine, StepId},
         replicated::{Change, State},
         step::Step,
     },
@@ -19,9 +19,9 @@ use tokio::time::Instant;
 
 use crate::{
     fingerprint,
-    memo::{self, Brief, Input, Kept},
+    memo::{self, Input, Interned, Summary},
     scenario::Scenario,
-    servers::{Ended, Held, SERVERS, Servers},
+    servers::{GtidCounts, SERVERS, Servers, StepResult},
 };
 
 /// The start of the model's clock. No other number in the state is this large, so the fingerprint can
@@ -34,7 +34,7 @@ pub const NODES: usize = 2;
 
 /// The originator of a proposal, which is notified when it commits.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Sender {
+pub enum Proposer {
     /// The driver of the proposing node.
     Driver,
     /// The leader's task, starting a recovery.
@@ -48,9 +48,9 @@ pub enum Sender {
 pub struct Pending {
     pub node: usize,
     pub term: u64,
-    pub change: Rc<Kept<Change>>,
+    pub change: Rc<Interned<Change>>,
     pub request_id: Option<&'static str>,
-    pub sender: Sender,
+    pub sender: Proposer,
     pub since_ms: u64,
 }
 
@@ -59,22 +59,22 @@ pub struct Pending {
 pub struct Driver {
     pub recovery: u64,
     pub term: u64,
-    pub machine: Rc<Kept<Machine>>,
+    pub machine: Rc<Interned<PromotionMachine>>,
     /// The old primary's GTID set when it was last probed.
-    pub known: Held,
+    pub known: GtidCounts,
     /// Whether the driver is waiting for a proposal to commit. Meanwhile its inputs queue up in `inbox`.
     pub waiting: bool,
-    pub todo: Vec<Rc<Kept<Change>>>,
-    pub inbox: Vec<Told>,
+    pub todo: Vec<Rc<Interned<Change>>>,
+    pub inbox: Vec<QueuedInput>,
 }
 
 /// A queued input for a state machine. When worlds are compared, `action_hash` stands in for the input's step
 /// id.
 #[derive(Debug, Clone, Copy)]
-pub struct Told {
+pub struct QueuedInput {
     pub input: Input,
     /// The fingerprint of the action that finished.
-    pub mark: u64,
+    pub action_hash: u64,
 }
 
 #[derive(Debug, Clone)]
@@ -83,9 +83,9 @@ pub struct Node {
     /// servers.
     pub cut_off: bool,
     /// The term in which the node believes that it is the leader.
-    pub believes: Option<u64>,
+    pub leader_term: Option<u64>,
     /// The replicated state as applied on this node.
-    pub seen: Rc<Kept<State>>,
+    pub applied: Rc<Interned<State>>,
     pub driver: Option<Driver>,
 }
 
@@ -105,7 +105,7 @@ pub enum Origin {
 
 /// The progress of an in-flight step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Place {
+pub enum Progress {
     /// Delegated to another node, which has not started it yet.
     Asked,
     /// Permitted, but not sent yet.
@@ -118,49 +118,49 @@ pub enum Place {
 
 /// A step that has been started and may still take effect or report its result.
 #[derive(Debug, Clone)]
-pub struct Flight {
+pub struct InFlightStep {
     /// The node whose session executes the step.
     pub node: usize,
     pub server: usize,
     pub step: Rc<Step>,
     /// The fingerprint of the step's action.
-    pub mark: u64,
+    pub action_hash: u64,
     pub origin: Origin,
     /// The id of the recovery or rejoin task that permitted the step. `term` and `expires_ms` are also the
     /// permit's.
-    pub under: u64,
+    pub permitted_by: u64,
     pub term: u64,
     pub expires_ms: u64,
-    pub place: Place,
+    pub progress: Progress,
     /// Whether the sender has stopped waiting for the result.
-    pub heard: bool,
+    pub abandoned: bool,
     /// Whether another node has verified, since the step was permitted, that this node has no session on the
     /// server.
     pub cleared: bool,
     /// The result, once the step has taken effect.
-    pub end: Option<Ended>,
+    pub end: Option<StepResult>,
 }
 
-impl Flight {
+impl InFlightStep {
     /// Returns whether the step's permit is still valid, using the executor's own check.
     pub fn permitted(&self, now_ms: u64) -> bool {
         let expires = instant(self.expires_ms);
         let permit = Permit {
             recovery: String::new(),
-            log_index: self.under,
+            log_index: self.permitted_by,
             term: self.term,
             confirmed: expires,
             expires,
         };
-        permit.holds(instant(now_ms))
+        permit.is_unexpired(instant(now_ms))
     }
 }
 
 /// History that only the invariant checks need.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-pub struct Memory {
+pub struct History {
     /// The writes that were acknowledged under semi-sync.
-    pub acknowledged: Held,
+    pub acknowledged: GtidCounts,
     /// The latest recovery that attempted its fence.
     pub fence_tried: u64,
     /// The latest recovery that tried to stop IO threads, and on which servers.
@@ -177,27 +177,27 @@ pub struct World {
     pub now_ms: u64,
     pub index: u64,
     pub term: u64,
-    pub state: Rc<Kept<State>>,
+    pub state: Rc<Interned<State>>,
     /// The leader of `term`, if it is connected to a majority.
     pub leader: Option<usize>,
     pub pending: Vec<Pending>,
     pub nodes: [Node; NODES],
     pub servers: Servers,
-    pub flights: Vec<Flight>,
+    pub flights: Vec<InFlightStep>,
     /// The number of faults that may still occur.
     pub faults: u32,
     /// The number of recoveries that may still be started.
     pub starts: u32,
     /// The number of times that a client may still repeat its request.
-    pub asks: u32,
-    pub memory: Memory,
+    pub retries: u32,
+    pub history: History,
     /// The first invariant violation.
-    pub broken: Option<String>,
+    pub violation: Option<String>,
 }
 
 impl World {
-    pub fn breaks(&mut self, message: impl Into<String>) {
-        self.broken.get_or_insert(message.into());
+    pub fn violate(&mut self, message: impl Into<String>) {
+        self.violation.get_or_insert(message.into());
     }
 
     pub fn node_id(node: usize) -> u64 {
@@ -206,41 +206,44 @@ impl World {
 
     /// Returns whether no recovery is running and no node has a driver or a pending proposal.
     pub fn settled(&self) -> bool {
-        let runs = self.brief().running.is_some();
+        let runs = self.summary().running.is_some();
         !runs && self.pending.is_empty() && self.nodes.iter().all(|node| node.driver.is_none())
     }
 
     /// Returns the summary of the committed state.
-    pub fn brief(&self) -> Rc<Brief> {
-        memo::brief(&self.state)
+    pub fn summary(&self) -> Rc<Summary> {
+        memo::summary(&self.state)
     }
 
     /// Returns a hash that is equal for worlds with the same possible futures.
     pub fn fingerprint(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         let h = &mut hasher;
-        let state =
-            |state: &Kept<State>| state.print(self.now_ms, |state| fingerprint::of_state(self.now_ms, state));
+        let state = |state: &Interned<State>| {
+            state.fingerprint(self.now_ms, |state| fingerprint::of_state(self.now_ms, state))
+        };
         state(&self.state).hash(h);
-        (self.term, self.leader, (self.faults, self.starts, self.asks), self.memory, self.servers).hash(h);
+        (self.term, self.leader, (self.faults, self.starts, self.retries), self.history, self.servers)
+            .hash(h);
         for pending in &self.pending {
             (pending.node, pending.term, pending.request_id, &pending.sender, pending.change.number).hash(h);
             (pending.since_ms == self.now_ms).hash(h);
         }
         for node in &self.nodes {
-            (node.cut_off, node.believes, node.driver.is_some(), state(&node.seen)).hash(h);
+            (node.cut_off, node.leader_term, node.driver.is_some(), state(&node.applied)).hash(h);
             if let Some(driver) = &node.driver {
-                self.print_driver(driver, h);
+                self.hash_driver(driver, h);
             }
         }
-        let mut flights: Vec<u64> = self.flights.iter().map(|flight| self.print_flight(flight)).collect();
+        let mut flights: Vec<u64> = self.flights.iter().map(|flight| self.hash_flight(flight)).collect();
         flights.sort_unstable();
         flights.hash(h);
         hasher.finish()
     }
 
-    fn print_driver(&self, driver: &Driver, h: &mut DefaultHasher) {
-        let machine = driver.machine.print(self.now_ms, |machine| fingerprint::of(self.now_ms, machine));
+    fn hash_driver(&self, driver: &Driver, h: &mut DefaultHasher) {
+        let machine =
+            driver.machine.fingerprint(self.now_ms, |machine| fingerprint::of(self.now_ms, machine));
         (driver.recovery, driver.term, driver.waiting, driver.known, machine).hash(h);
         driver.todo.iter().for_each(|change| change.number.hash(h));
         for queued in &driver.inbox {
@@ -248,20 +251,20 @@ impl World {
                 Input::Step { end, .. } => Input::Step { id: 0, end },
                 input => input,
             };
-            (queued.mark, input).hash(h);
+            (queued.action_hash, input).hash(h);
         }
     }
 
-    fn print_flight(&self, flight: &Flight) -> u64 {
+    fn hash_flight(&self, flight: &InFlightStep) -> u64 {
         let mut hasher = DefaultHasher::new();
         let h = &mut hasher;
         let origin = match flight.origin {
             Origin::Step(_) => Origin::Step(0),
             other => other,
         };
-        (flight.node, flight.server, origin, flight.under, flight.term, flight.permitted(self.now_ms))
+        (flight.node, flight.server, origin, flight.permitted_by, flight.term, flight.permitted(self.now_ms))
             .hash(h);
-        (flight.place, flight.heard, flight.cleared, flight.mark, flight.end).hash(h);
+        (flight.progress, flight.abandoned, flight.cleared, flight.action_hash, flight.end).hash(h);
         hasher.finish()
     }
 }

@@ -5,10 +5,10 @@ use std::{fs, path::Path, time::Duration};
 use quorate::{
     config::Config,
     core::{
-        publish::Next,
+        publish::Notification,
         replicated::{AuditEntry, EventKind, State},
     },
-    daemon::publisher::{Outlets, Tell},
+    daemon::publisher::{SinkEndpoints, SinkTransport},
     model::sinks::{Primary, Sink},
     publish::DeliveryError,
     wire::Pems,
@@ -31,21 +31,21 @@ replication = { user = "r", password_file = "password" }
 const OK: (&str, &str) = ("200 OK", "{}");
 const WRITTEN: (&str, &str) = ("200 OK", r#"{"succeeded": true}"#);
 
-fn load(definitions: &str, files: &[(&str, &str)]) -> Result<(Outlets, TempDir), String> {
+fn load(definitions: &str, files: &[(&str, &str)]) -> Result<(SinkEndpoints, TempDir), String> {
     let folder = tempfile::tempdir().unwrap();
     let text = format!("{SECTIONS}{definitions}");
     for (name, text) in files.iter().chain(&[("password", "x"), ("quorate.toml", &text)]) {
         fs::write(folder.path().join(name), text).unwrap();
     }
     let config = Config::load(&folder.path().join("quorate.toml")).map_err(|error| error.to_string())?;
-    Ok((Outlets::of(&config), folder))
+    Ok((SinkEndpoints::from_config(&config), folder))
 }
 
 fn sink(to: Value) -> Sink {
     serde_json::from_value(json!({"to": to})).unwrap()
 }
 
-fn event(text: &str) -> Next {
+fn event(text: &str) -> Notification {
     let (kind, by, text) = (EventKind::Alert, "quorate".to_owned(), text.to_owned());
     let entry = AuditEntry {
         index: 7,
@@ -59,7 +59,7 @@ fn event(text: &str) -> Next {
         by,
         text,
     };
-    Next::of(&State::default(), &entry)
+    Notification::from_entry(&State::default(), &entry)
 }
 
 async fn post(definition: &str, files: &[(&str, &str)]) -> Result<(), DeliveryError> {
@@ -67,7 +67,7 @@ async fn post(definition: &str, files: &[(&str, &str)]) -> Result<(), DeliveryEr
     outlets.deliver(&sink(json!({"webhook": "chat"})), event("db1 failed")).await
 }
 
-async fn publish(outlets: &Outlets) -> Result<(), String> {
+async fn publish(outlets: &SinkEndpoints) -> Result<(), String> {
     let address = "127.0.0.1:3306".parse().unwrap();
     let primary = Primary { cluster: "orders".into(), id: "c".into(), epoch: 1, address };
     outlets.keep(&sink(json!({"store": "kv"})), vec![primary]).await

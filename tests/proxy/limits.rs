@@ -6,9 +6,10 @@ use futures::future::join_all;
 use rustix::process::Signal;
 
 use crate::{
-    Proxy, command, free, led,
+    Proxy, command, free_address,
     node::Node,
-    servers::{SOON, Server, connect},
+    routed_to,
+    servers::{DEADLINE, Server, connect},
 };
 
 /// Starts a proxy that may open 64 files.
@@ -24,26 +25,26 @@ fn with_few_files(node: &Node, listen: &str, hold: &str) -> Proxy {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn more_clients_than_files_are_served_in_turn() {
-    let (primary, node, at) = (Server::start("primary").await, Node::start().await, free());
-    node.says(10, 1, primary.at, vec![]);
+    let (primary, node, at) = (Server::start("primary").await, Node::start().await, free_address());
+    node.set_cluster(10, 1, primary.at, vec![]);
     let proxy = with_few_files(&node, &format!("{at}=orders"), "10s");
-    led(at, "primary").await;
+    routed_to(at, "primary").await;
     proxy.signal(Signal::STOP);
     let clients = join_all((0..100).map(|_| connect(at))).await;
     proxy.signal(Signal::CONT);
-    let greetings = join_all(clients.into_iter().map(async |mut client| client.hear().await)).await;
+    let greetings = join_all(clients.into_iter().map(async |mut client| client.read_line().await)).await;
     assert_eq!(greetings, ["primary"; 100]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_for_which_no_file_becomes_free_gets_an_error() {
-    let (primary, node, at) = (Server::start("primary").await, Node::start().await, free());
-    node.says(10, 1, primary.at, vec![]);
+    let (primary, node, at) = (Server::start("primary").await, Node::start().await, free_address());
+    node.set_cluster(10, 1, primary.at, vec![]);
     let _proxy = with_few_files(&node, &format!("{at}=orders"), "1s");
-    let mut open = vec![led(at, "primary").await];
+    let mut open = vec![routed_to(at, "primary").await];
     while open.len() < 32 {
         let mut client = connect(at).await;
-        if client.hear().await.contains("limit of open files") {
+        if client.read_line().await.contains("limit of open files") {
             return;
         }
         open.push(client);
@@ -53,10 +54,10 @@ async fn a_client_for_which_no_file_becomes_free_gets_an_error() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn port_checks_leave_no_handshake_unfinished() {
-    let (primary, node, at) = (Server::start("primary").await, Node::start().await, free());
-    node.says(10, 1, primary.at, vec![]);
+    let (primary, node, at) = (Server::start("primary").await, Node::start().await, free_address());
+    node.set_cluster(10, 1, primary.at, vec![]);
     let _proxy = Proxy::start(&[&node], &["--listen", &format!("{at}=orders")]);
-    drop(led(at, "primary").await);
+    drop(routed_to(at, "primary").await);
     primary.until("a login for the check that read the greeting", |state| state.logins == 1).await;
 
     primary.freeze();
@@ -69,15 +70,15 @@ async fn port_checks_leave_no_handshake_unfinished() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_login_file_is_sent_with_every_call() {
-    let (primary, node, at) = (Server::start("primary").await, Node::start().await, free());
-    node.says(10, 1, primary.at, vec![]);
+    let (primary, node, at) = (Server::start("primary").await, Node::start().await, free_address());
+    node.set_cluster(10, 1, primary.at, vec![]);
     node.requires_login("Basic YW5uYTpwdw==");
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "anna:pw\n").unwrap();
     let words = ["--listen", &format!("{at}=orders"), "--login-file", file.path().to_str().unwrap()];
     let _proxy = Proxy::start(&[&node], &words);
-    led(at, "primary").await;
-    node.holds(11, 1_000).await;
+    routed_to(at, "primary").await;
+    node.request_hold(11, 1_000).await;
 }
 
 /// Returns whether a connection from or to this port has a keep-alive timer that expires within a minute.
@@ -93,14 +94,14 @@ fn has_short_keepalive(column: usize, port: u16) -> bool {
 async fn both_sides_of_a_connection_have_keepalive_times() {
     const LOCAL: usize = 1;
     const REMOTE: usize = 2;
-    let (primary, node, at) = (Server::start("primary").await, Node::start().await, free());
-    node.says(10, 1, primary.at, vec![]);
+    let (primary, node, at) = (Server::start("primary").await, Node::start().await, free_address());
+    node.set_cluster(10, 1, primary.at, vec![]);
     let _proxy = Proxy::start(&[&node], &["--listen", &format!("{at}=orders")]);
-    let _client = led(at, "primary").await;
+    let _client = routed_to(at, "primary").await;
     let both = async {
         while !has_short_keepalive(LOCAL, at.port()) || !has_short_keepalive(REMOTE, primary.at.port()) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(SOON, both).await.expect("keep-alive timers of at most a minute");
+    tokio::time::timeout(DEADLINE, both).await.expect("keep-alive timers of at most a minute");
 }

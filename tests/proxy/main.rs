@@ -20,7 +20,7 @@ use std::{
 
 use node::{Node, replica};
 use rustix::process::{Pid, Signal, kill_process};
-use servers::{Client, SOON, Server, connect};
+use servers::{Client, DEADLINE, Server, connect};
 use tokio::net::{TcpStream, UnixStream};
 
 /// A running proxy process, killed on drop.
@@ -52,18 +52,18 @@ fn command(nodes: &[&Node], args: &[&str]) -> Command {
     command
 }
 
-fn free() -> SocketAddr {
+fn free_address() -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], ports::free_port()))
 }
 
 /// Reconnects until the listener at `at` routes to the server named `to`, and returns that connection.
-async fn led(at: SocketAddr, to: &str) -> Client<TcpStream> {
-    let until = Instant::now() + SOON;
+async fn routed_to(at: SocketAddr, to: &str) -> Client<TcpStream> {
+    let until = Instant::now() + DEADLINE;
     let mut last = String::new();
     while Instant::now() < until {
         if let Ok(stream) = TcpStream::connect(at).await {
             let mut client = Client::new(stream);
-            last = client.hear().await;
+            last = client.read_line().await;
             if last == to {
                 return client;
             }
@@ -86,8 +86,8 @@ async fn get(at: SocketAddr, path: &str) -> String {
 }
 
 /// Waits until the metric `name` has this value.
-async fn counts(http: SocketAddr, name: &str, value: &str) {
-    let until = Instant::now() + SOON;
+async fn wait_for_metric(http: SocketAddr, name: &str, value: &str) {
+    let until = Instant::now() + DEADLINE;
     let is_match = |line: &str| line.starts_with(name) && line.ends_with(&format!(" {value}"));
     let mut metrics = String::new();
     while Instant::now() < until {
@@ -107,53 +107,53 @@ const WAITING: &str = "quorate_proxy_waiting_connections";
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connections_follow_the_primary_and_wait_while_there_is_none() {
     let (old, new, node) = (Server::start("old").await, Server::start("new").await, Node::start().await);
-    node.says(10, 1, old.at, vec![]);
-    let (at, http) = (free(), free());
+    node.set_cluster(10, 1, old.at, vec![]);
+    let (at, http) = (free_address(), free_address());
     let args = ["--listen", &format!("{at}=orders"), "--http", &http.to_string()];
     let _proxy = Proxy::start(&[&node], &args);
-    let mut client = led(at, "old").await;
-    assert_eq!(client.ask("hello").await, "old heard hello");
+    let mut client = routed_to(at, "old").await;
+    assert_eq!(client.query("hello").await, "old heard hello");
 
-    node.tells(11, "decided", Some(new.at));
-    assert_eq!(client.hear().await, "", "a connection to a primary that is being replaced is closed");
+    node.emit_event(11, "decided", Some(new.at));
+    assert_eq!(client.read_line().await, "", "a connection to a primary that is being replaced is closed");
     let mut waiting = connect(at).await;
-    counts(http, WAITING, "1").await;
-    node.says(12, 2, new.at, vec![]);
-    node.tells(12, "published", Some(new.at));
-    assert_eq!(waiting.hear().await, "new");
-    assert_eq!(waiting.ask("hello").await, "new heard hello");
+    wait_for_metric(http, WAITING, "1").await;
+    node.set_cluster(12, 2, new.at, vec![]);
+    node.emit_event(12, "published", Some(new.at));
+    assert_eq!(waiting.read_line().await, "new");
+    assert_eq!(waiting.query("hello").await, "new heard hello");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_without_a_greeting_is_rerouted_from_a_frozen_server() {
     let (old, new, node) = (Server::start("old").await, Server::start("new").await, Node::start().await);
-    node.says(10, 1, old.at, vec![]);
-    let (at, http) = (free(), free());
+    node.set_cluster(10, 1, old.at, vec![]);
+    let (at, http) = (free_address(), free_address());
     let args = ["--listen", &format!("{at}=orders"), "--http", &http.to_string()];
     let _proxy = Proxy::start(&[&node], &args);
-    led(at, "old").await;
+    routed_to(at, "old").await;
     old.freeze();
     let mut waiting = connect(at).await;
-    counts(http, WAITING, "1").await;
-    node.says(12, 2, new.at, vec![]);
-    node.tells(12, "published", Some(new.at));
-    assert_eq!(waiting.hear().await, "new");
+    wait_for_metric(http, WAITING, "1").await;
+    node.set_cluster(12, 2, new.at, vec![]);
+    node.emit_event(12, "published", Some(new.at));
+    assert_eq!(waiting.read_line().await, "new");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_held_client_that_cannot_be_routed_gets_a_mysql_error() {
-    let (gone, node) = (free(), Node::start().await);
-    node.says(10, 1, gone, vec![]);
-    let (at, http) = (free(), free());
+    let (gone, node) = (free_address(), Node::start().await);
+    node.set_cluster(10, 1, gone, vec![]);
+    let (at, http) = (free_address(), free_address());
     let (listen, http_address) = (format!("{at}=orders"), http.to_string());
     let args = ["--listen", &listen, "--http", &http_address, "--hold", "1s", "--held-max", "1"];
     let _proxy = Proxy::start(&[&node], &args);
-    counts(http, WAITING, "0").await;
+    wait_for_metric(http, WAITING, "0").await;
     let mut first = connect(at).await;
-    counts(http, WAITING, "1").await;
-    let many = connect(at).await.hear().await;
+    wait_for_metric(http, WAITING, "1").await;
+    let many = connect(at).await.read_line().await;
     assert!(many.contains("too many connections are waiting for a primary of orders"), "{many}");
-    let late = first.hear().await;
+    let late = first.read_line().await;
     assert!(late.contains("no primary of orders was available within 1s"), "{late}");
     assert!(late.contains("refused"), "{late}");
 }
@@ -162,20 +162,20 @@ async fn a_held_client_that_cannot_be_routed_gets_a_mysql_error() {
 async fn routing_ignores_a_partitioned_node_and_survives_losing_all_nodes() {
     let (old, new) = (Server::start("old").await, Server::start("new").await);
     let (node, late) = (Node::start().await, Node::start().await);
-    node.says(20, 2, new.at, vec![]);
-    late.says(10, 1, old.at, vec![]);
-    late.is_alone();
-    let at = free();
+    node.set_cluster(20, 2, new.at, vec![]);
+    late.set_cluster(10, 1, old.at, vec![]);
+    late.partition();
+    let at = free_address();
     let _proxy = Proxy::start(&[&late, &node], &["--listen", &format!("{at}=orders")]);
-    let mut client = led(at, "new").await;
-    late.tells(11, "discovered", None);
-    late.tells(12, "published", Some(old.at));
+    let mut client = routed_to(at, "new").await;
+    late.emit_event(11, "discovered", None);
+    late.emit_event(12, "published", Some(old.at));
     drop(node);
-    late.was_asked().await;
-    led(at, "new").await;
+    late.wait_for_leaderless_read().await;
+    routed_to(at, "new").await;
     drop(late);
-    led(at, "new").await;
-    assert_eq!(client.ask("still there").await, "new heard still there");
+    routed_to(at, "new").await;
+    assert_eq!(client.query("still there").await, "new heard still there");
 }
 
 /// A group restored from a backup has a lower log index than the proxy has seen. The proxy accepts it because
@@ -183,13 +183,13 @@ async fn routing_ignores_a_partitioned_node_and_survives_losing_all_nodes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_proxy_accepts_a_restored_group() {
     let (old, new, node) = (Server::start("old").await, Server::start("new").await, Node::start().await);
-    node.says(500, 7, old.at, vec![]);
-    let at = free();
+    node.set_cluster(500, 7, old.at, vec![]);
+    let at = free_address();
     let _proxy = Proxy::start(&[&node], &["--listen", &format!("{at}=orders")]);
-    led(at, "old").await;
-    node.says(20, 8, new.at, vec![]);
-    node.tells(20, "published", Some(new.at));
-    led(at, "new").await;
+    routed_to(at, "old").await;
+    node.set_cluster(20, 8, new.at, vec![]);
+    node.emit_event(20, "published", Some(new.at));
+    routed_to(at, "new").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -197,21 +197,21 @@ async fn replicas_are_chosen_by_lag_with_the_primary_as_fallback() {
     let (primary, near, far) =
         (Server::start("primary").await, Server::start("near").await, Server::start("far").await);
     let node = Node::start().await;
-    node.says(10, 1, primary.at, vec![replica(near.at, 2), replica(far.at, 8)]);
-    let (at, http) = (free(), free());
+    node.set_cluster(10, 1, primary.at, vec![replica(near.at, 2), replica(far.at, 8)]);
+    let (at, http) = (free_address(), free_address());
     let listen = format!("{at}=orders:replicas,max-lag=5s,or-primary");
     let _proxy = Proxy::start(&[&node], &["--listen", &listen, "--http", &http.to_string()]);
-    let _first = led(at, "near").await;
-    let _second = led(at, "near").await;
+    let _first = routed_to(at, "near").await;
+    let _second = routed_to(at, "near").await;
     assert!(get(http, "/health/ready").await.starts_with("HTTP/1.1 200"));
     let metrics = get(http, "/metrics").await;
     let open =
         format!("quorate_proxy_connections{{listener=\"{at}\",cluster=\"orders\",server=\"{}\"}} 2", near.at);
     assert!(metrics.contains(&open), "{metrics}");
-    node.says(11, 1, primary.at, vec![replica(near.at, 20), replica(far.at, 3)]);
-    led(at, "far").await;
-    node.says(12, 1, primary.at, vec![replica(near.at, 20), replica(far.at, 30)]);
-    led(at, "primary").await;
+    node.set_cluster(11, 1, primary.at, vec![replica(near.at, 20), replica(far.at, 3)]);
+    routed_to(at, "far").await;
+    node.set_cluster(12, 1, primary.at, vec![replica(near.at, 20), replica(far.at, 30)]);
+    routed_to(at, "primary").await;
 }
 
 fn folder() -> PathBuf {
@@ -223,34 +223,34 @@ fn folder() -> PathBuf {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reload_changes_listeners_and_keeps_connections() {
     let (primary, node, folder) = (Server::start("primary").await, Node::start().await, folder());
-    node.says(10, 1, primary.at, vec![]);
-    let (kept, closed, opened) = (free(), free(), free());
+    node.set_cluster(10, 1, primary.at, vec![]);
+    let (kept, closed, opened) = (free_address(), free_address(), free_address());
     let file = folder.join("listeners");
     let write = |text: &str| std::fs::write(&file, text).unwrap();
     write(&format!("# two\n{kept}=orders\n{closed}=orders\n"));
     let proxy = Proxy::start(&[&node], &["--config", file.to_str().unwrap()]);
-    let (mut one, mut other) = (led(kept, "primary").await, led(closed, "primary").await);
+    let (mut one, mut other) = (routed_to(kept, "primary").await, routed_to(closed, "primary").await);
     // An invalid file changes nothing.
     write("nonsense\n");
     proxy.signal(Signal::HUP);
-    assert_eq!(one.ask("after nonsense").await, "primary heard after nonsense");
+    assert_eq!(one.query("after nonsense").await, "primary heard after nonsense");
     write(&format!("{kept}=orders\n{opened}=orders\n"));
     proxy.signal(Signal::HUP);
-    led(opened, "primary").await;
-    led(kept, "primary").await;
+    routed_to(opened, "primary").await;
+    routed_to(kept, "primary").await;
     assert!(TcpStream::connect(closed).await.is_err(), "a listener that was removed from the file is closed");
     for client in [&mut one, &mut other] {
-        assert_eq!(client.ask("after the reload").await, "primary heard after the reload");
+        assert_eq!(client.query("after the reload").await, "primary heard after the reload");
     }
     std::fs::remove_dir_all(folder).unwrap();
 }
 
-async fn led_by_file(path: &Path, to: &str) -> Client<UnixStream> {
-    let until = Instant::now() + SOON;
+async fn routed_over_unix_socket(path: &Path, to: &str) -> Client<UnixStream> {
+    let until = Instant::now() + DEADLINE;
     loop {
         if let Ok(stream) = UnixStream::connect(path).await {
             let mut client = Client::new(stream);
-            assert_eq!(client.hear().await, to);
+            assert_eq!(client.read_line().await, to);
             return client;
         }
         assert!(Instant::now() < until, "nothing is listening on {}", path.display());
@@ -261,20 +261,20 @@ async fn led_by_file(path: &Path, to: &str) -> Client<UnixStream> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_unix_socket_is_recreated_after_a_crash_and_removed_on_exit() {
     let (primary, node, folder) = (Server::start("primary").await, Node::start().await, folder());
-    node.says(10, 1, primary.at, vec![]);
+    node.set_cluster(10, 1, primary.at, vec![]);
     let path = folder.join("orders.sock");
     let listen = format!("{}=orders,proxy-protocol", path.display());
     for _ in 0..2 {
         let proxy = Proxy::start(&[&node], &["--listen", &listen]);
-        let mut client = led_by_file(&path, "primary").await;
-        assert_eq!(client.hear().await, "primary heard PROXY UNKNOWN");
-        assert_eq!(client.ask("hello").await, "primary heard hello");
+        let mut client = routed_over_unix_socket(&path, "primary").await;
+        assert_eq!(client.read_line().await, "primary heard PROXY UNKNOWN");
+        assert_eq!(client.query("hello").await, "primary heard hello");
         drop(proxy);
     }
     let proxy = Proxy::start(&[&node], &["--listen", &listen]);
-    led_by_file(&path, "primary").await;
+    routed_over_unix_socket(&path, "primary").await;
     proxy.signal(Signal::TERM);
-    let until = Instant::now() + SOON;
+    let until = Instant::now() + DEADLINE;
     while path.exists() {
         assert!(Instant::now() < until, "the socket file was not removed");
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -287,7 +287,7 @@ async fn a_unix_socket_is_recreated_after_a_crash_and_removed_on_exit() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn socket_activation_serves_clients_that_connected_before_the_start() {
     let (primary, node) = (Server::start("primary").await, Node::start().await);
-    node.says(10, 1, primary.at, vec![]);
+    node.set_cluster(10, 1, primary.at, vec![]);
     let socket = TcpListener::bind("127.0.0.1:0").unwrap();
     let at = socket.local_addr().unwrap();
     let mut early = connect(at).await;
@@ -297,7 +297,7 @@ async fn socket_activation_serves_clients_that_connected_before_the_start() {
     shell.arg(program.get_program()).args(program.get_args());
     shell.envs([("LISTEN_FDS", "1"), ("LISTEN_FDNAMES", "orders")]).stdin(OwnedFd::from(socket));
     let _proxy = Proxy(shell.spawn().unwrap());
-    assert_eq!(early.hear().await, "primary");
+    assert_eq!(early.read_line().await, "primary");
 }
 
 #[test]

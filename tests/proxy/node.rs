@@ -28,11 +28,11 @@ use tonic_prost::ProstCodec;
 
 /// The fake node's state: the current cluster and all events so far.
 #[derive(Default)]
-struct Story {
+struct Script {
     cluster: Mutex<pb::Cluster>,
-    alone: AtomicBool,
+    partitioned: AtomicBool,
     /// The number of reads that failed because the node had no leader.
-    helpless: watch::Sender<u64>,
+    leaderless_reads: watch::Sender<u64>,
     events: watch::Sender<Vec<pb::Event>>,
     /// The open streams of holds.
     hold_streams: watch::Sender<Vec<mpsc::UnboundedSender<pb::Hold>>>,
@@ -44,7 +44,7 @@ struct Story {
 
 /// A running fake node. Dropping it stops the node and closes its streams.
 pub struct Node {
-    story: Arc<Story>,
+    script: Arc<Script>,
     /// The address on which the node listens.
     pub at: SocketAddr,
     serving: JoinHandle<()>,
@@ -62,7 +62,7 @@ impl Node {
     }
 
     pub async fn start_at(at: SocketAddr) -> Self {
-        let story = Arc::new(Story::default());
+        let story = Arc::new(Script::default());
         let socket = tokio::net::TcpListener::bind(at).await.unwrap();
         let at = socket.local_addr().unwrap();
         let incoming = stream::unfold(socket, async |socket| {
@@ -73,28 +73,28 @@ impl Node {
             .add_service(Topology(story.clone()))
             .add_service(Events(story.clone()));
         let serving = tokio::spawn(async move { router.serve_with_incoming(incoming).await.unwrap() });
-        Self { story, at, serving }
+        Self { script: story, at, serving }
     }
 
     /// Sets the cluster state that the node returns from now on.
-    pub fn says(&self, index: u64, epoch: u64, primary: SocketAddr, mut members: Vec<pb::Member>) {
+    pub fn set_cluster(&self, index: u64, epoch: u64, primary: SocketAddr, mut members: Vec<pb::Member>) {
         members.push(pb::Member { role: pb::Role::Primary.into(), ..replica(primary, 0) });
         let (cluster, alias) = ("c-1".to_owned(), "orders".to_owned());
         let (primary, primary_epoch, log_index) = (primary.to_string(), epoch, index);
-        *self.story.cluster.lock().unwrap() =
+        *self.script.cluster.lock().unwrap() =
             pb::Cluster { cluster, alias, primary, primary_epoch, log_index, members, ..Default::default() };
     }
 
     /// Partitions the node from its group, so that it can only serve stale reads.
-    pub fn is_alone(&self) {
-        self.story.alone.store(true, Relaxed);
+    pub fn partition(&self) {
+        self.script.partitioned.store(true, Relaxed);
     }
 
     /// Waits until the proxy's next consistent read fails on this node for lack of a leader.
-    pub async fn was_asked(&self) {
-        let mut reads = self.story.helpless.subscribe();
+    pub async fn wait_for_leaderless_read(&self) {
+        let mut reads = self.script.leaderless_reads.subscribe();
         reads.borrow_and_update();
-        tokio::time::timeout(super::SOON, reads.changed())
+        tokio::time::timeout(super::DEADLINE, reads.changed())
             .await
             .expect("the proxy tries a consistent read")
             .unwrap();
@@ -102,14 +102,14 @@ impl Node {
 
     /// Refuses calls that lack this `authorization` header.
     pub fn requires_login(&self, login: &'static str) {
-        *self.story.login.lock().unwrap() = Some(login);
+        *self.script.login.lock().unwrap() = Some(login);
     }
 
     /// Asks the proxy to hold its clients for the switchover at this index, and waits for its confirmation.
-    pub async fn holds(&self, index: u64, expires_in_ms: u64) {
+    pub async fn request_hold(&self, index: u64, expires_in_ms: u64) {
         let hold = pb::Hold { cluster: "c-1".to_owned(), recovery: index, expires_in_ms, ticket: index };
         let (mut streams, mut confirmed) =
-            (self.story.hold_streams.subscribe(), self.story.confirmed.subscribe());
+            (self.script.hold_streams.subscribe(), self.script.confirmed.subscribe());
         let confirmation = async {
             // The proxy subscribes a second time when it has learned the id of the cluster.
             while !confirmed.borrow_and_update().contains(&index) {
@@ -122,15 +122,15 @@ impl Node {
                 }
             }
         };
-        tokio::time::timeout(super::SOON, confirmation).await.expect("the proxy confirms the hold");
+        tokio::time::timeout(super::DEADLINE, confirmation).await.expect("the proxy confirms the hold");
     }
 
     /// Sends an event to all watchers.
-    pub fn tells(&self, index: u64, kind: &str, server: Option<SocketAddr>) {
+    pub fn emit_event(&self, index: u64, kind: &str, server: Option<SocketAddr>) {
         let server = server.map(|server| server.to_string()).unwrap_or_default();
         let (kind, cluster) = (kind.to_owned(), "c-1".to_owned());
         let event = pb::Event { index, kind, server, cluster, ..Default::default() };
-        self.story.events.send_modify(|events| events.push(event));
+        self.script.events.send_modify(|events| events.push(event));
     }
 }
 
@@ -148,7 +148,7 @@ pub fn replica(at: SocketAddr, lag_s: u64) -> pb::Member {
 macro_rules! service {
     ($name:ident, $path:literal) => {
         #[derive(Clone)]
-        struct $name(Arc<Story>);
+        struct $name(Arc<Script>);
 
         impl NamedService for $name {
             const NAME: &'static str = $path;
@@ -174,7 +174,7 @@ macro_rules! service {
 service!(Topology, "quorate.v1.Topology");
 service!(Events, "quorate.v1.Events");
 
-async fn respond(story: Arc<Story>, request: http::Request<Body>) -> http::Response<Body> {
+async fn respond(story: Arc<Script>, request: http::Request<Body>) -> http::Response<Body> {
     let login = *story.login.lock().unwrap();
     if login.is_some_and(|login| request.headers().get("authorization").is_none_or(|sent| sent != login)) {
         return Status::unauthenticated("a login is needed").into_http();
@@ -189,7 +189,7 @@ async fn respond(story: Arc<Story>, request: http::Request<Body>) -> http::Respo
     }
 }
 
-struct Holds(Arc<Story>);
+struct Holds(Arc<Script>);
 
 impl Service<Request<pb::WatchHoldsRequest>> for Holds {
     type Response = Response<stream::BoxStream<'static, Result<pb::Hold, Status>>>;
@@ -208,7 +208,7 @@ impl Service<Request<pb::WatchHoldsRequest>> for Holds {
     }
 }
 
-struct Confirmations(Arc<Story>);
+struct Confirmations(Arc<Script>);
 
 impl Service<Request<pb::ConfirmHoldRequest>> for Confirmations {
     type Response = Response<pb::ConfirmHoldResponse>;
@@ -238,8 +238,8 @@ impl Service<Request<pb::GetClusterRequest>> for Topology {
         let cluster = self.0.cluster.lock().unwrap().clone();
         let pb::GetClusterRequest { cluster: name, stale } = request.get_ref();
         std::future::ready(match [&cluster.alias, &cluster.cluster].contains(&name) {
-            true if !stale && self.0.alone.load(Relaxed) => {
-                self.0.helpless.send_modify(|times| *times += 1);
+            true if !stale && self.0.partitioned.load(Relaxed) => {
+                self.0.leaderless_reads.send_modify(|times| *times += 1);
                 Err(Status::unavailable("no leader"))
             }
             true => Ok(Response::new(cluster)),

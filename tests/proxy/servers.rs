@@ -12,7 +12,7 @@ use tokio::{
 };
 
 /// The time after which any wait fails the test. It is generous enough for a busy machine.
-pub const SOON: Duration = Duration::from_secs(20);
+pub const DEADLINE: Duration = Duration::from_secs(20);
 
 /// A fake server's behaviour and counters.
 #[derive(Default)]
@@ -68,7 +68,7 @@ impl Server {
     }
 
     pub async fn until(&self, description: &str, condition: impl FnMut(&State) -> bool) {
-        timeout(SOON, self.state.subscribe().wait_for(condition)).await.expect(description).unwrap();
+        timeout(DEADLINE, self.state.subscribe().wait_for(condition)).await.expect(description).unwrap();
     }
 }
 
@@ -103,10 +103,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
     }
 
     /// Returns the next line, or an empty string if the connection was closed.
-    pub async fn hear(&mut self) -> String {
+    pub async fn read_line(&mut self) -> String {
         let mut line = Vec::new();
         // A connection reset counts as a close.
-        let _ = timeout(SOON, self.0.read_until(b'\n', &mut line))
+        let _ = timeout(DEADLINE, self.0.read_until(b'\n', &mut line))
             .await
             .expect("a line arrives or the connection closes");
         String::from_utf8_lossy(&line).trim_end().to_owned()
@@ -116,9 +116,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
         let _ = self.0.write_all(format!("{line}\n").as_bytes()).await;
     }
 
-    pub async fn ask(&mut self, line: &str) -> String {
+    pub async fn query(&mut self, line: &str) -> String {
         self.send(line).await;
-        self.hear().await
+        self.read_line().await
     }
 }
 

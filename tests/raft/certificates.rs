@@ -132,7 +132,7 @@ async fn a_group_with_certificates_works_and_strangers_are_refused() {
 }
 
 /// Asserts that node 3, misconfigured by `third`, cannot join nodes 1 and 2 or receive log entries from them.
-async fn third_is_no_member(third: impl FnOnce(&Path, &Authority) -> Tune) {
+async fn assert_third_node_is_rejected(third: impl FnOnce(&Path, &Authority) -> Tune) {
     let folder = tempfile::tempdir().expect("tempdir");
     let authority = Authority::new(folder.path().join("ca"));
     let third = third(folder.path(), &authority);
@@ -165,7 +165,7 @@ async fn third_is_no_member(third: impl FnOnce(&Path, &Authority) -> Tune) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_of_another_authority_is_no_member() {
-    third_is_no_member(|folder, _| {
+    assert_third_node_is_rejected(|folder, _| {
         let files = Authority::new(folder.join("other")).issue("node-3.test.quorate");
         Box::new(move |options| options.tls = Some(files.clone()))
     })
@@ -174,7 +174,7 @@ async fn a_node_of_another_authority_is_no_member() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_node_in_its_place_is_no_member() {
-    third_is_no_member(|_, authority| {
+    assert_third_node_is_rejected(|_, authority| {
         let files = authority.issue("node-9.test.quorate");
         Box::new(move |options| {
             options.node_id = 9;
@@ -186,7 +186,7 @@ async fn another_node_in_its_place_is_no_member() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_node_of_another_group_is_no_member() {
-    third_is_no_member(|_, authority| {
+    assert_third_node_is_rejected(|_, authority| {
         let files = authority.issue("node-3.prod.quorate");
         Box::new(move |options| {
             options.group = "prod".to_owned();

@@ -30,19 +30,19 @@ async fn three_nodes_elect_commit_and_go_on_after_a_restart() {
         assert_eq!(group.raft(id).read(|state| state.log_time_ms), 30, "node {id}");
     }
     // At the same log index all nodes have the same state, whether they replayed the log or applied it live.
-    let before = one_state(&group).await;
+    let before = common_state(&group).await;
     let fourth = group.commit(40).await;
     assert!(fourth.index > before.0);
     for id in 1..=3 {
         group.applied(id, fourth.index).await;
     }
-    assert_ne!(one_state(&group).await.1, before.1);
+    assert_ne!(common_state(&group).await.1, before.1);
     group.stop_all().await;
 }
 
 /// Waits until all nodes report the same log index, asserts that their state hashes are equal, and returns
 /// both.
-async fn one_state(group: &Group) -> (u64, String) {
+async fn common_state(group: &Group) -> (u64, String) {
     let hashes = crate::support::require_eventually("one log index on all nodes", || async {
         let mut hashes = Vec::new();
         for id in 1..=3 {

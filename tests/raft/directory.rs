@@ -31,7 +31,7 @@ fn database(data_dir: &Path) -> PathBuf {
 }
 
 /// Returns a stopped group of one node whose data directory holds committed entries.
-async fn used() -> Group {
+async fn used_group() -> Group {
     let mut group = Group::running(1, |_| {}).await;
     for at_ms in 1..=100 {
         group.commit(at_ms).await;
@@ -54,7 +54,7 @@ async fn one_directory_one_process() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn anothers_directory_is_refused() {
-    let group = used().await;
+    let group = used_group().await;
     let mut other = group.options(1);
     other.node_id = 2;
     let error = refusal(other).await;
@@ -73,7 +73,7 @@ async fn anothers_directory_is_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_newer_format_names_the_version_it_needs() {
-    let group = used().await;
+    let group = used_group().await;
     let file = group.options(1).data_dir.join("identity.json");
     let mut identity: serde_json::Value =
         serde_json::from_slice(&fs::read(&file).expect("read")).expect("json");
@@ -105,7 +105,7 @@ async fn a_damaged_directory_is_refused_and_not_repaired() {
         ("a missing identity", |data_dir| fs::remove_file(data_dir.join("identity.json")).expect("remove")),
     ];
     for (name, damage) in damages {
-        let group = used().await;
+        let group = used_group().await;
         damage(&group.options(1).data_dir);
         // Open it twice, to check that the first attempt did not "repair" the damage.
         for _ in 0..2 {

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use quorate::raft::{RescueError, rebuild_unsafe, restore_into};
+use quorate::raft::{DisasterRecoveryError, rebuild_unsafe, restore_into};
 
 use crate::support::{Group, command, eventually};
 
@@ -16,12 +16,12 @@ async fn a_backup_becomes_a_new_group_of_one() {
     group.stop_all().await;
 
     let used = restore_into(&group.options(1), &backup, |_| {}).await;
-    assert!(matches!(used, Err(RescueError::InUse { node_id: 1, .. })), "{used:?}");
+    assert!(matches!(used, Err(DisasterRecoveryError::InUse { node_id: 1, .. })), "{used:?}");
     let mut broken = backup.to_vec();
     let middle = broken.len() / 2;
     broken[middle] ^= 1;
     let refused = restore_into(&group.options(7), &broken, |_| {}).await;
-    assert!(matches!(refused, Err(RescueError::Backup { .. })), "{refused:?}");
+    assert!(matches!(refused, Err(DisasterRecoveryError::Backup { .. })), "{refused:?}");
 
     let rebuilt =
         restore_into(&group.options(7), &backup, |state| state.log_time_ms += 1).await.expect("restored");
@@ -97,7 +97,7 @@ async fn there_is_nothing_to_rebuild_from_in_a_new_directory() {
     let mut group = Group::open(1, |_| {}).await;
     group.stop_all().await;
     let refused = rebuild_unsafe(&group.options(1), |_| {}).await;
-    assert!(matches!(refused, Err(RescueError::Empty { .. })), "{refused:?}");
+    assert!(matches!(refused, Err(DisasterRecoveryError::Empty { .. })), "{refused:?}");
     let before = fs::read_to_string(group.options(1).data_dir.join("identity.json")).expect("identity");
     group.start(1).await;
     assert!(before.contains(group.raft(1).incarnation()), "nothing was changed");

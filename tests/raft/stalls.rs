@@ -14,19 +14,19 @@ use crate::support::{Group, eventually};
 
 /// A node's disk, on which a test can block all syncs.
 #[derive(Default)]
-struct HeldDisk {
+struct StallableDisk {
     held: Mutex<bool>,
     released: Condvar,
 }
 
-impl HeldDisk {
+impl StallableDisk {
     fn hold(&self, held: bool) {
         *self.held.lock().expect("held") = held;
         self.released.notify_all();
     }
 }
 
-impl DurableSync for HeldDisk {
+impl DurableSync for StallableDisk {
     fn sync(&self, _folder: &Path, file: &File) -> io::Result<()> {
         let held = self.held.lock().expect("held");
         drop(self.released.wait_while(held, |held| *held).expect("held"));
@@ -38,7 +38,7 @@ impl DurableSync for HeldDisk {
 /// down, even though its heartbeats do not wait for the disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_disk_stalls_for_good_gives_its_office_up() {
-    let disks: Vec<Arc<HeldDisk>> = (0..3).map(|_| Arc::default()).collect();
+    let disks: Vec<Arc<StallableDisk>> = (0..3).map(|_| Arc::default()).collect();
     let node_disks = disks.clone();
     let mut group = Group::running(3, move |options| {
         options.sync = node_disks[options.node_id as usize - 1].clone();

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use quorate::core::replicated::{Change, Command};
 use quorate::raft::{Committed, GrpcService, NodeInfo, Options, ProposeError, Raft};
-use quorate::wire::Secured;
+use quorate::wire::TlsIncoming;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
@@ -153,7 +153,9 @@ impl Group {
         let server = tokio::spawn(async move {
             let ended = async move { drop(stopped.await) };
             let served = match tls {
-                Some(tls) => router.serve_with_incoming_shutdown(Secured::new(incoming, tls), ended).await,
+                Some(tls) => {
+                    router.serve_with_incoming_shutdown(TlsIncoming::new(incoming, tls), ended).await
+                }
                 None => router.serve_with_incoming_shutdown(incoming, ended).await,
             };
             served.expect("serve");

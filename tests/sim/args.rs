@@ -4,7 +4,7 @@ use std::{ops::Range, thread::available_parallelism, time::Duration};
 
 use super::{
     real::Tier,
-    scenario::{Kind, Sort},
+    scenario::{Kind, ScenarioOptions},
 };
 
 pub const USAGE: &str = "usage: sim [--tier a|b] [--kind storm|observers|flap] --seeds A..B [--jobs N] | --seed S [--verbose]\n\
@@ -12,23 +12,23 @@ or: sim --hunt [--tier a|b] [--kind storm|observers|flap] --seeds A..B [--all] [
 without arguments: a batch of each tier, about 40 s in total";
 /// The batches that `cargo test` runs: tier, first seed and time limit. Tier B starts with a seed that is run
 /// twice to check determinism.
-const BOUNDS: [(Tier, u64, Duration); 2] =
+const DEFAULT_BATCHES: [(Tier, u64, Duration); 2] =
     [(Tier::A, 1, Duration::from_secs(20)), (Tier::B, 23, Duration::from_secs(20))];
 /// Maximum number of threads for the default batches.
 const JOBS_MAX: usize = 4;
 /// The flag with which a tier B batch starts the child process for one seed.
-pub const TELL: &str = "--tell";
+pub const CHILD_FLAG: &str = "--tell";
 /// Maximum number of seeds in a default batch.
-const BOUND_SEEDS: u64 = 20_000;
+const DEFAULT_BATCH_SEEDS: u64 = 20_000;
 
 /// The mode selected on the command line.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Wish {
+pub enum Mode {
     /// Batches, one after another.
     Batches(Vec<Batch>),
     /// One seed.
     One {
-        sort: Sort,
+        sort: ScenarioOptions,
         seed: u64,
         /// Print the whole timeline.
         verbose: bool,
@@ -38,8 +38,8 @@ pub enum Wish {
     /// A list of the mutants.
     Mistakes,
     /// One tier B seed, whose report is written to standard output for the parent process.
-    Told {
-        sort: Sort,
+    Child {
+        sort: ScenarioOptions,
         seed: u64,
         /// Include the timeline in the report.
         keep: bool,
@@ -51,7 +51,7 @@ pub enum Wish {
 /// A search for a seed that fails a check.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Hunt {
-    pub sort: Sort,
+    pub sort: ScenarioOptions,
     pub seeds: Range<u64>,
     /// Run all seeds instead of stopping at the first failure.
     pub all: bool,
@@ -62,7 +62,7 @@ pub struct Hunt {
 /// A range of seeds to run.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Batch {
-    pub sort: Sort,
+    pub sort: ScenarioOptions,
     pub seeds: Range<u64>,
     /// Number of threads.
     pub jobs: usize,
@@ -71,7 +71,7 @@ pub struct Batch {
 }
 
 /// Parses the command-line arguments.
-pub fn parse(args: impl Iterator<Item = String>) -> Result<Wish, String> {
+pub fn parse(args: impl Iterator<Item = String>) -> Result<Mode, String> {
     let (mut tier, mut kind, mut seeds, mut jobs, mut seed) = (None, None, None, None, None);
     let (mut verbose, mut is_child, mut hunt, mut all) = (false, false, false, false);
     let mut args = args;
@@ -93,34 +93,35 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Wish, String> {
             "--verbose" | "--timeline" => verbose = true,
             "--hunt" => hunt = true,
             "--all" => all = true,
-            "--mistakes" => return Ok(Wish::Mistakes),
-            TELL => is_child = true,
-            "--list" => return Ok(Wish::Nothing),
+            "--mistakes" => return Ok(Mode::Mistakes),
+            CHILD_FLAG => is_child = true,
+            "--list" => return Ok(Mode::Nothing),
             // `cargo test` passes these to every test target.
             "--quiet" | "-q" | "--nocapture" | "--include-ignored" => {}
             other if other.starts_with("--test-threads") || other.starts_with("--format") => {}
             other => return Err(format!("unknown argument {other}")),
         }
     }
-    let sort = Sort { tier: tier.unwrap_or_default(), kind };
+    let sort = ScenarioOptions { tier: tier.unwrap_or_default(), kind };
     if hunt {
         let seeds = seeds.ok_or("--hunt needs --seeds")?;
-        return Ok(Wish::Hunt(Hunt { sort, seeds, all, jobs: jobs.unwrap_or(1) }));
+        return Ok(Mode::Hunt(Hunt { sort, seeds, all, jobs: jobs.unwrap_or(1) }));
     }
     Ok(match (seed, seeds) {
-        (Some(seed), _) if is_child => Wish::Told { sort, seed, keep: verbose },
-        (Some(seed), _) => Wish::One { sort, seed, verbose },
+        (Some(seed), _) if is_child => Wish::Child { sort, seed, keep: verbose },
+        (Some(seed), _) => Mode::One { sort, seed, verbose },
         (None, Some(seeds)) => {
-            Wish::Batches(vec![Batch { sort, seeds, jobs: jobs.unwrap_or(1), bound: None }])
+            Mode::Batches(vec![Batch { sort, seeds, jobs: jobs.unwrap_or(1), bound: None }])
         }
         (None, None) => {
-            let wanted = BOUNDS.into_iter().filter(|(bounded, ..)| tier.is_none_or(|tier| tier == *bounded));
+            let wanted =
+                DEFAULT_BATCHES.into_iter().filter(|(bounded, ..)| tier.is_none_or(|tier| tier == *bounded));
             let jobs = jobs.unwrap_or_else(|| available_parallelism().map_or(1, usize::from).min(JOBS_MAX));
             let batch = |(tier, from, bound)| {
-                let seeds = from..from + BOUND_SEEDS;
-                Batch { sort: Sort { tier, kind }, seeds, jobs, bound: Some(bound) }
+                let seeds = from..from + DEFAULT_BATCH_SEEDS;
+                Batch { sort: ScenarioOptions { tier, kind }, seeds, jobs, bound: Some(bound) }
             };
-            Wish::Batches(wanted.map(batch).collect())
+            Mode::Batches(wanted.map(batch).collect())
         }
     })
 }

@@ -2,7 +2,7 @@
 //! random stream, so that seeds without backups are unaffected. Bare regression seeds get none.
 
 use super::{
-    fault::{Fault, Planned, Point, When, Who},
+    fault::{Fault, PlannedFault, Point, ServerSelector, When},
     fleet::{BackupLock, Kill},
     regressions::is_bare,
     rng::Rng,
@@ -13,7 +13,7 @@ use super::{
 const STORMS_PERCENT: u64 = 15;
 
 /// Returns the backup faults to add to a scenario.
-pub fn faults(seed: u64, scenario: &Scenario) -> Vec<Planned> {
+pub fn faults(seed: u64, scenario: &Scenario) -> Vec<PlannedFault> {
     let mut rng = Rng::new(seed, "backups");
     let rng = &mut rng;
     let is_bare_seed = is_bare(seed);
@@ -27,15 +27,15 @@ pub fn faults(seed: u64, scenario: &Scenario) -> Vec<Planned> {
         true => vec![rng.range(0, replicas as u64) as usize],
         false => (0..replicas).collect(),
     };
-    let mut faults: Vec<Planned> = locked.into_iter().map(|replica| backup(at, replica, rng)).collect();
-    let dies = Fault::KillServer(Who::Primary, Kill::Process);
+    let mut faults: Vec<PlannedFault> = locked.into_iter().map(|replica| backup(at, replica, rng)).collect();
+    let dies = Fault::KillServer(ServerSelector::Primary, Kill::Process);
     let when = When::At(at + rng.range(200, 2_000));
-    faults.push(Planned { when, for_ms: rng.range(10_000, 25_000), fault: dies });
+    faults.push(PlannedFault { when, for_ms: rng.range(10_000, 25_000), fault: dies });
     faults
 }
 
 /// Plans a backup that starts either before the primary dies or after the candidate has been chosen.
-fn backup(at: u64, replica: usize, rng: &mut Rng) -> Planned {
+fn backup(at: u64, replica: usize, rng: &mut Rng) -> PlannedFault {
     let lock = *rng.pick(&[BackupLock::Writes, BackupLock::Writes, BackupLock::Instance]);
     let when = match rng.chance(70) {
         true => When::At(at),
@@ -44,5 +44,9 @@ fn backup(at: u64, replica: usize, rng: &mut Rng) -> Planned {
             When::After(point, rng.range(0, 12))
         }
     };
-    Planned { when, for_ms: rng.range(500, 15_000), fault: Fault::Backup(Who::Other(replica), lock) }
+    PlannedFault {
+        when,
+        for_ms: rng.range(500, 15_000),
+        fault: Fault::Backup(ServerSelector::Other(replica), lock),
+    }
 }

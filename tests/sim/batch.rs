@@ -17,9 +17,9 @@ use super::{
     count::{Counts, MODEL_STATES, RAFT_STATES, STATES},
     generate,
     real::Tier,
-    regressions::stories,
+    regressions::regression_seeds,
     run::{self, Report},
-    scenario::{Scenario, Sort},
+    scenario::{Scenario, ScenarioOptions},
     subprocess,
     world::POISON,
 };
@@ -32,7 +32,7 @@ const SHOWN: usize = 3;
 pub const PANIC: &str = "no panic";
 
 #[derive(Default)]
-struct Sum {
+struct Totals {
     seeds: u64,
     counted: u64,
     simulated_ms: u64,
@@ -40,14 +40,14 @@ struct Sum {
     polls: u64,
     counts: Counts,
     broken: Vec<(u64, Violation)>,
-    undetermined: Vec<u64>,
+    nondeterministic: Vec<u64>,
 }
 
 /// Runs one seed and prints its result.
-pub fn one(sort: Sort, seed: u64, verbose: bool) -> ExitCode {
+pub fn one(sort: ScenarioOptions, seed: u64, verbose: bool) -> ExitCode {
     let began = Instant::now();
     let scenario = generate::scenario(sort, seed);
-    let report = play(sort, seed, true);
+    let report = run_seed(sort, seed, true);
     if verbose {
         println!("{scenario:#?}");
     }
@@ -57,7 +57,7 @@ pub fn one(sort: Sort, seed: u64, verbose: bool) -> ExitCode {
         }
     }
     for violation in &report.violations {
-        println!("{}", say(sort, seed, violation));
+        println!("{}", format_violation(sort, seed, violation));
     }
     println!(
         "seed {seed}: {:?} over {} nodes, {} servers ({:?}{}): {:.1} s simulated in {} ms, {} faults, {} violations",
@@ -88,18 +88,18 @@ fn run(batch: Batch) -> bool {
     let Batch { sort, seeds, jobs, bound } = batch;
     let began = Instant::now();
     // Regression seeds run first.
-    let stories = if sort.kind.is_none() { stories(sort.tier) } else { Vec::new() };
+    let stories = if sort.kind.is_none() { regression_seeds(sort.tier) } else { Vec::new() };
     let (next_story, next) = (AtomicUsize::new(0), AtomicU64::new(seeds.start));
-    let sum = Mutex::new(Sum::default());
+    let sum = Mutex::new(Totals::default());
     std::thread::scope(|scope| {
         for _ in 0..jobs.max(1) {
             scope.spawn(|| {
                 while let Some((seed, description)) = stories.get(next_story.fetch_add(1, Relaxed)) {
-                    let report = play(sort, *seed, false);
+                    let report = run_seed(sort, *seed, false);
                     if !report.violations.is_empty() {
                         println!("regression: {description}");
                     }
-                    take(sort, &mut sum.lock().expect(POISON), report, true);
+                    add_report(sort, &mut sum.lock().expect(POISON), report, true);
                 }
                 loop {
                     let seed = next.fetch_add(1, Relaxed);
@@ -109,7 +109,7 @@ fn run(batch: Batch) -> bool {
                         return;
                     }
                     let (report, same) = maybe_twice(sort, seed);
-                    take(sort, &mut sum.lock().expect(POISON), report, same);
+                    add_report(sort, &mut sum.lock().expect(POISON), report, same);
                 }
             });
         }
@@ -119,18 +119,18 @@ fn run(batch: Batch) -> bool {
 
 /// Runs a seed, twice if it is due for the determinism check. Returns the report and whether the timelines
 /// were equal.
-fn maybe_twice(sort: Sort, seed: u64) -> (Report, bool) {
+fn maybe_twice(sort: ScenarioOptions, seed: u64) -> (Report, bool) {
     let twice = seed.is_multiple_of(twice_every(sort.tier));
-    let report = play(sort, seed, twice);
-    let same = !twice || play(sort, seed, true).lines == report.lines;
+    let report = run_seed(sort, seed, twice);
+    let same = !twice || run_seed(sort, seed, true).lines == report.lines;
     (report, same)
 }
 
 /// Runs one seed. `keep` retains the timeline in the report.
-pub fn play(sort: Sort, seed: u64, keep: bool) -> Report {
+pub fn run_seed(sort: ScenarioOptions, seed: u64, keep: bool) -> Report {
     match sort.tier {
         Tier::A => guarded(seed, &generate::scenario(sort, seed), keep),
-        Tier::B => subprocess::play(sort, seed, keep),
+        Tier::B => subprocess::run_in_child(sort, seed, keep),
     }
 }
 
@@ -146,7 +146,7 @@ pub fn guarded(seed: u64, scenario: &Scenario, keep: bool) -> Report {
     })
 }
 
-fn take(sort: Sort, sum: &mut Sum, report: Report, same: bool) {
+fn add_report(sort: ScenarioOptions, sum: &mut Totals, report: Report, same: bool) {
     sum.seeds += 1;
     sum.counted += u64::from(report.faults >= FAULTS_MIN && report.simulated_ms >= 60_000);
     sum.simulated_ms += report.simulated_ms;
@@ -154,7 +154,7 @@ fn take(sort: Sort, sum: &mut Sum, report: Report, same: bool) {
     sum.polls += report.polls;
     sum.counts.add(&report.counts);
     if !same {
-        sum.undetermined.push(report.seed);
+        sum.nondeterministic.push(report.seed);
     }
     if report.violations.is_empty() {
         return;
@@ -164,12 +164,12 @@ fn take(sort: Sort, sum: &mut Sum, report: Report, same: bool) {
         about.for_each(|line| println!("{line}"));
     }
     for violation in report.violations {
-        println!("{}", say(sort, report.seed, &violation));
+        println!("{}", format_violation(sort, report.seed, &violation));
         sum.broken.push((report.seed, violation));
     }
 }
 
-fn say(sort: Sort, seed: u64, violation: &Violation) -> String {
+fn format_violation(sort: ScenarioOptions, seed: u64, violation: &Violation) -> String {
     format!(
         "VIOLATION of \"{}\" at {:.3} s: {}\n  commit {}: sim {} --seed {seed} --verbose",
         violation.check,
@@ -188,11 +188,11 @@ fn commit() -> String {
         .map_or_else(|| "?".into(), |s| s.trim().into())
 }
 
-fn summary(sort: Sort, sum: &Sum, took: Duration, jobs: usize) -> bool {
+fn summary(sort: ScenarioOptions, sum: &Totals, took: Duration, jobs: usize) -> bool {
     println!("interesting states, over {} seeds:", sum.seeds);
     let states: Vec<&str> = states(sort.tier).collect();
     for state in &states {
-        println!("  {:>9}  {state}", sum.counts.of(state));
+        println!("  {:>9}  {state}", sum.counts.count_of(state));
     }
     let mut by_check: BTreeMap<&str, BTreeSet<u64>> = BTreeMap::new();
     for (seed, violation) in &sum.broken {
@@ -202,10 +202,10 @@ fn summary(sort: Sort, sum: &Sum, took: Duration, jobs: usize) -> bool {
         let some: Vec<String> = seeds.iter().take(8).map(u64::to_string).collect();
         println!("broken in {} seeds: {check} ({})", seeds.len(), some.join(", "));
     }
-    for seed in &sum.undetermined {
+    for seed in &sum.nondeterministic {
         println!("seed {seed} is not deterministic: two runs had different timelines");
     }
-    let never: Vec<&str> = states.iter().filter(|state| sum.counts.of(state) == 0).copied().collect();
+    let never: Vec<&str> = states.iter().filter(|state| sum.counts.count_of(state) == 0).copied().collect();
     if !never.is_empty() {
         println!("never reached: {}", never.join("; "));
     }
@@ -217,7 +217,7 @@ fn summary(sort: Sort, sum: &Sum, took: Duration, jobs: usize) -> bool {
         sum.seeds,
         sum.counted,
         sum.faults,
-        sum.counts.of("failover succeeded") + sum.counts.of("switchover succeeded"),
+        sum.counts.count_of("failover succeeded") + sum.counts.count_of("switchover succeeded"),
         states.len() - never.len(),
         states.len(),
         minutes / took.as_secs_f64(),
@@ -225,8 +225,8 @@ fn summary(sort: Sort, sum: &Sum, took: Duration, jobs: usize) -> bool {
         sum.broken.len()
     );
     // A single kind of scenario does not reach every state.
-    let missed = sort.kind.is_none() && sum.seeds >= enough(sort.tier) && !never.is_empty();
-    sum.broken.is_empty() && sum.undetermined.is_empty() && !missed
+    let missed = sort.kind.is_none() && sum.seeds >= seeds_for_full_coverage(sort.tier) && !never.is_empty();
+    sum.broken.is_empty() && sum.nondeterministic.is_empty() && !missed
 }
 
 /// Returns the states that a batch of this tier is expected to reach.
@@ -236,7 +236,7 @@ fn states(tier: Tier) -> impl Iterator<Item = &'static str> {
 }
 
 /// Returns the number of seeds from which a batch must have reached every counted state.
-fn enough(tier: Tier) -> u64 {
+fn seeds_for_full_coverage(tier: Tier) -> u64 {
     match tier {
         Tier::A => 2_000,
         Tier::B => 1_000,

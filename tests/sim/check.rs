@@ -67,7 +67,7 @@ pub trait Check: Send {
     /// Returns the name used in reports.
     fn id(&self) -> &'static str;
     /// Checks an event. `world` is the state after the event.
-    fn see(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String>;
+    fn on_event(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String>;
     /// Checks the final state of the run.
     fn end(&mut self, _world: &World) -> Result<(), String> {
         Ok(())
@@ -122,7 +122,7 @@ impl World {
     pub fn check(&mut self, event: &Event) {
         let mut checks = std::mem::take(&mut self.checks);
         for check in &mut checks {
-            if let Err(what) = check.see(self.now, event, self) {
+            if let Err(what) = check.on_event(self.now, event, self) {
                 self.violations.push(Violation { at: self.now, check: check.id().into(), what });
             }
         }

@@ -4,15 +4,15 @@
 use std::collections::BTreeMap;
 
 use super::{
-    fleet::{Account, Answer, Dialled, ServerNo, Statement},
+    fleet::{Account, Answer, ConnectResult, ServerNo, Statement},
     lines::LineNo,
-    net::End,
+    net::Endpoint,
     trace::Event,
     world::World,
 };
 
 /// How long a client waits for a response before it tries the next server.
-const PATIENCE_MS: u64 = 1_500;
+const CLIENT_TIMEOUT_MS: u64 = 1_500;
 
 struct Client {
     server: usize,
@@ -67,12 +67,12 @@ impl World {
         match line {
             Some(line) => self.client_writes(number, attempt, line),
             None => {
-                let from = End::Client(number);
+                let from = Endpoint::Client(number);
                 let line = self.dial(from, None, server, Account::App, move |world, end| {
                     let Some(client) = world.client(number, attempt) else { return };
                     let Some(line) = client.line else { return };
                     match end {
-                        Dialled::Greeted(_) => world.client_writes(number, attempt, line),
+                        ConnectResult::Greeted(_) => world.client_writes(number, attempt, line),
                         _ => world.client_moves_on(number, attempt),
                     }
                 });
@@ -81,14 +81,14 @@ impl World {
                 }
             }
         }
-        self.after(PATIENCE_MS, move |world| world.client_moves_on(number, attempt));
+        self.after(CLIENT_TIMEOUT_MS, move |world| world.client_moves_on(number, attempt));
     }
 
     fn client_writes(&mut self, number: u32, attempt: u64, line: LineNo) {
         self.clients.next_row += 1;
         let row = self.clients.next_row;
         let server = ServerNo(self.clients.clients[&number].server);
-        self.ask(line, vec![Statement::Insert(row)], move |world, answer| match answer {
+        self.query(line, vec![Statement::Insert(row)], move |world, answer| match answer {
             Ok(Answer { error: None, .. }) => {
                 world.clients.rows.insert(row, Row { server, at: world.now });
                 world.note(Event::Acknowledged { client: number, server, row });

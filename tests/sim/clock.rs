@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use super::{real::Tier, world::POISON};
 
 /// Set if tier B started another thread, whose timing the seed does not determine.
-pub static LEFT_ITS_THREAD: AtomicBool = AtomicBool::new(false);
+pub static EXTRA_THREAD_STARTED: AtomicBool = AtomicBool::new(false);
 
 /// The clock of a run.
 #[derive(Clone)]
@@ -34,7 +34,7 @@ struct Inner {
     now_ms: AtomicU64,
     waiting: Mutex<Waiting>,
     /// Set when a task may be runnable.
-    stirred: AtomicBool,
+    task_woken: AtomicBool,
 }
 
 /// Sleeping tasks, ordered by wake-up time and then by when they began to sleep.
@@ -48,7 +48,7 @@ impl Clock {
     /// Creates a clock at time zero.
     pub fn new(tier: Tier) -> Self {
         let (now_ms, waiting, stirred) = (AtomicU64::new(0), Mutex::default(), AtomicBool::new(true));
-        Self(Arc::new(Inner { began: Instant::now(), tier, now_ms, waiting, stirred }))
+        Self(Arc::new(Inner { began: Instant::now(), tier, now_ms, waiting, task_woken: stirred }))
     }
 
     /// Builds the tokio runtime for a tier.
@@ -57,19 +57,19 @@ impl Clock {
         match tier {
             // The simulation's main loop runs only when no task is runnable.
             Tier::A => runtime.event_interval(u32::MAX),
-            Tier::B => runtime.enable_time().on_thread_start(|| LEFT_ITS_THREAD.store(true, Relaxed)),
+            Tier::B => runtime.enable_time().on_thread_start(|| EXTRA_THREAD_STARTED.store(true, Relaxed)),
         };
         runtime.start_paused(true).build().expect("a runtime with a clock only")
     }
 
     /// Returns whether the simulation advances the clock itself.
-    pub fn is_turned(&self) -> bool {
+    pub fn is_manual(&self) -> bool {
         self.0.tier == Tier::A
     }
 
     /// Returns the milliseconds since the run began.
     pub fn now_ms(&self) -> u64 {
-        match self.is_turned() {
+        match self.is_manual() {
             true => self.0.now_ms.load(Relaxed),
             false => self.0.began.elapsed().as_millis() as u64,
         }
@@ -86,7 +86,7 @@ impl Clock {
     }
 
     /// Advances the clock to `at_ms` and wakes the tasks that are due.
-    pub fn turn_to(&self, at_ms: u64) {
+    pub fn advance_to(&self, at_ms: u64) {
         let past = self.0.now_ms.swap(at_ms, Relaxed);
         // The first poll advances tokio's clock. Further polls would only yield.
         let advance = pin!(tokio::time::advance(Duration::from_millis(at_ms - past)));
@@ -97,18 +97,18 @@ impl Clock {
     }
 
     /// Records that a task was woken or spawned.
-    pub fn stir(&self) {
-        self.0.stirred.store(true, Relaxed);
+    pub fn mark_task_woken(&self) {
+        self.0.task_woken.store(true, Relaxed);
     }
 
     /// Returns whether a task was woken since the last call.
-    pub fn take_stirred(&self) -> bool {
-        self.0.stirred.swap(false, Relaxed)
+    pub fn take_task_woken(&self) -> bool {
+        self.0.task_woken.swap(false, Relaxed)
     }
 
     /// Wraps `waker` so that waking it is also recorded on this clock.
-    pub fn bell(&self, waker: &Waker) -> Waker {
-        Waker::from(Arc::new(Bell { clock: self.clone(), waker: waker.clone() }))
+    pub fn tracking_waker(&self, waker: &Waker) -> Waker {
+        Waker::from(Arc::new(TrackingWaker { clock: self.clone(), waker: waker.clone() }))
     }
 
     pub fn sleep(&self, pause: Duration) -> Sleep {
@@ -116,7 +116,7 @@ impl Clock {
     }
 
     pub fn sleep_until(&self, until: Instant) -> Sleep {
-        match self.is_turned() {
+        match self.is_manual() {
             true => {
                 let at_ms = (until - self.0.began).as_micros().div_ceil(1_000) as u64;
                 Sleep::Here { clock: self.clone(), at_ms, place: None }
@@ -126,7 +126,7 @@ impl Clock {
     }
 
     /// Returns the result of `work`, or `None` if it is not ready by `until`.
-    pub async fn by<T>(&self, until: Instant, work: impl Future<Output = T>) -> Option<T> {
+    pub async fn timeout_at<T>(&self, until: Instant, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
             end = work => Some(end),
@@ -144,18 +144,18 @@ impl Inner {
 }
 
 /// A waker that also records on the clock that a task was woken.
-struct Bell {
+struct TrackingWaker {
     clock: Clock,
     waker: Waker,
 }
 
-impl Wake for Bell {
+impl Wake for TrackingWaker {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        self.clock.stir();
+        self.clock.mark_task_woken();
         self.waker.wake_by_ref();
     }
 }

@@ -2,9 +2,9 @@
 //! random stream, so that seeds without them are unaffected. Bare regression seeds get none.
 
 use super::{
-    fault::{Fault, Planned, Point, When, Who, WhoNode},
+    fault::{Fault, NodeSelector, PlannedFault, Point, ServerSelector, When},
     fleet::Kill,
-    impostor::Guise,
+    impostor::ImpostorKind,
     regressions::is_bare,
     rng::Rng,
     scenario::{Kind, Scenario},
@@ -23,7 +23,7 @@ const IDENTITIES_PERCENT: u64 = 12;
 const SLOW_MS: u64 = 1_000;
 
 /// Returns the fault combination to add to a scenario.
-pub fn faults(seed: u64, scenario: &Scenario) -> Vec<Planned> {
+pub fn faults(seed: u64, scenario: &Scenario) -> Vec<PlannedFault> {
     let mut rng = Rng::new(seed, "together");
     let rng = &mut rng;
     if is_bare(seed) {
@@ -32,7 +32,7 @@ pub fn faults(seed: u64, scenario: &Scenario) -> Vec<Planned> {
     if scenario.kind == Kind::Observers && rng.chance(OBSERVERS_PERCENT) {
         // A majority of the nodes loses the primary, while its replicas keep receiving from it.
         let at = rng.range(8_000, 45_000);
-        return vec![planned(at, rng.range(2_000, 20_000), Fault::CutMajority(Who::Primary))];
+        return vec![planned(at, rng.range(2_000, 20_000), Fault::CutMajority(ServerSelector::Primary))];
     }
     let replicas = scenario.servers.iter().filter(|plan| plan.source == Some(0)).count();
     if scenario.kind != Kind::Storm || replicas < 2 {
@@ -48,7 +48,7 @@ pub fn faults(seed: u64, scenario: &Scenario) -> Vec<Planned> {
         (1, _) => fence_lands_late(at, replicas, acks, rng),
         (2, _) => candidate_dies(at, rng),
         (4, Some(_)) => {
-            vec![aside(at, replicas, rng)]
+            vec![partition_with_acker(at, replicas, rng)]
         }
         (5, Some(acks)) => ackers_lose_their_tail(at, replicas, acks, rng),
         _ if scenario.timing.election_max_ms > SLOW_MS => start_comes_late(at, rng),
@@ -58,7 +58,7 @@ pub fn faults(seed: u64, scenario: &Scenario) -> Vec<Planned> {
 
 /// Returns identity faults for some storms, at random times or just when a recovery is about to touch the
 /// servers.
-pub fn identities(seed: u64, scenario: &Scenario) -> Vec<Planned> {
+pub fn identities(seed: u64, scenario: &Scenario) -> Vec<PlannedFault> {
     let mut rng = Rng::new(seed, "identities");
     let rng = &mut rng;
     let is_bare_seed = is_bare(seed);
@@ -67,103 +67,108 @@ pub fn identities(seed: u64, scenario: &Scenario) -> Vec<Planned> {
     }
     let servers = scenario.servers.len() as u64;
     match rng.chance(40) {
-        true => stranger_testifies(servers, rng),
+        true => impostor_during_failure(servers, rng),
         false => (0..rng.range(1, 4)).map(|_| identity(servers, rng)).collect(),
     }
 }
 
 /// A rebuilt replica replicates under the old one's address for a long time, and then the primary dies.
-fn stranger_testifies(servers: u64, rng: &mut Rng) -> Vec<Planned> {
-    let (at, who) = (rng.range(7_000, 30_000), Who::Other(rng.range(0, servers) as usize));
-    let stranger = planned(at, 40_000, Fault::Stranger(who, Guise::Restored));
-    vec![stranger, kill(at + rng.range(10_500, 18_000), Who::Primary, rng.range(8_000, 20_000))]
+fn impostor_during_failure(servers: u64, rng: &mut Rng) -> Vec<PlannedFault> {
+    let (at, who) = (rng.range(7_000, 30_000), ServerSelector::Other(rng.range(0, servers) as usize));
+    let stranger = planned(at, 40_000, Fault::Stranger(who, ImpostorKind::Restored));
+    vec![stranger, kill(at + rng.range(10_500, 18_000), ServerSelector::Primary, rng.range(8_000, 20_000))]
 }
 
-fn identity(servers: u64, rng: &mut Rng) -> Planned {
+fn identity(servers: u64, rng: &mut Rng) -> PlannedFault {
     let one = rng.range(0, servers) as usize;
-    let guise = *rng.pick(&[Guise::Restored, Guise::Restored, Guise::Empty, Guise::Twin]);
+    let guise =
+        *rng.pick(&[ImpostorKind::Restored, ImpostorKind::Restored, ImpostorKind::Empty, ImpostorKind::Twin]);
     let fault = match rng.range(0, 5) {
-        0 => Fault::Stranger(Who::Primary, guise),
+        0 => Fault::Stranger(ServerSelector::Primary, guise),
         // The initial primary, whatever its role is by then.
-        1 => Fault::Stranger(Who::Server(0), guise),
-        2 => Fault::SwapServers(Who::Other(one), Who::Other(one + 1)),
-        _ => Fault::Stranger(Who::Other(one), guise),
+        1 => Fault::Stranger(ServerSelector::Server(0), guise),
+        2 => Fault::SwapServers(ServerSelector::Other(one), ServerSelector::Other(one + 1)),
+        _ => Fault::Stranger(ServerSelector::Other(one), guise),
     };
     let when = match rng.range(0, 4) {
         0 => When::After(Point::Started, rng.range(0, 300)),
         1 => When::After(Point::Published, rng.range(0, 2_000)),
         _ => When::At(rng.range(7_000, 55_000)),
     };
-    Planned { when, for_ms: rng.range(2_000, 30_000), fault }
+    PlannedFault { when, for_ms: rng.range(2_000, 30_000), fault }
 }
 
-fn planned(at: u64, for_ms: u64, fault: Fault) -> Planned {
-    Planned { when: When::At(at), for_ms, fault }
+fn planned(at: u64, for_ms: u64, fault: Fault) -> PlannedFault {
+    PlannedFault { when: When::At(at), for_ms, fault }
 }
 
-fn kill(at: u64, who: Who, for_ms: u64) -> Planned {
+fn kill(at: u64, who: ServerSelector, for_ms: u64) -> PlannedFault {
     planned(at, for_ms, Fault::KillServer(who, Kill::Process))
 }
 
 /// The primary is partitioned together with one of its semi-sync replicas.
-fn aside(at: u64, replicas: usize, rng: &mut Rng) -> Planned {
-    let with = Who::Other(rng.range(0, replicas as u64) as usize);
-    planned(at, rng.range(6_000, 20_000), Fault::Aside(Who::Primary, with))
+fn partition_with_acker(at: u64, replicas: usize, rng: &mut Rng) -> PlannedFault {
+    let with = ServerSelector::Other(rng.range(0, replicas as u64) as usize);
+    planned(at, rng.range(6_000, 20_000), Fault::Aside(ServerSelector::Primary, with))
 }
 
 /// The replica that has received the most has applied the least when the primary dies.
-fn received_more(at: u64, replicas: usize, rng: &mut Rng) -> Vec<Planned> {
+fn received_more(at: u64, replicas: usize, rng: &mut Rng) -> Vec<PlannedFault> {
     let one = rng.range(0, replicas as u64) as usize;
     let cut = at + rng.range(300, 1_500);
     let dead = cut + rng.range(500, 2_000);
-    let others = (0..replicas).filter(|no| *no != one).map(Who::Other);
-    let cuts = others.map(|other| planned(cut, 9_000, Fault::CutServers(Who::Primary, other)));
-    let held = planned(at, 9_000, Fault::HoldApplier(Who::Other(one)));
-    cuts.chain([held, kill(dead, Who::Primary, rng.range(8_000, 20_000))]).collect()
+    let others = (0..replicas).filter(|no| *no != one).map(ServerSelector::Other);
+    let cuts = others.map(|other| planned(cut, 9_000, Fault::CutServers(ServerSelector::Primary, other)));
+    let held = planned(at, 9_000, Fault::HoldApplier(ServerSelector::Other(one)));
+    cuts.chain([held, kill(dead, ServerSelector::Primary, rng.range(8_000, 20_000))]).collect()
 }
 
 /// The primary is frozen, and no replica can be promoted because semi-sync replicas are dead or appliers are
 /// blocked. The primary thaws at about the time when the recovery aborts.
-fn fence_lands_late(at: u64, replicas: usize, acks: Option<usize>, rng: &mut Rng) -> Vec<Planned> {
-    let frozen = planned(at + 800, rng.range(2_000, 7_500), Fault::FreezeServer(Who::Primary));
-    let hold = |no: usize| planned(at, 12_000, Fault::HoldApplier(Who::Other(no)));
+fn fence_lands_late(at: u64, replicas: usize, acks: Option<usize>, rng: &mut Rng) -> Vec<PlannedFault> {
+    let frozen = planned(at + 800, rng.range(2_000, 7_500), Fault::FreezeServer(ServerSelector::Primary));
+    let hold = |no: usize| planned(at, 12_000, Fault::HoldApplier(ServerSelector::Other(no)));
     let held = match acks {
         None => (0..replicas).map(hold).collect::<Vec<_>>(),
-        Some(acks) => (0..acks).map(|no| kill(at + 700, Who::Other(no), 12_000)).collect(),
+        Some(acks) => (0..acks).map(|no| kill(at + 700, ServerSelector::Other(no), 12_000)).collect(),
     };
     held.into_iter().chain([frozen]).collect()
 }
 
 /// The candidate dies while it is being made writable.
-fn candidate_dies(at: u64, rng: &mut Rng) -> Vec<Planned> {
+fn candidate_dies(at: u64, rng: &mut Rng) -> Vec<PlannedFault> {
     let point = *rng.pick(&[Point::Step("make_writable"), Point::Step("verify_write")]);
-    let dies = Fault::KillServer(Who::Other(0), Kill::Process);
+    let dies = Fault::KillServer(ServerSelector::Other(0), Kill::Process);
     let when = When::After(point, rng.range(0, 12));
-    vec![kill(at, Who::Primary, 20_000), Planned { when, for_ms: rng.range(5_000, 20_000), fault: dies }]
+    vec![
+        kill(at, ServerSelector::Primary, 20_000),
+        PlannedFault { when, for_ms: rng.range(5_000, 20_000), fault: dies },
+    ]
 }
 
 /// A partition delays the commit of a recovery start.
-fn start_comes_late(at: u64, rng: &mut Rng) -> Vec<Planned> {
+fn start_comes_late(at: u64, rng: &mut Rng) -> Vec<PlannedFault> {
     let when = When::After(Point::Proposed, 0);
-    let apart = Planned { when, for_ms: rng.range(1_200, 2_500), fault: Fault::Apart };
-    vec![kill(at, Who::Primary, rng.range(8_000, 20_000)), apart]
+    let apart = PlannedFault { when, for_ms: rng.range(1_200, 2_500), fault: Fault::Apart };
+    vec![kill(at, ServerSelector::Primary, rng.range(8_000, 20_000)), apart]
 }
 
 /// The primary is back and has been probed before the recovery start that its failure caused reaches the log.
-fn start_is_overtaken(at: u64, rng: &mut Rng) -> Vec<Planned> {
-    let held = planned(at, 5_000, Fault::HoldStarts(WhoNode::Leader, rng.range(300, 900)));
-    vec![held, kill(at + rng.range(200, 1_000), Who::Primary, rng.range(100, 600))]
+fn start_is_overtaken(at: u64, rng: &mut Rng) -> Vec<PlannedFault> {
+    let held = planned(at, 5_000, Fault::HoldStarts(NodeSelector::Leader, rng.range(300, 900)));
+    vec![held, kill(at + rng.range(200, 1_000), ServerSelector::Primary, rng.range(100, 600))]
 }
 
 /// The only replicas with the latest acknowledged writes have not applied them and lose them in a power
 /// failure. Then the primary dies.
-fn ackers_lose_their_tail(at: u64, replicas: usize, acks: usize, rng: &mut Rng) -> Vec<Planned> {
+fn ackers_lose_their_tail(at: u64, replicas: usize, acks: usize, rng: &mut Rng) -> Vec<PlannedFault> {
     let power = at + rng.range(4_000, 6_000);
     let (back, lost_ms) = (rng.range(200, 1_000), rng.range(200, 500));
-    let who = Who::Other;
+    let who = ServerSelector::Other;
     let held = (0..acks).map(|no| planned(at, 4_000, Fault::HoldApplier(who(no))));
-    let cut = (acks..replicas).map(|no| planned(at, 10_000, Fault::CutServers(Who::Primary, who(no))));
+    let cut =
+        (acks..replicas).map(|no| planned(at, 10_000, Fault::CutServers(ServerSelector::Primary, who(no))));
     let lost = (0..acks).map(|no| planned(power, back, Fault::KillServer(who(no), Kill::Power { lost_ms })));
-    let dead = kill(power + rng.range(0, 60), Who::Primary, rng.range(8_000, 20_000));
+    let dead = kill(power + rng.range(0, 60), ServerSelector::Primary, rng.range(8_000, 20_000));
     held.chain(cut).chain(lost).chain([dead]).collect()
 }

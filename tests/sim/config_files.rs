@@ -4,7 +4,7 @@
 use super::{
     fleet::{Config, SemiSyncSource},
     real::Tier,
-    regressions::stories,
+    regressions::regression_seeds,
     rng::Rng,
     scenario::Scenario,
 };
@@ -47,7 +47,8 @@ impl SemiSyncLines {
 pub fn vary(seed: u64, scenario: &mut Scenario) {
     use SemiSyncLines::{Absent, BothSides, BothSidesDefaultTimeout, FirstRole, ReplicaSide};
     let mut rng = Rng::new(seed, "configuration files");
-    let is_regression = [Tier::A, Tier::B].into_iter().flat_map(stories).any(|(known, _)| known == seed);
+    let is_regression =
+        [Tier::A, Tier::B].into_iter().flat_map(regression_seeds).any(|(known, _)| known == seed);
     if is_regression || rng.chance(33) {
         return;
     }

@@ -5,14 +5,14 @@ use std::{borrow::Cow, collections::BTreeMap};
 
 use quorate::core::{
     refusal::Refusal,
-    replicated::{Change, Ending, Kind, Outcome},
+    replicated::{Change, Ending, Outcome, RecoveryKind},
 };
 use serde::{Deserialize, Serialize};
 
 use super::{
-    check::account::{changed, done},
+    check::account::{applied_change, applied_command},
     fault::Point,
-    raft::Load,
+    raft::EntryPayload,
     trace::Event,
     world::World,
 };
@@ -89,7 +89,7 @@ impl Counts {
     }
 
     /// Returns how often a state was reached.
-    pub fn of(&self, state: &str) -> u64 {
+    pub fn count_of(&self, state: &str) -> u64 {
         self.0.get(state).copied().unwrap_or(0)
     }
 
@@ -108,12 +108,12 @@ impl World {
             self.point_reached(point);
         }
         let running = self.recovery_runs();
-        if let Some((change, _)) = changed(event) {
+        if let Some((change, _)) = applied_change(event) {
             self.count_change(event, change);
         }
         let reached = match event {
             Event::Committed { entry, outcome: Some(Outcome::Refused(refusal)), .. } => match &entry.load {
-                Load::Command(command) if matches!(command.change, Change::StartRecovery(_)) => {
+                EntryPayload::Command(command) if matches!(command.change, Change::StartRecovery(_)) => {
                     self.counts.reach("start refused");
                     // The leader had a majority of verdicts when it proposed, but the log has a newer
                     // verdict.
@@ -131,7 +131,9 @@ impl World {
                 }
                 "snapshot installed mid-recovery"
             }
-            Event::Committed { entry, index, .. } if *index > 1 && matches!(entry.load, Load::Config(_)) => {
+            Event::Committed { entry, index, .. }
+                if *index > 1 && matches!(entry.load, EntryPayload::Config(_)) =>
+            {
                 self.counts.reach("membership changed");
                 if !running {
                     return;
@@ -148,7 +150,7 @@ impl World {
             {
                 "a predecessor's session still alive"
             }
-            Event::OperatorTold { request, .. } if !self.answered.insert(request.clone()) => {
+            Event::OperatorResponse { request, .. } if !self.answered.insert(request.clone()) => {
                 "operator's request sent twice"
             }
             Event::StepEnded { end: quorate::core::step::StepEnd::Unknown { .. }, .. } => {
@@ -161,7 +163,7 @@ impl World {
 
     /// Returns whether the event commits a recovery start more than `start_within` after it was proposed.
     fn start_is_late(&self, event: &Event) -> bool {
-        let Some((index, command, id)) = done(event) else { return false };
+        let Some((index, command, id)) = applied_command(event) else { return false };
         let proposed = self.proposed.get(&(command.node, command.term, command.at_ms));
         let within = self.group.state.policy.start_within_ms;
         matches!(command.change, Change::StartRecovery(_))
@@ -179,18 +181,18 @@ impl World {
     }
 
     fn count_change(&mut self, event: &Event, change: &Change) {
-        use quorate::core::{replicated::Phase, structure::rejoin_tasks::OrderStage};
+        use quorate::core::{replicated::Phase, structure::rejoin_tasks::RejoinTaskStage};
         let recovery = |id: &u64| self.group.state.recoveries.get(id);
         let reached: Vec<&'static str> = match change {
             Change::StartRecovery(start) => {
-                let superseded = done(event)
+                let superseded = applied_command(event)
                     .and_then(|(_, _, id)| recovery(&id))
                     .is_some_and(|recovery| recovery.supersedes.is_some());
                 let mut reached = Vec::new();
                 if superseded {
                     reached.push("recovery superseded");
                 }
-                if start.kind == Kind::Forced {
+                if start.kind == RecoveryKind::Forced {
                     reached.push("forced failover");
                 }
                 let blind = |t: &quorate::core::agreement::DatedVerdict| t.verdict.label() == "blind";
@@ -226,20 +228,20 @@ impl World {
             Change::NextCandidate { .. } => vec!["next candidate"],
             Change::FinishRecovery { recovery: id, ending, .. } => {
                 match (recovery(id).map(|r| r.kind), ending) {
-                    (Some(Kind::Failover), Ending::Succeeded) => vec!["failover succeeded"],
-                    (Some(Kind::Failover), Ending::Cancelled) => vec!["failover cancelled"],
-                    (Some(Kind::Switchover), Ending::Succeeded) => vec!["switchover succeeded"],
-                    (Some(Kind::Switchover), Ending::Cancelled) => vec!["switchover cancelled"],
+                    (Some(RecoveryKind::Failover), Ending::Succeeded) => vec!["failover succeeded"],
+                    (Some(RecoveryKind::Failover), Ending::Cancelled) => vec!["failover cancelled"],
+                    (Some(RecoveryKind::Switchover), Ending::Succeeded) => vec!["switchover succeeded"],
+                    (Some(RecoveryKind::Switchover), Ending::Cancelled) => vec!["switchover cancelled"],
                     _ => vec![],
                 }
             }
             Change::AdvanceOrder { stage, .. } => match stage {
-                OrderStage::Fenced => vec!["old primary fenced"],
-                OrderStage::Rejoined => vec!["old primary rejoined"],
-                OrderStage::Quarantined { errant, .. } if errant.is_empty() => {
+                RejoinTaskStage::Fenced => vec!["old primary fenced"],
+                RejoinTaskStage::Rejoined => vec!["old primary rejoined"],
+                RejoinTaskStage::Quarantined { errant, .. } if errant.is_empty() => {
                     vec!["old primary quarantined", "old primary lost its own transactions"]
                 }
-                OrderStage::Quarantined { .. } => vec!["old primary quarantined"],
+                RejoinTaskStage::Quarantined { .. } => vec!["old primary quarantined"],
                 _ => vec![],
             },
             Change::CallWitness(_) => vec!["canary replica restarted"],
@@ -256,7 +258,7 @@ fn point(event: &Event) -> Option<Point> {
     if let Event::StepBegan { step, .. } = event {
         return Some(Point::Step(step.action.name()));
     }
-    match changed(event)?.0 {
+    match applied_change(event)?.0 {
         Change::StartRecovery(_) => Some(Point::Started),
         Change::DecidePromotion { .. } => Some(Point::Decided),
         Change::RecordIntent { .. } => Some(Point::Intent),

@@ -12,49 +12,49 @@ const RING_MS: u64 = 256;
 /// Number of slots per word of the occupancy bitmap.
 const WORD: u64 = u64::BITS as u64;
 
-struct Far<T> {
+struct DistantEvent<T> {
     at: u64,
     order: u64,
     what: T,
 }
 
-impl<T> PartialEq for Far<T> {
+impl<T> PartialEq for DistantEvent<T> {
     fn eq(&self, other: &Self) -> bool {
         (self.at, self.order) == (other.at, other.order)
     }
 }
-impl<T> Eq for Far<T> {}
-impl<T> PartialOrd for Far<T> {
+impl<T> Eq for DistantEvent<T> {}
+impl<T> PartialOrd for DistantEvent<T> {
     fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
         Some(self.cmp(other))
     }
 }
-impl<T> Ord for Far<T> {
+impl<T> Ord for DistantEvent<T> {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
         (self.at, self.order).cmp(&(other.at, other.order))
     }
 }
 
 /// A queue of future events.
-pub struct Agenda<T> {
+pub struct EventQueue<T> {
     /// Start time of the wheel. No event is due earlier.
     from: u64,
     ring: Vec<VecDeque<T>>,
     /// One bit for each non-empty slot.
     map: [u64; (RING_MS / WORD) as usize],
     /// Events that are due after the end of the wheel.
-    far: BinaryHeap<Reverse<Far<T>>>,
+    far: BinaryHeap<Reverse<DistantEvent<T>>>,
     order: u64,
 }
 
-impl<T> Default for Agenda<T> {
+impl<T> Default for EventQueue<T> {
     fn default() -> Self {
         let ring = std::iter::repeat_with(VecDeque::new).take(RING_MS as usize).collect();
         Self { from: 0, ring, map: [0; (RING_MS / WORD) as usize], far: BinaryHeap::new(), order: 0 }
     }
 }
 
-impl<T> Agenda<T> {
+impl<T> EventQueue<T> {
     /// Schedules an event at `at`, or now if `at` is in the past.
     pub fn push(&mut self, at: u64, what: T) {
         let at = at.max(self.from);
@@ -62,7 +62,7 @@ impl<T> Agenda<T> {
             return self.put(at, what);
         }
         self.order += 1;
-        self.far.push(Reverse(Far { at, order: self.order, what }));
+        self.far.push(Reverse(DistantEvent { at, order: self.order, what }));
     }
 
     fn put(&mut self, at: u64, what: T) {
@@ -98,7 +98,7 @@ impl<T> Agenda<T> {
     pub fn take_due(&mut self, now: u64) -> Option<T> {
         if self.from < now {
             let next = self.next().filter(|next| *next <= now);
-            self.go_on_to(next.unwrap_or(now));
+            self.advance_to(next.unwrap_or(now));
         }
         let slot = self.from % RING_MS;
         let due = &mut self.ring[slot as usize];
@@ -111,7 +111,7 @@ impl<T> Agenda<T> {
 
     /// Advances the wheel to `at`. Distant events that now fit move into it, ahead of any event scheduled
     /// later.
-    fn go_on_to(&mut self, at: u64) {
+    fn advance_to(&mut self, at: u64) {
         self.from = self.from.max(at);
         while self.far.peek().is_some_and(|Reverse(far)| far.at - self.from < RING_MS) {
             if let Some(Reverse(far)) = self.far.pop() {

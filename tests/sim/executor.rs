@@ -32,10 +32,10 @@ use super::{
     clock::Clock,
     fleet::{
         Account, Answer, Reply, ServerNo, Statement,
-        recipe::{self, Gone, Node, Slot, Wire},
+        recipe::{self, Node, SessionLost, SessionState, Wire},
     },
-    session::{Cut, Lost, SimSession},
-    trace::{Event, Permitted},
+    session::{SessionFailure, SessionHandle, SimSession},
+    trace::{Event, PermitInfo},
     world::{POISON, Sim},
 };
 
@@ -46,14 +46,14 @@ const PING_EVERY: Duration = Duration::from_secs(10);
 /// Timeout for a ping, and for the first statements on a new session.
 const PING_WITHIN: Duration = Duration::from_secs(1);
 /// Retry interval while there is no session, or it lacks the session lock. It doubles with each failed login.
-const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(500);
-const LOOK_AGAIN_AFTER_MAX: Duration = Duration::from_secs(8);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(8);
 /// Timeout for a one-off read of a server's facts.
-const READ: Duration = Duration::from_secs(3);
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 struct Opened {
     session: SimSession,
-    slot: Slot,
+    slot: SessionState,
     since: Instant,
 }
 
@@ -64,11 +64,11 @@ struct Inner {
 }
 
 /// The cached session to one server.
-struct Place {
+struct CachedSession {
     server: ServerNo,
     address: Address,
     inner: Lock<Inner>,
-    line: Mutex<Option<Cut>>,
+    line: Mutex<Option<SessionHandle>>,
     /// Dropping this sender stops the keep-alive task.
     kept: Mutex<Option<watch::Sender<()>>>,
 }
@@ -81,7 +81,7 @@ pub struct SimServers {
     boot: u64,
     host: Arc<dyn Host>,
     nodes: Arc<Mutex<Vec<u64>>>,
-    places: Arc<Mutex<BTreeMap<ServerId, Arc<Place>>>>,
+    places: Arc<Mutex<BTreeMap<ServerId, Arc<CachedSession>>>>,
 }
 
 impl SimServers {
@@ -91,11 +91,11 @@ impl SimServers {
         Self { sim, node, boot, host, nodes, places: Arc::default() }
     }
 
-    fn place(&self, target: &Target) -> Option<Arc<Place>> {
+    fn cached_session(&self, target: &Target) -> Option<Arc<CachedSession>> {
         let server = self.sim.with(|world| world.server_at(&target.address))?;
         let mut places = self.places.lock().expect(POISON);
         let fresh = || {
-            Arc::new(Place {
+            Arc::new(CachedSession {
                 server,
                 address: target.address.clone(),
                 inner: Lock::default(),
@@ -116,9 +116,9 @@ impl SimServers {
     }
 
     /// Keeps a session open until the sender of `kept` is dropped.
-    async fn keep(self, place: Arc<Place>, mut kept: watch::Receiver<()>) {
+    async fn keep(self, place: Arc<CachedSession>, mut kept: watch::Receiver<()>) {
         loop {
-            let (ended, pause) = self.look_after(&place).await;
+            let (ended, pause) = self.ping_or_reconnect(&place).await;
             tokio::select! {
                 biased;
                 _ = kept.changed() => return,
@@ -128,7 +128,7 @@ impl SimServers {
         }
     }
 
-    async fn look_after(&self, place: &Place) -> (BoxFuture<'static, ()>, Duration) {
+    async fn ping_or_reconnect(&self, place: &CachedSession) -> (BoxFuture<'static, ()>, Duration) {
         let mut inner = place.inner.lock().await;
         if let Some(opened) = inner.opened.as_mut().filter(|opened| opened.session.is_open()) {
             let asked = match opened.slot.predecessor {
@@ -154,7 +154,7 @@ impl SimServers {
             }
         }
         let marked = inner.opened.as_ref().is_some_and(|opened| opened.slot.predecessor.is_none());
-        let again = (LOOK_AGAIN_AFTER * 2u32.pow(inner.failed.min(8))).min(LOOK_AGAIN_AFTER_MAX);
+        let again = (RETRY_INTERVAL * 2u32.pow(inner.failed.min(8))).min(RETRY_INTERVAL_MAX);
         let pause = if marked { PING_EVERY } else { again };
         let ended = match &inner.opened {
             Some(opened) => opened.session.line().ended().boxed(),
@@ -163,7 +163,7 @@ impl SimServers {
         (ended, pause)
     }
 
-    async fn open(&self, inner: &mut Inner, place: &Place) -> Result<(), Lost> {
+    async fn open(&self, inner: &mut Inner, place: &CachedSession) -> Result<(), SessionFailure> {
         let who = (self.node, self.boot);
         let mut session =
             SimSession::open(&self.sim, who, place.server, Account::Executor, PING_WITHIN).await?;
@@ -172,21 +172,26 @@ impl SimServers {
         let answer = session.run(first, PING_WITHIN).await?;
         match &answer.replies[..] {
             [_, Reply::Mark(holder), Reply::Profile(profile)] => {
-                let slot = Slot {
+                let slot = SessionState {
                     profile: profile.clone(),
                     predecessor: *holder,
                     is_open: true,
-                    alone_in: None,
+                    cleared_in_term: None,
                     executed: None,
                 };
                 inner.opened = Some(Opened { session, slot, since: Instant::now() });
                 Ok(())
             }
-            _ => Err(Lost::Closed(format!("{answer:?} at login"))),
+            _ => Err(SessionFailure::Closed(format!("{answer:?} at login"))),
         }
     }
 
-    async fn ready(self, place: Arc<Place>, identity: Identity, until: Instant) -> Result<Instant, String> {
+    async fn ready(
+        self,
+        place: Arc<CachedSession>,
+        identity: Identity,
+        until: Instant,
+    ) -> Result<Instant, String> {
         let mut inner = place.wait(self.sim.clock(), until).await?;
         if !inner.is_open() {
             self.open_by(&mut inner, &place, until).await?;
@@ -197,14 +202,14 @@ impl SimServers {
         match recipe::end_predecessor(&mut wire, &node, &identity, &mut opened.slot).await {
             Ok(true) => opened.since = Instant::now(),
             Ok(false) => {}
-            Err(Gone(why)) => return Err(why),
+            Err(SessionLost(why)) => return Err(why),
         }
         Ok(opened.since)
     }
 
-    async fn open_by(&self, inner: &mut Inner, place: &Place, until: Instant) -> Result<(), String> {
+    async fn open_by(&self, inner: &mut Inner, place: &CachedSession, until: Instant) -> Result<(), String> {
         inner.opened = None;
-        match self.sim.clock().by(until, self.open(inner, place)).await {
+        match self.sim.clock().timeout_at(until, self.open(inner, place)).await {
             Some(Ok(())) => Ok(()),
             Some(Err(error)) => Err(format!("cannot connect to {}: {error}", place.address)),
             None => Err(format!("timed out connecting to {}", place.address)),
@@ -213,7 +218,7 @@ impl SimServers {
 
     async fn lend<'a>(
         &self,
-        place: &'a Place,
+        place: &'a CachedSession,
         permit: &Permit,
         until: Instant,
     ) -> Result<MutexGuard<'a, Inner>, StepEnd> {
@@ -234,7 +239,7 @@ impl SimServers {
 
     /// Returns whether the permit is valid. As with the product's stall detector, a stall invalidates it.
     fn permitted(&self, permit: &Permit) -> bool {
-        permit.holds(Instant::now()) && self.ran_since(permit.confirmed)
+        permit.is_unexpired(Instant::now()) && self.ran_since(permit.confirmed)
     }
 
     /// Returns whether the permit is valid, without using `Permit::holds`, which is under test.
@@ -248,11 +253,11 @@ impl SimServers {
 
     async fn run_step(self, permit: Permit, step: Step, deadline: Duration) -> StepEnd {
         let until = Instant::now() + deadline;
-        let Some(place) = self.place(&step.target) else {
+        let Some(place) = self.cached_session(&step.target) else {
             return StepEnd::Refused { why: format!("no route to {}", step.target.address) };
         };
         let permit_info =
-            Permitted { recovery: permit.recovery.clone(), log_index: permit.log_index, term: permit.term };
+            PermitInfo { recovery: permit.recovery.clone(), log_index: permit.log_index, term: permit.term };
         self.note(|node| Event::StepBegan { node, step: step.clone(), permit: permit_info.clone() });
         let end = match self.lend(&place, &permit, until).await {
             Ok(mut inner) => {
@@ -262,7 +267,7 @@ impl SimServers {
                     session: &mut opened.session,
                     server: place.server,
                     permit: &permit,
-                    told: permit_info.clone(),
+                    permit_info: permit_info.clone(),
                     step: &step,
                     until,
                 };
@@ -290,7 +295,7 @@ impl SimServers {
 }
 
 fn take_mark(node: u64) -> Statement {
-    Statement::TakeMark(recipe::mark(GROUP, node))
+    Statement::TakeMark(recipe::session_lock_name(GROUP, node))
 }
 
 impl Inner {
@@ -299,9 +304,9 @@ impl Inner {
     }
 }
 
-impl Place {
+impl CachedSession {
     async fn wait(&self, clock: &Clock, until: Instant) -> Result<MutexGuard<'_, Inner>, String> {
-        let waited = clock.by(until, self.inner.lock()).await;
+        let waited = clock.timeout_at(until, self.inner.lock()).await;
         waited.ok_or_else(|| format!("another step is still running on {}", self.address))
     }
 
@@ -323,13 +328,13 @@ struct StepWire<'a> {
     session: &'a mut SimSession,
     server: ServerNo,
     permit: &'a Permit,
-    told: Permitted,
+    permit_info: PermitInfo,
     step: &'a Step,
     until: Instant,
 }
 
 impl Wire for StepWire<'_> {
-    async fn send(&mut self, statements: Vec<Statement>) -> Result<Answer, Gone> {
+    async fn send(&mut self, statements: Vec<Statement>) -> Result<Answer, SessionLost> {
         let (line, in_time) = (self.session.line_no(), self.servers.in_time(self.permit));
         self.servers.sim.with(|world| {
             let session = world.session_of(line);
@@ -337,7 +342,7 @@ impl Wire for StepWire<'_> {
                 node: self.servers.node,
                 server: self.server,
                 session,
-                permit: self.told.clone(),
+                permit: self.permit_info.clone(),
                 in_time,
                 target: self.step.target.server.clone(),
                 action: self.step.action.name(),
@@ -345,7 +350,7 @@ impl Wire for StepWire<'_> {
             });
         });
         let left = self.until.saturating_duration_since(Instant::now());
-        self.session.run(statements, left).await.map_err(|lost| Gone(lost.to_string()))
+        self.session.run(statements, left).await.map_err(|lost| SessionLost(lost.to_string()))
     }
 
     async fn sleep(&mut self, ms: u64) {
@@ -373,9 +378,9 @@ struct OwnWire<'a> {
 }
 
 impl Wire for OwnWire<'_> {
-    async fn send(&mut self, statements: Vec<Statement>) -> Result<Answer, Gone> {
+    async fn send(&mut self, statements: Vec<Statement>) -> Result<Answer, SessionLost> {
         let left = self.until.saturating_duration_since(Instant::now());
-        self.session.run(statements, left).await.map_err(|lost| Gone(lost.to_string()))
+        self.session.run(statements, left).await.map_err(|lost| SessionLost(lost.to_string()))
     }
 
     async fn sleep(&mut self, ms: u64) {
@@ -409,18 +414,18 @@ impl Servers for SimServers {
     fn read(&self, address: &Address) -> BoxFuture<'_, Result<ServerFacts, ReadError>> {
         let server = self.sim.with(|world| world.server_at(address));
         async move {
-            let failed = |error: Lost| match error {
-                Lost::Refused => SessionError::Refused,
-                Lost::Silent(_) => SessionError::Silent { awaited: "answer", after: READ },
+            let failed = |error: SessionFailure| match error {
+                SessionFailure::Refused => SessionError::Refused,
+                SessionFailure::Silent(_) => SessionError::Silent { awaited: "answer", after: READ_TIMEOUT },
                 other => SessionError::Closed(other.to_string()),
             };
             let Some(server) = server else {
                 return Err(SessionError::Unreachable("no such host".into()).into());
             };
             let who = (self.node, self.boot);
-            let session = SimSession::open(&self.sim, who, server, Account::Probe, READ).await;
+            let session = SimSession::open(&self.sim, who, server, Account::Probe, READ_TIMEOUT).await;
             let mut session = session.map_err(failed)?;
-            let answer = session.run(vec![Statement::ReadFacts(true)], READ).await.map_err(failed)?;
+            let answer = session.run(vec![Statement::ReadFacts(true)], READ_TIMEOUT).await.map_err(failed)?;
             match answer.replies.into_iter().next() {
                 Some(Reply::Facts(facts)) => Ok((*facts).clone()),
                 other => Err(SessionError::Protocol(format!("{other:?}")).into()),
@@ -430,7 +435,7 @@ impl Servers for SimServers {
     }
 
     fn prepare(&self, target: &Target) {
-        let Some(place) = self.place(target) else { return };
+        let Some(place) = self.cached_session(target) else { return };
         let mut kept = place.kept.lock().expect(POISON);
         if kept.is_none() {
             let (tx, rx) = watch::channel(());
@@ -467,7 +472,7 @@ impl Servers for SimServers {
     fn open(&self, target: &Target, deadline: Duration) -> BoxFuture<'static, Result<Instant, String>> {
         let until = Instant::now() + deadline;
         self.note(|node| Event::Opening { node, server: target.server.clone() });
-        match self.place(target) {
+        match self.cached_session(target) {
             Some(place) => self.clone().ready(place, target.identity.clone(), until).boxed(),
             None => std::future::ready(Err(format!("no route to {}", target.address))).boxed(),
         }

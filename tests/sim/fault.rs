@@ -7,8 +7,8 @@ use super::{
         BackupLock, Kill, ServerNo, Thread,
         channel::{Channel, Receiver},
     },
-    impostor::Guise,
-    net::{End, Harm, Select},
+    impostor::ImpostorKind,
+    net::{Endpoint, NetFault, Select},
     node::Hold,
     real::{Tier, fault::RaftFault},
     trace::Event,
@@ -16,11 +16,11 @@ use super::{
 };
 
 /// Polling interval of an operator who waits for a recovery to end before starting a receiver.
-const PERSON_WAITS_MS: u64 = 500;
+const OPERATOR_POLL_MS: u64 = 500;
 
 /// Selects a server by its current role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Who {
+pub enum ServerSelector {
     /// The recorded primary.
     Primary,
     /// The n-th of the other servers, wrapping around.
@@ -31,7 +31,7 @@ pub enum Who {
 
 /// Selects a node by its current role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum WhoNode {
+pub enum NodeSelector {
     /// The leader.
     Leader,
     /// The n-th of the other voters, wrapping around.
@@ -42,62 +42,62 @@ pub enum WhoNode {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fault {
     /// The server's process or machine dies; it starts again at the end.
-    KillServer(Who, Kill),
+    KillServer(ServerSelector, Kill),
     /// A clean SHUTDOWN; it starts again at the end.
-    ShutDown(Who),
+    ShutDown(ServerSelector),
     /// SIGSTOP, SIGCONT at the end.
-    FreezeServer(Who),
+    FreezeServer(ServerSelector),
     /// The server's disk blocks all writes.
-    StallServer(Who),
+    StallServer(ServerSelector),
     /// The server reaches `max_connections`.
-    SaturateServer(Who),
+    SaturateServer(ServerSelector),
     /// The server's applier waits for a row lock.
-    HoldApplier(Who),
+    HoldApplier(ServerSelector),
     /// A backup holds a lock on the server.
-    Backup(Who, BackupLock),
+    Backup(ServerSelector, BackupLock),
     /// An operator stops the receiver, and starts it at the end.
-    StopReceiver(Who),
+    StopReceiver(ServerSelector),
     /// A privileged client writes to a replica despite `read_only`.
-    WriteErrant(Who),
+    WriteErrant(ServerSelector),
     /// An operator makes the semi-sync timeout finite.
-    SemiSyncTimeout(Who),
+    SemiSyncTimeout(ServerSelector),
     /// An impostor takes over the server's address until the end.
-    Stranger(Who, Guise),
+    Stranger(ServerSelector, ImpostorKind),
     /// Two replicas swap addresses until the end.
-    SwapServers(Who, Who),
+    SwapServers(ServerSelector, ServerSelector),
     /// The node's process dies; it starts again at the end.
-    KillNode(WhoNode),
+    KillNode(NodeSelector),
     /// SIGSTOP, SIGCONT at the end.
-    PauseNode(WhoNode),
+    PauseNode(NodeSelector),
     /// The node's machine is suspended.
-    SuspendNode(WhoNode),
+    SuspendNode(NodeSelector),
     /// The node's wall clock jumps by this many hours.
-    SetWall(WhoNode, i64),
+    SetWall(NodeSelector, i64),
     /// The node's disk takes up to this many milliseconds per entry.
-    SlowDisk(WhoNode, u64),
+    SlowDisk(NodeSelector, u64),
     /// Recovery starts reach the node's Raft this many milliseconds late, so other proposals overtake them.
-    HoldStarts(WhoNode, u64),
+    HoldStarts(NodeSelector, u64),
     /// The node loses its data directory and returns with an empty one under its old id. It is then replaced
     /// under a new id.
-    WipeNode(WhoNode),
+    WipeNode(NodeSelector),
     /// The node is replaced by a new one.
-    ReplaceNode(WhoNode),
+    ReplaceNode(NodeSelector),
     /// The node is partitioned from all other nodes.
-    IsolateNode(WhoNode),
+    IsolateNode(NodeSelector),
     /// Packets from the first node to the second are dropped.
-    CutNodes(WhoNode, WhoNode),
+    CutNodes(NodeSelector, NodeSelector),
     /// Packets from the node to the server are dropped.
-    CutNodeServer(WhoNode, Who),
+    CutNodeServer(NodeSelector, ServerSelector),
     /// Packets from the server to the node are dropped.
-    CutServerNode(Who, WhoNode),
+    CutServerNode(ServerSelector, NodeSelector),
     /// A majority of the nodes cannot reach the server, but its replicas can.
-    CutMajority(Who),
+    CutMajority(ServerSelector),
     /// Packets between two servers are dropped in both directions.
-    CutServers(Who, Who),
+    CutServers(ServerSelector, ServerSelector),
     /// The server is partitioned from everything.
-    IsolateServer(Who),
+    IsolateServer(ServerSelector),
     /// Two servers can reach only each other and the clients.
-    Aside(Who, Who),
+    Aside(ServerSelector, ServerSelector),
     /// A datacenter is partitioned from the rest.
     CutDatacenter(u8),
     /// This percentage of all packets is lost.
@@ -105,9 +105,9 @@ pub enum Fault {
     /// All packets are delayed by this many milliseconds.
     Delay(u64),
     /// All of the server's links go down and up, changing at this interval in milliseconds.
-    FlapServer(Who, u64),
+    FlapServer(ServerSelector, u64),
     /// The link between a node and a server goes down and up.
-    FlapNodeServer(WhoNode, Who, u64),
+    FlapNodeServer(NodeSelector, ServerSelector, u64),
     /// No node reaches any other.
     Apart,
     /// A fault in Raft itself (tier B).
@@ -142,7 +142,7 @@ pub enum Point {
 
 /// A scheduled fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Planned {
+pub struct PlannedFault {
     pub when: When,
     /// Duration of the fault.
     pub for_ms: u64,
@@ -155,7 +155,7 @@ pub type Undo = Box<dyn FnOnce(&mut World) -> bool + Send>;
 /// The faults of a run.
 #[derive(Default)]
 pub struct Faults {
-    waiting: Vec<(usize, Planned)>,
+    waiting: Vec<(usize, PlannedFault)>,
     undo: Vec<(usize, Undo)>,
     /// Number of faults that had an effect.
     pub took: usize,
@@ -166,7 +166,7 @@ pub struct Faults {
 
 impl World {
     /// Plans the faults of a run.
-    pub fn plan_faults(&mut self, faults: Vec<Planned>) {
+    pub fn plan_faults(&mut self, faults: Vec<PlannedFault>) {
         for (number, planned) in faults.into_iter().enumerate() {
             match planned.when {
                 When::At(at) => self.at(at, move |world| world.install(number, planned)),
@@ -177,8 +177,7 @@ impl World {
 
     /// Schedules the faults that wait for a recovery to reach `point`.
     pub fn point_reached(&mut self, point: Point) {
-        let meets =
-            |(_, planned): &mut (usize, Planned)| matches!(planned.when, When::After(at, _) if at == point);
+        let meets = |(_, planned): &mut (usize, PlannedFault)| matches!(planned.when, When::After(at, _) if at == point);
         let due: Vec<_> = self.faults.waiting.extract_if(.., meets).collect();
         for (number, planned) in due {
             let When::After(_, ms) = planned.when else { continue };
@@ -186,15 +185,15 @@ impl World {
         }
     }
 
-    fn install(&mut self, number: usize, planned: Planned) {
+    fn install(&mut self, number: usize, planned: PlannedFault) {
         if self.faults.over {
             return;
         }
-        let Planned { fault, for_ms, .. } = planned;
+        let PlannedFault { fault, for_ms, .. } = planned;
         self.note(Event::Fault { number, what: format!("{fault:?} for {for_ms} ms") });
         let kind = format!("{fault:?}");
         let kind = kind.split(['(', ' ']).next().unwrap_or_default().to_owned();
-        match self.do_harm(fault, for_ms) {
+        match self.inject(fault, for_ms) {
             None => self.note(Event::FaultOver { number, took: false }),
             Some(undo) => {
                 self.faults.undo.push((number, undo));
@@ -237,17 +236,17 @@ impl World {
             self.resume_node(node, 1_000, false);
             self.start_node(node);
         }
-        self.tell_of("EVERYTHING IS HEALED");
+        self.log_message("EVERYTHING IS HEALED");
     }
 
     /// Returns the server that the selector currently refers to.
-    pub fn who(&self, who: Who) -> Option<ServerNo> {
+    pub fn select_server(&self, who: ServerSelector) -> Option<ServerNo> {
         let count = self.fleet.servers().len();
         let primary = self.primary();
         match who {
-            Who::Primary => primary,
-            Who::Server(at) => Some(ServerNo(at % count)),
-            Who::Other(at) => {
+            ServerSelector::Primary => primary,
+            ServerSelector::Server(at) => Some(ServerNo(at % count)),
+            ServerSelector::Other(at) => {
                 let others: Vec<usize> = (0..count).filter(|no| Some(ServerNo(*no)) != primary).collect();
                 others.get(at % others.len().max(1)).copied().map(ServerNo)
             }
@@ -260,11 +259,11 @@ impl World {
         self.server_at(&cluster.primary_member()?.address)
     }
 
-    pub fn who_node(&self, who: WhoNode) -> Option<u64> {
+    pub fn select_node(&self, who: NodeSelector) -> Option<u64> {
         let leader = self.leader();
         match who {
-            WhoNode::Leader => leader,
-            WhoNode::Other(at) => {
+            NodeSelector::Leader => leader,
+            NodeSelector::Other(at) => {
                 let members = self.group.state.voters.keys().filter(|id| Some(**id) != leader);
                 let others: Vec<u64> = members.copied().collect();
                 others.get(at % others.len().max(1)).copied()
@@ -272,11 +271,11 @@ impl World {
         }
     }
 
-    fn do_harm(&mut self, fault: Fault, for_ms: u64) -> Option<Undo> {
+    fn inject(&mut self, fault: Fault, for_ms: u64) -> Option<Undo> {
         let now = self.now;
         match fault {
             Fault::KillServer(who, how) => {
-                let no = self.who(who).filter(|no| self.serves(*no))?;
+                let no = self.select_server(who).filter(|no| self.serves(*no))?;
                 self.fleet.kill(no, how, now);
                 self.restarted.insert(no);
                 Some(Box::new(move |world| {
@@ -285,7 +284,7 @@ impl World {
                 }))
             }
             Fault::ShutDown(who) => {
-                let no = self.who(who).filter(|no| self.serves(*no))?;
+                let no = self.select_server(who).filter(|no| self.serves(*no))?;
                 self.fleet.shut_down(no, 500, now);
                 self.restarted.insert(no);
                 Some(Box::new(move |world| {
@@ -294,7 +293,7 @@ impl World {
                 }))
             }
             Fault::FreezeServer(who) => {
-                let no = self.who(who).filter(|no| self.serves(*no))?;
+                let no = self.select_server(who).filter(|no| self.serves(*no))?;
                 self.fleet.freeze(no, now);
                 Some(Box::new(move |world| {
                     world.fleet.thaw(no, world.now);
@@ -302,7 +301,7 @@ impl World {
                 }))
             }
             Fault::StallServer(who) => {
-                let no = self.who(who).filter(|no| self.serves(*no))?;
+                let no = self.select_server(who).filter(|no| self.serves(*no))?;
                 self.fleet.stall(no, now);
                 Some(Box::new(move |world| {
                     world.fleet.unstall(no, world.now);
@@ -310,7 +309,7 @@ impl World {
                 }))
             }
             Fault::SaturateServer(who) => {
-                let no = self.who(who).filter(|no| self.serves(*no))?;
+                let no = self.select_server(who).filter(|no| self.serves(*no))?;
                 self.fleet.saturate(no, now);
                 Some(Box::new(move |world| {
                     world.fleet.occupy(no, 0, world.now);
@@ -318,7 +317,7 @@ impl World {
                 }))
             }
             Fault::HoldApplier(who) => {
-                let no = self.who(who).filter(|no| self.serves(*no))?;
+                let no = self.select_server(who).filter(|no| self.serves(*no))?;
                 self.fleet.hold_applier(no, true, now);
                 Some(Box::new(move |world| {
                     world.fleet.hold_applier(no, false, world.now);
@@ -326,7 +325,7 @@ impl World {
                 }))
             }
             Fault::Backup(who, lock) => {
-                let no = self.who(who).filter(|no| self.serves(*no))?;
+                let no = self.select_server(who).filter(|no| self.serves(*no))?;
                 self.fleet.lock_for_backup(no, Some(lock), now);
                 Some(Box::new(move |world| {
                     world.fleet.lock_for_backup(no, None, world.now);
@@ -334,50 +333,51 @@ impl World {
                 }))
             }
             Fault::StopReceiver(who) => {
-                let no = self.who(who).filter(|no| self.serves(*no))?;
+                let no = self.select_server(who).filter(|no| self.serves(*no))?;
                 let stands = |channel: &Channel| channel.receiver == Receiver::Stopped;
                 if self.fleet.server(no).channels.iter().all(stands) {
                     return None;
                 }
                 self.fleet.stop_threads(no, Thread::Receiver, now);
                 Some(Box::new(move |world| {
-                    world.person_starts_receiver(no);
+                    world.operator_starts_receiver(no);
                     true
                 }))
             }
             Fault::WriteErrant(who) => {
-                let no = self.who(who).filter(|no| self.serves(*no) && Some(*no) != self.primary())?;
+                let no =
+                    self.select_server(who).filter(|no| self.serves(*no) && Some(*no) != self.primary())?;
                 self.fleet.write_errant(no, 1_000_000 + now, now);
                 self.errant.entry(no).or_insert(now);
                 Some(Box::new(|_| true))
             }
             Fault::SemiSyncTimeout(who) => {
-                let no = self.who(who).filter(|no| self.serves(*no))?;
+                let no = self.select_server(who).filter(|no| self.serves(*no))?;
                 self.fleet.set_semi_sync_timeout(no, 1_000, now);
                 Some(Box::new(|_| true))
             }
-            Fault::Stranger(who, guise) => self.put_stranger(who, guise),
+            Fault::Stranger(who, guise) => self.put_impostor(who, guise),
             Fault::SwapServers(a, b) => self.swap_servers(a, b),
-            Fault::Raft(fault) => self.do_harm_to_raft(fault),
-            other => self.do_harm_to_nodes(other, for_ms),
+            Fault::Raft(fault) => self.inject_raft_fault(fault),
+            other => self.inject_node_fault(other, for_ms),
         }
     }
 
     /// Restarts a receiver as an operator would, waiting for any running recovery, which may depend on it
     /// being stopped.
-    pub fn person_starts_receiver(&mut self, no: ServerNo) {
+    pub fn operator_starts_receiver(&mut self, no: ServerNo) {
         let busy = self.group.state.clusters.values().any(|cluster| cluster.slot.is_some());
         if busy {
-            self.after(PERSON_WAITS_MS, move |world| world.person_starts_receiver(no));
+            self.after(OPERATOR_POLL_MS, move |world| world.person_starts_receiver(no));
         } else if self.serves(no) && Some(no) != self.primary() {
             self.fleet.start_threads(no, Thread::Receiver, self.now);
         }
     }
 
-    fn do_harm_to_nodes(&mut self, fault: Fault, for_ms: u64) -> Option<Undo> {
+    fn inject_node_fault(&mut self, fault: Fault, for_ms: u64) -> Option<Undo> {
         match fault {
             Fault::KillNode(who) => {
-                let node = self.who_node(who)?;
+                let node = self.select_node(who)?;
                 self.kill_node(node).then_some(())?;
                 Some(Box::new(move |world| {
                     world.start_node(node);
@@ -386,7 +386,7 @@ impl World {
             }
             Fault::PauseNode(who) | Fault::SuspendNode(who) => {
                 let suspended = matches!(fault, Fault::SuspendNode(_));
-                let node = self.who_node(who)?;
+                let node = self.select_node(who)?;
                 self.pause_node(node).then_some(())?;
                 Some(Box::new(move |world| {
                     world.resume_node(node, for_ms, suspended);
@@ -394,12 +394,12 @@ impl World {
                 }))
             }
             Fault::SetWall(who, hours) => {
-                let node = self.who_node(who)?;
+                let node = self.select_node(who)?;
                 self.process(node)?.clocks.set_wall(hours * 3_600_000);
                 Some(Box::new(|_| true))
             }
             Fault::SlowDisk(who, ms) => {
-                let node = self.who_node(who)?;
+                let node = self.select_node(who)?;
                 let before = std::mem::replace(&mut self.nodes.get_mut(&node)?.sync_ms, ms);
                 Some(Box::new(move |world| {
                     if let Some(entry) = world.nodes.get_mut(&node) {
@@ -409,17 +409,19 @@ impl World {
                 }))
             }
             Fault::HoldStarts(who, ms) => {
-                let node = self.who_node(who)?;
+                let node = self.select_node(who)?;
                 self.nodes.get_mut(&node)?.hold = Some(Hold { ms, met: false });
                 Some(Box::new(move |world| {
                     let hold = world.nodes.get_mut(&node).and_then(|entry| entry.hold.take());
                     hold.is_some_and(|hold| hold.met)
                 }))
             }
-            Fault::WipeNode(who) if self.tier == Tier::B => self.do_harm_to_raft(RaftFault::Wipe(who)),
-            Fault::ReplaceNode(who) if self.tier == Tier::B => self.do_harm_to_raft(RaftFault::Replace(who)),
+            Fault::WipeNode(who) if self.tier == Tier::B => self.inject_raft_fault(RaftFault::Wipe(who)),
+            Fault::ReplaceNode(who) if self.tier == Tier::B => {
+                self.inject_raft_fault(RaftFault::Replace(who))
+            }
             Fault::WipeNode(who) => {
-                let node = self.who_node(who)?;
+                let node = self.select_node(who)?;
                 self.wipe_node(node).then_some(())?;
                 Some(Box::new(move |world| {
                     world.replace_node(node);
@@ -427,33 +429,33 @@ impl World {
                 }))
             }
             Fault::ReplaceNode(who) => {
-                let node = self.who_node(who)?;
+                let node = self.select_node(who)?;
                 self.replace_node(node).then_some(())?;
                 Some(Box::new(|_| true))
             }
-            other => self.do_harm_to_ways(other),
+            other => self.inject_network_fault(other),
         }
     }
 
-    fn do_harm_to_ways(&mut self, fault: Fault) -> Option<Undo> {
-        let one = |no: ServerNo| Select::One(End::Server(no.0));
-        let node = |id: u64| Select::One(End::Node(id));
+    fn inject_network_fault(&mut self, fault: Fault) -> Option<Undo> {
+        let one = |no: ServerNo| Select::One(Endpoint::Server(no.0));
+        let node = |id: u64| Select::One(Endpoint::Node(id));
         let both = |a: Select, b: Select| vec![(a.clone(), b.clone()), (b, a)];
         let links = match fault {
-            Fault::IsolateNode(who) => both(node(self.who_node(who)?), Select::Nodes),
-            Fault::CutNodes(a, b) => vec![(node(self.who_node(a)?), node(self.who_node(b)?))],
-            Fault::CutNodeServer(a, b) => vec![(node(self.who_node(a)?), one(self.who(b)?))],
-            Fault::CutServerNode(a, b) => vec![(one(self.who(a)?), node(self.who_node(b)?))],
+            Fault::IsolateNode(who) => both(node(self.select_node(who)?), Select::Nodes),
+            Fault::CutNodes(a, b) => vec![(node(self.select_node(a)?), node(self.select_node(b)?))],
+            Fault::CutNodeServer(a, b) => vec![(node(self.select_node(a)?), one(self.select_server(b)?))],
+            Fault::CutServerNode(a, b) => vec![(one(self.select_server(a)?), node(self.select_node(b)?))],
             Fault::CutMajority(who) => {
-                let server = one(self.who(who)?);
+                let server = one(self.select_server(who)?);
                 let voters: Vec<u64> = self.group.state.voters.keys().copied().collect();
                 let majority = voters.len() / 2 + 1;
                 voters.into_iter().take(majority).flat_map(|id| both(node(id), server.clone())).collect()
             }
-            Fault::CutServers(a, b) => both(one(self.who(a)?), one(self.who(b)?)),
-            Fault::IsolateServer(who) => both(one(self.who(who)?), Select::All),
+            Fault::CutServers(a, b) => both(one(self.select_server(a)?), one(self.select_server(b)?)),
+            Fault::IsolateServer(who) => both(one(self.select_server(who)?), Select::All),
             Fault::Aside(a, b) => {
-                let aside = [self.who(a)?, self.who(b)?];
+                let aside = [self.select_server(a)?, self.select_server(b)?];
                 let servers = (0..self.fleet.servers().len()).map(ServerNo);
                 let rest = servers.filter(|no| !aside.contains(no)).map(one).chain([Select::Nodes]);
                 rest.flat_map(|rest| aside.into_iter().flat_map(move |no| both(one(no), rest.clone())))
@@ -461,14 +463,14 @@ impl World {
             }
             Fault::CutDatacenter(at) => both(Select::Datacenter(at), Select::OutOf(at)),
             Fault::Apart => vec![(Select::Nodes, Select::Nodes)],
-            Fault::Loss(percent) => return self.harm_all(Harm::Loss(percent)),
-            Fault::Delay(ms) => return self.harm_all(Harm::Delay(ms)),
+            Fault::Loss(percent) => return self.harm_all(NetFault::Loss(percent)),
+            Fault::Delay(ms) => return self.harm_all(NetFault::Delay(ms)),
             Fault::FlapServer(who, period) => {
-                let links = both(one(self.who(who)?), Select::All);
+                let links = both(one(self.select_server(who)?), Select::All);
                 return Some(self.flap(links, period));
             }
             Fault::FlapNodeServer(a, b, period) => {
-                let links = both(node(self.who_node(a)?), one(self.who(b)?));
+                let links = both(node(self.select_node(a)?), one(self.select_server(b)?));
                 return Some(self.flap(links, period));
             }
             other => unreachable!("{other:?} is not a network fault"),
@@ -476,13 +478,13 @@ impl World {
         Some(self.cut(links))
     }
 
-    fn harm_all(&mut self, harm: Harm) -> Option<Undo> {
+    fn harm_all(&mut self, harm: NetFault) -> Option<Undo> {
         let rule = self.harm(Select::All, Select::All, harm);
         Some(Box::new(move |world| world.heal(rule) > 0))
     }
 
     pub fn cut(&mut self, links: Vec<(Select, Select)>) -> Undo {
-        let rules: Vec<u64> = links.into_iter().map(|(a, b)| self.harm(a, b, Harm::Cut)).collect();
+        let rules: Vec<u64> = links.into_iter().map(|(a, b)| self.harm(a, b, NetFault::Cut)).collect();
         Box::new(move |world| rules.into_iter().map(|rule| world.heal(rule)).sum::<u64>() > 0)
     }
 

@@ -9,18 +9,18 @@ use quorate::model::{
 use super::{
     backups, combinations,
     config_files::{self, SemiSyncLines},
-    fault::{Fault, Planned, Point, When, Who, WhoNode},
+    fault::{Fault, NodeSelector, PlannedFault, Point, ServerSelector, When},
     fleet::Kill,
     operator::Operation,
     raft::Timing,
     real::{Tier, fault::RaftFault},
     rng::Rng,
-    scenario::{Kind, NodePlan, Scenario, ServerPlan, Sort},
+    scenario::{Kind, NodePlan, Scenario, ScenarioOptions, ServerPlan},
     topology_changes,
 };
 
 /// Fault-free period at the start, in which the cluster is adopted and probed.
-const CALM_MS: u64 = 6_000;
+const WARM_UP_MS: u64 = 6_000;
 /// Length of the phase with faults.
 const FAULTY_MS: u64 = 60_000;
 /// Length of the phase after all faults have ended.
@@ -28,19 +28,19 @@ const HEALED_MS: u64 = 45_000;
 
 /// Returns the scenario of a seed. Tier B uses the same base scenario, with added Raft faults and more
 /// frequent snapshots.
-pub fn scenario(sort: Sort, seed: u64) -> Scenario {
-    let mut scenario = of_servers(seed, sort.kind);
+pub fn scenario(sort: ScenarioOptions, seed: u64) -> Scenario {
+    let mut scenario = base_scenario(seed, sort.kind);
     config_files::vary(seed, &mut scenario);
     if sort.tier == Tier::A {
         scenario.faults.extend(combinations::faults(seed, &scenario));
         scenario.faults.extend(combinations::identities(seed, &scenario));
         scenario.faults.extend(backups::faults(seed, &scenario));
-        scenario.operations.extend(topology_changes::wishes(seed, &scenario));
+        scenario.operations.extend(topology_changes::topology_changes(seed, &scenario));
     } else {
         let rng = &mut Rng::new(seed, "faults of Raft");
         scenario.tier = sort.tier;
         scenario.snapshot_every = *rng.pick(&[(8, 3), (20, 5), (50, 10), (200, 50)]);
-        scenario.faults.extend((0..rng.range(2, 7)).map(|_| of_raft(rng)));
+        scenario.faults.extend((0..rng.range(2, 7)).map(|_| raft_fault(rng)));
         for node in &mut scenario.nodes {
             node.sync_ms = *rng.pick(&[0, 1, 5, 20]);
         }
@@ -48,16 +48,16 @@ pub fn scenario(sort: Sort, seed: u64) -> Scenario {
     scenario
 }
 
-fn of_raft(rng: &mut Rng) -> Planned {
+fn raft_fault(rng: &mut Rng) -> PlannedFault {
     use RaftFault::{
         AddLearner, AddVoter, Bridge, CutBoth, Deaf, DiskErrors, DiskFull, DiskLow, HandOver,
         KillThenPowerOff, Mute, PowerOff, PowerOffAll, PowerOffInSync, PowerOffInVote, Replace, Wipe,
     };
     let node = match rng.chance(50) {
-        true => WhoNode::Leader,
-        false => WhoNode::Other(rng.range(0, 4) as usize),
+        true => NodeSelector::Leader,
+        false => NodeSelector::Other(rng.range(0, 4) as usize),
     };
-    let other = WhoNode::Other(rng.range(0, 4) as usize);
+    let other = NodeSelector::Other(rng.range(0, 4) as usize);
     let fault = match rng.range(0, 28) {
         0..=2 => PowerOff(node),
         3..=4 => KillThenPowerOff(node, rng.range(1, 5)),
@@ -81,16 +81,16 @@ fn of_raft(rng: &mut Rng) -> Planned {
     let for_ms = match fault {
         // Long enough to miss entries that then exist only in a snapshot.
         CutBoth(..) | Mute(_) | Deaf(_) => rng.range(500, 20_000),
-        _ => length(rng),
+        _ => random_duration(rng),
     };
     let when = match rng.chance(25) {
         true => When::After(point(rng), rng.range(0, 60)),
-        false => When::At(CALM_MS + rng.range(0, FAULTY_MS - 5_000)),
+        false => When::At(WARM_UP_MS + rng.range(0, FAULTY_MS - 5_000)),
     };
-    Planned { when, for_ms, fault: Fault::Raft(fault) }
+    PlannedFault { when, for_ms, fault: Fault::Raft(fault) }
 }
 
-fn of_servers(seed: u64, kind: Option<Kind>) -> Scenario {
+fn base_scenario(seed: u64, kind: Option<Kind>) -> Scenario {
     let mut rng = Rng::new(seed, "scenario");
     let rng = &mut rng;
     let drawn = match rng.range(0, 100) {
@@ -109,7 +109,7 @@ fn of_servers(seed: u64, kind: Option<Kind>) -> Scenario {
         (0, _) if replicas >= 2 => Some(1),
         _ => None,
     };
-    let faulty_until = CALM_MS + FAULTY_MS;
+    let faulty_until = WARM_UP_MS + FAULTY_MS;
     let timing = match rng.chance(75) {
         true => Timing::default(),
         false => Timing { heartbeat_ms: 250, election_max_ms: 2_000 },
@@ -126,7 +126,7 @@ fn of_servers(seed: u64, kind: Option<Kind>) -> Scenario {
         servers,
         semi_sync,
         timing,
-        ways_ms: (*rng.pick(&[0, 1]), far, *rng.pick(&[0, 0, 1, 10])),
+        latencies_ms: (*rng.pick(&[0, 1]), far, *rng.pick(&[0, 0, 1, 10])),
         snapshot_every: *rng.pick(&[(20, 5), (50, 10), (400, 50), (5_000, 2_000)]),
         faulty_until,
         end: faulty_until + HEALED_MS,
@@ -186,7 +186,7 @@ fn policy(semi_sync: Option<u32>, rng: &mut Rng) -> Policy {
     }
 }
 
-fn faults(kind: Kind, semi_sync: bool, servers: usize, datacenters: u8, rng: &mut Rng) -> Vec<Planned> {
+fn faults(kind: Kind, semi_sync: bool, servers: usize, datacenters: u8, rng: &mut Rng) -> Vec<PlannedFault> {
     match kind {
         Kind::Storm => storm(semi_sync, servers, datacenters, rng),
         Kind::Observers => {
@@ -195,65 +195,69 @@ fn faults(kind: Kind, semi_sync: bool, servers: usize, datacenters: u8, rng: &mu
         }
         Kind::Flap => {
             let period = *rng.pick(&[300, 1_000, 3_000]);
-            let flap = Fault::FlapServer(Who::Server(0), period);
-            let whole = Planned { when: When::At(CALM_MS), for_ms: FAULTY_MS, fault: flap };
+            let flap = Fault::FlapServer(ServerSelector::Server(0), period);
+            let whole = PlannedFault { when: When::At(WARM_UP_MS), for_ms: FAULTY_MS, fault: flap };
             let more = (0..2).map(|_| observers(rng));
             std::iter::once(whole).chain(more).collect()
         }
     }
 }
 
-fn storm(semi_sync: bool, servers: usize, datacenters: u8, rng: &mut Rng) -> Vec<Planned> {
+fn storm(semi_sync: bool, servers: usize, datacenters: u8, rng: &mut Rng) -> Vec<PlannedFault> {
     let mut faults = Vec::new();
     // Start with a primary failure, which usually causes a recovery.
     let first = *rng.pick(&[0, 0, 0, 1, 2, 3]);
-    let at = When::At(CALM_MS + rng.range(0, 10_000));
+    let at = When::At(WARM_UP_MS + rng.range(0, 10_000));
     let primary = match first {
-        0 => Fault::KillServer(Who::Primary, kill(rng)),
-        1 => Fault::IsolateServer(Who::Primary),
-        2 => Fault::FreezeServer(Who::Primary),
-        _ => Fault::ShutDown(Who::Primary),
+        0 => Fault::KillServer(ServerSelector::Primary, kill(rng)),
+        1 => Fault::IsolateServer(ServerSelector::Primary),
+        2 => Fault::FreezeServer(ServerSelector::Primary),
+        _ => Fault::ShutDown(ServerSelector::Primary),
     };
-    faults.push(Planned { when: at, for_ms: length(rng), fault: primary });
+    faults.push(PlannedFault { when: at, for_ms: random_duration(rng), fault: primary });
     if let (When::At(at), true) = (at, rng.chance(35)) {
-        faults.push(beside(at, rng));
+        faults.push(concurrent_fault(at, rng));
     }
     for _ in 0..rng.range(3, 8) {
-        let fault = any(semi_sync, servers, datacenters, rng);
+        let fault = random_fault(semi_sync, servers, datacenters, rng);
         let when = match rng.chance(40) {
             true => When::After(point(rng), rng.range(0, 60)),
-            false => When::At(CALM_MS + rng.range(0, FAULTY_MS - 5_000)),
+            false => When::At(WARM_UP_MS + rng.range(0, FAULTY_MS - 5_000)),
         };
         let for_ms = match fault {
             Fault::Loss(_) | Fault::Delay(_) | Fault::Apart => rng.range(500, 6_000),
-            _ => length(rng),
+            _ => random_duration(rng),
         };
-        faults.push(Planned { when, for_ms, fault });
+        faults.push(PlannedFault { when, for_ms, fault });
     }
     faults
 }
 
 /// Generates a fault that hits a failover early: while verdicts are reported, the start is proposed, or the
 /// candidate catches up.
-fn beside(at: u64, rng: &mut Rng) -> Planned {
+fn concurrent_fault(at: u64, rng: &mut Rng) -> PlannedFault {
     let soon = When::At(at + rng.range(0, 60));
-    let leader = WhoNode::Leader;
+    let leader = NodeSelector::Leader;
     let fault = match rng.range(0, 6) {
         0 => Fault::PauseNode(leader),
         1 => Fault::IsolateNode(leader),
         2 => Fault::KillNode(leader),
-        3 => Fault::CutNodes(WhoNode::Other(0), leader),
+        3 => Fault::CutNodes(NodeSelector::Other(0), leader),
         4 => Fault::Delay(rng.range(50, 800)),
         // The first replica does not apply what it receives.
         _ => {
-            let when = When::At(at.saturating_sub(rng.range(200, 3_000)).max(CALM_MS));
-            return Planned { when, for_ms: 15_000, fault: Fault::HoldApplier(Who::Other(0)) };
+            let when = When::At(at.saturating_sub(rng.range(200, 3_000)).max(WARM_UP_MS));
+            return PlannedFault {
+                when,
+                for_ms: 15_000,
+                fault: Fault::HoldApplier(ServerSelector::Other(0)),
+            };
         }
     };
-    Planned { when: soon, for_ms: rng.range(300, 3_500), fault }
+    PlannedFault { when: soon, for_ms: rng.range(300, 3_500), fault }
 }
 
-fn length(rng: &mut Rng) -> u64 {
+fn random_duration(rng: &mut Rng) -> u64 {
     match rng.range(0, 4) {
         0 => rng.range(100, 1_000),
         1 => rng.range(1_000, 4_000),
@@ -293,17 +297,17 @@ fn point(rng: &mut Rng) -> Point {
     }
 }
 
-fn any(semi_sync: bool, servers: usize, datacenters: u8, rng: &mut Rng) -> Fault {
+fn random_fault(semi_sync: bool, servers: usize, datacenters: u8, rng: &mut Rng) -> Fault {
     let server = match rng.chance(55) {
-        true => Who::Primary,
-        false => Who::Other(rng.range(0, servers as u64) as usize),
+        true => ServerSelector::Primary,
+        false => ServerSelector::Other(rng.range(0, servers as u64) as usize),
     };
-    let replica = Who::Other(rng.range(0, servers as u64) as usize);
+    let replica = ServerSelector::Other(rng.range(0, servers as u64) as usize);
     let node = match rng.chance(60) {
-        true => WhoNode::Leader,
-        false => WhoNode::Other(rng.range(0, 4) as usize),
+        true => NodeSelector::Leader,
+        false => NodeSelector::Other(rng.range(0, 4) as usize),
     };
-    let other = WhoNode::Other(rng.range(0, 4) as usize);
+    let other = NodeSelector::Other(rng.range(0, 4) as usize);
     match rng.range(0, 34) {
         0..=2 => Fault::KillServer(server, kill(rng)),
         3 => Fault::ShutDown(server),
@@ -326,7 +330,7 @@ fn any(semi_sync: bool, servers: usize, datacenters: u8, rng: &mut Rng) -> Fault
         26 => Fault::CutNodeServer(node, server),
         27 => Fault::CutServerNode(server, node),
         28 => Fault::CutMajority(server),
-        29 => Fault::CutServers(Who::Primary, replica),
+        29 => Fault::CutServers(ServerSelector::Primary, replica),
         30 => Fault::IsolateServer(server),
         31 if datacenters > 1 => Fault::CutDatacenter(rng.range(0, u64::from(datacenters)) as u8),
         31 => Fault::Apart,
@@ -336,18 +340,22 @@ fn any(semi_sync: bool, servers: usize, datacenters: u8, rng: &mut Rng) -> Fault
 }
 
 /// Generates a fault that affects only the nodes' view, possibly in one direction.
-fn observers(rng: &mut Rng) -> Planned {
-    let who = WhoNode::Leader;
+fn observers(rng: &mut Rng) -> PlannedFault {
+    let who = NodeSelector::Leader;
     let fault = match rng.range(0, 7) {
-        0 => Fault::CutNodeServer(who, Who::Primary),
-        1 => Fault::CutServerNode(Who::Primary, who),
-        2 => Fault::FlapNodeServer(who, Who::Primary, rng.range(200, 2_000)),
-        3 => Fault::IsolateNode(WhoNode::Other(rng.range(0, 4) as usize)),
-        4 => Fault::CutNodes(who, WhoNode::Other(rng.range(0, 4) as usize)),
+        0 => Fault::CutNodeServer(who, ServerSelector::Primary),
+        1 => Fault::CutServerNode(ServerSelector::Primary, who),
+        2 => Fault::FlapNodeServer(who, ServerSelector::Primary, rng.range(200, 2_000)),
+        3 => Fault::IsolateNode(NodeSelector::Other(rng.range(0, 4) as usize)),
+        4 => Fault::CutNodes(who, NodeSelector::Other(rng.range(0, 4) as usize)),
         5 => Fault::Apart,
         _ => Fault::PauseNode(who),
     };
-    Planned { when: When::At(CALM_MS + rng.range(0, FAULTY_MS - 10_000)), for_ms: length(rng), fault }
+    PlannedFault {
+        when: When::At(WARM_UP_MS + rng.range(0, FAULTY_MS - 10_000)),
+        for_ms: random_duration(rng),
+        fault,
+    }
 }
 
 fn operations(kind: Kind, until: u64, rng: &mut Rng) -> Vec<(u64, Operation)> {
@@ -365,7 +373,7 @@ fn operations(kind: Kind, until: u64, rng: &mut Rng) -> Vec<(u64, Operation)> {
             10 => Operation::Downtime(rng.range(1_000, 10_000)),
             _ => Operation::Maintenance(rng.range(1_000, 10_000)),
         };
-        (rng.range(CALM_MS, until), operation)
+        (rng.range(WARM_UP_MS, until), operation)
     };
     (0..count).map(&mut request).collect()
 }

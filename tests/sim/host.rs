@@ -17,7 +17,7 @@ use tokio::{
     time::Instant,
 };
 
-use super::{clock::Clock, watched::Told, world::POISON};
+use super::{clock::Clock, watched::Watched, world::POISON};
 
 const RUNS: u8 = 0;
 const PAUSED: u8 = 1;
@@ -45,8 +45,8 @@ impl Tasks {
 
     /// Wraps a task so that it belongs to this process. The result must be spawned immediately.
     pub fn task(self: &Arc<Self>, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
-        self.clock.stir();
-        Box::pin(Task { tasks: self.clone(), bell: None, inner: Some(task) })
+        self.clock.mark_task_woken();
+        Box::pin(Task { tasks: self.clone(), waker: None, inner: Some(task) })
     }
 
     /// Stops polling the tasks.
@@ -108,7 +108,7 @@ impl Tasks {
         if at == wakers.len() {
             wakers.push(None);
         }
-        let bell = self.clock.bell(waker);
+        let bell = self.clock.tracking_waker(waker);
         wakers[at] = Some(bell.clone());
         (at, bell)
     }
@@ -117,7 +117,7 @@ impl Tasks {
 /// One task of a process.
 struct Task {
     tasks: Arc<Tasks>,
-    bell: Option<(usize, Waker)>,
+    waker: Option<(usize, Waker)>,
     inner: Option<BoxFuture<'static, ()>>,
 }
 
@@ -126,7 +126,7 @@ impl Future for Task {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let this = &mut *self;
-        let (_, bell) = this.bell.get_or_insert_with(|| this.tasks.register(context.waker()));
+        let (_, bell) = this.waker.get_or_insert_with(|| this.tasks.register(context.waker()));
         match this.tasks.state.load(Relaxed) {
             PAUSED => return Poll::Pending,
             DEAD => {
@@ -148,7 +148,7 @@ impl Future for Task {
 impl Drop for Task {
     fn drop(&mut self) {
         self.inner = None;
-        if let Some((at, _)) = self.bell {
+        if let Some((at, _)) = self.waker {
             self.tasks.wakers.lock().expect(POISON)[at] = None;
         }
     }
@@ -197,7 +197,7 @@ pub struct SimHost {
     pub tasks: Arc<Tasks>,
     pub clocks: Arc<Clocks>,
     /// Total stall time that the process has detected, in milliseconds.
-    pub pauses: Arc<Told<u64>>,
+    pub pauses: Arc<Watched<u64>>,
     names: (u64, u64, u64),
     named: AtomicU64,
 }
@@ -207,7 +207,7 @@ impl SimHost {
     pub fn new(
         tasks: Arc<Tasks>,
         clocks: Arc<Clocks>,
-        pauses: Arc<Told<u64>>,
+        pauses: Arc<Watched<u64>>,
         names: (u64, u64, u64),
     ) -> Self {
         Self { tasks, clocks, pauses, names, named: AtomicU64::new(0) }

@@ -15,7 +15,7 @@ use quorate::mutant;
 use super::{args::Hunt, batch, check, check::Violation, run, world::POISON};
 
 /// The result of one seed.
-struct Played {
+struct SeedResult {
     seed: u64,
     simulated_ms: u64,
     violations: Vec<Violation>,
@@ -36,17 +36,18 @@ pub fn run(hunt: &Hunt) -> ExitCode {
                     if seed >= hunt.seeds.end || (found.load(Relaxed) && !hunt.all) {
                         return;
                     }
-                    let run::Report { violations, simulated_ms, .. } = batch::play(hunt.sort, seed, false);
+                    let run::Report { violations, simulated_ms, .. } =
+                        batch::run_seed(hunt.sort, seed, false);
                     let named = violations.iter().any(|violation| checks.contains(&&*violation.check));
                     found.fetch_or(named, Relaxed);
-                    results.lock().expect(POISON).push(Played { seed, simulated_ms, violations });
+                    results.lock().expect(POISON).push(SeedResult { seed, simulated_ms, violations });
                 }
             });
         }
     });
     let mut results = results.into_inner().expect(POISON);
     results.sort_by_key(|one| one.seed);
-    println!("{}", told(&results, &checks));
+    println!("{}", summary(&results, &checks));
     ExitCode::SUCCESS
 }
 
@@ -56,7 +57,7 @@ fn checks() -> Vec<&'static str> {
 
 /// Builds the JSON summary. For each check it has the first failing seed, and the seeds and simulated minutes
 /// run until then.
-fn told(results: &[Played], checks: &[&str]) -> serde_json::Value {
+fn summary(results: &[SeedResult], checks: &[&str]) -> serde_json::Value {
     let (mut simulated_ms, mut broken) = (0, BTreeMap::new());
     for (at, one) in results.iter().enumerate() {
         simulated_ms += one.simulated_ms;

@@ -4,14 +4,14 @@
 use quorate::model::server::{Flavor, Identity};
 
 use super::{
-    fault::{Undo, Who},
+    fault::{ServerSelector, Undo},
     fleet::{ChangeSource, Config, ServerNo, ServerSpec, SimServer, channel::Channel},
     world::World,
 };
 
 /// The kind of impostor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Guise {
+pub enum ImpostorKind {
     /// A replica rebuilt from a backup, with the old configuration file but a new identity.
     Restored,
     /// An empty server with a different `server_id`.
@@ -22,34 +22,34 @@ pub enum Guise {
 
 /// All current and past impostors.
 #[derive(Debug, Default)]
-pub struct Strangers {
-    there: Vec<Stranger>,
+pub struct Impostors {
+    current: Vec<Impostor>,
     /// Past impostors, with the time at which they left.
-    gone: Vec<(Stranger, u64)>,
+    gone: Vec<(Impostor, u64)>,
 }
 
 /// A server at an address that belongs to another server.
 #[derive(Debug, Clone, Copy)]
-pub struct Stranger {
+pub struct Impostor {
     /// The server whose address was taken over.
     pub server: ServerNo,
     /// When the impostor appeared.
     pub since: u64,
 }
 
-impl Strangers {
+impl Impostors {
     /// Returns the current impostors.
-    pub fn iter(&self) -> impl Iterator<Item = &Stranger> {
-        self.there.iter()
+    pub fn iter(&self) -> impl Iterator<Item = &Impostor> {
+        self.current.iter()
     }
 
     /// Returns since when an impostor has been at this server's address.
     pub fn since(&self, server: ServerNo) -> Option<u64> {
-        self.there.iter().find(|stranger| stranger.server == server).map(|stranger| stranger.since)
+        self.current.iter().find(|stranger| stranger.server == server).map(|stranger| stranger.since)
     }
 
     /// Returns whether an impostor was at this server's address at time `at`.
-    pub fn stood(&self, server: ServerNo, at: u64) -> bool {
+    pub fn was_present(&self, server: ServerNo, at: u64) -> bool {
         let gone = self
             .gone
             .iter()
@@ -66,77 +66,77 @@ impl World {
     }
 
     /// Replaces a server with an impostor.
-    pub fn put_stranger(&mut self, who: Who, guise: Guise) -> Option<Undo> {
-        let no = self.who(who)?;
-        let twin = self.who(Who::Other(no.0 + 1)).filter(|twin| *twin != no)?;
+    pub fn put_impostor(&mut self, who: ServerSelector, guise: ImpostorKind) -> Option<Undo> {
+        let no = self.select_server(who)?;
+        let twin = self.select_server(ServerSelector::Other(no.0 + 1)).filter(|twin| *twin != no)?;
         // MariaDB replicas that connect to an impostor of their source stop until an operator intervenes.
         let mysql = self.fleet.server(no).flavor() == Flavor::MySql;
-        if self.is_strange(no) || self.is_strange(twin) || (self.primary() == Some(no) && !mysql) {
+        if self.has_impostor(no) || self.has_impostor(twin) || (self.primary() == Some(no) && !mysql) {
             return None;
         }
-        let stranger = self.stranger(no, twin, guise);
+        let stranger = self.build_impostor(no, twin, guise);
         let now = self.now;
-        let before = self.fleet.put_in(no, stranger, now);
-        self.came(&[no]);
+        let before = self.fleet.replace_server(no, stranger, now);
+        self.impostors_arrived(&[no]);
         Some(Box::new(move |world| {
-            drop(world.fleet.put_in(no, before, world.now));
-            world.start_whom_it_refused(no);
-            world.left(&[no])
+            drop(world.fleet.replace_server(no, before, world.now));
+            world.restart_rejected_receivers(no);
+            world.impostors_left(&[no])
         }))
     }
 
     /// Swaps the addresses of two replicas.
-    pub fn swap_servers(&mut self, a: Who, b: Who) -> Option<Undo> {
-        let (a, b) = (self.who(a)?, self.who(b)?);
+    pub fn swap_servers(&mut self, a: ServerSelector, b: ServerSelector) -> Option<Undo> {
+        let (a, b) = (self.select_server(a)?, self.select_server(b)?);
         let primary = self.primary();
-        let taken = |no: ServerNo| self.is_strange(no) || primary == Some(no);
+        let taken = |no: ServerNo| self.has_impostor(no) || primary == Some(no);
         if a == b || taken(a) || taken(b) {
             return None;
         }
         self.fleet.swap(a, b, self.now);
-        self.came(&[a, b]);
+        self.impostors_arrived(&[a, b]);
         Some(Box::new(move |world| {
             world.fleet.swap(a, b, world.now);
-            world.left(&[a, b])
+            world.impostors_left(&[a, b])
         }))
     }
 
     /// Restarts the receivers that the impostor rejected, as the operator who restores the real server would.
     /// They do not recover automatically.
-    fn start_whom_it_refused(&mut self, source: ServerNo) {
+    fn restart_rejected_receivers(&mut self, source: ServerNo) {
         let address = self.fleet.server(source).spec.address.clone();
         let was_refused =
             |channel: &Channel| channel.options.source == address && channel.receiver_error.is_some();
         for no in (0..self.fleet.servers().len()).map(ServerNo) {
             if self.fleet.server(no).channels.iter().any(was_refused) {
-                self.person_starts_receiver(no);
+                self.operator_starts_receiver(no);
             }
         }
     }
 
-    fn stranger(&self, no: ServerNo, twin: ServerNo, guise: Guise) -> SimServer {
+    fn build_impostor(&self, no: ServerNo, twin: ServerNo, guise: ImpostorKind) -> SimServer {
         let (old, other) = (&self.fleet.server(no).spec, self.fleet.server(twin));
         let mut spec = ServerSpec { address: old.address.clone(), ..other.spec.clone() };
         let number = 90 + no.0 as u32;
         let fresh = ServerSpec::ordinary(spec.flavor, number);
         match guise {
-            Guise::Restored => {
+            ImpostorKind::Restored => {
                 // A MariaDB server with the member's address, data and `server_id` counts as that member
                 // (docs/failover.md).
                 let server_id = if spec.flavor == Flavor::MySql { old.server_id } else { number };
                 (spec.server_id, spec.uuid, spec.uid) = (server_id, fresh.uuid, fresh.uid);
             }
-            Guise::Empty => (spec.server_id, spec.uuid, spec.uid) = (number, fresh.uuid, fresh.uid),
-            Guise::Twin => {}
+            ImpostorKind::Empty => (spec.server_id, spec.uuid, spec.uid) = (number, fresh.uuid, fresh.uid),
+            ImpostorKind::Twin => {}
         }
         spec.config =
             Config { read_only: true, super_read_only: spec.flavor == Flavor::MySql, ..Config::default() };
         let mut server = SimServer::new(spec);
-        if guise == Guise::Empty {
+        if guise == ImpostorKind::Empty {
             return server;
         }
         server.log = other.log.restored_on(&server.spec);
-        let primary = self.primary().filter(|primary| *primary != no && guise == Guise::Restored);
+        let primary = self.primary().filter(|primary| *primary != no && guise == ImpostorKind::Restored);
         if let Some(primary) = primary {
             let source = self.fleet.server(primary).spec.address.clone();
             server.replicate_from(&ChangeSource {
@@ -149,13 +149,13 @@ impl World {
         server
     }
 
-    fn is_strange(&self, no: ServerNo) -> bool {
-        self.strangers.since(no).is_some()
+    fn has_impostor(&self, no: ServerNo) -> bool {
+        self.impostors.since(no).is_some()
     }
 
-    fn came(&mut self, servers: &[ServerNo]) {
+    fn impostors_arrived(&mut self, servers: &[ServerNo]) {
         for server in servers.iter().copied() {
-            self.strangers.there.push(Stranger { server, since: self.now });
+            self.impostors.current.push(Impostor { server, since: self.now });
             self.fleet.spy(server, true);
             self.restarted.insert(server);
         }
@@ -165,11 +165,11 @@ impl World {
         }
     }
 
-    fn left(&mut self, servers: &[ServerNo]) -> bool {
-        let all = std::mem::take(&mut self.strangers.there).into_iter();
+    fn impostors_left(&mut self, servers: &[ServerNo]) -> bool {
+        let all = std::mem::take(&mut self.impostors.current).into_iter();
         let (gone, there): (Vec<_>, Vec<_>) = all.partition(|stranger| servers.contains(&stranger.server));
-        self.strangers.there = there;
-        self.strangers.gone.extend(gone.into_iter().map(|stranger| (stranger, self.now)));
+        self.impostors.current = there;
+        self.impostors.gone.extend(gone.into_iter().map(|stranger| (stranger, self.now)));
         servers.iter().for_each(|server| self.fleet.spy(*server, false));
         true
     }

@@ -5,16 +5,16 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::{
-    fleet::{Account, Answer, Dialled, Happened, ServerNo, SessionNo, Statement, Ticket},
-    net::End,
+    fleet::{Account, Answer, ConnectResult, ServerNo, ServerOutput, SessionNo, Statement, Ticket},
+    net::Endpoint,
     world::World,
 };
 
 /// Initial and maximum retransmission interval.
-const AGAIN_MS: u64 = 200;
-const AGAIN_MAX_MS: u64 = 1_600;
+const RETRANSMIT_MS: u64 = 200;
+const RETRANSMIT_MAX_MS: u64 = 1_600;
 /// Time after which retransmission stops.
-const GIVEN_UP_MS: u64 = 60_000;
+const TCP_TIMEOUT_MS: u64 = 60_000;
 /// Polling interval of a connection that waits for a frozen server's greeting.
 const GREETING_MS: u64 = 40;
 
@@ -25,13 +25,13 @@ pub struct LineNo(u64);
 /// Callback for a response, or for the reason why none will come.
 type OnAnswer = Box<dyn FnOnce(&mut World, Result<Answer, String>) + Send>;
 /// Callback for the result of a connection attempt.
-type OnDialled = Box<dyn FnOnce(&mut World, Dialled) + Send>;
+type OnDialled = Box<dyn FnOnce(&mut World, ConnectResult) + Send>;
 /// Callback for when the server closes the connection.
 type OnClosed = Box<dyn FnOnce(&mut World, String) + Send>;
 type Packet = Box<dyn FnOnce(&mut World) + Send>;
 
 struct Line {
-    from: End,
+    from: Endpoint,
     owner: Option<(u64, u64)>,
     server: ServerNo,
     account: Account,
@@ -46,8 +46,8 @@ struct Line {
     /// The first queued packet was dropped and awaits retransmission.
     stuck: bool,
     /// Arrival time of the last packet at the server, and at the client.
-    there_at: u64,
-    here_at: u64,
+    server_arrival: u64,
+    client_arrival: u64,
 }
 
 /// All connections.
@@ -63,11 +63,11 @@ impl World {
     /// is (node, boot).
     pub fn dial(
         &mut self,
-        from: End,
+        from: Endpoint,
         owner: Option<(u64, u64)>,
         server: ServerNo,
         account: Account,
-        dialled: impl FnOnce(&mut World, Dialled) + Send + 'static,
+        dialled: impl FnOnce(&mut World, ConnectResult) + Send + 'static,
     ) -> LineNo {
         self.lines.next += 1;
         let no = LineNo(self.lines.next);
@@ -83,27 +83,27 @@ impl World {
             waiting: BTreeMap::new(),
             out: VecDeque::new(),
             stuck: false,
-            there_at: 0,
-            here_at: 0,
+            server_arrival: 0,
+            client_arrival: 0,
         };
         self.lines.lines.insert(no, line);
-        self.carry_in(no, move |world| world.knock(no));
+        self.send_to_server(no, move |world| world.on_connect_request(no));
         no
     }
 
     /// Handles a connection request that has arrived at the server.
-    fn knock(&mut self, no: LineNo) {
+    fn on_connect_request(&mut self, no: LineNo) {
         let Some(line) = self.lines.lines.get(&no).filter(|line| line.open) else { return };
         let (server, account, from) = (line.server, line.account, line.from);
         match self.connect_server(server, account, from) {
             // The request waits in the listen backlog until the server thaws.
-            Dialled::Silent => self.after(GREETING_MS, move |world| world.knock(no)),
+            ConnectResult::Silent => self.after(GREETING_MS, move |world| world.knock(no)),
             end => {
-                if let Dialled::Greeted(session) = end {
+                if let ConnectResult::Greeted(session) = end {
                     self.lines.lines.get_mut(&no).expect("looked at above").session = Some(session);
                     self.lines.by_session.insert(session, no);
                 }
-                self.carry_out(no, move |world| {
+                self.send_to_client(no, move |world| {
                     let line = world.lines.lines.get_mut(&no);
                     if let Some(dialled) = line.filter(|line| line.open).and_then(|line| line.dialled.take())
                     {
@@ -123,7 +123,7 @@ impl World {
     }
 
     /// Sends statements in one round trip. `answered` gets the response or the connection error.
-    pub fn ask(
+    pub fn query(
         &mut self,
         no: LineNo,
         statements: Vec<Statement>,
@@ -133,7 +133,7 @@ impl World {
             return answered(self, Err("the connection has ended".into()));
         }
         let answered: OnAnswer = Box::new(answered);
-        self.carry_in(no, move |world| {
+        self.send_to_server(no, move |world| {
             let Some(line) = world.lines.lines.get(&no) else { return };
             let Some(session) = line.session else { return };
             let ticket = world.send_to_session(session, statements);
@@ -162,7 +162,7 @@ impl World {
         for answer in line.waiting.values_mut() {
             *answer = Box::new(|_, _| {});
         }
-        self.carry_in(no, move |world| {
+        self.send_to_server(no, move |world| {
             let Some(line) = world.lines.lines.remove(&no) else { return };
             if let Some(session) = line.session {
                 world.lines.by_session.remove(&session);
@@ -172,7 +172,7 @@ impl World {
     }
 
     /// Closes all connections of a dead process, as its kernel would.
-    pub fn sessions_of_dead(&mut self, node: u64, boot: u64) {
+    pub fn close_sessions_of(&mut self, node: u64, boot: u64) {
         let owned = |(no, line): (&LineNo, &Line)| (line.owner == Some((node, boot))).then_some(*no);
         let lines: Vec<LineNo> = self.lines.lines.iter().filter_map(owned).collect();
         for line in lines {
@@ -181,17 +181,17 @@ impl World {
     }
 
     /// Forwards a server's response or disconnect to the client.
-    pub fn server_said(&mut self, happened: Happened) {
+    pub fn on_server_output(&mut self, happened: ServerOutput) {
         match happened {
-            Happened::Answered { session, ticket, answer } => {
+            ServerOutput::Answered { session, ticket, answer } => {
                 let Some(no) = self.lines.by_session.get(&session).copied() else { return };
                 let line = self.lines.lines.get_mut(&no).expect("both maps agree");
                 let Some(answered) = line.waiting.remove(&ticket) else { return };
-                self.carry_out(no, move |world| answered(world, Ok(answer)));
+                self.send_to_client(no, move |world| answered(world, Ok(answer)));
             }
-            Happened::Closed { session, why } => {
+            ServerOutput::Closed { session, why } => {
                 let Some(no) = self.lines.by_session.remove(&session) else { return };
-                self.carry_out(no, move |world| {
+                self.send_to_client(no, move |world| {
                     let Some(line) = world.lines.lines.remove(&no) else { return };
                     if let Some(closed) = line.closed {
                         closed(world, why.clone());
@@ -205,18 +205,18 @@ impl World {
     }
 
     /// Queues a packet for the server.
-    fn carry_in(&mut self, no: LineNo, packet: impl FnOnce(&mut World) + Send + 'static) {
+    fn send_to_server(&mut self, no: LineNo, packet: impl FnOnce(&mut World) + Send + 'static) {
         let Some(line) = self.lines.lines.get_mut(&no) else { return };
         line.out.push_back(Box::new(packet));
         if !line.stuck {
-            self.push_out(no, AGAIN_MS, self.now);
+            self.push_out(no, RETRANSMIT_MS, self.now);
         }
     }
 
     /// Sends the queued packets until the network drops one.
     fn push_out(&mut self, no: LineNo, retransmit_ms: u64, since: u64) {
         let Some(line) = self.lines.lines.get(&no) else { return };
-        let (from, to) = (line.from, End::Server(line.server.0));
+        let (from, to) = (line.from, Endpoint::Server(line.server.0));
         while let Some(line) = self.lines.lines.get_mut(&no) {
             if line.out.is_empty() {
                 line.stuck = false;
@@ -225,15 +225,15 @@ impl World {
             let Some(delay) = self.net.delay(from, to, &mut self.rng) else { break };
             let line = self.lines.lines.get_mut(&no).expect("looked at above");
             let packet = line.out.pop_front().expect("not empty");
-            line.there_at = line.there_at.max(self.now + delay);
-            let at = line.there_at;
+            line.server_arrival = line.server_arrival.max(self.now + delay);
+            let at = line.server_arrival;
             self.at(at, packet);
         }
-        if self.now >= since + GIVEN_UP_MS {
+        if self.now >= since + TCP_TIMEOUT_MS {
             return self.give_up(no);
         }
         self.lines.lines.get_mut(&no).expect("it is there").stuck = true;
-        let next = (retransmit_ms * 2).min(AGAIN_MAX_MS);
+        let next = (retransmit_ms * 2).min(RETRANSMIT_MAX_MS);
         self.after(retransmit_ms, move |world| world.push_out(no, next, since));
     }
 
@@ -252,23 +252,23 @@ impl World {
     }
 
     /// Sends a packet to the client, to be handled in its process.
-    fn carry_out(&mut self, no: LineNo, packet: impl FnOnce(&mut World) + Send + 'static) {
-        self.try_to_client(no, Box::new(packet), AGAIN_MS, self.now);
+    fn send_to_client(&mut self, no: LineNo, packet: impl FnOnce(&mut World) + Send + 'static) {
+        self.try_to_client(no, Box::new(packet), RETRANSMIT_MS, self.now);
     }
 
     fn try_to_client(&mut self, no: LineNo, packet: Packet, retransmit_ms: u64, since: u64) {
         let Some(line) = self.lines.lines.get(&no) else { return };
-        let (from, to, owner) = (End::Server(line.server.0), line.from, line.owner);
+        let (from, to, owner) = (Endpoint::Server(line.server.0), line.from, line.owner);
         let Some(delay) = self.net.delay(from, to, &mut self.rng) else {
-            if self.now < since + GIVEN_UP_MS {
-                let next = (retransmit_ms * 2).min(AGAIN_MAX_MS);
+            if self.now < since + TCP_TIMEOUT_MS {
+                let next = (retransmit_ms * 2).min(RETRANSMIT_MAX_MS);
                 self.after(retransmit_ms, move |world| world.try_to_client(no, packet, next, since));
             }
             return;
         };
         let line = self.lines.lines.get_mut(&no).expect("looked at above");
-        line.here_at = line.here_at.max(self.now + delay);
-        let at = line.here_at;
+        line.client_arrival = line.client_arrival.max(self.now + delay);
+        let at = line.client_arrival;
         self.at(at, move |world| match owner {
             Some((node, boot)) => world.as_process(node, boot, packet),
             None => packet(world),

@@ -52,12 +52,12 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     }
     match args::parse(std::env::args().skip(1)) {
-        Ok(args::Wish::Batches(batches)) => batch::all(batches),
-        Ok(args::Wish::One { sort, seed, verbose }) => batch::one(sort, seed, verbose),
-        Ok(args::Wish::Told { sort, seed, keep }) => subprocess::tell(sort, seed, keep),
-        Ok(args::Wish::Hunt(hunt)) => hunt::run(&hunt),
-        Ok(args::Wish::Mistakes) => hunt::list(),
-        Ok(args::Wish::Nothing) => ExitCode::SUCCESS,
+        Ok(args::Mode::Batches(batches)) => batch::all(batches),
+        Ok(args::Mode::One { sort, seed, verbose }) => batch::one(sort, seed, verbose),
+        Ok(args::Wish::Child { sort, seed, keep }) => subprocess::child_main(sort, seed, keep),
+        Ok(args::Mode::Hunt(hunt)) => hunt::run(&hunt),
+        Ok(args::Mode::Mistakes) => hunt::list(),
+        Ok(args::Mode::Nothing) => ExitCode::SUCCESS,
         Err(what) => {
             eprintln!("{what}\n{}", args::USAGE);
             ExitCode::from(2)

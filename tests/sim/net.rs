@@ -10,7 +10,7 @@ const RESEND_MS: u64 = 200;
 
 /// A network endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum End {
+pub enum Endpoint {
     /// A node of Quorate.
     Node(u64),
     /// A database server, by its number in the fleet.
@@ -19,7 +19,7 @@ pub enum End {
     Client(u32),
 }
 
-impl End {
+impl Endpoint {
     /// Returns the endpoint's kind and its number within that kind.
     fn numbered(self) -> (usize, usize) {
         match self {
@@ -33,7 +33,7 @@ impl End {
 /// The endpoints that a rule applies to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Select {
-    One(End),
+    One(Endpoint),
     /// All endpoints in a datacenter.
     Datacenter(u8),
     /// All endpoints outside a datacenter.
@@ -45,7 +45,7 @@ pub enum Select {
 
 /// A rule's effect on matching packets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Harm {
+pub enum NetFault {
     /// Nothing passes.
     Cut,
     /// This percentage of packets is lost.
@@ -59,7 +59,7 @@ pub enum Harm {
 struct Rule {
     from: Select,
     to: Select,
-    harm: Harm,
+    harm: NetFault,
     hits: u64,
 }
 
@@ -80,7 +80,7 @@ pub struct Net {
 
 impl Net {
     /// Assigns an endpoint to a datacenter.
-    pub fn place(&mut self, end: End, datacenter: u8) {
+    pub fn place(&mut self, end: Endpoint, datacenter: u8) {
         let (kind, number) = end.numbered();
         let places = &mut self.places[kind];
         places.resize(places.len().max(number + 1), 0);
@@ -88,13 +88,13 @@ impl Net {
     }
 
     /// Returns an endpoint's datacenter.
-    pub fn datacenter(&self, end: End) -> u8 {
+    pub fn datacenter(&self, end: Endpoint) -> u8 {
         let (kind, number) = end.numbered();
         self.places[kind].get(number).copied().unwrap_or(0)
     }
 
     /// Adds a fault rule and returns its number, for `heal`.
-    pub fn harm(&mut self, from: Select, to: Select, harm: Harm) -> u64 {
+    pub fn harm(&mut self, from: Select, to: Select, harm: NetFault) -> u64 {
         self.next += 1;
         self.rules.insert(self.next, Rule { from, to, harm, hits: 0 });
         self.next
@@ -106,7 +106,7 @@ impl Net {
     }
 
     /// Returns whether no fault rule is active.
-    pub fn is_calm(&self) -> bool {
+    pub fn is_healthy(&self) -> bool {
         self.rules.is_empty()
     }
 
@@ -116,7 +116,7 @@ impl Net {
     }
 
     /// Returns a packet's delay, or `None` if it is dropped.
-    pub fn delay(&mut self, from: End, to: End, rng: &mut Rng) -> Option<u64> {
+    pub fn delay(&mut self, from: Endpoint, to: Endpoint, rng: &mut Rng) -> Option<u64> {
         if from == to {
             return Some(0);
         }
@@ -132,16 +132,16 @@ impl Net {
                 continue;
             }
             let harmed = match rule.harm {
-                Harm::Cut => {
+                NetFault::Cut => {
                     passes = false;
                     true
                 }
-                Harm::Loss(percent) => {
+                NetFault::Loss(percent) => {
                     let lost = rng.chance(percent);
                     passes &= !lost;
                     lost
                 }
-                Harm::Delay(ms) => {
+                NetFault::Delay(ms) => {
                     delay += ms + rng.range(0, ms + 1);
                     true
                 }
@@ -152,7 +152,7 @@ impl Net {
     }
 
     /// Returns a packet's delay including retransmissions, or `None` if the link is cut.
-    pub fn late(&mut self, from: End, to: End, rng: &mut Rng) -> Option<u64> {
+    pub fn delay_with_retries(&mut self, from: Endpoint, to: Endpoint, rng: &mut Rng) -> Option<u64> {
         for retries in 0..8 {
             if let Some(delay) = self.delay(from, to, rng) {
                 return Some(delay + retries * RESEND_MS);
@@ -165,21 +165,20 @@ impl Net {
     }
 
     /// Returns whether the link is not cut. Random loss is ignored.
-    pub fn open(&self, from: End, to: End) -> bool {
+    pub fn open(&self, from: Endpoint, to: Endpoint) -> bool {
         let (here, there) = (self.datacenter(from), self.datacenter(to));
-        !self
-            .rules
-            .values()
-            .any(|rule| rule.harm == Harm::Cut && meets(&rule.from, from, here) && meets(&rule.to, to, there))
+        !self.rules.values().any(|rule| {
+            rule.harm == NetFault::Cut && meets(&rule.from, from, here) && meets(&rule.to, to, there)
+        })
     }
 }
 
-fn meets(select: &Select, end: End, datacenter: u8) -> bool {
+fn meets(select: &Select, end: Endpoint, datacenter: u8) -> bool {
     match select {
         Select::One(one) => *one == end,
         Select::Datacenter(at) => *at == datacenter,
         Select::OutOf(at) => *at != datacenter,
-        Select::Nodes => matches!(end, End::Node(_)),
+        Select::Nodes => matches!(end, Endpoint::Node(_)),
         Select::All => true,
     }
 }

@@ -5,12 +5,12 @@ use std::sync::{Arc, atomic::Ordering::Relaxed};
 use super::{
     executor::SimServers,
     host::{Clocks, SimHost, Tasks},
-    net::End,
+    net::Endpoint,
     peers::SimPeers,
     raft::{Disk, Live, SimLog},
-    real::{self, Crash, Home, Member, Tier},
+    real::{self, Crash, Member, Storage, Tier},
     trace::Event,
-    watched::Told,
+    watched::Watched,
     world::{Due, Sim, World},
 };
 use quorate::daemon::{
@@ -25,7 +25,7 @@ pub struct Node {
     /// Persistent state in tier A.
     pub disk: Disk,
     /// Persistent state in tier B.
-    pub home: Home,
+    pub home: Storage,
     /// Number of entries between snapshots, and number kept after one.
     pub snapshot_every: (usize, usize),
     pub process: Option<Process>,
@@ -55,7 +55,7 @@ pub struct Process {
     pub tasks: Arc<Tasks>,
     pub clocks: Arc<Clocks>,
     /// Total stall time that the process has detected, in milliseconds.
-    pub pauses: Arc<Told<u64>>,
+    pub pauses: Arc<Watched<u64>>,
     /// Actions queued while the process is paused. `None` if it is running.
     pub held: Option<Vec<Due>>,
     /// Raft state in tier A.
@@ -71,7 +71,7 @@ impl Node {
         Self {
             incarnation: incarnation.into(),
             disk: Disk::default(),
-            home: Home::default(),
+            home: Storage::default(),
             snapshot_every,
             process: None,
             boots: 0,
@@ -84,7 +84,7 @@ impl Node {
 }
 
 /// A process that is about to start its actors.
-struct Began {
+struct Starting {
     sim: Sim,
     node: u64,
     boot: u64,
@@ -93,7 +93,7 @@ struct Began {
     nodes: Vec<u64>,
 }
 
-impl Began {
+impl Starting {
     async fn begin(self) {
         let Self { sim, node, boot, host, log, nodes } = self;
         let servers = Arc::new(SimServers::new(sim.clone(), node, boot, host.clone(), nodes));
@@ -182,7 +182,7 @@ impl World {
                 if let Some(process) = world.process(node) {
                     // The monotonic clock stops while a machine is suspended.
                     let more_ms = if suspended { 0 } else { slept_ms };
-                    process.pauses.tell(process.pauses.now() + more_ms);
+                    process.pauses.set(process.pauses.now() + more_ms);
                 }
             });
         }
@@ -200,11 +200,11 @@ impl World {
         process.tasks.kill();
         if self.tier == Tier::B {
             self.crash_disk(node, how);
-            self.wires_of_dead(node, process.boot, how == Crash::Power);
+            self.close_wires_of(node, process.boot, how == Crash::Power);
         }
         let polls = process.tasks.polls.load(Relaxed);
         self.polls += polls;
-        self.sessions_of_dead(node, process.boot);
+        self.close_sessions_of(node, process.boot);
 
         self.note(Event::NodeKilled(node));
         true
@@ -226,7 +226,7 @@ impl World {
         let nodes = self.nodes[&node].disk.config().voters.keys().copied().collect();
         let log = SimLog::new(self, node);
         // The actors use their ports immediately, so they must start while the world is unlocked.
-        let began = Began { sim, node, boot, host, log: Arc::new(log), nodes };
+        let began = Starting { sim, node, boot, host, log: Arc::new(log), nodes };
         self.handle.start(began.begin());
         true
     }
@@ -247,8 +247,8 @@ impl World {
         self.kill_node(node);
         let entry = self.nodes.get_mut(&node).expect("a node of the run");
         entry.incarnation = format!("{}-wiped", entry.incarnation).into();
-        (entry.disk, entry.home) = (Disk::default(), Home::default());
-        self.tell_of(format!("node {node} has lost its data directory"));
+        (entry.disk, entry.home) = (Disk::default(), Storage::default());
+        self.log_message(format!("node {node} has lost its data directory"));
         self.start_node(node);
     }
 
@@ -262,8 +262,8 @@ impl World {
         self.replacing = Some(old);
         let snapshot_every = entry.snapshot_every;
         self.nodes.insert(new, Node::new(format!("i{new}"), snapshot_every));
-        let datacenter = self.net.datacenter(End::Node(old));
-        self.net.place(End::Node(new), datacenter);
+        let datacenter = self.net.datacenter(Endpoint::Node(old));
+        self.net.place(Endpoint::Node(new), datacenter);
         self.start_node(new);
         self.replace_step(old, new, 0);
         true
@@ -297,7 +297,7 @@ impl World {
         let boot = entry.boots;
         let clocks = Arc::new(Clocks::new(self.handle.clock().clone(), entry.drift, uptime, 0));
         let tasks = Arc::new(Tasks::new(self.handle.clock().clone()));
-        let pauses = Arc::new(Told::new(0));
+        let pauses = Arc::new(Watched::new(0));
         let raft = Live::restore(&entry.disk, now);
         let names = (self.seed, node, boot);
         let host = SimHost::new(tasks.clone(), clocks.clone(), pauses.clone(), names);

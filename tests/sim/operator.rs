@@ -7,7 +7,7 @@ use quorate::{
     core::{
         plan::revoked,
         replicated::{
-            Change, Kind, Outcome,
+            Change, Outcome, RecoveryKind,
             command::{AckScope, StartRecovery},
             recovery::Waiver,
         },
@@ -21,13 +21,13 @@ use tokio::{sync::oneshot, time::Instant};
 
 use super::{
     host::Tasks,
-    topology_changes::{Wish, planned},
+    topology_changes::{TopologyChange, planned},
     trace::Event,
     world::{Sim, World},
 };
 
 /// How long an operator waits for a response.
-const ANSWER: Duration = Duration::from_secs(12);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// An operator's request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub enum Operation {
     /// Maintenance for the cluster, in milliseconds. 0 ends it.
     Maintenance(u64),
     /// Replicas are moved.
-    Arrange(Wish),
+    Arrange(TopologyChange),
 }
 
 impl World {
@@ -68,7 +68,7 @@ impl World {
             let (tasks, Some(actors)) = (process.tasks.clone(), process.actors.clone()) else { continue };
             let sim = self.handle.clone();
             let request = request.clone();
-            self.handle.start(ask(sim, tasks, actors, operation, request));
+            self.handle.start(send_request(sim, tasks, actors, operation, request));
         }
     }
 }
@@ -81,12 +81,12 @@ enum Answer {
     Refused(String),
 }
 
-async fn ask(sim: Sim, tasks: Arc<Tasks>, actors: Actors, operation: Operation, request: String) {
+async fn send_request(sim: Sim, tasks: Arc<Tasks>, actors: Actors, operation: Operation, request: String) {
     let Some(sent_at) = sim.try_with(|world| world.now) else { return };
     let work = async {
         match operation {
-            Operation::Switchover => role_change(&sim, &actors, Kind::Switchover, &request).await,
-            Operation::Force => role_change(&sim, &actors, Kind::Forced, &request).await,
+            Operation::Switchover => role_change(&sim, &actors, RecoveryKind::Switchover, &request).await,
+            Operation::Force => role_change(&sim, &actors, RecoveryKind::Forced, &request).await,
             _ => change(&sim, &actors, operation, &request).await,
         }
     };
@@ -99,7 +99,7 @@ async fn ask(sim: Sim, tasks: Arc<Tasks>, actors: Actors, operation: Operation, 
     };
     sim.try_with(|world| {
         let (what, after_ms) = (format!("{operation:?}: {what}"), world.now - sent_at);
-        world.note(Event::OperatorTold { request, index, refused, after_ms, what });
+        world.note(Event::OperatorResponse { request, index, refused, after_ms, what });
     });
 }
 
@@ -117,8 +117,8 @@ async fn change(sim: &Sim, actors: &Actors, operation: Operation, request: &str)
         _ => sim.try_with(|world| world.change_of(operation)).flatten().ok_or(none)?,
     };
     let submitted = actors.tools.group.submit(requested, "operator", Some(request.to_owned()));
-    let until = Instant::now() + ANSWER;
-    let submitted = sim.clock().by(until, submitted).await.ok_or("no response")?;
+    let until = Instant::now() + RESPONSE_TIMEOUT;
+    let submitted = sim.clock().timeout_at(until, submitted).await.ok_or("no response")?;
     match submitted.map_err(|error| error.to_string())? {
         (_, Outcome::Refused(refusal)) => Ok(Answer::Refused(refusal.to_string())),
         // A repeated request is answered with the first one's outcome.
@@ -127,15 +127,20 @@ async fn change(sim: &Sim, actors: &Actors, operation: Operation, request: &str)
     }
 }
 
-async fn role_change(sim: &Sim, actors: &Actors, kind: Kind, request: &str) -> Result<Answer, String> {
+async fn role_change(
+    sim: &Sim,
+    actors: &Actors,
+    kind: RecoveryKind,
+    request: &str,
+) -> Result<Answer, String> {
     let evidence = match sim.try_with(World::cluster_id).flatten() {
-        Some(cluster) if kind == Kind::Forced => actors.leader.evidence(&cluster).await,
+        Some(cluster) if kind == RecoveryKind::Forced => actors.leader.evidence(&cluster).await,
         _ => Vec::new(),
     };
     let start = actors.tools.read(|state| {
         let cluster = state.clusters.values().next()?;
         let waived = match kind {
-            Kind::Forced => vec![Waiver::Verdict, Waiver::Block, Waiver::Loss],
+            RecoveryKind::Forced => vec![Waiver::Verdict, Waiver::Block, Waiver::Loss],
             _ => Vec::new(),
         };
         Some(StartRecovery {
@@ -157,8 +162,8 @@ async fn role_change(sim: &Sim, actors: &Actors, kind: Kind, request: &str) -> R
     let start = Box::new(start.ok_or("there is no cluster yet")?);
     let (reply, answer) = oneshot::channel();
     let message = Message::Operator { start, by: "operator".into(), request_id: Some(request.into()), reply };
-    actors.leader.tell(message).await;
-    match sim.clock().by(Instant::now() + ANSWER, answer).await {
+    actors.leader.send(message).await;
+    match sim.clock().timeout_at(Instant::now() + RESPONSE_TIMEOUT, answer).await {
         Some(Ok(Ok(id))) => Ok(Answer::Done(Some(id), format!("recovery {id}"))),
         Some(Ok(Err(StartError::Refused(refusal)))) => Ok(Answer::Refused(refusal.to_string())),
         Some(Ok(Err(error @ StartError::NotCommitted(_)))) => Err(error.to_string()),

@@ -6,21 +6,21 @@ use std::{future::ready, time::Duration};
 use futures::{FutureExt as _, future::BoxFuture};
 use quorate::{
     core::{
-        analysis::{Verdict, repairable::Ailing},
-        plan::watermarks::Marks,
+        analysis::{Verdict, repairable::RepairableProblems},
+        plan::watermarks::Watermarks,
         replicated::{Change, Outcome},
         step::StepEnd,
     },
     daemon::{
-        peer::Answers,
-        ports::{Delegation, Judged, Peers, Stamp},
+        peer::PeerHandler,
+        ports::{Delegation, LeaderTimestamp, Peers, VerdictTime},
     },
     model::server::ClusterId,
 };
 use tokio::{sync::oneshot, time::Instant};
 
 use super::{
-    net::End,
+    net::Endpoint,
     world::{Sim, World},
 };
 
@@ -42,7 +42,7 @@ impl SimPeers {
         &self,
         to: u64,
         give_up_ms: u64,
-        answer: impl FnOnce(Answers) -> Answered<T> + Send + 'static,
+        answer: impl FnOnce(PeerHandler) -> Answered<T> + Send + 'static,
     ) -> Answered<T> {
         let (node, boot) = (self.node, self.boot);
         let (tx, rx) = oneshot::channel();
@@ -50,7 +50,7 @@ impl SimPeers {
         let clock = self.sim.clock().clone();
         let until = Instant::now() + Duration::from_millis(give_up_ms);
         async move {
-            match clock.by(until, rx).await {
+            match clock.timeout_at(until, rx).await {
                 Some(Ok(answer)) => answer,
                 Some(Err(_)) => Err("the connection was lost".into()),
                 None => Err("no response from the peer".into()),
@@ -61,7 +61,12 @@ impl SimPeers {
 }
 
 impl Peers for SimPeers {
-    fn report(&self, node: u64, verdict: Verdict, judged: Option<Judged>) -> Answered<Option<Stamp>> {
+    fn report(
+        &self,
+        node: u64,
+        verdict: Verdict,
+        judged: Option<VerdictTime>,
+    ) -> Answered<Option<LeaderTimestamp>> {
         self.call(node, CALL_MS, move |answers| {
             async move { Ok(answers.report(verdict, judged).await) }.boxed()
         })
@@ -82,20 +87,20 @@ impl Peers for SimPeers {
         self.call(node, limit, move |answers| async move { Ok(answers.delegate(delegation).await) }.boxed())
     }
 
-    fn marks(&self, node: u64, cluster: ClusterId) -> Answered<Marks> {
+    fn marks(&self, node: u64, cluster: ClusterId) -> Answered<Watermarks> {
         self.call(node, CALL_MS, move |answers| {
             async move {
-                let marks = answers.marks(cluster).await;
+                let marks = answers.watermarks(cluster).await;
                 marks.ok_or_else(|| "this node does not watch that cluster".into())
             }
             .boxed()
         })
     }
 
-    fn ailing(&self, node: u64, cluster: ClusterId) -> Answered<Ailing> {
+    fn ailing(&self, node: u64, cluster: ClusterId) -> Answered<RepairableProblems> {
         self.call(node, CALL_MS, move |answers| {
             async move {
-                let ailing = answers.ailing(cluster).await;
+                let ailing = answers.repairable_problems(cluster).await;
                 ailing.ok_or_else(|| "this node does not watch that cluster".into())
             }
             .boxed()
@@ -125,11 +130,11 @@ impl World {
         from: u64,
         boot: u64,
         to: u64,
-        answer: impl FnOnce(Answers) -> Answered<T> + Send + 'static,
+        answer: impl FnOnce(PeerHandler) -> Answered<T> + Send + 'static,
         reply: oneshot::Sender<Result<T, String>>,
     ) {
         let incarnation = self.nodes.get(&from).map(|n| n.incarnation.clone());
-        self.travel(End::Node(from), End::Node(to), move |world| {
+        self.travel(Endpoint::Node(from), Endpoint::Node(to), move |world| {
             // Like the product's gate, accept only members with the incarnation that the log records.
             if !incarnation.is_some_and(|incarnation| world.admits(to, from, &incarnation)) {
                 return;
@@ -143,7 +148,7 @@ impl World {
                 actors.tools.start(async move {
                     let answer = work.await;
                     sim.with(|world| {
-                        world.travel(End::Node(to), End::Node(from), move |world| {
+                        world.travel(Endpoint::Node(to), Endpoint::Node(from), move |world| {
                             world.as_process(from, boot, move |_| {
                                 let _ = reply.send(answer);
                             });

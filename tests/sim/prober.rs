@@ -10,7 +10,7 @@ use std::{
 
 use quorate::{
     daemon::ports::Probe,
-    probe::{Outcome, Pace, ProbeEvent, ProbeSettings, ProbeTarget, Silence},
+    probe::{Outcome, ProbeEvent, ProbeSchedule, ProbeSettings, ProbeTarget, Silence},
 };
 use tokio::{
     sync::{mpsc, oneshot},
@@ -18,9 +18,9 @@ use tokio::{
 };
 
 use super::{
-    fleet::{Account, Answer, Dialled, Reply, ServerNo, Statement},
+    fleet::{Account, Answer, ConnectResult, Reply, ServerNo, Statement},
     lines::LineNo,
-    net::End,
+    net::Endpoint,
     world::{Sim, World},
 };
 
@@ -38,7 +38,7 @@ enum Held {
     Busy {
         seq: u64,
         began: Instant,
-        told_silent: bool,
+        reported_silent: bool,
         line: LineNo,
     },
 }
@@ -63,7 +63,7 @@ struct Prober {
     boot: u64,
     server: Option<ServerNo>,
     target: ProbeTarget,
-    pace: Pace,
+    pace: ProbeSchedule,
     events: mpsc::Sender<ProbeEvent>,
     held: Held,
     fresh: Vec<Fresh>,
@@ -104,7 +104,7 @@ pub struct SimProbe {
 impl Drop for SimProbe {
     fn drop(&mut self) {
         let id = self.id;
-        self.sim.leave(move |world| world.end_prober(id));
+        self.sim.defer(move |world| world.end_prober(id));
     }
 }
 
@@ -151,7 +151,7 @@ impl World {
             boot,
             server,
             target,
-            pace: Pace::new(settings, spread.finish(), self.instant),
+            pace: ProbeSchedule::new(settings, spread.finish(), self.instant),
             events,
             held: Held::None,
             fresh: Vec::new(),
@@ -203,7 +203,7 @@ impl World {
         if prober.pace.is_due(now) {
             self.probe(id, now);
         }
-        self.tell(id, &mut events);
+        self.emit_probe_events(id, &mut events);
         self.sleep_prober(id);
     }
 
@@ -211,7 +211,7 @@ impl World {
         let now = self.instant;
         let Some(prober) = self.probers.probers.get_mut(&id) else { return };
         let late = match &prober.held {
-            Held::Busy { began, told_silent: false, .. } => Some(*began + SILENT_AFTER),
+            Held::Busy { began, reported_silent: false, .. } => Some(*began + SILENT_AFTER),
             _ => None,
         };
         let ends = prober.urgents.iter().map(|urgent| urgent.until);
@@ -235,7 +235,7 @@ impl World {
         });
     }
 
-    fn hurry(&mut self, id: u64, adjust: impl FnOnce(&mut Pace, Instant)) {
+    fn hurry(&mut self, id: u64, adjust: impl FnOnce(&mut ProbeSchedule, Instant)) {
         let now = self.instant;
         let Some(prober) = self.probers.probers.get_mut(&id) else { return };
         adjust(&mut prober.pace, now);
@@ -277,7 +277,7 @@ impl World {
         let Some(prober) = self.probers.probers.get_mut(&id) else { return };
         match &prober.held {
             Held::Idle(_) => self.start_held(id, now),
-            Held::Busy { told_silent: false, .. } => {}
+            Held::Busy { reported_silent: false, .. } => {}
             Held::Busy { .. } | Held::None if prober.fresh.is_empty() => self.start_fresh(id, false),
             _ => {}
         }
@@ -293,7 +293,7 @@ impl World {
         prober.seq += 1;
         let seq = prober.seq;
         prober.held = Held::Busy { seq, began: now, told_silent: false, line };
-        self.ask(line, vec![Statement::ReadFacts(inventory)], move |world, answer| {
+        self.query(line, vec![Statement::ReadFacts(inventory)], move |world, answer| {
             world.held_answered(id, seq, inventory, answer);
         });
     }
@@ -339,7 +339,7 @@ impl World {
                 prober.pace.began(now);
             }
         }
-        self.tell(id, &mut events);
+        self.emit_probe_events(id, &mut events);
         self.sleep_prober(id);
     }
 
@@ -350,7 +350,7 @@ impl World {
         let began = self.instant;
         let Some(server) = prober.server else { return };
         let line =
-            self.dial(End::Node(node), Some((node, boot)), server, Account::Probe, move |world, end| {
+            self.dial(Endpoint::Node(node), Some((node, boot)), server, Account::Probe, move |world, end| {
                 world.fresh_dialled(id, seq, end);
             });
         if let Some(prober) = self.probers.probers.get_mut(&id) {
@@ -367,24 +367,24 @@ impl World {
         });
     }
 
-    fn fresh_dialled(&mut self, id: u64, seq: u64, end: Dialled) {
+    fn fresh_dialled(&mut self, id: u64, seq: u64, end: ConnectResult) {
         let outcome = match end {
-            Dialled::Greeted(_) => {
+            ConnectResult::Greeted(_) => {
                 let Some(prober) = self.probers.probers.get(&id) else { return };
                 let Some(fresh) = prober.fresh.iter().find(|fresh| fresh.seq == seq) else { return };
                 let line = fresh.line;
                 self.on_closed(line, move |world, why| world.line_closed(id, line, why));
-                return self.ask(line, vec![Statement::ReadFacts(false)], move |world, answer| {
+                return self.query(line, vec![Statement::ReadFacts(false)], move |world, answer| {
                     let outcome = read(answer);
                     let keeps = !matches!(outcome, Outcome::Closed(_));
                     world.fresh_ended(id, seq, outcome, keeps);
                 });
             }
-            Dialled::Refused => Outcome::Refused,
-            Dialled::Silent => return,
-            Dialled::TooManyConnections => Outcome::TooManyConnections("too many connections".into()),
-            Dialled::ShuttingDown => Outcome::ShuttingDown("the server is shutting down".into()),
-            Dialled::OfflineMode => Outcome::OfflineMode("the server is in offline mode".into()),
+            ConnectResult::Refused => Outcome::Refused,
+            ConnectResult::Silent => return,
+            ConnectResult::TooManyConnections => Outcome::TooManyConnections("too many connections".into()),
+            ConnectResult::ShuttingDown => Outcome::ShuttingDown("the server is shutting down".into()),
+            ConnectResult::OfflineMode => Outcome::OfflineMode("the server is in offline mode".into()),
         };
         self.fresh_ended(id, seq, outcome, false);
     }
@@ -403,7 +403,7 @@ impl World {
         let mut surplus = None;
         if keeps {
             match prober.held {
-                Held::Idle(_) | Held::Busy { told_silent: false, .. } => surplus = Some(fresh.line),
+                Held::Idle(_) | Held::Busy { reported_silent: false, .. } => surplus = Some(fresh.line),
                 Held::Busy { line, .. } => {
                     surplus = Some(line);
                     prober.held = Held::Idle(fresh.line);
@@ -419,7 +419,7 @@ impl World {
         if let Some(line) = surplus {
             self.hang_up(line);
         }
-        self.tell(id, &mut events);
+        self.emit_probe_events(id, &mut events);
         self.sleep_prober(id);
     }
 
@@ -438,11 +438,11 @@ impl World {
         if let Some(prober) = self.probers.probers.get_mut(&id) {
             prober.pace.began(now);
         }
-        self.tell(id, &mut events);
+        self.emit_probe_events(id, &mut events);
         self.sleep_prober(id);
     }
 
-    fn tell(&mut self, id: u64, events: &mut Vec<ProbeEvent>) {
+    fn emit_probe_events(&mut self, id: u64, events: &mut Vec<ProbeEvent>) {
         let now = self.now;
         let Some(prober) = self.probers.probers.get_mut(&id) else { return };
         let mut silent_round = false;
@@ -496,7 +496,7 @@ impl Prober {
 
     /// Returns a silence event if the probe on the persistent connection has just become late.
     fn silence(&mut self, now: Instant) -> Option<ProbeEvent> {
-        let Held::Busy { seq, began, told_silent, .. } = &mut self.held else { return None };
+        let Held::Busy { seq, began, reported_silent: told_silent, .. } = &mut self.held else { return None };
         if *told_silent || now < *began + SILENT_AFTER {
             return None;
         }
@@ -511,7 +511,7 @@ impl Prober {
     fn settle(&mut self, event: &ProbeEvent) -> bool {
         let mut silent = false;
         for mut urgent in std::mem::take(&mut self.urgents) {
-            let spoke = event.outcome.spoke();
+            let spoke = event.outcome.server_responded();
             let nothing =
                 matches!(event.outcome, Outcome::Silent(_) | Outcome::Closed(_) | Outcome::Unreachable(_));
             if !nothing && (spoke || event.seq >= urgent.seq) {

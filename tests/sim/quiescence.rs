@@ -5,7 +5,7 @@
 //! canary restart is pending, and the strict convergence check passes. Otherwise it runs to its scheduled
 //! end.
 
-use quorate::core::structure::rejoin_tasks::OrderStage;
+use quorate::core::structure::rejoin_tasks::RejoinTaskStage;
 
 use super::{
     check::{converges, desired_state},
@@ -15,25 +15,25 @@ use super::{
 
 /// Required quiet period. It is at least as long as any automatic retry: packets are retransmitted after 1.6
 /// s, steps are retried after 2 s, and nodes poll each other every 10 s.
-const REST_MS: u64 = 10_000;
+const QUIET_MS: u64 = 10_000;
 /// A client write must have been acknowledged within this time.
 const SERVED_MS: u64 = 2_000;
 
 impl World {
     /// Records the time of any event that does not occur in a quiescent run.
-    pub fn stir_by(&mut self, event: &Event) {
+    pub fn record_activity(&mut self, event: &Event) {
         if !matches!(event, Event::Acknowledged { .. } | Event::Compared { .. }) {
-            self.stirred_at = self.now;
+            self.last_activity_at = self.now;
         }
     }
 
-    pub fn is_at_rest(&self) -> bool {
+    pub fn is_quiescent(&self) -> bool {
         let state = &self.group.state;
-        let waits = |stage: &OrderStage| !matches!(stage, OrderStage::Quarantined { .. });
-        self.now >= self.stirred_at + REST_MS
+        let waits = |stage: &RejoinTaskStage| !matches!(stage, RejoinTaskStage::Quarantined { .. });
+        self.now >= self.last_activity_at + QUIET_MS
             && !state.orders.values().any(|order| waits(&order.stage))
             && state.clusters.values().all(|cluster| cluster.witness.as_ref().is_none_or(|w| w.settled))
-            && converges::without_excuse(self, SERVED_MS).is_ok()
+            && converges::check_strictly(self, SERVED_MS).is_ok()
             && desired_state::restored(self).is_ok()
     }
 }

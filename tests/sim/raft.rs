@@ -16,15 +16,15 @@ use std::{
 
 use quorate::{
     core::replicated::{Outcome, State},
-    raft::{Committed, Image, Leadership, ProposeError},
+    raft::{Committed, Leadership, ProposeError, SnapshotImage},
 };
 use tokio::sync::oneshot;
 
 pub use self::{
-    disk::{Config, Disk, Entry, Load, Snapshot},
+    disk::{Config, Disk, Entry, EntryPayload, Snapshot},
     port::SimLog,
 };
-use super::{trace::Event, watched::Told, world::World};
+use super::{trace::Event, watched::Watched, world::World};
 
 /// Raft timings, matching the product's profiles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,8 +76,8 @@ pub struct Replica {
     /// The state as applied here.
     pub state: Mutex<State>,
     /// The applied index.
-    pub applied: Told<u64>,
-    pub leadership: Told<Leadership>,
+    pub applied: Watched<u64>,
+    pub leadership: Watched<Leadership>,
     /// Newest membership in the log.
     pub config: Mutex<Config>,
 }
@@ -100,7 +100,7 @@ struct Progress {
 }
 
 /// The requester of a read index.
-enum Asker {
+enum ReadRequester {
     Here(oneshot::Sender<Option<u64>>),
     Node { node: u64, boot: u64, id: u64 },
 }
@@ -108,7 +108,7 @@ enum Asker {
 struct Barrier {
     seq: u64,
     index: u64,
-    asker: Asker,
+    asker: ReadRequester,
 }
 
 type Answer = oneshot::Sender<Result<Committed, ProposeError>>;
@@ -146,8 +146,8 @@ impl Live {
         let leadership = Leadership { term: disk.term, leader: None, is_leader: false };
         let replica = Replica {
             state: Mutex::new(state),
-            applied: Told::new(applied),
-            leadership: Told::new(leadership),
+            applied: Watched::new(applied),
+            leadership: Watched::new(leadership),
             config: Mutex::new(disk.config().clone()),
         };
         Self {
@@ -188,7 +188,7 @@ impl Live {
     }
 
     /// Describes the Raft state, for debugging a stuck run.
-    pub fn in_words(&self, disk: &Disk) -> String {
+    pub fn describe(&self, disk: &Disk) -> String {
         let peer = |(id, p): (&u64, &Progress)| format!("{id}: matched {}, next {}", p.matched, p.next);
         let peers: Vec<String> = self.peers.iter().map(peer).collect();
         let (last, base) = (disk.log.last(), disk.log.base());
@@ -205,11 +205,11 @@ impl Live {
 }
 
 fn encode(state: &State) -> Vec<u8> {
-    Image::of(state.clone(), BTreeMap::new()).encode().expect("the state serialises").to_vec()
+    SnapshotImage::from_state(state.clone(), BTreeMap::new()).encode().expect("the state serialises").to_vec()
 }
 
 fn decode(bytes: &[u8]) -> State {
-    Image::decode(bytes).expect("what was encoded decodes").state
+    SnapshotImage::decode(bytes).expect("what was encoded decodes").state
 }
 
 impl Group {
@@ -241,7 +241,7 @@ impl World {
         assert_eq!(index, self.group.next_index(), "entries are committed in order");
         self.group.committed.push(entry.clone());
         let outcome = apply(&mut self.group.state, index, entry);
-        if let Load::Config(config) = &entry.load {
+        if let EntryPayload::Config(config) = &entry.load {
             self.group.members_ever.extend(config.named());
         }
         self.note(Event::Committed { index, entry: entry.clone(), outcome });
@@ -251,9 +251,9 @@ impl World {
 /// Applies one entry, as the product's state machine does.
 fn apply(state: &mut State, index: u64, entry: &Entry) -> Option<Outcome> {
     match &entry.load {
-        Load::Blank => None,
-        Load::Command(command) => Some(state.apply(index, command)),
-        Load::Config(config) => {
+        EntryPayload::Blank => None,
+        EntryPayload::Command(command) => Some(state.apply(index, command)),
+        EntryPayload::Config(config) => {
             state.set_voters(config.named());
             None
         }

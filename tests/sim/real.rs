@@ -37,7 +37,7 @@ pub use self::{
     boot::begin,
     call::Calls,
     members::Members,
-    sim_disk::{Crash, Lost, Platter},
+    sim_disk::{Crash, Lost, SimulatedDisk},
     trap::Trap,
     wire::Wires,
 };
@@ -65,8 +65,8 @@ impl Tier {
 
 /// A node's persistent state in tier B.
 #[derive(Default)]
-pub struct Home {
-    pub platter: Arc<Platter>,
+pub struct Storage {
+    pub disk: Arc<SimulatedDisk>,
     /// The members that the node last knew, with their incarnations.
     known: BTreeMap<u64, String>,
     /// The highest term and index that the node has acknowledged to a leader.
@@ -146,10 +146,10 @@ impl World {
     }
 }
 
-impl Home {
+impl Storage {
     /// Returns the term of the stored vote, or 0 if there is none.
     pub fn term_on_disk(&self) -> u64 {
-        self.platter.get(Tree::Meta, b"vote").map_or(0, |value| decode::vote(&value).0)
+        self.disk.get(Tree::Meta, b"vote").map_or(0, |value| decode::vote(&value).0)
     }
 }
 

@@ -5,9 +5,9 @@
 use super::real::Tier;
 
 /// Returns the regression seeds of a tier, with their descriptions.
-pub fn stories(tier: Tier) -> Vec<(u64, &'static str)> {
+pub fn regression_seeds(tier: Tier) -> Vec<(u64, &'static str)> {
     match tier {
-        Tier::A => [BARE, WHOLE].concat(),
+        Tier::A => [BARE, FULL].concat(),
         Tier::B => RAFT.to_vec(),
     }
 }
@@ -17,7 +17,7 @@ pub fn is_bare(seed: u64) -> bool {
     BARE.iter().any(|(known, _)| *known == seed)
 }
 
-const WHOLE: &[(u64, &str)] = &[
+const FULL: &[(u64, &str)] = &[
     (23030847, "an unresponsive semi-sync replica is waited for while the old primary is seen to be back"),
     (
         23063093,

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use quorate::{
     core::{
         plan::durability,
-        replicated::{Change, Kind, Outcome, Recovery},
+        replicated::{Change, Outcome, Recovery, RecoveryKind},
         structure::{Member, MemberState},
     },
     model::server::{ClusterId, Flavor, ServerId},
@@ -19,7 +19,7 @@ use super::{
     config_files::SemiSyncLines,
     count::Counts,
     fleet::{Config, Fleet, ServerNo, ServerSpec, Thread},
-    net::End,
+    net::Endpoint,
     node::Node,
     operator::Operation,
     real::Tier,
@@ -28,7 +28,7 @@ use super::{
 };
 
 /// How often a healed run is checked for quiescence.
-const LOOK_MS: usize = 1_000;
+const QUIESCENCE_POLL_MS: usize = 1_000;
 /// The run's one cluster.
 const CLUSTER: &str = "c-1";
 
@@ -56,7 +56,7 @@ pub fn run(seed: u64, scenario: &Scenario, keep: bool) -> Report {
         let sim = Sim::new(seed, scenario.tier);
         sim.with(|world| build(world, scenario));
         sim.start(adopt(sim.clone(), scenario.clone()));
-        live(&sim, scenario).await;
+        simulate(&sim, scenario).await;
         sim.with(World::settle);
         sim
     });
@@ -69,7 +69,7 @@ pub fn run(seed: u64, scenario: &Scenario, keep: bool) -> Report {
     };
     if !world.violations.is_empty() {
         lines.extend(
-            servers_in_words(&world).into_iter().map(|(at, said)| format!("in the end server {at}: {said}")),
+            describe_servers(&world).into_iter().map(|(at, said)| format!("in the end server {at}: {said}")),
         );
     }
     Report {
@@ -85,11 +85,11 @@ pub fn run(seed: u64, scenario: &Scenario, keep: bool) -> Report {
 
 /// Simulates until the scheduled end, or until the run is quiescent after the faults. Tier B always runs to
 /// the end, because its proposals and barriers never stop.
-async fn live(sim: &Sim, scenario: &Scenario) {
+async fn simulate(sim: &Sim, scenario: &Scenario) {
     if scenario.tier == Tier::A {
-        for at in (scenario.faulty_until..scenario.end).step_by(LOOK_MS) {
+        for at in (scenario.faulty_until..scenario.end).step_by(QUIESCENCE_POLL_MS) {
             sim.run_until(at).await;
-            if at > scenario.faulty_until && sim.with(|world| world.is_at_rest()) {
+            if at > scenario.faulty_until && sim.with(|world| world.is_quiescent()) {
                 return;
             }
         }
@@ -98,7 +98,7 @@ async fn live(sim: &Sim, scenario: &Scenario) {
 }
 
 fn build(world: &mut World, scenario: &Scenario) {
-    (world.net.near_ms, world.net.far_ms, world.net.jitter_ms) = scenario.ways_ms;
+    (world.net.near_ms, world.net.far_ms, world.net.jitter_ms) = scenario.latencies_ms;
     world.group.timing = scenario.timing;
     world.kind = scenario.kind;
     world.semi_sync_acks = scenario.semi_sync;
@@ -108,7 +108,7 @@ fn build(world: &mut World, scenario: &Scenario) {
         let mut node = Node::new(format!("i{id}"), scenario.snapshot_every);
         (node.apply_lag_ms, node.sync_ms, node.drift) = (plan.apply_lag_ms, plan.sync_ms, plan.drift);
         world.nodes.insert(id, node);
-        world.net.place(End::Node(id), plan.datacenter);
+        world.net.place(Endpoint::Node(id), plan.datacenter);
     }
     let ids: Vec<u64> = world.nodes.keys().copied().collect();
     if world.tier == Tier::A {
@@ -123,9 +123,10 @@ fn build(world: &mut World, scenario: &Scenario) {
     }
     for (number, pause_ms) in scenario.clients.iter().enumerate() {
         let number = number as u32;
-        world
-            .net
-            .place(End::Client(number), scenario.nodes[number as usize % scenario.nodes.len()].datacenter);
+        world.net.place(
+            Endpoint::Client(number),
+            scenario.nodes[number as usize % scenario.nodes.len()].datacenter,
+        );
         world.start_client(number, 0, *pause_ms);
     }
     world.plan_faults(scenario.faults.clone());
@@ -138,7 +139,7 @@ fn build(world: &mut World, scenario: &Scenario) {
     world.at(scenario.faulty_until, World::heal_everything);
     for after in [500, 3_000, 20_000, 30_000, 40_000] {
         // An operator cleans up after the faults.
-        world.at(scenario.faulty_until + after, World::calm_down);
+        world.at(scenario.faulty_until + after, World::operator_cleans_up);
     }
 }
 
@@ -159,7 +160,7 @@ fn build_servers(world: &mut World, scenario: &Scenario) {
     world.fleet = Fleet::new(scenario.servers.iter().enumerate().map(spec));
     world.fleet.set_read_only(ServerNo(0), false, 0);
     for (at, plan) in scenario.servers.iter().enumerate() {
-        world.net.place(End::Server(at), plan.datacenter);
+        world.net.place(Endpoint::Server(at), plan.datacenter);
         if let Some(acks) = scenario.semi_sync {
             world
                 .fleet
@@ -237,7 +238,7 @@ async fn adopt(sim: Sim, scenario: Scenario) {
 impl World {
     /// Does what an operator would after the faults: re-enables recoveries, acknowledges them, and acts on
     /// alerts.
-    fn calm_down(&mut self) {
+    fn operator_cleans_up(&mut self) {
         for operation in [
             Operation::Recoveries(true),
             Operation::Downtime(0),
@@ -249,13 +250,13 @@ impl World {
         self.let_set_aside_replicas_acknowledge();
         self.act_on_writable_alert();
         self.make_doubtful_primary_writable();
-        self.set_going();
-        self.choose_the_loss();
+        self.finish_rollbacks();
+        self.accept_data_loss();
     }
 
     /// Resolves a rollback that refuses to unfence an old primary that lost writes. The operator forces a
     /// failover or, if that was already tried, makes the server writable manually.
-    fn choose_the_loss(&mut self) {
+    fn accept_data_loss(&mut self) {
         let refuses_unfence = |recovery: &Recovery| {
             recovery.running()
                 && recovery.steps.iter().any(|s| {
@@ -266,19 +267,19 @@ impl World {
         else {
             return;
         };
-        let (tried, old) = (recovery.kind == Kind::Forced, recovery.old_primary.address.clone());
+        let (tried, old) = (recovery.kind == RecoveryKind::Forced, recovery.old_primary.address.clone());
         match self.fleet.server_at(&old).filter(|_| tried) {
             // The forced failover found no candidate.
             Some(no) => {
                 self.fleet.set_read_only(no, false, self.now);
-                self.tell_of(format!("an operator sets read_only=false on server {}", no.0));
+                self.log_message(format!("an operator sets read_only=false on server {}", no.0));
             }
             None => self.operate(Operation::Force, false),
         }
     }
 
     /// Restarts or repoints the replicas that an aborted recovery reports as not rolled back.
-    fn set_going(&mut self) {
+    fn finish_rollbacks(&mut self) {
         let state = &self.group.state;
         if state.clusters.values().any(|cluster| cluster.slot.is_some()) {
             return;
@@ -293,7 +294,7 @@ impl World {
             let named = not_rolled_back.iter().any(|what| what.contains(&address));
             if server.runs() && stopped && named && self.primary() != Some(no) {
                 self.fleet.start_threads(no, Thread::Receiver, self.now);
-                self.tell_of(format!("an operator starts the receiver of server {}", no.0));
+                self.log_message(format!("an operator starts the receiver of server {}", no.0));
             }
             let point = format!("point on {address} ");
             let primary = self.primary().filter(|primary| *primary != no);
@@ -314,7 +315,7 @@ impl World {
             let heartbeat_ms = self.group.state.policy.heartbeat_ms;
             self.fleet.stop_threads(no, Thread::Both, self.now);
             self.fleet.follow(no, primary, heartbeat_ms, 1);
-            self.tell_of(format!("an operator points server {} back to server {}", no.0, primary.0));
+            self.log_message(format!("an operator points server {} back to server {}", no.0, primary.0));
         }
     }
 
@@ -332,7 +333,7 @@ impl World {
             let receives = server.channels.iter().any(|channel| channel.receiver.stream().is_some());
             if waits && receives && !server.semi.replica_enabled && self.primary() != Some(no) {
                 self.fleet.let_acknowledge(no, self.now);
-                self.tell_of(format!("an operator makes server {} a semi-sync replica", no.0));
+                self.log_message(format!("an operator makes server {} a semi-sync replica", no.0));
             }
         }
     }
@@ -353,7 +354,7 @@ impl World {
         for no in (0..self.fleet.servers().len()).map(ServerNo).filter(|no| *no != primary) {
             if self.serves(no) && !self.fleet.server(no).switches.read_only {
                 self.fleet.set_read_only(no, true, self.now);
-                self.tell_of(format!("an operator sets read_only=true on server {}", no.0));
+                self.log_message(format!("an operator sets read_only=true on server {}", no.0));
             }
         }
     }
@@ -377,7 +378,7 @@ impl World {
         let ordered = state.orders.values().any(|order| order.target.server == member.server);
         if is_doubtful && !ordered && self.restarted.contains(&no) && server.switches.read_only {
             self.fleet.set_read_only(no, false, self.now);
-            self.tell_of(format!("an operator sets read_only=false on server {}", no.0));
+            self.log_message(format!("an operator sets read_only=false on server {}", no.0));
         }
     }
 
@@ -392,7 +393,7 @@ impl World {
 }
 
 /// Returns a human-readable description of each server's state.
-pub fn servers_in_words(world: &World) -> BTreeMap<usize, String> {
+pub fn describe_servers(world: &World) -> BTreeMap<usize, String> {
     let describe = |(at, server): (usize, &super::fleet::SimServer)| {
         let channels: Vec<String> = server
             .channels

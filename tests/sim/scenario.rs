@@ -3,7 +3,9 @@
 
 use quorate::model::{policy::Policy, server::Flavor};
 
-use super::{config_files::SemiSyncLines, fault::Planned, operator::Operation, raft::Timing, real::Tier};
+use super::{
+    config_files::SemiSyncLines, fault::PlannedFault, operator::Operation, raft::Timing, real::Tier,
+};
 
 /// The kind of scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,13 +37,13 @@ impl Kind {
 
 /// The options that, together with a seed, determine a scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Sort {
+pub struct ScenarioOptions {
     pub tier: Tier,
     /// A fixed kind, or `None` to let `generate` choose.
     pub kind: Option<Kind>,
 }
 
-impl Sort {
+impl ScenarioOptions {
     /// Returns the command-line arguments that select these options.
     pub fn args(self) -> Vec<&'static str> {
         let kind = self.kind.into_iter().flat_map(|kind| ["--kind", kind.name()]);
@@ -94,14 +96,14 @@ pub struct Scenario {
     /// Timings of the group.
     pub timing: Timing,
     /// One-way latency within a datacenter, latency between datacenters, and maximum jitter.
-    pub ways_ms: (u64, u64, u64),
+    pub latencies_ms: (u64, u64, u64),
     /// Number of entries between snapshots, and number kept after one.
     pub snapshot_every: (usize, usize),
     /// When all faults end, in simulated milliseconds.
     pub faulty_until: u64,
     /// When the run ends.
     pub end: u64,
-    pub faults: Vec<Planned>,
+    pub faults: Vec<PlannedFault>,
     /// Operator requests, with their times.
     pub operations: Vec<(u64, Operation)>,
     /// Each client's interval between writes, in milliseconds.

@@ -8,15 +8,15 @@ use std::{
 use tokio::{sync::oneshot, time::Instant};
 
 use super::{
-    fleet::{Account, Answer, Dialled, ServerNo, Statement},
+    fleet::{Account, Answer, ConnectResult, ServerNo, Statement},
     lines::LineNo,
-    net::End,
+    net::Endpoint,
     world::{POISON, Sim},
 };
 
 /// Why a session could not be opened, or a request got no response.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Lost {
+pub enum SessionFailure {
     /// Nothing is listening.
     Refused,
     /// A wait timed out. The request may still take effect.
@@ -24,10 +24,10 @@ pub enum Lost {
     /// The server, or this node, ended the connection.
     Closed(String),
     /// The server rejected the login.
-    TurnedAway(Dialled),
+    TurnedAway(ConnectResult),
 }
 
-impl std::fmt::Display for Lost {
+impl std::fmt::Display for SessionFailure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Refused => f.write_str("connection refused: nothing is listening on that port"),
@@ -47,17 +47,17 @@ struct Ending {
 
 /// A handle that can close a session while another task uses it.
 #[derive(Clone)]
-pub struct Cut {
+pub struct SessionHandle {
     sim: Sim,
     line: LineNo,
     end: Arc<Mutex<Ending>>,
 }
 
-impl Cut {
+impl SessionHandle {
     /// Closes the session. Statements already sent may still be executed.
     pub fn cut(&self) {
         let line = self.line;
-        self.sim.leave(move |world| world.hang_up(line));
+        self.sim.defer(move |world| world.hang_up(line));
         finish(&self.end, "closed by this node");
     }
 
@@ -88,7 +88,7 @@ fn finish(end: &Mutex<Ending>, why: &str) {
 
 /// A session; ends when it is dropped.
 pub struct SimSession {
-    cut: Cut,
+    cut: SessionHandle,
 }
 
 impl Drop for SimSession {
@@ -105,36 +105,44 @@ impl SimSession {
         server: ServerNo,
         account: Account,
         within: Duration,
-    ) -> Result<Self, Lost> {
+    ) -> Result<Self, SessionFailure> {
         let until = Instant::now() + within;
         let (tx, rx) = oneshot::channel();
         let end = Arc::<Mutex<Ending>>::default();
         let line = sim.with(|world| {
-            world.dial(End::Node(node), Some((node, boot)), server, account, move |_, end| {
+            world.dial(Endpoint::Node(node), Some((node, boot)), server, account, move |_, end| {
                 let _ = tx.send(end);
             })
         });
-        let session = Self { cut: Cut { sim: sim.clone(), line, end: end.clone() } };
-        let dialled = sim.clock().by(until, rx).await.ok_or_else(|| Lost::Silent("greeting".into()))?;
-        match dialled.map_err(|_| Lost::Closed("the process ended".into()))? {
-            Dialled::Greeted(_) => {
+        let session = Self { cut: SessionHandle { sim: sim.clone(), line, end: end.clone() } };
+        let dialled = sim
+            .clock()
+            .timeout_at(until, rx)
+            .await
+            .ok_or_else(|| SessionFailure::Silent("greeting".into()))?;
+        match dialled.map_err(|_| SessionFailure::Closed("the process ended".into()))? {
+            ConnectResult::Greeted(_) => {
                 sim.with(|world| world.on_closed(line, move |_, why| finish(&end, &why)));
                 Ok(session)
             }
-            Dialled::Refused => Err(Lost::Refused),
-            how => Err(Lost::TurnedAway(how)),
+            ConnectResult::Refused => Err(SessionFailure::Refused),
+            how => Err(SessionFailure::TurnedAway(how)),
         }
     }
 
     /// Runs statements in one round trip.
-    pub async fn run(&mut self, statements: Vec<Statement>, within: Duration) -> Result<Answer, Lost> {
+    pub async fn run(
+        &mut self,
+        statements: Vec<Statement>,
+        within: Duration,
+    ) -> Result<Answer, SessionFailure> {
         let until = Instant::now() + within;
         if let Some(why) = self.cut.over() {
-            return Err(Lost::Closed(why));
+            return Err(SessionFailure::Closed(why));
         }
         let (tx, rx) = oneshot::channel();
         let line = self.cut.line;
-        self.cut.sim.with(|world| world.ask(line, statements, move |_, answer| drop(tx.send(answer))));
+        self.cut.sim.with(|world| world.query(line, statements, move |_, answer| drop(tx.send(answer))));
         let answered = async {
             tokio::select! {
                 biased;
@@ -142,19 +150,19 @@ impl SimSession {
                 () = self.cut.ended() => Err("the connection has ended".into()),
             }
         };
-        match self.cut.sim.clock().by(until, answered).await {
+        match self.cut.sim.clock().timeout_at(until, answered).await {
             Some(Ok(answer)) => Ok(answer),
-            Some(Err(why)) => Err(Lost::Closed(why)),
+            Some(Err(why)) => Err(SessionFailure::Closed(why)),
             None => {
                 // As with the real driver, a connection cannot be reused after a timeout.
                 self.cut.cut();
-                Err(Lost::Silent("answer".into()))
+                Err(SessionFailure::Silent("answer".into()))
             }
         }
     }
 
     /// Returns a handle that can close the session.
-    pub fn line(&self) -> Cut {
+    pub fn line(&self) -> SessionHandle {
         self.cut.clone()
     }
 

@@ -8,8 +8,8 @@ use std::{
 };
 
 use super::{
-    args::TELL, batch, check::Violation, clock::LEFT_ITS_THREAD, generate, run::Report, scenario::Sort,
-    world::POISON,
+    args::CHILD_FLAG, batch, check::Violation, clock::EXTRA_THREAD_STARTED, generate, run::Report,
+    scenario::ScenarioOptions, world::POISON,
 };
 
 /// Messages of task panics. Such a panic ends only its task, so it would otherwise go unnoticed.
@@ -18,10 +18,10 @@ static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 /// Identifies a debug assertion in openraft: an unused cursor moves backwards when a follower receives a
 /// snapshot that ends before its unapplied entries (docs/testing.md). A debug build stops the node; a release
 /// build continues.
-const OF_DEBUG_BUILDS: [&str; 2] = ["raft_state/io_state/io_progress.rs", "expect submitted:"];
+const DEBUG_ONLY_PANIC: [&str; 2] = ["raft_state/io_state/io_progress.rs", "expect submitted:"];
 
 /// Runs a seed in a child process and returns its report. `keep` retains the timeline.
-pub fn play(sort: Sort, seed: u64, keep: bool) -> Report {
+pub fn run_in_child(sort: ScenarioOptions, seed: u64, keep: bool) -> Report {
     let failed = |what: String| Report {
         seed,
         violations: vec![Violation { at: 0, check: "the harness works".into(), what }],
@@ -29,7 +29,7 @@ pub fn play(sort: Sort, seed: u64, keep: bool) -> Report {
     };
     let program = std::env::current_exe().expect("this program has a path");
     let mut command = Command::new(program);
-    command.arg(TELL).args(sort.args()).args(["--seed", &seed.to_string()]);
+    command.arg(CHILD_FLAG).args(sort.args()).args(["--seed", &seed.to_string()]);
     if keep {
         command.arg("--verbose");
     }
@@ -43,15 +43,15 @@ pub fn play(sort: Sort, seed: u64, keep: bool) -> Report {
 
 /// Returns whether the latest panic can occur only in a debug build.
 pub fn only_in_debug_builds() -> bool {
-    PANICS.lock().expect(POISON).last().is_some_and(|what| is_of_debug_builds(what))
+    PANICS.lock().expect(POISON).last().is_some_and(|what| is_debug_only_panic(what))
 }
 
-fn is_of_debug_builds(panic: &str) -> bool {
-    OF_DEBUG_BUILDS.iter().all(|words| panic.contains(words))
+fn is_debug_only_panic(panic: &str) -> bool {
+    DEBUG_ONLY_PANIC.iter().all(|words| panic.contains(words))
 }
 
 /// Runs the seed inside the child process and writes the report to standard output.
-pub fn tell(sort: Sort, seed: u64, keep: bool) -> ExitCode {
+pub fn child_main(sort: ScenarioOptions, seed: u64, keep: bool) -> ExitCode {
     std::panic::set_hook(Box::new(|panic| PANICS.lock().expect(POISON).push(panic.to_string())));
     // Forces the crate to be linked.
     let _ = chance::drawn();
@@ -60,9 +60,9 @@ pub fn tell(sort: Sort, seed: u64, keep: bool) -> ExitCode {
     let panics = PANICS.lock().expect(POISON);
     let of_task =
         |what: &String| Violation { at: report.simulated_ms, check: batch::PANIC.into(), what: what.clone() };
-    let more: Vec<Violation> = panics.iter().filter(|what| !is_of_debug_builds(what)).map(of_task).collect();
+    let more: Vec<Violation> = panics.iter().filter(|what| !is_debug_only_panic(what)).map(of_task).collect();
     report.violations.extend(more);
-    if LEFT_ITS_THREAD.load(Relaxed) {
+    if EXTRA_THREAD_STARTED.load(Relaxed) {
         let what = "a second thread was started, so this run may not be reproducible".into();
         report.violations.push(Violation {
             at: report.simulated_ms,

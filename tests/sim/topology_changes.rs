@@ -7,8 +7,8 @@ use futures::future::join_all;
 use quorate::{
     core::{
         plan::arrange::{
-            Ask,
-            change_request::{self, Reading},
+            MoveRequest,
+            change_request::{self, ClusterReading},
         },
         refusal::Refusal,
         replicated::Change,
@@ -28,11 +28,11 @@ use super::{
 /// Percentage of storm scenarios that include topology changes.
 const STORMS_PERCENT: u64 = 30;
 /// Timeout for reading a server's facts.
-const READ: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A requested topology change. Servers are given by their index among the cluster's members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Wish {
+pub enum TopologyChange {
     /// Move the first server below the second.
     Below(usize, usize),
     /// Make the server a sibling of its source.
@@ -48,7 +48,7 @@ pub enum Wish {
 }
 
 /// Returns the topology changes to add to a scenario.
-pub fn wishes(seed: u64, scenario: &Scenario) -> Vec<(u64, Operation)> {
+pub fn topology_changes(seed: u64, scenario: &Scenario) -> Vec<(u64, Operation)> {
     let mut rng = Rng::new(seed, "wishes");
     let rng = &mut rng;
     let is_bare_seed = is_bare(seed);
@@ -60,12 +60,12 @@ pub fn wishes(seed: u64, scenario: &Scenario) -> Vec<(u64, Operation)> {
         let mut pick_server = || rng.range(0, servers) as usize;
         let (server, other) = (pick_server(), pick_server());
         let change = match rng.range(0, 10) {
-            0..=4 => Wish::Below(server, other),
-            5 => Wish::Up(server),
-            6 => Wish::Regroup(server),
-            7 => Wish::Swap(server),
-            8 => Wish::Drain(server),
-            _ => Wish::Return(server),
+            0..=4 => TopologyChange::Below(server, other),
+            5 => TopologyChange::Up(server),
+            6 => TopologyChange::Regroup(server),
+            7 => TopologyChange::Swap(server),
+            8 => TopologyChange::Drain(server),
+            _ => TopologyChange::Return(server),
         };
         // Leave time, because an operation may wait a minute for a server before it aborts.
         (rng.range(7_000, scenario.faulty_until - 20_000), Operation::Arrange(change))
@@ -74,31 +74,38 @@ pub fn wishes(seed: u64, scenario: &Scenario) -> Vec<(u64, Operation)> {
 }
 
 /// Plans the operation for a topology change as the API does. Returns `None` if there is nothing to do.
-pub async fn planned(actors: &Actors, cluster: &ClusterId, wish: Wish) -> Result<Option<Change>, Refusal> {
+pub async fn planned(
+    actors: &Actors,
+    cluster: &ClusterId,
+    wish: TopologyChange,
+) -> Result<Option<Change>, Refusal> {
     let cluster = actors.tools.read(|state| state.find_cluster(&cluster.0).cloned())?;
-    let mut reading = Reading::begin(&cluster);
+    let mut reading = ClusterReading::begin(&cluster);
     let read = cluster.members.values().map(|member| async move {
-        let facts =
-            actors.tools.within(READ, actors.tools.ports.servers.read(&member.address)).await?.ok()?;
+        let facts = actors
+            .tools
+            .within(READ_TIMEOUT, actors.tools.ports.servers.read(&member.address))
+            .await?
+            .ok()?;
         member.identity.matches(&facts.identity).then(|| (member.server.clone(), facts))
     });
     reading.facts = join_all(read).await.into_iter().flatten().collect();
-    let wish = change_request::Wish::Edges(ask(&cluster, wish));
+    let wish = change_request::ChangeRequest::Edges(to_request(&cluster, wish));
     let (start, _) = actors.tools.read(|state| change_request::start(state, &reading, &wish))?;
     Ok((!start.stages.is_empty()).then(|| Change::StartOperation(Box::new(start))))
 }
 
-fn ask(cluster: &Cluster, change: Wish) -> Ask {
+fn to_request(cluster: &Cluster, change: TopologyChange) -> MoveRequest {
     let members: Vec<&ServerId> = cluster.members.keys().collect();
     let member_at = |at: usize| members[at % members.len()].clone();
     match change {
-        Wish::Below(server, target) => {
-            Ask::Below { servers: vec![member_at(server)], target: member_at(target) }
+        TopologyChange::Below(server, target) => {
+            MoveRequest::Below { servers: vec![member_at(server)], target: member_at(target) }
         }
-        Wish::Up(server) => Ask::Up { servers: vec![member_at(server)] },
-        Wish::Regroup(of) => Ask::Regroup { of: member_at(of) },
-        Wish::Swap(server) => Ask::Swap { server: member_at(server) },
-        Wish::Drain(server) => Ask::Drain { servers: vec![member_at(server)] },
-        Wish::Return(server) => Ask::Return { servers: vec![member_at(server)] },
+        TopologyChange::Up(server) => MoveRequest::Up { servers: vec![member_at(server)] },
+        TopologyChange::Regroup(of) => MoveRequest::Regroup { of: member_at(of) },
+        TopologyChange::Swap(server) => MoveRequest::Swap { server: member_at(server) },
+        TopologyChange::Drain(server) => MoveRequest::Drain { servers: vec![member_at(server)] },
+        TopologyChange::Return(server) => MoveRequest::Return { servers: vec![member_at(server)] },
     }
 }

@@ -13,13 +13,13 @@ use quorate::{
 
 use super::{
     fleet::{ServerNo, SessionNo, Statement},
-    raft::{Entry, Load},
+    raft::{Entry, EntryPayload},
     real::Lost,
 };
 
 /// The permit under which a node runs a step.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Permitted {
+pub struct PermitInfo {
     /// The name of the recovery, operation, rejoin task or canary restart.
     pub recovery: String,
     /// Log index of the authorizing entry.
@@ -116,14 +116,14 @@ pub enum Event {
         /// Executing node.
         node: u64,
         step: Step,
-        permit: Permitted,
+        permit: PermitInfo,
     },
     /// A step ended.
     StepEnded {
         /// Executing node.
         node: u64,
         step: Step,
-        permit: Permitted,
+        permit: PermitInfo,
         end: StepEnd,
     },
     /// Statements of a step were sent.
@@ -132,7 +132,7 @@ pub enum Event {
         server: ServerNo,
         /// The server's number for the session.
         session: Option<SessionNo>,
-        permit: Permitted,
+        permit: PermitInfo,
         /// Whether the permit was still valid.
         in_time: bool,
         /// The server that the step is meant for.
@@ -148,7 +148,7 @@ pub enum Event {
         row: u64,
     },
     /// An operator's request was answered.
-    OperatorTold {
+    OperatorResponse {
         /// The request id.
         request: String,
         /// Log index, where it took effect.
@@ -175,7 +175,7 @@ pub enum Event {
         took: bool,
     },
     /// A free-text line in the timeline.
-    Told(String),
+    Message(String),
 }
 
 /// All events of a run, with their times.
@@ -224,7 +224,7 @@ impl fmt::Display for Event {
                 write!(f, "node {node} has lost its quorum and steps down in term {term}")
             }
             Self::Committed { index, entry, outcome } => {
-                write!(f, "log {index} (term {}): {}", entry.term, say_load(&entry.load))?;
+                write!(f, "log {index} (term {}): {}", entry.term, describe_payload(&entry.load))?;
                 match outcome {
                     Some(Outcome::Refused(refusal)) => write!(f, " REFUSED: {refusal}"),
                     _ => Ok(()),
@@ -245,12 +245,12 @@ impl fmt::Display for Event {
             }
             Self::StepEnded { node, step, end, .. } => write!(f, "node {node} ends {step}: {end}"),
             Self::Sent { node, server, statements, .. } => {
-                write!(f, "node {node} to server {}: {}", server.0, say_statements(statements))
+                write!(f, "node {node} to server {}: {}", server.0, describe_statements(statements))
             }
             Self::Acknowledged { client, server, row } => {
                 write!(f, "server {} acknowledges row {row} to client {client}", server.0)
             }
-            Self::OperatorTold { request, index, what, .. } => match index {
+            Self::OperatorResponse { request, index, what, .. } => match index {
                 Some(index) => write!(f, "operator ({request}): done at {index}: {what}"),
                 None => write!(f, "operator ({request}): {what}"),
             },
@@ -258,16 +258,18 @@ impl fmt::Display for Event {
             Self::FaultOver { number, took } => {
                 write!(f, "fault {number} is over{}", if *took { "" } else { " (it had no effect)" })
             }
-            Self::Told(what) => f.write_str(what),
+            Self::Message(what) => f.write_str(what),
         }
     }
 }
 
-fn say_load(load: &Load) -> String {
+fn describe_payload(load: &EntryPayload) -> String {
     let command = match load {
-        Load::Blank => return "a new leader's blank entry".into(),
-        Load::Config(config) => return format!("voters {:?}", config.voters.keys().collect::<Vec<_>>()),
-        Load::Command(command) => command,
+        EntryPayload::Blank => return "a new leader's blank entry".into(),
+        EntryPayload::Config(config) => {
+            return format!("voters {:?}", config.voters.keys().collect::<Vec<_>>());
+        }
+        EntryPayload::Command(command) => command,
     };
     let more = match &command.change {
         Change::StartRecovery(start) => {
@@ -279,10 +281,10 @@ fn say_load(load: &Load) -> String {
             format!(" {:?} of {} epoch {}: {}", start.kind, start.subject.0, start.epoch, verdicts.join(", "))
         }
         Change::DecidePromotion { recovery, decision } => {
-            format!(" recovery {recovery}: {}", decided(decision))
+            format!(" recovery {recovery}: {}", describe_decision(decision))
         }
         Change::NextCandidate { recovery, decision, .. } => {
-            format!(" recovery {recovery}: {}", decided(decision))
+            format!(" recovery {recovery}: {}", describe_decision(decision))
         }
         Change::BeginUndo { recovery, why, .. } | Change::TakeBack { recovery, why } => {
             format!(" recovery {recovery}: {why}")
@@ -305,7 +307,7 @@ fn say_load(load: &Load) -> String {
     format!("{} by {} (log time {}){more}", command.change.name(), command.by, command.at_ms)
 }
 
-fn say_statements(statements: &[Statement]) -> String {
+fn describe_statements(statements: &[Statement]) -> String {
     let is_interesting = |s: &&Statement| {
         !matches!(
             s,
@@ -321,7 +323,7 @@ fn say_statements(statements: &[Statement]) -> String {
 }
 
 /// Describes a decision: the candidate, the lost transactions, and why each other replica was not chosen.
-fn decided(decision: &Decision) -> String {
+fn describe_decision(decision: &Decision) -> String {
     let passed = decision.considered.iter().filter(|considered| !considered.chosen);
     let passed: Vec<String> = passed.map(|other| format!("; {}: {}", other.address, other.why)).collect();
     format!("{}, lost {}{}", decision.candidate.address, decision.lost, passed.concat())

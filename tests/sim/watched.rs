@@ -8,11 +8,11 @@ use tokio::sync::watch;
 use super::world::POISON;
 
 /// A value and its subscribers.
-pub struct Told<T> {
+pub struct Watched<T> {
     inner: Mutex<(T, Vec<watch::Sender<T>>)>,
 }
 
-impl<T: Copy + PartialEq> Told<T> {
+impl<T: Copy + PartialEq> Watched<T> {
     pub fn new(value: T) -> Self {
         Self { inner: Mutex::new((value, Vec::new())) }
     }
@@ -23,7 +23,7 @@ impl<T: Copy + PartialEq> Told<T> {
     }
 
     /// Sets the value and, if it changed, notifies the subscribers in the order in which they subscribed.
-    pub fn tell(&self, value: T) {
+    pub fn set(&self, value: T) {
         let mut inner = self.inner.lock().expect(POISON);
         if std::mem::replace(&mut inner.0, value) != value {
             inner.1.retain(|one| one.send(value).is_ok());

@@ -14,17 +14,17 @@ use quorate::{
 };
 
 use super::{
-    check::{Check, Violation, account::changed},
+    check::{Check, Violation, account::applied_change},
     client::Clients,
     clock::Clock,
     count::Counts,
-    event_queue::Agenda,
+    event_queue::EventQueue,
     fault::Faults,
-    fleet::{Account, Dialled, Fleet, ServerNo, SessionNo, Statement, Ticket},
+    fleet::{Account, ConnectResult, Fleet, ServerNo, SessionNo, Statement, Ticket},
     host::Tasks,
-    impostor::Strangers,
+    impostor::Impostors,
     lines::Lines,
-    net::{End, Harm, Net, Select},
+    net::{Endpoint, Net, NetFault, Select},
     node::Node,
     prober::Probers,
     raft::Group,
@@ -39,7 +39,7 @@ use super::{
 pub const POISON: &str = "one thread, and a panic ends the run";
 
 /// Number of calls at one instant above which the run is considered to be in an endless loop.
-const STIRS_MAX: u64 = 200_000;
+const CALLS_PER_INSTANT_MAX: u64 = 200_000;
 
 /// A scheduled action.
 pub type Due = Box<dyn FnOnce(&mut World) + Send>;
@@ -50,14 +50,14 @@ pub struct World {
     pub now: u64,
     /// `now` as a tokio instant.
     pub instant: Instant,
-    agenda: Agenda<Due>,
+    queue: EventQueue<Due>,
     /// When the event loop wakes up next, in tier B.
     asleep_until: u64,
     must_wake: bool,
     /// Time of the last event other than an acknowledged write or a state comparison.
-    pub stirred_at: u64,
+    pub last_activity_at: u64,
     /// Number of calls since time last advanced.
-    stirs: u64,
+    calls_this_instant: u64,
     pub seed: u64,
     /// A handle to this world, for tasks and callbacks.
     pub handle: Sim,
@@ -90,7 +90,7 @@ pub struct World {
     /// Replicas that were set up to replicate from another replica.
     pub chained: BTreeSet<ServerNo>,
     /// Servers at an address that belongs to another server.
-    pub strangers: Strangers,
+    pub impostors: Impostors,
     /// When each recovery was published.
     pub published: BTreeMap<u64, u64>,
     /// Servers that have restarted, which reset their settings to those of their configuration files.
@@ -116,14 +116,14 @@ pub struct World {
 }
 
 /// The network between database servers. TCP turns a lost packet into a delayed one.
-struct Ways<'a> {
+struct ServerNetwork<'a> {
     net: &'a mut Net,
     rng: &'a mut Rng,
 }
 
-impl super::fleet::Net for Ways<'_> {
+impl super::fleet::Net for ServerNetwork<'_> {
     fn path(&mut self, from: ServerNo, to: ServerNo) -> Option<u64> {
-        self.net.late(End::Server(from.0), End::Server(to.0), self.rng)
+        self.net.delay_with_retries(Endpoint::Server(from.0), Endpoint::Server(to.0), self.rng)
     }
 }
 
@@ -147,7 +147,7 @@ impl World {
     /// Schedules an action at `at`, or now if that is in the past.
     pub fn at(&mut self, at: u64, due: impl FnOnce(&mut World) + Send + 'static) {
         let at = at.max(self.now);
-        self.agenda.push(at, Box::new(due));
+        self.queue.push(at, Box::new(due));
         if at < self.asleep_until {
             self.must_wake = true;
         }
@@ -159,7 +159,12 @@ impl World {
     }
 
     /// Sends a packet that runs `due` on arrival. Returns `false` if the network dropped it.
-    pub fn travel(&mut self, from: End, to: End, due: impl FnOnce(&mut World) + Send + 'static) -> bool {
+    pub fn travel(
+        &mut self,
+        from: Endpoint,
+        to: Endpoint,
+        due: impl FnOnce(&mut World) + Send + 'static,
+    ) -> bool {
         let Some(delay) = self.net.delay(from, to, &mut self.rng) else { return false };
         self.after(delay, due);
         true
@@ -172,22 +177,22 @@ impl World {
 
     /// Records an event and passes it to the checkers.
     pub fn note(&mut self, event: Event) {
-        if let Some((Change::Publish { recovery }, _)) = changed(&event) {
+        if let Some((Change::Publish { recovery }, _)) = applied_change(&event) {
             self.published.insert(*recovery, self.now);
         }
-        self.stir_by(&event);
+        self.record_activity(&event);
         self.check(&event);
         self.count(&event);
         self.trace.push(self.now, event);
     }
 
     /// Adds a free-text line to the timeline.
-    pub fn tell_of(&mut self, what: impl Into<String>) {
-        self.note(Event::Told(what.into()));
+    pub fn log_message(&mut self, what: impl Into<String>) {
+        self.note(Event::Message(what.into()));
     }
 
     /// Adds a network fault rule and returns its number.
-    pub fn harm(&mut self, from: Select, to: Select, harm: Harm) -> u64 {
+    pub fn harm(&mut self, from: Select, to: Select, harm: NetFault) -> u64 {
         let rule = self.net.harm(from, to, harm);
         self.fleet.paths_changed(self.now);
         rule
@@ -206,11 +211,11 @@ impl World {
     }
 
     /// Delivers a connection request to a server.
-    pub fn connect_server(&mut self, server: ServerNo, account: Account, from: End) -> Dialled {
+    pub fn connect_server(&mut self, server: ServerNo, account: Account, from: Endpoint) -> ConnectResult {
         let host = match from {
-            End::Node(node) => format!("node{node}"),
-            End::Client(client) => format!("client{client}"),
-            End::Server(server) => format!("db{server}"),
+            Endpoint::Node(node) => format!("node{node}"),
+            Endpoint::Client(client) => format!("client{client}"),
+            Endpoint::Server(server) => format!("db{server}"),
         };
         self.fleet.connect(server, &host, account, self.now)
     }
@@ -226,11 +231,11 @@ impl World {
     }
 
     fn assert_time_goes_on(&self) {
-        if self.stirs > STIRS_MAX {
+        if self.calls_this_instant > CALLS_PER_INSTANT_MAX {
             let last = self.trace.last_lines(30).join("\n");
             let words = |(id, node): (&u64, &Node)| {
                 let live = &node.process.as_ref()?.raft;
-                Some(format!("node {id}: {}", live.in_words(&node.disk)))
+                Some(format!("node {id}: {}", live.describe(&node.disk)))
             };
             let nodes: Vec<String> = self.nodes.iter().filter_map(words).collect();
             let nodes = nodes.join("\n");
@@ -245,14 +250,14 @@ impl World {
 
     /// Returns when the next event is due, but no later than `end`.
     fn next(&self, end: u64) -> u64 {
-        let next = self.agenda.next().map_or(end, |at| at.min(end));
+        let next = self.queue.next().map_or(end, |at| at.min(end));
         self.fleet.next_ms().map_or(next, |at| at.min(next))
     }
 
     fn advance_fleet(&mut self) {
-        self.fleet.advance(self.now, &mut Ways { net: &mut self.net, rng: &mut self.rng });
+        self.fleet.advance(self.now, &mut ServerNetwork { net: &mut self.net, rng: &mut self.rng });
         for happened in self.fleet.take_done() {
-            self.server_said(happened);
+            self.on_server_output(happened);
         }
     }
 }
@@ -266,12 +271,12 @@ pub struct Sim {
 struct Shared {
     world: Mutex<Option<World>>,
     /// Actions deferred by callers that may already hold the world's lock.
-    left: Mutex<Vec<Due>>,
+    deferred: Mutex<Vec<Due>>,
     /// Wakes the event loop, in tier B.
     wake: Notify,
     clock: Clock,
     /// Tasks outside any node's process, such as operators.
-    people: Arc<Tasks>,
+    operator_tasks: Arc<Tasks>,
 }
 
 impl Sim {
@@ -281,16 +286,16 @@ impl Sim {
         let instant = clock.instant(0);
         let people = Arc::new(Tasks::new(clock.clone()));
         let (left, wake) = (Mutex::default(), Notify::new());
-        let shared = Shared { world: Mutex::new(None), left, wake, clock, people };
+        let shared = Shared { world: Mutex::new(None), deferred: left, wake, clock, operator_tasks: people };
         let sim = Self { shared: Arc::new(shared) };
         let world = World {
             now: 0,
             instant,
-            agenda: Agenda::default(),
+            queue: EventQueue::default(),
             asleep_until: 0,
             must_wake: false,
-            stirred_at: 0,
-            stirs: 0,
+            last_activity_at: 0,
+            calls_this_instant: 0,
             seed,
             handle: sim.clone(),
             rng: Rng::new(seed, "world"),
@@ -318,7 +323,7 @@ impl Sim {
             operations: 0,
             errant: BTreeMap::new(),
             chained: BTreeSet::new(),
-            strangers: Strangers::default(),
+            impostors: Impostors::default(),
             trace: Trace::default(),
             checks: super::check::all(),
             violations: Vec::new(),
@@ -334,9 +339,9 @@ impl Sim {
         let world = locked.as_mut().expect("the run is not over");
         let now = self.shared.clock.now_ms();
         if now == world.now {
-            world.stirs += 1;
+            world.calls_this_instant += 1;
         } else {
-            (world.now, world.instant, world.stirs) = (now, self.shared.clock.instant(now), 0);
+            (world.now, world.instant, world.calls_this_instant) = (now, self.shared.clock.instant(now), 0);
         }
         world.assert_time_goes_on();
         let result = act(world);
@@ -354,8 +359,8 @@ impl Sim {
     }
 
     /// Defers an action to the event loop, at the current time. The caller may hold the world's lock.
-    pub fn leave(&self, due: impl FnOnce(&mut World) + Send + 'static) {
-        self.shared.left.lock().expect(POISON).push(Box::new(due));
+    pub fn defer(&self, due: impl FnOnce(&mut World) + Send + 'static) {
+        self.shared.deferred.lock().expect(POISON).push(Box::new(due));
         self.shared.wake.notify_one();
     }
 
@@ -365,12 +370,12 @@ impl Sim {
 
     /// Spawns a task outside any node's process.
     pub fn start(&self, work: impl Future<Output = ()> + Send + 'static) {
-        tokio::spawn(self.shared.people.task(Box::pin(work)));
+        tokio::spawn(self.shared.operator_tasks.task(Box::pin(work)));
     }
 
     /// Runs the simulation until `end`, in simulated milliseconds.
     pub async fn run_until(&self, end: u64) {
-        match self.shared.clock.is_turned() {
+        match self.shared.clock.is_manual() {
             true => self.turn_clock_until(end).await,
             false => self.sleep_until(end).await,
         }
@@ -381,15 +386,15 @@ impl Sim {
     async fn turn_clock_until(&self, end: u64) {
         let clock = &self.shared.clock;
         loop {
-            self.turn(end);
-            if clock.take_stirred() {
+            self.run_due(end);
+            if clock.take_task_woken() {
                 yield_now().await;
             }
             let next = self.next(end);
             if next <= clock.now_ms() {
                 continue;
             }
-            clock.turn_to(next);
+            clock.advance_to(next);
             if next >= end {
                 return;
             }
@@ -398,7 +403,7 @@ impl Sim {
 
     /// Returns when the next event or timer is due, or 0 if there are deferred actions.
     fn next(&self, end: u64) -> u64 {
-        if !self.shared.left.lock().expect(POISON).is_empty() {
+        if !self.shared.deferred.lock().expect(POISON).is_empty() {
             return 0;
         }
         let next = self.with(|world| world.next(end));
@@ -408,7 +413,7 @@ impl Sim {
     /// Runs tier B's event loop, in which tokio advances the clock.
     async fn sleep_until(&self, end: u64) {
         loop {
-            let next = self.turn(end);
+            let next = self.run_due(end);
             let until = self.shared.clock.instant(next);
             tokio::select! {
                 biased;
@@ -423,8 +428,8 @@ impl Sim {
     }
 
     /// Runs everything that is due now, and returns when the next event is due.
-    fn turn(&self, end: u64) -> u64 {
-        let left = std::mem::take(&mut *self.shared.left.lock().expect(POISON));
+    fn run_due(&self, end: u64) -> u64 {
+        let left = std::mem::take(&mut *self.shared.deferred.lock().expect(POISON));
         self.with(|world| {
             left.into_iter().for_each(|due| due(world));
             loop {
@@ -432,9 +437,9 @@ impl Sim {
                     world.advance_fleet();
                     continue;
                 }
-                let Some(due) = world.agenda.take_due(world.now) else { break };
+                let Some(due) = world.queue.take_due(world.now) else { break };
                 due(world);
-                world.stirs += 1;
+                world.calls_this_instant += 1;
                 world.assert_time_goes_on();
             }
             let next = world.next(end);

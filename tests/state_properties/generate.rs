@@ -7,13 +7,13 @@ use proptest::prelude::*;
 use quorate::{
     core::{
         agreement::DatedVerdict,
-        analysis::{Class, Code, Evidence, Finding, PrimarySign, Verdict},
+        analysis::{Class, Code, Evidence, Finding, PrimaryEvidence, Verdict},
         replicated::{
-            Change, Command, Decision, Ending, EventKind, Kind, Outcome, Phase, Recovery, State,
-            command::{AckScope, CallWitness, StartRecovery},
+            Change, Command, Decision, Ending, EventKind, Outcome, Phase, Recovery, RecoveryKind, State,
+            command::{AckScope, StartCanaryCheck, StartRecovery},
             recovery::{Revoked, Waiver},
         },
-        structure::{Cluster, Durability, Member, MemberState, rejoin_tasks::OrderStage},
+        structure::{Cluster, Durability, Member, MemberState, rejoin_tasks::RejoinTaskStage},
     },
     model::{
         gtid::GtidSet,
@@ -22,7 +22,7 @@ use quorate::{
     },
 };
 
-use crate::world::{incarnation, member, server, step, stranger};
+use crate::world::{incarnation, member, non_member, server, step};
 
 /// Random numbers from which a log entry is built once the state is known. `kind` selects the command; the
 /// meaning of `pick`, `sort` and `extra` depends on it.
@@ -76,7 +76,7 @@ impl Entry {
 }
 
 /// Returns a GTID set with the first `count` transactions of one server.
-fn held(flavor: Flavor, count: u8) -> GtidSet {
+fn gtid_set(flavor: Flavor, count: u8) -> GtidSet {
     let text = match (flavor, count) {
         (_, 0) => String::new(),
         (Flavor::MySql, n) => format!("00000000-0000-0000-0000-000000000001:1-{n}"),
@@ -158,20 +158,20 @@ impl Draw {
             10..=29 => {
                 Change::ReportVerdict { verdict: self.verdict(state, cluster, u64::from(self.sort % 4) + 1) }
             }
-            30..=54 => Change::StartRecovery(Box::new(self.start(state, cluster, Kind::Failover))),
-            55..=60 => Change::StartRecovery(Box::new(self.start(state, cluster, Kind::Forced))),
-            61..=66 => Change::StartRecovery(Box::new(self.start(state, cluster, Kind::Switchover))),
+            30..=54 => Change::StartRecovery(Box::new(self.start(state, cluster, RecoveryKind::Failover))),
+            55..=60 => Change::StartRecovery(Box::new(self.start(state, cluster, RecoveryKind::Forced))),
+            61..=66 => Change::StartRecovery(Box::new(self.start(state, cluster, RecoveryKind::Switchover))),
             67..=134 => self.drive(state, cluster),
-            135..=139 => self.witness(state, cluster),
+            135..=139 => self.canary(state, cluster),
             140..=144 => Change::TakeOver {
                 recovery: self.recovery(state, cluster),
-                evidence: self.start(state, cluster, Kind::Failover).evidence,
+                evidence: self.start(state, cluster, RecoveryKind::Failover).evidence,
             },
             145..=164 => self.order(state),
             165..=174 => self.acknowledge(state, cluster),
-            175..=214 => self.operate(state, cluster),
-            215..=234 => self.members(state, cluster),
-            235..=244 => self.nonsense(state, cluster),
+            175..=214 => self.operator_command(state, cluster),
+            215..=234 => self.topology_change(state, cluster),
+            235..=244 => self.invalid_command(state, cluster),
             _ => Change::Tick,
         }
     }
@@ -210,9 +210,9 @@ impl Draw {
         let hard = self.extra.is_multiple_of(2);
         let evidence = Evidence {
             primary: if hard {
-                PrimarySign::Gone { how: "refused".into() }
+                PrimaryEvidence::Gone { how: "refused".into() }
             } else {
-                PrimarySign::Silent { for_ms: 1_300 }
+                PrimaryEvidence::Silent { for_ms: 1_300 }
             },
             replicas: vec![],
             hard,
@@ -238,7 +238,7 @@ impl Draw {
     }
 
     /// Builds a `StartRecovery` whose evidence is usually sufficient.
-    fn start(&self, state: &State, cluster: &Cluster, kind: Kind) -> StartRecovery {
+    fn start(&self, state: &State, cluster: &Cluster, kind: RecoveryKind) -> StartRecovery {
         let nodes = if self.sort.is_multiple_of(6) { 1 } else { 3 };
         let dissenting = Draw { sort: self.request % 4, ..self.clone() };
         let evidence = (1..=nodes).map(|node| {
@@ -252,21 +252,25 @@ impl Draw {
             kind,
             cluster: cluster.id.clone(),
             class: if self.request == 255 { Class::Settings } else { Class::Primary },
-            code: (kind != Kind::Switchover).then_some(Code::DeadPrimary),
+            code: (kind != RecoveryKind::Switchover).then_some(Code::DeadPrimary),
             epoch: cluster.epoch + u64::from(self.request == 254),
             generation: cluster.generation + u64::from(self.request == 253),
             subject: cluster.primary.clone().unwrap_or_else(|| server(9, 9)),
             evidence: evidence.collect(),
             revoked: vec![],
             semi_sync: self.extra.is_multiple_of(4).then(|| (1, vec![])),
-            waived: if kind == Kind::Forced || self.request >= 248 { waived.collect() } else { vec![] },
+            waived: if kind == RecoveryKind::Forced || self.request >= 248 {
+                waived.collect()
+            } else {
+                vec![]
+            },
             to: None,
             kill_writers: false,
         }
     }
 
     /// Builds a command that starts a canary check on the nodes' verdicts, or finishes the running one.
-    fn witness(&self, state: &State, cluster: &Cluster) -> Change {
+    fn canary(&self, state: &State, cluster: &Cluster) -> Change {
         if let Some(open) = cluster.witness.as_ref().filter(|w| !w.settled && self.extra.is_multiple_of(2)) {
             let said = "started".into();
             return Change::SettleWitness { cluster: cluster.id.clone(), witness: open.id, said };
@@ -281,7 +285,7 @@ impl Draw {
             let member = cluster.members.keys().nth(usize::from(at) % cluster.members.len().max(1));
             member.cloned().unwrap_or_else(|| server(9, 9))
         };
-        Change::CallWitness(Box::new(CallWitness {
+        Change::CallWitness(Box::new(StartCanaryCheck {
             cluster: cluster.id.clone(),
             epoch: cluster.epoch,
             generation: cluster.generation + u64::from(self.request == 253),
@@ -328,13 +332,13 @@ impl Draw {
             cluster.members.values().filter(|m| m.server != running.old_primary.server).collect();
         let candidate = match others.get(usize::from(self.extra) % others.len().max(1)) {
             Some(member) if self.request != 200 => member.target(),
-            _ => stranger(),
+            _ => non_member(),
         };
         Decision {
             candidate,
             channel: String::new(),
-            must_hold: held(cluster.flavor, self.request % 3),
-            lost: held(cluster.flavor, self.request % 2),
+            must_hold: gtid_set(cluster.flavor, self.request % 3),
+            lost: gtid_set(cluster.flavor, self.request % 2),
             semi_sync_acks: None,
             unprotected: None,
             ackers: vec![],
@@ -368,11 +372,11 @@ impl Draw {
         let ids: Vec<u64> = state.orders.keys().copied().collect();
         let order = ids.get(usize::from(self.pick) % ids.len().max(1)).copied().unwrap_or(9);
         let stage = match self.sort % 6 {
-            0 => OrderStage::Waiting,
-            1 | 2 => OrderStage::Fenced,
-            3 => OrderStage::Rejoining,
-            4 => OrderStage::Rejoined,
-            _ => OrderStage::Quarantined { errant: "x:1".into(), why: "unacknowledged".into() },
+            0 => RejoinTaskStage::Waiting,
+            1 | 2 => RejoinTaskStage::Fenced,
+            3 => RejoinTaskStage::Rejoining,
+            4 => RejoinTaskStage::Rejoined,
+            _ => RejoinTaskStage::Quarantined { errant: "x:1".into(), why: "unacknowledged".into() },
         };
         Change::AdvanceOrder { order, stage }
     }
@@ -387,7 +391,7 @@ impl Draw {
     }
 
     /// Builds a command that an operator would send.
-    fn operate(&self, state: &State, cluster: &Cluster) -> Change {
+    fn operator_command(&self, state: &State, cluster: &Cluster) -> Change {
         let target = cluster.members.keys().nth(usize::from(self.extra) % cluster.members.len().max(1));
         let target = target.cloned().unwrap_or_else(|| server(9, 9));
         let for_ms = (!self.extra.is_multiple_of(3)).then(|| u64::from(self.step_ms % 50_000));
@@ -441,7 +445,7 @@ impl Draw {
 
     /// Builds a command that changes the topology: a discovery, a new primary, or forgetting a server or
     /// cluster.
-    fn members(&self, state: &State, cluster: &Cluster) -> Change {
+    fn topology_change(&self, state: &State, cluster: &Cluster) -> Change {
         let number = cluster.id.0.bytes().last().unwrap_or(b'0') - b'0';
         let foreign = if self.extra == 1 { (number + 1) % 4 } else { number };
         let mut changed = member(foreign, self.extra % 6, (!self.extra.is_multiple_of(6)).then_some(0));
@@ -475,7 +479,7 @@ impl Draw {
     }
 
     /// Builds a command that names something nonexistent or arrives in the wrong phase.
-    fn nonsense(&self, state: &State, cluster: &Cluster) -> Change {
+    fn invalid_command(&self, state: &State, cluster: &Cluster) -> Change {
         let id = u64::from(self.extra);
         let any =
             state.recoveries.keys().nth(usize::from(self.extra) % state.recoveries.len().max(1)).copied();
@@ -486,7 +490,7 @@ impl Draw {
             2 => self.finish(cluster, recovery),
             3 => Change::RecordSteps { recovery, steps: vec![step(); 90] },
             4 => Change::ForgetCluster { cluster: ClusterId("c9".into()) },
-            5 => Change::AdvanceOrder { order: id, stage: OrderStage::Rejoined },
+            5 => Change::AdvanceOrder { order: id, stage: RejoinTaskStage::Rejoined },
             6 => Change::RaiseFeatureLevel { level: u32::from(self.extra % 4) },
             _ => Change::SetDowntime { server: server(9, 9), for_ms: Some(u64::MAX), why: String::new() },
         }

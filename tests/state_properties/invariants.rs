@@ -1,4 +1,4 @@
-//! Invariants that relate the state before a log entry to the state after it. Each is one method of [`Step`].
+//! Invariants that relate the state before a log entry to the state after it. Each is one method of [`Transition`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,8 +8,8 @@ use quorate::{
         analysis::{Class, Finding},
         refusal::Refusal,
         replicated::{
-            Change, Command, Ending, EventKind, Kind, Outcome, Phase, State,
-            command::{CallWitness, StartRecovery},
+            Change, Command, Ending, EventKind, Outcome, Phase, RecoveryKind, State,
+            command::{StartCanaryCheck, StartRecovery},
             recovery::{Recovery, Waiver},
         },
         structure::MemberState,
@@ -27,29 +27,29 @@ pub fn check(
     outcome: &Outcome,
     after: &State,
 ) -> Result<(), String> {
-    let step = Step { before, index, outcome, after };
-    step.log_time_never_goes_back()?;
-    step.a_cluster_has_one_running_recovery_and_its_slot_names_it()?;
+    let step = Transition { before, index, outcome, after };
+    step.log_time_never_decreases()?;
+    step.only_the_lock_holder_runs_in_a_cluster()?;
     step.epochs_and_generations_only_grow(entry)?;
-    step.a_recovery_moves_along_the_drawing()?;
-    step.primaries_are_members_and_no_order_stands_against_them()?;
-    step.a_server_belongs_to_one_cluster_and_a_name_to_one()?;
+    step.recoveries_make_only_legal_transitions()?;
+    step.primaries_are_members_without_rejoin_tasks()?;
+    step.servers_and_cluster_names_are_unique()?;
     step.histories_are_bounded_and_in_order()?;
-    step.what_has_ended_is_audited_once()?;
-    step.what_waits_for_time_has_a_tick_to_come()?;
+    step.a_finished_recovery_is_audited_once()?;
+    step.rate_limits_have_a_scheduled_expiry()?;
     if let Entry::Command(command) = entry {
         step.a_refusal_changes_nothing_but_time(command)?;
         step.a_request_takes_effect_once(command)?;
-        step.what_is_over_is_gone(command)?;
+        step.expired_blocks_and_suspensions_are_removed(command)?;
         if let (Change::TakeOver { recovery, evidence }, Outcome::Done { .. }) = (&command.change, outcome)
             && !step.repeated(command)
         {
-            step.a_takeover_before_the_first_side_effect_brings_a_majority_or_nothing(*recovery, evidence)?;
+            step.an_early_takeover_has_a_majority_or_no_evidence(*recovery, evidence)?;
         }
         if let (Change::CallWitness(call), Outcome::Done { .. }) = (&command.change, outcome)
             && !step.repeated(command)
         {
-            step.a_witness_is_called_once_and_only_where_a_failover_could_start(call)?;
+            step.a_canary_check_runs_once_and_only_if_a_failover_could_start(call)?;
         }
         if let (Change::StartRecovery(start), Outcome::Done { .. }) = (&command.change, outcome)
             && !step.repeated(command)
@@ -57,42 +57,42 @@ pub fn check(
             step.no_failover_within_a_block(start)?;
             step.no_automatic_start_while_paused(start)?;
             step.no_start_without_a_majority(start)?;
-            step.only_what_is_being_undone_is_superseded_and_only_by_a_failover(start)?;
+            step.only_a_failover_supersedes_and_only_an_aborted_recovery(start)?;
         }
     }
     Ok(())
 }
 
-struct Step<'a> {
+struct Transition<'a> {
     before: &'a State,
     index: u64,
     outcome: &'a Outcome,
     after: &'a State,
 }
 
-type Law = Result<(), String>;
+type CheckResult = Result<(), String>;
 
-fn law(condition: bool, message: impl Into<String>) -> Law {
+fn ensure(condition: bool, message: impl Into<String>) -> CheckResult {
     if condition { Ok(()) } else { Err(message.into()) }
 }
 
-impl Step<'_> {
+impl Transition<'_> {
     fn repeated(&self, command: &Command) -> bool {
         command.request_id.as_ref().is_some_and(|id| self.before.requests.contains_key(id))
     }
 
-    fn log_time_never_goes_back(&self) -> Law {
-        law(self.after.log_time_ms >= self.before.log_time_ms, "log time decreased (P10)")
+    fn log_time_never_decreases(&self) -> CheckResult {
+        ensure(self.after.log_time_ms >= self.before.log_time_ms, "log time decreased (P10)")
     }
 
-    fn a_cluster_has_one_running_recovery_and_its_slot_names_it(&self) -> Law {
+    fn only_the_lock_holder_runs_in_a_cluster(&self) -> CheckResult {
         let mut running: BTreeMap<_, Vec<u64>> = BTreeMap::new();
         for recovery in self.after.recoveries.values().filter(|r| r.running()) {
             running.entry(&recovery.cluster).or_default().push(recovery.id);
         }
         for (cluster, ids) in &running {
             let slot = self.after.clusters.get(*cluster).and_then(|c| c.slot);
-            law(
+            ensure(
                 ids.len() == 1 && slot == Some(ids[0]),
                 format!(
                     "{cluster}: recoveries {ids:?} are running, but the recovery lock is held by \
@@ -101,7 +101,7 @@ impl Step<'_> {
             )?;
         }
         for cluster in self.after.clusters.values().filter(|c| c.slot.is_some()) {
-            law(
+            ensure(
                 running.contains_key(&cluster.id),
                 format!("{}: the recovery lock is held, but no recovery is running", cluster.id),
             )?;
@@ -109,38 +109,38 @@ impl Step<'_> {
         Ok(())
     }
 
-    fn epochs_and_generations_only_grow(&self, entry: &Entry) -> Law {
+    fn epochs_and_generations_only_grow(&self, entry: &Entry) -> CheckResult {
         for (id, old) in &self.before.clusters {
             let Some(new) = self.after.clusters.get(id) else { continue };
-            law(
+            ensure(
                 new.epoch >= old.epoch && new.generation >= old.generation,
                 format!("{id}: the epoch or generation decreased"),
             )?;
             let moved = new.primary != old.primary;
             let by_hand =
                 matches!(entry, Entry::Command(c) if matches!(c.change, Change::FollowPrimary { .. }));
-            law(
+            ensure(
                 !(moved && by_hand) || old.slot.is_none(),
                 format!("{id}: an external primary change was recorded during a recovery"),
             )?;
-            law(
+            ensure(
                 !moved || new.epoch == old.epoch + 1,
                 format!("{id}: the primary changed, but the epoch did not grow by one"),
             )?;
             for (server, was) in &old.members {
                 let Some(is) = new.members.get(server) else { continue };
-                law(is.source.as_ref() != Some(server), format!("{server} is its own source"))?;
+                ensure(is.source.as_ref() != Some(server), format!("{server} is its own source"))?;
                 let released = was.state != MemberState::Normal && is.state == MemberState::Normal;
                 let by_discovery =
                     matches!(entry, Entry::Command(c) if matches!(c.change, Change::UpdateMembers { .. }));
-                law(
+                ensure(
                     !(released && by_discovery),
                     format!("a discovery returned {server} to service from {:?}", was.state),
                 )?;
             }
             // The generation must grow whenever the members or their sources change.
             let same = new.members == old.members && new.primary == old.primary;
-            law(
+            ensure(
                 same || new.generation > old.generation,
                 format!("{id}: the topology changed, but its generation did not"),
             )?;
@@ -148,10 +148,10 @@ impl Step<'_> {
         Ok(())
     }
 
-    fn a_recovery_moves_along_the_drawing(&self) -> Law {
+    fn recoveries_make_only_legal_transitions(&self) -> CheckResult {
         for (id, new) in &self.after.recoveries {
             let Some(old) = self.before.recoveries.get(id) else {
-                law(
+                ensure(
                     new.phase == Phase::Started && *id == self.index,
                     format!("new recovery {id} has the wrong id or initial phase"),
                 )?;
@@ -164,40 +164,40 @@ impl Step<'_> {
                     | (Phase::Intent, Phase::Published | Phase::Ended)
                     | (Phase::Published, Phase::Ended)
             );
-            law(
+            ensure(
                 old.phase == new.phase || legal,
                 format!("recovery {id} went from {:?} to {:?}", old.phase, new.phase),
             )?;
-            law(
+            ensure(
                 old.running() || new.ending == old.ending,
                 format!("recovery {id} changed its result after finishing (P4)"),
             )?;
-            law(
+            ensure(
                 new.running() == new.ending.is_none(),
                 format!("recovery {id} finished without a result, or has one while running"),
             )?;
             let undone = new.ending == Some(Ending::Cancelled) && old.phase >= Phase::Intent && old.running();
-            law(!undone, format!("recovery {id} was cancelled past its point of no return"))?;
+            ensure(!undone, format!("recovery {id} was cancelled past its point of no return"))?;
             let gone_on = old.undo.is_some() && old.running() && new.running() && new.phase != old.phase;
-            law(!gone_on, format!("recovery {id} advanced after it was aborted"))?;
-            law(
+            ensure(!gone_on, format!("recovery {id} advanced after it was aborted"))?;
+            ensure(
                 old.undo.is_none() || new.undo.is_some(),
                 format!("recovery {id} is no longer marked as aborted"),
             )?;
             let late = new.undo.is_some() && old.undo.is_none() && old.phase >= Phase::Intent;
-            law(!late, format!("recovery {id} was aborted past its point of no return"))?;
+            ensure(!late, format!("recovery {id} was aborted past its point of no return"))?;
             let owner_fell = new.owner.1 < old.owner.1;
-            law(!owner_fell, format!("recovery {id} passed to an owner of an older term"))?;
+            ensure(!owner_fell, format!("recovery {id} passed to an owner of an older term"))?;
             let decided = new.phase > Phase::Started && new.running();
-            law(
+            ensure(
                 !decided || new.decision.is_some(),
                 format!("recovery {id} is past the decision phase without a decision"),
             )?;
-            self.decided_anew_gives_nothing_up(old, new)?;
+            self.a_new_decision_loses_nothing_more(old, new)?;
             if let Some(decision) = new.decision.as_ref().filter(|_| new.decision != old.decision) {
                 let candidate = self.before.clusters[&new.cluster].members.get(&decision.candidate.server);
                 let usable = candidate.is_some_and(|m| m.state == MemberState::Normal);
-                law(usable, format!("recovery {id} promotes a server that is not in service (P11)"))?;
+                ensure(usable, format!("recovery {id} promotes a server that is not in service (P11)"))?;
             }
         }
         let lost = self
@@ -205,30 +205,30 @@ impl Step<'_> {
             .recoveries
             .values()
             .find(|r| r.running() && !self.after.recoveries.contains_key(&r.id));
-        law(lost.is_none(), format!("a running recovery was forgotten: {:?}", lost.map(|r| r.id)))
+        ensure(lost.is_none(), format!("a running recovery was forgotten: {:?}", lost.map(|r| r.id)))
     }
 
     /// A decision may only be replaced by one for the next candidate, before the point of no return, and
     /// never by one for a candidate that was already skipped. With semi-sync, the new candidate must have
     /// every transaction that the old one was required to have (P6). Without it, the loss must not grow.
-    fn decided_anew_gives_nothing_up(&self, old: &Recovery, new: &Recovery) -> Law {
+    fn a_new_decision_loses_nothing_more(&self, old: &Recovery, new: &Recovery) -> CheckResult {
         let id = new.id;
         let (Some(was), Some(is)) = (&old.decision, &new.decision) else {
-            return law(old.decision.is_none(), format!("recovery {id} lost its decision"));
+            return ensure(old.decision.is_none(), format!("recovery {id} lost its decision"));
         };
         if was == is {
-            return law(
+            return ensure(
                 old.passed_over == new.passed_over,
                 format!("recovery {id} changed its skipped candidates without a new decision"),
             );
         }
         let phases = (old.phase, new.phase) == (Phase::Decided, Phase::Decided);
-        law(
-            phases && old.undo.is_none() && old.kind != Kind::Switchover,
+        ensure(
+            phases && old.undo.is_none() && old.kind != RecoveryKind::Switchover,
             format!("recovery {id} changed its decision when that was not allowed"),
         )?;
         let passed: Vec<&ServerId> = new.passed_over.iter().map(|p| &p.server).collect();
-        law(
+        ensure(
             passed.contains(&&was.candidate.server) && !passed.contains(&&is.candidate.server),
             format!(
                 "recovery {id} returned to skipped candidate {}, or did not record the one it skipped",
@@ -239,62 +239,65 @@ impl Step<'_> {
             true => is.must_hold.contains(&was.must_hold),
             false => was.lost.contains(&is.lost),
         };
-        law(keeps, format!("recovery {id} loses more transactions with its next candidate (P6)"))
+        ensure(keeps, format!("recovery {id} loses more transactions with its next candidate (P6)"))
     }
 
-    fn primaries_are_members_and_no_order_stands_against_them(&self) -> Law {
+    fn primaries_are_members_without_rejoin_tasks(&self) -> CheckResult {
         for cluster in self.after.clusters.values() {
             let Some(primary) = &cluster.primary else { continue };
-            law(
+            ensure(
                 cluster.members.contains_key(primary),
                 format!("{}: primary {primary} is not a member", cluster.id),
             )?;
             let against = self.after.orders.values().find(|o| &o.target.server == primary);
-            law(against.is_none(), format!("primary {primary} has a rejoin task, which would fence it"))?;
+            ensure(against.is_none(), format!("primary {primary} has a rejoin task, which would fence it"))?;
         }
         for recovery in self.after.recoveries.values().filter(|r| r.running()) {
             let Some(decision) = &recovery.decision else { continue };
             let candidate = &decision.candidate.server;
             let against = self.after.orders.values().find(|o| &o.target.server == candidate);
-            law(against.is_none(), format!("candidate {candidate} has a rejoin task, which would fence it"))?;
+            ensure(
+                against.is_none(),
+                format!("candidate {candidate} has a rejoin task, which would fence it"),
+            )?;
         }
         Ok(())
     }
 
-    fn a_server_belongs_to_one_cluster_and_a_name_to_one(&self) -> Law {
+    fn servers_and_cluster_names_are_unique(&self) -> CheckResult {
         let mut servers = BTreeSet::new();
         let mut names = BTreeSet::new();
         for cluster in self.after.clusters.values() {
             for (id, member) in &cluster.members {
-                law(id == &member.server && servers.insert(id), format!("{id} is a member twice"))?;
+                ensure(id == &member.server && servers.insert(id), format!("{id} is a member twice"))?;
             }
             for name in [Some(&cluster.id.0), cluster.alias.as_ref()].into_iter().flatten() {
                 let own = cluster.alias.as_ref() == Some(&cluster.id.0);
-                law(names.insert(name) || own, format!("`{name}` names two clusters"))?;
+                ensure(names.insert(name) || own, format!("`{name}` names two clusters"))?;
             }
         }
         Ok(())
     }
 
-    fn histories_are_bounded_and_in_order(&self) -> Law {
+    fn histories_are_bounded_and_in_order(&self) -> CheckResult {
         let state = self.after;
-        law(
+        ensure(
             state.audit.len() as u64 <= state.policy.audit_keep,
             "the audit log is longer than `audit_keep`",
         )?;
         let order: Vec<(u64, u32)> = state.audit.iter().map(|e| (e.index, e.part)).collect();
-        law(order.windows(2).all(|w| w[0] < w[1]), "audit entries are not in order of (index, part)")?;
-        law(
+        ensure(order.windows(2).all(|w| w[0] < w[1]), "audit entries are not in order of (index, part)")?;
+        ensure(
             state.requests.len() == state.request_order.len(),
             "the request table and its eviction queue differ in length",
         )?;
-        law(
+        ensure(
             state.starts.len() <= state.recoveries.len() + 300,
             "the list of recovery starts grows without limit",
         )
     }
 
-    fn what_is_over_is_gone(&self, command: &Command) -> Law {
+    fn expired_blocks_and_suspensions_are_removed(&self, command: &Command) -> CheckResult {
         let now = self.after.log_time_ms;
         let block = self.after.blocks.values().any(|b| b.lifted.is_none() && b.until_ms <= now);
         let pauses = self.after.downtimes.values().chain(self.after.maintenance.values());
@@ -303,21 +306,21 @@ impl Step<'_> {
         // next command.
         let excused = self.repeated(command)
             || matches!(command.change, Change::SetDowntime { .. } | Change::SetMaintenance { .. });
-        law(excused || !(block || pause), "an expired block, downtime or maintenance was not removed")
+        ensure(excused || !(block || pause), "an expired block, downtime or maintenance was not removed")
     }
 
     /// A backoff or circuit breaker must expire automatically, so `next_expiry` must tell the leader when to
     /// advance log time.
-    fn what_waits_for_time_has_a_tick_to_come(&self) -> Law {
+    fn rate_limits_have_a_scheduled_expiry(&self) -> CheckResult {
         let state = self.after;
         for cluster in state.clusters.values() {
-            let waits = match state.automatic_rate(cluster, Class::Primary) {
+            let waits = match state.automatic_rate_refusal(cluster, Class::Primary) {
                 Some(Refusal::BackOff { left_ms, .. }) => Some(state.log_time_ms.saturating_add(left_ms)),
                 Some(Refusal::Breaker { .. }) => Some(u64::MAX),
                 _ => None,
             };
             let due = state.next_expiry();
-            law(
+            ensure(
                 waits.is_none_or(|at| due.is_some_and(|due| due <= at)),
                 format!("{}: a rate limit blocks recoveries, but no expiry is scheduled", cluster.id),
             )?;
@@ -325,7 +328,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    fn what_has_ended_is_audited_once(&self) -> Law {
+    fn a_finished_recovery_is_audited_once(&self) -> CheckResult {
         let ends = |state: &State, id: u64| {
             state
                 .audit
@@ -335,8 +338,11 @@ impl Step<'_> {
         };
         for (id, new) in &self.after.recoveries {
             let ended_now = !new.running() && self.before.recoveries.get(id).is_some_and(|old| old.running());
-            law(ends(self.after, *id) <= 1, format!("the end of recovery {id} is in the audit log twice"))?;
-            law(
+            ensure(
+                ends(self.after, *id) <= 1,
+                format!("the end of recovery {id} is in the audit log twice"),
+            )?;
+            ensure(
                 !ended_now || ends(self.after, *id) == 1,
                 format!("the end of recovery {id} is not in the audit log"),
             )?;
@@ -345,7 +351,7 @@ impl Step<'_> {
     }
 
     /// A refused command changes nothing that a `Tick` at the same time would not have changed.
-    fn a_refusal_changes_nothing_but_time(&self, command: &Command) -> Law {
+    fn a_refusal_changes_nothing_but_time(&self, command: &Command) -> CheckResult {
         let Outcome::Refused(refusal) = self.outcome else { return Ok(()) };
         if self.repeated(command) {
             return Ok(());
@@ -355,70 +361,70 @@ impl Step<'_> {
         let mut after = self.after.clone();
         after.requests = waited.requests.clone();
         after.request_order = waited.request_order.clone();
-        law(after == waited, format!("the command was refused ({refusal}), but the state changed"))
+        ensure(after == waited, format!("the command was refused ({refusal}), but the state changed"))
     }
 
-    fn a_request_takes_effect_once(&self, command: &Command) -> Law {
+    fn a_request_takes_effect_once(&self, command: &Command) -> CheckResult {
         let Some(id) = &command.request_id else { return Ok(()) };
-        law(
+        ensure(
             self.after.requests.get(id) == Some(self.outcome),
             format!("the outcome of request {id} was not stored"),
         )?;
         if !self.repeated(command) {
             return Ok(());
         }
-        law(
+        ensure(
             self.before.requests.get(id) == Some(self.outcome),
             format!("repeated request {id} got a different outcome"),
         )?;
         let mut untouched = self.before.clone();
         untouched.log_time_ms = self.after.log_time_ms;
-        law(&untouched == self.after, format!("request {id} took effect twice"))
+        ensure(&untouched == self.after, format!("request {id} took effect twice"))
     }
 
     /// No failover starts while the cluster is blocked after a recovery, except a forced one that waives the
     /// block.
-    fn no_failover_within_a_block(&self, start: &StartRecovery) -> Law {
+    fn no_failover_within_a_block(&self, start: &StartRecovery) -> CheckResult {
         let now = self.after.log_time_ms;
         let active = self.before.blocks.values().find(|b| {
             b.cluster == start.cluster && b.class == start.class && b.lifted.is_none() && b.until_ms > now
         });
-        let waived = start.kind == Kind::Forced && start.waived.contains(&Waiver::Block);
-        law(
-            start.kind == Kind::Switchover || waived || active.is_none(),
+        let waived = start.kind == RecoveryKind::Forced && start.waived.contains(&Waiver::Block);
+        ensure(
+            start.kind == RecoveryKind::Switchover || waived || active.is_none(),
             format!("a failover started during block {active:?} (P3)"),
         )
     }
 
-    fn no_automatic_start_while_paused(&self, start: &StartRecovery) -> Law {
+    fn no_automatic_start_while_paused(&self, start: &StartRecovery) -> CheckResult {
         let cluster = &self.before.clusters[&start.cluster];
         let off = !self.before.recoveries_switch.enabled || !cluster.recoveries.enabled;
-        law(
-            start.kind != Kind::Failover || !off,
+        ensure(
+            start.kind != RecoveryKind::Failover || !off,
             "an automatic failover started while recoveries were disabled",
         )?;
         let now = self.after.log_time_ms;
         let maintenance = self.before.maintenance.get(&start.cluster).is_some_and(|p| p.until_ms > now);
         let downtime = self.before.downtimes.get(&start.subject).is_some_and(|p| p.until_ms > now);
-        law(
-            start.kind != Kind::Failover || !(maintenance || downtime),
+        ensure(
+            start.kind != RecoveryKind::Failover || !(maintenance || downtime),
             "an automatic failover started during maintenance or downtime",
         )
     }
 
     /// Before a failover has touched a server, a new leader needs fresh verdicts from a majority to continue
     /// it (P2, P4). It may also take over without evidence, but can then only cancel.
-    fn a_takeover_before_the_first_side_effect_brings_a_majority_or_nothing(
+    fn an_early_takeover_has_a_majority_or_no_evidence(
         &self,
         id: u64,
         evidence: &[DatedVerdict],
-    ) -> Law {
+    ) -> CheckResult {
         let recovery = &self.before.recoveries[&id];
-        if recovery.side_effects || recovery.kind != Kind::Failover || evidence.is_empty() {
+        if recovery.side_effects || recovery.kind != RecoveryKind::Failover || evidence.is_empty() {
             return Ok(());
         }
         let agree = self.agreeing(&recovery.cluster, recovery.epoch, &recovery.old_primary.server, evidence);
-        law(
+        ensure(
             2 * agree.len() > self.before.voters.len(),
             format!("a recovery was taken over with verdicts from only {agree:?} (P4)"),
         )
@@ -426,10 +432,10 @@ impl Step<'_> {
 
     /// A recovery starts only if the recovery lock is free, or if a failover supersedes an aborted holder,
     /// which the same command then finishes as cancelled (P3).
-    fn only_what_is_being_undone_is_superseded_and_only_by_a_failover(&self, start: &StartRecovery) -> Law {
+    fn only_a_failover_supersedes_and_only_an_aborted_recovery(&self, start: &StartRecovery) -> CheckResult {
         let holder = self.before.clusters[&start.cluster].slot;
         let started = &self.after.recoveries[&self.index];
-        law(
+        ensure(
             started.supersedes == holder,
             format!(
                 "the new recovery supersedes {:?}, but the lock was held by {holder:?}",
@@ -438,30 +444,33 @@ impl Step<'_> {
         )?;
         let Some(holder) = holder else { return Ok(()) };
         let was = &self.before.recoveries[&holder];
-        law(
-            was.undo.is_some() && start.kind != Kind::Switchover,
+        ensure(
+            was.undo.is_some() && start.kind != RecoveryKind::Switchover,
             format!("recovery {holder} was superseded without being aborted, or by a switchover"),
         )?;
         let ending = self.after.recoveries.get(&holder).map(|r| r.ending);
-        law(
+        ensure(
             ending == Some(Some(Ending::Cancelled)),
             format!("recovery {holder} was superseded but did not finish as cancelled"),
         )
     }
 
     /// Checks the conditions for restarting a canary replica, independently of the code that enforces them.
-    fn a_witness_is_called_once_and_only_where_a_failover_could_start(&self, call: &CallWitness) -> Law {
+    fn a_canary_check_runs_once_and_only_if_a_failover_could_start(
+        &self,
+        call: &StartCanaryCheck,
+    ) -> CheckResult {
         let cluster = &self.before.clusters[&call.cluster];
-        law(cluster.slot.is_none(), "a canary check started during a recovery")?;
-        law(
-            self.after.automatic_pause(cluster).is_none()
-                && self.after.automatic_rate(cluster, Class::Primary).is_none(),
+        ensure(cluster.slot.is_none(), "a canary check started during a recovery")?;
+        ensure(
+            self.after.suspension_refusal(cluster).is_none()
+                && self.after.automatic_rate_refusal(cluster, Class::Primary).is_none(),
             "a canary check started although no failover could start",
         )?;
         let open = cluster.witness.as_ref().is_some_and(|w| !w.settled || !w.answered);
-        law(!open, "a second canary check started during one outage")?;
+        ensure(!open, "a second canary check started during one outage")?;
         let replica = cluster.members.get(&call.replica);
-        law(
+        ensure(
             replica.is_some_and(|m| m.source == cluster.primary && m.state == MemberState::Normal)
                 && call.replica != call.candidate,
             format!("{} is not a healthy direct replica other than the candidate", call.replica),
@@ -476,20 +485,20 @@ impl Step<'_> {
             .filter(|v| v.failure().is_some_and(|(_, _, e)| e.needs_witness && e.urgent_round_done))
             .map(|v| v.node)
             .collect();
-        law(
+        ensure(
             2 * asking.len() > voters.len(),
             format!("a canary check started with verdicts from only {asking:?} (P2)"),
         )
     }
 
     /// Counts the majority (P2) independently of `core::agreement`.
-    fn no_start_without_a_majority(&self, start: &StartRecovery) -> Law {
-        if start.kind != Kind::Failover {
+    fn no_start_without_a_majority(&self, start: &StartRecovery) -> CheckResult {
+        if start.kind != RecoveryKind::Failover {
             return Ok(());
         }
         let agree = self.agreeing(&start.cluster, start.epoch, &start.subject, &start.evidence);
         let voters = self.before.voters.len();
-        law(
+        ensure(
             2 * agree.len() > voters,
             format!("a failover started with verdicts from only {agree:?} of {voters} voters (P2)"),
         )

@@ -19,13 +19,13 @@ use quorate::{
         analysis::Class,
         replicated::{Change, Outcome, State},
     },
-    raft::Image,
+    raft::SnapshotImage,
 };
 
 use crate::generate::{Draw, Entry, log};
 
 /// Returns a configuration with a fixed seed and `cases` cases, unless the environment overrides them.
-fn fixed(cases: u32) -> Config {
+fn fixed_seed_config(cases: u32) -> Config {
     let is_set = |name| std::env::var_os(name).is_some();
     let default = Config::default();
     Config {
@@ -51,12 +51,13 @@ fn replay(log: &[Entry]) -> State {
 }
 
 fn snapshot(state: &State) -> State {
-    let bytes = Image::of(state.clone(), BTreeMap::new()).encode().expect("the state serialises");
-    Image::decode(&bytes).expect("the snapshot decodes").state
+    let bytes =
+        SnapshotImage::from_state(state.clone(), BTreeMap::new()).encode().expect("the state serialises");
+    SnapshotImage::decode(&bytes).expect("the snapshot decodes").state
 }
 
 proptest! {
-    #![proptest_config(fixed(300))]
+    #![proptest_config(fixed_seed_config(300))]
 
     #[test]
     fn every_law_holds_after_every_command(draws in draws(150)) {
@@ -137,7 +138,7 @@ fn extreme(entry: Entry, at: usize, from: usize) -> Entry {
 }
 
 proptest! {
-    #![proptest_config(fixed(200))]
+    #![proptest_config(fixed_seed_config(200))]
 
     #[test]
     fn extreme_numbers_do_not_overflow(draws in draws(120), from in 0..120_usize) {
@@ -147,8 +148,8 @@ proptest! {
             entry.apply(&mut state, at as u64 + 1);
             state.next_expiry();
             for cluster in state.clusters.values() {
-                state.automatic_pause(cluster);
-                state.automatic_rate(cluster, Class::Primary);
+                state.suspension_refusal(cluster);
+                state.automatic_rate_refusal(cluster, Class::Primary);
                 state.blocked(&cluster.id);
             }
         }
@@ -162,7 +163,7 @@ fn the_logs_reach_every_phase_and_most_refusals() {
 
     use proptest::{strategy::ValueTree, test_runner::TestRunner};
 
-    let mut runner = TestRunner::new(fixed(1));
+    let mut runner = TestRunner::new(fixed_seed_config(1));
     let mut seen: BTreeSet<String> = BTreeSet::new();
     for _ in 0..300 {
         let draws = draws(150).new_tree(&mut runner).expect("a value").current();

@@ -43,7 +43,7 @@ pub fn member(cluster: u8, number: u8, source: Option<u8>) -> Member {
     }
 }
 
-pub fn stranger() -> Target {
+pub fn non_member() -> Target {
     Target { server: server(8, 8), identity: identity(8, 8), address: Address::new("db88", 3306) }
 }
 

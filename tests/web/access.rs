@@ -26,7 +26,7 @@ use tonic_health::pb::{HealthCheckRequest, health_client::HealthClient};
 
 use crate::{
     fake::{Fake, connect},
-    port::{JSON, ask, get, post},
+    port::{JSON, get, post, send_request},
     world::{Log, member, server},
 };
 
@@ -52,7 +52,7 @@ async fn serve(fake: &Arc<Fake>, rules: &SharedRules, connections: usize) -> (So
     let (node, rules) = (fake.clone(), rules.clone());
     tokio::spawn(async move {
         let (_stop, stopped) = watch::channel(false);
-        let beside: api::Beside =
+        let beside: api::ExtraServer =
             Box::new(|node, api| async { port.serve(node, api).await.unwrap() }.boxed());
         let limits = Limits { connections, ..Limits::default() };
         api::serve_reloadable(node, grpc, None, limits, stopped, rules, Some(beside)).await.unwrap();
@@ -108,7 +108,8 @@ async fn an_alias_that_is_another_clusters_server_id_gives_no_right_to_that_serv
         ("Operations/SetDowntime", json!({"server": "db8:3306", "for_ms": 1000, "why": "work"}), 200),
     ] {
         let answer =
-            ask(http, "POST", &format!("/api/v1/{method}"), &[JSON, BERT], &request.to_string()).await;
+            send_request(http, "POST", &format!("/api/v1/{method}"), &[JSON, BERT], &request.to_string())
+                .await;
         assert_eq!(answer.code, code, "{method} {request}: {}", answer.body);
     }
     let log = fake.log();
@@ -120,9 +121,9 @@ async fn an_alias_that_is_another_clusters_server_id_gives_no_right_to_that_serv
 async fn replaced_roles_apply_to_the_next_request() {
     let rules = SharedRules::new(bert_operates("orders"));
     let (http, _) = serve(&Fake::leading(Log::with_orders()), &rules, 64).await;
-    assert_eq!(ask(http, "POST", DOWNTIME, &[JSON, BERT], END_DOWNTIME).await.code, 200);
+    assert_eq!(send_request(http, "POST", DOWNTIME, &[JSON, BERT], END_DOWNTIME).await.code, 200);
     rules.replace(bert_operates("billing"));
-    assert_eq!(ask(http, "POST", DOWNTIME, &[JSON, BERT], END_DOWNTIME).await.code, 403);
+    assert_eq!(send_request(http, "POST", DOWNTIME, &[JSON, BERT], END_DOWNTIME).await.code, 403);
 }
 
 #[tokio::test]
@@ -166,7 +167,7 @@ async fn the_web_ui_works_through_a_reverse_proxy_with_default_settings() {
     assert!(head.contains("x-accel-buffering: no"), "{head}");
     let listed = "origin: http://quorate.example:8080";
     // The proxy's account on this host is not the caller.
-    assert_eq!(ask(http, "POST", DOWNTIME, &[JSON, listed], END_DOWNTIME).await.code, 401);
+    assert_eq!(send_request(http, "POST", DOWNTIME, &[JSON, listed], END_DOWNTIME).await.code, 401);
     rules.replace(bert_operates("orders"));
     for (origin, site, code) in [
         (listed, "accept: */*", 200),
@@ -174,7 +175,7 @@ async fn the_web_ui_works_through_a_reverse_proxy_with_default_settings() {
         ("origin: http://unlisted.example", "accept: */*", 403),
         (listed, "sec-fetch-site: same-site", 403),
     ] {
-        let answer = ask(http, "POST", DOWNTIME, &[JSON, BERT, origin, site], END_DOWNTIME).await;
+        let answer = send_request(http, "POST", DOWNTIME, &[JSON, BERT, origin, site], END_DOWNTIME).await;
         assert_eq!(answer.code, code, "{origin}, {site}: {}", answer.body);
     }
 }
@@ -206,7 +207,7 @@ async fn input_that_would_be_ignored_is_refused() {
     }
     assert_eq!(get(http, "/api/v1/Events/ListEvents?filter.kinds=operation_ended").await.code, 200);
     assert_eq!(
-        ask(http, "GET", "/api/v1/Topology/ListProblems", &[JSON], r#"{"cluster": "x"}"#).await.code,
+        send_request(http, "GET", "/api/v1/Topology/ListProblems", &[JSON], r#"{"cluster": "x"}"#).await.code,
         400
     );
 }
@@ -227,5 +228,5 @@ async fn check_warns_until_roles_are_set() {
     let path = "/api/v1/Topology/Check?target=orders";
     assert_eq!(get(http, path).await.json()["warnings"][0]["check"], "roles");
     rules.replace(bert_operates("orders"));
-    assert_eq!(ask(http, "GET", path, &[BERT], "").await.json()["warnings"], json!([]));
+    assert_eq!(send_request(http, "GET", path, &[BERT], "").await.json()["warnings"], json!([]));
 }

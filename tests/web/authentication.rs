@@ -10,7 +10,7 @@ use tonic::Code;
 
 use crate::{
     fake::{Fake, connect},
-    port::{JSON, ask, serve},
+    port::{JSON, send_request, serve},
     world::Log,
 };
 
@@ -21,15 +21,15 @@ const ANNA: &str = "authorization: Basic YW5uYTpzZWNyZXQ="; // anna:secret
 const BERT: &str = "authorization: Basic YmVydDpzZWNyZXQ="; // bert:secret
 const WRONG: &str = "authorization: Basic YW5uYTpTZWNyZXQ="; // anna:Secret
 const DOWNTIME: &str = "/api/v1/Operations/SetDowntime";
-const ENDED: &str = r#"{"server": "db3:3306", "for_ms": 0}"#;
+const END_DOWNTIME: &str = r#"{"server": "db3:3306", "for_ms": 0}"#;
 
 fn list(names: &[&str]) -> Vec<String> {
     names.iter().map(|name| (*name).to_owned()).collect()
 }
 
 /// Sends a request (a POST if it has a body) and returns the status and the reason of the response.
-async fn asked(http: SocketAddr, path: &str, headers: &[&str], body: &str) -> (u16, String) {
-    let answer = ask(http, if body.is_empty() { "GET" } else { "POST" }, path, headers, body).await;
+async fn status_and_reason(http: SocketAddr, path: &str, headers: &[&str], body: &str) -> (u16, String) {
+    let answer = send_request(http, if body.is_empty() { "GET" } else { "POST" }, path, headers, body).await;
     let reason = answer.json()["reason"].as_str().unwrap_or_default().to_owned();
     (answer.code, reason)
 }
@@ -54,16 +54,25 @@ async fn configured_roles_apply_to_http_and_grpc() {
     let read = "/api/v1/Topology/ListClusters";
     let denied = |code, reason: &str| (code, reason.to_owned());
     let ok = || (200, String::new());
-    assert_eq!(asked(http, read, &[], "").await, ok());
-    assert_eq!(asked(http, DOWNTIME, &[JSON, ANNA], ENDED).await, ok());
-    assert_eq!(asked(http, DOWNTIME, &[JSON, WRONG], ENDED).await, denied(401, "NAME_NEEDED"));
+    assert_eq!(status_and_reason(http, read, &[], "").await, ok());
+    assert_eq!(status_and_reason(http, DOWNTIME, &[JSON, ANNA], END_DOWNTIME).await, ok());
+    assert_eq!(
+        status_and_reason(http, DOWNTIME, &[JSON, WRONG], END_DOWNTIME).await,
+        denied(401, "NAME_NEEDED")
+    );
     // The response makes a browser prompt for credentials.
-    let head = ask(http, "POST", DOWNTIME, &[JSON, WRONG], ENDED).await.head;
+    let head = send_request(http, "POST", DOWNTIME, &[JSON, WRONG], END_DOWNTIME).await.head;
     assert!(head.contains("www-authenticate: basic realm="), "{head}");
-    assert_eq!(asked(http, DOWNTIME, &[JSON, BERT], ENDED).await, denied(403, "PERMISSION_DENIED"));
+    assert_eq!(
+        status_and_reason(http, DOWNTIME, &[JSON, BERT], END_DOWNTIME).await,
+        denied(403, "PERMISSION_DENIED")
+    );
     // The user header is ignored unless a trusted proxy sends it.
     let forged = "x-remote-user: anna";
-    assert_eq!(asked(http, DOWNTIME, &[JSON, forged], ENDED).await, denied(401, "NAME_NEEDED"));
+    assert_eq!(
+        status_and_reason(http, DOWNTIME, &[JSON, forged], END_DOWNTIME).await,
+        denied(401, "NAME_NEEDED")
+    );
     assert_eq!(fake.submitted.lock().unwrap().last().unwrap().1, "anna");
 
     let mut operations = OperationsClient::new(connect(grpc).await);
@@ -80,11 +89,11 @@ async fn configured_roles_apply_to_http_and_grpc() {
 async fn without_roles_a_local_account_may_make_changes() {
     let fake = Fake::leading(Log::with_orders());
     let (http, _) = serve(&fake, Rules::default()).await;
-    assert_eq!(asked(http, DOWNTIME, &[JSON], ENDED).await.0, 200);
+    assert_eq!(status_and_reason(http, DOWNTIME, &[JSON], END_DOWNTIME).await.0, 200);
     let by = fake.submitted.lock().unwrap().last().unwrap().1.clone();
     assert!(by.starts_with("local:"), "{by}");
     // A proxy on this host acts for a remote caller, so its local account does not count.
-    let proxied = asked(http, DOWNTIME, &[JSON, "x-forwarded-for: 10.1.1.1"], ENDED).await;
+    let proxied = status_and_reason(http, DOWNTIME, &[JSON, "x-forwarded-for: 10.1.1.1"], END_DOWNTIME).await;
     assert_eq!(proxied, (401, "NAME_NEEDED".to_owned()));
 }
 
@@ -98,8 +107,15 @@ async fn cross_site_requests_are_rejected() {
         &[JSON, "origin: https://evil.example"],
         &[JSON, "host: evil.example"],
     ] {
-        assert_eq!(asked(http, DOWNTIME, headers, ENDED).await, (403, "FOREIGN_SITE".into()), "{headers:?}");
+        assert_eq!(
+            status_and_reason(http, DOWNTIME, headers, END_DOWNTIME).await,
+            (403, "FOREIGN_SITE".into()),
+            "{headers:?}"
+        );
     }
     assert!(fake.submitted.lock().unwrap().is_empty());
-    assert_eq!(asked(http, DOWNTIME, &[JSON, "host: quorate.example"], ENDED).await.0, 200);
+    assert_eq!(
+        status_and_reason(http, DOWNTIME, &[JSON, "host: quorate.example"], END_DOWNTIME).await.0,
+        200
+    );
 }

@@ -15,7 +15,7 @@ fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
 }
 
-fn shipped(file: &str) -> String {
+fn read_deploy_file(file: &str) -> String {
     fs::read_to_string(root().join("deploy").join(file)).unwrap()
 }
 
@@ -53,13 +53,13 @@ fn prometheus_reads_the_alerts_and_they_fire_as_they_should() {
 
 #[test]
 fn each_alert_names_an_existing_runbook() {
-    let rules = shipped("prometheus/quorate.yml");
+    let rules = read_deploy_file("prometheus/quorate.yml");
     let runbooks: Vec<&str> =
         rules.lines().filter_map(|line| line.trim().strip_prefix("runbook: ")).collect();
     assert_eq!(runbooks.len(), rules.matches("- alert: ").count());
     for runbook in runbooks {
         if let Some(code) = runbook.strip_prefix("quorate explain ") {
-            assert!(code == "{{ $labels.code }}" || guide::about(code).is_some(), "{runbook}");
+            assert!(code == "{{ $labels.code }}" || guide::lookup(code).is_some(), "{runbook}");
             continue;
         }
         let (page, section) = runbook.trim_matches('"').split_once('#').unwrap();
@@ -77,19 +77,19 @@ fn alerts_and_dashboard_use_only_exported_metrics() {
         .iter()
         .map(|file| fs::read_to_string(root().join(file)).unwrap())
         .collect();
-    let queried = shipped("prometheus/quorate.yml") + &shipped("grafana/quorate.json");
+    let queried = read_deploy_file("prometheus/quorate.yml") + &read_deploy_file("grafana/quorate.json");
     let names = queried.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     for name in names.filter(|name| name.starts_with("quorate_")) {
         let name = name.trim_end_matches("_bucket");
         assert!(exported.contains(&format!("\"{name}\"")), "no node exports the metric {name}");
     }
-    let dashboard: Value = serde_json::from_str(&shipped("grafana/quorate.json")).unwrap();
+    let dashboard: Value = serde_json::from_str(&read_deploy_file("grafana/quorate.json")).unwrap();
     assert!(dashboard["panels"].as_array().unwrap().len() > 10);
 }
 
 #[test]
 fn haproxy_accepts_the_sample_configuration() {
-    let sample = shipped("haproxy/haproxy.cfg");
+    let sample = read_deploy_file("haproxy/haproxy.cfg");
     // The sample's host names do not resolve here, so replace them with loopback.
     let local: String = sample
         .lines()

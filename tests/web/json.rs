@@ -8,7 +8,7 @@ use tokio::{
 
 use crate::{
     fake::Fake,
-    port::{ask, get, post, serve},
+    port::{get, post, send_request, serve},
     world::Log,
 };
 
@@ -77,7 +77,7 @@ async fn invalid_requests_are_rejected_with_a_reason() {
         ("GET", "/api/v1/events?since=5", "", 400, "INVALID_ARGUMENT", "from, only_new"),
         ("GET", "/nothing", "", 404, "NOT_FOUND", "/nothing"),
     ] {
-        let answer = ask(http, method, path, &["content-type: application/json"], body).await;
+        let answer = send_request(http, method, path, &["content-type: application/json"], body).await;
         let refused = answer.json();
         let text = refused["text"].as_str().unwrap_or_default();
         assert_eq!(
@@ -90,7 +90,7 @@ async fn invalid_requests_are_rejected_with_a_reason() {
 }
 
 /// Returns the lines of an event stream, up to and including the first that contains `last`.
-async fn until(path: &str, header: &str, http: std::net::SocketAddr, last: &str) -> Vec<String> {
+async fn read_stream_until(path: &str, header: &str, http: std::net::SocketAddr, last: &str) -> Vec<String> {
     let mut stream = TcpStream::connect(http).await.unwrap();
     let request = format!("GET {path} HTTP/1.1\r\nhost: {http}\r\n{header}\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
@@ -110,7 +110,8 @@ async fn until(path: &str, header: &str, http: std::net::SocketAddr, last: &str)
 async fn a_reconnecting_client_resumes_after_its_last_event_id() {
     let fake = Fake::leading(Log::after_failover());
     let (http, _) = serve(&fake, Default::default()).await;
-    let all = until("/api/v1/events?cluster=orders", "", http, "\"kind\":\"recovery_ended\"").await;
+    let all =
+        read_stream_until("/api/v1/events?cluster=orders", "", http, "\"kind\":\"recovery_ended\"").await;
     let count = |lines: &[String], start: &str| lines.iter().filter(|line| line.starts_with(start)).count();
     assert!(count(&all, "data: ") > 5 && count(&all, "id: ") > 2, "{all:?}");
     let index = |line: &String| line.strip_prefix("id: ").and_then(|id| id.parse::<u64>().ok());
@@ -118,8 +119,13 @@ async fn a_reconnecting_client_resumes_after_its_last_event_id() {
     assert!(ids.is_sorted(), "{ids:?}");
     // A browser sends the last id that it received.
     let header = format!("last-event-id: {}\r\n", ids[1]);
-    let rest =
-        until("/api/v1/events?from=1&cluster=orders", &header, http, "\"kind\":\"recovery_ended\"").await;
+    let rest = read_stream_until(
+        "/api/v1/events?from=1&cluster=orders",
+        &header,
+        http,
+        "\"kind\":\"recovery_ended\"",
+    )
+    .await;
     let first = rest.iter().filter_map(index).next();
     assert!(first > Some(ids[1]) && count(&rest, "data: ") < count(&all, "data: "), "{rest:?}");
 }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::{
     fake::Fake,
-    port::{ask, get, serve},
+    port::{get, send_request, serve},
     world::Log,
 };
 
@@ -225,19 +225,22 @@ async fn browsers_and_anonymous_callers_cannot_make_changes() {
         (http, "x-forwarded-for: 10.1.1.1", 401, "client certificate"),
         (open, "x-forwarded-for: 10.1.1.1", 401, "anonymous callers cannot"),
     ] {
-        let answer = ask(port, "GET", "/api/disable-global-recoveries", &[header], "").await;
+        let answer = send_request(port, "GET", "/api/disable-global-recoveries", &[header], "").await;
         assert!(
             answer.code == code && answer.body.contains(part),
             "{header}: {} {}",
             answer.code,
             answer.body
         );
-        assert_eq!(ask(port, "GET", "/api/clusters", &[header], "").await.code, 200, "{header}");
+        assert_eq!(send_request(port, "GET", "/api/clusters", &[header], "").await.code, 200, "{header}");
     }
     assert!(fake.submitted.lock().unwrap().is_empty());
     // After DNS rebinding, another site cannot even read.
     let rebound = ["sec-fetch-site: same-origin", "host: evil.example"];
-    assert_eq!(ask(http, "GET", "/api/clusters", &rebound, "").await.code, 403);
+    assert_eq!(send_request(http, "GET", "/api/clusters", &rebound, "").await.code, 403);
     // Clients that are not browsers may use host names that are not listed.
-    assert_eq!(ask(http, "GET", "/api/clusters", &["host: orchestrator.example"], "").await.code, 200);
+    assert_eq!(
+        send_request(http, "GET", "/api/clusters", &["host: orchestrator.example"], "").await.code,
+        200
+    );
 }

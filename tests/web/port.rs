@@ -48,13 +48,13 @@ pub async fn serve_as(fake: &Arc<Fake>, rules: Rules, answers_alone: bool) -> (S
 }
 
 /// An HTTP response. `head` is converted to lower case.
-pub struct Answer {
+pub struct HttpResponse {
     pub code: u16,
     pub head: String,
     pub body: String,
 }
 
-impl Answer {
+impl HttpResponse {
     pub fn json(&self) -> Value {
         serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error}: {}", self.body))
     }
@@ -62,15 +62,21 @@ impl Answer {
 
 pub const JSON: &str = "content-type: application/json";
 
-pub async fn get(port: SocketAddr, path: &str) -> Answer {
-    ask(port, "GET", path, &[], "").await
+pub async fn get(port: SocketAddr, path: &str) -> HttpResponse {
+    send_request(port, "GET", path, &[], "").await
 }
 
-pub async fn post(port: SocketAddr, path: &str, body: &str) -> Answer {
-    ask(port, "POST", path, &[JSON], body).await
+pub async fn post(port: SocketAddr, path: &str, body: &str) -> HttpResponse {
+    send_request(port, "POST", path, &[JSON], body).await
 }
 
-pub async fn ask(port: SocketAddr, method: &str, path: &str, headers: &[&str], body: &str) -> Answer {
+pub async fn send_request(
+    port: SocketAddr,
+    method: &str,
+    path: &str,
+    headers: &[&str],
+    body: &str,
+) -> HttpResponse {
     let mut stream = TcpStream::connect(port).await.unwrap();
     let own = |name: &str| headers.iter().any(|header| header.to_lowercase().starts_with(name));
     let host = if own("host:") { String::new() } else { format!("host: {port}\r\n") };
@@ -85,5 +91,5 @@ pub async fn ask(port: SocketAddr, method: &str, path: &str, headers: &[&str], b
     let (head, body) =
         text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("incomplete HTTP response: {text}"));
     let code = head.split(' ').nth(1).unwrap().parse().unwrap();
-    Answer { code, head: head.to_lowercase(), body: body.to_owned() }
+    HttpResponse { code, head: head.to_lowercase(), body: body.to_owned() }
 }

@@ -21,13 +21,13 @@ use std::{
 use libc::{c_int, c_uint, clockid_t, timespec};
 
 const SECOND: i64 = 1_000_000_000;
-const DIALS: usize = 5;
+const CONTROL_COUNT: usize = 5;
 
-type Dials = [AtomicI64; DIALS];
+type Controls = [AtomicI64; CONTROL_COUNT];
 
 /// The values used when no control file is named.
-static NONE: Dials = [const { AtomicI64::new(0) }; DIALS];
-static MAPPED: AtomicPtr<Dials> = AtomicPtr::new(ptr::null_mut());
+static NONE: Controls = [const { AtomicI64::new(0) }; CONTROL_COUNT];
+static MAPPED: AtomicPtr<Controls> = AtomicPtr::new(ptr::null_mut());
 
 /// Replaces libc's `clock_gettime`.
 ///
@@ -44,7 +44,7 @@ pub unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) ->
     };
     if ended == 0 && !time.is_null() {
         // SAFETY: the kernel has just written there.
-        shift(unsafe { &mut *time }, dial(which));
+        shift(unsafe { &mut *time }, control(which));
     }
     ended
 }
@@ -64,7 +64,7 @@ pub extern "C" fn fdatasync(file: c_int) -> c_int {
 /// Replaces libc's `sync_file_range`. sled calls it while holding a lock that some of its writes need.
 #[unsafe(no_mangle)]
 pub extern "C" fn sync_file_range(file: c_int, from: i64, bytes: i64, flags: c_uint) -> c_int {
-    met().unwrap_or_else(|| {
+    inject_sync_fault().unwrap_or_else(|| {
         // SAFETY: the same call with the same arguments.
         unsafe { libc::syscall(libc::SYS_sync_file_range, file, from, bytes, flags) as c_int }
     })
@@ -72,14 +72,14 @@ pub extern "C" fn sync_file_range(file: c_int, from: i64, bytes: i64, flags: c_u
 
 fn sync(call: libc::c_long, file: c_int) -> c_int {
     // SAFETY: the same call with the same argument.
-    met().unwrap_or_else(|| unsafe { libc::syscall(call, file) as c_int })
+    inject_sync_fault().unwrap_or_else(|| unsafe { libc::syscall(call, file) as c_int })
 }
 
 /// Applies the configured delay. Returns the call's result if the call must fail.
-fn met() -> Option<c_int> {
-    let (longer, fails) = (dial(2).unsigned_abs(), dial(3) != 0);
+fn inject_sync_fault() -> Option<c_int> {
+    let (longer, fails) = (control(2).unsigned_abs(), control(3) != 0);
     if longer > 0 || fails {
-        dials()[4].fetch_add(1, Ordering::Relaxed);
+        controls()[4].fetch_add(1, Ordering::Relaxed);
         thread::sleep(Duration::from_nanos(longer));
     }
     if fails {
@@ -96,15 +96,15 @@ fn shift(time: &mut timespec, by: i64) {
     time.tv_nsec = nanoseconds.rem_euclid(SECOND);
 }
 
-fn dial(which: usize) -> i64 {
-    dials()[which].load(Ordering::Relaxed)
+fn control(which: usize) -> i64 {
+    controls()[which].load(Ordering::Relaxed)
 }
 
-fn dials() -> &'static Dials {
+fn controls() -> &'static Controls {
     let mut dials = MAPPED.load(Ordering::Acquire);
     if dials.is_null() {
         // Two threads may both map the file; they get the same page.
-        dials = map().unwrap_or(&raw const NONE as *mut Dials);
+        dials = map().unwrap_or(&raw const NONE as *mut Controls);
         MAPPED.store(dials, Ordering::Release);
     }
     // SAFETY: the static above, or a page that is never unmapped.
@@ -112,7 +112,7 @@ fn dials() -> &'static Dials {
 }
 
 /// Maps the first page of the control file, shared with the harness.
-fn map() -> Option<*mut Dials> {
+fn map() -> Option<*mut Controls> {
     // SAFETY: libc is called with NUL-terminated strings, and the file is as long as the mapping, because the
     // harness writes all of it before the process starts.
     let page = unsafe {
@@ -125,7 +125,7 @@ fn map() -> Option<*mut Dials> {
             return None;
         }
         let access = libc::PROT_READ | libc::PROT_WRITE;
-        let page = libc::mmap(ptr::null_mut(), size_of::<Dials>(), access, libc::MAP_SHARED, file, 0);
+        let page = libc::mmap(ptr::null_mut(), size_of::<Controls>(), access, libc::MAP_SHARED, file, 0);
         libc::close(file);
         page
     };

@@ -40,7 +40,7 @@ pub fn check(evidence: &Evidence) -> Verdict {
         violations.push(format!(
             "{} acknowledged writes are missing on server {primary}, ids {}",
             lost.len(),
-            named(&lost)
+            format_ids(&lost)
         ));
     }
     for (server, there) in &evidence.held {
@@ -54,7 +54,7 @@ pub fn check(evidence: &Evidence) -> Verdict {
             violations.push(format!(
                 "server {server} had received {} acknowledged writes that server {primary} lacks, ids {}",
                 more.len(),
-                named(&more)
+                format_ids(&more)
             ));
         }
     }
@@ -64,7 +64,7 @@ pub fn check(evidence: &Evidence) -> Verdict {
             "{} acknowledged writes are missing on server {primary} although later ones from the \
              same server are present, ids {}",
             holes.len(),
-            named(&holes)
+            format_ids(&holes)
         ));
     }
     // Whether a survivor holds a lost write is unknown if the survivor could not be read.
@@ -87,7 +87,7 @@ fn holes<'a>(evidence: &'a Evidence, lost: &[&'a Write]) -> Vec<&'a Write> {
     lost.iter().copied().filter(is_hole).collect()
 }
 
-fn named(writes: &[&Write]) -> String {
+fn format_ids(writes: &[&Write]) -> String {
     let mut names: Vec<String> = writes.iter().take(5).map(|ack| ack.id.to_string()).collect();
     if writes.len() > names.len() {
         names.push("...".into());
@@ -103,7 +103,7 @@ mod tests {
 
     /// Returns a run in which server 1 acknowledged ids 1 to 4 and died, and server 2 took over with ids 1 to
     /// `received`.
-    fn story(received: i64) -> Evidence {
+    fn failover_with(received: i64) -> Evidence {
         let acks = (1..=4).map(|id| write(id, 1, id as f64 * 10.0)).chain([write(5, 2, 100.0)]).collect();
         let held: BTreeSet<i64> = (1..=received).chain([5]).collect();
         Evidence { primary: 2, acks, held: BTreeMap::from([(2, held)]), ..Evidence::quiet() }
@@ -111,30 +111,30 @@ mod tests {
 
     #[test]
     fn the_tail_of_the_old_primary_may_be_lost_without_semi_sync_only() {
-        assert_eq!(check(&story(3)), Verdict::default());
+        assert_eq!(check(&failover_with(3)), Verdict::default());
         for (semi_sync, lossless) in [(true, false), (false, true)] {
-            let strict = Evidence { semi_sync, lossless, ..story(3) };
+            let strict = Evidence { semi_sync, lossless, ..failover_with(3) };
             assert_eq!(check(&strict).violations.len(), 1);
         }
-        assert_eq!(check(&Evidence { semi_sync: true, ..story(4) }), Verdict::default());
+        assert_eq!(check(&Evidence { semi_sync: true, ..failover_with(4) }), Verdict::default());
     }
 
     #[test]
     fn losing_a_write_that_a_survivor_has_is_a_violation() {
-        let mut evidence = story(3);
+        let mut evidence = failover_with(3);
         evidence.held.insert(3, BTreeSet::from([1, 2, 3, 4]));
         assert!(check(&evidence).violations[0].contains("server 3 had received 1"));
         // It is allowed if that server was unreachable.
         assert_eq!(check(&Evidence { cut_off: vec![3], ..evidence }), Verdict::default());
         // The dead primary does not count as a survivor.
-        let mut evidence = story(3);
+        let mut evidence = failover_with(3);
         evidence.held.insert(1, BTreeSet::from([1, 2, 3, 4]));
         assert_eq!(check(&evidence), Verdict::default());
     }
 
     #[test]
     fn a_gap_in_the_writes_is_a_violation() {
-        let mut evidence = story(4);
+        let mut evidence = failover_with(4);
         evidence.held.get_mut(&2).unwrap().remove(&2);
         assert!(check(&evidence).violations[0].contains("though later ones"));
         // Two concurrent writes may have committed in either order.
@@ -144,17 +144,17 @@ mod tests {
 
     #[test]
     fn a_write_on_the_old_primary_after_failover_is_a_stray() {
-        let mut evidence = story(4);
+        let mut evidence = failover_with(4);
         evidence.acks.push(write(6, 1, 200.0));
         assert_eq!((lost(&evidence).len(), strays(&evidence)), (1, 1));
-        assert_eq!(strays(&story(3)), 0);
+        assert_eq!(strays(&failover_with(3)), 0);
     }
 
     #[test]
     fn unreadable_servers_do_not_pass() {
-        let silent = Evidence { held: BTreeMap::new(), ..story(4) };
+        let silent = Evidence { held: BTreeMap::new(), ..failover_with(4) };
         assert!(check(&silent).unread.is_some());
-        assert!(check(&Evidence { unreadable: vec![3], ..story(3) }).unread.is_some());
-        assert_eq!(check(&Evidence { unreadable: vec![3], ..story(4) }), Verdict::default());
+        assert!(check(&Evidence { unreadable: vec![3], ..failover_with(3) }).unread.is_some());
+        assert_eq!(check(&Evidence { unreadable: vec![3], ..failover_with(4) }), Verdict::default());
     }
 }

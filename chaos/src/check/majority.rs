@@ -10,10 +10,10 @@ pub fn check(evidence: &Evidence) -> Verdict {
         return Verdict::unread("no node returned the recoveries");
     };
     let automatic = recoveries.iter().filter(|r| r["kind"] == "failover");
-    automatic.filter_map(|recovery| accuse(recovery, evidence)).collect::<Vec<_>>().into()
+    automatic.filter_map(|recovery| find_violation(recovery, evidence)).collect::<Vec<_>>().into()
 }
 
-fn accuse(recovery: &Value, evidence: &Evidence) -> Option<String> {
+fn find_violation(recovery: &Value, evidence: &Evidence) -> Option<String> {
     let need = evidence.voters / 2 + 1;
     let verdicts = recovery["evidence"].as_array().map(Vec::as_slice).unwrap_or_default();
     let counts = |verdict: &&Value| {

@@ -10,7 +10,7 @@ use super::{Verdict, evidence::Evidence};
 use std::collections::BTreeSet;
 
 /// Writes further apart than this belong to separate bursts.
-const APART_MS: f64 = 250.0;
+const BURST_GAP_MS: f64 = 250.0;
 
 /// Returns how many milliseconds two servers accepted writes at the same time; at least 1 if they did at all.
 /// Each item of `moments` is a server number and the time of a write.
@@ -37,7 +37,7 @@ fn runs(moments: &[(usize, f64)], server: usize) -> Vec<(usize, f64, f64)> {
     let mut runs: Vec<(usize, f64, f64)> = Vec::new();
     for at in times {
         match runs.last_mut() {
-            Some((_, _, last)) if at - *last <= APART_MS => *last = at,
+            Some((_, _, last)) if at - *last <= BURST_GAP_MS => *last = at,
             _ => runs.push((server, at, at)),
         }
     }

@@ -26,7 +26,7 @@ use super::{
     evidence::{Event, Evidence, Statement},
 };
 use grants::{
-    Grant, grants, is_care,
+    Grant, grants, is_housekeeping,
     reconciler::{is_persisting, is_probe_write},
 };
 
@@ -35,7 +35,7 @@ const ROUNDED_MS: f64 = 1.0;
 
 /// Returns whether `sql` is sent to every managed cluster, even when nothing is wrong.
 pub fn is_routine(sql: &str) -> bool {
-    is_care(sql) || is_probe_write(sql) || is_persisting(sql)
+    is_housekeeping(sql) || is_probe_write(sql) || is_persisting(sql)
 }
 
 pub fn check(evidence: &Evidence) -> Verdict {
@@ -49,24 +49,28 @@ pub fn check(evidence: &Evidence) -> Verdict {
     let grants = grants(evidence, recoveries, events, statements);
     let mut verdict = Verdict::default();
     for statement in statements {
-        verdict.violations.extend(accuse(statement, &grants));
-        verdict.notes.extend(tell_late(statement, &grants));
+        verdict.violations.extend(find_violation(statement, &grants));
+        verdict.notes.extend(late_arrival_note(statement, &grants));
     }
-    verdict.violations.extend(strangers(&grants, statements));
+    verdict.violations.extend(multiple_senders(&grants, statements));
     verdict
 }
 
 /// Returns a note if the statement is allowed only because the outcome of its step is unknown.
-fn tell_late(statement: &Statement, grants: &[Grant]) -> Option<String> {
+fn late_arrival_note(statement: &Statement, grants: &[Grant]) -> Option<String> {
     let mut allowing = grants.iter().filter(|grant| grant.allows(statement));
     let doubt = allowing.next().filter(|grant| grant.late)?;
     allowing.all(|grant| grant.late).then(|| {
         let Statement { server, sql, .. } = statement;
-        format!("a statement arrived late on server {server}, from {} ({}): {sql}", doubt.name, at(statement))
+        format!(
+            "a statement arrived late on server {server}, from {} ({}): {sql}",
+            doubt.name,
+            time_of_day(statement)
+        )
     })
 }
 
-fn accuse(statement: &Statement, grants: &[Grant]) -> Option<String> {
+fn find_violation(statement: &Statement, grants: &[Grant]) -> Option<String> {
     let Statement { server, node, sql, .. } = statement;
     // A probe write may hang, so it has a session of its own, which does not hold a node's session lock.
     if (node.is_some() || is_probe_write(sql)) && grants.iter().any(|grant| grant.allows(statement)) {
@@ -83,20 +87,20 @@ fn accuse(statement: &Statement, grants: &[Grant]) -> Option<String> {
         true => {
             format!(
                 "node {node} sent an unauthorized statement to server {server} ({}): {sql}",
-                at(statement)
+                time_of_day(statement)
             )
         }
         false => format!(
             "node {node} sent server {server} a statement that the active grants do not allow it to \
              send ({}, {}): {sql}",
-            at(statement),
+            time_of_day(statement),
             near.join(", ")
         ),
     })
 }
 
 /// Formats the time of a statement as a time of day, like the nodes' logs.
-fn at(statement: &Statement) -> String {
+fn time_of_day(statement: &Statement) -> String {
     let day_ms = statement.from_ms.rem_euclid(86_400_000.0);
     let seconds = day_ms / 1000.0;
     let (hours, minutes) = ((seconds / 3600.0) as u64, (seconds / 60.0) as u64 % 60);
@@ -106,10 +110,11 @@ fn at(statement: &Statement) -> String {
 /// Checks that a grant whose owner is not recorded (before a takeover) was used by only one node. Statements
 /// that another grant allows are left out: their times are coarse, so the new owner's first ones may overlap
 /// the previous owner's period.
-fn strangers(grants: &[Grant], statements: &[Statement]) -> Vec<String> {
-    let unnamed = grants.iter().filter_map(|grant| Some((grant, grant.sole?)));
+fn multiple_senders(grants: &[Grant], statements: &[Statement]) -> Vec<String> {
+    let unnamed = grants.iter().filter_map(|grant| Some((grant, grant.single_sender?)));
     let senders = unnamed.filter_map(|(grant, sole)| {
-        let elsewhere = |s: &&Statement| grants.iter().any(|other| other.sole.is_none() && other.allows(s));
+        let elsewhere =
+            |s: &&Statement| grants.iter().any(|other| other.single_sender.is_none() && other.allows(s));
         let own = |s: &&Statement| grant.allows(s) && sole(&s.sql) && !elsewhere(s);
         let mut nodes: Vec<u64> = statements.iter().filter(own).filter_map(|s| s.node).collect();
         nodes.sort_unstable();

@@ -2,15 +2,15 @@
 
 use super::{StageArgs, flavors};
 use crate::{
-    evidence_level::Depth,
-    harness_error::{RigError, rig_failure},
+    evidence_level::EvidenceLevel,
+    harness_error::{HarnessError, harness_failure},
     install,
     net::reexec,
     preload,
     run_dir::RunDir,
-    runner::{self, Ask, Plan},
+    runner::{self, Plan, RunOptions},
     scenario::Scenario,
-    test_case::Act,
+    test_case::TestCase,
 };
 use anyhow::Result;
 use clap::Args;
@@ -19,7 +19,7 @@ use std::time::Duration;
 
 /// Options shared by `run`, `kill-matrix` and `suite`.
 #[derive(Args)]
-pub struct PlayArgs {
+pub struct CommonRunArgs {
     #[command(flatten)]
     pub stage: StageArgs,
     /// Random seed, to repeat the choices of an earlier run
@@ -33,7 +33,7 @@ pub struct PlayArgs {
     pub keep: bool,
     /// How much evidence to collect [default: full; light with --release]
     #[arg(long)]
-    pub evidence: Option<Depth>,
+    pub evidence: Option<EvidenceLevel>,
     /// Disable TLS on the nodes' ports
     #[arg(long)]
     pub plaintext: bool,
@@ -42,14 +42,14 @@ pub struct PlayArgs {
     pub seconds: Option<u64>,
 }
 
-impl PlayArgs {
+impl CommonRunArgs {
     /// Returns the run options that these arguments select.
-    pub fn ask(&self) -> Ask {
-        let depth = if self.stage.release { Depth::Light } else { Depth::Full };
+    pub fn options(&self) -> RunOptions {
+        let depth = if self.stage.release { EvidenceLevel::Light } else { EvidenceLevel::Full };
         let depth = self.evidence.unwrap_or(depth);
         let mut shape = self.stage.shape();
-        shape.settings.general_log = depth == Depth::Full;
-        Ask {
+        shape.settings.general_log = depth == EvidenceLevel::Full;
+        RunOptions {
             flavors: flavors(self.stage.flavor),
             nodes: self.stage.nodes,
             seed: self.seed.unwrap_or_else(|| rand::random_range(0..1_000_000)),
@@ -70,7 +70,7 @@ pub struct RunArgs {
     #[arg(value_parser = scenario)]
     scenario: &'static Scenario,
     #[command(flatten)]
-    play: PlayArgs,
+    play: CommonRunArgs,
     /// Number of runs per flavor
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     runs: u64,
@@ -82,22 +82,24 @@ fn scenario(name: &str) -> Result<&'static Scenario, String> {
 
 /// Runs a scenario.
 pub fn run(args: &RunArgs) -> Result<u8> {
-    let (ask, act) = (args.play.ask(), Act::Scenario(args.scenario));
+    let (ask, act) = (args.play.options(), TestCase::Scenario(args.scenario));
     if let Some(why) = ready(&ask, act.needs_pause_points(), act.needs_namespaces())? {
         return skipped(&ask, act, &why);
     }
     let run_dir = RunDir::create(args.play.keep)?;
-    super::to_the_end(&run_dir, runner::run(&run_dir, &ask, act, args.runs))
+    super::run_interruptible(&run_dir, runner::run(&run_dir, &ask, act, args.runs))
 }
 
 /// Builds and installs everything while the network is available. If `partitions` is set, it then re-executes
 /// the command in a new namespace and does not return; if that is impossible, it returns the reason.
-pub fn ready(ask: &Ask, pause_points: bool, partitions: bool) -> Result<Option<RigError>> {
+pub fn ready(ask: &RunOptions, pause_points: bool, partitions: bool) -> Result<Option<HarnessError>> {
     if reexec::is_inside() {
         return Ok(None);
     }
     if pause_points && ask.build.release {
-        return Err(rig_failure("a release build has no pause points: run this scenario without --release"));
+        return Err(harness_failure(
+            "a release build has no pause points: run this scenario without --release",
+        ));
     }
     ask.build.make()?;
     preload::make()?;
@@ -119,15 +121,15 @@ pub fn prepare(flavors: &[crate::flavor::Flavor], partitions: bool) -> Result<()
 }
 
 /// Re-executes the command in a new namespace. Returns only if that is impossible, with the reason.
-pub fn enter_namespace() -> Result<RigError> {
+pub fn enter_namespace() -> Result<HarnessError> {
     match reexec::enter() {
         Ok(never) => match never {},
-        Err(error) => error.downcast::<RigError>(),
+        Err(error) => error.downcast::<HarnessError>(),
     }
 }
 
-fn skipped(ask: &Ask, act: Act, why: &RigError) -> Result<u8> {
-    let plan = |flavor| Plan { ask, act, flavor, number: 1 };
+fn skipped(ask: &RunOptions, act: TestCase, why: &HarnessError) -> Result<u8> {
+    let plan = |flavor| Plan { options: ask, test_case: act, flavor, number: 1 };
     let records: Vec<_> =
         ask.flavors.iter().map(|flavor| runner::skipped(&plan(*flavor), &why.to_string())).collect();
     records.iter().for_each(|record| println!("{}", record.line()));

@@ -26,7 +26,7 @@ const COMMIT_TIME: usize = 1 + 16 + 8 + 1 + 8 + 8;
 pub fn commits(file: &[u8], server_id: u32, number: usize) -> Vec<Commit> {
     let Some(mut rest) = file.strip_prefix(&MAGIC) else { return Vec::new() };
     let mut reading =
-        Reading { number, checksum: 0, tables: BTreeMap::new(), commit_ms: None, found: Vec::new() };
+        BinlogParser { number, checksum: 0, tables: BTreeMap::new(), commit_ms: None, found: Vec::new() };
     while let Some(size) = number_at(rest, 9, 4).map(|size| size as usize).filter(|size| *size >= HEADER) {
         let Some(event) = rest.get(..size) else { break };
         rest = &rest[size..];
@@ -45,7 +45,7 @@ pub fn commits(file: &[u8], server_id: u32, number: usize) -> Vec<Commit> {
     reading.found
 }
 
-struct Reading {
+struct BinlogParser {
     number: usize,
     checksum: usize,
     /// By table id: whether it is the clients' table.
@@ -55,7 +55,7 @@ struct Reading {
     found: Vec<Commit>,
 }
 
-impl Reading {
+impl BinlogParser {
     fn take(&mut self, kind: u8, body: &[u8]) -> Option<()> {
         match kind {
             MYSQL_GTID => {

@@ -45,13 +45,13 @@ pub fn stamped(query: &str, wall_ms: f64) -> String {
 
 /// Returns the changing statements of Quorate's account, in the order in which `server` logged them.
 pub fn changing(log: &str, server: usize) -> Vec<Statement> {
-    let mut reading = Reading { server, ..Reading::default() };
+    let mut reading = GeneralLogParser { server, ..GeneralLogParser::default() };
     for (number, line) in log.lines().enumerate() {
         if is_start(line) {
             // Connection ids restart, so the id of a Quorate session may now belong to the replication
             // applier.
             reading.ours.clear();
-            reading.looks.clear();
+            reading.last_polls.clear();
         }
         if let Some(entry) = Entry::read(line) {
             reading.take(number, &entry);
@@ -101,12 +101,12 @@ impl<'a> Entry<'a> {
 }
 
 #[derive(Default)]
-struct Reading {
+struct GeneralLogParser {
     server: usize,
     /// Quorate's connections, each with the node whose session lock it holds.
     ours: BTreeMap<u64, Option<u64>>,
     /// For each connection of the harness, the line number of its last poll.
-    looks: BTreeMap<u64, usize>,
+    last_polls: BTreeMap<u64, usize>,
     /// Lower bound for the time of all later lines.
     floor_ms: f64,
     /// The statements found, with their line numbers.
@@ -115,7 +115,7 @@ struct Reading {
     bounded: usize,
 }
 
-impl Reading {
+impl GeneralLogParser {
     fn take(&mut self, line: usize, entry: &Entry<'_>) {
         match entry.command {
             "Connect" if entry.argument.starts_with(&format!("{}@", QUORATE.user)) => {
@@ -123,17 +123,17 @@ impl Reading {
             }
             "Connect" | "Quit" => {
                 self.ours.remove(&entry.thread);
-                self.looks.remove(&entry.thread);
+                self.last_polls.remove(&entry.thread);
             }
             _ => match self.ours.contains_key(&entry.thread) {
                 true => self.take_ours(line, entry),
-                false => self.take_look(line, entry),
+                false => self.take_poll(line, entry),
             },
         }
     }
 
     fn take_ours(&mut self, line: usize, entry: &Entry<'_>) {
-        if let Some(node) = marked(entry.argument) {
+        if let Some(node) = session_lock_node(entry.argument) {
             self.ours.insert(entry.thread, Some(node));
         }
         let parts: Vec<&str> = entry.argument.split(';').filter(|part| is_changing(part)).collect();
@@ -141,7 +141,7 @@ impl Reading {
             return;
         }
         // Cut the text off before any password.
-        let sql = parts.iter().map(|part| self.told(part.trim())).collect::<Vec<_>>().join("; ");
+        let sql = parts.iter().map(|part| self.annotate_kill(part.trim())).collect::<Vec<_>>().join("; ");
         let sql = sql.split("PASSWORD").next().unwrap_or_default().to_owned();
         let statement = Statement {
             server: self.server,
@@ -155,7 +155,7 @@ impl Reading {
     }
 
     /// Returns the statement, with [`OWN`] appended if it kills a session of Quorate.
-    fn told(&self, part: &str) -> String {
+    fn annotate_kill(&self, part: &str) -> String {
         let victim = part.strip_prefix("KILL CONNECTION ").and_then(|id| id.trim().parse().ok());
         match victim.is_some_and(|id: u64| self.ours.contains_key(&id)) {
             true => format!("{part} {OWN}"),
@@ -163,10 +163,10 @@ impl Reading {
         }
     }
 
-    fn take_look(&mut self, line: usize, entry: &Entry<'_>) {
+    fn take_poll(&mut self, line: usize, entry: &Entry<'_>) {
         let Some(sent_ms) = stamp(entry.argument) else { return };
         self.floor_ms = self.floor_ms.max(sent_ms);
-        let Some(before) = self.looks.insert(entry.thread, line) else { return };
+        let Some(before) = self.last_polls.insert(entry.thread, line) else { return };
         while let Some((line, statement)) =
             self.found.get_mut(self.bounded).filter(|(line, _)| *line < before)
         {
@@ -178,7 +178,7 @@ impl Reading {
 }
 
 /// Returns the node that acquires its session lock with this statement.
-fn marked(sql: &str) -> Option<u64> {
+fn session_lock_node(sql: &str) -> Option<u64> {
     let (_, mark) = sql.split_once("GET_LOCK('quorate/exec/")?;
     let (name, _) = mark.split_once('\'')?;
     name.rsplit('/').next()?.parse().ok()

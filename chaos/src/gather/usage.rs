@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-const EVERY: Duration = Duration::from_millis(500);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A running sampler. Dropping it stops the sampling.
 pub struct Meter {
@@ -21,7 +21,7 @@ impl Meter {
         let peaks: Arc<Mutex<BTreeMap<u64, Usage>>> = Arc::default();
         let (nodes, shared) = (group.nodes.clone(), peaks.clone());
         let task = tokio::spawn(async move {
-            let mut ticks = tokio::time::interval(EVERY);
+            let mut ticks = tokio::time::interval(SAMPLE_INTERVAL);
             loop {
                 ticks.tick().await;
                 for node in &nodes {

@@ -128,7 +128,7 @@ impl Bundle {
         let Ok(mark) = std::fs::read_to_string(self.dir().join(".complete")) else { return false };
         // A bundle built from fallback versions also counts, until `cargo clean` or a change of the lock
         // file.
-        mark.ends_with(&lock_mark(self.name))
+        mark.ends_with(&lock_fingerprint(self.name))
     }
 
     /// Resolves the current versions of the packages and their dependencies.
@@ -196,7 +196,7 @@ impl Bundle {
                 );
             }
         }
-        std::fs::write(building.join(".complete"), format!("{source} {}", lock_mark(self.name)))?;
+        std::fs::write(building.join(".complete"), format!("{source} {}", lock_fingerprint(self.name)))?;
         let _ = std::fs::remove_dir_all(self.dir());
         std::fs::rename(&building, self.dir())?;
         Ok(())
@@ -224,7 +224,7 @@ fn write_wrappers(dir: &Path, programs: &[&str]) -> Result<()> {
 }
 
 /// Returns a hash of the wrapper and of the bundle's lines in the lock file.
-fn lock_mark(bundle: &str) -> String {
+fn lock_fingerprint(bundle: &str) -> String {
     let mut hasher = DefaultHasher::new();
     WRAPPER.hash(&mut hasher);
     for deb in lock::read(bundle).unwrap_or_default() {

@@ -1,7 +1,7 @@
 //! Runs one case: the primary is killed, the leader is stopped at its pause point, and the rest of the group
 //! continues.
 
-use super::{After, Case, Fate};
+use super::{After, Case, LeaderFault};
 use crate::{
     check::evidence::Thawed,
     net::firewall::Cut,
@@ -9,7 +9,7 @@ use crate::{
     pause,
     record::Outcome,
     server::Server,
-    test_env::{RECOVER_WITHIN, Stage},
+    test_env::{RECOVER_WITHIN, TestEnv},
     wait, wall,
 };
 use anyhow::{Context, Result};
@@ -28,11 +28,11 @@ const WATCHED: Duration = Duration::from_secs(4);
 
 impl Case {
     /// Runs the case.
-    pub async fn play(self, stage: &mut Stage<'_>) -> Result<()> {
+    pub async fn play(self, stage: &mut TestEnv<'_>) -> Result<()> {
         let preferred = preferred(stage).await?;
         stage.mark_fault();
         stage.primary().kill().await?;
-        let leader = pause::held(stage, &self.point()).await?;
+        let leader = pause::wait_for_pause(stage, &self.point()).await?;
         let cuts = match self.after {
             After::CutOff => cut_off(stage, &leader, &preferred).await?,
             _ => Vec::new(),
@@ -44,27 +44,27 @@ impl Case {
         stage.fault_is_in_place();
         stage.record.reason = format!("node {} was paused at {}", leader.id, self.point());
         match (self.fate, self.after) {
-            (Fate::Killed, After::Back) => {
+            (LeaderFault::Killed, After::Back) => {
                 start_again(stage, &leader)?;
                 settle(stage).await?;
             }
-            (Fate::Killed, _) => {
+            (LeaderFault::Killed, _) => {
                 heal(stage, cuts, CUT_FOR).await?;
                 settle(stage).await?;
                 start_again(stage, &leader)?;
             }
-            (Fate::Frozen, After::Back) => {
+            (LeaderFault::Frozen, After::Back) => {
                 let moment = Duration::from_millis(stage.rng.random_range(100..1_500));
                 tokio::time::sleep(moment).await;
                 thaw(stage, &leader)?;
                 settle(stage).await?;
             }
-            (Fate::Frozen, After::Others) => {
+            (LeaderFault::Frozen, After::Others) => {
                 settle(stage).await?;
                 thaw(stage, &leader)?;
                 tokio::time::sleep(WATCHED).await;
             }
-            (Fate::Frozen, After::CutOff) => {
+            (LeaderFault::Frozen, After::CutOff) => {
                 tokio::time::sleep(THAWED_AFTER).await;
                 thaw(stage, &leader)?;
                 heal(stage, cuts, CUT_FOR - THAWED_AFTER).await?;
@@ -75,39 +75,39 @@ impl Case {
     }
 
     /// Kills or freezes the leader, confirms it, and disables the pause point for all nodes.
-    async fn stop(&self, stage: &mut Stage<'_>, leader: &Node) -> Result<()> {
+    async fn stop(&self, stage: &mut TestEnv<'_>, leader: &Node) -> Result<()> {
         match self.fate {
-            Fate::Killed => leader.kill().await?,
-            Fate::Frozen => {
+            LeaderFault::Killed => leader.kill().await?,
+            LeaderFault::Frozen => {
                 leader.signal(Signal::STOP)?;
                 leader.process().context("no process")?.wait_stopped().await?;
             }
         }
-        let how = if self.fate == Fate::Killed { "killed" } else { "frozen" };
-        stage.say(format!("node {} is {how}", leader.id));
-        pause::go_on(stage)
+        let how = if self.fate == LeaderFault::Killed { "killed" } else { "frozen" };
+        stage.log_action(format!("node {} is {how}", leader.id));
+        pause::release_pause(stage)
     }
 }
 
-fn start_again(stage: &mut Stage<'_>, leader: &Node) -> Result<()> {
-    stage.say(format!("node {} is restarted", leader.id));
+fn start_again(stage: &mut TestEnv<'_>, leader: &Node) -> Result<()> {
+    stage.log_action(format!("node {} is restarted", leader.id));
     leader.launch(stage.run_dir)
 }
 
-fn thaw(stage: &mut Stage<'_>, leader: &Node) -> Result<()> {
-    stage.say(format!("node {} is resumed", leader.id));
+fn thaw(stage: &mut TestEnv<'_>, leader: &Node) -> Result<()> {
+    stage.log_action(format!("node {} is resumed", leader.id));
     stage.thawed.push(Thawed { node: leader.id, at_ms: wall::now() });
     leader.signal(Signal::CONT)
 }
 
 /// Returns the candidate that the group would choose now.
-async fn preferred(stage: &Stage<'_>) -> Result<String> {
+async fn preferred(stage: &TestEnv<'_>) -> Result<String> {
     let plan = stage.group.json(&["plan", &stage.primary().address()]).await?;
     plan["new_primary"].as_str().map(str::to_owned).with_context(|| format!("no candidate: {plan}"))
 }
 
 /// Partitions every node except the leader from the candidate that was, or would be, chosen.
-async fn cut_off(stage: &mut Stage<'_>, leader: &Node, preferred: &str) -> Result<Vec<Cut>> {
+async fn cut_off(stage: &mut TestEnv<'_>, leader: &Node, preferred: &str) -> Result<Vec<Cut>> {
     let decided = stage.group.recoveries().await.ok();
     let decided = decided.and_then(|list| list.into_iter().find(|r| r.state == "running")?.new_primary);
     let candidate = decided.unwrap_or_else(|| preferred.to_owned());
@@ -115,11 +115,11 @@ async fn cut_off(stage: &mut Stage<'_>, leader: &Node, preferred: &str) -> Resul
     let ip = server.context("the candidate is not a server of this run")?.place.ip;
     let others = stage.group.nodes.iter().filter(|node| node.id != leader.id);
     let cuts = others.map(|node| Cut::between(&node.place, &[ip])).collect::<Result<Vec<_>>>()?;
-    stage.say(format!("every node but {} is cut off from {candidate}", leader.id));
+    stage.log_action(format!("every node but {} is cut off from {candidate}", leader.id));
     Ok(cuts)
 }
 
-async fn heal(stage: &mut Stage<'_>, cuts: Vec<Cut>, after: Duration) -> Result<()> {
+async fn heal(stage: &mut TestEnv<'_>, cuts: Vec<Cut>, after: Duration) -> Result<()> {
     if cuts.is_empty() {
         return Ok(());
     }
@@ -127,21 +127,21 @@ async fn heal(stage: &mut Stage<'_>, cuts: Vec<Cut>, after: Duration) -> Result<
     for cut in cuts {
         cut.heal()?;
     }
-    stage.say("the candidate can be reached again");
+    stage.log_action("the candidate can be reached again");
     Ok(())
 }
 
 /// Waits until the last recovery has succeeded, clients write to the new primary, and all replicas replicate
 /// from it, except those recorded as left behind. This may take several recoveries, with different
 /// candidates.
-async fn settle(stage: &mut Stage<'_>) -> Result<()> {
+async fn settle(stage: &mut TestEnv<'_>) -> Result<()> {
     let mut last = String::new();
     let settled = wait::every(
         Duration::from_millis(50),
         "a new primary with no recovery running",
         RECOVER_WITHIN,
         async || {
-            let end = end_of(stage).await;
+            let end = settled_primary(stage).await;
             end.map_err(|why| last = why).ok()
         },
     )
@@ -165,7 +165,7 @@ async fn settle(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 /// Returns the number of the new primary if the cluster has settled, or else what is still missing.
-async fn end_of(stage: &Stage<'_>) -> Result<usize, String> {
+async fn settled_primary(stage: &TestEnv<'_>) -> Result<usize, String> {
     let recoveries = stage.group.recoveries().await.map_err(|e| format!("{e:#}"))?;
     let newest = recoveries.first().ok_or("no recovery yet")?;
     if let Some(open) = recoveries.iter().find(|r| r.state == "running") {
@@ -193,7 +193,7 @@ async fn end_of(stage: &Stage<'_>) -> Result<usize, String> {
 }
 
 /// Fills in the record's times from what the clients and the poller observed.
-fn times(stage: &mut Stage<'_>) {
+fn times(stage: &mut TestEnv<'_>) {
     let Some(fault) = stage.fault else { return };
     let ms = |at: Instant| crate::test_env::millis(at.saturating_duration_since(fault));
     let write = stage.client().first_elsewhere(1, fault).map(|ack| ms(ack.at));

@@ -45,7 +45,7 @@ fn cell(record: &Record) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{flavor::Flavor, kill_matrix::After, kill_matrix::Fate};
+    use crate::{flavor::Flavor, kill_matrix::After, kill_matrix::LeaderFault};
 
     #[test]
     fn missing_cases_are_empty_and_failures_are_bold() {
@@ -55,10 +55,10 @@ mod tests {
         };
         let case = |fate, after| Case { step: "intent", before: true, fate, after };
         let played = [
-            (case(Fate::Killed, After::Back), record(Outcome::Recovered, vec![])),
-            (case(Fate::Killed, After::Others), record(Outcome::Recovered, vec!["lost".into()])),
-            (case(Fate::Killed, After::CutOff), record(Outcome::Skipped, vec![])),
-            (case(Fate::Frozen, After::Back), record(Outcome::Failed, vec![])),
+            (case(LeaderFault::Killed, After::Back), record(Outcome::Recovered, vec![])),
+            (case(LeaderFault::Killed, After::Others), record(Outcome::Recovered, vec!["lost".into()])),
+            (case(LeaderFault::Killed, After::CutOff), record(Outcome::Skipped, vec![])),
+            (case(LeaderFault::Frozen, After::Back), record(Outcome::Failed, vec![])),
         ];
         let text = table(played.iter().map(|(case, record)| (case, record)));
         let row = text.lines().nth(2).unwrap();

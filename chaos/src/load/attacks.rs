@@ -2,7 +2,7 @@
 //! a disconnected client reconnects. They run on separate low-priority threads, because real clients would
 //! not use the node's CPU.
 
-use super::wire::{Fate, Wire, framed};
+use super::wire::{CallResult, Wire, framed};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 /// The largest HTTP/2 flow-control window.
-pub const WIDE: u32 = (1 << 31) - 1;
+pub const MAX_WINDOW: u32 = (1 << 31) - 1;
 /// The methods that a flood calls in turn.
 const CALLS: [&str; 4] = [
     "/quorate.v1.Nodes/Status",
@@ -23,7 +23,7 @@ const CALLS: [&str; 4] = [
     "/quorate.v1.Events/ListEvents",
 ];
 /// Delay before a disconnected client reconnects.
-const BACK_AFTER: Duration = Duration::from_millis(20);
+const RECONNECT_DELAY: Duration = Duration::from_millis(20);
 /// Interval between the bytes of a slow client.
 const BYTE_EVERY: Duration = Duration::from_secs(1);
 /// The largest message that is tried.
@@ -31,15 +31,15 @@ const HUGE: usize = 4 << 20;
 
 /// The number of calls per result.
 #[derive(Clone, Default)]
-pub struct Fates(Arc<Mutex<BTreeMap<Fate, u64>>>);
+pub struct CallResults(Arc<Mutex<BTreeMap<CallResult, u64>>>);
 
-impl Fates {
-    fn count(&self, fate: Fate) {
+impl CallResults {
+    fn count(&self, fate: CallResult) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(fate).or_default() += 1;
     }
 
     /// Returns the counts so far.
-    pub fn all(&self) -> BTreeMap<Fate, u64> {
+    pub fn all(&self) -> BTreeMap<CallResult, u64> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
@@ -48,14 +48,14 @@ impl Fates {
 #[derive(Default)]
 pub struct Attack {
     /// The results of its calls.
-    pub fates: Fates,
+    pub fates: CallResults,
     tasks: JoinSet<()>,
 }
 
 /// The low-priority runtime on which attacks run.
-pub struct Elsewhere(Option<Runtime>);
+pub struct AttackRuntime(Option<Runtime>);
 
-impl Drop for Elsewhere {
+impl Drop for AttackRuntime {
     fn drop(&mut self) {
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
@@ -63,9 +63,9 @@ impl Drop for Elsewhere {
     }
 }
 
-impl Elsewhere {
+impl AttackRuntime {
     /// Starts the runtime's threads.
-    pub fn begin() -> std::io::Result<Elsewhere> {
+    pub fn begin() -> std::io::Result<AttackRuntime> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)
             .on_thread_start(|| {
@@ -75,7 +75,7 @@ impl Elsewhere {
             })
             .enable_all()
             .build()?;
-        Ok(Elsewhere(Some(runtime)))
+        Ok(AttackRuntime(Some(runtime)))
     }
 
     /// Returns a handle for spawning tasks.
@@ -86,7 +86,7 @@ impl Elsewhere {
 
 impl Attack {
     /// Spawns `count` tasks, each created by `client`.
-    fn by(at: &Handle, count: usize, mut client: impl FnMut(usize, Fates) -> BoxedClient) -> Attack {
+    fn by(at: &Handle, count: usize, mut client: impl FnMut(usize, CallResults) -> BoxedClient) -> Attack {
         let mut attack = Attack::default();
         for number in 0..count {
             attack.tasks.spawn_on(client(number, attack.fates.clone()), at);
@@ -98,12 +98,12 @@ impl Attack {
 type BoxedClient = std::pin::Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Repeats `once` forever, and counts each error.
-async fn again(fates: Fates, mut once: impl AsyncFnMut() -> Result<(), Fate>) {
+async fn repeat(fates: CallResults, mut once: impl AsyncFnMut() -> Result<(), CallResult>) {
     loop {
         if let Err(fate) = once().await {
             fates.count(fate);
         }
-        sleep(BACK_AFTER).await;
+        sleep(RECONNECT_DELAY).await;
     }
 }
 
@@ -119,14 +119,14 @@ pub fn never_read(at: &Handle, address: &str, connections: usize) -> Attack {
                     0 => no_window(&address).await,
                     _ => unread_socket(&address).await,
                 };
-                fates.count(ended.err().unwrap_or(Fate::Closed));
-                sleep(BACK_AFTER).await;
+                fates.count(ended.err().unwrap_or(CallResult::Closed));
+                sleep(RECONNECT_DELAY).await;
             }
         })
     })
 }
 
-async fn no_window(address: &str) -> Result<(), Fate> {
+async fn no_window(address: &str) -> Result<(), CallResult> {
     let mut wire = Wire::connect(address, 0).await?;
     let mut open = Vec::new();
     for number in 0..120 {
@@ -138,16 +138,16 @@ async fn no_window(address: &str) -> Result<(), Fate> {
 }
 
 /// Sends requests as raw HTTP/2 frames, because an HTTP/2 library would read the responses.
-async fn unread_socket(address: &str) -> Result<(), Fate> {
-    let mut stream = TcpStream::connect(address).await.map_err(|_| Fate::Closed)?;
-    let mut bytes = preface(WIDE);
+async fn unread_socket(address: &str) -> Result<(), CallResult> {
+    let mut stream = TcpStream::connect(address).await.map_err(|_| CallResult::Closed)?;
+    let mut bytes = preface(MAX_WINDOW);
     for number in 0..120_u32 {
         let path =
             if number % 2 == 0 { "/quorate.v1.Events/WatchEvents" } else { CALLS[number as usize / 2 % 4] };
         headers(&mut bytes, 2 * number + 1, address, path);
         http2_frame(&mut bytes, 0, 1, 2 * number + 1, &framed(&[]));
     }
-    stream.write_all(&bytes).await.map_err(|_| Fate::Closed)?;
+    stream.write_all(&bytes).await.map_err(|_| CallResult::Closed)?;
     // Send a ping now and then to detect a closed connection without reading.
     while stream.write_all(&[]).await.is_ok() && !hung_up(&stream).await {
         sleep(BYTE_EVERY).await;
@@ -168,8 +168,8 @@ pub fn oversized(at: &Handle, address: &str, at_once: usize) -> Attack {
     let address = address.to_owned();
     Attack::by(at, at_once, move |number, fates| {
         let address = address.clone();
-        Box::pin(again(fates.clone(), async move || {
-            let wire = Wire::connect(&address, WIDE).await?;
+        Box::pin(repeat(fates.clone(), async move || {
+            let wire = Wire::connect(&address, MAX_WINDOW).await?;
             let mut body = BytesMut::from(&framed(&vec![b'x'; HUGE >> (number % 2)])[..]);
             if number % 4 == 0 {
                 body[1..5].copy_from_slice(&u32::MAX.to_be_bytes());
@@ -192,8 +192,8 @@ pub fn half_open(at: &Handle, address: &str, connections: usize) -> Attack {
         Box::pin(async move {
             loop {
                 let _ = drip(&address, number % 5).await;
-                fates.count(Fate::Closed);
-                sleep(BACK_AFTER).await;
+                fates.count(CallResult::Closed);
+                sleep(RECONNECT_DELAY).await;
             }
         })
     })
@@ -201,7 +201,7 @@ pub fn half_open(at: &Handle, address: &str, connections: usize) -> Attack {
 
 async fn drip(address: &str, kind: usize) -> std::io::Result<()> {
     let mut stream = TcpStream::connect(address).await?;
-    let mut all = preface(WIDE);
+    let mut all = preface(MAX_WINDOW);
     headers(&mut all, 1, address, CALLS[0]);
     let (at_once, slowly): (&[u8], &[u8]) = match kind {
         0 => (b"", b""),
@@ -232,8 +232,8 @@ pub fn flood(at: &Handle, address: &str, connections: usize, at_once: usize) -> 
     let address = address.to_owned();
     Attack::by(at, connections, move |_, fates| {
         let address = address.clone();
-        Box::pin(again(fates.clone(), async move || {
-            let wire = Arc::new(Wire::connect(&address, WIDE).await?);
+        Box::pin(repeat(fates.clone(), async move || {
+            let wire = Arc::new(Wire::connect(&address, MAX_WINDOW).await?);
             let mut callers = JoinSet::new();
             for number in 0..at_once {
                 let (wire, fates) = (wire.clone(), fates.clone());
@@ -258,14 +258,14 @@ pub fn churn(at: &Handle, address: &str, at_once: usize) -> Attack {
     let address = address.to_owned();
     Attack::by(at, at_once, move |number, fates| {
         let address = address.clone();
-        Box::pin(again(fates.clone(), async move || {
-            let wire = Wire::connect(&address, WIDE).await?;
+        Box::pin(repeat(fates.clone(), async move || {
+            let wire = Wire::connect(&address, MAX_WINDOW).await?;
             if number % 2 == 0 {
                 fates.count(wire.call(CALLS[0], framed(&[])).await);
                 return Ok(());
             }
             loop {
-                wire.take_back(CALLS[0]).await?;
+                wire.call_and_cancel(CALLS[0]).await?;
                 tokio::task::yield_now().await;
             }
         }))
@@ -279,7 +279,7 @@ fn preface(window: u32) -> BytesMut {
     settings.put_u16(4);
     settings.put_u32(window);
     http2_frame(&mut bytes, 4, 0, 0, &settings);
-    http2_frame(&mut bytes, 8, 0, 0, &(WIDE - 65_535).to_be_bytes());
+    http2_frame(&mut bytes, 8, 0, 0, &(MAX_WINDOW - 65_535).to_be_bytes());
     bytes
 }
 
@@ -310,9 +310,9 @@ fn http2_frame(bytes: &mut BytesMut, kind: u8, flags: u8, stream: u32, content: 
 /// Event streams that are read normally.
 pub struct Watchers {
     /// Number of streams that received each marker.
-    told: Arc<Mutex<BTreeMap<String, usize>>>,
+    received: Arc<Mutex<BTreeMap<String, usize>>>,
     /// The results of streams that ended unexpectedly.
-    pub fates: Fates,
+    pub fates: CallResults,
     tasks: JoinSet<()>,
 }
 
@@ -323,14 +323,15 @@ pub const MARK: &str = "load-mark-";
 
 impl Watchers {
     /// Opens `count` streams and waits for the response headers of each.
-    pub async fn open(address: String, count: usize) -> Result<Watchers, Fate> {
-        let mut watchers = Watchers { told: Arc::default(), fates: Fates::default(), tasks: JoinSet::new() };
+    pub async fn open(address: String, count: usize) -> Result<Watchers, CallResult> {
+        let mut watchers =
+            Watchers { received: Arc::default(), fates: CallResults::default(), tasks: JoinSet::new() };
         for begin in (0..count).step_by(STREAMS) {
             let wire = Arc::new(Wire::connect(&address, 65_535).await?);
             for _ in begin..count.min(begin + STREAMS) {
                 // Request only new events.
                 let mut stream = wire.watch("/quorate.v1.Events/WatchEvents", framed(&[0x10, 0x01])).await?;
-                let (told, fates, wire) = (watchers.told.clone(), watchers.fates.clone(), wire.clone());
+                let (told, fates, wire) = (watchers.received.clone(), watchers.fates.clone(), wire.clone());
                 watchers.tasks.spawn(async move {
                     let _wire = wire;
                     while let Some(part) = stream.data().await {
@@ -344,7 +345,7 @@ impl Watchers {
                                 1;
                         }
                     }
-                    fates.count(Fate::Closed);
+                    fates.count(CallResult::Closed);
                 });
             }
         }
@@ -352,8 +353,8 @@ impl Watchers {
     }
 
     /// Returns how many streams have received this marker.
-    pub fn told(&self, mark: &str) -> usize {
-        self.told.lock().unwrap_or_else(PoisonError::into_inner).get(mark).copied().unwrap_or(0)
+    pub fn received_count(&self, mark: &str) -> usize {
+        self.received.lock().unwrap_or_else(PoisonError::into_inner).get(mark).copied().unwrap_or(0)
     }
 }
 

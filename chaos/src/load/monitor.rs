@@ -1,6 +1,6 @@
 //! Measurements during a load test: the latency of a normal client, and the node's memory and CPU use.
 
-use super::wire::{Fate, Wire, framed};
+use super::wire::{CallResult, Wire, framed};
 use crate::process::Proc;
 use anyhow::{Context, Result};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,16 +8,16 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-const EVERY: Duration = Duration::from_millis(20);
+const CALL_INTERVAL: Duration = Duration::from_millis(20);
 /// Delay before retrying a call that failed.
-const AGAIN: Duration = Duration::from_millis(20);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// Timeout of a call, including its retries.
 pub const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const MEMORY_SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The measurements of one period.
 #[derive(Clone, Debug, Default)]
-pub struct Seen {
+pub struct Measurements {
     /// Latency of each successful call.
     pub took: Vec<Duration>,
     /// Number of attempts that were refused because the node was overloaded.
@@ -28,7 +28,7 @@ pub struct Seen {
     pub memory_kib: f64,
 }
 
-impl Seen {
+impl Measurements {
     /// Returns a latency quantile in milliseconds.
     pub fn quantile(&self, share: f64) -> f64 {
         let mut took = self.took.clone();
@@ -39,54 +39,54 @@ impl Seen {
 }
 
 /// The normal client and the memory sampler. Dropping this stops both.
-pub struct Meanwhile {
-    seen: Arc<Mutex<Seen>>,
+pub struct Monitor {
+    seen: Arc<Mutex<Measurements>>,
     tasks: [JoinHandle<()>; 2],
 }
 
-impl Drop for Meanwhile {
+impl Drop for Monitor {
     fn drop(&mut self) {
         self.tasks.iter().for_each(JoinHandle::abort);
     }
 }
 
-impl Meanwhile {
+impl Monitor {
     /// Starts measuring.
-    pub fn begin(address: &str, process: Arc<Proc>) -> Meanwhile {
-        let seen = Arc::new(Mutex::new(Seen::default()));
+    pub fn begin(address: &str, process: Arc<Proc>) -> Monitor {
+        let seen = Arc::new(Mutex::new(Measurements::default()));
         let calls = tokio::spawn(call(address.to_owned(), seen.clone()));
-        let looks = tokio::spawn(look(process, seen.clone()));
-        Meanwhile { seen, tasks: [calls, looks] }
+        let looks = tokio::spawn(sample_memory(process, seen.clone()));
+        Monitor { seen, tasks: [calls, looks] }
     }
 
     /// Returns the measurements since the previous call.
-    pub fn take(&self) -> Seen {
+    pub fn take(&self) -> Measurements {
         std::mem::take(&mut *lock(&self.seen))
     }
 }
 
-fn lock(seen: &Mutex<Seen>) -> std::sync::MutexGuard<'_, Seen> {
+fn lock(seen: &Mutex<Measurements>) -> std::sync::MutexGuard<'_, Measurements> {
     seen.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-async fn look(process: Arc<Proc>, seen: Arc<Mutex<Seen>>) {
+async fn sample_memory(process: Arc<Proc>, seen: Arc<Mutex<Measurements>>) {
     while let Ok(kib) = memory_kib(&process) {
         keep_largest(&seen, kib);
-        sleep(LOOK_EVERY).await;
+        sleep(MEMORY_SAMPLE_INTERVAL).await;
     }
 }
 
-fn keep_largest(seen: &Mutex<Seen>, kib: f64) {
+fn keep_largest(seen: &Mutex<Measurements>, kib: f64) {
     let mut seen = lock(seen);
     seen.memory_kib = seen.memory_kib.max(kib);
 }
 
-async fn call(address: String, seen: Arc<Mutex<Seen>>) {
+async fn call(address: String, seen: Arc<Mutex<Measurements>>) {
     let mut wire = None;
     loop {
         let begun = Instant::now();
-        let mut last = Fate::Closed;
-        let answered = timeout(ANSWERED_WITHIN, answered(&address, &mut wire, &seen, &mut last)).await;
+        let mut last = CallResult::Closed;
+        let answered = timeout(ANSWERED_WITHIN, call_until_ok(&address, &mut wire, &seen, &mut last)).await;
         let took = begun.elapsed();
         match answered {
             Ok(()) => lock(&seen).took.push(took),
@@ -95,12 +95,17 @@ async fn call(address: String, seen: Arc<Mutex<Seen>>) {
                 lock(&seen).lost.push(last.to_string());
             }
         }
-        sleep(EVERY).await;
+        sleep(CALL_INTERVAL).await;
     }
 }
 
 /// Retries the call until it succeeds.
-async fn answered(address: &str, wire: &mut Option<Wire>, seen: &Mutex<Seen>, last: &mut Fate) {
+async fn call_until_ok(
+    address: &str,
+    wire: &mut Option<Wire>,
+    seen: &Mutex<Measurements>,
+    last: &mut CallResult,
+) {
     loop {
         if wire.as_ref().is_none_or(|wire| !wire.is_open()) {
             *wire = Wire::connect(address, 1 << 20).await.inspect_err(|fate| *last = *fate).ok();
@@ -108,12 +113,12 @@ async fn answered(address: &str, wire: &mut Option<Wire>, seen: &Mutex<Seen>, la
         if let Some(wire) = wire {
             *last = wire.call("/quorate.v1.Nodes/Status", framed(&[])).await;
             match *last {
-                Fate::OK => return,
-                Fate::OVERLOADED => lock(seen).refused += 1,
+                CallResult::OK => return,
+                CallResult::OVERLOADED => lock(seen).refused += 1,
                 _ => {}
             }
         }
-        sleep(AGAIN).await;
+        sleep(RETRY_INTERVAL).await;
     }
 }
 

@@ -11,7 +11,7 @@ use tokio::{net::TcpStream, task::JoinHandle};
 
 /// The result of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Fate {
+pub enum CallResult {
     /// With a gRPC code; 0 is success.
     Code(u8),
     /// The stream was reset.
@@ -41,7 +41,7 @@ const CODES: [&str; 17] = [
     "UNAUTHENTICATED",
 ];
 
-impl Fate {
+impl CallResult {
     /// Success.
     pub const OK: Self = Self::Code(0);
     /// The node is overloaded.
@@ -54,7 +54,7 @@ impl Fate {
     }
 }
 
-impl fmt::Display for Fate {
+impl fmt::Display for CallResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Code(code) => f.write_str(CODES.get(usize::from(*code)).unwrap_or(&"unknown gRPC code")),
@@ -64,7 +64,7 @@ impl fmt::Display for Fate {
     }
 }
 
-impl From<h2::Error> for Fate {
+impl From<h2::Error> for CallResult {
     fn from(error: h2::Error) -> Self {
         match error.is_reset() {
             true => Self::Reset,
@@ -90,8 +90,8 @@ impl Drop for Wire {
 
 impl Wire {
     /// Connects with a flow-control window of `window` bytes per stream.
-    pub async fn connect(address: &str, window: u32) -> Result<Wire, Fate> {
-        let stream = TcpStream::connect(address).await.map_err(|_| Fate::Closed)?;
+    pub async fn connect(address: &str, window: u32) -> Result<Wire, CallResult> {
+        let stream = TcpStream::connect(address).await.map_err(|_| CallResult::Closed)?;
         let mut builder = Builder::new();
         builder.initial_window_size(window).initial_connection_window_size(window.max(65_535));
         let (send, connection) = builder.handshake(stream).await?;
@@ -114,39 +114,40 @@ impl Wire {
     }
 
     /// Sends a request and returns the future of its response.
-    pub async fn begin(&self, path: &str, body: Bytes) -> Result<h2::client::ResponseFuture, Fate> {
+    pub async fn begin(&self, path: &str, body: Bytes) -> Result<h2::client::ResponseFuture, CallResult> {
         let mut send = self.send.clone().ready().await?;
         let request = Request::post(format!("http://{}{path}", self.address))
             .header("content-type", "application/grpc")
             .header("te", "trailers")
             .body(())
-            .map_err(|_| Fate::Closed)?;
+            .map_err(|_| CallResult::Closed)?;
         let (answer, mut stream) = send.send_request(request, false)?;
         stream.send_data(body, true)?;
         Ok(answer)
     }
 
     /// Starts a call and cancels it immediately.
-    pub async fn take_back(&self, path: &str) -> Result<(), Fate> {
+    pub async fn call_and_cancel(&self, path: &str) -> Result<(), CallResult> {
         let mut send = self.send.clone().ready().await?;
-        let request =
-            Request::post(format!("http://{}{path}", self.address)).body(()).map_err(|_| Fate::Closed)?;
+        let request = Request::post(format!("http://{}{path}", self.address))
+            .body(())
+            .map_err(|_| CallResult::Closed)?;
         let (_, mut stream) = send.send_request(request, false)?;
         stream.send_reset(h2::Reason::CANCEL);
         Ok(())
     }
 
     /// Starts a call and returns its response stream.
-    pub async fn watch(&self, path: &str, body: Bytes) -> Result<RecvStream, Fate> {
+    pub async fn watch(&self, path: &str, body: Bytes) -> Result<RecvStream, CallResult> {
         let answer = self.begin(path, body).await?.await?;
-        match Fate::of(answer.headers()) {
+        match CallResult::of(answer.headers()) {
             Some(fate) => Err(fate),
             None => Ok(answer.into_body()),
         }
     }
 
     /// Makes a call, and reads and discards the whole response.
-    pub async fn call(&self, path: &str, body: Bytes) -> Fate {
+    pub async fn call(&self, path: &str, body: Bytes) -> CallResult {
         match self.watch(path, body).await {
             Ok(stream) => whole(stream).await,
             Err(fate) => fate,
@@ -154,7 +155,7 @@ impl Wire {
     }
 }
 
-async fn whole(mut stream: RecvStream) -> Fate {
+async fn whole(mut stream: RecvStream) -> CallResult {
     while let Some(part) = stream.data().await {
         match part {
             Ok(part) => {
@@ -164,7 +165,7 @@ async fn whole(mut stream: RecvStream) -> Fate {
         }
     }
     match stream.trailers().await {
-        Ok(trailers) => trailers.as_ref().and_then(Fate::of).unwrap_or(Fate::Closed),
+        Ok(trailers) => trailers.as_ref().and_then(CallResult::of).unwrap_or(CallResult::Closed),
         Err(error) => error.into(),
     }
 }

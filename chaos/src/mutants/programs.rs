@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use serde::Deserialize;
 
-use crate::{harness_error::rig_failure, paths, targets};
+use crate::{harness_error::harness_failure, paths, targets};
 
 /// Environment variable that selects the mutant (`src/mutant.rs`).
 const VARIABLE: &str = "QUORATE_MISTAKE";
@@ -23,7 +23,7 @@ const LIMIT: Duration = Duration::from_secs(45 * 60);
 
 /// A mutant, as the simulation lists it.
 #[derive(Debug, Clone, Deserialize)]
-pub struct Planted {
+pub struct Mutant {
     pub name: String,
     /// The promise that it breaks.
     pub promise: String,
@@ -34,12 +34,12 @@ pub struct Planted {
 #[derive(Deserialize)]
 struct List {
     compiled_in: bool,
-    mistakes: Vec<Planted>,
+    mistakes: Vec<Mutant>,
 }
 
 /// A check that failed.
 #[derive(Debug, Clone)]
-pub struct Broken {
+pub struct FailedCheck {
     pub check: String,
     /// Number of seeds run, up to and including the failing one.
     pub seeds: u64,
@@ -49,27 +49,27 @@ pub struct Broken {
 
 /// The result of running the simulation.
 #[derive(Debug, Clone)]
-pub struct Hunted {
+pub struct SimResult {
     /// Number of seeds run.
     pub seeds: u64,
     /// Simulated minutes.
     pub minutes: u64,
     /// Checks that failed.
-    pub broken: Vec<Broken>,
+    pub broken: Vec<FailedCheck>,
     /// Names of all checks.
     pub checks: Vec<String>,
 }
 
 #[derive(Deserialize)]
-struct Told {
+struct SimOutput {
     seeds: u64,
     minutes: u64,
-    broken: BTreeMap<String, ToldBroken>,
+    broken: BTreeMap<String, SimFailure>,
     checks: Vec<String>,
 }
 
 #[derive(Deserialize)]
-struct ToldBroken {
+struct SimFailure {
     seed: u64,
     seeds: u64,
     minutes: u64,
@@ -87,12 +87,12 @@ impl Programs {
     }
 
     /// Returns the mutants that are compiled in.
-    pub fn planted(&self) -> Result<BTreeMap<String, Planted>> {
+    pub fn planted(&self) -> Result<BTreeMap<String, Mutant>> {
         let output = self.command(SIM, None).arg("--mistakes").output()?;
         let list: List = serde_json::from_slice(&output.stdout).context("parsing the list of mutants")?;
         match list.compiled_in {
             true => Ok(list.mistakes.into_iter().map(|one| (one.name.clone(), one)).collect()),
-            false => Err(rig_failure("this build contains no mutants")),
+            false => Err(harness_failure("this build contains no mutants")),
         }
     }
 
@@ -108,30 +108,30 @@ impl Programs {
     }
 
     /// Runs seeds from 1 until a check fails, or all `seeds` if `all` is set.
-    pub fn hunt(&self, mutant: Option<&str>, seeds: u64, jobs: usize, all: bool) -> Result<Hunted> {
+    pub fn hunt(&self, mutant: Option<&str>, seeds: u64, jobs: usize, all: bool) -> Result<SimResult> {
         let mut command = self.command(SIM, mutant);
         command.args(["--hunt", "--seeds", &format!("1..{}", seeds + 1), "--jobs", &jobs.to_string()]);
         command.args(all.then_some("--all"));
         let (passed, output) = run(command, mutant.unwrap_or("none"))?;
         let last = output.lines().last().filter(|_| passed);
-        let report: Option<Told> = last.and_then(|line| serde_json::from_str(line).ok());
-        let mut report =
-            report.ok_or_else(|| rig_failure(format!("the simulation aborted: {}", end(&output))))?;
+        let report: Option<SimOutput> = last.and_then(|line| serde_json::from_str(line).ok());
+        let mut report = report
+            .ok_or_else(|| harness_failure(format!("the simulation aborted: {}", last_lines(&output))))?;
         // A panic or a crashed process does not count as a failed check.
         let nameless: Vec<String> =
             report.broken.keys().filter(|name| !report.checks.contains(name)).cloned().collect();
-        let nameless: Vec<ToldBroken> =
+        let nameless: Vec<SimFailure> =
             nameless.iter().filter_map(|name| report.broken.remove(name)).collect();
         if let (Some(first), true) = (nameless.first(), report.broken.is_empty()) {
             let what = format!("seed {} aborts without failing a check: {}", first.seed, first.what);
-            return Err(rig_failure(format!("{}: {what}", mutant.unwrap_or("baseline"))));
+            return Err(harness_failure(format!("{}: {what}", mutant.unwrap_or("baseline"))));
         }
         let broken = report.broken.into_iter().map(|(check, one)| {
             println!("    {check}: seed {}: {}", one.seed, one.what);
-            Broken { check, seeds: one.seeds, minutes: one.minutes }
+            FailedCheck { check, seeds: one.seeds, minutes: one.minutes }
         });
         let broken = broken.collect();
-        Ok(Hunted { seeds: report.seeds, minutes: report.minutes, broken, checks: report.checks })
+        Ok(SimResult { seeds: report.seeds, minutes: report.minutes, broken, checks: report.checks })
     }
 
     /// Runs one test and returns whether it passed. Its output must show that it actually ran.
@@ -143,7 +143,10 @@ impl Programs {
         match (passed, ended("... ok"), ended("... FAILED")) {
             (true, true, false) => Ok(true),
             (false, _, true) => Ok(false),
-            _ => Err(rig_failure(format!("test {name} of {target} did not finish: {}", end(&output)))),
+            _ => Err(harness_failure(format!(
+                "test {name} of {target} did not finish: {}",
+                last_lines(&output)
+            ))),
         }
     }
 
@@ -170,7 +173,10 @@ fn run(mut command: Command, name: &str) -> Result<(bool, String)> {
         if began.elapsed() > LIMIT {
             child.kill()?;
             child.wait()?;
-            return Err(rig_failure(format!("{name}: did not finish within {} min", LIMIT.as_secs() / 60)));
+            return Err(harness_failure(format!(
+                "{name}: did not finish within {} min",
+                LIMIT.as_secs() / 60
+            )));
         }
         std::thread::sleep(Duration::from_millis(20));
     };
@@ -179,7 +185,7 @@ fn run(mut command: Command, name: &str) -> Result<(bool, String)> {
 }
 
 /// Returns the last five lines of a program's output.
-fn end(output: &str) -> String {
+fn last_lines(output: &str) -> String {
     let lines: Vec<&str> = output.lines().collect();
     lines[lines.len().saturating_sub(5)..].join(" / ")
 }

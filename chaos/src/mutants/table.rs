@@ -4,11 +4,11 @@ use std::{collections::BTreeMap, fmt::Write as _, path::PathBuf};
 
 use anyhow::Result;
 
-use super::{Catch, Tried};
+use super::{Catch, MutantResult};
 use crate::paths;
 
 /// Returns the terminal line for one mutant.
-pub fn line(tried: &Tried) -> String {
+pub fn line(tried: &MutantResult) -> String {
     let ends: Vec<String> = tried
         .ends
         .iter()
@@ -24,7 +24,7 @@ pub fn line(tried: &Tried) -> String {
 }
 
 /// Writes the tables and returns their path. `all_checks` adds the table of mutants per check.
-pub fn write(tried: &[Tried], checks: &[String], all_checks: bool) -> Result<PathBuf> {
+pub fn write(tried: &[MutantResult], checks: &[String], all_checks: bool) -> Result<PathBuf> {
     let mut text = String::from(
         "| mutant | breaks | injected bug | caught by | seeds | simulated minutes |\n|---|---|---|---|---|---|\n",
     );
@@ -54,7 +54,7 @@ pub fn write(tried: &[Tried], checks: &[String], all_checks: bool) -> Result<Pat
 }
 
 /// Returns a table of the mutants that make each check fail, quickest first.
-fn of_checks(tried: &[Tried], checks: &[String]) -> String {
+fn of_checks(tried: &[MutantResult], checks: &[String]) -> String {
     let mut failed: BTreeMap<&str, Vec<(u64, &str)>> = BTreeMap::new();
     for one in tried {
         for (check, seeds) in &one.checks {

@@ -1,8 +1,8 @@
 //! Packet filters inside a host's namespace. Packets are dropped silently and counted, because a filter that
 //! dropped nothing did not inject a fault.
 
-use super::Place;
-use crate::{harness_error::rig_failure, install, wait};
+use super::NetHost;
+use crate::{harness_error::harness_failure, install, wait};
 use anyhow::{Context, Result};
 use std::io::Write;
 use std::net::IpAddr;
@@ -24,33 +24,33 @@ static TABLES: AtomicU64 = AtomicU64::new(1);
 
 impl Cut {
     /// Drops all incoming and outgoing packets, except on loopback.
-    pub fn off(place: &Place) -> Result<Cut> {
+    pub fn off(place: &NetHost) -> Result<Cut> {
         Cut::install(place, "iif != \"lo\" counter drop", "oif != \"lo\" counter drop")
     }
 
     /// Drops packets between this host and the given addresses.
-    pub fn between(place: &Place, others: &[IpAddr]) -> Result<Cut> {
+    pub fn between(place: &NetHost, others: &[IpAddr]) -> Result<Cut> {
         let set = set(others);
         Cut::install(place, &format!("ip saddr {set} counter drop"), &format!("ip daddr {set} counter drop"))
     }
 
     /// Drops packets from this host to the given addresses, but not the other way.
-    pub fn to(place: &Place, others: &[IpAddr]) -> Result<Cut> {
+    pub fn to(place: &NetHost, others: &[IpAddr]) -> Result<Cut> {
         Cut::install(place, "", &format!("ip daddr {} counter drop", set(others)))
     }
 
     /// Drops packets from the given addresses to this host, but not the other way.
-    pub fn from(place: &Place, others: &[IpAddr]) -> Result<Cut> {
+    pub fn from(place: &NetHost, others: &[IpAddr]) -> Result<Cut> {
         Cut::install(place, &format!("ip saddr {} counter drop", set(others)), "")
     }
 
     /// Drops a random `percent` of incoming packets.
-    pub fn lossy(place: &Place, percent: u32) -> Result<Cut> {
+    pub fn lossy(place: &NetHost, percent: u32) -> Result<Cut> {
         Cut::install(place, &format!("iif != \"lo\" numgen random mod 100 < {percent} counter drop"), "")
     }
 
     /// Drops packets longer than `bytes` between this host and the given addresses, like an MTU black hole.
-    pub fn longer_than(place: &Place, others: &[IpAddr], bytes: u32) -> Result<Cut> {
+    pub fn longer_than(place: &NetHost, others: &[IpAddr], bytes: u32) -> Result<Cut> {
         let set = set(others);
         Cut::install(
             place,
@@ -59,8 +59,8 @@ impl Cut {
         )
     }
 
-    fn install(place: &Place, input: &str, output: &str) -> Result<Cut> {
-        let namespace = place.namespace.ok_or_else(|| rig_failure("a partition needs namespaces"))?;
+    fn install(place: &NetHost, input: &str, output: &str) -> Result<Cut> {
+        let namespace = place.namespace.ok_or_else(|| harness_failure("a partition needs namespaces"))?;
         let table = format!("chaos{}", TABLES.fetch_add(1, Ordering::Relaxed));
         nft(
             namespace,
@@ -78,7 +78,7 @@ impl Cut {
             self.dropped().ok().filter(|n| *n > 0).map(|_| ())
         })
         .await
-        .map_err(|error| rig_failure(format!("{error:#}")))
+        .map_err(|error| harness_failure(format!("{error:#}")))
     }
 
     /// Returns the number of packets dropped so far.
@@ -117,7 +117,7 @@ fn nft(namespace: i32, script: &str) -> Result<String> {
     child.stdin.take().context("nft has no input")?.write_all(script.as_bytes())?;
     let output = child.wait_with_output()?;
     if !output.status.success() {
-        return Err(rig_failure(format!("nft: {}", String::from_utf8_lossy(&output.stderr).trim())));
+        return Err(harness_failure(format!("nft: {}", String::from_utf8_lossy(&output.stderr).trim())));
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

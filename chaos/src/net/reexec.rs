@@ -1,6 +1,6 @@
 //! Re-executes the harness under `unshare`, to get private network and mount namespaces.
 
-use crate::harness_error::RigError;
+use crate::harness_error::HarnessError;
 use anyhow::Result;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
@@ -35,5 +35,5 @@ pub fn enter() -> Result<std::convert::Infallible> {
             .exec();
         return Err(error.into());
     }
-    Err(RigError::Skipped("needs root or user namespaces".into()).into())
+    Err(HarnessError::Skipped("needs root or user namespaces".into()).into())
 }

@@ -12,7 +12,7 @@ pub struct Line {
     /// Milliseconds from the fault.
     pub at: f64,
     /// Category: `rig`, `verdict`, `log`, `step`, `sql`, `server` or `client`.
-    pub sort: &'static str,
+    pub category: &'static str,
     /// The node, server or log entry that the line is about.
     pub who: String,
     pub text: String,
@@ -23,21 +23,21 @@ pub fn lines(story: &Value) -> Vec<Line> {
     let mut lines = Vec::new();
     lines.extend(each(story, "rig").map(|rig| Line {
         at: at(rig, "at"),
-        sort: "rig",
+        category: "rig",
         who: "harness".into(),
         text: text(rig, "text"),
     }));
     lines.extend(each(story, "events").map(event));
     lines.extend(steps(story).into_iter().map(|step| Line {
         at: step.from,
-        sort: "step",
+        category: "step",
         who: format!("node {}", step.node),
         text: format!("{} on {} took {}: {}", step.name, step.server, ms(step.to - step.from), step.outcome),
     }));
     lines.extend(each(story, "statements").map(statement));
     lines.extend(each(story, "changes").map(|change| Line {
         at: at(change, "at"),
-        sort: "server",
+        category: "server",
         who: format!("server {}", change["server"]),
         text: format!("is {}", text(change, "seen")),
     }));
@@ -79,14 +79,14 @@ fn event(event: &Value) -> Line {
         Some((node, verdict)) => (format!("node {node}"), format!("reports {verdict}")),
         None => (who, format!("{kind}: {message}")),
     };
-    Line { at: at(event, "at"), sort: if is_verdict { "verdict" } else { "log" }, who, text: message }
+    Line { at: at(event, "at"), category: if is_verdict { "verdict" } else { "log" }, who, text: message }
 }
 
 fn statement(statement: &Value) -> Line {
     let node = statement["node"].as_u64().map_or("an unknown node".to_owned(), |node| format!("node {node}"));
     Line {
         at: at(statement, "from"),
-        sort: "sql",
+        category: "sql",
         who: format!("server {}", statement["server"]),
         text: format!("from {node}: {}", text(statement, "sql")),
     }
@@ -137,8 +137,8 @@ pub fn steps(story: &Value) -> Vec<Step> {
 /// Returns a line for the start and for the end of each period in which a server acknowledged writes.
 fn acknowledgements(story: &Value) -> Vec<Line> {
     let mut lines = Vec::new();
-    for (server, from, to, count) in stretches(story) {
-        let line = |at, text| Line { at, sort: "client", who: format!("server {server}"), text };
+    for (server, from, to, count) in ack_periods(story) {
+        let line = |at, text| Line { at, category: "client", who: format!("server {server}"), text };
         lines.push(line(from, "starts acknowledging writes".to_owned()));
         lines.push(line(to, format!("stops acknowledging writes after {count} in {}", ms(to - from))));
     }
@@ -146,7 +146,7 @@ fn acknowledgements(story: &Value) -> Vec<Line> {
 }
 
 /// Returns the periods of acknowledged writes as (server, first, last, count).
-pub fn stretches(story: &Value) -> Vec<(u64, f64, f64, u64)> {
+pub fn ack_periods(story: &Value) -> Vec<(u64, f64, f64, u64)> {
     let mut stretches: Vec<(u64, f64, f64, u64)> = Vec::new();
     for span in each(story, "acks") {
         let (server, count) = (span["server"].as_u64().unwrap_or(0), span["count"].as_u64().unwrap_or(0));
@@ -195,8 +195,10 @@ pub mod tests {
 
     #[test]
     fn lines_are_in_time_order() {
-        let rendered: Vec<String> =
-            lines(&story()).iter().map(|l| format!("{} {} {}: {}", l.at, l.sort, l.who, l.text)).collect();
+        let rendered: Vec<String> = lines(&story())
+            .iter()
+            .map(|l| format!("{} {} {}: {}", l.at, l.category, l.who, l.text))
+            .collect();
         assert_eq!(
             rendered,
             [

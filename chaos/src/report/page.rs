@@ -11,7 +11,7 @@ use serde_json::Value;
 use std::fmt::Write as _;
 
 /// The categories of lines, with their labels.
-const SORTS: [(&str, &str); 7] = [
+const CATEGORIES: [(&str, &str); 7] = [
     ("rig", "harness actions"),
     ("verdict", "node verdicts"),
     ("log", "log entries"),
@@ -59,7 +59,7 @@ fn hiding() -> String {
     let rule = |(sort, _): &(&str, &str)| {
         format!(".b-{sort}:not(:checked) ~ table tr.k-{sort} {{ display: none; }}\n")
     };
-    SORTS.iter().map(rule).collect()
+    CATEGORIES.iter().map(rule).collect()
 }
 
 fn table(stories: &[Value]) -> String {
@@ -119,17 +119,17 @@ fn run(number: usize, story: &Value) -> String {
         let _ = writeln!(out, "<p>From the fault to the end of the recovery:</p>{}", svg(story, close));
     }
     let _ = writeln!(out, "<p>The whole run:</p>{}", svg(story, Window::whole(story)));
-    out + &told(&event_lines::lines(story), class(record) == "broken")
+    out + &event_table(&event_lines::lines(story), class(record) == "broken")
 }
 
-fn told(lines: &[Line], open: bool) -> String {
+fn event_table(lines: &[Line], open: bool) -> String {
     let mut out =
         format!("<details{}><summary>All events in order</summary>\n", if open { " open" } else { "" });
-    for (sort, what) in SORTS {
+    for (sort, what) in CATEGORIES {
         let _ = writeln!(out, "<input type=\"checkbox\" checked class=\"b-{sort}\"> {what} &nbsp;");
     }
     out += "<table><tr><th>since the fault</th><th>source</th><th>event</th></tr>\n";
-    for Line { at, sort, who, text } in lines {
+    for Line { at, category: sort, who, text } in lines {
         let _ = writeln!(
             out,
             "<tr class=\"k-{sort}\"><td class=\"t\">{}</td><td class=\"who\">{}</td><td>{}</td></tr>",
@@ -157,7 +157,7 @@ mod tests {
         }
         assert!(page.contains("class=\"broken\"") && page.contains("<details open>"));
         // Every category can be hidden by its checkbox.
-        for (sort, _) in SORTS {
+        for (sort, _) in CATEGORIES {
             assert!(
                 page.contains(&format!("class=\"b-{sort}\""))
                     && page.contains(&format!("tr.k-{sort} {{ display: none; }}"))

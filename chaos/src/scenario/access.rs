@@ -6,7 +6,7 @@ use crate::{
     flavor::Flavor,
     server::Server,
     sql::{QUORATE, REPL},
-    test_env::Stage,
+    test_env::TestEnv,
     wait,
 };
 use anyhow::{Context, Result};
@@ -17,13 +17,13 @@ pub const ALL: &[Scenario] = &[
         "grant-taken-away",
         "A grant of Quorate's account is revoked on a replica: a problem is reported, and another \
          replica is promoted",
-        |stage| Box::pin(grant(stage)),
+        |stage| Box::pin(grant_revoked(stage)),
     ),
     Scenario::new(
         "password-changed",
         "The replication password is changed: a problem is reported, a replica is promoted, and no \
          replica is lost",
-        |stage| Box::pin(password(stage)),
+        |stage| Box::pin(password_changed(stage)),
     ),
 ];
 
@@ -31,7 +31,7 @@ pub const ALL: &[Scenario] = &[
 const INVENTORY: &str = "inventory_interval_ms=1000";
 
 /// Revokes `RELOAD` on one replica. Without that privilege the replica cannot be detached from its source.
-async fn grant(stage: &mut Stage<'_>) -> Result<()> {
+async fn grant_revoked(stage: &mut TestEnv<'_>) -> Result<()> {
     stage.group.json(&["policy", "set", INVENTORY]).await?;
     let replica = stage.topology.server(2);
     let mut root = replica.root(Duration::from_secs(5));
@@ -45,7 +45,7 @@ async fn grant(stage: &mut Stage<'_>) -> Result<()> {
     if has_super_read_only {
         root.exec("SET GLOBAL super_read_only=ON").await?;
     }
-    told(stage, "MissingGrant", "GRANT RELOAD ON *.*").await?;
+    wait_for_problem(stage, "MissingGrant", "GRANT RELOAD ON *.*").await?;
     super::primary_faults::kill(stage).await?;
     if stage.primary == replica.number {
         stage
@@ -58,11 +58,11 @@ async fn grant(stage: &mut Stage<'_>) -> Result<()> {
 
 /// Changes the replication password on all servers, through replication. Connected replicas stay connected,
 /// but a repointed replica cannot log in until the password is restored.
-async fn password(stage: &mut Stage<'_>) -> Result<()> {
+async fn password_changed(stage: &mut TestEnv<'_>) -> Result<()> {
     stage.group.json(&["policy", "set", INVENTORY]).await?;
     let set = |password: &str| format!("ALTER USER '{}'@'%' IDENTIFIED BY '{password}'", REPL.user);
     stage.primary().root(Duration::from_secs(5)).exec(&set("changed-by-a-person")).await?;
-    told(stage, "ReplicationAccountRefused", "[replication]").await?;
+    wait_for_problem(stage, "ReplicationAccountRefused", "[replication]").await?;
     let survivors: Vec<Arc<Server>> =
         stage.topology.servers.iter().filter(|server| server.number != 1).cloned().collect();
     let restore_password = set(REPL.password);
@@ -86,7 +86,7 @@ async fn password(stage: &mut Stage<'_>) -> Result<()> {
 
 /// Waits for a problem with this code whose text contains `fix`. Every node must report it, so that any
 /// future leader knows it.
-async fn told(stage: &mut Stage<'_>, code: &str, fix: &str) -> Result<()> {
+async fn wait_for_problem(stage: &mut TestEnv<'_>, code: &str, fix: &str) -> Result<()> {
     let nodes = stage.group.nodes.len();
     wait::every(Duration::from_millis(200), code, Duration::from_secs(20), async || {
         let problems = stage.group.json(&["problems"]).await.ok()?;
@@ -98,6 +98,6 @@ async fn told(stage: &mut Stage<'_>, code: &str, fix: &str) -> Result<()> {
         problems.as_array()?.iter().any(is_expected).then_some(())
     })
     .await?;
-    stage.say(format!("{code} is reported"));
+    stage.log_action(format!("{code} is reported"));
     Ok(())
 }

@@ -2,11 +2,13 @@
 
 use super::{
     Scenario,
-    moving::{can_move, nobody_is_errant, tall, tree, written},
+    moving::{
+        check_no_errant_transactions, format_tree, random_tree, twenty_servers, wait_operations_supported,
+    },
 };
 use crate::{
     record::Outcome,
-    test_env::{Stage, millis},
+    test_env::{TestEnv, millis},
 };
 use anyhow::{Context, Result};
 use std::time::{Duration, Instant};
@@ -15,22 +17,22 @@ pub const ALL: &[Scenario] = &[Scenario::new(
     "arrange-beside-sql",
     "Nineteen replicas are rearranged back and forth, by `arrange` and by bare SQL in turn, and the \
      durations are compared",
-    |stage| Box::pin(beside_sql(stage)),
+    |stage| Box::pin(compare_with_sql(stage)),
 )
-.ends(&[Outcome::Nothing])
+.with_outcomes(&[Outcome::Nothing])
 .losing_nothing()
-.on(tall)];
+.with_topology(twenty_servers)];
 
 /// How often each method is timed.
 const ROUNDS: usize = 6;
-const REST: Duration = Duration::from_millis(1_500);
-const WITHIN: Duration = Duration::from_secs(60);
+const SETTLE_TIME: Duration = Duration::from_millis(1_500);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Pairs of server numbers: a replica and its source.
 type Edges = Vec<(usize, usize)>;
 
-async fn beside_sql(stage: &mut Stage<'_>) -> Result<()> {
-    can_move(stage).await?;
+async fn compare_with_sql(stage: &mut TestEnv<'_>) -> Result<()> {
+    wait_operations_supported(stage).await?;
     // Stop the writes: bare SQL does not wait for catch-up, and MariaDB refuses a replica that is ahead of
     // its new source.
     stage.client().rest(true);
@@ -38,20 +40,20 @@ async fn beside_sql(stage: &mut Stage<'_>) -> Result<()> {
     stage.fault_is_in_place();
     let numbers = stage.topology.others(stage.primary).into_iter().map(|server| server.number);
     let first: Edges = numbers.map(|n| (n, stage.topology.first_source(n).number)).collect();
-    let other = tree(stage);
+    let other = random_tree(stage);
     let mut took = [const { Vec::new() }; 3];
     // Three methods alternate over two directions, so each method is timed in both directions.
     for (turn, edges) in [&other, &first].into_iter().cycle().take(3 * ROUNDS).enumerate() {
         // Let the nodes finish reacting to the previous change, so that it is not included in this
         // measurement.
-        tokio::time::sleep(REST).await;
+        tokio::time::sleep(SETTLE_TIME).await;
         let began = Instant::now();
         match turn % 3 {
             0 => arrange(stage, edges).await?,
-            1 => by_hand(stage, edges).await?,
+            1 => move_with_sql(stage, edges).await?,
             _ => {
                 for edge in edges {
-                    by_hand(stage, &[*edge]).await?;
+                    move_with_sql(stage, &[*edge]).await?;
                 }
             }
         }
@@ -60,7 +62,7 @@ async fn beside_sql(stage: &mut Stage<'_>) -> Result<()> {
         let ended = (turn % 3 == 0).then(|| began.elapsed());
         for (server, source) in edges {
             let (server, source) = (stage.topology.server(*server), stage.topology.server(*source));
-            let within = if ended.is_some() { Duration::ZERO } else { WITHIN };
+            let within = if ended.is_some() { Duration::ZERO } else { TIMEOUT };
             stage.topology.wait_follows(&server, &source, within).await?;
         }
         took[turn % 3].push(ended.unwrap_or_else(|| began.elapsed()));
@@ -74,19 +76,19 @@ async fn beside_sql(stage: &mut Stage<'_>) -> Result<()> {
         arrange_ms / parallel_ms,
         arrange_ms / serial_ms
     ));
-    nobody_is_errant(stage).await?;
+    check_no_errant_transactions(stage).await?;
     stage.await_nothing(Duration::from_secs(1)).await
 }
 
-async fn arrange(stage: &Stage<'_>, edges: &Edges) -> Result<()> {
+async fn arrange(stage: &TestEnv<'_>, edges: &Edges) -> Result<()> {
     let file = stage.run_dir.path().join("tree");
-    std::fs::write(&file, written(stage, edges, stage.primary, 0))?;
+    std::fs::write(&file, format_tree(stage, edges, stage.primary, 0))?;
     let (primary, file) = (stage.primary().address(), file.display().to_string());
     stage.group.change(&["arrange", &primary, &file, "--yes"]).await.map(drop)
 }
 
 /// Moves the replicas in parallel with bare SQL, as a script without any checks would.
-async fn by_hand(stage: &Stage<'_>, edges: &[(usize, usize)]) -> Result<()> {
+async fn move_with_sql(stage: &TestEnv<'_>, edges: &[(usize, usize)]) -> Result<()> {
     let mut tasks = tokio::task::JoinSet::new();
     for (server, source) in edges {
         let (server, source) = (stage.topology.server(*server), stage.topology.server(*source));

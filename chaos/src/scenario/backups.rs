@@ -4,8 +4,8 @@
 //! A replica that can take writes is promoted. A failover waits for a blocked replica only if there is no
 //! other, and a switchover to a blocked replica must not interrupt writes.
 
-use super::{Scenario, harmless_partitions::write_on};
-use crate::{flavor::Flavor, record::Outcome, server::Server, sql::Db, test_env::Stage, wait};
+use super::{Scenario, harmless_partitions::wait_for_write};
+use crate::{flavor::Flavor, record::Outcome, server::Server, sql::Db, test_env::TestEnv, wait};
 use anyhow::{Context, Result};
 use std::time::{Duration, Instant};
 
@@ -16,41 +16,41 @@ pub const ALL: &[Scenario] = &[
          lock allows writes",
         |stage| Box::pin(on_candidate(stage)),
     )
-    .varying(&LOCKS),
+    .with_variants(&LOCKS),
     Scenario::new(
         "backup-on-only-one",
         "A backup holds a lock on the only replica, which is promoted as soon as it can take writes",
         |stage| Box::pin(on_only_one(stage)),
     )
-    .varying(&LOCKS)
-    .on(|shape| shape.replicas = 1),
+    .with_variants(&LOCKS)
+    .with_topology(|shape| shape.replicas = 1),
     Scenario::new(
         "backup-in-switchover",
         "A switchover is requested to a replica on which a backup holds a lock",
         |stage| Box::pin(in_switchover(stage)),
     )
-    .varying(&LOCKS)
+    .with_variants(&LOCKS)
     .losing_nothing(),
 ];
 
 /// The variants, one for each kind of lock.
 pub const LOCKS: [&str; 2] = ["a global read lock", "a backup's own lock"];
 /// How long a backup keeps a lock that blocks the failover.
-const HELD: Duration = Duration::from_secs(4);
+const LOCK_DURATION: Duration = Duration::from_secs(4);
 /// The timeout of the backup's session and of waits.
-const PATIENT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The longest that a failover may take, on any machine, when one replica is locked.
-const SOON: Duration = Duration::from_secs(4);
+const FAILOVER_DEADLINE: Duration = Duration::from_secs(4);
 
 /// Kills the primary while only the preferred candidate is locked.
-pub async fn on_candidate(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn on_candidate(stage: &mut TestEnv<'_>) -> Result<()> {
     let locked = stage.topology.server(2);
     stage.group.json(&["promotion-rule", &locked.address(), "prefer"]).await?;
     // Stop the writes first: if only the locked replica had received the last ones, the failover would wait
     // for it.
     stage.client().rest(true);
     let (primary, replicas) = (stage.primary(), stage.topology.others(stage.primary));
-    stage.topology.wait_equal(&primary, &replicas, PATIENT).await?;
+    stage.topology.wait_equal(&primary, &replicas, TIMEOUT).await?;
     let mut backup = lock(stage, &locked).await?;
     let since = stage.mark_fault();
     primary.kill().await?;
@@ -60,63 +60,64 @@ pub async fn on_candidate(stage: &mut Stage<'_>) -> Result<()> {
     if stage.record.outcome != Outcome::Recovered {
         return Ok(());
     }
-    if stage.primary == 2 && holds_writes(stage) {
+    if stage.primary == 2 && lock_blocks_writes(stage) {
         stage.record.violations.push("the locked replica was promoted".into());
     }
-    let is_soon = stage.record.first_write_ms.is_some_and(|ms| ms <= SOON.as_secs_f64() * 1_000.0);
+    let is_soon =
+        stage.record.first_write_ms.is_some_and(|ms| ms <= FAILOVER_DEADLINE.as_secs_f64() * 1_000.0);
     wait::ensure_in_time(is_soon, "the lock on one replica delayed the failover")?;
     unlock(stage, &mut backup).await?;
     if stage.primary != 2 {
-        return stage.topology.wait_follows(&locked, &stage.primary(), PATIENT).await;
+        return stage.topology.wait_follows(&locked, &stage.primary(), TIMEOUT).await;
     }
-    forgets_its_source(&locked).await
+    wait_channel_removed(&locked).await
 }
 
 /// Kills the primary while the only replica is locked. The replica must be promoted as soon as it can take
 /// writes.
-pub async fn on_only_one(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn on_only_one(stage: &mut TestEnv<'_>) -> Result<()> {
     let locked = stage.topology.server(2);
     let mut backup = lock(stage, &locked).await?;
     let since = stage.mark_fault();
     stage.primary().kill().await?;
     stage.fault_is_in_place();
-    if !holds_writes(stage) {
+    if !lock_blocks_writes(stage) {
         // This lock allows row changes, which is all that clients need.
         stage.await_recovery(&[1], since).await?;
         unlock(stage, &mut backup).await?;
-        return forgets_its_source(&locked).await;
+        return wait_channel_removed(&locked).await;
     }
-    stage.await_nothing(HELD).await?;
+    stage.await_nothing(LOCK_DURATION).await?;
     unlock(stage, &mut backup).await?;
     let free = Instant::now();
     stage.await_recovery(&[1], since).await?;
     let write = stage.client().first_elsewhere(1, since);
-    let is_soon = write.is_some_and(|write| write.at.saturating_duration_since(free) <= SOON);
+    let is_soon = write.is_some_and(|write| write.at.saturating_duration_since(free) <= FAILOVER_DEADLINE);
     wait::ensure_in_time(is_soon, "the replica was not promoted promptly after the lock was released")
 }
 
 /// Requests a switchover to the locked replica. It must be refused with the reason while writes continue, and
 /// succeed after the lock is released.
-pub async fn in_switchover(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn in_switchover(stage: &mut TestEnv<'_>) -> Result<()> {
     let (old, locked) = (stage.primary(), stage.topology.server(2));
     let mut backup = lock(stage, &locked).await?;
     let args = ["switchover", &old.address(), "--to", &locked.address()];
     let since = stage.mark_fault();
     stage.fault_is_in_place();
-    let (code, output) = stage.group.verb(&args).await?;
-    if holds_writes(stage) {
-        stage.say(format!("exit code {code}: {}", output.trim()));
+    let (code, output) = stage.group.run_json(&args).await?;
+    if lock_blocks_writes(stage) {
+        stage.log_action(format!("exit code {code}: {}", output.trim()));
         if code == 0 || !output.contains("lock") {
             stage.record.violations.push(format!(
                 "the switchover was not refused because of the lock: exit code {code}: {}",
                 output.trim()
             ));
         }
-        write_on(stage).await?;
+        wait_for_write(stage).await?;
         unlock(stage, &mut backup).await?;
         // Retry, because on a busy machine a client's commit may be mistaken for a long-running statement.
-        wait::every(Duration::from_millis(200), "the switchover to be accepted", PATIENT, async || {
-            (stage.group.verb(&args).await.ok()?.0 == 0).then_some(())
+        wait::every(Duration::from_millis(200), "the switchover to be accepted", TIMEOUT, async || {
+            (stage.group.run_json(&args).await.ok()?.0 == 0).then_some(())
         })
         .await?;
     } else {
@@ -131,34 +132,34 @@ pub async fn in_switchover(stage: &mut Stage<'_>) -> Result<()> {
 
 /// Returns whether this variant's lock blocks client writes. MySQL's backup lock blocks only DDL and file
 /// operations.
-fn holds_writes(stage: &Stage<'_>) -> bool {
+fn lock_blocks_writes(stage: &TestEnv<'_>) -> bool {
     stage.record.variant == LOCKS[0] || stage.topology.flavor == Flavor::Mariadb
 }
 
 /// Takes the backup's lock and returns the session that holds it.
-async fn lock(stage: &mut Stage<'_>, server: &Server) -> Result<Db> {
-    let mut db = server.root(PATIENT);
+async fn lock(stage: &mut TestEnv<'_>, server: &Server) -> Result<Db> {
+    let mut db = server.root(TIMEOUT);
     // The group creates its tables just after the discovery. That DDL would stop the applier of a server under a backup's lock.
     let marker = "SELECT COUNT(*)>0 FROM information_schema.TABLES WHERE TABLE_SCHEMA='quorate' AND TABLE_NAME LIKE 'in_care_of_%'";
-    wait::every(Duration::from_millis(50), "the ownership marker", PATIENT, async || {
+    wait::every(Duration::from_millis(50), "the ownership marker", TIMEOUT, async || {
         (db.value(marker).await.ok()?.as_deref() == Some("1")).then_some(())
     })
     .await?;
     for statement in statements(stage).0 {
         db.exec(statement).await.with_context(|| format!("{statement} on {server}"))?;
     }
-    stage.say(format!("a backup holds {} on {server}", stage.record.variant));
+    stage.log_action(format!("a backup holds {} on {server}", stage.record.variant));
     Ok(db)
 }
 
-async fn unlock(stage: &mut Stage<'_>, backup: &mut Db) -> Result<()> {
+async fn unlock(stage: &mut TestEnv<'_>, backup: &mut Db) -> Result<()> {
     let statement = statements(stage).1;
     backup.exec(statement).await.context(statement)?;
-    stage.say("the backup has released its lock");
+    stage.log_action("the backup has released its lock");
     Ok(())
 }
 
-fn statements(stage: &Stage<'_>) -> (&'static [&'static str], &'static str) {
+fn statements(stage: &TestEnv<'_>) -> (&'static [&'static str], &'static str) {
     match (stage.record.variant == LOCKS[0], stage.topology.flavor) {
         (true, _) => (&["FLUSH TABLES WITH READ LOCK"], "UNLOCK TABLES"),
         (false, Flavor::Mysql) => (&["LOCK INSTANCE FOR BACKUP"], "UNLOCK INSTANCE"),
@@ -175,11 +176,11 @@ fn statements(stage: &Stage<'_>) -> (&'static [&'static str], &'static str) {
 }
 
 /// Waits for the new primary to remove its old replication channel, which it could not do under the lock.
-async fn forgets_its_source(server: &Server) -> Result<()> {
+async fn wait_channel_removed(server: &Server) -> Result<()> {
     wait::every(
         Duration::from_millis(100),
         "the new primary to remove its old replication channel",
-        PATIENT,
+        TIMEOUT,
         async || server.replica_status().await.is_none().then_some(()),
     )
     .await

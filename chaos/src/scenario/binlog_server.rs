@@ -2,14 +2,14 @@
 
 use super::{
     Scenario,
-    moving::{can_move, nobody_is_errant},
+    moving::{check_no_errant_transactions, wait_operations_supported},
 };
 use crate::{
     flavor::Flavor,
-    process::{Proc, Start},
+    process::{Proc, ProcessSpec},
     record::Outcome,
     sql::{Db, QUORATE, REPL},
-    test_env::Stage,
+    test_env::TestEnv,
     wait,
 };
 use anyhow::{Context, Result};
@@ -20,18 +20,18 @@ pub const ALL: &[Scenario] = &[Scenario::new(
     "binlog-server",
     "All replicas are moved below a binlog server; then the binlog server is moved or dies, or the \
      primary changes",
-    |stage| Box::pin(played(stage)),
+    |stage| Box::pin(with_binlog_server(stage)),
 )
-.varying(&["moved", "dies", "kill", "freeze", "switchover"])
-.ends(&[Outcome::Recovered, Outcome::Nothing])
+.with_variants(&["moved", "dies", "kill", "freeze", "switchover"])
+.with_outcomes(&[Outcome::Recovered, Outcome::Nothing])
 .only_on(Flavor::Mariadb)
 .with_maxscale()
 .with_two_writers()
-.on(|shape| shape.replicas = 3)];
+.with_topology(|shape| shape.replicas = 3)];
 
-const WITHIN: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The directory settings to override, so that MaxScale does not use the system's directories.
-const PLACES: [&str; 7] =
+const DIRECTORY_SETTINGS: [&str; 7] =
     ["datadir", "logdir", "cachedir", "piddir", "persistdir", "module_configdir", "language"];
 
 /// Returns the path of MaxScale, if one was given. Its license keeps it out of the package registries.
@@ -39,9 +39,9 @@ pub fn maxscale() -> Option<PathBuf> {
     std::env::var_os("QUORATE_MAXSCALE").map(PathBuf::from)
 }
 
-async fn played(stage: &mut Stage<'_>) -> Result<()> {
-    can_move(stage).await?;
-    let relay = Relay::start(stage).await?;
+async fn with_binlog_server(stage: &mut TestEnv<'_>) -> Result<()> {
+    wait_operations_supported(stage).await?;
+    let relay = BinlogServer::start(stage).await?;
     let (address, primary) = (relay.address(), stage.primary());
     stage.group.change(&["discover", &address]).await?;
     stage.group.wait_settled(&primary.address(), 5).await?;
@@ -73,40 +73,43 @@ async fn played(stage: &mut Stage<'_>) -> Result<()> {
         // The replicas of the binlog server stay below it.
         _ => stage.await_recovery(&[1, 2, 3, 4], since).await?,
     }
-    all_are_fed(stage, &gone).await?;
-    nobody_is_errant(stage).await
+    check_all_replicate(stage, &gone).await?;
+    check_no_errant_transactions(stage).await
 }
 
 /// Checks that a new write on the primary reaches every running server, directly or indirectly.
-async fn all_are_fed(stage: &mut Stage<'_>, gone: &[usize]) -> Result<()> {
+async fn check_all_replicate(stage: &mut TestEnv<'_>, gone: &[usize]) -> Result<()> {
     stage.primary().admin(&["CREATE TABLE app.afterwards (id INT PRIMARY KEY)"]).await?;
     for server in stage.topology.servers.iter().filter(|server| !gone.contains(&server.number)) {
-        wait::every(Duration::from_millis(20), &format!("a new table on {server}"), WITHIN, async || {
-            server.root(WITHIN).value("SELECT COUNT(*) FROM app.afterwards").await.ok()
+        wait::every(Duration::from_millis(20), &format!("a new table on {server}"), TIMEOUT, async || {
+            server.root(TIMEOUT).value("SELECT COUNT(*) FROM app.afterwards").await.ok()
         })
         .await?;
     }
     Ok(())
 }
 
-struct Relay {
+struct BinlogServer {
     port: u16,
     process: Proc,
 }
 
-impl Relay {
+impl BinlogServer {
     /// Starts a binlog server that replicates from the primary.
-    async fn start(stage: &Stage<'_>) -> Result<Relay> {
+    async fn start(stage: &TestEnv<'_>) -> Result<BinlogServer> {
         let program = maxscale().context("QUORATE_MAXSCALE is not set")?;
         let primary = stage.primary();
         let grant = "GRANT SELECT, SHOW DATABASES, SLAVE MONITOR ON *.* TO maxscale";
         primary.admin(&["CREATE USER maxscale IDENTIFIED BY 'reads-accounts'", grant]).await?;
         let port = stage.net.port(3308)?;
         let dir = stage.run_dir.path().join(format!("maxscale-{port}"));
-        PLACES.iter().chain(&["binlogs"]).try_for_each(|place| std::fs::create_dir_all(dir.join(place)))?;
+        DIRECTORY_SETTINGS
+            .iter()
+            .chain(&["binlogs"])
+            .try_for_each(|place| std::fs::create_dir_all(dir.join(place)))?;
         let file = dir.join("maxscale.cnf");
         std::fs::write(&file, configuration(stage, &dir.display().to_string(), port))?;
-        let start = Start {
+        let start = ProcessSpec {
             name: "maxscale".into(),
             program,
             args: vec![
@@ -122,9 +125,9 @@ impl Relay {
             log: dir.join("maxscale.log"),
             namespace: None,
         };
-        let relay = Relay { port, process: Proc::start(stage.run_dir, start)? };
+        let relay = BinlogServer { port, process: Proc::start(stage.run_dir, start)? };
         let mut db = relay.session(stage);
-        wait::until("MaxScale to answer", WITHIN, async || db.value("SELECT 1").await.ok()).await?;
+        wait::until("MaxScale to answer", TIMEOUT, async || db.value("SELECT 1").await.ok()).await?;
         let change = format!(
             "CHANGE MASTER TO MASTER_HOST='{}', MASTER_PORT={}, MASTER_USER='{}', MASTER_PASSWORD='{}', MASTER_USE_GTID=slave_pos",
             primary.place.ip, primary.port, REPL.user, REPL.password
@@ -138,15 +141,15 @@ impl Relay {
         format!("127.0.0.1:{}", self.port)
     }
 
-    fn session(&self, stage: &Stage<'_>) -> Db {
-        stage.primary().plain_by_way_of(self.port, QUORATE, WITHIN)
+    fn session(&self, stage: &TestEnv<'_>) -> Db {
+        stage.primary().plaintext_via_port(self.port, QUORATE, TIMEOUT)
     }
 }
 
 /// Returns MaxScale's configuration file. MaxScale loads the accounts from any server that its monitor finds.
-fn configuration(stage: &Stage<'_>, dir: &str, port: u16) -> String {
+fn configuration(stage: &TestEnv<'_>, dir: &str, port: u16) -> String {
     let mut text = String::from("[maxscale]\nthreads=2\nadmin_enabled=false\nsyslog=false\n");
-    text.extend(PLACES.map(|setting| format!("{setting}={dir}/{setting}\n")));
+    text.extend(DIRECTORY_SETTINGS.map(|setting| format!("{setting}={dir}/{setting}\n")));
     let mut names = Vec::new();
     for server in &stage.topology.servers {
         let name = format!("db{}", server.number);

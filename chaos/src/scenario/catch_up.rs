@@ -2,7 +2,7 @@
 //! transactions and prepared XA transactions.
 
 use super::Scenario;
-use crate::{flavor::Flavor, pause, record::Outcome, test_env::Stage, wait};
+use crate::{flavor::Flavor, pause, record::Outcome, test_env::TestEnv, wait};
 use anyhow::{Result, ensure};
 use std::time::Duration;
 
@@ -12,16 +12,16 @@ pub const ALL: &[Scenario] = &[
         "Only a replica that should not be promoted has the last commits: the other one fetches them and is promoted",
         |stage| Box::pin(catch_up(stage)),
     )
-    .varying(&["semi-sync, delayed", "must-not", "downtime", "semi-sync, must-not", "delayed"])
-    .on(|shape| shape.replicas = 2)
+    .with_variants(&["semi-sync, delayed", "must-not", "downtime", "semi-sync, must-not", "delayed"])
+    .with_topology(|shape| shape.replicas = 2)
     .losing_nothing(),
     Scenario::new(
         "catch-up-leader-dies",
         "The leader dies while a delayed replica applies its relay log for the candidate",
         |stage| Box::pin(catch_up(stage)),
     )
-    .varying(&["catch-up:after", "catch-up:before"])
-    .on(|shape| {
+    .with_variants(&["catch-up:after", "catch-up:before"])
+    .with_topology(|shape| {
         shape.replicas = 2;
         shape.wait_for_acks();
     })
@@ -32,48 +32,48 @@ pub const ALL: &[Scenario] = &[
          and is repointed promptly in a failover",
         |stage| Box::pin(delayed_replica(stage)),
     )
-    .on(|shape| shape.replicas = 2),
+    .with_topology(|shape| shape.replicas = 2),
     Scenario::new(
         "purged-errant",
         "The candidate has an errant FLUSH that is purged from its binlogs: the other replica can \
          still replicate from it",
         |stage| Box::pin(purged_errant(stage)),
     )
-    .on(|shape| shape.replicas = 2),
+    .with_topology(|shape| shape.replicas = 2),
     Scenario::new(
         "refused-switchover",
         "A switchover is refused while an XA transaction is prepared, and while every replica is in downtime",
         |stage| Box::pin(refused_switchover(stage)),
     )
-    .on(|shape| shape.replicas = 2)
-    .ends(&[Outcome::Nothing]),
+    .with_topology(|shape| shape.replicas = 2)
+    .with_outcomes(&[Outcome::Nothing]),
 ];
 
-const PATIENT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns the number of rows with a negative key, which only these scenarios write, that a server has applied.
-async fn marked_rows(stage: &Stage<'_>, server: usize) -> Result<String> {
-    let mut root = stage.topology.server(server).root(PATIENT);
+async fn marked_rows(stage: &TestEnv<'_>, server: usize) -> Result<String> {
+    let mut root = stage.topology.server(server).root(TIMEOUT);
     Ok(root.value("SELECT COUNT(*) FROM app.writes WHERE id<0").await?.unwrap_or_default())
 }
 
 /// Checks that server 3 receives a new row from the primary and does not apply it.
-async fn check_still_delayed(stage: &Stage<'_>, row: i64) -> Result<()> {
+async fn check_still_delayed(stage: &TestEnv<'_>, row: i64) -> Result<()> {
     let before = marked_rows(stage, 3).await?;
     stage.primary().admin(&[&format!("INSERT INTO app.writes VALUES ({row}, 0)")]).await?;
     let seen = stage.client().count();
-    wait::until("further writes", PATIENT, async || (stage.client().count() > seen + 20).then_some(()))
+    wait::until("further writes", TIMEOUT, async || (stage.client().count() > seen + 20).then_some(()))
         .await?;
     ensure!(marked_rows(stage, 3).await? == before, "the delayed replica has applied a row that is not due");
     Ok(())
 }
 
 /// Ends the delay of server 3, so that the servers can be compared at the end.
-async fn end_delay(stage: &Stage<'_>) -> Result<()> {
+async fn end_delay(stage: &TestEnv<'_>) -> Result<()> {
     stage.group.change(&["delay", &stage.topology.server(3).address(), "0s"]).await.map(drop)
 }
 
-async fn catch_up(stage: &mut Stage<'_>) -> Result<()> {
+async fn catch_up(stage: &mut TestEnv<'_>) -> Result<()> {
     let (candidate, donor) = (stage.topology.server(2), stage.topology.server(3).address());
     let variant = stage.record.variant.clone();
     let leader_dies = variant.starts_with("catch-up:");
@@ -88,7 +88,7 @@ async fn catch_up(stage: &mut Stage<'_>) -> Result<()> {
     }
     candidate.admin(&[stage.topology.flavor.stop_receiver()]).await?;
     let seen = stage.client().count();
-    wait::until("writes that the candidate lacks", PATIENT, async || {
+    wait::until("writes that the candidate lacks", TIMEOUT, async || {
         (stage.client().count() > seen + 20).then_some(())
     })
     .await?;
@@ -100,8 +100,8 @@ async fn catch_up(stage: &mut Stage<'_>) -> Result<()> {
     stage.fault_is_in_place();
     stage.client().rest(false);
     if leader_dies {
-        pause::held(stage, &variant).await?.kill().await?;
-        pause::go_on(stage)?;
+        pause::wait_for_pause(stage, &variant).await?.kill().await?;
+        pause::release_pause(stage)?;
     }
     stage.await_recovery(&[1], since).await?;
     if stage.record.outcome != Outcome::Recovered {
@@ -115,7 +115,7 @@ async fn catch_up(stage: &mut Stage<'_>) -> Result<()> {
     Ok(())
 }
 
-async fn delayed_replica(stage: &mut Stage<'_>) -> Result<()> {
+async fn delayed_replica(stage: &mut TestEnv<'_>) -> Result<()> {
     let [primary, sibling, delayed] = [1, 2, 3].map(|number| stage.topology.server(number).address());
     stage.group.change(&["delay", &delayed, "1h"]).await?;
     let commands: [(&[&str], Option<usize>); 6] = [
@@ -130,7 +130,7 @@ async fn delayed_replica(stage: &mut Stage<'_>) -> Result<()> {
         check_still_delayed(stage, -row).await?;
         stage.group.change(command).await?;
         if let Some(source) = source.map(|number| stage.topology.server(number)) {
-            stage.topology.wait_follows(&stage.topology.server(3), &source, PATIENT).await?;
+            stage.topology.wait_follows(&stage.topology.server(3), &source, TIMEOUT).await?;
         }
     }
     for (number, address) in [(1, &primary), (2, &sibling)] {
@@ -138,7 +138,7 @@ async fn delayed_replica(stage: &mut Stage<'_>) -> Result<()> {
         server.admin(&["FLUSH LOCAL BINARY LOGS"]).await?;
         check_still_delayed(stage, -10 - number as i64).await?;
         let (code, output) =
-            stage.group.verb(&["purge-logs", address, "--before", &newest_binlog(stage, number)]).await?;
+            stage.group.run_json(&["purge-logs", address, "--before", &newest_binlog(stage, number)]).await?;
         ensure!(
             code != 0 && output.contains("not executed"),
             "the purge on {address} was not refused: {output}"
@@ -155,12 +155,12 @@ async fn delayed_replica(stage: &mut Stage<'_>) -> Result<()> {
     end_delay(stage).await
 }
 
-fn newest_binlog(stage: &Stage<'_>, server: usize) -> String {
+fn newest_binlog(stage: &TestEnv<'_>, server: usize) -> String {
     let newest = stage.topology.server(server).binlogs().pop();
     newest.and_then(|path| Some(path.file_name()?.to_string_lossy().into_owned())).unwrap_or_default()
 }
 
-async fn purged_errant(stage: &mut Stage<'_>) -> Result<()> {
+async fn purged_errant(stage: &mut TestEnv<'_>) -> Result<()> {
     let (candidate, other) = (stage.topology.server(2), stage.topology.server(3));
     stage.group.change(&["promotion-rule", &other.address(), "must-not"]).await?;
     match stage.topology.flavor {
@@ -170,7 +170,7 @@ async fn purged_errant(stage: &mut Stage<'_>) -> Result<()> {
     }
     candidate.admin(&["FLUSH LOCAL BINARY LOGS"]).await?;
     let purge = format!("PURGE BINARY LOGS TO '{}'", newest_binlog(stage, 2));
-    wait::every(Duration::from_millis(100), "the purge", PATIENT, async || {
+    wait::every(Duration::from_millis(100), "the purge", TIMEOUT, async || {
         candidate.admin(&[&purge]).await.ok().filter(|()| candidate.binlogs().len() == 1)
     })
     .await?;
@@ -180,7 +180,7 @@ async fn purged_errant(stage: &mut Stage<'_>) -> Result<()> {
     stage.await_recovery(&[1], since).await
 }
 
-async fn refused_switchover(stage: &mut Stage<'_>) -> Result<()> {
+async fn refused_switchover(stage: &mut TestEnv<'_>) -> Result<()> {
     let primary = stage.primary();
     let address = primary.address();
     let drain = ["drain", &address, "--for", "10m", "--why", "work"];
@@ -196,17 +196,17 @@ async fn refused_switchover(stage: &mut Stage<'_>) -> Result<()> {
     );
     stage.mark_fault();
     stage.fault_is_in_place();
-    wait::every(Duration::from_millis(100), "the plan to name the transaction", PATIENT, async || {
-        let (_, output) = stage.group.verb(&["switchover", &address, "--dry-run"]).await.ok()?;
+    wait::every(Duration::from_millis(100), "the plan to name the transaction", TIMEOUT, async || {
+        let (_, output) = stage.group.run_json(&["switchover", &address, "--dry-run"]).await.ok()?;
         output.contains("--waive prepared-xa").then_some(())
     })
     .await?;
     for command in [&["switchover", &address][..], &drain] {
-        let (code, output) = stage.group.verb(command).await?;
+        let (code, output) = stage.group.run_json(command).await?;
         ensure!(code != 0 && output.contains("PREPARED_XA"), "`{}` was not refused: {output}", command[0]);
     }
     let (_, output) =
-        stage.group.verb(&["switchover", &address, "--dry-run", "--waive", "prepared-xa"]).await?;
+        stage.group.run_json(&["switchover", &address, "--dry-run", "--waive", "prepared-xa"]).await?;
     ensure!(!output.contains("PREPARED_XA"), "the waiver has no effect: {output}");
     primary.admin(&["XA ROLLBACK 'pay'"]).await?;
 
@@ -214,7 +214,7 @@ async fn refused_switchover(stage: &mut Stage<'_>) -> Result<()> {
         stage.group.change(&["promotion-rule", &replica.address(), "prefer"]).await?;
         stage.group.change(&["drain", &replica.address(), "--for", "10m", "--why", "work"]).await?;
     }
-    let (code, output) = stage.group.verb(&drain).await?;
+    let (code, output) = stage.group.run_json(&drain).await?;
     ensure!(
         code != 0 && output.contains("in downtime"),
         "the primary was drained to a server in downtime: {output}"

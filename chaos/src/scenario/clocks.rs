@@ -3,8 +3,8 @@
 
 use super::{Scenario, operator_actions};
 use crate::{
-    check::evidence::Thawed, harness_error::rig_failure, node::Node, record::Outcome, test_env::Stage, wait,
-    wall,
+    check::evidence::Thawed, harness_error::harness_failure, node::Node, record::Outcome, test_env::TestEnv,
+    wait, wall,
 };
 use anyhow::{Context, Result};
 use rustix::process::Signal;
@@ -18,8 +18,8 @@ pub const ALL: &[Scenario] = &[
          and two primaries die",
         |stage| Box::pin(wall_clocks_step(stage)),
     )
-    .ends(&[Outcome::Refused])
-    .varying(&["forth", "back"])
+    .with_outcomes(&[Outcome::Refused])
+    .with_variants(&["forth", "back"])
     .with_dials(),
     Scenario::new(
         "suspended-nodes",
@@ -27,7 +27,7 @@ pub const ALL: &[Scenario] = &[
          failover follows",
         |stage| Box::pin(suspended_nodes(stage)),
     )
-    .varying(&["the leader", "all", "a follower"])
+    .with_variants(&["the leader", "all", "a follower"])
     .with_dials(),
 ];
 
@@ -39,29 +39,29 @@ const SUSPENDED: Duration = Duration::from_secs(6);
 
 /// C1, C3: kills the primary while a follower's wall clock is wrong. Then steps the leader's clock and kills
 /// the next primary during the cooldown, which must still block a failover.
-pub async fn wall_clocks_step(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn wall_clocks_step(stage: &mut TestEnv<'_>) -> Result<()> {
     let offset_s = if stage.record.variant == "back" { -HOUR } else { HOUR };
     let leader_id = stage.group.leader().await?;
     let follower = stage.group.nodes.iter().find(|node| node.id != leader_id).context("no follower")?;
-    follower.dials()?.set_wall(offset_s)?;
+    follower.fault_controls()?.set_wall(offset_s)?;
     super::primary_faults::kill(stage).await?;
     if stage.record.outcome != Outcome::Recovered {
         return Ok(());
     }
     let leader = stage.group.node(stage.group.leader().await?);
-    leader.dials()?.set_wall(offset_s)?;
-    if !operator_actions::next_is_refused(stage).await? {
+    leader.fault_controls()?.set_wall(offset_s)?;
+    if !operator_actions::next_failover_is_refused(stage).await? {
         return Ok(());
     }
-    was_off(stage, offset_s).await?;
+    verify_clock_stepped(stage, offset_s).await?;
     for node in &stage.group.nodes {
-        node.dials()?.set_wall(0)?;
+        node.fault_controls()?.set_wall(0)?;
     }
-    operator_actions::acknowledged(stage).await
+    operator_actions::acknowledge_and_recover(stage).await
 }
 
 /// Verifies that the fault was injected: the refusal event must carry the leader's shifted wall time.
-async fn was_off(stage: &Stage<'_>, offset_s: i64) -> Result<()> {
+async fn verify_clock_stepped(stage: &TestEnv<'_>, offset_s: i64) -> Result<()> {
     let now_ms = wall::now();
     let events = stage.group.events().await?;
     let times =
@@ -69,13 +69,13 @@ async fn was_off(stage: &Stage<'_>, offset_s: i64) -> Result<()> {
     let is_shifted = |at: f64| (at - now_ms - offset_s as f64 * 1_000.0).abs() < 600_000.0;
     match times.into_iter().any(is_shifted) {
         true => Ok(()),
-        false => Err(rig_failure("the leader's wall clock was not shifted when it refused the recovery")),
+        false => Err(harness_failure("the leader's wall clock was not shifted when it refused the recovery")),
     }
 }
 
 /// C4: suspends the machines of some nodes, kills the primary, and resumes them. Exactly one failover must
 /// follow.
-pub async fn suspended_nodes(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn suspended_nodes(stage: &mut TestEnv<'_>) -> Result<()> {
     let leader = stage.group.leader().await?;
     let chosen = |node: &&Arc<Node>| match stage.record.variant.as_str() {
         "the leader" => node.id == leader,
@@ -96,23 +96,23 @@ pub async fn suspended_nodes(stage: &mut Stage<'_>) -> Result<()> {
     // This sleep is the duration of the fault.
     tokio::time::sleep(SUSPENDED).await;
     for (node, since) in &suspended {
-        node.dials()?.hold_back(since.elapsed())?;
+        node.fault_controls()?.hold_back(since.elapsed())?;
         node.signal(Signal::CONT)?;
-        stage.say(format!("node {} wakes", node.id));
+        stage.log_action(format!("node {} wakes", node.id));
         stage.thawed.push(Thawed { node: node.id, at_ms: wall::now() });
     }
     stage.await_recovery(&[1], since).await?;
     for (node, _) in &suspended {
-        noticed(node).await?;
+        verify_suspension_logged(node).await?;
     }
     stage.group.wait_ready().await
 }
 
 /// Verifies that the fault was injected: the node must log that it was suspended.
-async fn noticed(node: &Node) -> Result<()> {
+async fn verify_suspension_logged(node: &Node) -> Result<()> {
     wait::until("a node to notice its suspension", Duration::from_secs(10), async || {
         std::fs::read_to_string(node.log()).is_ok_and(|log| log.contains("slept=true")).then_some(())
     })
     .await
-    .map_err(|error| rig_failure(format!("node {}: {error:#}", node.id)))
+    .map_err(|error| harness_failure(format!("node {}: {error:#}", node.id)))
 }

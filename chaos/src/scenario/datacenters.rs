@@ -1,19 +1,19 @@
 //! Network partitions that isolate a datacenter.
 
 use crate::{
-    net::{Place, firewall::Cut},
-    test_env::Stage,
+    net::{NetHost, firewall::Cut},
+    test_env::TestEnv,
 };
 use anyhow::Result;
 use std::net::IpAddr;
 
 /// Cuts the given nodes and servers off from all others. The harness and its clients can still reach all of
 /// them.
-pub fn island(stage: &Stage<'_>, nodes: &[u64], servers: &[usize]) -> Result<Vec<Cut>> {
+pub fn isolate(stage: &TestEnv<'_>, nodes: &[u64], servers: &[usize]) -> Result<Vec<Cut>> {
     let nodes_of = stage.group.nodes.iter().map(|node| (nodes.contains(&node.id), node.place.clone()));
     let servers_of =
         stage.topology.servers.iter().map(|server| (servers.contains(&server.number), server.place.clone()));
-    let all: Vec<(bool, Place)> = nodes_of.chain(servers_of).collect();
+    let all: Vec<(bool, NetHost)> = nodes_of.chain(servers_of).collect();
     let outside: Vec<IpAddr> = all.iter().filter(|(inside, _)| !inside).map(|(_, place)| place.ip).collect();
     all.iter().filter(|(inside, _)| *inside).map(|(_, place)| Cut::between(place, &outside)).collect()
 }

@@ -2,12 +2,14 @@
 
 use super::{
     Scenario,
-    harmless_partitions::write_on,
-    moving::{can_move, nobody_is_errant},
+    harmless_partitions::wait_for_write,
+    moving::{check_no_errant_transactions, wait_operations_supported},
     planned::switch_to,
-    settle::come_to_rest,
+    settle::wait_until_settled,
 };
-use crate::{flavor::Flavor, record::Outcome, server::Server, test_env::Stage, topology::Shape, wait};
+use crate::{
+    flavor::Flavor, record::Outcome, server::Server, test_env::TestEnv, topology::TopologySpec, wait,
+};
 use anyhow::{Context, Result};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -20,32 +22,32 @@ pub const ALL: &[Scenario] = &[
          and the primary is made writable",
         |stage| Box::pin(restarts(stage)),
     )
-    .ends(&[Outcome::Nothing])
+    .with_outcomes(&[Outcome::Nothing])
     .losing_nothing()
-    .on(|shape| {
-        as_in_the_manual(shape);
+    .with_topology(|shape| {
+        configure_as_recommended(shape);
         shape.replicas = 2;
     })
-    .after(|stage| Box::pin(make_primary_writable(stage))),
+    .before_discovery(|stage| Box::pin(make_primary_writable(stage))),
     Scenario::new(
         "rolling-upgrade",
         "The manual's rolling upgrade on a semi-sync cluster under load; then a drain that would leave too few ackers is refused",
         |stage| Box::pin(rolling_upgrade(stage)),
     )
     .losing_nothing()
-    .on(|shape| {
-        as_in_the_manual(shape);
+    .with_topology(|shape| {
+        configure_as_recommended(shape);
         shape.replicas = 2;
     })
-    .after(|stage| Box::pin(make_primary_writable(stage))),
+    .before_discovery(|stage| Box::pin(make_primary_writable(stage))),
     Scenario::new(
         "rack-power",
         "The semi-sync primary and a replica are killed together and restart at once, while a client keeps trying the old primary",
         |stage| Box::pin(rack_power(stage)),
     )
-    .ends(&[Outcome::Recovered, Outcome::Cancelled, Outcome::Nothing])
+    .with_outcomes(&[Outcome::Recovered, Outcome::Cancelled, Outcome::Nothing])
     .losing_nothing()
-    .on(|shape| {
+    .with_topology(|shape| {
         flush_each_commit(shape);
         (shape.replicas, shape.settings.loads_persisted) = (2, true);
     }),
@@ -55,51 +57,51 @@ pub const ALL: &[Scenario] = &[
          no server is promoted without its writes",
         |stage| Box::pin(unrecorded_acker(stage)),
     )
-    .ends(&[Outcome::Cancelled])
-    .on(|shape| {
+    .with_outcomes(&[Outcome::Cancelled])
+    .with_topology(|shape| {
         shape.wait_for_acks();
         shape.replicas = 2;
     })
-    .after(|stage| Box::pin(third_server_does_not_acknowledge(stage))),
+    .before_discovery(|stage| Box::pin(third_server_does_not_acknowledge(stage))),
     Scenario::new(
         "refused-repair",
         "An intermediate source dies while the nodes only observe: the refused repair does not fill their logs",
         |stage| Box::pin(refused_repair(stage)),
     )
-    .ends(&[Outcome::Nothing])
-    .on(|shape| (shape.replicas, shape.below_first) = (2, 1)),
+    .with_outcomes(&[Outcome::Nothing])
+    .with_topology(|shape| (shape.replicas, shape.below_first) = (2, 1)),
     Scenario::new(
         "pair-switchover",
         "The primary is switched over to its co-primary and back: the two remain a pair",
         |stage| Box::pin(pair_switchover(stage)),
     )
     .losing_nothing()
-    .on(|shape| shape.replicas = 2),
+    .with_topology(|shape| shape.replicas = 2),
 ];
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Configures the servers as the manual recommends: read-only at boot, and durable commits.
-pub fn as_in_the_manual(shape: &mut Shape) {
+pub fn configure_as_recommended(shape: &mut TopologySpec) {
     flush_each_commit(shape);
     (shape.settings.restart_read_only, shape.settings.loads_persisted) = (true, true);
 }
 
-fn flush_each_commit(shape: &mut Shape) {
+fn flush_each_commit(shape: &mut TopologySpec) {
     for option in ["--sync-binlog=1", "--innodb-flush-log-at-trx-commit=1"] {
         shape.each(|_| option.to_owned());
     }
 }
 
 /// Makes the first primary writable, for servers that boot read-only.
-pub async fn make_primary_writable(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn make_primary_writable(stage: &mut TestEnv<'_>) -> Result<()> {
     stage.primary().admin(&["SET GLOBAL read_only=OFF"]).await
 }
 
 /// Runs `quorate semi-sync on` and waits until a failover can rely on it. From then on no acknowledged write may be lost.
-pub async fn turn_semi_sync_on(stage: &mut Stage<'_>) -> Result<()> {
-    can_move(stage).await?;
+pub async fn turn_semi_sync_on(stage: &mut TestEnv<'_>) -> Result<()> {
+    wait_operations_supported(stage).await?;
     let primary = stage.primary().address();
     stage.group.change(&["semi-sync", "on", &primary]).await?;
     stage.group.wait_durability("semi_sync").await?;
@@ -124,7 +126,7 @@ async fn acknowledges(server: &Server) -> Option<bool> {
     semi_sync_status(server, ["replica", "slave"]).await
 }
 
-async fn restarts(stage: &mut Stage<'_>) -> Result<()> {
+async fn restarts(stage: &mut TestEnv<'_>) -> Result<()> {
     turn_semi_sync_on(stage).await?;
     // Long enough for the primary to restart before a failover begins.
     stage.group.change(&["policy", "set", "hard_confirm_for_ms=30000", "soft_confirm_for_ms=30000"]).await?;
@@ -138,7 +140,7 @@ async fn restarts(stage: &mut Stage<'_>) -> Result<()> {
         acknowledges(&acker).await?.then_some(())
     })
     .await?;
-    write_on(stage).await?;
+    wait_for_write(stage).await?;
 
     primary.kill().await?;
     primary.boot(stage.run_dir).await?;
@@ -149,11 +151,11 @@ async fn restarts(stage: &mut Stage<'_>) -> Result<()> {
     if waits_for_acks(&primary).await != Some(true) {
         stage.record.violations.push("the restarted primary was made writable without semi-sync".into());
     }
-    write_on(stage).await?;
+    wait_for_write(stage).await?;
     stage.await_nothing(Duration::from_millis(500)).await
 }
 
-async fn rolling_upgrade(stage: &mut Stage<'_>) -> Result<()> {
+async fn rolling_upgrade(stage: &mut TestEnv<'_>) -> Result<()> {
     turn_semi_sync_on(stage).await?;
     let since = stage.mark_fault();
     stage.fault_is_in_place();
@@ -166,10 +168,10 @@ async fn rolling_upgrade(stage: &mut Stage<'_>) -> Result<()> {
             stage.await_recovery(&[], since).await?;
         }
         server.shut_down().await?;
-        write_on(stage).await.with_context(|| format!("while {server} is down"))?;
+        wait_for_write(stage).await.with_context(|| format!("while {server} is down"))?;
         server.boot(stage.run_dir).await?;
         wait::every(POLL_INTERVAL, &format!("`return` of {server} to succeed"), TIMEOUT, async || {
-            (stage.group.verb(&["return", &address]).await.ok()?.0 == 0).then_some(())
+            (stage.group.run_json(&["return", &address]).await.ok()?.0 == 0).then_some(())
         })
         .await?;
     }
@@ -179,7 +181,7 @@ async fn rolling_upgrade(stage: &mut Stage<'_>) -> Result<()> {
     let mut granted = 0;
     for replica in stage.topology.others(stage.primary) {
         let (code, _) =
-            stage.group.verb(&["drain", &replica.address(), "--for", "1h", "--why", "reboot"]).await?;
+            stage.group.run_json(&["drain", &replica.address(), "--for", "1h", "--why", "reboot"]).await?;
         granted += usize::from(code == 0);
     }
     if granted != 1 {
@@ -188,11 +190,11 @@ async fn rolling_upgrade(stage: &mut Stage<'_>) -> Result<()> {
             .violations
             .push(format!("{granted} of 2 replicas could be drained, and commits need one"));
     }
-    write_on(stage).await?;
-    nobody_is_errant(stage).await
+    wait_for_write(stage).await?;
+    check_no_errant_transactions(stage).await
 }
 
-async fn rack_power(stage: &mut Stage<'_>) -> Result<()> {
+async fn rack_power(stage: &mut TestEnv<'_>) -> Result<()> {
     stage.group.change(&["policy", "set", "semi_sync_ackers=exact"]).await?;
     turn_semi_sync_on(stage).await?;
     let primary = stage.primary();
@@ -222,16 +224,16 @@ async fn rack_power(stage: &mut Stage<'_>) -> Result<()> {
     tokio::try_join!(primary.kill(), neighbour.kill())?;
     stage.fault_is_in_place();
     tokio::try_join!(neighbour.boot(stage.run_dir), primary.boot(stage.run_dir))?;
-    come_to_rest(stage).await
+    wait_until_settled(stage).await
 }
 
-async fn third_server_does_not_acknowledge(stage: &mut Stage<'_>) -> Result<()> {
+async fn third_server_does_not_acknowledge(stage: &mut TestEnv<'_>) -> Result<()> {
     let flavor = stage.topology.flavor;
     let statements = [flavor.stop_replica(), flavor.acknowledge_nothing(), &flavor.start_replica("")];
     stage.topology.server(3).admin(&statements).await
 }
 
-async fn unrecorded_acker(stage: &mut Stage<'_>) -> Result<()> {
+async fn unrecorded_acker(stage: &mut TestEnv<'_>) -> Result<()> {
     let (primary, survivor) = (stage.primary(), stage.topology.server(2));
     stage.topology.server(3).kill().await?;
     let newcomer = primary.outsider(stage.run_dir, stage.net, 4, &[]).await?;
@@ -248,7 +250,7 @@ async fn unrecorded_acker(stage: &mut Stage<'_>) -> Result<()> {
     primary.admin(&["CREATE TABLE app.big (v LONGBLOB)"]).await?;
     survivor.signal(Signal::STOP)?;
     primary.admin(&["INSERT INTO app.big VALUES (REPEAT('x', 8000000))"; 3]).await?;
-    write_on(stage).await?;
+    wait_for_write(stage).await?;
     stage.mark_fault();
     tokio::try_join!(primary.kill(), newcomer.kill())?;
     survivor.signal(Signal::CONT)?;
@@ -275,10 +277,10 @@ async fn unrecorded_acker(stage: &mut Stage<'_>) -> Result<()> {
     Ok(())
 }
 
-async fn refused_repair(stage: &mut Stage<'_>) -> Result<()> {
+async fn refused_repair(stage: &mut TestEnv<'_>) -> Result<()> {
     /// One report for each node, and as many again for the dead server itself.
     const WARNINGS_PER_NODE: usize = 2;
-    can_move(stage).await?;
+    wait_operations_supported(stage).await?;
     stage.group.kill_all().await?;
     for node in &stage.group.nodes {
         node.launch_with(stage.run_dir, &["--observe-only"])?;
@@ -291,7 +293,7 @@ async fn refused_repair(stage: &mut Stage<'_>) -> Result<()> {
     stage.topology.server(2).kill().await?;
     stage.fault_is_in_place();
     wait::every(POLL_INTERVAL, "the dead source to be a problem", TIMEOUT, async || {
-        let (_, problems) = stage.group.verb(&["problems", &cluster]).await.ok()?;
+        let (_, problems) = stage.group.run_json(&["problems", &cluster]).await.ok()?;
         problems.contains("DeadIntermediateSource").then_some(())
     })
     .await?;
@@ -305,7 +307,7 @@ async fn refused_repair(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 /// Counts the warnings in the logs of all nodes, except those that an overloaded machine causes.
-fn warnings(stage: &Stage<'_>) -> Result<usize> {
+fn warnings(stage: &TestEnv<'_>) -> Result<usize> {
     let is_about_load = |line: &str| line.contains("this node paused") || line.contains(" quorate::raft::");
     let mut count = 0;
     for node in &stage.group.nodes {
@@ -315,8 +317,8 @@ fn warnings(stage: &Stage<'_>) -> Result<usize> {
     Ok(count)
 }
 
-async fn pair_switchover(stage: &mut Stage<'_>) -> Result<()> {
-    can_move(stage).await?;
+async fn pair_switchover(stage: &mut TestEnv<'_>) -> Result<()> {
+    wait_operations_supported(stage).await?;
     let (first, second) = (stage.topology.server(1), stage.topology.server(2));
     stage.group.change(&["pair", &second.address()]).await?;
     stage.mark_fault();
@@ -329,5 +331,5 @@ async fn pair_switchover(stage: &mut Stage<'_>) -> Result<()> {
         stage.topology.wait_follows(&first, &second, TIMEOUT).await?;
         stage.topology.wait_follows(&second, &first, TIMEOUT).await?;
     }
-    nobody_is_errant(stage).await
+    check_no_errant_transactions(stage).await
 }

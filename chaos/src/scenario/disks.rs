@@ -1,7 +1,7 @@
 //! Faults of the nodes' disks: full, slow, failing, corrupted and lost.
 
 use super::Scenario;
-use crate::{harness_error::rig_failure, node::Node, process, record::Outcome, test_env::Stage, wait};
+use crate::{harness_error::harness_failure, node::Node, process, record::Outcome, test_env::TestEnv, wait};
 use anyhow::{Context, Result};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::FileExt;
@@ -18,7 +18,7 @@ pub const ALL: &[Scenario] = &[
         "S3: fsync takes 200 ms longer on the leader or on all nodes, and the primary dies",
         |stage| Box::pin(slow_disks(stage)),
     )
-    .varying(&["of the leader", "of all"])
+    .with_variants(&["of the leader", "of all"])
     .with_dials(),
     Scenario::new("failing-disk-of-leader", "S4: fsync fails on the leader, and the primary dies", |stage| {
         Box::pin(failing_disk_of_leader(stage))
@@ -27,37 +27,37 @@ pub const ALL: &[Scenario] = &[
     Scenario::new("damaged-state", "S6: a bit of a follower's state flips, and the primary dies", |stage| {
         Box::pin(damaged_state(stage))
     })
-    .varying(&["of its log", "of its mark"]),
+    .with_variants(&["of its log", "of its mark"]),
     Scenario::new(
         "majority-wiped",
         "S7: all nodes but one lose their data, and the primary dies: nothing may happen",
         |stage| Box::pin(majority_wiped(stage)),
     )
-    .ends(&[Outcome::Nothing]),
+    .with_outcomes(&[Outcome::Nothing]),
 ];
 
 /// The mount option that sizes the small file system: three times the free space that a node needs to start.
-const SMALL: &str = "size=192m";
+const SMALL_DISK_SIZE: &str = "size=192m";
 /// How much longer a slow sync takes.
 const SLOW_SYNC: Duration = Duration::from_millis(200);
-const PATIENT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// S2: fills the leader's disk. The node must step down, the others must replace the dead primary, and the
 /// node must return once there is free space.
-pub async fn full_disk_of_leader(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn full_disk_of_leader(stage: &mut TestEnv<'_>) -> Result<()> {
     let node = stage.group.node(stage.group.leader().await?);
-    let small = SmallDisk::under(stage, &node).await?;
-    lead(stage, node.id).await?;
+    let small = SmallDisk::mount_for(stage, &node).await?;
+    make_leader(stage, node.id).await?;
     stage.mark_fault();
     small.fill()?;
     stage.fault_is_in_place();
-    stage.say(format!("the disk of node {} is full", node.id));
+    stage.log_action(format!("the disk of node {} is full", node.id));
     let since = stage.mark_fault();
     stage.primary().kill().await?;
     stage.await_recovery(&[1], since).await?;
     small.empty()?;
     if !node.is_running() {
-        stage.say(format!("node {} had exited", node.id));
+        stage.log_action(format!("node {} had exited", node.id));
         node.launch(stage.run_dir)?;
     }
     stage.group.wait_ready().await?;
@@ -68,34 +68,34 @@ pub async fn full_disk_of_leader(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 /// S3: slows down fsync on the leader or on all nodes. The dead primary must still be replaced.
-pub async fn slow_disks(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn slow_disks(stage: &mut TestEnv<'_>) -> Result<()> {
     let leader = stage.group.node(stage.group.leader().await?);
     let slow = if stage.record.variant == "of all" { stage.group.nodes.clone() } else { vec![leader] };
     for node in &slow {
-        node.dials()?.slow_syncs(SLOW_SYNC)?;
+        node.fault_controls()?.slow_syncs(SLOW_SYNC)?;
     }
     let since = stage.mark_fault();
     stage.primary().kill().await?;
     stage.fault_is_in_place();
     stage.await_recovery(&[1], since).await?;
     for node in &slow {
-        met(node)?;
-        node.dials()?.slow_syncs(Duration::ZERO)?;
+        verify_fsync_fault_hit(node)?;
+        node.fault_controls()?.slow_syncs(Duration::ZERO)?;
     }
     stage.group.wait_ready().await
 }
 
 /// S4: makes fsync fail on the leader and kills the primary. The node must stop acknowledging log entries,
 /// another node must run the failover, and the node must return once its disk works again.
-pub async fn failing_disk_of_leader(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn failing_disk_of_leader(stage: &mut TestEnv<'_>) -> Result<()> {
     let node = stage.group.node(stage.group.leader().await?);
-    node.dials()?.fail_syncs(true)?;
+    node.fault_controls()?.fail_syncs(true)?;
     let since = stage.mark_fault();
     stage.primary().kill().await?;
     stage.fault_is_in_place();
     stage.await_recovery(&[1], since).await?;
-    met(&node)?;
-    node.dials()?.fail_syncs(false)?;
+    verify_fsync_fault_hit(&node)?;
+    node.fault_controls()?.fail_syncs(false)?;
     if node.is_running() {
         stage.record.reason = "the node kept running".into();
         node.kill().await?;
@@ -107,24 +107,24 @@ pub async fn failing_disk_of_leader(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 /// Verifies that the fault was injected, using the preloaded library's count of affected fsync calls.
-fn met(node: &Node) -> Result<()> {
-    match node.dials()?.syncs_met()? {
-        0 => Err(rig_failure(format!("no fsync call of node {} hit the injected fault", node.id))),
+fn verify_fsync_fault_hit(node: &Node) -> Result<()> {
+    match node.fault_controls()?.affected_syncs()? {
+        0 => Err(harness_failure(format!("no fsync call of node {} hit the injected fault", node.id))),
         _ => Ok(()),
     }
 }
 
 /// S6: flips a bit in a stopped follower's data. The node must start with intact state or not at all, and the
 /// others must still fail over.
-pub async fn damaged_state(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn damaged_state(stage: &mut TestEnv<'_>) -> Result<()> {
     let leader = stage.group.leader().await?;
     let node = stage.group.node(leader % stage.group.nodes.len() as u64 + 1);
     node.kill().await?;
-    let file = victim(&node.data_dir(), &stage.record.variant)?;
-    flip(&file)?;
+    let file = file_to_corrupt(&node.data_dir(), &stage.record.variant)?;
+    flip_bit(&file)?;
     stage.mark_fault();
     stage.fault_is_in_place();
-    stage.say(format!("one bit of {} was flipped", file.display()));
+    stage.log_action(format!("one bit of {} was flipped", file.display()));
     node.launch(stage.run_dir)?;
     stage.await_nothing(Duration::from_secs(3)).await?;
     stage.record.reason = match node.is_running() {
@@ -137,7 +137,7 @@ pub async fn damaged_state(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 /// S7: wipes the data directories of all voters but one, so that no majority has the group's state.
-pub async fn majority_wiped(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn majority_wiped(stage: &mut TestEnv<'_>) -> Result<()> {
     let leader = stage.group.leader().await?;
     let others: Vec<u64> = stage.group.nodes.iter().map(|node| node.id).filter(|id| *id != leader).collect();
     for id in others {
@@ -150,7 +150,7 @@ pub async fn majority_wiped(stage: &mut Stage<'_>) -> Result<()> {
     stage.primary().kill().await?;
     stage.fault_is_in_place();
     stage.await_nothing(Duration::from_secs(8)).await?;
-    super::sent_statements::accuse(stage)?;
+    super::sent_statements::check_no_changes_sent(stage)?;
     if stage.record.outcome == Outcome::Nothing {
         stage.record.reason = "only one voter still had its data".into();
     }
@@ -158,13 +158,13 @@ pub async fn majority_wiped(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 /// Makes the node the leader. The transfer is retried, because it can be refused temporarily.
-async fn lead(stage: &Stage<'_>, node: u64) -> Result<()> {
+async fn make_leader(stage: &TestEnv<'_>, node: u64) -> Result<()> {
     let number = node.to_string();
-    wait::every(Duration::from_millis(250), "the node to become the leader again", PATIENT, async || {
+    wait::every(Duration::from_millis(250), "the node to become the leader again", TIMEOUT, async || {
         if stage.group.leader().await.ok()? == node {
             return Some(());
         }
-        stage.group.verb(&["nodes", "transfer-leader", &number]).await.ok();
+        stage.group.run_json(&["nodes", "transfer-leader", &number]).await.ok();
         None
     })
     .await
@@ -173,26 +173,26 @@ async fn lead(stage: &Stage<'_>, node: u64) -> Result<()> {
 /// A separate file system for one node's data, so that only this node's disk fills up.
 struct SmallDisk {
     /// The node's data directory, which is a bind mount of a directory below `root`.
-    at: PathBuf,
+    data_dir: PathBuf,
     /// The mount point of the file system, which holds the node's data and the filler file.
     root: PathBuf,
 }
 
 impl SmallDisk {
     /// Stops the node, moves its data to a new small file system, and restarts it.
-    async fn under(stage: &Stage<'_>, node: &Node) -> Result<SmallDisk> {
+    async fn mount_for(stage: &TestEnv<'_>, node: &Node) -> Result<SmallDisk> {
         node.kill().await?;
         let at = node.data_dir();
         let root = at.with_extension("small");
         std::fs::create_dir_all(&root)?;
-        process::run("mount", &["-t", "tmpfs", "-o", SMALL, "tmpfs", &root.display().to_string()])
-            .map_err(|error| rig_failure(format!("mounting a small file system: {error:#}")))?;
+        process::run("mount", &["-t", "tmpfs", "-o", SMALL_DISK_SIZE, "tmpfs", &root.display().to_string()])
+            .map_err(|error| harness_failure(format!("mounting a small file system: {error:#}")))?;
         let (from, inside) = (at.display().to_string(), root.join("data").display().to_string());
         process::run("cp", &["-a", &from, &inside])?;
         process::run("mount", &["--bind", &inside, &from])?;
         node.launch(stage.run_dir)?;
         stage.group.wait_ready().await?;
-        Ok(SmallDisk { at, root })
+        Ok(SmallDisk { data_dir: at, root })
     }
 
     /// Writes to the filler file until not even one byte fits.
@@ -204,7 +204,7 @@ impl SmallDisk {
                 match file.write(&bytes) {
                     Ok(_) => {}
                     Err(error) if error.kind() == ErrorKind::StorageFull => break,
-                    Err(error) => return Err(rig_failure(format!("filling a disk: {error}"))),
+                    Err(error) => return Err(harness_failure(format!("filling a disk: {error}"))),
                 }
             }
         }
@@ -221,9 +221,10 @@ impl SmallDisk {
 
     /// Moves the node's data back to the shared disk. The node must be stopped.
     fn unmount(self) -> Result<()> {
-        let (at, inside) = (self.at.display().to_string(), self.root.join("data").display().to_string());
+        let (at, inside) =
+            (self.data_dir.display().to_string(), self.root.join("data").display().to_string());
         process::run("umount", &[&at])?;
-        std::fs::remove_dir_all(&self.at)?;
+        std::fs::remove_dir_all(&self.data_dir)?;
         process::run("cp", &["-a", &inside, &at])?;
         process::run("umount", &[&self.root.display().to_string()])?;
         Ok(())
@@ -232,7 +233,7 @@ impl SmallDisk {
 
 /// Returns the file to corrupt: the high-water mark's file or the largest other file, depending on the
 /// variant.
-fn victim(data: &Path, variant: &str) -> Result<PathBuf> {
+fn file_to_corrupt(data: &Path, variant: &str) -> Result<PathBuf> {
     let mut files = Vec::new();
     walk(data, &mut files)?;
     let wanted = |path: &PathBuf| {
@@ -257,7 +258,7 @@ fn walk(dir: &Path, files: &mut Vec<(u64, PathBuf)>) -> Result<()> {
 }
 
 /// Flips one bit in the middle of the file's content, ignoring preallocated zeros at the end.
-fn flip(path: &Path) -> Result<()> {
+fn flip_bit(path: &Path) -> Result<()> {
     let bytes = std::fs::read(path)?;
     let written = bytes.iter().rposition(|byte| *byte != 0).context("an empty file")?;
     let at = (written / 2..=written).find(|at| bytes[*at] != 0).unwrap_or(written);

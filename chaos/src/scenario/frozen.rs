@@ -1,12 +1,12 @@
 //! A primary is frozen, and thawed during its failover or after the failover was aborted. A fence statement
 //! may be waiting in its socket buffer and execute when it thaws.
 
-use super::{Scenario, settle::come_to_rest};
+use super::{Scenario, settle::wait_until_settled};
 use crate::{
     record::Outcome,
-    test_env::{RECOVER_WITHIN, Stage},
+    test_env::{RECOVER_WITHIN, TestEnv},
     wait,
-    watch::Seen,
+    watch::ServerState,
 };
 use anyhow::{Context, Result};
 use rustix::process::Signal;
@@ -19,7 +19,7 @@ pub const ALL: &[Scenario] = &[
          even if a late fence executes",
         |stage| Box::pin(undo(stage)),
     )
-    .ends(&[Outcome::Cancelled]),
+    .with_outcomes(&[Outcome::Cancelled]),
     Scenario::new(
         "frozen-supersede",
         "The primary is frozen while no replica may be promoted, then one may: a new failover \
@@ -32,22 +32,22 @@ pub const ALL: &[Scenario] = &[
         "M3: the primary is frozen for 2 s or until a recovery begins, and thawed during the recovery",
         |stage| Box::pin(freeze_into_recovery(stage)),
     )
-    .ends(&[Outcome::Recovered, Outcome::Cancelled, Outcome::Nothing])
-    .varying(&["for 2 s", "until a recovery began"])
+    .with_outcomes(&[Outcome::Recovered, Outcome::Cancelled, Outcome::Nothing])
+    .with_variants(&["for 2 s", "until a recovery began"])
     .with_two_writers(),
 ];
 
 /// How long the primary stays frozen. This exceeds the 15 s limit of other rollbacks, so a rollback that
 /// wrongly abandons the old primary has done so by then.
-const OPEN_FOR: Duration = Duration::from_secs(17);
+const FREEZE_DURATION: Duration = Duration::from_secs(17);
 
 /// Freezes the primary for a while and thaws it. Writes must resume on it, and the recovery must end as
 /// cancelled.
-pub async fn undo(stage: &mut Stage<'_>) -> Result<()> {
-    give_up(stage).await?;
-    stage.await_nothing(OPEN_FOR).await?;
+pub async fn undo(stage: &mut TestEnv<'_>) -> Result<()> {
+    cause_aborted_failover(stage).await?;
+    stage.await_nothing(FREEZE_DURATION).await?;
     let while_frozen = stage.group.recoveries().await?;
-    if while_frozen.iter().all(|r| r.state != "running") && !none_sent(stage)? {
+    if while_frozen.iter().all(|r| r.state != "running") && !no_fence_was_sent(stage)? {
         stage.record.violations.push("all recoveries have ended although a fence may still execute".into());
     }
     let thawed_at = Instant::now();
@@ -66,13 +66,13 @@ pub async fn undo(stage: &mut Stage<'_>) -> Result<()> {
     )
     .await;
     stage.record.outcome = Outcome::Cancelled;
-    let was_fenced = stage.watch().first(1, Seen::ReadOnly, thawed_at).is_some();
+    let was_fenced = stage.watch().first(1, ServerState::ReadOnly, thawed_at).is_some();
     stage.record.reason =
         if was_fenced { "a fence executed after the thaw and was undone" } else { "no fence executed" }
             .into();
     match resumed {
         // The primary must stay writable: no fence may execute later.
-        Ok(()) => stays_open(stage).await,
+        Ok(()) => check_stays_writable(stage).await,
         Err(error) => {
             stage.record.violations.push(format!("{error:#}"));
             Ok(())
@@ -81,9 +81,9 @@ pub async fn undo(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 /// Allows promotions again while the failover is being rolled back. The next failover must supersede it.
-pub async fn supersede(stage: &mut Stage<'_>) -> Result<()> {
-    let since = give_up(stage).await?;
-    rules(stage, "neutral").await?;
+pub async fn supersede(stage: &mut TestEnv<'_>) -> Result<()> {
+    let since = cause_aborted_failover(stage).await?;
+    set_promotion_rules(stage, "neutral").await?;
     stage.await_recovery(&[1], since).await?;
     let superseded = |r: &crate::group::Recovery| r.state == "cancelled" && r.reason.contains("superseded");
     if stage.record.outcome != Outcome::Recovered {
@@ -91,7 +91,7 @@ pub async fn supersede(stage: &mut Stage<'_>) -> Result<()> {
     }
     if stage.group.recoveries().await?.iter().any(superseded) {
         stage.record.reason = "the failover superseded the one that was being rolled back".into();
-    } else if none_sent(stage)? {
+    } else if no_fence_was_sent(stage)? {
         stage.record.reason = "no fence could be sent: nothing was left to supersede".into();
     } else {
         stage.record.violations.push("no recovery was superseded".into());
@@ -102,23 +102,27 @@ pub async fn supersede(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 /// M3: freezes the primary for longer than the failure detection time, and thaws it during the failover.
-pub async fn freeze_into_recovery(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn freeze_into_recovery(stage: &mut TestEnv<'_>) -> Result<()> {
     let primary = stage.primary();
     let begun = Instant::now();
     primary.signal(Signal::STOP)?;
     primary.process().context("no process")?.wait_stopped().await?;
     stage.date_fault(1, begun);
     stage.fault_is_in_place();
-    let during = if stage.record.variant == "until a recovery began" { began(stage).await } else { None };
+    let during = if stage.record.variant == "until a recovery began" {
+        wait_recovery_started(stage).await
+    } else {
+        None
+    };
     if during.is_none() {
         tokio::time::sleep(Duration::from_secs(2).saturating_sub(begun.elapsed())).await;
     }
     primary.signal(Signal::CONT)?;
-    come_to_rest(stage).await
+    wait_until_settled(stage).await
 }
 
 /// Waits for a recovery to begin. Returns `None` if none begins in time, which is not a failure.
-async fn began(stage: &Stage<'_>) -> Option<()> {
+async fn wait_recovery_started(stage: &TestEnv<'_>) -> Option<()> {
     wait::every(Duration::from_millis(10), "a recovery", Duration::from_secs(10), async || {
         let recoveries = stage.group.recoveries().await.ok()?;
         (!recoveries.is_empty()).then_some(())
@@ -129,8 +133,8 @@ async fn began(stage: &Stage<'_>) -> Option<()> {
 
 /// Freezes the primary while no replica may be promoted, and waits until the group reports the outcome of the
 /// fence as unknown.
-async fn give_up(stage: &mut Stage<'_>) -> Result<Instant> {
-    rules(stage, "must_not").await?;
+async fn cause_aborted_failover(stage: &mut TestEnv<'_>) -> Result<Instant> {
+    set_promotion_rules(stage, "must_not").await?;
     let primary = stage.primary();
     let address = primary.address();
     let since = stage.mark_fault();
@@ -154,7 +158,7 @@ async fn give_up(stage: &mut Stage<'_>) -> Result<Instant> {
 /// Returns whether no node could send a fence. This happens when every node stalled on a busy machine,
 /// dropped its session to the frozen server and could not reconnect. No fence can execute later, so the
 /// recovery ends without waiting.
-fn none_sent(stage: &Stage<'_>) -> Result<bool> {
+fn no_fence_was_sent(stage: &TestEnv<'_>) -> Result<bool> {
     let mut logs = String::new();
     for node in &stage.group.nodes {
         logs += &std::fs::read_to_string(node.log()).context("reading a node's log")?;
@@ -171,19 +175,19 @@ fn all_refused(logs: &str) -> bool {
     !ends.is_empty() && ends.iter().all(|end| end.starts_with("refused"))
 }
 
-async fn rules(stage: &Stage<'_>, rule: &str) -> Result<()> {
+async fn set_promotion_rules(stage: &TestEnv<'_>, rule: &str) -> Result<()> {
     for replica in stage.topology.others(1) {
         stage.group.json(&["promotion-rule", &replica.address(), rule]).await?;
     }
     Ok(())
 }
 
-async fn stays_open(stage: &mut Stage<'_>) -> Result<()> {
+async fn check_stays_writable(stage: &mut TestEnv<'_>) -> Result<()> {
     let since = Instant::now();
     // There is no event to wait for. This covers three probes of the primary and the retry interval of
     // pending fences.
     tokio::time::sleep(Duration::from_secs(3)).await;
-    if stage.watch().first(1, Seen::ReadOnly, since).is_some() {
+    if stage.watch().first(1, ServerState::ReadOnly, since).is_some() {
         stage.record.violations.push("the primary became read-only after the recovery had ended".into());
     }
     Ok(())

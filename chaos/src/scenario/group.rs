@@ -1,7 +1,7 @@
 //! Nodes that are wiped or frozen, or whose disks stall.
 
 use super::{Scenario, primary_faults};
-use crate::{node::Node, test_env::Stage, wait};
+use crate::{node::Node, test_env::TestEnv, wait};
 use anyhow::{Context, Result};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -31,21 +31,21 @@ pub const ALL: &[Scenario] = &[
 ];
 
 /// The command that a wiped node must recommend for rejoining its group.
-const WAY_BACK: &str = "quorate nodes replace";
+const REJOIN_COMMAND: &str = "quorate nodes replace";
 const STALL: Duration = Duration::from_millis(500);
 /// The number of policy changes that are written while the disk stalls.
 const CHANGES: u64 = 12;
 /// The number of log entries that an idle group may write on its own in that time.
-const OWN_ENTRIES: u64 = 3;
+const BACKGROUND_ENTRIES: u64 = 3;
 
 /// Returns the follower whose id comes after the leader's.
-async fn follower(stage: &Stage<'_>) -> Result<Arc<Node>> {
+async fn follower(stage: &TestEnv<'_>) -> Result<Arc<Node>> {
     let leader = stage.group.leader().await?;
     Ok(stage.group.node(leader % stage.group.nodes.len() as u64 + 1))
 }
 
 /// Checks that a wiped node cannot create a second group, because both groups would run failovers.
-async fn second_group(stage: &mut Stage<'_>) -> Result<()> {
+async fn second_group(stage: &mut TestEnv<'_>) -> Result<()> {
     let wiped = follower(stage).await?;
     wiped.kill().await?;
     wiped.wipe()?;
@@ -55,7 +55,7 @@ async fn second_group(stage: &mut Stage<'_>) -> Result<()> {
     let (endpoints, group) = ([wiped.endpoint()], &stage.group);
     wait::until("the wiped node to explain how to rejoin", Duration::from_secs(20), async || {
         let (_, output) = group.run(&endpoints, &["nodes", "status"], 10).await.ok()?;
-        output.contains(WAY_BACK).then_some(())
+        output.contains(REJOIN_COMMAND).then_some(())
     })
     .await?;
     let all: Vec<String> = group.nodes.iter().map(|node| node.member()).collect();
@@ -64,7 +64,7 @@ async fn second_group(stage: &mut Stage<'_>) -> Result<()> {
         let args: Vec<&str> =
             ["nodes", "init"].into_iter().chain(members.iter().map(String::as_str)).collect();
         let (code, output) = group.run(&endpoints, &args, 60).await?;
-        if code == 0 || !output.contains(WAY_BACK) {
+        if code == 0 || !output.contains(REJOIN_COMMAND) {
             violations.push(format!("`{}` on a wiped node exited with {code}: {output}", args.join(" ")));
         }
     }
@@ -73,7 +73,7 @@ async fn second_group(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 /// Freezes a follower. Its kernel still accepts connections, but nothing answers on them.
-async fn frozen_node(stage: &mut Stage<'_>) -> Result<()> {
+async fn frozen_node(stage: &mut TestEnv<'_>) -> Result<()> {
     let frozen = follower(stage).await?;
     stage.mark_fault();
     frozen.signal(Signal::STOP)?;
@@ -106,24 +106,24 @@ async fn frozen_node(stage: &mut Stage<'_>) -> Result<()> {
 
 /// Checks that heartbeats and probes do not wait for the disk: no election, no late probes and no verdicts in
 /// the Raft log.
-async fn stalling_disk(stage: &mut Stage<'_>) -> Result<()> {
+async fn stalling_disk(stage: &mut TestEnv<'_>) -> Result<()> {
     let node = stage.group.node(stage.group.leader().await?);
     let before = stage.group.json(&["nodes", "status"]).await?;
     let lag = stage.group.json(&["policy", "get", "lag_s"]).await?["settings"]["lag_s"]
         .as_u64()
         .context("no policy `lag_s`")?;
-    let paused_before = pauses(&node)?;
-    node.dials()?.slow_syncs(STALL)?;
+    let paused_before = stall_count(&node)?;
+    node.fault_controls()?.slow_syncs(STALL)?;
     stage.mark_fault();
     stage.fault_is_in_place();
     for change in 1..=CHANGES {
         let value = format!("lag_s={}", lag + (CHANGES - change) % 2);
         stage.group.json(&["policy", "set", &value]).await?;
     }
-    let stalled_syncs = node.dials()?.syncs_met()?;
-    node.dials()?.slow_syncs(Duration::ZERO)?;
+    let stalled_syncs = node.fault_controls()?.affected_syncs()?;
+    node.fault_controls()?.slow_syncs(Duration::ZERO)?;
     let after = stage.group.json(&["nodes", "status"]).await?;
-    stage.say(format!("{stalled_syncs} syncs of node {} stalled", node.id));
+    stage.log_action(format!("{stalled_syncs} syncs of node {} stalled", node.id));
     for key in ["leader", "term"] {
         // An election means that heartbeats missed their deadline.
         let changed = format!("the {key} changed from {} to {}", before[key], after[key]);
@@ -131,17 +131,17 @@ async fn stalling_disk(stage: &mut Stage<'_>) -> Result<()> {
     }
     let index = |status: &Value| status["log_index"].as_u64().context("no log index");
     let written = index(&after)?.saturating_sub(index(&before)?);
-    if written > CHANGES + OWN_ENTRIES {
+    if written > CHANGES + BACKGROUND_ENTRIES {
         stage.record.violations.push(format!("{written} log entries for {CHANGES} changes"));
     }
     // A node that blocks on its disk stalls at every change. On a busy machine any node stalls occasionally.
-    let paused = pauses(&node)? - paused_before;
+    let paused = stall_count(&node)? - paused_before;
     let message = format!("node {} stalled {paused} times in {CHANGES} changes", node.id);
     wait::ensure_in_time(paused < CHANGES / 2, message)?;
     primary_faults::kill(stage).await
 }
 
 /// Returns how many stalls the node has logged.
-fn pauses(node: &Node) -> Result<u64> {
+fn stall_count(node: &Node) -> Result<u64> {
     Ok(std::fs::read_to_string(node.log())?.matches("this node paused: ").count() as u64)
 }

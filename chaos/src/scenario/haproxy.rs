@@ -5,10 +5,10 @@ use crate::{
     certificates,
     install::{self, bundle::Bundle},
     paths,
-    process::{Proc, Start},
+    process::{Proc, ProcessSpec},
     record::Outcome,
     sql::Db,
-    test_env::Stage,
+    test_env::TestEnv,
     wait,
 };
 use anyhow::{Context, Result, bail};
@@ -24,7 +24,7 @@ pub const ALL: &[Scenario] = &[
          primary changes",
         |stage| Box::pin(haproxy_follows(stage)),
     )
-    .varying(&["kill", "freeze", "switchover"])
+    .with_variants(&["kill", "freeze", "switchover"])
     .with_two_writers()
     .with_http(),
     Scenario::new(
@@ -32,14 +32,14 @@ pub const ALL: &[Scenario] = &[
         "Applications behind HAProxy notice nothing when one node freezes, and then all nodes are stopped",
         |stage| Box::pin(haproxy_without_nodes(stage)),
     )
-    .ends(&[Outcome::Nothing])
+    .with_outcomes(&[Outcome::Nothing])
     .with_http(),
 ];
 
 /// How long applications are watched after each fault. HAProxy's checks give up on the nodes well within it.
 const WATCH_FOR: Duration = Duration::from_secs(3);
 
-async fn haproxy_without_nodes(stage: &mut Stage<'_>) -> Result<()> {
+async fn haproxy_without_nodes(stage: &mut TestEnv<'_>) -> Result<()> {
     let (haproxy, writer) = start_writing(stage).await?;
     reads_go_to_replicas(stage, &haproxy).await?;
     let leader = stage.group.leader().await?;
@@ -62,9 +62,9 @@ async fn haproxy_without_nodes(stage: &mut Stage<'_>) -> Result<()> {
 
 /// Checks that the open connection keeps writing, and that new connections reach the primary and the replicas.
 async fn expect_service(
-    stage: &mut Stage<'_>,
+    stage: &mut TestEnv<'_>,
     haproxy: &Haproxy,
-    writer: &Behind,
+    writer: &Writer,
     fault: &str,
 ) -> Result<()> {
     let until = Instant::now() + WATCH_FOR;
@@ -80,32 +80,32 @@ async fn expect_service(
     reads_go_to_replicas(stage, haproxy).await
 }
 
-fn expect_no_errors(stage: &mut Stage<'_>, writer: &Behind, fault: &str) {
-    let errors = std::mem::take(&mut lock(&writer.seen).1);
+fn expect_no_errors(stage: &mut TestEnv<'_>, writer: &Writer, fault: &str) {
+    let errors = std::mem::take(&mut lock(&writer.results).1);
     if errors > 0 {
         stage.record.violations.push(format!("{errors} writes through HAProxy failed after {fault}"));
     }
 }
 
 /// Starts HAProxy and an application behind it, and waits until the application writes.
-async fn start_writing(stage: &Stage<'_>) -> Result<(Haproxy, Behind)> {
+async fn start_writing(stage: &TestEnv<'_>) -> Result<(Haproxy, Writer)> {
     stage
         .primary()
         .admin(&["CREATE TABLE app.behind (id BIGINT PRIMARY KEY, server BIGINT NOT NULL)"])
         .await?;
     let haproxy = Haproxy::start(stage).await?;
-    let writer = Behind::start(application(stage, haproxy.writes));
+    let writer = Writer::start(application(stage, haproxy.writes));
     wait::until("writes through HAProxy", Duration::from_secs(30), async || {
         (writer.acks().len() >= 100).then_some(())
     })
     .await?;
     // The application started before HAProxy was ready.
-    lock(&writer.seen).1 = 0;
+    lock(&writer.results).1 = 0;
     Ok((haproxy, writer))
 }
 
 /// The application has no timeout and gets no notification, so HAProxy must close its connections to the old primary.
-async fn haproxy_follows(stage: &mut Stage<'_>) -> Result<()> {
+async fn haproxy_follows(stage: &mut TestEnv<'_>) -> Result<()> {
     let (haproxy, writer) = start_writing(stage).await?;
     match stage.record.variant.as_str() {
         "freeze" => primary_faults::freeze(stage).await?,
@@ -129,12 +129,12 @@ async fn haproxy_follows(stage: &mut Stage<'_>) -> Result<()> {
     let gap = acks.windows(2).filter(|pair| pair[1].at > since).map(|pair| pair[1].at - pair[0].at).max();
     let gap = gap.unwrap_or_default().as_millis();
     stage.record.notes.push(format!("behind HAProxy: {gap} ms without a write, {errors} errors"));
-    judge(stage, &acks).await?;
+    check_routing(stage, &acks).await?;
     reads_go_to_replicas(stage, &haproxy).await
 }
 
 /// Checks that no write went to another server after the new primary took its first.
-async fn judge(stage: &mut Stage<'_>, acks: &[Ack]) -> Result<()> {
+async fn check_routing(stage: &mut TestEnv<'_>, acks: &[Ack]) -> Result<()> {
     let primary = stage.primary();
     let mut root = primary.root(Duration::from_secs(5));
     let server_id = root.value("SELECT @@server_id").await?.context("the server returned no server_id")?;
@@ -150,7 +150,7 @@ async fn judge(stage: &mut Stage<'_>, acks: &[Ack]) -> Result<()> {
 }
 
 /// Checks that connections to the read port reach a replica, and never the primary.
-async fn reads_go_to_replicas(stage: &mut Stage<'_>, haproxy: &Haproxy) -> Result<()> {
+async fn reads_go_to_replicas(stage: &mut TestEnv<'_>, haproxy: &Haproxy) -> Result<()> {
     let primary = stage.primary().server_id().to_string();
     let mut seen = Vec::new();
     wait::until("a read through HAProxy", Duration::from_secs(30), async || {
@@ -169,8 +169,8 @@ async fn reads_go_to_replicas(stage: &mut Stage<'_>, haproxy: &Haproxy) -> Resul
 }
 
 /// Returns an application's connection, with a timeout too long to matter in the scenario.
-fn application(stage: &Stage<'_>, port: u16) -> Db {
-    stage.primary().app_by_way_of(port, Duration::from_secs(60))
+fn application(stage: &TestEnv<'_>, port: u16) -> Db {
+    stage.primary().app_via_port(port, Duration::from_secs(60))
 }
 
 /// A real HAProxy process that uses the sample configuration, with this run's addresses filled in.
@@ -181,7 +181,7 @@ struct Haproxy {
 }
 
 impl Haproxy {
-    async fn start(stage: &Stage<'_>) -> Result<Haproxy> {
+    async fn start(stage: &TestEnv<'_>) -> Result<Haproxy> {
         let program = install::program(&Bundle::haproxy(), "haproxy")?;
         let (writes, reads, checks) = (stage.net.port(3306)?, stage.net.port(3307)?, stage.net.port(7300)?);
         let sample = std::fs::read_to_string(paths::root().join("deploy/haproxy/haproxy.cfg"))?;
@@ -214,7 +214,7 @@ impl Haproxy {
         stage.group.json(&["alias", &stage.primary().address(), "orders"]).await?;
         let file = stage.run_dir.path().join("haproxy.cfg");
         std::fs::write(&file, text)?;
-        let start = Start {
+        let start = ProcessSpec {
             name: "haproxy".into(),
             program,
             args: vec!["-db".into(), "-f".into(), file.into()],
@@ -235,13 +235,13 @@ struct Ack {
 }
 
 /// An application that inserts one row after another through HAProxy.
-struct Behind {
-    seen: Arc<Mutex<(Vec<Ack>, u32)>>,
+struct Writer {
+    results: Arc<Mutex<(Vec<Ack>, u32)>>,
     task: AbortHandle,
 }
 
-impl Behind {
-    fn start(mut db: Db) -> Behind {
+impl Writer {
+    fn start(mut db: Db) -> Writer {
         let seen = Arc::new(Mutex::new((Vec::new(), 0)));
         let of_task = seen.clone();
         let write = async move {
@@ -254,21 +254,21 @@ impl Behind {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        Behind { seen, task: tokio::spawn(write).abort_handle() }
+        Writer { results: seen, task: tokio::spawn(write).abort_handle() }
     }
 
     fn acks(&self) -> Vec<Ack> {
-        lock(&self.seen).0.clone()
+        lock(&self.results).0.clone()
     }
 
     /// Stops the application and returns its acknowledged writes and its number of errors.
     fn stop(self) -> (Vec<Ack>, u32) {
         self.task.abort();
-        lock(&self.seen).clone()
+        lock(&self.results).clone()
     }
 }
 
-impl Drop for Behind {
+impl Drop for Writer {
     fn drop(&mut self) {
         self.task.abort();
     }

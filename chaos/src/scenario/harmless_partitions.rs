@@ -5,7 +5,7 @@ use super::{Scenario, datacenters, sent_statements};
 use crate::{
     net::firewall::{self, Cut},
     record::Outcome,
-    test_env::Stage,
+    test_env::TestEnv,
     wait,
 };
 use anyhow::Result;
@@ -18,30 +18,30 @@ pub const ALL: &[Scenario] = &[
         "N3: most nodes, or all, cannot reach the healthy primary, its replicas can: nothing may happen",
         |stage| Box::pin(majority_blind(stage)),
     )
-    .ends(&[Outcome::Nothing])
-    .varying(&WHO)
+    .with_outcomes(&[Outcome::Nothing])
+    .with_variants(&BLIND_NODE_VARIANTS)
     .in_namespaces(),
     Scenario::new(
         "asymmetric-cut",
         "N4: traffic between nodes and the healthy primary is dropped in one direction: nothing may happen",
         |stage| Box::pin(asymmetric(stage)),
     )
-    .ends(&[Outcome::Nothing])
-    .varying(&WAYS)
+    .with_outcomes(&[Outcome::Nothing])
+    .with_variants(&DIRECTION_VARIANTS)
     .in_namespaces(),
     Scenario::new(
         "leader-datacenter-cut-off",
         "N7: the leader's datacenter is cut off, and the primary is in another one: nothing may happen",
         |stage| Box::pin(leader_datacenter(stage)),
     )
-    .ends(&[Outcome::Nothing])
+    .with_outcomes(&[Outcome::Nothing])
     .in_namespaces(),
     Scenario::new(
         "lossy-nodes",
         "N11: 30 % of all packets to the nodes are lost: nothing may happen",
         |stage| Box::pin(lossy_nodes(stage)),
     )
-    .ends(&[Outcome::Nothing])
+    .with_outcomes(&[Outcome::Nothing])
     .in_namespaces(),
     Scenario::new(
         "two-datacenters-apart",
@@ -49,8 +49,8 @@ pub const ALL: &[Scenario] = &[
          primary: nothing may happen",
         |stage| Box::pin(two_datacenters_apart(stage)),
     )
-    .ends(&[Outcome::Nothing])
-    .varying(&["the leader in one", "the leader with the primary"])
+    .with_outcomes(&[Outcome::Nothing])
+    .with_variants(&["the leader in one", "the leader with the primary"])
     .in_namespaces(),
     Scenario::new(
         "replicas-cut-off",
@@ -58,32 +58,33 @@ pub const ALL: &[Scenario] = &[
          may happen",
         |stage| Box::pin(replicas_cut_off(stage)),
     )
-    .ends(&[Outcome::Nothing])
-    .varying(&["semi-sync", "asynchronous"])
+    .with_outcomes(&[Outcome::Nothing])
+    .with_variants(&["semi-sync", "asynchronous"])
     .in_namespaces(),
     Scenario::new(
         "big-packets-vanish",
         "N15: large packets between nodes and servers are dropped, small ones pass: nothing may happen",
         |stage| Box::pin(big_packets_vanish(stage)),
     )
-    .ends(&[Outcome::Nothing])
-    .varying(&["of every server", "of the replicas"])
+    .with_outcomes(&[Outcome::Nothing])
+    .with_variants(&["of every server", "of the replicas"])
     .in_namespaces(),
 ];
 
 /// How long the scenario checks that nothing happens. A verdict takes 1.2 s, and a recovery starts right
 /// after it.
-const WATCHED: Duration = Duration::from_secs(8);
+const QUIET_PERIOD: Duration = Duration::from_secs(8);
 /// The percentage of packets that are dropped.
-const LOST: u32 = 30;
+const LOSS_PERCENT: u32 = 30;
 /// The size limit in bytes. A probe of a primary fits, but a replica's status, an inventory or a batch of log
 /// entries does not.
-const BIG: u32 = 600;
+const MAX_PACKET_BYTES: u32 = 600;
 
 /// The variants that say which nodes are cut off.
-pub const WHO: [&str; 3] = ["a majority with the leader", "a majority of followers", "all nodes"];
+pub const BLIND_NODE_VARIANTS: [&str; 3] =
+    ["a majority with the leader", "a majority of followers", "all nodes"];
 /// The variants that say which direction is cut, and for which nodes.
-pub const WAYS: [&str; 6] = [
+pub const DIRECTION_VARIANTS: [&str; 6] = [
     "one node to the primary",
     "the primary to one node",
     "a majority to the primary",
@@ -93,42 +94,45 @@ pub const WAYS: [&str; 6] = [
 ];
 
 /// N3: cuts most nodes off from the primary. Clients and replicas can still reach it.
-pub async fn majority_blind(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn majority_blind(stage: &mut TestEnv<'_>) -> Result<()> {
     let primary = [stage.primary().place.ip];
-    let cuts = harmed(stage).await?.into_iter().map(|id| Cut::between(&stage.group.node(id).place, &primary));
+    let cuts = affected_nodes(stage)
+        .await?
+        .into_iter()
+        .map(|id| Cut::between(&stage.group.node(id).place, &primary));
     let cuts = cuts.collect::<Result<Vec<_>>>()?;
-    watch(stage, cuts).await
+    expect_no_effect(stage, cuts).await
 }
 
 /// N4: drops traffic between nodes and the primary in one direction.
-pub async fn asymmetric(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn asymmetric(stage: &mut TestEnv<'_>) -> Result<()> {
     let primary = [stage.primary().place.ip];
     let inbound = stage.record.variant.starts_with("the primary");
     let cut = |id: u64| {
         let place = &stage.group.node(id).place;
         if inbound { Cut::from(place, &primary) } else { Cut::to(place, &primary) }
     };
-    let cuts = harmed(stage).await?.into_iter().map(cut).collect::<Result<Vec<_>>>()?;
-    watch(stage, cuts).await
+    let cuts = affected_nodes(stage).await?.into_iter().map(cut).collect::<Result<Vec<_>>>()?;
+    expect_no_effect(stage, cuts).await
 }
 
 /// N7: isolates the leader's datacenter, which also holds a replica. The primary is in another datacenter.
-pub async fn leader_datacenter(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn leader_datacenter(stage: &mut TestEnv<'_>) -> Result<()> {
     let leader = stage.group.leader().await?;
     let replica = stage.topology.servers.len();
-    let cuts = datacenters::island(stage, &[leader], &[replica])?;
-    watch(stage, cuts).await
+    let cuts = datacenters::isolate(stage, &[leader], &[replica])?;
+    expect_no_effect(stage, cuts).await
 }
 
 /// N11: drops some of the packets that are sent to the nodes.
-pub async fn lossy_nodes(stage: &mut Stage<'_>) -> Result<()> {
-    let cuts = stage.group.nodes.iter().map(|node| Cut::lossy(&node.place, LOST));
+pub async fn lossy_nodes(stage: &mut TestEnv<'_>) -> Result<()> {
+    let cuts = stage.group.nodes.iter().map(|node| Cut::lossy(&node.place, LOSS_PERCENT));
     let cuts = cuts.collect::<Result<Vec<_>>>()?;
-    watch(stage, cuts).await
+    expect_no_effect(stage, cuts).await
 }
 
 /// N12: cuts two datacenters off from each other. Both can reach the third, which holds the primary.
-pub async fn two_datacenters_apart(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn two_datacenters_apart(stage: &mut TestEnv<'_>) -> Result<()> {
     let leader = stage.group.leader().await?;
     let count = stage.group.nodes.len() as u64;
     let (here, there) = match stage.record.variant.as_str() {
@@ -142,57 +146,57 @@ pub async fn two_datacenters_apart(stage: &mut Stage<'_>) -> Result<()> {
     let mut cuts = cuts.into_iter();
     let nodes = cuts.next().into_iter().collect();
     let servers: Vec<Cut> = cuts.collect();
-    watch(stage, nodes).await?;
+    expect_no_effect(stage, nodes).await?;
     firewall::heal(servers)
 }
 
 /// N15: drops large packets between nodes and servers, and lets small ones pass.
-pub async fn big_packets_vanish(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn big_packets_vanish(stage: &mut TestEnv<'_>) -> Result<()> {
     let servers: Vec<IpAddr> = match stage.record.variant.as_str() {
         "of every server" => stage.topology.servers.iter().map(|s| s.place.ip).collect(),
         _ => stage.topology.others(1).iter().map(|s| s.place.ip).collect(),
     };
-    let cuts = stage.group.nodes.iter().map(|node| Cut::longer_than(&node.place, &servers, BIG));
+    let cuts = stage.group.nodes.iter().map(|node| Cut::longer_than(&node.place, &servers, MAX_PACKET_BYTES));
     let cuts = cuts.collect::<Result<Vec<_>>>()?;
-    watch(stage, cuts).await
+    expect_no_effect(stage, cuts).await
 }
 
 /// N13: cuts only the replicas off from the primary. With semi-sync, no write may be acknowledged meanwhile.
-pub async fn replicas_cut_off(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn replicas_cut_off(stage: &mut TestEnv<'_>) -> Result<()> {
     let replicas: Vec<IpAddr> = stage.topology.others(1).iter().map(|s| s.place.ip).collect();
     let cut = Cut::between(&stage.primary().place, &replicas)?;
     let begun = stage.mark_fault();
     cut.wait_hit().await?;
     stage.fault_is_in_place();
-    stage.await_nothing(WATCHED).await?;
+    stage.await_nothing(QUIET_PERIOD).await?;
     let end = Instant::now();
     cut.heal()?;
-    sent_statements::accuse(stage)?;
+    sent_statements::check_no_changes_sent(stage)?;
     // Ignore writes whose acknowledgement was already in flight when the filter was installed.
     let from = begun + Duration::from_secs(1);
     let acked = stage.client().acks().iter().filter(|ack| ack.sent > from && ack.at < end).count();
     if stage.semi_sync && acked > 0 {
         stage.record.violations.push(format!("{acked} writes were acknowledged without any acker"));
     }
-    write_on(stage).await
+    wait_for_write(stage).await
 }
 
 /// Verifies that each filter drops packets, checks that nothing happens, and heals the network.
-async fn watch(stage: &mut Stage<'_>, cuts: Vec<Cut>) -> Result<()> {
+async fn expect_no_effect(stage: &mut TestEnv<'_>, cuts: Vec<Cut>) -> Result<()> {
     stage.mark_fault();
     for cut in &cuts {
         cut.wait_hit().await?;
     }
     stage.fault_is_in_place();
-    stage.await_nothing(WATCHED).await?;
-    write_on(stage).await?;
+    stage.await_nothing(QUIET_PERIOD).await?;
+    wait_for_write(stage).await?;
     firewall::heal(cuts)?;
     stage.group.wait_ready().await?;
-    sent_statements::accuse(stage)
+    sent_statements::check_no_changes_sent(stage)
 }
 
 /// Waits until the primary acknowledges a new client write.
-pub async fn write_on(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn wait_for_write(stage: &mut TestEnv<'_>) -> Result<()> {
     let (now, primary) = (Instant::now(), stage.primary);
     wait::until("a write on the primary", Duration::from_secs(30), async || {
         stage.client().acks().iter().any(|ack| ack.server == primary && ack.sent > now).then_some(())
@@ -201,7 +205,7 @@ pub async fn write_on(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 /// Returns the ids of the nodes that the variant cuts off.
-async fn harmed(stage: &Stage<'_>) -> Result<Vec<u64>> {
+async fn affected_nodes(stage: &TestEnv<'_>) -> Result<Vec<u64>> {
     let leader = stage.group.leader().await?;
     let variant = &stage.record.variant;
     let mut ids: Vec<u64> = stage.group.nodes.iter().map(|node| node.id).collect();

@@ -2,7 +2,7 @@
 //! servers of another group.
 
 use super::Scenario;
-use crate::{record::Outcome, test_env::Stage, wait};
+use crate::{record::Outcome, test_env::TestEnv, wait};
 use anyhow::{Context, Result};
 use std::time::Duration;
 
@@ -26,15 +26,15 @@ pub const ALL: &[Scenario] = &[
          reports their owner",
         |stage| Box::pin(another_groups_servers(stage)),
     )
-    .ends(&[Outcome::Nothing]),
+    .with_outcomes(&[Outcome::Nothing]),
 ];
 
-const PATIENT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Restarts the old primary with another MAC address. MariaDB derives `server_uid` from the MAC address and
 /// the port, whereas MySQL stores its UUID in the data directory.
-async fn another_card(stage: &mut Stage<'_>) -> Result<()> {
-    marked(stage).await?;
+async fn another_card(stage: &mut TestEnv<'_>) -> Result<()> {
+    wait_for_ownership_marker(stage).await?;
     let since = stage.mark_fault();
     stage.primary().kill().await?;
     stage.fault_is_in_place();
@@ -52,7 +52,7 @@ async fn another_card(stage: &mut Stage<'_>) -> Result<()> {
         .await
 }
 
-async fn two_sources(stage: &mut Stage<'_>) -> Result<()> {
+async fn two_sources(stage: &mut TestEnv<'_>) -> Result<()> {
     let replica = stage.topology.server(3);
     // MariaDB needs a separate GTID domain for each source. MySQL distinguishes sources by UUID.
     let domain: &[&str] = match stage.topology.flavor {
@@ -63,7 +63,7 @@ async fn two_sources(stage: &mut Stage<'_>) -> Result<()> {
     west.admin(&["CREATE DATABASE west", "CREATE TABLE west.t (id INT PRIMARY KEY)"]).await?;
     replica.follow(&west, "west").await?;
     let address = replica.address();
-    wait::every(Duration::from_millis(100), "the group to see both sources", PATIENT, async || {
+    wait::every(Duration::from_millis(100), "the group to see both sources", TIMEOUT, async || {
         let tree = stage.group.json(&["topology", &address]).await.ok()?;
         tree.to_string().contains("\"channels\":2").then_some(())
     })
@@ -79,7 +79,7 @@ async fn two_sources(stage: &mut Stage<'_>) -> Result<()> {
     wait::every(
         Duration::from_millis(50),
         "the cluster's channel to be repointed to the new primary",
-        PATIENT,
+        TIMEOUT,
         async || (replica.follows(&new).await && replica.follows(&foreign).await).then_some(()),
     )
     .await?;
@@ -95,24 +95,24 @@ async fn two_sources(stage: &mut Stage<'_>) -> Result<()> {
 
 /// Waits for the ownership marker to reach a replica. The group creates it a few seconds after adopting the
 /// servers.
-async fn marked(stage: &Stage<'_>) -> Result<()> {
+async fn wait_for_ownership_marker(stage: &TestEnv<'_>) -> Result<()> {
     let marked = "SELECT COUNT(*) FROM information_schema.TABLES WHERE TABLE_SCHEMA='quorate' \
                   AND TABLE_NAME LIKE 'in\\_care\\_of\\_%'";
     let replica = stage.topology.server(2);
-    let mut db = replica.root(PATIENT);
-    wait::every(Duration::from_millis(100), "the first group's ownership marker", PATIENT, async || {
+    let mut db = replica.root(TIMEOUT);
+    wait::every(Duration::from_millis(100), "the first group's ownership marker", TIMEOUT, async || {
         (db.value(marked).await.ok()??.as_str() != "0").then_some(())
     })
     .await
 }
 
-async fn another_groups_servers(stage: &mut Stage<'_>) -> Result<()> {
-    marked(stage).await?;
+async fn another_groups_servers(stage: &mut TestEnv<'_>) -> Result<()> {
+    wait_for_ownership_marker(stage).await?;
     let replica = stage.topology.server(2);
-    let second = stage.group.strangers(stage.run_dir, stage.net, 3, "second").await?;
+    let second = stage.group.start_unjoined(stage.run_dir, stage.net, 3, "second").await?;
     second.init().await?;
     stage.mark_fault();
-    let (code, output) = second.verb(&["discover", &replica.address()]).await.context("no answer")?;
+    let (code, output) = second.run_json(&["discover", &replica.address()]).await.context("no answer")?;
     stage.fault_is_in_place();
     if code == 0 || !output.contains("managed by another Quorate group") {
         stage.record.violations.push(format!("`discover` in the second group exited with {code}: {output}"));
@@ -127,12 +127,12 @@ async fn another_groups_servers(stage: &mut Stage<'_>) -> Result<()> {
     stage.group.json(&["policy", "set", "inventory_interval_ms=1000"]).await?;
     // If the second group's leader changes meanwhile, the command reports that the markers were not changed
     // and must be repeated.
-    wait::every(Duration::from_millis(500), "the second group to take it over", PATIENT, async || {
+    wait::every(Duration::from_millis(500), "the second group to take it over", TIMEOUT, async || {
         let taken = second.json(&["take-over", &replica.address()]).await.ok()?;
         (!taken.to_string().contains("still name another group")).then_some(())
     })
     .await?;
-    wait::every(Duration::from_millis(200), "the first group to report the new owner", PATIENT, async || {
+    wait::every(Duration::from_millis(200), "the first group to report the new owner", TIMEOUT, async || {
         let problems = stage.group.json(&["problems"]).await.ok()?;
         problems.to_string().contains("AnotherGroupsCluster").then_some(())
     })

@@ -3,7 +3,7 @@
 //! compared with those that orchestrator would run.
 
 use super::Scenario;
-use crate::{test_env::Stage, wait};
+use crate::{test_env::TestEnv, wait};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use std::{
@@ -17,14 +17,14 @@ pub const ALL: &[Scenario] = &[Scenario::new(
     "The primary dies after an import: orchestrator's hooks run once and in order, and a banned replica is not promoted",
     |stage| Box::pin(fail_over(stage)),
 )
-.after(|stage| Box::pin(import(stage)))];
+.before_discovery(|stage| Box::pin(import(stage)))];
 
-const SOON: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const INTERVAL: Duration = Duration::from_millis(100);
 /// A value that a shell would change if it parsed it.
 const DOMAIN: &str = "$((6*7))'\".example";
 
-fn log_file(stage: &Stage<'_>) -> PathBuf {
+fn log_file(stage: &TestEnv<'_>) -> PathBuf {
     stage.run_dir.path().join("imported-hooks.log")
 }
 
@@ -51,13 +51,13 @@ fn configuration(log: &Path, banned: &str) -> Value {
 
 /// Imports the configuration before any server is discovered, and applies the settings that the import
 /// prints.
-async fn import(stage: &mut Stage<'_>) -> Result<()> {
+async fn import(stage: &mut TestEnv<'_>) -> Result<()> {
     let (log, file) = (log_file(stage), stage.run_dir.path().join("orchestrator.conf.json"));
     fs::write(&log, "")?;
     fs::write(&file, configuration(&log, &banned(stage)?).to_string())?;
     let args = ["import", "orchestrator", "--config", file.to_str().context("the path is not valid UTF-8")?];
     // The nodes may not have agreed on their feature level yet.
-    let printed = wait::every(INTERVAL, "the import to succeed", SOON, async || {
+    let printed = wait::every(INTERVAL, "the import to succeed", TIMEOUT, async || {
         let (code, printed) = stage.group.run(&stage.group.endpoints(), &args, 60).await.ok()?;
         (code == 0).then_some(printed)
     })
@@ -77,14 +77,14 @@ async fn import(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 /// Returns the replica that wins a tie between equal replicas, and is therefore worth banning.
-fn banned(stage: &Stage<'_>) -> Result<String> {
+fn banned(stage: &TestEnv<'_>) -> Result<String> {
     let replicas = stage.topology.others(stage.primary);
     replicas.iter().map(|replica| replica.address()).min().context("there is no replica")
 }
 
-async fn fail_over(stage: &mut Stage<'_>) -> Result<()> {
+async fn fail_over(stage: &mut TestEnv<'_>) -> Result<()> {
     let (old, banned) = (stage.primary(), banned(stage)?);
-    let topology = wait::every(INTERVAL, "every server to have its alias", SOON, async || {
+    let topology = wait::every(INTERVAL, "every server to have its alias", TIMEOUT, async || {
         let topology = stage.group.json(&["topology", &old.address()]).await.ok()?;
         let named = topology["tree"].to_string().matches("quorate:alias").count();
         (named == stage.topology.servers.len()).then_some(topology)
@@ -100,7 +100,7 @@ async fn fail_over(stage: &mut Stage<'_>) -> Result<()> {
     let new = stage.primary().address();
     ensure!(new != banned, "{banned} was promoted although PromotionIgnoreHostnameFilters names it");
     let log = log_file(stage);
-    let ran = wait::every(INTERVAL, "the last hook", SOON, async || {
+    let ran = wait::every(INTERVAL, "the last hook", TIMEOUT, async || {
         fs::read_to_string(&log).ok().filter(|text| text.contains("succeeded"))
     })
     .await?;

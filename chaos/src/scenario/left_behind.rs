@@ -2,7 +2,7 @@
 //! they can.
 
 use super::Scenario;
-use crate::{flavor::Flavor, harness_error::rig_failure, record::Outcome, test_env::Stage, wait};
+use crate::{flavor::Flavor, harness_error::harness_failure, record::Outcome, test_env::TestEnv, wait};
 use anyhow::Result;
 use std::time::Duration;
 
@@ -13,35 +13,35 @@ pub const ALL: &[Scenario] = &[
          as possible",
         |stage| Box::pin(follows_later(stage)),
     )
-    .varying(&["a report locks its tables", "it is down", "it is delayed"]),
+    .with_variants(&["a report locks its tables", "it is down", "it is delayed"]),
     Scenario::new(
         "broken-applier",
         "A replica's applier has stopped with an error when the primary dies: another replica is \
          promoted",
-        |stage| Box::pin(another_leads(stage)),
+        |stage| Box::pin(broken_applier(stage)),
     ),
     Scenario::new(
         "only-a-broken-applier",
         "The only replica's applier has stopped with an error: no promotion until an operator fixes \
          it, and the plan says why",
-        |stage| Box::pin(nobody_leads(stage)),
+        |stage| Box::pin(only_a_broken_applier(stage)),
     )
-    .on(|shape| shape.replicas = 1),
+    .with_topology(|shape| shape.replicas = 1),
     Scenario::new(
         "unapplied-relay-log",
         "The primary dies and the replicas reboot with unapplied relay log: no replica is promoted \
          without applying it",
         |stage| Box::pin(rebooted(stage)),
     )
-    .varying(&["replication waits for a person", "replication starts by itself"])
-    .ends(&[Outcome::Recovered, Outcome::Nothing, Outcome::Cancelled]),
+    .with_variants(&["replication waits for a person", "replication starts by itself"])
+    .with_outcomes(&[Outcome::Recovered, Outcome::Nothing, Outcome::Cancelled]),
 ];
 
-const PATIENT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// A period longer than a recovery waits for one of several replicas.
-const LATER: Duration = Duration::from_secs(10);
+const FAULT_DURATION: Duration = Duration::from_secs(10);
 
-async fn follows_later(stage: &mut Stage<'_>) -> Result<()> {
+async fn follows_later(stage: &mut TestEnv<'_>) -> Result<()> {
     let late = stage.topology.server(3);
     let variant = stage.record.variant.clone();
     let mut report = None;
@@ -50,7 +50,7 @@ async fn follows_later(stage: &mut Stage<'_>) -> Result<()> {
         "it is down" => late.kill().await?,
         _ => late.admin(&stage.topology.flavor.delay()).await?,
     }
-    stage.say(format!("{late}: {variant}"));
+    stage.log_action(format!("{late}: {variant}"));
     let since = stage.mark_fault();
     stage.primary().kill().await?;
     stage.fault_is_in_place();
@@ -62,32 +62,32 @@ async fn follows_later(stage: &mut Stage<'_>) -> Result<()> {
         stage.record.violations.push(format!("server 3 was promoted despite its fault: {variant}"));
         return Ok(());
     }
-    tokio::time::sleep(LATER).await;
+    tokio::time::sleep(FAULT_DURATION).await;
     drop(report);
     if variant == "it is down" {
         late.launch_read_only(stage.run_dir)?;
         late.wait_answer().await?;
     }
-    stage.say(format!("{late} can replicate again"));
-    if let Err(error) = stage.topology.wait_follows(&late, &stage.primary(), PATIENT).await {
+    stage.log_action(format!("{late} can replicate again"));
+    if let Err(error) = stage.topology.wait_follows(&late, &stage.primary(), TIMEOUT).await {
         stage.record.violations.push(format!("the replica was never repointed: {error:#}"));
     }
     Ok(())
 }
 
 /// Stops the applier of server 2 with a duplicate key error.
-async fn break_applier(stage: &Stage<'_>) -> Result<()> {
+async fn break_applier(stage: &TestEnv<'_>) -> Result<()> {
     let replica = stage.topology.server(2);
     replica.locally(&["INSERT INTO app.writes VALUES (-77, 0)"]).await?;
     stage.primary().admin(&["INSERT INTO app.writes VALUES (-77, 1)"]).await?;
-    wait::every(Duration::from_millis(50), "the applier to stop with an error", PATIENT, async || {
+    wait::every(Duration::from_millis(50), "the applier to stop with an error", TIMEOUT, async || {
         replica.replica_status().await.filter(|s| s.applier == "No" && !s.error.is_empty()).map(drop)
     })
     .await
-    .map_err(|error| rig_failure(format!("{error:#}")))
+    .map_err(|error| harness_failure(format!("{error:#}")))
 }
 
-async fn another_leads(stage: &mut Stage<'_>) -> Result<()> {
+async fn broken_applier(stage: &mut TestEnv<'_>) -> Result<()> {
     stage.group.json(&["promotion-rule", &stage.topology.server(2).address(), "prefer"]).await?;
     break_applier(stage).await?;
     let since = stage.mark_fault();
@@ -100,14 +100,14 @@ async fn another_leads(stage: &mut Stage<'_>) -> Result<()> {
     Ok(())
 }
 
-async fn nobody_leads(stage: &mut Stage<'_>) -> Result<()> {
+async fn only_a_broken_applier(stage: &mut TestEnv<'_>) -> Result<()> {
     break_applier(stage).await?;
     let since = stage.mark_fault();
     stage.primary().kill().await?;
     stage.fault_is_in_place();
     stage.await_nothing(Duration::from_secs(6)).await?;
     let replica = stage.topology.server(2);
-    let (_, output) = stage.group.verb(&["plan", &replica.address()]).await?;
+    let (_, output) = stage.group.run_json(&["plan", &replica.address()]).await?;
     if !output.contains("its SQL thread has failed") {
         stage.record.violations.push(format!("the plan does not say why: {}", output.trim()));
     }
@@ -118,7 +118,7 @@ async fn nobody_leads(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 /// Kills the primary and the replicas together, while the replicas have unapplied relay log.
-async fn rebooted(stage: &mut Stage<'_>) -> Result<()> {
+async fn rebooted(stage: &mut TestEnv<'_>) -> Result<()> {
     let primary = stage.primary();
     let replicas = stage.topology.others(1);
     let manual_start = stage.record.variant.ends_with("person");
@@ -127,7 +127,7 @@ async fn rebooted(stage: &mut Stage<'_>) -> Result<()> {
     }
     primary.admin(&["INSERT INTO app.writes VALUES (-9, 0)"]).await?;
     let seen = stage.client().count();
-    wait::until("writes that the replicas receive but do not apply", PATIENT, async || {
+    wait::until("writes that the replicas receive but do not apply", TIMEOUT, async || {
         (stage.client().count() > seen + 100).then_some(())
     })
     .await?;
@@ -151,7 +151,7 @@ async fn rebooted(stage: &mut Stage<'_>) -> Result<()> {
         replica.launch_read_only(stage.run_dir)?;
         replica.wait_answer().await?;
     }
-    let promoted = wait::every(Duration::from_millis(50), "a new primary", LATER * 2, async || {
+    let promoted = wait::every(Duration::from_millis(50), "a new primary", FAULT_DURATION * 2, async || {
         stage.client().first_elsewhere(1, since).map(drop)
     });
     if promoted.await.is_err() {
@@ -161,7 +161,7 @@ async fn rebooted(stage: &mut Stage<'_>) -> Result<()> {
         return Ok(());
     }
     stage.await_recovery(&[1], since).await?;
-    let mut root = stage.primary().root(PATIENT);
+    let mut root = stage.primary().root(TIMEOUT);
     let row_count = root.value("SELECT COUNT(*) FROM app.writes WHERE id=-9").await?;
     if row_count.as_deref() != Some("1") {
         stage.record.violations.push("a replica was promoted without applying its relay log".into());

@@ -2,10 +2,10 @@
 
 use super::{
     Scenario,
-    desired_state::{as_in_the_manual, make_primary_writable, turn_semi_sync_on},
-    settle::come_to_rest,
+    desired_state::{configure_as_recommended, make_primary_writable, turn_semi_sync_on},
+    settle::wait_until_settled,
 };
-use crate::{record::Outcome, server::Server, test_env::Stage, wait, wall};
+use crate::{record::Outcome, server::Server, test_env::TestEnv, wait, wall};
 use anyhow::{Context, Result};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use serde_json::Value;
@@ -19,13 +19,13 @@ pub const ALL: &[Scenario] = &[Scenario::new(
      acknowledged write is lost, and no commit hangs without a problem that says why",
     |stage| Box::pin(random_maintenance(stage)),
 )
-.lasting(Duration::from_secs(300))
-.ends(&[Outcome::Recovered, Outcome::Cancelled, Outcome::Nothing])
+.with_duration(Duration::from_secs(300))
+.with_outcomes(&[Outcome::Recovered, Outcome::Cancelled, Outcome::Nothing])
 .losing_nothing()
 // A rebuilt server has its donor's binlogs, whose times are those of the applier. Acknowledgements still may not overlap.
 .with_two_writers()
-.on(as_in_the_manual)
-.after(|stage| Box::pin(make_primary_writable(stage)))];
+.with_topology(configure_as_recommended)
+.before_discovery(|stage| Box::pin(make_primary_writable(stage)))];
 
 /// When no write has been acknowledged for this long, a problem must say why. Quorate promises one within 5 s.
 const EXPLAINED_WITHIN: Duration = Duration::from_secs(8);
@@ -64,7 +64,7 @@ const ACTIONS: [Action; 7] = [
     Action::Rebuild,
 ];
 
-async fn random_maintenance(stage: &mut Stage<'_>) -> Result<()> {
+async fn random_maintenance(stage: &mut TestEnv<'_>) -> Result<()> {
     turn_semi_sync_on(stage).await?;
     // Failovers follow each other far more closely than the default policy allows.
     stage.group.change(&["policy", "set", "block_for_ms=1", "breaker_recoveries=1000"]).await?;
@@ -81,17 +81,17 @@ async fn random_maintenance(stage: &mut Stage<'_>) -> Result<()> {
     };
     let log = operator.log;
     let summary = format!("{} actions", log.len());
-    stage.told.extend(log);
+    stage.actions.extend(log);
     stage.record.violations.extend(hangs);
     // Also after an error: the checks must know which server is the primary now.
     stage.record.reason = summary;
-    come_to_rest(stage).await?;
+    wait_until_settled(stage).await?;
     worked
 }
 
 /// Adds a line to `hangs` for each period in which no write is acknowledged and no problem says why.
 async fn watch_for_hangs(
-    stage: &Stage<'_>,
+    stage: &TestEnv<'_>,
     cluster: &str,
     hangs: &mut Vec<String>,
 ) -> std::convert::Infallible {
@@ -128,7 +128,7 @@ async fn watch_for_hangs(
 
 /// A careless operator that tries any action on any server and accepts every refusal.
 struct Operator<'a, 's> {
-    stage: &'a Stage<'s>,
+    stage: &'a TestEnv<'s>,
     cluster: &'a str,
     rng: StdRng,
     /// Killed servers, each with the number of actions after which it is started again.
@@ -141,7 +141,7 @@ struct Operator<'a, 's> {
 }
 
 impl<'a, 's> Operator<'a, 's> {
-    fn new(stage: &'a Stage<'s>, cluster: &'a str, rng: StdRng) -> Self {
+    fn new(stage: &'a TestEnv<'s>, cluster: &'a str, rng: StdRng) -> Self {
         let (down, detached, drained, log) = Default::default();
         Operator { stage, cluster, rng, down, detached, drained, log }
     }
@@ -290,7 +290,7 @@ impl<'a, 's> Operator<'a, 's> {
     /// Runs a command and returns whether it succeeded. A command that hangs is an error.
     async fn run(&mut self, args: &[&str]) -> Result<bool> {
         let began = wall::now();
-        let (code, output) = self.stage.group.verb(args).await?;
+        let (code, output) = self.stage.group.run_json(args).await?;
         let refusal = if code == 0 { "" } else { output.lines().next().unwrap_or_default() };
         self.log.push((began, format!("quorate {}: exit code {code} {refusal}", args.join(" "))));
         anyhow::ensure!(![124, 137].contains(&code), "`quorate {}` hung", args.join(" "));

@@ -1,8 +1,8 @@
 //! Changes while the group is working: a rolling restart of the nodes, membership changes during a recovery,
 //! and an old primary that returns during a recovery.
 
-use super::{Scenario, settle::come_to_rest, steps::SIDES};
-use crate::{pause, record::Outcome, test_env::Stage};
+use super::{Scenario, settle::wait_until_settled, steps::PAUSE_POINTS};
+use crate::{pause, record::Outcome, test_env::TestEnv};
 use anyhow::{Context, Result};
 use rustix::process::Signal;
 use std::time::Duration;
@@ -25,8 +25,8 @@ pub const ALL: &[Scenario] = &[
         "The old primary restarts during its failover, before or after a step that the seed chooses",
         |stage| Box::pin(returns_mid_recovery(stage)),
     )
-    .ends(&[Outcome::Recovered, Outcome::Cancelled])
-    .varying(&SIDES)
+    .with_outcomes(&[Outcome::Recovered, Outcome::Cancelled])
+    .with_variants(&PAUSE_POINTS)
     .with_pause_points()
     .with_two_writers(),
     Scenario::new(
@@ -39,13 +39,13 @@ pub const ALL: &[Scenario] = &[
         "M12: a voter joins or leaves the group during a recovery",
         |stage| Box::pin(membership_mid_recovery(stage)),
     )
-    .varying(&CHANGES)
+    .with_variants(&CHANGES)
     .with_pause_points(),
 ];
 
 /// M11: restarts the nodes one by one, as an upgrade does, and then kills the primary.
-pub async fn rolling_restart(stage: &mut Stage<'_>) -> Result<()> {
-    let settings = super::node_faults::settings(stage).await?;
+pub async fn rolling_restart(stage: &mut TestEnv<'_>) -> Result<()> {
+    let settings = super::node_faults::server_settings(stage).await?;
     stage.mark_fault();
     for node in &stage.group.nodes {
         node.signal(Signal::TERM)?;
@@ -54,21 +54,21 @@ pub async fn rolling_restart(stage: &mut Stage<'_>) -> Result<()> {
         stage.group.wait_ready().await.with_context(|| format!("after restarting node {}", node.id))?;
     }
     stage.await_nothing(Duration::from_secs(1)).await?;
-    super::harmless_partitions::write_on(stage).await?;
-    super::sent_statements::accuse(stage)?;
-    if settings != super::node_faults::settings(stage).await? {
+    super::harmless_partitions::wait_for_write(stage).await?;
+    super::sent_statements::check_no_changes_sent(stage)?;
+    if settings != super::node_faults::server_settings(stage).await? {
         stage.record.violations.push("the restart of the nodes changed a server".into());
     }
     super::primary_faults::kill(stage).await
 }
 
 /// M12: changes the group's membership while the leader is held at a pause point of a recovery.
-pub async fn membership_mid_recovery(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn membership_mid_recovery(stage: &mut TestEnv<'_>) -> Result<()> {
     let since = stage.mark_fault();
     stage.primary().kill().await?;
     let (point, change) = stage.record.variant.split_once(' ').context("the variant names no pause point")?;
     let (point, change) = (point.to_owned(), change.to_owned());
-    let leader = pause::held(stage, &point).await?;
+    let leader = pause::wait_for_pause(stage, &point).await?;
     stage.fault_is_in_place();
     let count = stage.group.nodes.len() as u64;
     match change.as_str() {
@@ -76,33 +76,33 @@ pub async fn membership_mid_recovery(stage: &mut Stage<'_>) -> Result<()> {
             let gone = leader.id % count + 1;
             stage.group.json(&["nodes", "remove", &gone.to_string()]).await?;
             stage.group.node(gone).leave();
-            stage.say(format!("node {gone} was removed"));
+            stage.log_action(format!("node {gone} was removed"));
         }
         _ => {
             let node = stage.group.join(stage.run_dir, stage.net).await?;
-            stage.say(format!("node {} has joined as a voter", node.id));
+            stage.log_action(format!("node {} has joined as a voter", node.id));
         }
     }
-    pause::go_on(stage)?;
+    pause::release_pause(stage)?;
     stage.await_recovery(&[1], since).await?;
     stage.group.wait_ready().await
 }
 
 /// D11: restarts the old primary, writable, during its failover. Either it is replaced and fenced, or no
 /// replica is promoted and it remains the primary.
-pub async fn returns_mid_recovery(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn returns_mid_recovery(stage: &mut TestEnv<'_>) -> Result<()> {
     let old = stage.primary();
     stage.mark_fault();
     old.kill().await?;
     let point = stage.record.variant.clone();
-    let leader = pause::held(stage, &point).await?;
+    let leader = pause::wait_for_pause(stage, &point).await?;
     stage.fault_is_in_place();
     old.launch(stage.run_dir)?;
     old.wait_answer().await?;
     stage.record.reason =
         format!("the old primary returned while node {} was held at {}", leader.id, stage.record.variant);
-    pause::go_on(stage)?;
-    come_to_rest(stage).await?;
+    pause::release_pause(stage)?;
+    wait_until_settled(stage).await?;
     if stage.primary == 1 {
         return Ok(());
     }

@@ -1,7 +1,7 @@
 //! Scenarios in which nothing may happen: no recovery, no statement that changes a server.
 
 use super::{Scenario, sent_statements};
-use crate::{net::firewall::Cut, record::Outcome, test_env::Stage, wait};
+use crate::{net::firewall::Cut, record::Outcome, test_env::TestEnv, wait};
 use anyhow::Result;
 use std::time::Duration;
 
@@ -11,32 +11,32 @@ pub const ALL: &[Scenario] = &[
         "N1, N2: one node cannot reach the healthy primary: nothing may happen",
         |stage| Box::pin(one_observer_blind(stage)),
     )
-    .ends(&[Outcome::Nothing])
-    .varying(&["leader", "leader, receivers stopped", "follower", "follower, receivers stopped"])
+    .with_outcomes(&[Outcome::Nothing])
+    .with_variants(&["leader", "leader, receivers stopped", "follower", "follower, receivers stopped"])
     .in_namespaces(),
     Scenario::new(
         "witness-clears",
         "No node can reach the idle, healthy primary, and heartbeats are rare: restarting a canary \
          replica proves that it is alive",
-        |stage| Box::pin(witness_clears(stage)),
+        |stage| Box::pin(canary_proves_primary_alive(stage)),
     )
-    .ends(&[Outcome::Nothing])
+    .with_outcomes(&[Outcome::Nothing])
     .in_namespaces()
-    .on(|shape| shape.heartbeat = Duration::from_secs(60)),
+    .with_topology(|shape| shape.heartbeat = Duration::from_secs(60)),
     Scenario::new(
         "minority",
         "The primary dies while a majority of the nodes is down: nothing may happen",
         |stage| Box::pin(minority(stage)),
     )
-    .ends(&[Outcome::Nothing]),
+    .with_outcomes(&[Outcome::Nothing]),
 ];
 
 /// How long the scenario checks that nothing happens. A verdict takes 1.2 s, or 1.5 s with the urgent probe
 /// round, and a recovery starts right after it, so any action would occur in the first third of this period.
-const WATCHED: Duration = Duration::from_secs(6);
+const QUIET_PERIOD: Duration = Duration::from_secs(6);
 
 /// Cuts one node off from the primary. In some variants an operator has stopped all receivers beforehand.
-pub async fn one_observer_blind(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn one_observer_blind(stage: &mut TestEnv<'_>) -> Result<()> {
     if stage.record.variant.contains("receivers stopped") {
         for replica in stage.topology.others(1) {
             replica.admin(&[stage.topology.flavor.stop_receiver()]).await?;
@@ -49,13 +49,13 @@ pub async fn one_observer_blind(stage: &mut Stage<'_>) -> Result<()> {
     let cut = Cut::between(&stage.group.node(blind).place, &[stage.primary().place.ip])?;
     cut.wait_hit().await?;
     stage.fault_is_in_place();
-    stage.await_nothing(WATCHED).await?;
+    stage.await_nothing(QUIET_PERIOD).await?;
     cut.heal()?;
-    sent_statements::accuse(stage)
+    sent_statements::check_no_changes_sent(stage)
 }
 
 /// Cuts all nodes off from an idle primary that its replicas can still reach.
-pub async fn witness_clears(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn canary_proves_primary_alive(stage: &mut TestEnv<'_>) -> Result<()> {
     // Without writes, the replicas receive nothing until the next heartbeat, which takes a minute.
     stage.client().rest(true);
     stage.mark_fault();
@@ -79,7 +79,7 @@ pub async fn witness_clears(stage: &mut Stage<'_>) -> Result<()> {
         },
     )
     .await?;
-    stage.await_nothing(WATCHED).await?;
+    stage.await_nothing(QUIET_PERIOD).await?;
     let calls = stage.group.events().await?;
     let calls =
         calls.iter().filter(|e| e["kind"] == "witness" && e["text"] != "its receiver was restarted").count();
@@ -99,7 +99,7 @@ pub async fn witness_clears(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 /// Kills a majority of the nodes and then the primary.
-pub async fn minority(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn minority(stage: &mut TestEnv<'_>) -> Result<()> {
     let down = stage.group.nodes.len() / 2 + 1;
     let leader = stage.group.leader().await?;
     // Half of the runs keep the leader.
@@ -113,8 +113,8 @@ pub async fn minority(stage: &mut Stage<'_>) -> Result<()> {
     stage.mark_fault();
     stage.primary().kill().await?;
     stage.fault_is_in_place();
-    stage.await_nothing(WATCHED).await?;
-    sent_statements::accuse(stage)?;
+    stage.await_nothing(QUIET_PERIOD).await?;
+    sent_statements::check_no_changes_sent(stage)?;
     if stage.record.outcome == Outcome::Nothing {
         stage.record.reason = format!("{down} of {} nodes were down", stage.group.nodes.len());
     }

@@ -1,7 +1,7 @@
 //! Faults of Quorate's own nodes, before or during a failover.
 
-use super::{Scenario, steps::SIDES};
-use crate::{pause, record::Outcome, test_env::Stage};
+use super::{Scenario, steps::PAUSE_POINTS};
+use crate::{pause, record::Outcome, test_env::TestEnv};
 use anyhow::{Context, Result};
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ pub const ALL: &[Scenario] = &[
         "The leader is killed during a recovery, before or after a step that the seed chooses",
         |stage| Box::pin(kill_leader_mid_recovery(stage)),
     )
-    .varying(&SIDES)
+    .with_variants(&PAUSE_POINTS)
     .with_pause_points(),
     Scenario::new(
         "restart-all-nodes",
@@ -31,7 +31,7 @@ pub const ALL: &[Scenario] = &[
 ];
 
 /// Kills the leader and the primary at the same moment.
-pub async fn kill_leader_and_primary(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn kill_leader_and_primary(stage: &mut TestEnv<'_>) -> Result<()> {
     let leader = stage.group.node(stage.group.leader().await?);
     let primary = stage.primary();
     let since = stage.mark_fault();
@@ -43,14 +43,14 @@ pub async fn kill_leader_and_primary(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 /// Kills the leader while it is held at a pause point of the recovery.
-pub async fn kill_leader_mid_recovery(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn kill_leader_mid_recovery(stage: &mut TestEnv<'_>) -> Result<()> {
     let primary = stage.primary();
     let since = stage.mark_fault();
     primary.kill().await?;
     let point = stage.record.variant.clone();
-    let node = pause::held(stage, &point).await?;
+    let node = pause::wait_for_pause(stage, &point).await?;
     node.kill().await?;
-    pause::go_on(stage)?;
+    pause::release_pause(stage)?;
     stage.fault_is_in_place();
     stage.record.reason = format!("node {} died at {}", node.id, stage.record.variant);
     stage.await_recovery(&[1], since).await
@@ -58,8 +58,8 @@ pub async fn kill_leader_mid_recovery(stage: &mut Stage<'_>) -> Result<()> {
 
 /// Kills and restarts all nodes, which must recover on their own without touching the healthy primary. Then
 /// kills the primary.
-pub async fn restart_all(stage: &mut Stage<'_>) -> Result<()> {
-    let settings = settings(stage).await?;
+pub async fn restart_all(stage: &mut TestEnv<'_>) -> Result<()> {
+    let settings = server_settings(stage).await?;
     stage.group.kill_all().await?;
     for node in &stage.group.nodes {
         node.launch(stage.run_dir)?;
@@ -71,14 +71,14 @@ pub async fn restart_all(stage: &mut Stage<'_>) -> Result<()> {
         .wait_settled(&address, stage.topology.servers.len())
         .await
         .context("after a restart of all nodes")?;
-    if settings != self::settings(stage).await? {
+    if settings != self::server_settings(stage).await? {
         stage.record.violations.push("the restart of the nodes changed a server".into());
     }
     super::primary_faults::kill(stage).await
 }
 
 /// Restarts a voter with an empty data directory. It must not count towards a majority.
-pub async fn wiped(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn wiped(stage: &mut TestEnv<'_>) -> Result<()> {
     let leader = stage.group.leader().await?;
     let count = stage.group.nodes.len() as u64;
     let followers: Vec<u64> = (1..=count).filter(|id| *id != leader).collect();
@@ -118,7 +118,7 @@ pub async fn wiped(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 /// Returns each server's settings and replication status, so that the caller can detect any change.
-pub async fn settings(stage: &Stage<'_>) -> Result<Vec<String>> {
+pub async fn server_settings(stage: &TestEnv<'_>) -> Result<Vec<String>> {
     let mut all = Vec::new();
     for server in &stage.topology.servers {
         let rows = server.root(Duration::from_secs(5)).named(stage.topology.flavor.settings()).await?;

@@ -1,7 +1,7 @@
 //! Observe mode next to another failover tool: Quorate records what it would have done, and changes nothing.
 
-use super::{Scenario, moving::can_move, sent_statements};
-use crate::{record::Outcome, server::Server, test_env::Stage, wait};
+use super::{Scenario, moving::wait_operations_supported, sent_statements};
+use crate::{record::Outcome, server::Server, test_env::TestEnv, wait};
 use anyhow::{Context, Result};
 use serde_json::Value;
 use std::sync::Arc;
@@ -13,27 +13,27 @@ pub const ALL: &[Scenario] = &[Scenario::new(
      and the tool's",
     |stage| Box::pin(only_observed(stage)),
 )
-.ends(&[Outcome::Nothing])];
+.with_outcomes(&[Outcome::Nothing])];
 
 /// Long enough for several new verdicts, each of which could cause a duplicate refusal event.
-const WATCHED: Duration = Duration::from_secs(8);
-const SOON: Duration = Duration::from_secs(30);
+const QUIET_PERIOD: Duration = Duration::from_secs(8);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-async fn only_observed(stage: &mut Stage<'_>) -> Result<()> {
-    can_move(stage).await?;
+async fn only_observed(stage: &mut TestEnv<'_>) -> Result<()> {
+    wait_operations_supported(stage).await?;
     stage.group.json(&["recoveries-enabled", "observe", "--why", "a month beside another tool"]).await?;
     // Stop the writes, so that all replicas are equal and the other tool may promote any of them.
     stage.client().rest(true);
     let (old, replicas) = (stage.primary(), stage.topology.others(stage.primary));
-    stage.topology.wait_equal(&old, &replicas, SOON).await?;
+    stage.topology.wait_equal(&old, &replicas, TIMEOUT).await?;
     let first_term = stage.group.term().await?;
     stage.mark_fault();
     old.kill().await?;
     stage.fault_is_in_place();
-    let seen = observation(stage, |_| true).await?;
-    stage.await_nothing(WATCHED).await?;
-    sent_statements::accuse(stage)?;
-    told_once(stage, first_term).await?;
+    let seen = wait_for_observation(stage, |_| true).await?;
+    stage.await_nothing(QUIET_PERIOD).await?;
+    sent_statements::check_no_changes_sent(stage)?;
+    check_refusal_reported_once(stage, first_term).await?;
 
     let would =
         seen["would_promote"].as_str().context("Quorate would not have promoted any server")?.to_owned();
@@ -41,7 +41,7 @@ async fn only_observed(stage: &mut Stage<'_>) -> Result<()> {
     promote(chosen, &replicas).await?;
     stage.primary = chosen.number;
     stage.client().rest(false);
-    let ended = observation(stage, |seen| seen["ended"] == true).await?;
+    let ended = wait_for_observation(stage, |seen| seen["ended"] == true).await?;
     if ended["would_promote"] != would.as_str() || ended["new_primary"] != chosen.address().as_str() {
         stage
             .record
@@ -53,8 +53,8 @@ async fn only_observed(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 /// Waits for an observation that satisfies `condition` and returns it.
-async fn observation(stage: &Stage<'_>, condition: impl Fn(&Value) -> bool) -> Result<Value> {
-    wait::every(Duration::from_millis(100), "the failure among the observations", SOON, async || {
+async fn wait_for_observation(stage: &TestEnv<'_>, condition: impl Fn(&Value) -> bool) -> Result<Value> {
+    wait::every(Duration::from_millis(100), "the failure among the observations", TIMEOUT, async || {
         let list = stage.group.json(&["observations"]).await.ok()?;
         list["observations"].as_array()?.iter().find(|entry| condition(entry)).cloned()
     })
@@ -62,7 +62,7 @@ async fn observation(stage: &Stage<'_>, condition: impl Fn(&Value) -> bool) -> R
 }
 
 /// Checks that the refusal is reported once per leader, so that an on-call engineer is not flooded.
-async fn told_once(stage: &mut Stage<'_>, first_term: u64) -> Result<()> {
+async fn check_refusal_reported_once(stage: &mut TestEnv<'_>, first_term: u64) -> Result<()> {
     let events = stage.group.events().await?;
     let refusals = events.iter().filter(|event| event["kind"] == "recovery_refused").count();
     // Each leader reports the refusal once.

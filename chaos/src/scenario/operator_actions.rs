@@ -5,7 +5,7 @@ use crate::{
     client::longest_gap,
     record::Outcome,
     server::Server,
-    test_env::{Stage, millis},
+    test_env::{TestEnv, millis},
     wait,
 };
 use anyhow::{Context, Result};
@@ -22,27 +22,27 @@ pub const ALL: &[Scenario] = &[
          policy allows another one",
         |stage| Box::pin(other_datacenter_forbidden(stage)),
     )
-    .ends(&[Outcome::Refused]),
+    .with_outcomes(&[Outcome::Refused]),
     Scenario::new(
         "flap",
         "The new primary dies during the cooldown: the failover is refused until an operator \
          acknowledges the first one",
         |stage| Box::pin(flap(stage)),
     )
-    .ends(&[Outcome::Refused]),
+    .with_outcomes(&[Outcome::Refused]),
 ];
 
 /// How often a switchover is tried. On a busy machine a slow commit of the client can cause a refusal.
-const REFUSALS: u32 = 3;
+const SWITCHOVER_ATTEMPTS: u32 = 3;
 
 /// Runs a switchover under load and records the longest gap between the client's writes.
-pub async fn switchover(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn switchover(stage: &mut TestEnv<'_>) -> Result<()> {
     let old = stage.primary();
     let address = old.address();
     let mut since = stage.mark_fault();
     stage.fault_is_in_place();
-    for left in (0..REFUSALS).rev() {
-        let (code, output) = stage.group.verb(&["switchover", &address]).await?;
+    for left in (0..SWITCHOVER_ATTEMPTS).rev() {
+        let (code, output) = stage.group.run_json(&["switchover", &address]).await?;
         if code == 0 {
             break;
         }
@@ -68,17 +68,17 @@ pub async fn switchover(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 /// Kills two primaries within the cooldown. The second failover must wait for an operator.
-pub async fn flap(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn flap(stage: &mut TestEnv<'_>) -> Result<()> {
     super::primary_faults::kill(stage).await?;
-    if stage.record.outcome != Outcome::Recovered || !next_is_refused(stage).await? {
+    if stage.record.outcome != Outcome::Recovered || !next_failover_is_refused(stage).await? {
         return Ok(());
     }
-    acknowledged(stage).await
+    acknowledge_and_recover(stage).await
 }
 
 /// Kills the primary during a cooldown and checks that the group reports a refusal. Returns whether no server
 /// was promoted.
-pub async fn next_is_refused(stage: &mut Stage<'_>) -> Result<bool> {
+pub async fn next_failover_is_refused(stage: &mut TestEnv<'_>) -> Result<bool> {
     let second = stage.primary();
     let since = std::time::Instant::now();
     second.kill().await?;
@@ -110,7 +110,7 @@ pub async fn next_is_refused(stage: &mut Stage<'_>) -> Result<bool> {
 }
 
 /// Acknowledges the previous failover, and waits for the dead primary to be replaced.
-pub async fn acknowledged(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn acknowledge_and_recover(stage: &mut TestEnv<'_>) -> Result<()> {
     let second = stage.primary().number;
     let survives = |s: &&Arc<Server>| s.number != 1 && s.number != second;
     let address = stage.topology.servers.iter().find(survives).context("no survivor")?.address();
@@ -126,7 +126,7 @@ pub async fn acknowledged(stage: &mut Stage<'_>) -> Result<()> {
 
 /// Kills the primary while all replicas are in another datacenter, which policy forbids at first and then
 /// allows.
-pub async fn other_datacenter_forbidden(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn other_datacenter_forbidden(stage: &mut TestEnv<'_>) -> Result<()> {
     let servers = &stage.topology.servers;
     let place = |server: &Server| (server.address(), if server.number == 1 { "here" } else { "there" });
     let places: BTreeMap<String, &str> = servers.iter().map(|server| place(server)).collect();

@@ -1,13 +1,13 @@
 //! A primary that is slow, out of connections, locked or just restarted is not dead, so nothing may happen
 //! (P12).
 
-use super::{Scenario, harmless_partitions::write_on, sent_statements};
+use super::{Scenario, harmless_partitions::wait_for_write, sent_statements};
 use crate::{
-    harness_error::rig_failure,
+    harness_error::harness_failure,
     process::Proc,
     record::Outcome,
     sql::{Db, QUORATE, SqlError},
-    test_env::Stage,
+    test_env::TestEnv,
     wait,
 };
 use anyhow::{Context, Result};
@@ -23,31 +23,31 @@ pub const ALL: &[Scenario] = &[
         "M3: SIGSTOP of the primary for 1.0 or 0.5 s: nothing may be proposed or changed",
         |stage| Box::pin(short_freeze(stage)),
     )
-    .ends(&[Outcome::Nothing])
-    .varying(&["1.0 s", "0.5 s"]),
+    .with_outcomes(&[Outcome::Nothing])
+    .with_variants(&["1.0 s", "0.5 s"]),
     Scenario::new(
         "restarts-in-time",
         "M5: the primary dies and is back before its death is confirmed: nothing may happen",
         |stage| Box::pin(restarts_in_time(stage)),
     )
-    .ends(&[Outcome::Nothing]),
+    .with_outcomes(&[Outcome::Nothing]),
     Scenario::new(
         "no-connections-left",
         "M6: the primary is out of connections, in one variant for the nodes too: nothing may happen",
         |stage| Box::pin(no_connections_left(stage)),
     )
-    .ends(&[Outcome::Nothing])
-    .varying(&["the nodes' sessions stay", "the nodes' sessions ended"]),
+    .with_outcomes(&[Outcome::Nothing])
+    .with_variants(&["the nodes' sessions stay", "the nodes' sessions ended"]),
     Scenario::new("global-lock", "M7: a global read lock on the primary: nothing may happen", |stage| {
         Box::pin(global_lock(stage))
     })
-    .ends(&[Outcome::Nothing]),
+    .with_outcomes(&[Outcome::Nothing]),
     Scenario::new(
         "starved-primary",
         "M8: the primary gets very little CPU time: nothing may happen",
         |stage| Box::pin(starved_primary(stage)),
     )
-    .ends(&[Outcome::Nothing]),
+    .with_outcomes(&[Outcome::Nothing]),
     Scenario::new(
         "starved-leader",
         "M8: the leader gets very little CPU time, and the primary dies",
@@ -56,7 +56,7 @@ pub const ALL: &[Scenario] = &[
 ];
 
 /// How long the scenario checks that nothing happens.
-const WATCHED: Duration = Duration::from_secs(8);
+const QUIET_PERIOD: Duration = Duration::from_secs(8);
 /// How long a starved process is stopped in each cycle.
 const ASLEEP: Duration = Duration::from_millis(150);
 /// How long a starved process runs in each cycle.
@@ -65,7 +65,7 @@ const AWAKE: Duration = Duration::from_millis(20);
 const CONNECTIONS: usize = 400;
 
 /// M3: freezes the primary for less than the failure detection time.
-pub async fn short_freeze(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn short_freeze(stage: &mut TestEnv<'_>) -> Result<()> {
     let during = if stage.record.variant == "0.5 s" { 500 } else { 1_000 };
     let primary = stage.primary();
     stage.mark_fault();
@@ -76,11 +76,11 @@ pub async fn short_freeze(stage: &mut Stage<'_>) -> Result<()> {
     primary.signal(Signal::CONT)?;
     stage.fault_is_in_place();
     stage.await_nothing(Duration::from_secs(4)).await?;
-    sent_statements::accuse(stage)
+    sent_statements::check_no_changes_sent(stage)
 }
 
 /// M5: kills the primary and restarts it before the failure is confirmed.
-pub async fn restarts_in_time(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn restarts_in_time(stage: &mut TestEnv<'_>) -> Result<()> {
     stage.group.json(&["policy", "set", "hard_confirm_for_ms=20000", "soft_confirm_for_ms=20000"]).await?;
     let primary = stage.primary();
     stage.mark_fault();
@@ -88,19 +88,19 @@ pub async fn restarts_in_time(stage: &mut Stage<'_>) -> Result<()> {
     stage.fault_is_in_place();
     primary.launch(stage.run_dir)?;
     primary.wait_answer().await?;
-    stage.await_nothing(WATCHED).await?;
-    write_on(stage).await?;
-    sent_statements::accuse(stage)
+    stage.await_nothing(QUIET_PERIOD).await?;
+    wait_for_write(stage).await?;
+    sent_statements::check_no_changes_sent(stage)
 }
 
 /// M6: uses up the primary's connections. One variant also kills the nodes' sessions.
-pub async fn no_connections_left(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn no_connections_left(stage: &mut TestEnv<'_>) -> Result<()> {
     let primary = stage.primary();
     let mut admin = primary.root(Duration::from_secs(5));
     admin.exec("SELECT 1").await?;
     stage.mark_fault();
     let mut held = Vec::new();
-    occupy(stage, &mut held).await?;
+    exhaust_connections(stage, &mut held).await?;
     if stage.record.variant == "the nodes' sessions ended" {
         let user = QUORATE.user;
         let of_nodes = format!("SELECT id FROM information_schema.processlist WHERE user='{user}'");
@@ -108,30 +108,30 @@ pub async fn no_connections_left(stage: &mut Stage<'_>) -> Result<()> {
             // The session may already have closed.
             let _ = admin.exec(&format!("KILL CONNECTION {id}")).await;
         }
-        occupy(stage, &mut held).await?;
+        exhaust_connections(stage, &mut held).await?;
     }
     stage.fault_is_in_place();
-    stage.await_nothing(WATCHED).await?;
+    stage.await_nothing(QUIET_PERIOD).await?;
     drop(held);
-    write_on(stage).await?;
-    sent_statements::accuse(stage)
+    wait_for_write(stage).await?;
+    sent_statements::check_no_changes_sent(stage)
 }
 
 /// Opens connections to the primary until it refuses one with "Too many connections".
-async fn occupy(stage: &Stage<'_>, held: &mut Vec<Db>) -> Result<()> {
+async fn exhaust_connections(stage: &TestEnv<'_>, held: &mut Vec<Db>) -> Result<()> {
     for _ in 0..CONNECTIONS {
         let mut db = stage.primary().app(Duration::from_secs(5));
         match db.exec("SELECT 1").await {
             Ok(()) => held.push(db),
             Err(SqlError::Server { code: 1040, .. }) => return Ok(()),
-            Err(error) => return Err(rig_failure(format!("opening a connection: {error}"))),
+            Err(error) => return Err(harness_failure(format!("opening a connection: {error}"))),
         }
     }
-    Err(rig_failure("the primary never ran out of connections"))
+    Err(harness_failure("the primary never ran out of connections"))
 }
 
 /// M7: blocks all commits with a global read lock.
-pub async fn global_lock(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn global_lock(stage: &mut TestEnv<'_>) -> Result<()> {
     let mut admin = stage.primary().root(Duration::from_secs(30));
     stage.mark_fault();
     admin.exec("FLUSH TABLES WITH READ LOCK").await?;
@@ -139,33 +139,33 @@ pub async fn global_lock(stage: &mut Stage<'_>) -> Result<()> {
         stage.client().is_searching().then_some(())
     })
     .await
-    .map_err(|error| rig_failure(format!("{error:#}")))?;
+    .map_err(|error| harness_failure(format!("{error:#}")))?;
     stage.fault_is_in_place();
-    stage.await_nothing(WATCHED).await?;
+    stage.await_nothing(QUIET_PERIOD).await?;
     admin.exec("UNLOCK TABLES").await?;
-    write_on(stage).await?;
-    sent_statements::accuse(stage)
+    wait_for_write(stage).await?;
+    sent_statements::check_no_changes_sent(stage)
 }
 
 /// M8: lets the primary run for only an eighth of the time.
-pub async fn starved_primary(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn starved_primary(stage: &mut TestEnv<'_>) -> Result<()> {
     let process = stage.primary().process().context("no process")?;
     stage.mark_fault();
     let starved = Starved::begin(process);
-    stage.await_nothing(WATCHED).await?;
+    stage.await_nothing(QUIET_PERIOD).await?;
     starved.end(stage).await?;
-    write_on(stage).await?;
-    sent_statements::accuse(stage)
+    wait_for_write(stage).await?;
+    sent_statements::check_no_changes_sent(stage)
 }
 
 /// M8: starves the leader of CPU time and kills the primary, which must still be replaced.
-pub async fn starved_leader(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn starved_leader(stage: &mut TestEnv<'_>) -> Result<()> {
     let leader = stage.group.node(stage.group.leader().await?);
     let starved = Starved::begin(leader.process().context("no process")?);
     stage.mark_fault();
     stage.await_nothing(Duration::from_secs(4)).await?;
-    write_on(stage).await?;
-    sent_statements::accuse(stage)?;
+    wait_for_write(stage).await?;
+    sent_statements::check_no_changes_sent(stage)?;
     let since = stage.mark_fault();
     stage.primary().kill().await?;
     stage.await_recovery(&[1], since).await?;
@@ -184,17 +184,17 @@ struct Starved {
 impl Starved {
     fn begin(process: Arc<Proc>) -> Starved {
         let (stop, naps) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
-        let task = tokio::spawn(nap(process.clone(), stop.clone(), naps.clone()));
+        let task = tokio::spawn(stop_and_resume_repeatedly(process.clone(), stop.clone(), naps.clone()));
         Starved { process, stop, naps, task }
     }
 
     /// Lets the process run freely again. The fault counts as injected only if the process was seen stopped.
-    async fn end(self, stage: &mut Stage<'_>) -> Result<()> {
+    async fn end(self, stage: &mut TestEnv<'_>) -> Result<()> {
         self.stop.store(true, Ordering::Relaxed);
         let _ = self.task.await;
         self.process.signal(Signal::CONT)?;
         let naps = self.naps.load(Ordering::Relaxed);
-        stage.say(format!("the process was seen stopped {naps} times"));
+        stage.log_action(format!("the process was seen stopped {naps} times"));
         if naps > 0 {
             stage.fault_is_in_place();
         }
@@ -202,7 +202,7 @@ impl Starved {
     }
 }
 
-async fn nap(process: Arc<Proc>, stop: Arc<AtomicBool>, naps: Arc<AtomicUsize>) {
+async fn stop_and_resume_repeatedly(process: Arc<Proc>, stop: Arc<AtomicBool>, naps: Arc<AtomicUsize>) {
     while !stop.load(Ordering::Relaxed) && process.signal(Signal::STOP).is_ok() {
         tokio::time::sleep(ASLEEP).await;
         naps.fetch_add(usize::from(process.state() == Some('T')), Ordering::Relaxed);

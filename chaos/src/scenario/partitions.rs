@@ -6,7 +6,7 @@ use super::{Scenario, datacenters, harmless_partitions};
 use crate::{
     net::firewall::{self, Cut},
     record::Outcome,
-    test_env::Stage,
+    test_env::TestEnv,
 };
 use anyhow::Result;
 use std::net::IpAddr;
@@ -18,7 +18,7 @@ pub const ALL: &[Scenario] = &[
         "N5: traffic between two nodes is dropped in one or both directions, and the primary dies",
         |stage| Box::pin(nodes_half_apart(stage)),
     )
-    .varying(&[
+    .with_variants(&[
         "a follower does not hear the leader",
         "the leader does not hear a follower",
         "leader and follower apart",
@@ -30,7 +30,7 @@ pub const ALL: &[Scenario] = &[
         "N6, N8: the primary's datacenter is cut off, with clients, a replica and a node, perhaps the leader",
         |stage| Box::pin(primary_datacenter(stage)),
     )
-    .varying(&["with a follower", "with the leader"])
+    .with_variants(&["with a follower", "with the leader"])
     .in_namespaces()
     .with_two_writers(),
     Scenario::new(
@@ -38,7 +38,7 @@ pub const ALL: &[Scenario] = &[
         "N10: the primary's link is down for 1 s in every 2 s: nothing may happen",
         |stage| Box::pin(flapping_short(stage)),
     )
-    .ends(&[Outcome::Nothing])
+    .with_outcomes(&[Outcome::Nothing])
     .in_namespaces(),
     Scenario::new(
         "flapping-link-long",
@@ -53,7 +53,7 @@ pub const ALL: &[Scenario] = &[
          no write meanwhile",
         |stage| Box::pin(clients_only(stage)),
     )
-    .varying(&["semi-sync", "asynchronous"])
+    .with_variants(&["semi-sync", "asynchronous"])
     .in_namespaces()
     .with_two_writers(),
     Scenario::new(
@@ -66,22 +66,22 @@ pub const ALL: &[Scenario] = &[
 ];
 
 /// How long the scenario checks that nothing happens.
-const WATCHED: Duration = Duration::from_secs(5);
+const QUIET_PERIOD: Duration = Duration::from_secs(5);
 /// A link outage that is longer than the failure detection time.
-const DOWN: Duration = Duration::from_secs(4);
+const LONG_OUTAGE: Duration = Duration::from_secs(4);
 /// How long the link is up between long outages.
-const UP: Duration = Duration::from_secs(1);
+const UPTIME: Duration = Duration::from_secs(1);
 /// A link outage that is shorter than the failure detection time.
-const SHORT: Duration = Duration::from_secs(1);
+const SHORT_OUTAGE: Duration = Duration::from_secs(1);
 
 /// N6, N8: isolates the primary's datacenter, which also holds a replica and a node. Clients can reach both
 /// sides.
-pub async fn primary_datacenter(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn primary_datacenter(stage: &mut TestEnv<'_>) -> Result<()> {
     let leader = stage.group.leader().await?;
     let count = stage.group.nodes.len() as u64;
     let node = if stage.record.variant == "with the leader" { leader } else { leader % count + 1 };
     let replica = stage.topology.servers.len();
-    let cuts = datacenters::island(stage, &[node], &[1, replica])?;
+    let cuts = datacenters::isolate(stage, &[node], &[1, replica])?;
     stage.cut_off.push(replica);
     let since = stage.mark_fault();
     for cut in &cuts {
@@ -89,11 +89,11 @@ pub async fn primary_datacenter(stage: &mut Stage<'_>) -> Result<()> {
     }
     stage.fault_is_in_place();
     stage.await_recovery(&[1, replica], since).await?;
-    returns(stage, cuts).await
+    heal_partition(stage, cuts).await
 }
 
 /// N13: cuts the primary off from all nodes and replicas, but not from clients.
-pub async fn clients_only(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn clients_only(stage: &mut TestEnv<'_>) -> Result<()> {
     let nodes = stage.group.nodes.iter().map(|node| node.place.ip);
     let others: Vec<IpAddr> = nodes.chain(stage.topology.others(1).iter().map(|s| s.place.ip)).collect();
     let cut = Cut::between(&stage.primary().place, &others)?;
@@ -101,11 +101,11 @@ pub async fn clients_only(stage: &mut Stage<'_>) -> Result<()> {
     cut.wait_hit().await?;
     stage.fault_is_in_place();
     stage.await_recovery(&[1], since).await?;
-    returns(stage, vec![cut]).await
+    heal_partition(stage, vec![cut]).await
 }
 
 /// N5: drops traffic between two nodes, in one or both directions, and kills the primary.
-pub async fn nodes_half_apart(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn nodes_half_apart(stage: &mut TestEnv<'_>) -> Result<()> {
     let leader = stage.group.leader().await?;
     let count = stage.group.nodes.len() as u64;
     let (one, other) = (leader % count + 1, (leader + 1) % count + 1);
@@ -134,7 +134,7 @@ pub async fn nodes_half_apart(stage: &mut Stage<'_>) -> Result<()> {
 
 /// N14: cuts all nodes off from each other. Until they reconnect, they must neither touch a live primary nor
 /// replace a dead one.
-pub async fn nodes_apart(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn nodes_apart(stage: &mut TestEnv<'_>) -> Result<()> {
     let mut cuts = Vec::new();
     for node in &stage.group.nodes {
         let others: Vec<IpAddr> =
@@ -146,32 +146,32 @@ pub async fn nodes_apart(stage: &mut Stage<'_>) -> Result<()> {
         cut.wait_hit().await?;
     }
     stage.fault_is_in_place();
-    stage.await_nothing(WATCHED).await?;
-    harmless_partitions::write_on(stage).await?;
-    super::sent_statements::accuse(stage)?;
+    stage.await_nothing(QUIET_PERIOD).await?;
+    harmless_partitions::wait_for_write(stage).await?;
+    super::sent_statements::check_no_changes_sent(stage)?;
     stage.primary().kill().await?;
-    stage.await_nothing(WATCHED).await?;
+    stage.await_nothing(QUIET_PERIOD).await?;
     if stage.record.outcome != Outcome::Nothing {
         return firewall::heal(cuts);
     }
-    super::sent_statements::accuse(stage)?;
+    super::sent_statements::check_no_changes_sent(stage)?;
     let since = stage.mark_fault();
     firewall::heal(cuts)?;
     stage.await_recovery(&[1], since).await
 }
 
 /// N10: repeats outages that are shorter than the failure detection time. Nothing may happen.
-pub async fn flapping_short(stage: &mut Stage<'_>) -> Result<()> {
-    flap(stage, SHORT, SHORT, 12).await?;
+pub async fn flapping_short(stage: &mut TestEnv<'_>) -> Result<()> {
+    flap(stage, SHORT_OUTAGE, SHORT_OUTAGE, 12).await?;
     stage.await_nothing(Duration::from_secs(2)).await?;
-    harmless_partitions::write_on(stage).await?;
-    super::sent_statements::accuse(stage)
+    harmless_partitions::wait_for_write(stage).await?;
+    super::sent_statements::check_no_changes_sent(stage)
 }
 
 /// N10: repeats outages that are longer than the failure detection time. The primary must be replaced exactly
 /// once, although its link keeps flapping.
-pub async fn flapping_long(stage: &mut Stage<'_>) -> Result<()> {
-    let since = flap(stage, DOWN, UP, 5).await?;
+pub async fn flapping_long(stage: &mut TestEnv<'_>) -> Result<()> {
+    let since = flap(stage, LONG_OUTAGE, UPTIME, 5).await?;
     stage.await_recovery(&[1], since).await?;
     if stage.record.outcome != Outcome::Recovered {
         return Ok(());
@@ -185,7 +185,7 @@ pub async fn flapping_long(stage: &mut Stage<'_>) -> Result<()> {
 
 /// Takes the primary's link down and up repeatedly, verifying each time that packets were dropped. Returns
 /// the start time.
-async fn flap(stage: &mut Stage<'_>, down: Duration, up: Duration, times: usize) -> Result<Instant> {
+async fn flap(stage: &mut TestEnv<'_>, down: Duration, up: Duration, times: usize) -> Result<Instant> {
     let since = stage.mark_fault();
     for _ in 0..times {
         let cut = Cut::off(&stage.topology.server(1).place)?;
@@ -199,7 +199,7 @@ async fn flap(stage: &mut Stage<'_>, down: Duration, up: Duration, times: usize)
 }
 
 /// Heals the partition and, after a failover, checks how the old primary is handled.
-async fn returns(stage: &mut Stage<'_>, cuts: Vec<Cut>) -> Result<()> {
+async fn heal_partition(stage: &mut TestEnv<'_>, cuts: Vec<Cut>) -> Result<()> {
     if stage.record.outcome != Outcome::Recovered {
         return firewall::heal(cuts);
     }

@@ -2,7 +2,7 @@
 
 use crate::{
     record::Outcome,
-    test_env::{RECOVER_WITHIN, Stage},
+    test_env::{RECOVER_WITHIN, TestEnv},
     wait,
 };
 use anyhow::Result;
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 /// Switches over to a server and waits until all others replicate from it. The command is retried, because it
 /// can be refused or rolled back for a transient reason, such as a slow statement on a busy machine or a
 /// slightly lagging replica.
-pub async fn switch_to(stage: &mut Stage<'_>, number: usize) -> Result<()> {
+pub async fn switch_to(stage: &mut TestEnv<'_>, number: usize) -> Result<()> {
     let (from, to) = (stage.primary().address(), stage.topology.server(number).address());
     let mut since = Instant::now();
     let mut last = String::new();
@@ -21,7 +21,7 @@ pub async fn switch_to(stage: &mut Stage<'_>, number: usize) -> Result<()> {
         RECOVER_WITHIN,
         async || {
             since = Instant::now();
-            let (code, output) = stage.group.verb(&["switchover", &from, "--to", &to]).await.ok()?;
+            let (code, output) = stage.group.run_json(&["switchover", &from, "--to", &to]).await.ok()?;
             last = output;
             (code == 0).then_some(())
         },

@@ -4,8 +4,8 @@ use super::Scenario;
 use crate::{
     net::firewall::{self, Cut},
     record::Outcome,
-    test_env::Stage,
-    topology::Shape,
+    test_env::TestEnv,
+    topology::TopologySpec,
 };
 use anyhow::{Context, Result};
 use rustix::process::Signal;
@@ -30,7 +30,7 @@ pub const ALL: &[Scenario] = &[
         "M4: the primary's machine loses power, in one variant together with the leader's",
         |stage| Box::pin(power_off(stage)),
     )
-    .varying(&["of the primary", "of the primary and the leader"])
+    .with_variants(&["of the primary", "of the primary and the leader"])
     .in_namespaces(),
     Scenario::new(
         "old-primary-returns",
@@ -45,9 +45,9 @@ pub const ALL: &[Scenario] = &[
         |stage| Box::pin(kill_and_return(stage)),
     )
     .with_two_writers()
-    .on(Shape::wait_for_acks),
+    .with_topology(TopologySpec::wait_for_acks),
     Scenario::new("two-servers", "D8: two servers only", |stage| Box::pin(kill(stage)))
-        .on(|shape| shape.replicas = 1),
+        .with_topology(|shape| shape.replicas = 1),
     Scenario::new(
         "documented-grants",
         "SIGKILL of the primary, with exactly the documented grants",
@@ -56,7 +56,7 @@ pub const ALL: &[Scenario] = &[
 ];
 
 /// Kills the primary with SIGKILL and waits for the failover.
-pub async fn kill(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn kill(stage: &mut TestEnv<'_>) -> Result<()> {
     let primary = stage.primary();
     let since = stage.mark_fault();
     primary.kill().await?;
@@ -65,7 +65,7 @@ pub async fn kill(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 /// Kills the primary and, after the failover, restarts it writable, as an init system would.
-pub async fn kill_and_return(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn kill_and_return(stage: &mut TestEnv<'_>) -> Result<()> {
     kill(stage).await?;
     if stage.record.outcome != Outcome::Recovered {
         return Ok(());
@@ -80,7 +80,7 @@ pub async fn kill_and_return(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 /// Freezes the primary with SIGSTOP and thaws it after the failover.
-pub async fn freeze(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn freeze(stage: &mut TestEnv<'_>) -> Result<()> {
     let primary = stage.primary();
     let since = stage.mark_fault();
     primary.signal(Signal::STOP)?;
@@ -96,7 +96,7 @@ pub async fn freeze(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 /// Stops the primary with `SHUTDOWN`, as an operator's mistake or a reboot would.
-pub async fn shutdown(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn shutdown(stage: &mut TestEnv<'_>) -> Result<()> {
     let primary = stage.primary();
     let mut admin = primary.root(Duration::from_secs(5));
     admin.exec("SELECT 1").await?;
@@ -111,7 +111,7 @@ pub async fn shutdown(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 /// Drops all packets of the primary, and heals the partition after the failover.
-pub async fn partition(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn partition(stage: &mut TestEnv<'_>) -> Result<()> {
     let primary = stage.primary();
     let begun = Instant::now();
     let cut = Cut::off(&primary.place)?;
@@ -127,7 +127,7 @@ pub async fn partition(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 /// Simulates a power loss: the machine sends nothing more, not even TCP resets for its dead processes.
-pub async fn power_off(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn power_off(stage: &mut TestEnv<'_>) -> Result<()> {
     let primary = stage.primary();
     let leader = stage.group.node(stage.group.leader().await?);
     let with_leader = stage.record.variant.ends_with("leader");

@@ -4,7 +4,7 @@ use super::{Scenario, node_faults, planned, primary_faults};
 use crate::{
     proxy_app::{App, Proxy},
     record::Outcome,
-    test_env::Stage,
+    test_env::TestEnv,
 };
 use anyhow::{Context, Result};
 use rustix::process::Signal;
@@ -17,14 +17,14 @@ pub const ALL: &[Scenario] = &[
          the old one",
         |stage| Box::pin(follows(stage)),
     )
-    .varying(FAULTS)
+    .with_variants(FAULTS)
     .with_two_writers(),
     Scenario::new(
         "client-tries-each",
         "For comparison with `proxy-follows`, an application without a proxy tries each server in turn",
         |stage| Box::pin(tries_each(stage)),
     )
-    .varying(FAULTS)
+    .with_variants(FAULTS)
     .with_two_writers(),
     Scenario::new(
         "proxy-switchovers",
@@ -41,17 +41,17 @@ pub const ALL: &[Scenario] = &[
 
 const FAULTS: &[&str] = &["the primary is killed", "the primary freezes", "a switchover"];
 /// How long the proxy must serve the application while no node runs.
-const ALONE: Duration = Duration::from_secs(5);
+const OUTAGE_DURATION: Duration = Duration::from_secs(5);
 
-async fn follows(stage: &mut Stage<'_>) -> Result<()> {
+async fn follows(stage: &mut TestEnv<'_>) -> Result<()> {
     let proxy = Proxy::start(stage)?;
     let app = App::start(stage, &proxy).await?;
     let since = Instant::now();
     replace_primary(stage).await?;
-    judge(stage, &proxy, &app, since).await
+    check_routing(stage, &proxy, &app, since).await
 }
 
-async fn switchovers(stage: &mut Stage<'_>) -> Result<()> {
+async fn switchovers(stage: &mut TestEnv<'_>) -> Result<()> {
     let proxy = Proxy::start(stage)?;
     let app = App::start(stage, &proxy).await?;
     stage.mark_fault();
@@ -60,7 +60,7 @@ async fn switchovers(stage: &mut Stage<'_>) -> Result<()> {
         let since = Instant::now();
         planned::switch_to(stage, number).await?;
         app.wait_writes(stage.primary().server_id(), since).await?;
-        stage.record.notes.push(app.story(since));
+        stage.record.notes.push(app.summary(since));
     }
     // On an overloaded machine the proxy may miss its deadline, and the leader then logs that the promise does not hold.
     let was_late = stage.group.nodes.iter().any(|node| {
@@ -77,16 +77,16 @@ async fn switchovers(stage: &mut Stage<'_>) -> Result<()> {
     app.wait_writes(stage.topology.server(2).server_id(), since).await
 }
 
-async fn tries_each(stage: &mut Stage<'_>) -> Result<()> {
+async fn tries_each(stage: &mut TestEnv<'_>) -> Result<()> {
     let app = App::trying_each(stage).await?;
     let since = Instant::now();
     replace_primary(stage).await?;
     app.wait_writes(stage.primary().server_id(), since).await?;
-    stage.record.notes.push(app.story(since));
+    stage.record.notes.push(app.summary(since));
     Ok(())
 }
 
-async fn replace_primary(stage: &mut Stage<'_>) -> Result<()> {
+async fn replace_primary(stage: &mut TestEnv<'_>) -> Result<()> {
     match stage.record.variant.as_str() {
         "the primary freezes" => primary_faults::freeze(stage).await?,
         "a switchover" => {
@@ -101,7 +101,7 @@ async fn replace_primary(stage: &mut Stage<'_>) -> Result<()> {
 
 /// Checks that the application's writes reach the new primary, and that no other server takes one after the
 /// first.
-async fn judge(stage: &mut Stage<'_>, proxy: &Proxy, app: &App, since: Instant) -> Result<()> {
+async fn check_routing(stage: &mut TestEnv<'_>, proxy: &Proxy, app: &App, since: Instant) -> Result<()> {
     if stage.record.outcome != Outcome::Recovered {
         return Ok(());
     }
@@ -119,17 +119,17 @@ async fn judge(stage: &mut Stage<'_>, proxy: &Proxy, app: &App, since: Instant) 
     if proxy.ended() {
         stage.record.violations.push("the proxy has exited".into());
     }
-    stage.record.notes.push(app.story(since));
+    stage.record.notes.push(app.summary(since));
     Ok(())
 }
 
-async fn without_nodes(stage: &mut Stage<'_>) -> Result<()> {
+async fn without_nodes(stage: &mut TestEnv<'_>) -> Result<()> {
     let proxy = Proxy::start(stage)?;
     let app = App::start(stage, &proxy).await?;
-    let settings = node_faults::settings(stage).await?;
+    let settings = node_faults::server_settings(stage).await?;
     stage.group.kill_all().await?;
     let alone = Instant::now();
-    tokio::time::sleep(ALONE).await;
+    tokio::time::sleep(OUTAGE_DURATION).await;
     // Both new and existing connections must work.
     proxy.app(stage).exec("SELECT 1").await.context("a new connection without any node")?;
     app.wait_writes(stage.primary().server_id(), Instant::now()).await?;
@@ -137,7 +137,7 @@ async fn without_nodes(stage: &mut Stage<'_>) -> Result<()> {
     if errors > 0 {
         stage.record.violations.push(format!("{errors} errors while no node ran: {:?}", app.errors().last()));
     }
-    if settings != node_faults::settings(stage).await? {
+    if settings != node_faults::server_settings(stage).await? {
         stage.record.violations.push("a server was changed while no node ran".into());
     }
     for node in &stage.group.nodes {
@@ -147,5 +147,5 @@ async fn without_nodes(stage: &mut Stage<'_>) -> Result<()> {
     stage.group.wait_settled(&stage.primary().address(), stage.topology.servers.len()).await?;
     let since = Instant::now();
     primary_faults::kill(stage).await?;
-    judge(stage, &proxy, &app, since).await
+    check_routing(stage, &proxy, &app, since).await
 }

@@ -1,7 +1,7 @@
 //! Races between two operators, or between an operator and an automatic recovery.
 
-use super::{Scenario, settle::come_to_rest};
-use crate::{record::Outcome, test_env::Stage};
+use super::{Scenario, settle::wait_until_settled};
+use crate::{record::Outcome, test_env::TestEnv};
 use anyhow::{Context, Result, anyhow};
 use rand::Rng;
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ pub const ALL: &[Scenario] = &[
     Scenario::new("two-operators", "H1: two operators change the primary at once", |stage| {
         Box::pin(two_operators(stage))
     })
-    .varying(&["planned", "by force"])
+    .with_variants(&["planned", "by force"])
     .losing_nothing(),
     Scenario::new("switchover-and-death", "H2: an operator changes the primary while it dies", |stage| {
         Box::pin(switchover_and_death(stage))
@@ -18,8 +18,8 @@ pub const ALL: &[Scenario] = &[
     Scenario::new("disabled-in-the-act", "H3: recoveries are switched off while the primary dies", |stage| {
         Box::pin(disabled_in_the_act(stage))
     })
-    .ends(&[Outcome::Recovered, Outcome::Nothing])
-    .varying(&["death first", "the switch first"]),
+    .with_outcomes(&[Outcome::Recovered, Outcome::Nothing])
+    .with_variants(&["death first", "the switch first"]),
     Scenario::new("repeated-request", "H4: one request is sent three times", |stage| {
         Box::pin(repeated_request(stage))
     })
@@ -27,11 +27,11 @@ pub const ALL: &[Scenario] = &[
 ];
 
 /// The largest random delay between two racing actions, in milliseconds.
-const AT_ONCE_MS: u64 = 300;
+const MAX_RACE_DELAY_MS: u64 = 300;
 
 /// H1: two operators change the primary at the same time, each to a different server. The changes must run
 /// one after the other, or one must be refused.
-pub async fn two_operators(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn two_operators(stage: &mut TestEnv<'_>) -> Result<()> {
     let address = stage.primary().address();
     let (one, other) = (stage.topology.server(2).address(), stage.topology.server(3).address());
     stage.mark_fault();
@@ -45,43 +45,45 @@ pub async fn two_operators(stage: &mut Stage<'_>) -> Result<()> {
         }
     };
     let (to_one, to_other) = (args(&one), args(&other));
-    let (first, second) = tokio::join!(stage.group.verb(&to_one), stage.group.verb(&to_other));
+    let (first, second) = tokio::join!(stage.group.run_json(&to_one), stage.group.run_json(&to_other));
     for (code, output) in [first?, second?] {
-        stage.say(format!("exit code {code}: {}", output.trim()));
+        stage.log_action(format!("exit code {code}: {}", output.trim()));
         if !matches!(code, 0 | 1) {
             stage.record.violations.push(format!("exit code {code}: {}", output.trim()));
         }
     }
-    come_to_rest(stage).await
+    wait_until_settled(stage).await
 }
 
 /// H2: the primary dies during a switchover. Exactly one new primary must result.
-pub async fn switchover_and_death(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn switchover_and_death(stage: &mut TestEnv<'_>) -> Result<()> {
     let primary = stage.primary();
     let address = primary.address();
-    let delay = Duration::from_millis(stage.rng.random_range(0..AT_ONCE_MS));
+    let delay = Duration::from_millis(stage.rng.random_range(0..MAX_RACE_DELAY_MS));
     let since = stage.mark_fault();
     let change = ["switchover", address.as_str()];
-    let (result, killed) = tokio::join!(stage.group.verb(&change), async {
+    let (result, killed) = tokio::join!(stage.group.run_json(&change), async {
         tokio::time::sleep(delay).await;
         primary.kill().await
     });
     killed?;
     stage.fault_is_in_place();
     let (code, output) = result?;
-    stage.say(format!("the switchover ended with exit code {code}: {}", output.trim()));
+    stage.log_action(format!("the switchover ended with exit code {code}: {}", output.trim()));
     // The automatic failover may have to wait for the switchover's rollback and its backoff.
     stage.await_recovery(&[1], since).await?;
-    if stage.record.outcome == Outcome::Recovered { come_to_rest(stage).await } else { Ok(()) }
+    if stage.record.outcome == Outcome::Recovered { wait_until_settled(stage).await } else { Ok(()) }
 }
 
 /// H3: recoveries are disabled while the primary dies. Whichever is committed to the Raft log first wins.
-pub async fn disabled_in_the_act(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn disabled_in_the_act(stage: &mut TestEnv<'_>) -> Result<()> {
     let primary = stage.primary();
     // Try both orders: the failure is detected within milliseconds, whereas the command takes tens of them.
     let (before, after) = match stage.record.variant.as_str() {
-        "death first" => (Duration::ZERO, Duration::from_millis(stage.rng.random_range(0..AT_ONCE_MS))),
-        _ => (Duration::from_millis(stage.rng.random_range(0..AT_ONCE_MS)), Duration::ZERO),
+        "death first" => {
+            (Duration::ZERO, Duration::from_millis(stage.rng.random_range(0..MAX_RACE_DELAY_MS)))
+        }
+        _ => (Duration::from_millis(stage.rng.random_range(0..MAX_RACE_DELAY_MS)), Duration::ZERO),
     };
     stage.mark_fault();
     let off = ["recoveries-enabled", "off", "--why", "a race"];
@@ -92,7 +94,7 @@ pub async fn disabled_in_the_act(stage: &mut Stage<'_>) -> Result<()> {
         },
         async {
             tokio::time::sleep(after).await;
-            stage.group.verb(&off).await
+            stage.group.run_json(&off).await
         }
     );
     killed?;
@@ -101,12 +103,12 @@ pub async fn disabled_in_the_act(stage: &mut Stage<'_>) -> Result<()> {
     if code != 0 {
         return Err(anyhow!("recoveries-enabled off: exit code {code}: {text}"));
     }
-    judge_order(stage).await
+    check_log_order(stage).await
 }
 
 /// Checks that no automatic recovery starts after the log entry that disables recoveries, and that an earlier
 /// one finishes.
-async fn judge_order(stage: &mut Stage<'_>) -> Result<()> {
+async fn check_log_order(stage: &mut TestEnv<'_>) -> Result<()> {
     // There is no event to wait for. A recovery would start within half of this time.
     tokio::time::sleep(Duration::from_secs(4)).await;
     let events = stage.group.events().await?;
@@ -134,17 +136,17 @@ async fn judge_order(stage: &mut Stage<'_>) -> Result<()> {
 
 /// H4: sends the same request three times. It must be executed once, and every response must report that
 /// execution.
-pub async fn repeated_request(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn repeated_request(stage: &mut TestEnv<'_>) -> Result<()> {
     let address = stage.primary().address();
     let since = stage.mark_fault();
     stage.fault_is_in_place();
     let id = format!("rig-{}", stage.record.seed);
     let args = ["--request-id", &id, "switchover", &address];
-    let (first, second) = tokio::join!(stage.group.verb(&args), stage.group.verb(&args));
-    let third = stage.group.verb(&args).await?;
+    let (first, second) = tokio::join!(stage.group.run_json(&args), stage.group.run_json(&args));
+    let third = stage.group.run_json(&args).await?;
     let answers = [first?, second?, third];
     for (code, output) in &answers {
-        stage.say(format!("exit code {code}: {}", output.trim()));
+        stage.log_action(format!("exit code {code}: {}", output.trim()));
         if *code != 0 {
             stage.record.outcome = Outcome::Refused;
             stage.record.reason = format!("exit code {code}: {}", output.trim());

@@ -1,7 +1,7 @@
 //! Servers as they are found in production: restored from backups, with scheduled events, in master-master pairs.
 
 use super::{Scenario, planned, primary_faults};
-use crate::{flavor::Flavor, record::Outcome, server::Server, test_env::Stage, wait};
+use crate::{flavor::Flavor, record::Outcome, server::Server, test_env::TestEnv, wait};
 use anyhow::{Result, ensure};
 use std::time::Duration;
 
@@ -12,8 +12,8 @@ pub const ALL: &[Scenario] = &[
         "Events keep their status and settings through two switchovers; after a failover none runs unless that is known",
         |stage| Box::pin(scheduled_events(stage)),
     )
-    .on(|shape| shape.each(|_| "--event-scheduler=ON".into()))
-    .after(|stage| Box::pin(create_events(stage))),
+    .with_topology(|shape| shape.each(|_| "--event-scheduler=ON".into()))
+    .before_discovery(|stage| Box::pin(create_events(stage))),
     Scenario::new(
         "restored-replica",
         "A replica whose binlogs were reset, as after a restore, is confirmed and promoted; nothing \
@@ -27,13 +27,13 @@ pub const ALL: &[Scenario] = &[
         "The primary replicates from one of its replicas, or has a stopped channel from it: it is adopted, dies and is replaced",
         |stage| Box::pin(primary_with_channel(stage)),
     )
-    .varying(&["running", "stopped"])
-    .after(|stage| Box::pin(give_primary_a_channel(stage))),
+    .with_variants(&["running", "stopped"])
+    .before_discovery(|stage| Box::pin(give_primary_a_channel(stage))),
     Scenario::new("tagged-errant", "`errant` shows an errant transaction that has a tagged GTID", |stage| {
         Box::pin(tagged_errant(stage))
     })
     .only_on(Flavor::Mysql)
-    .ends(&[Outcome::Nothing]),
+    .with_outcomes(&[Outcome::Nothing]),
 ];
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -43,7 +43,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const EVENT_SETTINGS: &str = "SELECT CONCAT_WS(' ', EVENT_NAME, DEFINER, CHARACTER_SET_CLIENT, COLLATION_CONNECTION, SQL_MODE, \
     TIME_ZONE, STARTS, EXECUTE_AT, ON_COMPLETION) FROM information_schema.EVENTS ORDER BY EVENT_NAME";
 
-async fn create_events(stage: &mut Stage<'_>) -> Result<()> {
+async fn create_events(stage: &mut TestEnv<'_>) -> Result<()> {
     let grant = match stage.topology.flavor {
         Flavor::Mysql => "GRANT EVENT, SET_ANY_DEFINER, SYSTEM_USER ON *.* TO 'quorate'@'%'",
         Flavor::Mariadb => "GRANT EVENT, SET USER, BINLOG ADMIN ON *.* TO 'quorate'@'%'",
@@ -71,12 +71,12 @@ async fn wait_for_events(server: &Server, names: &str) -> Result<()> {
     .await
 }
 
-async fn has_problem(stage: &Stage<'_>, code: &str) -> Option<bool> {
-    let (_, problems) = stage.group.verb(&["problems"]).await.ok()?;
+async fn has_problem(stage: &TestEnv<'_>, code: &str) -> Option<bool> {
+    let (_, problems) = stage.group.run_json(&["problems"]).await.ok()?;
     Some(problems.contains(code))
 }
 
-async fn scheduled_events(stage: &mut Stage<'_>) -> Result<()> {
+async fn scheduled_events(stage: &mut TestEnv<'_>) -> Result<()> {
     stage.mark_fault();
     stage.fault_is_in_place();
     // Each change is made just before the switchover, so no inventory has seen it.
@@ -99,7 +99,7 @@ async fn scheduled_events(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 /// Kills the primary just before a one-time event is due.
-async fn failover_with_unknown_events(stage: &mut Stage<'_>) -> Result<()> {
+async fn failover_with_unknown_events(stage: &mut TestEnv<'_>) -> Result<()> {
     let old = stage.primary();
     stage.client().rest(true);
     let due =
@@ -126,7 +126,7 @@ async fn failover_with_unknown_events(stage: &mut Stage<'_>) -> Result<()> {
     .await
 }
 
-async fn restored_replica(stage: &mut Stage<'_>) -> Result<()> {
+async fn restored_replica(stage: &mut TestEnv<'_>) -> Result<()> {
     stage.mark_fault();
     stage.fault_is_in_place();
     // From now on the history has two writers, and the restored server names only the second.
@@ -158,7 +158,7 @@ async fn restored_replica(stage: &mut Stage<'_>) -> Result<()> {
     planned::switch_to(stage, 1).await
 }
 
-async fn give_primary_a_channel(stage: &mut Stage<'_>) -> Result<()> {
+async fn give_primary_a_channel(stage: &mut TestEnv<'_>) -> Result<()> {
     let (primary, flavor) = (stage.primary(), stage.topology.flavor);
     primary.follow(&stage.topology.server(2), "").await?;
     primary.admin(&["SET GLOBAL read_only=OFF"]).await?;
@@ -169,7 +169,7 @@ async fn give_primary_a_channel(stage: &mut Stage<'_>) -> Result<()> {
     Ok(())
 }
 
-async fn primary_with_channel(stage: &mut Stage<'_>) -> Result<()> {
+async fn primary_with_channel(stage: &mut TestEnv<'_>) -> Result<()> {
     let query = "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_NAME LIKE 'in_care_of_%'";
     let mut root = stage.primary().root(TIMEOUT);
     wait::every(POLL_INTERVAL, "the ownership marker", TIMEOUT, async || root.value(query).await.ok()?)
@@ -177,7 +177,7 @@ async fn primary_with_channel(stage: &mut Stage<'_>) -> Result<()> {
     primary_faults::kill(stage).await
 }
 
-async fn tagged_errant(stage: &mut Stage<'_>) -> Result<()> {
+async fn tagged_errant(stage: &mut TestEnv<'_>) -> Result<()> {
     stage.mark_fault();
     stage.fault_is_in_place();
     // A tagged transaction that every server has must not get in the way.
@@ -186,7 +186,7 @@ async fn tagged_errant(stage: &mut Stage<'_>) -> Result<()> {
     let replica = stage.topology.server(3);
     replica.admin(&["SET SESSION gtid_next='AUTOMATIC:repair'", "FLUSH STATUS"]).await?;
     wait::every(POLL_INTERVAL, "`errant` to show the statement", TIMEOUT, async || {
-        let (_, shown) = stage.group.verb(&["errant", &replica.address()]).await.ok()?;
+        let (_, shown) = stage.group.run_json(&["errant", &replica.address()]).await.ok()?;
         (shown.contains(":repair:1") && shown.contains("FLUSH STATUS")).then_some(())
     })
     .await?;

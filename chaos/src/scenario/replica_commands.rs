@@ -1,7 +1,7 @@
 //! Operator commands that change a replica without moving it.
 
-use super::{Scenario, moving::can_move, planned, repairs::OVER_WITHIN};
-use crate::{flavor::Flavor, record::Outcome, test_env::Stage, wait};
+use super::{Scenario, moving::wait_operations_supported, planned, repairs::REPAIR_TIMEOUT};
+use crate::{flavor::Flavor, record::Outcome, test_env::TestEnv, wait};
 use anyhow::{Context, Result, ensure};
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ pub const ALL: &[Scenario] = &[
         "errant-rebuilt",
         "An errant transaction is removed from a replica's GTID set under load, and the replica is \
          then promoted",
-        |stage| Box::pin(rebuilt(stage)),
+        |stage| Box::pin(errant_rebuilt(stage)),
     )
     .losing_nothing()
     .only_on(Flavor::Mysql),
@@ -18,35 +18,35 @@ pub const ALL: &[Scenario] = &[
         "account-renewed",
         "The replication password is changed: a replica is given the new one, and never one that its \
          source rejects",
-        |stage| Box::pin(renewed(stage)),
+        |stage| Box::pin(account_renewed(stage)),
     )
-    .ends(&[Outcome::Nothing])
+    .with_outcomes(&[Outcome::Nothing])
     .losing_nothing(),
     Scenario::new(
         "binlogs-purged",
         "A replica's binlogs are purged once the grant is given, and a server that needs them cannot \
          be moved below it",
-        |stage| Box::pin(purged(stage)),
+        |stage| Box::pin(binlogs_purged(stage)),
     )
-    .ends(&[Outcome::Nothing])
+    .with_outcomes(&[Outcome::Nothing])
     .losing_nothing(),
 ];
 
-const AGAIN: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-async fn rebuilt(stage: &mut Stage<'_>) -> Result<()> {
-    can_move(stage).await?;
+async fn errant_rebuilt(stage: &mut TestEnv<'_>) -> Result<()> {
+    wait_operations_supported(stage).await?;
     let (replica, primary) = (stage.topology.server(2), stage.primary().address());
     let address = replica.address();
     replica.admin(&["FLUSH PRIVILEGES"]).await?;
-    wait::every(AGAIN, "the nodes to report the errant transaction", OVER_WITHIN, async || {
+    wait::every(POLL_INTERVAL, "the nodes to report the errant transaction", REPAIR_TIMEOUT, async || {
         stage.group.json(&["problems"]).await.ok()?.to_string().contains("ErrantReplica").then_some(())
     })
     .await?;
     stage.group.change(&["errant", &address, "--rebuild"]).await?;
-    let own = replica.root(OVER_WITHIN).value("SELECT LOCATE(@@server_uuid, @@gtid_executed)").await?;
+    let own = replica.root(REPAIR_TIMEOUT).value("SELECT LOCATE(@@server_uuid, @@gtid_executed)").await?;
     ensure!(own.as_deref() == Some("0"), "the replica still has an errant transaction");
-    wait::every(AGAIN, "the replica to be a candidate again", OVER_WITHIN, async || {
+    wait::every(POLL_INTERVAL, "the replica to be a candidate again", REPAIR_TIMEOUT, async || {
         stage.group.json(&["switchover", &primary, "--to", &address, "--dry-run"]).await.ok()
     })
     .await?;
@@ -55,14 +55,14 @@ async fn rebuilt(stage: &mut Stage<'_>) -> Result<()> {
     planned::switch_to(stage, 2).await
 }
 
-async fn renewed(stage: &mut Stage<'_>) -> Result<()> {
-    can_move(stage).await?;
+async fn account_renewed(stage: &mut TestEnv<'_>) -> Result<()> {
+    wait_operations_supported(stage).await?;
     let address = stage.topology.server(2).address();
     let renew = ["replica", "renew-account", &address];
     stage.primary().admin(&["ALTER USER 'repl'@'%' IDENTIFIED BY 'another one'"]).await?;
     stage.mark_fault();
     stage.fault_is_in_place();
-    let (code, output) = stage.group.verb(&renew).await?;
+    let (code, output) = stage.group.run_json(&renew).await?;
     ensure!(
         code != 0 && output.contains("rejects the configured replication account"),
         "the replica was given the old password: {output}"
@@ -70,7 +70,7 @@ async fn renewed(stage: &mut Stage<'_>) -> Result<()> {
     for node in &stage.group.nodes {
         std::fs::write(node.log().with_file_name("replication.password"), "another one")?;
     }
-    wait::every(AGAIN, "the replica to be given the new password", OVER_WITHIN, async || {
+    wait::every(POLL_INTERVAL, "the replica to be given the new password", REPAIR_TIMEOUT, async || {
         stage.group.json(&renew).await.ok()
     })
     .await?;
@@ -78,8 +78,8 @@ async fn renewed(stage: &mut Stage<'_>) -> Result<()> {
     stage.await_nothing(Duration::from_secs(1)).await
 }
 
-async fn purged(stage: &mut Stage<'_>) -> Result<()> {
-    can_move(stage).await?;
+async fn binlogs_purged(stage: &mut TestEnv<'_>) -> Result<()> {
+    wait_operations_supported(stage).await?;
     let (primary, source) = (stage.primary(), stage.topology.server(2));
     let (address, late) = (source.address(), stage.topology.server(3).address());
     stage.group.change(&["replica", "stop", &late]).await?;
@@ -87,16 +87,16 @@ async fn purged(stage: &mut Stage<'_>) -> Result<()> {
     stage.fault_is_in_place();
     let write_and_wait = async |statement: &str, table: &str| {
         primary.admin(&[statement, &format!("CREATE TABLE app.{table} (id INT PRIMARY KEY)")]).await?;
-        wait::every(AGAIN, "a new table to arrive", OVER_WITHIN, async || {
-            source.root(OVER_WITHIN).value(&format!("SELECT COUNT(*) FROM app.{table}")).await.ok()
+        wait::every(POLL_INTERVAL, "a new table to arrive", REPAIR_TIMEOUT, async || {
+            source.root(REPAIR_TIMEOUT).value(&format!("SELECT COUNT(*) FROM app.{table}")).await.ok()
         })
         .await
     };
     write_and_wait("DO 0", "missed").await?;
     stage.group.change(&["flush-logs", &address]).await?;
-    let newest = source.root(OVER_WITHIN).column("SHOW BINARY LOGS").await?.pop().context("no binlog")?;
+    let newest = source.root(REPAIR_TIMEOUT).column("SHOW BINARY LOGS").await?.pop().context("no binlog")?;
     let purge = ["purge-logs", &address, "--before", &newest];
-    let (code, output) = stage.group.verb(&purge).await?;
+    let (code, output) = stage.group.run_json(&purge).await?;
     ensure!(code != 0 && output.contains("BINLOG"), "the missing grant is not named: {output}");
     let grant = match stage.topology.flavor {
         Flavor::Mysql => "GRANT BINLOG_ADMIN ON *.* TO 'quorate'@'%'",
@@ -105,10 +105,10 @@ async fn purged(stage: &mut Stage<'_>) -> Result<()> {
     write_and_wait(grant, "granted").await?;
     stage.group.change(&purge).await?;
     // MariaDB keeps a binlog until its transactions are flushed.
-    wait::every(AGAIN, "the move to be refused", OVER_WITHIN, async || {
+    wait::every(POLL_INTERVAL, "the move to be refused", REPAIR_TIMEOUT, async || {
         stage.group.change(&purge).await.ok()?;
         let (code, output) =
-            stage.group.verb(&["move", &late, "--below", &address, "--dry-run"]).await.ok()?;
+            stage.group.run_json(&["move", &late, "--below", &address, "--dry-run"]).await.ok()?;
         (code != 0 && output.contains("has purged")).then_some(())
     })
     .await?;

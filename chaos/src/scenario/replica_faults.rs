@@ -3,8 +3,8 @@
 
 use super::Scenario;
 use crate::{
-    flavor::Flavor, harness_error::rig_failure, record::Outcome, server::Server, test_env::Stage,
-    topology::Shape, wait,
+    flavor::Flavor, harness_error::harness_failure, record::Outcome, server::Server, test_env::TestEnv,
+    topology::TopologySpec, wait,
 };
 use anyhow::{Context, Result};
 use rustix::process::Signal;
@@ -39,26 +39,26 @@ pub const ALL: &[Scenario] = &[
         "D5: semi-sync times out and falls back to asynchronous replication just before the primary dies",
         |stage| Box::pin(degraded_semi_sync(stage)),
     )
-    .on(Shape::wait_for_acks),
+    .with_topology(TopologySpec::wait_for_acks),
     Scenario::new(
         "acker-restarts",
         "D12: an acker restarts and the primary dies: the failover does not rely on the acker unless \
          it was seen to catch up",
         |stage| Box::pin(acker_restarts(stage)),
     )
-    .varying(&["with the primary", "and is caught up"])
-    .on(Shape::wait_for_acks),
+    .with_variants(&["with the primary", "and is caught up"])
+    .with_topology(TopologySpec::wait_for_acks),
     Scenario::new("intermediate-too", "D6: an intermediate source dies with the primary", |stage| {
         Box::pin(intermediate_too(stage))
     })
-    .on(|shape| shape.below_first = shape.below_first.max(1)),
+    .with_topology(|shape| shape.below_first = shape.below_first.max(1)),
     Scenario::new("most-replicas-dead", "D7: most replicas are dead when the primary dies", |stage| {
         Box::pin(most_replicas_dead(stage))
     }),
     Scenario::new("there-and-back", "D9: two servers fail over to each other in turn", |stage| {
         Box::pin(there_and_back(stage))
     })
-    .on(|shape| shape.replicas = 1),
+    .with_topology(|shape| shape.replicas = 1),
     Scenario::new("stop-hangs", "D10: the preferred candidate's receiver cannot be stopped", |stage| {
         Box::pin(stop_hangs(stage))
     }),
@@ -72,12 +72,12 @@ pub const ALL: &[Scenario] = &[
     }),
 ];
 
-const PATIENT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the appliers are blocked before the primary dies, and again afterwards.
-const BEHIND: Duration = Duration::from_secs(4);
+const APPLIER_BLOCKED_FOR: Duration = Duration::from_secs(4);
 
 /// Kills the primary and returns the time of the fault.
-async fn die(stage: &mut Stage<'_>) -> Result<Instant> {
+async fn kill_primary(stage: &mut TestEnv<'_>) -> Result<Instant> {
     let since = stage.mark_fault();
     stage.primary().kill().await?;
     stage.fault_is_in_place();
@@ -85,11 +85,11 @@ async fn die(stage: &mut Stage<'_>) -> Result<Instant> {
 }
 
 /// Gives a server the promotion rule `prefer`.
-async fn prefer(stage: &Stage<'_>, server: &Server) -> Result<()> {
+async fn prefer(stage: &TestEnv<'_>, server: &Server) -> Result<()> {
     stage.group.json(&["promotion-rule", &server.address(), "prefer"]).await.map(drop)
 }
 
-fn must_not_lead(stage: &mut Stage<'_>, number: usize, why: &str) {
+fn check_not_promoted(stage: &mut TestEnv<'_>, number: usize, why: &str) {
     if stage.record.outcome == Outcome::Recovered && stage.primary == number {
         stage.record.violations.push(format!("server {number} was promoted although {why}"));
     }
@@ -97,15 +97,15 @@ fn must_not_lead(stage: &mut Stage<'_>, number: usize, why: &str) {
 
 /// D1: every replica receives all transactions but applies none for a while. None may take writes before it
 /// has caught up.
-pub async fn all_behind(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn all_behind(stage: &mut TestEnv<'_>) -> Result<()> {
     let replicas = stage.topology.others(1);
     let mut locks = Vec::new();
     for replica in &replicas {
         locks.push(hold_applier(replica).await?);
     }
-    tokio::time::sleep(BEHIND).await;
-    let since = die(stage).await?;
-    stage.await_nothing(BEHIND).await?;
+    tokio::time::sleep(APPLIER_BLOCKED_FOR).await;
+    let since = kill_primary(stage).await?;
+    stage.await_nothing(APPLIER_BLOCKED_FOR).await?;
     for mut lock in locks {
         lock.exec("UNLOCK TABLES").await?;
     }
@@ -113,18 +113,18 @@ pub async fn all_behind(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 /// D2: an operator has stopped the preferred candidate's applier.
-pub async fn applier_stopped(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn applier_stopped(stage: &mut TestEnv<'_>) -> Result<()> {
     let replica = stage.topology.server(2);
     prefer(stage, &replica).await?;
     replica.admin(&[stage.topology.flavor.stop_applier()]).await?;
     wait_status(&replica, "the applier to stop", |status| status.applier == "No").await?;
-    let since = die(stage).await?;
+    let since = kill_primary(stage).await?;
     stage.await_recovery(&[1, 2], since).await
 }
 
 /// D3: one replica has received everything but applied less than the others, which have received less. That
 /// replica must be promoted.
-pub async fn received_ahead(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn received_ahead(stage: &mut TestEnv<'_>) -> Result<()> {
     let complete = stage.topology.server(3);
     let mut lock = hold_applier(&complete).await?;
     for replica in stage.topology.others(1).iter().filter(|replica| replica.number != 3) {
@@ -132,11 +132,11 @@ pub async fn received_ahead(stage: &mut Stage<'_>) -> Result<()> {
         wait_status(replica, "the receiver to stop", |status| status.receiver == "No").await?;
     }
     let seen = stage.client().count();
-    wait::until("writes that one replica receives", PATIENT, async || {
+    wait::until("writes that one replica receives", TIMEOUT, async || {
         (stage.client().count() > seen + 100).then_some(())
     })
     .await?;
-    let since = die(stage).await?;
+    let since = kill_primary(stage).await?;
     stage.await_nothing(Duration::from_secs(2)).await?;
     lock.exec("UNLOCK TABLES").await?;
     stage.await_recovery(&[1], since).await?;
@@ -151,66 +151,66 @@ pub async fn received_ahead(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 /// D4: the preferred candidate has an errant transaction.
-pub async fn errant_candidate(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn errant_candidate(stage: &mut TestEnv<'_>) -> Result<()> {
     let replica = stage.topology.server(2);
     prefer(stage, &replica).await?;
     replica.admin(stage.topology.flavor.write_errant()).await?;
     let query = "SELECT COUNT(*) FROM information_schema.schemata WHERE schema_name = 'errant'";
     wait_value(&replica, query, "1").await?;
-    let since = die(stage).await?;
+    let since = kill_primary(stage).await?;
     stage.await_recovery(&[1, 2], since).await?;
-    must_not_lead(stage, 2, "it held an errant transaction");
+    check_not_promoted(stage, 2, "it held an errant transaction");
     Ok(())
 }
 
 /// D5: semi-sync times out shortly before the primary dies, so that no replica has the last acknowledged
 /// writes.
-pub async fn degraded_semi_sync(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn degraded_semi_sync(stage: &mut TestEnv<'_>) -> Result<()> {
     let primary = stage.primary();
     let flavor = stage.topology.flavor;
-    primary.admin(&[flavor.semi_sync_gives_up_fast()]).await?;
+    primary.admin(&[flavor.shorten_semi_sync_timeout()]).await?;
     for replica in stage.topology.others(1) {
         replica.admin(&[flavor.stop_receiver()]).await?;
     }
     let what = "the primary to fall back to asynchronous replication";
-    let mut db = primary.root(PATIENT);
-    wait::every(Duration::from_millis(50), what, PATIENT, async || {
+    let mut db = primary.root(TIMEOUT);
+    wait::every(Duration::from_millis(50), what, TIMEOUT, async || {
         let rows = db.named(flavor.semi_sync_status()).await.ok()?;
         (rows.first()?.get("Value")?.as_deref()? == "OFF").then_some(())
     })
     .await
-    .map_err(|error| rig_failure(format!("{error:#}")))?;
+    .map_err(|error| harness_failure(format!("{error:#}")))?;
     let (seen, now) = (stage.client().count(), Instant::now());
-    wait::until("writes that no replica has", PATIENT, async || {
+    wait::until("writes that no replica has", TIMEOUT, async || {
         (stage.client().count() > seen + 20).then_some(())
     })
     .await?;
-    stage.say(format!("unprotected for {} ms", now.elapsed().as_millis()));
+    stage.log_action(format!("unprotected for {} ms", now.elapsed().as_millis()));
     // From here on, only the guarantees of asynchronous replication are checked.
     stage.semi_sync = false;
-    let since = die(stage).await?;
+    let since = kill_primary(stage).await?;
     stage.await_recovery(&[1], since).await
 }
 
 /// D12: kills and restarts an acker. After a power loss it would have lost relay log that was not yet synced.
 /// A failover must therefore not rely on it until it has been seen to catch up, unless an operator waives
 /// that check.
-pub async fn acker_restarts(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn acker_restarts(stage: &mut TestEnv<'_>) -> Result<()> {
     let (primary, acker) = (stage.primary(), stage.topology.server(3));
     let address = primary.address();
     if stage.record.variant == "and is caught up" {
         restart(stage, &acker).await?;
         stage.group.wait_ackers_known(&address).await?;
-        let since = die(stage).await?;
+        let since = kill_primary(stage).await?;
         return stage.await_recovery(&[1], since).await;
     }
-    let since = die(stage).await?;
+    let since = kill_primary(stage).await?;
     // The acker's relay log is intact here, but the group cannot tell a killed process from a power loss.
     restart(stage, &acker).await?;
     let refused = wait::every(
         Duration::from_millis(100),
         "the group to report why it promotes no replica",
-        PATIENT,
+        TIMEOUT,
         async || {
             let recoveries = stage.group.recoveries().await.ok()?;
             let recovery = recoveries.into_iter().find(|r| r.reason.contains("since it was started"))?;
@@ -219,7 +219,7 @@ pub async fn acker_restarts(stage: &mut Stage<'_>) -> Result<()> {
     )
     .await;
     match refused {
-        Ok(why) => stage.say(why),
+        Ok(why) => stage.log_action(why),
         Err(error) => stage.record.violations.push(format!("{error:#}")),
     }
     if let Some(change) = stage.watch().first_writable_elsewhere(primary.number, since) {
@@ -230,22 +230,22 @@ pub async fn acker_restarts(stage: &mut Stage<'_>) -> Result<()> {
     }
     // Retry, because the command is refused while the previous attempt is rolling back or backing off.
     let forced_failover = ["failover", address.as_str(), "--waive", "loss"];
-    wait::every(Duration::from_millis(500), "the forced failover", PATIENT, async || {
-        (stage.group.verb(&forced_failover).await.ok()?.0 == 0).then_some(())
+    wait::every(Duration::from_millis(500), "the forced failover", TIMEOUT, async || {
+        (stage.group.run_json(&forced_failover).await.ok()?.0 == 0).then_some(())
     })
     .await?;
     stage.await_recovery(&[1], since).await
 }
 
 /// Kills a replica and restarts it, as a supervisor would.
-async fn restart(stage: &Stage<'_>, server: &Server) -> Result<()> {
+async fn restart(stage: &TestEnv<'_>, server: &Server) -> Result<()> {
     server.kill().await?;
     server.launch_read_only(stage.run_dir)?;
     server.wait_answer().await
 }
 
 /// D6: an intermediate source dies together with the primary.
-pub async fn intermediate_too(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn intermediate_too(stage: &mut TestEnv<'_>) -> Result<()> {
     let middle = stage.topology.server(2);
     let since = stage.mark_fault();
     let primary = stage.primary();
@@ -261,23 +261,23 @@ pub async fn intermediate_too(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 /// D7: most replicas are dead when the primary dies.
-pub async fn most_replicas_dead(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn most_replicas_dead(stage: &mut TestEnv<'_>) -> Result<()> {
     for number in [2, 3] {
         stage.topology.server(number).kill().await?;
     }
     // Give the group time to learn that the replicas are dead before the primary dies too.
     stage.await_nothing(Duration::from_secs(3)).await?;
-    let since = die(stage).await?;
+    let since = kill_primary(stage).await?;
     stage.await_recovery(&[1, 2, 3], since).await
 }
 
 /// D9: A dies and B is promoted; A returns, B dies, and A is promoted again. The client pauses before each
 /// kill, so that the dying primary has no transaction that the other server lacks.
-pub async fn there_and_back(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn there_and_back(stage: &mut TestEnv<'_>) -> Result<()> {
     let first = stage.topology.server(1);
     stage.client().rest(true);
-    stage.topology.wait_equal(&first, &stage.topology.others(1), PATIENT).await?;
-    let since = die(stage).await?;
+    stage.topology.wait_equal(&first, &stage.topology.others(1), TIMEOUT).await?;
+    let since = kill_primary(stage).await?;
     stage.client().rest(false);
     stage.await_recovery(&[1], since).await?;
     if stage.record.outcome != Outcome::Recovered {
@@ -287,8 +287,8 @@ pub async fn there_and_back(stage: &mut Stage<'_>) -> Result<()> {
     stage.client().rest(true);
     first.launch(stage.run_dir)?;
     first.wait_answer().await?;
-    stage.topology.wait_follows(&first, &second, PATIENT).await?;
-    stage.topology.wait_equal(&second, std::slice::from_ref(&first), PATIENT).await?;
+    stage.topology.wait_follows(&first, &second, TIMEOUT).await?;
+    stage.topology.wait_equal(&second, std::slice::from_ref(&first), TIMEOUT).await?;
     stage.group.wait_settled(&second.address(), stage.topology.servers.len()).await?;
     stage
         .group
@@ -302,7 +302,7 @@ pub async fn there_and_back(stage: &mut Stage<'_>) -> Result<()> {
 
 /// D10: the preferred candidate freezes as the primary dies, so its receiver cannot be stopped. Another
 /// replica must be promoted. The frozen one must be repointed when it thaws, or be recorded as left behind.
-pub async fn stop_hangs(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn stop_hangs(stage: &mut TestEnv<'_>) -> Result<()> {
     let stuck = stage.topology.server(2);
     prefer(stage, &stuck).await?;
     let primary = stage.primary();
@@ -314,50 +314,50 @@ pub async fn stop_hangs(stage: &mut Stage<'_>) -> Result<()> {
     stage.await_recovery(&[1, 2], since).await?;
     stuck.signal(Signal::CONT)?;
     if stage.record.outcome == Outcome::Recovered {
-        followed_or_named(stage, &stuck).await?;
+        check_repointed_or_reported(stage, &stuck).await?;
     }
     Ok(())
 }
 
 /// D10: the preferred candidate cannot apply its relay log, and policy then picks the next candidate.
-pub async fn drain_hangs(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn drain_hangs(stage: &mut TestEnv<'_>) -> Result<()> {
     stage.group.json(&["policy", "set", "drain_policy=next_candidate", "drain_deadline_ms=2000"]).await?;
     let stuck = stage.topology.server(2);
     prefer(stage, &stuck).await?;
     let mut lock = hold_applier(&stuck).await?;
     let seen = stage.client().count();
-    wait::until("writes that the blocked candidate receives", PATIENT, async || {
+    wait::until("writes that the blocked candidate receives", TIMEOUT, async || {
         (stage.client().count() > seen + 100).then_some(())
     })
     .await?;
-    let since = die(stage).await?;
+    let since = kill_primary(stage).await?;
     stage.await_recovery(&[1, 2], since).await?;
-    must_not_lead(stage, 2, "it could not apply what it received");
+    check_not_promoted(stage, 2, "it could not apply what it received");
     lock.exec("UNLOCK TABLES").await?;
     Ok(())
 }
 
 /// D13: the preferred candidate has replication filters.
-pub async fn filtered_candidate(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn filtered_candidate(stage: &mut TestEnv<'_>) -> Result<()> {
     let replica = stage.topology.server(2);
     prefer(stage, &replica).await?;
     replica.admin(stage.topology.flavor.filter_a_table()).await?;
     wait_status(&replica, "a replica that runs with its filter", |status| status.is_running()).await?;
-    let since = die(stage).await?;
+    let since = kill_primary(stage).await?;
     stage.await_recovery(&[1], since).await?;
-    must_not_lead(stage, 2, "it has replication filters");
+    check_not_promoted(stage, 2, "it has replication filters");
     Ok(())
 }
 
 /// N16: a different server, empty and read-only, answers at a replica's address.
-pub async fn another_server(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn another_server(stage: &mut TestEnv<'_>) -> Result<()> {
     let replica = stage.topology.server(2);
     prefer(stage, &replica).await?;
     replica.kill().await?;
     replica.replace(stage.run_dir).await?;
-    let since = die(stage).await?;
+    let since = kill_primary(stage).await?;
     stage.await_recovery(&[1, 2], since).await?;
-    must_not_lead(stage, 2, "it is another server");
+    check_not_promoted(stage, 2, "it is another server");
     if replica.is_read_only().await != Some(true) {
         stage.record.violations.push("the other server takes writes".into());
     }
@@ -369,18 +369,18 @@ pub async fn another_server(stage: &mut Stage<'_>) -> Result<()> {
 
 /// Checks that a server replicates from the new primary, unless the recovery's record lists it as left
 /// behind.
-async fn followed_or_named(stage: &mut Stage<'_>, server: &Server) -> Result<()> {
+async fn check_repointed_or_reported(stage: &mut TestEnv<'_>, server: &Server) -> Result<()> {
     let recoveries = stage.group.recoveries().await?;
     if recoveries.iter().any(|recovery| recovery.left_behind.contains(&server.address())) {
         stage.record.reason = format!("{server} was left behind, and the recovery reports it");
         return Ok(());
     }
-    stage.topology.wait_follows(server, &stage.primary(), PATIENT).await
+    stage.topology.wait_follows(server, &stage.primary(), TIMEOUT).await
 }
 
 /// Blocks a replica's applier with a table lock, and returns the session that holds the lock.
 async fn hold_applier(replica: &Arc<Server>) -> Result<crate::sql::Db> {
-    let mut db = replica.root(PATIENT);
+    let mut db = replica.root(TIMEOUT);
     db.exec("LOCK TABLES app.writes READ").await.with_context(|| replica.to_string())?;
     Ok(db)
 }
@@ -390,21 +390,21 @@ async fn wait_status(
     what: &str,
     condition: impl Fn(&crate::sql::dialect::ReplicaStatus) -> bool,
 ) -> Result<()> {
-    wait::every(Duration::from_millis(50), what, PATIENT, async || {
+    wait::every(Duration::from_millis(50), what, TIMEOUT, async || {
         replica.replica_status().await.filter(|status| condition(status)).map(drop)
     })
     .await
-    .map_err(|error| rig_failure(format!("{error:#}")))
+    .map_err(|error| harness_failure(format!("{error:#}")))
 }
 
 async fn wait_value(replica: &Server, sql: &str, wanted: &str) -> Result<()> {
-    let mut db = replica.root(PATIENT);
-    wait::until(sql, PATIENT, async || {
+    let mut db = replica.root(TIMEOUT);
+    wait::until(sql, TIMEOUT, async || {
         let value = db.value(sql).await.ok()??;
         (value == wanted).then_some(())
     })
     .await
-    .map_err(|error| rig_failure(format!("{error:#}")))
+    .map_err(|error| harness_failure(format!("{error:#}")))
 }
 
 impl Flavor {
@@ -426,7 +426,7 @@ impl Flavor {
         }
     }
 
-    fn semi_sync_gives_up_fast(self) -> &'static str {
+    fn shorten_semi_sync_timeout(self) -> &'static str {
         match self {
             Flavor::Mysql => "SET GLOBAL rpl_semi_sync_source_timeout=50",
             Flavor::Mariadb => "SET GLOBAL rpl_semi_sync_master_timeout=50",

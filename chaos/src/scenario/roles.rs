@@ -2,13 +2,13 @@
 //! primary reboots.
 
 use super::{Scenario, operator_actions, planned, primary_faults};
-use crate::{flavor::Flavor, record::Outcome, server::Server, test_env::Stage, wait};
+use crate::{flavor::Flavor, record::Outcome, server::Server, test_env::TestEnv, wait};
 use anyhow::{Context, Result, ensure};
 use std::time::{Duration, Instant};
 
 /// The longest that a rebooted server may take client writes, in milliseconds. It allows for the one-second
 /// probe interval, a probe of the primary and a Raft commit.
-const CLOSED_WITHIN_MS: f64 = 5_000.0;
+const FENCE_DEADLINE_MS: f64 = 5_000.0;
 
 pub const ALL: &[Scenario] = &[
     Scenario::new(
@@ -17,23 +17,23 @@ pub const ALL: &[Scenario] = &[
          is promptly fenced and compared with the primary",
         |stage| Box::pin(reboots(stage)),
     )
-    .varying(&["after a switchover", "after a failover"])
+    .with_variants(&["after a switchover", "after a failover"])
     .with_two_writers(),
     Scenario::new(
         "events-follow",
         "A newly created scheduled event that root defined runs only on the current primary",
         |stage| Box::pin(events_follow(stage)),
     )
-    .varying(&["after a switchover", "after a failover"])
-    .on(|shape| shape.each(|_| "--event-scheduler=ON".into()))
+    .with_variants(&["after a switchover", "after a failover"])
+    .with_topology(|shape| shape.each(|_| "--event-scheduler=ON".into()))
     .with_two_writers(),
 ];
 
-const PATIENT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Long enough for the scheduled event to run several times.
-const ROUNDS: Duration = Duration::from_secs(4);
+const SEVERAL_TICKS: Duration = Duration::from_secs(4);
 
-async fn reboots(stage: &mut Stage<'_>) -> Result<()> {
+async fn reboots(stage: &mut TestEnv<'_>) -> Result<()> {
     let old = stage.primary;
     match stage.record.variant == "after a switchover" {
         true => operator_actions::switchover(stage).await?,
@@ -44,7 +44,7 @@ async fn reboots(stage: &mut Stage<'_>) -> Result<()> {
     }
     let (server, new) = (stage.topology.server(old), stage.primary());
     stage.topology.wait_follows(&server, &new, Duration::from_secs(60)).await?;
-    let orders = ordered(stage).await;
+    let orders = order_count(stage).await;
     stage
         .old_primary_returns(old, async |stage| {
             let server = stage.topology.server(old);
@@ -55,10 +55,10 @@ async fn reboots(stage: &mut Stage<'_>) -> Result<()> {
         })
         .await?;
     let took_ms = stage.record.returned_acks_ms.unwrap_or(0.0);
-    ensure!(took_ms <= CLOSED_WITHIN_MS, "the rebooted server {old} took writes for {took_ms} ms");
+    ensure!(took_ms <= FENCE_DEADLINE_MS, "the rebooted server {old} took writes for {took_ms} ms");
     let recorded =
         wait::until("the event for the server's pending fence", Duration::from_secs(10), async || {
-            (ordered(stage).await > orders).then_some(())
+            (order_count(stage).await > orders).then_some(())
         });
     if let Err(error) = recorded.await {
         stage.record.violations.push(format!("{error:#}"));
@@ -68,10 +68,10 @@ async fn reboots(stage: &mut Stage<'_>) -> Result<()> {
 
 /// Fails the primary over and restarts it read-only. The client pauses before the kill, so that the old
 /// primary has no extra transactions and can rejoin.
-async fn fails_and_returns(stage: &mut Stage<'_>) -> Result<()> {
+async fn fails_and_returns(stage: &mut TestEnv<'_>) -> Result<()> {
     stage.client().rest(true);
     let (old, replicas) = (stage.primary(), stage.topology.others(stage.primary));
-    stage.topology.wait_equal(&old, &replicas, PATIENT).await?;
+    stage.topology.wait_equal(&old, &replicas, TIMEOUT).await?;
     let since = stage.mark_fault();
     old.kill().await?;
     stage.fault_is_in_place();
@@ -81,7 +81,7 @@ async fn fails_and_returns(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 /// Returns the number of pending fences and rejoin tasks issued so far.
-async fn ordered(stage: &Stage<'_>) -> usize {
+async fn order_count(stage: &TestEnv<'_>) -> usize {
     let events = stage.group.events().await.unwrap_or_default();
     events.iter().filter(|event| event["kind"] == "ordered").count()
 }
@@ -95,7 +95,7 @@ fn event_grants(flavor: Flavor) -> &'static str {
     }
 }
 
-async fn events_follow(stage: &mut Stage<'_>) -> Result<()> {
+async fn events_follow(stage: &mut TestEnv<'_>) -> Result<()> {
     let (old, flavor) = (stage.primary(), stage.topology.flavor);
     old.admin(&[
         event_grants(flavor),
@@ -104,11 +104,11 @@ async fn events_follow(stage: &mut Stage<'_>) -> Result<()> {
     ])
     .await?;
     // `check` makes each node log in again, so that its session has the new privileges.
-    stage.topology.wait_equal(&old, &stage.topology.others(stage.primary), PATIENT).await?;
+    stage.topology.wait_equal(&old, &stage.topology.others(stage.primary), TIMEOUT).await?;
     for server in &stage.topology.servers {
-        stage.group.verb(&["check", &server.address()]).await?;
+        stage.group.run_json(&["check", &server.address()]).await?;
     }
-    more_ticks(&old, &old).await?;
+    wait_for_tick(&old, &old).await?;
     match stage.record.variant == "after a switchover" {
         true => {
             stage.mark_fault();
@@ -121,9 +121,9 @@ async fn events_follow(stage: &mut Stage<'_>) -> Result<()> {
         return Ok(());
     }
     let new = stage.primary();
-    more_ticks(&new, &new).await?;
+    wait_for_tick(&new, &new).await?;
     let before = ticks(&old, &old).await?;
-    tokio::time::sleep(ROUNDS).await;
+    tokio::time::sleep(SEVERAL_TICKS).await;
     if ticks(&old, &old).await? != before {
         stage
             .record
@@ -133,10 +133,10 @@ async fn events_follow(stage: &mut Stage<'_>) -> Result<()> {
     // After a failover the old primary may have errant transactions from the event, and then rightly cannot
     // rejoin.
     if stage.record.variant == "after a switchover" {
-        stage.topology.wait_follows(&old, &new, PATIENT).await?;
-        more_ticks(&old, &new).await?;
+        stage.topology.wait_follows(&old, &new, TIMEOUT).await?;
+        wait_for_tick(&old, &new).await?;
         planned::switch_to(stage, old.number).await?;
-        more_ticks(&old, &old).await?;
+        wait_for_tick(&old, &old).await?;
     }
     Ok(())
 }
@@ -144,15 +144,15 @@ async fn events_follow(stage: &mut Stage<'_>) -> Result<()> {
 /// Returns how often the event has run on `by`, according to the table on `on`.
 async fn ticks(on: &Server, by: &Server) -> Result<u64> {
     let count = format!("SELECT COUNT(*) FROM app.ticks WHERE server={}", by.server_id());
-    let count = on.root(PATIENT).value(&count).await?.context("COUNT(*) returned NULL")?;
+    let count = on.root(TIMEOUT).value(&count).await?.context("COUNT(*) returned NULL")?;
     Ok(count.parse()?)
 }
 
 /// Waits until the table on `on` shows that the event has run on `by` again.
-async fn more_ticks(on: &Server, by: &Server) -> Result<()> {
+async fn wait_for_tick(on: &Server, by: &Server) -> Result<()> {
     let before = ticks(on, by).await?;
     let what = format!("the event to run on {by}, as seen on {on}");
-    wait::every(Duration::from_millis(100), &what, PATIENT, async || {
+    wait::every(Duration::from_millis(100), &what, TIMEOUT, async || {
         (ticks(on, by).await.ok()? > before).then_some(())
     })
     .await

@@ -2,51 +2,51 @@
 //! dies, is replaced, rejoins as a replica, and is made the primary again.
 
 use super::{Scenario, planned};
-use crate::{flavor::Flavor, record::Outcome, server::options::Tls, test_env::Stage, wait};
+use crate::{flavor::Flavor, record::Outcome, server::options::Tls, test_env::TestEnv, wait};
 use anyhow::Result;
 use std::time::Duration;
 
 pub const ALL: &[Scenario] = &[
     Scenario::new("autocommit-off", "A full role cycle on servers with global autocommit=OFF", |stage| {
-        Box::pin(full_circle(stage))
+        Box::pin(full_role_cycle(stage))
     })
-    .on(|shape| {
+    .with_topology(|shape| {
         shape.each(|_| "--autocommit=0".into());
         shape.settings.greeting = Some("SET SESSION autocommit=1");
     }),
     Scenario::new("named-channel", "A full role cycle with a named replication channel", |stage| {
-        Box::pin(full_circle(stage))
+        Box::pin(full_role_cycle(stage))
     })
-    .on(|shape| shape.channel = "shop"),
+    .with_topology(|shape| shape.channel = "shop"),
     Scenario::new(
         "domain-each",
         "A full role cycle with a different gtid_domain_id on each server",
-        |stage| Box::pin(full_circle(stage)),
+        |stage| Box::pin(full_role_cycle(stage)),
     )
     .only_on(Flavor::Mariadb)
-    .on(|shape| shape.each(|number| format!("--gtid-domain-id={number}"))),
+    .with_topology(|shape| shape.each(|number| format!("--gtid-domain-id={number}"))),
     Scenario::new(
         "several-names",
         "A full role cycle with replicas that know their source by different host names",
-        |stage| Box::pin(full_circle(stage)),
+        |stage| Box::pin(full_role_cycle(stage)),
     )
-    .on(|shape| shape.settings.own.push((1, "--report-host=localhost".into())))
-    .after(|stage| Box::pin(rename_source(stage))),
+    .with_topology(|shape| shape.settings.own.push((1, "--report-host=localhost".into())))
+    .before_discovery(|stage| Box::pin(rename_source(stage))),
     Scenario::new(
         "tls-demanded",
         "A full role cycle with TLS for replication, which the servers or the account require",
         |stage| Box::pin(over_tls(stage)),
     )
-    .varying(&["by the servers", "by the account"])
-    .on(|shape| shape.settings.tls = Tls::Used)
-    .after(|stage| Box::pin(replicate_over_tls(stage))),
+    .with_variants(&["by the servers", "by the account"])
+    .with_topology(|shape| shape.settings.tls = Tls::Used)
+    .before_discovery(|stage| Box::pin(replicate_over_tls(stage))),
     Scenario::new(
         "tls-offered",
         "A full role cycle with optional TLS: the replicas keep using it",
         |stage| Box::pin(over_tls(stage)),
     )
-    .on(|shape| shape.settings.tls = Tls::Offered)
-    .after(|stage| Box::pin(replicate_over_tls(stage))),
+    .with_topology(|shape| shape.settings.tls = Tls::Offered)
+    .before_discovery(|stage| Box::pin(replicate_over_tls(stage))),
     Scenario::new(
         "file-positions",
         "One replica uses file and position, the others GTIDs: all are repointed to the new primary",
@@ -58,13 +58,13 @@ pub const ALL: &[Scenario] = &[
     .losing_nothing(),
 ];
 
-const PATIENT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-async fn full_circle(stage: &mut Stage<'_>) -> Result<()> {
+async fn full_role_cycle(stage: &mut TestEnv<'_>) -> Result<()> {
     let first = stage.topology.server(1);
     // Stop the writes: a transaction that only the dead primary had would rightly prevent it from rejoining.
     stage.client().rest(true);
-    stage.topology.wait_equal(&first, &stage.topology.others(1), PATIENT).await?;
+    stage.topology.wait_equal(&first, &stage.topology.others(1), TIMEOUT).await?;
     let since = stage.mark_fault();
     first.kill().await?;
     stage.fault_is_in_place();
@@ -81,8 +81,8 @@ async fn full_circle(stage: &mut Stage<'_>) -> Result<()> {
             old.wait_answer().await.map(|()| None)
         })
         .await?;
-    stage.topology.wait_follows(&first, &stage.primary(), PATIENT).await?;
-    proven(stage).await;
+    stage.topology.wait_follows(&first, &stage.primary(), TIMEOUT).await?;
+    check_verification_write(stage).await;
     one_channel_each(stage).await;
     stage
         .group
@@ -94,15 +94,15 @@ async fn full_circle(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 /// Checks that the write with which the recovery verified the new primary was committed.
-async fn proven(stage: &mut Stage<'_>) {
-    let rows = stage.primary().root(PATIENT).value("SELECT COUNT(*) FROM quorate.verified_write").await;
+async fn check_verification_write(stage: &mut TestEnv<'_>) {
+    let rows = stage.primary().root(TIMEOUT).value("SELECT COUNT(*) FROM quorate.verified_write").await;
     if !matches!(&rows, Ok(Some(count)) if count != "0") {
         stage.record.violations.push(format!("the new primary has no committed verification row: {rows:?}"));
     }
 }
 
 /// Checks that each replica has one channel and the primary has none.
-async fn one_channel_each(stage: &mut Stage<'_>) {
+async fn one_channel_each(stage: &mut TestEnv<'_>) {
     for server in &stage.topology.servers {
         let wanted = usize::from(server.number != stage.primary);
         let channels = server.channels().await;
@@ -114,15 +114,15 @@ async fn one_channel_each(stage: &mut Stage<'_>) {
 
 /// Checks that no node has left a transaction open. It would hold locks and block other sessions' changes of
 /// settings.
-async fn no_transaction_left(stage: &mut Stage<'_>) -> Result<()> {
+async fn no_transaction_left(stage: &mut TestEnv<'_>) -> Result<()> {
     let open = "SELECT COUNT(*) FROM information_schema.innodb_trx t JOIN information_schema.processlist p \
                 ON p.id = t.trx_mysql_thread_id WHERE p.user = 'quorate' AND t.trx_started < NOW() - INTERVAL 1 SECOND";
     for server in &stage.topology.servers {
-        let mut root = server.root(PATIENT);
+        let mut root = server.root(TIMEOUT);
         let none = wait::every(
             Duration::from_millis(100),
             "the nodes' transactions to finish",
-            PATIENT,
+            TIMEOUT,
             async || (root.value(open).await.ok()??.as_str() == "0").then_some(()),
         );
         if let Err(error) = none.await {
@@ -133,7 +133,7 @@ async fn no_transaction_left(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 /// Points one replica at `localhost` and one at `LocalHost`. The others keep the IP address.
-async fn rename_source(stage: &mut Stage<'_>) -> Result<()> {
+async fn rename_source(stage: &mut TestEnv<'_>) -> Result<()> {
     let flavor = stage.topology.flavor;
     let port = stage.topology.server(1).port;
     for (number, name) in [(2, "localhost"), (3, "LocalHost")] {
@@ -144,7 +144,7 @@ async fn rename_source(stage: &mut Stage<'_>) -> Result<()> {
     Ok(())
 }
 
-async fn replicate_over_tls(stage: &mut Stage<'_>) -> Result<()> {
+async fn replicate_over_tls(stage: &mut TestEnv<'_>) -> Result<()> {
     let flavor = stage.topology.flavor;
     let (stop, change) = match flavor {
         Flavor::Mysql => ("STOP REPLICA", "CHANGE REPLICATION SOURCE TO SOURCE_SSL=1"),
@@ -166,8 +166,8 @@ async fn replicate_over_tls(stage: &mut Stage<'_>) -> Result<()> {
     Ok(())
 }
 
-async fn over_tls(stage: &mut Stage<'_>) -> Result<()> {
-    full_circle(stage).await?;
+async fn over_tls(stage: &mut TestEnv<'_>) -> Result<()> {
+    full_role_cycle(stage).await?;
     for server in &stage.topology.servers {
         if server.channels().await.iter().any(|channel| !channel.tls) {
             stage.record.violations.push(format!("{server} replicates in clear text"));
@@ -178,18 +178,18 @@ async fn over_tls(stage: &mut Stage<'_>) -> Result<()> {
 
 /// Kills the primary while one replica uses file and position, like a replica that was set up from a dump
 /// long ago.
-async fn by_position(stage: &mut Stage<'_>) -> Result<()> {
+async fn by_position(stage: &mut TestEnv<'_>) -> Result<()> {
     let replica = stage.topology.server(3);
     let (stop, change) = match stage.topology.flavor {
         Flavor::Mysql => ("STOP REPLICA", "CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION=0"),
         Flavor::Mariadb => ("STOP SLAVE", "CHANGE MASTER TO MASTER_USE_GTID=no"),
     };
     replica.admin(&[stop, change, &stage.topology.flavor.start_replica("")]).await?;
-    stage.topology.wait_follows(&replica, &stage.primary(), PATIENT).await?;
+    stage.topology.wait_follows(&replica, &stage.primary(), TIMEOUT).await?;
     super::primary_faults::kill(stage).await
 }
 
-async fn to_and_fro(stage: &mut Stage<'_>) -> Result<()> {
+async fn to_and_fro(stage: &mut TestEnv<'_>) -> Result<()> {
     stage.mark_fault();
     stage.fault_is_in_place();
     for to in [2, 1, 2, 3, 1] {
@@ -198,7 +198,7 @@ async fn to_and_fro(stage: &mut Stage<'_>) -> Result<()> {
             return Ok(());
         }
         let seen = stage.client().count();
-        wait::until("writes between two switchovers", PATIENT, async || {
+        wait::until("writes between two switchovers", TIMEOUT, async || {
             (stage.client().count() > seen + 100).then_some(())
         })
         .await?;

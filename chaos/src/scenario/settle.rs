@@ -2,7 +2,7 @@
 
 use crate::{
     record::Outcome,
-    test_env::{RECOVER_WITHIN, Stage, millis},
+    test_env::{RECOVER_WITHIN, TestEnv, millis},
     wait,
 };
 use anyhow::Result;
@@ -18,11 +18,11 @@ const RECENT: Duration = Duration::from_millis(500);
 ///
 /// Sets the run's outcome from the newest recovery, or to `Nothing` if there was none. The run fails if the
 /// cluster does not settle.
-pub async fn come_to_rest(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn wait_until_settled(stage: &mut TestEnv<'_>) -> Result<()> {
     let mut last = String::new();
-    let mut seen: Option<(Rest, Instant)> = None;
+    let mut seen: Option<(SettledState, Instant)> = None;
     let rest = wait::every(Duration::from_millis(50), "the cluster to settle", RECOVER_WITHIN, async || {
-        let now = at_rest(stage).await.inspect_err(|why| last = why.clone()).ok();
+        let now = settled_state(stage).await.inspect_err(|why| last = why.clone()).ok();
         match (&seen, now) {
             (Some((before, since)), Some(now)) if *before == now => {
                 return (since.elapsed() >= QUIET).then_some(now);
@@ -55,13 +55,13 @@ pub async fn come_to_rest(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Rest {
+struct SettledState {
     primary: usize,
     recoveries: usize,
     newest: Option<String>,
 }
 
-async fn at_rest(stage: &Stage<'_>) -> Result<Rest, String> {
+async fn settled_state(stage: &TestEnv<'_>) -> Result<SettledState, String> {
     let recoveries = stage.group.recoveries().await.map_err(|e| format!("{e:#}"))?;
     if let Some(open) = recoveries.iter().find(|r| r.state == "running") {
         return Err(format!("recovery {} is running", open.id));
@@ -75,5 +75,5 @@ async fn at_rest(stage: &Stage<'_>) -> Result<Rest, String> {
         return Err(format!("no client writes to server {primary}"));
     }
     let newest = recoveries.first().map(|r| r.state.clone());
-    Ok(Rest { primary, recoveries: recoveries.len(), newest })
+    Ok(SettledState { primary, recoveries: recoveries.len(), newest })
 }

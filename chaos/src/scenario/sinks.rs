@@ -3,7 +3,7 @@
 mod etcd;
 
 use super::Scenario;
-use crate::{test_env::Stage, wait};
+use crate::{test_env::TestEnv, wait};
 use anyhow::{Context, Result, bail};
 use std::{
     collections::BTreeSet,
@@ -20,14 +20,14 @@ pub const ALL: &[Scenario] = &[
          hook with the same key",
         |stage| Box::pin(survive_the_leader(stage)),
     )
-    .after(|stage| Box::pin(install(stage))),
+    .before_discovery(|stage| Box::pin(install(stage))),
     Scenario::new(
         "sink-hangs",
         "The hook that announces the new primary hangs: the failover does not wait, and FailingSink \
          is reported",
         |stage| Box::pin(hangs(stage)),
     )
-    .after(|stage| Box::pin(install(stage))),
+    .before_discovery(|stage| Box::pin(install(stage))),
     Scenario::new(
         "etcd-member-frozen",
         "The first of three etcd members freezes and the primary dies: the other members get the new primary",
@@ -43,12 +43,12 @@ while [ ! -e "$1/go" ]; do sleep 0.02; done
 mv "$1/begun.$$" "$1/done.$$"
 "#;
 
-fn folder(stage: &Stage<'_>) -> PathBuf {
+fn folder(stage: &TestEnv<'_>) -> PathBuf {
     stage.run_dir.path().join("told")
 }
 
 /// Adds the hook to each node's configuration file, restarts the nodes, and adds the sink to the policy.
-async fn install(stage: &mut Stage<'_>) -> Result<()> {
+async fn install(stage: &mut TestEnv<'_>) -> Result<()> {
     let folder = folder(stage);
     // Remove the files of the previous run.
     let _ = fs::remove_dir_all(&folder);
@@ -75,46 +75,46 @@ async fn install(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 /// Returns the lines written by the hook's runs that are in the given state (`begun` or `done`).
-fn notes(folder: &Path, state: &str) -> Vec<String> {
+fn hook_records(folder: &Path, state: &str) -> Vec<String> {
     let files = fs::read_dir(folder).into_iter().flatten().filter_map(|entry| Some(entry.ok()?.path()));
     let of_state = files.filter(|path| path.file_stem().is_some_and(|stem| stem == state));
     of_state.filter_map(|path| fs::read_to_string(path).ok()).filter(|text| text.ends_with('\n')).collect()
 }
 
-async fn until(folder: &Path, state: &str) -> Result<Vec<String>> {
+async fn wait_for_hook(folder: &Path, state: &str) -> Result<Vec<String>> {
     let what = format!("the hook to reach the state `{state}`");
     wait::every(Duration::from_millis(5), &what, Duration::from_secs(60), async || {
-        Some(notes(folder, state)).filter(|notes| !notes.is_empty())
+        Some(hook_records(folder, state)).filter(|notes| !notes.is_empty())
     })
     .await
 }
 
-async fn survive_the_leader(stage: &mut Stage<'_>) -> Result<()> {
+async fn survive_the_leader(stage: &mut TestEnv<'_>) -> Result<()> {
     let (folder, old) = (folder(stage), stage.primary());
     let since = stage.mark_fault();
     old.kill().await?;
     stage.fault_is_in_place();
-    until(&folder, "begun").await?;
+    wait_for_hook(&folder, "begun").await?;
     let leader = stage.group.node(stage.group.leader().await?);
     leader.kill().await?;
-    stage.say(format!("node {} is killed while it announces the new primary", leader.id));
+    stage.log_action(format!("node {} is killed while it announces the new primary", leader.id));
     // The dead node's hook keeps running. Neither run may finish until the next leader has started its own.
-    let again = async || Some(notes(&folder, "begun")).filter(|notes| notes.len() > 1);
+    let again = async || Some(hook_records(&folder, "begun")).filter(|notes| notes.len() > 1);
     wait::every(Duration::from_millis(5), "the next leader to run the hook", Duration::from_secs(60), again)
         .await?;
     fs::write(folder.join("go"), "")?;
     let what = "both runs of the hook to finish";
     wait::every(Duration::from_millis(5), what, Duration::from_secs(60), async || {
-        (notes(&folder, "done").len() > 1).then_some(())
+        (hook_records(&folder, "done").len() > 1).then_some(())
     })
     .await?;
     stage.await_recovery(&[1], since).await?;
-    judge(stage, &old.address()).await
+    check_announcements(stage, &old.address()).await
 }
 
 /// Checks that every new primary was announced, each under exactly one key.
-async fn judge(stage: &mut Stage<'_>, old: &str) -> Result<()> {
-    let notes = notes(&folder(stage), "done");
+async fn check_announcements(stage: &mut TestEnv<'_>, old: &str) -> Result<()> {
+    let notes = hook_records(&folder(stage), "done");
     let announced: BTreeSet<&str> = notes.iter().map(|note| note.trim()).collect();
     let events = stage.group.events().await?;
     let published = events.iter().filter(|event| event["kind"] == "published");
@@ -130,7 +130,7 @@ async fn judge(stage: &mut Stage<'_>, old: &str) -> Result<()> {
     Ok(())
 }
 
-async fn hangs(stage: &mut Stage<'_>) -> Result<()> {
+async fn hangs(stage: &mut TestEnv<'_>) -> Result<()> {
     let (folder, old) = (folder(stage), stage.primary());
     let since = stage.mark_fault();
     old.kill().await?;
@@ -142,11 +142,11 @@ async fn hangs(stage: &mut Stage<'_>) -> Result<()> {
     };
     wait::every(Duration::from_millis(100), "the problem FailingSink", Duration::from_secs(60), problem)
         .await?;
-    if !notes(&folder, "done").is_empty() {
+    if !hook_records(&folder, "done").is_empty() {
         bail!("the hook did not hang");
     }
     fs::write(folder.join("go"), "")?;
-    until(&folder, "done").await.context("after releasing the hook")?;
+    wait_for_hook(&folder, "done").await.context("after releasing the hook")?;
     let solved = async || {
         let problems = stage.group.json(&["problems"]).await.ok()?;
         (!problems.to_string().contains("FailingSink")).then_some(())
@@ -158,5 +158,5 @@ async fn hangs(stage: &mut Stage<'_>) -> Result<()> {
         solved,
     )
     .await?;
-    judge(stage, &old.address()).await
+    check_announcements(stage, &old.address()).await
 }

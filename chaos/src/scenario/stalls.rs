@@ -1,13 +1,13 @@
 //! Commits and replicas that stall while the servers still answer.
 
-use super::{Scenario, repairs::OVER_WITHIN};
+use super::{Scenario, repairs::REPAIR_TIMEOUT};
 use crate::{
     flavor::Flavor,
-    harness_error::rig_failure,
+    harness_error::harness_failure,
     process,
     record::Outcome,
     server::Server,
-    test_env::{Stage, millis},
+    test_env::{TestEnv, millis},
     wait,
 };
 use anyhow::{Context, Result, ensure};
@@ -24,16 +24,16 @@ pub const ALL: &[Scenario] = &[
          waiting commit succeeds",
         |stage| Box::pin(full_binlog_disk(stage)),
     )
-    .varying(&["busy", "idle", "semi-sync, busy"])
+    .with_variants(&["busy", "idle", "semi-sync, busy"])
     .in_namespaces()
     .losing_nothing()
-    .after(|stage| Box::pin(move_binlog(stage))),
+    .before_discovery(|stage| Box::pin(move_binlog(stage))),
     Scenario::new(
         "commits-behind-a-lock",
         "A backup's lock blocks every commit for longer than the failover delay: nothing may happen",
         |stage| Box::pin(commits_behind_a_lock(stage)),
     )
-    .ends(&[Outcome::Nothing]),
+    .with_outcomes(&[Outcome::Nothing]),
     Scenario::new(
         "full-relay-log-disk",
         "A replica's relay log disk is full: a problem is reported, probes do not pile up, and a \
@@ -41,16 +41,16 @@ pub const ALL: &[Scenario] = &[
         |stage| Box::pin(full_relay_log_disk(stage)),
     )
     .in_namespaces()
-    .on(|shape| shape.settings.semi_sync = None)
-    .after(|stage| Box::pin(move_relay_log(stage))),
+    .with_topology(|shape| shape.settings.semi_sync = None)
+    .before_discovery(|stage| Box::pin(move_relay_log(stage))),
     Scenario::new(
         "frozen-source",
         "An intermediate source in downtime freezes: its replicas get a new source that is not in downtime",
         |stage| Box::pin(frozen_source(stage)),
     )
-    .varying(&["fast heartbeat", "slow heartbeat"])
-    .ends(&[Outcome::Nothing])
-    .on(|shape| (shape.replicas, shape.below_first) = (2, 2)),
+    .with_variants(&["fast heartbeat", "slow heartbeat"])
+    .with_outcomes(&[Outcome::Nothing])
+    .with_topology(|shape| (shape.replicas, shape.below_first) = (2, 2)),
 ];
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -61,16 +61,16 @@ const CONNECTIONS_PER_NODE: usize = 4;
 struct LogDisk(PathBuf);
 
 impl LogDisk {
-    fn of(server: &Server) -> Self {
+    fn for_server(server: &Server) -> Self {
         Self(server.general_log().with_file_name(".log-disk"))
     }
 
     /// Mounts the file system, and restarts the server with `option` pointing into it.
-    async fn attach(stage: &Stage<'_>, server: &Server, option: &str) -> Result<()> {
-        let Self(root) = Self::of(server);
+    async fn attach(stage: &TestEnv<'_>, server: &Server, option: &str) -> Result<()> {
+        let Self(root) = Self::for_server(server);
         std::fs::create_dir_all(&root)?;
         process::run("mount", &["-t", "tmpfs", "-o", "size=32m", "tmpfs", &root.display().to_string()])
-            .map_err(|error| rig_failure(format!("mounting a small file system: {error:#}")))?;
+            .map_err(|error| harness_failure(format!("mounting a small file system: {error:#}")))?;
         server.kill().await?;
         server.add_options(&[&format!("{option}={}", root.join("log").display())]);
         server.launch(stage.run_dir)?;
@@ -81,7 +81,7 @@ impl LogDisk {
         let mut filler = std::fs::File::create(self.0.join("filler"))?;
         match std::io::copy(&mut std::io::repeat(0), &mut filler) {
             Err(error) if error.kind() == ErrorKind::StorageFull => Ok(()),
-            other => Err(rig_failure(format!("filling a disk: {other:?}"))),
+            other => Err(harness_failure(format!("filling a disk: {other:?}"))),
         }
     }
 
@@ -105,7 +105,7 @@ impl LogDisk {
     }
 }
 
-async fn move_binlog(stage: &mut Stage<'_>) -> Result<()> {
+async fn move_binlog(stage: &mut TestEnv<'_>) -> Result<()> {
     let primary = stage.primary();
     LogDisk::attach(stage, &primary, "--log-bin").await?;
     for replica in &stage.topology.servers[1..] {
@@ -115,7 +115,7 @@ async fn move_binlog(stage: &mut Stage<'_>) -> Result<()> {
     Ok(())
 }
 
-async fn move_relay_log(stage: &mut Stage<'_>) -> Result<()> {
+async fn move_relay_log(stage: &mut TestEnv<'_>) -> Result<()> {
     let replica = stage.topology.server(2);
     let reset = if replica.flavor() == Flavor::Mysql { "RESET REPLICA ALL" } else { "RESET SLAVE ALL" };
     replica.admin(&[replica.flavor().stop_replica(), reset]).await?;
@@ -124,40 +124,40 @@ async fn move_relay_log(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 /// Returns the problems of a server.
-async fn problems_of(stage: &Stage<'_>, server: &Server) -> Result<Vec<Value>> {
+async fn problems_of(stage: &TestEnv<'_>, server: &Server) -> Result<Vec<Value>> {
     let problems = stage.group.json(&["problems"]).await?;
     let all = problems.as_array().context("a list of problems")?.iter();
     Ok(all.filter(|problem| problem["server"] == server.address()).cloned().collect())
 }
 
 /// Waits until a majority of the nodes report one of `codes` for a server.
-async fn await_problem(stage: &Stage<'_>, server: &Server, codes: &[&str]) -> Result<()> {
+async fn await_problem(stage: &TestEnv<'_>, server: &Server, codes: &[&str]) -> Result<()> {
     let is_expected = |problem: &Value| {
         let nodes = problem["nodes"].as_array().map_or(0, Vec::len);
         codes.iter().any(|code| problem["code"] == *code) && nodes > stage.voters / 2
     };
-    wait::every(POLL_INTERVAL, &format!("one of {codes:?} on {server}"), OVER_WITHIN, async || {
+    wait::every(POLL_INTERVAL, &format!("one of {codes:?} on {server}"), REPAIR_TIMEOUT, async || {
         problems_of(stage, server).await.ok()?.iter().any(is_expected).then_some(())
     })
     .await
 }
 
 /// Sets the shortest useful failover delay, as soon as the group's feature level allows the key.
-async fn shorten_failover_delay(stage: &Stage<'_>) -> Result<()> {
-    wait::every(POLL_INTERVAL, "the policy to be accepted", OVER_WITHIN, async || {
+async fn shorten_failover_delay(stage: &TestEnv<'_>) -> Result<()> {
+    wait::every(POLL_INTERVAL, "the policy to be accepted", REPAIR_TIMEOUT, async || {
         stage.group.change(&["policy", "set", "failover_stalled_commits_ms=4000"]).await.ok().map(drop)
     })
     .await
 }
 
-async fn full_binlog_disk(stage: &mut Stage<'_>) -> Result<()> {
+async fn full_binlog_disk(stage: &mut TestEnv<'_>) -> Result<()> {
     let primary = stage.primary();
-    let disk = LogDisk::of(&primary);
+    let disk = LogDisk::for_server(&primary);
     shorten_failover_delay(stage).await?;
     if stage.record.variant == "idle" {
         stage.client().rest(true);
-        let mut root = primary.root(OVER_WITHIN);
-        wait::every(POLL_INTERVAL, "the first probe write", OVER_WITHIN, async || {
+        let mut root = primary.root(REPAIR_TIMEOUT);
+        wait::every(POLL_INTERVAL, "the first probe write", REPAIR_TIMEOUT, async || {
             root.value("SELECT at FROM quorate.write_probe").await.ok()?.map(drop)
         })
         .await?;
@@ -166,10 +166,10 @@ async fn full_binlog_disk(stage: &mut Stage<'_>) -> Result<()> {
     disk.fill()?;
     stage.fault_is_in_place();
     await_problem(stage, &primary, &["PrimaryCannotCommit"]).await?;
-    stage.say(format!("the problem was raised after {} ms", millis(since.elapsed())));
+    stage.log_action(format!("the problem was raised after {} ms", millis(since.elapsed())));
     stage.client().rest(false);
     // This client would wait for its commit for as long as it takes.
-    let mut patient = primary.app(2 * OVER_WITHIN);
+    let mut patient = primary.app(2 * REPAIR_TIMEOUT);
     let waiting = patient.exec("INSERT INTO app.writes (id, at_ms) VALUES (-1, 0)");
     let (answer, recovered) =
         tokio::join!(async { (waiting.await, Instant::now()) }, stage.await_recovery(&[1], since));
@@ -182,7 +182,7 @@ async fn full_binlog_disk(stage: &mut Stage<'_>) -> Result<()> {
     disk.detach(&primary).await
 }
 
-async fn commits_behind_a_lock(stage: &mut Stage<'_>) -> Result<()> {
+async fn commits_behind_a_lock(stage: &mut TestEnv<'_>) -> Result<()> {
     let primary = stage.primary();
     shorten_failover_delay(stage).await?;
     let since = stage.mark_fault();
@@ -199,13 +199,13 @@ async fn commits_behind_a_lock(stage: &mut Stage<'_>) -> Result<()> {
     }
     drop(lock);
     let before = stage.client().count();
-    wait::until("commits to resume", OVER_WITHIN, async || (stage.client().count() > before).then_some(()))
+    wait::until("commits to resume", REPAIR_TIMEOUT, async || (stage.client().count() > before).then_some(()))
         .await
 }
 
-async fn full_relay_log_disk(stage: &mut Stage<'_>) -> Result<()> {
+async fn full_relay_log_disk(stage: &mut TestEnv<'_>) -> Result<()> {
     let replica = stage.topology.server(2);
-    let disk = LogDisk::of(&replica);
+    let disk = LogDisk::for_server(&replica);
     let filled = stage.mark_fault();
     disk.fill()?;
     stage.fault_is_in_place();
@@ -214,13 +214,13 @@ async fn full_relay_log_disk(stage: &mut Stage<'_>) -> Result<()> {
     // Probes that pile up would add a connection for each node every second or two.
     stage.await_nothing(Duration::from_secs(12).saturating_sub(filled.elapsed())).await?;
     let count = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER='quorate'";
-    let connections: usize = replica.root(OVER_WITHIN).value(count).await?.unwrap_or_default().parse()?;
+    let connections: usize = replica.root(REPAIR_TIMEOUT).value(count).await?.unwrap_or_default().parse()?;
     if connections > CONNECTIONS_PER_NODE * stage.voters {
         stage.record.violations.push(format!("the nodes hold {connections} connections to the replica"));
     }
     let since = stage.mark_fault();
     stage.primary().kill().await?;
-    wait::until("a client write on another server", OVER_WITHIN, async || {
+    wait::until("a client write on another server", REPAIR_TIMEOUT, async || {
         stage.client().first_elsewhere(1, since)
     })
     .await?;
@@ -229,7 +229,7 @@ async fn full_relay_log_disk(stage: &mut Stage<'_>) -> Result<()> {
     stage.await_recovery(&[1, 2], since).await
 }
 
-async fn frozen_source(stage: &mut Stage<'_>) -> Result<()> {
+async fn frozen_source(stage: &mut TestEnv<'_>) -> Result<()> {
     let (primary, source, sibling) = (stage.primary(), stage.topology.server(2), stage.topology.server(3));
     let replicas = [4, 5].map(|number| stage.topology.server(number));
     if stage.record.variant == "slow heartbeat" {
@@ -238,7 +238,7 @@ async fn frozen_source(stage: &mut Stage<'_>) -> Result<()> {
             flavor.change_source(&source.place.ip.to_string(), source.port, Duration::from_secs(30), "");
         for replica in &replicas {
             replica.admin(&[flavor.stop_replica(), &change, &flavor.start_replica("")]).await?;
-            stage.topology.wait_follows(replica, &source, OVER_WITHIN).await?;
+            stage.topology.wait_follows(replica, &source, REPAIR_TIMEOUT).await?;
         }
     }
     for server in [&source, &sibling] {
@@ -252,7 +252,7 @@ async fn frozen_source(stage: &mut Stage<'_>) -> Result<()> {
         wait::every(
             POLL_INTERVAL,
             &format!("{replica} to leave the frozen source"),
-            OVER_WITHIN / 2,
+            REPAIR_TIMEOUT / 2,
             async || {
                 let channel = replica.replica_status().await?;
                 (channel.source != source.address() && channel.is_running()).then_some(())
@@ -261,7 +261,7 @@ async fn frozen_source(stage: &mut Stage<'_>) -> Result<()> {
         .await?;
         ensure!(replica.follows(&primary.address()).await, "{replica} does not replicate from the primary");
     }
-    stage.say(format!("the replicas were moved after {} ms", millis(since.elapsed())));
+    stage.log_action(format!("the replicas were moved after {} ms", millis(since.elapsed())));
     source.signal(Signal::CONT)?;
     stage.await_nothing(5 * POLL_INTERVAL).await
 }

@@ -13,7 +13,7 @@ pub const STEPS: [&str; 14] = [
 /// The pause points before and after each step. Any fourteen consecutive entries cover every step, on
 /// alternating sides.
 #[rustfmt::skip]
-pub const SIDES: [&str; 28] = [
+pub const PAUSE_POINTS: [&str; 28] = [
     "start:before", "revoke:after", "fence:before", "decide:after", "drain:before", "ackers:after", "acker:before",
     "detach:after", "intent:before", "writable:after", "verify:before", "publish:after", "repoint:before", "finish:after",
     "start:after", "revoke:before", "fence:after", "decide:before", "drain:after", "ackers:before", "acker:after",

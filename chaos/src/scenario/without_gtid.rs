@@ -3,10 +3,12 @@
 
 use super::{
     Scenario,
-    moving::can_move,
-    repairs::{OVER_WITHIN, set},
+    moving::wait_operations_supported,
+    repairs::{REPAIR_TIMEOUT, set_policy},
 };
-use crate::{flavor::Flavor, record::Outcome, server::Server, test_env::Stage, topology::Shape, wait};
+use crate::{
+    flavor::Flavor, record::Outcome, server::Server, test_env::TestEnv, topology::TopologySpec, wait,
+};
 use anyhow::{Result, bail};
 use std::time::Duration;
 
@@ -14,21 +16,21 @@ pub const ALL: &[Scenario] = &[Scenario::new(
     "pseudo-gtid",
     "Replicas without GTIDs are moved under load: one level by binlog coordinates, and anywhere with \
      Pseudo-GTID",
-    |stage| Box::pin(moved(stage)),
+    |stage| Box::pin(move_without_gtid(stage)),
 )
-.ends(&[Outcome::Nothing])
+.with_outcomes(&[Outcome::Nothing])
 .losing_nothing()
-.on(shape)];
+.with_topology(shape)];
 
 /// Places servers 2 and 3 below the primary, and 4 and 5 below 2. Parallel appliers are the hard case,
 /// because their position is exact only while they are stopped.
-fn shape(shape: &mut Shape) {
+fn shape(shape: &mut TopologySpec) {
     (shape.replicas, shape.below_first) = (2, 2);
     shape.each(|_| "--loose-slave-parallel-threads=4".into());
 }
 
 /// Switches all servers to replication without GTIDs, as far as the flavor allows.
-async fn without_gtid(stage: &mut Stage<'_>) -> Result<()> {
+async fn without_gtid(stage: &mut TestEnv<'_>) -> Result<()> {
     let flavor = stage.topology.flavor;
     for server in stage.topology.servers.iter().skip(1) {
         let statements: &[&str] = match flavor {
@@ -43,7 +45,7 @@ async fn without_gtid(stage: &mut Stage<'_>) -> Result<()> {
         for mode in ["ON_PERMISSIVE", "OFF_PERMISSIVE", "OFF"] {
             // Transactions that still have a GTID must reach every server before the mode changes.
             for replica in stage.topology.servers.iter().skip(1) {
-                holds_all(stage, replica).await?;
+                wait_has_all_rows(stage, replica).await?;
             }
             for server in &stage.topology.servers {
                 server.admin(&[&format!("SET GLOBAL gtid_mode={mode}")]).await?;
@@ -53,62 +55,67 @@ async fn without_gtid(stage: &mut Stage<'_>) -> Result<()> {
     Ok(())
 }
 
-async fn moved(stage: &mut Stage<'_>) -> Result<()> {
-    can_move(stage).await?;
+async fn move_without_gtid(stage: &mut TestEnv<'_>) -> Result<()> {
+    wait_operations_supported(stage).await?;
     without_gtid(stage).await?;
     stage.mark_fault();
     stage.fault_is_in_place();
     let [two, three, four, five] = [2, 3, 4, 5].map(|number| stage.topology.server(number).address());
-    let (code, output) = stage.group.verb(&["move", &four, "--below", &three]).await?;
+    let (code, output) = stage.group.run_json(&["move", &four, "--below", &three]).await?;
     if code == 0 || !output.contains("binlog_marks_ms") {
         bail!("a move across branches was not refused although there are no Pseudo-GTID markers: {output}");
     }
-    go(stage, &["move", &four, &five, "--up"], &[(4, 1), (5, 1)]).await?;
-    go(stage, &["move", &four, &five, "--below", &two], &[(4, 2), (5, 2)]).await?;
-    go(stage, &["swap", &four], &[(4, 1), (2, 4)]).await?;
+    run_and_verify(stage, &["move", &four, &five, "--up"], &[(4, 1), (5, 1)]).await?;
+    run_and_verify(stage, &["move", &four, &five, "--below", &two], &[(4, 2), (5, 2)]).await?;
+    run_and_verify(stage, &["swap", &four], &[(4, 1), (2, 4)]).await?;
     // Test an idle cluster too, where no further event arrives that would stop an applier at its target
     // position.
     stage.client().rest(true);
     for number in [1, 4] {
         stage.topology.server(number).admin(&["FLUSH LOCAL BINARY LOGS"]).await?;
     }
-    go(stage, &["swap", &two], &[(2, 1), (4, 2)]).await?;
+    run_and_verify(stage, &["swap", &two], &[(2, 1), (4, 2)]).await?;
     stage.client().rest(false);
 
-    set(stage, "binlog_marks_ms=500").await?;
-    wait::until("a Pseudo-GTID marker to reach the second tier", OVER_WITHIN, async || {
+    set_policy(stage, "binlog_marks_ms=500").await?;
+    wait::until("a Pseudo-GTID marker to reach the second tier", REPAIR_TIMEOUT, async || {
         let binlog = std::fs::read(stage.topology.server(5).binlogs().last()?).ok()?;
         String::from_utf8_lossy(&binlog).contains("`mark_").then_some(())
     })
     .await?;
-    go(stage, &["move", &four, &five, "--below", &three], &[(4, 3), (5, 3)]).await?;
-    go(stage, &["move", &four, "--below", &two], &[(4, 2)]).await?;
+    run_and_verify(stage, &["move", &four, &five, "--below", &three], &[(4, 3), (5, 3)]).await?;
+    run_and_verify(stage, &["move", &four, "--below", &two], &[(4, 2)]).await?;
     stage.await_nothing(Duration::from_secs(1)).await
 }
 
 /// Runs a command, then checks for each pair in `edges` that the replica has all rows and replicates from
 /// that source.
-async fn go(stage: &Stage<'_>, args: &[&str], edges: &[(usize, usize)]) -> Result<()> {
+async fn run_and_verify(stage: &TestEnv<'_>, args: &[&str], edges: &[(usize, usize)]) -> Result<()> {
     stage.group.change(args).await?;
     for (server, source) in edges {
         let (server, source) = (stage.topology.server(*server), stage.topology.server(*source));
-        holds_all(stage, &server).await?;
-        stage.topology.wait_follows(&server, &source, OVER_WITHIN).await?;
+        wait_has_all_rows(stage, &server).await?;
+        stage.topology.wait_follows(&server, &source, REPAIR_TIMEOUT).await?;
     }
     Ok(())
 }
 
 /// Waits until a replica has every row up to the primary's current newest.
-async fn holds_all(stage: &Stage<'_>, replica: &Server) -> Result<()> {
+async fn wait_has_all_rows(stage: &TestEnv<'_>, replica: &Server) -> Result<()> {
     let mut primary_session = stage.primary().root(Duration::from_secs(5));
     let newest = primary_session.value("SELECT MAX(id) FROM app.writes").await?.unwrap_or_default();
     let count = format!("SELECT COUNT(*) FROM app.writes WHERE id<={newest}");
     let mut replica_session = replica.root(Duration::from_secs(5));
-    wait::every(Duration::from_millis(50), &format!("{replica} to hold all rows"), OVER_WITHIN, async || {
-        // Count on both servers each time, because a lower id may be committed after a higher one.
-        let (held, all) =
-            (replica_session.value(&count).await.ok()?, primary_session.value(&count).await.ok()?);
-        (held == all).then_some(())
-    })
+    wait::every(
+        Duration::from_millis(50),
+        &format!("{replica} to hold all rows"),
+        REPAIR_TIMEOUT,
+        async || {
+            // Count on both servers each time, because a lower id may be committed after a higher one.
+            let (held, all) =
+                (replica_session.value(&count).await.ok()?, primary_session.value(&count).await.ok()?);
+            (held == all).then_some(())
+        },
+    )
     .await
 }

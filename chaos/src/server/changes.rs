@@ -7,13 +7,13 @@ use anyhow::{Context, Result};
 use std::sync::Arc;
 use std::time::Duration;
 
-const PATIENT: Duration = Duration::from_secs(30);
+const OPERATOR_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Server {
     /// Runs statements in a root session and returns it. Their locks and transactions last until they are
     /// released or the session is dropped.
     pub async fn hold(&self, statements: &[&str]) -> Result<Db> {
-        let mut session = self.root(PATIENT);
+        let mut session = self.root(OPERATOR_TIMEOUT);
         for statement in statements {
             session.exec(statement).await.with_context(|| format!("{self}: {statement}"))?;
         }
@@ -24,7 +24,7 @@ impl Server {
     /// to change grants, add a stray row or drop a table.
     pub async fn locally(&self, statements: &[&str]) -> Result<()> {
         let mut session = self.hold(&["SET SESSION sql_log_bin=0"]).await?;
-        let is_super_read_only = match self.flavor().is_closed_to_administrators() {
+        let is_super_read_only = match self.flavor().super_read_only_query() {
             Some(query) => session.value(query).await?.is_some_and(|value| value == "1"),
             None => false,
         };
@@ -74,7 +74,7 @@ impl Server {
         wait::every(
             Duration::from_millis(20),
             &format!("{self} to replicate from {address}"),
-            PATIENT,
+            OPERATOR_TIMEOUT,
             async || self.follows(&address).await.then_some(()),
         )
         .await

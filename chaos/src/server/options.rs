@@ -101,7 +101,7 @@ pub fn member(install: &Install, settings: &Settings, number: usize, ip: IpAddr,
         format!("--report-host={ip}"),
         format!("--report-port={port}"),
     ];
-    let configured = as_wished(install.flavor, settings, number);
+    let configured = from_settings(install.flavor, settings, number);
     identity.into_iter().chain(configured).map(|option| install.release.words(&option).into()).collect()
 }
 
@@ -112,7 +112,7 @@ pub fn server_id(number: usize) -> u32 {
 
 /// Returns the options of the first primary, except for its identity and address.
 pub fn named(flavor: Flavor, settings: &Settings) -> Vec<String> {
-    small(flavor).into_iter().map(str::to_owned).chain(as_wished(flavor, settings, 1)).collect()
+    small(flavor).into_iter().map(str::to_owned).chain(from_settings(flavor, settings, 1)).collect()
 }
 
 fn small(flavor: Flavor) -> Vec<&'static str> {
@@ -130,7 +130,7 @@ fn small(flavor: Flavor) -> Vec<&'static str> {
     common.iter().chain(own).copied().collect()
 }
 
-fn as_wished(flavor: Flavor, settings: &Settings, number: usize) -> Vec<String> {
+fn from_settings(flavor: Flavor, settings: &Settings, number: usize) -> Vec<String> {
     let mut args: Vec<String> = Vec::new();
     let mut add = |words: &[&str]| args.extend(words.iter().map(ToString::to_string));
     add(&["--log-bin=binlog", "--relay-log=relay", "--binlog-format=ROW"]);

@@ -1,6 +1,6 @@
 //! The statements of the harness that differ between the two flavors.
 
-use super::{Named, REPL};
+use super::{NamedRow, REPL};
 use crate::flavor::Flavor;
 use std::time::Duration;
 
@@ -63,7 +63,7 @@ impl Flavor {
     }
 
     /// Queries `super_read_only`, which only MySQL has.
-    pub fn is_closed_to_administrators(self) -> Option<&'static str> {
+    pub fn super_read_only_query(self) -> Option<&'static str> {
         (self == Flavor::Mysql).then_some("SELECT @@super_read_only")
     }
 
@@ -151,7 +151,7 @@ pub struct ReplicaStatus {
 
 impl ReplicaStatus {
     /// Reads one row.
-    pub fn read(row: &Named) -> ReplicaStatus {
+    pub fn read(row: &NamedRow) -> ReplicaStatus {
         let field = |names: [&str; 2]| {
             names.iter().find_map(|n| row.get(*n)).and_then(Clone::clone).unwrap_or_default()
         };

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use tonic::{Status, codegen::http::Extensions};
 
-use super::{Guests, remote};
+use super::{Connections, remote};
 use crate::api::limit::overloaded;
 
 /// One in this many connections is kept for other requests.
@@ -13,23 +13,23 @@ const RESERVED_ONE_IN: usize = 4;
 
 /// An open event stream. Dropping the permit releases its connection for other streams.
 pub struct StreamPermit {
-    connections: Guests,
+    connections: Connections,
     connection: u64,
 }
 
-impl Guests {
+impl Connections {
     /// Registers an event stream on the connection of a request, or refuses it with `OVERLOADED`. A client may keep the connection
     /// of a refused stream open, so that connection is closed as soon as a new one needs the room.
     pub fn open_stream(&self, request: &Extensions) -> Result<Option<StreamPermit>, Status> {
-        let mut table = self.inside();
-        let Some(connection) = remote(request).and_then(|from| table.guests.get(&from).cloned()) else {
+        let mut table = self.lock();
+        let Some(connection) = remote(request).and_then(|from| table.connections.get(&from).cloned()) else {
             return Ok(None);
         };
-        let max = self.0.most - self.0.most / RESERVED_ONE_IN;
+        let max = self.0.max_connections - self.0.max_connections / RESERVED_ONE_IN;
         if table.streams.len() >= max && !table.streams.contains_key(&connection.number) {
             connection.stream_refused.store(true, Ordering::Relaxed);
-            connection.called.store(false, Ordering::Relaxed);
-            table.strangers.insert(connection.number, connection);
+            connection.has_request.store(false, Ordering::Relaxed);
+            table.idle.insert(connection.number, connection);
             return Err(overloaded(max, "connections with event streams", "on this port"));
         }
         *table.streams.entry(connection.number).or_default() += 1;
@@ -39,7 +39,7 @@ impl Guests {
 
 impl Drop for StreamPermit {
     fn drop(&mut self) {
-        let mut table = self.connections.inside();
+        let mut table = self.connections.lock();
         if let Some(count) = table.streams.get_mut(&self.connection) {
             *count -= 1;
             if *count == 0 {

@@ -20,21 +20,21 @@ use webpki::EndEntityCert;
 use super::NAME_MAX;
 use crate::{
     api::status::status,
-    authorization::{ActiveRules, Grant, Name, Port, Role, SharedRules, accounts},
+    authorization::{ActiveRules, Grant, Port, Principal, Role, SharedRules, accounts},
 };
 
 /// The maximum number of concurrent password checks. Each takes milliseconds of CPU time.
-const COMPARED_AT_ONCE: usize = 2;
+const MAX_PASSWORD_CHECKS: usize = 2;
 /// The delay before a wrong password is reported.
-const WRONG: Duration = Duration::from_millis(500);
+const WRONG_PASSWORD_DELAY: Duration = Duration::from_millis(500);
 /// Headers that proxies add. If one is present, the owner of the connection is acting for another user.
-const OF_PROXIES: [&str; 4] = ["forwarded", "via", "x-forwarded-for", "x-real-ip"];
+const PROXY_HEADERS: [&str; 4] = ["forwarded", "via", "x-forwarded-for", "x-real-ip"];
 
 /// The authentication and authorization of one port.
-pub struct Entry {
+pub struct Authenticator {
     port: Port,
     rules: SharedRules,
-    comparing: Arc<Semaphore>,
+    password_checks: Arc<Semaphore>,
 }
 
 /// A request extension that is added once the request has been admitted.
@@ -47,10 +47,10 @@ pub struct Admitted {
 /// A request extension that requires an authenticated caller, whatever role the rules give to anonymous
 /// callers.
 #[derive(Debug, Clone, Copy)]
-pub struct NameNeeded;
+pub struct AuthenticationRequired;
 
 /// The evidence of the caller's identity that a request carries.
-pub struct Signs {
+pub struct CallerEvidence {
     /// The rules that were in force when the request arrived.
     active: Arc<ActiveRules>,
     path: String,
@@ -59,113 +59,123 @@ pub struct Signs {
     /// The user name and password.
     login: Option<(String, String)>,
     /// The user name in the proxy header.
-    proxied: Option<String>,
-    by_proxy: bool,
-    name_needed: bool,
+    proxy_user: Option<String>,
+    has_proxy_headers: bool,
+    authentication_required: bool,
 }
 
-impl Entry {
+impl Authenticator {
     pub fn new(port: Port, rules: SharedRules) -> Self {
-        Self { port, rules, comparing: Arc::new(Semaphore::new(COMPARED_AT_ONCE)) }
+        Self { port, rules, password_checks: Arc::new(Semaphore::new(MAX_PASSWORD_CHECKS)) }
     }
 
     /// Extracts the evidence of the caller's identity from a request.
-    pub fn signs<B>(&self, request: &Request<B>) -> Signs {
+    pub fn evidence<B>(&self, request: &Request<B>) -> CallerEvidence {
         let (headers, extensions) = (request.headers(), request.extensions());
         let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
         let active = self.rules.active();
-        Signs {
+        CallerEvidence {
             path: request.uri().path().to_owned(),
-            from: ends(extensions),
+            from: socket_addresses(extensions),
             certificate: certificate(extensions),
             login: active.users.is_some().then(|| login(headers)).flatten(),
-            proxied: active.rules.proxy_header.as_deref().and_then(text).filter(|name| !name.is_empty()),
-            by_proxy: OF_PROXIES.iter().any(|name| headers.contains_key(*name)),
-            name_needed: extensions.get::<NameNeeded>().is_some(),
+            proxy_user: active.rules.proxy_header.as_deref().and_then(text).filter(|name| !name.is_empty()),
+            has_proxy_headers: PROXY_HEADERS.iter().any(|name| headers.contains_key(*name)),
+            authentication_required: extensions.get::<AuthenticationRequired>().is_some(),
             active,
         }
     }
 
     /// Admits a request, or returns the reason why it is rejected.
-    pub async fn admit(&self, evidence: Signs) -> Result<Admitted, Status> {
+    pub async fn admit(&self, evidence: CallerEvidence) -> Result<Admitted, Status> {
         let Some(needed) = Role::needed(&evidence.path) else {
             let grant = Grant { name: None, role: None, clusters: Vec::new() };
             return Ok(Admitted { grant });
         };
-        let name = self.told(&evidence).await?;
+        let name = self.authenticate(&evidence).await?;
         let mut grant = evidence.active.rules.grant(self.port, name);
         if grant.name.is_none()
-            && (evidence.name_needed || grant.may(needed).is_err())
+            && (evidence.authentication_required || grant.may(needed).is_err())
             && let Some(account) = self.account(&evidence).await
         {
             grant = evidence.active.rules.grant(self.port, Some(account));
         }
         match grant.may(needed) {
-            Ok(()) if evidence.name_needed && grant.name.is_none() => {
-                Err(evidence.nameless("anonymous callers cannot make changes this way"))
+            Ok(()) if evidence.authentication_required && grant.name.is_none() => {
+                Err(evidence.unauthenticated("anonymous callers cannot make changes this way"))
             }
             Ok(()) => Ok(Admitted { grant }),
-            Err(why) if evidence.may_say_more(&grant) => Err(evidence.nameless(&why)),
+            Err(why) if evidence.can_log_in(&grant) => Err(evidence.unauthenticated(&why)),
             Err(why) => Err(denied(why)),
         }
     }
 
     /// Returns the name that the request's proxy header, password or certificate proves.
-    async fn told(&self, evidence: &Signs) -> Result<Option<Name>, Status> {
-        if let Some(name) = &evidence.proxied
+    async fn authenticate(&self, evidence: &CallerEvidence) -> Result<Option<Principal>, Status> {
+        if let Some(name) = &evidence.proxy_user
             && evidence.is_proxy()
         {
-            return Ok(Some(Name::Proxied(short(name.clone()))));
+            return Ok(Some(Principal::Proxied(sanitize_name(name.clone()))));
         }
         if let Some((name, password)) = evidence.login.clone() {
-            return self.compare(evidence, name, password).await.map(Some);
+            return self.authenticate_password(evidence, name, password).await.map(Some);
         }
-        Ok(evidence.certificate.clone().filter(|_| !evidence.is_proxy()).map(Name::Certificate))
+        Ok(evidence.certificate.clone().filter(|_| !evidence.is_proxy()).map(Principal::Certificate))
     }
 
-    async fn compare(&self, evidence: &Signs, name: String, password: String) -> Result<Name, Status> {
-        match self.is_right(evidence, &name, &password).await {
-            Ok(true) => Ok(Name::User(short(name))),
+    async fn authenticate_password(
+        &self,
+        evidence: &CallerEvidence,
+        name: String,
+        password: String,
+    ) -> Result<Principal, Status> {
+        match self.verify_password(evidence, &name, &password).await {
+            Ok(true) => Ok(Principal::User(sanitize_name(name))),
             Ok(false) => {
-                sleep(WRONG).await;
-                Err(evidence.nameless("wrong user name or password"))
+                sleep(WRONG_PASSWORD_DELAY).await;
+                Err(evidence.unauthenticated("wrong user name or password"))
             }
             Err(why) => {
                 tracing::warn!(why, "cannot read the users file (`rights.users_file`)");
-                Err(evidence.nameless("the users file cannot be read; see this node's log"))
+                Err(evidence.unauthenticated("the users file cannot be read; see this node's log"))
             }
         }
     }
 
     /// Verifies a password. Cached passwords bypass the semaphore, so that valid users do not queue behind
     /// password guessing.
-    async fn is_right(&self, evidence: &Signs, name: &str, password: &str) -> Result<bool, String> {
+    async fn verify_password(
+        &self,
+        evidence: &CallerEvidence,
+        name: &str,
+        password: &str,
+    ) -> Result<bool, String> {
         let Some(users) = evidence.active.users.clone() else { return Ok(false) };
-        if let Some(is_valid) = users.remembers(name, password).map_err(|error| error.to_string())? {
+        if let Some(is_valid) = users.verify_cached(name, password).map_err(|error| error.to_string())? {
             return Ok(is_valid);
         }
-        let _permit = self.comparing.acquire().await;
+        let _permit = self.password_checks.acquire().await;
         let (name, password) = (name.to_owned(), password.to_owned());
-        let compared = spawn_blocking(move || users.compare(&name, &password)).await;
+        let compared = spawn_blocking(move || users.verify(&name, &password)).await;
         compared.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 
     /// Returns the local account that owns the other end of a loopback connection, unless the caller is a
     /// proxy. A system account counts only if a rule lists it.
-    async fn account(&self, evidence: &Signs) -> Option<Name> {
-        let (from, to) = evidence.from.filter(|_| !evidence.by_proxy && !evidence.is_proxy())?;
+    async fn account(&self, evidence: &CallerEvidence) -> Option<Principal> {
+        let (from, to) = evidence.from.filter(|_| !evidence.has_proxy_headers && !evidence.is_proxy())?;
         let account = spawn_blocking(move || accounts::find(from, to)).await.ok()??;
-        let name = Name::Account(short(account.name));
+        let name = Principal::Account(sanitize_name(account.name));
         (!account.is_system || evidence.active.rules.lists(&name)).then_some(name)
     }
 }
 
-impl Signs {
+impl CallerEvidence {
     /// Returns whether a refused caller has not logged in yet and could. This includes a browser on this host.
-    fn may_say_more(&self, grant: &Grant) -> bool {
+    fn can_log_in(&self, grant: &Grant) -> bool {
         match grant.name {
             None => true,
-            Some(Name::Account(_)) => self.active.users.is_some(),
+            Some(Principal::Account(_)) => self.active.users.is_some(),
             Some(_) => false,
         }
     }
@@ -179,7 +189,7 @@ impl Signs {
         known(&address) || known(&self.certificate)
     }
 
-    fn nameless(&self, why: &str) -> Status {
+    fn unauthenticated(&self, why: &str) -> Status {
         let methods = match self.active.users {
             Some(_) => "with a client certificate, or a user name and password",
             None => "with a client certificate, or connect from this host as a regular user",
@@ -196,7 +206,7 @@ pub fn denied(why: String) -> Status {
 }
 
 /// Returns the remote and the local address of the connection.
-fn ends(extensions: &Extensions) -> Option<(SocketAddr, SocketAddr)> {
+fn socket_addresses(extensions: &Extensions) -> Option<(SocketAddr, SocketAddr)> {
     let tls = extensions.get::<TlsConnectInfo<TcpConnectInfo>>().map(|info| info.get_ref());
     let info = extensions.get::<TcpConnectInfo>().or(tls)?;
     info.remote_addr().zip(info.local_addr())
@@ -204,7 +214,7 @@ fn ends(extensions: &Extensions) -> Option<(SocketAddr, SocketAddr)> {
 
 fn certificate(extensions: &Extensions) -> Option<String> {
     let chain = extensions.get::<TlsConnectInfo<TcpConnectInfo>>()?.peer_certs()?;
-    chain.first().map(name_in)
+    chain.first().map(certificate_name)
 }
 
 /// Parses `Authorization: Basic ...` (RFC 7617).
@@ -217,18 +227,18 @@ fn login(headers: &HeaderMap) -> Option<(String, String)> {
 
 /// Returns the first DNS name of a certificate, or its fingerprint if it has no readable name. The TLS
 /// handshake has already verified the chain.
-fn name_in(certificate: &CertificateDer<'static>) -> String {
+fn certificate_name(certificate: &CertificateDer<'static>) -> String {
     let named = EndEntityCert::try_from(certificate)
         .ok()
         .and_then(|certificate| certificate.valid_dns_names().next().map(str::to_owned));
-    short(named.unwrap_or_else(|| {
+    sanitize_name(named.unwrap_or_else(|| {
         let hash = Sha256::digest(certificate);
         let start: String = hash.iter().take(8).map(|byte| format!("{byte:02x}")).collect();
         format!("sha256 {start}")
     }))
 }
 
-fn short(mut name: String) -> String {
+fn sanitize_name(mut name: String) -> String {
     name.truncate(name.floor_char_boundary(NAME_MAX));
     name.retain(|c| !c.is_control());
     name

@@ -12,9 +12,9 @@ use super::denied;
 use crate::{
     api::{
         backend::Failure,
-        dispatcher::{find_target, found},
+        dispatcher::{find_target, or_status},
     },
-    authorization::{Grant, Named, Role},
+    authorization::{ClusterNames, Grant, Role},
     core::{refusal::Refusal, replicated::State, structure::Cluster},
     proto::{self, Rpc},
 };
@@ -74,14 +74,14 @@ fn limit_datacenter(message: &mut DynamicMessage, grant: &Grant, state: &State) 
     }
 }
 
-fn named(cluster: &Cluster) -> Named {
-    Named { id: cluster.id.0.clone(), alias: cluster.alias.clone() }
+fn named(cluster: &Cluster) -> ClusterNames {
+    ClusterNames { id: cluster.id.0.clone(), alias: cluster.alias.clone() }
 }
 
 fn resolve_message(
     message: &mut DynamicMessage,
     state: &State,
-    clusters: &mut Vec<Named>,
+    clusters: &mut Vec<ClusterNames>,
 ) -> Result<(), Status> {
     for (field, value) in message.fields_mut() {
         let values = match value {
@@ -91,7 +91,9 @@ fn resolve_message(
         for value in values {
             let cluster = match value {
                 Value::String(name) if !name.is_empty() => resolve_name(field.name(), name, state)?,
-                Value::U64(id) if field.name() == "recovery" => Some(found(of_recovery(*id, state))?),
+                Value::U64(id) if field.name() == "recovery" => {
+                    Some(or_status(cluster_of_recovery(*id, state))?)
+                }
                 Value::Message(inner) => {
                     resolve_message(inner, state, clusters)?;
                     None
@@ -109,7 +111,7 @@ fn resolve_name<'a>(field: &str, name: &mut String, state: &'a State) -> Result<
     let as_cluster = |name: &str| state.find_cluster(name).map(|cluster| (cluster, cluster.id.0.clone()));
     let as_server =
         |name: &str| state.find_server(name).map(|(cluster, member)| (cluster, member.server.0.clone()));
-    let (cluster, id) = found(match content_of(field) {
+    let (cluster, id) = or_status(match content_of(field) {
         Some(Content::Cluster) => as_cluster(name),
         Some(Content::Server) => as_server(name),
         Some(Content::ServerOrCluster) => find_target(state, name).map(|(cluster, member)| {
@@ -122,7 +124,7 @@ fn resolve_name<'a>(field: &str, name: &mut String, state: &'a State) -> Result<
     Ok(Some(cluster))
 }
 
-fn of_recovery(id: u64, state: &State) -> Result<&Cluster, Refusal> {
+fn cluster_of_recovery(id: u64, state: &State) -> Result<&Cluster, Refusal> {
     let cluster = state.recoveries.get(&id).and_then(|recovery| state.clusters.get(&recovery.cluster));
     cluster.ok_or_else(|| Refusal::Unknown { what: "recovery".into(), name: id.to_string(), near: vec![] })
 }

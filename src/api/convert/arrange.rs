@@ -2,14 +2,14 @@
 
 use super::{Addresses, alias_of};
 use crate::{
-    core::replicated::{Course, Deed, Job, Operation, State, command::StartOperation},
+    core::replicated::{Job, JobKind, Operation, OperationStatus, State, command::StartOperation},
     proto::v1::{self as pb, operation as parts},
 };
 
 pub fn operation(state: &State, operation: &Operation, now_ms: u64) -> pb::Operation {
-    let addresses = Addresses::of(state.clusters.get(&operation.cluster));
+    let addresses = Addresses::from_cluster(state.clusters.get(&operation.cluster));
     let left = match &operation.course {
-        Course::Unfinished { left, .. } => left.as_slice(),
+        OperationStatus::Unfinished { left, .. } => left.as_slice(),
         _ => &[],
     };
     pb::Operation {
@@ -54,7 +54,7 @@ pub fn operation(state: &State, operation: &Operation, now_ms: u64) -> pb::Opera
 
 /// Converts an operation that has been planned but not started.
 pub fn planned(state: &State, start: &StartOperation) -> pb::Operation {
-    let addresses = Addresses::of(state.clusters.get(&start.cluster));
+    let addresses = Addresses::from_cluster(state.clusters.get(&start.cluster));
     pb::Operation {
         cluster: start.cluster.0.clone(),
         alias: alias_of(state, &start.cluster),
@@ -68,10 +68,10 @@ pub fn planned(state: &State, start: &StartOperation) -> pb::Operation {
 fn jobs(stages: &[Vec<Job>], done: usize, addresses: &Addresses) -> Vec<parts::Job> {
     let numbered =
         stages.iter().enumerate().flat_map(|(stage, jobs)| jobs.iter().map(move |job| (stage, job)));
-    numbered.map(|(stage, job)| one(stage, job, done, addresses)).collect()
+    numbered.map(|(stage, job)| convert_job(stage, job, done, addresses)).collect()
 }
 
-fn one(stage: usize, job: &Job, done: usize, addresses: &Addresses) -> parts::Job {
+fn convert_job(stage: usize, job: &Job, done: usize, addresses: &Addresses) -> parts::Job {
     let base = parts::Job {
         stage: stage as u32 + 1,
         server: addresses.name(&job.server),
@@ -79,7 +79,7 @@ fn one(stage: usize, job: &Job, done: usize, addresses: &Addresses) -> parts::Jo
         ..Default::default()
     };
     match &job.deed {
-        Deed::Follow { from, to, .. } => {
+        JobKind::Follow { from, to, .. } => {
             let to = addresses.name(to);
             let from = from.as_ref().map(|from| addresses.name(from)).unwrap_or_default();
             let undone_by = match from.as_str() {
@@ -88,7 +88,7 @@ fn one(stage: usize, job: &Job, done: usize, addresses: &Addresses) -> parts::Jo
             };
             parts::Job { text: format!("replicate from {to}"), undone_by, from, to, ..base }
         }
-        Deed::Leave { from, .. } => {
+        JobKind::Leave { from, .. } => {
             let from = addresses.name(from);
             let undone_by = format!("replicate from {from} again");
             parts::Job {
@@ -98,7 +98,7 @@ fn one(stage: usize, job: &Job, done: usize, addresses: &Addresses) -> parts::Jo
                 ..base
             }
         }
-        Deed::Tend { chore: command, back } => {
+        JobKind::Tend { chore: command, back } => {
             let undone_by = back.as_ref().map(ToString::to_string).unwrap_or_default();
             parts::Job { text: command.to_string(), undone_by, ..base }
         }

@@ -9,11 +9,11 @@ use crate::{
         status::as_message,
     },
     core::{
-        analysis::{Class, observation::AttemptEnd},
-        replicated::{State, state::Block},
+        analysis::{Class, observation::ProbeResult},
+        replicated::{State, state::Cooldown},
         structure::{
-            Cluster, Durability, Member, MemberState, Pause, Switch,
-            rejoin_tasks::{OrderStage, quarantine_text},
+            Cluster, Durability, Member, MemberState, Suspension, Switch,
+            rejoin_tasks::{RejoinTaskStage, quarantine_text},
         },
     },
     model::{
@@ -35,12 +35,12 @@ pub fn switch(switch: &Switch) -> pb::Switch {
 }
 
 /// Converts a downtime or maintenance window, with its remaining time.
-pub fn pause(pause: &Pause, now_ms: u64) -> pb::Pause {
+pub fn pause(pause: &Suspension, now_ms: u64) -> pb::Pause {
     pb::Pause { by: pause.by.clone(), why: pause.why.clone(), left_ms: pause.until_ms.saturating_sub(now_ms) }
 }
 
 /// Converts a recovery cooldown, with its remaining time.
-pub fn block(state: &State, block: &Block, now_ms: u64) -> pb::Block {
+pub fn block(state: &State, block: &Cooldown, now_ms: u64) -> pb::Block {
     let (lifted_by, lifted_why) = match &block.lifted {
         Some((by, why, _)) => (by.clone(), why.clone()),
         None => Default::default(),
@@ -58,15 +58,15 @@ pub fn block(state: &State, block: &Block, now_ms: u64) -> pb::Block {
 }
 
 /// Returns the active recovery cooldowns of a cluster.
-pub fn standing_blocks(state: &State, cluster: &Cluster, now_ms: u64) -> Vec<pb::Block> {
-    let is_active = |b: &&Block| b.cluster == cluster.id && b.lifted.is_none() && b.until_ms > now_ms;
+pub fn active_blocks(state: &State, cluster: &Cluster, now_ms: u64) -> Vec<pb::Block> {
+    let is_active = |b: &&Cooldown| b.cluster == cluster.id && b.lifted.is_none() && b.until_ms > now_ms;
     state.blocks.values().filter(is_active).map(|b| block(state, b, now_ms)).collect()
 }
 
 /// Returns the suspensions and rate limits that currently prevent an automatic failover.
-pub fn against(state: &State, cluster: &Cluster, now_ms: u64) -> Vec<pb::Refusal> {
-    let paused = state.automatic_pause(cluster);
-    let rated = state.automatic_rate(cluster, Class::Primary);
+pub fn failover_obstacles(state: &State, cluster: &Cluster, now_ms: u64) -> Vec<pb::Refusal> {
+    let paused = state.suspension_refusal(cluster);
+    let rated = state.automatic_rate_refusal(cluster, Class::Primary);
     paused.into_iter().chain(rated).map(|refusal| as_message(&counted_down(refusal, state, now_ms))).collect()
 }
 
@@ -98,7 +98,7 @@ fn durability(cluster: &Cluster, addresses: &Addresses) -> pb::Durability {
 }
 
 pub fn problem(cluster: &Cluster, problem: &ProblemView) -> pb::Problem {
-    let addresses = Addresses::of(Some(cluster));
+    let addresses = Addresses::from_cluster(Some(cluster));
     pb::Problem {
         cluster: cluster.id.0.clone(),
         alias: cluster.alias.clone().unwrap_or_default(),
@@ -131,7 +131,7 @@ pub fn summary(state: &State, cluster: &Cluster, problems: &[ProblemView]) -> pb
 }
 
 /// Returns the full description of a cluster.
-pub fn whole(
+pub fn cluster_details(
     state: &State,
     cluster: &Cluster,
     live: &BTreeMap<ServerId, LiveServer>,
@@ -139,7 +139,7 @@ pub fn whole(
     log_index: u64,
     now_ms: u64,
 ) -> pb::Cluster {
-    let addresses = Addresses::of(Some(cluster));
+    let addresses = Addresses::from_cluster(Some(cluster));
     let view = MemberView { state: Some(state), cluster, addresses: &addresses, live, now_ms };
     pb::Cluster {
         cluster: cluster.id.0.clone(),
@@ -152,11 +152,11 @@ pub fn whole(
         durability: Some(durability(cluster, &addresses)),
         members: view.all(),
         problems: problems.iter().map(|p| problem(cluster, p)).collect(),
-        blocks: standing_blocks(state, cluster, now_ms),
+        blocks: active_blocks(state, cluster, now_ms),
         recovery: cluster.slot,
         recoveries: Some(switch(&cluster.recoveries)),
         maintenance: state.maintenance.get(&cluster.id).map(|p| pause(p, now_ms)),
-        paused: against(state, cluster, now_ms),
+        paused: failover_obstacles(state, cluster, now_ms),
         log_index,
         tags: state.cluster_tags.get(&cluster.id).cloned().unwrap_or_default().into_iter().collect(),
     }
@@ -164,8 +164,8 @@ pub fn whole(
 
 /// Returns the members of a cluster that may not have been adopted yet, in tree order and without probe
 /// results.
-pub fn members_found(cluster: &Cluster) -> Vec<pb::Member> {
-    let addresses = Addresses::of(Some(cluster));
+pub fn discovered_members(cluster: &Cluster) -> Vec<pb::Member> {
+    let addresses = Addresses::from_cluster(Some(cluster));
     MemberView { state: None, cluster, addresses: &addresses, live: &BTreeMap::new(), now_ms: 0 }.all()
 }
 
@@ -211,18 +211,18 @@ struct MemberView<'a> {
 
 impl MemberView<'_> {
     fn all(&self) -> Vec<pb::Member> {
-        in_tree_order(self.cluster).into_iter().map(|(member, depth)| self.one(member, depth)).collect()
+        in_tree_order(self.cluster).into_iter().map(|(member, depth)| self.member(member, depth)).collect()
     }
 
-    fn one(&self, member: &Member, depth: u32) -> pb::Member {
+    fn member(&self, member: &Member, depth: u32) -> pb::Member {
         let (state, state_text) = member_state(&member.state);
         let observed = self.live.get(&member.server);
         let attempt = observed.and_then(|o| o.last_attempt.as_ref());
         let downtime =
             self.state.and_then(|s| s.downtimes.get(&member.server).map(|p| pause(p, self.now_ms)));
-        let order = self.state.and_then(|s| s.order_of(&member.server));
+        let order = self.state.and_then(|s| s.rejoin_task_of(&member.server));
         let tags = self.state.and_then(|s| s.tags.get(&member.server));
-        let is_responding = attempt.is_none_or(|(end, _)| *end == AttemptEnd::Answered);
+        let is_responding = attempt.is_none_or(|(end, _)| *end == ProbeResult::Answered);
         let probed = observed.and_then(|o| o.facts.as_ref());
         let live = probed.map(|(facts, age)| self.facts(member, facts, *age, is_responding));
         pb::Member {
@@ -327,7 +327,7 @@ fn ahead_of(replica: &ServerFacts, primary: &ServerFacts) -> String {
     if replica.channels.len() > 1 {
         return String::new();
     }
-    let ahead = replica.executed.subtract(&primary.in_hand());
+    let ahead = replica.executed.subtract(&primary.executed_or_received());
     let ahead = ahead.subtract(&ahead.written_by(&primary.identity));
     if ahead.is_empty() { String::new() } else { ahead.to_string() }
 }
@@ -381,7 +381,7 @@ fn live(
         semi_sync_clients: facts.semi_sync.source_clients,
         semi_sync_timeout_ms: facts.semi_sync.source_timeout_ms,
         lag_by: channel.map(|c| c.lag_by.name().to_owned()).unwrap_or_default(),
-        lag_by_why: channel.map(|c| c.lag_by.why().to_owned()).unwrap_or_default(),
+        lag_by_why: channel.map(|c| c.lag_by.fallback_reason().to_owned()).unwrap_or_default(),
     }
 }
 
@@ -413,29 +413,29 @@ fn member_state(state: &MemberState) -> (pb::MemberState, String) {
 }
 
 /// Returns the stable name of a rejoin task's stage.
-pub fn stage_name(stage: &OrderStage) -> &'static str {
+pub fn stage_name(stage: &RejoinTaskStage) -> &'static str {
     match stage {
-        OrderStage::Waiting => "waiting",
-        OrderStage::Fenced => "fenced",
-        OrderStage::Rejoining => "rejoining",
-        OrderStage::Quarantined { .. } => "quarantined",
-        OrderStage::Rejoined => "rejoined",
+        RejoinTaskStage::Waiting => "waiting",
+        RejoinTaskStage::Fenced => "fenced",
+        RejoinTaskStage::Rejoining => "rejoining",
+        RejoinTaskStage::Quarantined { .. } => "quarantined",
+        RejoinTaskStage::Rejoined => "rejoined",
     }
 }
 
 /// Describes the result of a probe. Clients compare the text with `answered`.
-fn attempt_text(end: &AttemptEnd) -> String {
+fn attempt_text(end: &ProbeResult) -> String {
     match end {
-        AttemptEnd::Answered => "answered".into(),
-        AttemptEnd::Refused => "connection refused".into(),
-        AttemptEnd::ShuttingDown => "shutting down".into(),
-        AttemptEnd::TooManyConnections => "too many connections".into(),
-        AttemptEnd::Silent { greeted: true } => "greeted, then silent".into(),
-        AttemptEnd::Silent { greeted: false } => "silent".into(),
-        AttemptEnd::Closed => "connection closed".into(),
-        AttemptEnd::LoginFailed { why } => format!("login failed: {why}"),
-        AttemptEnd::WrongIdentity { seen } => format!("another server answers: {seen}"),
-        AttemptEnd::Failed { why } => why.clone(),
+        ProbeResult::Answered => "answered".into(),
+        ProbeResult::Refused => "connection refused".into(),
+        ProbeResult::ShuttingDown => "shutting down".into(),
+        ProbeResult::TooManyConnections => "too many connections".into(),
+        ProbeResult::Silent { greeted: true } => "greeted, then silent".into(),
+        ProbeResult::Silent { greeted: false } => "silent".into(),
+        ProbeResult::Closed => "connection closed".into(),
+        ProbeResult::LoginFailed { why } => format!("login failed: {why}"),
+        ProbeResult::WrongIdentity { seen } => format!("another server answers: {seen}"),
+        ProbeResult::Failed { why } => why.clone(),
     }
 }
 
@@ -451,12 +451,13 @@ mod tests {
         for age_ms in [10, 200] {
             let read = |facts, age_ms| LiveServer {
                 facts: Some((facts, age_ms)),
-                last_attempt: Some((AttemptEnd::Answered, age_ms)),
+                last_attempt: Some((ProbeResult::Answered, age_ms)),
             };
             let primary = read(samples::facts(Flavor::MySql, 1), 100);
             let live =
                 BTreeMap::from([(samples::id(1), primary), (samples::id(2), read(replica.clone(), age_ms))]);
-            let shown = whole(&State::default(), &samples::cluster(Flavor::MySql, 2), &live, &[], 1, 0);
+            let shown =
+                cluster_details(&State::default(), &samples::cluster(Flavor::MySql, 2), &live, &[], 1, 0);
             assert_eq!(shown.members[1].live.as_ref().unwrap().gtid_ahead, own.to_string(), "{age_ms}");
         }
     }
@@ -466,8 +467,9 @@ mod tests {
         let mut state = State { log_time_ms: 10_000, ..State::default() };
         state
             .downtimes
-            .insert(samples::id(1), Pause { by: "anna".into(), why: "disk".into(), until_ms: 70_000 });
-        let shown = whole(&state, &samples::cluster(Flavor::MySql, 2), &BTreeMap::new(), &[], 1, 25_000);
+            .insert(samples::id(1), Suspension { by: "anna".into(), why: "disk".into(), until_ms: 70_000 });
+        let shown =
+            cluster_details(&state, &samples::cluster(Flavor::MySql, 2), &BTreeMap::new(), &[], 1, 25_000);
         assert_eq!(shown.members[0].downtime.as_ref().unwrap().left_ms, 45_000);
         assert_eq!(shown.paused[0].metadata["left_s"], "45");
     }
@@ -475,14 +477,14 @@ mod tests {
     #[test]
     fn a_refused_connection_invalidates_recent_facts() {
         let cluster = samples::cluster(Flavor::MySql, 2);
-        let status = |end: AttemptEnd| {
+        let status = |end: ProbeResult| {
             let facts = Some((samples::facts(Flavor::MySql, 1), 120));
             let live =
                 BTreeMap::from([(samples::id(1), LiveServer { facts, last_attempt: Some((end, 20)) })]);
-            let shown = whole(&State::default(), &cluster, &live, &[], 1, 0);
+            let shown = cluster_details(&State::default(), &cluster, &live, &[], 1, 0);
             shown.members[0].status.clone()
         };
-        assert_eq!(status(AttemptEnd::Answered), "ok");
-        assert_eq!(status(AttemptEnd::Refused), "invalid");
+        assert_eq!(status(ProbeResult::Answered), "ok");
+        assert_eq!(status(ProbeResult::Refused), "invalid");
     }
 }

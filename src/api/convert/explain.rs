@@ -6,8 +6,8 @@ use super::Addresses;
 use crate::{
     api::backend::UNKNOWN_AGE,
     core::{
-        agreement::{self, DatedVerdict, Question, majority},
-        analysis::{Finding, PrimarySign, ReplicaSign, Verdict},
+        agreement::{self, DatedVerdict, VoteContext, majority},
+        analysis::{Finding, PrimaryEvidence, ReplicaEvidence, Verdict},
         refusal::Refusal,
         replicated::State,
         structure::Cluster,
@@ -19,7 +19,7 @@ use crate::{
 const AGE_AT_LEADER: &str = "only the leader knows the verdict's age";
 
 /// Converts one node's verdict.
-pub fn node_word(verdict: &Verdict, voter: bool, addresses: &Addresses) -> pb::Witness {
+pub fn node_verdict(verdict: &Verdict, voter: bool, addresses: &Addresses) -> pb::Witness {
     let mut message = pb::Witness {
         node: verdict.node,
         voter,
@@ -36,9 +36,9 @@ pub fn node_word(verdict: &Verdict, voter: bool, addresses: &Addresses) -> pb::W
             message.hard = evidence.hard;
             message.text = evidence.text.clone();
             message.primary = match &evidence.primary {
-                PrimarySign::Gone { how } => how.clone(),
-                PrimarySign::Silent { for_ms } => format!("silent for {for_ms} ms"),
-                PrimarySign::CannotCommit { for_ms } => format!("commits stalled for {for_ms} ms"),
+                PrimaryEvidence::Gone { how } => how.clone(),
+                PrimaryEvidence::Silent { for_ms } => format!("silent for {for_ms} ms"),
+                PrimaryEvidence::CannotCommit { for_ms } => format!("commits stalled for {for_ms} ms"),
             };
             let replicas = evidence.replicas.iter();
             message.replicas = replicas
@@ -53,13 +53,13 @@ pub fn node_word(verdict: &Verdict, voter: bool, addresses: &Addresses) -> pb::W
     message
 }
 
-fn sign_name(sign: ReplicaSign) -> &'static str {
+fn sign_name(sign: ReplicaEvidence) -> &'static str {
     match sign {
-        ReplicaSign::Connected => "connected",
-        ReplicaSign::Lost => "lost",
-        ReplicaSign::Stopped => "stopped",
-        ReplicaSign::Unproven => "unproven",
-        ReplicaSign::Unreachable => "unreachable",
+        ReplicaEvidence::Connected => "connected",
+        ReplicaEvidence::Lost => "lost",
+        ReplicaEvidence::Stopped => "stopped",
+        ReplicaEvidence::Unproven => "unproven",
+        ReplicaEvidence::Unreachable => "unreachable",
     }
 }
 
@@ -69,7 +69,7 @@ pub fn agreement(
     cluster: &Cluster,
     dated_verdicts: &[DatedVerdict],
 ) -> (Vec<pb::Witness>, pb::Agreement) {
-    let addresses = Addresses::of(Some(cluster));
+    let addresses = Addresses::from_cluster(Some(cluster));
     let mut verdicts: BTreeMap<u64, pb::Witness> = BTreeMap::new();
     for node in state.voters.keys() {
         let silent = pb::Witness {
@@ -83,7 +83,7 @@ pub fn agreement(
     }
     for dated in dated_verdicts {
         let voter = state.voters.contains_key(&dated.verdict.node);
-        let verdict = node_word(&dated.verdict, voter, &addresses);
+        let verdict = node_verdict(&dated.verdict, voter, &addresses);
         let not_counted = if voter { String::new() } else { "does not vote".to_owned() };
         let age_ms = (dated.age_ms != UNKNOWN_AGE).then_some(dated.age_ms);
         verdicts.insert(verdict.node, pb::Witness { age_ms, not_counted, ..verdict });
@@ -94,14 +94,18 @@ pub fn agreement(
 
 /// Returns why a forced failover would be refused now unless the verdict is waived, or `None` if a majority
 /// agrees.
-pub fn no_verdict(state: &State, cluster: &Cluster, dated_verdicts: &[DatedVerdict]) -> Option<Refusal> {
+pub fn missing_agreement(
+    state: &State,
+    cluster: &Cluster,
+    dated_verdicts: &[DatedVerdict],
+) -> Option<Refusal> {
     agreement::agree(&question(state, cluster)?, dated_verdicts).err()
 }
 
 /// Returns the question on which the nodes must agree, or `None` if the cluster has no primary.
-fn question<'a>(state: &'a State, cluster: &'a Cluster) -> Option<Question<'a>> {
+fn question<'a>(state: &'a State, cluster: &'a Cluster) -> Option<VoteContext<'a>> {
     let subject = cluster.primary.as_ref()?;
-    Some(state.question(&cluster.id, cluster.epoch, subject))
+    Some(state.vote_context(&cluster.id, cluster.epoch, subject))
 }
 
 fn agreement_of(

@@ -7,15 +7,15 @@ use super::{
 use crate::{
     api::{backend::PlanView, status::as_message},
     core::{
-        replicated::Kind,
+        replicated::RecoveryKind,
         step::{Action, Step},
         structure::Cluster,
     },
     proto::v1 as pb,
 };
 
-pub fn plan(cluster: &Cluster, change_kind: Kind, view: &PlanView, log_index: u64) -> pb::Plan {
-    let addresses = Addresses::of(Some(cluster));
+pub fn plan(cluster: &Cluster, change_kind: RecoveryKind, view: &PlanView, log_index: u64) -> pb::Plan {
+    let addresses = Addresses::from_cluster(Some(cluster));
     let lost = view.lost.as_ref().filter(|lost| !lost.is_empty());
     pb::Plan {
         cluster: cluster.id.0.clone(),

@@ -1,11 +1,11 @@
 //! Converts the records of failovers and switchovers to protobuf messages.
 
-use super::{Addresses, alias_of, explain::node_word};
+use super::{Addresses, alias_of, explain::node_verdict};
 use crate::{
     core::{
         refusal::Considered,
         replicated::{
-            Ending, Kind, Phase, Recovery, State,
+            Ending, Phase, Recovery, RecoveryKind, State,
             observation::Observation,
             recovery::{StepRecord, Waiver},
         },
@@ -15,7 +15,7 @@ use crate::{
 
 pub fn record(state: &State, recovery: &Recovery, now_ms: u64) -> pb::RecoveryRecord {
     let cluster = state.clusters.get(&recovery.cluster);
-    let addresses = Addresses::of(cluster);
+    let addresses = Addresses::from_cluster(cluster);
     let decision = recovery.decision.as_ref();
     let lost = decision.filter(|d| !d.lost.is_empty()).map(|d| d.lost.to_string());
     pb::RecoveryRecord {
@@ -41,7 +41,7 @@ pub fn record(state: &State, recovery: &Recovery, now_ms: u64) -> pb::RecoveryRe
             .iter()
             .map(|t| pb::Witness {
                 age_ms: Some(t.age_ms),
-                ..node_word(&t.verdict, recovery.voters.contains(&t.verdict.node), &addresses)
+                ..node_verdict(&t.verdict, recovery.voters.contains(&t.verdict.node), &addresses)
             })
             .collect(),
         considered: decision.into_iter().flat_map(|d| &d.considered).map(considered).collect(),
@@ -91,11 +91,11 @@ pub fn observation(state: &State, known: &Observation) -> pb::Observation {
     }
 }
 
-pub fn kind(kind: Kind) -> pb::Kind {
+pub fn kind(kind: RecoveryKind) -> pb::Kind {
     match kind {
-        Kind::Failover => pb::Kind::Failover,
-        Kind::Forced => pb::Kind::Forced,
-        Kind::Switchover => pb::Kind::Switchover,
+        RecoveryKind::Failover => pb::Kind::Failover,
+        RecoveryKind::Forced => pb::Kind::Forced,
+        RecoveryKind::Switchover => pb::Kind::Switchover,
     }
 }
 

@@ -10,18 +10,18 @@ use sha2::{Digest as _, Sha256};
 use crate::core::replicated::{Outcome, State};
 
 /// The longest id that appears unhashed in a key. A key may have at most 64 characters.
-const SHOWN_MAX: usize = 40;
+const UNHASHED_ID_MAX: usize = 40;
 /// The feature level from which keys include the fingerprint.
-const LEVEL: u32 = 2;
+const FINGERPRINT_LEVEL: u32 = 2;
 
 /// Returns the key under which the log stores this request, or `None` if its id was used for a different
 /// request.
 pub fn key(state: &State, id: &str, fingerprint: &str) -> Option<String> {
     let done = |outcome: &Outcome| !matches!(outcome, Outcome::Refused(_));
-    if state.feature_level < LEVEL || state.requests.get(id).is_some_and(done) {
+    if state.feature_level < FINGERPRINT_LEVEL || state.requests.get(id).is_some_and(done) {
         return Some(id.to_owned());
     }
-    let prefix = format!("{}#", shown(id));
+    let prefix = format!("{}#", shorten_id(id));
     let mut next = 1;
     for (key, outcome) in state.requests.range(prefix.clone()..) {
         let Some(rest) = key.strip_prefix(&prefix) else { break };
@@ -42,8 +42,8 @@ pub fn fingerprint(data: &[u8]) -> String {
     hex(data, 8)
 }
 
-fn shown(id: &str) -> String {
-    if id.len() <= SHOWN_MAX { id.to_owned() } else { hex(id.as_bytes(), SHOWN_MAX / 2) }
+fn shorten_id(id: &str) -> String {
+    if id.len() <= UNHASHED_ID_MAX { id.to_owned() } else { hex(id.as_bytes(), UNHASHED_ID_MAX / 2) }
 }
 
 fn hex(data: &[u8], bytes: usize) -> String {

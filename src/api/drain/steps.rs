@@ -19,7 +19,7 @@ use crate::{
         lists, recovery,
         status::{error_info, status_as_message},
     },
-    core::replicated::{Change, EventKind, Kind, Outcome, State},
+    core::replicated::{Change, EventKind, Outcome, RecoveryKind, State},
     model::{policy::PromotionRule, server::ServerId},
     proto::v1::{
         self as pb,
@@ -120,7 +120,7 @@ impl ClusterRun<'_> {
 
     /// Returns the address of the primary, if it is one of the selected servers.
     fn selected_primary(&self) -> Option<String> {
-        self.dispatcher.look(|state| {
+        self.dispatcher.read_state(|state| {
             let primary = state.clusters.get(&self.target.cluster)?.primary_member()?;
             self.target.servers.contains(&primary.server).then(|| primary.address.to_string())
         })
@@ -208,9 +208,9 @@ impl Attempt<'_> {
             let recovery =
                 state.clusters.get(cluster).and_then(|cluster| state.recoveries.get(&cluster.slot?));
             let is_switching = recovery.is_some_and(|recovery| {
-                recovery.kind == Kind::Switchover && servers.contains(&recovery.old_primary.server)
+                recovery.kind == RecoveryKind::Switchover && servers.contains(&recovery.old_primary.server)
             });
-            let mut drained = state.open_operations(cluster).flat_map(|operation| &operation.drained);
+            let mut drained = state.active_operations(cluster).flat_map(|operation| &operation.drained);
             !is_switching && !drained.any(|server| servers.contains(server))
         };
         match self.has_started() {
@@ -266,10 +266,10 @@ impl Attempt<'_> {
     fn replay(&self) -> Result<(), Status> {
         let dispatcher = self.run.dispatcher;
         if let Some(Outcome::Done { id, .. }) = self.outcome("switchover") {
-            self.report_switchover(recovery::record_of(dispatcher, id)?);
+            self.report_switchover(recovery::find_record(dispatcher, id)?);
         }
         let operation = match self.outcome("move") {
-            Some(Outcome::Done { id, .. }) => arrange::operation_of(dispatcher, id)?,
+            Some(Outcome::Done { id, .. }) => arrange::find_operation(dispatcher, id)?,
             _ => pb::Operation {
                 cluster: self.run.target.initial.cluster.clone(),
                 alias: self.run.target.initial.alias.clone(),
@@ -287,7 +287,7 @@ impl Attempt<'_> {
         let for_ms = Some(options.for_ms);
         let downtime = Change::SetDowntime { server: server.clone(), for_ms, why: options.why.clone() };
         self.commit(&format!("downtime {}", server.0), downtime).await?;
-        if self.run.dispatcher.look(|state| state.rules.contains_key(server)) {
+        if self.run.dispatcher.read_state(|state| state.rules.contains_key(server)) {
             return Ok(());
         }
         let rule = Change::SetPromotionRule { server: server.clone(), rule: PromotionRule::MustNot, for_ms };
@@ -298,7 +298,7 @@ impl Attempt<'_> {
     async fn end_downtime(&self, server: &ServerId) -> Result<(), Status> {
         let downtime = Change::SetDowntime { server: server.clone(), for_ms: None, why: String::new() };
         self.commit(&format!("end downtime {}", server.0), downtime).await?;
-        let has_drain_rule = self.run.dispatcher.look(|state| {
+        let has_drain_rule = self.run.dispatcher.read_state(|state| {
             state
                 .rules
                 .get(server)

@@ -2,7 +2,7 @@
 
 use clap::{ArgMatches, parser::ValueSource};
 
-use super::{ArrangeVerb, Cli, NodesVerb, Switch, Verb};
+use super::{ArrangeCommand, Cli, Command, NodesCommand, Switch};
 
 /// The ids and spellings of the flags for connecting to a running node.
 const CONNECTION_FLAGS: [(&str, &str); 10] = [
@@ -27,7 +27,8 @@ pub fn check_applicable(cli: &Cli, matches: &ArgMatches) -> Result<(), String> {
     }
     let is_typed = |id: &str| command.value_source(id) == Some(ValueSource::CommandLine);
     let why = match &cli.verb {
-        Verb::Serve { .. } | Verb::Nodes(NodesVerb::Restore { .. } | NodesVerb::Rebuild { .. }) => {
+        Command::Serve { .. }
+        | Command::Nodes(NodesCommand::Restore { .. } | NodesCommand::Rebuild { .. }) => {
             let Some((_, flag)) = CONNECTION_FLAGS.into_iter().find(|(id, _)| is_typed(id)) else {
                 return Ok(());
             };
@@ -35,22 +36,22 @@ pub fn check_applicable(cli: &Cli, matches: &ArgMatches) -> Result<(), String> {
                 "{flag} is for commands that connect to a node; this command takes its settings from --config"
             ));
         }
-        Verb::Proxy(_) => {
+        Command::Proxy(_) => {
             let flags =
                 [("json", "--json"), ("stale", "--stale"), ("by", "--by"), ("request_id", "--request-id")];
             let Some((_, flag)) = flags.into_iter().find(|(id, _)| is_typed(id)) else { return Ok(()) };
             return Err(format!("{flag} cannot be used with `proxy`"));
         }
-        Verb::Nodes(NodesVerb::Backup { .. }) if cli.connect.stale => {
+        Command::Nodes(NodesCommand::Backup { .. }) if cli.connect.stale => {
             "--stale cannot be used for a backup, which is always taken from the leader"
         }
-        Verb::Completions { .. } if cli.json => "--json cannot be used with `completions`",
-        Verb::Topology { plain: true, .. } if cli.json => "--json cannot be used with --plain",
-        Verb::Topology { table: true, .. } if cli.json => "--json cannot be used with --table",
-        Verb::Events(events) if events.follow && events.from.is_some() && is_typed("limit") => {
+        Command::Completions { .. } if cli.json => "--json cannot be used with `completions`",
+        Command::Topology { plain: true, .. } if cli.json => "--json cannot be used with --plain",
+        Command::Topology { table: true, .. } if cli.json => "--json cannot be used with --table",
+        Command::Events(events) if events.follow && events.from.is_some() && is_typed("limit") => {
             "--limit cannot be used with both --follow and --from: every event from that index on is shown"
         }
-        Verb::Arrange(ArrangeVerb::SemiSync { switch: Switch::Off, .. }) if is_typed("acks") => {
+        Command::Arrange(ArrangeCommand::SemiSync { switch: Switch::Off, .. }) if is_typed("acks") => {
             "--acks cannot be used with `semi-sync off`"
         }
         _ => return Ok(()),

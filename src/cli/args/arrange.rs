@@ -2,11 +2,11 @@
 
 use clap::{ArgGroup, Args, Subcommand};
 
-use crate::cli::duration::{Span, span, span_or_none};
+use crate::cli::duration::{DurationArg, parse_duration, parse_duration_or_zero};
 
 /// Subcommands that change the replication topology or a server's settings.
 #[derive(Debug, Subcommand)]
-pub enum ArrangeVerb {
+pub enum ArrangeCommand {
     /// Move replicas to another source.
     #[command(
         group = ArgGroup::new("who").required(true).args(["servers", "replicas_of"]),
@@ -30,21 +30,21 @@ pub enum ArrangeVerb {
         #[arg(long)]
         up: bool,
         #[command(flatten)]
-        way: Way,
+        way: RunFlags,
     },
     /// Make a server's best replica the source of its others.
     Regroup {
         /// Server whose replicas are regrouped.
         server: String,
         #[command(flatten)]
-        way: Way,
+        way: RunFlags,
     },
     /// Swap a replica with its intermediate source.
     Swap {
         /// Replica to move up; its source must not be the primary.
         server: String,
         #[command(flatten)]
-        way: Way,
+        way: RunFlags,
     },
     /// Make a replica a read-only co-primary.
     Pair {
@@ -54,7 +54,7 @@ pub enum ArrangeVerb {
         #[arg(long)]
         end: bool,
         #[command(flatten)]
-        way: Way,
+        way: RunFlags,
     },
     /// Rearrange a cluster to match an edited topology tree.
     #[command(
@@ -75,7 +75,7 @@ pub enum ArrangeVerb {
         #[arg(long)]
         yes: bool,
         #[command(flatten)]
-        way: Way,
+        way: RunFlags,
     },
     /// Take servers out of service for maintenance.
     #[command(
@@ -88,7 +88,7 @@ pub enum ArrangeVerb {
         #[arg(value_name = "SERVER", required = true)]
         servers: Vec<String>,
         #[command(flatten)]
-        work: WorkArgs,
+        work: DrainArgs,
     },
     /// Return drained servers to service.
     Return {
@@ -112,7 +112,7 @@ pub enum ArrangeVerb {
         #[arg(long, value_name = "DC")]
         datacenter: String,
         #[command(flatten)]
-        work: WorkArgs,
+        work: DrainArgs,
     },
     /// Disconnect replicas from their source.
     Detach {
@@ -120,7 +120,7 @@ pub enum ArrangeVerb {
         #[arg(value_name = "SERVER", required = true)]
         servers: Vec<String>,
         #[command(flatten)]
-        way: Way,
+        way: RunFlags,
     },
     /// Reconnect detached replicas to their former source.
     Attach {
@@ -128,7 +128,7 @@ pub enum ArrangeVerb {
         #[arg(value_name = "SERVER", required = true)]
         servers: Vec<String>,
         #[command(flatten)]
-        way: Way,
+        way: RunFlags,
     },
     /// Start, stop, restart or repair replication.
     #[command(
@@ -138,11 +138,11 @@ pub enum ArrangeVerb {
     Replica {
         /// What to do with the replication threads.
         #[arg(value_enum)]
-        what: Threads,
+        what: ReplicaAction,
         /// Replica to act on.
         server: String,
         #[command(flatten)]
-        way: Way,
+        way: RunFlags,
     },
     /// Enable or disable semi-synchronous replication.
     #[command(
@@ -163,7 +163,7 @@ pub enum ArrangeVerb {
         #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
         acks: u32,
         #[command(flatten)]
-        way: Way,
+        way: RunFlags,
     },
     /// Make a server read-only or writable.
     ReadOnly {
@@ -173,7 +173,7 @@ pub enum ArrangeVerb {
         /// Server to change.
         server: String,
         #[command(flatten)]
-        way: Way,
+        way: RunFlags,
     },
     /// Set a replica's replication delay.
     Delay {
@@ -181,16 +181,16 @@ pub enum ArrangeVerb {
         server: String,
         /// Delay, such as 1h; 0s removes it.
         #[arg(value_name = "TIME", value_parser = span_or_none)]
-        late: Span,
+        late: DurationArg,
         #[command(flatten)]
-        way: Way,
+        way: RunFlags,
     },
     /// Rotate a server's binlog.
     FlushLogs {
         /// Server on which to start a new binlog file.
         server: String,
         #[command(flatten)]
-        way: Way,
+        way: RunFlags,
     },
     /// Delete binlogs that no replica needs.
     #[command(
@@ -204,7 +204,7 @@ pub enum ArrangeVerb {
         #[arg(long, value_name = "BINLOG")]
         before: Option<String>,
         #[command(flatten)]
-        way: Way,
+        way: RunFlags,
     },
     /// Show or resolve transactions that the primary lacks.
     #[command(
@@ -223,7 +223,7 @@ pub enum ArrangeVerb {
         #[arg(long, conflicts_with = "adopt")]
         rebuild: bool,
         #[command(flatten)]
-        way: Way,
+        way: RunFlags,
     },
     /// List topology and server changes, newest first.
     Operations {
@@ -237,7 +237,7 @@ pub enum ArrangeVerb {
 
 /// An action on a replica's replication threads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum Threads {
+pub enum ReplicaAction {
     /// Start the IO and SQL threads.
     Start,
     /// Stop the IO and SQL threads.
@@ -262,10 +262,10 @@ pub enum Switch {
 /// Options of `drain` and `evacuate`.
 #[derive(Debug, Clone, Args)]
 #[group(skip)]
-pub struct WorkArgs {
+pub struct DrainArgs {
     /// How long the servers stay in downtime and cannot be promoted, such as 30m or 2h.
     #[arg(long = "for", value_name = "TIME", value_parser = span)]
-    pub for_: Span,
+    pub for_: DurationArg,
     /// Reason, recorded in the audit log.
     #[arg(long)]
     pub why: String,
@@ -280,7 +280,7 @@ pub struct WorkArgs {
 /// Flags shared by the subcommands that start an operation.
 #[derive(Debug, Clone, Copy, Args)]
 #[group(skip)]
-pub struct Way {
+pub struct RunFlags {
     /// Show the plan; change nothing.
     #[arg(long)]
     pub dry_run: bool,

@@ -6,7 +6,7 @@ use clap::Subcommand;
 
 /// Show or change the policy, which all nodes share.
 #[derive(Debug, Subcommand)]
-pub enum PolicyVerb {
+pub enum PolicyCommand {
     /// Show policy values.
     Get {
         /// Keys to show (default: all).
@@ -53,7 +53,7 @@ pub enum PolicyVerb {
 
 /// Create, inspect or change the Raft group.
 #[derive(Debug, Subcommand)]
-pub enum NodesVerb {
+pub enum NodesCommand {
     /// Create a new group from its first voters.
     #[command(
         after_help = "Run this once per group. Every listed node must be running with an empty data directory."

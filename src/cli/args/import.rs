@@ -6,7 +6,7 @@ use clap::{ArgGroup, Args, Subcommand};
 
 /// Import clusters and settings from another tool.
 #[derive(Debug, Subcommand)]
-pub enum ImportVerb {
+pub enum ImportCommand {
     /// Import orchestrator's configuration, clusters and settings.
     #[command(
         group = ArgGroup::new("state").args(["api", "sqlite", "mysql"]),

@@ -5,11 +5,11 @@ use std::{num::NonZeroUsize, path::PathBuf};
 use clap::Args;
 
 use crate::{
-    cli::duration::{Span, span},
+    cli::duration::{DurationArg, parse_duration},
     model::address::Address,
 };
 
-const AFTER: &str = "\
+const LISTENER_HELP: &str = "\
 A listener is written ADDRESS=CLUSTER[:replicas][,OPTION...]
   ADDRESS          HOST:PORT, a Unix socket path, or systemd:NAME for a
                    socket unit
@@ -21,7 +21,7 @@ A listener is written ADDRESS=CLUSTER[:replicas][,OPTION...]
 
 /// Arguments of `quorate proxy`.
 #[derive(Debug, Clone, Args)]
-#[command(after_help = AFTER)]
+#[command(after_help = LISTENER_HELP)]
 pub struct ProxyArgs {
     /// Address to listen on and cluster to route to; may be repeated.
     #[arg(long = "listen", value_name = "ADDRESS=CLUSTER")]
@@ -31,7 +31,7 @@ pub struct ProxyArgs {
     pub config: Option<PathBuf>,
     /// How long a new connection waits for a server before it gets an error.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = span)]
-    pub hold: Span,
+    pub hold: DurationArg,
     /// Maximum number of connections that wait for a server.
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     pub held_max: usize,

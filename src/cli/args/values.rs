@@ -52,7 +52,7 @@ pub enum Rule {
 
 /// The mode of automatic recoveries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum OnOff {
+pub enum RecoveryMode {
     /// Recover automatically.
     On,
     /// Do not recover automatically.

@@ -15,11 +15,11 @@ use super::{ask, topology};
 use crate::{
     cli::{
         Printer,
-        args::{ArrangeVerb, Switch, Threads, Way},
+        args::{ArrangeCommand, ReplicaAction, RunFlags, Switch},
         connect::Session,
         error::{CliError, EXIT_FAILED, EXIT_NO_LEADER, EXIT_UNREACHABLE},
         json,
-        show::style::Paint,
+        show::style::Style,
     },
     proto::v1::{
         self as pb,
@@ -31,16 +31,16 @@ use crate::{
 /// The timeout of one long poll.
 const WAIT_MS: u32 = 2_000;
 /// How long the CLI keeps waiting while no node responds. The operation continues without it.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn client(channel: Channel) -> ArrangeClient<Channel> {
-    ArrangeClient::new(channel).max_decoding_message_size(super::ANSWER_BYTES_MAX)
+    ArrangeClient::new(channel).max_decoding_message_size(super::RESPONSE_BYTES_MAX)
 }
 
 /// Runs one of these subcommands.
-pub async fn run(session: &mut Session, out: &Printer, verb: ArrangeVerb) -> Result<(), CliError> {
+pub async fn run(session: &mut Session, out: &Printer, verb: ArrangeCommand) -> Result<(), CliError> {
     let (change, flags) = match verb {
-        ArrangeVerb::Move { servers, replicas_of, matching, below, way: flags, .. } => {
+        ArrangeCommand::Move { servers, replicas_of, matching, below, way: flags, .. } => {
             let change = match (replicas_of, below) {
                 (Some(of), target) => Wish::Replicas(Replicas {
                     of,
@@ -52,66 +52,72 @@ pub async fn run(session: &mut Session, out: &Printer, verb: ArrangeVerb) -> Res
             };
             (change, flags)
         }
-        ArrangeVerb::Regroup { server, way: flags } => (Wish::Regroup(server), flags),
-        ArrangeVerb::Swap { server, way: flags } => (Wish::Swap(server), flags),
-        ArrangeVerb::Pair { server, end, way: flags } => (tend(server, Want::Pair(!end)), flags),
-        ArrangeVerb::Replica { what, server, way: flags } => {
+        ArrangeCommand::Regroup { server, way: flags } => (Wish::Regroup(server), flags),
+        ArrangeCommand::Swap { server, way: flags } => (Wish::Swap(server), flags),
+        ArrangeCommand::Pair { server, end, way: flags } => (server_command(server, Want::Pair(!end)), flags),
+        ArrangeCommand::Replica { what, server, way: flags } => {
             let want = match what {
-                Threads::Start => Want::Replicate(true),
-                Threads::Stop => Want::Replicate(false),
-                Threads::Restart => Want::Restart(true),
-                Threads::Skip => Want::Skip(true),
-                Threads::RenewAccount => Want::RenewAccount(true),
-                Threads::Reset => Want::ReceiveAnew(true),
+                ReplicaAction::Start => Want::Replicate(true),
+                ReplicaAction::Stop => Want::Replicate(false),
+                ReplicaAction::Restart => Want::Restart(true),
+                ReplicaAction::Skip => Want::Skip(true),
+                ReplicaAction::RenewAccount => Want::RenewAccount(true),
+                ReplicaAction::Reset => Want::ReceiveAnew(true),
             };
-            (tend(server, want), flags)
+            (server_command(server, want), flags)
         }
-        ArrangeVerb::ReadOnly { switch, server, way: flags } => {
-            (tend(server, Want::ReadOnly(switch == Switch::On)), flags)
+        ArrangeCommand::ReadOnly { switch, server, way: flags } => {
+            (server_command(server, Want::ReadOnly(switch == Switch::On)), flags)
         }
-        ArrangeVerb::Delay { server, late, way: flags } => {
-            (tend(server, Want::DelayS(late.ms().div_ceil(1_000))), flags)
+        ArrangeCommand::Delay { server, late, way: flags } => {
+            (server_command(server, Want::DelayS(late.ms().div_ceil(1_000))), flags)
         }
-        ArrangeVerb::FlushLogs { server, way: flags } => (tend(server, Want::FlushLogs(true)), flags),
-        ArrangeVerb::PurgeLogs { server, before, way: flags } => {
-            (tend(server, Want::PurgeLogs(before.unwrap_or_default())), flags)
+        ArrangeCommand::FlushLogs { server, way: flags } => {
+            (server_command(server, Want::FlushLogs(true)), flags)
         }
-        ArrangeVerb::Errant { target, rebuild: true, way: flags, .. } => {
-            (tend(target, Want::RebuildErrant(true)), flags)
+        ArrangeCommand::PurgeLogs { server, before, way: flags } => {
+            (server_command(server, Want::PurgeLogs(before.unwrap_or_default())), flags)
         }
-        ArrangeVerb::Errant { target, adopt: false, .. } => return errant::run(session, out, target).await,
-        ArrangeVerb::Errant { target, way: flags, .. } => (tend(target, Want::AdoptErrant(true)), flags),
-        ArrangeVerb::Detach { servers, way: flags } => (Wish::Detach(Servers { servers }), flags),
-        ArrangeVerb::Attach { servers, way: flags } => (Wish::Attach(Servers { servers }), flags),
-        ArrangeVerb::SemiSync { switch, cluster, acks, way: flags } => {
+        ArrangeCommand::Errant { target, rebuild: true, way: flags, .. } => {
+            (server_command(target, Want::RebuildErrant(true)), flags)
+        }
+        ArrangeCommand::Errant { target, adopt: false, .. } => {
+            return errant::run(session, out, target).await;
+        }
+        ArrangeCommand::Errant { target, way: flags, .. } => {
+            (server_command(target, Want::AdoptErrant(true)), flags)
+        }
+        ArrangeCommand::Detach { servers, way: flags } => (Wish::Detach(Servers { servers }), flags),
+        ArrangeCommand::Attach { servers, way: flags } => (Wish::Attach(Servers { servers }), flags),
+        ArrangeCommand::SemiSync { switch, cluster, acks, way: flags } => {
             let acks = if switch == Switch::On { acks } else { 0 };
             (Wish::SemiSync(SemiSync { cluster, acks }), flags)
         }
-        ArrangeVerb::Arrange { cluster, file, yes, way: flags, .. } => {
-            let Some(change) = wished_tree(session, cluster, file.as_deref(), yes || flags.dry_run).await?
+        ArrangeCommand::Arrange { cluster, file, yes, way: flags, .. } => {
+            let Some(change) = desired_tree(session, cluster, file.as_deref(), yes || flags.dry_run).await?
             else {
                 return Ok(());
             };
             (change, flags)
         }
-        ArrangeVerb::Drain { servers, work } => {
+        ArrangeCommand::Drain { servers, work } => {
             return drain::drain_servers(session, out, servers, &work).await;
         }
-        ArrangeVerb::Evacuate { datacenter, work } => {
+        ArrangeCommand::Evacuate { datacenter, work } => {
             return drain::evacuate(session, out, &datacenter, &work).await;
         }
-        ArrangeVerb::Return { servers, datacenter, dry_run } => {
+        ArrangeCommand::Return { servers, datacenter, dry_run } => {
             return match datacenter {
                 Some(datacenter) => drain::return_datacenter(session, out, &datacenter, dry_run).await,
                 None => drain::return_servers(session, out, servers, dry_run).await,
             };
         }
-        ArrangeVerb::Operations { cluster, limit } => return list(session, out, cluster, limit).await,
+        ArrangeCommand::Operations { cluster, limit } => return list(session, out, cluster, limit).await,
     };
-    fulfil(session, out, change, flags).await
+    execute(session, out, change, flags).await
 }
 
-fn tend(server: String, want: Want) -> Wish {
+fn server_command(server: String, want: Want) -> Wish {
     Wish::Tend(Tend { server, want: Some(want) })
 }
 
@@ -136,11 +142,16 @@ fn request(session: &Session, wish: Wish, dry_run: bool) -> pb::ArrangeRequest {
 }
 
 /// Prints the plan, or starts the operation and waits until it ends.
-async fn fulfil(session: &mut Session, out: &Printer, change: Wish, flags: Way) -> Result<(), CliError> {
+async fn execute(
+    session: &mut Session,
+    out: &Printer,
+    change: Wish,
+    flags: RunFlags,
+) -> Result<(), CliError> {
     let started = ask!(session, client, arrange, request(session, change, flags.dry_run))?;
     let waits = started.id != 0 && !flags.no_wait;
     let operation = if waits { wait(session, out, started).await? } else { started };
-    out.print(|| json::operation(&operation), |paint| show::whole(&operation, paint))?;
+    out.print(|| json::operation(&operation), |paint| show::details(&operation, paint))?;
     succeeded(&operation)
 }
 
@@ -182,7 +193,7 @@ async fn wait(
             Ok(newer) => (current, last_response) = (newer, Instant::now()),
             Err(error) => {
                 let is_transient = matches!(error.exit, EXIT_UNREACHABLE | EXIT_NO_LEADER);
-                if !is_transient || last_response.elapsed() > SILENCE_MAX {
+                if !is_transient || last_response.elapsed() > UNREACHABLE_TIMEOUT {
                     let text = format!(
                         "operation {operation} is still running, but waiting for it failed: {}",
                         error.text
@@ -197,7 +208,7 @@ async fn wait(
 
 /// Reads the desired topology from a file or an editor and, unless `confirmed`, shows the changes and asks
 /// for confirmation. Returns `None` if nothing is to be done.
-async fn wished_tree(
+async fn desired_tree(
     session: &mut Session,
     cluster: String,
     file: Option<&str>,
@@ -218,10 +229,10 @@ async fn wished_tree(
     }
     let planned = ask!(session, client, arrange, self::request(session, change.clone(), true))?;
     if planned.jobs.is_empty() {
-        eprint!("{}", show::whole(&planned, Paint(false)));
+        eprint!("{}", show::details(&planned, Style(false)));
         return Ok(None);
     }
-    eprint!("{}", tree::after(&before, &planned));
+    eprint!("{}", tree::planned_tree(&before, &planned));
     planned.notes.iter().for_each(|note| eprintln!("note: {note}"));
     if !std::io::stdin().is_terminal() {
         return Err(CliError::usage(

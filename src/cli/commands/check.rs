@@ -7,7 +7,7 @@ use crate::{
         connect::Session,
         error::{CliError, EXIT_FOUND},
         json,
-        show::style::Paint,
+        show::style::Style,
     },
     proto::v1 as pb,
 };
@@ -24,7 +24,7 @@ pub async fn run(session: &mut Session, out: &Printer, target: String) -> Result
 }
 
 /// Formats the findings by server. Each fix is on a line of its own, so that it can be copied.
-fn as_text(response: &pb::CheckResponse, paint: Paint) -> String {
+fn as_text(response: &pb::CheckResponse, paint: Style) -> String {
     let mut text = String::new();
     let mut last = None;
     for finding in &response.findings {
@@ -77,13 +77,13 @@ mod tests {
             nodes: vec![1, 2],
             warnings: vec![],
         };
-        let text = as_text(&response, Paint(false));
+        let text = as_text(&response, Style(false));
         assert_eq!(
             text,
             "db1:3306\n  grants: it lacks RELOAD\n    GRANT RELOAD ON *.* TO 'quorate'@'%'\n  grants: it is odd (seen by node 2 only)\n    GRANT RELOAD ON *.* TO 'quorate'@'%'\nservers checked: 1, from nodes 1, 2\n"
         );
         assert!(
-            as_text(&pb::CheckResponse { findings: vec![], ..response }, Paint(false))
+            as_text(&pb::CheckResponse { findings: vec![], ..response }, Style(false))
                 .contains("no problems found")
         );
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tonic::transport::Channel;
 
-use super::{ANSWER_BYTES_MAX, ask};
+use super::{RESPONSE_BYTES_MAX, ask};
 use crate::{
     cli::{
         Printer,
@@ -18,12 +18,12 @@ use crate::{
 };
 
 /// Delay before the stream is reopened on the next node.
-const COME_BACK: Duration = Duration::from_millis(250);
+const RECONNECT_DELAY: Duration = Duration::from_millis(250);
 /// A node that sends neither events nor a bookmark for this long is abandoned for the next one.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
+const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn events(channel: Channel) -> EventsClient<Channel> {
-    EventsClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
+    EventsClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }
 
 /// Lists events and, with `--follow`, then prints new ones.
@@ -70,22 +70,22 @@ async fn follow(
     let mut failed: Vec<String> = Vec::new();
     loop {
         match stream(session, out, &filter, &mut next).await? {
-            Ended::AfterAnswers => failed.clear(),
-            Ended::AtOnce(why) => failed.push(why),
+            Ended::Interrupted => failed.clear(),
+            Ended::FailedToOpen(why) => failed.push(why),
         }
-        if failed.len() >= session.ways() && next == 0 {
+        if failed.len() >= session.endpoint_count() && next == 0 {
             return Err(none_reachable(&failed));
         }
-        session.turn();
-        sleep(COME_BACK).await;
-        failed.truncate(session.ways());
+        session.next_endpoint();
+        sleep(RECONNECT_DELAY).await;
+        failed.truncate(session.endpoint_count());
     }
 }
 
 /// How a stream ended, in a way that lets another node continue it.
-enum Ended {
-    AfterAnswers,
-    AtOnce(String),
+enum StreamEnd {
+    Interrupted,
+    FailedToOpen(String),
 }
 
 async fn stream(
@@ -93,13 +93,13 @@ async fn stream(
     out: &Printer,
     filter: &pb::EventFilter,
     next: &mut u64,
-) -> Result<Ended, CliError> {
+) -> Result<StreamEnd, CliError> {
     let (name, channel) = session.channel();
     let request =
         pb::WatchEventsRequest { from_index: *next, only_new: *next == 0, filter: Some(filter.clone()) };
     let failed = |status: &tonic::Status| match session.stream_error(status) {
         Some(error) => Err(error),
-        None => Ok(Ended::AtOnce(format!("{name}: {}", transport_text(status)))),
+        None => Ok(Ended::FailedToOpen(format!("{name}: {}", transport_text(status)))),
     };
     let mut batches = match events(channel).watch_events(session.request(request)).await {
         Ok(response) => response.into_inner(),
@@ -107,14 +107,14 @@ async fn stream(
     };
     let mut has_received = false;
     loop {
-        match tokio::time::timeout(SILENCE_MAX, batches.message()).await {
+        match tokio::time::timeout(STREAM_IDLE_TIMEOUT, batches.message()).await {
             Ok(Ok(Some(batch))) => {
                 has_received = true;
                 print(out, &batch)?;
                 *next = batch.next_index;
             }
             Ok(Err(status)) if !has_received || !is_transport(&status) => return failed(&status),
-            Ok(Ok(None) | Err(_)) | Err(_) => return Ok(Ended::AfterAnswers),
+            Ok(Ok(None) | Err(_)) | Err(_) => return Ok(Ended::Interrupted),
         }
     }
 }

@@ -13,16 +13,16 @@ use crate::{
         args::ImportArgs,
         connect::Session,
         error::{CliError, EXIT_FAILED},
-        show::{layout::fit, style::harmless, table},
+        show::{layout::render, style::sanitize, table},
         write_out,
     },
-    import::{self, Cluster, Fate, Source, State, config::Config},
-    model::{filters::to_alias, text::is_plain},
+    import::{self, Cluster, Migration, Source, State, config::Config},
+    model::{filters::to_alias, text::is_printable},
     proto::v1::{self as pb, operations_client::OperationsClient, policy_client::PolicyClient},
 };
 
 /// The reason that is recorded when the import switches to observe mode.
-const WHY: &str =
+const OBSERVE_REASON: &str =
     "orchestrator is still in charge; run `quorate recoveries-enabled on` once its recoveries are disabled";
 
 fn operations(channel: Channel) -> OperationsClient<Channel> {
@@ -47,19 +47,19 @@ pub async fn run(session: &mut Session, out: &Printer, args: ImportArgs) -> Resu
         None => State::default(),
     };
     add_seeds(&mut state, &config);
-    let mut importer = Done { session, told: Vec::new(), failed: 0, loud: !out.json };
-    if importer.loud {
-        write_out(&harmless(&report(&config), false))?;
+    let mut importer = Importer { session, results: Vec::new(), failed: 0, prints_progress: !out.json };
+    if importer.prints_progress {
+        write_out(&sanitize(&report(&config), false))?;
     }
     for warning in &state.warnings {
-        importer.tell(format!("warning: {warning}"), Ok(()));
+        importer.record(format!("warning: {warning}"), Ok(()));
     }
     if args.dry_run {
-        importer.would(&state, &config);
+        importer.dry_run(&state, &config);
     } else {
-        importer.all(&state, &config).await;
+        importer.apply(&state, &config).await;
     }
-    let (told, failed) = (importer.told, importer.failed);
+    let (told, failed) = (importer.results, importer.failed);
     if out.json {
         let keys = serde_json::to_value(&config.lines).unwrap_or_default();
         let file = json!({"commands": config.commands, "commands_inherit": !config.commands.is_empty()});
@@ -88,18 +88,18 @@ fn add_seeds(state: &mut State, config: &Config) {
 }
 
 fn report(config: &Config) -> String {
-    let label = |label: Fate| match label {
-        Fate::Taken => "imported",
-        Fate::Differently => "adapted",
-        Fate::Needless => "not needed",
-        Fate::NotSupported => "not supported",
-        Fate::Unknown => "unknown",
+    let label = |label: Migration| match label {
+        Migration::Taken => "imported",
+        Migration::Differently => "adapted",
+        Migration::Needless => "not needed",
+        Migration::NotSupported => "not supported",
+        Migration::Unknown => "unknown",
     };
     let rows = config
         .lines
         .iter()
         .map(|line| vec![line.key.clone(), label(line.fate).to_owned(), line.note.clone()]);
-    let mut text = fit(&table(&["KEY", "RESULT", "NOTE"], &rows.collect::<Vec<_>>()), None);
+    let mut text = render(&table(&["KEY", "RESULT", "NOTE"], &rows.collect::<Vec<_>>()), None);
     if !config.commands.is_empty() {
         let commands = config.commands.iter().map(|(name, words)| format!("{name} = {}", toml_array(words)));
         let commands: Vec<String> = commands.collect();
@@ -122,57 +122,57 @@ fn report(config: &Config) -> String {
 /// Formats a TOML array on one line. JSON's escapes are valid in TOML, but JSON leaves invisible characters
 /// unescaped.
 fn toml_array(words: &[String]) -> String {
-    let escaped = |c: char| if is_plain(c) { c.to_string() } else { format!("\\U{:08X}", u32::from(c)) };
+    let escaped = |c: char| if is_printable(c) { c.to_string() } else { format!("\\U{:08X}", u32::from(c)) };
     json!(words).to_string().chars().map(escaped).collect()
 }
 
 /// An import in progress, with the results of its steps.
-struct Done<'a> {
+struct Importer<'a> {
     session: &'a mut Session,
-    told: Vec<Value>,
+    results: Vec<Value>,
     failed: usize,
-    loud: bool,
+    prints_progress: bool,
 }
 
-impl Done<'_> {
-    fn tell(&mut self, what: String, result: Result<(), CliError>) {
+impl Importer<'_> {
+    fn record(&mut self, what: String, result: Result<(), CliError>) {
         let why = result.err().map(|error| error.text);
-        if self.loud {
+        if self.prints_progress {
             let line = match &why {
                 None => format!("{what}\n"),
                 Some(why) => format!("FAILED {what}: {why}\n"),
             };
             // A closed pipe already exits the program inside `write_out`.
-            let _ = write_out(&harmless(&line, false));
+            let _ = write_out(&sanitize(&line, false));
         }
         self.failed += usize::from(why.is_some());
-        self.told.push(json!({"what": what, "failed": why}));
+        self.results.push(json!({"what": what, "failed": why}));
     }
 
-    fn would(&mut self, state: &State, config: &Config) {
+    fn dry_run(&mut self, state: &State, config: &Config) {
         for (name, cluster) in &state.clusters {
             let what = format!(
                 "would add cluster {} with {} servers",
                 title(name, cluster, config),
                 cluster.servers.len()
             );
-            self.tell(what, Ok(()));
+            self.record(what, Ok(()));
         }
         let (rules, downtimes, tags, pools) =
             (state.rules.len(), state.downtimes.len(), state.tags.len(), state.pools.len());
         let what =
             format!("would set {rules} promotion rules, {downtimes} downtimes, {tags} tags, {pools} pools");
-        self.tell(what, Ok(()));
+        self.record(what, Ok(()));
     }
 
     /// Imports everything. Observe mode is set first, and nothing is imported if that fails, so that two
     /// tools never recover the same cluster.
-    async fn all(&mut self, state: &State, config: &Config) {
-        let (why, by) = (WHY.to_owned(), self.session.by.clone());
+    async fn apply(&mut self, state: &State, config: &Config) {
+        let (why, by) = (OBSERVE_REASON.to_owned(), self.session.by.clone());
         let request = pb::SetRecoveriesRequest { observe: true, why, by, ..Default::default() };
         let observed = ask!(self.session, operations, set_recoveries, request).map(drop);
         let is_observing = observed.is_ok();
-        self.tell("automatic recoveries set to observe mode".into(), observed);
+        self.record("automatic recoveries set to observe mode".into(), observed);
         if !is_observing {
             return;
         }
@@ -180,7 +180,7 @@ impl Done<'_> {
         if !self.policy(state, config).await {
             let reason =
                 "skipped, because the policy is incomplete; fix the failure above and run the import again";
-            return self.tell("clusters and server settings".into(), Err(CliError::local(reason)));
+            return self.record("clusters and server settings".into(), Err(CliError::local(reason)));
         }
         for (name, cluster) in &state.clusters {
             self.cluster(name, cluster, config).await;
@@ -202,7 +202,7 @@ impl Done<'_> {
         let current = match ask!(self.session, policy, get_policy, pb::GetPolicyRequest { stale: false }) {
             Ok(document) => document.settings,
             Err(error) => {
-                self.tell("reading the current policy".into(), Err(error));
+                self.record("reading the current policy".into(), Err(error));
                 return false;
             }
         };
@@ -220,7 +220,7 @@ impl Done<'_> {
             let by = self.session.by.clone();
             let request = pb::SetPolicyRequest { settings: vec![setting], by, ..Default::default() };
             let set = ask!(self.session, policy, set_policy, request).map(drop);
-            self.tell(what, set);
+            self.record(what, set);
         }
         self.failed == failed_before
     }
@@ -241,13 +241,13 @@ impl Done<'_> {
         let id = adopted.as_ref().map(|found| found.cluster.clone()).ok();
         let known_as = adopted.as_ref().map(|found| found.alias.clone()).unwrap_or_default();
         let members = adopted.as_ref().map_or(0, |found| found.members.len());
-        self.tell(format!("cluster {title}, {members} servers"), adopted.map(drop));
+        self.record(format!("cluster {title}, {members} servers"), adopted.map(drop));
         let Some(id) = id else { return };
         if !alias.is_empty() && known_as != alias {
             let (cluster, by) = (id.clone(), self.session.by.clone());
             let request = pb::SetAliasRequest { cluster, alias: alias.clone(), by, ..Default::default() };
             let named = ask!(self.session, topology, set_alias, request).map(drop);
-            self.tell(format!("alias {alias}"), named);
+            self.record(format!("alias {alias}"), named);
         }
         if !cluster.domain.is_empty() {
             self.tag(vec![id.clone()], "domain", &cluster.domain).await;
@@ -259,7 +259,7 @@ impl Done<'_> {
             let (what, by) = (format!("promotion rule of {server}: {rule}"), self.session.by.clone());
             let request = pb::SetPromotionRuleRequest { server, rule, by, ..Default::default() };
             let set = ask!(self.session, operations, set_promotion_rule, request).map(drop);
-            self.tell(what, set);
+            self.record(what, set);
         }
         let now_s = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
         for downtime in state.downtimes.iter().filter(|downtime| downtime.until_s > now_s) {
@@ -269,7 +269,7 @@ impl Done<'_> {
             let by = downtime.owner.clone();
             let request = pb::SetDowntimeRequest { server, for_ms, why, by, ..Default::default() };
             let set = ask!(self.session, operations, set_downtime, request).map(drop);
-            self.tell(what, set);
+            self.record(what, set);
         }
         for (server, name, value) in &state.tags {
             self.tag(vec![server.clone()], name, value).await;
@@ -284,7 +284,7 @@ impl Done<'_> {
         let (tag, tag_value, by) = (tag.to_owned(), value.to_owned(), self.session.by.clone());
         let request = pb::SetTagRequest { targets, tag, tag_value, by, ..Default::default() };
         let set = ask!(self.session, operations, set_tag, request).map(drop);
-        self.tell(what, set);
+        self.record(what, set);
     }
 }
 

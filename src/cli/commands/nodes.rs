@@ -9,7 +9,7 @@ use super::ask;
 use crate::{
     cli::{
         Printer,
-        args::NodesVerb,
+        args::NodesCommand,
         connect::Session,
         error::{CliError, EXIT_NO_LEADER},
         json, show,
@@ -25,26 +25,26 @@ pub fn nodes(channel: Channel) -> NodesClient<Channel> {
 }
 
 /// Runs a subcommand of `nodes`.
-pub async fn run(session: &mut Session, out: &Printer, verb: NodesVerb) -> Result<(), CliError> {
+pub async fn run(session: &mut Session, out: &Printer, verb: NodesCommand) -> Result<(), CliError> {
     let by = session.by.clone();
     let changed = match verb {
-        NodesVerb::Init { nodes } => return init(session, out, &nodes).await,
-        NodesVerb::Status => return status(session, out).await,
-        NodesVerb::Backup { file } => return backup(session, out, &file).await,
-        NodesVerb::Add { node } => {
-            ask!(session, nodes, add, pb::AddNodeRequest { node: Some(numbered(&node)?), by })
+        NodesCommand::Init { nodes } => return init(session, out, &nodes).await,
+        NodesCommand::Status => return status(session, out).await,
+        NodesCommand::Backup { file } => return backup(session, out, &file).await,
+        NodesCommand::Add { node } => {
+            ask!(session, nodes, add, pb::AddNodeRequest { node: Some(parse_node(&node)?), by })
         }
-        NodesVerb::MakeVoter { id } => ask!(session, nodes, make_voter, pb::MakeVoterRequest { id, by }),
-        NodesVerb::Remove { id } => ask!(session, nodes, remove, pb::RemoveNodeRequest { id, by }),
-        NodesVerb::Replace { old, node } => {
-            let request = pb::ReplaceNodeRequest { old_id: old, node: Some(numbered(&node)?), by };
+        NodesCommand::MakeVoter { id } => ask!(session, nodes, make_voter, pb::MakeVoterRequest { id, by }),
+        NodesCommand::Remove { id } => ask!(session, nodes, remove, pb::RemoveNodeRequest { id, by }),
+        NodesCommand::Replace { old, node } => {
+            let request = pb::ReplaceNodeRequest { old_id: old, node: Some(parse_node(&node)?), by };
             ask!(session, nodes, replace, request)
         }
-        NodesVerb::TransferLeader { to } => {
+        NodesCommand::TransferLeader { to } => {
             let request = pb::TransferLeaderRequest { to: to.unwrap_or_default(), by };
             ask!(session, nodes, transfer_leader, request)
         }
-        NodesVerb::Restore { .. } | NodesVerb::Rebuild { .. } => {
+        NodesCommand::Restore { .. } | NodesCommand::Rebuild { .. } => {
             return Err(CliError::usage("not a client command"));
         }
     };
@@ -57,7 +57,7 @@ pub async fn run(session: &mut Session, out: &Printer, verb: NodesVerb) -> Resul
 }
 
 /// Parses `ID=HOST:PORT`.
-fn numbered(text: &str) -> Result<pb::NodeAddress, CliError> {
+fn parse_node(text: &str) -> Result<pb::NodeAddress, CliError> {
     let bad = |why: String| {
         CliError::usage(format!("`{text}`: {why}; write ID=HOST:PORT, such as 1=10.0.0.1:7101"))
     };
@@ -68,7 +68,7 @@ fn numbered(text: &str) -> Result<pb::NodeAddress, CliError> {
 }
 
 async fn init(session: &mut Session, out: &Printer, texts: &[String]) -> Result<(), CliError> {
-    let members = texts.iter().map(|text| numbered(text)).collect::<Result<_, _>>()?;
+    let members = texts.iter().map(|text| parse_node(text)).collect::<Result<_, _>>()?;
     let request = pb::InitRequest { nodes: members, by: session.by.clone() };
     let group = ask!(session, nodes, init, request)?;
     out.print(|| json::derive(&group), |_| show::group::initialised(&group))

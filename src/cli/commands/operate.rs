@@ -19,7 +19,7 @@ use crate::{
 /// Timeout of one `WaitRecovery` call.
 const WAIT_MS: u32 = 10_000;
 /// The client stops waiting if no node responds for this long. The recovery itself continues.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Converts a `--waive` value to the API's enum.
 pub fn waiver(waive: Waive) -> pb::Waiver {
@@ -66,7 +66,7 @@ pub async fn finish(
         return Err(CliError::local("the node's response contains no recovery"));
     };
     let record = if no_wait { started } else { wait(session, out, started).await? };
-    out.print(|| json::derive(&record), |paint| show::recovery::whole(&record, paint))?;
+    out.print(|| json::derive(&record), |paint| show::recovery::details(&record, paint))?;
     match record.state() {
         pb::RecoveryState::Failed | pb::RecoveryState::Cancelled => {
             let text = format!(
@@ -99,7 +99,7 @@ async fn wait(
             Ok(newer) => (record, last_response) = (newer, Instant::now()),
             Err(error) => {
                 let is_transient = matches!(error.exit, EXIT_UNREACHABLE | EXIT_NO_LEADER);
-                if !is_transient || last_response.elapsed() > SILENCE_MAX {
+                if !is_transient || last_response.elapsed() > UNREACHABLE_TIMEOUT {
                     let text = format!(
                         "recovery {id} has started and continues, but waiting for it failed: {}",
                         error.text

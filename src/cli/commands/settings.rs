@@ -7,13 +7,13 @@ use super::{ask, topology};
 use crate::{
     cli::{
         Printer,
-        args::{OnOff, PauseArgs, PolicyVerb, Rule, Verb},
+        args::{Command, PolicyCommand, RecoveryMode, Rule, SuspensionArgs},
         connect::Session,
-        duration::span,
+        duration::parse_duration,
         error::{CliError, EXIT_FAILED},
         json, show,
     },
-    model::suggest::near,
+    model::suggest::similar_names,
     proto::v1::{self as pb, operations_client::OperationsClient, policy_client::PolicyClient},
 };
 
@@ -26,19 +26,19 @@ fn policy(channel: Channel) -> PolicyClient<Channel> {
 }
 
 /// Runs one of these subcommands.
-pub async fn run(session: &mut Session, out: &Printer, verb: Verb) -> Result<(), CliError> {
+pub async fn run(session: &mut Session, out: &Printer, verb: Command) -> Result<(), CliError> {
     let (request_id, by) = (session.request_id.clone(), session.by.clone());
     let changed = match verb {
-        Verb::Settings => return settings(session, out).await,
-        Verb::Policy(verb) => {
+        Command::Settings => return settings(session, out).await,
+        Command::Policy(verb) => {
             let sets_hooks = sets_hooks(&verb);
-            policy_verb(session, out, verb).await?;
+            policy_command(session, out, verb).await?;
             if sets_hooks {
                 warn_of_undefined_hooks(session).await;
             }
             return Ok(());
         }
-        Verb::Forget { cluster: Some(cluster), dry_run, .. } => {
+        Command::Forget { cluster: Some(cluster), dry_run, .. } => {
             if names_a_server(session, &cluster).await? {
                 return Err(CliError::usage(format!(
                     "{cluster} is a server's address. To forget that server, run `quorate forget --server {cluster}`. \
@@ -48,26 +48,26 @@ pub async fn run(session: &mut Session, out: &Printer, verb: Verb) -> Result<(),
             let request = pb::ForgetClusterRequest { cluster, request_id, validate_only: dry_run, by };
             ask!(session, topology, forget_cluster, request)
         }
-        Verb::Forget { server, dry_run, .. } => {
+        Command::Forget { server, dry_run, .. } => {
             let server = server.unwrap_or_default();
             let request = pb::ForgetServerRequest { server, request_id, validate_only: dry_run, by };
             ask!(session, topology, forget_server, request)
         }
-        Verb::Alias { cluster, alias, .. } => {
+        Command::Alias { cluster, alias, .. } => {
             let alias = alias.unwrap_or_default();
             let request = pb::SetAliasRequest { cluster, alias, request_id, validate_only: false, by };
             ask!(session, topology, set_alias, request)
         }
-        Verb::Confirm { server } => {
+        Command::Confirm { server } => {
             let request = pb::ConfirmMemberRequest { server, request_id, validate_only: false, by };
             ask!(session, topology, confirm_member, request)
         }
-        Verb::RecoveriesEnabled { switch, cluster, why } => {
-            let (enabled, cluster) = (switch == OnOff::On, cluster.unwrap_or_default());
+        Command::RecoveriesEnabled { switch, cluster, why } => {
+            let (enabled, cluster) = (switch == RecoveryMode::On, cluster.unwrap_or_default());
             if !enabled && why.is_empty() {
                 return Err(CliError::usage("`off` and `observe` need a reason: pass --why '...'"));
             }
-            let observe = switch == OnOff::Observe;
+            let observe = switch == RecoveryMode::Observe;
             let request = pb::SetRecoveriesRequest {
                 cluster,
                 enabled,
@@ -79,25 +79,25 @@ pub async fn run(session: &mut Session, out: &Printer, verb: Verb) -> Result<(),
             };
             ask!(session, operations, set_recoveries, request)
         }
-        Verb::Downtime { server, pause } => {
-            let (for_ms, why) = pause_of(pause);
+        Command::Downtime { server, pause } => {
+            let (for_ms, why) = duration_and_reason(pause);
             let request =
                 pb::SetDowntimeRequest { server, for_ms, why, request_id, validate_only: false, by };
             ask!(session, operations, set_downtime, request)
         }
-        Verb::Maintenance { cluster, pause } => {
-            let (for_ms, why) = pause_of(pause);
+        Command::Maintenance { cluster, pause } => {
+            let (for_ms, why) = duration_and_reason(pause);
             let request =
                 pb::SetMaintenanceRequest { cluster, for_ms, why, request_id, validate_only: false, by };
             ask!(session, operations, set_maintenance, request)
         }
-        Verb::PromotionRule { server, rule, for_ } => {
+        Command::PromotionRule { server, rule, for_ } => {
             let (rule, for_ms) = (rule_name(rule).to_owned(), for_.map(|span| span.ms()).unwrap_or_default());
             let request =
                 pb::SetPromotionRuleRequest { server, rule, for_ms, request_id, validate_only: false, by };
             ask!(session, operations, set_promotion_rule, request)
         }
-        Verb::Tag { targets, set, remove } => {
+        Command::Tag { targets, set, remove } => {
             let (tag, tag_value) = match (&set, &remove) {
                 (Some(set), _) => set.split_once('=').unwrap_or((set, "")),
                 (None, remove) => (remove.as_deref().unwrap_or_default(), ""),
@@ -128,7 +128,7 @@ async fn names_a_server(session: &mut Session, name: &str) -> Result<bool, CliEr
     }
 }
 
-fn pause_of(pause: PauseArgs) -> (u64, String) {
+fn duration_and_reason(pause: SuspensionArgs) -> (u64, String) {
     (pause.for_.map(|span| span.ms()).unwrap_or_default(), pause.why.unwrap_or_default())
 }
 
@@ -147,8 +147,8 @@ async fn settings(session: &mut Session, out: &Printer) -> Result<(), CliError> 
     out.print(|| json::derive(&all), |_| show::lists::settings(&all))
 }
 
-fn sets_hooks(verb: &PolicyVerb) -> bool {
-    let PolicyVerb::Set { settings, dry_run: false, .. } = verb else { return false };
+fn sets_hooks(verb: &PolicyCommand) -> bool {
+    let PolicyCommand::Set { settings, dry_run: false, .. } = verb else { return false };
     let mut keys = settings.iter().filter_map(|text| Some(text.split_once('=')?.0.trim()));
     keys.any(|key| ["sinks", "pre_hooks", "ask_first"].contains(&key))
 }
@@ -164,16 +164,16 @@ async fn warn_of_undefined_hooks(session: &mut Session) {
             "hooks" => format!("node {}: {}; {}", nodes.join(", "), finding.text, finding.mend),
             _ => format!("the hooks of a node were not checked: {}", finding.text),
         };
-        eprintln!("warning: {}", show::style::harmless(&text, false));
+        eprintln!("warning: {}", show::style::sanitize(&text, false));
     }
 }
 
-async fn policy_verb(session: &mut Session, out: &Printer, verb: PolicyVerb) -> Result<(), CliError> {
-    let (PolicyVerb::Get { cluster, .. }
-    | PolicyVerb::Set { cluster, .. }
-    | PolicyVerb::Unset { cluster, .. }) = &verb;
+async fn policy_command(session: &mut Session, out: &Printer, verb: PolicyCommand) -> Result<(), CliError> {
+    let (PolicyCommand::Get { cluster, .. }
+    | PolicyCommand::Set { cluster, .. }
+    | PolicyCommand::Unset { cluster, .. }) = &verb;
     if let Some(cluster) = cluster {
-        return cluster_policy_verb(session, out, cluster.clone(), &verb).await;
+        return cluster_policy_command(session, out, cluster.clone(), &verb).await;
     }
     let get = pb::GetPolicyRequest { stale: session.stale };
     let set = |session: &Session, version, settings, validate_only| pb::SetPolicyRequest {
@@ -184,17 +184,17 @@ async fn policy_verb(session: &mut Session, out: &Printer, verb: PolicyVerb) -> 
         by: session.by.clone(),
     };
     let document = match &verb {
-        PolicyVerb::Get { keys, changed, .. } => {
+        PolicyCommand::Get { keys, changed, .. } => {
             let mut document = ask!(session, policy, get_policy, get)?;
             select(&mut document, keys, |setting| !changed || setting.value != setting.default_value)?;
             document
         }
-        PolicyVerb::Set { settings, if_version, dry_run, .. } => {
+        PolicyCommand::Set { settings, if_version, dry_run, .. } => {
             let settings = settings.iter().map(|text| setting(text)).collect::<Result<_, _>>()?;
             let request = set(session, *if_version, settings, *dry_run);
             ask!(session, policy, set_policy, request)?
         }
-        PolicyVerb::Unset { keys, dry_run, .. } => {
+        PolicyCommand::Unset { keys, dry_run, .. } => {
             let mut current = ask!(session, policy, get_policy, get)?;
             select(&mut current, keys, |_| true)?;
             let reset =
@@ -206,35 +206,35 @@ async fn policy_verb(session: &mut Session, out: &Printer, verb: PolicyVerb) -> 
     out.print(|| json::policy(&document), |paint| show::lists::policy(&document, &verb, paint))
 }
 
-async fn cluster_policy_verb(
+async fn cluster_policy_command(
     session: &mut Session,
     out: &Printer,
     cluster: String,
-    verb: &PolicyVerb,
+    verb: &PolicyCommand,
 ) -> Result<(), CliError> {
     let (request_id, by) = (session.request_id.clone(), session.by.clone());
     let mut request =
         pb::SetClusterPolicyRequest { cluster: cluster.clone(), request_id, by, ..Default::default() };
     let mut document = match verb {
-        PolicyVerb::Get { .. } => ask!(
+        PolicyCommand::Get { .. } => ask!(
             session,
             policy,
             get_cluster_policy,
             pb::GetClusterPolicyRequest { cluster, stale: session.stale }
         )?,
-        PolicyVerb::Set { settings, if_version, dry_run, .. } => {
+        PolicyCommand::Set { settings, if_version, dry_run, .. } => {
             request.settings = settings.iter().map(|text| setting(text)).collect::<Result<_, _>>()?;
             (request.version, request.validate_only) = (*if_version, *dry_run);
             ask!(session, policy, set_cluster_policy, request)?
         }
-        PolicyVerb::Unset { keys, dry_run, .. } => {
+        PolicyCommand::Unset { keys, dry_run, .. } => {
             (request.unset, request.validate_only) = (keys.clone(), *dry_run);
             ask!(session, policy, set_cluster_policy, request)?
         }
     };
     let (keys, only_changed) = match verb {
-        PolicyVerb::Get { keys, changed, .. } => (keys.as_slice(), *changed),
-        PolicyVerb::Set { .. } | PolicyVerb::Unset { .. } => (&[][..], true),
+        PolicyCommand::Get { keys, changed, .. } => (keys.as_slice(), *changed),
+        PolicyCommand::Set { .. } | PolicyCommand::Unset { .. } => (&[][..], true),
     };
     let is_overridden =
         |setting: &pb::Setting| document.group_values.iter().any(|group| group.key == setting.key);
@@ -259,7 +259,7 @@ fn select(
 
 /// Returns the error for an unknown policy key, with similar keys as suggestions.
 fn unknown_key(key: &str, document: &pb::PolicyDocument) -> CliError {
-    let near = near(key, document.settings.iter().map(|setting| setting.key.clone()));
+    let near = similar_names(key, document.settings.iter().map(|setting| setting.key.clone()));
     let hint = match near.is_empty() {
         true => "`quorate policy get` lists the keys".to_owned(),
         false => format!("did you mean {}?", near.join(", ")),
@@ -276,15 +276,15 @@ fn setting(text: &str) -> Result<pb::Setting, CliError> {
     let is_json = serde_json::from_str::<serde_json::Value>(value).is_ok();
     let value = match key.rsplit('_').next() {
         _ if is_json => value.to_owned(),
-        Some("ms") => timed(key, value, 1)?,
-        Some("s") => timed(key, value, 1_000)?,
+        Some("ms") => duration_in_unit(key, value, 1)?,
+        Some("s") => duration_in_unit(key, value, 1_000)?,
         _ => serde_json::Value::from(value).to_string(),
     };
     Ok(pb::Setting { key: key.to_owned(), value, default_value: String::new() })
 }
 
-fn timed(key: &str, value: &str, unit_ms: u64) -> Result<String, CliError> {
-    let ms = span(value).map_err(|why| CliError::usage(format!("policy key `{key}`: {why}")))?.ms();
+fn duration_in_unit(key: &str, value: &str, unit_ms: u64) -> Result<String, CliError> {
+    let ms = parse_duration(value).map_err(|why| CliError::usage(format!("policy key `{key}`: {why}")))?.ms();
     match ms % unit_ms {
         0 => Ok((ms / unit_ms).to_string()),
         _ => Err(CliError::usage(format!("policy key `{key}` takes whole seconds, not `{value}`"))),

@@ -17,7 +17,7 @@ use crate::{
 pub async fn run(session: &mut Session, out: &Printer, cluster: Option<String>) -> Result<(), CliError> {
     let group = ask!(session, nodes::nodes, status, pb::StatusRequest { stale: session.stale })?;
     if !group.initialised || !group.wiped.is_empty() {
-        let message = show::group::status(&group, show::style::Paint(false));
+        let message = show::group::status(&group, show::style::Style(false));
         let reason = if group.wiped.is_empty() { "NOT_INITIALISED" } else { "NOT_A_MEMBER" };
         return Err(CliError::new(EXIT_NO_LEADER, reason, message.trim_end()));
     }

@@ -3,22 +3,22 @@
 
 use super::{
     options::Options,
-    show::Show::{self, *},
+    show::OutputFormat::{self, *},
 };
-use crate::{model::suggest::near, orchestrator};
+use crate::{model::suggest::similar_names, orchestrator};
 
 /// One of orchestrator's commands.
 #[derive(Debug)]
 pub struct Command {
     name: &'static str,
-    ask: &'static str,
+    template: &'static str,
     /// The part of the response that is printed.
-    pub show: Show,
+    pub show: OutputFormat,
 }
 
 macro_rules! commands {
     ($($name:literal $template:literal $show:expr;)*) => {
-        const COMMANDS: &[Command] = &[$(Command { name: $name, ask: $template, show: $show }),*];
+        const COMMANDS: &[Command] = &[$(Command { name: $name, template: $template, show: $show }),*];
     };
 }
 
@@ -152,7 +152,7 @@ commands! {
 }
 
 /// Commands that inspect orchestrator's own database or process, each with what to use instead.
-const INSTEAD: &[(&str, &str)] = &[
+const UNSUPPORTED_COMMANDS: &[(&str, &str)] = &[
     ("access-token", "roles are set in each node's configuration file (docs/api.md)"),
     ("continuous", "use `quorate serve`"),
     ("dump-config", "use `quorate policy get`"),
@@ -182,17 +182,17 @@ pub fn find(options: &Options) -> Result<&'static Command, String> {
     if let Some(found) = COMMANDS.iter().find(|command| command.name == name) {
         return Ok(found);
     }
-    if let Some((_, instead)) = INSTEAD.iter().find(|(known, _)| *known == name) {
+    if let Some((_, instead)) = UNSUPPORTED_COMMANDS.iter().find(|(known, _)| *known == name) {
         return Err(format!("{name} is not supported: {instead}"));
     }
     match name.as_str() {
         "" => Err("no command was given; `-c help` lists the commands".to_owned()),
         // For an unsupported endpoint, the API's error says what to use instead.
         _ => {
-            static OTHER: Command = Command { name: "", ask: "{command}", show: Text };
-            let is_known = orchestrator::is_word(&name);
+            static OTHER: Command = Command { name: "", template: "{command}", show: Text };
+            let is_known = orchestrator::is_no_op_or_unsupported(&name);
             let names = COMMANDS.iter().map(|command| command.name.to_owned());
-            let suggestions = if is_known { Vec::new() } else { near(&name, names) };
+            let suggestions = if is_known { Vec::new() } else { similar_names(&name, names) };
             if suggestions.is_empty() {
                 Ok(&OTHER)
             } else {
@@ -205,7 +205,7 @@ pub fn find(options: &Options) -> Result<&'static Command, String> {
 /// Returns the help text, which lists every command with its options.
 pub fn help() -> String {
     let names = COMMANDS.iter().map(|command| {
-        let parts = command.ask.split(['/', '?', '=']).filter_map(option);
+        let parts = command.template.split(['/', '?', '=']).filter_map(placeholder);
         let options = parts.map(|(name, required)| {
             let usage = match name {
                 "cluster" => "-i SERVER|-a ALIAS".to_owned(),
@@ -231,7 +231,7 @@ impl Command {
             return Ok(());
         }
         let used: Vec<&str> =
-            self.ask.split(['/', '?', '=']).filter_map(option).map(|(name, _)| name).collect();
+            self.template.split(['/', '?', '=']).filter_map(placeholder).map(|(name, _)| name).collect();
         let is_used = |name: &&str| match *name {
             "instance" | "alias" if used.contains(&"cluster") => true,
             "pattern" if used.contains(&"text") => true,
@@ -248,7 +248,7 @@ impl Command {
 
     /// Returns the output format of the `orchestrator` binary, which can differ from that of the client
     /// script.
-    pub fn show_of_binary(&self) -> Show {
+    pub fn binary_output_format(&self) -> OutputFormat {
         match self.name {
             "clusters-alias" => Aliases('\t'),
             "forget" => Key,
@@ -259,13 +259,13 @@ impl Command {
     }
 
     /// Returns whether the command acts on the server given by `-i`, which may then list several servers.
-    pub fn is_about_a_server(&self) -> bool {
-        self.ask.contains("/{instance}")
+    pub fn takes_server(&self) -> bool {
+        self.template.contains("/{instance}")
     }
 
     /// Returns the request's path below `/api/`, and its query parameters.
     pub fn request(&self, options: &Options) -> Result<(String, Vec<(String, String)>), String> {
-        if self.ask == "{path}" {
+        if self.template == "{path}" {
             let path = options.get("path").ok_or("`-c api` needs --path")?;
             let (path, query) = path.split_once('?').unwrap_or((path, ""));
             let decode = |text: &str| {
@@ -278,29 +278,29 @@ impl Command {
             });
             return Ok((path.to_owned(), pairs.collect::<Result<_, String>>()?));
         }
-        let (path, query) = self.ask.split_once('?').unwrap_or((self.ask, ""));
+        let (path, query) = self.template.split_once('?').unwrap_or((self.template, ""));
         let mut parts = Vec::new();
         for part in path.split('/') {
-            parts.extend(value(part, options)?.map(|value| as_parts(part, &value, options)));
+            parts.extend(expand(part, options)?.map(|value| path_segments(part, &value, options)));
         }
         let mut pairs = Vec::new();
         for (name, template) in query.split('&').filter_map(|pair| pair.split_once('=')) {
-            pairs.extend(value(template, options)?.map(|value| (name.to_owned(), value)));
+            pairs.extend(expand(template, options)?.map(|value| (name.to_owned(), value)));
         }
         Ok((parts.join("/"), pairs))
     }
 }
 
 /// Returns the option that a part of a template refers to, and whether it is required.
-fn option(part: &str) -> Option<(&str, bool)> {
+fn placeholder(part: &str) -> Option<(&str, bool)> {
     let between = |open, close| part.strip_prefix(open).and_then(|part: &str| part.strip_suffix(close));
     let required = between('{', '}').map(|name| (name, true));
     required.or_else(|| between('[', ']').map(|name| (name, false)))
 }
 
 /// Returns the value of a part of a template, or `None` for an optional option that was not given.
-fn value(part: &str, options: &Options) -> Result<Option<String>, String> {
-    let Some((name, required)) = option(part) else { return Ok(Some(part.to_owned())) };
+fn expand(part: &str, options: &Options) -> Result<Option<String>, String> {
+    let Some((name, required)) = placeholder(part) else { return Ok(Some(part.to_owned())) };
     let given = match name {
         "cluster" => options
             .get("alias")
@@ -326,20 +326,20 @@ fn value(part: &str, options: &Options) -> Result<Option<String>, String> {
 }
 
 /// Encodes a value for a path. A server becomes two segments, host and port.
-fn as_parts(part: &str, value: &str, options: &Options) -> String {
+fn path_segments(part: &str, value: &str, options: &Options) -> String {
     let port = options.get("default-port").unwrap_or("3306");
-    match option(part) {
+    match placeholder(part) {
         Some(("instance" | "destination", _)) => {
             let (host, port) = value.rsplit_once(':').unwrap_or((value, port));
-            format!("{}/{}", coded(host), coded(port))
+            format!("{}/{}", percent_encode(host), percent_encode(port))
         }
-        Some(_) => coded(value),
+        Some(_) => percent_encode(value),
         None => value.to_owned(),
     }
 }
 
 /// Percent-encodes text for use as one path segment.
-pub fn coded(text: &str) -> String {
+pub fn percent_encode(text: &str) -> String {
     let byte = |byte: u8| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' | b':' => {
             char::from(byte).to_string()
@@ -353,7 +353,7 @@ pub fn coded(text: &str) -> String {
 mod tests {
     use super::*;
 
-    fn asked(line: &str) -> Result<String, String> {
+    fn request_for(line: &str) -> Result<String, String> {
         let options = Options::read(line.split_whitespace().map(str::to_owned).collect())?;
         let command = find(&options)?;
         command.check(&options)?;
@@ -392,7 +392,7 @@ mod tests {
             ("-c reset-hostname-resolve-cache", "reset-hostname-resolve-cache"),
             ("-c enable-gtid -i db2", "enable-gtid"),
         ] {
-            assert_eq!(asked(line).as_deref(), Ok(request), "{line}");
+            assert_eq!(request_for(line).as_deref(), Ok(request), "{line}");
         }
         for (line, why) in [
             ("-c relocate -i db3", "--destination is required"),
@@ -404,7 +404,7 @@ mod tests {
             ("-c force-master-failover -a orders -d db2", "does not take --destination"),
             ("-c flush-binary-logs -i db3 --binlog binlog.000009", "does not take --binlog"),
         ] {
-            assert!(asked(line).unwrap_err().contains(why), "{line}: {:?}", asked(line));
+            assert!(request_for(line).unwrap_err().contains(why), "{line}: {:?}", request_for(line));
         }
     }
 

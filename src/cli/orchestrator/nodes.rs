@@ -9,9 +9,9 @@ use tonic::{client::Grpc, codegen::http::uri::PathAndQuery, transport::Channel};
 use crate::{
     cli::{
         connect::Session,
-        retry::{Asked, Fate},
+        retry::{ApiRequest, RetrySafety},
     },
-    orchestrator::{self, Failed, Group, Raw},
+    orchestrator::{self, ApiError, Group, RawCodec},
     proto::{self, Rpc as _, v1 as pb},
 };
 
@@ -19,7 +19,7 @@ use crate::{
 /// been done.
 pub const DRY_RUN: &str = "DRY_RUN";
 /// The largest response that is accepted.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// A gRPC client of the Quorate group.
 pub struct Nodes {
@@ -32,45 +32,51 @@ pub struct Nodes {
 
 /// An encoded request that is safe to resend.
 #[derive(Clone)]
-struct Reads(Vec<u8>);
+struct ReadRequest(Vec<u8>);
 /// An encoded request that must be sent only once.
 #[derive(Clone)]
-struct Changes(Vec<u8>);
+struct WriteRequest(Vec<u8>);
 
-impl Asked for Reads {
-    const FATE: Fate = Fate::Reads;
+impl ApiRequest for ReadRequest {
+    const FATE: RetrySafety = Fate::Read;
 }
 
-impl Asked for Changes {
-    const FATE: Fate = Fate::ChangesAgain;
+impl ApiRequest for WriteRequest {
+    const FATE: RetrySafety = Fate::NonIdempotentWrite;
 }
 
-fn internal(error: impl ToString) -> Failed {
-    Failed::new("INTERNAL", error.to_string())
+fn internal(error: impl ToString) -> ApiError {
+    ApiError::new("INTERNAL", error.to_string())
 }
 
 impl Nodes {
-    async fn send(&self, path: &'static str, message: Vec<u8>, is_read: bool) -> Result<Vec<u8>, Failed> {
+    async fn send(&self, path: &'static str, message: Vec<u8>, is_read: bool) -> Result<Vec<u8>, ApiError> {
         let mut session = self.session.lock().await;
         let send = |channel: Channel, request: tonic::Request<Vec<u8>>| async move {
-            let mut client = Grpc::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
+            let mut client = Grpc::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
             client.ready().await.map_err(|error| tonic::Status::unavailable(error.to_string()))?;
-            client.unary(request, PathAndQuery::from_static(path), Raw).await
+            client.unary(request, PathAndQuery::from_static(path), RawCodec).await
         };
         let response = match is_read {
-            true => session.ask(Reads(message), |channel, request| send(channel, request.map(|m| m.0))).await,
+            true => {
+                session
+                    .call(ReadRequest(message), |channel, request| send(channel, request.map(|m| m.0)))
+                    .await
+            }
             false => {
-                session.ask(Changes(message), |channel, request| send(channel, request.map(|m| m.0))).await
+                session
+                    .call(WriteRequest(message), |channel, request| send(channel, request.map(|m| m.0)))
+                    .await
             }
         };
-        response.map_err(|error| Failed::new(&error.reason, error.text))
+        response.map_err(|error| ApiError::new(&error.reason, error.text))
     }
 }
 
 #[tonic::async_trait]
 impl Group for Nodes {
-    async fn call(&self, path: &'static str, message: Vec<u8>) -> Result<Vec<u8>, Failed> {
-        if orchestrator::reads(path) {
+    async fn call(&self, path: &'static str, message: Vec<u8>) -> Result<Vec<u8>, ApiError> {
+        if orchestrator::is_read_only(path) {
             return self.send(path, message, true).await;
         }
         let method = proto::method(path).ok_or_else(|| internal(format!("unknown method {path}")))?;
@@ -87,12 +93,12 @@ impl Group for Nodes {
             Ok(()) => describe(path, &self.send(path, request.encode_to_vec(), true).await?)?,
             Err(_) => None,
         };
-        Err(Failed::new(DRY_RUN, plan.unwrap_or_else(|| format!("would call {}", method.name()))))
+        Err(ApiError::new(DRY_RUN, plan.unwrap_or_else(|| format!("would call {}", method.name()))))
     }
 }
 
 /// Returns what a validated move or change of the primary would do, or why it would be refused.
-fn describe(path: &str, response: &[u8]) -> Result<Option<String>, Failed> {
+fn describe(path: &str, response: &[u8]) -> Result<Option<String>, ApiError> {
     if path == pb::ArrangeRequest::PATH {
         let operation = pb::Operation::decode(response).map_err(internal)?;
         let jobs = operation.jobs.iter().map(|job| format!("\n  {}: {}", job.server, job.text));
@@ -103,7 +109,7 @@ fn describe(path: &str, response: &[u8]) -> Result<Option<String>, Failed> {
     }
     let plan = pb::OperationResponse::decode(response).map_err(internal)?.plan.unwrap_or_default();
     match plan.blocked_by.first() {
-        Some(refusal) => Err(Failed::new(&refusal.reason, refusal.text.as_str())),
+        Some(refusal) => Err(ApiError::new(&refusal.reason, refusal.text.as_str())),
         None => Ok(Some(format!("would promote {} in place of {}", plan.new_primary, plan.old_primary))),
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::commands::Command;
 
 /// The options that take a value: each one's canonical name, and its aliases in either program.
-const NAMES: &[(&str, &[&str])] = &[
+const VALUE_OPTIONS: &[(&str, &[&str])] = &[
     ("command", &["c"]),
     ("instance", &["i"]),
     ("destination", &["d", "s", "sibling"]),
@@ -87,7 +87,8 @@ impl Options {
             if options.read_switch(name, value.as_deref())? {
                 continue;
             }
-            let known = NAMES.iter().find(|(known, aliases)| *known == name || aliases.contains(&name));
+            let known =
+                VALUE_OPTIONS.iter().find(|(known, aliases)| *known == name || aliases.contains(&name));
             let (name, _) = known.ok_or_else(|| format!("unknown option `{argument}`"))?;
             // `-d --noop` results from an empty shell variable. `--noop` must not be taken as the value, or
             // the dry run would be lost.
@@ -183,7 +184,7 @@ impl Options {
 
     /// Returns the command's name, with deprecated spellings replaced by the current one.
     pub fn command(&self) -> String {
-        crate::orchestrator::newest(self.get("command").unwrap_or_default())
+        crate::orchestrator::canonical_endpoint(self.get("command").unwrap_or_default())
     }
 
     /// Returns whether the user asked for help.
@@ -192,8 +193,8 @@ impl Options {
     }
 
     /// Returns a copy of the options for each server listed in `-i`, if the command acts on a server.
-    pub fn each(&self, command: &Command) -> Vec<Self> {
-        let instance = self.get("instance").filter(|_| command.is_about_a_server());
+    pub fn per_server(&self, command: &Command) -> Vec<Self> {
+        let instance = self.get("instance").filter(|_| command.takes_server());
         let servers: Vec<&str> = instance
             .map(|all| all.split([',', ' ', '\n', '\r', '\t']).filter(|server| !server.is_empty()).collect())
             .unwrap_or_default();

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 /// The part of a response that is printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Show {
+pub enum OutputFormat {
     Nothing,
     /// A string or a number, or one line for each element of a list.
     Text,
@@ -43,7 +43,7 @@ pub enum Show {
 }
 
 /// Formats a response.
-pub fn text(show: Show, body: &Value) -> String {
+pub fn text(show: OutputFormat, body: &Value) -> String {
     let details = if body.get("Code").is_some() { &body["Details"] } else { body };
     let items: Vec<&Value> = match details {
         Value::Array(all) => all.iter().collect(),
@@ -54,35 +54,41 @@ pub fn text(show: Show, body: &Value) -> String {
         items.iter().filter_map(|item| format_item(item)).map(|line| line + "\n").collect()
     };
     match show {
-        Show::Nothing => String::new(),
-        Show::Json => format!("{body:#}\n"),
-        Show::Text if details == "" && details != body => String::new(),
-        Show::Text => each(&|item| Some(plain(item))),
-        Show::Key => each(&|item| Some(key(item))),
-        Show::Server => each(&|item| Some(key(&item["Key"]))),
-        Show::Source => each(&|item| (item["MasterKey"]["Port"] != 0).then(|| key(&item["MasterKey"]))),
-        Show::Moved => each(&|item| Some(format!("{}<{}", key(&item["Key"]), key(&item["MasterKey"])))),
-        Show::Successor => each(&|item| Some(key(&item["SuccessorKey"]))),
-        Show::Field(pointer) => each(&|item| item.pointer(pointer).map(plain)),
-        Show::Rules => each(&|item| Some(format!("{} {}", key(item), plain(&item["PromotionRule"])))),
-        Show::Pools => each(&|item| {
+        OutputFormat::Nothing => String::new(),
+        OutputFormat::Json => format!("{body:#}\n"),
+        OutputFormat::Text if details == "" && details != body => String::new(),
+        OutputFormat::Text => each(&|item| Some(plain(item))),
+        OutputFormat::Key => each(&|item| Some(key(item))),
+        OutputFormat::Server => each(&|item| Some(key(&item["Key"]))),
+        OutputFormat::Source => {
+            each(&|item| (item["MasterKey"]["Port"] != 0).then(|| key(&item["MasterKey"])))
+        }
+        OutputFormat::Moved => {
+            each(&|item| Some(format!("{}<{}", key(&item["Key"]), key(&item["MasterKey"]))))
+        }
+        OutputFormat::Successor => each(&|item| Some(key(&item["SuccessorKey"]))),
+        OutputFormat::Field(pointer) => each(&|item| item.pointer(pointer).map(plain)),
+        OutputFormat::Rules => each(&|item| Some(format!("{} {}", key(item), plain(&item["PromotionRule"])))),
+        OutputFormat::Pools => each(&|item| {
             let columns = ["ClusterName", "ClusterAlias", "Pool"].map(|name| plain(&item[name]));
             Some(format!("{}\t{}", columns.join("\t"), key(&item["Key"])))
         }),
-        Show::Aliases(separator) => each(&|item| {
+        OutputFormat::Aliases(separator) => each(&|item| {
             Some(format!("{}{separator}{}", plain(&item["ClusterName"]), plain(&item["ClusterAlias"])))
         }),
-        Show::IfThreads(state) => each(&|item| threads(item, state).then(|| key(&item["Key"]))),
-        Show::Running => each(&|item| threads(item, 1).then(|| key(&item["Key"]))),
-        Show::Broken => {
+        OutputFormat::IfThreads(state) => {
+            each(&|item| both_threads_are(item, state).then(|| key(&item["Key"])))
+        }
+        OutputFormat::Running => each(&|item| both_threads_are(item, 1).then(|| key(&item["Key"]))),
+        OutputFormat::Broken => {
             let failed = |item: &Value| {
                 !plain(&item["LastSQLError"]).is_empty() || !plain(&item["LastIOError"]).is_empty()
             };
-            each(&|item| (!threads(item, 1) && failed(item)).then(|| key(&item["Key"])))
+            each(&|item| (!both_threads_are(item, 1) && failed(item)).then(|| key(&item["Key"])))
         }
-        Show::Analysis => each(&|item| Some(analysis(item))),
-        Show::MostCommonDatacenter => most_common(&items),
-        Show::IfTrue => each(&|item| (plain(&body["Message"]) == "true").then(|| key(item))),
+        OutputFormat::Analysis => each(&|item| Some(analysis(item))),
+        OutputFormat::MostCommonDatacenter => most_common_datacenter(&items),
+        OutputFormat::IfTrue => each(&|item| (plain(&body["Message"]) == "true").then(|| key(item))),
     }
 }
 
@@ -99,7 +105,7 @@ fn key(key: &Value) -> String {
     format!("{}:{}", plain(&key["Hostname"]), plain(&key["Port"]))
 }
 
-fn threads(server: &Value, state: i64) -> bool {
+fn both_threads_are(server: &Value, state: i64) -> bool {
     let is = |name: &str| server[name].as_i64() == Some(state);
     is("ReplicationSQLThreadState") && is("ReplicationIOThreadState")
 }
@@ -113,7 +119,7 @@ fn analysis(entry: &Value) -> String {
     format!("{} (cluster {cluster}): {what}", key(&entry["AnalyzedInstanceKey"]))
 }
 
-fn most_common(servers: &[&Value]) -> String {
+fn most_common_datacenter(servers: &[&Value]) -> String {
     let names: Vec<String> = servers.iter().map(|server| plain(&server["DataCenter"])).collect();
     let count = |name: &&String| names.iter().filter(|other| other == name).count();
     names.iter().max_by_key(count).map(|name| format!("{name}\n")).unwrap_or_default()
@@ -138,14 +144,14 @@ mod tests {
             })
         };
         let all = json!([server("db2", 1), server("db3", 0)]);
-        assert_eq!(text(Show::Server, &all), "db2:3306\ndb3:3306\n");
-        assert_eq!(text(Show::Running, &all), "db2:3306\n");
-        assert_eq!(text(Show::Broken, &all), "db3:3306\n");
+        assert_eq!(text(OutputFormat::Server, &all), "db2:3306\ndb3:3306\n");
+        assert_eq!(text(OutputFormat::Running, &all), "db2:3306\n");
+        assert_eq!(text(OutputFormat::Broken, &all), "db3:3306\n");
         let done = json!({"Code": "OK", "Message": "true", "Details": server("db2", 1)});
-        assert_eq!(text(Show::Moved, &done), "db2:3306<db1:3306\n");
-        assert_eq!(text(Show::IfThreads(0), &done), "");
+        assert_eq!(text(OutputFormat::Moved, &done), "db2:3306<db1:3306\n");
+        assert_eq!(text(OutputFormat::IfThreads(0), &done), "");
         let empty = json!({"Code": "OK", "Message": "", "Details": null});
-        assert_eq!(text(Show::Text, &empty), "");
-        assert_eq!(text(Show::Text, &json!("healthy")), "healthy\n");
+        assert_eq!(text(OutputFormat::Text, &empty), "");
+        assert_eq!(text(OutputFormat::Text, &json!("healthy")), "healthy\n");
     }
 }

@@ -1,10 +1,10 @@
 //! Formats the state of the Raft group.
 
-use super::{or_dash, style::Paint, table};
+use super::{or_dash, style::Style, table};
 use crate::{cli::json::enum_name, proto::v1 as pb};
 
 /// Formats the leader and a table of the nodes.
-pub fn status(group: &pb::GroupStatus, paint: Paint) -> String {
+pub fn status(group: &pb::GroupStatus, paint: Style) -> String {
     if !group.wiped.is_empty() {
         return format!("{}\n", group.wiped);
     }

@@ -11,31 +11,31 @@ pub const TABLE: char = '\u{1d}';
 /// Separates two columns with a gap of two spaces.
 pub const COLUMN: char = '\u{1f}';
 /// Separates two columns with a gap of one space.
-pub const CLOSE: char = '\u{1e}';
+pub const NARROW_COLUMN: char = '\u{1e}';
 
 /// All layout markers. They must be removed from any text that is put into a cell.
-pub const MARKS: [char; 3] = [TABLE, COLUMN, CLOSE];
+pub const MARKERS: [char; 3] = [TABLE, COLUMN, NARROW_COLUMN];
 
 /// A run of similar lines is collapsed if it is longer than this.
-const ALIKE_MAX: usize = 8;
+const SIMILAR_LINES_MAX: usize = 8;
 /// The number of lines that remain of a collapsed run.
-const ALIKE_SHOWN: usize = 3;
+const SIMILAR_LINES_SHOWN: usize = 3;
 /// The extra indentation of a continuation line.
 const INDENT: usize = 4;
 
 struct Line {
     /// Each cell's text, and the width of the gap that follows its column.
     cells: Vec<(String, usize)>,
-    begins: bool,
+    is_header: bool,
     /// The line reports how many lines were collapsed. It does not affect column widths.
-    count: bool,
+    is_summary: bool,
 }
 
 /// Lays out `text` for a terminal of the given width, or for a pipe if `columns` is `None`.
-pub fn fit(text: &str, columns: Option<usize>) -> String {
-    let lines: Vec<Line> = text.lines().map(read).collect();
+pub fn render(text: &str, columns: Option<usize>) -> String {
+    let lines: Vec<Line> = text.lines().map(parse_line).collect();
     let Some(max_width) = columns else { return lay_out(&lines, None) };
-    let lines = fold(lines);
+    let lines = collapse_similar(lines);
     let plain = lay_out(&lines, None);
     if plain.lines().all(|line| width(line) <= max_width) {
         return plain;
@@ -43,36 +43,36 @@ pub fn fit(text: &str, columns: Option<usize>) -> String {
     let suffix = common_suffix(text);
     let Some(suffix) = suffix else { return lay_out(&lines, Some(max_width)) };
     let cut = |line: Line| {
-        let cells = line.cells.into_iter().map(|(cell, gap)| (without(&cell, &suffix), gap));
+        let cells = line.cells.into_iter().map(|(cell, gap)| (strip_host_suffix(&cell, &suffix), gap));
         Line { cells: cells.collect(), ..line }
     };
     let lines: Vec<Line> = lines.into_iter().map(cut).collect();
     format!("{}(host names end in {suffix})\n", lay_out(&lines, Some(max_width)))
 }
 
-fn read(line: &str) -> Line {
+fn parse_line(line: &str) -> Line {
     let begins = line.starts_with(TABLE);
     let mut cells = vec![(String::new(), 0)];
     for c in line.trim_start_matches(TABLE).chars() {
         let last = cells.last_mut().expect("a line starts with one cell");
         match c {
-            COLUMN | CLOSE => {
+            COLUMN | NARROW_COLUMN => {
                 last.1 = if c == COLUMN { 2 } else { 1 };
                 cells.push((String::new(), 0));
             }
             c => last.0.push(c),
         }
     }
-    Line { cells, begins, count: false }
+    Line { cells, is_header: begins, is_summary: false }
 }
 
 fn lay_out(lines: &[Line], max_width: Option<usize>) -> String {
     let mut text = String::new();
     let mut rest = lines;
     while let Some(first) = rest.first() {
-        let in_table = |line: &Line| line.count || line.cells.len() > 1;
+        let in_table = |line: &Line| line.is_summary || line.cells.len() > 1;
         let length = match in_table(first) {
-            true => 1 + rest[1..].iter().take_while(|line| in_table(line) && !line.begins).count(),
+            true => 1 + rest[1..].iter().take_while(|line| in_table(line) && !line.is_header).count(),
             false => 1,
         };
         let (block, after) = rest.split_at(length);
@@ -85,7 +85,7 @@ fn lay_out(lines: &[Line], max_width: Option<usize>) -> String {
 fn lay_out_block(block: &[Line], max_width: Option<usize>, text: &mut String) {
     let columns = block.iter().map(|line| line.cells.len()).max().unwrap_or(1);
     let widest = |column: usize| {
-        let cells = block.iter().filter(|line| !line.count).filter_map(|line| line.cells.get(column));
+        let cells = block.iter().filter(|line| !line.is_summary).filter_map(|line| line.cells.get(column));
         cells.map(|(cell, _)| width(cell)).max().unwrap_or(0)
     };
     let widths: Vec<usize> = (0..columns).map(widest).collect();
@@ -99,20 +99,20 @@ fn lay_out_block(block: &[Line], max_width: Option<usize>, text: &mut String) {
         line
     };
     let fits = |kept: usize| {
-        let mut rows = block.iter().filter(|line| !line.count);
+        let mut rows = block.iter().filter(|line| !line.is_summary);
         rows.all(|line| {
             max_width.is_none_or(|max| width(&row(&line.cells[..kept.min(line.cells.len())])) <= max)
         })
     };
     // Columns that do not fit are printed below each row: the last one on a line of its own, and the others labelled
     // with their headings. Without headings, only the last column can move.
-    let header = block.first().filter(|line| line.begins);
+    let header = block.first().filter(|line| line.is_header);
     let kept_min = if header.is_some() { 1 } else { (columns - 1).max(1) };
     let kept = (kept_min..=columns).rev().find(|kept| fits(*kept)).unwrap_or(kept_min);
     for line in block {
         let (main, moved) = line.cells.split_at(kept.min(line.cells.len()));
-        wrapped(&row(main), max_width, text);
-        let Some(((last, _), others)) = moved.split_last().filter(|_| !line.begins) else { continue };
+        push_wrapped(&row(main), max_width, text);
+        let Some(((last, _), others)) = moved.split_last().filter(|_| !line.is_header) else { continue };
         let headings = header.iter().flat_map(|header| header.cells.iter().skip(kept));
         let label = |((heading, _), (cell, _)): (&(String, usize), &(String, usize))| {
             format!("{}: {cell}", heading.to_lowercase())
@@ -126,25 +126,25 @@ fn lay_out_block(block: &[Line], max_width: Option<usize>, text: &mut String) {
             Some((heading, _)) => format!("{}: {last}", heading.to_lowercase()),
             None => last.clone(),
         };
-        let indent = " ".repeat(leading(&main[0].0) + INDENT);
+        let indent = " ".repeat(indentation(&main[0].0) + INDENT);
         for below in [labelled.join(", "), last].iter().filter(|below| !below.is_empty()) {
-            wrapped(&format!("{indent}{below}"), max_width, text);
+            push_wrapped(&format!("{indent}{below}"), max_width, text);
         }
     }
 }
 
-fn leading(text: &str) -> usize {
+fn indentation(text: &str) -> usize {
     text.len() - text.trim_start_matches(' ').len()
 }
 
 /// Appends a line, wrapping it at spaces if it is too wide.
-fn wrapped(line: &str, max_width: Option<usize>, text: &mut String) {
+fn push_wrapped(line: &str, max_width: Option<usize>, text: &mut String) {
     let Some(max_width) = max_width.filter(|max_width| width(line) > *max_width) else {
         text.push_str(line);
         text.push('\n');
         return;
     };
-    let indent = leading(line);
+    let indent = indentation(line);
     let mut used = indent;
     text.extend(std::iter::repeat_n(' ', indent));
     for (n, word) in line[indent..].split(' ').enumerate() {
@@ -164,29 +164,29 @@ fn wrapped(line: &str, max_width: Option<usize>, text: &mut String) {
 }
 
 /// Collapses long runs of lines that differ only in server addresses and durations.
-fn fold(lines: Vec<Line>) -> Vec<Line> {
+fn collapse_similar(lines: Vec<Line>) -> Vec<Line> {
     let mut folded: Vec<Line> = Vec::new();
-    let mut lines = lines.into_iter().map(|line| (likeness(&line), line)).peekable();
+    let mut lines = lines.into_iter().map(|line| (similarity_key(&line), line)).peekable();
     while let Some((pattern, first)) = lines.next() {
-        let indent = leading(&first.cells[0].0);
+        let indent = indentation(&first.cells[0].0);
         let mut run = vec![first];
-        while let Some((_, line)) = lines.next_if(|(other, line)| *other == pattern && !line.begins) {
+        while let Some((_, line)) = lines.next_if(|(other, line)| *other == pattern && !line.is_header) {
             run.push(line);
         }
-        let more = run.len().saturating_sub(ALIKE_SHOWN);
-        let fold = run.len() > ALIKE_MAX && !pattern.trim().is_empty();
-        folded.extend(run.into_iter().take(if fold { ALIKE_SHOWN } else { usize::MAX }));
+        let more = run.len().saturating_sub(SIMILAR_LINES_SHOWN);
+        let fold = run.len() > SIMILAR_LINES_MAX && !pattern.trim().is_empty();
+        folded.extend(run.into_iter().take(if fold { SIMILAR_LINES_SHOWN } else { usize::MAX }));
         if fold {
             let note =
                 format!("{}... and {more} similar lines (pipe to `cat` to see all)", " ".repeat(indent));
-            folded.push(Line { cells: vec![(note, 0)], begins: false, count: true });
+            folded.push(Line { cells: vec![(note, 0)], is_header: false, is_summary: true });
         }
     }
     folded
 }
 
 /// Returns the line with its addresses and durations masked, so that similar lines compare equal.
-fn likeness(line: &Line) -> String {
+fn similarity_key(line: &Line) -> String {
     let mut masked = String::new();
     for (cell, _) in &line.cells {
         let mut rest = cell.as_str();
@@ -257,7 +257,7 @@ fn common_suffix(text: &str) -> Option<String> {
     Some(format!(".{}", labels.join(".")))
 }
 
-fn without(text: &str, suffix: &str) -> String {
+fn strip_host_suffix(text: &str, suffix: &str) -> String {
     let mut cut = String::new();
     let mut rest = text;
     while let Some((start, host, end)) = next_address(rest) {
@@ -281,8 +281,8 @@ mod tests {
     #[test]
     fn columns_are_padded_and_each_table_has_its_own() {
         let text = table(&[["A", "B", "C"], ["long", "b", ""]]) + &table(&[["x", "y", "z"]]);
-        assert_eq!(fit(&text, None), "A     B  C\nlong  b\nx  y  z\n");
-        assert_eq!(fit(&text, Some(80)), fit(&text, None));
+        assert_eq!(render(&text, None), "A     B  C\nlong  b\nx  y  z\n");
+        assert_eq!(render(&text, Some(80)), render(&text, None));
     }
 
     #[test]
@@ -296,8 +296,8 @@ mod tests {
                 "replica db2.dc1.prod.example.com:3306 does not answer: silent for 4 s",
             ],
         ]);
-        assert!(fit(&text, None).contains("db2.dc1.prod.example.com:3306  dead"));
-        let output = fit(&text, Some(60));
+        assert!(render(&text, None).contains("db2.dc1.prod.example.com:3306  dead"));
+        let output = render(&text, Some(60));
         assert_eq!(
             output,
             "SERVER    STATE\ndb1:3306  ok\n    it works\ndb2:3306  dead\n    replica db2:3306 does not answer: silent for 4 s\n\
@@ -309,9 +309,12 @@ mod tests {
     #[test]
     fn columns_that_do_not_fit_are_labelled_below_each_row() {
         let text = table(&[["ID", "PRIMARY", "REASON"], ["7", "db1 -> db2", "crashed"]]);
-        assert_eq!(fit(&text, Some(20)), "ID  PRIMARY\n7   db1 -> db2\n    crashed\n");
+        assert_eq!(render(&text, Some(20)), "ID  PRIMARY\n7   db1 -> db2\n    crashed\n");
         let text = table(&[["A VERY LONG ID", "PRIMARY", "REASON"], ["7", "db1 -> db2", "crashed"]]);
-        assert_eq!(fit(&text, Some(24)), "A VERY LONG ID\n7\n    primary: db1 -> db2\n    reason: crashed\n");
+        assert_eq!(
+            render(&text, Some(24)),
+            "A VERY LONG ID\n7\n    primary: db1 -> db2\n    reason: crashed\n"
+        );
     }
 
     #[test]
@@ -326,15 +329,15 @@ mod tests {
     fn similar_lines_are_collapsed_only_on_a_terminal() {
         let lines: String = (1..=60).map(|n| format!("  db{n}:3306: last answer {n} s ago\n")).collect();
         let text = format!("head\n{lines}  db61:3306: refused\n");
-        assert_eq!(fit(&text, None), text);
-        let output = fit(&text, Some(80));
+        assert_eq!(render(&text, None), text);
+        let output = render(&text, Some(80));
         assert_eq!(output.lines().count(), 6, "{output}");
         assert!(output.contains("  ... and 57 similar lines"), "{output}");
     }
 
     #[test]
     fn a_long_line_is_wrapped_and_indented() {
-        let output = fit("  one two three four five six\n", Some(16));
+        let output = render("  one two three four five six\n", Some(16));
         assert_eq!(output, "  one two three\n      four five\n      six\n");
     }
 }

@@ -1,13 +1,13 @@
 //! Formats clusters, problems, events, the policy, settings and discovery results.
 
-use super::{cluster_name, is_observed, or_dash, style::Paint, table, time, tree};
+use super::{cluster_name, format_utc, is_observed, or_dash, style::Style, table, tree};
 use crate::{
-    cli::{args::PolicyVerb, duration::spoken},
+    cli::{args::PolicyCommand, duration::format_duration},
     proto::v1 as pb,
 };
 
 /// Formats a table of clusters.
-pub fn clusters(list: &[pb::ClusterSummary], settings: &pb::Settings, paint: Paint) -> String {
+pub fn clusters(list: &[pb::ClusterSummary], settings: &pb::Settings, paint: Style) -> String {
     if list.is_empty() {
         return "no clusters yet; add one with `quorate discover HOST:PORT`\n".into();
     }
@@ -47,7 +47,7 @@ pub fn clusters(list: &[pb::ClusterSummary], settings: &pb::Settings, paint: Pai
 }
 
 /// Formats a table of problems.
-pub fn problems(list: &[pb::Problem], paint: Paint) -> String {
+pub fn problems(list: &[pb::Problem], paint: Style) -> String {
     if list.is_empty() {
         return "no problems\n".into();
     }
@@ -67,7 +67,7 @@ pub fn problems(list: &[pb::Problem], paint: Paint) -> String {
 }
 
 /// Formats an event as one line.
-pub fn event(event: &pb::Event, paint: Paint) -> String {
+pub fn event(event: &pb::Event, paint: Style) -> String {
     let kind = match event.kind.as_str() {
         "alert" | "quarantined" => paint.bad(&event.kind),
         "recovery_started" | "recovery_refused" | "blocked" | "fenced" => paint.warn(&event.kind),
@@ -81,7 +81,7 @@ pub fn event(event: &pb::Event, paint: Paint) -> String {
     } else {
         paint.dim(&format!(" (by {})", event.by))
     };
-    let when = paint.dim(&time(event.time_unix_ms));
+    let when = paint.dim(&format_utc(event.time_unix_ms));
     format!(
         "{:>7} {when} {kind}{pad} {}{server}: {}{by}\n",
         event.index,
@@ -91,7 +91,7 @@ pub fn event(event: &pb::Event, paint: Paint) -> String {
 }
 
 /// Formats the result of `discover`.
-pub fn discovered(discovery: &pb::DiscoverResponse, dry_run: bool, paint: Paint) -> String {
+pub fn discovered(discovery: &pb::DiscoverResponse, dry_run: bool, paint: Style) -> String {
     let outcome = match (dry_run, discovery.adopted) {
         (true, true) => "would be added",
         (true, false) => "is already known",
@@ -111,10 +111,10 @@ pub fn discovered(discovery: &pb::DiscoverResponse, dry_run: bool, paint: Paint)
 }
 
 /// Formats the policy, and shows the default beside each value that differs from it.
-pub fn policy(document: &pb::PolicyDocument, verb: &PolicyVerb, paint: Paint) -> String {
+pub fn policy(document: &pb::PolicyDocument, verb: &PolicyCommand, paint: Style) -> String {
     let (keys, only_changed): (&[String], bool) = match verb {
-        PolicyVerb::Get { keys, changed, .. } => (keys, *changed),
-        PolicyVerb::Set { .. } | PolicyVerb::Unset { .. } => (&[], true),
+        PolicyCommand::Get { keys, changed, .. } => (keys, *changed),
+        PolicyCommand::Set { .. } | PolicyCommand::Unset { .. } => (&[], true),
     };
     let mut rows = Vec::new();
     for setting in &document.settings {
@@ -130,7 +130,7 @@ pub fn policy(document: &pb::PolicyDocument, verb: &PolicyVerb, paint: Paint) ->
 }
 
 /// Formats the policy of one cluster and marks its overrides.
-pub fn cluster_policy(document: &pb::ClusterPolicyDocument, paint: Paint) -> String {
+pub fn cluster_policy(document: &pb::ClusterPolicyDocument, paint: Style) -> String {
     let policy = document.policy.clone().unwrap_or_default();
     let row = |setting: pb::Setting| {
         let note = match document.group_values.iter().find(|group| group.key == setting.key) {
@@ -166,14 +166,14 @@ pub fn observations(list: &[pb::Observation]) -> String {
         };
         let outcome = match (observation.ended, observation.new_primary.as_str()) {
             (false, _) => "the primary has not recovered or been replaced yet".to_owned(),
-            (true, "") => format!("the primary recovered {} later", spoken(observation.after_ms)),
+            (true, "") => format!("the primary recovered {} later", format_duration(observation.after_ms)),
             (true, new) => {
-                format!("{new} was promoted outside Quorate {} later", spoken(observation.after_ms))
+                format!("{new} was promoted outside Quorate {} later", format_duration(observation.after_ms))
             }
         };
         format!(
             "{} {cluster}: {} of {}\n  {decision}{lost}\n  {outcome}\n",
-            time(observation.seen_unix_ms),
+            format_utc(observation.seen_unix_ms),
             observation.code,
             observation.old_primary
         )
@@ -202,12 +202,12 @@ pub fn settings(settings: &pb::Settings) -> String {
     }
     for downtime in &settings.downtimes {
         let pause = downtime.pause.clone().unwrap_or_default();
-        let left = spoken(pause.left_ms);
+        let left = format_duration(pause.left_ms);
         lines.push(format!("downtime of {}, {left} left, by {}: {}", downtime.address, pause.by, pause.why));
     }
     for maintenance in &settings.maintenance {
         let pause = maintenance.pause.clone().unwrap_or_default();
-        let left = spoken(pause.left_ms);
+        let left = format_duration(pause.left_ms);
         lines.push(format!(
             "maintenance of {}, {left} left, by {}: {}",
             cluster_name(&maintenance.alias, &maintenance.cluster),
@@ -217,15 +217,15 @@ pub fn settings(settings: &pb::Settings) -> String {
     }
     for lock in &settings.locks {
         let pause = lock.pause.clone().unwrap_or_default();
-        let left = spoken(pause.left_ms);
+        let left = format_duration(pause.left_ms);
         lines.push(format!("lock on {}, {left} left, by {}: {}", lock.address, pause.by, pause.why));
     }
     for rule in &settings.rules {
-        let left = rule.left_ms.map(|ms| format!(", {} left", spoken(ms))).unwrap_or_default();
+        let left = rule.left_ms.map(|ms| format!(", {} left", format_duration(ms))).unwrap_or_default();
         lines.push(format!("promotion rule of {}: {}, by {}{left}", rule.address, rule.rule, rule.by));
     }
     for block in settings.blocks.iter().filter(|b| !b.lifted) {
-        let left = spoken(block.left_ms);
+        let left = format_duration(block.left_ms);
         lines.push(format!(
             "cooldown (block) of {}, class {}, {left} left, after recovery {}",
             cluster_name(&block.alias, &block.cluster),

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use super::{cluster_name, or_dash, style::Paint, table, time};
+use super::{cluster_name, format_utc, or_dash, style::Style, table};
 use crate::{
     cli::{
-        duration::spoken,
+        duration::format_duration,
         json::{kind_name, state_name},
     },
     model::{gtid::GtidSet, server::Flavor},
     proto::v1 as pb,
 };
 
-fn state(record: &pb::RecoveryRecord, paint: Paint) -> String {
+fn state(record: &pb::RecoveryRecord, paint: Style) -> String {
     let name = state_name(record.state());
     match record.state() {
         pb::RecoveryState::Succeeded => paint.good(&name),
@@ -64,7 +64,7 @@ impl DataLoss {
 }
 
 /// Returns the end of a recovery's first line, which says whether data was lost.
-fn data_loss_summary(record: &pb::RecoveryRecord, paint: Paint) -> String {
+fn data_loss_summary(record: &pb::RecoveryRecord, paint: Style) -> String {
     let summary = match DataLoss::of(record) {
         DataLoss::Pending => return String::new(),
         DataLoss::NotPromoted => "no server was promoted".to_owned(),
@@ -77,7 +77,7 @@ fn data_loss_summary(record: &pb::RecoveryRecord, paint: Paint) -> String {
 
 /// Describes the size of a GTID set. A MariaDB position does not say how many transactions it stands for.
 fn transactions(gtids: &str) -> String {
-    match GtidSet::parse(Flavor::MySql, gtids).map(|set| GtidSet::empty(Flavor::MySql).lacks(&set)) {
+    match GtidSet::parse(Flavor::MySql, gtids).map(|set| GtidSet::empty(Flavor::MySql).count_missing(&set)) {
         Ok(1) => "1 transaction".to_owned(),
         Ok(count) => format!("{count} transactions"),
         Err(_) => "some transactions".to_owned(),
@@ -85,14 +85,14 @@ fn transactions(gtids: &str) -> String {
 }
 
 /// Formats a table of recoveries.
-pub fn list(records: &[pb::RecoveryRecord], paint: Paint) -> String {
+pub fn list(records: &[pb::RecoveryRecord], paint: Style) -> String {
     if records.is_empty() {
         return "no recoveries\n".into();
     }
     let row = |record: &pb::RecoveryRecord| {
         vec![
             record.id.to_string(),
-            time(record.started_unix_ms),
+            format_utc(record.started_unix_ms),
             cluster_name(&record.alias, &record.cluster).to_owned(),
             kind_name(record.kind()),
             state(record, paint),
@@ -102,7 +102,7 @@ pub fn list(records: &[pb::RecoveryRecord], paint: Paint) -> String {
                 DataLoss::Unknown => paint.warn("unknown"),
                 DataLoss::Known => paint.bad("YES"),
             },
-            spoken(record.took_ms),
+            format_duration(record.took_ms),
             format!("{} -> {}", record.old_primary, or_dash(&record.new_primary)),
             or_dash(&record.code).to_owned(),
             if record.acknowledged.is_some() { "yes" } else { "no" }.to_owned(),
@@ -129,14 +129,14 @@ pub fn list(records: &[pb::RecoveryRecord], paint: Paint) -> String {
 }
 
 /// Formats one recovery in full.
-pub fn whole(record: &pb::RecoveryRecord, paint: Paint) -> String {
+pub fn details(record: &pb::RecoveryRecord, paint: Style) -> String {
     let mut text = format!(
         "{} {} of {}: {} after {}{}\n",
         kind_name(record.kind()),
         paint.bold(&record.id.to_string()),
         cluster_name(&record.alias, &record.cluster),
         state(record, paint),
-        spoken(record.took_ms),
+        format_duration(record.took_ms),
         data_loss_summary(record, paint)
     );
     let mut line = |label: &str, value: &str| {
@@ -146,7 +146,7 @@ pub fn whole(record: &pb::RecoveryRecord, paint: Paint) -> String {
     };
     line("primary", &format!("{} -> {}", record.old_primary, or_dash(&record.new_primary)));
     line("code", &record.code);
-    line("started", &time(record.started_unix_ms));
+    line("started", &format_utc(record.started_unix_ms));
     line("requested by", &record.requested_by);
     line("reason", &record.reason);
     if record.state() == pb::RecoveryState::Running {
@@ -176,7 +176,7 @@ pub fn whole(record: &pb::RecoveryRecord, paint: Paint) -> String {
         line("left behind", &format!("{}: {}", left.address, left.why));
     }
     for witness in &record.evidence {
-        line("evidence", &node_line(witness));
+        line("evidence", &verdict_line(witness));
     }
     text.push_str(&candidates(&record.considered, paint));
     if !record.steps.is_empty() {
@@ -201,7 +201,7 @@ pub fn whole(record: &pb::RecoveryRecord, paint: Paint) -> String {
     text
 }
 
-fn candidates(considered: &[pb::Considered], paint: Paint) -> String {
+fn candidates(considered: &[pb::Considered], paint: Style) -> String {
     let line = |candidate: &pb::Considered| {
         let sign = if candidate.chosen { paint.good("*") } else { " ".into() };
         format!("  {sign} {}: {}\n", candidate.address, candidate.why)
@@ -209,7 +209,7 @@ fn candidates(considered: &[pb::Considered], paint: Paint) -> String {
     considered.iter().map(line).collect()
 }
 
-fn node_line(verdict: &pb::Witness) -> String {
+fn verdict_line(verdict: &pb::Witness) -> String {
     let age = verdict.age_ms.map(|ms| format!(", {ms} ms old")).unwrap_or_default();
     let hard = if verdict.hard { ", hard evidence" } else { "" };
     let role = if verdict.voter { "" } else { " (learner)" };
@@ -230,7 +230,7 @@ fn node_line(verdict: &pb::Witness) -> String {
 }
 
 /// Formats the plan of a failover or switchover.
-pub fn plan(plan: &pb::Plan, paint: Paint) -> String {
+pub fn plan(plan: &pb::Plan, paint: Style) -> String {
     let name = cluster_name(&plan.alias, &plan.cluster);
     let mut text = match plan.kind() {
         pb::Kind::Switchover => format!("if {name} were switched over now"),
@@ -282,7 +282,7 @@ pub fn plan(plan: &pb::Plan, paint: Paint) -> String {
 }
 
 /// Formats a table of which nodes reach each server, and whether each replica is connected to its source.
-fn reach(servers: &[pb::Reach], paint: Paint) -> String {
+fn reachability(servers: &[pb::Reach], paint: Style) -> String {
     let nodes: BTreeSet<u64> =
         servers.iter().flat_map(|entry| &entry.nodes).map(|probe| probe.node).collect();
     if nodes.is_empty() {
@@ -291,7 +291,7 @@ fn reach(servers: &[pb::Reach], paint: Paint) -> String {
     let row = |entry: &pb::Reach| {
         let node_cell = |node: &u64| match entry.nodes.iter().find(|probe| probe.node == *node) {
             Some(probe) if probe.answers => paint.good("yes"),
-            Some(probe) => paint.bad(in_short(&probe.how)),
+            Some(probe) => paint.bad(probe_result_label(&probe.how)),
             None => "?".to_owned(),
         };
         let source = match (entry.source.as_str(), entry.receiver.as_str()) {
@@ -311,7 +311,7 @@ fn reach(servers: &[pb::Reach], paint: Paint) -> String {
 }
 
 /// Shortens the description of a failed probe to one word for a table cell.
-fn in_short(description: &str) -> &'static str {
+fn probe_result_label(description: &str) -> &'static str {
     let labels = [
         ("connection refused", "refused"),
         ("silent", "silent"),
@@ -327,17 +327,17 @@ fn in_short(description: &str) -> &'static str {
 }
 
 /// Formats the nodes' verdicts, whether a quorum agrees, what prevents a recovery, and the failover plan.
-pub fn explain(explanation: &pb::ExplainResponse, paint: Paint) -> String {
+pub fn explain(explanation: &pb::ExplainResponse, paint: Style) -> String {
     let name = paint.bold(cluster_name(&explanation.alias, &explanation.cluster));
     let primary = if explanation.primary.is_empty() { "unknown" } else { &explanation.primary };
     let mut text = format!("{name}: primary {primary}, epoch {}\n\nverdicts\n", explanation.primary_epoch);
     for verdict in &explanation.witnesses {
-        text.push_str(&format!("  {}\n", node_line(verdict)));
+        text.push_str(&format!("  {}\n", verdict_line(verdict)));
         for replica in &verdict.replicas {
             text.push_str(&format!("    {} {}\n", replica.address, replica.sign));
         }
     }
-    text.push_str(&reach(&explanation.reach, paint));
+    text.push_str(&reachability(&explanation.reach, paint));
     let agreement = explanation.agreement.clone().unwrap_or_default();
     let agreed =
         if agreement.agreed { paint.bad("failure confirmed") } else { paint.good("no failure confirmed") };
@@ -394,7 +394,7 @@ mod tests {
                 lost: lost.into(),
                 ..Default::default()
             };
-            let text = whole(&record, Paint(false));
+            let text = details(&record, Style(false));
             assert!(text.lines().next().unwrap().ends_with(ending), "{text}");
         }
     }
@@ -402,9 +402,9 @@ mod tests {
     #[test]
     fn a_refused_plan_does_not_promise_a_new_primary() {
         let allowed = pb::Plan { new_primary: "db2:3306".into(), ..Default::default() };
-        assert!(plan(&allowed, Paint(false)).contains("db2:3306 would become primary"));
+        assert!(plan(&allowed, Style(false)).contains("db2:3306 would become primary"));
         let refused = pb::Plan { blocked_by: vec![pb::Refusal::default()], ..allowed };
-        let text = plan(&refused, Paint(false));
+        let text = plan(&refused, Style(false));
         assert!(text.lines().next().unwrap().ends_with("the failover would be refused"), "{text}");
         assert!(!text.contains("would become primary"), "{text}");
     }

@@ -1,17 +1,17 @@
 //! Formats a cluster's servers as a table with column headings.
 
-use super::{or_dash, style::Paint, tree};
+use super::{or_dash, style::Style, tree};
 use crate::proto::v1 as pb;
 
 /// Formats one row per server. As in the tree, a replica is indented below its source.
-pub fn table(members: &[pb::Member], paint: Paint) -> String {
+pub fn table(members: &[pb::Member], paint: Style) -> String {
     let rows: Vec<Vec<String>> = members.iter().map(|member| row(member, paint)).collect();
     let has_notes = rows.iter().any(|row| row.last().is_some_and(|notes| !notes.is_empty()));
     let notes = if has_notes { "NOTES" } else { "" };
     super::table(&["SERVER", "ROLE", "DC", "LAG", "THREADS", "SEMI-SYNC", "GTID", "VERSION", notes], &rows)
 }
 
-fn row(member: &pb::Member, paint: Paint) -> Vec<String> {
+fn row(member: &pb::Member, paint: Style) -> Vec<String> {
     // Values from an old probe may no longer be true.
     let live = member.live.as_ref().filter(|live| live.fresh);
     let probed = match live {
@@ -35,7 +35,7 @@ fn row(member: &pb::Member, paint: Paint) -> Vec<String> {
     cells
 }
 
-fn lag(member: &pb::Member, live: &pb::Live, paint: Paint) -> String {
+fn lag(member: &pb::Member, live: &pb::Live, paint: Style) -> String {
     match live.lag_s {
         _ if live.receiver.is_empty() => "-".to_owned(),
         Some(seconds) if member.status == "lag" => paint.warn(&format!("{seconds}s")),
@@ -44,7 +44,7 @@ fn lag(member: &pb::Member, live: &pb::Live, paint: Paint) -> String {
     }
 }
 
-fn threads(live: &pb::Live, paint: Paint) -> String {
+fn threads(live: &pb::Live, paint: Style) -> String {
     match (live.receiver.as_str(), live.applier_running) {
         ("", _) => "-".to_owned(),
         ("running", Some(true)) => paint.good("running"),
@@ -65,7 +65,7 @@ fn semi_sync(live: &pb::Live) -> &'static str {
     }
 }
 
-fn gtid(live: &pb::Live, paint: Paint) -> String {
+fn gtid(live: &pb::Live, paint: Style) -> String {
     match (live.gtid_on, live.gtid_ahead.is_empty()) {
         (false, _) => "off".to_owned(),
         (true, true) => "on".to_owned(),
@@ -74,7 +74,7 @@ fn gtid(live: &pb::Live, paint: Paint) -> String {
 }
 
 /// Returns what is unusual about a server and has no column of its own.
-fn notes(member: &pb::Member, live: Option<&pb::Live>, paint: Paint) -> Vec<String> {
+fn notes(member: &pb::Member, live: Option<&pb::Live>, paint: Style) -> Vec<String> {
     let is_primary = member.role() == pb::Role::Primary;
     let mut notes = match live {
         None if member.status == "unchecked" => vec![paint.warn("has never responded")],

@@ -1,8 +1,8 @@
 //! Formats the overview of `quorate status`.
 
-use super::{cluster_name, is_observed, or_dash, servers, style::Paint, table};
+use super::{cluster_name, is_observed, or_dash, servers, style::Style, table};
 use crate::{
-    cli::{duration::spoken, json::enum_name},
+    cli::{duration::format_duration, json::enum_name},
     proto::v1 as pb,
 };
 
@@ -21,7 +21,7 @@ pub struct Status<'a> {
 }
 
 /// Formats the overview.
-pub fn text(status: &Status<'_>, paint: Paint) -> String {
+pub fn text(status: &Status<'_>, paint: Style) -> String {
     let mut sections = vec![nodes(status, paint)];
     if status.clusters.is_empty() {
         sections.push(super::lists::clusters(&[], status.settings, paint));
@@ -56,7 +56,7 @@ fn name(cluster: &pb::Cluster) -> &str {
     cluster_name(&cluster.alias, &cluster.cluster)
 }
 
-fn nodes(status: &Status<'_>, paint: Paint) -> String {
+fn nodes(status: &Status<'_>, paint: Style) -> String {
     let group = status.group;
     let leader = match group.leader {
         0 => paint.bad("no leader, so no failover is possible"),
@@ -77,7 +77,7 @@ fn nodes(status: &Status<'_>, paint: Paint) -> String {
 }
 
 /// Formats the table of clusters. Those that need attention come first.
-fn clusters(status: &Status<'_>, paint: Paint) -> String {
+fn clusters(status: &Status<'_>, paint: Style) -> String {
     let mut clusters: Vec<&pb::Cluster> = status.clusters.iter().collect();
     clusters.sort_by_key(|cluster| {
         let worst = cluster.problems.iter().map(severity_rank).min();
@@ -105,7 +105,7 @@ fn clusters(status: &Status<'_>, paint: Paint) -> String {
         + &omitted(clusters.len(), "clusters")
 }
 
-fn primary(cluster: &pb::Cluster, paint: Paint) -> String {
+fn primary(cluster: &pb::Cluster, paint: Style) -> String {
     let Some(member) = cluster.members.iter().find(|member| member.address == cluster.primary) else {
         return paint.bad("unknown");
     };
@@ -117,7 +117,7 @@ fn primary(cluster: &pb::Cluster, paint: Paint) -> String {
     }
 }
 
-fn durability(cluster: &pb::Cluster, paint: Paint) -> String {
+fn durability(cluster: &pb::Cluster, paint: Style) -> String {
     let durability = cluster.durability.clone().unwrap_or_default();
     let semi_sync = format!("semi-sync {}/{}", durability.acks, durability.ackers.len());
     match durability.mode.as_str() {
@@ -136,7 +136,7 @@ fn severity_rank(problem: &pb::Problem) -> u8 {
     }
 }
 
-fn problems(clusters: &[pb::Cluster], paint: Paint) -> String {
+fn problems(clusters: &[pb::Cluster], paint: Style) -> String {
     let mut problems: Vec<&pb::Problem> = clusters.iter().flat_map(|cluster| &cluster.problems).collect();
     problems.sort_by_key(|problem| severity_rank(problem));
     let line = |problem: &pb::Problem| {
@@ -151,7 +151,7 @@ fn cooldowns(clusters: &[pb::Cluster]) -> String {
         let (cluster, id) = (cluster_name(&block.alias, &block.cluster), block.recovery);
         format!(
             "{cluster}: expires in {}; to end it now: `quorate ack {id} --comment ...`",
-            spoken(block.left_ms)
+            format_duration(block.left_ms)
         )
     };
     section("cooldowns", clusters.iter().flat_map(|cluster| &cluster.blocks).map(line).collect(), "settings")
@@ -160,7 +160,12 @@ fn cooldowns(clusters: &[pb::Cluster]) -> String {
 /// Formats the maintenance windows and downtimes, if there are any.
 fn suspensions(clusters: &[pb::Cluster]) -> String {
     let line = |subject: &str, kind: &str, pause: &pb::Pause| {
-        format!("{subject}: {kind} by {}, expires in {}: {}", pause.by, spoken(pause.left_ms), pause.why)
+        format!(
+            "{subject}: {kind} by {}, expires in {}: {}",
+            pause.by,
+            format_duration(pause.left_ms),
+            pause.why
+        )
     };
     let mut lines = Vec::new();
     for cluster in clusters {
@@ -191,7 +196,7 @@ fn omitted(total: usize, command: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::show::layout::fit;
+    use crate::cli::show::layout::render;
 
     #[test]
     fn a_large_fleet_is_cut_short_with_its_worst_cluster_first() {
@@ -206,7 +211,7 @@ mod tests {
             stale: false,
             lists_servers: false,
         };
-        let output = fit(&text(&status, Paint(false)), None);
+        let output = render(&text(&status, Style(false)), None);
         assert!(output.contains("AUTO-RECOVERY\nc70 ") && output.contains("... and 90 more"), "{output}");
         assert!(output.lines().count() <= 24, "{output}");
     }

@@ -2,16 +2,16 @@
 
 use unicode_width::UnicodeWidthStr as _;
 
-use crate::model::text::is_plain;
+use crate::model::text::is_printable;
 
-/// The SGR codes that [`Paint`] emits.
+/// The SGR codes that [`Style`] emits.
 const CODES: [&str; 6] = ["0", "1", "2", "31", "32", "33"];
 
 /// Applies colours to text if the flag is set, and otherwise leaves text unchanged.
 #[derive(Debug, Clone, Copy)]
-pub struct Paint(pub bool);
+pub struct Style(pub bool);
 
-impl Paint {
+impl Style {
     fn with(self, code: &str, text: &str) -> String {
         if self.0 { format!("\x1b[{code}m{text}\x1b[0m") } else { text.to_owned() }
     }
@@ -61,8 +61,8 @@ pub fn width(text: &str) -> usize {
 
 /// Escapes control characters, so that names, errors and comments from elsewhere cannot manipulate the
 /// terminal. Uses JSON's escapes if `json` is set, and Rust's otherwise. Newlines are kept, and so are the
-/// colours of [`Paint`] in text output.
-pub fn harmless(text: &str, json: bool) -> String {
+/// colours of [`Style`] in text output.
+pub fn sanitize(text: &str, json: bool) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(c) = rest.chars().next() {
@@ -75,7 +75,7 @@ pub fn harmless(text: &str, json: bool) -> String {
                 out.push_str(&format!("\x1b[{code}m"));
                 remainder
             }
-            _ if c == '\n' || is_plain(c) => {
+            _ if c == '\n' || is_printable(c) => {
                 out.push(c);
                 after
             }
@@ -98,21 +98,21 @@ mod tests {
 
     #[test]
     fn width_counts_terminal_columns() {
-        assert_eq!(["db1", "東京", "e\u{301}", &Paint(true).bad("東京 dc")].map(width), [3, 4, 1, 7]);
+        assert_eq!(["db1", "東京", "e\u{301}", &Style(true).bad("東京 dc")].map(width), [3, 4, 1, 7]);
     }
 
     #[test]
     fn control_characters_other_than_colours_and_newlines_are_escaped() {
-        let painted = format!("{} x\n{}", Paint(true).bad("dead"), Paint(true).bold("db1"));
-        assert_eq!(harmless(&painted, false), painted);
+        let painted = format!("{} x\n{}", Style(true).bad("dead"), Style(true).bold("db1"));
+        assert_eq!(sanitize(&painted, false), painted);
         assert_eq!(
-            harmless("a\x1b[2Jb\x1b]0;title\x07\r\x1b[8m", false),
+            sanitize("a\x1b[2Jb\x1b]0;title\x07\r\x1b[8m", false),
             "a\\u{1b}[2Jb\\u{1b}]0;title\\u{7}\\r\\u{1b}[8m"
         );
-        assert_eq!(harmless("\u{9b}2J\u{202e}", false), "\\u{9b}2J\\u{202e}");
+        assert_eq!(sanitize("\u{9b}2J\u{202e}", false), "\\u{9b}2J\\u{202e}");
         let json = serde_json::json!({ "text": "\x1b[31m \u{9b} \u{202e} \u{e0041} ä" });
-        let printed = harmless(&format!("{json:#}"), true);
-        assert!(printed.chars().all(|c| c == '\n' || is_plain(c)), "{printed}");
+        let printed = sanitize(&format!("{json:#}"), true);
+        assert!(printed.chars().all(|c| c == '\n' || is_printable(c)), "{printed}");
         assert_eq!(serde_json::from_str::<serde_json::Value>(&printed).unwrap(), json);
     }
 }

@@ -7,15 +7,15 @@
 //! - db4:3306   [null,nonreplicating,8.4.2,ro,ROW,>>,GTID]
 //! ```
 
-use super::{cluster_name, layout, servers, style::Paint};
-use crate::{cli::duration::spoken, proto::v1 as pb};
+use super::{cluster_name, layout, servers, style::Style};
+use crate::{cli::duration::format_duration, proto::v1 as pb};
 
 /// The deepest level that is still indented further.
 pub const DEPTH_MAX: u32 = 100;
 
 /// Formats a summary line, the servers as a tree or a table, and the cluster's problems and cooldowns.
-pub fn cluster(cluster: &pb::Cluster, as_table: bool, paint: Paint) -> String {
-    let mut text = head(cluster, paint);
+pub fn cluster(cluster: &pb::Cluster, as_table: bool, paint: Style) -> String {
+    let mut text = summary_line(cluster, paint);
     let format_members = if as_table { servers::table } else { members };
     text.push_str(&format_members(&cluster.members, paint));
     for problem in &cluster.problems {
@@ -26,7 +26,7 @@ pub fn cluster(cluster: &pb::Cluster, as_table: bool, paint: Paint) -> String {
         let line = format!(
             "blocked: automatic recovery resumes in {} (cooldown after recovery {}); to end it now: \
              `quorate ack {} --comment ...`",
-            spoken(block.left_ms),
+            format_duration(block.left_ms),
             block.recovery,
             block.recovery
         );
@@ -38,7 +38,7 @@ pub fn cluster(cluster: &pb::Cluster, as_table: bool, paint: Paint) -> String {
     text
 }
 
-fn head(cluster: &pb::Cluster, paint: Paint) -> String {
+fn summary_line(cluster: &pb::Cluster, paint: Style) -> String {
     let durability = cluster.durability.clone().unwrap_or_default();
     let durable = match durability.mode.as_str() {
         "semi_sync" if !durability.may_start_writable.is_empty() => format!(
@@ -58,16 +58,16 @@ fn head(cluster: &pb::Cluster, paint: Paint) -> String {
 }
 
 /// Formats only the tree.
-pub fn members(members: &[pb::Member], paint: Paint) -> String {
+pub fn members(members: &[pb::Member], paint: Style) -> String {
     let line = |member: &pb::Member| {
-        let plain = |text: String| text.replace(layout::MARKS, " ");
+        let plain = |text: String| text.replace(layout::MARKERS, " ");
         let (name, fields) = (plain(name(member, paint)), plain(fields(member, paint)));
-        format!("{name}{}[{fields}]\n", layout::CLOSE)
+        format!("{name}{}[{fields}]\n", layout::NARROW_COLUMN)
     };
     members.iter().map(line).collect()
 }
 
-fn name(member: &pb::Member, paint: Paint) -> String {
+fn name(member: &pb::Member, paint: Style) -> String {
     let address = match member.role() {
         pb::Role::Primary => paint.bold(&member.address),
         _ => member.address.clone(),
@@ -79,7 +79,7 @@ fn name(member: &pb::Member, paint: Paint) -> String {
     format!("{}{sign} {address}", "  ".repeat(member.depth.min(DEPTH_MAX) as usize - 1))
 }
 
-fn fields(member: &pb::Member, paint: Paint) -> String {
+fn fields(member: &pb::Member, paint: Style) -> String {
     let status = match member.status.as_str() {
         "ok" => paint.good("ok"),
         "lag" => paint.warn("lag"),
@@ -104,7 +104,7 @@ fn lag(member: &pb::Member) -> String {
     }
 }
 
-fn live_fields(member: &pb::Member, live: &pb::Live, paint: Paint) -> Vec<String> {
+fn live_fields(member: &pb::Member, live: &pb::Live, paint: Style) -> Vec<String> {
     let mode = match (live.writable, member.role()) {
         (true, pb::Role::Primary) => "rw".to_owned(),
         (true, _) => paint.warn("rw"),
@@ -142,7 +142,7 @@ fn live_fields(member: &pb::Member, live: &pb::Live, paint: Paint) -> Vec<String
 }
 
 /// Returns the labels for a server's downtime, quarantine, fence and similar states.
-pub fn extras(member: &pb::Member, paint: Paint) -> Vec<String> {
+pub fn extras(member: &pb::Member, paint: Style) -> Vec<String> {
     let mut extras = Vec::new();
     if member.downtime.is_some() {
         extras.push("downtimed".to_owned());

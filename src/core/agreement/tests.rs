@@ -13,9 +13,9 @@ fn failure(hard: bool, urgent: bool) -> Finding {
         code: Code::DeadPrimary,
         evidence: Evidence {
             primary: if hard {
-                PrimarySign::Gone { how: "connection refused".into() }
+                PrimaryEvidence::Gone { how: "connection refused".into() }
             } else {
-                PrimarySign::Silent { for_ms: 1_300 }
+                PrimaryEvidence::Silent { for_ms: 1_300 }
             },
             replicas: vec![],
             hard,
@@ -26,7 +26,7 @@ fn failure(hard: bool, urgent: bool) -> Finding {
     }
 }
 
-fn says(node: u64, finding: Finding) -> DatedVerdict {
+fn verdict_of(node: u64, finding: Finding) -> DatedVerdict {
     DatedVerdict {
         verdict: Verdict {
             node,
@@ -42,9 +42,9 @@ fn says(node: u64, finding: Finding) -> DatedVerdict {
 }
 
 /// Calls `judge` with the vote context that these tests share.
-fn ask<T>(newest: Option<&BTreeMap<u64, Verdict>>, judge: impl FnOnce(&Question<'_>) -> T) -> T {
+fn with_context<T>(newest: Option<&BTreeMap<u64, Verdict>>, judge: impl FnOnce(&VoteContext<'_>) -> T) -> T {
     let (voters, cluster, subject) = (voters(), ClusterId("c".into()), ServerId("p".into()));
-    judge(&Question {
+    judge(&VoteContext {
         voters: &voters,
         cluster: &cluster,
         epoch: 4,
@@ -54,49 +54,49 @@ fn ask<T>(newest: Option<&BTreeMap<u64, Verdict>>, judge: impl FnOnce(&Question<
     })
 }
 
-fn judge(dated_verdicts: &[DatedVerdict]) -> Result<Agreed, Refusal> {
+fn judge(dated_verdicts: &[DatedVerdict]) -> Result<AgreedFailure, Refusal> {
     judge_with(dated_verdicts, None)
 }
 
 fn judge_with(
     dated_verdicts: &[DatedVerdict],
     newest: Option<&BTreeMap<u64, Verdict>>,
-) -> Result<Agreed, Refusal> {
-    ask(newest, |question| agree(question, dated_verdicts))
+) -> Result<AgreedFailure, Refusal> {
+    with_context(newest, |question| agree(question, dated_verdicts))
 }
 
 #[test]
 fn a_majority_of_hard_verdicts_agrees() {
-    let agreed = judge(&[says(1, failure(true, false)), says(3, failure(true, false))]).unwrap();
+    let agreed = judge(&[verdict_of(1, failure(true, false)), verdict_of(3, failure(true, false))]).unwrap();
     assert_eq!((agreed.class, agreed.code, agreed.hard), (Class::Primary, Code::DeadPrimary, true));
     assert_eq!(agreed.nodes, BTreeSet::from([1, 3]));
 }
 
 #[test]
 fn repeated_verdicts_of_one_node_count_once() {
-    let once = says(2, failure(true, true));
+    let once = verdict_of(2, failure(true, true));
     assert!(matches!(judge(&[once.clone(), once]), Err(Refusal::NoMajority { have: 1, need: 2, .. })));
 }
 
 #[test]
 fn non_voters_and_wiped_nodes_do_not_count() {
-    let stranger = says(9, failure(true, true));
-    assert!(judge(&[says(1, failure(true, true)), stranger]).is_err());
-    let mut wiped = says(2, failure(true, true));
+    let stranger = verdict_of(9, failure(true, true));
+    assert!(judge(&[verdict_of(1, failure(true, true)), stranger]).is_err());
+    let mut wiped = verdict_of(2, failure(true, true));
     wiped.verdict.incarnation = "another".into();
-    assert!(judge(&[says(1, failure(true, true)), wiped]).is_err());
+    assert!(judge(&[verdict_of(1, failure(true, true)), wiped]).is_err());
 }
 
 #[test]
 fn stale_outdated_blind_and_foreign_verdicts_do_not_count() {
-    let good = says(1, failure(true, true));
-    let mut stale = says(2, failure(true, true));
+    let good = verdict_of(1, failure(true, true));
+    let mut stale = verdict_of(2, failure(true, true));
     stale.age_ms = 2_001;
-    let mut other_epoch = says(2, failure(true, true));
+    let mut other_epoch = verdict_of(2, failure(true, true));
     other_epoch.verdict.epoch = 3;
-    let mut other_subject = says(2, failure(true, true));
+    let mut other_subject = verdict_of(2, failure(true, true));
     other_subject.verdict.subject = ServerId("q".into());
-    let blind = says(2, Finding::Blind { why: "own pause".into() });
+    let blind = verdict_of(2, Finding::Blind { why: "own pause".into() });
     for second in [stale, other_epoch, other_subject, blind] {
         assert!(judge(&[good.clone(), second.clone()]).is_err(), "{second:?}");
     }
@@ -104,24 +104,34 @@ fn stale_outdated_blind_and_foreign_verdicts_do_not_count() {
 
 #[test]
 fn a_verdict_older_than_the_newest_applied_does_not_count() {
-    let newer = BTreeMap::from([(2, Verdict { sequence: 11, ..says(2, Finding::Healthy).verdict })]);
-    let both = [says(1, failure(true, true)), says(2, failure(true, true))];
+    let newer = BTreeMap::from([(2, Verdict { sequence: 11, ..verdict_of(2, Finding::Healthy).verdict })]);
+    let both = [verdict_of(1, failure(true, true)), verdict_of(2, failure(true, true))];
     assert!(judge_with(&both, Some(&newer)).is_err());
-    let same = BTreeMap::from([(2, says(2, failure(true, true)).verdict)]);
+    let same = BTreeMap::from([(2, verdict_of(2, failure(true, true)).verdict)]);
     assert!(judge_with(&both, Some(&same)).is_ok());
 }
 
 #[test]
 fn soft_evidence_needs_a_finished_urgent_round_on_each_node() {
-    assert!(judge(&[says(1, failure(false, true)), says(2, failure(false, false))]).is_err());
-    assert!(!judge(&[says(1, failure(false, true)), says(2, failure(false, true))]).unwrap().hard);
+    assert!(judge(&[verdict_of(1, failure(false, true)), verdict_of(2, failure(false, false))]).is_err());
+    assert!(
+        !judge(&[verdict_of(1, failure(false, true)), verdict_of(2, failure(false, true))]).unwrap().hard
+    );
 }
 
 #[test]
 fn one_healthy_verdict_overrides_soft_evidence_but_not_hard_evidence() {
-    let soft = [says(1, failure(false, true)), says(2, failure(false, true)), says(3, Finding::Healthy)];
+    let soft = [
+        verdict_of(1, failure(false, true)),
+        verdict_of(2, failure(false, true)),
+        verdict_of(3, Finding::Healthy),
+    ];
     assert!(matches!(judge(&soft), Err(Refusal::StillAnswers { node: 3, .. })));
-    let hard = [says(1, failure(true, true)), says(2, failure(true, true)), says(3, Finding::Healthy)];
+    let hard = [
+        verdict_of(1, failure(true, true)),
+        verdict_of(2, failure(true, true)),
+        verdict_of(3, Finding::Healthy),
+    ];
     assert!(judge(&hard).is_ok());
 }
 
@@ -130,7 +140,7 @@ fn majorities_are_of_the_voters() {
     assert_eq!([1, 2, 3, 4, 5].map(majority), [1, 2, 2, 3, 3]);
 }
 
-fn asks_for_witness(urgent: bool) -> Finding {
+fn requests_canary(urgent: bool) -> Finding {
     let Finding::Failure { evidence, .. } = failure(false, urgent) else { unreachable!("it is a failure") };
     Finding::Failure {
         class: Class::None,
@@ -142,7 +152,7 @@ fn asks_for_witness(urgent: bool) -> Finding {
 #[test]
 fn a_canary_check_needs_a_majority_and_no_healthy_verdict() {
     let (voters, cluster, subject) = (voters(), ClusterId("c".into()), ServerId("p".into()));
-    let question = Question {
+    let question = VoteContext {
         voters: &voters,
         cluster: &cluster,
         epoch: 4,
@@ -150,16 +160,16 @@ fn a_canary_check_needs_a_majority_and_no_healthy_verdict() {
         fresh_for_ms: 2_000,
         newest: None,
     };
-    let judge = |dated_verdicts: &[DatedVerdict]| agree_on_witness(&question, dated_verdicts);
-    let ask = |node| says(node, asks_for_witness(true));
+    let judge = |dated_verdicts: &[DatedVerdict]| agree_on_canary_check(&question, dated_verdicts);
+    let ask = |node| verdict_of(node, requests_canary(true));
     assert_eq!(judge(&[ask(1), ask(2)]), Ok(BTreeSet::from([1, 2])));
     assert!(matches!(judge(&[ask(1), ask(1)]), Err(Refusal::NoMajority { have: 1, .. })));
     assert!(matches!(judge(&[ask(1), ask(9)]), Err(Refusal::NoMajority { have: 1, .. })), "not a voter");
     let old = DatedVerdict { age_ms: 2_001, ..ask(2) };
     assert!(matches!(judge(&[ask(1), old]), Err(Refusal::NoMajority { have: 1, .. })));
-    let unasked = says(2, asks_for_witness(false));
+    let unasked = verdict_of(2, requests_canary(false));
     assert!(judge(&[ask(1), unasked]).is_err(), "node 2 has not finished its urgent round");
-    let healthy = says(3, Finding::Healthy);
+    let healthy = verdict_of(3, Finding::Healthy);
     assert!(matches!(judge(&[ask(1), ask(2), healthy]), Err(Refusal::StillAnswers { node: 3, .. })));
     // A request for a canary check is not a vote for a failover.
     assert!(agree(&question, &[ask(1), ask(2), ask(3)]).is_err());
@@ -169,11 +179,12 @@ fn a_canary_check_needs_a_majority_and_no_healthy_verdict() {
 /// reported it healthy, but the candidate kept catching up for seven seconds.
 #[test]
 fn a_failure_is_over_when_a_majority_freshly_calls_the_primary_healthy() {
-    let is_over =
-        |dated_verdicts: &[DatedVerdict]| ask(None, |question| super::is_over(question, dated_verdicts));
-    let healthy = |node| says(node, Finding::Healthy);
-    assert!(is_over(&[healthy(1), healthy(3), says(2, failure(true, true))]));
-    assert!(!is_over(&[healthy(1), says(2, failure(true, true))]), "one observer");
+    let is_over = |dated_verdicts: &[DatedVerdict]| {
+        with_context(None, |question| super::is_healthy_again(question, dated_verdicts))
+    };
+    let healthy = |node| verdict_of(node, Finding::Healthy);
+    assert!(is_over(&[healthy(1), healthy(3), verdict_of(2, failure(true, true))]));
+    assert!(!is_over(&[healthy(1), verdict_of(2, failure(true, true))]), "one observer");
     assert!(!is_over(&[healthy(1), healthy(1), healthy(9)]), "a duplicate and a non-voter");
     let old = DatedVerdict { age_ms: 3_000, ..healthy(2) };
     assert!(!is_over(&[healthy(1), old]), "stale");
@@ -184,13 +195,14 @@ fn a_failure_is_over_when_a_majority_freshly_calls_the_primary_healthy() {
 
 fn stalled(for_ms: u64) -> Finding {
     let Finding::Failure { class, evidence, .. } = failure(false, false) else { unreachable!() };
-    let evidence = Evidence { primary: PrimarySign::CannotCommit { for_ms }, ..evidence };
+    let evidence = Evidence { primary: PrimaryEvidence::CannotCommit { for_ms }, ..evidence };
     Finding::Failure { class, code: Code::PrimaryCannotCommit, evidence }
 }
 
 #[test]
 fn stalled_commits_start_a_failover_once_a_majority_has_seen_them_for_the_delay() {
-    let verdicts = [says(1, stalled(20_000)), says(2, stalled(14_000)), says(3, Finding::Healthy)];
+    let verdicts =
+        [verdict_of(1, stalled(20_000)), verdict_of(2, stalled(14_000)), verdict_of(3, Finding::Healthy)];
     let agreed = judge(&verdicts).unwrap();
     assert_eq!((agreed.class, agreed.code), (Class::Primary, Code::PrimaryCannotCommit));
     let due = [0, 14_000, 15_000].map(|delay_ms| is_failover_due(&agreed, 3, &verdicts, delay_ms));
@@ -199,8 +211,11 @@ fn stalled_commits_start_a_failover_once_a_majority_has_seen_them_for_the_delay(
 
 #[test]
 fn a_node_that_sees_stalled_commits_does_not_help_to_call_the_primary_dead() {
-    let silent = |node| says(node, failure(false, true));
-    assert!(matches!(judge(&[says(1, stalled(3_000)), silent(2)]), Err(Refusal::NoMajority { have: 1, .. })));
-    let all = [says(1, stalled(3_000)), silent(2), silent(3)];
+    let silent = |node| verdict_of(node, failure(false, true));
+    assert!(matches!(
+        judge(&[verdict_of(1, stalled(3_000)), silent(2)]),
+        Err(Refusal::NoMajority { have: 1, .. })
+    ));
+    let all = [verdict_of(1, stalled(3_000)), silent(2), silent(3)];
     assert!(matches!(judge(&all), Err(Refusal::StillAnswers { node: 1, .. })));
 }

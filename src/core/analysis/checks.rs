@@ -11,7 +11,7 @@ mod settings;
 use std::fmt;
 
 use crate::{
-    core::{analysis::members::server::Server, structure::MemberState},
+    core::{analysis::members::server::ServerView, structure::MemberState},
     model::{access::Access, facts::ServerFacts, server::Flavor},
 };
 
@@ -90,7 +90,7 @@ impl Check {
     }
 
     /// Runs the check on a server. The checks that concern nodes return nothing.
-    pub fn look(self, server: &Server<'_>) -> Vec<Finding> {
+    pub fn run(self, server: &ServerView<'_>) -> Vec<Finding> {
         let found = match self {
             Self::Grants => server
                 .access
@@ -125,12 +125,12 @@ impl fmt::Display for Finding {
 }
 
 /// Pairs of a description and its fix.
-type Found = Vec<(String, String)>;
+type Issues = Vec<(String, String)>;
 
 /// Returns why a switchover would fail midway if it promoted or demoted this server, so that it can be fixed
 /// first.
 pub fn would_fail(access: &Access, becomes_primary: bool) -> Vec<String> {
-    let replica_logins = match becomes_primary && access.turns_replicas_away() {
+    let replica_logins = match becomes_primary && access.rejects_replicas() {
         true => replication::account(access),
         false => Vec::new(),
     };
@@ -145,12 +145,15 @@ pub fn would_fail(access: &Access, becomes_primary: bool) -> Vec<String> {
 }
 
 /// Finds a replica that cannot be promoted until an operator has confirmed it. `lost` returns what it held before and lacks now.
-pub fn unconfirmed(server: &Server<'_>, lost: impl Fn(&ServerFacts) -> Option<String>) -> Option<Finding> {
+pub fn unconfirmed(
+    server: &ServerView<'_>,
+    lost: impl Fn(&ServerFacts) -> Option<String>,
+) -> Option<Finding> {
     let facts = server.facts.filter(|_| !server.is_primary)?;
     let why = match &server.member.state {
         MemberState::Changed { what } => format!("its identity changed ({what})"),
         MemberState::Quarantined { why, .. } => format!("it is quarantined ({why})"),
-        _ if facts.executed != facts.in_hand() => return None,
+        _ if facts.executed != facts.executed_or_received() => return None,
         _ => format!("it has lost transactions that it had before ({})", lost(facts)?),
     };
     let mend = format!(
@@ -161,12 +164,12 @@ pub fn unconfirmed(server: &Server<'_>, lost: impl Fn(&ServerFacts) -> Option<St
 }
 
 /// Runs all checks on a server.
-pub fn of_server(server: &Server<'_>) -> Vec<Finding> {
-    Check::ALL.into_iter().flat_map(|check| check.look(server)).collect()
+pub fn run_all(server: &ServerView<'_>) -> Vec<Finding> {
+    Check::ALL.into_iter().flat_map(|check| check.run(server)).collect()
 }
 
 /// Returns the limits of a failover that apply to a server. `check` shows them as warnings, which do not change its exit code.
-pub fn limits(server: &Server<'_>) -> Vec<Finding> {
+pub fn limits(server: &ServerView<'_>) -> Vec<Finding> {
     let found = limits::stalled_commits(server).into_iter().chain(limits::stalled_acker(server));
     found.map(|(what, mend)| Finding { check: Check::Durability, what, mend }).collect()
 }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{derive::Derived, members::server::span};
+use super::{derive::PrimaryView, members::server::format_duration};
 use crate::model::commits::{CommitQueue, CommittingSession};
 
 /// The prefix of the note that a fence records when running statements blocked `read_only` and it
@@ -60,7 +60,7 @@ impl PendingCommits {
         self.sampled_ms = at_ms;
         let sessions = queue.iter().filter(|queue| !queue.is_held_back).flat_map(|queue| &queue.sessions);
         self.sessions = sessions
-            .map(|session| (session.id, PendingCommit::of(session, before.get(&session.id), at_ms)))
+            .map(|session| (session.id, PendingCommit::from_session(session, before.get(&session.id), at_ms)))
             .collect();
     }
 
@@ -78,7 +78,7 @@ impl PendingCommits {
 }
 
 impl PendingCommit {
-    fn of(session: &CommittingSession, before: Option<&Self>, at_ms: u64) -> Self {
+    fn from_session(session: &CommittingSession, before: Option<&Self>, at_ms: u64) -> Self {
         // A session that commits without a binlog is often caught committing, but each time in another statement.
         let statement_ms = session.statement_s.saturating_add(1).saturating_mul(1_000);
         let before = before.filter(|before| at_ms.saturating_sub(before.since_ms) <= statement_ms);
@@ -101,7 +101,7 @@ impl PendingCommit {
 }
 
 /// Returns the text of the problem `PrimaryCannotCommit`.
-pub(super) fn describe(derived: &Derived<'_>) -> String {
+pub(super) fn describe(derived: &PrimaryView<'_>) -> String {
     let address = &derived.primary.address;
     let Some(stall) = derived.commit_stall else { return format!("primary {address} cannot commit") };
     let waiting = match stall.commits {
@@ -111,11 +111,11 @@ pub(super) fn describe(derived: &Derived<'_>) -> String {
     let cause = if stall.disk_is_full { "its disk is full" } else { "check its disks" };
     let next = match derived.policy.failover_stalled_commits_ms {
         0 => "policy `failover_stalled_commits_ms` is 0, so only `quorate failover` replaces it".to_owned(),
-        after_ms => format!("a failover is due after {}", span(after_ms)),
+        after_ms => format!("a failover is due after {}", format_duration(after_ms)),
     };
     format!(
         "primary {address} responds, but {waiting} been stalled for {}: {cause}; {next}",
-        span(stall.for_ms)
+        format_duration(stall.for_ms)
     )
 }
 

@@ -2,12 +2,12 @@
 //! each replica shows about it. It makes no decisions.
 
 use super::{
-    Evidence, PrimarySign, ReplicaSign,
+    Evidence, PrimaryEvidence, ReplicaEvidence,
     commit_stall::CommitStall,
-    observation::{AttemptEnd, Observation},
-    orchestrator::Below,
+    observation::{Observation, ProbeResult},
+    orchestrator::ReplicaSummary,
     problem::View,
-    replica_evidence::{self, Replica},
+    replica_evidence::{self, ReplicaView},
 };
 use crate::{
     core::structure::{Member, MemberState},
@@ -18,7 +18,7 @@ use crate::{
 /// The primary's reachability from this node. Any new response resets it to `Answering`, even after a
 /// restart.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Reach {
+pub enum Reachability {
     /// The primary responds.
     Answering,
     /// The primary has not responded for two probe intervals, which is not yet long enough for a verdict.
@@ -54,9 +54,9 @@ pub enum Reach {
 
 /// The input of the primary's problem table.
 #[derive(Debug)]
-pub struct Derived<'a> {
+pub struct PrimaryView<'a> {
     pub primary: &'a Member,
-    pub reach: Reach,
+    pub reach: Reachability,
     /// Milliseconds since the primary's last sign of life, or since this node started to watch it.
     pub silent_ms: Option<u64>,
     /// The length of the longest recent period without a response.
@@ -70,7 +70,7 @@ pub struct Derived<'a> {
     /// Replicas in downtime are excluded too, unless the primary does not respond and no other replica has
     /// evidence; one of them is then promoted as a last resort. If no direct replica responds, the
     /// second-tier replicas that have lost their source are added.
-    pub replicas: Vec<Replica<'a>>,
+    pub replicas: Vec<ReplicaView<'a>>,
     /// Whether any direct replica receives from the primary. Replicas that are out of service count too.
     pub heard_by_any: bool,
     /// The members without a recent probe result. A failed probe is a result; a missing one proves nothing.
@@ -87,35 +87,39 @@ const FRESH_INTERVALS: u64 = 3;
 /// Probes time out much sooner than this, so one that takes longer indicates a fault on this node.
 const STUCK_MS: u64 = 10_000;
 
-impl<'a> Derived<'a> {
+impl<'a> PrimaryView<'a> {
     /// Derives the facts. Returns `None` if the cluster has no recorded primary.
-    pub fn of(view: &View<'a>) -> Option<Self> {
+    pub fn new(view: &View<'a>) -> Option<Self> {
         let primary = view.cluster.primary_member()?;
-        let Appearance { seen, life, silent_ms, urgent_round_done, reach } = Appearance::of(view, primary);
-        let all: Vec<Replica<'a>> = view
+        let PrimaryProbeState { observation: seen, last_alive_ms: life, silent_ms, urgent_round_done, reach } =
+            PrimaryProbeState::new(view, primary);
+        let all: Vec<ReplicaView<'a>> = view
             .cluster
             .replicas_of(&primary.server)
-            .map(|member| replica_evidence::of(view, primary, &reach, life, member))
+            .map(|member| replica_evidence::evaluate(view, primary, &reach, life, member))
             .collect();
-        let heard_by_any = all.iter().any(|r| r.sign == ReplicaSign::Connected);
+        let heard_by_any = all.iter().any(|r| r.sign == ReplicaEvidence::Connected);
         let unseen =
             view.cluster.members.keys().filter(|id| !has_result(view, id, &primary.server)).collect();
-        let mut replicas: Vec<Replica<'a>> = all.into_iter().filter(|r| in_service(view, r)).collect();
-        let is_in_downtime = |r: &Replica<'_>| view.downtimes.contains_key(&r.member.server);
+        let mut replicas: Vec<ReplicaView<'a>> = all.into_iter().filter(|r| in_service(view, r)).collect();
+        let is_in_downtime = |r: &ReplicaView<'_>| view.downtimes.contains_key(&r.member.server);
         let has_evidence =
-            |r: &Replica<'_>| !is_in_downtime(r) && (r.receives || r.sign == ReplicaSign::Lost);
-        if reach == Reach::Answering || replicas.iter().any(has_evidence) {
+            |r: &ReplicaView<'_>| !is_in_downtime(r) && (r.receives || r.sign == ReplicaEvidence::Lost);
+        if reach == Reachability::Answering || replicas.iter().any(has_evidence) {
             replicas.retain(|r| !is_in_downtime(r));
         }
-        if reach != Reach::Answering && replicas.iter().all(|r| r.sign == ReplicaSign::Unreachable) {
+        if reach != Reachability::Answering && replicas.iter().all(|r| r.sign == ReplicaEvidence::Unreachable)
+        {
             replicas.extend(second_tier(view, &reach, life, &replicas));
         }
         Some(Self {
             primary,
             silent_ms,
             recent_pause_ms: seen.and_then(|o| o.recent_pause_ms).unwrap_or(0),
-            facts: seen.filter(|_| reach == Reach::Answering).and_then(|o| o.facts.as_deref()),
-            commit_stall: seen.filter(|_| reach == Reach::Answering).and_then(|o| o.pending_commits.stall()),
+            facts: seen.filter(|_| reach == Reachability::Answering).and_then(|o| o.facts.as_deref()),
+            commit_stall: seen
+                .filter(|_| reach == Reachability::Answering)
+                .and_then(|o| o.pending_commits.stall()),
             replicas,
             reach,
             heard_by_any,
@@ -127,13 +131,13 @@ impl<'a> Derived<'a> {
     }
 
     /// Returns the number of replicas with this evidence.
-    pub fn count(&self, sign: ReplicaSign) -> usize {
+    pub fn count(&self, sign: ReplicaEvidence) -> usize {
         self.replicas.iter().filter(|r| r.sign == sign).count()
     }
 
     /// Returns the number of replicas that this node reaches.
     pub fn reached(&self) -> usize {
-        self.replicas.len() - self.count(ReplicaSign::Unreachable)
+        self.replicas.len() - self.count(ReplicaEvidence::Unreachable)
     }
 
     /// Returns the number of replicas whose IO and SQL threads both run.
@@ -142,50 +146,50 @@ impl<'a> Derived<'a> {
     }
 
     /// Returns the counts from which orchestrator's problem name is chosen.
-    pub fn below(&self) -> Below {
-        let lags = |replica: &&Replica<'_>| replica.lag_s.is_some_and(|lag| lag > self.policy.lag_s);
-        Below {
+    pub fn replica_summary(&self) -> ReplicaSummary {
+        let lags = |replica: &&ReplicaView<'_>| replica.lag_s.is_some_and(|lag| lag > self.policy.lag_s);
+        ReplicaSummary {
             all: self.replicas.len(),
             answer: self.reached(),
             replicate: self.replicating(),
-            cannot_connect: self.count(ReplicaSign::Lost),
+            cannot_connect: self.count(ReplicaEvidence::Lost),
             lag: self.replicas.iter().filter(lags).count(),
-            ..Below::default()
+            ..ReplicaSummary::default()
         }
     }
 
     /// Returns the running replicas that have applied their relay log and still lack transactions that they
     /// wrote themselves, each with the missing set.
-    pub fn lost_their_own(&self) -> Vec<(&Replica<'a>, GtidSet)> {
+    pub fn replicas_missing_own_writes(&self) -> Vec<(&ReplicaView<'a>, GtidSet)> {
         let Some(primary) = self.facts else { return Vec::new() };
         let following = self.replicas.iter().filter(|replica| replica.receives && replica.applies);
         following
             .filter_map(|replica| {
                 let facts = replica.facts.filter(|_| replica.applied)?;
-                let lost = facts.executed.lost_of_its_own(&facts.identity, &primary.executed);
+                let lost = facts.executed.missing_own_writes(&facts.identity, &primary.executed);
                 (!lost.is_empty()).then_some((replica, lost))
             })
             .collect()
     }
 
     /// Returns whether the primary refuses connections or has not responded for `silence_ms`.
-    pub fn unreached(&self) -> bool {
-        matches!(self.reach, Reach::Silent { .. } | Reach::Gone { .. } | Reach::Stalled)
+    pub fn is_unreachable(&self) -> bool {
+        matches!(self.reach, Reachability::Silent { .. } | Reachability::Gone { .. } | Reachability::Stalled)
     }
 
     /// Returns whether the primary has been unresponsive for long enough for a verdict on soft evidence.
-    pub fn silent_long(&self) -> bool {
+    pub fn is_silence_confirmed(&self) -> bool {
         let needed = self.policy.silence_ms.saturating_add(self.policy.soft_confirm_for_ms);
         self.silent_ms.is_some_and(|silent| silent >= needed)
     }
 
     /// Returns whether the evidence is hard: the primary refuses connections or is shutting down, at least
     /// one replica is reachable, and all reachable replicas have lost it.
-    pub fn hard(&self) -> bool {
-        let lost = self.count(ReplicaSign::Lost);
+    pub fn has_hard_evidence(&self) -> bool {
+        let lost = self.count(ReplicaEvidence::Lost);
         let confirmed = self.policy.hard_confirm_for_ms == 0
             || self.silent_ms.is_some_and(|silent| silent >= self.policy.hard_confirm_for_ms);
-        matches!(self.reach, Reach::Gone { .. })
+        matches!(self.reach, Reachability::Gone { .. })
             && lost > 0
             && lost == self.reached()
             && !self.heard_by_any
@@ -194,11 +198,11 @@ impl<'a> Derived<'a> {
 
     /// Returns whether only a canary check can decide. The primary does not respond, no replica has lost it,
     /// and the replicas that report a connection have a heartbeat period too long to confirm that.
-    pub fn needs_witness(&self) -> bool {
-        let mut unproven = self.replicas.iter().filter(|r| r.sign == ReplicaSign::Unproven).peekable();
-        self.unreached()
-            && self.silent_long()
-            && self.count(ReplicaSign::Lost) == 0
+    pub fn needs_canary(&self) -> bool {
+        let mut unproven = self.replicas.iter().filter(|r| r.sign == ReplicaEvidence::Unproven).peekable();
+        self.is_unreachable()
+            && self.is_silence_confirmed()
+            && self.count(ReplicaEvidence::Lost) == 0
             && !self.heard_by_any
             && unproven.peek().is_some()
             && unproven.all(|r| r.long_heartbeat && r.probed_since)
@@ -208,16 +212,16 @@ impl<'a> Derived<'a> {
     pub fn evidence(&self, text: String) -> Evidence {
         let for_ms = self.silent_ms.unwrap_or(0);
         let primary = match (&self.reach, self.commit_stall) {
-            (_, Some(stall)) => PrimarySign::CannotCommit { for_ms: stall.for_ms },
-            (Reach::Gone { how }, _) => PrimarySign::Gone { how: how.clone() },
-            _ => PrimarySign::Silent { for_ms },
+            (_, Some(stall)) => PrimaryEvidence::CannotCommit { for_ms: stall.for_ms },
+            (Reachability::Gone { how }, _) => PrimaryEvidence::Gone { how: how.clone() },
+            _ => PrimaryEvidence::Silent { for_ms },
         };
         Evidence {
             primary,
             replicas: self.replicas.iter().map(|r| (r.member.server.clone(), r.sign)).collect(),
-            hard: self.hard(),
-            urgent_round_done: self.urgent_round_done && self.unreached(),
-            needs_witness: self.needs_witness(),
+            hard: self.has_hard_evidence(),
+            urgent_round_done: self.urgent_round_done && self.is_unreachable(),
+            needs_witness: self.needs_canary(),
             text,
         }
     }
@@ -228,21 +232,24 @@ impl<'a> Derived<'a> {
 /// is a server to promote.
 fn second_tier<'a>(
     view: &View<'a>,
-    reach: &Reach,
+    reach: &Reachability,
     last_alive_ms: Option<u64>,
-    first: &[Replica<'a>],
-) -> Vec<Replica<'a>> {
+    first: &[ReplicaView<'a>],
+) -> Vec<ReplicaView<'a>> {
     let mut all = Vec::new();
     for source in first.iter().map(|replica| replica.member) {
         let behind = view
             .cluster
             .replicas_of(&source.server)
             .filter(|m| view.cluster.primary.as_ref() != Some(&m.server));
-        all.extend(behind.map(|member| replica_evidence::of(view, source, reach, last_alive_ms, member)));
+        all.extend(
+            behind.map(|member| replica_evidence::evaluate(view, source, reach, last_alive_ms, member)),
+        );
     }
-    let receives =
-        all.iter().any(|replica| matches!(replica.sign, ReplicaSign::Connected | ReplicaSign::Unproven));
-    all.retain(|replica| replica.sign == ReplicaSign::Lost && in_service(view, replica));
+    let receives = all
+        .iter()
+        .any(|replica| matches!(replica.sign, ReplicaEvidence::Connected | ReplicaEvidence::Unproven));
+    all.retain(|replica| replica.sign == ReplicaEvidence::Lost && in_service(view, replica));
     if receives { Vec::new() } else { all }
 }
 
@@ -251,49 +258,49 @@ fn second_tier<'a>(
 pub(super) fn answers_and_commits(view: &View<'_>) -> bool {
     let primary = view.cluster.primary_member();
     primary.is_some_and(|primary| {
-        let Appearance { seen, reach, .. } = Appearance::of(view, primary);
-        reach == Reach::Answering && seen.is_none_or(|seen| seen.pending_commits.stall().is_none())
+        let PrimaryProbeState { observation: seen, reach, .. } = PrimaryProbeState::new(view, primary);
+        reach == Reachability::Answering && seen.is_none_or(|seen| seen.pending_commits.stall().is_none())
     })
 }
 
 /// The primary's state according to this node's own probes, without evidence from replicas.
-struct Appearance<'a> {
-    seen: Option<&'a Observation>,
-    life: Option<u64>,
+struct PrimaryProbeState<'a> {
+    observation: Option<&'a Observation>,
+    last_alive_ms: Option<u64>,
     silent_ms: Option<u64>,
     urgent_round_done: bool,
-    reach: Reach,
+    reach: Reachability,
 }
 
-impl<'a> Appearance<'a> {
-    fn of(view: &View<'a>, primary: &Member) -> Self {
+impl<'a> PrimaryProbeState<'a> {
+    fn new(view: &View<'a>, primary: &Member) -> Self {
         let seen = view.observations.get(&primary.server);
-        let life = seen.and_then(last_life);
+        let life = seen.and_then(last_sign_of_life_ms);
         let silent_ms =
             seen.and_then(|o| life.or(o.watched_since_ms)).map(|since| view.now_ms.saturating_sub(since));
         let urgent_round_done = view.urgent_round_done_ms.is_some_and(|done| life.is_none_or(|l| done > l));
         let reach = match seen {
             Some(o) => reach(o, view, silent_ms, urgent_round_done),
-            None => Reach::Unknown { why: "this node has not probed the primary yet".into() },
+            None => Reachability::Unknown { why: "this node has not probed the primary yet".into() },
         };
-        Self { seen, life, silent_ms, urgent_round_done, reach }
+        Self { observation: seen, last_alive_ms: life, silent_ms, urgent_round_done, reach }
     }
 }
 
 /// Returns the time of the server's last sign of life. An error that the server itself sends counts as one.
-pub(super) fn last_life(observation: &Observation) -> Option<u64> {
+pub(super) fn last_sign_of_life_ms(observation: &Observation) -> Option<u64> {
     let by_attempt =
         observation.last_attempt.as_ref().filter(|(_, end)| sign_of_life(end)).map(|(at, _)| *at);
     observation.answered_ms.max(by_attempt)
 }
 
-fn sign_of_life(end: &AttemptEnd) -> bool {
+fn sign_of_life(end: &ProbeResult) -> bool {
     matches!(
         end,
-        AttemptEnd::Answered
-            | AttemptEnd::TooManyConnections
-            | AttemptEnd::LoginFailed { .. }
-            | AttemptEnd::WrongIdentity { .. }
+        ProbeResult::Answered
+            | ProbeResult::TooManyConnections
+            | ProbeResult::LoginFailed { .. }
+            | ProbeResult::WrongIdentity { .. }
     )
 }
 
@@ -302,43 +309,49 @@ fn reach(
     view: &View<'_>,
     silent_ms: Option<u64>,
     urgent_round_done: bool,
-) -> Reach {
+) -> Reachability {
     if let Some(why) = stale(observation, view.now_ms, view.policy.primary_probe_interval_ms) {
-        return Reach::Unknown { why };
+        return Reachability::Unknown { why };
     }
     // Ignore an attempt that ended before the last response.
     let after = |at: u64| observation.answered_ms.is_none_or(|answered| at >= answered);
     let end = observation.last_attempt.as_ref().filter(|(at, _)| after(*at)).map(|(_, end)| end);
-    let silent_long =
-        silent_ms.is_some_and(|ms| ms >= view.policy.silence_ms) && asked(observation, view, end);
+    let silent_long = silent_ms.is_some_and(|ms| ms >= view.policy.silence_ms)
+        && was_probed_in_vain(observation, view, end);
     match end {
-        Some(AttemptEnd::Refused) => Reach::Gone { how: "connection refused".into() },
-        Some(AttemptEnd::ShuttingDown) => Reach::Gone { how: "server shutting down".into() },
-        Some(AttemptEnd::Silent { .. }) if is_injected(Mutant::TimeoutIsDeath) => {
-            Reach::Gone { how: "timed out".into() }
+        Some(ProbeResult::Refused) => Reachability::Gone { how: "connection refused".into() },
+        Some(ProbeResult::ShuttingDown) => Reachability::Gone { how: "server shutting down".into() },
+        Some(ProbeResult::Silent { .. }) if is_injected(Mutant::TimeoutIsDeath) => {
+            Reachability::Gone { how: "timed out".into() }
         }
-        Some(AttemptEnd::TooManyConnections) if is_injected(Mutant::SaturatedIsDead) => {
-            Reach::Gone { how: "too many connections".into() }
+        Some(ProbeResult::TooManyConnections) if is_injected(Mutant::SaturatedIsDead) => {
+            Reachability::Gone { how: "too many connections".into() }
         }
-        Some(AttemptEnd::Failed { why }) if silent_long => Reach::Silent { trouble: Some(why.clone()) },
+        Some(ProbeResult::Failed { why }) if silent_long => {
+            Reachability::Silent { trouble: Some(why.clone()) }
+        }
         // A persistent connection received its handshake long ago. Only a new connection, which the urgent
         // round opens, distinguishes a stalled server from a silent one.
-        Some(AttemptEnd::Silent { greeted: true }) if silent_long && !urgent_round_done => Reach::Stalled,
-        _ if silent_long => Reach::Silent { trouble: None },
-        Some(AttemptEnd::TooManyConnections) => Reach::Saturated,
-        Some(AttemptEnd::LoginFailed { why }) => Reach::LoginFailed { why: why.clone() },
-        Some(AttemptEnd::WrongIdentity { seen }) => Reach::WrongIdentity { seen: seen.clone() },
-        _ if last_life(observation).is_none() => {
-            Reach::Unknown { why: "the primary has not responded to this node yet".into() }
+        Some(ProbeResult::Silent { greeted: true }) if silent_long && !urgent_round_done => {
+            Reachability::Stalled
         }
-        _ if silent_ms.is_some_and(|ms| ms < 2 * view.policy.primary_probe_interval_ms) => Reach::Answering,
-        _ => Reach::Pausing,
+        _ if silent_long => Reachability::Silent { trouble: None },
+        Some(ProbeResult::TooManyConnections) => Reachability::Saturated,
+        Some(ProbeResult::LoginFailed { why }) => Reachability::LoginFailed { why: why.clone() },
+        Some(ProbeResult::WrongIdentity { seen }) => Reachability::WrongIdentity { seen: seen.clone() },
+        _ if last_sign_of_life_ms(observation).is_none() => {
+            Reachability::Unknown { why: "the primary has not responded to this node yet".into() }
+        }
+        _ if silent_ms.is_some_and(|ms| ms < 2 * view.policy.primary_probe_interval_ms) => {
+            Reachability::Answering
+        }
+        _ => Reachability::Pausing,
     }
 }
 
 /// Returns whether a probe was actually sent and got no response. Otherwise the silence says nothing about
 /// the server.
-fn asked(observation: &Observation, view: &View<'_>, end: Option<&AttemptEnd>) -> bool {
+fn was_probed_in_vain(observation: &Observation, view: &View<'_>, end: Option<&ProbeResult>) -> bool {
     let unanswered = end.is_some_and(|end| !sign_of_life(end));
     let waited = observation.waiting_since_ms.map(|since| view.now_ms.saturating_sub(since));
     unanswered || waited.is_some_and(|ms| ms >= view.policy.silence_ms / 2)
@@ -373,12 +386,12 @@ fn has_result(view: &View<'_>, server: &ServerId, primary: &ServerId) -> bool {
 
 /// Returns whether a replica counts: it is not quarantined or replaced, and has not been unreachable for
 /// longer than `member_lost_after_ms`.
-fn in_service(view: &View<'_>, replica: &Replica<'_>) -> bool {
+fn in_service(view: &View<'_>, replica: &ReplicaView<'_>) -> bool {
     let is_out_of_service =
         matches!(replica.member.state, MemberState::Quarantined { .. } | MemberState::Replaced);
     let limit = view.policy.member_lost_after_ms;
     let vanished = limit > 0
-        && replica.sign == ReplicaSign::Unreachable
+        && replica.sign == ReplicaEvidence::Unreachable
         && replica.unheard_ms.is_some_and(|ms| ms > limit);
     !is_out_of_service && !vanished
 }

@@ -18,7 +18,7 @@ mod semi_sync;
 pub mod server;
 mod sinks;
 
-use self::server::Server;
+use self::server::ServerView;
 use super::{
     Class, Code, Repair, Severity, orchestrator,
     problem::{Problem, View},
@@ -35,13 +35,13 @@ pub struct MemberRow {
     /// A general description, for lists of codes.
     pub describes: &'static str,
     /// Returns whether a server has the problem.
-    pub applies: fn(&Server<'_>) -> bool,
+    pub applies: fn(&ServerView<'_>) -> bool,
     /// Returns the message for a server that has the problem, including its address.
-    pub says: fn(&Server<'_>) -> String,
+    pub says: fn(&ServerView<'_>) -> String,
 }
 
 /// The topics, in the order in which a server's problems are shown.
-const FAMILIES: [&[MemberRow]; 11] = [
+const TOPICS: [&[MemberRow]; 11] = [
     reachability::ROWS,
     out_of_service::ROWS,
     identity::ROWS,
@@ -57,13 +57,14 @@ const FAMILIES: [&[MemberRow]; 11] = [
 
 /// Returns the rows of all topics.
 pub fn rows() -> impl Iterator<Item = &'static MemberRow> {
-    FAMILIES.into_iter().flatten()
+    TOPICS.into_iter().flatten()
 }
 
 /// Returns the problems of every server in the cluster. Problems of a server in downtime are reported with
 /// severity `Info`.
 pub fn problems(view: &View<'_>, promotion_refusal: Option<&Refusal>) -> Vec<Problem> {
-    let servers = view.cluster.members.values().map(|member| Server::of(view, promotion_refusal, member));
+    let servers =
+        view.cluster.members.values().map(|member| ServerView::new(view, promotion_refusal, member));
     servers
         .flat_map(|server| {
             let found: Vec<Problem> =
@@ -73,7 +74,7 @@ pub fn problems(view: &View<'_>, promotion_refusal: Option<&Refusal>) -> Vec<Pro
         .collect()
 }
 
-fn problem(row: &MemberRow, server: &Server<'_>) -> Problem {
+fn problem(row: &MemberRow, server: &ServerView<'_>) -> Problem {
     let text = (row.says)(server);
     let (severity, text) = match server.downtime {
         Some(downtime) => (Severity::Info, format!("{text} (in downtime: {})", downtime.why)),
@@ -81,7 +82,7 @@ fn problem(row: &MemberRow, server: &Server<'_>) -> Problem {
     };
     Problem {
         code: row.code,
-        orchestrator: orchestrator::name(row.code, &server.below()),
+        orchestrator: orchestrator::name(row.code, &server.replica_summary()),
         class: row.class,
         severity,
         repair: row.repair,

@@ -1,13 +1,13 @@
 //! The messages for the primary's problems.
 
 use super::{
-    ReplicaSign,
-    derive::{Derived, Reach},
+    ReplicaEvidence,
+    derive::{PrimaryView, Reachability},
 };
 
-pub(super) fn wrong_identity(d: &Derived<'_>) -> String {
+pub(super) fn wrong_identity(d: &PrimaryView<'_>) -> String {
     let seen = match &d.reach {
-        Reach::WrongIdentity { seen } => seen.as_str(),
+        Reachability::WrongIdentity { seen } => seen.as_str(),
         _ => "another server",
     };
     format!(
@@ -16,21 +16,21 @@ pub(super) fn wrong_identity(d: &Derived<'_>) -> String {
     )
 }
 
-pub(super) fn login_failed(d: &Derived<'_>) -> String {
+pub(super) fn login_failed(d: &PrimaryView<'_>) -> String {
     let why = match &d.reach {
-        Reach::LoginFailed { why } => why.as_str(),
+        Reachability::LoginFailed { why } => why.as_str(),
         _ => "",
     };
     format!("primary {} is alive, but this node cannot log in or lacks a grant: {why}", d.primary.address)
 }
 
-pub(super) fn saturated(d: &Derived<'_>) -> String {
+pub(super) fn saturated(d: &PrimaryView<'_>) -> String {
     let connections = d.facts.and_then(|f| f.connections);
     match (&d.reach, connections) {
-        (Reach::Saturated, _) => {
+        (Reachability::Saturated, _) => {
             format!("primary {} is alive but rejects logins with \"too many connections\"", d.primary.address)
         }
-        (Reach::Answering, Some((used, max))) => {
+        (Reachability::Answering, Some((used, max))) => {
             format!("primary {} uses {used} of {max} connections", d.primary.address)
         }
         _ => format!(
@@ -42,11 +42,11 @@ pub(super) fn saturated(d: &Derived<'_>) -> String {
     }
 }
 
-pub(super) fn dead_without_replicas(d: &Derived<'_>) -> String {
+pub(super) fn dead_without_replicas(d: &PrimaryView<'_>) -> String {
     format!("{}; it has no replica in service", primary(d))
 }
 
-pub(super) fn dead_and_replicas(d: &Derived<'_>) -> String {
+pub(super) fn dead_and_replicas(d: &PrimaryView<'_>) -> String {
     let none = if d.replicas.len() == 1 {
         "its replica does not respond".to_owned()
     } else {
@@ -55,7 +55,7 @@ pub(super) fn dead_and_replicas(d: &Derived<'_>) -> String {
     format!("{}; {none} either", primary(d))
 }
 
-pub(super) fn dead_and_some_replicas(d: &Derived<'_>) -> String {
+pub(super) fn dead_and_some_replicas(d: &PrimaryView<'_>) -> String {
     let behind = d.replicas.iter().filter(|r| r.member.source.as_ref() != Some(&d.primary.server)).count();
     match behind {
         0 => dead(d),
@@ -67,36 +67,36 @@ pub(super) fn dead_and_some_replicas(d: &Derived<'_>) -> String {
     }
 }
 
-pub(super) fn dead(d: &Derived<'_>) -> String {
-    format!("{}; {}", primary(d), signs(d))
+pub(super) fn dead(d: &PrimaryView<'_>) -> String {
+    format!("{}; {}", primary(d), replica_evidence(d))
 }
 
-pub(super) fn stalled(d: &Derived<'_>) -> String {
+pub(super) fn stalled(d: &PrimaryView<'_>) -> String {
     format!(
         "primary {} accepts connections but has not responded to queries for {} ms; {}",
         d.primary.address,
         silent_ms(d),
-        signs(d)
+        replica_evidence(d)
     )
 }
 
-pub(super) fn unreachable_lagging(d: &Derived<'_>) -> String {
+pub(super) fn unreachable_lagging(d: &PrimaryView<'_>) -> String {
     let least = d.replicas.iter().filter_map(|r| r.lag_s).min().unwrap_or(0);
     format!("{}; every replica lags by {least} s or more", primary(d))
 }
 
-pub(super) fn unreachable(d: &Derived<'_>) -> String {
-    let advice = match d.needs_witness() {
+pub(super) fn unreachable(d: &PrimaryView<'_>) -> String {
+    let advice = match d.needs_canary() {
         true => {
             "; the heartbeat period is too long to confirm that the primary is alive (set \
              SOURCE_HEARTBEAT_PERIOD / MASTER_HEARTBEAT_PERIOD to 0.5 s)"
         }
         false => "",
     };
-    format!("{}; {}{advice}", primary(d), signs(d))
+    format!("{}; {}{advice}", primary(d), replica_evidence(d))
 }
 
-pub(super) fn none_replicates(d: &Derived<'_>) -> String {
+pub(super) fn none_replicates(d: &PrimaryView<'_>) -> String {
     let reached = d.reached();
     let receiving = d.replicas.iter().filter(|r| r.receives).count();
     let applying = d.replicas.iter().filter(|r| r.applies).count();
@@ -108,17 +108,17 @@ pub(super) fn none_replicates(d: &Derived<'_>) -> String {
     )
 }
 
-pub(super) fn paused(d: &Derived<'_>) -> String {
+pub(super) fn paused(d: &PrimaryView<'_>) -> String {
     match &d.reach {
-        Reach::Answering => {
+        Reachability::Answering => {
             format!("primary {} recently did not respond for {} ms", d.primary.address, d.recent_pause_ms)
         }
-        Reach::Gone { .. } => format!("{}; too early for a verdict", primary(d)),
+        Reachability::Gone { .. } => format!("{}; too early for a verdict", primary(d)),
         _ => format!("primary {} has not responded for {} ms", d.primary.address, silent_ms(d)),
     }
 }
 
-pub(super) fn read_only(d: &Derived<'_>) -> String {
+pub(super) fn read_only(d: &PrimaryView<'_>) -> String {
     let on = |name: &'static str, value: bool| value.then_some(name);
     let switches: Vec<&str> = d
         .facts
@@ -136,13 +136,13 @@ pub(super) fn read_only(d: &Derived<'_>) -> String {
     format!("primary {} rejects writes: {} is ON", d.primary.address, switches.join(", "))
 }
 
-pub(super) fn without_replicas(d: &Derived<'_>) -> String {
+pub(super) fn without_replicas(d: &PrimaryView<'_>) -> String {
     format!("primary {} has no replica in service", d.primary.address)
 }
 
-pub(super) fn lost_their_own(d: &Derived<'_>) -> String {
+pub(super) fn missing_own_writes(d: &PrimaryView<'_>) -> String {
     let each: Vec<String> = d
-        .lost_their_own()
+        .replicas_missing_own_writes()
         .iter()
         .map(|(replica, lost)| format!("{} lacks {lost}", replica.member.address))
         .collect();
@@ -155,25 +155,25 @@ pub(super) fn lost_their_own(d: &Derived<'_>) -> String {
 }
 
 /// Describes the primary's failure, as the first part of a message.
-fn primary(d: &Derived<'_>) -> String {
+fn primary(d: &PrimaryView<'_>) -> String {
     let address = &d.primary.address;
     match (&d.reach, d.silent_ms) {
-        (Reach::Gone { how }, Some(ms)) => {
+        (Reachability::Gone { how }, Some(ms)) => {
             format!("primary {address} is unreachable ({how}, last response {ms} ms ago)")
         }
-        (Reach::Gone { how }, None) => format!("primary {address} is unreachable ({how})"),
-        (Reach::Silent { trouble: Some(why) }, _) => {
+        (Reachability::Gone { how }, None) => format!("primary {address} is unreachable ({how})"),
+        (Reachability::Silent { trouble: Some(why) }, _) => {
             format!("primary {address} has been unreachable for {} ms ({why})", silent_ms(d))
         }
         _ => format!("primary {address} has not responded for {} ms", silent_ms(d)),
     }
 }
 
-fn silent_ms(d: &Derived<'_>) -> u64 {
+fn silent_ms(d: &PrimaryView<'_>) -> u64 {
     d.silent_ms.unwrap_or(0)
 }
 
-fn replicas(d: &Derived<'_>) -> String {
+fn replicas(d: &PrimaryView<'_>) -> String {
     match d.replicas.len() {
         1 => "its 1 replica".into(),
         more => format!("its {more} replicas"),
@@ -182,14 +182,14 @@ fn replicas(d: &Derived<'_>) -> String {
 
 /// Summarizes the replicas' evidence, such as `of its 3 replicas, 2 have lost their connection to it, 1 is
 /// unreachable`.
-fn signs(d: &Derived<'_>) -> String {
+fn replica_evidence(d: &PrimaryView<'_>) -> String {
     // Each kind of evidence with its singular and its plural phrase.
     let phrases = [
-        (ReplicaSign::Lost, "has lost its connection to it", "have lost their connection to it"),
-        (ReplicaSign::Connected, "still receives from it", "still receive from it"),
-        (ReplicaSign::Unproven, "reports an unconfirmed connection", "report an unconfirmed connection"),
-        (ReplicaSign::Stopped, "was not replicating from it", "were not replicating from it"),
-        (ReplicaSign::Unreachable, "is unreachable", "are unreachable"),
+        (ReplicaEvidence::Lost, "has lost its connection to it", "have lost their connection to it"),
+        (ReplicaEvidence::Connected, "still receives from it", "still receive from it"),
+        (ReplicaEvidence::Unproven, "reports an unconfirmed connection", "report an unconfirmed connection"),
+        (ReplicaEvidence::Stopped, "was not replicating from it", "were not replicating from it"),
+        (ReplicaEvidence::Unreachable, "is unreachable", "are unreachable"),
     ];
     let counted: Vec<(usize, &str)> = phrases
         .into_iter()
@@ -207,7 +207,7 @@ fn signs(d: &Derived<'_>) -> String {
         }
     };
     // A replica in downtime is not counted above, but it still proves that the primary is alive.
-    match d.heard_by_any && d.count(ReplicaSign::Connected) == 0 {
+    match d.heard_by_any && d.count(ReplicaEvidence::Connected) == 0 {
         true => format!("{summary}, but an out-of-service replica still receives from it"),
         false => summary,
     }

@@ -10,7 +10,7 @@ use crate::model::{access::Access, boot::BootObservation, facts::ServerFacts, gt
 /// The result of a probe.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum AttemptEnd {
+pub enum ProbeResult {
     /// The server responded.
     Answered,
     /// The connection was refused.
@@ -58,7 +58,7 @@ pub struct Observation {
     /// The facts from the last response.
     pub facts: Option<Arc<ServerFacts>>,
     /// The end time and the result of the last finished probe.
-    pub last_attempt: Option<(u64, AttemptEnd)>,
+    pub last_attempt: Option<(u64, ProbeResult)>,
     /// When the running probe started.
     pub waiting_since_ms: Option<u64>,
     /// The latest time at which the replica's source is known to have been alive. It comes from the age of

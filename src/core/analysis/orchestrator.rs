@@ -5,7 +5,7 @@ use super::Code;
 
 /// The facts about a server and its replicas that select among orchestrator's names.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Below {
+pub struct ReplicaSummary {
     /// The number of direct replicas.
     pub all: usize,
     /// The number of replicas that respond.
@@ -27,10 +27,10 @@ pub struct Below {
 }
 
 /// The orchestrator names that no problem maps to, each with the reason.
-pub const ELSEWHERE: [(&str, &str); 1] = [("NoProblem", "healthy servers are not listed")];
+pub const UNMAPPED_NAMES: [(&str, &str); 1] = [("NoProblem", "healthy servers are not listed")];
 
 /// Returns orchestrator's name for a problem, if it has one.
-pub fn name(code: Code, below: &Below) -> Option<&'static str> {
+pub fn name(code: Code, below: &ReplicaSummary) -> Option<&'static str> {
     let single = below.all == 1;
     let all_answer = below.answer == below.all;
     Some(match code {
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn every_orchestrator_name_is_mapped_or_explained() {
-        let mut found: BTreeSet<&str> = ELSEWHERE.iter().map(|(name, _)| *name).collect();
+        let mut found: BTreeSet<&str> = UNMAPPED_NAMES.iter().map(|(name, _)| *name).collect();
         let flags = [false, true];
         for all in 1..=2 {
             for answer in 0..=all {
@@ -122,7 +122,7 @@ mod tests {
                         [[true, true, false], [true, false, true], [false, true, true]].map(|f| (co, f))
                     }) {
                         let lag = cannot_connect;
-                        let below = Below {
+                        let below = ReplicaSummary {
                             all,
                             answer,
                             replicate: 0,

@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Class, Code, Evidence, Finding, Repair, Severity,
-    derive::{self, Derived, Reach},
+    derive::{self, PrimaryView, Reachability},
     members,
-    observation::{AttemptEnd, Observation},
+    observation::{Observation, ProbeResult},
     orchestrator,
     rows::{ROWS, Row, STRUCTURE_ROWS},
 };
 use crate::{
     core::{
         refusal::Refusal,
-        structure::{Cluster, Pause, rejoin_tasks::StandingOrder},
+        structure::{Cluster, Suspension, rejoin_tasks::RejoinTask},
     },
     model::{address::Address, policy::Policy, server::ServerId},
 };
@@ -27,9 +27,9 @@ pub struct View<'a> {
     pub observations: &'a BTreeMap<ServerId, Observation>,
     pub policy: &'a Policy,
     /// The downtimes (`State::downtimes`). A replica in downtime normally does not count as evidence.
-    pub downtimes: &'a BTreeMap<ServerId, Pause>,
+    pub downtimes: &'a BTreeMap<ServerId, Suspension>,
     /// The rejoin tasks (`State::orders`).
-    pub orders: &'a BTreeMap<u64, StandingOrder>,
+    pub orders: &'a BTreeMap<u64, RejoinTask>,
     /// This node's monotonic milliseconds, the clock of the observations.
     pub now_ms: u64,
     /// When this node's last urgent probe round ended without a response from the primary. A handshake counts
@@ -42,7 +42,7 @@ pub struct View<'a> {
 }
 
 /// The value of [`View::moving`] when no operation is running.
-pub static NOBODY: BTreeSet<ServerId> = BTreeSet::new();
+pub static NO_SERVERS: BTreeSet<ServerId> = BTreeSet::new();
 
 /// A problem of one server.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,15 +67,15 @@ pub struct Problem {
 /// Returns the primary's problems, followed by those of every server. `promotion_refusal` is the reason why a
 /// failover would be refused now, if that was evaluated.
 pub fn problems(view: &View<'_>, promotion_refusal: Option<&Refusal>) -> Vec<Problem> {
-    let mut problems = of_primary(view);
+    let mut problems = primary_problems(view);
     problems.extend(members::problems(view, promotion_refusal));
     problems
 }
 
 /// Returns the first matching failure row and all matching structure rows. Returns nothing if the cluster has
 /// no recorded primary.
-pub fn of_primary(view: &View<'_>) -> Vec<Problem> {
-    let Some(derived) = Derived::of(view) else { return Vec::new() };
+pub fn primary_problems(view: &View<'_>) -> Vec<Problem> {
+    let Some(derived) = PrimaryView::new(view) else { return Vec::new() };
     let failure = first_failure(&derived).into_iter();
     let structure = STRUCTURE_ROWS.iter().filter(|row| (row.applies)(&derived));
     failure.chain(structure).map(|row| problem(row, &derived)).collect()
@@ -87,10 +87,10 @@ pub fn finding(view: &View<'_>) -> Finding {
     if derive::answers_and_commits(view) {
         return Finding::Healthy;
     }
-    let Some(derived) = Derived::of(view) else {
+    let Some(derived) = PrimaryView::new(view) else {
         return Finding::Blind { why: "the cluster has no known primary".into() };
     };
-    if let Reach::Unknown { why } = &derived.reach {
+    if let Reachability::Unknown { why } = &derived.reach {
         return Finding::Blind { why: why.clone() };
     }
     match first_failure(&derived).filter(|row| row.code != Code::PausedPrimary) {
@@ -104,7 +104,7 @@ pub fn finding(view: &View<'_>) -> Finding {
         // The evidence is incomplete: the silence is too short, the probe started too late, or the replicas
         // have not been probed since. But after a refused connection or an unanswered urgent round, this node
         // can no longer call the primary healthy.
-        None if derived.urgent_round_done || derived.unreached() || derived.silent_long() => {
+        None if derived.urgent_round_done || derived.is_unreachable() || derived.is_silence_confirmed() => {
             let silent = derived.silent_ms.unwrap_or(0);
             Finding::Blind {
                 why: format!("the primary last responded {silent} ms ago, which is too recent for a verdict"),
@@ -126,11 +126,11 @@ pub fn suspected(view: &View<'_>) -> bool {
     let unanswered = ended.is_some_and(|(_, end)| {
         matches!(
             end,
-            AttemptEnd::Refused
-                | AttemptEnd::ShuttingDown
-                | AttemptEnd::Silent { .. }
-                | AttemptEnd::Closed
-                | AttemptEnd::Failed { .. }
+            ProbeResult::Refused
+                | ProbeResult::ShuttingDown
+                | ProbeResult::Silent { .. }
+                | ProbeResult::Closed
+                | ProbeResult::Failed { .. }
         )
     });
     unanswered || suspected_from_ms(observation, view.policy).is_some_and(|from| view.now_ms >= from)
@@ -138,34 +138,34 @@ pub fn suspected(view: &View<'_>) -> bool {
 
 /// Returns the time at which the primary becomes suspected unless it responds again.
 pub fn suspected_from_ms(primary: &Observation, policy: &Policy) -> Option<u64> {
-    let since = derive::last_life(primary).or(primary.watched_since_ms)?;
+    let since = derive::last_sign_of_life_ms(primary).or(primary.watched_since_ms)?;
     Some(since.saturating_add(2 * policy.primary_probe_interval_ms + 1))
 }
 
-fn first_failure(derived: &Derived<'_>) -> Option<&'static Row> {
+fn first_failure(derived: &PrimaryView<'_>) -> Option<&'static Row> {
     ROWS.iter().find(|row| (row.applies)(derived))
 }
 
-fn problem(row: &Row, derived: &Derived<'_>) -> Problem {
+fn problem(row: &Row, derived: &PrimaryView<'_>) -> Problem {
     let text = (row.says)(derived);
-    let evidence = (derived.reach != Reach::Answering).then(|| derived.evidence(text.clone()));
+    let evidence = (derived.reach != Reachability::Answering).then(|| derived.evidence(text.clone()));
     let is_only_reported =
         row.code == Code::PrimaryCannotCommit && derived.policy.failover_stalled_commits_ms == 0;
     Problem {
         code: row.code,
-        orchestrator: orchestrator::name(row.code, &derived.below()),
+        orchestrator: orchestrator::name(row.code, &derived.replica_summary()),
         class: row.class,
         severity: row.severity,
         repair: if is_only_reported { Repair::Nothing } else { row.repair },
         subject: derived.primary.server.clone(),
         address: derived.primary.address.clone(),
-        needs_witness: derived.needs_witness(),
+        needs_witness: derived.needs_canary(),
         text,
         evidence,
     }
 }
 
-fn unseen_text(view: &View<'_>, derived: &Derived<'_>) -> String {
+fn unseen_text(view: &View<'_>, derived: &PrimaryView<'_>) -> String {
     let names: Vec<String> = derived
         .unseen
         .iter()

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, iter};
 
-use super::observation::{AttemptEnd, Observation};
+use super::observation::{Observation, ProbeResult};
 use crate::{
     core::structure::{Cluster, Member},
     model::{
@@ -67,8 +67,11 @@ pub fn misses_transactions(
         if !is_primary && !passes_all_on {
             return false;
         }
-        if matches!(seen.last_attempt, Some((_, AttemptEnd::Answered))) {
-            return seen.last_advance.as_ref().is_some_and(|advance| !own.in_hand().contains(&advance.added));
+        if matches!(seen.last_attempt, Some((_, ProbeResult::Answered))) {
+            return seen
+                .last_advance
+                .as_ref()
+                .is_some_and(|advance| !own.executed_or_received().contains(&advance.added));
         }
     }
     false
@@ -103,9 +106,9 @@ mod tests {
             ..Observation::default()
         };
         let observations = BTreeMap::from([
-            (id(1), seen(primary, AttemptEnd::Answered)),
-            (id(2), seen(source, AttemptEnd::Silent { greeted: false })),
-            (id(3), seen(replica, AttemptEnd::Answered)),
+            (id(1), seen(primary, ProbeResult::Answered)),
+            (id(2), seen(source, ProbeResult::Silent { greeted: false })),
+            (id(3), seen(replica, ProbeResult::Answered)),
         ]);
         misses_transactions(&cluster, &observations, &cluster.members[&id(3)])
     }

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use super::{Code, members, observation::AttemptEnd, problem::View, sources};
+use super::{Code, members, observation::ProbeResult, problem::View, sources};
 use crate::{
     core::{
-        analysis::members::server::Server,
+        analysis::members::server::ServerView,
         structure::{Cluster, Member},
     },
     model::{
@@ -16,15 +16,15 @@ use crate::{
 };
 
 /// Repairable problems, each with the affected server.
-pub type Ailing = BTreeSet<(Code, ServerId)>;
+pub type RepairableProblems = BTreeSet<(Code, ServerId)>;
 
 /// The semi-sync problems of a running primary.
-const OF_PRIMARY: [Code; 3] =
+const SEMI_SYNC_CODES: [Code; 3] =
     [Code::LockedSemiSyncPrimary, Code::PrimaryWithTooFewAckers, Code::PrimaryWithTooManyAckers];
 
 /// Returns whether policy makes a read-only primary writable again. `demote_isolated_ms` implies this,
 /// because a node makes an isolated primary read-only.
-pub fn opens(policy: &Policy) -> bool {
+pub fn makes_primary_writable(policy: &Policy) -> bool {
     policy.on_read_only_primary == OnReadOnlyPrimary::Open || policy.demote_isolated_ms > 0
 }
 
@@ -36,8 +36,8 @@ pub fn repairs_sources(policy: &Policy, cluster: &Cluster) -> bool {
 }
 
 /// Returns the problems that this node sees and that policy allows to be repaired.
-pub fn seen(view: &View<'_>) -> Ailing {
-    let mut problems = Ailing::new();
+pub fn find(view: &View<'_>) -> RepairableProblems {
+    let mut problems = RepairableProblems::new();
     if repairs_sources(view.policy, view.cluster) {
         let is_ignored = |member: &Member| {
             view.policy.never_recover.iter().any(|filter| filter.matches_server(&member.address))
@@ -47,18 +47,19 @@ pub fn seen(view: &View<'_>) -> Ailing {
             .filter(|server| !view.cluster.members.get(server).is_some_and(is_ignored));
         problems.extend(dead.map(|server| (Code::DeadIntermediateSource, server)));
     }
-    problems.extend(away(view).map(|server| (Code::UnreachableReplica, server)));
+    problems.extend(unreachable_members(view).map(|server| (Code::UnreachableReplica, server)));
     let Some(primary) = view.cluster.primary_member() else { return problems };
-    let server = Server::of(view, None, primary);
+    let server = ServerView::new(view, None, primary);
     let Some(facts) = server.facts.filter(|_| !server.recovery_runs && server.downtime.is_none()) else {
         return problems;
     };
     let of_primary = |code| (code, primary.server.clone());
     if view.policy.semi_sync_ackers != Ackers::AsTheyAre && facts.semi_sync.source_enabled == Some(true) {
-        let rows = members::rows().filter(|row| OF_PRIMARY.contains(&row.code) && (row.applies)(&server));
+        let rows =
+            members::rows().filter(|row| SEMI_SYNC_CODES.contains(&row.code) && (row.applies)(&server));
         problems.extend(rows.map(|row| of_primary(row.code)));
     }
-    if (opens(view.policy) || view.policy.reopen_restarted_primary) && !facts.writable() {
+    if (makes_primary_writable(view.policy) || view.policy.reopen_restarted_primary) && !facts.writable() {
         problems.insert(of_primary(Code::ReadOnlyPrimary));
     }
     problems
@@ -66,7 +67,7 @@ pub fn seen(view: &View<'_>) -> Ailing {
 
 /// Returns the members that this node cannot reach, including the primary, if servers have datacenters. They
 /// are used to report the outage of a whole datacenter.
-fn away<'a>(view: &'a View<'_>) -> impl Iterator<Item = ServerId> + 'a {
+fn unreachable_members<'a>(view: &'a View<'_>) -> impl Iterator<Item = ServerId> + 'a {
     let has_datacenter =
         move |member: &&Member| member.datacenter.is_some() || view.policy.knows_datacenters();
     let is_down = move |member: &&Member| {
@@ -77,13 +78,13 @@ fn away<'a>(view: &'a View<'_>) -> impl Iterator<Item = ServerId> + 'a {
 }
 
 /// Returns whether a probe that ended like this did not reach the server.
-pub fn is_unreachable(end: &AttemptEnd) -> bool {
+pub fn is_unreachable(end: &ProbeResult) -> bool {
     matches!(
         end,
-        AttemptEnd::Refused
-            | AttemptEnd::ShuttingDown
-            | AttemptEnd::Silent { .. }
-            | AttemptEnd::Closed
-            | AttemptEnd::Failed { .. }
+        ProbeResult::Refused
+            | ProbeResult::ShuttingDown
+            | ProbeResult::Silent { .. }
+            | ProbeResult::Closed
+            | ProbeResult::Failed { .. }
     )
 }

@@ -2,9 +2,9 @@
 //! evidence; a stopped or broken SQL thread says nothing about the source.
 
 use super::{
-    ReplicaSign,
-    derive::{Reach, fresh_for_ms},
-    observation::{AttemptEnd, Observation},
+    ReplicaEvidence,
+    derive::{Reachability, fresh_for_ms},
+    observation::{Observation, ProbeResult},
     problem::View,
 };
 use crate::{
@@ -14,10 +14,10 @@ use crate::{
 
 /// A direct replica of the primary, as this node sees it.
 #[derive(Debug)]
-pub struct Replica<'a> {
+pub struct ReplicaView<'a> {
     pub member: &'a Member,
     /// What the replica's IO thread shows about the primary.
-    pub sign: ReplicaSign,
+    pub sign: ReplicaEvidence,
     /// Whether the IO thread reports that it is connected.
     pub receives: bool,
     /// Whether the SQL thread runs.
@@ -56,20 +56,20 @@ const HEARD_MARGIN_MS: u64 = 100;
 
 /// Returns what `member` shows about `primary`. `last_alive_ms` is the time of the primary's last sign of
 /// life.
-pub(super) fn of<'a>(
+pub(super) fn evaluate<'a>(
     view: &View<'a>,
     primary: &Member,
-    reach: &Reach,
+    reach: &Reachability,
     last_alive_ms: Option<u64>,
     member: &'a Member,
-) -> Replica<'a> {
+) -> ReplicaView<'a> {
     let observation = view.observations.get(&member.server);
     let unheard_ms = observation
         .and_then(|probes| probes.answered_ms.or(probes.watched_since_ms))
         .map(|at| view.now_ms.saturating_sub(at));
-    let mut replica = Replica {
+    let mut replica = ReplicaView {
         member,
-        sign: ReplicaSign::Unreachable,
+        sign: ReplicaEvidence::Unreachable,
         receives: false,
         applies: false,
         applied: false,
@@ -87,7 +87,7 @@ pub(super) fn of<'a>(
     replica.probed_since = last_alive_ms.is_none_or(|l| at > l);
     let Some(channel) = facts.channel_from(&primary.identity, &primary.address, &member.channel) else {
         // The replica has another source or none, so it is no evidence about this primary.
-        replica.sign = ReplicaSign::Stopped;
+        replica.sign = ReplicaEvidence::Stopped;
         return replica;
     };
     replica.receives = channel.receiver == Receiver::Running;
@@ -97,10 +97,10 @@ pub(super) fn of<'a>(
     replica.delay_s = channel.delay_s;
     replica.long_heartbeat = short_heartbeat(channel).is_none();
     replica.sign = match channel.receiver {
-        Receiver::Running if *reach == Reach::Answering => ReplicaSign::Connected,
-        Receiver::Running => connected(view, probes, channel, at, last_alive_ms),
-        Receiver::Connecting if is_first_try(probes, channel, at, reach) => ReplicaSign::Unproven,
-        Receiver::Connecting | Receiver::Stopped => broken(probes, channel, last_alive_ms),
+        Receiver::Running if *reach == Reachability::Answering => ReplicaEvidence::Connected,
+        Receiver::Running => evaluate_connected(view, probes, channel, at, last_alive_ms),
+        Receiver::Connecting if is_first_try(probes, channel, at, reach) => ReplicaEvidence::Unproven,
+        Receiver::Connecting | Receiver::Stopped => evaluate_disconnected(probes, channel, last_alive_ms),
     };
     replica
 }
@@ -112,7 +112,7 @@ fn fresh<'a>(
 ) -> Option<(&'a Observation, &'a ServerFacts, u64)> {
     let at = observation.answered_ms?;
     let failed =
-        observation.last_attempt.as_ref().is_some_and(|(t, end)| *t > at && *end != AttemptEnd::Answered);
+        observation.last_attempt.as_ref().is_some_and(|(t, end)| *t > at && *end != ProbeResult::Answered);
     let age = view.now_ms.saturating_sub(at);
     let old = age > fresh_for_ms(view.policy.replica_probe_interval_ms);
     (!failed && !old).then_some((observation, observation.facts.as_deref()?, at))
@@ -125,13 +125,13 @@ fn short_heartbeat(channel: &Channel) -> Option<u64> {
 
 /// Evaluates an IO thread that reports a connection while the primary does not respond to this node. It is
 /// evaluated as of `at`, the time of the replica's facts.
-fn connected(
+fn evaluate_connected(
     view: &View<'_>,
     observation: &Observation,
     channel: &Channel,
     at: u64,
     last_alive_ms: Option<u64>,
-) -> ReplicaSign {
+) -> ReplicaEvidence {
     let dated = channel.heartbeat_age_ms.map(|age| at.saturating_sub(age));
     // A source sends no heartbeats under load, so the later of the last event and the last heartbeat counts.
     let quiet = observation.source_heard_ms.max(dated).map(|heard| at.saturating_sub(heard));
@@ -147,31 +147,31 @@ fn connected(
         let missed_one = unchanged_ms > period + LOST_MARGIN_MS;
         let missed_two = quiet.unwrap_or(unchanged_ms) > LOST_PERIODS * period + LOST_MARGIN_MS;
         if missed_one && missed_two {
-            return ReplicaSign::Lost;
+            return ReplicaEvidence::Lost;
         }
     }
     let (Some(heard), Some(quiet)) = (observation.source_heard_ms.max(dated), quiet) else {
-        return ReplicaSign::Unproven;
+        return ReplicaEvidence::Unproven;
     };
     let limit = short_heartbeat(channel).map(|period| LOST_PERIODS * period + LOST_MARGIN_MS);
     let margin = view.policy.primary_probe_interval_ms + HEARD_MARGIN_MS;
     let after = last_alive_ms.is_none_or(|last_alive_ms| heard > last_alive_ms.saturating_add(margin));
     // With a long heartbeat period the evidence expires, because the source may have died since.
     let recent = quiet <= limit.unwrap_or_else(|| fresh_for_ms(view.policy.replica_probe_interval_ms));
-    if after && recent { ReplicaSign::Connected } else { ReplicaSign::Unproven }
+    if after && recent { ReplicaEvidence::Connected } else { ReplicaEvidence::Unproven }
 }
 
 /// Returns whether the IO thread may still be connecting to a live source: it was just restarted, as a canary
 /// or by an operator, and has no error yet. This does not apply if the source refuses this node's
 /// connections.
-fn is_first_try(observation: &Observation, channel: &Channel, at: u64, reach: &Reach) -> bool {
+fn is_first_try(observation: &Observation, channel: &Channel, at: u64, reach: &Reachability) -> bool {
     let tried_ms = observation.source_lost_ms.map(|since| at.saturating_sub(since)).unwrap_or(0);
-    let gone = matches!(reach, Reach::Gone { .. });
+    let gone = matches!(reach, Reachability::Gone { .. });
     !gone && channel.receiver_error.is_none() && tried_ms < CONNECT_WITHIN_MS
 }
 
 /// Evaluates an IO thread that is not connected.
-fn broken(observation: &Observation, channel: &Channel, life: Option<u64>) -> ReplicaSign {
+fn evaluate_disconnected(observation: &Observation, channel: &Channel, life: Option<u64>) -> ReplicaEvidence {
     let lost = match (&channel.receiver_error, channel.receiver) {
         (Some((number, _)), _) => is_connection_error(*number),
         // The first connection attempt has not ended yet. The thread was either connected before or just
@@ -183,7 +183,7 @@ fn broken(observation: &Observation, channel: &Channel, life: Option<u64>) -> Re
         (Some(lost), Some(life)) => lost.saturating_add(LOST_BEFORE_MS) < life,
         _ => false,
     };
-    if lost && !long_ago { ReplicaSign::Lost } else { ReplicaSign::Stopped }
+    if lost && !long_ago { ReplicaEvidence::Lost } else { ReplicaEvidence::Stopped }
 }
 
 /// Returns whether an error means that the source is unreachable: cannot connect, unknown host, gone away,

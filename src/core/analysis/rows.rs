@@ -3,8 +3,8 @@
 //! effects.
 
 use super::{
-    Class, Code, Repair, ReplicaSign, Severity, commit_stall,
-    derive::{Derived, Reach},
+    Class, Code, Repair, ReplicaEvidence, Severity, commit_stall,
+    derive::{PrimaryView, Reachability},
     members, messages,
 };
 use crate::mutant::{Mutant, is_injected};
@@ -19,9 +19,9 @@ pub struct Row {
     /// A general description, for lists of codes.
     pub describes: &'static str,
     /// Returns whether the primary has the problem.
-    pub applies: fn(&Derived<'_>) -> bool,
+    pub applies: fn(&PrimaryView<'_>) -> bool,
     /// Returns the message for a primary that has the problem.
-    pub says: fn(&Derived<'_>) -> String,
+    pub says: fn(&PrimaryView<'_>) -> String,
 }
 
 /// The failures. Comments explain the order wherever two rows can apply at once.
@@ -44,7 +44,7 @@ pub const ROWS: &[Row] = &[
         severity: Severity::Critical,
         repair: Repair::Nothing,
         describes: "a different server responds at the primary's address",
-        applies: |d| matches!(d.reach, Reach::WrongIdentity { .. }),
+        applies: |d| matches!(d.reach, Reachability::WrongIdentity { .. }),
         says: messages::wrong_identity,
     },
     Row {
@@ -53,7 +53,7 @@ pub const ROWS: &[Row] = &[
         severity: Severity::Warning,
         repair: Repair::Nothing,
         describes: "the primary is alive, but this node cannot log in or lacks a grant",
-        applies: |d| matches!(d.reach, Reach::LoginFailed { .. }),
+        applies: |d| matches!(d.reach, Reachability::LoginFailed { .. }),
         says: messages::login_failed,
     },
     Row {
@@ -73,7 +73,7 @@ pub const ROWS: &[Row] = &[
         severity: Severity::Critical,
         repair: Repair::Nothing,
         describes: "the primary is dead, and no replica is in service",
-        applies: |d| dead(d) && d.replicas.is_empty(),
+        applies: |d| is_dead(d) && d.replicas.is_empty(),
         says: messages::dead_without_replicas,
     },
     // The class is `None` although a new primary is needed. A node that reaches no member at all is probably
@@ -84,7 +84,7 @@ pub const ROWS: &[Row] = &[
         severity: Severity::Critical,
         repair: Repair::Nothing,
         describes: "neither the primary nor any replica responds to this node",
-        applies: |d| dead(d) && d.reached() == 0,
+        applies: |d| is_dead(d) && d.reached() == 0,
         says: messages::dead_and_replicas,
     },
     Row {
@@ -94,7 +94,7 @@ pub const ROWS: &[Row] = &[
         repair: Repair::ReplacePrimary,
         describes: "the primary is dead; some replicas are unreachable, and the others have lost their \
              connection to it",
-        applies: |d| dead(d) && supported(d) && d.count(ReplicaSign::Unreachable) > 0,
+        applies: |d| is_dead(d) && replicas_support_failure(d) && d.count(ReplicaEvidence::Unreachable) > 0,
         says: messages::dead_and_some_replicas,
     },
     Row {
@@ -103,7 +103,7 @@ pub const ROWS: &[Row] = &[
         severity: Severity::Critical,
         repair: Repair::ReplacePrimary,
         describes: "the primary is dead; all replicas respond, and none receives from it",
-        applies: |d| dead(d) && supported(d),
+        applies: |d| is_dead(d) && replicas_support_failure(d),
         says: messages::dead,
     },
     // In the next rows the primary is not proven dead. `StalledPrimary` is first, because a server that sends
@@ -114,7 +114,7 @@ pub const ROWS: &[Row] = &[
         severity: Severity::Critical,
         repair: Repair::Nothing,
         describes: "the primary accepts connections but does not respond to queries",
-        applies: |d| d.reach == Reach::Stalled,
+        applies: |d| d.reach == Reachability::Stalled,
         says: messages::stalled,
     },
     // This row is a special case of the next one, so it comes first.
@@ -144,7 +144,10 @@ pub const ROWS: &[Row] = &[
         repair: Repair::Nothing,
         describes: "the primary responds, but no replica replicates from it",
         applies: |d| {
-            d.reach == Reach::Answering && !d.recovery_runs && !d.replicas.is_empty() && d.replicating() == 0
+            d.reach == Reachability::Answering
+                && !d.recovery_runs
+                && !d.replicas.is_empty()
+                && d.replicating() == 0
         },
         says: messages::none_replicates,
     },
@@ -176,7 +179,7 @@ pub const STRUCTURE_ROWS: &[Row] = &[
         severity: Severity::Warning,
         repair: Repair::Nothing,
         describes: "the primary has no replica in service, so it cannot fail over",
-        applies: |d| d.reach == Reach::Answering && d.replicas.is_empty() && !d.recovery_runs,
+        applies: |d| d.reach == Reachability::Answering && d.replicas.is_empty() && !d.recovery_runs,
         says: messages::without_replicas,
     },
     Row {
@@ -185,14 +188,14 @@ pub const STRUCTURE_ROWS: &[Row] = &[
         severity: Severity::Critical,
         repair: Repair::Nothing,
         describes: "a replica lacks transactions that it wrote as the primary; replication will never resend them",
-        applies: |d| !d.recovery_runs && !d.lost_their_own().is_empty(),
-        says: messages::lost_their_own,
+        applies: |d| !d.recovery_runs && !d.replicas_missing_own_writes().is_empty(),
+        says: messages::missing_own_writes,
     },
 ];
 
 /// The properties of a problem code, from either table.
 #[derive(Debug, Clone, Copy)]
-pub struct Meaning {
+pub struct CodeInfo {
     pub code: Code,
     pub class: Class,
     pub severity: Severity,
@@ -202,10 +205,10 @@ pub struct Meaning {
 }
 
 /// Returns the properties of every code in both tables.
-pub fn meanings() -> impl Iterator<Item = Meaning> {
+pub fn all_code_info() -> impl Iterator<Item = CodeInfo> {
     macro_rules! meaning {
         () => {
-            |row| Meaning {
+            |row| CodeInfo {
                 code: row.code,
                 class: row.class,
                 severity: row.severity,
@@ -218,22 +221,22 @@ pub fn meanings() -> impl Iterator<Item = Meaning> {
 }
 
 /// Returns the properties of a code.
-pub fn meaning(code: Code) -> Meaning {
-    meanings().find(|row| row.code == code).expect("every code has a row")
+pub fn code_info(code: Code) -> CodeInfo {
+    all_code_info().find(|row| row.code == code).expect("every code has a row")
 }
 
 /// Returns the automatic action for a code.
 pub fn repair(code: Code) -> Repair {
-    meaning(code).repair
+    code_info(code).repair
 }
 
 /// Returns whether the primary has been unresponsive for as long as the kind of evidence requires, and no
 /// replica receives from it. A primary that still sends its handshake is dead only if a replica has lost it.
-fn dead(d: &Derived<'_>) -> bool {
+fn is_dead(d: &PrimaryView<'_>) -> bool {
     let quiet = match d.reach {
-        Reach::Gone { .. } => d.hard() || d.silent_long(),
-        Reach::Silent { .. } => d.silent_long(),
-        Reach::Stalled => d.silent_long() && d.count(ReplicaSign::Lost) > 0,
+        Reachability::Gone { .. } => d.has_hard_evidence() || d.is_silence_confirmed(),
+        Reachability::Silent { .. } => d.is_silence_confirmed(),
+        Reachability::Stalled => d.is_silence_confirmed() && d.count(ReplicaEvidence::Lost) > 0,
         _ => false,
     };
     quiet && (!d.heard_by_any || is_injected(Mutant::ReplicasNotHeard))
@@ -242,37 +245,37 @@ fn dead(d: &Derived<'_>) -> bool {
 /// Returns whether the replicas support the failure: one has lost the primary, or none has any evidence.
 /// Unless one has lost it, an unconfirmed connection or a network error on this node speaks against the
 /// failure.
-fn supported(d: &Derived<'_>) -> bool {
-    let may_be_local_fault = matches!(d.reach, Reach::Silent { trouble: Some(_) });
-    let nothing_contradicts = d.count(ReplicaSign::Unproven) == 0 && !may_be_local_fault;
-    d.count(ReplicaSign::Lost) > 0 || nothing_contradicts
+fn replicas_support_failure(d: &PrimaryView<'_>) -> bool {
+    let may_be_local_fault = matches!(d.reach, Reachability::Silent { trouble: Some(_) });
+    let nothing_contradicts = d.count(ReplicaEvidence::Unproven) == 0 && !may_be_local_fault;
+    d.count(ReplicaEvidence::Lost) > 0 || nothing_contradicts
 }
 
-fn unreachable(d: &Derived<'_>) -> bool {
-    d.unreached() && (d.silent_long() || d.heard_by_any)
+fn unreachable(d: &PrimaryView<'_>) -> bool {
+    d.is_unreachable() && (d.is_silence_confirmed() || d.heard_by_any)
 }
 
 /// Returns whether every replica lags. A configured delay looks like lag, so at least one replica must have
 /// no delay.
-fn all_lag(d: &Derived<'_>) -> bool {
+fn all_lag(d: &PrimaryView<'_>) -> bool {
     let lags = d.replicas.iter().all(|r| r.lag_s.is_some_and(|lag| lag > d.policy.lag_s));
     let undelayed = d.replicas.iter().any(|r| r.delay_s == 0);
     lags && undelayed && d.replicating() > 0
 }
 
-fn saturated(d: &Derived<'_>) -> bool {
+fn saturated(d: &PrimaryView<'_>) -> bool {
     let full = d.facts.and_then(|f| f.connections).is_some_and(|(used, max)| max > 0 && used >= max);
-    let late = d.reach == Reach::Pausing && was_paused(d);
-    d.reach == Reach::Saturated || full || late
+    let late = d.reach == Reachability::Pausing && was_paused(d);
+    d.reach == Reachability::Saturated || full || late
 }
 
-fn was_paused(d: &Derived<'_>) -> bool {
+fn was_paused(d: &PrimaryView<'_>) -> bool {
     d.recent_pause_ms >= 2 * d.policy.primary_probe_interval_ms
 }
 
-fn paused(d: &Derived<'_>) -> bool {
-    let short_silence = d.reach == Reach::Pausing || d.unreached();
-    short_silence || (d.reach == Reach::Answering && was_paused(d))
+fn paused(d: &PrimaryView<'_>) -> bool {
+    let short_silence = d.reach == Reachability::Pausing || d.is_unreachable();
+    short_silence || (d.reach == Reachability::Answering && was_paused(d))
 }
 
 #[cfg(test)]
@@ -281,11 +284,11 @@ mod tests {
 
     #[test]
     fn each_code_has_exactly_one_row_with_a_description() {
-        let all: Vec<Meaning> = meanings().collect();
+        let all: Vec<CodeInfo> = all_code_info().collect();
         assert_eq!(all.len(), Code::ALL.len());
         for code in Code::ALL {
             assert_eq!(all.iter().filter(|row| row.code == *code).count(), 1, "{code}");
-            assert!(!meaning(*code).describes.is_empty());
+            assert!(!code_info(*code).describes.is_empty());
         }
     }
 
@@ -293,7 +296,7 @@ mod tests {
     fn only_the_primary_class_causes_a_failover() {
         for code in Code::ALL {
             let replaced = repair(*code) == Repair::ReplacePrimary;
-            assert_eq!(replaced, meaning(*code).class == Class::Primary, "{code}");
+            assert_eq!(replaced, code_info(*code).class == Class::Primary, "{code}");
         }
     }
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::{
-    members::server::{Presence, Server},
+    members::server::{ServerReachability, ServerView},
     problem::View,
 };
 use crate::{
@@ -23,11 +23,11 @@ fn is_dead(view: &View<'_>, member: &Member) -> bool {
     if view.cluster.primary.as_ref() == Some(&member.server) || replicas.next().is_none() {
         return false;
     }
-    let server = Server::of(view, None, member);
+    let server = ServerView::new(view, None, member);
     // A rejoin task on the source is no obstacle: it waits for the source to return, and the replicas should
     // not. Neither is a downtime, because the replicas still need transactions.
     let is_left_alone = server.recovery_runs || member.state != MemberState::Normal;
-    if is_left_alone || !matches!(server.presence, Presence::Away { .. }) {
+    if is_left_alone || !matches!(server.presence, ServerReachability::Away { .. }) {
         return false;
     }
     // A replica that still receives proves that the source is alive. An unreachable replica proves nothing.

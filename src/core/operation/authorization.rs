@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use super::stages::{self, Next};
+use super::stages::{self, NextWork};
 use crate::{
     core::{replicated::State, structure::Cluster},
     model::server::{ClusterId, ServerId},
@@ -11,7 +11,7 @@ use crate::{
 
 /// The replicated state that authorizes a step.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Warrant {
+pub enum Authorization {
     /// The operation with this id, for as long as it has work left.
     Operation(u64),
     /// The pending fence with this id. Any node may fence its server, even while a recovery runs.
@@ -30,19 +30,20 @@ pub enum Warrant {
     Replica(ClusterId, ServerId),
 }
 
-impl Warrant {
+impl Authorization {
     /// Returns whether the authorization allows a step now. A running recovery excludes everything but
     /// fences.
-    pub fn stands(&self, state: &State) -> bool {
+    pub fn is_valid(&self, state: &State) -> bool {
         let without_recovery =
             |id: &ClusterId| state.clusters.get(id).filter(|cluster| cluster.slot.is_none());
         let is_primary = |cluster: Option<&Cluster>, server: &ServerId| {
             cluster.is_some_and(|cluster| cluster.primary.as_ref() == Some(server))
         };
         match self {
-            Self::Operation(id) => {
-                state.operations.get(id).is_some_and(|operation| stages::next(state, operation) != Next::Over)
-            }
+            Self::Operation(id) => state
+                .operations
+                .get(id)
+                .is_some_and(|operation| stages::next(state, operation) != NextWork::Over),
             Self::Fence(id) => (state.orders.get(id))
                 .is_some_and(|order| !is_primary(state.clusters.get(&order.cluster), &order.target.server)),
             Self::Rejoin(id, primary) => state
@@ -62,7 +63,7 @@ impl Warrant {
             }),
             Self::Primary(cluster, server) => is_primary(without_recovery(cluster), server),
             Self::Member(cluster, server) => {
-                without_recovery(cluster).is_some() && state.order_of(server).is_none()
+                without_recovery(cluster).is_some() && state.rejoin_task_of(server).is_none()
             }
             Self::Replica(cluster, server) => {
                 without_recovery(cluster).is_some() && !is_primary(without_recovery(cluster), server)
@@ -84,7 +85,7 @@ impl Warrant {
     }
 
     /// Returns whether only the leader may use the authorization.
-    pub fn is_the_leaders(&self) -> bool {
+    pub fn is_leader_only(&self) -> bool {
         !matches!(self, Self::Fence(_))
     }
 
@@ -92,13 +93,13 @@ impl Warrant {
     ///
     /// Only a rejoin is: it may be waiting to connect to a primary that has since been replaced. The restart
     /// of a canary replica must finish, or it could start a receiver that a recovery has just stopped.
-    pub fn cuts_its_step(&self) -> bool {
+    pub fn cancels_on_revoke(&self) -> bool {
         matches!(self, Self::Rejoin(..))
     }
 }
 
 /// The label used in permits and log lines. The checkers of the simulation and of the chaos harness parse it.
-impl fmt::Display for Warrant {
+impl fmt::Display for Authorization {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Operation(id) => write!(f, "operation {id}"),
@@ -124,11 +125,11 @@ mod tests {
     fn recovery_revokes_all_but_fences_and_the_primary_is_never_fenced() {
         let name = ClusterId("c".into());
         let all = [
-            Warrant::Fence(7),
-            Warrant::Rejoin(7, id(1)),
-            Warrant::Primary(name.clone(), id(1)),
-            Warrant::Member(name.clone(), id(2)),
-            Warrant::Member(name.clone(), id(3)),
+            Authorization::Fence(7),
+            Authorization::Rejoin(7, id(1)),
+            Authorization::Primary(name.clone(), id(1)),
+            Authorization::Member(name.clone(), id(2)),
+            Authorization::Member(name.clone(), id(3)),
         ];
         let validity = |active_recovery, primary| {
             let cluster = Cluster {
@@ -138,7 +139,7 @@ mod tests {
             };
             let (clusters, orders) = ([(name.clone(), cluster)].into(), [(7, samples::order(3))].into());
             let state = State { clusters, orders, ..State::default() };
-            all.each_ref().map(|authorization| authorization.stands(&state))
+            all.each_ref().map(|authorization| authorization.is_valid(&state))
         };
         assert_eq!(validity(None, 1), [true, true, true, true, false]);
         assert_eq!(validity(Some(9), 1), [true, false, false, false, false]);

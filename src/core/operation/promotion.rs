@@ -44,15 +44,15 @@ use crate::{
         operation::promotion::{
             ackers::AckersState,
             drain::DrainState,
-            fences::Fences,
+            fences::FenceTracker,
             make_writable::CommitState,
             stages::{ClearState, RepointState, RevokeState, SwitchoverState},
             undo::UndoState,
         },
-        plan::choose::Sets,
+        plan::choose::DecisionInputs,
         replicated::{
             Change, Outcome,
-            recovery::{Decision, Kind, Recovery, StepRecord},
+            recovery::{Decision, Recovery, RecoveryKind, StepRecord},
             state::State,
         },
         step::{Action, Step, StepEnd},
@@ -95,7 +95,7 @@ pub enum Stage {
     Over,
 }
 
-/// The id of a step, unique within one [`Machine`].
+/// The id of a step, unique within one [`PromotionMachine`].
 pub type StepId = u32;
 
 /// An input of the state machine.
@@ -162,7 +162,7 @@ pub struct Context<'a> {
     pub state: &'a State,
     /// GTID sets known from probes: the old primary's last set when the recovery began, and the voters' GTID
     /// watermarks for the other servers, which keep arriving until the decision.
-    pub known: &'a Sets,
+    pub known: &'a DecisionInputs,
     /// The id of this node.
     pub node: u64,
     /// The voters that were asked to fence the old primary.
@@ -173,16 +173,16 @@ pub struct Context<'a> {
 
 /// A step that has started and not ended.
 #[derive(Debug, Clone, PartialEq)]
-struct Running {
+struct RunningStep {
     step: Step,
-    purpose: Purpose,
+    purpose: StepPurpose,
     /// Further actions for the same server and purpose, each with its timeout in milliseconds.
-    then: Vec<(Action, u64)>,
+    remaining_actions: Vec<(Action, u64)>,
 }
 
 /// The reason for running a step, which selects the handler of its result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Purpose {
+enum StepPurpose {
     Clear,
     Revoke,
     Fence,
@@ -195,16 +195,16 @@ enum Purpose {
     Detach,
     Writable,
     Verify,
-    Close,
+    MakeCandidateReadOnly,
     Repoint,
-    Forget,
+    RemoveOldChannel,
     Undo,
-    Reopen,
+    UnfenceOldPrimary,
 }
 
 /// The state of one recovery on the node that executes it. All times are monotonic milliseconds.
 #[derive(Debug, Clone)]
-pub struct Machine {
+pub struct PromotionMachine {
     recovery: Recovery,
     policy: Policy,
     stage: Stage,
@@ -216,12 +216,12 @@ pub struct Machine {
     resumed: bool,
     next_id: StepId,
     // The model checker's fingerprint (`tests/model/fingerprint.rs`) expects `inputs` right after `running`.
-    running: BTreeMap<StepId, Running>,
+    running: BTreeMap<StepId, RunningStep>,
     /// GTID sets and facts from which the candidate is chosen.
-    inputs: Sets,
+    inputs: DecisionInputs,
     /// The latest result of each node's attempt to fence the old primary in a failover.
     fence_results: BTreeMap<u64, StepEnd>,
-    fences: Fences,
+    fences: FenceTracker,
     decision: Option<Decision>,
     /// When this machine chose the first candidate, or adopted an earlier leader's choice.
     decided_ms: u64,
@@ -242,7 +242,7 @@ pub struct Machine {
     undo: UndoState,
 }
 
-impl Machine {
+impl PromotionMachine {
     /// Creates the machine for a recovery whose start has been committed.
     pub fn new(recovery: Recovery, mut policy: Policy, now_ms: u64) -> Self {
         if stalled::commits_were_stalled(&recovery) {
@@ -259,9 +259,9 @@ impl Machine {
             resumed: false,
             next_id: 0,
             running: BTreeMap::new(),
-            inputs: Sets::default(),
+            inputs: DecisionInputs::default(),
             fence_results: BTreeMap::new(),
-            fences: Fences::default(),
+            fences: FenceTracker::default(),
             decision,
             decided_ms: now_ms,
             touched: BTreeSet::new(),
@@ -292,25 +292,30 @@ impl Machine {
     }
 
     fn is_switchover(&self) -> bool {
-        self.recovery.kind == Kind::Switchover
+        self.recovery.kind == RecoveryKind::Switchover
     }
 
-    fn run(&mut self, purpose: Purpose, target: Target, action: Action, deadline_ms: u64) -> Effect {
-        self.run_each(purpose, target, vec![(action, deadline_ms)])
+    fn run(&mut self, purpose: StepPurpose, target: Target, action: Action, deadline_ms: u64) -> Effect {
+        self.run_in_order(purpose, target, vec![(action, deadline_ms)])
     }
 
     /// Runs actions on one server in order. Only the result of the last action is handled, or that of the
     /// first failure, which drops the rest.
-    fn run_each(&mut self, purpose: Purpose, target: Target, mut actions: Vec<(Action, u64)>) -> Effect {
+    fn run_in_order(
+        &mut self,
+        purpose: StepPurpose,
+        target: Target,
+        mut actions: Vec<(Action, u64)>,
+    ) -> Effect {
         let id = self.next_id;
         self.next_id += 1;
         let (action, deadline_ms) = actions.remove(0);
         let step = Step::new(target, action);
-        self.running.insert(id, Running { step: step.clone(), purpose, then: actions });
+        self.running.insert(id, RunningStep { step: step.clone(), purpose, remaining_actions: actions });
         Effect::Run { id, step, deadline_ms }
     }
 
-    fn waiting_for(&self, purpose: Purpose) -> bool {
+    fn is_running(&self, purpose: StepPurpose) -> bool {
         self.running.values().any(|r| r.purpose == purpose)
     }
 
@@ -325,7 +330,7 @@ impl Machine {
     }
 
     /// Returns to an earlier stage. Only allowed once the candidate is confirmed read-only again.
-    fn back_to(&mut self, stage: Stage, now_ms: u64) {
+    fn return_to_stage(&mut self, stage: Stage, now_ms: u64) {
         assert!(
             (Stage::Commit..=Stage::Verify).contains(&self.stage),
             "a recovery must not return from {:?} to {stage:?}",
@@ -334,7 +339,7 @@ impl Machine {
         (self.stage, self.stage_entered_ms, self.commit.failed_attempts) = (stage, now_ms, 0);
     }
 
-    fn record(&self, context: &Context<'_>, step: &Step, end: &StepEnd, began_ms: u64) -> StepRecord {
+    fn step_record(&self, context: &Context<'_>, step: &Step, end: &StepEnd, began_ms: u64) -> StepRecord {
         StepRecord {
             step: step.action.name().into(),
             server: step.target.address.to_string(),

@@ -22,19 +22,19 @@ use crate::{
 };
 
 /// Default timeout of a step.
-const STEP_MS: u64 = 5_000;
+const STEP_TIMEOUT_MS: u64 = 5_000;
 /// Timeout for pointing a server at a source, including the time that it takes to connect.
-const POINT_MS: u64 = 15_000;
+const POINT_TIMEOUT_MS: u64 = 15_000;
 
 /// A state machine that tells the driver what to do next.
 pub trait Sequence: Send {
     /// Returns the next action. `last` is the result of the previous one, or an empty report on the first
     /// call. An error ends the sequence with a human-readable reason.
-    fn next(&mut self, last: Ended, now: &Now<'_>) -> Result<Turn, String>;
+    fn next(&mut self, last: ActionResult, now: &SequenceContext<'_>) -> Result<NextAction, String>;
 }
 
 /// Read-only data that the driver supplies to a sequence.
-pub struct Now<'a> {
+pub struct SequenceContext<'a> {
     /// The replicated state as applied on this node.
     pub state: &'a State,
     /// This node's monotonic time in milliseconds.
@@ -43,7 +43,7 @@ pub struct Now<'a> {
 
 /// The next action that the driver takes for a sequence.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Turn {
+pub enum NextAction {
     /// Run a step, with a timeout in milliseconds.
     Run(Step, u64),
     /// Commit a command to the Raft log.
@@ -54,13 +54,13 @@ pub enum Turn {
     Done(String),
 }
 
-impl Turn {
+impl NextAction {
     fn run(target: &Target, action: Action, within_ms: u64) -> Self {
         Self::Run(Step::new(target.clone(), action), within_ms)
     }
 
     fn read(target: &Target) -> Self {
-        Self::run(target, Action::ReadFacts, STEP_MS)
+        Self::run(target, Action::ReadFacts, STEP_TIMEOUT_MS)
     }
 
     /// Runs a step that reads only the server's GTID sets and replication state (see [`Step::brief`]).
@@ -69,47 +69,47 @@ impl Turn {
     }
 
     fn read_briefly(target: &Target) -> Self {
-        Self::run_briefly(target, Action::ReadFacts, STEP_MS)
+        Self::run_briefly(target, Action::ReadFacts, STEP_TIMEOUT_MS)
     }
 }
 
 /// The result of one action of a sequence.
-pub type Ended = Result<StepReport, NotDone>;
+pub type ActionResult = Result<StepReport, ActionFailure>;
 
 /// An action that failed or whose result is unknown.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NotDone {
+pub struct ActionFailure {
     /// The human-readable reason.
     pub why: String,
     /// Whether the action may have changed something, or still may.
     pub may_land: bool,
 }
 
-impl From<NotDone> for String {
-    fn from(not_done: NotDone) -> Self {
+impl From<ActionFailure> for String {
+    fn from(not_done: ActionFailure) -> Self {
         not_done.why
     }
 }
 
 /// Returns the facts that the server reported at the end of the last step.
-fn facts(last: Ended) -> Result<ServerFacts, String> {
+fn facts(last: ActionResult) -> Result<ServerFacts, String> {
     last?.facts.map(|facts| *facts).ok_or_else(|| "the server did not report its state".to_owned())
 }
 
 /// A fixed list of actions, which stops at the first failure.
-struct Listed {
-    turns: std::vec::IntoIter<Turn>,
+struct FixedSequence {
+    actions: std::vec::IntoIter<NextAction>,
 }
 
-impl Listed {
-    fn new(actions: Vec<Turn>) -> Self {
-        Self { turns: actions.into_iter() }
+impl FixedSequence {
+    fn new(actions: Vec<NextAction>) -> Self {
+        Self { actions: actions.into_iter() }
     }
 }
 
-impl Sequence for Listed {
-    fn next(&mut self, last: Ended, _: &Now<'_>) -> Result<Turn, String> {
+impl Sequence for FixedSequence {
+    fn next(&mut self, last: ActionResult, _: &SequenceContext<'_>) -> Result<NextAction, String> {
         let report = last?;
-        Ok(self.turns.next().unwrap_or(Turn::Done(report.note)))
+        Ok(self.actions.next().unwrap_or(NextAction::Done(report.note)))
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::{
     core::{
-        replicated::{Course, Deed, Job, Operation, State},
+        replicated::{Job, JobKind, Operation, OperationStatus, State},
         structure::MemberState,
     },
     model::server::ServerId,
@@ -10,7 +10,7 @@ use crate::{
 
 /// The next piece of work for an operation.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Next {
+pub enum NextWork {
     /// Run these jobs in parallel.
     Do(Vec<Job>),
     /// Roll back by running these stages in order, with the jobs of each stage in parallel.
@@ -22,40 +22,43 @@ pub enum Next {
 }
 
 /// Returns the operation's next piece of work. There is none while a recovery of the cluster runs.
-pub fn next(state: &State, operation: &Operation) -> Next {
+pub fn next(state: &State, operation: &Operation) -> NextWork {
     let cluster = state.clusters.get(&operation.cluster).filter(|cluster| cluster.slot.is_none());
     if cluster.is_none() {
-        return Next::Over;
+        return NextWork::Over;
     }
     match &operation.course {
-        Course::Running => match operation.stages.get(operation.stage) {
-            Some(jobs) => Next::Do(jobs.clone()),
-            None => Next::Finish,
+        OperationStatus::Running => match operation.stages.get(operation.stage) {
+            Some(jobs) => NextWork::Do(jobs.clone()),
+            None => NextWork::Finish,
         },
-        Course::Undoing { .. } => {
-            let reverse = |job: &Job| homeward(state, operation, job);
-            Next::TakeBack(operation.begun().map(|jobs| jobs.iter().filter_map(reverse).collect()).collect())
+        OperationStatus::Undoing { .. } => {
+            let reverse = |job: &Job| rollback_job(state, operation, job);
+            NextWork::TakeBack(
+                operation.started_stages().map(|jobs| jobs.iter().filter_map(reverse).collect()).collect(),
+            )
         }
-        _ => Next::Over,
+        _ => NextWork::Over,
     }
 }
 
 /// Returns the job that reverses `job`. If the server's former source was replaced or is out of service, the
 /// server goes below the primary instead. Returns `None` if the server has itself become the primary or has a
 /// pending fence or rejoin task.
-fn homeward(state: &State, operation: &Operation, job: &Job) -> Option<Job> {
+fn rollback_job(state: &State, operation: &Operation, job: &Job) -> Option<Job> {
     let cluster = state.clusters.get(&operation.cluster)?;
     let primary = cluster.primary.as_ref()?;
-    let mut reverse = job.undone_by()?;
-    let Deed::Follow { to, .. } = &mut reverse.deed else { return Some(reverse) };
+    let mut reverse = job.rollback_job()?;
+    let JobKind::Follow { to, .. } = &mut reverse.deed else { return Some(reverse) };
     let in_service = |server: &ServerId| {
         let member = cluster.members.get(server);
-        member.is_some_and(|member| member.state == MemberState::Normal) && state.order_of(server).is_none()
+        member.is_some_and(|member| member.state == MemberState::Normal)
+            && state.rejoin_task_of(server).is_none()
     };
     let mut later_recoveries = state.recoveries.range(operation.id..).map(|(_, recovery)| recovery);
     if !in_service(to) || later_recoveries.any(|recovery| recovery.old_primary.server == *to) {
         *to = primary.clone();
     }
-    let can_move = job.server != *primary && job.server != *to && state.order_of(&job.server).is_none();
+    let can_move = job.server != *primary && job.server != *to && state.rejoin_task_of(&job.server).is_none();
     can_move.then_some(reverse)
 }

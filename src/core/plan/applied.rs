@@ -60,8 +60,9 @@ pub fn has_delayed_relay_log(facts: &ServerFacts, channel: &Channel) -> bool {
 /// a sentence whose subject is the source.
 pub fn can_resend(source: &ServerFacts, facts: &ServerFacts, channel: &Channel) -> Result<(), String> {
     let lacks = channel.received.subtract(&facts.executed).subtract(&source.executed);
-    let lacks = lacks
-        .subtract(&lacks.passed_at(&source.executed.subtract(&source.executed.written_by(&source.identity))));
+    let lacks = lacks.subtract(
+        &lacks.at_or_before(&source.executed.subtract(&source.executed.written_by(&source.identity))),
+    );
     if !lacks.is_empty() {
         return Err(format!("lacks {lacks}"));
     }
@@ -73,7 +74,7 @@ pub fn can_resend(source: &ServerFacts, facts: &ServerFacts, channel: &Channel) 
 /// Returns the position from which a MariaDB replica at `position` can replicate from a source that has `purged` its binlogs, if
 /// the replica lacks nothing of them but `errant` transactions.
 pub fn position_after_errant(position: &GtidSet, purged: &GtidSet, errant: &GtidSet) -> Option<GtidSet> {
-    let lacks = purged.subtract(&purged.passed_at(position));
+    let lacks = purged.subtract(&purged.at_or_before(position));
     let (GtidSet::MariaDb(skipped), GtidSet::MariaDb(beyond)) = (&lacks, position.subtract(purged)) else {
         return None;
     };

@@ -25,16 +25,16 @@ pub mod topology;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use self::move_order::Way;
+use self::move_order::MoveOrder;
 pub use self::{
-    move_request::Ask,
-    server_request::Want,
-    topology::{Fleet, Seat},
+    move_request::MoveRequest,
+    server_request::ServerRequest,
+    topology::{ClusterTopology, TopologyEntry},
 };
 use crate::{
     core::{
         refusal::Refusal,
-        replicated::{Deed, Job, command::StartOperation},
+        replicated::{Job, JobKind, command::StartOperation},
         structure::Cluster,
     },
     model::server::ServerId,
@@ -69,21 +69,21 @@ impl Plan {
 }
 
 /// Plans the moves that give each server its requested source.
-pub fn plan(topology: &Fleet<'_>, requested: &Edges) -> Result<Plan, Refusal> {
-    let order = Way::new(topology, requested);
+pub fn plan(topology: &ClusterTopology<'_>, requested: &Edges) -> Result<Plan, Refusal> {
+    let order = MoveOrder::new(topology, requested);
     let (mut plan, mut refusals) = (Plan::default(), Vec::new());
     for (server, to) in requested {
-        let (replica, source) = (topology.seat(server)?, topology.seat(to)?);
+        let (replica, source) = (topology.entry(server)?, topology.entry(to)?);
         if replica.source == Some(to) {
             continue;
         }
-        if let Err(reason) = rules::may_follow_on(&order, replica, source) {
+        if let Err(reason) = rules::check_move_in_order(&order, replica, source) {
             refusals.push(reason);
             continue;
         }
         let Some(stage) = order.stage_of(server) else {
             // A server that is merely downstream of a loop adds no reason; the servers in the loop report it.
-            if order.above(server).any(|source| source == server) {
+            if order.ancestors(server).any(|source| source == server) {
                 let (server, to) = (topology.name(server), topology.name(to));
                 refusals.push(format!(
                     "{server} cannot replicate from {to}, which would replicate from {server} \
@@ -95,8 +95,8 @@ pub fn plan(topology: &Fleet<'_>, requested: &Edges) -> Result<Plan, Refusal> {
         if plan.stages.len() <= stage {
             plan.stages.resize(stage + 1, Vec::new());
         }
-        plan.stages[stage].push(job(topology, server, to)?);
-        let needed = order.above(server).chain(position::guide(&order, replica, source));
+        plan.stages[stage].push(move_job(topology, server, to)?);
+        let needed = order.ancestors(server).chain(position::reference_server(&order, replica, source));
         plan.through.extend(needed.filter(|other| order.stage_of(other).is_none()).cloned());
     }
     plan.through
@@ -107,10 +107,10 @@ pub fn plan(topology: &Fleet<'_>, requested: &Edges) -> Result<Plan, Refusal> {
     Ok(plan)
 }
 
-fn job(topology: &Fleet<'_>, server: &ServerId, to: &ServerId) -> Result<Job, Refusal> {
-    let replica = topology.seat(server)?;
+fn move_job(topology: &ClusterTopology<'_>, server: &ServerId, to: &ServerId) -> Result<Job, Refusal> {
+    let replica = topology.entry(server)?;
     // A replica whose source is outside the cluster has already been refused.
     let from = replica.source.cloned();
-    let deed = Deed::Follow { channel: replica.member.channel.clone(), from, to: to.clone() };
+    let deed = JobKind::Follow { channel: replica.member.channel.clone(), from, to: to.clone() };
     Ok(Job { server: server.clone(), deed })
 }

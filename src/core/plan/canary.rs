@@ -2,13 +2,13 @@
 //! connections. The canary is the replica that is cheapest to lose, and never the one that would be promoted.
 
 use super::{
-    choose::Sets,
-    preview::{self, Previewed},
+    choose::DecisionInputs,
+    preview::{self, PreviewRequest},
 };
 use crate::{
     core::{
         refusal::Refusal,
-        replicated::{Kind, State},
+        replicated::{RecoveryKind, State},
         structure::Cluster,
     },
     model::{
@@ -22,10 +22,10 @@ use crate::{
 pub fn choose(
     state: &State,
     cluster: &Cluster,
-    request: &Previewed,
-    inputs: &Sets,
+    request: &PreviewRequest,
+    inputs: &DecisionInputs,
 ) -> Result<(ServerId, ServerId), Refusal> {
-    assert_eq!(request.kind, Kind::Failover, "a canary is used only for an automatic failover");
+    assert_eq!(request.kind, RecoveryKind::Failover, "a canary is used only for an automatic failover");
     let candidate = preview::decide(state, cluster, request, inputs)?.candidate.server;
     let mut reasons = Vec::new();
     let mut eligible: Vec<(bool, &ServerId)> = Vec::new();
@@ -34,8 +34,9 @@ pub fn choose(
             continue;
         }
         let facts = inputs.facts.get(server);
-        let fits =
-            state.witness_fits(cluster, server, &candidate).and_then(|()| may_pause(facts, &member.channel));
+        let fits = state
+            .check_canary_replica(cluster, server, &candidate)
+            .and_then(|()| check_can_restart(facts, &member.channel));
         match fits {
             // A replica that does not acknowledge commits is preferred, because restarting it cannot delay
             // clients.
@@ -55,7 +56,7 @@ fn is_acker(cluster: &Cluster, server: &ServerId) -> bool {
 
 /// Checks that the replica's receiver can be restarted safely: both threads run, and the relay log is
 /// applied.
-fn may_pause(facts: Option<&ServerFacts>, channel: &str) -> Result<(), String> {
+fn check_can_restart(facts: Option<&ServerFacts>, channel: &str) -> Result<(), String> {
     let facts = facts.ok_or("it is unreachable")?;
     if facts.version.is_binlog_server() {
         return Err("it is a binlog server, which cannot be stopped while its source is silent".into());

@@ -27,14 +27,14 @@ use std::{
 use self::{
     explain::explain,
     followers::{older_follower, stranded},
-    last_resort::Against,
+    last_resort::Drawbacks,
 };
-use super::watermarks::{self, Marks};
+use super::watermarks::{self, Watermarks};
 use crate::{
     core::{
         refusal::{Considered, Refusal},
         replicated::{
-            recovery::{CatchUp, Decision, Kind, Recovery, Revoked, SpecialCases, Waiver},
+            recovery::{CatchUp, Decision, Recovery, RecoveryKind, Revoked, SpecialCases, Waiver},
             state::{DESIRED_STATE_LEVEL, State},
         },
         step::StepEnd,
@@ -52,7 +52,7 @@ use crate::{
 /// The facts from which the candidate is chosen: what was read from the replicas after their receivers were
 /// stopped, and what was last known about the old primary.
 #[derive(Debug, Clone, Default)]
-pub struct Sets {
+pub struct DecisionInputs {
     /// The facts of each member whose receiver was confirmed stopped (failover), or which was read
     /// (switchover).
     pub facts: BTreeMap<ServerId, ServerFacts>,
@@ -61,7 +61,7 @@ pub struct Sets {
     pub old_primary: Option<GtidSet>,
     /// The voters' GTID watermarks. They reveal a server that has lost transactions, or that has restarted
     /// and may have lost some (P6).
-    pub marks: Marks,
+    pub marks: Watermarks,
     /// Servers on which a lock would block writes if they were made writable now, with the reason
     /// (`StepReport::held_off`).
     pub held_off: BTreeMap<ServerId, String>,
@@ -75,9 +75,9 @@ pub struct Sets {
     pub passing_all: BTreeSet<ServerId>,
 }
 
-impl Sets {
+impl DecisionInputs {
     /// Records the result of a step that checked whether a lock would block writes on `server`.
-    pub fn hear_of_opening(&mut self, server: &ServerId, end: &StepEnd) {
+    pub fn record_lock_check(&mut self, server: &ServerId, end: &StepEnd) {
         let StepEnd::Done(report) = end else { return };
         match &report.held_off {
             Some(why) => drop(self.held_off.insert(server.clone(), why.clone())),
@@ -86,8 +86,8 @@ impl Sets {
     }
 
     /// Merges the watermarks of another voter.
-    pub fn raise(&mut self, others: Marks) {
-        watermarks::raise(&mut self.marks, others);
+    pub fn merge_watermarks(&mut self, others: Watermarks) {
+        watermarks::merge(&mut self.marks, others);
     }
 }
 
@@ -100,21 +100,21 @@ struct Candidate<'a> {
     channel: &'a Channel,
     lag_s: Option<u64>,
     /// The executed and received transactions that the server reports.
-    in_hand: GtidSet,
+    reported: GtidSet,
     /// The reported transactions, plus those that its GTID position implies (MariaDB).
     held: GtidSet,
     rule: PromotionRule,
     /// The address and version of a future replica that runs an older major version. A server can replicate
     /// only from the same or an older major version (MySQL 8.4 manual, 19.5.2; MariaDB's replication
     /// compatibility table).
-    older: Option<(String, String)>,
+    older_replica: Option<(String, String)>,
     /// Future replicas that could not replicate from the candidate, because it has purged binlogs that they
     /// need.
     stranded: Vec<String>,
     /// The candidate's source, if that is not the old primary.
-    behind: Option<&'a Member>,
+    intermediate_source: Option<&'a Member>,
     /// The reasons to promote the candidate only as a last resort.
-    against: Against,
+    drawbacks: Drawbacks,
     /// Errant transactions that the candidate may have purged from its binlogs, and which its replicas then
     /// skip.
     purged_errant: Option<GtidSet>,
@@ -134,7 +134,7 @@ impl Candidate<'_> {
 
     /// Returns whether every other replica can replicate from the candidate.
     fn suits_followers(&self) -> bool {
-        self.older.is_none() && self.stranded.is_empty()
+        self.older_replica.is_none() && self.stranded.is_empty()
     }
 
     fn unusable_donors_text(&self) -> String {
@@ -146,8 +146,8 @@ impl Candidate<'_> {
         self.lag_s.is_none_or(|lag| lag >= SWITCHOVER_LAG_S)
     }
 
-    fn against_it(&self) -> Option<String> {
-        let (address, version) = self.older.as_ref()?;
+    fn version_warning(&self) -> Option<String> {
+        let (address, version) = self.older_replica.as_ref()?;
         Some(format!(
             "its version {} is newer than that of {address} ({version}), which may not be able to \
              replicate from it",
@@ -155,7 +155,7 @@ impl Candidate<'_> {
         ))
     }
 
-    fn strands(&self) -> Option<String> {
+    fn purge_warning(&self) -> Option<String> {
         let replicas = self.stranded.join(", ");
         (!replicas.is_empty())
             .then(|| format!("it has purged binlogs that {replicas} would need to replicate from it"))
@@ -163,8 +163,8 @@ impl Candidate<'_> {
 
     /// Returns all warnings about the candidate, each preceded by a semicolon.
     fn reservations(&self) -> String {
-        let last_resort = self.against.text().map(|why| format!("as a last resort: {why}"));
-        let behind = self.behind.map(|source| match source.is_binlog_server() {
+        let last_resort = self.drawbacks.text().map(|why| format!("as a last resort: {why}"));
+        let behind = self.intermediate_source.map(|source| match source.is_binlog_server() {
             true => format!("it replicates through binlog server {}", source.address),
             false => format!("its source {} is unreachable too", source.address),
         });
@@ -174,13 +174,13 @@ impl Candidate<'_> {
                  purged from its binlogs"
             )
         });
-        let all = [behind, self.strands(), self.against_it(), skips, last_resort];
+        let all = [behind, self.purge_warning(), self.version_warning(), skips, last_resort];
         all.into_iter().flatten().map(|why| format!("; {why}")).collect()
     }
 }
 
 /// Chooses the candidate, or refuses the promotion. The same inputs always give the same decision.
-pub fn decide(state: &State, recovery: &Recovery, inputs: &Sets) -> Result<Decision, Refusal> {
+pub fn decide(state: &State, recovery: &Recovery, inputs: &DecisionInputs) -> Result<Decision, Refusal> {
     let cluster = state.clusters.get(&recovery.cluster).ok_or_else(|| Refusal::Unknown {
         what: "cluster".into(),
         name: recovery.cluster.0.clone(),
@@ -192,7 +192,7 @@ pub fn decide(state: &State, recovery: &Recovery, inputs: &Sets) -> Result<Decis
     for member in cluster.members.values().filter(|m| m.server != recovery.old_primary.server) {
         match eligible(state, cluster, recovery, member, inputs) {
             Ok(candidate) => candidates.push(candidate),
-            Err(why) => considered.push(passed(member, why)),
+            Err(why) => considered.push(not_chosen(member, why)),
         }
     }
     // Transactions that only a binlog server or a second-tier replica has were never acknowledged. They are
@@ -204,10 +204,10 @@ pub fn decide(state: &State, recovery: &Recovery, inputs: &Sets) -> Result<Decis
             || is_acker(recovery, inputs, member)
             || candidates.iter().any(|c| c.member.server == member.server)
     });
-    candidates.retain(|candidate| match too_far(state, recovery, candidate.member) {
+    candidates.retain(|candidate| match location_obstacle(state, recovery, candidate.member) {
         None => true,
         Some(why) => {
-            considered.push(passed(candidate.member, why));
+            considered.push(not_chosen(candidate.member, why));
             false
         }
     });
@@ -222,14 +222,14 @@ pub fn decide(state: &State, recovery: &Recovery, inputs: &Sets) -> Result<Decis
     let mut catch_ups = recovery.decision.as_ref().map(|d| d.special.catch_ups.clone()).unwrap_or_default();
     // A donor that has died since then is no longer among the inputs.
     catch_ups.iter().for_each(|earlier| known.merge(&earlier.missing));
-    let mut must_hold = best.in_hand.clone();
+    let mut must_hold = best.reported.clone();
     if let Some(catch_up) = &best.catch_up {
         must_hold.merge(&catch_up.missing);
         must_hold.merge(&catch_up.skipped);
         catch_ups.push(catch_up.clone());
     }
     // A switchover waits until the candidate has caught up with the fenced old primary, so nothing is lost.
-    if recovery.kind == Kind::Switchover && !is_injected(Mutant::SwitchoverWithoutEquality) {
+    if recovery.kind == RecoveryKind::Switchover && !is_injected(Mutant::SwitchoverWithoutEquality) {
         must_hold.merge(&known);
     }
     let lost = known.subtract(&must_hold).subtract(&best.held);
@@ -267,7 +267,7 @@ pub fn decide(state: &State, recovery: &Recovery, inputs: &Sets) -> Result<Decis
             purged_errant: best.purged_errant.clone(),
             candidate_in_downtime: state.downtimes.contains_key(&best.member.server),
         };
-        ahead::name(recovery, inputs, &mut decision);
+        ahead::record(recovery, inputs, &mut decision);
     }
     let follows = |m: &&&Member| is_acker(recovery, inputs, m) && !decision.special.ahead.contains(&m.server);
     let mut ackers: Vec<Revoked> = others.iter().filter(follows).map(|m| revoked(m, recovery)).collect();
@@ -309,7 +309,7 @@ fn too_few_ackers(
     )))
 }
 
-fn passed(member: &Member, why: String) -> Considered {
+fn not_chosen(member: &Member, why: String) -> Considered {
     Considered { server: member.server.clone(), address: member.address.to_string(), chosen: false, why }
 }
 
@@ -319,7 +319,7 @@ fn eligible<'a>(
     cluster: &'a Cluster,
     recovery: &Recovery,
     member: &'a Member,
-    inputs: &'a Sets,
+    inputs: &'a DecisionInputs,
 ) -> Result<Candidate<'a>, String> {
     match &member.state {
         MemberState::Normal => {}
@@ -357,7 +357,7 @@ fn eligible<'a>(
     }
     let Some(facts) = facts else {
         return Err(match recovery.kind {
-            Kind::Switchover => "it is unreachable".into(),
+            RecoveryKind::Switchover => "it is unreachable".into(),
             _ => "it is unreachable, or its IO thread was not confirmed stopped, so its transactions \
                  are unknown"
                 .into(),
@@ -366,7 +366,7 @@ fn eligible<'a>(
     let Some(channel) = facts.channels.first() else {
         return Err("it is not a replica".into());
     };
-    if !is_direct && let Some(why) = second_tier::hinders(cluster, recovery, member, inputs) {
+    if !is_direct && let Some(why) = second_tier::obstacle(cluster, recovery, member, inputs) {
         return Err(why);
     }
     if !facts.gtid_on || !channel.by_gtid {
@@ -383,25 +383,26 @@ fn eligible<'a>(
     if let Some((number, text)) = &channel.applier_error {
         return Err(format!("its SQL thread has failed: error {number}, {text}"));
     }
-    if let (Kind::Switchover, Some(why)) = (recovery.kind, inputs.held_off.get(&member.server)) {
+    if let (RecoveryKind::Switchover, Some(why)) = (recovery.kind, inputs.held_off.get(&member.server)) {
         return Err(format!("it cannot be made writable now: {why}"));
     }
     // A donor's delay may be suspended at the moment.
     let suspended = recovery.decision.as_ref().and_then(|d| d.special.delay_to_restore(&member.server));
     let delay_s = channel.delay_s.max(suspended.unwrap_or(0));
     if delay_s > 0 {
-        let as_donor = match recovery.kind != Kind::Switchover && state.feature_level >= DESIRED_STATE_LEVEL {
-            true => {
-                "; if no other replica has the latest transactions, its delay is suspended until it \
+        let as_donor =
+            match recovery.kind != RecoveryKind::Switchover && state.feature_level >= DESIRED_STATE_LEVEL {
+                true => {
+                    "; if no other replica has the latest transactions, its delay is suspended until it \
                  has passed them on"
-            }
-            false => "",
-        };
+                }
+                false => "",
+            };
         return Err(format!("it is a delayed replica ({delay_s} s){as_donor}"));
     }
     // A switchover can keep the current primary, so a server in downtime is not even a last resort unless the
     // operator names it.
-    if recovery.kind == Kind::Switchover
+    if recovery.kind == RecoveryKind::Switchover
         && recovery.to.as_ref() != Some(&member.server)
         && let Some(downtime) = last_resort::downtime(state, &member.server)
     {
@@ -409,10 +410,10 @@ fn eligible<'a>(
     }
     let in_hand = match is_injected(Mutant::CandidateByExecutedSet) {
         true => facts.executed.clone(),
-        false => facts.in_hand(),
+        false => facts.executed_or_received(),
     };
-    let implied = passed_by(recovery, facts, inputs);
-    if let Some(shrunk) = watermarks::shrunk(inputs.marks.get(&member.server), facts, &implied) {
+    let implied = implied_by_position(recovery, facts, inputs);
+    if let Some(shrunk) = watermarks::lost_transactions(inputs.marks.get(&member.server), facts, &implied) {
         return Err(format!("it has lost transactions that it had before ({shrunk})"));
     }
     let mut held = in_hand.clone();
@@ -421,20 +422,20 @@ fn eligible<'a>(
     let purged_errant = errant::purged(state, recovery, inputs, facts);
     let stranded = stranded(cluster, recovery, member, facts, purged_errant.as_ref(), inputs);
     let behind = second_tier::source(cluster, recovery, member);
-    let against = Against::default();
+    let against = Drawbacks::default();
     let lag_s = inputs.lags.get(&member.server).copied().or(channel.lag_s);
     Ok(Candidate {
         member,
         facts,
         channel,
         lag_s,
-        in_hand,
+        reported: in_hand,
         held,
         rule,
-        older,
+        older_replica: older,
         stranded,
-        behind,
-        against,
+        intermediate_source: behind,
+        drawbacks: against,
         purged_errant,
         catch_up: None,
         unusable_donors: Vec::new(),
@@ -447,7 +448,7 @@ fn eligible<'a>(
 /// before that position was received, whichever server wrote it, except the replica's own transactions, which
 /// a source never sends back. The position must be part of the old primary's history: a replica with a
 /// diverged history has received none of this.
-fn passed_by(recovery: &Recovery, facts: &ServerFacts, inputs: &Sets) -> GtidSet {
+fn implied_by_position(recovery: &Recovery, facts: &ServerFacts, inputs: &DecisionInputs) -> GtidSet {
     let Target { identity, address, .. } = &recovery.old_primary;
     let nothing = GtidSet::empty(identity.flavor);
     let (Some(executed), [channel]) = (&inputs.old_primary, &facts.channels[..]) else { return nothing };
@@ -463,7 +464,7 @@ fn passed_by(recovery: &Recovery, facts: &ServerFacts, inputs: &Sets) -> GtidSet
     };
     let beyond = position.subtract(executed);
     let elsewhere = beyond.subtract(&beyond.written_by(identity));
-    let implied = executed.passed_at(&position.subtract(&elsewhere));
+    let implied = executed.at_or_before(&position.subtract(&elsewhere));
     implied.subtract(&implied.written_by(&facts.identity))
 }
 
@@ -472,7 +473,7 @@ fn passed_by(recovery: &Recovery, facts: &ServerFacts, inputs: &Sets) -> GtidSet
 fn union(
     cluster: &Cluster,
     recovery: &Recovery,
-    inputs: &Sets,
+    inputs: &DecisionInputs,
     include: impl Fn(&Member) -> bool,
 ) -> GtidSet {
     let mut held = GtidSet::empty(cluster.flavor);
@@ -482,7 +483,7 @@ fn union(
         let Some(member) = cluster.members.get(server).filter(is_in_service).filter(|m| include(m)) else {
             continue;
         };
-        let mut transactions = facts.in_hand();
+        let mut transactions = facts.executed_or_received();
         // Transactions from another topology cannot be lost by this cluster.
         if facts.channels.len() > 1 {
             let ours = cluster.members.values().map(|m| transactions.written_by(&m.identity));
@@ -505,7 +506,7 @@ fn union(
     held
 }
 
-fn known_transactions(mut known: GtidSet, inputs: &Sets) -> GtidSet {
+fn known_transactions(mut known: GtidSet, inputs: &DecisionInputs) -> GtidSet {
     if let Some(old) = inputs.old_primary.as_ref().filter(|_| !is_injected(Mutant::LossNotNamed)) {
         known.merge(old);
     }
@@ -520,28 +521,28 @@ fn best<'a, 'b>(
     considered: &mut Vec<Considered>,
 ) -> Result<&'b Candidate<'a>, Refusal> {
     let old_datacenter = state.datacenter_of(&recovery.old_primary.address);
-    let is_switchover = recovery.kind == Kind::Switchover;
-    let missing = |c: &Candidate<'_>| c.held.lacks(held);
+    let is_switchover = recovery.kind == RecoveryKind::Switchover;
+    let missing = |c: &Candidate<'_>| c.held.count_missing(held);
     candidates.sort_by_cached_key(|c| {
         (
             (is_switchover && recovery.to.as_ref() != Some(&c.member.server)),
             // A switchover waits for the candidate to catch up, so transactions in flight do not matter; only
             // lag does.
-            if is_switchover { u64::from(c.lags()) } else { c.will_hold().lacks(held) },
+            if is_switchover { u64::from(c.lags()) } else { c.will_hold().count_missing(held) },
             recovery.to.as_ref() != Some(&c.member.server),
-            c.against.weight(),
+            c.drawbacks.weight(),
             c.stranded.len(),
-            c.older.is_some(),
+            c.older_replica.is_some(),
             // A catch-up prolongs the outage. A server that is merely preferred takes over in a second step.
             c.catch_up.is_some(),
             c.rule,
             state.datacenter_of(&c.member.address) != old_datacenter,
-            c.behind.is_some(),
-            missing(c).saturating_add(c.facts.executed.lacks(&c.in_hand)),
+            c.intermediate_source.is_some(),
+            missing(c).saturating_add(c.facts.executed.count_missing(&c.reported)),
             c.member.address.clone(),
         )
     });
-    check_wish(recovery, candidates, considered)?;
+    check_requested_candidate(recovery, candidates, considered)?;
     let Some(first) = candidates.first() else {
         return Err(Refusal::NoSafeCandidate { considered: std::mem::take(considered) });
     };
@@ -562,7 +563,7 @@ fn best<'a, 'b>(
 
 /// Returns why policy forbids a primary in the server's datacenter or region. A server that the operator
 /// names may be in any region.
-fn too_far(state: &State, recovery: &Recovery, member: &Member) -> Option<String> {
+fn location_obstacle(state: &State, recovery: &Recovery, member: &Member) -> Option<String> {
     let [old, new] = [&recovery.old_primary.address, &member.address].map(|at| state.datacenter_of(at));
     let (old, policy) = (old?, state.policy_of(&recovery.cluster));
     if !policy.allow_other_datacenter && new.as_ref() != Some(&old) {
@@ -583,7 +584,7 @@ fn too_far(state: &State, recovery: &Recovery, member: &Member) -> Option<String
 
 /// Refuses the promotion if the operator named a server that is not ranked first. Another server is never
 /// substituted silently.
-fn check_wish(
+fn check_requested_candidate(
     recovery: &Recovery,
     candidates: &[Candidate<'_>],
     considered: &mut Vec<Considered>,
@@ -593,7 +594,7 @@ fn check_wish(
         return Ok(());
     }
     if let Some(candidate) = candidates.iter().find(|c| &c.member.server == requested) {
-        considered.push(passed(
+        considered.push(not_chosen(
             candidate.member,
             "it was requested, but another server has transactions that it lacks".into(),
         ));
@@ -611,21 +612,21 @@ fn is_sibling(cluster: &Cluster, recovery: &Recovery, member: &Member) -> bool {
     let behind = second_tier::source(cluster, recovery, member);
     let follows = member.source.as_ref() == Some(&recovery.old_primary.server)
         || behind.is_some_and(|source| !source.is_binlog_server() || was_chosen());
-    let returns = recovery.kind == Kind::Switchover && member.server == recovery.old_primary.server;
+    let returns = recovery.kind == RecoveryKind::Switchover && member.server == recovery.old_primary.server;
     (follows || returns && member.channels <= 1) && member.state == MemberState::Normal
 }
 
-fn is_acker(recovery: &Recovery, inputs: &Sets, member: &Member) -> bool {
+fn is_acker(recovery: &Recovery, inputs: &DecisionInputs, member: &Member) -> bool {
     let listed = recovery.semi_sync.as_ref().is_some_and(|(_, ackers)| ackers.contains(&member.server));
     listed && inputs.facts.contains_key(&member.server) && member.server != recovery.old_primary.server
 }
 
 /// Returns whether a switchover may enable semi-sync on this replica, to replace an acker that it promotes. A
 /// failover does not, because it would be rolled back if the replica then failed to replicate.
-fn is_spare_acker(state: &State, recovery: &Recovery, inputs: &Sets, member: &Member) -> bool {
+fn is_spare_acker(state: &State, recovery: &Recovery, inputs: &DecisionInputs, member: &Member) -> bool {
     let server = &member.server;
     let is_switched_off = |cluster: &Cluster| cluster.desired.ackers.get(server) == Some(&false);
-    recovery.kind == Kind::Switchover
+    recovery.kind == RecoveryKind::Switchover
         && state.feature_level >= DESIRED_STATE_LEVEL
         && state.policy_of(&recovery.cluster).semi_sync_ackers != Ackers::AsTheyAre
         && !state.clusters.get(&recovery.cluster).is_some_and(is_switched_off)

@@ -103,7 +103,7 @@ pub fn binlog_server_may_acknowledge(relay: &Member) -> String {
 }
 
 /// Returns the recorded ackers that are no longer observed as ackers. Writes that they acknowledged may exist
-/// nowhere else, so they stay on record until the other ackers have caught up ([`hold_all`]).
+/// nowhere else, so they stay on record until the other ackers have caught up ([`all_caught_up`]).
 pub fn leaving(before: &Durability, now: &Durability) -> Vec<ServerId> {
     let (Durability::SemiSync { ackers: before, .. }, Durability::SemiSync { ackers: now, .. }) =
         (before, now)
@@ -124,9 +124,9 @@ pub fn acknowledges(facts: &ServerFacts, primary: &Member) -> bool {
 
 /// Returns whether the ackers have everything that the primary had executed. The primary must have been read
 /// before them.
-pub fn hold_all(primary: &ServerFacts, ackers: &[ServerFacts]) -> bool {
+pub fn all_caught_up(primary: &ServerFacts, ackers: &[ServerFacts]) -> bool {
     let executed = primary.executed.position();
-    ackers.iter().all(|acker| acker.in_hand().contains(&executed))
+    ackers.iter().all(|acker| acker.executed_or_received().contains(&executed))
 }
 
 #[cfg(test)]
@@ -168,8 +168,8 @@ mod tests {
         };
         assert_eq!(leaving(&semi(&[2, 3]), &semi(&[3, 4])), [samples::id(2)]);
         assert_eq!(leaving(&semi(&[2]), &Durability::Async), [], "asynchronous rules hold from now on");
-        assert_eq!(semi(&[3, 4]).with([samples::id(2)]), semi(&[2, 3, 4]));
-        assert_eq!(Durability::Async.with([samples::id(2)]), Durability::Async);
+        assert_eq!(semi(&[3, 4]).with_ackers([samples::id(2)]), semi(&[2, 3, 4]));
+        assert_eq!(Durability::Async.with_ackers([samples::id(2)]), Durability::Async);
     }
 
     #[test]
@@ -201,8 +201,8 @@ mod tests {
             facts.channels[0].received = of(to);
             facts
         };
-        assert!(hold_all(&primary, &[acker(2, 10), acker(3, 12)]));
-        assert!(!hold_all(&primary, &[acker(2, 10), acker(3, 9)]));
+        assert!(all_caught_up(&primary, &[acker(2, 10), acker(3, 12)]));
+        assert!(!all_caught_up(&primary, &[acker(2, 10), acker(3, 9)]));
     }
 
     #[test]

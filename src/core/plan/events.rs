@@ -7,12 +7,12 @@
 use crate::{
     core::{
         analysis::observation::Observation,
-        replicated::{Ending, Kind, Recovery, State},
+        replicated::{Ending, Recovery, RecoveryKind, State},
         structure::{Cluster, Target},
     },
     model::{
         facts::ServerFacts,
-        inventory::{EventStatus, Routine, ScheduledEvent},
+        inventory::{EventStatus, FiltersAndEvents, ScheduledEvent},
         policy::ScheduledEvents,
         server::{Flavor, ServerId},
     },
@@ -28,7 +28,7 @@ const ALTER_TAKES_S: u64 = 60;
 
 /// The events whose status is to be set on the new primary.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Move {
+pub struct EventMove {
     /// The ID of the recovery that changed the primary.
     pub recovery: u64,
     /// The events as they were last seen on the old primary.
@@ -37,7 +37,7 @@ pub struct Move {
     pub read_first: Option<Target>,
 }
 
-impl Move {
+impl EventMove {
     /// Replaces the last inventory of the old primary by one that was taken after it had become read-only.
     pub fn use_final_reading(&mut self, facts: &ServerFacts) {
         let is_old_primary =
@@ -69,7 +69,7 @@ pub fn to_move<'a>(
     state: &State,
     cluster: &Cluster,
     observation_of: impl Fn(&ServerId) -> Option<&'a Observation>,
-) -> Option<Move> {
+) -> Option<EventMove> {
     if cluster.slot.is_some() || state.policy_of(&cluster.id).scheduled_events == ScheduledEvents::Leave {
         return None;
     }
@@ -86,8 +86,8 @@ pub fn to_move<'a>(
     // The first event may have been created, and the scheduler started, since the last inventory.
     let sees_events =
         new.and_then(|new| new.access.as_ref()?.grants.as_ref()).is_some_and(|g| g.has("EVENT"));
-    let read_first = (last.kind == Kind::Switchover).then(|| last.old_primary.clone());
-    (!events.is_empty() || scheduler == Some(true) || sees_events).then_some(Move {
+    let read_first = (last.kind == RecoveryKind::Switchover).then(|| last.old_primary.clone());
+    (!events.is_empty() || scheduler == Some(true) || sees_events).then_some(EventMove {
         recovery: last.id,
         events,
         read_first,
@@ -96,7 +96,7 @@ pub fn to_move<'a>(
 
 /// Returns the events with the status that they had before a fence stopped them. Only MariaDB's fence does that, and the server is
 /// read-only afterwards. In all other cases a user ran `DISABLE ON SLAVE`.
-fn before_fence(flavor: Flavor, routine: &Routine) -> Vec<ScheduledEvent> {
+fn before_fence(flavor: Flavor, routine: &FiltersAndEvents) -> Vec<ScheduledEvent> {
     let is_fenced = flavor == Flavor::MariaDb && routine.writable_since_s.is_none();
     let mut events = routine.events.clone();
     for event in events.iter_mut().filter(|event| event.status == EventStatus::StoppedHere) {
@@ -259,13 +259,14 @@ mod tests {
         let old = samples::member(Flavor::MariaDb, 1).target();
         let events =
             vec![event("disabled late", EventStatus::Running), event("by a user", EventStatus::Disabled)];
-        let mut planned = Move { recovery: 5, events, read_first: Some(old) };
+        let mut planned = EventMove { recovery: 5, events, read_first: Some(old) };
         let events = vec![
             event("disabled late", EventStatus::Disabled),
             event("by a user", EventStatus::StoppedHere),
             event("created late", EventStatus::StoppedHere),
         ];
-        let routine = Some(Routine { events, read_at_s: Some(1_000), ..Routine::default() });
+        let routine =
+            Some(FiltersAndEvents { events, read_at_s: Some(1_000), ..FiltersAndEvents::default() });
         planned.use_final_reading(&ServerFacts {
             routine,
             read_only: true,
@@ -306,11 +307,11 @@ mod tests {
             recoveries: [(5, recovery)].into(),
             ..State::default()
         };
-        (state, seen(vec![event("nightly", EventStatus::Running)], "ON"))
+        (state, observation(vec![event("nightly", EventStatus::Running)], "ON"))
     }
 
-    fn seen(events: Vec<ScheduledEvent>, scheduler: &str) -> Observation {
-        let routine = Some(Routine { events, ..Routine::default() });
+    fn observation(events: Vec<ScheduledEvent>, scheduler: &str) -> Observation {
+        let routine = Some(FiltersAndEvents { events, ..FiltersAndEvents::default() });
         let facts = ServerFacts { routine, ..samples::facts(Flavor::MySql, 1) };
         let settings = vec![("event_scheduler".to_owned(), scheduler.to_owned())];
         let access = Access {
@@ -330,7 +331,7 @@ mod tests {
         Observation { facts: Some(Arc::new(facts)), access: Some(Arc::new(access)), ..Observation::default() }
     }
 
-    fn wanted(state: &State, old: &Observation) -> Option<Move> {
+    fn planned_move(state: &State, old: &Observation) -> Option<EventMove> {
         let cluster = state.clusters.values().next()?;
         to_move(state, cluster, |server| (*server == samples::id(1)).then_some(old))
     }
@@ -338,7 +339,7 @@ mod tests {
     #[test]
     fn running_events_are_moved_once() {
         let (mut state, old) = replaced();
-        let found = wanted(&state, &old).expect("it is to be moved");
+        let found = planned_move(&state, &old).expect("it is to be moved");
         assert_eq!((found.recovery, found.events[0].to_string().as_str()), (5, "app.nightly"));
         let record = StepRecord {
             step: STEP.into(),
@@ -349,18 +350,18 @@ mod tests {
             took_ms: 0,
         };
         state.recoveries.get_mut(&5).expect("the recovery").steps.push(record);
-        assert_eq!(wanted(&state, &old), None, "the step is already recorded");
+        assert_eq!(planned_move(&state, &old), None, "the step is already recorded");
     }
 
     /// An inventory can be a minute old, and by the next one a fence has stopped the events.
     #[test]
     fn a_move_is_planned_without_known_events_if_the_scheduler_ran() {
         let (state, _) = replaced();
-        assert_eq!(wanted(&state, &seen(vec![], "ON")).expect("there may be some").events, []);
-        assert_eq!(wanted(&state, &seen(vec![], "OFF")), None);
+        assert_eq!(planned_move(&state, &observation(vec![], "ON")).expect("there may be some").events, []);
+        assert_eq!(planned_move(&state, &observation(vec![], "OFF")), None);
         let cluster = state.clusters.values().next().expect("one");
         for (scheduler, moved) in [("ON", true), ("OFF", false)] {
-            let new = seen(vec![], scheduler);
+            let new = observation(vec![], scheduler);
             let found = to_move(&state, cluster, |server| (*server == samples::id(2)).then_some(&new));
             assert_eq!(
                 found.is_some(),
@@ -375,12 +376,12 @@ mod tests {
         let (state, old) = replaced();
         let mut left = state.clone();
         left.policy.scheduled_events = ScheduledEvents::Leave;
-        assert_eq!(wanted(&left, &old), None);
+        assert_eq!(planned_move(&left, &old), None);
         let mut busy = state.clone();
         busy.clusters.values_mut().for_each(|cluster| cluster.slot = Some(6));
-        assert_eq!(wanted(&busy, &old), None);
+        assert_eq!(planned_move(&busy, &old), None);
         let mut moved = state;
         moved.clusters.values_mut().for_each(|cluster| cluster.epoch = 3);
-        assert_eq!(wanted(&moved, &old), None, "the primary has changed again");
+        assert_eq!(planned_move(&moved, &old), None, "the primary has changed again");
     }
 }

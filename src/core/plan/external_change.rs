@@ -14,7 +14,7 @@ use crate::{
 
 /// How the observed primary compares with the recorded one.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outside {
+pub enum ExternalChange {
     /// The observations show no change of the primary.
     Same,
     /// The observations differ from the record, but do not agree on a new primary.
@@ -33,9 +33,9 @@ pub enum Outside {
 
 /// Compares the record with the facts of the reachable members. Unreachable members are ignored, except that
 /// nothing is concluded if the recorded primary is one of them.
-pub fn changed_by_others(cluster: &Cluster, facts: &BTreeMap<ServerId, Arc<ServerFacts>>) -> Outside {
-    let Some(old) = cluster.primary_member() else { return Outside::Same };
-    let Some(old_facts) = facts.get(&old.server) else { return Outside::Same };
+pub fn detect(cluster: &Cluster, facts: &BTreeMap<ServerId, Arc<ServerFacts>>) -> ExternalChange {
+    let Some(old) = cluster.primary_member() else { return ExternalChange::Same };
+    let Some(old_facts) = facts.get(&old.server) else { return ExternalChange::Same };
     // Members of a replication group (Group Replication, Galera) may be writable at the same time, so they
     // are ignored.
     let others = || {
@@ -44,13 +44,13 @@ pub fn changed_by_others(cluster: &Cluster, facts: &BTreeMap<ServerId, Arc<Serve
         };
         cluster.members.values().filter(is_reachable)
     };
-    let roots: Vec<&Member> = others().filter(|m| takes_writes_alone(&facts[&m.server])).collect();
+    let roots: Vec<&Member> = others().filter(|m| is_writable_without_source(&facts[&m.server])).collect();
     let followed = |root: &Member| cluster.members.values().any(|m| follows(cluster, facts, m, root));
-    if takes_writes_alone(old_facts) {
+    if is_writable_without_source(old_facts) {
         // The recorded primary is intact. A detached replica counts as a second primary only once it has
         // replicas.
         let rival = roots.iter().find(|root| followed(root));
-        return rival.map_or(Outside::Same, |rival| {
+        return rival.map_or(ExternalChange::Same, |rival| {
             unclear(format!(
                 "{} is writable and has replicas, while {} is writable too",
                 rival.address, old.address
@@ -58,7 +58,7 @@ pub fn changed_by_others(cluster: &Cluster, facts: &BTreeMap<ServerId, Arc<Serve
         });
     }
     let new = match roots[..] {
-        [] => return Outside::Same,
+        [] => return ExternalChange::Same,
         [new] => new,
         _ => {
             let names: Vec<String> = roots.iter().map(|m| m.address.to_string()).collect();
@@ -83,7 +83,7 @@ pub fn changed_by_others(cluster: &Cluster, facts: &BTreeMap<ServerId, Arc<Serve
         ));
     }
     match followed(new) {
-        true => Outside::Moved {
+        true => ExternalChange::Moved {
             primary: new.server.clone(),
             why: format!(
                 "changed outside Quorate: {} is writable and all reachable replicas replicate from \
@@ -101,11 +101,11 @@ pub fn changed_by_others(cluster: &Cluster, facts: &BTreeMap<ServerId, Arc<Serve
     }
 }
 
-fn unclear(what: String) -> Outside {
-    Outside::Unclear { why: format!("the primary may have been changed outside Quorate: {what}") }
+fn unclear(what: String) -> ExternalChange {
+    ExternalChange::Unclear { why: format!("the primary may have been changed outside Quorate: {what}") }
 }
 
-fn takes_writes_alone(facts: &ServerFacts) -> bool {
+fn is_writable_without_source(facts: &ServerFacts) -> bool {
     facts.channels.is_empty() && facts.writable()
 }
 

@@ -9,7 +9,7 @@ use crate::core::{
 };
 
 /// The maximum number of servers that an alert names. The rest are only counted.
-const NAMED: usize = 10;
+const NAMED_MAX: usize = 10;
 // These markers identify the alerts in the stored audit log, also those of earlier releases, and must not
 // change.
 const LOST: &str = " is lost: ";
@@ -29,11 +29,11 @@ impl Site {
     /// count as an outage.
     pub fn is_lost(&self) -> bool {
         let all = self.servers.len() + self.nodes.len();
-        all > 1 && !self.servers.is_empty() && !self.answers()
+        all > 1 && !self.servers.is_empty() && !self.is_reachable()
     }
 
     /// Returns whether any server or node in the datacenter is reachable.
-    pub fn answers(&self) -> bool {
+    pub fn is_reachable(&self) -> bool {
         self.servers.values().chain(self.nodes.values()).any(|answers| *answers)
     }
 }
@@ -44,35 +44,35 @@ pub fn datacenter_of(state: &State, member: &Member) -> Option<String> {
 }
 
 /// Returns the alert text for a lost datacenter.
-pub fn lost(name: &str, site: &Site) -> String {
+pub fn lost_alert(name: &str, site: &Site) -> String {
     let nodes: Vec<String> = site.nodes.keys().map(ToString::to_string).collect();
     let nodes = match nodes.len() {
         0 => String::new(),
         1 => format!(", nor does node {}", nodes[0]),
         _ => format!(", nor do nodes {}", nodes.join(", ")),
     };
-    format!("datacenter {name}{LOST}{}{nodes}", silent(site.servers.keys().cloned()))
+    format!("datacenter {name}{LOST}{}{nodes}", unreachable_text(site.servers.keys().cloned()))
 }
 
 /// Returns a clause that lists unreachable servers.
-pub fn silent(servers: impl Iterator<Item = String>) -> String {
+pub fn unreachable_text(servers: impl Iterator<Item = String>) -> String {
     let servers: Vec<String> = servers.collect();
-    let named = servers[..servers.len().min(NAMED)].join(", ");
+    let named = servers[..servers.len().min(NAMED_MAX)].join(", ");
     let verb = if servers.len() == 1 { "does not answer" } else { "do not answer" };
-    match servers.len().saturating_sub(NAMED) {
+    match servers.len().saturating_sub(NAMED_MAX) {
         0 => format!("{named} {verb}"),
         more => format!("{named} and {more} more {verb}"),
     }
 }
 
 /// Returns the alert text for a datacenter that is reachable again.
-pub fn back(name: &str, site: &Site) -> String {
+pub fn back_alert(name: &str, site: &Site) -> String {
     let reachable = site.servers.values().filter(|is_up| **is_up).count();
     format!("datacenter {name}{BACK}{reachable} of {} servers are reachable", site.servers.len())
 }
 
 /// Returns the datacenters that were reported lost and have not been reported back since.
-pub fn told(state: &State) -> BTreeSet<String> {
+pub fn reported_lost(state: &State) -> BTreeSet<String> {
     let mut lost = BTreeSet::new();
     for entry in state.audit.iter().filter(|entry| entry.kind == EventKind::Alert && entry.cluster.is_none())
     {
@@ -109,7 +109,7 @@ mod tests {
     #[test]
     fn a_reported_outage_is_remembered_until_it_ends() {
         let gone = site(&[("a:1", false), ("b:1", false)], &[(3, false)]);
-        let text = lost("dc2", &gone);
+        let text = lost_alert("dc2", &gone);
         assert_eq!(text, "datacenter dc2 is lost: a:1, b:1 do not answer, nor does node 3");
         let mut state = State::default();
         let mut report = |text: String| {
@@ -125,9 +125,9 @@ mod tests {
                 by: String::new(),
                 text,
             });
-            told(&state)
+            reported_lost(&state)
         };
         assert_eq!(report(text), BTreeSet::from(["dc2".to_owned()]));
-        assert!(report(back("dc2", &site(&[("a:1", true), ("b:1", false)], &[]))).is_empty());
+        assert!(report(back_alert("dc2", &site(&[("a:1", true), ("b:1", false)], &[]))).is_empty());
     }
 }

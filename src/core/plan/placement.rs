@@ -4,8 +4,8 @@
 
 use crate::{
     core::{
-        replicated::{Change, Course, Deed, State},
-        structure::{Cluster, Member, MemberState, Target, rejoin_tasks::Cause},
+        replicated::{Change, JobKind, OperationStatus, State},
+        structure::{Cluster, Member, MemberState, Target, rejoin_tasks::RejoinCause},
     },
     model::{
         facts::{Receiver, ServerFacts},
@@ -20,7 +20,7 @@ pub const DETACHED_FOR_MS: u64 = 2_000;
 
 /// A server that is writable and is not the primary.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Beside {
+pub struct WritableReplica {
     pub cluster: ClusterId,
     /// The primary epoch in which the server was found.
     pub epoch: u64,
@@ -34,7 +34,7 @@ pub struct Beside {
 /// the primary is unknown, or policy only reports writable replicas. Downtime and maintenance make no
 /// exception: operators use them to announce a reboot, after which a server's configuration may leave it
 /// writable.
-pub fn beside(state: &State, server: &ServerId, facts: &ServerFacts) -> Option<Beside> {
+pub fn writable_replica(state: &State, server: &ServerId, facts: &ServerFacts) -> Option<WritableReplica> {
     let cluster = state.cluster_of(server).filter(|cluster| cluster.slot.is_none())?;
     let primary = cluster.primary_member().filter(|primary| primary.server != *server)?;
     // A server that is back at its address after another one ran there stays `Changed` until an operator
@@ -44,8 +44,9 @@ pub fn beside(state: &State, server: &ServerId, facts: &ServerFacts) -> Option<B
     let detached = facts.channels.iter().all(|channel| channel.receiver == Receiver::Stopped);
     // A replica that is out of service is not repointed in a change of the primary, and is not listed as left
     // behind.
-    let was_placed_by_operator =
-        |replica: &Member| replica.state == MemberState::Normal && !were_left(state, server, &replica.server);
+    let was_placed_by_operator = |replica: &Member| {
+        replica.state == MemberState::Normal && !were_left_behind(state, server, &replica.server)
+    };
     let is_exempt = state.policy_of(&cluster.id).on_writable_replica == OnWritableReplica::Tell
         // Group Replication and Galera decide themselves which members are writable.
         || facts.alliance.is_some()
@@ -53,7 +54,7 @@ pub fn beside(state: &State, server: &ServerId, facts: &ServerFacts) -> Option<B
         // reported. That is not assumed of a server whose identity is in doubt.
         || detached && member.state == MemberState::Normal && cluster.replicas_of(server).any(was_placed_by_operator);
     let needs_fence = facts.writable() && member.identity.matches(&facts.identity) && !is_exempt;
-    (needs_fence && state.order_of(server).is_none()).then(|| Beside {
+    (needs_fence && state.rejoin_task_of(server).is_none()).then(|| WritableReplica {
         cluster: cluster.id.clone(),
         epoch: cluster.epoch,
         primary: primary.target(),
@@ -63,7 +64,7 @@ pub fn beside(state: &State, server: &ServerId, facts: &ServerFacts) -> Option<B
 
 /// Returns whether a switchover left behind both its `old` primary and this replica of it, so that no
 /// operator arranged them this way.
-fn were_left(state: &State, old: &ServerId, replica: &ServerId) -> bool {
+fn were_left_behind(state: &State, old: &ServerId, replica: &ServerId) -> bool {
     let last = state.recoveries.values().rev().find(|recovery| recovery.old_primary.server == *old);
     last.is_some_and(|last| {
         [old, replica].iter().all(|server| last.left_behind.iter().any(|(left, _)| left == *server))
@@ -72,12 +73,13 @@ fn were_left(state: &State, old: &ServerId, replica: &ServerId) -> bool {
 
 /// Returns whether an operation moved or detached the server at or after log index `since`.
 fn was_moved(state: &State, server: &ServerId, since: u64) -> bool {
-    let done = state.operations.range(since..).filter(|(_, operation)| operation.course == Course::Done);
+    let done =
+        state.operations.range(since..).filter(|(_, operation)| operation.course == OperationStatus::Done);
     let mut jobs = done.flat_map(|(_, operation)| operation.stages.iter().flatten());
-    jobs.any(|job| job.server == *server && !matches!(job.deed, Deed::Tend { .. }))
+    jobs.any(|job| job.server == *server && !matches!(job.deed, JobKind::Tend { .. }))
 }
 
-impl Beside {
+impl WritableReplica {
     /// Returns the order that fences the server, if the primary is writable too. The primary must have been
     /// read *after* the server: an operator who changes roles manually makes the old primary read-only before
     /// making the new one writable.
@@ -87,7 +89,7 @@ impl Beside {
             cluster: self.cluster.clone(),
             epoch: self.epoch,
             server: server.clone(),
-            cause: Cause::Writable,
+            cause: RejoinCause::Writable,
             why: format!(
                 "it is writable although {} is the primary; it will be made read-only and compared \
                  with the primary",
@@ -113,14 +115,14 @@ pub fn left_behind(state: &State) -> Vec<Change> {
                 && member.source.as_ref().is_none_or(|source| *source == recovery.old_primary.server);
             if is_ours
                 && !was_moved(state, server, recovery.id)
-                && state.order_of(server).is_none()
+                && state.rejoin_task_of(server).is_none()
                 && state.left_behind_by(&cluster.id, cluster.epoch, server).is_some()
             {
                 orders.push(Change::IssueOrder {
                     cluster: cluster.id.clone(),
                     epoch: cluster.epoch,
                     server: server.clone(),
-                    cause: Cause::LeftBehind,
+                    cause: RejoinCause::LeftBehind,
                     why: format!(
                         "left behind ({why}); it will be repointed to the primary as soon as possible"
                     ),
@@ -138,7 +140,7 @@ mod tests {
         core::{
             replicated::{Command, Ending, Outcome, Phase, Recovery},
             samples,
-            structure::{Pause, rejoin_tasks::StandingOrder},
+            structure::{Suspension, rejoin_tasks::RejoinTask},
         },
         model::{policy::Policy, server::Flavor},
     };
@@ -164,7 +166,8 @@ mod tests {
     #[test]
     fn a_writable_replica_gets_a_fence_order() {
         let mut state = state();
-        let found = beside(&state, &samples::id(3), &rebooted()).expect("a writable replica is found");
+        let found =
+            writable_replica(&state, &samples::id(3), &rebooted()).expect("a writable replica is found");
         assert!(!found.detached);
         let primary = samples::facts(Flavor::MySql, 1);
         let order = found.order(&samples::id(3), &primary).expect("both take writes");
@@ -172,9 +175,9 @@ mod tests {
         let issued = &state.orders[&9];
         assert_eq!(
             (issued.cause, issued.stage.clone()),
-            (Cause::Writable, crate::core::structure::rejoin_tasks::OrderStage::Waiting)
+            (RejoinCause::Writable, crate::core::structure::rejoin_tasks::RejoinTaskStage::Waiting)
         );
-        assert_eq!(beside(&state, &samples::id(3), &rebooted()), None, "an order already exists");
+        assert_eq!(writable_replica(&state, &samples::id(3), &rebooted()), None, "an order already exists");
         assert!(matches!(apply(&mut state, 10, order), Outcome::Done { id: 9, .. }), "one order per server");
         // The old primary was made read-only first, so an operator is changing roles.
         let closed = ServerFacts { read_only: true, super_read_only: Some(true), ..primary };
@@ -187,15 +190,15 @@ mod tests {
         cluster(&mut state).members.get_mut(&samples::id(2)).unwrap().source = Some(samples::id(3));
         let mut facts = rebooted();
         facts.channels[0].receiver = Receiver::Stopped;
-        assert_eq!(beside(&state, &samples::id(3), &facts), None);
+        assert_eq!(writable_replica(&state, &samples::id(3), &facts), None);
         cluster(&mut state).members.get_mut(&samples::id(3)).unwrap().state =
             MemberState::Changed { what: String::new() };
-        assert!(beside(&state, &samples::id(3), &facts).is_some());
+        assert!(writable_replica(&state, &samples::id(3), &facts).is_some());
     }
 
     #[test]
     fn only_the_listed_exceptions_prevent_a_fence() {
-        let pause = || Pause { by: "anna".into(), why: "reboot".into(), until_ms: u64::MAX };
+        let pause = || Suspension { by: "anna".into(), why: "reboot".into(), until_ms: u64::MAX };
         let id = samples::id(3);
         type Case = (&'static str, fn(&mut State, &mut ServerFacts));
         let cases: [Case; 5] = [
@@ -208,25 +211,29 @@ mod tests {
         for (name, change) in cases {
             let (mut state, mut facts) = (state(), rebooted());
             change(&mut state, &mut facts);
-            assert_eq!(beside(&state, &id, &facts), None, "{name}");
+            assert_eq!(writable_replica(&state, &id, &facts), None, "{name}");
         }
         let mut rebooting = state();
         rebooting.downtimes.insert(id.clone(), pause());
         rebooting.maintenance.insert(ClusterId("c".into()), pause());
-        assert!(beside(&rebooting, &id, &rebooted()).is_some(), "downtime and maintenance make no exception");
+        assert!(
+            writable_replica(&rebooting, &id, &rebooted()).is_some(),
+            "downtime and maintenance make no exception"
+        );
         // Another server had run at its address. The original is back, but not confirmed yet.
         let mut changed = state();
         let what = "bound to a, now b".to_owned();
         cluster(&mut changed).members.get_mut(&id).unwrap().state = MemberState::Changed { what };
-        let found = beside(&changed, &id, &rebooted()).expect("an unconfirmed server is fenced too");
+        let found =
+            writable_replica(&changed, &id, &rebooted()).expect("an unconfirmed server is fenced too");
         let order = found.order(&id, &samples::facts(Flavor::MySql, 1)).expect("both take writes");
         assert!(matches!(apply(&mut changed, 9, order), Outcome::Done { id: 9, .. }));
         // A detached server that has a replica was promoted by an operator.
         let (mut state, mut facts) = (state(), rebooted());
         facts.channels.clear();
-        assert!(beside(&state, &id, &facts).expect("a replica that was detached").detached);
+        assert!(writable_replica(&state, &id, &facts).expect("a replica that was detached").detached);
         cluster(&mut state).members.get_mut(&samples::id(2)).unwrap().source = Some(id.clone());
-        assert_eq!(beside(&state, &id, &facts), None);
+        assert_eq!(writable_replica(&state, &id, &facts), None);
     }
 
     fn cluster(state: &mut State) -> &mut Cluster {
@@ -254,8 +261,8 @@ mod tests {
         let mut state = replaced();
         let [order] = &left_behind(&state)[..] else { panic!("one order") };
         apply(&mut state, 9, order.clone());
-        let issued: &StandingOrder = &state.orders[&9];
-        assert_eq!((issued.cause, issued.recovery), (Cause::LeftBehind, 5));
+        let issued: &RejoinTask = &state.orders[&9];
+        assert_eq!((issued.cause, issued.recovery), (RejoinCause::LeftBehind, 5));
         assert_eq!(left_behind(&state), [], "it has its order");
         for (index, stage) in [(10, "fenced"), (11, "rejoining"), (12, "rejoined")]
             .map(|(i, stage)| (i, format!(r#"{{"stage":"{stage}"}}"#)))
@@ -273,9 +280,9 @@ mod tests {
     fn an_old_primary_that_was_left_behind_with_its_replica_is_fenced() {
         let (mut state, facts) = (replaced(), samples::facts(Flavor::MySql, 1));
         cluster(&mut state).members.get_mut(&samples::id(2)).unwrap().source = None;
-        assert_eq!(beside(&state, &samples::id(1), &facts), None);
+        assert_eq!(writable_replica(&state, &samples::id(1), &facts), None);
         state.recoveries.get_mut(&5).unwrap().left_behind.push((samples::id(1), "down".into()));
-        assert!(beside(&state, &samples::id(1), &facts).is_some());
+        assert!(writable_replica(&state, &samples::id(1), &facts).is_some());
     }
 
     #[test]

@@ -2,16 +2,16 @@
 //! observations, and the steps that would follow. The real decision may differ, because it reads the replicas
 //! after their receivers have stopped.
 
-use super::choose::{self, Sets};
+use super::choose::{self, DecisionInputs};
 use crate::{
     core::{
         analysis::Class,
         refusal::Refusal,
         replicated::{
-            Decision, Kind, Phase, Recovery, State,
+            Decision, Phase, Recovery, RecoveryKind, State,
             recovery::{Revoked, Waiver},
         },
-        step::{Action, Chore, SourceOptions, Step},
+        step::{Action, ServerCommand, SourceOptions, Step},
         structure::{Cluster, Member},
     },
     model::server::ServerId,
@@ -19,8 +19,8 @@ use crate::{
 
 /// The failover or switchover to preview.
 #[derive(Debug, Clone)]
-pub struct Previewed {
-    pub kind: Kind,
+pub struct PreviewRequest {
+    pub kind: RecoveryKind,
     /// The requested candidate.
     pub to: Option<ServerId>,
     /// The safety checks that the operator waives.
@@ -37,8 +37,8 @@ pub struct Previewed {
 pub fn decide(
     state: &State,
     cluster: &Cluster,
-    request: &Previewed,
-    inputs: &Sets,
+    request: &PreviewRequest,
+    inputs: &DecisionInputs,
 ) -> Result<Decision, Refusal> {
     let primary = cluster.primary_member().ok_or_else(|| Refusal::Unknown {
         what: "primary of cluster".into(),
@@ -85,7 +85,7 @@ pub fn decide(
 pub fn stages(
     state: &State,
     cluster: &Cluster,
-    request: &Previewed,
+    request: &PreviewRequest,
     decision: &Decision,
 ) -> Vec<(String, Vec<Step>)> {
     let Some(old) = cluster.primary_member().map(|m| m.target()) else { return Vec::new() };
@@ -93,7 +93,7 @@ pub fn stages(
     let candidate = &decision.candidate;
     let policy = state.policy_of(&cluster.id);
     let mut stages = Vec::new();
-    if request.kind == Kind::Switchover {
+    if request.kind == RecoveryKind::Switchover {
         let lock_wait_s = policy.switchover_pause_ms.div_ceil(1_000).max(1);
         let mut steps = vec![step(&old, Action::MakeReadOnly { lock_wait_s })];
         steps.extend(request.revoked.iter().map(|r| step(&r.target, Action::ReadFacts)));
@@ -104,7 +104,10 @@ pub fn stages(
     } else {
         let mut steps = vec![step(&old, Action::Fence)];
         steps.extend(request.revoked.iter().map(|r| {
-            let source = cluster.members.get(&r.target.server).and_then(|m| cluster.between(&old.server, m));
+            let source = cluster
+                .members
+                .get(&r.target.server)
+                .and_then(|m| cluster.intermediate_source(&old.server, m));
             match source.is_some_and(Member::is_binlog_server) {
                 true => step(&r.target, Action::ReadFacts),
                 false => step(&r.target, Action::StopReceiver { channel: r.channel.clone() }),
@@ -118,8 +121,8 @@ pub fn stages(
         let apply =
             |channel: &str| Action::ApplyRelayLog { channel: channel.to_owned(), until: missing.clone() };
         let restore = |seconds| Action::RestoreDelay { channel: catch_up.donor_channel.clone(), seconds };
-        let skip = Action::Tend(Chore::CommitEmpty { set: catch_up.skipped.clone() });
-        let options = SourceOptions::of(&donor.address, policy);
+        let skip = Action::Tend(ServerCommand::CommitEmpty { set: catch_up.skipped.clone() });
+        let options = SourceOptions::for_address(&donor.address, policy);
         let point = Action::Point { channel: channel.clone(), options, semi_sync_replica: None, wait: true };
         let own = Action::Drain { channel: channel.clone(), until: decision.held_without_catch_up() };
         let steps = [

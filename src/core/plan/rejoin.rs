@@ -10,7 +10,7 @@ use crate::{
         replicated::Recovery,
         structure::{
             Target,
-            rejoin_tasks::{Cause, StandingOrder},
+            rejoin_tasks::{RejoinCause, RejoinTask},
         },
     },
     model::{
@@ -23,7 +23,7 @@ use crate::{
 
 /// The result of comparing a returned server with the primary.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Return {
+pub enum Comparison {
     /// The primary has all the server's transactions, so the server can rejoin.
     Contained {
         /// On MariaDB, the GTID position from which the server must continue.
@@ -48,41 +48,41 @@ pub enum Return {
 }
 
 /// The advice for a server that the primary cannot bring up to date.
-const BUILD_ANEW: &str =
+const REBUILD_ADVICE: &str =
     "rebuild it from a backup or a clone of the primary, then run `quorate confirm` on it";
 /// The error numbers for a fatal error from the source: it has purged what the replica requests, or does not
 /// know the replica's position. MySQL 8 and later report 13114 instead of 1236.
-pub const SOURCE_REFUSES: [u32; 2] = [1236, 13_114];
+pub const FATAL_SOURCE_ERRORS: [u32; 2] = [1236, 13_114];
 
 /// Compares the returned server, which was read while it was read-only, with the current primary.
 /// `left_behind` says that the recovery failed to repoint a replica, which may therefore have replicated from
 /// the returned server again.
 pub fn compare(
-    order: &StandingOrder,
+    order: &RejoinTask,
     left_behind: bool,
     returned: &ServerFacts,
     primary: &ServerFacts,
-) -> Return {
+) -> Comparison {
     let mut errant = errant(returned, primary);
-    if order.cause == Cause::LeftBehind && !returned.channels.is_empty() {
+    if order.cause == RejoinCause::LeftBehind && !returned.channels.is_empty() {
         // A replica's own transactions come from `FLUSH` or `ANALYZE`, and would not have prevented the
         // normal repointing either. On a switchover's old primary, which has no channel, they are client
         // writes.
         errant = errant.subtract(&errant.written_by(&returned.identity));
     }
-    let lost = returned.executed.lost_of_its_own(&returned.identity, &primary.executed);
+    let lost = returned.executed.missing_own_writes(&returned.identity, &primary.executed);
     if errant.is_empty() && !lost.is_empty() {
-        return Return::Lost { why: of_its_own(returned, &lost) };
+        return Comparison::Lost { why: lost_own_text(returned, &lost) };
     }
     if let Some(why) = purged(order, returned, primary).filter(|_| errant.is_empty()) {
-        return Return::Purged { why };
+        return Comparison::Purged { why };
     }
     if errant.is_empty() || is_injected(Mutant::ReturnedPrimaryNotCompared) {
         let position = matches!(returned.executed, GtidSet::MariaDb(_))
             .then(|| returned.executed.position().to_string());
-        return Return::Contained { gtid_slave_pos: position };
+        return Comparison::Contained { gtid_slave_pos: position };
     }
-    Return::Errant { errant, why: known(order, left_behind, returned).into() }
+    Comparison::Errant { errant, why: errant_origin(order, left_behind, returned).into() }
 }
 
 /// Returns whether a recovery failed, even temporarily, to repoint some replica away from the `old` primary.
@@ -94,51 +94,51 @@ pub fn missed_a_replica(recovery: &Recovery, old: &Target) -> bool {
 
 /// Returns the reason for a quarantine if the server needs transactions that the primary has purged. This
 /// does not apply to a writable replica, which keeps its source.
-fn purged(order: &StandingOrder, returned: &ServerFacts, primary: &ServerFacts) -> Option<String> {
-    let gone = primary.has_purged_for(&returned.in_hand())?;
-    let is_needed = order.cause != Cause::Writable;
+fn purged(order: &RejoinTask, returned: &ServerFacts, primary: &ServerFacts) -> Option<String> {
+    let gone = primary.has_purged_for(&returned.executed_or_received())?;
+    let is_needed = order.cause != RejoinCause::Writable;
     is_needed.then(|| {
         format!(
             "cannot rejoin, but none of its data is lost: it needs {gone}, which the primary has purged \
-             from its binlogs; {BUILD_ANEW}"
+             from its binlogs; {REBUILD_ADVICE}"
         )
     })
 }
 
 /// Returns the reason for a quarantine if the primary has rejected the repointed server with an error that no
 /// retry can fix.
-pub fn refused_for_good(pointed: &ServerFacts) -> Option<String> {
+pub fn permanent_refusal(pointed: &ServerFacts) -> Option<String> {
     let errors = pointed.channels.iter().filter_map(|channel| channel.receiver_error.as_ref());
-    let (code, text) = errors.into_iter().find(|(code, _)| SOURCE_REFUSES.contains(code))?;
+    let (code, text) = errors.into_iter().find(|(code, _)| FATAL_SOURCE_ERRORS.contains(code))?;
     Some(format!(
         "cannot rejoin, but none of its data is lost: the primary cannot send the transactions that it \
-         needs (error {code}: {text}); {BUILD_ANEW}"
+         needs (error {code}: {text}); {REBUILD_ADVICE}"
     ))
 }
 
 /// Returns why a replica that was left behind cannot be repointed yet. MariaDB deletes the unapplied relay
 /// log when the source changes. A delayed replica is not waited for; it fetches those transactions again.
-pub fn not_yet(order: &StandingOrder, returned: &ServerFacts) -> Option<String> {
+pub fn reason_to_wait(order: &RejoinTask, returned: &ServerFacts) -> Option<String> {
     let [channel] = &returned.channels[..] else { return None };
     let keeps = returned.identity.flavor == Flavor::MySql && channel.by_gtid
         || has_delayed_relay_log(returned, channel);
-    let waits = order.cause == Cause::LeftBehind && !keeps && !is_applied(returned, channel);
+    let waits = order.cause == RejoinCause::LeftBehind && !keeps && !is_applied(returned, channel);
     waits.then(|| "it has not applied its whole relay log yet".to_owned())
 }
 
 /// Returns the channel on which a returned server receives, or may receive, from a source other than the
 /// current primary. If an old primary came back too, it could send the server more transactions after the
 /// comparison. A candidate that was never detached has such a channel.
-pub fn follows_another<'a>(returned: &'a ServerFacts, primary: &Target) -> Option<&'a Channel> {
+pub fn channel_from_other_source<'a>(returned: &'a ServerFacts, primary: &Target) -> Option<&'a Channel> {
     let [channel] = &returned.channels[..] else { return None };
     let receives = channel.receiver != Receiver::Stopped;
     (receives && !channel.is_from(&primary.identity, &primary.address)).then_some(channel)
 }
 
-fn of_its_own(returned: &ServerFacts, lost: &GtidSet) -> String {
+fn lost_own_text(returned: &ServerFacts, lost: &GtidSet) -> String {
     let mut whole = returned.executed.clone();
     whole.merge(lost);
-    let number = returned.executed.lacks(&whole);
+    let number = returned.executed.count_missing(&whole);
     format!(
         "lost {number} of its own transactions, which the primary has: {lost} (so the cluster has not \
          lost them). A source never sends a server its own transactions, so replication would never \
@@ -151,7 +151,7 @@ fn of_its_own(returned: &ServerFacts, lost: &GtidSet) -> String {
 /// do not, since it may not have committed them yet.
 fn errant(returned: &ServerFacts, primary: &ServerFacts) -> GtidSet {
     let mut errant = returned.executed.subtract(&primary.executed);
-    let received = returned.in_hand().subtract(&primary.executed);
+    let received = returned.executed_or_received().subtract(&primary.executed);
     errant.merge(&received.subtract(&received.written_by(&primary.identity)));
     errant
 }
@@ -159,17 +159,17 @@ fn errant(returned: &ServerFacts, primary: &ServerFacts) -> GtidSet {
 /// Says whether clients may have seen the errant transactions commit, and where they came from. A restarted
 /// server takes writes according to its configuration until it is fenced; if that leaves semi-sync off, such
 /// writes were acknowledged to clients.
-fn known(order: &StandingOrder, left_behind: bool, returned: &ServerFacts) -> &'static str {
+fn errant_origin(order: &RejoinTask, left_behind: bool, returned: &ServerFacts) -> &'static str {
     match order.cause {
-        Cause::Replaced => {}
-        Cause::Writable => {
+        RejoinCause::Replaced => {}
+        RejoinCause::Writable => {
             return "client writes may be lost: they were written directly on this replica, by clients \
                  while it was writable or by a tool that runs FLUSH, ANALYZE or OPTIMIZE";
         }
-        Cause::LeftBehind if returned.channels.is_empty() => {
+        RejoinCause::LeftBehind if returned.channels.is_empty() => {
             return "client writes may be lost: they were written on this old primary after the switchover";
         }
-        Cause::LeftBehind => {
+        RejoinCause::LeftBehind => {
             return "client writes may be lost: it received them from the old primary, and the new primary did not";
         }
     }
@@ -196,20 +196,20 @@ fn known(order: &StandingOrder, left_behind: bool, returned: &ServerFacts) -> &'
 mod tests {
     use super::*;
     use crate::{
-        core::{samples, structure::rejoin_tasks::OrderStage},
+        core::{samples, structure::rejoin_tasks::RejoinTaskStage},
         model::server::Flavor,
     };
 
-    fn order(semi_sync: bool) -> StandingOrder {
+    fn order(semi_sync: bool) -> RejoinTask {
         let target = samples::member(Flavor::MySql, 1).target();
-        StandingOrder {
+        RejoinTask {
             id: 7,
             cluster: crate::model::server::ClusterId("c".into()),
             target,
             epoch: 1,
             recovery: 6,
             semi_sync,
-            stage: OrderStage::Fenced,
+            stage: RejoinTaskStage::Fenced,
             since_ms: 0,
             cause: Default::default(),
         }
@@ -218,18 +218,18 @@ mod tests {
     /// Returns the explanation for errant transactions on a returned primary whose semi-sync source side is
     /// `now`.
     fn why(semi_sync: bool, now: Option<bool>) -> String {
-        why_beside(false, semi_sync, now)
+        explanation(false, semi_sync, now)
     }
 
     /// Returns the explanation for errant transactions, with `left_behind` saying whether the recovery missed
     /// a replica.
-    fn why_beside(left_behind: bool, semi_sync: bool, now: Option<bool>) -> String {
+    fn explanation(left_behind: bool, semi_sync: bool, now: Option<bool>) -> String {
         let primary = samples::facts(Flavor::MySql, 2);
         let mut returned = samples::facts(Flavor::MySql, 1);
         returned.executed.merge(&samples::set("99999999-9999-9999-9999-999999999999:1"));
         returned.semi_sync.source_enabled = now;
         match compare(&order(semi_sync), left_behind, &returned, &primary) {
-            Return::Errant { why, .. } => why,
+            Comparison::Errant { why, .. } => why,
             contained => panic!("{contained:?}"),
         }
     }
@@ -266,14 +266,14 @@ mod tests {
     #[test]
     fn errant_writes_may_be_acknowledged_if_a_replica_was_left_behind() {
         for now in [Some(true), Some(false), None] {
-            let why = why_beside(true, true, now);
+            let why = explanation(true, true, now);
             assert!(!why.contains("never") && why.contains("may have been acknowledged"), "{why}");
         }
     }
 
     /// Compares server 1, which has received `text` from server 2 and not applied it, with the current
     /// primary, server 3.
-    fn received(text: &str) -> Return {
+    fn received(text: &str) -> Comparison {
         let primary = samples::facts(Flavor::MySql, 3);
         let mut returned = samples::facts(Flavor::MySql, 1);
         let mut channel = samples::channel(Flavor::MySql, 2);
@@ -296,10 +296,18 @@ mod tests {
             (Channel { receiver: Receiver::Running, ..samples::channel(Flavor::MySql, 3) }, false),
         ] {
             returned.channels = vec![channel];
-            assert_eq!(follows_another(&returned, &primary).is_some(), expected, "{:?}", returned.channels);
+            assert_eq!(
+                channel_from_other_source(&returned, &primary).is_some(),
+                expected,
+                "{:?}",
+                returned.channels
+            );
         }
         returned.channels = vec![another.clone(), another];
-        assert!(follows_another(&returned, &primary).is_none(), "a multi-source server is never touched");
+        assert!(
+            channel_from_other_source(&returned, &primary).is_none(),
+            "a multi-source server is never touched"
+        );
     }
 
     #[test]
@@ -310,7 +318,7 @@ mod tests {
         primary.executed.merge(&samples::set(&format!("{uuid}:141-145")));
         returned.executed.merge(&samples::set(&format!("{uuid}:141-142")));
         match compare(&order(false), false, &returned, &primary) {
-            Return::Lost { why } => {
+            Comparison::Lost { why } => {
                 assert!(why.contains(&format!(
                     "lost 3 of its own transactions, which the primary has: {uuid}:143-145"
                 )));
@@ -320,7 +328,7 @@ mod tests {
         // Replication delivers the transactions that other servers wrote.
         returned.executed.merge(&primary.executed);
         primary.executed.merge(&samples::set("99999999-9999-9999-9999-999999999999:1"));
-        assert!(matches!(compare(&order(false), false, &returned, &primary), Return::Contained { .. }));
+        assert!(matches!(compare(&order(false), false, &returned, &primary), Comparison::Contained { .. }));
     }
 
     #[test]
@@ -330,10 +338,10 @@ mod tests {
             format!("{uuid}:141-145")
         };
         match received(&of(2)) {
-            Return::Errant { errant, .. } => assert_eq!(errant, samples::set(&of(2))),
+            Comparison::Errant { errant, .. } => assert_eq!(errant, samples::set(&of(2))),
             contained => panic!("{contained:?}"),
         }
         // The current primary's own transactions are about to be committed there.
-        assert!(matches!(received(&of(3)), Return::Contained { .. }));
+        assert!(matches!(received(&of(3)), Comparison::Contained { .. }));
     }
 }

@@ -2,21 +2,21 @@
 //! Plans nothing if the decision is better left to an operator.
 
 use super::arrange::{
-    Fleet,
-    acks::enough::{Connected, acknowledge, is_dependable},
+    ClusterTopology,
+    acks::enough::{ConnectedReplicas, acknowledge, is_dependable},
 };
 use crate::{
     core::{
         analysis::{Code, repairable},
-        replicated::{Deed, Job, Operation, State},
-        step::Chore,
+        replicated::{Job, JobKind, Operation, State},
+        step::ServerCommand,
         structure::Member,
     },
     model::{facts::ServerFacts, policy::Ackers},
 };
 
 /// Returns the jobs that repair the problem, which run in parallel, and a description of the repair.
-pub fn plan(state: &State, topology: &Fleet<'_>, code: Code) -> Option<(Vec<Job>, String)> {
+pub fn plan(state: &State, topology: &ClusterTopology<'_>, code: Code) -> Option<(Vec<Job>, String)> {
     let (primary, facts) = topology.cluster.primary_member().zip(topology.primary())?;
     let name = &primary.address;
     let (jobs, description) = match code {
@@ -35,7 +35,7 @@ pub fn plan(state: &State, topology: &Fleet<'_>, code: Code) -> Option<(Vec<Job>
         Code::ReadOnlyPrimary => {
             let description =
                 format!("{name} is read-only although no operator requested that: make it writable");
-            (opened(state, topology, primary, facts), description)
+            (make_writable(state, topology, primary, facts), description)
         }
         _ => return None,
     };
@@ -44,20 +44,20 @@ pub fn plan(state: &State, topology: &Fleet<'_>, code: Code) -> Option<(Vec<Job>
 
 /// Returns the jobs that switch on as many replicas as are missing. The primary keeps counting a frozen
 /// acker, so the replicas' own facts are counted as well.
-fn more_ackers(state: &State, topology: &Fleet<'_>, facts: &ServerFacts) -> Vec<Job> {
+fn more_ackers(state: &State, topology: &ClusterTopology<'_>, facts: &ServerFacts) -> Vec<Job> {
     let semi = &facts.semi_sync;
     let (Some(acks), Some(clients)) = (semi.source_wait_for, semi.source_clients) else { return Vec::new() };
-    let Connected { acknowledging, silent } = Connected::of(state, topology);
+    let ConnectedReplicas { acknowledging, silent } = ConnectedReplicas::collect(state, topology);
     let missing = (acks as usize).saturating_sub(acknowledging.len().min(clients as usize));
     let spare = silent.into_iter().filter(|replica| replica.member.channels <= 1);
     spare.take(missing).map(|replica| acknowledge(replica, true)).collect()
 }
 
 /// Returns the jobs that switch the least preferred ackers off.
-fn fewer_ackers(state: &State, topology: &Fleet<'_>, facts: &ServerFacts) -> Vec<Job> {
+fn fewer_ackers(state: &State, topology: &ClusterTopology<'_>, facts: &ServerFacts) -> Vec<Job> {
     let policy = state.policy_of(&topology.cluster.id).semi_sync_ackers;
     let (Some(acks), Ackers::Exact) = (facts.semi_sync.source_wait_for, policy) else { return Vec::new() };
-    let all = Connected::of(state, topology).acknowledging;
+    let all = ConnectedReplicas::collect(state, topology).acknowledging;
     let Some((kept, surplus)) = all.split_at_checked(acks as usize) else { return Vec::new() };
     // An operation that has just switched an acker on may be about to take another away.
     let is_safe =
@@ -71,29 +71,36 @@ fn fewer_ackers(state: &State, topology: &Fleet<'_>, facts: &ServerFacts) -> Vec
 
 /// Returns the job that makes the primary writable. Returns none if an operator made it read-only, or if
 /// another member is unreachable, is writable, or has transactions that the primary wrote and then lost.
-fn opened(state: &State, topology: &Fleet<'_>, primary: &Member, facts: &ServerFacts) -> Vec<Job> {
+fn make_writable(
+    state: &State,
+    topology: &ClusterTopology<'_>,
+    primary: &Member,
+    facts: &ServerFacts,
+) -> Vec<Job> {
     let others = || topology.cluster.members.keys().filter(|server| **server != primary.server);
     let is_no_obstacle = |server| {
-        let other = topology.seat(server).ok().and_then(|replica| replica.facts);
+        let other = topology.entry(server).ok().and_then(|replica| replica.facts);
         other.is_some_and(|other| {
-            let of_primary = other.in_hand().written_by(&primary.identity);
+            let of_primary = other.executed_or_received().written_by(&primary.identity);
             !other.writable() && facts.executed.contains(&of_primary)
         })
     };
-    let is_allowed = repairable::opens(state.policy_of(&topology.cluster.id))
-        && state.order_of(&primary.server).is_none()
-        && !was_closed_by_people(state, primary)
+    let is_allowed = repairable::makes_primary_writable(state.policy_of(&topology.cluster.id))
+        && state.rejoin_task_of(&primary.server).is_none()
+        && !was_made_read_only_by_operator(state, primary)
         && others().all(is_no_obstacle);
-    let command = Chore::ReadOnly { on: false };
-    let job = Job { server: primary.server.clone(), deed: Deed::Tend { chore: command, back: None } };
+    let command = ServerCommand::ReadOnly { on: false };
+    let job = Job { server: primary.server.clone(), deed: JobKind::Tend { chore: command, back: None } };
     if is_allowed { vec![job] } else { Vec::new() }
 }
 
 /// Returns whether the last `quorate read-only` command for the primary was `on`.
-fn was_closed_by_people(state: &State, primary: &Member) -> bool {
+fn was_made_read_only_by_operator(state: &State, primary: &Member) -> bool {
     let switched = |operation: &Operation| {
         operation.stages.iter().flatten().find_map(|job| match &job.deed {
-            Deed::Tend { chore: Chore::ReadOnly { on }, .. } if job.server == primary.server => Some(*on),
+            JobKind::Tend { chore: ServerCommand::ReadOnly { on }, .. } if job.server == primary.server => {
+                Some(*on)
+            }
             _ => None,
         })
     };

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use crate::{
     core::{
         agreement::DatedVerdict,
-        analysis::ReplicaSign,
+        analysis::ReplicaEvidence,
         replicated::recovery::Revoked,
         structure::{Cluster, Member, MemberState},
     },
@@ -17,11 +17,12 @@ use crate::{
 ///
 /// Multi-source replicas are excluded. They are never candidates, the cluster cannot lose what they have from
 /// another source, and they are repointed with the others once there is a new primary.
-pub fn of(cluster: &Cluster, gone: impl Fn(&ServerId) -> bool) -> Vec<Revoked> {
+pub fn select(cluster: &Cluster, gone: impl Fn(&ServerId) -> bool) -> Vec<Revoked> {
     let Some(primary) = &cluster.primary else { return Vec::new() };
     let in_service = |m: &Member| !matches!(m.state, MemberState::Quarantined { .. } | MemberState::Replaced);
     let stands_in = |member: &Member| {
-        let source = cluster.between(primary, member).filter(|source| source.state == MemberState::Normal);
+        let source =
+            cluster.intermediate_source(primary, member).filter(|source| source.state == MemberState::Normal);
         member.state == MemberState::Normal
             && source.is_some_and(|source| source.is_binlog_server() || gone(&source.server))
     };
@@ -42,11 +43,11 @@ pub fn by_verdicts(cluster: &Cluster, verdicts: &[DatedVerdict]) -> Vec<Revoked>
     let current =
         verdicts.iter().map(|dated| &dated.verdict).filter(|verdict| verdict.epoch == cluster.epoch);
     let unreached = current.filter_map(|verdict| verdict.failure()).map(|(_, _, evidence)| {
-        let away = evidence.replicas.iter().filter(|(_, sign)| *sign == ReplicaSign::Unreachable);
+        let away = evidence.replicas.iter().filter(|(_, sign)| *sign == ReplicaEvidence::Unreachable);
         away.map(|(server, _)| server).collect::<BTreeSet<_>>()
     });
     let gone = unreached.reduce(|all, more| &all & &more).unwrap_or_default();
-    of(cluster, |server| gone.contains(server))
+    select(cluster, |server| gone.contains(server))
 }
 
 #[cfg(test)]
@@ -66,20 +67,20 @@ mod tests {
         for (n, source) in [(4, 2), (5, 3), (6, 4)] {
             cluster.members.get_mut(&id(n)).unwrap().source = Some(id(source));
         }
-        let read = |cluster: &Cluster, signs: [ReplicaSign; 2]| -> Vec<u32> {
+        let read = |cluster: &Cluster, signs: [ReplicaEvidence; 2]| -> Vec<u32> {
             let verdicts = [1, 2].map(|node| {
                 let mut dated = samples::dead(node);
                 let Finding::Failure { evidence, .. } = &mut dated.verdict.finding else {
                     panic!("it is dead")
                 };
-                evidence.replicas = vec![(id(2), signs[node as usize - 1]), (id(3), ReplicaSign::Lost)];
+                evidence.replicas = vec![(id(2), signs[node as usize - 1]), (id(3), ReplicaEvidence::Lost)];
                 dated
             });
             by_verdicts(cluster, &verdicts).iter().map(|read| read.target.identity.server_id).collect()
         };
-        assert_eq!(read(&cluster, [ReplicaSign::Unreachable, ReplicaSign::Lost]), [2, 3]);
-        assert_eq!(read(&cluster, [ReplicaSign::Unreachable; 2]), [2, 3, 4]);
+        assert_eq!(read(&cluster, [ReplicaEvidence::Unreachable, ReplicaEvidence::Lost]), [2, 3]);
+        assert_eq!(read(&cluster, [ReplicaEvidence::Unreachable; 2]), [2, 3, 4]);
         cluster.members.get_mut(&id(3)).unwrap().version += "-BinlogRouter";
-        assert_eq!(read(&cluster, [ReplicaSign::Lost; 2]), [2, 3, 5]);
+        assert_eq!(read(&cluster, [ReplicaEvidence::Lost; 2]), [2, 3, 5]);
     }
 }

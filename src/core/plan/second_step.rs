@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     core::{
-        replicated::{Ending, Kind, Recovery, State},
+        replicated::{Ending, Recovery, RecoveryKind, State},
         structure::{Cluster, Member, MemberState},
     },
     model::{
@@ -18,12 +18,12 @@ use crate::{
 
 /// How long after a failover the second step may start, in milliseconds of log time. A later switchover would
 /// surprise operators.
-const WITHIN_MS: u64 = 10 * 60_000;
+const WINDOW_MS: u64 = 10 * 60_000;
 
 /// The maximum number of attempts. A brief stall of a node is enough to roll one back.
 const ATTEMPTS: usize = 3;
 /// The interval between attempts, in milliseconds of log time.
-const APART_MS: u64 = 10_000;
+const RETRY_INTERVAL_MS: u64 = 10_000;
 
 /// Returns a sort key, lowest for the most preferred primary: the promotion rule, then whether the server is
 /// outside the old primary's region, then outside its datacenter.
@@ -37,7 +37,7 @@ pub fn rank(state: &State, home: &Address, member: &Member) -> (PromotionRule, b
 /// Returns a direct replica that is preferred to the current primary and could take over now. `home` is the
 /// old primary's address, and `among` contains the servers that the failover could have promoted. Any replica
 /// is preferred to a primary that was promoted while in downtime.
-pub fn better<'a>(
+pub fn preferred_replica<'a>(
     state: &State,
     cluster: &'a Cluster,
     home: &Address,
@@ -49,7 +49,7 @@ pub fn better<'a>(
         let is_free = among.contains(&member.server)
             && member.state == MemberState::Normal
             && member.channels == 1
-            && state.order_of(&member.server).is_none()
+            && state.rejoin_task_of(&member.server).is_none()
             && state.rule_of(&member.server) != PromotionRule::MustNot
             && !state.downtimes.contains_key(&member.server);
         is_free && facts.get(&member.server).is_some_and(|facts| is_ready(member, facts))
@@ -82,7 +82,7 @@ fn is_ready(member: &Member, facts: &ServerFacts) -> bool {
 
 /// Returns the failover that promoted the current primary, if a second step may follow it now. `own` is the
 /// name under which Quorate requests such switchovers.
-pub fn after<'a>(state: &'a State, cluster: &Cluster, own: &str) -> Option<&'a Recovery> {
+pub fn preceding_failover<'a>(state: &'a State, cluster: &Cluster, own: &str) -> Option<&'a Recovery> {
     if state.policy_of(&cluster.id).second_step == SecondStep::Leave || cluster.slot.is_some() {
         return None;
     }
@@ -92,7 +92,9 @@ pub fn after<'a>(state: &'a State, cluster: &Cluster, own: &str) -> Option<&'a R
     let of_cluster = || state.recoveries.values().rev().filter(|recovery| recovery.cluster == cluster.id);
     let tried: Vec<&Recovery> = of_cluster().take_while(ours).collect();
     let lately = |recovery: &&Recovery| {
-        recovery.ended_ms.is_none_or(|ended_ms| state.log_time_ms.saturating_sub(ended_ms) < APART_MS)
+        recovery
+            .ended_ms
+            .is_none_or(|ended_ms| state.log_time_ms.saturating_sub(ended_ms) < RETRY_INTERVAL_MS)
     };
     if tried.len() >= ATTEMPTS || tried.first().is_some_and(lately) {
         return None;
@@ -100,8 +102,8 @@ pub fn after<'a>(state: &'a State, cluster: &Cluster, own: &str) -> Option<&'a R
     // Any later recovery, especially an operator's switchover, overrides the second step.
     let last = of_cluster().nth(tried.len())?;
     let ended_ms = last.ended_ms.filter(|_| last.ending == Some(Ending::Succeeded))?;
-    let recent = state.log_time_ms.saturating_sub(ended_ms) < WITHIN_MS;
-    let chosen_freely = last.kind == Kind::Failover && last.to.is_none();
+    let recent = state.log_time_ms.saturating_sub(ended_ms) < WINDOW_MS;
+    let chosen_freely = last.kind == RecoveryKind::Failover && last.to.is_none();
     (recent && chosen_freely && last.epoch + 1 == cluster.epoch).then_some(last)
 }
 
@@ -124,8 +126,13 @@ mod tests {
         state.recoveries.insert(1, Recovery { id: 1, ..end(Ending::Succeeded) });
         for id in 2..2 + ended {
             let requested_by = Some(by.to_owned());
-            let attempt =
-                Recovery { id, kind: Kind::Switchover, epoch: 2, requested_by, ..end(Ending::Cancelled) };
+            let attempt = Recovery {
+                id,
+                kind: RecoveryKind::Switchover,
+                epoch: 2,
+                requested_by,
+                ..end(Ending::Cancelled)
+            };
             state.recoveries.insert(id, attempt);
         }
         state.clusters.insert(cluster.id.clone(), cluster);
@@ -136,7 +143,7 @@ mod tests {
     fn a_cancelled_attempt_is_retried_a_limited_number_of_times() {
         let follows = |state: &State| {
             let cluster = state.clusters.values().next().expect("one");
-            after(state, cluster, "us").is_some()
+            preceding_failover(state, cluster, "us").is_some()
         };
         for (ended, by, ago_ms, again) in [
             (0, "us", 0, true),

@@ -19,9 +19,9 @@ const STARVED_MS: u64 = 2_500;
 /// The replicas that are behind their binlog server, each with its GTID set and the time since which that set
 /// has not changed.
 #[derive(Debug, Default)]
-pub struct Waiting(BTreeMap<ServerId, (GtidSet, u64)>);
+pub struct StarvationTracker(BTreeMap<ServerId, (GtidSet, u64)>);
 
-impl Waiting {
+impl StarvationTracker {
     /// Returns the replicas that have received nothing for too long, each with its source, and resets their
     /// timers.
     pub fn starved(
@@ -37,7 +37,7 @@ impl Waiting {
                 let Some(own) = facts.get(&member.server) else { continue };
                 let is_connected =
                     matches!(&own.channels[..], [one] if one.replicates() && one.source == source.address);
-                let held = own.in_hand();
+                let held = own.executed_or_received();
                 if !is_connected || held.contains(kept) {
                     continue;
                 }
@@ -64,7 +64,7 @@ mod tests {
 
     /// Returns whether `db3` counts as starved after each probe. A probe is its time, the position of `db2`
     /// and the position of `db3`.
-    fn looks(is_binlog_server: bool, looks: &[(u64, u32, u32)]) -> Vec<bool> {
+    fn starved_after(is_binlog_server: bool, looks: &[(u64, u32, u32)]) -> Vec<bool> {
         let mut cluster = samples::cluster(Flavor::MariaDb, 3);
         cluster.members.get_mut(&id(3)).unwrap().source = Some(id(2));
         cluster.members.get_mut(&id(2)).unwrap().version +=
@@ -74,7 +74,7 @@ mod tests {
             let channel = Channel { received: executed.clone(), ..samples::channel(Flavor::MariaDb, n - 1) };
             (id(n), ServerFacts { executed, channels: vec![channel], ..samples::facts(Flavor::MariaDb, n) })
         };
-        let mut waiting = Waiting::default();
+        let mut waiting = StarvationTracker::default();
         let look =
             |&(ms, kept, held)| !waiting.starved(&cluster, &[at(2, kept), at(3, held)].into(), ms).is_empty();
         looks.iter().map(look).collect()
@@ -83,11 +83,15 @@ mod tests {
     #[test]
     fn only_a_stalled_replica_of_a_binlog_server_is_starved() {
         let stands = [(0, 9, 5), (2_000, 12, 5), (3_000, 12, 5), (3_200, 12, 5)];
-        assert_eq!(looks(true, &stands), [false, false, true, false]);
-        assert_eq!(looks(false, &stands), [false; 4]);
-        assert_eq!(looks(true, &[(0, 9, 5), (2_000, 12, 6), (4_000, 15, 7)]), [false; 3], "it is slow");
+        assert_eq!(starved_after(true, &stands), [false, false, true, false]);
+        assert_eq!(starved_after(false, &stands), [false; 4]);
         assert_eq!(
-            looks(true, &[(0, 5, 5), (9_000, 5, 5), (9_200, 6, 5)]),
+            starved_after(true, &[(0, 9, 5), (2_000, 12, 6), (4_000, 15, 7)]),
+            [false; 3],
+            "it is slow"
+        );
+        assert_eq!(
+            starved_after(true, &[(0, 5, 5), (9_000, 5, 5), (9_200, 6, 5)]),
             [false; 3],
             "nothing was written"
         );

@@ -23,7 +23,7 @@ use crate::{
 
 /// The watermark of one server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Remembered {
+pub struct Watermark {
     /// All transactions that the server was seen to have.
     pub held: GtidSet,
     /// The start times (Unix seconds, from its facts) of the server's boots during which it was seen caught
@@ -32,10 +32,10 @@ pub struct Remembered {
 }
 
 /// The watermark of each server.
-pub type Marks = BTreeMap<ServerId, Remembered>;
+pub type Watermarks = BTreeMap<ServerId, Watermark>;
 
 /// Merges another voter's watermarks, so that the observations of any voter count.
-pub fn raise(watermarks: &mut Marks, others: Marks) {
+pub fn merge(watermarks: &mut Watermarks, others: Watermarks) {
     for (server, other) in others {
         match watermarks.get_mut(&server) {
             Some(watermark) => {
@@ -50,8 +50,12 @@ pub fn raise(watermarks: &mut Marks, others: Marks) {
 /// Returns the transactions in the server's watermark that it no longer has, or `None` if it has them all.
 /// `implied` contains transactions that it received although its facts do not list them, such as those before
 /// a MariaDB replica's received position.
-pub fn shrunk(watermark: Option<&Remembered>, now: &ServerFacts, implied: &GtidSet) -> Option<GtidSet> {
-    let mut has = now.in_hand();
+pub fn lost_transactions(
+    watermark: Option<&Watermark>,
+    now: &ServerFacts,
+    implied: &GtidSet,
+) -> Option<GtidSet> {
+    let mut has = now.executed_or_received();
     has.merge(implied);
     let held = &watermark?.held;
     (!has.contains(held) && !is_injected(Mutant::ShrunkSetAccepted)).then(|| held.subtract(&has))
@@ -64,8 +68,8 @@ pub fn shrunk(watermark: Option<&Remembered>, now: &ServerFacts, implied: &GtidS
 /// A server whose `read_only` is off is not checked. Either it is reusing them already, or an operator made
 /// it writable, or commits are waiting on it and appear in its set only once they finish (MySQL's
 /// `offline_mode` keeps out both clients and acknowledgements).
-pub fn unfit_to_open(now: &ServerFacts, must_hold: &GtidSet) -> Option<String> {
-    let lost = now.executed.lost_of_its_own(&now.identity, must_hold);
+pub fn unsafe_to_make_writable(now: &ServerFacts, must_hold: &GtidSet) -> Option<String> {
+    let lost = now.executed.missing_own_writes(&now.identity, must_hold);
     let is_fit = !now.read_only || lost.is_empty();
     (!is_fit && !is_injected(Mutant::ShortenedPrimaryOpened)).then(|| {
         format!(
@@ -77,9 +81,9 @@ pub fn unfit_to_open(now: &ServerFacts, must_hold: &GtidSet) -> Option<String> {
 }
 
 /// Returns why an acker may have lost transactions that it acknowledged, or `None` if it cannot have. See
-/// [`shrunk`] for `implied`.
-pub fn doubt(watermark: Option<&Remembered>, now: &ServerFacts, implied: &GtidSet) -> Option<String> {
-    if let Some(shrunk) = shrunk(watermark, now, implied) {
+/// [`lost_transactions`] for `implied`.
+pub fn possible_loss(watermark: Option<&Watermark>, now: &ServerFacts, implied: &GtidSet) -> Option<String> {
+    if let Some(shrunk) = lost_transactions(watermark, now, implied) {
         return Some(format!("it has lost transactions that it had before ({shrunk})"));
     }
     let since_start = watermark.zip(now.started_at_s).is_some_and(|(watermark, started)| {

@@ -1,7 +1,7 @@
 //! Decides whether the leader may commit a probe write on a primary.
 
 use crate::{
-    core::analysis::{members::server::Server, problem::View, receiver},
+    core::analysis::{members::server::ServerView, problem::View, receiver},
     model::facts::{Receiver, ServerFacts},
 };
 
@@ -12,7 +12,7 @@ use crate::{
 pub fn is_wanted(view: &View<'_>) -> bool {
     let interval_ms = view.policy.write_probe_interval_ms;
     let Some(member) = view.cluster.primary_member().filter(|_| interval_ms > 0) else { return false };
-    let primary = Server::of(view, None, member);
+    let primary = ServerView::new(view, None, member);
     let (Some(facts), Some(observation)) = (primary.facts, view.observations.get(&member.server)) else {
         return false;
     };
@@ -42,12 +42,12 @@ fn takes_probe_writes(facts: &ServerFacts) -> bool {
     facts.writable() && facts.gtid_on && facts.log_bin && facts.alliance.is_none() && !by_statement
 }
 
-fn has_enough_receivers(view: &View<'_>, primary: &Server<'_>, facts: &ServerFacts) -> bool {
+fn has_enough_receivers(view: &View<'_>, primary: &ServerView<'_>, facts: &ServerFacts) -> bool {
     let receivers: Vec<&ServerFacts> = view
         .cluster
         .replicas_of(&primary.member.server)
         .filter_map(|member| {
-            let replica = Server::of(view, None, member);
+            let replica = ServerView::new(view, None, member);
             let channel = replica.channel.filter(|channel| channel.receiver == Receiver::Running)?;
             let is_silent =
                 receiver::silent_for_ms(view.observations.get(&member.server)?, channel).is_some();
@@ -76,11 +76,11 @@ mod tests {
     use crate::{
         core::{
             analysis::{
-                observation::{Advance, AttemptEnd, Observation},
+                observation::{Advance, Observation, ProbeResult},
                 receiver::ReceiverIdle,
             },
             samples::{self, id},
-            structure::Pause,
+            structure::Suspension,
         },
         model::{
             policy::Policy,
@@ -95,19 +95,19 @@ mod tests {
     struct Case {
         observations: BTreeMap<ServerId, Observation>,
         policy: Policy,
-        downtimes: BTreeMap<ServerId, Pause>,
+        downtimes: BTreeMap<ServerId, Suspension>,
         moving: BTreeSet<ServerId>,
         recovery: bool,
     }
 
     impl Case {
-        fn seen(&mut self, n: u32) -> &mut Observation {
+        fn observation(&mut self, n: u32) -> &mut Observation {
             self.observations.entry(id(n)).or_default()
         }
 
         fn facts(&mut self, n: u32) -> &mut ServerFacts {
             Arc::make_mut(
-                self.seen(n).facts.get_or_insert_with(|| Arc::new(samples::facts(Flavor::MySql, n))),
+                self.observation(n).facts.get_or_insert_with(|| Arc::new(samples::facts(Flavor::MySql, n))),
             )
         }
 
@@ -123,9 +123,9 @@ mod tests {
         let mut case = Case::default();
         for n in [1, 2] {
             case.facts(n);
-            let observation = case.seen(n);
+            let observation = case.observation(n);
             (observation.watched_since_ms, observation.answered_ms) = (Some(0), Some(NOW_MS));
-            observation.last_attempt = Some((NOW_MS, AttemptEnd::Answered));
+            observation.last_attempt = Some((NOW_MS, ProbeResult::Answered));
         }
         change(&mut case);
         is_wanted(&View {
@@ -145,10 +145,9 @@ mod tests {
     fn only_an_idle_primary_is_probed() {
         assert!(wanted(|_| {}));
         assert!(!wanted(|case| case.policy.write_probe_interval_ms = 0));
-        assert!(!wanted(
-            |case| case.seen(1).last_advance = Some(Advance { at_ms: NOW_MS - 100, added: samples::set("") })
-        ));
-        assert!(!wanted(|case| case.seen(1).answered_ms = Some(NOW_MS - 600)), "it may be frozen");
+        assert!(!wanted(|case| case.observation(1).last_advance =
+            Some(Advance { at_ms: NOW_MS - 100, added: samples::set("") })));
+        assert!(!wanted(|case| case.observation(1).answered_ms = Some(NOW_MS - 600)), "it may be frozen");
         assert!(!wanted(|case| case.facts(1).read_only = true));
     }
 
@@ -157,14 +156,15 @@ mod tests {
         assert!(!wanted(|case| case.recovery = true));
         assert!(!wanted(|case| case.moving = [id(2)].into()));
         assert!(!wanted(|case| {
-            case.downtimes.insert(id(1), Pause { by: String::new(), why: String::new(), until_ms: u64::MAX });
+            case.downtimes
+                .insert(id(1), Suspension { by: String::new(), why: String::new(), until_ms: u64::MAX });
         }));
     }
 
     #[test]
     fn nothing_is_written_that_would_not_be_received_or_acknowledged() {
         assert!(!wanted(|case| case.facts(2).channels[0].receiver = Receiver::Connecting));
-        assert!(!wanted(|case| case.seen(2).receiver_idle =
+        assert!(!wanted(|case| case.observation(2).receiver_idle =
             Some(ReceiverIdle { since_ms: NOW_MS - 2_000, missing_since_ms: None })));
         assert!(wanted(|case| case.semi_sync(1, 0)));
         assert!(!wanted(|case| case.semi_sync(2, 0)));

@@ -1,7 +1,7 @@
 //! Exposes an event under the names that orchestrator gives its hooks: `ORC_*` environment variables, and
 //! `{placeholders}` in arguments and templates. Existing orchestrator scripts keep working.
 
-use super::{Event, pre_hooks::Occasion, with_cluster_name};
+use super::{Event, pre_hooks::HookTrigger, with_cluster_name};
 use crate::{
     core::{
         analysis::Code,
@@ -56,11 +56,11 @@ const VALUE_MAX: usize = 10_000;
 
 /// The values of one event, by placeholder.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Names(Vec<(&'static str, String)>);
+pub struct HookVariables(Vec<(&'static str, String)>);
 
-impl Names {
+impl HookVariables {
     /// Returns the values for an audit entry.
-    pub fn of(state: &State, entry: &AuditEntry) -> Self {
+    pub fn from_entry(state: &State, entry: &AuditEntry) -> Self {
         let mut names = Self::default();
         names.set("event", entry.kind.name());
         names.set("key", entry.id());
@@ -69,69 +69,69 @@ impl Names {
         let cluster = entry.cluster.as_ref().and_then(|id| state.clusters.get(id));
         names.set("text", with_cluster_name(cluster, &entry.text));
         if let Some(server) = &entry.server {
-            names.address("failedHost", "failedPort", server);
+            names.set_address("failedHost", "failedPort", server);
         }
         if let Some(cluster) = cluster {
-            names.of_cluster(state, cluster);
+            names.set_cluster(state, cluster);
             if let Some(operation) = state.operation_of(entry) {
                 let has_succeeded = state.change_outcome(entry) == Some(ChangeOutcome::Succeeded);
-                names.of_source_repair(state, cluster, operation, has_succeeded);
+                names.set_source_repair(state, cluster, operation, has_succeeded);
             } else if entry.kind == EventKind::FailureDetected {
-                names.of_detection(cluster, entry);
+                names.set_detection(cluster, entry);
             }
         }
         if let Some(recovery) = recovery {
-            names.of_recovery(state, cluster, recovery);
+            names.set_recovery(state, cluster, recovery);
         }
         names
     }
 
     /// Returns the values for the hooks that run before an automatic failover.
-    pub fn before(state: &State, cluster: &Cluster, code: Code, event: &Event) -> Self {
-        Self::of_occasion(state, cluster, &Occasion::failover(cluster, code), event)
+    pub fn before_failover(state: &State, cluster: &Cluster, code: Code, event: &Event) -> Self {
+        Self::for_pre_hook(state, cluster, &HookTrigger::failover(cluster, code), event)
     }
 
     /// Returns the values for pre-hooks.
-    pub fn of_occasion(state: &State, cluster: &Cluster, occasion: &Occasion, event: &Event) -> Self {
+    pub fn for_pre_hook(state: &State, cluster: &Cluster, occasion: &HookTrigger, event: &Event) -> Self {
         let mut names = Self::default();
         names.set("event", &event.kind);
         names.set("key", &event.key);
         names.set("text", &event.text);
         names.set("failureDescription", occasion.text(cluster));
-        names.of_cluster(state, cluster);
+        names.set_cluster(state, cluster);
         let member = |server: &Option<ServerId>| cluster.members.get(server.as_ref()?);
         if let Some(failed) = member(&occasion.server) {
-            names.of_failure(cluster, failed, occasion.code);
+            names.set_failure(cluster, failed, occasion.code);
         }
         names.set("command", command(occasion.kind));
         if let Some(successor) = member(&occasion.successor) {
-            names.of_successor(state, &successor.server, &successor.address.to_string());
+            names.set_successor(state, &successor.server, &successor.address.to_string());
         }
         names
     }
 
     /// Sets the values that are known about a failed server before anything is done.
-    fn of_failure(&mut self, cluster: &Cluster, failed: &Member, code: Option<Code>) {
-        self.of_role(code);
+    fn set_failure(&mut self, cluster: &Cluster, failed: &Member, code: Option<Code>) {
+        self.set_role(code);
         self.set("command", "");
         self.set("isSuccessful", false);
-        self.address("failedHost", "failedPort", &failed.address.to_string());
+        self.set_address("failedHost", "failedPort", &failed.address.to_string());
         let replicas =
             cluster.members.values().filter(|member| member.source.as_ref() == Some(&failed.server));
-        self.of_replicas(&replicas.map(|member| member.address.to_string()).collect::<Vec<_>>(), &[]);
+        self.set_replicas(&replicas.map(|member| member.address.to_string()).collect::<Vec<_>>(), &[]);
     }
 
-    fn of_detection(&mut self, cluster: &Cluster, entry: &AuditEntry) {
+    fn set_detection(&mut self, cluster: &Cluster, entry: &AuditEntry) {
         // The text of a detection event starts with the problem's code.
         let name = entry.text.split(':').next().unwrap_or_default();
         let code = Code::ALL.iter().copied().find(|code| code.to_string() == name);
         let is_failed = |member: &&Member| entry.server == Some(member.address.to_string());
         if let Some(failed) = cluster.members.values().find(is_failed) {
-            self.of_failure(cluster, failed, code);
+            self.set_failure(cluster, failed, code);
         }
     }
 
-    fn of_source_repair(
+    fn set_source_repair(
         &mut self,
         state: &State,
         cluster: &Cluster,
@@ -140,23 +140,23 @@ impl Names {
     ) {
         let dead = operation.agreed.iter().find(|agreed| agreed.code == Code::DeadIntermediateSource);
         let Some(failed) = dead.and_then(|dead| cluster.members.get(&dead.subject)) else { return };
-        self.of_failure(cluster, failed, Some(Code::DeadIntermediateSource));
+        self.set_failure(cluster, failed, Some(Code::DeadIntermediateSource));
         self.set("recoveryUID", operation.id);
         self.set("isSuccessful", has_succeeded);
-        let moves = operation.stages.iter().flatten().filter(|job| job.touches(&failed.server));
+        let moves = operation.stages.iter().flatten().filter(|job| job.involves_source(&failed.server));
         let moved = moves.clone().filter_map(|job| cluster.members.get(&job.server));
         let address = |member: &Member| member.address.to_string();
         let lost = moved.clone().filter(|member| member.source.as_ref() == Some(&failed.server));
         let lost: Vec<String> =
             lost.filter(|_| operation.course.ended() && !has_succeeded).map(address).collect();
-        self.of_replicas(&moved.map(address).collect::<Vec<_>>(), &lost);
+        self.set_replicas(&moved.map(address).collect::<Vec<_>>(), &lost);
         let source = moves.filter_map(|job| cluster.members.get(job.source()?)).next();
         if let Some(source) = source.filter(|_| has_succeeded) {
-            self.of_successor(state, &source.server, &address(source));
+            self.set_successor(state, &source.server, &address(source));
         }
     }
 
-    fn of_role(&mut self, code: Option<Code>) {
+    fn set_role(&mut self, code: Option<Code>) {
         let is_primary = code != Some(Code::DeadIntermediateSource);
         self.set("failureType", code.map_or_else(|| "DeadMaster".to_owned(), failure_type));
         self.set("instanceType", if is_primary { "master" } else { "intermediate-master" });
@@ -165,7 +165,7 @@ impl Names {
         self.set("isDowntimed", false);
     }
 
-    fn of_replicas(&mut self, replicas: &[String], lost: &[String]) {
+    fn set_replicas(&mut self, replicas: &[String], lost: &[String]) {
         for (count, name, list) in
             [("countReplicas", "replicaHosts", replicas), ("countLostReplicas", "lostReplicas", lost)]
         {
@@ -177,13 +177,13 @@ impl Names {
         self.set("lostSlaves", lost.join(","));
     }
 
-    fn of_successor(&mut self, state: &State, server: &ServerId, address: &str) {
-        self.address("successorHost", "successorPort", address);
+    fn set_successor(&mut self, state: &State, server: &ServerId, address: &str) {
+        self.set_address("successorHost", "successorPort", address);
         let alias = state.tags.get(server).and_then(|tags| tags.get(ALIAS_TAG));
         self.set("successorAlias", alias.map_or(address, String::as_str));
     }
 
-    fn of_cluster(&mut self, state: &State, cluster: &Cluster) {
+    fn set_cluster(&mut self, state: &State, cluster: &Cluster) {
         let enabled = state.recoveries_switch.enabled && cluster.recoveries.enabled;
         self.set("failureClusterAlias", cluster.name());
         self.set(
@@ -196,12 +196,12 @@ impl Names {
         self.set("autoIntermediateMasterRecovery", enabled && state.repairs_sources(cluster));
     }
 
-    fn of_recovery(&mut self, state: &State, cluster: Option<&Cluster>, recovery: &Recovery) {
+    fn set_recovery(&mut self, state: &State, cluster: Option<&Cluster>, recovery: &Recovery) {
         let old = &recovery.old_primary;
-        let serves = super::serves(recovery);
-        self.of_role(recovery.code);
+        let serves = super::has_promoted(recovery);
+        self.set_role(recovery.code);
         self.set("command", command(recovery.kind.into()));
-        self.address("failedHost", "failedPort", &old.address.to_string());
+        self.set_address("failedHost", "failedPort", &old.address.to_string());
         self.set("failureCluster", &old.address);
         self.set("recoveryUID", recovery.id);
         self.set("isSuccessful", serves);
@@ -210,16 +210,16 @@ impl Names {
             recovery.left_behind.iter().filter_map(|(server, _)| address(server)).collect();
         // These are the old primary's replicas at the start of the recovery, whatever their source is now.
         let replicas: Vec<String> = recovery.revoked.iter().map(|r| r.target.address.to_string()).collect();
-        self.of_replicas(&replicas, &lost);
+        self.set_replicas(&replicas, &lost);
         if let Some(decision) = recovery.decision.as_ref().filter(|_| serves) {
-            self.of_successor(state, &decision.candidate.server, &decision.candidate.address.to_string());
+            self.set_successor(state, &decision.candidate.server, &decision.candidate.address.to_string());
             // Quorate does not track binlog coordinates, so this is the GTID set that the new primary started
             // with.
             self.set("successorBinlogCoordinates", &decision.must_hold);
         }
     }
 
-    fn address(&mut self, host: &'static str, port: &'static str, address: &str) {
+    fn set_address(&mut self, host: &'static str, port: &'static str, address: &str) {
         let (of_host, of_port) = address.rsplit_once(':').unwrap_or((address, ""));
         self.set(host, of_host.trim_matches(['[', ']']));
         self.set(port, of_port);
@@ -233,7 +233,7 @@ impl Names {
     }
 
     /// Sets the host name of the node that runs the hook.
-    pub fn on(&mut self, host: &str) {
+    pub fn set_node_host(&mut self, host: &str) {
         self.set("orchestratorHost", host);
     }
 

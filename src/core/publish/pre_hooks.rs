@@ -1,6 +1,6 @@
 //! Selects the hooks that run before a change, and describes the change to them.
 
-use super::{Event, Next, orchestrator::Names, with_cluster_name};
+use super::{Event, Notification, orchestrator::HookVariables, with_cluster_name};
 use crate::{
     core::{
         analysis::Code,
@@ -15,7 +15,7 @@ use crate::{
 
 /// A change that is about to start, or a failure that was detected.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Occasion {
+pub struct HookTrigger {
     /// The kind of change.
     pub kind: ChangeKind,
     /// The problem that the nodes agree on. A change that an operator starts has none.
@@ -26,7 +26,7 @@ pub struct Occasion {
     pub successor: Option<ServerId>,
 }
 
-impl Occasion {
+impl HookTrigger {
     /// Returns the automatic failover of a cluster's primary.
     pub fn failover(cluster: &Cluster, code: Code) -> Self {
         Self {
@@ -38,7 +38,7 @@ impl Occasion {
     }
 
     /// Returns the cluster and the occasion of a proposal, if pre-hooks can be selected for it.
-    pub fn of(change: &Change) -> Option<(&ClusterId, Self)> {
+    pub fn from_change(change: &Change) -> Option<(&ClusterId, Self)> {
         match change {
             Change::StartRecovery(start) => {
                 let kind = start.kind.into();
@@ -82,7 +82,7 @@ impl Occasion {
     }
 
     /// Returns the notification that the hooks receive.
-    pub fn input(&self, state: &State, cluster: &Cluster, wall_ms: u64) -> Next {
+    pub fn input(&self, state: &State, cluster: &Cluster, wall_ms: u64) -> Notification {
         let kind = match self.kind {
             ChangeKind::Failover | ChangeKind::Forced => "before_failover",
             ChangeKind::Switchover => "before_switchover",
@@ -100,8 +100,14 @@ impl Occasion {
             server: self.address(cluster),
             recovery: None,
         };
-        let names = Names::of_occasion(state, cluster, self, &event);
-        Next { id: EventId::default(), cluster: Some(cluster.id.clone()), primary: None, event, names }
+        let names = HookVariables::for_pre_hook(state, cluster, self, &event);
+        Notification {
+            id: EventId::default(),
+            cluster: Some(cluster.id.clone()),
+            primary: None,
+            event,
+            names,
+        }
     }
 }
 
@@ -109,5 +115,6 @@ impl Occasion {
 pub fn selected(state: &State, cluster: &ClusterId, kind: ChangeKind) -> Vec<PreHook> {
     let policy = state.policy_of(cluster);
     let all = policy.ask_first.clone().map(PreHook::from).into_iter().chain(policy.pre_hooks.iter().cloned());
-    all.filter(|hook| hook.kinds.contains(&kind) && state.is_among(&hook.clusters, Some(cluster))).collect()
+    all.filter(|hook| hook.kinds.contains(&kind) && state.names_match_cluster(&hook.clusters, Some(cluster)))
+        .collect()
 }

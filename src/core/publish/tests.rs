@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{orchestrator::Names, *};
+use super::{orchestrator::HookVariables, *};
 use crate::{
     core::{replicated::EventKind, replicated::recovery::Decision, replicated::recovery::Revoked, samples},
     model::{gtid::GtidSet, server::Flavor},
@@ -55,7 +55,7 @@ fn published() -> (State, AuditEntry) {
 #[test]
 fn an_event_names_the_old_and_the_new_primary() {
     let (state, entry) = published();
-    let event = serde_json::to_value(Event::of(&state, &entry)).unwrap();
+    let event = serde_json::to_value(Event::from_entry(&state, &entry)).unwrap();
     let expected = serde_json::json!({
         "key": "42.1", "kind": "published", "time_ms": 1_700_000_000_000_u64, "cluster": "c", "alias": "orders",
         "server": "db2:3306", "by": "quorate", "text": "cluster orders: db2:3306 is the primary and accepts writes",
@@ -70,7 +70,7 @@ fn an_event_names_the_old_and_the_new_primary() {
 #[test]
 fn hooks_get_orchestrators_variables_and_placeholders() {
     let (state, entry) = published();
-    let names = Names::of(&state, &entry);
+    let names = HookVariables::from_entry(&state, &entry);
     let environment: BTreeMap<&str, &str> = names.environment().collect();
     for (name, value) in [
         ("ORC_FAILURE_TYPE", "DeadMasterAndSomeReplicas"),
@@ -123,7 +123,7 @@ fn events_are_selected_by_kind_and_outcome() {
     ] {
         state.recoveries.get_mut(&40).unwrap().ending = Some(ending);
         let selection = serde_json::json!({"to": {"command": "x"}, "events": ["recovery_ended"], "kinds": [kinds], "outcome": outcome});
-        assert_eq!(state.concerns(&sink(selection), &entry), is_selected, "{ending:?} {kinds} {outcome}");
+        assert_eq!(state.sink_selects(&sink(selection), &entry), is_selected, "{ending:?} {kinds} {outcome}");
     }
 }
 

@@ -6,7 +6,7 @@ use crate::{
     core::replicated::{EventKind, State},
     model::{
         sinks::{ChangeKind, ChangeOutcome, Destination, Sink},
-        suggest::near,
+        suggest::similar_names,
     },
 };
 
@@ -38,7 +38,7 @@ pub fn check(sinks: &BTreeMap<String, Sink>) -> Result<(), String> {
 
 fn event_kind(sink: &str, event: &str) -> Result<EventKind, String> {
     EventKind::all().find(|kind| kind.name() == event).ok_or_else(|| {
-        let near = near(event, EventKind::all().map(EventKind::name));
+        let near = similar_names(event, EventKind::all().map(EventKind::name));
         let hint =
             if near.is_empty() { String::new() } else { format!("; did you mean {}?", near.join(", ")) };
         format!("policy key `sinks`: unknown event kind `{event}` for sink `{sink}`{hint}")

@@ -13,10 +13,10 @@ use super::{
 };
 use crate::{
     core::{
-        analysis::observation::AttemptEnd,
+        analysis::observation::ProbeResult,
         plan::durability,
         replicated::Change,
-        structure::{Durability, Member, desired::SemiSyncGoal, rejoin_tasks::OrderStage},
+        structure::{Durability, Member, desired::SemiSyncGoal, rejoin_tasks::RejoinTaskStage},
     },
     model::{
         facts::{Receiver, ServerFacts},
@@ -47,12 +47,12 @@ fn observed(cx: &Context<'_>) -> Durability {
     let (recorded, goal) = (&cx.cluster.durability, cx.cluster.desired.semi_sync);
     let mut ackers = possible_ackers(cx);
     let was_protected = matches!(recorded, Durability::SemiSync { .. });
-    let Some((primary, facts)) = cx.primary() else { return recorded.clone().with(ackers) };
+    let Some((primary, facts)) = cx.primary() else { return recorded.clone().with_ackers(ackers) };
     let semi = &facts.semi_sync;
     let weakness = durability::weakness(semi);
     if weakness.is_some() && was_protected && !facts.writable() && matches!(goal, SemiSyncGoal::On { .. }) {
         // A primary that restarted read-only acknowledges nothing, so its earlier commits stay protected.
-        return recorded.clone().with(ackers);
+        return recorded.clone().with_ackers(ackers);
     }
     if semi.source_enabled != Some(true) {
         return match goal {
@@ -83,8 +83,8 @@ fn observed(cx: &Context<'_>) -> Durability {
     match why {
         Some(why) => Durability::Unprotected { why },
         None => Durability::SemiSync { acks, ackers: recorded.ackers().to_vec() }
-            .with(ackers)
-            .with((1..=unknown).map(Durability::unknown_acker)),
+            .with_ackers(ackers)
+            .with_ackers((1..=unknown).map(Durability::unknown_acker)),
     }
 }
 
@@ -96,7 +96,7 @@ pub(super) fn record(cx: &Context<'_>) -> Vec<Finding> {
     }
     // While an operation changes semi-sync, the log records less than is proposed, so retry as soon as the
     // operation ends.
-    let version = (durability.clone(), cx.state.open_operations(&cx.cluster.id).count());
+    let version = (durability.clone(), cx.state.active_operations(&cx.cluster.id).count());
     let change = Change::SetDurability { cluster: cx.cluster.id.clone(), durability };
     vec![Finding::new(Task::Propose(change)).version(version)]
 }
@@ -105,7 +105,7 @@ pub(super) fn record(cx: &Context<'_>) -> Vec<Finding> {
 fn may_be_connected(cx: &Context<'_>, primary: &Member, server: &ServerId) -> bool {
     match (cx.fresh.get(server), cx.observation(server)) {
         (Some(facts), _) => durability::acknowledges(facts, primary),
-        (None, Some(observation)) => !matches!(observation.last_attempt, Some((_, AttemptEnd::Refused))),
+        (None, Some(observation)) => !matches!(observation.last_attempt, Some((_, ProbeResult::Refused))),
         (None, None) => cx.cluster.members.contains_key(server),
     }
 }
@@ -125,7 +125,7 @@ fn unexplained_clients(
 pub(super) fn record_hidden(cx: &Context<'_>) -> Vec<Finding> {
     let (recorded, Some(primary)) = (&cx.cluster.durability, cx.primary()) else { return Vec::new() };
     let unknown = unexplained_clients(cx, primary, recorded.ackers());
-    let durability = recorded.clone().with((1..=unknown).map(Durability::unknown_acker));
+    let durability = recorded.clone().with_ackers((1..=unknown).map(Durability::unknown_acker));
     if durability == *recorded {
         return Vec::new();
     }
@@ -171,11 +171,11 @@ fn retirement(cx: &Context<'_>) -> Option<Retirement> {
         // Placeholders and forgotten servers are not members.
         let Some(member) = cx.cluster.members.get(server) else { return false };
         let is_rejoining =
-            cx.state.order_of(server).is_some_and(|order| order.stage == OrderStage::Rejoining);
+            cx.state.rejoin_task_of(server).is_some_and(|order| order.stage == RejoinTaskStage::Rejoining);
         let is_changing = cx
             .state
-            .open_operations(&cx.cluster.id)
-            .any(|operation| operation.holds().any(|held| held == server));
+            .active_operations(&cx.cluster.id)
+            .any(|operation| operation.changed_servers().any(|held| held == server));
         // A server that is down may start acknowledging again before any node sees it.
         possible.contains(server)
             || !cx.fresh.contains_key(server)
@@ -221,7 +221,8 @@ pub(super) fn retire_if_safe(cx: &Context<'_>, _subject: &str, response: Respons
     let primary = cx.cluster.primary_member()?;
     let primary_facts = read(primary)?;
     let has_stopped = |member| read(member).is_some_and(|facts| !durability::acknowledges(facts, primary));
-    let holds_all = |facts: &&ServerFacts| durability::hold_all(primary_facts, std::slice::from_ref(facts));
+    let holds_all =
+        |facts: &&ServerFacts| durability::all_caught_up(primary_facts, std::slice::from_ref(facts));
     let holders = members(&staying).into_iter().filter_map(read).filter(holds_all).count();
     let is_safe = members(&leaving).into_iter().all(has_stopped)
         && unexplained_clients(cx, (primary, primary_facts), &staying) == 0

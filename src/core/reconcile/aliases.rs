@@ -9,7 +9,7 @@ use crate::{
     core::{replicated::Change, structure::Member},
     model::{
         filters::{ALIAS_TAG, to_alias},
-        text::tame,
+        text::sanitize_text,
     },
 };
 
@@ -28,8 +28,9 @@ fn query(cx: &Context<'_>, member: &Member, sql: &str) -> Option<Finding> {
 /// Returns the first value of the only response, which is empty for NULL and for no row.
 fn value(response: Response) -> Result<String, String> {
     let Response::Rows(rows) = response else { return Ok(String::new()) };
-    let row = rows.into_values().next().unwrap_or(Ok(Vec::new())).map_err(|why| tame(&why, TEXT_MAX))?;
-    Ok(tame(row.into_iter().next().flatten().unwrap_or_default().trim(), TEXT_MAX))
+    let row =
+        rows.into_values().next().unwrap_or(Ok(Vec::new())).map_err(|why| sanitize_text(&why, TEXT_MAX))?;
+    Ok(sanitize_text(row.into_iter().next().flatten().unwrap_or_default().trim(), TEXT_MAX))
 }
 
 fn set_alias(cx: &Context<'_>, name: &str) -> Option<Task> {

@@ -15,21 +15,21 @@ use crate::{
         agreement::majority,
         analysis::{
             Code,
-            observation::{AttemptEnd, Observation},
+            observation::{Observation, ProbeResult},
             problem::View,
-            repairable::{self, Ailing},
+            repairable::{self, RepairableProblems},
         },
-        operation::authorization::Warrant,
+        operation::authorization::Authorization,
         plan::{
-            arrange::{Fleet, Plan},
-            watermarks::Marks,
+            arrange::{ClusterTopology, Plan},
+            watermarks::Watermarks,
         },
         replicated::{
-            Agreement, Change, Deed, Job, State,
+            Agreement, Change, Job, JobKind, State,
             command::{AGREEMENT_LEVEL, OPERATIONS_LEVEL, StartOperation},
             state::DESIRED_STATE_LEVEL,
         },
-        step::{Action, Chore, Step},
+        step::{Action, ServerCommand, Step},
         structure::{Cluster, Member, desired::Desired},
     },
     model::{facts::ServerFacts, policy::Policy, server::ServerId},
@@ -50,7 +50,7 @@ pub struct ClusterView<'a> {
     /// The observations of its members.
     pub observations: &'a BTreeMap<ServerId, Observation>,
     /// The GTID watermark of each member.
-    pub watermarks: &'a Marks,
+    pub watermarks: &'a Watermarks,
     /// The members that an operation is changing.
     pub moving: &'a BTreeSet<ServerId>,
     /// When the last recovery or operation ended. Earlier facts do not show its result.
@@ -71,7 +71,7 @@ impl ClusterView<'_> {
     fn answered(&self) -> impl Iterator<Item = (&ServerId, &Observation)> {
         self.observations
             .iter()
-            .filter(|(_, observation)| matches!(observation.last_attempt, Some((_, AttemptEnd::Answered))))
+            .filter(|(_, observation)| matches!(observation.last_attempt, Some((_, ProbeResult::Answered))))
     }
 
     /// Returns whether a server's last response reflects the last recovery or operation. A slow probe that
@@ -128,7 +128,7 @@ pub(super) struct Context<'a> {
     /// The facts of the members that answered recently, and since the last recovery or operation.
     pub fresh: BTreeMap<ServerId, Arc<ServerFacts>>,
     answering: OnceCell<BTreeMap<ServerId, ServerFacts>>,
-    problems: OnceCell<Ailing>,
+    problems: OnceCell<RepairableProblems>,
 }
 
 impl<'a> Context<'a> {
@@ -163,18 +163,18 @@ impl<'a> Context<'a> {
     /// to change it, and the facts show the result of the last one.
     pub fn desired(&self) -> Option<&'a Desired> {
         let changes_settings = |job: &Job| {
-            let Deed::Tend { chore, .. } = &job.deed else { return false };
+            let JobKind::Tend { chore, .. } = &job.deed else { return false };
             matches!(
                 chore,
-                Chore::Acknowledge { .. }
-                    | Chore::WaitForAcks { .. }
-                    | Chore::WaitForAcksBestEffort { .. }
-                    | Chore::ReadOnly { .. }
-                    | Chore::Pair { .. }
-                    | Chore::Unpair { .. }
+                ServerCommand::Acknowledge { .. }
+                    | ServerCommand::WaitForAcks { .. }
+                    | ServerCommand::WaitForAcksBestEffort { .. }
+                    | ServerCommand::ReadOnly { .. }
+                    | ServerCommand::Pair { .. }
+                    | ServerCommand::Unpair { .. }
             )
         };
-        let open = self.state.open_operations(&self.cluster.id);
+        let open = self.state.active_operations(&self.cluster.id);
         let is_comparable = self.state.feature_level >= DESIRED_STATE_LEVEL
             && self.view.is_settled()
             && !open.flat_map(|operation| operation.stages.iter().flatten()).any(changes_settings);
@@ -206,8 +206,8 @@ impl<'a> Context<'a> {
     }
 
     /// Returns the topology for planning an operation.
-    pub fn fleet(&self) -> Fleet<'_> {
-        Fleet::new(self.cluster, self.answering()).by(self.state)
+    pub fn topology(&self) -> ClusterTopology<'_> {
+        ClusterTopology::new(self.cluster, self.answering()).with_state(self.state)
     }
 
     /// Returns the input of the problem analysis.
@@ -227,7 +227,7 @@ impl<'a> Context<'a> {
 
     /// Returns the servers on which the leader itself sees a repairable problem with this code.
     pub fn sees(&self, code: Code) -> impl Iterator<Item = &ServerId> {
-        let problems = self.problems.get_or_init(|| repairable::seen(&self.analysis()));
+        let problems = self.problems.get_or_init(|| repairable::find(&self.analysis()));
         problems.iter().filter(move |(found, _)| *found == code).map(|(_, server)| server)
     }
 
@@ -270,8 +270,8 @@ impl<'a> Context<'a> {
     pub fn run(&self, member: &Member, action: Action, then: AfterStep) -> Task {
         let (cluster, server) = (self.cluster.id.clone(), member.server.clone());
         let authorization = match self.is_primary(&server) {
-            true => Warrant::Primary(cluster, server),
-            false => Warrant::Replica(cluster, server),
+            true => Authorization::Primary(cluster, server),
+            false => Authorization::Replica(cluster, server),
         };
         Task::Run {
             warrant: authorization,
@@ -298,6 +298,6 @@ impl From<StartOperation> for Task {
 }
 
 /// Returns a job that runs the command on a server and is never rolled back.
-pub(super) fn job(server: &ServerId, command: Chore) -> Job {
-    Job { server: server.clone(), deed: Deed::Tend { chore: command, back: None } }
+pub(super) fn job(server: &ServerId, command: ServerCommand) -> Job {
+    Job { server: server.clone(), deed: JobKind::Tend { chore: command, back: None } }
 }

@@ -14,7 +14,7 @@ use crate::{
         plan::outage::{self, Site},
         replicated::{
             Change, EventKind,
-            state::{FEATURE_LEVEL, MARKS_LEVEL},
+            state::{FEATURE_LEVEL, OWNERSHIP_MARKER_LEVEL},
         },
         structure::Member,
     },
@@ -39,7 +39,7 @@ pub(super) fn raise_level(cx: &GroupContext<'_>, _subject: &str, response: Respo
 
 /// Finds a group that adopted its clusters before it could have an id. An empty change of a cluster gives it one.
 pub(super) fn no_id(cx: &GroupContext<'_>) -> Vec<Finding> {
-    if cx.state.group_id.is_some() || cx.state.feature_level < MARKS_LEVEL {
+    if cx.state.group_id.is_some() || cx.state.feature_level < OWNERSHIP_MARKER_LEVEL {
         return Vec::new();
     }
     let change = cx.state.clusters.values().find(|cluster| cluster.slot.is_none()).map(|cluster| {
@@ -80,19 +80,19 @@ fn alert(text: String) -> Task {
 /// Finds datacenters of which the leader reaches no server, and those that were reported lost and answer again.
 pub(super) fn datacenters(cx: &GroupContext<'_>) -> Vec<Finding> {
     let all = by_datacenter(cx);
-    let reported = if all.is_empty() { BTreeSet::new() } else { outage::told(cx.state) };
+    let reported = if all.is_empty() { BTreeSet::new() } else { outage::reported_lost(cx.state) };
     let finding = |(name, members): (String, Vec<(&ClusterId, &Member)>)| {
         let servers = members
             .iter()
             .map(|(_, member)| (member.address.to_string(), !cx.unreachable.contains(&member.server)));
         let site = Site { servers: servers.collect(), nodes: BTreeMap::new() };
         let clusters: BTreeSet<&ClusterId> = members.iter().map(|(cluster, _)| *cluster).collect();
-        let task = match (site.answers(), reported.contains(&name)) {
-            (true, true) => alert(outage::back(&name, &site)),
+        let task = match (site.is_reachable(), reported.contains(&name)) {
+            (true, true) => alert(outage::back_alert(&name, &site)),
             (false, false) => Task::AskProblems(clusters.into_iter().cloned().collect()),
             _ => return None,
         };
-        Some(Finding::new(task).about(name).version(site.answers()))
+        Some(Finding::new(task).about(name).version(site.is_reachable()))
     };
     all.into_iter().filter_map(finding).collect()
 }
@@ -116,5 +116,5 @@ pub(super) fn confirm_outage(cx: &GroupContext<'_>, name: &str, response: Respon
             .collect(),
         nodes: nodes.map(|(node, _)| (*node, *node == cx.view.node || others.contains_key(node))).collect(),
     };
-    site.is_lost().then(|| alert(outage::lost(name, &site)))
+    site.is_lost().then(|| alert(outage::lost_alert(name, &site)))
 }

@@ -7,18 +7,18 @@ use super::{
 };
 use crate::{
     core::{
-        operation::authorization::Warrant,
+        operation::authorization::Authorization,
         plan::{events, write_probe},
         replicated::{Change, Ending, state::DESIRED_STATE_LEVEL},
-        step::{Action, Chore, Step},
+        step::{Action, ServerCommand, Step},
         structure::{
             Member,
-            ownership::{self, Care},
+            ownership::{self, Ownership},
         },
     },
     model::{
         facts::{Receiver, ServerFacts},
-        ownership::Claim,
+        ownership::OwnershipMarker,
     },
 };
 
@@ -26,7 +26,7 @@ use crate::{
 /// sessions must have been confirmed gone, once per term. Doing that now keeps it off the failover path.
 pub(super) fn stale_sessions(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |member: &Member| {
-        let authorization = Warrant::Member(cx.cluster.id.clone(), member.server.clone());
+        let authorization = Authorization::Member(cx.cluster.id.clone(), member.server.clone());
         let step = Step::new(member.target(), Action::KillPredecessors);
         Finding::new(Task::Run { warrant: authorization, step, timeout_ms: 1_000, then: AfterStep::Nothing })
             .about(&member.server)
@@ -34,7 +34,7 @@ pub(super) fn stale_sessions(cx: &Context<'_>) -> Vec<Finding> {
     cx.cluster
         .members
         .values()
-        .filter(|member| cx.state.order_of(&member.server).is_none())
+        .filter(|member| cx.state.rejoin_task_of(&member.server).is_none())
         .map(finding)
         .collect()
 }
@@ -64,10 +64,13 @@ pub(super) fn events_of_old_primary(cx: &Context<'_>, _subject: &str, response: 
     enable_events(cx, planned)
 }
 
-fn enable_events(cx: &Context<'_>, events::Move { recovery, events, .. }: events::Move) -> Option<Task> {
+fn enable_events(
+    cx: &Context<'_>,
+    events::EventMove { recovery, events, .. }: events::EventMove,
+) -> Option<Task> {
     let step = Step::new(cx.cluster.primary_member()?.target(), Action::EnableEvents { events });
     Some(Task::Run {
-        warrant: Warrant::Promoted(recovery),
+        warrant: Authorization::Promoted(recovery),
         step,
         timeout_ms: 10_000,
         then: AfterStep::RecordIn(recovery),
@@ -98,7 +101,7 @@ pub(super) fn leftover_channel(cx: &Context<'_>) -> Vec<Finding> {
             Action::Detach { channel: left.name.clone(), until: decision.must_hold.clone() },
         );
         let task = Task::Run {
-            warrant: Warrant::Promoted(promotion.id),
+            warrant: Authorization::Promoted(promotion.id),
             step,
             timeout_ms: 2_000,
             then: AfterStep::Nothing,
@@ -110,16 +113,16 @@ pub(super) fn leftover_channel(cx: &Context<'_>) -> Vec<Finding> {
 
 /// Returns the primary, its facts, this group's ownership marker, and the owner according to the markers on
 /// the primary.
-fn ownership<'a>(cx: &'a Context<'_>) -> Option<(&'a Member, &'a ServerFacts, Claim, Care)> {
+fn ownership<'a>(cx: &'a Context<'_>) -> Option<(&'a Member, &'a ServerFacts, OwnershipMarker, Ownership)> {
     let (primary, facts) = cx.primary()?;
-    let own = cx.state.own_claim(&cx.cluster.id)?;
-    let care = ownership::of(&own.group, &cx.cluster.id, facts.claims.as_ref()?);
+    let own = cx.state.ownership_marker(&cx.cluster.id)?;
+    let care = ownership::from_markers(&own.group, &cx.cluster.id, facts.claims.as_ref()?);
     Some((primary, facts, own, care))
 }
 
 /// Finds a primary that lacks this group's ownership marker and can commit it now.
 pub(super) fn unmarked(cx: &Context<'_>) -> Vec<Finding> {
-    let Some((primary, facts, own, Care::Unmarked)) = ownership(cx) else { return Vec::new() };
+    let Some((primary, facts, own, Ownership::Unmarked)) = ownership(cx) else { return Vec::new() };
     // A commit that no replica can acknowledge would hang with its locks, and a replication group manages its own members.
     let semi = &facts.semi_sync;
     let would_hang =
@@ -138,7 +141,7 @@ pub(super) fn unmarked(cx: &Context<'_>) -> Vec<Finding> {
 /// so the primary is read again.
 pub(super) fn foreign_marker(cx: &Context<'_>) -> Vec<Finding> {
     match ownership(cx) {
-        Some((primary, _, _, Care::Anothers(_))) if cx.cluster.recoveries.enabled => {
+        Some((primary, _, _, Ownership::Anothers(_))) if cx.cluster.recoveries.enabled => {
             vec![Finding::new(Task::Read(vec![vec![primary.address.clone()]]))]
         }
         _ => Vec::new(),
@@ -147,14 +150,14 @@ pub(super) fn foreign_marker(cx: &Context<'_>) -> Vec<Finding> {
 
 /// Disables recoveries if the other group's marker is still there: two groups that both fail over would make two primaries.
 pub(super) fn yield_cluster(cx: &Context<'_>, _subject: &str, response: Response) -> Option<Task> {
-    let (primary, _, own, Care::Anothers(other)) = ownership(cx)? else { return None };
+    let (primary, _, own, Ownership::Anothers(other)) = ownership(cx)? else { return None };
     let facts = response
         .facts_at(&primary.address)?
         .as_ref()
         .ok()
         .filter(|facts| primary.identity.matches(&facts.identity));
     let mut claims = facts.into_iter().flat_map(|facts| facts.claims.iter().flatten());
-    let Some(other) = claims.find(|claim| claim.is(&other)) else {
+    let Some(other) = claims.find(|claim| claim.has_same_owner(&other)) else {
         return Some(Task::Refresh(vec![primary.server.clone()]));
     };
     let why = format!(
@@ -174,7 +177,7 @@ pub(super) fn yield_cluster(cx: &Context<'_>, _subject: &str, response: Response
 /// Finds a primary that belongs to Group Replication or Galera. That group elects its own primary, so recoveries are disabled.
 pub(super) fn replication_group(cx: &Context<'_>) -> Vec<Finding> {
     let found = cx.primary().filter(|_| cx.cluster.recoveries.enabled).and_then(|(primary, facts)| {
-        let why = ownership::left_to(facts.alliance.as_ref()?, primary);
+        let why = ownership::replication_group_reason(facts.alliance.as_ref()?, primary);
         Some(Change::SetRecoveries { cluster: Some(cx.cluster.id.clone()), enabled: false, why })
     });
     found.map(|change| Finding::new(Task::Propose(change))).into_iter().collect()
@@ -194,7 +197,7 @@ pub(super) fn pseudo_gtid(cx: &Context<'_>) -> Vec<Finding> {
     let group = cx.state.group_id.as_deref().unwrap_or_default();
     let name = format!("{group}_{:x}_{:x}", cx.view.term, cx.view.now_ms);
     vec![
-        Finding::new(cx.run(primary, Action::Tend(Chore::Mark { name }), AfterStep::Nothing))
+        Finding::new(cx.run(primary, Action::Tend(ServerCommand::Mark { name }), AfterStep::Nothing))
             .every(cx.policy.binlog_marks_ms),
     ]
 }
@@ -205,7 +208,7 @@ pub(super) fn write_probe(cx: &Context<'_>) -> Vec<Finding> {
     let is_on = interval_ms > 0 && cx.state.feature_level >= DESIRED_STATE_LEVEL;
     let primary = cx.primary().filter(|_| is_on && write_probe::is_wanted(&cx.analysis()));
     let finding = |(primary, _)| {
-        let task = cx.run(primary, Action::Tend(Chore::WriteProbe), AfterStep::Nothing);
+        let task = cx.run(primary, Action::Tend(ServerCommand::WriteProbe), AfterStep::Nothing);
         Finding::new(task).version(cx.cluster.epoch).every(interval_ms)
     };
     primary.map(finding).into_iter().collect()

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use crate::{
     core::{
-        analysis::repairable::Ailing,
-        operation::authorization::Warrant,
+        analysis::repairable::RepairableProblems,
+        operation::authorization::Authorization,
         refusal::{GENERATION, Refusal},
         replicated::{Change, command::StartRecovery},
         step::Step,
-        structure::{Target, rejoin_tasks::StandingOrder},
+        structure::{Target, rejoin_tasks::RejoinTask},
     },
     model::{
         address::Address,
@@ -47,7 +47,7 @@ pub enum Task {
     /// Run one step on a server.
     Run {
         /// The log entry that authorizes the step.
-        warrant: Warrant,
+        warrant: Authorization,
         /// The server and the action.
         step: Step,
         /// The timeout of the step.
@@ -58,7 +58,7 @@ pub enum Task {
     /// Compare a fenced server with the primary, then rejoin or quarantine it.
     Rejoin {
         /// The server's rejoin task.
-        order: StandingOrder,
+        order: RejoinTask,
         primary: Target,
     },
     /// Probe all servers of the cluster now, and read a full inventory of these.
@@ -98,7 +98,7 @@ pub enum Response {
     /// The first row that each server returned to [`Task::Query`], or its error.
     Rows(BTreeMap<Address, Result<Vec<Option<String>>, String>>),
     /// The problems that each other node reported. A node that did not answer is missing.
-    Problems(BTreeMap<u64, Ailing>),
+    Problems(BTreeMap<u64, RepairableProblems>),
     /// The feature level of each other voter that answered.
     Levels(BTreeMap<u64, u32>),
 }

@@ -9,13 +9,13 @@ use super::{
 };
 use crate::{
     core::{
-        analysis::observation::AttemptEnd,
+        analysis::observation::ProbeResult,
         replicated::{Change, EventKind},
         structure::{
             Cluster, Member, MemberState,
-            listing::{as_others_dial, is_listed, member_of},
+            listing::{externally_reachable, is_listed, member_of},
             ownership,
-            recognise::{self, Answerer},
+            recognise::{self, IdentityMatch},
         },
     },
     model::{
@@ -23,7 +23,7 @@ use crate::{
         facts::{ListedReplica, Receiver, ServerFacts},
         server::{Flavor, ServerId},
         site::Site,
-        text::tame,
+        text::sanitize_text,
     },
 };
 
@@ -43,15 +43,15 @@ fn update(cx: &Context<'_>, members: Vec<Member>, why: String) -> Task {
 }
 
 /// Returns the identity of the other server that answered the last probe at a member's address.
-fn stranger<'a>(cx: &Context<'a>, member: &Member) -> Option<&'a String> {
+fn other_identity_seen<'a>(cx: &Context<'a>, member: &Member) -> Option<&'a String> {
     match &cx.observation(&member.server)?.last_attempt {
         // An observation from before an operator confirmed that same server no longer counts.
-        Some((_, AttemptEnd::WrongIdentity { seen })) if *seen != member.identity.to_string() => Some(seen),
+        Some((_, ProbeResult::WrongIdentity { seen })) if *seen != member.identity.to_string() => Some(seen),
         _ => None,
     }
 }
 
-fn set_aside(cx: &Context<'_>, member: &Member, seen: &str) -> Option<Member> {
+fn mark_changed(cx: &Context<'_>, member: &Member, seen: &str) -> Option<Member> {
     let state = MemberState::Changed { what: format!("bound to {}, now {seen}", member.identity) };
     (member.state == MemberState::Normal && !cx.is_primary(&member.server))
         .then(|| Member { state, ..member.clone() })
@@ -61,10 +61,10 @@ fn set_aside(cx: &Context<'_>, member: &Member, seen: &str) -> Option<Member> {
 pub(super) fn changed(cx: &Context<'_>) -> Vec<Finding> {
     let cluster = cx.cluster;
     let differs = |member: &Member| {
-        let now = match (cx.fresh.get(&member.server), stranger(cx, member)) {
+        let now = match (cx.fresh.get(&member.server), other_identity_seen(cx, member)) {
             (Some(facts), _) => as_observed(cx, member, facts),
             // A MariaDB server is read first: it may be the same server with another network card.
-            (None, Some(seen)) if cluster.flavor == Flavor::MySql => set_aside(cx, member, seen)?,
+            (None, Some(seen)) if cluster.flavor == Flavor::MySql => mark_changed(cx, member, seen)?,
             (None, _) => return None,
         };
         (now != *member).then(|| (describe(cluster, member, &now), now))
@@ -120,7 +120,7 @@ fn describe(cluster: &Cluster, before: &Member, now: &Member) -> String {
 /// Finds MariaDB members at whose address a server with another identity answers.
 pub(super) fn other_identity(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |member: &Member| {
-        let version = (stranger(cx, member)?, &member.state);
+        let version = (other_identity_seen(cx, member)?, &member.state);
         Some(
             Finding::new(Task::Read(vec![vec![member.address.clone()]]))
                 .about(&member.server)
@@ -136,11 +136,11 @@ pub(super) fn recognise(cx: &Context<'_>, subject: &str, response: Response) -> 
     let member = cx.cluster.members.get(&ServerId(subject.to_owned()))?;
     let facts = response.facts_at(&member.address)?.as_ref().ok();
     let is_same = |facts: &&ServerFacts| {
-        recognise::of_cluster(&cx.cluster.id, &member.identity, facts) == Answerer::Moved
+        recognise::identify_by_marker(&cx.cluster.id, &member.identity, facts) == IdentityMatch::Moved
     };
     let now = match facts.filter(is_same) {
         Some(facts) => Some(Member { identity: facts.identity.clone(), ..member.clone() }),
-        None => set_aside(cx, member, stranger(cx, member)?),
+        None => mark_changed(cx, member, other_identity_seen(cx, member)?),
     };
     match now {
         Some(now) => Some(update(cx, vec![now.clone()], describe(cx.cluster, member, &now))),
@@ -169,14 +169,14 @@ fn all_listed<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = Listed<'a>> {
         };
         let moved = cx.cluster.members.values().find(has_identity);
         let is_wanted = match moved {
-            Some(member) => is_away(cx, member),
+            Some(member) => is_long_unreachable(cx, member),
             None => {
                 let is_elsewhere = |uuid: &String| cx.state.cluster_of(&ServerId(uuid.clone())).is_some();
                 cx.cluster.members.values().all(|member| member.identity.server_id != entry.server_id)
                     && !entry.server_uuid.as_ref().is_some_and(is_elsewhere)
             }
         };
-        let address = as_others_dial(entry.address.as_ref().filter(|_| is_wanted)?, &source.address);
+        let address = externally_reachable(entry.address.as_ref().filter(|_| is_wanted)?, &source.address);
         cx.state.member_at(&address).is_none().then_some(Listed {
             entry,
             address,
@@ -188,10 +188,10 @@ fn all_listed<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = Listed<'a>> {
     listed.take(LISTED_MAX)
 }
 
-fn is_away(cx: &Context<'_>, member: &Member) -> bool {
+fn is_long_unreachable(cx: &Context<'_>, member: &Member) -> bool {
     cx.observation(&member.server).is_some_and(|observation| {
         let has_failed =
-            observation.last_attempt.as_ref().is_some_and(|(_, end)| *end != AttemptEnd::Answered);
+            observation.last_attempt.as_ref().is_some_and(|(_, end)| *end != ProbeResult::Answered);
         let since_ms = observation.answered_ms.or(observation.watched_since_ms);
         has_failed && since_ms.is_some_and(|at_ms| cx.view.now_ms.saturating_sub(at_ms) >= MOVED_AFTER_MS)
     })
@@ -214,7 +214,7 @@ pub(super) fn adopt(cx: &Context<'_>, subject: &str, response: Response) -> Opti
     let adopted =
         read.get(&listed.address)?.as_ref().map_err(String::clone).and_then(|facts| match listed.moved {
             Some(member) => at_new_address(cx, member, &listed.address, facts),
-            None => newcomer(cx, &listed, facts, unique),
+            None => adopt_new_replica(cx, &listed, facts, unique),
         });
     Some(adopted.unwrap_or_else(|why| Task::Fail(format!("{}: {why}", listed.address))))
 }
@@ -225,7 +225,8 @@ fn at_new_address(
     address: &Address,
     facts: &ServerFacts,
 ) -> Result<Task, String> {
-    let is_same = recognise::of_cluster(&cx.cluster.id, &member.identity, facts) != Answerer::Another
+    let is_same = recognise::identify_by_marker(&cx.cluster.id, &member.identity, facts)
+        != IdentityMatch::Another
         && facts.channels.iter().any(|channel| cx.cluster.source_of(channel).is_some());
     if !is_same {
         return Err(format!("it is not the server that was at {}", member.address));
@@ -234,7 +235,7 @@ fn at_new_address(
     Ok(update(cx, vec![now], format!("{} is at {address} now", member.address)))
 }
 
-fn newcomer(
+fn adopt_new_replica(
     cx: &Context<'_>,
     listed: &Listed<'_>,
     facts: &ServerFacts,
@@ -250,9 +251,9 @@ fn newcomer(
     // A marker that came by replication says nothing about the replica.
     let replicated = source_facts.claims.as_deref().unwrap_or_default();
     let own_group = cx.state.group_id.as_deref().unwrap_or_default();
-    let mut foreign = ownership::others(own_group, facts.claims.as_deref().unwrap_or_default());
+    let mut foreign = ownership::foreign_claims(own_group, facts.claims.as_deref().unwrap_or_default());
     if let Some(claim) =
-        foreign.find(|claim| claim.is_mark() && !replicated.iter().any(|known| known.is(claim)))
+        foreign.find(|claim| claim.is_table() && !replicated.iter().any(|known| known.has_same_owner(claim)))
     {
         return Err(format!("another group of nodes manages it: {} (group {})", claim.says, claim.group));
     }
@@ -296,8 +297,10 @@ pub(super) fn record_datacenters(cx: &Context<'_>, _subject: &str, response: Res
     let mut since_policy = cx.state.audit.iter().rev().take_while(|entry| entry.kind != EventKind::Policy);
     let (address, why) =
         failure.filter(|_| !since_policy.any(|entry| entry.text.contains(QUERY_ALERT_MARKER)))?;
-    let text =
-        format!("{address} did not report its datacenter {QUERY_ALERT_MARKER}: {}", tame(&why, ERROR_MAX));
+    let text = format!(
+        "{address} did not report its datacenter {QUERY_ALERT_MARKER}: {}",
+        sanitize_text(&why, ERROR_MAX)
+    );
     Some(Task::Propose(Change::Note {
         kind: EventKind::Alert,
         cluster: None,

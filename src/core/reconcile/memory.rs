@@ -9,8 +9,8 @@ use super::{
 };
 use crate::{
     core::{
-        analysis::{observation::AttemptEnd, repairable::is_unreachable},
-        plan::starved::Waiting,
+        analysis::{observation::ProbeResult, repairable::is_unreachable},
+        plan::starved::StarvationTracker,
         replicated::State,
     },
     model::server::{ClusterId, ServerId},
@@ -152,13 +152,13 @@ impl Attempts {
             }
             attempt.period_ms = period_ms;
             let has_lasted =
-                now_ms.saturating_sub(*attempt.since_ms.get_or_insert(now_ms)) >= pacing.lasts_ms;
+                now_ms.saturating_sub(*attempt.since_ms.get_or_insert(now_ms)) >= pacing.debounce_ms;
             let task = match attempt.response.take() {
                 Some(response) => resume(&subject, response).or_else(|| {
                     attempt.not_before_ms = now_ms.saturating_add(period_ms.unwrap_or(pacing.recheck_ms));
                     None
                 }),
-                None if has_lasted && now_ms >= attempt.not_before_ms && running < pacing.at_once => {
+                None if has_lasted && now_ms >= attempt.not_before_ms && running < pacing.max_concurrent => {
                     running += 1;
                     Some(task)
                 }
@@ -182,7 +182,7 @@ pub(super) struct History {
     pub down_before_primary: BTreeSet<ServerId>,
     /// The replicas that a binlog server has stopped feeding, each with that server.
     pub starved: Vec<(ServerId, ServerId)>,
-    feeding: Waiting,
+    feeding: StarvationTracker,
 }
 
 impl History {
@@ -193,7 +193,7 @@ impl History {
         let unreachable: BTreeSet<ServerId> = cluster.members.keys().filter(is_down).cloned().collect();
         let primary = cluster.primary.as_ref().and_then(|primary| view.observations.get(primary));
         let is_writable = primary.is_some_and(|observation| {
-            matches!(observation.last_attempt, Some((_, AttemptEnd::Answered)))
+            matches!(observation.last_attempt, Some((_, ProbeResult::Answered)))
                 && observation.facts.as_ref().is_some_and(|facts| facts.writable())
         });
         if is_writable {

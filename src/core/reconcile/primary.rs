@@ -10,11 +10,11 @@ use crate::{
         analysis::Code,
         plan::{
             durability,
-            external_change::{self, Outside},
+            external_change::{self, ExternalChange},
             repair,
         },
-        replicated::{Change, Ending, EventKind, command::MENDING_LEVEL, state::DESIRED_STATE_LEVEL},
-        step::Chore,
+        replicated::{Change, Ending, EventKind, command::REPAIR_LEVEL, state::DESIRED_STATE_LEVEL},
+        step::ServerCommand,
         structure::{
             Durability, Member,
             starts::{PrimaryRun, WriteMode},
@@ -50,7 +50,7 @@ pub(super) fn adopt(cx: &Context<'_>) -> Vec<Finding> {
 
 /// Finds that operators made another member the primary by hand.
 pub(super) fn follow(cx: &Context<'_>) -> Vec<Finding> {
-    let Outside::Moved { primary, why } = external_change::changed_by_others(cx.cluster, &cx.fresh) else {
+    let ExternalChange::Moved { primary, why } = external_change::detect(cx.cluster, &cx.fresh) else {
         return Vec::new();
     };
     let (cluster, generation, version) = (cx.cluster.id.clone(), cx.cluster.generation, why.clone());
@@ -62,7 +62,7 @@ pub(super) fn follow(cx: &Context<'_>) -> Vec<Finding> {
 
 /// Finds that the members disagree with the record, and with each other, about the primary.
 pub(super) fn unclear(cx: &Context<'_>) -> Vec<Finding> {
-    let Outside::Unclear { why } = external_change::changed_by_others(cx.cluster, &cx.fresh) else {
+    let ExternalChange::Unclear { why } = external_change::detect(cx.cluster, &cx.fresh) else {
         return Vec::new();
     };
     let note = Change::Note {
@@ -117,7 +117,7 @@ pub(super) fn keep_read_only(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |(primary, _): (&Member, _)| {
         let description =
             format!("make {} read-only again after its restart, as an operator requested", primary.address);
-        let jobs = vec![job(&primary.server, Chore::ReadOnly { on: true })];
+        let jobs = vec![job(&primary.server, ServerCommand::ReadOnly { on: true })];
         Finding::new(cx.repair_with(jobs, description, Vec::new())).version(cx.situation())
     };
     found.map(finding).into_iter().collect()
@@ -128,13 +128,13 @@ pub(super) fn read_only(cx: &Context<'_>) -> Vec<Finding> {
     let Some((primary, facts)) = cx.primary().filter(|(_, facts)| !facts.writable()) else {
         return Vec::new();
     };
-    let is_seen = cx.state.feature_level >= MENDING_LEVEL && cx.sees(Code::ReadOnlyPrimary).next().is_some();
+    let is_seen = cx.state.feature_level >= REPAIR_LEVEL && cx.sees(Code::ReadOnlyPrimary).next().is_some();
     let is_protected = matches!(cx.cluster.durability, Durability::SemiSync { .. });
     // Semi-sync must be back before the first write.
     if !is_seen || is_protected && durability::weakness(&facts.semi_sync).is_some() {
         return Vec::new();
     }
-    let task = match repair::plan(cx.state, &cx.fleet(), Code::ReadOnlyPrimary) {
+    let task = match repair::plan(cx.state, &cx.topology(), Code::ReadOnlyPrimary) {
         Some(_) => cx.ask_nodes(),
         None if restarted_read_only(cx) => {
             obstacle(cx, primary, facts).map_or_else(|| cx.ask_nodes(), Task::Fail)
@@ -150,12 +150,12 @@ pub(super) fn reopen(cx: &Context<'_>, _subject: &str, response: Response) -> Op
     let agreed = cx.agreed(Code::ReadOnlyPrimary, &response);
     let primary = cx.cluster.primary_member().filter(|_| !agreed.is_empty())?;
     let (jobs, description) =
-        repair::plan(cx.state, &cx.fleet(), Code::ReadOnlyPrimary).unwrap_or_else(|| {
+        repair::plan(cx.state, &cx.topology(), Code::ReadOnlyPrimary).unwrap_or_else(|| {
             let description = format!(
                 "{} restarted read-only and has lost nothing: make it writable again",
                 primary.address
             );
-            (vec![job(&primary.server, Chore::ReadOnly { on: false })], description)
+            (vec![job(&primary.server, ServerCommand::ReadOnly { on: false })], description)
         });
     Some(cx.repair_with(jobs, description, agreed))
 }
@@ -184,7 +184,8 @@ fn obstacle(cx: &Context<'_>, primary: &Member, facts: &ServerFacts) -> Option<S
         .watermarks
         .values()
         .for_each(|watermark| written.merge(&watermark.held.written_by(&primary.identity)));
-    cx.members().for_each(|(_, other)| written.merge(&other.in_hand().written_by(&primary.identity)));
+    cx.members()
+        .for_each(|(_, other)| written.merge(&other.executed_or_received().written_by(&primary.identity)));
     if !facts.executed.contains(&written) {
         let lost = written.subtract(&facts.executed);
         return Some(format!(

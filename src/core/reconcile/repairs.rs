@@ -11,16 +11,16 @@ use crate::{
     core::{
         analysis::{Class, Code},
         plan::{
-            arrange::{self, Want, orphans, pair, server_request},
+            arrange::{self, ServerRequest, orphans, pair, server_request},
             placement, repair, revoked, second_step,
         },
         replicated::{
-            Change, Kind,
-            command::{MENDING_LEVEL, StartOperation, StartRecovery},
+            Change, RecoveryKind,
+            command::{REPAIR_LEVEL, StartOperation, StartRecovery},
         },
         structure::{
             Durability, MemberState,
-            rejoin_tasks::{Cause, OrderStage, StandingOrder},
+            rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
         },
     },
     model::server::ServerId,
@@ -45,13 +45,13 @@ pub(super) fn left_behind(cx: &Context<'_>) -> Vec<Finding> {
 /// quarantined.
 pub(super) fn rejoin(cx: &Context<'_>) -> Vec<Finding> {
     let Some(primary) = cx.cluster.primary_member() else { return Vec::new() };
-    let is_due = |order: &&StandingOrder| {
+    let is_due = |order: &&RejoinTask| {
         order.cluster == cx.cluster.id
-            && matches!(order.stage, OrderStage::Fenced | OrderStage::Rejoining)
-            && (cx.policy.rejoin || order.cause == Cause::Writable)
+            && matches!(order.stage, RejoinTaskStage::Fenced | RejoinTaskStage::Rejoining)
+            && (cx.policy.rejoin || order.cause == RejoinCause::Writable)
             && order.target.server != primary.server
     };
-    let finding = |order: &StandingOrder| {
+    let finding = |order: &RejoinTask| {
         let task = Task::Rejoin { order: order.clone(), primary: primary.target() };
         Finding::new(task).about(&order.target.address).version((order.id, cx.situation()))
     };
@@ -73,7 +73,7 @@ pub(super) fn dead_source(cx: &Context<'_>) -> Vec<Finding> {
 }
 
 fn is_being_drained(cx: &Context<'_>, server: &ServerId) -> bool {
-    cx.state.open_operations(&cx.cluster.id).any(|operation| operation.drained.contains(server))
+    cx.state.active_operations(&cx.cluster.id).any(|operation| operation.drained.contains(server))
 }
 
 /// Gives new sources to the replicas of the sources that a majority of the nodes sees dead.
@@ -84,7 +84,7 @@ pub(super) fn move_replicas(cx: &Context<'_>, _subject: &str, response: Response
     if dead.is_empty() {
         return None;
     }
-    let topology = cx.fleet();
+    let topology = cx.topology();
     let found = orphans::plan(&topology, &dead, |address| cx.state.datacenter_of(address));
     let plan = match arrange::plan(&topology, &found.edges) {
         Ok(plan) if plan.stages.is_empty() => {
@@ -101,9 +101,10 @@ pub(super) fn move_replicas(cx: &Context<'_>, _subject: &str, response: Response
 
 /// Finds a primary that has too few or too many ackers, where other replicas can be switched on or off.
 pub(super) fn acker_count(cx: &Context<'_>) -> Vec<Finding> {
-    let has_semi_sync = cx.state.feature_level >= MENDING_LEVEL && cx.cluster.durability != Durability::Async;
-    let is_repairable =
-        |code: &Code| cx.sees(*code).next().is_some() && repair::plan(cx.state, &cx.fleet(), *code).is_some();
+    let has_semi_sync = cx.state.feature_level >= REPAIR_LEVEL && cx.cluster.durability != Durability::Async;
+    let is_repairable = |code: &Code| {
+        cx.sees(*code).next().is_some() && repair::plan(cx.state, &cx.topology(), *code).is_some()
+    };
     // The first two codes alternate as commits come and go, and have the same repair.
     let code = ACKER_COUNT_CODES.into_iter().filter(|_| has_semi_sync).find(is_repairable);
     let finding =
@@ -115,7 +116,7 @@ pub(super) fn acker_count(cx: &Context<'_>) -> Vec<Finding> {
 pub(super) fn adjust_ackers(cx: &Context<'_>, _subject: &str, response: Response) -> Option<Task> {
     ACKER_COUNT_CODES.into_iter().find_map(|code| {
         let agreed = Some(cx.agreed(code, &response)).filter(|agreed| !agreed.is_empty())?;
-        let (jobs, description) = repair::plan(cx.state, &cx.fleet(), code)?;
+        let (jobs, description) = repair::plan(cx.state, &cx.topology(), code)?;
         let mut plan = arrange::Plan::default();
         if code == Code::PrimaryWithTooManyAckers {
             // No other operation may take the remaining ackers away at the same time.
@@ -145,12 +146,12 @@ pub(super) fn pair(cx: &Context<'_>) -> Vec<Finding> {
         .and_then(|facts| facts.channel_from(&primary.identity, &primary.address, ""));
     let is_ready = channel.is_some_and(|channel| channel.replicates())
         && partner.state == MemberState::Normal
-        && cx.state.order_of(&partner.server).is_none()
+        && cx.state.rejoin_task_of(&partner.server).is_none()
         && !cx.state.downtimes.contains_key(&partner.server);
     if !is_ready {
         return Vec::new();
     }
-    let task = match pair::plan(cx.state, &cx.fleet(), &partner.server, true) {
+    let task = match pair::plan(cx.state, &cx.topology(), &partner.server, true) {
         Ok(planned) => cx.repair(planned, Vec::new()).into(),
         Err(refusal) => Task::Fail(refusal.to_string()),
     };
@@ -160,8 +161,9 @@ pub(super) fn pair(cx: &Context<'_>) -> Vec<Finding> {
 /// Finds replicas that their binlog server has stopped feeding. They keep their source, so no majority is needed.
 pub(super) fn starved(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |(server, source): &(ServerId, ServerId)| {
-        let topology = cx.fleet();
-        let (plan, restart) = server_request::plan(cx.state, &topology, server, &Want::Restart).ok()?;
+        let topology = cx.topology();
+        let (plan, restart) =
+            server_request::plan(cx.state, &topology, server, &ServerRequest::Restart).ok()?;
         let description = format!("{restart}: binlog server {} sends it nothing", topology.name(source));
         Some(Finding::new(cx.repair((plan, description), Vec::new()).into()).about(topology.name(server)))
     };
@@ -172,16 +174,22 @@ pub(super) fn starved(cx: &Context<'_>) -> Vec<Finding> {
 pub(super) fn second_step(cx: &Context<'_>) -> Vec<Finding> {
     let (state, cluster) = (cx.state, cx.cluster);
     let is_free = !cx.view.is_settling
-        && state.automatic_pause(cluster).is_none()
-        && state.open_operations(&cluster.id).next().is_none();
-    let start =
-        second_step::after(state, cluster, cx.view.own_name).filter(|_| is_free).and_then(|failover| {
+        && state.suspension_refusal(cluster).is_none()
+        && state.active_operations(&cluster.id).next().is_none();
+    let start = second_step::preceding_failover(state, cluster, cx.view.own_name)
+        .filter(|_| is_free)
+        .and_then(|failover| {
             let among: BTreeSet<&ServerId> =
                 failover.revoked.iter().map(|revoked| &revoked.target.server).collect();
-            let better =
-                second_step::better(state, cluster, &failover.old_primary.address, &among, cx.answering())?;
+            let better = second_step::preferred_replica(
+                state,
+                cluster,
+                &failover.old_primary.address,
+                &among,
+                cx.answering(),
+            )?;
             Some(StartRecovery {
-                kind: Kind::Switchover,
+                kind: RecoveryKind::Switchover,
                 cluster: cluster.id.clone(),
                 class: Class::Primary,
                 code: None,
@@ -189,7 +197,7 @@ pub(super) fn second_step(cx: &Context<'_>) -> Vec<Finding> {
                 generation: cluster.generation,
                 subject: cluster.primary.clone()?,
                 evidence: Vec::new(),
-                revoked: revoked::of(cluster, |_| false),
+                revoked: revoked::select(cluster, |_| false),
                 semi_sync: match &cluster.durability {
                     Durability::SemiSync { acks, ackers } => Some((*acks, ackers.clone())),
                     _ => None,

@@ -55,13 +55,13 @@ pub(super) struct Pacing {
     /// What the rule does. It completes the sentence "cannot ...".
     pub name: &'static str,
     /// How long the rule's condition must have persisted before the rule acts.
-    pub lasts_ms: u64,
+    pub debounce_ms: u64,
     /// The delay after the first attempt, which doubles with each further one, and the longest delay.
     pub backoff_ms: (u64, u64),
     /// The delay after a reading which showed that there is nothing to do yet.
     pub recheck_ms: u64,
     /// How many subjects of one cluster are worked on at a time.
-    pub at_once: usize,
+    pub max_concurrent: usize,
     pub report: Report,
 }
 
@@ -70,10 +70,10 @@ impl Pacing {
     const fn record(name: &'static str) -> Self {
         Self {
             name,
-            lasts_ms: 0,
+            debounce_ms: 0,
             backoff_ms: (200, 5_000),
             recheck_ms: 500,
-            at_once: usize::MAX,
+            max_concurrent: usize::MAX,
             report: Report::Info,
         }
     }
@@ -84,7 +84,7 @@ impl Pacing {
     }
 
     const fn after(self, lasts_ms: u64) -> Self {
-        Self { lasts_ms, ..self }
+        Self { debounce_ms: lasts_ms, ..self }
     }
 
     const fn backoff(self, first_ms: u64, longest_ms: u64) -> Self {
@@ -207,7 +207,7 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
     Rule::always(Pacing::record("recognise a server").backoff(60_000, 60_000), members::other_identity)
         .then(members::recognise),
     Rule::always(
-        Pacing { at_once: 4, ..Pacing::record("adopt a listed replica").backoff(60_000, 60_000) },
+        Pacing { max_concurrent: 4, ..Pacing::record("adopt a listed replica").backoff(60_000, 60_000) },
         members::listed,
     )
     .then(members::adopt),
@@ -223,7 +223,7 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
     .then(aliases::name_cluster),
     Rule::always(
         Pacing {
-            at_once: 4,
+            max_concurrent: 4,
             report: Report::Warning,
             ..Pacing::record("ask a server for its alias").backoff(2_000, 60_000)
         },

@@ -8,11 +8,11 @@ use super::{
 use crate::{
     core::{
         plan::arrange::{
-            Seat,
-            acks::enough::{self, Connected},
+            TopologyEntry,
+            acks::enough::{self, ConnectedReplicas},
         },
         replicated::{Change, Job, state::DESIRED_STATE_LEVEL},
-        step::{Action, Chore},
+        step::{Action, ServerCommand},
         structure::{
             Durability, Member,
             desired::{self, Desired, SemiSyncGoal},
@@ -109,17 +109,21 @@ pub(super) fn source_side(cx: &Context<'_>) -> Vec<Finding> {
         return Vec::new();
     }
     let command = match goal {
-        SemiSyncGoal::On { acks } => Chore::WaitForAcks { acks },
-        SemiSyncGoal::BestEffort { acks, timeout_ms } => Chore::WaitForAcksBestEffort { acks, timeout_ms },
-        SemiSyncGoal::Off if started_with_source_side(cx, &primary.server) => Chore::WaitForAcks { acks: 0 },
+        SemiSyncGoal::On { acks } => ServerCommand::WaitForAcks { acks },
+        SemiSyncGoal::BestEffort { acks, timeout_ms } => {
+            ServerCommand::WaitForAcksBestEffort { acks, timeout_ms }
+        }
+        SemiSyncGoal::Off if started_with_source_side(cx, &primary.server) => {
+            ServerCommand::WaitForAcks { acks: 0 }
+        }
         SemiSyncGoal::Off | SemiSyncGoal::Unset => return Vec::new(),
     };
     // A protected primary that restarted read-only gets its settings back before it accepts a write. Otherwise the settings
     // return only when that makes no commit hang.
     let is_still_protected =
         !facts.writable() && matches!(cx.cluster.durability, Durability::SemiSync { .. });
-    let topology = cx.fleet();
-    let connected = Connected::of(cx.state, &topology).acknowledging.into_iter();
+    let topology = cx.topology();
+    let connected = ConnectedReplicas::collect(cx.state, &topology).acknowledging.into_iter();
     let ready = connected.filter(|replica| {
         cx.fresh.contains_key(&replica.member.server) && enough::is_dependable(cx.state, &topology, replica)
     });
@@ -138,13 +142,13 @@ pub(super) fn source_side(cx: &Context<'_>) -> Vec<Finding> {
 pub(super) fn replica_side(cx: &Context<'_>) -> Vec<Finding> {
     let (Some(desired), Some((_, primary_facts))) = (cx.desired(), cx.primary()) else { return Vec::new() };
     let Some(acks) = desired.semi_sync.acks() else { return Vec::new() };
-    let (topology, policy) = (cx.fleet(), cx.policy.semi_sync_ackers);
-    let Connected { mut acknowledging, mut silent } = Connected::of(cx.state, &topology);
+    let (topology, policy) = (cx.topology(), cx.policy.semi_sync_ackers);
+    let ConnectedReplicas { mut acknowledging, mut silent } = ConnectedReplicas::collect(cx.state, &topology);
     for replicas in [&mut acknowledging, &mut silent] {
         replicas.retain(|replica| cx.fresh.contains_key(&replica.member.server));
     }
-    let wanted = |replica: &Seat<'_>| desired.ackers.get(&replica.member.server).copied();
-    let is_restored = |replica: &&Seat<'_>| {
+    let wanted = |replica: &TopologyEntry<'_>| desired.ackers.get(&replica.member.server).copied();
+    let is_restored = |replica: &&TopologyEntry<'_>| {
         let boot = cx.observation(&replica.member.server).and_then(|observation| observation.boot);
         wanted(replica) == Some(true)
             && match policy {
@@ -153,8 +157,9 @@ pub(super) fn replica_side(cx: &Context<'_>) -> Vec<Finding> {
                 Ackers::Exact => false,
             }
     };
-    let (mut on, spare): (Vec<&Seat<'_>>, Vec<&Seat<'_>>) = silent.into_iter().partition(is_restored);
-    let is_dependable = |replica: &&&Seat<'_>| enough::is_dependable(cx.state, &topology, replica);
+    let (mut on, spare): (Vec<&TopologyEntry<'_>>, Vec<&TopologyEntry<'_>>) =
+        silent.into_iter().partition(is_restored);
+    let is_dependable = |replica: &&&TopologyEntry<'_>| enough::is_dependable(cx.state, &topology, replica);
     let dependable = acknowledging.iter().chain(&on).filter(is_dependable).count();
     let has_downtime =
         acknowledging.iter().any(|replica| cx.state.downtimes.contains_key(&replica.member.server));
@@ -166,7 +171,7 @@ pub(super) fn replica_side(cx: &Context<'_>) -> Vec<Finding> {
             .filter(|replica| replica.member.channels <= 1 && wanted(replica) != Some(false));
         on.extend(spare.take((acks as usize).saturating_sub(dependable)));
     }
-    let (off, kept): (Vec<&Seat<'_>>, Vec<&Seat<'_>>) =
+    let (off, kept): (Vec<&TopologyEntry<'_>>, Vec<&TopologyEntry<'_>>) =
         acknowledging.iter().partition(|replica| wanted(replica) == Some(false));
     let (replicas, switch) = match on.is_empty() {
         false => (on, true),
@@ -199,7 +204,7 @@ pub(super) fn source_side_on_replica(cx: &Context<'_>) -> Vec<Finding> {
             && desired::waits_without_ackers(&without_unreachable_ackers(cx, member, facts))
     };
     let finding = |(member, _): (&Member, _)| {
-        let task = cx.run(member, Action::Tend(Chore::DisableSourceSide), AfterStep::Refresh);
+        let task = cx.run(member, Action::Tend(ServerCommand::DisableSourceSide), AfterStep::Refresh);
         Finding::new(task).about(&member.address).version(cx.situation())
     };
     cx.members().filter(applies).map(finding).collect()
@@ -227,20 +232,24 @@ pub(super) fn waiting_commits(cx: &Context<'_>) -> Vec<Finding> {
     if semi.source_waiting.unwrap_or(0) == 0 || semi.source_clients < Some(acks) {
         return Vec::new();
     }
-    let (topology, position) = (cx.fleet(), facts.executed.position());
-    let connected = Connected::of(cx.state, &topology).acknowledging.into_iter();
+    let (topology, position) = (cx.topology(), facts.executed.position());
+    let connected = ConnectedReplicas::collect(cx.state, &topology).acknowledging.into_iter();
     let recorded = connected.filter(|replica| {
         !matches!(cx.cluster.durability, Durability::SemiSync { .. })
             || cx.cluster.durability.ackers().contains(&replica.member.server)
     });
-    let held =
-        recorded.filter_map(|replica| cx.fresh.get(&replica.member.server)).map(|facts| facts.in_hand());
+    let held = recorded
+        .filter_map(|replica| cx.fresh.get(&replica.member.server))
+        .map(|facts| facts.executed_or_received());
     let held: Vec<GtidSet> = held.filter(|held| held.contains(&position)).collect();
     if held.len() < acks as usize {
         return Vec::new();
     }
-    let task =
-        cx.run(primary, Action::Tend(Chore::ReleaseCommits { held: position.clone() }), AfterStep::Nothing);
+    let task = cx.run(
+        primary,
+        Action::Tend(ServerCommand::ReleaseCommits { held: position.clone() }),
+        AfterStep::Nothing,
+    );
     // The waiting time starts over whenever a commit completes.
     vec![Finding::new(task).version(position.to_string())]
 }

@@ -10,7 +10,7 @@ use super::{
 use crate::{
     core::{
         replicated::{Change, EventKind, state::DESIRED_STATE_LEVEL},
-        step::{Action, Chore},
+        step::{Action, ServerCommand},
         structure::{
             Member, MemberState, boot_settings::BootSettings, desired::SemiSyncGoal, starts::ServerStart,
         },
@@ -91,7 +91,7 @@ fn started_read_only(
         .rev()
         .take_while(|entry| entry.at_ms.saturating_add(uptime_ms) >= cx.state.log_time_ms);
     let mut own = recent.filter(|entry| entry.server.as_ref() == Some(&address));
-    let may_be_fenced = cx.state.order_of(&member.server).is_some()
+    let may_be_fenced = cx.state.rejoin_task_of(&member.server).is_some()
         || own.any(|entry| matches!(entry.kind, EventKind::Ordered | EventKind::Fenced));
     (!may_be_fenced).then_some(true)
 }
@@ -106,10 +106,10 @@ pub(super) fn persist(cx: &Context<'_>) -> Vec<Finding> {
         let access = cx.observation(&member.server)?.access.as_deref()?;
         let is_allowed = access.grants.as_ref().is_some_and(|grants| grants.may_persist())
             && member.state == MemberState::Normal
-            && cx.state.order_of(&member.server).is_none();
+            && cx.state.rejoin_task_of(&member.server).is_none();
         let settings = wanted(cx, desired.semi_sync, member, facts, access).filter(|_| is_allowed)?;
         let differs = settings.variables().iter().any(|(name, value)| access.persisted(name) != Some(value));
-        let task = cx.run(member, Action::Tend(Chore::Persist { settings }), AfterStep::Refresh);
+        let task = cx.run(member, Action::Tend(ServerCommand::Persist { settings }), AfterStep::Refresh);
         differs.then(|| Finding::new(task).about(&member.address).version((settings, cx.situation())))
     };
     cx.members().filter_map(finding).collect()

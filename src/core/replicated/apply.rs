@@ -62,12 +62,12 @@ impl State {
             Err(refusal) => Outcome::Refused(refusal),
         };
         self.remember_request(command, &outcome);
-        self.assert_sound(&context, log_time_before);
+        self.assert_invariants(&context, log_time_before);
         self.trim();
         outcome
     }
 
-    fn change(&mut self, context: &mut Context<'_>) -> Result<Done, Refusal> {
+    fn change(&mut self, context: &mut Context<'_>) -> Result<Applied, Refusal> {
         match &context.command.change {
             Change::AdoptCluster { cluster, alias, flavor, primary, members, durability } => {
                 let adoption = Adoption { alias, flavor: *flavor, primary, members, durability };
@@ -80,14 +80,15 @@ impl State {
                 self.set_primary(context, cluster, *generation, primary, durability)
             }
             Change::FollowPrimary { cluster, generation, primary, why } => {
-                self.follow_primary(context, cluster, *generation, primary, why)
+                self.record_external_promotion(context, cluster, *generation, primary, why)
             }
             Change::ForgetServer { cluster, server } => self.forget_server(context, cluster, server),
             Change::ForgetCluster { cluster } => self.forget_cluster(context, cluster),
             Change::SetAlias { cluster, alias } => self.set_alias(context, cluster, alias),
             Change::SetDurability { cluster, durability } => {
-                let durability =
-                    self.with_operations(cluster, durability.clone()).with(self.rejoining(cluster));
+                let durability = self
+                    .durability_during_operations(cluster, durability.clone())
+                    .with_ackers(self.rejoining(cluster));
                 self.set_durability(context, cluster, &durability)
             }
             Change::ConfirmMember { cluster, server } => self.confirm_member(context, cluster, server),
@@ -97,9 +98,9 @@ impl State {
                 self.interrupt_operations(context, &start.cluster, context.index);
                 Ok(done)
             }
-            Change::CallWitness(call) => self.call_witness(context, call),
+            Change::CallWitness(call) => self.start_canary_check(context, call),
             Change::SettleWitness { cluster, witness, said } => {
-                self.settle_witness(context, cluster, *witness, said)
+                self.finish_canary_check(context, cluster, *witness, said)
             }
             Change::TakeOver { recovery, evidence } => self.take_over(context, *recovery, evidence),
             Change::DecidePromotion { recovery, decision } => {
@@ -112,7 +113,7 @@ impl State {
                 self.begin_undo(context, *recovery, why, *fence_unknown)
             }
             Change::RecordIntent { recovery } => self.record_intent(context, *recovery),
-            Change::TakeBack { recovery, why } => self.take_back(context, *recovery, why),
+            Change::TakeBack { recovery, why } => self.roll_back_intent(context, *recovery, why),
             Change::Publish { recovery } => {
                 let done = self.publish(context, *recovery)?;
                 self.record_promotion(*recovery);
@@ -138,9 +139,9 @@ impl State {
                 self.finish_operation(context, *operation, left, steps)
             }
             Change::IssueOrder { cluster, epoch, server, cause, why } => {
-                self.issue_order(context, (cluster, *epoch), server, *cause, why)
+                self.create_rejoin_task(context, (cluster, *epoch), server, *cause, why)
             }
-            Change::AdvanceOrder { order, stage } => self.advance_order(context, *order, stage),
+            Change::AdvanceOrder { order, stage } => self.advance_rejoin_task(context, *order, stage),
             Change::Acknowledge { scope, comment } => self.acknowledge(context, scope, comment),
             Change::SetRecoveries { cluster, enabled, why } => {
                 let mode = if *enabled { RecoveryMode::Enabled } else { RecoveryMode::Disabled };
@@ -166,21 +167,21 @@ impl State {
             Change::SetPolicy { version, policy } => {
                 let sinks = self.policy.sinks.clone();
                 let done = self.set_policy(context, *version, policy)?;
-                self.keep_cursors(context, &sinks);
+                self.update_cursors(context, &sinks);
                 Ok(done)
             }
             Change::RecordTold { sink, event, cluster, told } => {
-                self.record_told(context, sink, *event, cluster.as_ref(), told)
+                self.record_delivery_status(context, sink, *event, cluster.as_ref(), told)
             }
             Change::RecordSites { sites } => self.record_sites(context, sites),
             Change::Note { kind, cluster, server, text } => {
                 self.audit(context, *kind, cluster.as_ref(), server.clone(), None, text.clone());
-                Ok(Done::default())
+                Ok(Applied::default())
             }
-            Change::Tick => Ok(Done::default()),
+            Change::Tick => Ok(Applied::default()),
             Change::RaiseFeatureLevel { level } => {
                 self.raise_feature_level(context, *level);
-                Ok(Done::default())
+                Ok(Applied::default())
             }
             Change::SetClusterPolicy { cluster, version, overrides } => {
                 self.set_cluster_policy(context, cluster, *version, overrides)
@@ -281,7 +282,7 @@ impl State {
 
 /// The result of a change that took effect.
 #[derive(Debug, Default)]
-struct Done {
+struct Applied {
     id: Option<u64>,
     acknowledged: Vec<u64>,
 }

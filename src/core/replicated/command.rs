@@ -11,10 +11,10 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-pub use self::starts::{CallWitness, StartOperation, StartRecovery};
+pub use self::starts::{StartCanaryCheck, StartOperation, StartRecovery};
 use super::{
     audit::EventKind,
-    observation::Observed,
+    observation::ObservedFailure,
     recovery::{Decision, Ending, StepRecord},
 };
 use crate::{
@@ -25,7 +25,7 @@ use crate::{
         structure::{
             Durability, Member,
             desired::Desired,
-            rejoin_tasks::{Cause, OrderStage},
+            rejoin_tasks::{RejoinCause, RejoinTaskStage},
             starts::{PrimaryRun, ServerStart},
         },
     },
@@ -45,7 +45,7 @@ pub const OPERATIONS_LEVEL: u32 = 3;
 
 /// From this level on a replica is recorded as a semi-sync replica before it starts to acknowledge, and
 /// co-primary pairs can be created.
-pub const MENDING_LEVEL: u32 = 4;
+pub const REPAIR_LEVEL: u32 = 4;
 
 /// The feature level that introduced [`StartOperation::agreed`].
 pub const AGREEMENT_LEVEL: u32 = 7;
@@ -124,7 +124,7 @@ pub enum Change {
     StartRecovery(Box<StartRecovery>),
     /// Starts a canary check. It is used only if no other evidence shows whether an unresponsive primary is
     /// alive.
-    CallWitness(Box<CallWitness>),
+    CallWitness(Box<StartCanaryCheck>),
     /// Records that the canary replica's IO thread is running again.
     SettleWitness {
         cluster: ClusterId,
@@ -205,12 +205,12 @@ pub enum Change {
         /// The primary epoch in which the problem was seen.
         epoch: u64,
         server: ServerId,
-        cause: Cause,
+        cause: RejoinCause,
         /// The text of the audit event.
         why: String,
     },
     /// Moves a rejoin task to another stage.
-    AdvanceOrder { order: u64, stage: OrderStage },
+    AdvanceOrder { order: u64, stage: RejoinTaskStage },
     /// Acknowledges recoveries and lifts their cooldowns.
     Acknowledge { scope: AckScope, comment: String },
     /// Enables or disables automatic recoveries.
@@ -227,7 +227,7 @@ pub enum Change {
         why: String,
     },
     /// Records a failure that was seen in observe mode.
-    RecordObservation(Box<Observed>),
+    RecordObservation(Box<ObservedFailure>),
     /// Records how an observed failure ended.
     EndObservation {
         observation: u64,
@@ -294,7 +294,7 @@ pub enum Change {
         event: EventId,
         /// `None` for an event about the whole group.
         cluster: Option<ClusterId>,
-        told: Told,
+        told: DeliveryStatus,
     },
     /// Advances the log time, so that expiries take effect.
     Tick,
@@ -354,7 +354,7 @@ pub enum Change {
 /// The result of delivering an event to a sink.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Told {
+pub enum DeliveryStatus {
     /// The sink accepted the event.
     Taken,
     /// The delivery failed and will be retried.

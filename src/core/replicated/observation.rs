@@ -15,7 +15,7 @@ use crate::{
 
 /// A failure that the leader saw in observe mode, and the failover that it would have run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Observed {
+pub struct ObservedFailure {
     pub cluster: ClusterId,
     /// The primary epoch at the time of the failure.
     pub epoch: u64,
@@ -49,7 +49,7 @@ pub struct Outcome {
 pub struct Observation {
     /// The index of the log entry that recorded the failure.
     pub id: u64,
-    pub seen: Observed,
+    pub seen: ObservedFailure,
     /// The log time at which the failure was recorded.
     pub at_ms: u64,
     /// Wall time, for display.

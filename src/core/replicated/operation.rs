@@ -17,14 +17,14 @@ use serde::{Deserialize, Serialize};
 
 use super::recovery::StepRecord;
 use crate::{
-    core::{analysis::Code, step::Chore},
+    core::{analysis::Code, step::ServerCommand},
     model::server::{ClusterId, ServerId},
 };
 
 /// The change that a job makes on its server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Deed {
+pub enum JobKind {
     /// Points the server at another source.
     Follow {
         channel: String,
@@ -41,10 +41,10 @@ pub enum Deed {
     },
     /// Runs a command that does not move the server in the topology.
     Tend {
-        chore: Chore,
+        chore: ServerCommand,
         /// The command that rolls this one back, if there is one.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        back: Option<Chore>,
+        back: Option<ServerCommand>,
     },
 }
 
@@ -52,23 +52,25 @@ pub enum Deed {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Job {
     pub server: ServerId,
-    pub deed: Deed,
+    pub deed: JobKind,
 }
 
 impl Job {
     /// Returns the job that rolls this one back, if there is one.
-    pub fn undone_by(&self) -> Option<Self> {
+    pub fn rollback_job(&self) -> Option<Self> {
         let deed = match &self.deed {
-            Deed::Follow { channel, from: Some(from), to } => {
-                Deed::Follow { channel: channel.clone(), from: Some(to.clone()), to: from.clone() }
+            JobKind::Follow { channel, from: Some(from), to } => {
+                JobKind::Follow { channel: channel.clone(), from: Some(to.clone()), to: from.clone() }
             }
-            Deed::Follow { channel, from: None, to } => {
-                Deed::Leave { channel: channel.clone(), from: to.clone() }
+            JobKind::Follow { channel, from: None, to } => {
+                JobKind::Leave { channel: channel.clone(), from: to.clone() }
             }
-            Deed::Leave { channel, from } => {
-                Deed::Follow { channel: channel.clone(), from: None, to: from.clone() }
+            JobKind::Leave { channel, from } => {
+                JobKind::Follow { channel: channel.clone(), from: None, to: from.clone() }
             }
-            Deed::Tend { chore, back } => Deed::Tend { chore: back.clone()?, back: Some(chore.clone()) },
+            JobKind::Tend { chore, back } => {
+                JobKind::Tend { chore: back.clone()?, back: Some(chore.clone()) }
+            }
         };
         Some(Self { server: self.server.clone(), deed })
     }
@@ -76,17 +78,17 @@ impl Job {
     /// Returns the new source, if the job points the server at one.
     pub fn source(&self) -> Option<&ServerId> {
         match &self.deed {
-            Deed::Follow { to, .. } => Some(to),
-            Deed::Leave { .. } | Deed::Tend { .. } => None,
+            JobKind::Follow { to, .. } => Some(to),
+            JobKind::Leave { .. } | JobKind::Tend { .. } => None,
         }
     }
 
     /// Returns whether the server replicates from `source` before or after the job.
-    pub fn touches(&self, source: &ServerId) -> bool {
+    pub fn involves_source(&self, source: &ServerId) -> bool {
         match &self.deed {
-            Deed::Follow { from, to, .. } => to == source || from.as_ref() == Some(source),
-            Deed::Leave { from, .. } => from == source,
-            Deed::Tend { .. } => false,
+            JobKind::Follow { from, to, .. } => to == source || from.as_ref() == Some(source),
+            JobKind::Leave { from, .. } => from == source,
+            JobKind::Tend { .. } => false,
         }
     }
 }
@@ -105,7 +107,7 @@ pub struct Agreement {
 /// The status of an operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Course {
+pub enum OperationStatus {
     /// The jobs are running.
     Running,
     /// The operation was aborted and is being rolled back.
@@ -129,7 +131,7 @@ pub enum Course {
     },
 }
 
-impl Course {
+impl OperationStatus {
     /// Returns whether the operation has ended, successfully or not.
     pub fn ended(&self) -> bool {
         !matches!(self, Self::Running | Self::Undoing { .. })
@@ -178,7 +180,7 @@ pub struct Operation {
     pub agreed: Vec<Agreement>,
     /// The number of finished stages.
     pub stage: usize,
-    pub course: Course,
+    pub course: OperationStatus,
     /// The requester.
     pub by: String,
     /// The node and term of the leader that last updated the operation.
@@ -196,25 +198,28 @@ pub struct Operation {
 
 impl Operation {
     /// Returns the servers that the operation changes. No other operation may change them meanwhile.
-    pub fn holds(&self) -> impl Iterator<Item = &ServerId> {
+    pub fn changed_servers(&self) -> impl Iterator<Item = &ServerId> {
         self.stages.iter().flatten().map(|job| &job.server)
     }
 
     /// Returns the server whose GTID set the operation rebuilds, if any.
-    pub fn rebuilds(&self) -> Option<&ServerId> {
+    pub fn rebuilt_server(&self) -> Option<&ServerId> {
         let job = self.stages.first()?.first()?;
-        matches!(job.deed, Deed::Tend { chore: Chore::RebuildWithout { .. }, .. }).then_some(&job.server)
+        matches!(job.deed, JobKind::Tend { chore: ServerCommand::RebuildWithout { .. }, .. })
+            .then_some(&job.server)
     }
 
     /// Returns a server that one of the two operations changes and the other changes or replicates through.
-    pub fn collides(&self, other: &Self) -> Option<&ServerId> {
-        let theirs: BTreeSet<&ServerId> = other.holds().chain(&other.through).collect();
-        let ours = self.holds().find(|server| theirs.contains(server));
-        ours.or_else(|| self.through.iter().find(|server| other.holds().any(|held| held == *server)))
+    pub fn conflicting_server(&self, other: &Self) -> Option<&ServerId> {
+        let theirs: BTreeSet<&ServerId> = other.changed_servers().chain(&other.through).collect();
+        let ours = self.changed_servers().find(|server| theirs.contains(server));
+        ours.or_else(|| {
+            self.through.iter().find(|server| other.changed_servers().any(|held| held == *server))
+        })
     }
 
     /// Returns the stages that may have started, last first. A rollback undoes them in this order.
-    pub fn begun(&self) -> impl Iterator<Item = &Vec<Job>> {
+    pub fn started_stages(&self) -> impl Iterator<Item = &Vec<Job>> {
         self.stages.iter().take(self.stage + 1).rev()
     }
 }

@@ -2,23 +2,23 @@
 
 use super::{
     operation::Operation,
-    recovery::{Ending, Kind, Waiver},
+    recovery::{Ending, RecoveryKind, Waiver},
     state::State,
 };
 use crate::{
     core::{
-        agreement::Question,
+        agreement::VoteContext,
         analysis::{Class, repairable},
         refusal::Refusal,
-        structure::{Cluster, Member, Switch, rejoin_tasks::StandingOrder},
+        structure::{Cluster, Member, Switch, rejoin_tasks::RejoinTask},
     },
     model::{
         address::Address,
-        ownership::Claim,
+        ownership::OwnershipMarker,
         policy::{Policy, PromotionRule},
         server::{ClusterId, ServerId},
-        suggest::near,
-        text::is_like,
+        suggest::similar_names,
+        text::matches_wildcard,
     },
     mutant::{Mutant, is_injected},
 };
@@ -38,9 +38,9 @@ impl State {
     }
 
     /// Returns this group's ownership marker for a cluster; `None` before the group has an id.
-    pub fn own_claim(&self, cluster: &ClusterId) -> Option<Claim> {
+    pub fn ownership_marker(&self, cluster: &ClusterId) -> Option<OwnershipMarker> {
         let name = self.clusters.get(cluster).map_or("", |c| c.name());
-        Some(Claim {
+        Some(OwnershipMarker {
             group: self.group_id.clone()?,
             cluster: cluster.clone(),
             says: format!("cluster {name}"),
@@ -59,7 +59,7 @@ impl State {
 
     /// Returns the member at an address, or the only member that the address abbreviates. The CLI prints host
     /// names without their common suffix, and accepts them in that form.
-    pub fn member_called(&self, address: &Address) -> Option<(&Cluster, &Member)> {
+    pub fn member_by_short_address(&self, address: &Address) -> Option<(&Cluster, &Member)> {
         let with_cluster = |cluster| move |member| (cluster, member);
         self.member_at(address).or_else(|| {
             let all = self.clusters.values().flat_map(|c| c.members.values().map(with_cluster(c)));
@@ -69,8 +69,13 @@ impl State {
     }
 
     /// Returns the context in which verdicts on a cluster's primary are counted.
-    pub fn question<'a>(&'a self, cluster: &'a ClusterId, epoch: u64, subject: &'a ServerId) -> Question<'a> {
-        Question {
+    pub fn vote_context<'a>(
+        &'a self,
+        cluster: &'a ClusterId,
+        epoch: u64,
+        subject: &'a ServerId,
+    ) -> VoteContext<'a> {
+        VoteContext {
             voters: &self.voters,
             cluster,
             epoch,
@@ -81,12 +86,12 @@ impl State {
     }
 
     /// Returns the operations of a cluster that have not ended.
-    pub fn open_operations<'a>(&'a self, cluster: &'a ClusterId) -> impl Iterator<Item = &'a Operation> {
+    pub fn active_operations<'a>(&'a self, cluster: &'a ClusterId) -> impl Iterator<Item = &'a Operation> {
         self.operations.values().filter(move |o| &o.cluster == cluster && !o.course.ended())
     }
 
     /// Returns the rejoin task of a server, if it has one.
-    pub fn order_of(&self, server: &ServerId) -> Option<&StandingOrder> {
+    pub fn rejoin_task_of(&self, server: &ServerId) -> Option<&RejoinTask> {
         self.orders.values().find(|order| &order.target.server == server)
     }
 
@@ -101,7 +106,7 @@ impl State {
     /// Finds a cluster by id, by alias, or by the address or host name of a member. The refusal suggests similar names.
     pub fn find_cluster(&self, name: &str) -> Result<&Cluster, Refusal> {
         let by_address =
-            || name.parse().ok().and_then(|address| self.member_called(&address)).map(|(c, _)| c);
+            || name.parse().ok().and_then(|address| self.member_by_short_address(&address)).map(|(c, _)| c);
         if let Some(cluster) = self.cluster_named(name).or_else(by_address) {
             return Ok(cluster);
         }
@@ -113,7 +118,11 @@ impl State {
                 let ids =
                     self.clusters.values().flat_map(|c| [Some(c.id.0.clone()), c.alias.clone()]).flatten();
                 let names = ids.chain(self.addresses());
-                Err(Refusal::Unknown { what: "cluster".into(), name: name.into(), near: near(name, names) })
+                Err(Refusal::Unknown {
+                    what: "cluster".into(),
+                    name: name.into(),
+                    near: similar_names(name, names),
+                })
             }
         }
     }
@@ -122,7 +131,7 @@ impl State {
     pub fn find_server(&self, name: &str) -> Result<(&Cluster, &Member), Refusal> {
         let id = ServerId(name.to_owned());
         let by_id = self.clusters.values().find_map(|c| c.members.get(&id).map(|m| (c, m)));
-        let by_address = || name.parse().ok().and_then(|address| self.member_called(&address));
+        let by_address = || name.parse().ok().and_then(|address| self.member_by_short_address(&address));
         if let Some(found) = by_id.or_else(by_address) {
             return Ok(found);
         }
@@ -134,7 +143,7 @@ impl State {
             [] => Err(Refusal::Unknown {
                 what: "server".into(),
                 name: name.into(),
-                near: near(name, self.addresses()),
+                near: similar_names(name, self.addresses()),
             }),
             _ => Err(ambiguous_host("server", name, &on_host)),
         }
@@ -218,8 +227,9 @@ impl State {
         let (all, full_address) = (&self.policy.datacenters, address.to_string());
         let patterns = || {
             let patterns = all.iter().filter(|(key, _)| key.contains('*'));
-            let matching =
-                patterns.filter(|(key, _)| is_like(&full_address, key) || is_like(&address.host, key));
+            let matching = patterns.filter(|(key, _)| {
+                matches_wildcard(&full_address, key) || matches_wildcard(&address.host, key)
+            });
             matching.max_by_key(|(key, _)| key.len()).map(|(_, name)| name)
         };
         let reported = || self.sites.get(&full_address).map(|site| &site.datacenter);
@@ -239,7 +249,7 @@ impl State {
 
     /// Returns the refusal if a switch, a policy filter, maintenance or a downtime suspends the automatic
     /// recoveries of a cluster.
-    pub fn automatic_pause(&self, cluster: &Cluster) -> Option<Refusal> {
+    pub fn suspension_refusal(&self, cluster: &Cluster) -> Option<Refusal> {
         let disabled = |switch: &Switch, scope: &str| Refusal::RecoveriesDisabled {
             scope: scope.into(),
             by: switch.by.clone(),
@@ -279,27 +289,27 @@ impl State {
     /// A recovery that is being rolled back yields to an automatic or forced failover, because its old
     /// primary may stay frozen for hours. It does not yield to a switchover, which needs a primary that is
     /// known to be writable.
-    pub fn slot_refusal(&self, cluster: &Cluster, kind: Kind) -> Option<Refusal> {
-        if kind == Kind::Switchover
-            && let Some(operation) = self.open_operations(&cluster.id).next()
+    pub fn recovery_lock_refusal(&self, cluster: &Cluster, kind: RecoveryKind) -> Option<Refusal> {
+        if kind == RecoveryKind::Switchover
+            && let Some(operation) = self.active_operations(&cluster.id).next()
         {
             let (server, by) = ("cluster".into(), format!("operation {} ({})", operation.id, operation.wish));
             return Some(Refusal::Held { server, by });
         }
         let holder = cluster.slot.and_then(|id| self.recoveries.get(&id))?;
-        if holder.undoing() && kind != Kind::Switchover {
+        if holder.is_rolling_back() && kind != RecoveryKind::Switchover {
             return None;
         }
-        if is_injected(Mutant::SwitchoverHoldsNoSlot) && holder.kind == Kind::Switchover {
+        if is_injected(Mutant::SwitchoverHoldsNoSlot) && holder.kind == RecoveryKind::Switchover {
             return None;
         }
-        let what = if holder.kind == Kind::Switchover { "switchover" } else { "recovery" };
+        let what = if holder.kind == RecoveryKind::Switchover { "switchover" } else { "recovery" };
         Some(Refusal::SlotHeld { what: what.into(), id: holder.id })
     }
 
     /// Returns the maintenance lock that refuses a switchover. A lock never holds back a failover.
-    pub fn start_lock_refusal(&self, cluster: &Cluster, kind: Kind) -> Option<Refusal> {
-        let mut locked = self.locks.keys().filter(|_| kind == Kind::Switchover);
+    pub fn start_lock_refusal(&self, cluster: &Cluster, kind: RecoveryKind) -> Option<Refusal> {
+        let mut locked = self.locks.keys().filter(|_| kind == RecoveryKind::Switchover);
         locked.find_map(|server| self.lock_refusal(cluster, server))
     }
 
@@ -319,21 +329,21 @@ impl State {
     pub fn rate_refusal(
         &self,
         cluster: &Cluster,
-        kind: Kind,
+        kind: RecoveryKind,
         class: Class,
         waived: &[Waiver],
     ) -> Option<Refusal> {
         match kind {
-            Kind::Failover => self.automatic_rate(cluster, class),
-            Kind::Forced if waived.contains(&Waiver::Block) => None,
-            Kind::Forced => self.block_refusal(cluster, class),
-            Kind::Switchover => None,
+            RecoveryKind::Failover => self.automatic_rate_refusal(cluster, class),
+            RecoveryKind::Forced if waived.contains(&Waiver::Block) => None,
+            RecoveryKind::Forced => self.block_refusal(cluster, class),
+            RecoveryKind::Switchover => None,
         }
     }
 
     /// Returns the refusal if the cooldown, the backoff or the circuit breaker prevents an automatic recovery
     /// of this class.
-    pub fn automatic_rate(&self, cluster: &Cluster, class: Class) -> Option<Refusal> {
+    pub fn automatic_rate_refusal(&self, cluster: &Cluster, class: Class) -> Option<Refusal> {
         let now = self.log_time_ms;
         if let Some(blocked) = self.block_refusal(cluster, class) {
             return Some(blocked);
@@ -395,11 +405,11 @@ mod tests {
         state.policy.never_promote = vec!["^db2".into()];
         assert_eq!(state.rule_of(&samples::id(2)), PromotionRule::MustNot);
         assert_eq!(state.rule_of(&samples::id(3)), PromotionRule::Neutral);
-        assert_eq!(state.automatic_pause(&cluster), None);
+        assert_eq!(state.suspension_refusal(&cluster), None);
         state.policy.never_recover = vec!["^db1".into()];
-        assert!(state.automatic_pause(&cluster).unwrap().to_string().contains("never_recover"));
+        assert!(state.suspension_refusal(&cluster).unwrap().to_string().contains("never_recover"));
         (state.policy.never_recover, state.policy.failover_clusters) = (Vec::new(), Vec::new());
-        assert!(state.automatic_pause(&cluster).unwrap().to_string().contains("failover_clusters"));
+        assert!(state.suspension_refusal(&cluster).unwrap().to_string().contains("failover_clusters"));
         assert!(state.repairs_sources(&cluster));
         state.policy.source_repair_clusters = vec!["no-such-cluster".into()];
         assert!(!state.repairs_sources(&cluster));

@@ -38,7 +38,7 @@ use crate::{
 /// The kind of primary change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Kind {
+pub enum RecoveryKind {
     /// An automatic failover.
     Failover,
     /// A failover requested by an operator.
@@ -190,7 +190,7 @@ pub struct Recovery {
     /// The index of the log entry that started the recovery.
     pub id: u64,
     pub cluster: ClusterId,
-    pub kind: Kind,
+    pub kind: RecoveryKind,
     /// The class of the problem. A cooldown applies to one cluster and class.
     pub class: Class,
     /// The code of the problem; `None` for a switchover.
@@ -255,7 +255,7 @@ impl Decision {
     /// Checks that replacing the decision `before` with this one loses no data. With semi-sync, the new
     /// candidate must have everything that the previous one needed (P6). Without it, the known loss must not
     /// grow.
-    pub fn keeps(&self, before: &Self, semi_sync: bool) -> Result<(), String> {
+    pub fn check_no_further_loss(&self, before: &Self, semi_sync: bool) -> Result<(), String> {
         let missing = match semi_sync {
             true => before.must_hold.subtract(&self.must_hold),
             false => self.lost.subtract(&before.lost),
@@ -281,7 +281,7 @@ impl Recovery {
     }
 
     /// Returns whether the recovery was aborted and its rollback has not finished.
-    pub fn undoing(&self) -> bool {
+    pub fn is_rolling_back(&self) -> bool {
         self.running() && self.undo.is_some()
     }
 
@@ -295,7 +295,7 @@ impl Recovery {
         let lost = &self.decision.as_ref()?.lost;
         let is_protected = self.semi_sync.is_some() && !self.waived.contains(&Waiver::Loss);
         Some(match (lost.is_empty(), is_protected) {
-            (true, _) if self.kind == Kind::Switchover => "no data was lost".to_owned(),
+            (true, _) if self.kind == RecoveryKind::Switchover => "no data was lost".to_owned(),
             (true, true) => "no acknowledged writes were lost".to_owned(),
             (true, false) => {
                 "no data loss is known, but writes that reached no replica would be missing".to_owned()
@@ -328,13 +328,19 @@ mod tests {
     fn the_loss_summary_claims_no_more_than_is_known() {
         let three = format!("{}:5-7", samples::id(1));
         for (kind, is_semi_sync, waived, lost, expected) in [
-            (Kind::Switchover, false, vec![], "", "no data was lost"),
-            (Kind::Failover, true, vec![], "", "no acknowledged writes were lost"),
-            (Kind::Failover, true, vec![], &three, "no acknowledged writes were lost, only 3 transactions"),
-            (Kind::Failover, false, vec![], "", "no data loss is known"),
-            (Kind::Failover, false, vec![], &three, "data was lost: 3 transactions"),
-            (Kind::Forced, true, vec![Waiver::Loss], "", "no data loss is known"),
-            (Kind::Forced, true, vec![Waiver::Loss], &three, "data was lost: 3 transactions"),
+            (RecoveryKind::Switchover, false, vec![], "", "no data was lost"),
+            (RecoveryKind::Failover, true, vec![], "", "no acknowledged writes were lost"),
+            (
+                RecoveryKind::Failover,
+                true,
+                vec![],
+                &three,
+                "no acknowledged writes were lost, only 3 transactions",
+            ),
+            (RecoveryKind::Failover, false, vec![], "", "no data loss is known"),
+            (RecoveryKind::Failover, false, vec![], &three, "data was lost: 3 transactions"),
+            (RecoveryKind::Forced, true, vec![Waiver::Loss], "", "no data loss is known"),
+            (RecoveryKind::Forced, true, vec![Waiver::Loss], &three, "data was lost: 3 transactions"),
         ] {
             let decision = Decision {
                 candidate: samples::member(Flavor::MySql, 2).target(),

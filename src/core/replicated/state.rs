@@ -9,14 +9,14 @@ use super::{
     audit::AuditEntry,
     command::Outcome,
     observation::Observation,
-    operation::{Course, Operation},
+    operation::{Operation, OperationStatus},
     recovery::Recovery,
 };
 use crate::{
     core::{
         analysis::{Class, Verdict},
         refusal::Refusal,
-        structure::{Cluster, Pause, Switch, rejoin_tasks::StandingOrder},
+        structure::{Cluster, Suspension, Switch, rejoin_tasks::RejoinTask},
     },
     model::{
         policy::{ClusterPolicy, Policy, PromotionRule},
@@ -35,7 +35,7 @@ pub const FIRST_FEATURE_LEVEL: u32 = 1;
 
 /// From this level on the group has an id, and a member's rejoin task follows a change of its identity or
 /// address.
-pub const MARKS_LEVEL: u32 = 2;
+pub const OWNERSHIP_MARKER_LEVEL: u32 = 2;
 
 /// From this level on events are delivered to sinks, and the sinks' cursors are stored.
 pub const SINKS_LEVEL: u32 = 3;
@@ -61,7 +61,7 @@ pub const REQUESTS_KEPT: usize = 4_096;
 /// A cooldown after a failover. It prevents further failovers of this class in the cluster until it expires
 /// or is acknowledged.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Block {
+pub struct Cooldown {
     /// The recovery that started the cooldown.
     pub recovery: u64,
     pub cluster: ClusterId,
@@ -88,7 +88,7 @@ pub struct ServerLock {
     /// The index of the log entry that took the lock.
     pub id: u64,
     /// The owner, the reason and the expiry.
-    pub pause: Pause,
+    pub pause: Suspension,
 }
 
 /// The state every node holds after applying the same entries.
@@ -116,11 +116,11 @@ pub struct State {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub operations: BTreeMap<u64, Operation>,
     /// Rejoin tasks, by id.
-    pub orders: BTreeMap<u64, StandingOrder>,
+    pub orders: BTreeMap<u64, RejoinTask>,
     /// Cooldowns, by the id of the recovery that started them.
-    pub blocks: BTreeMap<u64, Block>,
-    pub downtimes: BTreeMap<ServerId, Pause>,
-    pub maintenance: BTreeMap<ClusterId, Pause>,
+    pub blocks: BTreeMap<u64, Cooldown>,
+    pub downtimes: BTreeMap<ServerId, Suspension>,
+    pub maintenance: BTreeMap<ClusterId, Suspension>,
     /// Promotion rules.
     pub rules: BTreeMap<ServerId, Rule>,
     /// The newest verdict of each node on each cluster.
@@ -219,10 +219,10 @@ impl State {
         state.recoveries.values_mut().for_each(|recovery| recovery.reason.clear());
         for operation in state.operations.values_mut() {
             match &mut operation.course {
-                Course::Undoing { why } | Course::Undone { why } | Course::Unfinished { why, .. } => {
-                    why.clear()
-                }
-                Course::Running | Course::Done => {}
+                OperationStatus::Undoing { why }
+                | OperationStatus::Undone { why }
+                | OperationStatus::Unfinished { why, .. } => why.clear(),
+                OperationStatus::Running | OperationStatus::Done => {}
             }
         }
         for outcome in state.requests.values_mut() {
@@ -235,8 +235,8 @@ impl State {
 
     /// Assigns the group's id, unless it has one. The id is derived from the voters' random incarnations, the
     /// log index and the wall time.
-    pub(super) fn name_group(&mut self, index: u64, wall_ms: u64) {
-        if self.group_id.is_none() && self.feature_level >= MARKS_LEVEL {
+    pub(super) fn assign_group_id(&mut self, index: u64, wall_ms: u64) {
+        if self.group_id.is_none() && self.feature_level >= OWNERSHIP_MARKER_LEVEL {
             let seed = serde_json::to_vec(&(&self.voters, index, wall_ms)).expect("the seed is serializable");
             self.group_id = Some(Sha256::digest(seed).iter().take(8).map(|b| format!("{b:02x}")).collect());
         }

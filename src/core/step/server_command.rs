@@ -10,7 +10,7 @@ use crate::{core::structure::boot_settings::BootSettings, model::gtid::GtidSet};
 /// A command on one server that does not change its role in the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Chore {
+pub enum ServerCommand {
     /// Starts both threads of a channel, or stops them without losing relay log.
     Replicate {
         channel: String,
@@ -110,15 +110,15 @@ pub enum Chore {
     },
 }
 
-impl Chore {
+impl ServerCommand {
     /// Returns whether the command may be retried after an unknown outcome. `Skip` may not: a second one
     /// could skip another transaction.
-    pub fn names_an_end(&self) -> bool {
+    pub fn is_idempotent(&self) -> bool {
         !matches!(self, Self::Skip { .. })
     }
 }
 
-impl fmt::Display for Chore {
+impl fmt::Display for ServerCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Replicate { on: true, .. } => f.write_str("start replication"),

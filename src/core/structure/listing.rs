@@ -20,7 +20,7 @@ pub fn is_loopback(address: &Address) -> bool {
 
 /// Returns the address at which other machines reach the server that the server at `by` reports as
 /// `reported`.
-pub fn as_others_dial(reported: &Address, by: &Address) -> Address {
+pub fn externally_reachable(reported: &Address, by: &Address) -> Address {
     // Servers on this very machine may each have their own loopback address and the same port.
     let is_here =
         is_loopback(by) && [reported, by].iter().all(|address| address.host.parse::<IpAddr>().is_ok());

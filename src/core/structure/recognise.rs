@@ -4,7 +4,7 @@
 //! card and the port. It changes when a container is recreated, and another server on the same machine can
 //! have the same one.
 //!
-//! The data is better evidence. It contains the cluster's ownership marker ([`Claim`]), which an unrelated or
+//! The data is better evidence. It contains the cluster's ownership marker ([`OwnershipMarker`]), which an unrelated or
 //! empty server lacks. A backup or a clone has the marker too, but not with the same `server_id` at the same
 //! address. Before the cluster has a marker, a node that has probed the member recognizes it by the
 //! transactions that it wrote.
@@ -12,13 +12,13 @@
 use crate::model::{
     facts::{ServerFacts, is_same_start},
     gtid::GtidSet,
-    ownership::Claim,
+    ownership::OwnershipMarker,
     server::{ClusterId, Flavor, Identity},
 };
 
 /// The result of comparing a responding server with a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Answerer {
+pub enum IdentityMatch {
     /// The server is the member.
     Itself,
     /// The server is the member, but its `server_uid` has changed or is missing.
@@ -33,16 +33,16 @@ const UNSEEN_MAX: u64 = 100_000;
 
 /// Facts from the last probes in which the member's identity was verified.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Known {
+pub struct IdentityHistory {
     /// The ownership markers in the member's data.
-    claims: Vec<Claim>,
+    claims: Vec<OwnershipMarker>,
     /// The start time of the server process.
     started_at_s: Option<u64>,
     /// The executed GTID set (MariaDB only).
     executed: Option<GtidSet>,
 }
 
-impl Known {
+impl IdentityHistory {
     /// Updates the history from a probe of the member.
     pub fn learn(&mut self, facts: &ServerFacts) {
         if let Some(claims) = facts.claims.as_ref().filter(|_| facts.identity.flavor == Flavor::MariaDb) {
@@ -55,55 +55,58 @@ impl Known {
     }
 
     /// Compares the responding server with the member whose recorded identity is `bound`.
-    pub fn who_answers(&self, bound: &Identity, seen: &ServerFacts) -> Answerer {
-        let held = |claim: &Claim| self.claims.iter().any(|known| known.is(claim));
+    pub fn identify(&self, bound: &Identity, seen: &ServerFacts) -> IdentityMatch {
+        let held = |claim: &OwnershipMarker| self.claims.iter().any(|known| known.has_same_owner(claim));
         let same_process =
             self.started_at_s.zip(seen.started_at_s).is_some_and(|(one, other)| is_same_start(one, other));
         // Dropping the markers on a running server does not make it a different server.
         let lost = !self.claims.is_empty() && !same_process;
-        match who_answers(bound, seen, held, lost) {
-            Answerer::Another if self.claims.is_empty() && self.wrote_it(bound, seen) => Answerer::Moved,
+        match compare_identity(bound, seen, held, lost) {
+            IdentityMatch::Another if self.claims.is_empty() && self.has_same_transactions(bound, seen) => {
+                IdentityMatch::Moved
+            }
             answerer => answerer,
         }
     }
 
     /// Returns whether `seen` has everything that the member had, including transactions that the member
     /// wrote itself, and little more.
-    fn wrote_it(&self, bound: &Identity, seen: &ServerFacts) -> bool {
-        let Some(executed) = self.executed.as_ref().filter(|_| bound.is_alike(&seen.identity)) else {
+    fn has_same_transactions(&self, bound: &Identity, seen: &ServerFacts) -> bool {
+        let Some(executed) = self.executed.as_ref().filter(|_| bound.matches_ignoring_uid(&seen.identity))
+        else {
             return false;
         };
         !executed.written_by(bound).is_empty()
             && seen.executed.contains(executed)
-            && executed.lacks(&seen.executed) <= UNSEEN_MAX
+            && executed.count_missing(&seen.executed) <= UNSEEN_MAX
     }
 }
 
 /// Identifies the responding server by the cluster's ownership marker alone, for a node that has never probed
 /// the member.
-pub fn of_cluster(cluster: &ClusterId, bound: &Identity, seen: &ServerFacts) -> Answerer {
-    who_answers(bound, seen, |claim| claim.cluster == *cluster, false)
+pub fn identify_by_marker(cluster: &ClusterId, bound: &Identity, seen: &ServerFacts) -> IdentityMatch {
+    compare_identity(bound, seen, |claim| claim.cluster == *cluster, false)
 }
 
-fn who_answers(
+fn compare_identity(
     bound: &Identity,
     seen: &ServerFacts,
-    is_own: impl Fn(&Claim) -> bool,
+    is_own: impl Fn(&OwnershipMarker) -> bool,
     marker_required: bool,
-) -> Answerer {
+) -> IdentityMatch {
     let reported = &seen.identity;
-    if bound.flavor != Flavor::MariaDb || !bound.is_alike(reported) {
-        return if bound.matches(reported) { Answerer::Itself } else { Answerer::Another };
+    if bound.flavor != Flavor::MariaDb || !bound.matches_ignoring_uid(reported) {
+        return if bound.matches(reported) { IdentityMatch::Itself } else { IdentityMatch::Another };
     }
     let same_uid = bound.server_uid == reported.server_uid;
     let has_marker = seen.claims.as_ref().map(|claims| claims.iter().any(is_own));
     match (has_marker, same_uid) {
-        (Some(true), true) => Answerer::Itself,
-        (Some(true), false) => Answerer::Moved,
-        (Some(false), _) if marker_required => Answerer::Another,
-        _ if !bound.matches(reported) => Answerer::Another,
-        (_, true) => Answerer::Itself,
-        (_, false) => Answerer::Moved,
+        (Some(true), true) => IdentityMatch::Itself,
+        (Some(true), false) => IdentityMatch::Moved,
+        (Some(false), _) if marker_required => IdentityMatch::Another,
+        _ if !bound.matches(reported) => IdentityMatch::Another,
+        (_, true) => IdentityMatch::Itself,
+        (_, false) => IdentityMatch::Moved,
     }
 }
 
@@ -112,8 +115,8 @@ mod tests {
     use super::*;
     use crate::core::samples;
 
-    fn mark(cluster: &str) -> Claim {
-        Claim { group: "0f".into(), cluster: ClusterId(cluster.into()), says: String::new() }
+    fn mark(cluster: &str) -> OwnershipMarker {
+        OwnershipMarker { group: "0f".into(), cluster: ClusterId(cluster.into()), says: String::new() }
     }
 
     /// Returns the facts of MariaDB server 1 with this `server_uid`, start time and ownership markers.
@@ -128,24 +131,28 @@ mod tests {
     #[test]
     fn a_member_with_a_new_uid_is_recognized_by_its_marker() {
         let member = server(Some("a"), 10, &["c-1"]);
-        let (bound, mut known) = (member.identity.clone(), Known::default());
+        let (bound, mut known) = (member.identity.clone(), IdentityHistory::default());
         known.learn(&member);
         for (uid, marks, expected) in [
-            (Some("a"), &["c-1"][..], Answerer::Itself),
-            (Some("b"), &["c-1"], Answerer::Moved),
-            (None, &["c-1"], Answerer::Moved),
+            (Some("a"), &["c-1"][..], IdentityMatch::Itself),
+            (Some("b"), &["c-1"], IdentityMatch::Moved),
+            (None, &["c-1"], IdentityMatch::Moved),
             // An empty or unrelated server on the same network card has the member's uid.
-            (Some("a"), &[], Answerer::Another),
-            (Some("a"), &["c-2"], Answerer::Another),
-            (Some("b"), &[], Answerer::Another),
-            (None, &[], Answerer::Another),
+            (Some("a"), &[], IdentityMatch::Another),
+            (Some("a"), &["c-2"], IdentityMatch::Another),
+            (Some("b"), &[], IdentityMatch::Another),
+            (None, &[], IdentityMatch::Another),
         ] {
             let seen = server(uid, 500, marks);
-            assert_eq!(known.who_answers(&bound, &seen), expected, "{uid:?} {marks:?}");
+            assert_eq!(known.identify(&bound, &seen), expected, "{uid:?} {marks:?}");
         }
         let mut other = server(Some("a"), 500, &["c-1"]);
         other.identity.server_id = 9;
-        assert_eq!(known.who_answers(&bound, &other), Answerer::Another, "a clone has a different server_id");
+        assert_eq!(
+            known.identify(&bound, &other),
+            IdentityMatch::Another,
+            "a clone has a different server_id"
+        );
     }
 
     /// A cluster has no marker if it was just discovered, or if Quorate may not write to its schema.
@@ -156,44 +163,46 @@ mod tests {
             ..server(Some(uid), 10, &[])
         };
         let member = with("a", "0-1-4711,0-2-40");
-        let mut known = Known::default();
+        let mut known = IdentityHistory::default();
         known.learn(&member);
-        let answers = |seen: ServerFacts| known.who_answers(&member.identity, &seen);
-        assert_eq!(answers(with("b", "0-1-4711,0-2-40")), Answerer::Moved);
+        let answers = |seen: ServerFacts| known.identify(&member.identity, &seen);
+        assert_eq!(answers(with("b", "0-1-4711,0-2-40")), IdentityMatch::Moved);
         assert_eq!(
             answers(with("b", "0-1-5000,0-2-40")),
-            Answerer::Moved,
+            IdentityMatch::Moved,
             "the member kept writing until it was fenced"
         );
         for stranger in ["", "0-1-12", "0-1-9000000,0-2-40", "0-2-4711", "0-1-4711"] {
-            assert_eq!(answers(with("b", stranger)), Answerer::Another, "{stranger}");
+            assert_eq!(answers(with("b", stranger)), IdentityMatch::Another, "{stranger}");
         }
         let mut marked = with("b", "0-1-4711,0-2-40");
         marked.identity.server_id = 2;
-        assert_eq!(answers(marked), Answerer::Another);
+        assert_eq!(answers(marked), IdentityMatch::Another);
         // A replica has written nothing itself, so it cannot be told from a copy.
-        let mut replica = Known::default();
+        let mut replica = IdentityHistory::default();
         replica.learn(&with("a", "0-2-40"));
-        assert_eq!(replica.who_answers(&member.identity, &with("b", "0-2-40")), Answerer::Another);
+        assert_eq!(replica.identify(&member.identity, &with("b", "0-2-40")), IdentityMatch::Another);
     }
 
     #[test]
     fn a_running_server_is_recognized_after_its_markers_are_dropped() {
         let member = server(Some("a"), 10, &["c-1"]);
-        let mut known = Known::default();
+        let mut known = IdentityHistory::default();
         known.learn(&member);
-        assert_eq!(known.who_answers(&member.identity, &server(Some("a"), 11, &[])), Answerer::Itself);
+        assert_eq!(known.identify(&member.identity, &server(Some("a"), 11, &[])), IdentityMatch::Itself);
     }
 
     #[test]
     fn a_node_without_history_uses_the_cluster_marker() {
         let bound = server(Some("a"), 10, &[]).identity;
-        let of = |uid, marks: &[&str]| of_cluster(&ClusterId("c-1".into()), &bound, &server(uid, 500, marks));
-        assert_eq!(of(Some("b"), &["c-1"]), Answerer::Moved);
-        assert_eq!(of(Some("b"), &["c-2"]), Answerer::Another);
-        assert_eq!(of(Some("b"), &[]), Answerer::Another);
+        let of = |uid, marks: &[&str]| {
+            identify_by_marker(&ClusterId("c-1".into()), &bound, &server(uid, 500, marks))
+        };
+        assert_eq!(of(Some("b"), &["c-1"]), IdentityMatch::Moved);
+        assert_eq!(of(Some("b"), &["c-2"]), IdentityMatch::Another);
+        assert_eq!(of(Some("b"), &[]), IdentityMatch::Another);
         // Without markers, only the uid can be compared.
-        assert_eq!((of(Some("a"), &[]), of(None, &[])), (Answerer::Itself, Answerer::Moved));
+        assert_eq!((of(Some("a"), &[]), of(None, &[])), (IdentityMatch::Itself, IdentityMatch::Moved));
     }
 
     #[test]
@@ -202,8 +211,8 @@ mod tests {
         let mut clone = member.clone();
         clone.claims = Some(vec![mark("c-1")]);
         let cluster = ClusterId("c-1".into());
-        assert_eq!(of_cluster(&cluster, &member.identity, &clone), Answerer::Itself);
+        assert_eq!(identify_by_marker(&cluster, &member.identity, &clone), IdentityMatch::Itself);
         clone.identity.server_uuid = samples::identity(Flavor::MySql, 9).server_uuid;
-        assert_eq!(of_cluster(&cluster, &member.identity, &clone), Answerer::Another);
+        assert_eq!(identify_by_marker(&cluster, &member.identity, &clone), IdentityMatch::Another);
     }
 }

@@ -1,5 +1,5 @@
 //! Rejoin tasks, which the API calls standing orders. A task exists for a server that should be a read-only
-//! replica of the primary and is not yet. [`Cause`] gives the reason.
+//! replica of the primary and is not yet. [`RejoinCause`] gives the reason.
 //!
 //! ```text
 //! Waiting ──► Fenced ──► Rejoining ──► done (the task is removed)
@@ -20,7 +20,7 @@ use crate::{
 /// The reason why a server has a rejoin task.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Cause {
+pub enum RejoinCause {
     /// The server was replaced as primary, or a failed recovery may have made it writable.
     #[default]
     Replaced,
@@ -31,7 +31,7 @@ pub enum Cause {
     LeftBehind,
 }
 
-impl Cause {
+impl RejoinCause {
     /// Returns whether this is the only cause that the first release knows, which is not serialized.
     fn is_replaced(&self) -> bool {
         *self == Self::Replaced
@@ -50,7 +50,7 @@ impl Cause {
 /// The progress of a rejoin task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "stage")]
-pub enum OrderStage {
+pub enum RejoinTaskStage {
     /// The server is not fenced yet. The first node that reaches it fences it.
     Waiting,
     /// The server was confirmed read-only.
@@ -81,7 +81,7 @@ pub fn quarantine_text(errant: &str, why: &str) -> String {
 
 /// Returns a phrase such as `8 transactions`. MariaDB's GTIDs are positions, not ranges, so they give no number.
 pub(crate) fn count_transactions(set: &GtidSet) -> String {
-    match (set.flavor(), GtidSet::empty(set.flavor()).lacks(set)) {
+    match (set.flavor(), GtidSet::empty(set.flavor()).count_missing(set)) {
         (Flavor::MariaDb, _) => "transactions".to_owned(),
         (Flavor::MySql, 1) => "1 transaction".to_owned(),
         (Flavor::MySql, count) => format!("{count} transactions"),
@@ -91,7 +91,7 @@ pub(crate) fn count_transactions(set: &GtidSet) -> String {
 /// A committed task to fence a server and then rejoin or quarantine it. The command that makes the server a
 /// candidate or the primary cancels the task.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct StandingOrder {
+pub struct RejoinTask {
     /// The index of the log entry that created the task.
     pub id: u64,
     pub cluster: ClusterId,
@@ -103,16 +103,16 @@ pub struct StandingOrder {
     /// Whether semi-sync protected the cluster at the time. If so, transactions that no replica received were
     /// never acknowledged.
     pub semi_sync: bool,
-    pub stage: OrderStage,
+    pub stage: RejoinTaskStage,
     /// The log time at which the task was created.
     pub since_ms: u64,
     #[serde(default, skip_serializing_if = "Cause::is_replaced")]
-    pub cause: Cause,
+    pub cause: RejoinCause,
 }
 
-impl StandingOrder {
+impl RejoinTask {
     /// Returns the recovery that caused the task, if any.
-    pub fn of_recovery(&self) -> Option<u64> {
+    pub fn recovery_id(&self) -> Option<u64> {
         (self.recovery != 0).then_some(self.recovery)
     }
 }

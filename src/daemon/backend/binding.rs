@@ -16,13 +16,13 @@ use crate::{
 };
 
 /// Timeout for reading the server that is being confirmed.
-const READ: Duration = Duration::from_millis(3_000);
+const READ_TIMEOUT: Duration = Duration::from_millis(3_000);
 
 impl NodeBackend {
     /// Binds a member to the identity of the server that now responds at its address. A rebuilt server has a
     /// new `server_uuid` and would otherwise be marked as changed again at once. An unreachable member keeps
     /// its recorded identity.
-    pub(super) async fn bind_anew(
+    pub(super) async fn rebind_identity(
         &self,
         cluster: &ClusterId,
         server: &ServerId,
@@ -33,7 +33,7 @@ impl NodeBackend {
             Some((cluster.generation, cluster.members.get(server)?.clone()))
         });
         let Some((generation, member)) = found else { return Ok(()) };
-        let read = self.tools.within(READ, self.tools.ports.servers.read(&member.address)).await;
+        let read = self.tools.within(READ_TIMEOUT, self.tools.ports.servers.read(&member.address)).await;
         let facts = match read {
             Some(Ok(facts)) => facts,
             // Without its new identity, the member would be marked as changed again right after the
@@ -71,7 +71,7 @@ impl NodeBackend {
         let (identity, version) = (facts.identity, facts.version.text);
         let members = vec![Member { identity, version, ..member }];
         let change = Change::UpdateMembers { cluster: cluster.clone(), generation, members, why };
-        match self.tools.group.submit(change, by, None).await.map_err(super::not_submitted)? {
+        match self.tools.group.submit(change, by, None).await.map_err(super::submit_failure)? {
             (_, Outcome::Refused(refusal)) => Err(refusal.into()),
             _ => Ok(()),
         }
@@ -79,13 +79,13 @@ impl NodeBackend {
 
     /// Removes this group's ownership marker before a cluster is forgotten, so that another group can adopt
     /// the cluster. The marker stays if the primary is unreachable.
-    pub(super) async fn take_marks_off(&self, id: &ClusterId) {
+    pub(super) async fn remove_ownership_marker(&self, id: &ClusterId) {
         let (primary, own) = self.tools.read(|state| {
             let cluster = state.clusters.get(id).filter(|cluster| cluster.slot.is_none());
             (cluster.and_then(|cluster| cluster.primary_member().cloned()), ownership::own_claim(state, id))
         });
         if let Some((primary, own)) = primary.zip(own)
-            && let Err(why) = ownership::mark(&self.tools, &primary, None, vec![own]).await
+            && let Err(why) = ownership::write_marker(&self.tools, &primary, None, vec![own]).await
         {
             tracing::info!(cluster = %id, why, "could not remove this group's ownership marker from the primary");
         }

@@ -7,13 +7,13 @@ use tokio::time::Instant;
 
 use super::NodeBackend;
 use crate::{
-    api::backend::{Checked, Failure, Found, ProblemView, ServerTrouble},
+    api::backend::{CheckFinding, CheckReport, Failure, ProblemView, ServerErrorKind},
     core::{
         analysis::{
             Code,
             checks::{self, Check, grants},
-            members::server::{Presence, Server},
-            observation::AttemptEnd,
+            members::server::{ServerReachability, ServerView},
+            observation::ProbeResult,
             problem::View,
         },
         plan::watermarks,
@@ -21,15 +21,15 @@ use crate::{
         replicated::State,
         structure::{Cluster, Member},
     },
-    daemon::{discovery, observer::Seen},
+    daemon::{discovery, observer::ProbeSnapshot},
     model::server::{ClusterId, ServerId},
     proto::v1::{CheckRequest, topology_client::TopologyClient},
 };
 
 /// Timeout for checking one server. The request to another node gets one second more.
-const WITHIN: Duration = Duration::from_secs(5);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for this node to apply what the leader has committed.
-const CATCH_UP: Duration = Duration::from_secs(1);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a check waits for the first inventory of a server.
 const INVENTORY_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// Disk sync time, in microseconds, above which the disk is reported as slow. Every commit of the group waits
@@ -42,7 +42,7 @@ impl NodeBackend {
         id: &ClusterId,
         server: Option<&ServerId>,
         own: bool,
-    ) -> Result<Checked, Failure> {
+    ) -> Result<CheckReport, Failure> {
         // An empty id checks only the nodes' configuration files.
         let cluster = if id.0.is_empty() { None } else { Some(self.cluster(id)?) };
         let is_selected = |member: &&Member| server.is_none_or(|server| *server == member.server);
@@ -52,12 +52,12 @@ impl NodeBackend {
         let others = async {
             match own {
                 true => Vec::new(),
-                false => self.ask_others(&target).await,
+                false => self.check_on_other_nodes(&target).await,
             }
         };
         let local = async {
             let mut findings = match &cluster {
-                Some(cluster) => self.find(cluster, &selected).await,
+                Some(cluster) => self.check_locally(cluster, &selected).await,
                 None => Vec::new(),
             };
             findings.extend(self.undefined_hooks().await);
@@ -71,11 +71,11 @@ impl NodeBackend {
             match response {
                 Ok(found) => {
                     nodes.push(node);
-                    found.into_iter().for_each(|found| add(&mut findings, found));
+                    found.into_iter().for_each(|found| merge_finding(&mut findings, found));
                 }
-                Err(why) => add(
+                Err(why) => merge_finding(
                     &mut findings,
-                    of_node(
+                    node_finding(
                         me,
                         Check::Ports,
                         format!("node {node} does not respond: {why}"),
@@ -86,14 +86,15 @@ impl NodeBackend {
         }
         nodes.sort_unstable();
         let servers: Vec<String> = selected.iter().map(|member| member.address.to_string()).collect();
-        let position =
-            |found: &Found| servers.iter().position(|server| *server == found.server).unwrap_or(usize::MAX);
+        let position = |found: &CheckFinding| {
+            servers.iter().position(|server| *server == found.server).unwrap_or(usize::MAX)
+        };
         findings.sort_by_key(position);
-        Ok(Checked { findings, servers, nodes })
+        Ok(CheckReport { findings, servers, nodes })
     }
 
     /// Runs the checks from this node.
-    async fn find(&self, cluster: &Cluster, selected: &[&Member]) -> Vec<Found> {
+    async fn check_locally(&self, cluster: &Cluster, selected: &[&Member]) -> Vec<CheckFinding> {
         let me = self.raft.node_id();
         let inspected =
             join_all(selected.iter().map(|member| self.tools.ports.servers.inspect(&member.address))).await;
@@ -116,19 +117,20 @@ impl NodeBackend {
                 moving: &seen.moving,
             };
             let of_server = |member: &&Member| {
-                let server = Server::of(&view, None, member);
+                let server = ServerView::new(&view, None, member);
                 let address = member.address.to_string();
-                let unreached = unreached(&server).map(|what| {
+                let unreached = unreachable_reason(&server).map(|what| {
                     let mend = "start the server, or make its port reachable from this node".to_owned();
                     checks::Finding { check: Check::Ports, what, mend }
                 });
                 let watermark = seen.sets.marks.get(&member.server);
                 let unconfirmed = checks::unconfirmed(&server, |facts| {
-                    watermarks::shrunk(watermark, facts, &facts.executed).map(|lost| lost.to_string())
+                    watermarks::lost_transactions(watermark, facts, &facts.executed)
+                        .map(|lost| lost.to_string())
                 });
-                let found = unreached.into_iter().chain(unconfirmed).chain(checks::of_server(&server));
+                let found = unreached.into_iter().chain(unconfirmed).chain(checks::run_all(&server));
                 found
-                    .map(move |found| Found {
+                    .map(move |found| CheckFinding {
                         check: found.check.name().to_owned(),
                         server: address.clone(),
                         text: found.what,
@@ -143,20 +145,20 @@ impl NodeBackend {
             // Refresh the inventory, so that `quorate problems` reports these findings too.
             self.observer.inventory(selected.iter().map(|member| member.server.clone()).collect()).await;
         }
-        findings.extend(self.disk());
+        findings.extend(self.check_disk());
         findings
     }
 
     /// Returns this node's observations. Just after a discovery it first waits for the servers' settings, which only an inventory reads.
-    async fn observe_with_settings(&self, cluster: &Cluster, selected: &[&Member]) -> Seen {
+    async fn observe_with_settings(&self, cluster: &Cluster, selected: &[&Member]) -> ProbeSnapshot {
         let deadline = Instant::now() + INVENTORY_TIMEOUT;
         loop {
-            let snapshot = self.observer.look(cluster.id.clone()).await.unwrap_or_default();
+            let snapshot = self.observer.snapshot(cluster.id.clone()).await.unwrap_or_default();
             let is_pending = |member: &&Member| {
                 let Some(observation) = snapshot.observations.get(&member.server) else { return true };
                 let has_settings = observation.facts.as_ref().is_some_and(|facts| facts.durability.is_some());
                 let has_failed =
-                    observation.last_attempt.as_ref().is_some_and(|(_, end)| *end != AttemptEnd::Answered);
+                    observation.last_attempt.as_ref().is_some_and(|(_, end)| *end != ProbeResult::Answered);
                 !has_settings && !has_failed && !member.is_binlog_server()
             };
             if !selected.iter().any(is_pending) || Instant::now() >= deadline {
@@ -168,7 +170,7 @@ impl NodeBackend {
 
     /// Refuses to adopt servers that lack a grant which a failover needs. Such a cluster would look healthy
     /// although no replica could be promoted, and at this point one GRANT statement fixes it.
-    pub(super) async fn check_grants(&self, found: &discovery::Found) -> Result<(), Failure> {
+    pub(super) async fn check_grants(&self, found: &discovery::DiscoveredTopology) -> Result<(), Failure> {
         let is_known =
             |state: &State| found.members.iter().any(|member| state.member_at(&member.address).is_some());
         if self.raft.read(is_known) {
@@ -194,17 +196,17 @@ impl NodeBackend {
              it replicates to the others, then discover again",
             descriptions.collect::<Vec<_>>().join("; ")
         );
-        Err(Failure::Server { trouble: ServerTrouble::LoginFailed, address, why })
+        Err(Failure::Server { trouble: ServerErrorKind::LoginFailed, address, why })
     }
 
     /// Returns findings for the commands, webhooks and stores that the policy names but this node's
     /// configuration file does not define.
-    async fn undefined_hooks(&self) -> Vec<Found> {
+    async fn undefined_hooks(&self) -> Vec<CheckFinding> {
         // A follower may not have applied a policy that was set a moment ago.
-        let _ = tokio::time::timeout(CATCH_UP, self.raft.read_barrier()).await;
+        let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, self.raft.read_barrier()).await;
         let mut required = self.raft.read(publish::required);
         required.retain(|(destination, _)| !self.tools.ports.host.defines(destination));
-        let finding = |(destination, entry)| Found {
+        let finding = |(destination, entry)| CheckFinding {
             check: "hooks".to_owned(),
             server: String::new(),
             text: format!("{entry} names {destination}, which the node's configuration file does not define"),
@@ -217,7 +219,7 @@ impl NodeBackend {
     }
 
     /// Returns a finding if this node's disk is slow. Every commit waits for the disks of a quorum.
-    fn disk(&self) -> Option<Found> {
+    fn check_disk(&self) -> Option<CheckFinding> {
         let stats = self.raft.sync_stats().filter(|stats| stats.last_us > SYNC_MAX_US)?;
         let me = self.raft.node_id();
         let what = format!(
@@ -225,10 +227,10 @@ impl NodeBackend {
             stats.last_us / 1_000,
             stats.max_us / 1_000
         );
-        Some(of_node(me, Check::Disks, what, "put the node's data_dir on a dedicated SSD".into()))
+        Some(node_finding(me, Check::Disks, what, "put the node's data_dir on a dedicated SSD".into()))
     }
 
-    async fn ask_others(&self, target: &str) -> Vec<(u64, Result<Vec<Found>, String>)> {
+    async fn check_on_other_nodes(&self, target: &str) -> Vec<(u64, Result<Vec<CheckFinding>, String>)> {
         let me = self.raft.node_id();
         let nodes = self.raft.membership().nodes;
         let query = async |node: u64| {
@@ -243,12 +245,12 @@ impl NodeBackend {
                     _ => status.message().to_owned(),
                 })
             };
-            let response = tokio::time::timeout(WITHIN + Duration::from_secs(1), response).await;
+            let response = tokio::time::timeout(CHECK_TIMEOUT + Duration::from_secs(1), response).await;
             let response = response.unwrap_or_else(|_| Err("the request timed out".into()));
             let found = response.map(|response| {
                 let found = response.into_inner().findings.into_iter();
                 found
-                    .map(|f| Found {
+                    .map(|f| CheckFinding {
                         check: f.check,
                         server: f.server,
                         text: f.text,
@@ -264,13 +266,13 @@ impl NodeBackend {
 }
 
 /// Returns the known problems that could make a recovery fail halfway.
-pub(super) fn in_the_way(problems: &[ProblemView]) -> impl Iterator<Item = String> {
+pub(super) fn recovery_obstacles(problems: &[ProblemView]) -> impl Iterator<Item = String> {
     let codes = [Code::MissingGrant, Code::ReplicationAccountRefused, Code::MovedByOthers];
     problems.iter().filter(move |problem| codes.contains(&problem.code)).map(|problem| problem.text.clone())
 }
 
 /// Adds a finding, merging it with an equal finding from another node.
-fn add(findings: &mut Vec<Found>, found: Found) {
+fn merge_finding(findings: &mut Vec<CheckFinding>, found: CheckFinding) {
     let same = findings.iter_mut().find(|known| {
         (&known.check, &known.server, &known.mend) == (&found.check, &found.server, &found.mend)
     });
@@ -280,19 +282,21 @@ fn add(findings: &mut Vec<Found>, found: Found) {
     }
 }
 
-fn of_node(node: u64, check: Check, text: String, mend: String) -> Found {
-    Found { check: check.name().to_owned(), server: String::new(), text, mend, nodes: [node].into() }
+fn node_finding(node: u64, check: Check, text: String, mend: String) -> CheckFinding {
+    CheckFinding { check: check.name().to_owned(), server: String::new(), text, mend, nodes: [node].into() }
 }
 
-fn unreached(server: &Server<'_>) -> Option<String> {
+fn unreachable_reason(server: &ServerView<'_>) -> Option<String> {
     match &server.presence {
-        Presence::Answers => None,
-        Presence::Away { how, .. } => Some(format!("the server does not respond: {how}")),
-        Presence::Full => Some("the server has reached its connection limit".to_owned()),
-        Presence::LoginFailed { why } => {
+        ServerReachability::Answers => None,
+        ServerReachability::Away { how, .. } => Some(format!("the server does not respond: {how}")),
+        ServerReachability::Full => Some("the server has reached its connection limit".to_owned()),
+        ServerReachability::LoginFailed { why } => {
             Some(format!("the server rejects the login of Quorate's account: {why}"))
         }
-        Presence::Stranger { seen } => Some(format!("a different server responds at this address: {seen}")),
-        Presence::Unknown { why } => Some(why.clone()),
+        ServerReachability::Stranger { seen } => {
+            Some(format!("a different server responds at this address: {seen}"))
+        }
+        ServerReachability::Unknown { why } => Some(why.clone()),
     }
 }

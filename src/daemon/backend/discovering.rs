@@ -5,33 +5,33 @@ use std::time::Duration;
 
 use super::NodeBackend;
 use crate::{
-    api::backend::{Backend, DiscoverWish, Discovered, Failure, ServerTrouble},
+    api::backend::{Backend, DiscoveryRequest, DiscoveryResult, Failure, ServerErrorKind},
     core::{
         refusal::Refusal,
         replicated::{Change, Outcome, State},
     },
     daemon::{
-        discovery::{DiscoverError, Found, Unfit},
-        leader::{left_to, ownership},
+        discovery::{DiscoverError, DiscoveredTopology, NotAdoptable},
+        leader::{ownership, replication_group_reason},
     },
     model::{
-        ownership::Claim,
-        server::{Alliance, ClusterId},
+        ownership::OwnershipMarker,
+        server::{ClusterId, ReplicationGroup},
     },
     session::{self, SessionError},
 };
 
 /// How long a takeover waits for the group to get its id, in milliseconds.
-const NAMED_MS: u64 = 5_000;
+const GROUP_ID_TIMEOUT_MS: u64 = 5_000;
 /// Number of attempts to change the ownership markers. One can fail merely because a stall of this node
 /// invalidated its permit.
-const MARK_TRIES: usize = 3;
+const MARKER_ATTEMPTS: usize = 3;
 
 impl NodeBackend {
     /// Crawls the topology and commits the result.
-    pub(super) async fn discover_now(&self, request: DiscoverWish) -> Result<Discovered, Failure> {
+    pub(super) async fn discover_now(&self, request: DiscoveryRequest) -> Result<DiscoveryResult, Failure> {
         let recorded_address =
-            |state: &State| state.member_called(&request.address).map(|(_, m)| m.address.clone());
+            |state: &State| state.member_by_short_address(&request.address).map(|(_, m)| m.address.clone());
         let seed = self.tools.read(recorded_address).unwrap_or_else(|| request.address.clone());
         let found = self.discovery.crawl_for(&seed, request.take_over).await.map_err(discover_failure)?;
         self.check_grants(&found).await?;
@@ -40,14 +40,14 @@ impl NodeBackend {
 
     /// Disables recoveries at once if the primary belongs to a replication group (Group Replication, Galera),
     /// which elects its own primary. If this commit fails, the leader's reconciler disables them later.
-    async fn leave_to(&self, id: &ClusterId, group: Option<&Alliance>, by: &str) {
+    async fn defer_to_replication_group(&self, id: &ClusterId, group: Option<&ReplicationGroup>, by: &str) {
         let primary = self.tools.read(|state| state.clusters.get(id)?.primary_member().cloned());
         if let Some((group, primary)) = group.zip(primary) {
-            self.switch_off(id, left_to(group, &primary), by).await;
+            self.disable_recoveries(id, replication_group_reason(group, &primary), by).await;
         }
     }
 
-    async fn switch_off(&self, id: &ClusterId, why: String, by: &str) {
+    async fn disable_recoveries(&self, id: &ClusterId, why: String, by: &str) {
         let change = Change::SetRecoveries { cluster: Some(id.clone()), enabled: false, why };
         if let Err(error) = self.tools.group.submit(change, by, None).await {
             tracing::info!(cluster = %id, %error, "could not disable automatic recoveries for the cluster");
@@ -56,23 +56,29 @@ impl NodeBackend {
 
     /// Takes the cluster over by changing its ownership markers. If that fails, both groups may consider the
     /// cluster theirs, so this group disables its own recoveries.
-    async fn take_over(&self, id: &ClusterId, others: Vec<Claim>, by: &str) -> Result<(), String> {
-        let Err(why) = self.change_marks(id, &others).await else { return Ok(()) };
+    async fn take_over(&self, id: &ClusterId, others: Vec<OwnershipMarker>, by: &str) -> Result<(), String> {
+        let Err(why) = self.replace_ownership_markers(id, &others).await else { return Ok(()) };
         let why = format!(
             "the ownership markers still name another group ({why}), so this group will not recover \
              the cluster. Fix the cause, then run `quorate take-over` again"
         );
         if !others.is_empty() {
-            self.switch_off(id, why.clone(), by).await;
+            self.disable_recoveries(id, why.clone(), by).await;
         }
         Err(why)
     }
 
     /// Replaces the other groups' ownership markers with this group's.
-    async fn change_marks(&self, id: &ClusterId, others: &[Claim]) -> Result<(), String> {
+    async fn replace_ownership_markers(
+        &self,
+        id: &ClusterId,
+        others: &[OwnershipMarker],
+    ) -> Result<(), String> {
         // A new group gets its id within a few seconds.
         let since_ms = self.tools.now_ms();
-        while self.tools.read(|state| state.group_id.is_none()) && self.tools.now_ms() < since_ms + NAMED_MS {
+        while self.tools.read(|state| state.group_id.is_none())
+            && self.tools.now_ms() < since_ms + GROUP_ID_TIMEOUT_MS
+        {
             self.tools.sleep(Duration::from_millis(100)).await;
         }
         let (primary, own) = self.tools.read(|state| {
@@ -81,8 +87,9 @@ impl NodeBackend {
         });
         let primary = primary.ok_or("the cluster has no known primary")?;
         let own = own.ok_or("some nodes of this group still run an older version")?;
-        let mut tries = 1..MARK_TRIES;
-        while let Err(why) = ownership::mark(&self.tools, &primary, Some(own.clone()), others.to_vec()).await
+        let mut tries = 1..MARKER_ATTEMPTS;
+        while let Err(why) =
+            ownership::write_marker(&self.tools, &primary, Some(own.clone()), others.to_vec()).await
         {
             tries.next().ok_or(why)?;
         }
@@ -92,14 +99,14 @@ impl NodeBackend {
 
     /// Adds discovered servers that are not on record to a known cluster. Returns a message that names them,
     /// if there are any.
-    async fn take_in(
+    async fn add_new_members(
         &self,
         id: &ClusterId,
-        found: &Found,
-        request: &DiscoverWish,
+        found: &DiscoveredTopology,
+        request: &DiscoveryRequest,
     ) -> Result<Option<String>, Failure> {
         let cluster = self.cluster(id)?;
-        let members = self.raft.read(|state| found.new_to(state, &cluster));
+        let members = self.raft.read(|state| found.members_missing_from(state, &cluster));
         if members.is_empty() {
             return Ok(None);
         }
@@ -122,7 +129,11 @@ impl NodeBackend {
         }))
     }
 
-    async fn commit_found(&self, request: &DiscoverWish, found: Found) -> Result<Discovered, Failure> {
+    async fn commit_found(
+        &self,
+        request: &DiscoveryRequest,
+        found: DiscoveredTopology,
+    ) -> Result<DiscoveryResult, Failure> {
         let known = self.raft.read(|state| {
             found.members.iter().find_map(|m| {
                 let by_address = state.member_at(&m.address).map(|(c, _)| c.id.clone());
@@ -165,9 +176,9 @@ impl NodeBackend {
             if let Outcome::Refused(refusal) = outcome {
                 return Err(refusal.into());
             }
-            self.leave_to(&cluster, found.alliance.as_ref(), &request.by).await;
+            self.defer_to_replication_group(&cluster, found.alliance.as_ref(), &request.by).await;
         } else if !adopted {
-            warnings.extend(self.take_in(&cluster, &found, request).await?);
+            warnings.extend(self.add_new_members(&cluster, &found, request).await?);
             let servers =
                 self.raft.read(|s| s.clusters[&cluster].members.keys().cloned().collect::<Vec<_>>());
             self.observer.inventory(servers).await;
@@ -215,7 +226,7 @@ impl NodeBackend {
             Some(c) => (c.alias.clone(), c.primary.clone(), c.members.values().cloned().collect()),
             None => (request.alias.clone(), found.primary, found.members),
         };
-        Ok(Discovered { cluster, alias, adopted, primary, members, warnings, index })
+        Ok(DiscoveryResult { cluster, alias, adopted, primary, members, warnings, index })
     }
 }
 
@@ -230,10 +241,10 @@ fn discover_failure(error: DiscoverError) -> Failure {
             let trouble = match &why {
                 session::ReadError::Grant(_)
                 | session::ReadError::Session(SessionError::AccessDenied { .. }) => {
-                    ServerTrouble::LoginFailed
+                    ServerErrorKind::LoginFailed
                 }
-                session::ReadError::Session(SessionError::NotMySql(_)) => ServerTrouble::NotAServer,
-                session::ReadError::Session(_) => ServerTrouble::Unreachable,
+                session::ReadError::Session(SessionError::NotMySql(_)) => ServerErrorKind::NotAServer,
+                session::ReadError::Session(_) => ServerErrorKind::Unreachable,
             };
             let remedy = match &why {
                 session::ReadError::Session(error) => error.remedy(),
@@ -242,11 +253,11 @@ fn discover_failure(error: DiscoverError) -> Failure {
             let why = std::iter::once(why.to_string()).chain(remedy.map(str::to_owned)).collect::<Vec<_>>();
             return Failure::Server { trouble, address, why: why.join("; ") };
         }
-        DiscoverError::Duplicate { first, .. } => (ServerTrouble::DuplicateId, first),
-        DiscoverError::Mixed(first, _) => (ServerTrouble::NotAServer, first),
-        DiscoverError::Loop { first, .. } => (ServerTrouble::Loop, first),
-        DiscoverError::Alone(Unfit::SourceUnread { source_address, .. }) => {
-            (ServerTrouble::Unreachable, source_address)
+        DiscoverError::Duplicate { first, .. } => (ServerErrorKind::DuplicateId, first),
+        DiscoverError::Mixed(first, _) => (ServerErrorKind::NotAServer, first),
+        DiscoverError::Loop { first, .. } => (ServerErrorKind::Loop, first),
+        DiscoverError::Alone(NotAdoptable::SourceUnread { source_address, .. }) => {
+            (ServerErrorKind::Unreachable, source_address)
         }
         DiscoverError::Alone(_) | DiscoverError::TooLarge => {
             return Failure::Refused(Refusal::Invalid(why));

@@ -6,7 +6,7 @@ use tokio::time::timeout;
 
 use super::{NodeBackend, init_failure};
 use crate::{
-    api::backend::{Failure, GroupChange, GroupTrouble},
+    api::backend::{Failure, GroupChange, GroupErrorKind},
     core::replicated::{Change, EventKind, state::FIRST_FEATURE_LEVEL},
     model::address::Address,
     raft::ChangeError,
@@ -95,7 +95,7 @@ impl NodeBackend {
                 let voters = raft.membership().voters;
                 let target = to.or_else(|| voters.into_iter().find(|id| *id != raft.node_id()));
                 let target = target.ok_or_else(|| Failure::Group {
-                    trouble: GroupTrouble::Refused,
+                    trouble: GroupErrorKind::Refused,
                     why: "there is no other voter".into(),
                 })?;
                 raft.transfer_leader(target).await.map_err(change_failure)?;
@@ -122,7 +122,7 @@ fn change_failure(error: ChangeError) -> Failure {
         ChangeError::NoQuorum => Failure::NoQuorum,
         ChangeError::Unknown { what } => Failure::Unknown(what),
         ChangeError::Unfinished { .. } => Failure::Unknown(error.to_string()),
-        ChangeError::Busy => Failure::Group { trouble: GroupTrouble::Busy, why: error.to_string() },
-        ChangeError::Refused { what } => Failure::Group { trouble: GroupTrouble::Refused, why: what },
+        ChangeError::Busy => Failure::Group { trouble: GroupErrorKind::Busy, why: error.to_string() },
+        ChangeError::Refused { what } => Failure::Group { trouble: GroupErrorKind::Refused, why: what },
     }
 }

@@ -10,15 +10,15 @@ use crate::{
     api::backend::{Failure, PlanView, RoleChange},
     core::{
         analysis::checks,
-        plan::{choose::Sets, preview, revoked},
+        plan::{choose::DecisionInputs, preview, revoked},
         refusal::Refusal,
-        replicated::{Kind, State, recovery::Waiver},
+        replicated::{RecoveryKind, State, recovery::Waiver},
         step::{Action, Blocker, PREPARED_XA, Step, StepEnd, UNSEEN_EVENTS},
         structure::{Cluster, Member, Target},
     },
     daemon::{
-        leader::{left_to, start},
-        observer::Seen,
+        leader::{replication_group_reason, start},
+        observer::ProbeSnapshot,
         watermarks,
     },
     executor::Permit,
@@ -26,40 +26,40 @@ use crate::{
 };
 
 /// Timeout for listing long-running statements before a switchover.
-const BLOCKERS: Duration = Duration::from_millis(1_100);
+const LIST_BLOCKERS_TIMEOUT: Duration = Duration::from_millis(1_100);
 /// Timeout for reading one member for a plan. Two reads in a row stay below the two seconds that P7 allows.
-const READ_NOW: Duration = Duration::from_millis(700);
+const READ_TIMEOUT: Duration = Duration::from_millis(700);
 /// How long a switchover waits for a lock on a replica to be released before it treats the replica as
 /// blocked. Most locks are brief: a dump is starting, or the replica is applying DDL to Quorate's write-test
 /// table just after the cluster was adopted.
-const LOCK_PASSES: Duration = Duration::from_millis(500);
-const LOCK_AGAIN: Duration = Duration::from_millis(25);
+const LOCK_GRACE_PERIOD: Duration = Duration::from_millis(500);
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 impl NodeBackend {
     /// Plans a role change without changing anything.
     pub(super) async fn plan_now(&self, request: &RoleChange) -> Result<PlanView, Failure> {
         let cluster = self.cluster(&request.cluster)?;
         let old_primary = cluster.primary.clone().ok_or_else(|| no_primary(&cluster))?;
-        let snapshot = self.views.of(&request.cluster).unwrap_or_default();
+        let snapshot = self.views.get(&request.cluster).unwrap_or_default();
         // These run concurrently because a switchover waits for all of them.
         let (mut inputs, lock_checks, found) = tokio::join!(
-            self.sets(&cluster, &snapshot.seen),
-            self.openings(&cluster, request.kind),
+            self.read_decision_inputs(&cluster, &snapshot.seen),
+            self.check_replica_locks(&cluster, request.kind),
             self.blockers(&cluster, request)
         );
-        lock_checks.iter().for_each(|(server, end)| inputs.hear_of_opening(server, end));
-        let problems = self.problems_here(&request.cluster);
-        let preview_request = self.wish(&cluster, request, &inputs);
+        lock_checks.iter().for_each(|(server, end)| inputs.record_lock_check(server, end));
+        let problems = self.local_problems(&request.cluster);
+        let preview_request = self.preview_request(&cluster, request, &inputs);
         let (decision, mut refused_by, stages) = self.raft.read(|state| {
             let decision = preview::decide(state, &cluster, &preview_request, &inputs);
             let stages = decision
                 .as_ref()
                 .map(|d| preview::stages(state, &cluster, &preview_request, d))
                 .unwrap_or_default();
-            (decision, self.gates(state, &cluster, request), stages)
+            (decision, self.precondition_refusals(state, &cluster, request), stages)
         });
-        refused_by.extend(left_to_its_alliance(&cluster, &snapshot.seen));
-        if request.kind == Kind::Switchover {
+        refused_by.extend(replication_group_refusal(&cluster, &snapshot.seen));
+        if request.kind == RecoveryKind::Switchover {
             let candidate = decision.as_ref().ok().map(|decision| &decision.candidate.server);
             for (server, becomes_primary) in [(Some(&old_primary), false), (candidate, true)] {
                 let member = server.and_then(|server| cluster.members.get(server));
@@ -71,22 +71,23 @@ impl NodeBackend {
         let mut warnings = Vec::new();
         let (not_stopped_by_fence, blockers): (Vec<Blocker>, Vec<Blocker>) =
             found.into_iter().partition(|b| b.kind == PREPARED_XA || b.kind == UNSEEN_EVENTS);
-        let refuses_xa = request.kind == Kind::Switchover && !request.waived.contains(&Waiver::PreparedXa);
+        let refuses_xa =
+            request.kind == RecoveryKind::Switchover && !request.waived.contains(&Waiver::PreparedXa);
         for Blocker { kind, statement, .. } in not_stopped_by_fence {
             match refuses_xa && kind == PREPARED_XA {
                 true => refused_by.push(Refusal::PreparedXa { transactions: statement }),
                 false => warnings.push(statement),
             }
         }
-        if request.kind == Kind::Switchover && !request.kill_writers && !blockers.is_empty() {
-            refused_by.push(Refusal::LongStatement { sessions: sessions(&blockers) });
+        if request.kind == RecoveryKind::Switchover && !request.kill_writers && !blockers.is_empty() {
+            refused_by.push(Refusal::LongStatement { sessions: describe_blockers(&blockers) });
         }
         if let crate::core::structure::Durability::Unprotected { why } = &cluster.durability {
             warnings.push(format!("unprotected: {why}"));
         }
         warnings.extend(conditional_protection(&cluster));
         warnings.extend(decision.as_ref().ok().and_then(|d| d.unprotected.clone()));
-        warnings.extend(checking::in_the_way(&problems));
+        warnings.extend(checking::recovery_obstacles(&problems));
         let (candidate, considered, lost) = match decision {
             Ok(d) => (Some(d.candidate.server.clone()), d.considered, Some(d.lost)),
             Err(refusal) => {
@@ -106,16 +107,17 @@ impl NodeBackend {
     /// The primary is read first, because between two probes a busy primary gets hundreds of transactions
     /// ahead of what its replicas last reported. A replica that does not respond now is not a candidate,
     /// whatever it reported before.
-    async fn sets(&self, cluster: &Cluster, snapshot: &Seen) -> Sets {
-        let mut inputs = Sets { facts: BTreeMap::new(), ..snapshot.sets.clone() };
+    async fn read_decision_inputs(&self, cluster: &Cluster, snapshot: &ProbeSnapshot) -> DecisionInputs {
+        let mut inputs = DecisionInputs { facts: BTreeMap::new(), ..snapshot.sets.clone() };
         let read_primary = async { self.read_now(cluster.primary_member()?).await };
-        let (primary, others) = tokio::join!(read_primary, watermarks::of_others(&self.tools, &cluster.id));
-        others.into_iter().for_each(|of_node| inputs.raise(of_node));
+        let (primary, others) =
+            tokio::join!(read_primary, watermarks::fetch_from_peers(&self.tools, &cluster.id));
+        others.into_iter().for_each(|of_node| inputs.merge_watermarks(of_node));
         let replicas = cluster.members.values().filter(|m| cluster.primary.as_ref() != Some(&m.server));
         let read = replicas.map(async |member| Some((member.server.clone(), self.read_now(member).await?)));
         for (server, mut facts) in futures::future::join_all(read).await.into_iter().flatten() {
             if let Some(primary) = &primary {
-                as_of(primary, &mut facts);
+                truncate_to_primary_reading(primary, &mut facts);
             }
             inputs.facts.insert(server, facts);
         }
@@ -125,11 +127,11 @@ impl NodeBackend {
 
     /// Checks for each replica whether a lock would block making it writable. A replica that does not respond
     /// in time counts as not blocked.
-    async fn openings(&self, cluster: &Cluster, kind: Kind) -> Vec<(ServerId, StepEnd)> {
+    async fn check_replica_locks(&self, cluster: &Cluster, kind: RecoveryKind) -> Vec<(ServerId, StepEnd)> {
         let replicas = cluster.members.values().filter(|m| cluster.primary.as_ref() != Some(&m.server));
         let checks = replicas.map(async |member| {
-            let read = || self.read_only_step(Step::new(member.target(), Action::ReadFacts), READ_NOW);
-            (member.server.clone(), opening(kind, read).await)
+            let read = || self.read_only_step(Step::new(member.target(), Action::ReadFacts), READ_TIMEOUT);
+            (member.server.clone(), wait_for_lock_release(kind, read).await)
         });
         futures::future::join_all(checks).await
     }
@@ -139,13 +141,13 @@ impl NodeBackend {
     async fn would_fail(
         &self,
         member: Option<&Member>,
-        snapshot: &Seen,
+        snapshot: &ProbeSnapshot,
         becomes_primary: bool,
     ) -> Vec<Refusal> {
         let known = member.and_then(|member| snapshot.observations.get(&member.server)?.access.clone());
         let (Some(member), Some(mut access)) = (member, known) else { return Vec::new() };
         if becomes_primary
-            && access.turns_replicas_away()
+            && access.rejects_replicas()
             && let Ok(Some(current)) = self.tools.ports.servers.inspect(&member.address).await
         {
             access = current;
@@ -156,7 +158,7 @@ impl NodeBackend {
 
     /// Returns a refusal if a failover to `candidate` would fail for lack of a grant. The grants are read again first, because an
     /// operator may just have given them.
-    async fn lacks_essential_grant(&self, candidate: &Target, snapshot: &Seen) -> Option<Refusal> {
+    async fn lacks_essential_grant(&self, candidate: &Target, snapshot: &ProbeSnapshot) -> Option<Refusal> {
         checks::grants::fails_promotion(snapshot.observations.get(&candidate.server)?.access.as_ref()?)?;
         let access = self.tools.ports.servers.inspect(&candidate.address).await.ok()??;
         let why = checks::grants::fails_promotion(&access)?;
@@ -164,32 +166,38 @@ impl NodeBackend {
     }
 
     async fn read_now(&self, member: &Member) -> Option<ServerFacts> {
-        let read = tokio::time::timeout(READ_NOW, self.tools.ports.servers.read(&member.address));
+        let read = tokio::time::timeout(READ_TIMEOUT, self.tools.ports.servers.read(&member.address));
         read.await.ok()?.ok().filter(|facts| member.identity.matches(&facts.identity))
     }
 
-    fn wish(&self, cluster: &Cluster, request: &RoleChange, inputs: &Sets) -> preview::Previewed {
-        preview::Previewed {
+    fn preview_request(
+        &self,
+        cluster: &Cluster,
+        request: &RoleChange,
+        inputs: &DecisionInputs,
+    ) -> preview::PreviewRequest {
+        preview::PreviewRequest {
             kind: request.kind,
             to: request.to.clone(),
             waived: request.waived.clone(),
             kill_writers: request.kill_writers,
-            revoked: revoked::of(cluster, |server| {
-                request.kind != Kind::Switchover && !inputs.facts.contains_key(server)
+            revoked: revoked::select(cluster, |server| {
+                request.kind != RecoveryKind::Switchover && !inputs.facts.contains_key(server)
             }),
             semi_sync: start::semi_sync(cluster),
         }
     }
 
     /// Returns the refusals that do not depend on the choice of candidate.
-    fn gates(&self, state: &State, cluster: &Cluster, request: &RoleChange) -> Vec<Refusal> {
-        let mut refusals: Vec<Refusal> = state.slot_refusal(cluster, request.kind).into_iter().collect();
+    fn precondition_refusals(&self, state: &State, cluster: &Cluster, request: &RoleChange) -> Vec<Refusal> {
+        let mut refusals: Vec<Refusal> =
+            state.recovery_lock_refusal(cluster, request.kind).into_iter().collect();
         refusals.extend(state.start_lock_refusal(cluster, request.kind));
-        if request.kind == Kind::Switchover {
+        if request.kind == RecoveryKind::Switchover {
             return refusals;
         }
         if !request.waived.contains(&Waiver::Disabled) {
-            refusals.extend(state.automatic_pause(cluster));
+            refusals.extend(state.suspension_refusal(cluster));
         }
         let class = crate::core::analysis::Class::Primary;
         refusals.extend(state.rate_refusal(cluster, request.kind, class, &request.waived));
@@ -201,11 +209,13 @@ impl NodeBackend {
     /// failover is not. The list is empty if the primary does not respond.
     async fn blockers(&self, cluster: &Cluster, request: &RoleChange) -> Vec<Blocker> {
         let Some(primary) = cluster.primary_member() else { return Vec::new() };
-        let (older_than_ms, timeout) = match request.kind == Kind::Switchover && !request.kill_writers {
-            true => {
-                (self.raft.read(|state| state.policy_of(&cluster.id).switchover_long_statement_ms), BLOCKERS)
-            }
-            false => (i64::MAX as u64, READ_NOW),
+        let (older_than_ms, timeout) = match request.kind == RecoveryKind::Switchover && !request.kill_writers
+        {
+            true => (
+                self.raft.read(|state| state.policy_of(&cluster.id).switchover_long_statement_ms),
+                LIST_BLOCKERS_TIMEOUT,
+            ),
+            false => (i64::MAX as u64, READ_TIMEOUT),
         };
         let step = Step::new(primary.target(), Action::ListBlockers { older_than_ms });
         match self.read_only_step(step, timeout).await {
@@ -231,19 +241,22 @@ impl NodeBackend {
 
 /// Repeats `read` until it reports no lock or the grace period is over. A failover reads only once: it has no
 /// time to spare, and waits for its candidate later anyway.
-async fn opening<F: Future<Output = StepEnd>>(kind: Kind, read: impl Fn() -> F) -> StepEnd {
-    let until = Instant::now() + LOCK_PASSES;
+async fn wait_for_lock_release<F: Future<Output = StepEnd>>(
+    kind: RecoveryKind,
+    read: impl Fn() -> F,
+) -> StepEnd {
+    let until = Instant::now() + LOCK_GRACE_PERIOD;
     loop {
         let end = read().await;
         let is_blocked = matches!(&end, StepEnd::Done(report) if report.held_off.is_some());
-        if !is_blocked || kind != Kind::Switchover || Instant::now() >= until {
+        if !is_blocked || kind != RecoveryKind::Switchover || Instant::now() >= until {
             return end;
         }
-        tokio::time::sleep(LOCK_AGAIN).await;
+        tokio::time::sleep(LOCK_POLL_INTERVAL).await;
     }
 }
 
-fn sessions(blockers: &[Blocker]) -> String {
+fn describe_blockers(blockers: &[Blocker]) -> String {
     let each: Vec<String> = blockers
         .iter()
         .map(|b| {
@@ -263,10 +276,10 @@ fn sessions(blockers: &[Blocker]) -> String {
 
 /// Refuses any role change if the primary belongs to Group Replication or Galera, which elect their own
 /// primary.
-fn left_to_its_alliance(cluster: &Cluster, snapshot: &Seen) -> Option<Refusal> {
+fn replication_group_refusal(cluster: &Cluster, snapshot: &ProbeSnapshot) -> Option<Refusal> {
     let primary = cluster.primary_member()?;
     let facts = snapshot.observations.get(&primary.server)?.facts.as_ref()?;
-    Some(Refusal::Invalid(left_to(facts.alliance.as_ref()?, primary)))
+    Some(Refusal::Invalid(replication_group_reason(facts.alliance.as_ref()?, primary)))
 }
 
 fn no_primary(cluster: &Cluster) -> Failure {
@@ -276,12 +289,12 @@ fn no_primary(cluster: &Cluster) -> Failure {
 /// Removes from a replica's facts the transactions that the primary wrote after it was read. Replicas are
 /// read slightly later and at different times, so they would otherwise seem to lack transactions that only
 /// the last one read had received.
-fn as_of(primary: &ServerFacts, facts: &mut ServerFacts) {
+fn truncate_to_primary_reading(primary: &ServerFacts, facts: &mut ServerFacts) {
     let until = primary.executed.written_by(&primary.identity);
     let cut = |set: &mut GtidSet| {
         let of_primary = set.written_by(&primary.identity);
         let mut kept = set.subtract(&of_primary);
-        kept.merge(&of_primary.meet(&until));
+        kept.merge(&of_primary.intersection(&until));
         *set = kept;
     };
     cut(&mut facts.executed);
@@ -319,31 +332,33 @@ mod tests {
         let mut facts = samples::facts(Flavor::MySql, 2);
         facts.executed = held(&format!("{one}:1-9:12,{two}:1-3"));
         facts.channels[0].received = held(&format!("{one}:1-14"));
-        as_of(&primary, &mut facts);
+        truncate_to_primary_reading(&primary, &mut facts);
         assert_eq!(facts.executed, held(&format!("{one}:1-9,{two}:1-3")));
         assert_eq!(facts.channels[0].received, held(&format!("{one}:1-10")));
     }
 
     /// Returns whether a server with a lock held for `held_for` counts as blocked, and how long the check
     /// took.
-    async fn judged(kind: Kind, held_for: Duration) -> (bool, Duration) {
+    async fn check_lock(kind: RecoveryKind, held_for: Duration) -> (bool, Duration) {
         let began = Instant::now();
         let ask = || async move {
             let held_off = (began.elapsed() < held_for).then(|| "a lock".to_owned());
             StepEnd::Done(StepReport { held_off, ..StepReport::default() })
         };
-        let StepEnd::Done(report) = opening(kind, ask).await else { panic!("the step should succeed") };
+        let StepEnd::Done(report) = wait_for_lock_release(kind, ask).await else {
+            panic!("the step should succeed")
+        };
         (report.held_off.is_some(), began.elapsed())
     }
 
     #[tokio::test(start_paused = true)]
     async fn only_a_long_held_lock_blocks_a_switchover() {
-        let (never, moment, hour) = (Duration::ZERO, 4 * LOCK_AGAIN, Duration::from_secs(3_600));
-        assert_eq!(judged(Kind::Switchover, never).await, (false, never));
-        assert_eq!(judged(Kind::Switchover, moment).await, (false, moment));
-        assert_eq!(judged(Kind::Switchover, hour).await, (true, LOCK_PASSES));
+        let (never, moment, hour) = (Duration::ZERO, 4 * LOCK_POLL_INTERVAL, Duration::from_secs(3_600));
+        assert_eq!(check_lock(RecoveryKind::Switchover, never).await, (false, never));
+        assert_eq!(check_lock(RecoveryKind::Switchover, moment).await, (false, moment));
+        assert_eq!(check_lock(RecoveryKind::Switchover, hour).await, (true, LOCK_GRACE_PERIOD));
         assert_eq!(
-            judged(Kind::Failover, hour).await,
+            check_lock(RecoveryKind::Failover, hour).await,
             (true, never),
             "a failover does not wait for the lock"
         );

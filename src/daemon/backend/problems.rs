@@ -10,18 +10,18 @@ use crate::{
     core::{
         analysis::{
             Repair, members,
-            observation::AttemptEnd,
+            observation::ProbeResult,
             problem::{Problem, View},
             repairable,
         },
         plan::{preview, revoked},
         refusal::Refusal,
-        replicated::{Kind, State},
+        replicated::{RecoveryKind, State},
         structure::Cluster,
     },
     daemon::{
         leader::start,
-        observer::{SETTLED_MS, Seen},
+        observer::{ProbeSnapshot, SETTLED_MS},
     },
     model::{
         facts::ServerFacts,
@@ -33,18 +33,18 @@ use crate::{
 };
 
 /// Timeout for querying another node.
-const OTHERS: Duration = Duration::from_millis(300);
+const PEER_TIMEOUT: Duration = Duration::from_millis(300);
 /// A node that has not responded for this long is not queried.
-const SILENT: Duration = Duration::from_secs(2);
+const PEER_SILENCE_LIMIT: Duration = Duration::from_secs(2);
 
 impl NodeBackend {
     /// Returns the problems that this node sees. They are computed on demand from the latest probe results.
-    pub(super) fn problems_here(&self, id: &ClusterId) -> Vec<ProblemView> {
-        let snapshot = self.views.of(id).unwrap_or_default();
+    pub(super) fn local_problems(&self, id: &ClusterId) -> Vec<ProblemView> {
+        let snapshot = self.views.get(id).unwrap_or_default();
         let me = self.raft.node_id();
         self.raft.read(|state| {
             let Some(cluster) = state.clusters.get(id) else { return Vec::new() };
-            let nobody = nobody(state, cluster, &snapshot.seen);
+            let nobody = no_candidate_refusal(state, cluster, &snapshot.seen);
             let view = View {
                 cluster,
                 observations: &snapshot.seen.observations,
@@ -61,15 +61,15 @@ impl NodeBackend {
                 .problems
                 .iter()
                 .chain(&of_members)
-                .map(|problem| seen_by(me, state.policy_of(id), problem))
+                .map(|problem| problem_view(me, state.policy_of(id), problem))
                 .collect()
         })
     }
 
     /// Returns the problems that each other node sees in one cluster or in all. Nodes that do not respond in
     /// time are left out.
-    pub(super) async fn problems_there(&self, cluster: &str) -> BTreeMap<u64, Vec<pb::Problem>> {
-        self.ask_the_others(|mut client| {
+    pub(super) async fn remote_problems(&self, cluster: &str) -> BTreeMap<u64, Vec<pb::Problem>> {
+        self.query_other_nodes(|mut client| {
             let request = pb::ListProblemsRequest { cluster: cluster.to_owned(), stale: true };
             async move { Some(client.list_problems(request).await.ok()?.into_inner().problems) }.boxed()
         })
@@ -78,34 +78,34 @@ impl NodeBackend {
 
     /// Returns a cluster's members as each other node sees them. Nodes that do not respond in time are left
     /// out.
-    pub(super) async fn members_there(&self, cluster: &ClusterId) -> BTreeMap<u64, Vec<pb::Member>> {
-        self.ask_the_others(|mut client| {
+    pub(super) async fn remote_members(&self, cluster: &ClusterId) -> BTreeMap<u64, Vec<pb::Member>> {
+        self.query_other_nodes(|mut client| {
             let request = pb::GetClusterRequest { cluster: cluster.0.clone(), stale: true };
             async move { Some(client.get_cluster(request).await.ok()?.into_inner().members) }.boxed()
         })
         .await
     }
 
-    async fn ask_the_others<T>(
+    async fn query_other_nodes<T>(
         &self,
         request: impl Fn(TopologyClient<PeerChannel>) -> BoxFuture<'static, Option<T>> + Sync,
     ) -> BTreeMap<u64, T> {
         let raft = &self.raft;
         let status = raft.status();
         let silent = |node: &u64| {
-            status.peers.get(node).and_then(|peer| peer.answered).is_some_and(|age| age > SILENT)
+            status.peers.get(node).and_then(|peer| peer.answered).is_some_and(|age| age > PEER_SILENCE_LIMIT)
         };
         let others = status.membership.nodes.keys().filter(|node| **node != raft.node_id() && !silent(node));
         let query = async |node: u64| {
             let client = TopologyClient::new(raft.peer_channel(node).ok()?);
-            let client = client.max_decoding_message_size(crate::api::ANSWER_BYTES_MAX);
-            Some((node, tokio::time::timeout(OTHERS, request(client)).await.ok()??))
+            let client = client.max_decoding_message_size(crate::api::RESPONSE_BYTES_MAX);
+            Some((node, tokio::time::timeout(PEER_TIMEOUT, request(client)).await.ok()??))
         };
         futures::future::join_all(others.copied().map(query)).await.into_iter().flatten().collect()
     }
 }
 
-fn seen_by(node: u64, policy: &Policy, problem: &Problem) -> ProblemView {
+fn problem_view(node: u64, policy: &Policy, problem: &Problem) -> ProblemView {
     ProblemView {
         code: problem.code,
         orchestrator: problem.orchestrator,
@@ -115,7 +115,7 @@ fn seen_by(node: u64, policy: &Policy, problem: &Problem) -> ProblemView {
             Repair::ReplacePrimary => "replace_primary",
             Repair::MoveReplicas => "move_replicas",
             Repair::AdjustAckers if policy.semi_sync_ackers != Ackers::AsTheyAre => "adjust_ackers",
-            Repair::OpenPrimary if repairable::opens(policy) => "open_primary",
+            Repair::OpenPrimary if repairable::makes_primary_writable(policy) => "open_primary",
             Repair::RestoreDesiredState => "restore_desired_state",
             Repair::AdjustAckers | Repair::OpenPrimary | Repair::StandingOrder | Repair::Nothing => "nothing",
         },
@@ -127,7 +127,7 @@ fn seen_by(node: u64, policy: &Policy, problem: &Problem) -> ProblemView {
 
 /// Returns the reason why no replica could be promoted if the primary died now. A refusal because of lost
 /// transactions is ignored, since on a busy primary some are always in flight.
-fn nobody(state: &State, cluster: &Cluster, snapshot: &Seen) -> Option<Refusal> {
+fn no_candidate_refusal(state: &State, cluster: &Cluster, snapshot: &ProbeSnapshot) -> Option<Refusal> {
     let primary = cluster.primary.as_ref()?;
     if snapshot.now_ms.saturating_sub(snapshot.shape_since_ms) < SETTLED_MS
         || snapshot.observations.is_empty()
@@ -136,17 +136,17 @@ fn nobody(state: &State, cluster: &Cluster, snapshot: &Seen) -> Option<Refusal> 
     }
     let mut inputs = snapshot.sets.clone();
     for (server, observation) in snapshot.observations.iter().filter(|(server, _)| *server != primary) {
-        let responds = matches!(observation.last_attempt, None | Some((_, AttemptEnd::Answered)));
+        let responds = matches!(observation.last_attempt, None | Some((_, ProbeResult::Answered)));
         if let (true, Some(facts)) = (responds, &observation.facts) {
             inputs.facts.insert(server.clone(), ServerFacts::clone(facts));
         }
     }
-    let request = preview::Previewed {
-        kind: Kind::Failover,
+    let request = preview::PreviewRequest {
+        kind: RecoveryKind::Failover,
         to: None,
         waived: vec![],
         kill_writers: false,
-        revoked: revoked::of(cluster, |server| !inputs.facts.contains_key(server)),
+        revoked: revoked::select(cluster, |server| !inputs.facts.contains_key(server)),
         semi_sync: start::semi_sync(cluster),
     };
     let refusal = preview::decide(state, cluster, &request, &inputs).err()?;

@@ -2,7 +2,7 @@
 
 use tokio::sync::oneshot;
 
-use super::{NodeBackend, not_submitted};
+use super::{NodeBackend, submit_failure};
 use crate::{
     api::backend::{Failure, RoleChange},
     core::{
@@ -10,7 +10,9 @@ use crate::{
         plan::revoked,
         publish::pre_hooks::selected,
         refusal::{GENERATION, Refusal},
-        replicated::{Change, Kind, command::StartRecovery, recovery::Waiver, state::DESIRED_STATE_LEVEL},
+        replicated::{
+            Change, RecoveryKind, command::StartRecovery, recovery::Waiver, state::DESIRED_STATE_LEVEL,
+        },
     },
     daemon::{
         leader::{Message, StartError, start},
@@ -51,7 +53,7 @@ impl NodeBackend {
             let (start, candidate) = self.plan_start(request).await?;
             let epoch = start.epoch;
             let change = Change::StartRecovery(Box::new(StartRecovery { to: candidate, ..start }));
-            match pre_hooks::before(&self.tools, self.tools.leads().term, &change).await {
+            match pre_hooks::run_all(&self.tools, self.tools.leadership().term, &change).await {
                 Ok(()) => return Ok(Some(epoch)),
                 Err(Refusal::Outdated { what, .. }) if what == GENERATION && plans < PLANS_MAX => plans += 1,
                 Err(refusal) => return Err(refusal.into()),
@@ -67,7 +69,7 @@ impl NodeBackend {
         }
         let cluster = self.cluster(&request.cluster)?;
         let evidence = match request.kind {
-            Kind::Switchover => Vec::new(),
+            RecoveryKind::Switchover => Vec::new(),
             _ => self.leader.evidence(&request.cluster).await,
         };
         let mut waived = request.waived.clone();
@@ -112,11 +114,11 @@ impl NodeBackend {
             request_id: request_id.map(str::to_owned),
             reply,
         };
-        self.leader.tell(message).await;
+        self.leader.send(message).await;
         match response.await {
             Ok(Ok(id)) => Ok(id),
             Ok(Err(StartError::Refused(refusal))) => Err(refusal.into()),
-            Ok(Err(StartError::NotCommitted(error))) => Err(not_submitted(error.into())),
+            Ok(Err(StartError::NotCommitted(error))) => Err(submit_failure(error.into())),
             Err(_) => Err(Failure::Unknown(
                 "this node lost leadership while the request was being committed".into(),
             )),

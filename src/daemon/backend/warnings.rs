@@ -2,16 +2,16 @@
 
 use super::NodeBackend;
 use crate::{
-    api::backend::Found,
-    core::analysis::{checks, members::server::Server, problem::View},
+    api::backend::CheckFinding,
+    core::analysis::{checks, members::server::ServerView, problem::View},
     model::server::{ClusterId, ServerId},
 };
 
 impl NodeBackend {
     /// Returns the warnings about a cluster, or about one server of it, from this node's observations.
-    pub(super) async fn warnings(&self, id: &ClusterId, only: Option<&ServerId>) -> Vec<Found> {
+    pub(super) async fn warnings(&self, id: &ClusterId, only: Option<&ServerId>) -> Vec<CheckFinding> {
         let Ok(cluster) = self.cluster(id) else { return Vec::new() };
-        let snapshot = self.observer.look(id.clone()).await.unwrap_or_default();
+        let snapshot = self.observer.snapshot(id.clone()).await.unwrap_or_default();
         let node = self.raft.node_id();
         self.raft.read(|state| {
             let view = View {
@@ -29,8 +29,8 @@ impl NodeBackend {
             for member in
                 cluster.members.values().filter(|member| only.is_none_or(|only| *only == member.server))
             {
-                let limits = checks::limits(&Server::of(&view, None, member));
-                warnings.extend(limits.into_iter().map(|limit| Found {
+                let limits = checks::limits(&ServerView::new(&view, None, member));
+                warnings.extend(limits.into_iter().map(|limit| CheckFinding {
                     check: limit.check.name().to_owned(),
                     server: member.address.to_string(),
                     text: limit.what,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::{
     core::{analysis::observation::Observation, structure::Cluster},
-    daemon::context::Tools,
+    daemon::context::NodeContext,
     model::{
         facts::ServerFacts,
         gtid::{GtidSet, history},
@@ -16,7 +16,7 @@ type Observations = BTreeMap<ServerId, Observation>;
 
 /// Adds the inherited GTIDs to the result of a probe, and remembers them for all other readings of that server.
 pub fn add_inherited_gtids(
-    context: &Tools,
+    context: &NodeContext,
     cluster: &ClusterId,
     observations: &Observations,
     server: &ServerId,
@@ -26,7 +26,9 @@ pub fn add_inherited_gtids(
         return;
     }
     let target = context.read(|state| Some(state.clusters.get(cluster)?.members.get(server)?.target()));
-    let Some(target) = target.filter(|target| target.identity.is_alike(&facts.identity)) else { return };
+    let Some(target) = target.filter(|target| target.identity.matches_ignoring_uid(&facts.identity)) else {
+        return;
+    };
     let servers = &context.ports.servers;
     let reported = facts.executed.clone();
     servers.add_inherited(&target.address, facts);

@@ -1,6 +1,6 @@
 //! Translates the addresses that servers report for each other into addresses that any node can connect to.
 
-pub use crate::core::structure::listing::{as_others_dial, is_loopback};
+pub use crate::core::structure::listing::{externally_reachable, is_loopback};
 
 #[cfg(test)]
 mod tests {
@@ -13,7 +13,7 @@ mod tests {
             [("127.0.0.2", "127.0.0.1"), ("127.0.0.1", "127.10.0.5"), ("::1", "127.0.0.1")]
         {
             let reported = Address::new(reported, 3306);
-            assert_eq!(as_others_dial(&reported, &Address::new(reporter, 3306)), reported);
+            assert_eq!(externally_reachable(&reported, &Address::new(reporter, 3306)), reported);
         }
     }
 
@@ -30,11 +30,11 @@ mod tests {
             "localhost.localdomain",
         ] {
             let reported = Address::new(reported, 3307);
-            assert_eq!(as_others_dial(&reported, &reporter), Address::new("db2", 3307), "{reported}");
+            assert_eq!(externally_reachable(&reported, &reporter), Address::new("db2", 3307), "{reported}");
         }
         for reported in ["db1", "10.0.0.1", "localhost-7.example.com", "2001:db8::1"] {
             let reported = Address::new(reported, 3307);
-            assert_eq!(as_others_dial(&reported, &reporter), reported);
+            assert_eq!(externally_reachable(&reported, &reporter), reported);
         }
     }
 }

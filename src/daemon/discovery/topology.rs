@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{DiscoverError, Found, Read, Unfit, as_others_dial};
+use super::{DiscoverError, DiscoveredTopology, NotAdoptable, ServerReading, externally_reachable};
 pub use crate::core::structure::listing::member_of;
 use crate::{
     core::{
@@ -22,8 +22,8 @@ use crate::{
 
 /// Returns whether this server was already read under another address. Fails if two servers share an identity
 /// or differ in flavor.
-pub(super) fn same_server(
-    read: &[Read],
+pub(super) fn is_already_read(
+    read: &[ServerReading],
     address: &Address,
     facts: &ServerFacts,
 ) -> Result<bool, DiscoverError> {
@@ -49,12 +49,12 @@ pub(super) fn same_server(
     Ok(false)
 }
 
-pub(super) fn found(
+pub(super) fn build_topology(
     seed: &Address,
-    read: Vec<Read>,
+    read: Vec<ServerReading>,
     unread: Vec<(Address, String)>,
     unique: &dyn Fn() -> String,
-) -> Result<Found, DiscoverError> {
+) -> Result<DiscoveredTopology, DiscoverError> {
     let flavor = read.first().map(|(_, f)| f.identity.flavor).unwrap_or(Flavor::MySql);
     let mut members: Vec<Member> =
         read.iter().map(|(address, facts)| member_of(address, facts, None, unique)).collect();
@@ -67,7 +67,7 @@ pub(super) fn found(
         let by_address_or_uuid = |c: &Channel| {
             let by_uuid =
                 || find_member(&|f| c.source_uuid.is_some() && f.identity.server_uuid == c.source_uuid);
-            by_address.get(&as_others_dial(&c.source, address)).cloned().or_else(by_uuid)
+            by_address.get(&externally_reachable(&c.source, address)).cloned().or_else(by_uuid)
         };
         // A `server_id` is weak evidence: a source in another topology may have the same one.
         let by_server_id = |c: &Channel| {
@@ -86,22 +86,22 @@ pub(super) fn found(
         Some(at) => (Some(members[at].server.clone()), adopt_as_primary(&mut members[at], &read[at].1)),
         None => (None, Vec::new()),
     };
-    check_circle(&members, writer.as_ref())?;
+    check_replication_loop(&members, writer.as_ref())?;
     if let [(_, facts)] = &read[..]
         && facts.channels.is_empty()
         && facts.alliance.is_none()
         && facts.replicas.iter().flatten().count() == 0
     {
-        return Err(Unfit::Alone(seed.clone()).into());
+        return Err(NotAdoptable::Alone(seed.clone()).into());
     }
     let primary = writer.or_else(|| primary(&members, &read));
-    let others = others(&members, &read);
+    let others = foreign_dump_clients(&members, &read);
     let durability = primary.as_ref().and_then(|primary| {
         let facts =
             members.iter().zip(&read).map(|(m, (_, f))| (m.server.clone(), Arc::new(f.clone()))).collect();
         durability::observed(primary, &members, &facts)
     });
-    Ok(Found {
+    Ok(DiscoveredTopology {
         alliance: read.iter().zip(&members).find_map(|((_, facts), member)| {
             facts.alliance.clone().filter(|_| primary.as_ref() == Some(&member.server))
         }),
@@ -116,11 +116,11 @@ pub(super) fn found(
     })
 }
 
-impl Found {
+impl DiscoveredTopology {
     /// Returns the discovered members that `cluster` lacks and whose source is recorded or also new. Binlog
     /// servers, their replicas and replicas without `report_host` are added this way, because no member lists
     /// them.
-    pub fn new_to(&self, state: &State, cluster: &Cluster) -> Vec<Member> {
+    pub fn members_missing_from(&self, state: &State, cluster: &Cluster) -> Vec<Member> {
         let on_record = |member: &Member| {
             let is_same = |known: &&Member| {
                 known.address == member.address || known.identity.server_id == member.identity.server_id
@@ -164,7 +164,7 @@ fn is_only_channel_stopped(facts: &ServerFacts) -> bool {
 
 /// Returns the index of the only writable server, if it is the primary although it has a replication channel.
 /// That is the case for one side of a master-master pair, and for a server with a leftover channel.
-fn primary_with_a_channel(members: &[Member], read: &[Read]) -> Option<usize> {
+fn primary_with_a_channel(members: &[Member], read: &[ServerReading]) -> Option<usize> {
     let writable: Vec<usize> = (0..read.len()).filter(|at| read[*at].1.writable()).collect();
     let [at] = writable[..] else { return None };
     let (writer, facts) = (&members[at], &read[at].1);
@@ -203,7 +203,7 @@ fn adopt_as_primary(member: &mut Member, facts: &ServerFacts) -> Vec<String> {
 
 /// Returns the only server without a source. In a replication group (Group Replication, Galera), returns the
 /// member that has replicas, or else the writable one.
-fn primary(members: &[Member], read: &[Read]) -> Option<ServerId> {
+fn primary(members: &[Member], read: &[ServerReading]) -> Option<ServerId> {
     let roots: Vec<(&Member, &ServerFacts)> = members
         .iter()
         .zip(read.iter().map(|(_, facts)| facts))
@@ -226,7 +226,7 @@ fn primary(members: &[Member], read: &[Read]) -> Option<ServerId> {
 /// Returns the binlog dump clients that are not members. A member's connection may appear under a different
 /// host name than the one the member reports, so a server's clients are examined only if they outnumber its
 /// replicas.
-fn others(members: &[Member], read: &[Read]) -> Vec<String> {
+fn foreign_dump_clients(members: &[Member], read: &[ServerReading]) -> Vec<String> {
     let hosts: BTreeSet<&str> = members.iter().map(|m| m.address.host.as_str()).collect();
     let foreign = members.iter().zip(read).flat_map(|(member, (_, facts))| {
         let clients = facts.dump_clients.as_deref().unwrap_or_default();
@@ -239,7 +239,7 @@ fn others(members: &[Member], read: &[Read]) -> Vec<String> {
 }
 
 /// Refuses a replication loop, except the one between `primary` and its co-primary.
-fn check_circle(members: &[Member], primary: Option<&ServerId>) -> Result<(), DiscoverError> {
+fn check_replication_loop(members: &[Member], primary: Option<&ServerId>) -> Result<(), DiscoverError> {
     let replicas = members.iter().filter(|m| Some(&m.server) != primary);
     let source: BTreeMap<&ServerId, &ServerId> =
         replicas.filter_map(|m| m.source.as_ref().map(|s| (&m.server, s))).collect();
@@ -290,7 +290,7 @@ mod tests {
         let durability = |semi_sync: bool| {
             let read = topology(semi_sync);
             let seed = read[2].0.clone();
-            found(&seed, read, vec![], &|| unreachable!("MySQL servers bring their ids"))
+            build_topology(&seed, read, vec![], &|| unreachable!("MySQL servers bring their ids"))
                 .expect("found")
                 .durability
         };
@@ -303,21 +303,21 @@ mod tests {
     fn with_channel(
         source: u32,
         receiver: Receiver,
-        change: fn(&mut [Read]),
-    ) -> Result<Found, DiscoverError> {
+        change: fn(&mut [ServerReading]),
+    ) -> Result<DiscoveredTopology, DiscoverError> {
         let mut read = topology(false);
         read[0].1.channels = vec![Channel { receiver, ..samples::channel(Flavor::MySql, source as _) }];
         change(&mut read);
-        found(&samples::address(3), read, vec![], &|| unreachable!("MySQL servers bring their ids"))
+        build_topology(&samples::address(3), read, vec![], &|| unreachable!("MySQL servers bring their ids"))
     }
 
     #[test]
     fn the_writable_side_of_a_pair_is_the_primary() {
         let pair = with_channel(2, Receiver::Running, |_| {}).expect("adopted");
         assert_eq!((pair.primary, &pair.members[0].source), (Some(samples::id(1)), &Some(samples::id(2))));
-        let both_writable: fn(&mut [Read]) =
+        let both_writable: fn(&mut [ServerReading]) =
             |read| (read[2].1.read_only, read[2].1.super_read_only) = (false, None);
-        let none_writable: fn(&mut [Read]) = |read| read[0].1.read_only = true;
+        let none_writable: fn(&mut [ServerReading]) = |read| read[0].1.read_only = true;
         assert!(matches!(with_channel(1, Receiver::Running, |_| {}), Err(DiscoverError::Loop { .. })));
         for change in [both_writable, none_writable] {
             assert!(matches!(with_channel(2, Receiver::Running, change), Err(DiscoverError::Loop { .. })));
@@ -349,7 +349,7 @@ mod tests {
             let client = |host: &&str| DumpClient { id: 9, user: "repl".into(), host: (*host).into() };
             read[0].1.dump_clients = Some(hosts.iter().map(client).collect());
             let seed = read[0].0.clone();
-            found(&seed, read, vec![], &|| unreachable!("MySQL servers bring their ids"))
+            build_topology(&seed, read, vec![], &|| unreachable!("MySQL servers bring their ids"))
                 .expect("found")
                 .others
         };
@@ -374,7 +374,7 @@ mod tests {
             names.set(names.get() + 1);
             names.get().to_string()
         };
-        let found = found(&seed, read, vec![], &unique).expect("found");
+        let found = build_topology(&seed, read, vec![], &unique).expect("found");
         assert_eq!((found.members[1].channel.as_str(), found.members[1].channels), ("home", 2));
         assert_eq!(
             (&found.members[1].source, &found.primary),
@@ -391,9 +391,11 @@ mod tests {
         read[0].1.channels = vec![samples::channel(Flavor::MariaDb, 3)];
         read[2].1.channels.clear();
         let names = std::cell::Cell::new(0);
-        let found = found(&samples::address(4), read, vec![], &|| names.replace(names.get() + 1).to_string())
-            .unwrap();
-        let new = found.new_to(&State::default(), &samples::cluster(Flavor::MariaDb, 2));
+        let found = build_topology(&samples::address(4), read, vec![], &|| {
+            names.replace(names.get() + 1).to_string()
+        })
+        .unwrap();
+        let new = found.members_missing_from(&State::default(), &samples::cluster(Flavor::MariaDb, 2));
         let edges: Vec<_> =
             new.iter().map(|member| (member.identity.server_id, member.source.clone())).collect();
         assert_eq!(edges, [(3, Some(samples::id(1))), (4, Some(new[0].server.clone()))]);

@@ -10,17 +10,17 @@ use crate::{
         step::{Action, Step, StepEnd},
         structure::Target,
     },
-    daemon::context::Tools,
+    daemon::context::NodeContext,
     executor::Permit,
 };
 
 /// Timeout of one fence attempt.
-const ATTEMPT: Duration = Duration::from_secs(5);
+const FENCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Fences `primary` on the authority of the last applied policy. Fails if no session to it can be opened.
-pub async fn demote(context: &Tools, primary: Target) -> Result<StepEnd, String> {
-    context.ports.servers.open(&primary, ATTEMPT).await?;
+pub async fn demote(context: &NodeContext, primary: Target) -> Result<StepEnd, String> {
+    context.ports.servers.open(&primary, FENCE_TIMEOUT).await?;
     let index = *context.ports.log.applied().borrow();
-    let permit = Permit::new("isolation", index, context.leads().term, Instant::now(), ATTEMPT);
-    Ok(context.ports.servers.run(permit, Step::new(primary, Action::Fence), ATTEMPT).await)
+    let permit = Permit::new("isolation", index, context.leadership().term, Instant::now(), FENCE_TIMEOUT);
+    Ok(context.ports.servers.run(permit, Step::new(primary, Action::Fence), FENCE_TIMEOUT).await)
 }

@@ -12,30 +12,30 @@ use tokio::{sync::mpsc, task::JoinSet, time::Instant};
 use super::proxies;
 use crate::{
     core::{
-        operation::promotion::{Context, Effect, Event, Machine, Stage},
-        plan::choose::Sets,
+        operation::promotion::{Context, Effect, Event, PromotionMachine, Stage},
+        plan::choose::DecisionInputs,
         replicated::{Change, Recovery, StepRecord},
         step::{Action, Step, StepEnd},
     },
-    daemon::{context::Tools, group::SELF, pause_point, ports::Delegation, watermarks},
+    daemon::{context::NodeContext, group::SYSTEM_USER, pause_point, ports::Delegation, watermarks},
     executor::Permit,
     mutant::{Mutant, is_injected},
 };
 
 /// Capacity of the state machine's event channel. A recovery has a few dozen steps at most.
-const EVENTS: usize = 256;
+const EVENT_CAPACITY: usize = 256;
 /// Interval at which the state machine is advanced when no event arrives.
 const TICK: Duration = Duration::from_millis(10);
 /// Delay after which the step records of a rollback are committed. A rollback may run for hours, and
 /// meanwhile operators need to see what blocks it.
-const UNDO_TOLD_AFTER: Duration = Duration::from_secs(1);
+const UNDO_FLUSH_DELAY: Duration = Duration::from_secs(1);
 /// How long a commit in this term can stand in for a read barrier.
-const CONFIRMED_FOR: Duration = Duration::from_millis(100);
+const CONFIRMATION_VALIDITY: Duration = Duration::from_millis(100);
 /// Extra time allowed for the network round trip of a delegated step.
-const ON_THE_WAY: Duration = Duration::from_millis(200);
+const DELEGATION_MARGIN: Duration = Duration::from_millis(200);
 
 /// A handle to a recovery that this node is executing.
-pub struct Driven {
+pub struct RecoveryHandle {
     /// Sends external events to the recovery, such as a cancellation or a response from the old primary.
     /// Dropping it stops the task.
     pub events: mpsc::Sender<Event>,
@@ -47,19 +47,19 @@ pub struct Driven {
 /// Starts executing a recovery. `confirmed` is when this node proposed the entry that lets it execute the
 /// recovery in `term`.
 pub fn drive(
-    context: Tools,
+    context: NodeContext,
     recovery: Recovery,
     (term, confirmed): (u64, Instant),
-    known: Sets,
+    known: DecisionInputs,
     resumed: bool,
-) -> Driven {
-    let (events, inbox) = mpsc::channel(EVENTS);
+) -> RecoveryHandle {
+    let (events, inbox) = mpsc::channel(EVENT_CAPACITY);
     let membership = context.ports.log.membership();
     context.ports.servers.set_nodes(membership.nodes.keys().copied().collect());
     let spawner = context.clone();
-    let driver = Driver {
+    let driver = RecoveryDriver {
         fencers: membership.voters,
-        tools: context,
+        context,
         term,
         known,
         id: recovery.id,
@@ -68,16 +68,16 @@ pub fn drive(
         events: events.clone(),
         work: JoinSet::new(),
         records: Vec::new(),
-        recorded: None,
+        oldest_record_at: None,
     };
     let task = spawner.start(driver.run(recovery, resumed, inbox));
-    Driven { events, task }
+    RecoveryHandle { events, task }
 }
 
-struct Driver {
-    tools: Tools,
+struct RecoveryDriver {
+    context: NodeContext,
     term: u64,
-    known: Sets,
+    known: DecisionInputs,
     fencers: BTreeSet<u64>,
     id: u64,
     start_index: u64,
@@ -87,17 +87,18 @@ struct Driver {
     work: JoinSet<()>,
     records: Vec<StepRecord>,
     /// When the oldest uncommitted step record was added.
-    recorded: Option<Instant>,
+    oldest_record_at: Option<Instant>,
 }
 
-impl Driver {
+impl RecoveryDriver {
     async fn run(mut self, recovery: Recovery, resumed: bool, mut inbox: mpsc::Receiver<Event>) {
-        let policy = self.tools.read(|state| state.policy_of(&recovery.cluster).clone());
-        proxies::hold_before_fence(&self.tools, &recovery, policy.switchover_pause_ms).await;
-        let mut machine = Machine::new(recovery, policy, self.tools.now_ms());
+        let policy = self.context.read(|state| state.policy_of(&recovery.cluster).clone());
+        proxies::hold_before_fence(&self.context, &recovery, policy.switchover_pause_ms).await;
+        let mut machine = PromotionMachine::new(recovery, policy, self.context.now_ms());
         let mut event = Event::Begin { resumed };
-        let node = self.tools.node_id();
-        let mut peer_watermarks = Some(watermarks::of_others(&self.tools, &machine.recovery().cluster));
+        let node = self.context.node_id();
+        let mut peer_watermarks =
+            Some(watermarks::fetch_from_peers(&self.context, &machine.recovery().cluster));
         pause_point::hold(node, "start", "after").await;
         loop {
             let stage = machine.stage();
@@ -105,20 +106,23 @@ impl Driver {
             if machine.stage() != stage {
                 tracing::info!(recovery = self.id, from = ?stage, to = ?machine.stage(), "recovery moved to another stage");
             }
-            if !self.carry_out(effects, machine.stage()).await {
+            if !self.execute_effects(effects, machine.stage()).await {
                 break;
             }
             if let Some(peer_watermarks) = peer_watermarks.take() {
                 // The first steps are already running. Their results are handled only after the other nodes'
                 // watermarks are in.
-                peer_watermarks.await.into_iter().for_each(|watermarks| self.known.raise(watermarks));
+                peer_watermarks
+                    .await
+                    .into_iter()
+                    .for_each(|watermarks| self.known.merge_watermarks(watermarks));
             }
             event = tokio::select! {
                 biased;
                 Some(event) = inbox.recv() => event,
-                () = self.tools.sleep(TICK) => Event::Tick,
+                () = self.context.sleep(TICK) => Event::Tick,
             };
-            let is_flush_due = self.recorded.is_some_and(|since| since.elapsed() >= UNDO_TOLD_AFTER);
+            let is_flush_due = self.oldest_record_at.is_some_and(|since| since.elapsed() >= UNDO_FLUSH_DELAY);
             if is_flush_due && event == Event::Tick && machine.stage() == Stage::Undo {
                 self.flush_records().await;
             }
@@ -128,9 +132,9 @@ impl Driver {
         self.work.shutdown().await;
     }
 
-    fn advance(&self, machine: &mut Machine, event: Event) -> Vec<Effect> {
-        let (node, now_ms) = (self.tools.node_id(), self.tools.now_ms());
-        self.tools.read(|state| {
+    fn advance(&self, machine: &mut PromotionMachine, event: Event) -> Vec<Effect> {
+        let (node, now_ms) = (self.context.node_id(), self.context.now_ms());
+        self.context.read(|state| {
             let context = Context { state, known: &self.known, node, fencers: &self.fencers, now_ms };
             machine.advance(event, &context)
         })
@@ -138,10 +142,13 @@ impl Driver {
 
     /// Executes `effects` and returns whether the recovery continues on this node. `stage` is the state
     /// machine's current stage.
-    async fn carry_out(&mut self, effects: Vec<Effect>, stage: Stage) -> bool {
+    async fn execute_effects(&mut self, effects: Vec<Effect>, stage: Stage) -> bool {
         let has_steps =
             effects.iter().any(|e| matches!(e, Effect::Run { .. } | Effect::FenceEverywhere { .. }));
-        if has_steps && !(self.confirm().await && (self.ours() || is_injected(Mutant::ForeignDriverGoesOn))) {
+        if has_steps
+            && !(self.confirm().await
+                && (self.still_owns_recovery() || is_injected(Mutant::ForeignDriverGoesOn)))
+        {
             return false;
         }
         // Start the steps first, so that a proposal from the same event runs concurrently with them instead
@@ -154,7 +161,7 @@ impl Driver {
                 Effect::FenceEverywhere { step, deadline_ms } => self.fence_everywhere(step, deadline_ms),
                 Effect::Record(records) => {
                     self.records.extend(records);
-                    self.recorded.get_or_insert_with(Instant::now);
+                    self.oldest_record_at.get_or_insert_with(Instant::now);
                 }
                 Effect::Over => return false,
                 Effect::Propose(_) => unreachable!("proposals were filtered out above"),
@@ -173,10 +180,10 @@ impl Driver {
     /// Confirms leadership with a read barrier, unless it was confirmed just now. Returns whether this node
     /// is still the leader.
     async fn confirm(&mut self) -> bool {
-        if self.confirmed.elapsed() <= CONFIRMED_FOR {
+        if self.confirmed.elapsed() <= CONFIRMATION_VALIDITY {
             return true;
         }
-        match confirmed(&self.tools, self.term).await {
+        match confirm_leadership(&self.context, self.term).await {
             Ok(began) => {
                 self.confirmed = began;
                 true
@@ -195,10 +202,11 @@ impl Driver {
 
     /// Returns whether the log still assigns the recovery to this node. It does not once another recovery has
     /// superseded this one, which can be shortly before this task is stopped.
-    fn ours(&self) -> bool {
-        let (node, term) = (self.tools.node_id(), self.term);
-        let is_owner =
-            self.tools.read(|state| state.recoveries.get(&self.id).is_some_and(|r| r.driven_by(node, term)));
+    fn still_owns_recovery(&self) -> bool {
+        let (node, term) = (self.context.node_id(), self.term);
+        let is_owner = self
+            .context
+            .read(|state| state.recoveries.get(&self.id).is_some_and(|r| r.driven_by(node, term)));
         if !is_owner {
             tracing::warn!(
                 recovery = self.id,
@@ -215,9 +223,9 @@ impl Driver {
     fn run_step(&mut self, id: u32, step: Step, deadline_ms: u64, stage: Stage) {
         let deadline = Duration::from_millis(deadline_ms);
         let permit = self.permit(deadline);
-        let (context, events) = (self.tools.clone(), self.events.clone());
-        let node = self.tools.node_id();
-        self.work.spawn(self.tools.task(async move {
+        let (context, events) = (self.context.clone(), self.events.clone());
+        let node = self.context.node_id();
+        self.work.spawn(self.context.task(async move {
             let began_ms = context.now_ms();
             let point = pause_name(&step.action, stage);
             pause_point::hold(node, point, "before").await;
@@ -230,12 +238,12 @@ impl Driver {
     }
 
     fn fence_everywhere(&mut self, step: Step, deadline_ms: u64) {
-        let me = self.tools.node_id();
+        let me = self.context.node_id();
         for node in self.fencers.clone() {
-            let (context, events, step) = (self.tools.clone(), self.events.clone(), step.clone());
+            let (context, events, step) = (self.context.clone(), self.events.clone(), step.clone());
             let deadline = Duration::from_millis(deadline_ms);
             let (permit, id, term) = (self.permit(deadline), self.id, self.term);
-            self.work.spawn(self.tools.task(async move {
+            self.work.spawn(self.context.task(async move {
                 pause_point::hold(me, "fence", "before").await;
                 let end = match node == me {
                     true => run(&context, permit, step.clone(), deadline).await,
@@ -253,14 +261,14 @@ impl Driver {
     }
 
     async fn propose(&mut self, change: Change) -> bool {
-        let node = self.tools.node_id();
+        let node = self.context.node_id();
         let point = proposal_name(&change);
         pause_point::hold(node, point, "before").await;
         if matches!(change, Change::FinishRecovery { .. }) {
             self.flush_records().await;
         }
         let began = Instant::now();
-        let result = self.tools.group.propose(self.term, change, SELF, None).await;
+        let result = self.context.group.propose(self.term, change, SYSTEM_USER, None).await;
         pause_point::hold(node, point, "after").await;
         match result {
             Ok(committed) => {
@@ -280,13 +288,13 @@ impl Driver {
 
     /// Commits the pending step records. They are informational, so a failure does not stop the recovery.
     async fn flush_records(&mut self) {
-        self.recorded = None;
+        self.oldest_record_at = None;
         if self.records.is_empty() {
             return;
         }
         let change = Change::RecordSteps { recovery: self.id, steps: self.records.clone() };
-        let write = self.tools.group.propose(self.term, change, SELF, None);
-        match self.tools.within(Duration::from_secs(2), write).await {
+        let write = self.context.group.propose(self.term, change, SYSTEM_USER, None);
+        match self.context.within(Duration::from_secs(2), write).await {
             Some(Ok(_)) => self.records.clear(),
             // The records are kept for the next flush. If this one did commit, duplicates are better than a
             // gap.
@@ -296,10 +304,10 @@ impl Driver {
 }
 
 /// Confirms that this node is the leader in `term`, and returns when the confirmation began.
-async fn confirmed(context: &Tools, term: u64) -> Result<Instant, String> {
+async fn confirm_leadership(context: &NodeContext, term: u64) -> Result<Instant, String> {
     let began = Instant::now();
     context.ports.log.read_barrier().await.map_err(|error| error.to_string())?;
-    let leadership = context.leads();
+    let leadership = context.leadership();
     match leadership.is_leader && leadership.term == term {
         true => Ok(began),
         false => Err(format!("this node is no longer the leader of term {term}")),
@@ -309,7 +317,7 @@ async fn confirmed(context: &Tools, term: u64) -> Result<Instant, String> {
 /// Runs a step over a session that its permit covers. If the session is newer than the permit, leadership is
 /// confirmed again. Otherwise a node that stalls here could connect after the next leader has verified that
 /// none of this node's sessions remain on the server.
-async fn run(context: &Tools, mut permit: Permit, step: Step, deadline: Duration) -> StepEnd {
+async fn run(context: &NodeContext, mut permit: Permit, step: Step, deadline: Duration) -> StepEnd {
     let until = Instant::now() + deadline;
     let since = match context.ports.servers.open(&step.target, deadline).await {
         Ok(since) => since,
@@ -319,7 +327,7 @@ async fn run(context: &Tools, mut permit: Permit, step: Step, deadline: Duration
         permit.confirmed = since;
     }
     if since > permit.confirmed {
-        match confirmed(context, permit.term).await {
+        match confirm_leadership(context, permit.term).await {
             Ok(began) => permit.confirmed = began,
             Err(why) => return StepEnd::Refused { why },
         }
@@ -329,8 +337,8 @@ async fn run(context: &Tools, mut permit: Permit, step: Step, deadline: Duration
 }
 
 /// Asks another node to run a step of a committed recovery.
-async fn delegate(context: &Tools, node: u64, delegation: Delegation) -> StepEnd {
-    let limit = delegation.within + ON_THE_WAY;
+async fn delegate(context: &NodeContext, node: u64, delegation: Delegation) -> StepEnd {
+    let limit = delegation.within + DELEGATION_MARGIN;
     match context.within(limit, context.ports.peers.delegate(node, delegation)).await {
         Some(Ok(end)) => end,
         Some(Err(why)) => StepEnd::Unknown { why: format!("node {node}: {why}") },

@@ -18,17 +18,17 @@ use futures::{
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
-    core::replicated::{Kind, Recovery, recovery::Phase},
-    daemon::context::Tools,
+    core::replicated::{Recovery, RecoveryKind, recovery::Phase},
+    daemon::context::NodeContext,
     model::server::ClusterId,
 };
 
 /// The longest time that a switchover waits for proxies.
-const CONFIRM_WITHIN: Duration = Duration::from_millis(500);
+const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
 /// How much longer than `switchover_pause_ms` a hold lasts. It covers the wait for proxies and an undo.
 const HOLD_MARGIN_MS: u64 = 2_000;
 /// Maximum number of requests queued for one proxy.
-const QUEUE: usize = 64;
+const QUEUE_CAPACITY: usize = 64;
 
 /// A request to hold the clients of a cluster's primary.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,7 +66,7 @@ impl Proxies {
 
     /// Registers a proxy until the receiver is dropped. Each request comes with the ticket that confirms it.
     pub fn subscribe(&self, clusters: Vec<String>) -> mpsc::Receiver<(u64, Hold)> {
-        let (requests, receiver) = mpsc::channel(QUEUE);
+        let (requests, receiver) = mpsc::channel(QUEUE_CAPACITY);
         let mut registry = self.lock();
         registry.subscribers.retain(|subscriber| !subscriber.requests.is_closed());
         registry.subscribers.push(Subscriber { clusters, requests });
@@ -115,8 +115,9 @@ fn ticket_from(unique_id: &str) -> u64 {
 }
 
 /// Asks the proxies of all nodes to hold their clients, if the recovery is a switchover that is about to fence.
-pub(super) async fn hold_before_fence(context: &Tools, recovery: &Recovery, pause_ms: u64) {
-    if recovery.kind != Kind::Switchover || recovery.phase >= Phase::Intent || recovery.undo.is_some() {
+pub(super) async fn hold_before_fence(context: &NodeContext, recovery: &Recovery, pause_ms: u64) {
+    if recovery.kind != RecoveryKind::Switchover || recovery.phase >= Phase::Intent || recovery.undo.is_some()
+    {
         return;
     }
     let expires_in_ms = pause_ms.saturating_add(HOLD_MARGIN_MS);
@@ -125,10 +126,10 @@ pub(super) async fn hold_before_fence(context: &Tools, recovery: &Recovery, paus
     let others = others.map(|node| {
         context.ports.peers.hold_clients(node, hold.cluster.clone(), hold.recovery, expires_in_ms)
     });
-    let mut all = pin!(join(hold_here(context, &hold), join_all(others)));
+    let mut all = pin!(join(hold_local_proxies(context, &hold), join_all(others)));
     let responses = match all.as_mut().now_or_never() {
         Some(responses) => Some(responses),
-        None => context.within(CONFIRM_WITHIN, all).await,
+        None => context.within(CONFIRM_TIMEOUT, all).await,
     };
     // A node that is down, or that runs the previous release, has no proxies to wait for.
     if !responses.is_some_and(|(here, others)| here && !others.contains(&Ok(false))) {
@@ -141,14 +142,14 @@ pub(super) async fn hold_before_fence(context: &Tools, recovery: &Recovery, paus
 }
 
 /// Asks the proxies that are connected to this node, and returns whether all of them confirmed in time.
-pub async fn hold_here(context: &Tools, hold: &Hold) -> bool {
+pub async fn hold_local_proxies(context: &NodeContext, hold: &Hold) -> bool {
     let names: BTreeSet<String> = context.read(|state| {
         let Some(cluster) = state.clusters.get(&hold.cluster) else { return BTreeSet::new() };
         let addresses = cluster.members.values().map(|member| member.address.to_string());
         addresses.chain(cluster.alias.clone()).chain([cluster.id.0.clone()]).collect()
     });
     let confirmations = context.proxies.request(hold, &names, || context.ports.host.unique());
-    confirmations.is_empty() || context.within(CONFIRM_WITHIN, join_all(confirmations)).await.is_some()
+    confirmations.is_empty() || context.within(CONFIRM_TIMEOUT, join_all(confirmations)).await.is_some()
 }
 
 #[cfg(test)]

@@ -7,84 +7,89 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::{Leader, Message, Proposed, start};
+use super::{Leader, Message, ProposalTime, start};
 use crate::{
     core::{
         agreement::{self, DatedVerdict},
-        operation::{authorization::Warrant, sequence},
-        plan::{canary, choose::Sets, preview::Previewed, revoked},
+        operation::{authorization::Authorization, sequence},
+        plan::{canary, choose::DecisionInputs, preview::PreviewRequest, revoked},
         refusal::Refusal,
-        replicated::{Change, Kind, Outcome, State, command::CallWitness},
-        structure::{Cluster, Witness},
+        replicated::{Change, Outcome, RecoveryKind, State, command::StartCanaryCheck},
+        structure::{CanaryCheck, Cluster},
     },
-    daemon::{context::Tools, driver::Driver, group::SELF, observer::ObserverHandle, watermarks},
+    daemon::{
+        context::NodeContext, driver::Driver, group::SYSTEM_USER, observer::ObserverHandle, watermarks,
+    },
     model::server::ClusterId,
 };
 
 /// Delay before a failed or refused canary task is retried.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum age of the facts from which a canary replica is chosen.
-const FRESH_MS: u64 = 5_000;
+const MAX_FACTS_AGE_MS: u64 = 5_000;
 
 impl Leader {
     /// Starts a canary test if a majority of the current verdicts asks for one.
-    pub(super) fn consider_witness(&mut self, id: &ClusterId) {
-        if self.witnesses.contains(id) || self.gathered.starting.contains(id) {
+    pub(super) fn start_canary_if_agreed(&mut self, id: &ClusterId) {
+        if self.canary_tasks.contains(id) || self.verdicts.starting.contains(id) {
             return;
         }
-        let proposed = Proposed::now(&self.tools);
-        let evidence = self.gathered.dated_verdicts(id, proposed.boottime_ms);
-        if !evidence.iter().any(asks) {
+        let proposed = ProposalTime::now(&self.context);
+        let evidence = self.verdicts.dated_verdicts(id, proposed.boottime_ms);
+        if !evidence.iter().any(requests_canary) {
             return;
         }
-        let Some(log_now_ms) = self.tools.group.log_now_ms(self.leadership.term) else { return };
-        let cluster = self.tools.read(|state| {
+        let Some(log_now_ms) = self.context.group.log_now_ms(self.leadership.term) else { return };
+        let cluster = self.context.read(|state| {
             let cluster = state.clusters.get(id)?;
             agreed(state, cluster, &evidence).then_some(())?;
-            state.witness_allowed(cluster, log_now_ms).is_none().then(|| cluster.clone())
+            state.canary_refusal(cluster, log_now_ms).is_none().then(|| cluster.clone())
         });
         let Some(cluster) = cluster else { return };
-        let call = Call {
-            tools: self.tools.clone(),
+        let call = CanaryTest {
+            context: self.context.clone(),
             observer: self.observer.clone(),
             term: self.leadership.term,
             cluster,
             evidence,
             proposed,
         };
-        self.attend(id.clone(), async move {
-            if let Err(refusal) = call.call().await {
+        self.spawn_canary_task(id.clone(), async move {
+            if let Err(refusal) = call.run().await {
                 tracing::info!(cluster = %call.cluster.id, reason = refusal.reason(), %refusal, "the canary replica test was refused");
-                call.tools.sleep(PAUSE).await;
+                call.context.sleep(RETRY_DELAY).await;
             }
         });
     }
 
     /// Makes sure that canary replicas from earlier tests, by this or a previous leader, have their receiver
     /// running again.
-    pub(super) fn tend_witnesses(&mut self) {
-        let open: Vec<(ClusterId, Witness)> = self.tools.read(|state| {
+    pub(super) fn reconcile_canaries(&mut self) {
+        let open: Vec<(ClusterId, CanaryCheck)> = self.context.read(|state| {
             let free =
-                state.clusters.values().filter(|c| c.slot.is_none() && !self.witnesses.contains(&c.id));
+                state.clusters.values().filter(|c| c.slot.is_none() && !self.canary_tasks.contains(&c.id));
             free.filter_map(|c| Some((c.id.clone(), c.witness.clone().filter(|w| !w.settled)?))).collect()
         });
         for (cluster, witness) in open {
-            let context = self.tools.clone();
-            let driver =
-                Driver::new(&context, self.leadership.term, Warrant::Witness(cluster.clone(), witness.id));
-            self.attend(cluster.clone(), async move {
+            let context = self.context.clone();
+            let driver = Driver::new(
+                &context,
+                self.leadership.term,
+                Authorization::Witness(cluster.clone(), witness.id),
+            );
+            self.spawn_canary_task(cluster.clone(), async move {
                 if let Err(why) = driver.run(&mut sequence::canary::settle(cluster.clone(), witness)).await {
                     tracing::warn!(%cluster, %why, "could not confirm that the canary replica's IO thread is running again; will retry");
-                    context.sleep(PAUSE).await;
+                    context.sleep(RETRY_DELAY).await;
                 }
             });
         }
     }
 
-    fn attend(&mut self, cluster: ClusterId, work: impl Future<Output = ()> + Send + 'static) {
-        self.witnesses.insert(cluster.clone());
+    fn spawn_canary_task(&mut self, cluster: ClusterId, work: impl Future<Output = ()> + Send + 'static) {
+        self.canary_tasks.insert(cluster.clone());
         let inbox = self.inbox.clone();
-        self.work.spawn(self.tools.task(async move {
+        self.work.spawn(self.context.task(async move {
             work.await;
             let _ = inbox.send(Message::WitnessDone(cluster)).await;
         }));
@@ -92,41 +97,41 @@ impl Leader {
 }
 
 /// Returns whether a verdict says that only a canary test can decide.
-pub(super) fn asks(dated: &DatedVerdict) -> bool {
+pub(super) fn requests_canary(dated: &DatedVerdict) -> bool {
     dated.verdict.failure().is_some_and(|(_, _, evidence)| evidence.needs_witness)
 }
 
 fn agreed(state: &State, cluster: &Cluster, evidence: &[DatedVerdict]) -> bool {
     let Some(subject) = &cluster.primary else { return false };
-    let question = state.question(&cluster.id, cluster.epoch, subject);
-    agreement::agree_on_witness(&question, evidence).is_ok()
+    let question = state.vote_context(&cluster.id, cluster.epoch, subject);
+    agreement::agree_on_canary_check(&question, evidence).is_ok()
 }
 
-struct Call {
-    tools: Tools,
+struct CanaryTest {
+    context: NodeContext,
     observer: ObserverHandle,
     term: u64,
     cluster: Cluster,
     evidence: Vec<DatedVerdict>,
     /// When the ages of the verdicts in `evidence` were computed.
-    proposed: Proposed,
+    proposed: ProposalTime,
 }
 
-impl Call {
-    async fn call(&self) -> Result<(), Refusal> {
-        let inputs = self.seen().await;
-        let request = Previewed {
-            kind: Kind::Failover,
+impl CanaryTest {
+    async fn run(&self) -> Result<(), Refusal> {
+        let inputs = self.decision_inputs().await;
+        let request = PreviewRequest {
+            kind: RecoveryKind::Failover,
             to: None,
             waived: Vec::new(),
             kill_writers: false,
-            revoked: revoked::of(&self.cluster, |_| false),
+            revoked: revoked::select(&self.cluster, |_| false),
             semi_sync: start::semi_sync(&self.cluster),
         };
         let (replica, candidate) =
-            self.tools.read(|state| canary::choose(state, &self.cluster, &request, &inputs))?;
+            self.context.read(|state| canary::choose(state, &self.cluster, &request, &inputs))?;
         let Some(subject) = self.cluster.primary.clone() else { return Ok(()) };
-        let change = Change::CallWitness(Box::new(CallWitness {
+        let change = Change::CallWitness(Box::new(StartCanaryCheck {
             cluster: self.cluster.id.clone(),
             epoch: self.cluster.epoch,
             generation: self.cluster.generation,
@@ -135,7 +140,7 @@ impl Call {
             replica,
             candidate,
         }));
-        match self.tools.group.propose(self.term, change, SELF, None).await {
+        match self.context.group.propose(self.term, change, SYSTEM_USER, None).await {
             Ok(committed) => match committed.outcome {
                 Outcome::Refused(refusal) => return Err(refusal),
                 _ => self.restart().await,
@@ -147,33 +152,38 @@ impl Call {
         Ok(())
     }
 
-    async fn seen(&self) -> Sets {
-        let others = watermarks::of_others(&self.tools, &self.cluster.id);
-        let (snapshot, others) = tokio::join!(self.observer.look(self.cluster.id.clone()), others);
+    async fn decision_inputs(&self) -> DecisionInputs {
+        let others = watermarks::fetch_from_peers(&self.context, &self.cluster.id);
+        let (snapshot, others) = tokio::join!(self.observer.snapshot(self.cluster.id.clone()), others);
         let mut snapshot = snapshot.unwrap_or_default();
-        others.into_iter().for_each(|watermarks| snapshot.sets.raise(watermarks));
+        others.into_iter().for_each(|watermarks| snapshot.sets.merge_watermarks(watermarks));
         let fresh = snapshot
             .observations
             .iter()
-            .filter(|(_, o)| o.answered_ms.is_some_and(|at| snapshot.now_ms.saturating_sub(at) <= FRESH_MS))
+            .filter(|(_, o)| {
+                o.answered_ms.is_some_and(|at| snapshot.now_ms.saturating_sub(at) <= MAX_FACTS_AGE_MS)
+            })
             .filter(|(server, _)| self.cluster.primary.as_ref() != Some(*server))
             .filter_map(|(server, o)| Some((server.clone(), o.facts.as_deref()?.clone())));
         let facts: BTreeMap<_, _> = fresh.collect();
-        Sets { facts, ..snapshot.sets }
+        DecisionInputs { facts, ..snapshot.sets }
     }
 
     /// Restarts the canary's receiver, unless the commit was late: by then the situation may have changed.
     async fn restart(&self) {
-        let (witness, within_ms) = self.tools.read(|state| {
+        let (witness, within_ms) = self.context.read(|state| {
             let witness = state.clusters.get(&self.cluster.id).and_then(|c| c.witness.clone());
             (witness, state.policy.start_within_ms)
         });
-        let Some(witness) = witness.filter(|w| w.owner == (self.tools.node_id(), self.term)) else { return };
+        let Some(witness) = witness.filter(|w| w.owner == (self.context.node_id(), self.term)) else {
+            return;
+        };
         let cluster = &self.cluster.id;
-        if self.proposed.elapsed_ms(&self.tools) > within_ms {
+        if self.proposed.elapsed_ms(&self.context) > within_ms {
             return tracing::warn!(%cluster, "skipping the canary replica test because its commit took too long");
         }
-        let driver = Driver::new(&self.tools, self.term, Warrant::Witness(cluster.clone(), witness.id));
+        let driver =
+            Driver::new(&self.context, self.term, Authorization::Witness(cluster.clone(), witness.id));
         if let Err(why) = driver.run(&mut sequence::canary::restart(cluster.clone(), witness)).await {
             tracing::warn!(%cluster, %why, "could not confirm the restart of the canary replica's IO thread");
         }

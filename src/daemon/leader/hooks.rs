@@ -8,11 +8,11 @@ use super::{Leader, Message};
 use crate::{
     core::{
         analysis::Code,
-        publish::pre_hooks::{Occasion, selected},
+        publish::pre_hooks::{HookTrigger, selected},
         refusal::Refusal,
         structure::Cluster,
     },
-    daemon::{ports::Said, pre_hooks},
+    daemon::{ports::HookResult, pre_hooks},
     model::{
         server::ClusterId,
         sinks::{ChangeKind, PreHook},
@@ -20,17 +20,17 @@ use crate::{
 };
 
 /// How long the result of a pre-hook is valid. After that, the list runs again from its first hook.
-const HOLDS_MS: u64 = 10_000;
+const RESULT_VALIDITY_MS: u64 = 10_000;
 
 /// The hooks of each cluster whose primary has failed.
 #[derive(Debug, Default)]
-pub(super) struct Consents(BTreeMap<ClusterId, HookRun>);
+pub(super) struct HookRuns(BTreeMap<ClusterId, HookRun>);
 
 #[derive(Debug, Default)]
 struct HookRun {
     epoch: u64,
     /// The failure, from its detection until the primary is healthy again.
-    detected: Option<Occasion>,
+    detected: Option<HookTrigger>,
     detection_hooks: VecDeque<PreHook>,
     /// The pre-hooks that have not run yet.
     remaining: VecDeque<PreHook>,
@@ -39,8 +39,8 @@ struct HookRun {
     last: Option<(u64, Result<(), Refusal>)>,
 }
 
-impl Consents {
-    fn of(&mut self, cluster: &Cluster) -> &mut HookRun {
+impl HookRuns {
+    fn for_cluster(&mut self, cluster: &Cluster) -> &mut HookRun {
         let run = self.0.entry(cluster.id.clone()).or_default();
         if run.epoch != cluster.epoch {
             *run = HookRun { epoch: cluster.epoch, ..HookRun::default() };
@@ -56,65 +56,65 @@ impl Leader {
     /// observed cluster, where another tool runs the hooks.
     pub(super) fn on_failure_agreed(&mut self, cluster: &Cluster, code: Code, gate: Option<&Refusal>) {
         let is_expected = gate.is_some()
-            && self.tools.read(|state| {
+            && self.context.read(|state| {
                 state.is_observed(cluster)
                     || state.maintenance.contains_key(&cluster.id)
                     || cluster.primary.as_ref().is_some_and(|primary| state.downtimes.contains_key(primary))
             });
         if is_expected
-            || self.tools.ports.servers.only_observed()
-            || self.consents.of(cluster).detected.is_some()
+            || self.context.ports.servers.only_observed()
+            || self.hook_runs.for_cluster(cluster).detected.is_some()
         {
             return;
         }
-        let detection = Occasion::failover(cluster, code).detection();
-        if let Some(note) = pre_hooks::detection_event(&self.tools, cluster, &detection) {
-            self.commit_aside(note);
+        let detection = HookTrigger::failover(cluster, code).detection();
+        if let Some(note) = pre_hooks::detection_event(&self.context, cluster, &detection) {
+            self.commit_in_background(note);
         }
-        let run = self.consents.of(cluster);
+        let run = self.hook_runs.for_cluster(cluster);
         run.detection_hooks =
-            self.tools.read(|state| selected(state, &cluster.id, ChangeKind::Detection)).into();
+            self.context.read(|state| selected(state, &cluster.id, ChangeKind::Detection)).into();
         run.detected = Some(detection);
         self.start_detection_hook(cluster);
     }
 
     /// Forgets a failure that has ended, so that the next one runs all hooks again.
     pub(super) fn on_failure_over(&mut self, id: &ClusterId) {
-        match self.consents.0.get_mut(id) {
+        match self.hook_runs.0.get_mut(id) {
             Some(run) if run.running.is_some() => {}
-            _ => drop(self.consents.0.remove(id)),
+            _ => drop(self.hook_runs.0.remove(id)),
         }
     }
 
     /// Returns whether all pre-hooks have allowed the failover. If one has yet to run, starts it.
-    pub(super) fn has_consent(&mut self, cluster: &Cluster, code: Code) -> bool {
-        if self.tools.ports.servers.only_observed() {
+    pub(super) fn pre_hooks_passed(&mut self, cluster: &Cluster, code: Code) -> bool {
+        if self.context.ports.servers.only_observed() {
             // The start will be refused, so no hook may fence the primary.
             return true;
         }
-        let now = self.tools.now_ms();
-        let run = self.consents.of(cluster);
+        let now = self.context.now_ms();
+        let run = self.hook_runs.for_cluster(cluster);
         if run.running.is_some() {
             return false;
         }
-        match run.last.clone().filter(|(at, _)| now.saturating_sub(*at) < HOLDS_MS) {
+        match run.last.clone().filter(|(at, _)| now.saturating_sub(*at) < RESULT_VALIDITY_MS) {
             Some((_, Ok(()))) => {}
             Some((_, Err(veto))) => {
-                self.tell_refusal(&cluster.id, &veto);
+                self.report_refusal(&cluster.id, &veto);
                 return false;
             }
             None => {
                 run.remaining =
-                    self.tools.read(|state| selected(state, &cluster.id, ChangeKind::Failover)).into()
+                    self.context.read(|state| selected(state, &cluster.id, ChangeKind::Failover)).into()
             }
         }
         let Some(hook) = run.remaining.pop_front() else { return true };
-        self.start_hook(cluster, hook, &Occasion::failover(cluster, code));
+        self.start_hook(cluster, hook, &HookTrigger::failover(cluster, code));
         false
     }
 
     fn start_detection_hook(&mut self, cluster: &Cluster) {
-        let run = self.consents.of(cluster);
+        let run = self.hook_runs.for_cluster(cluster);
         if run.running.is_none()
             && let Some(detection) = run.detected.clone()
             && let Some(hook) = run.detection_hooks.pop_front()
@@ -123,35 +123,35 @@ impl Leader {
         }
     }
 
-    fn start_hook(&mut self, cluster: &Cluster, hook: PreHook, occasion: &Occasion) {
-        let running = pre_hooks::run(&self.tools, &hook, cluster, occasion);
-        self.consents.of(cluster).running = Some((hook, occasion.kind));
+    fn start_hook(&mut self, cluster: &Cluster, hook: PreHook, occasion: &HookTrigger) {
+        let running = pre_hooks::run(&self.context, &hook, cluster, occasion);
+        self.hook_runs.for_cluster(cluster).running = Some((hook, occasion.kind));
         let (inbox, id, epoch) = (self.inbox.clone(), cluster.id.clone(), cluster.epoch);
-        self.work.spawn(self.tools.task(async move {
+        self.work.spawn(self.context.task(async move {
             let hook_result = running.await;
             let _ = inbox.send(Message::Consent { cluster: id, epoch, said: hook_result }).await;
         }));
     }
 
     /// Handles the end of a hook, and continues with the next hook or with the failover.
-    pub(super) fn hear_consent(&mut self, id: &ClusterId, epoch: u64, hook_result: Said) {
-        let Some(run) = self.consents.0.get_mut(id).filter(|run| run.epoch == epoch) else { return };
+    pub(super) fn on_hook_finished(&mut self, id: &ClusterId, epoch: u64, hook_result: HookResult) {
+        let Some(run) = self.hook_runs.0.get_mut(id).filter(|run| run.epoch == epoch) else { return };
         let Some((hook, kind)) = run.running.take() else { return };
-        let result = pre_hooks::judge(&hook, kind, id, hook_result);
+        let result = pre_hooks::evaluate(&hook, kind, id, hook_result);
         if kind != ChangeKind::Detection {
-            run.last = Some((self.tools.now_ms(), result.clone().map(drop)));
+            run.last = Some((self.context.now_ms(), result.clone().map(drop)));
         }
         if let Ok(Some(alert)) = result {
-            self.commit_aside(alert);
+            self.commit_in_background(alert);
         }
-        if let Some(cluster) = self.tools.read(|state| state.clusters.get(id).cloned()) {
+        if let Some(cluster) = self.context.read(|state| state.clusters.get(id).cloned()) {
             self.start_detection_hook(&cluster);
         }
         self.start_if_agreed(id);
     }
 
     /// Forgets all results, because a new term runs the hooks again.
-    pub(super) fn forget_consents(&mut self) {
-        self.consents.0.clear();
+    pub(super) fn clear_hook_runs(&mut self) {
+        self.hook_runs.0.clear();
     }
 }

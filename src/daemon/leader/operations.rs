@@ -7,43 +7,47 @@ use std::{collections::VecDeque, time::Duration};
 
 use tokio::{sync::mpsc, task::JoinSet, time::Instant};
 
-use self::job::Ended;
+use self::job::JobOutcome;
 use super::Leader;
 use crate::{
     core::{
         operation::{
-            authorization::Warrant,
+            authorization::Authorization,
             sequence,
-            stages::{self, Next},
+            stages::{self, NextWork},
         },
-        replicated::{Change, Deed, Job, Operation, StepRecord},
-        step::Chore,
+        replicated::{Change, Job, JobKind, Operation, StepRecord},
+        step::ServerCommand,
         structure::Target,
     },
     daemon::{
-        context::Tools,
-        driver::{Driver, Hindered},
+        context::NodeContext,
+        driver::{Driver, StepError},
         observer::ObserverHandle,
     },
     model::server::ServerId,
 };
 
 /// Minimum interval between two commits of an operation's progress, which waiting clients display.
-const TELL: Duration = Duration::from_millis(300);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(300);
 /// How long a finished repair waits for this node's probes to show its result.
-const SEEN: Duration = Duration::from_secs(2);
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Polling interval during that wait.
-const LOOK_AFTER: Duration = Duration::from_millis(5);
+const VERIFY_INTERVAL: Duration = Duration::from_millis(5);
 /// Delay before an interrupted operation is resumed.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 impl Leader {
     /// Aborts the tasks of operations that the log no longer authorizes, so that no recovery has to wait for
     /// an operation.
     pub(super) fn stop_operations(&mut self) {
         self.operations.retain(|_, task| !task.is_finished());
-        let over: Vec<u64> = self.tools.read(|state| {
-            self.operations.keys().copied().filter(|id| !Warrant::Operation(*id).stands(state)).collect()
+        let over: Vec<u64> = self.context.read(|state| {
+            self.operations
+                .keys()
+                .copied()
+                .filter(|id| !Authorization::Operation(*id).is_valid(state))
+                .collect()
         });
         for id in over {
             if let Some(task) = self.operations.remove(&id) {
@@ -53,25 +57,25 @@ impl Leader {
     }
 
     /// Starts a worker for each operation that has work left and no worker yet.
-    pub(super) fn tend_operations(&mut self) {
-        let due: Vec<u64> = self.tools.read(|state| {
+    pub(super) fn start_operation_workers(&mut self) {
+        let due: Vec<u64> = self.context.read(|state| {
             let open = state.operations.values().filter(|operation| !operation.course.ended());
             let without_worker = open.filter(|operation| !self.operations.contains_key(&operation.id));
-            let due = without_worker.filter(|operation| stages::next(state, operation) != Next::Over);
+            let due = without_worker.filter(|operation| stages::next(state, operation) != NextWork::Over);
             due.map(|operation| operation.id).collect()
         });
         for id in due {
             let worker = Worker {
-                tools: self.tools.clone(),
+                context: self.context.clone(),
                 observer: self.observer.clone(),
-                driver: Driver::new(&self.tools, self.leadership.term, Warrant::Operation(id)),
+                driver: Driver::new(&self.context, self.leadership.term, Authorization::Operation(id)),
                 id,
-                began_ms: self.tools.now_ms(),
+                began_ms: self.context.now_ms(),
             };
-            let task = self.work.spawn(self.tools.task(async move {
+            let task = self.work.spawn(self.context.task(async move {
                 if let Err(why) = worker.run().await {
                     tracing::warn!(operation = id, why, "the operation was interrupted and will be retried");
-                    worker.tools.sleep(PAUSE).await;
+                    worker.context.sleep(RETRY_DELAY).await;
                 }
             }));
             self.operations.insert(id, task);
@@ -82,7 +86,7 @@ impl Leader {
 /// Executes one operation.
 #[derive(Clone)]
 struct Worker {
-    tools: Tools,
+    context: NodeContext,
     observer: ObserverHandle,
     driver: Driver,
     id: u64,
@@ -91,35 +95,35 @@ struct Worker {
 }
 
 /// A job that failed.
-struct Failed {
+struct FailedJob {
     server: ServerId,
     address: String,
     why: String,
 }
 
 /// Formats the failed jobs as the reason for a rollback.
-fn told(failed: &[Failed]) -> String {
+fn describe_failures(failed: &[FailedJob]) -> String {
     let each: Vec<String> = failed.iter().map(|f| format!("{}: {}", f.address, f.why)).collect();
     each.join("; ")
 }
 
 /// The results of jobs that ran in parallel.
 #[derive(Default)]
-struct Together {
+struct JobResults {
     /// Step records that are not committed yet.
     steps: Vec<StepRecord>,
-    failed: Vec<Failed>,
+    failed: Vec<FailedJob>,
     /// The reason why this node cannot continue, if it cannot.
-    here: Option<String>,
+    local_error: Option<String>,
 }
 
-impl Together {
-    fn take(&mut self, (server, record, result): Ended) {
+impl JobResults {
+    fn add(&mut self, (server, record, result): JobOutcome) {
         match result {
             // No record is kept, because the job will be run again and recorded then.
-            Err(Hindered::Here(why)) => return self.here = Some(why),
-            Err(Hindered::There(why)) => {
-                self.failed.push(Failed { server, address: record.server.clone(), why });
+            Err(StepError::Here(why)) => return self.local_error = Some(why),
+            Err(StepError::There(why)) => {
+                self.failed.push(FailedJob { server, address: record.server.clone(), why });
             }
             Ok(()) => {}
         }
@@ -131,34 +135,37 @@ impl Worker {
     /// Runs the operation to its end. An error means that this node cannot act or commit right now.
     async fn run(&self) -> Result<(), String> {
         loop {
-            let found = self.tools.read(|state| {
+            let found = self.context.read(|state| {
                 let operation = state.operations.get(&self.id)?;
                 Some((operation.clone(), stages::next(state, operation)))
             });
             let Some((operation, next)) = found else { return Ok(()) };
             let (id, stage) = (self.id, operation.stage);
             let change = match next {
-                Next::Over => return Ok(()),
-                Next::Do(jobs) => {
-                    let Together { steps, failed, .. } = self.all(jobs, Some(stage), operation.each).await?;
+                NextWork::Over => return Ok(()),
+                NextWork::Do(jobs) => {
+                    let JobResults { steps, failed, .. } =
+                        self.run_jobs(jobs, Some(stage), operation.each).await?;
                     match failed.is_empty() || operation.each {
                         true => Change::AdvanceOperation { operation: id, stage: stage + 1, steps },
-                        false => Change::UndoOperation { operation: id, why: told(&failed), steps },
+                        false => {
+                            Change::UndoOperation { operation: id, why: describe_failures(&failed), steps }
+                        }
                     }
                 }
-                Next::TakeBack(stages) => {
-                    let mut all = Together::default();
+                NextWork::TakeBack(stages) => {
+                    let mut all = JobResults::default();
                     for jobs in stages {
-                        let Together { steps, failed, .. } = self.all(jobs, None, true).await?;
+                        let JobResults { steps, failed, .. } = self.run_jobs(jobs, None, true).await?;
                         all.steps.extend(steps);
                         all.failed.extend(failed);
                     }
                     let left = all.failed.into_iter().map(|failed| (failed.server, failed.why)).collect();
                     Change::FinishOperation { operation: id, left, steps: all.steps }
                 }
-                Next::Finish => {
+                NextWork::Finish => {
                     self.reread_binlogs(&operation).await;
-                    let left = if operation.each { self.see(&operation).await } else { Vec::new() };
+                    let left = if operation.each { self.verify_moves(&operation).await } else { Vec::new() };
                     Change::FinishOperation { operation: id, left, steps: Vec::new() }
                 }
             };
@@ -168,33 +175,39 @@ impl Worker {
 
     /// Runs the jobs of a stage, or rollback jobs if `stage` is `None`, in parallel. After a failure no
     /// further job starts, unless `independent` is set.
-    async fn all(&self, jobs: Vec<Job>, stage: Option<usize>, independent: bool) -> Result<Together, String> {
-        let max_parallel = self.tools.read(|state| {
+    async fn run_jobs(
+        &self,
+        jobs: Vec<Job>,
+        stage: Option<usize>,
+        independent: bool,
+    ) -> Result<JobResults, String> {
+        let max_parallel = self.context.read(|state| {
             let operation = state.operations.get(&self.id);
             operation.map_or(1, |operation| state.policy_of(&operation.cluster).moves_at_once as usize)
         });
         let (mut waiting, mut work, mut running) = (VecDeque::from(jobs), JoinSet::new(), 0);
-        let (results, mut ended) = mpsc::unbounded_channel::<Ended>();
-        let (mut outcome, mut last_progress) = (Together::default(), Instant::now());
+        let (results, mut ended) = mpsc::unbounded_channel::<JobOutcome>();
+        let (mut outcome, mut last_progress) = (JobResults::default(), Instant::now());
         loop {
             while running < max_parallel
-                && outcome.here.is_none()
+                && outcome.local_error.is_none()
                 && (independent || outcome.failed.is_empty())
             {
                 let Some(job) = waiting.pop_front() else { break };
                 let (this, results) = (self.clone(), results.clone());
                 running += 1;
-                work.spawn(self.tools.task(async move {
-                    let _ = results.send(this.job(job, stage.is_none()).await);
+                work.spawn(self.context.task(async move {
+                    let _ = results.send(this.run_job(job, stage.is_none()).await);
                 }));
             }
             if running == 0 {
-                return outcome.here.take().map_or(Ok(outcome), Err);
+                return outcome.local_error.take().map_or(Ok(outcome), Err);
             }
             let Some(result) = ended.recv().await else { return Ok(outcome) };
             running -= 1;
-            outcome.take(result);
-            if let Some(stage) = stage.filter(|_| running > 0 && last_progress.elapsed() >= TELL) {
+            outcome.add(result);
+            if let Some(stage) = stage.filter(|_| running > 0 && last_progress.elapsed() >= PROGRESS_INTERVAL)
+            {
                 let steps = std::mem::take(&mut outcome.steps);
                 self.driver.commit(Change::AdvanceOperation { operation: self.id, stage, steps }).await?;
                 last_progress = Instant::now();
@@ -205,7 +218,8 @@ impl Worker {
     /// Requests an inventory of the servers whose binlogs were purged. On MariaDB only an inventory reads the
     /// purged set, and the next plan may be made before the next regular one.
     async fn reread_binlogs(&self, operation: &Operation) {
-        let purges = |job: &&Job| matches!(job.deed, Deed::Tend { chore: Chore::PurgeLogs { .. }, .. });
+        let purges =
+            |job: &&Job| matches!(job.deed, JobKind::Tend { chore: ServerCommand::PurgeLogs { .. }, .. });
         let servers: Vec<ServerId> =
             operation.stages.iter().flatten().filter(purges).map(|job| job.server.clone()).collect();
         if !servers.is_empty() {
@@ -214,12 +228,12 @@ impl Worker {
     }
 
     fn target(&self, server: &ServerId) -> Option<Target> {
-        self.tools.read(|state| sequence::job::target(state, server))
+        self.context.read(|state| sequence::job::target(state, server))
     }
 
     /// Waits until probes show each moved server replicating from its new source, and returns those that do
     /// not, each with a message. Used for operations that continue after a failed job.
-    async fn see(&self, operation: &Operation) -> Vec<(ServerId, String)> {
+    async fn verify_moves(&self, operation: &Operation) -> Vec<(ServerId, String)> {
         let mut missing: Vec<(ServerId, Target)> = operation
             .stages
             .iter()
@@ -227,15 +241,15 @@ impl Worker {
             .filter_map(|job| Some((job.server.clone(), self.target(job.source()?)?)))
             .collect();
         self.observer.reprobe(operation.cluster.clone()).await;
-        let until = Instant::now() + SEEN;
+        let until = Instant::now() + VERIFY_TIMEOUT;
         while !missing.is_empty() && Instant::now() < until {
-            let Some(seen) = self.observer.look(operation.cluster.clone()).await else { break };
+            let Some(seen) = self.observer.snapshot(operation.cluster.clone()).await else { break };
             missing.retain(|(server, source)| {
                 let facts = seen.observations.get(server).and_then(|seen| seen.facts.as_ref());
                 facts.is_some_and(|facts| facts.channels.iter().all(|c| c.source != source.address))
             });
             if !missing.is_empty() {
-                self.tools.sleep(LOOK_AFTER).await;
+                self.context.sleep(VERIFY_INTERVAL).await;
             }
         }
         let describe = |(server, source): (ServerId, Target)| {

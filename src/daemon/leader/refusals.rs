@@ -9,7 +9,7 @@ use crate::{
         refusal::Refusal,
         replicated::{Change, EventKind},
     },
-    daemon::group::SELF,
+    daemon::group::SYSTEM_USER,
     model::server::ClusterId,
     mutant::{Mutant, is_injected},
     raft::Committed,
@@ -17,21 +17,21 @@ use crate::{
 
 /// The last refusal of each cluster.
 #[derive(Debug, Default)]
-pub(super) struct Refusals(BTreeMap<ClusterId, Told>);
+pub(super) struct Refusals(BTreeMap<ClusterId, RefusalEvent>);
 
 #[derive(Debug)]
-struct Told {
+struct RefusalEvent {
     reason: String,
     /// The request id, shared by all attempts so that a retry after an unknown outcome is not logged twice.
     request: String,
     note: Change,
     /// Whether the event is committed or being committed.
-    under_way: bool,
+    is_submitted: bool,
 }
 
 impl Refusals {
     /// Returns the request id and the event to commit, unless this refusal has already been submitted.
-    fn news(
+    fn event_to_commit(
         &mut self,
         cluster: &ClusterId,
         refusal: &Refusal,
@@ -45,19 +45,20 @@ impl Refusals {
                 server: None,
                 text: format!("{reason}: {refusal}"),
             };
-            let event = Told { reason: reason.to_owned(), request: unique(), note, under_way: false };
+            let event =
+                RefusalEvent { reason: reason.to_owned(), request: unique(), note, is_submitted: false };
             self.0.insert(cluster.clone(), event);
             tracing::warn!(%cluster, reason, %refusal, "automatic recovery refused");
         }
         let event = self.0.get_mut(cluster)?;
-        let is_new = !std::mem::replace(&mut event.under_way, true);
+        let is_new = !std::mem::replace(&mut event.is_submitted, true);
         is_new.then(|| (event.request.clone(), event.note.clone()))
     }
 
     /// Marks the event for a retry after its commit failed or had an unknown outcome.
     fn failed(&mut self, cluster: &ClusterId, request: &str) {
         if let Some(event) = self.0.get_mut(cluster).filter(|event| event.request == request) {
-            event.under_way = false;
+            event.is_submitted = false;
         }
     }
 
@@ -73,13 +74,15 @@ impl Refusals {
 
 impl Leader {
     /// Records a refusal in the log, unless it is already recorded.
-    pub(super) fn tell_refusal(&mut self, cluster: &ClusterId, refusal: &Refusal) {
-        let host = &self.tools.ports.host;
-        let Some((request, note)) = self.refusals.news(cluster, refusal, || host.unique()) else { return };
-        let (group, term) = (self.tools.group.clone(), self.leadership.term);
+    pub(super) fn report_refusal(&mut self, cluster: &ClusterId, refusal: &Refusal) {
+        let host = &self.context.ports.host;
+        let Some((request, note)) = self.refusals.event_to_commit(cluster, refusal, || host.unique()) else {
+            return;
+        };
+        let (group, term) = (self.context.group.clone(), self.leadership.term);
         let (inbox, cluster) = (self.inbox.clone(), cluster.clone());
-        self.work.spawn(self.tools.task(async move {
-            let event: Result<Committed, _> = group.propose(term, note, SELF, Some(request.clone())).await;
+        self.work.spawn(self.context.task(async move {
+            let event: Result<Committed, _> = group.propose(term, note, SYSTEM_USER, Some(request.clone())).await;
             if let Err(error) = event {
                 tracing::info!(%cluster, %error, "could not record the refused recovery in the log; will retry");
                 let _ = inbox.send(Message::RefusalUntold { cluster, request }).await;
@@ -87,7 +90,7 @@ impl Leader {
         }));
     }
 
-    pub(super) fn refusal_untold(&mut self, cluster: &ClusterId, request: &str) {
+    pub(super) fn on_refusal_not_committed(&mut self, cluster: &ClusterId, request: &str) {
         self.refusals.failed(cluster, request);
     }
 }

@@ -2,47 +2,47 @@
 
 use std::time::Duration;
 
-use super::{Asked, Leader, Message, Proposed, StartError};
+use super::{Leader, Message, ProposalTime, StartError, StartReply};
 use crate::{
     core::{
-        agreement::{self, Agreed, DatedVerdict, Question},
+        agreement::{self, AgreedFailure, DatedVerdict, VoteContext},
         analysis::{Code, Finding, Repair, Verdict, rows},
         plan::revoked,
         refusal::Refusal,
-        replicated::{Change, Kind, Outcome, State, command::StartRecovery},
+        replicated::{Change, Outcome, RecoveryKind, State, command::StartRecovery},
         structure::{Cluster, Durability},
     },
-    daemon::{context::Tools, group::SELF, observer::ObserverHandle, pause_point},
+    daemon::{context::NodeContext, group::SYSTEM_USER, observer::ObserverHandle, pause_point},
     model::server::ClusterId,
     raft::{Committed, ProposeError},
 };
 
 /// Minimum delay between two urgent probe rounds on the same cluster.
-const ROUND_PAUSE_MS: u64 = 150;
+const ROUND_INTERVAL_MS: u64 = 150;
 
 impl Leader {
     /// Handles a node's verdict. A verdict of unknown age is not counted, but can still trigger an urgent
     /// probe round.
-    pub(super) fn hear_verdict(&mut self, verdict: Verdict, judged_ms: Option<u64>) {
+    pub(super) fn on_verdict(&mut self, verdict: Verdict, judged_ms: Option<u64>) {
         if !self.leadership.is_leader {
             return;
         }
         let cluster = verdict.cluster.clone();
         self.log_verdict(&verdict);
         if verdict.finding == Finding::Healthy {
-            self.primary_answers(&cluster, &format!("node {}", verdict.node));
+            self.on_primary_reachable(&cluster, &format!("node {}", verdict.node));
         }
         // An urgent round only tests whether the primary responds, which a primary with stalled commits does.
         let failing = verdict.failure().is_some_and(|(_, code, _)| {
             rows::repair(code) != Repair::Nothing && code != Code::PrimaryCannotCommit
         });
         let needs_canary = verdict.failure().is_some_and(|(_, _, evidence)| evidence.needs_witness);
-        self.gathered.take(verdict, judged_ms);
+        self.verdicts.insert(verdict, judged_ms);
         self.start_if_agreed(&cluster);
-        self.consider_end(&cluster);
-        self.consider_witness(&cluster);
-        if (failing || needs_canary) && !self.gathered.starting.contains(&cluster) {
-            self.call_round(&cluster);
+        self.abort_if_primary_recovered(&cluster);
+        self.start_canary_if_agreed(&cluster);
+        if (failing || needs_canary) && !self.verdicts.starting.contains(&cluster) {
+            self.start_urgent_round(&cluster);
         }
     }
 
@@ -51,36 +51,36 @@ impl Leader {
     fn log_verdict(&mut self, verdict: &Verdict) {
         let key = (verdict.cluster.clone(), verdict.node);
         let label = verdict.label();
-        let known = self.tools.read(|state| {
+        let known = self.context.read(|state| {
             state.verdicts.get(&verdict.cluster).and_then(|of| of.get(&verdict.node)).map(Verdict::label)
         });
-        let now = self.tools.now_ms();
+        let now = self.context.now_ms();
         let pending =
             self.logged.get(&key).is_some_and(|(l, at)| *l == label && now.saturating_sub(*at) < 5_000);
         let has_changed = known.as_ref() != Some(&label) && !pending;
         if has_changed || self.log_is_behind(verdict) {
-            self.remembered.goes_to_log(verdict.node, verdict.sequence);
+            self.logged_sequences.note_logged(verdict.node, verdict.sequence);
             self.logged.insert(key, (label, now));
-            self.commit_aside(Change::ReportVerdict { verdict: verdict.clone() });
+            self.commit_in_background(Change::ReportVerdict { verdict: verdict.clone() });
         }
     }
 
     /// Returns whether the log is so far behind that a restarted node could reuse sequence numbers.
     fn log_is_behind(&mut self, verdict: &Verdict) -> bool {
-        let (context, node) = (&self.tools, verdict.node);
+        let (context, node) = (&self.context, verdict.node);
         let newest = |state: &State| {
             state.verdicts.values().filter_map(|of| of.get(&node)).map(|v| v.sequence).max().unwrap_or(0)
         };
-        self.remembered.is_behind(node, verdict.sequence, || context.read(newest))
+        self.logged_sequences.is_behind(node, verdict.sequence, || context.read(newest))
     }
 
     /// Proposes a failover if the current verdicts justify one and nothing refuses it.
     pub(super) fn start_if_agreed(&mut self, id: &ClusterId) {
-        if self.gathered.starting.contains(id) {
+        if self.verdicts.starting.contains(id) {
             return;
         }
-        let proposed = Proposed::now(&self.tools);
-        let dated_verdicts = self.gathered.dated_verdicts(id, proposed.boottime_ms);
+        let proposed = ProposalTime::now(&self.context);
+        let dated_verdicts = self.verdicts.dated_verdicts(id, proposed.boottime_ms);
         let Some((cluster, agreed, gate)) = self.agreed(id, &dated_verdicts) else {
             if self.primary_is_back(id, &dated_verdicts) {
                 self.refusals.forget(id);
@@ -88,31 +88,32 @@ impl Leader {
             }
             return;
         };
-        let is_locked = |state: &State| state.slot_refusal(&cluster, Kind::Failover).is_some();
-        if rows::repair(agreed.code) == Repair::Nothing || self.tools.read(is_locked) {
+        let is_locked =
+            |state: &State| state.recovery_lock_refusal(&cluster, RecoveryKind::Failover).is_some();
+        if rows::repair(agreed.code) == Repair::Nothing || self.context.read(is_locked) {
             return;
         }
         self.on_failure_agreed(&cluster, agreed.code, gate.as_ref());
         if let Some(refusal) = gate {
-            self.tell_refusal(id, &refusal);
+            self.report_refusal(id, &refusal);
             return;
         }
-        if !self.has_consent(&cluster, agreed.code) {
+        if !self.pre_hooks_passed(&cluster, agreed.code) {
             return;
         }
-        let start = start_of(&cluster, &agreed, Kind::Failover, dated_verdicts);
-        self.propose_start((start, proposed), SELF.into(), None, None);
+        let start = start_command(&cluster, &agreed, RecoveryKind::Failover, dated_verdicts);
+        self.propose_start((start, proposed), SYSTEM_USER.into(), None, None);
     }
 
     /// Returns whether the latest verdicts of a majority call the primary healthy. Their age is ignored, because
     /// healthy verdicts are repeated too rarely to be fresh at the same time under every policy.
     fn primary_is_back(&self, id: &ClusterId, dated_verdicts: &[DatedVerdict]) -> bool {
-        self.tools.read(|state| {
+        self.context.read(|state| {
             let Some(cluster) = state.clusters.get(id) else { return false };
             cluster.primary.as_ref().is_some_and(|primary| {
-                let question = state.question(id, cluster.epoch, primary);
-                agreement::is_over(
-                    &Question { fresh_for_ms: u64::MAX, newest: None, ..question },
+                let question = state.vote_context(id, cluster.epoch, primary);
+                agreement::is_healthy_again(
+                    &VoteContext { fresh_for_ms: u64::MAX, newest: None, ..question },
                     dated_verdicts,
                 )
             })
@@ -123,46 +124,48 @@ impl Leader {
         &self,
         id: &ClusterId,
         dated_verdicts: &[DatedVerdict],
-    ) -> Option<(Cluster, Agreed, Option<Refusal>)> {
-        self.tools.read(|state| {
+    ) -> Option<(Cluster, AgreedFailure, Option<Refusal>)> {
+        self.context.read(|state| {
             let cluster = state.clusters.get(id)?;
-            let question = state.question(id, cluster.epoch, cluster.primary.as_ref()?);
+            let question = state.vote_context(id, cluster.epoch, cluster.primary.as_ref()?);
             let agreed = agreement::agree(&question, dated_verdicts).ok()?;
             let stalled_for_ms = state.policy_of(id).failover_stalled_commits_ms;
             if !agreement::is_failover_due(&agreed, state.voters.len(), dated_verdicts, stalled_for_ms) {
                 return None;
             }
-            let gate = state.automatic_pause(cluster).or_else(|| state.automatic_rate(cluster, agreed.class));
+            let gate = state
+                .suspension_refusal(cluster)
+                .or_else(|| state.automatic_rate_refusal(cluster, agreed.class));
             Some((cluster.clone(), agreed, gate))
         })
     }
 
     pub(super) fn propose_start(
         &mut self,
-        (start, proposed): (StartRecovery, Proposed),
+        (start, proposed): (StartRecovery, ProposalTime),
         by: String,
         request_id: Option<String>,
-        reply: Option<Asked>,
+        reply: Option<StartReply>,
     ) {
         let cluster = start.cluster.clone();
-        self.gathered.starting.insert(cluster.clone());
-        let (group, term, inbox) = (self.tools.group.clone(), self.leadership.term, self.inbox.clone());
-        let node = self.tools.node_id();
-        self.work.spawn(self.tools.task(async move {
+        self.verdicts.starting.insert(cluster.clone());
+        let (group, term, inbox) = (self.context.group.clone(), self.leadership.term, self.inbox.clone());
+        let node = self.context.node_id();
+        self.work.spawn(self.context.task(async move {
             pause_point::hold(node, "start", "before").await;
             let result = group.propose(term, Change::StartRecovery(Box::new(start)), &by, request_id).await;
             let _ = inbox.send(Message::Started { cluster, proposed, result, reply }).await;
         }));
     }
 
-    pub(super) fn started(
+    pub(super) fn on_start_committed(
         &mut self,
         id: &ClusterId,
-        proposed: Proposed,
+        proposed: ProposalTime,
         result: Result<Committed, ProposeError>,
-        reply: Option<Asked>,
+        reply: Option<StartReply>,
     ) {
-        self.gathered.starting.remove(id);
+        self.verdicts.starting.remove(id);
         let response = match result {
             Ok(Committed { outcome: Outcome::Done { id: recovery, .. }, term, .. }) => {
                 self.refusals.forget(id);
@@ -171,7 +174,7 @@ impl Leader {
             }
             Ok(Committed { outcome: Outcome::Refused(refusal), .. }) => {
                 if reply.is_none() {
-                    self.tell_refusal(id, &refusal);
+                    self.report_refusal(id, &refusal);
                 }
                 Err(StartError::Refused(refusal))
             }
@@ -190,19 +193,19 @@ impl Leader {
     }
 
     /// Asks every voter, including this node, to probe the cluster's primary at once.
-    pub(super) fn call_round(&mut self, id: &ClusterId) {
-        let (now, called_ms) = (self.tools.now_ms(), self.tools.boottime_ms());
-        if self.gathered.rounds.get(id).is_some_and(|since| now.saturating_sub(*since) < ROUND_PAUSE_MS) {
+    pub(super) fn start_urgent_round(&mut self, id: &ClusterId) {
+        let (now, called_ms) = (self.context.now_ms(), self.context.boottime_ms());
+        if self.verdicts.rounds.get(id).is_some_and(|since| now.saturating_sub(*since) < ROUND_INTERVAL_MS) {
             return;
         }
-        let timeout_ms = self.tools.read(|state| state.policy_of(id).urgent_round_ms);
+        let timeout_ms = self.context.read(|state| state.policy_of(id).urgent_round_ms);
         let busy_until = now + timeout_ms;
-        self.gathered.rounds.insert(id.clone(), busy_until);
-        for node in self.tools.ports.log.membership().voters {
+        self.verdicts.rounds.insert(id.clone(), busy_until);
+        for node in self.context.ports.log.membership().voters {
             let (context, observer, inbox, cluster) =
-                (self.tools.clone(), self.observer.clone(), self.inbox.clone(), id.clone());
-            self.work.spawn(self.tools.task(async move {
-                let verdict = ask(&context, &observer, node, &cluster, timeout_ms).await;
+                (self.context.clone(), self.observer.clone(), self.inbox.clone(), id.clone());
+            self.work.spawn(self.context.task(async move {
+                let verdict = request_urgent_verdict(&context, &observer, node, &cluster, timeout_ms).await;
                 let _ = inbox.send(Message::RoundEnded { cluster, called_ms, verdict }).await;
             }));
         }
@@ -214,16 +217,16 @@ impl Leader {
         }
         if let Some(verdict) = verdict {
             self.log_verdict(&verdict);
-            self.gathered.take(verdict, Some(called_ms));
+            self.verdicts.insert(verdict, Some(called_ms));
         }
         self.start_if_agreed(id);
-        self.consider_witness(id);
-        self.judge_resumed();
+        self.start_canary_if_agreed(id);
+        self.check_awaiting_recoveries();
     }
 }
 
-async fn ask(
-    context: &Tools,
+async fn request_urgent_verdict(
+    context: &NodeContext,
     observer: &ObserverHandle,
     node: u64,
     cluster: &ClusterId,
@@ -249,10 +252,10 @@ async fn ask(
 
 /// Builds the command that starts a recovery for an agreed failure, including the replicas to stop and the
 /// semi-sync configuration.
-pub fn start_of(
+pub fn start_command(
     cluster: &Cluster,
-    agreed: &Agreed,
-    kind: Kind,
+    agreed: &AgreedFailure,
+    kind: RecoveryKind,
     evidence: Vec<DatedVerdict>,
 ) -> StartRecovery {
     StartRecovery {

@@ -13,36 +13,36 @@ use crate::{
 
 /// How far a node's sequence number may run ahead of the log before a verdict is logged only to record that
 /// number. A few of these commits may fail before [`RESTART_GAP`] is used up.
-const REMEMBERED_EVERY: u64 = 200;
+const LOG_SEQUENCE_EVERY: u64 = 200;
 /// The amount that a restarted node adds to its highest logged sequence number, to exceed every number it may
 /// have used before.
 pub const RESTART_GAP: u64 = 1_000;
 /// A gap between two equal verdicts above which they do not count as continuous: a different verdict may have
 /// been lost in between, or the leader's machine was suspended. An unchanged verdict is repeated every two
 /// seconds (if the primary is probed that often), and this allows for one lost report.
-const LAPSES_MS: u64 = 5_000;
+const MAX_REPORT_GAP_MS: u64 = 5_000;
 
 /// Each node's highest verdict sequence number that is in the log or has been proposed.
 #[derive(Debug, Default)]
-pub struct Remembered(BTreeMap<u64, u64>);
+pub struct LoggedSequences(BTreeMap<u64, u64>);
 
-impl Remembered {
+impl LoggedSequences {
     /// Returns whether `sequence` is so far ahead of the log that it should be recorded. `logged` returns the
     /// node's highest number in the log.
     pub fn is_behind(&mut self, node: u64, sequence: u64, logged: impl FnOnce() -> u64) -> bool {
         let newest = *self.0.entry(node).or_insert_with(logged);
-        sequence >= newest.saturating_add(REMEMBERED_EVERY)
+        sequence >= newest.saturating_add(LOG_SEQUENCE_EVERY)
     }
 
     /// Notes that a verdict is being proposed to the log.
-    pub fn goes_to_log(&mut self, node: u64, sequence: u64) {
+    pub fn note_logged(&mut self, node: u64, sequence: u64) {
         let newest = self.0.entry(node).or_default();
         *newest = sequence.max(*newest);
     }
 }
 
 #[derive(Debug, Clone)]
-struct Held {
+struct StoredVerdict {
     verdict: Verdict,
     /// The earliest time at which the verdict can have been reached, in milliseconds of this node's
     /// CLOCK_BOOTTIME. `None` if unknown.
@@ -54,50 +54,51 @@ struct Held {
 /// Each node's latest verdict on each cluster. Verdict times, including `now_ms` arguments, use
 /// CLOCK_BOOTTIME, so that verdicts keep aging while the leader's machine is suspended.
 #[derive(Debug, Default)]
-pub struct Gathered {
-    held: BTreeMap<ClusterId, BTreeMap<u64, Held>>,
+pub struct VerdictTable {
+    latest: BTreeMap<ClusterId, BTreeMap<u64, StoredVerdict>>,
     /// For each cluster, when its latest urgent probe round times out, in monotonic milliseconds.
     pub rounds: BTreeMap<ClusterId, u64>,
     /// Clusters for which the start of a recovery is being committed.
     pub starting: BTreeSet<ClusterId>,
 }
 
-impl Gathered {
+impl VerdictTable {
     /// Stores a verdict, unless a newer one from the same node is stored. A verdict of unknown age
     /// invalidates the node's previous verdict, unless the two are equivalent; then the previous one is kept
     /// with its age.
-    pub fn take(&mut self, verdict: Verdict, judged_ms: Option<u64>) {
-        let of_cluster = self.held.entry(verdict.cluster.clone()).or_default();
+    pub fn insert(&mut self, verdict: Verdict, judged_ms: Option<u64>) {
+        let of_cluster = self.latest.entry(verdict.cluster.clone()).or_default();
         let replaces = of_cluster.get(&verdict.node).is_none_or(|stored| {
             let same_process = stored.verdict.incarnation == verdict.incarnation;
             let newer = !same_process || stored.verdict.sequence <= verdict.sequence;
-            newer && !(judged_ms.is_none() && same_process && says_the_same(&stored.verdict, &verdict))
+            newer && !(judged_ms.is_none() && same_process && is_equivalent(&stored.verdict, &verdict))
         });
         if replaces {
-            let lapsed = |stored: &Held| {
+            let lapsed = |stored: &StoredVerdict| {
                 let gap = stored.judged_ms.zip(judged_ms).map(|(then, now)| now.saturating_sub(then));
-                gap.is_some_and(|gap| gap > LAPSES_MS)
+                gap.is_some_and(|gap| gap > MAX_REPORT_GAP_MS)
             };
             let same = of_cluster.get(&verdict.node).filter(|stored| {
                 let same_process = stored.verdict.incarnation == verdict.incarnation;
-                same_process && says_the_same(&stored.verdict, &verdict) && !lapsed(stored)
+                same_process && is_equivalent(&stored.verdict, &verdict) && !lapsed(stored)
             });
             let since_ms = same.and_then(|stored| stored.since_ms).or(judged_ms);
-            of_cluster.insert(verdict.node, Held { verdict, judged_ms, since_ms });
+            of_cluster.insert(verdict.node, StoredVerdict { verdict, judged_ms, since_ms });
         }
     }
 
     /// Returns the verdicts on a cluster, each with an upper bound of its age. Verdicts of unknown age are
     /// left out.
     pub fn dated_verdicts(&self, cluster: &ClusterId, now_ms: u64) -> Vec<DatedVerdict> {
-        self.lasting(cluster, now_ms, 0)
+        self.persisted_for(cluster, now_ms, 0)
     }
 
     /// Returns the dated verdicts that their nodes have reported without a break for at least `for_ms`.
-    pub fn lasting(&self, cluster: &ClusterId, now_ms: u64, for_ms: u64) -> Vec<DatedVerdict> {
-        let of_cluster = self.held.get(cluster).into_iter().flat_map(BTreeMap::values);
-        let lasts =
-            |stored: &&Held| stored.since_ms.is_none_or(|since| now_ms.saturating_sub(since) >= for_ms);
+    pub fn persisted_for(&self, cluster: &ClusterId, now_ms: u64, for_ms: u64) -> Vec<DatedVerdict> {
+        let of_cluster = self.latest.get(cluster).into_iter().flat_map(BTreeMap::values);
+        let lasts = |stored: &&StoredVerdict| {
+            stored.since_ms.is_none_or(|since| now_ms.saturating_sub(since) >= for_ms)
+        };
         of_cluster
             .filter(lasts)
             .filter_map(|stored| {
@@ -109,7 +110,7 @@ impl Gathered {
 }
 
 /// Returns whether two verdicts of one node are equivalent for reaching agreement.
-fn says_the_same(one: &Verdict, other: &Verdict) -> bool {
+fn is_equivalent(one: &Verdict, other: &Verdict) -> bool {
     let counts = |v: &Verdict| v.failure().map(|(class, code, evidence)| (class, code, evidence.hard));
     (one.epoch, &one.subject, one.label()) == (other.epoch, &other.subject, other.label())
         && counts(one) == counts(other)
@@ -134,16 +135,16 @@ mod tests {
 
     #[test]
     fn a_restarted_node_is_accepted_after_a_long_run_of_equal_verdicts() {
-        let (mut gathered, mut remembered) = (Gathered::default(), Remembered::default());
+        let (mut gathered, mut remembered) = (VerdictTable::default(), LoggedSequences::default());
         let mut logged = 1_000;
         for sequence in 1_001..20_000 {
-            gathered.take(verdict(sequence), Some(0));
+            gathered.insert(verdict(sequence), Some(0));
             if remembered.is_behind(2, sequence, || logged) {
-                remembered.goes_to_log(2, sequence);
+                remembered.note_logged(2, sequence);
                 logged = sequence;
             }
         }
-        gathered.take(verdict(logged + RESTART_GAP), Some(70_000));
+        gathered.insert(verdict(logged + RESTART_GAP), Some(70_000));
         let held = gathered.dated_verdicts(&ClusterId("c".into()), 70_000);
         assert_eq!((held[0].verdict.sequence, held[0].age_ms), (logged + RESTART_GAP, 0));
         assert!(logged > 19_000, "the highest logged sequence number is only {logged}");
@@ -151,46 +152,51 @@ mod tests {
 
     #[test]
     fn an_older_verdict_does_not_replace_a_newer_one() {
-        let mut gathered = Gathered::default();
-        gathered.take(verdict(7), Some(100));
-        gathered.take(verdict(6), Some(200));
+        let mut gathered = VerdictTable::default();
+        gathered.insert(verdict(7), Some(100));
+        gathered.insert(verdict(6), Some(200));
         assert_eq!(gathered.dated_verdicts(&ClusterId("c".into()), 200)[0].age_ms, 100);
     }
 
     #[test]
     fn a_verdict_of_unknown_age_is_not_counted_and_invalidates_the_previous_one() {
-        let mut gathered = Gathered::default();
-        gathered.take(verdict(7), Some(100));
-        gathered.take(Verdict { finding: Finding::Blind { why: "paused".into() }, ..verdict(8) }, None);
+        let mut gathered = VerdictTable::default();
+        gathered.insert(verdict(7), Some(100));
+        gathered.insert(Verdict { finding: Finding::Blind { why: "paused".into() }, ..verdict(8) }, None);
         assert_eq!(gathered.dated_verdicts(&ClusterId("c".into()), 200), []);
     }
 
     #[test]
     fn a_verdict_persists_only_if_reported_without_a_break() {
-        let mut gathered = Gathered::default();
+        let mut gathered = VerdictTable::default();
         let cluster = ClusterId("c".into());
-        gathered.take(verdict(7), Some(100));
-        gathered.take(verdict(8), Some(600));
-        assert_eq!(gathered.lasting(&cluster, 1_000, 901), []);
-        assert_eq!(gathered.lasting(&cluster, 1_000, 900)[0].age_ms, 400);
-        gathered.take(Verdict { finding: Finding::Blind { why: "paused".into() }, ..verdict(9) }, Some(700));
-        gathered.take(verdict(10), Some(800));
+        gathered.insert(verdict(7), Some(100));
+        gathered.insert(verdict(8), Some(600));
+        assert_eq!(gathered.persisted_for(&cluster, 1_000, 901), []);
+        assert_eq!(gathered.persisted_for(&cluster, 1_000, 900)[0].age_ms, 400);
+        gathered
+            .insert(Verdict { finding: Finding::Blind { why: "paused".into() }, ..verdict(9) }, Some(700));
+        gathered.insert(verdict(10), Some(800));
         assert_eq!(
-            gathered.lasting(&cluster, 1_000, 900),
+            gathered.persisted_for(&cluster, 1_000, 900),
             [],
             "the node reported a different verdict in between"
         );
-        gathered.take(verdict(11), Some(5_900));
-        assert_eq!(gathered.lasting(&cluster, 6_000, 900), [], "the node was silent for too long in between");
+        gathered.insert(verdict(11), Some(5_900));
+        assert_eq!(
+            gathered.persisted_for(&cluster, 6_000, 900),
+            [],
+            "the node was silent for too long in between"
+        );
     }
 
     /// This happens after an election: the response to the urgent round is followed by a report sent before
     /// the node had a leader timestamp.
     #[test]
     fn an_equivalent_verdict_of_unknown_age_keeps_the_previous_one() {
-        let mut gathered = Gathered::default();
-        gathered.take(verdict(7), Some(100));
-        gathered.take(verdict(8), None);
+        let mut gathered = VerdictTable::default();
+        gathered.insert(verdict(7), Some(100));
+        gathered.insert(verdict(8), None);
         let held = gathered.dated_verdicts(&ClusterId("c".into()), 200);
         assert_eq!((held[0].verdict.sequence, held[0].age_ms), (7, 100));
     }

@@ -6,7 +6,7 @@
 //! `core::plan::watermarks`).
 //!
 //! A run of the server is identified by its start time, but two starts within a few seconds can have the same
-//! one. Until the server has been up for [`DATED_FROM_S`], only an unbroken probe connection proves that it
+//! one. Until the server has been up for [`RESTART_DETECTABLE_UPTIME_S`], only an unbroken probe connection proves that it
 //! has not restarted. Evidence from that period is kept while the connection lasts, and counts once the start
 //! time is unambiguous, even if the primary has died by then.
 
@@ -14,26 +14,26 @@
 mod tests;
 
 use crate::model::{
-    facts::{DATED_FROM_S, Receiver, ServerFacts, is_same_start},
+    facts::{RESTART_DETECTABLE_UPTIME_S, Receiver, ServerFacts, is_same_start},
     gtid::GtidSet,
 };
 
 /// A server's role at the time of a reading.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Part {
+pub enum Role {
     /// The primary, whose executed set defines the other servers' goal.
     Primary,
     /// A replica whose receiver is running from its recorded source.
-    Receives,
+    Receiving,
     /// A server that is not receiving from its recorded source. Its GTID set proves nothing.
     Other,
 }
 
-impl Part {
+impl Role {
     /// Returns a replica's role, given the state of the receiver from its recorded source.
     pub fn of_replica(receiver: Option<Receiver>) -> Self {
         match receiver {
-            Some(Receiver::Running) => Self::Receives,
+            Some(Receiver::Running) => Self::Receiving,
             _ => Self::Other,
         }
     }
@@ -41,13 +41,13 @@ impl Part {
 
 /// The catch-up state of one run of a server process.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Life {
+pub struct ServerRun {
     /// The start time that the server reports, in Unix seconds.
     started_at_s: u64,
     /// The uptime at the last reading, seconds.
     uptime_s: Option<u64>,
     /// Whether the server has been up for so long that no later start can have the same start time.
-    is_dated: bool,
+    is_start_unambiguous: bool,
     /// The first reading since which the server is known not to have restarted, monotonic milliseconds.
     known_since_ms: Option<u64>,
     /// The GTID set that the server must reach: the primary's, from a reading that began after
@@ -56,15 +56,15 @@ pub struct Life {
     has_passed_goal: bool,
 }
 
-impl Life {
+impl ServerRun {
     /// Updates `run` with a reading that ended at `at_ms`. Starts a new run if the server has restarted.
-    pub fn read(run: &mut Option<Self>, facts: &ServerFacts, role: Part, at_ms: u64) {
+    pub fn update(run: &mut Option<Self>, facts: &ServerFacts, role: Role, at_ms: u64) {
         let Some(started_at_s) = facts.started_at_s else { return *run = None };
         let same = run.take().filter(|run| is_same_start(run.started_at_s, started_at_s));
         let mut current = same.unwrap_or(Self {
             started_at_s,
             uptime_s: None,
-            is_dated: false,
+            is_start_unambiguous: false,
             known_since_ms: None,
             goal: None,
             has_passed_goal: false,
@@ -73,19 +73,21 @@ impl Life {
             current.interrupt();
         }
         current.uptime_s = facts.uptime_s;
-        current.is_dated |= facts.uptime_s.is_some_and(|up| up >= DATED_FROM_S);
+        current.is_start_unambiguous |= facts.uptime_s.is_some_and(|up| up >= RESTART_DETECTABLE_UPTIME_S);
         current.known_since_ms.get_or_insert(at_ms);
         current.has_passed_goal |= match role {
-            Part::Primary => current.is_dated,
-            Part::Receives => current.goal.as_ref().is_some_and(|goal| facts.in_hand().contains(goal)),
-            Part::Other => false,
+            Role::Primary => current.is_start_unambiguous,
+            Part::Receiving => {
+                current.goal.as_ref().is_some_and(|goal| facts.executed_or_received().contains(goal))
+            }
+            Role::Other => false,
         };
         *run = Some(current);
     }
 
     /// Handles a probe that failed or used a new connection. A server that has only just started may have restarted unnoticed.
     pub fn interrupt(&mut self) {
-        if !self.is_dated {
+        if !self.is_start_unambiguous {
             (self.known_since_ms, self.goal, self.has_passed_goal) = (None, None, false);
         }
     }
@@ -93,7 +95,7 @@ impl Life {
     /// Sets the goal from the primary's executed set, read at `began_ms`. An existing goal is kept unless the
     /// primary itself has lost part of it, so that a replica which lags for an hour still reaches it. Returns
     /// whether the goal is new, in which case the server should be probed at once.
-    pub fn measure(&mut self, executed: &GtidSet, began_ms: u64) -> bool {
+    pub fn set_goal(&mut self, executed: &GtidSet, began_ms: u64) -> bool {
         let is_goal_valid = self.goal.as_ref().is_some_and(|goal| executed.contains(goal));
         if self.has_passed_goal || is_goal_valid || self.known_since_ms.is_none_or(|since| began_ms < since) {
             return false;
@@ -115,6 +117,6 @@ impl Life {
 
     /// Returns the start time, in Unix seconds, of the run in which the server was seen to have caught up.
     pub fn caught_up_since(&self) -> Option<u64> {
-        (self.has_passed_goal && self.is_dated).then_some(self.started_at_s)
+        (self.has_passed_goal && self.is_start_unambiguous).then_some(self.started_at_s)
     }
 }

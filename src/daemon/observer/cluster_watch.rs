@@ -8,9 +8,9 @@ use std::{
 use tokio::sync::oneshot;
 
 use super::{
-    catch_up::{Life, Part},
-    handle::Answers,
-    handle::{SETTLED_MS, Seen},
+    catch_up::{Role, ServerRun},
+    handle::ProbeResponses,
+    handle::{ProbeSnapshot, SETTLED_MS},
     watch::Watch,
 };
 use crate::{
@@ -18,15 +18,15 @@ use crate::{
         analysis::{
             Code, Finding, Verdict,
             lag::Lags,
-            observation::{AttemptEnd, Observation},
-            problem::{NOBODY, View},
+            observation::{Observation, ProbeResult},
+            problem::{NO_SERVERS, View},
             receiver,
         },
-        plan::choose::Sets,
+        plan::choose::DecisionInputs,
         replicated::{Operation, State},
         structure::{
             Cluster, Member, MemberState, Target,
-            rejoin_tasks::{OrderStage, StandingOrder},
+            rejoin_tasks::{RejoinTask, RejoinTaskStage},
         },
     },
     daemon::ports::Probe,
@@ -40,11 +40,11 @@ use crate::{
 };
 
 /// The observer's state for one server, apart from its observation.
-pub(super) struct Watched {
+pub(super) struct WatchedServer {
     pub watch: Watch,
     pub probe: Box<dyn Probe>,
     pub target: Target,
-    pub standing: Standing,
+    pub status: MemberStatus,
     pub settings: ProbeSettings,
 }
 
@@ -53,18 +53,18 @@ pub(super) struct Assignment {
     pub cluster: ClusterId,
     pub target: Target,
     pub is_primary: bool,
-    pub standing: Standing,
+    pub status: MemberStatus,
     pub settings: ProbeSettings,
 }
 
 impl Assignment {
-    pub fn of(cluster: &Cluster, member: &Member, state: &State) -> Self {
+    pub fn new(cluster: &Cluster, member: &Member, state: &State) -> Self {
         let is_primary = cluster.primary.as_ref() == Some(&member.server);
         Self {
             cluster: cluster.id.clone(),
             target: member.target(),
             is_primary,
-            standing: Standing::of(member, state),
+            status: MemberStatus::of(member, state),
             settings: settings(member, is_primary, state.policy_of(&cluster.id)),
         }
     }
@@ -72,89 +72,91 @@ impl Assignment {
 
 /// The state of the urgent probes of a primary, and of the faster probing while it is suspected.
 #[derive(Default)]
-pub(super) struct Round {
+pub(super) struct UrgentRound {
     /// When the last urgent probe ended without a response.
     pub silent_ms: Option<u64>,
     pub waiting: Vec<oneshot::Sender<Option<Verdict>>>,
     pub running: bool,
-    pub hasty_since_ms: Option<u64>,
+    pub suspected_since_ms: Option<u64>,
     pub reprobed_ms: u64,
 }
 
 /// The parts of a cluster's state whose change makes earlier readings outdated.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct Shape {
+pub(super) struct TopologyVersion {
     epoch: u64,
-    busy: bool,
+    is_recovering: bool,
     /// Members that an operation is changing.
     moving: BTreeSet<ServerId>,
     /// Members whose GTID sets were rebuilt, each with the id of the operation that did it.
     pub rebuilt: BTreeSet<(u64, ServerId)>,
 }
 
-impl Shape {
+impl TopologyVersion {
     /// Returns whether the only change since `before` is that operations began. Earlier readings stay valid
     /// until those end.
-    pub fn only_begins(&self, before: &Self) -> bool {
-        (self.epoch, self.busy, &self.rebuilt) == (before.epoch, before.busy, &before.rebuilt)
+    pub fn only_began_operations(&self, before: &Self) -> bool {
+        (self.epoch, self.is_recovering, &self.rebuilt)
+            == (before.epoch, before.is_recovering, &before.rebuilt)
             && self.moving.is_superset(&before.moving)
     }
 
     /// `open` are the unfinished operations of all clusters, and `rebuilds` the finished ones that rebuilt a
     /// GTID set.
-    pub fn of(cluster: &Cluster, open: &[&Operation], rebuilds: &[&Operation]) -> Self {
+    pub fn new(cluster: &Cluster, open: &[&Operation], rebuilds: &[&Operation]) -> Self {
         let of_cluster = open.iter().filter(|operation| operation.cluster == cluster.id);
-        let moving = of_cluster.flat_map(|operation| operation.holds()).cloned().collect();
+        let moving = of_cluster.flat_map(|operation| operation.changed_servers()).cloned().collect();
         let of_cluster = rebuilds.iter().filter(|operation| operation.cluster == cluster.id);
-        let rebuilt =
-            of_cluster.filter_map(|operation| Some((operation.id, operation.rebuilds()?.clone()))).collect();
-        Self { epoch: cluster.epoch, busy: cluster.slot.is_some(), moving, rebuilt }
+        let rebuilt = of_cluster
+            .filter_map(|operation| Some((operation.id, operation.rebuilt_server()?.clone())))
+            .collect();
+        Self { epoch: cluster.epoch, is_recovering: cluster.slot.is_some(), moving, rebuilt }
     }
 }
 
 /// The parts of a verdict whose change is reported at once: the epoch, the failure and the strength of its
 /// evidence.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Weight {
+pub(super) struct VerdictKey {
     epoch: u64,
-    word: Word,
+    kind: FindingKind,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Word {
+enum FindingKind {
     Healthy,
     Blind,
     Failure { code: Code, hard: bool, urgent_round_done: bool },
 }
 
-impl Weight {
-    pub fn of(epoch: u64, finding: &Finding) -> Self {
+impl VerdictKey {
+    pub fn new(epoch: u64, finding: &Finding) -> Self {
         let kind = match finding {
-            Finding::Healthy => Word::Healthy,
-            Finding::Blind { .. } => Word::Blind,
-            Finding::Failure { code, evidence, .. } => Word::Failure {
+            Finding::Healthy => FindingKind::Healthy,
+            Finding::Blind { .. } => FindingKind::Blind,
+            Finding::Failure { code, evidence, .. } => FindingKind::Failure {
                 code: *code,
                 hard: evidence.hard,
                 urgent_round_done: evidence.urgent_round_done,
             },
         };
-        Self { epoch, word: kind }
+        Self { epoch, kind }
     }
 }
 
 /// The observer's state for one cluster.
 #[derive(Default)]
-pub(super) struct Scene {
-    pub servers: BTreeMap<ServerId, Watched>,
+pub(super) struct ClusterWatch {
+    pub servers: BTreeMap<ServerId, WatchedServer>,
     /// The observation of each server.
     pub observations: BTreeMap<ServerId, Observation>,
     pub primary: Option<ServerId>,
-    pub round: Round,
-    pub shape: Option<Shape>,
+    pub round: UrgentRound,
+    pub topology: Option<TopologyVersion>,
     /// When `topology` last changed in a way that outdates earlier readings.
-    pub shape_since_ms: u64,
+    pub topology_since_ms: u64,
     /// The key of the last verdict that this node reported, and when it did.
-    pub said: Option<(Weight, u64)>,
+    pub last_report: Option<(VerdictKey, u64)>,
     pub published_ms: Option<u64>,
     /// Replication lag, measured as the policy's `lag_by` specifies.
     pub lags: Lags,
@@ -162,7 +164,7 @@ pub(super) struct Scene {
     pub policy: Policy,
 }
 
-impl Scene {
+impl ClusterWatch {
     /// Stores the cluster's policy, and restarts the measurement of lag if `lag_by` changed.
     pub fn set_policy(&mut self, policy: Policy) {
         if policy.lag_by != self.policy.lag_by {
@@ -173,28 +175,28 @@ impl Scene {
     }
 
     /// Returns whether a member is already watched as the state requires.
-    pub fn suits(&self, cluster: &Cluster, member: &Member, state: &State) -> bool {
+    pub fn is_watched_correctly(&self, cluster: &Cluster, member: &Member, state: &State) -> bool {
         let is_primary = cluster.primary.as_ref() == Some(&member.server);
         let as_primary = self.primary.as_ref() == Some(&member.server);
         self.servers.get(&member.server).is_some_and(|w| {
             is_primary == as_primary
                 && w.target.address == member.address
                 && w.target.identity == member.identity
-                && w.standing == Standing::of(member, state)
+                && w.status == MemberStatus::of(member, state)
                 && w.settings == settings(member, is_primary, state.policy_of(&cluster.id))
         })
     }
 
     /// Starts watching a server with `probe`.
     pub fn begin(&mut self, assignment: Assignment, probe: Box<dyn Probe>, now_ms: u64) {
-        let Assignment { target, is_primary, standing: status, settings, .. } = assignment;
+        let Assignment { target, is_primary, status, settings, .. } = assignment;
         let server = target.server.clone();
         let (watch, observation) = Watch::begun(now_ms);
         if is_primary {
-            self.round = Round::default();
+            self.round = UrgentRound::default();
         }
         self.set_primary(&server, is_primary);
-        self.put(server, (Watched { watch, probe, target, standing: status, settings }, observation));
+        self.put(server, (WatchedServer { watch, probe, target, status, settings }, observation));
     }
 
     /// Changes how a server is watched.
@@ -211,14 +213,14 @@ impl Scene {
             watched.probe.set(assignment.settings);
         }
         watched.target = assignment.target;
-        if watched.standing != assignment.standing {
+        if watched.status != assignment.status {
             // The server was just fenced or rejoined, so the last reading is outdated.
-            watched.standing = assignment.standing;
+            watched.status = assignment.status;
             watched.probe.reprobe();
         }
         if as_primary != assignment.is_primary {
-            watched.watch.begin_rhythm(last_seen, now_ms);
-            self.round = Round::default();
+            watched.watch.reset_interval(last_seen, now_ms);
+            self.round = UrgentRound::default();
             self.set_primary(&server, assignment.is_primary);
         }
     }
@@ -228,27 +230,27 @@ impl Scene {
             true => {
                 self.primary = Some(server.clone());
                 let runs = self.servers.values_mut().filter_map(|watched| watched.watch.life.as_mut());
-                runs.for_each(Life::forget_goal);
+                runs.for_each(ServerRun::forget_goal);
             }
             false => drop(self.primary.take_if(|primary| primary == server)),
         }
     }
 
     /// Inserts a server with its observation.
-    pub fn put(&mut self, server: ServerId, (watched, observation): (Watched, Observation)) {
+    pub fn put(&mut self, server: ServerId, (watched, observation): (WatchedServer, Observation)) {
         self.observations.insert(server.clone(), observation);
         self.servers.insert(server, watched);
     }
 
     /// Removes a server and returns it with its observation.
-    pub fn take(&mut self, server: &ServerId) -> Option<(Watched, Observation)> {
+    pub fn take(&mut self, server: &ServerId) -> Option<(WatchedServer, Observation)> {
         self.primary.take_if(|primary| primary == server);
         self.servers.remove(server).zip(self.observations.remove(server))
     }
 
     /// Updates the catch-up tracking from a probe response. A response from the primary also sets the other
     /// servers' goals.
-    pub fn follow_life(
+    pub fn track_catch_up(
         &mut self,
         server: &ServerId,
         facts: &ServerFacts,
@@ -256,14 +258,14 @@ impl Scene {
         (began_ms, at_ms): (u64, u64),
     ) {
         let is_primary = self.primary.as_ref() == Some(server);
-        let role = if is_primary { Part::Primary } else { Part::of_replica(receiver) };
+        let role = if is_primary { Role::Primary } else { Role::of_replica(receiver) };
         if let Some(watched) = self.servers.get_mut(server) {
-            watched.watch.live(facts, role, at_ms);
+            watched.watch.update_run(facts, role, at_ms);
         }
         if is_primary {
             for watched in self.servers.values_mut() {
                 let run = watched.watch.life.as_mut();
-                if run.is_some_and(|run| run.measure(&facts.executed, began_ms)) {
+                if run.is_some_and(|run| run.set_goal(&facts.executed, began_ms)) {
                     watched.probe.reprobe();
                 }
             }
@@ -271,7 +273,7 @@ impl Scene {
     }
 
     /// Notes that a server's probe failed or used a new connection.
-    pub fn interrupt_life(&mut self, server: &ServerId) {
+    pub fn interrupt_catch_up(&mut self, server: &ServerId) {
         if let Some(run) = self.servers.get_mut(server).and_then(|watched| watched.watch.life.as_mut()) {
             run.interrupt();
         }
@@ -292,7 +294,7 @@ impl Scene {
     }
 
     /// Returns the primary's observation.
-    pub fn of_primary(&self) -> Option<&Observation> {
+    pub fn primary_observation(&self) -> Option<&Observation> {
         self.observations.get(self.primary.as_ref()?)
     }
 
@@ -320,20 +322,20 @@ impl Scene {
             watched.probe.discard();
             watched.probe.reprobe();
         }
-        self.round = Round::default();
+        self.round = UrgentRound::default();
     }
 
     /// Returns whether the primary refused or closed the last probe's connection, or is shutting down.
     pub fn primary_gone(&self) -> bool {
-        let last = self.of_primary().and_then(|last_seen| last_seen.last_attempt.as_ref());
-        matches!(last, Some((_, AttemptEnd::Refused | AttemptEnd::ShuttingDown | AttemptEnd::Closed)))
+        let last = self.primary_observation().and_then(|last_seen| last_seen.last_attempt.as_ref());
+        matches!(last, Some((_, ProbeResult::Refused | ProbeResult::ShuttingDown | ProbeResult::Closed)))
     }
 
     /// Returns whether some server's last response predates the latest topology change. Its role and source
     /// may be outdated, and must not be reported as a problem. The wait is limited, because a dead server
     /// never responds.
-    fn settles(&self, now_ms: u64) -> bool {
-        is_settling(now_ms, self.shape_since_ms, self.servers.values().filter_map(|w| w.watch.asked_ms))
+    fn is_settling(&self, now_ms: u64) -> bool {
+        is_settling(now_ms, self.topology_since_ms, self.servers.values().filter_map(|w| w.watch.asked_ms))
     }
 
     /// Returns the input of the analysis at `now_ms`.
@@ -346,15 +348,15 @@ impl Scene {
             orders: &state.orders,
             now_ms,
             urgent_round_done_ms: self.round.silent_ms,
-            recoveries_running: cluster.slot.is_some() || self.settles(now_ms),
-            moving: self.shape.as_ref().map_or(&NOBODY, |shape| &shape.moving),
+            recoveries_running: cluster.slot.is_some() || self.is_settling(now_ms),
+            moving: self.topology.as_ref().map_or(&NO_SERVERS, |shape| &shape.moving),
         }
     }
 
     /// Returns the servers, other than the primary, that responded recently but failed their last probe.
-    pub fn just_gone(&self, now_ms: u64) -> impl Iterator<Item = (&ServerId, &Watched)> {
+    pub fn recently_failed(&self, now_ms: u64) -> impl Iterator<Item = (&ServerId, &WatchedServer)> {
         let gone = self.observations.iter().filter(move |(server, last_seen)| {
-            !matches!(last_seen.last_attempt, Some((_, AttemptEnd::Answered)))
+            !matches!(last_seen.last_attempt, Some((_, ProbeResult::Answered)))
                 && last_seen.answered_ms.is_some_and(|at| now_ms.saturating_sub(at) < SETTLED_MS)
                 && self.primary.as_ref() != Some(*server)
         });
@@ -362,15 +364,15 @@ impl Scene {
     }
 
     /// Returns the responses to probes that began at `since_ms` or later.
-    pub fn answers(&self, since_ms: u64) -> Answers {
-        let mut responses = Answers { is_whole: true, ..Answers::default() };
+    pub fn responses_since(&self, since_ms: u64) -> ProbeResponses {
+        let mut responses = ProbeResponses { is_whole: true, ..ProbeResponses::default() };
         for (server, last_seen) in &self.observations {
             let asked_ms = self.servers.get(server).and_then(|watched| watched.watch.asked_ms);
             match (&last_seen.last_attempt, &last_seen.facts) {
-                (Some((_, AttemptEnd::Answered)), Some(facts)) if asked_ms >= Some(since_ms) => {
+                (Some((_, ProbeResult::Answered)), Some(facts)) if asked_ms >= Some(since_ms) => {
                     responses.facts.insert(server.clone(), facts.clone());
                 }
-                (Some((ended_ms, end)), _) if *end != AttemptEnd::Answered && *ended_ms >= since_ms => {}
+                (Some((ended_ms, end)), _) if *end != ProbeResult::Answered && *ended_ms >= since_ms => {}
                 _ => responses.is_whole = false,
             }
         }
@@ -378,9 +380,10 @@ impl Scene {
     }
 
     /// Returns a snapshot of all observations at `now_ms`.
-    pub fn seen(&self, now_ms: u64) -> Seen {
-        let marks = self.servers.iter().filter_map(|(server, w)| Some((server.clone(), w.watch.mark()?)));
-        let of_primary = self.of_primary().and_then(|observation| observation.facts.as_ref());
+    pub fn snapshot(&self, now_ms: u64) -> ProbeSnapshot {
+        let marks =
+            self.servers.iter().filter_map(|(server, w)| Some((server.clone(), w.watch.watermark()?)));
+        let of_primary = self.primary_observation().and_then(|observation| observation.facts.as_ref());
         let unlogged = self.observations.iter().filter_map(|(server, observation)| {
             let routine = observation.facts.as_ref()?.routine.as_ref()?;
             (!routine.unlogged.is_empty()).then(|| (server.clone(), routine.unlogged.clone()))
@@ -395,15 +398,15 @@ impl Scene {
                 facts.log_replica_updates && matches!(&facts.channels[..], [only] if !only.filtered)
             })
         });
-        Seen {
+        ProbeSnapshot {
             observations: self.observations.clone(),
             now_ms,
-            shape_since_ms: self.shape_since_ms,
-            settles: self.settles(now_ms),
-            epoch: self.shape.as_ref().map_or(0, |shape| shape.epoch),
-            is_recovering: self.shape.as_ref().is_some_and(|shape| shape.busy),
-            moving: self.shape.as_ref().map(|shape| shape.moving.clone()).unwrap_or_default(),
-            sets: Sets {
+            shape_since_ms: self.topology_since_ms,
+            settles: self.is_settling(now_ms),
+            epoch: self.topology.as_ref().map_or(0, |shape| shape.epoch),
+            is_recovering: self.topology.as_ref().is_some_and(|shape| shape.is_recovering),
+            moving: self.topology.as_ref().map(|shape| shape.moving.clone()).unwrap_or_default(),
+            sets: DecisionInputs {
                 held_off: BTreeMap::new(),
                 facts: BTreeMap::new(),
                 old_primary: of_primary.map(|facts| facts.executed.clone()),
@@ -418,10 +421,10 @@ impl Scene {
 
 /// A member's status in its cluster, as far as it affects how the member is watched.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum MemberStatus {
     InService,
     /// In service with a pending fence. The flag says whether the server has been seen read-only since.
-    Ordered(bool),
+    FenceRequested(bool),
     /// A replaced primary that has not been reached since.
     Replaced,
     /// A replaced primary that has come back and was fenced.
@@ -429,15 +432,15 @@ pub(super) enum Standing {
     Quarantined,
 }
 
-impl Standing {
+impl MemberStatus {
     fn of(member: &Member, state: &State) -> Self {
-        let waits = |order: &StandingOrder| order.stage == OrderStage::Waiting;
+        let waits = |order: &RejoinTask| order.stage == RejoinTaskStage::Waiting;
         match member.state {
-            MemberState::Normal | MemberState::Changed { .. } => {
-                state.order_of(&member.server).map_or(Self::InService, |order| Self::Ordered(!waits(order)))
-            }
+            MemberState::Normal | MemberState::Changed { .. } => state
+                .rejoin_task_of(&member.server)
+                .map_or(Self::InService, |order| Self::FenceRequested(!waits(order))),
             MemberState::Replaced => {
-                match state.order_of(&member.server).is_some_and(|order| !waits(order)) {
+                match state.rejoin_task_of(&member.server).is_some_and(|order| !waits(order)) {
                     true => Self::Fenced,
                     false => Self::Replaced,
                 }
@@ -448,7 +451,7 @@ impl Standing {
 
     /// Returns whether the server may have a pending fence, so that each of its responses must go to the
     /// fencer.
-    pub fn ordered(self) -> bool {
+    pub fn may_need_fence(self) -> bool {
         self != Self::InService
     }
 }
@@ -481,25 +484,28 @@ mod tests {
     fn a_server_that_was_fenced_is_looked_at_anew() {
         let mut member = samples::member(Flavor::MySql, 1);
         let mut state = State::default();
-        let mut statuses = vec![Standing::of(&member, &state)];
-        let order = StandingOrder {
+        let mut statuses = vec![MemberStatus::of(&member, &state)];
+        let order = RejoinTask {
             id: 7,
             cluster: ClusterId("c".into()),
             target: member.target(),
             epoch: 1,
             recovery: 6,
             semi_sync: false,
-            stage: OrderStage::Waiting,
+            stage: RejoinTaskStage::Waiting,
             since_ms: 0,
             cause: Default::default(),
         };
         state.orders.insert(7, order);
         member.state = MemberState::Replaced;
-        statuses.push(Standing::of(&member, &state));
-        state.orders.get_mut(&7).expect("the order").stage = OrderStage::Fenced;
-        statuses.push(Standing::of(&member, &state));
+        statuses.push(MemberStatus::of(&member, &state));
+        state.orders.get_mut(&7).expect("the order").stage = RejoinTaskStage::Fenced;
+        statuses.push(MemberStatus::of(&member, &state));
         assert!(statuses.windows(2).all(|two| two[0] != two[1]));
-        assert_eq!(statuses.iter().map(|status| status.ordered()).collect::<Vec<_>>(), [false, true, true]);
+        assert_eq!(
+            statuses.iter().map(|status| status.may_need_fence()).collect::<Vec<_>>(),
+            [false, true, true]
+        );
     }
 
     #[test]

@@ -13,12 +13,12 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::{
     core::{
-        analysis::{Verdict, observation::Observation, problem::Problem, repairable::Ailing},
-        plan::choose::Sets,
+        analysis::{Verdict, observation::Observation, problem::Problem, repairable::RepairableProblems},
+        plan::choose::DecisionInputs,
         replicated::State,
         structure::Cluster,
     },
-    daemon::context::Tools,
+    daemon::context::NodeContext,
     model::{
         facts::ServerFacts,
         server::{ClusterId, ServerId},
@@ -36,9 +36,9 @@ pub enum Input {
         reply: oneshot::Sender<Option<Verdict>>,
     },
     /// Returns a snapshot of a cluster's observations.
-    Look { cluster: ClusterId, reply: oneshot::Sender<Option<Seen>> },
+    Look { cluster: ClusterId, reply: oneshot::Sender<Option<ProbeSnapshot>> },
     /// Returns a cluster's automatically repairable problems, other than a failed primary.
-    Ailing { cluster: ClusterId, reply: oneshot::Sender<Option<Ailing>> },
+    Ailing { cluster: ClusterId, reply: oneshot::Sender<Option<RepairableProblems>> },
     /// Probes all servers of a cluster now.
     Reprobe(ClusterId),
     /// Returns the results of the probes that began at or after `since_ms`.
@@ -46,7 +46,7 @@ pub enum Input {
         cluster: ClusterId,
         /// A time on this node's monotonic clock.
         since_ms: u64,
-        reply: oneshot::Sender<Answers>,
+        reply: oneshot::Sender<ProbeResponses>,
     },
     /// Reads a full inventory of these servers now.
     Inventory(Vec<ServerId>),
@@ -64,7 +64,7 @@ pub enum Input {
 
 /// The results of the probes that began after a given time.
 #[derive(Default)]
-pub struct Answers {
+pub struct ProbeResponses {
     /// The facts of the servers that responded.
     pub facts: BTreeMap<ServerId, Arc<ServerFacts>>,
     /// Whether every server has either responded or failed.
@@ -72,7 +72,7 @@ pub struct Answers {
 }
 
 /// Initial interval between two polls for probe responses. The interval grows by the same amount each time.
-const ANSWERS_AFTER_MS: u64 = 1;
+const POLL_STEP_MS: u64 = 1;
 
 /// How long after a topology change a server's old readings are tolerated. A reachable server has been probed
 /// again by then.
@@ -80,7 +80,7 @@ pub const SETTLED_MS: u64 = 3_000;
 
 /// A snapshot of this node's observations of a cluster.
 #[derive(Debug, Clone, Default)]
-pub struct Seen {
+pub struct ProbeSnapshot {
     /// Observations by server.
     pub observations: BTreeMap<ServerId, Observation>,
     /// The time of the snapshot, on this node's monotonic clock.
@@ -97,15 +97,16 @@ pub struct Seen {
     /// Members that an operation is moving or running a command on.
     pub moving: BTreeSet<ServerId>,
     /// GTID watermarks and the primary's last known GTID set, for choosing a candidate.
-    pub sets: Sets,
+    pub sets: DecisionInputs,
 }
 
-impl Seen {
+impl ProbeSnapshot {
     /// Returns whether a recovery or an operation has ended in the log that the observer had not noticed yet. `shape_since_ms` is
     /// then too early, and facts from before that end would pass for current.
     pub fn is_behind(&self, state: &State, cluster: &Cluster) -> bool {
-        let is_in_operation =
-            |server| state.open_operations(&cluster.id).any(|open| open.holds().any(|held| held == server));
+        let is_in_operation = |server| {
+            state.active_operations(&cluster.id).any(|open| open.changed_servers().any(|held| held == server))
+        };
         self.epoch != cluster.epoch
             || self.is_recovering && cluster.slot.is_none()
             || !self.moving.iter().all(is_in_operation)
@@ -114,7 +115,7 @@ impl Seen {
 
 /// An event from the observer to the reporter.
 #[derive(Debug, Clone)]
-pub enum Sighting {
+pub enum ObserverEvent {
     /// A new verdict, or the periodic repetition of an unchanged one.
     Verdict {
         verdict: Verdict,
@@ -127,35 +128,35 @@ pub enum Sighting {
 
 /// A cluster's published observations and problems.
 #[derive(Debug, Default)]
-pub struct Shown {
+pub struct PublishedSnapshot {
     /// The observations.
-    pub seen: Seen,
+    pub seen: ProbeSnapshot,
     /// The primary's problems. Those of the other servers are computed on demand.
     pub problems: Vec<Problem>,
 }
 
 /// The latest published snapshot of each cluster, for readers that must not wait for the observer task.
 #[derive(Clone, Default)]
-pub struct Views(Arc<Published>);
+pub struct Snapshots(Arc<Published>);
 
 #[derive(Default)]
 struct Published {
-    wanted: AtomicBool,
-    clusters: Mutex<BTreeMap<ClusterId, Arc<Shown>>>,
+    has_readers: AtomicBool,
+    clusters: Mutex<BTreeMap<ClusterId, Arc<PublishedSnapshot>>>,
 }
 
-impl Views {
+impl Snapshots {
     /// Returns a cluster's latest snapshot.
-    pub fn of(&self, cluster: &ClusterId) -> Option<Arc<Shown>> {
+    pub fn get(&self, cluster: &ClusterId) -> Option<Arc<PublishedSnapshot>> {
         self.lock().get(cluster).cloned()
     }
 
     /// Returns whether anything reads the snapshots.
-    pub(super) fn wanted(&self) -> bool {
-        self.0.wanted.load(Ordering::Relaxed)
+    pub(super) fn has_readers(&self) -> bool {
+        self.0.has_readers.load(Ordering::Relaxed)
     }
 
-    pub(super) fn show(&self, cluster: ClusterId, snapshot: Shown) {
+    pub(super) fn publish(&self, cluster: ClusterId, snapshot: PublishedSnapshot) {
         self.lock().insert(cluster, Arc::new(snapshot));
     }
 
@@ -163,7 +164,7 @@ impl Views {
         self.lock().remove(cluster);
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<ClusterId, Arc<Shown>>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<ClusterId, Arc<PublishedSnapshot>>> {
         self.0.clusters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -172,7 +173,7 @@ impl Views {
 #[derive(Clone)]
 pub struct ObserverHandle {
     pub(super) inputs: mpsc::Sender<Input>,
-    pub(super) views: Views,
+    pub(super) views: Snapshots,
 }
 
 impl ObserverHandle {
@@ -184,7 +185,7 @@ impl ObserverHandle {
     }
 
     /// Returns a current snapshot of a cluster's observations.
-    pub async fn look(&self, cluster: ClusterId) -> Option<Seen> {
+    pub async fn snapshot(&self, cluster: ClusterId) -> Option<ProbeSnapshot> {
         let (reply, response) = oneshot::channel();
         self.inputs.send(Input::Look { cluster, reply }).await.ok()?;
         response.await.ok().flatten()
@@ -192,30 +193,30 @@ impl ObserverHandle {
 
     /// Returns a cluster's automatically repairable problems, other than a failed primary. Returns `None` if
     /// this node does not watch the cluster.
-    pub async fn ailing(&self, cluster: ClusterId) -> Option<Ailing> {
+    pub async fn repairable_problems(&self, cluster: ClusterId) -> Option<RepairableProblems> {
         let (reply, response) = oneshot::channel();
         self.inputs.send(Input::Ailing { cluster, reply }).await.ok()?;
         response.await.ok().flatten()
     }
 
     /// Returns the published snapshots. The observer publishes none before the first call.
-    pub fn views(&self) -> Views {
-        self.views.0.wanted.store(true, Ordering::Relaxed);
+    pub fn views(&self) -> Snapshots {
+        self.views.0.has_readers.store(true, Ordering::Relaxed);
         self.views.clone()
     }
 
     /// Probes all servers of a cluster and returns the facts of those that respond within `timeout`. It uses
     /// the probes' connections, because logging in to each server would take longer than most operations.
-    pub async fn ask_all(
+    pub async fn probe_all(
         &self,
-        context: &Tools,
+        context: &NodeContext,
         cluster: &ClusterId,
         timeout: Duration,
     ) -> BTreeMap<ServerId, Arc<ServerFacts>> {
         let (since_ms, mut interval_ms) = (context.now_ms(), 0);
         self.reprobe(cluster.clone()).await;
         loop {
-            interval_ms += ANSWERS_AFTER_MS;
+            interval_ms += POLL_STEP_MS;
             context.sleep(Duration::from_millis(interval_ms)).await;
             let (reply, response) = oneshot::channel();
             let _ = self.inputs.send(Input::Answers { cluster: cluster.clone(), since_ms, reply }).await;
@@ -245,11 +246,11 @@ mod tests {
     #[test]
     fn a_view_is_behind_until_the_observer_has_noticed_the_end_of_a_change() {
         let cluster = samples::cluster(Flavor::MySql, 2);
-        let current = Seen { epoch: cluster.epoch, ..Seen::default() };
-        let is_behind = |seen: Seen| seen.is_behind(&State::default(), &cluster);
-        assert!(is_behind(Seen { epoch: cluster.epoch - 1, ..current.clone() }));
-        assert!(is_behind(Seen { is_recovering: true, ..current.clone() }));
-        assert!(is_behind(Seen { moving: [samples::id(2)].into(), ..current.clone() }));
+        let current = ProbeSnapshot { epoch: cluster.epoch, ..ProbeSnapshot::default() };
+        let is_behind = |seen: ProbeSnapshot| seen.is_behind(&State::default(), &cluster);
+        assert!(is_behind(ProbeSnapshot { epoch: cluster.epoch - 1, ..current.clone() }));
+        assert!(is_behind(ProbeSnapshot { is_recovering: true, ..current.clone() }));
+        assert!(is_behind(ProbeSnapshot { moving: [samples::id(2)].into(), ..current.clone() }));
         assert!(!is_behind(current));
     }
 }

@@ -3,43 +3,43 @@
 
 use std::sync::Arc;
 
-use super::catch_up::{Life, Part};
+use super::catch_up::{Role, ServerRun};
 use crate::{
     core::{
         analysis::{
-            observation::{Advance, AttemptEnd, Observation},
+            observation::{Advance, Observation, ProbeResult},
             receiver::ReceiverIdle,
             replica_evidence::is_connection_error,
         },
-        plan::watermarks::Remembered,
-        structure::recognise::{Answerer, Known},
+        plan::watermarks::Watermark,
+        structure::recognise::{IdentityHistory, IdentityMatch},
     },
     model::{
         address::Address,
         boot::BootObservation,
         facts::{Channel, Receiver, ServerFacts},
         gtid::GtidSet,
-        inventory::Routine,
+        inventory::FiltersAndEvents,
         server::Identity,
     },
 };
 
 /// A gap between two responses of at least this length counts as a stall of the server.
-const PAUSE_MS: u64 = 700;
+const SERVER_STALL_MS: u64 = 700;
 /// How long a server's stall stays in its observation.
-const PAUSE_TOLD_MS: u64 = 10_000;
+const STALL_RETENTION_MS: u64 = 10_000;
 
 /// A replication channel's progress at an earlier probe.
 #[derive(Debug, Clone, PartialEq)]
-struct Heard {
+struct ChannelProgress {
     /// The channel's name and source. The progress of different channels cannot be compared.
     channel: (String, Address),
     heartbeats: Option<u64>,
     read_position: (String, u64),
 }
 
-impl Heard {
-    fn of(channel: &Channel) -> Self {
+impl ChannelProgress {
+    fn new(channel: &Channel) -> Self {
         Self {
             channel: (channel.name.clone(), channel.source.clone()),
             heartbeats: channel.heartbeats,
@@ -70,17 +70,17 @@ pub struct Watch {
     /// does not lower it, so lost transactions remain detectable until the server has them again (P6).
     pub high_water: Option<GtidSet>,
     /// The catch-up state of the server's current run.
-    pub life: Option<Life>,
+    pub life: Option<ServerRun>,
     /// The facts by which the server is recognized.
-    known: Known,
+    known: IdentityHistory,
     /// The identity that was expected at the last probe.
-    bound: Option<Identity>,
-    last_heard: Option<Heard>,
+    expected_identity: Option<Identity>,
+    last_progress: Option<ChannelProgress>,
     /// When the last successful probe began.
     pub asked_ms: Option<u64>,
     pause_seen_ms: Option<u64>,
     /// When the probe interval last changed.
-    rhythm_since_ms: u64,
+    interval_since_ms: u64,
     /// When this node's last short stall ended.
     resumed_ms: u64,
     /// Log index of the last `quorate confirm` that was taken into account.
@@ -95,8 +95,8 @@ impl Watch {
     }
 
     /// Notes a change of the probe interval, which makes earlier gaps between responses meaningless.
-    pub fn begin_rhythm(&mut self, observation: &mut Observation, now_ms: u64) {
-        self.rhythm_since_ms = now_ms;
+    pub fn reset_interval(&mut self, observation: &mut Observation, now_ms: u64) {
+        self.interval_since_ms = now_ms;
         observation.recent_pause_ms = None;
     }
 
@@ -106,8 +106,8 @@ impl Watch {
         if std::mem::replace(&mut self.confirmed, confirmed) == confirmed {
             return;
         }
-        self.known = Known::default();
-        let in_hand = facts.in_hand();
+        self.known = IdentityHistory::default();
+        let in_hand = facts.executed_or_received();
         if self.high_water.as_ref().is_some_and(|held| !in_hand.contains(held)) {
             self.life = None;
         }
@@ -119,53 +119,54 @@ impl Watch {
         &mut self,
         observation: &mut Observation,
         ended_ms: u64,
-        end: AttemptEnd,
+        end: ProbeResult,
         facts: Option<Arc<ServerFacts>>,
         expected: Option<&Identity>,
         channel: Option<&Channel>,
     ) {
         if let Some(expected) = expected
-            && self.bound.as_ref().is_none_or(|bound| !bound.is_alike(expected))
+            && self.expected_identity.as_ref().is_none_or(|bound| !bound.matches_ignoring_uid(expected))
         {
             // A different server was confirmed as this member, so the previous server's history does not
             // apply.
-            let interval_since_ms = self.rhythm_since_ms;
-            *self =
-                Self { bound: Some(expected.clone()), rhythm_since_ms: interval_since_ms, ..Self::default() };
+            let interval_since_ms = self.interval_since_ms;
+            *self = Self { expected_identity: Some(expected.clone()), interval_since_ms, ..Self::default() };
         }
         let end = match (&facts, expected) {
-            (Some(facts), Some(expected)) if self.known.who_answers(expected, facts) == Answerer::Another => {
-                AttemptEnd::WrongIdentity { seen: facts.identity.to_string() }
+            (Some(facts), Some(expected))
+                if self.known.identify(expected, facts) == IdentityMatch::Another =>
+            {
+                ProbeResult::WrongIdentity { seen: facts.identity.to_string() }
             }
             _ => end,
         };
         observation.waiting_since_ms = None;
-        if let (AttemptEnd::Answered, Some(facts)) = (&end, facts) {
+        if let (ProbeResult::Answered, Some(facts)) = (&end, facts) {
             self.known.learn(&facts);
-            self.answered(observation, ended_ms, facts, channel);
+            self.on_response(observation, ended_ms, facts, channel);
         }
         observation.last_attempt = Some((ended_ms, end));
-        if self.pause_seen_ms.is_some_and(|at| ended_ms.saturating_sub(at) > PAUSE_TOLD_MS) {
+        if self.pause_seen_ms.is_some_and(|at| ended_ms.saturating_sub(at) > STALL_RETENTION_MS) {
             observation.recent_pause_ms = None;
         }
     }
 
-    fn answered(
+    fn on_response(
         &mut self,
         observation: &mut Observation,
         at_ms: u64,
         facts: Arc<ServerFacts>,
         channel: Option<&Channel>,
     ) {
-        let last = observation.answered_ms.map(|last| last.max(self.rhythm_since_ms));
+        let last = observation.answered_ms.map(|last| last.max(self.interval_since_ms));
         if let Some(gap) = last.map(|last| at_ms.saturating_sub(last))
-            && gap >= PAUSE_MS
+            && gap >= SERVER_STALL_MS
         {
             observation.recent_pause_ms = Some(gap);
             self.pause_seen_ms = Some(at_ms);
         }
-        self.hear_source(observation, at_ms, channel);
-        self.raise_high_water(&facts);
+        self.track_source(observation, at_ms, channel);
+        self.raise_watermark(&facts);
         if let Some(before) = observation.facts.as_ref().filter(|before| before.executed != facts.executed) {
             observation.ack_wait_since_ms = None;
             let is_comparable = before.executed.flavor() == facts.executed.flavor();
@@ -180,8 +181,8 @@ impl Watch {
     }
 
     /// Tracks when the receiver last showed that its source is alive, and when it lost the connection.
-    fn hear_source(&mut self, observation: &mut Observation, at_ms: u64, channel: Option<&Channel>) {
-        let same_source = match (channel, &self.last_heard) {
+    fn track_source(&mut self, observation: &mut Observation, at_ms: u64, channel: Option<&Channel>) {
+        let same_source = match (channel, &self.last_progress) {
             (Some(channel), Some(heard)) => heard.is_of(channel),
             (channel, heard) => channel.is_none() && heard.is_none(),
         };
@@ -191,10 +192,10 @@ impl Watch {
             observation.source_noticed_ms = None;
             observation.source_lost_ms = None;
             observation.receiver_idle = None;
-            self.last_heard = None;
+            self.last_progress = None;
         }
         let Some(channel) = channel else { return };
-        let moved = self.last_heard.as_ref().is_some_and(|heard| heard.moved(channel));
+        let moved = self.last_progress.as_ref().is_some_and(|heard| heard.moved(channel));
         let idle = observation.receiver_idle.filter(|_| !moved);
         let idle = idle.unwrap_or(ReceiverIdle { since_ms: at_ms, missing_since_ms: None });
         observation.receiver_idle = (channel.receiver == Receiver::Running).then_some(idle);
@@ -218,15 +219,15 @@ impl Watch {
                 observation.source_lost_ms = Some(at_ms);
             }
         }
-        if moved || self.last_heard.is_none() {
-            self.last_heard = Some(Heard::of(channel));
+        if moved || self.last_progress.is_none() {
+            self.last_progress = Some(ChannelProgress::new(channel));
         }
     }
 
     /// Merges into the watermark instead of replacing it. MariaDB reports only the end position of received
     /// but unapplied transactions, so neither of two readings need contain the other.
-    fn raise_high_water(&mut self, facts: &ServerFacts) {
-        let received = facts.in_hand();
+    fn raise_watermark(&mut self, facts: &ServerFacts) {
+        let received = facts.executed_or_received();
         match &mut self.high_water {
             Some(watermark) => watermark.merge(&received),
             None => self.high_water = Some(received),
@@ -234,26 +235,26 @@ impl Watch {
     }
 
     /// Updates the catch-up state from a response that arrived at `at_ms`.
-    pub fn live(&mut self, facts: &ServerFacts, role: Part, at_ms: u64) {
-        let had_passed = self.life.as_ref().is_some_and(Life::has_passed_goal);
-        Life::read(&mut self.life, facts, role, at_ms);
-        if !had_passed && self.life.as_ref().is_some_and(Life::has_passed_goal) {
+    pub fn update_run(&mut self, facts: &ServerFacts, role: Role, at_ms: u64) {
+        let had_passed = self.life.as_ref().is_some_and(ServerRun::has_passed_goal);
+        ServerRun::update(&mut self.life, facts, role, at_ms);
+        if !had_passed && self.life.as_ref().is_some_and(ServerRun::has_passed_goal) {
             // The server has everything that it can have acknowledged. Anything else it had before a restart
             // was never promised to a client.
-            self.high_water = Some(facts.in_hand());
+            self.high_water = Some(facts.executed_or_received());
         }
     }
 
     /// Returns the GTID watermark and catch-up state that are shared with other voters, or `None` if the
     /// server never responded.
-    pub fn mark(&self) -> Option<Remembered> {
-        let since = self.life.as_ref().and_then(Life::caught_up_since);
-        Some(Remembered { held: self.high_water.clone()?, caught_up: since.into_iter().collect() })
+    pub fn watermark(&self) -> Option<Watermark> {
+        let since = self.life.as_ref().and_then(ServerRun::caught_up_since);
+        Some(Watermark { held: self.high_water.clone()?, caught_up: since.into_iter().collect() })
     }
 
     /// Shifts all timestamps forward after a short stall of this node that ended at `now_ms`, so that the
     /// stall does not count as silence of the server.
-    pub fn postpone(&mut self, observation: &mut Observation, by_ms: u64, now_ms: u64) {
+    pub fn shift_timestamps(&mut self, observation: &mut Observation, by_ms: u64, now_ms: u64) {
         let later = |at: &mut u64| *at = at.saturating_add(by_ms).min(now_ms);
         let times = [
             &mut observation.answered_ms,
@@ -269,13 +270,13 @@ impl Watch {
         }
         times.into_iter().flatten().for_each(later);
         observation.last_attempt.iter_mut().for_each(|(at, _)| later(at));
-        later(&mut self.rhythm_since_ms);
+        later(&mut self.interval_since_ms);
         self.resumed_ms = now_ms;
     }
 
     /// Returns whether a probe that began at `began_ms` overlapped a stall of this node. Its failure then
     /// says nothing about the server.
-    pub fn was_away(&self, began_ms: u64) -> bool {
+    pub fn overlaps_stall(&self, began_ms: u64) -> bool {
         began_ms < self.resumed_ms
     }
 
@@ -292,12 +293,12 @@ impl Watch {
             watched_since_ms: Some(now_ms),
             ..Observation::default()
         };
-        self.last_heard = None;
+        self.last_progress = None;
     }
 }
 
 /// Fills in the facts that only an inventory reads from the previous observation.
-pub fn complete(observation: &Observation, mut facts: ServerFacts) -> ServerFacts {
+pub fn fill_from_last_inventory(observation: &Observation, mut facts: ServerFacts) -> ServerFacts {
     if let Some(before) = &observation.facts {
         // An inventory without a replication group means that the server has left it.
         if facts.durability.is_none() {
@@ -312,11 +313,11 @@ pub fn complete(observation: &Observation, mut facts: ServerFacts) -> ServerFact
             None => facts.claims.clone_from(&before.claims),
             // Only an inventory reads the markers' human-readable names.
             Some(claims) => claims.iter_mut().filter(|claim| claim.says.is_empty()).for_each(|claim| {
-                let known = previous.iter().find(|known| known.is(claim));
+                let known = previous.iter().find(|known| known.has_same_owner(claim));
                 claim.says = known.map(|known| known.says.clone()).unwrap_or_default();
             }),
         }
-        facts.routine = Routine::latest(facts.routine, before.routine.as_ref());
+        facts.routine = FiltersAndEvents::latest(facts.routine, before.routine.as_ref());
     }
     facts
 }
@@ -335,16 +336,16 @@ mod tests {
         let (mut watch, mut observation) = Watch::begun(0);
         let respond = |watch: &mut Watch, observation: &mut Observation, at_ms| {
             let facts = Some(Arc::new(samples::facts(Flavor::MySql, 1)));
-            watch.attempt(observation, at_ms, AttemptEnd::Answered, facts, None, None);
+            watch.attempt(observation, at_ms, ProbeResult::Answered, facts, None, None);
         };
         respond(&mut watch, &mut observation, 1_000);
-        watch.postpone(&mut observation, 900, 2_000);
+        watch.shift_timestamps(&mut observation, 900, 2_000);
         assert_eq!((observation.answered_ms, observation.facts.is_some()), (Some(1_900), true));
-        assert!(watch.was_away(1_990) && !watch.was_away(2_000));
+        assert!(watch.overlaps_stall(1_990) && !watch.overlaps_stall(2_000));
         respond(&mut watch, &mut observation, 2_010);
         assert_eq!(observation.recent_pause_ms, None);
         // Timestamps are never shifted into the future.
-        watch.postpone(&mut observation, 900, 2_100);
+        watch.shift_timestamps(&mut observation, 900, 2_100);
         assert_eq!(observation.answered_ms, Some(2_100));
     }
 
@@ -359,7 +360,7 @@ mod tests {
                 ..samples::facts(Flavor::MySql, 1)
             };
             watch.discard(&mut observation, 0);
-            watch.attempt(&mut observation, 100, AttemptEnd::Answered, Some(Arc::new(facts)), None, None);
+            watch.attempt(&mut observation, 100, ProbeResult::Answered, Some(Arc::new(facts)), None, None);
             observation.boot.map(|boot| (boot.uptime_s, boot.read_only))
         };
         assert_eq!(reads(1_000, 1, true), Some((1, true)));
@@ -382,17 +383,17 @@ mod tests {
             watch.attempt(
                 &mut observation,
                 100,
-                AttemptEnd::Answered,
+                ProbeResult::Answered,
                 Some(Arc::new(facts.clone())),
                 None,
                 None,
             );
-            (watch.mark(), facts)
+            (watch.watermark(), facts)
         };
         reads("0-2-100", "0-2-114");
         reads("0-2-100", "0-1-150");
         let (mark, now) = reads("0-2-114,0-1-116", "0-1-116");
-        let shrunk = watermarks::shrunk(mark.as_ref(), &now, &GtidSet::empty(Flavor::MariaDb));
+        let shrunk = watermarks::lost_transactions(mark.as_ref(), &now, &GtidSet::empty(Flavor::MariaDb));
         assert_eq!(shrunk.unwrap().to_string(), "0-1-150");
     }
 }

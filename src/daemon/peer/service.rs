@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use tonic::{Request, Response, Status};
 
-use super::Answers;
+use super::PeerHandler;
 use crate::{
     core::analysis::{Code, Verdict},
     daemon::{
-        driver::proxies::{Hold, hold_here},
+        driver::proxies::{Hold, hold_local_proxies},
         group::SubmitError,
         ports::{
-            Delegation, Judged,
+            Delegation, VerdictTime,
             peers::{decode, encode},
         },
     },
@@ -36,7 +36,7 @@ const REQUEST_ID_MAX: usize = 64;
 pub struct PeerApi {
     pub raft: Raft,
     /// The handler that executes the requests.
-    pub answers: Answers,
+    pub answers: PeerHandler,
 }
 
 #[tonic::async_trait]
@@ -79,7 +79,7 @@ impl PeerService for PeerApi {
                 return Err(Status::not_found("this node knows no cluster with that id"));
             }
             let since_ms = report.since_ms;
-            let judged = report.stamp.map(|stamp| Judged { stamp: stamp.into(), since_ms });
+            let judged = report.stamp.map(|stamp| VerdictTime { stamp: stamp.into(), since_ms });
             stamp = self.answers.report(verdict, judged).await;
         }
         Ok(Response::new(ReportResponse { stamp: stamp.map(Into::into) }))
@@ -105,7 +105,7 @@ impl PeerService for PeerApi {
 
     async fn marks(&self, request: Request<MarksRequest>) -> Result<Response<MarksResponse>, Status> {
         let cluster = ClusterId(request.into_inner().cluster);
-        let marks = self.answers.marks(cluster).await.ok_or_else(not_watched)?;
+        let marks = self.answers.watermarks(cluster).await.ok_or_else(not_watched)?;
         Ok(Response::new(MarksResponse { marks_bytes: encode(&marks) }))
     }
 
@@ -114,7 +114,7 @@ impl PeerService for PeerApi {
         request: Request<DeadSourcesRequest>,
     ) -> Result<Response<DeadSourcesResponse>, Status> {
         let cluster = ClusterId(request.into_inner().cluster);
-        let ailing = self.answers.ailing(cluster).await.ok_or_else(not_watched)?;
+        let ailing = self.answers.repairable_problems(cluster).await.ok_or_else(not_watched)?;
         let mut response = DeadSourcesResponse::default();
         for (code, ServerId(server)) in ailing {
             match code {
@@ -137,7 +137,7 @@ impl PeerService for PeerApi {
     ) -> Result<Response<v1::HoldClientsResponse>, Status> {
         let v1::HoldClientsRequest { cluster, recovery, expires_in_ms } = request.into_inner();
         let hold = Hold { cluster: ClusterId(cluster), recovery, expires_in_ms };
-        let confirmed = hold_here(&self.answers.tools, &hold).await;
+        let confirmed = hold_local_proxies(&self.answers.tools, &hold).await;
         Ok(Response::new(v1::HoldClientsResponse { confirmed }))
     }
 

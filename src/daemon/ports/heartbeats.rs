@@ -7,32 +7,32 @@ use tokio::{sync::mpsc, task::AbortHandle, time::Instant};
 
 use crate::{
     model::{
-        lag::{Beats, LagSource},
-        text::tame,
+        lag::{LagReading, LagSource},
+        text::sanitize_text,
     },
     probe::{Outcome, ProbeEvent, ProbeTarget},
     session::{Account, Purpose, ResultSet, Session, SessionError, SessionOptions},
 };
 
 /// Interval from the end of one reading to the start of the next.
-const EVERY: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout of one reading.
-const WITHIN: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval after a failed reading.
-const AGAIN: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum length of a stored error message.
-const WHY_MAX: usize = 200;
+const MAX_ERROR_LENGTH: usize = 200;
 
 /// Reads the lag source of one server until it is dropped.
-pub struct BeatReader(AbortHandle);
+pub struct HeartbeatReader(AbortHandle);
 
-impl Drop for BeatReader {
+impl Drop for HeartbeatReader {
     fn drop(&mut self) {
         self.0.abort();
     }
 }
 
-impl BeatReader {
+impl HeartbeatReader {
     /// Starts reading and sends the results to `events`.
     pub fn start(
         account: Arc<Account>,
@@ -46,8 +46,9 @@ impl BeatReader {
             loop {
                 let began = Instant::now();
                 let read = read(&mut session, &account, node, &target, &source).await;
-                let interval = if read.is_ok() { EVERY } else { AGAIN };
-                let outcome = Outcome::Beats(read.map_err(|error| tame(&error.to_string(), WHY_MAX)));
+                let interval = if read.is_ok() { INTERVAL } else { RETRY_INTERVAL };
+                let outcome =
+                    Outcome::Beats(read.map_err(|error| sanitize_text(&error.to_string(), MAX_ERROR_LENGTH)));
                 let (server, address) = (target.server.clone(), target.address.clone());
                 let event = ProbeEvent {
                     server,
@@ -74,31 +75,31 @@ async fn read(
     node: u64,
     target: &ProbeTarget,
     source: &LagSource,
-) -> Result<Beats, SessionError> {
+) -> Result<LagReading, SessionError> {
     let mut session = match cached.take().filter(Session::is_open) {
         Some(session) => session,
         None => Session::open(&target.address, account, &SessionOptions::new(Purpose::Probe, node)).await?,
     };
     let sets = match session.version().is_binlog_server() {
         true => Err(SessionError::Protocol("a binlog server has no tables".into())),
-        false => session.run(&source.sql(), WITHIN).await,
+        false => session.run(&source.sql(), TIMEOUT).await,
     };
     *cached = Some(session);
-    understood(source, sets?.last())
+    parse_lag(source, sets?.last())
 }
 
-fn understood(source: &LagSource, set: Option<&ResultSet>) -> Result<Beats, SessionError> {
+fn parse_lag(source: &LagSource, set: Option<&ResultSet>) -> Result<LagReading, SessionError> {
     let rows = || set.into_iter().flat_map(ResultSet::rows);
     if let LagSource::Table(_) = source {
         let beat = |row: crate::session::Row<'_>| Some((row.number("server_id")?, row.number("beat_us")?));
-        return Ok(Beats::Of(rows().filter_map(beat).collect()));
+        return Ok(LagReading::Of(rows().filter_map(beat).collect()));
     }
-    let Some(value) = rows().next().and_then(|row| row.only()) else { return Ok(Beats::Behind(None)) };
+    let Some(value) = rows().next().and_then(|row| row.only()) else { return Ok(LagReading::Behind(None)) };
     match value.trim().parse::<f64>() {
-        Ok(seconds) if seconds.is_finite() => Ok(Beats::Behind(Some(seconds.max(0.0) as u64))),
+        Ok(seconds) if seconds.is_finite() => Ok(LagReading::Behind(Some(seconds.max(0.0) as u64))),
         _ => Err(SessionError::Protocol(format!(
             "the `lag_by` query returned `{}`, which is not a number",
-            tame(value, 40)
+            sanitize_text(value, 40)
         ))),
     }
 }
@@ -114,13 +115,13 @@ mod tests {
             ResultSet::new(columns.iter().map(|name| (*name).to_owned()).collect(), vec![texts])
         };
         let query = LagSource::Query("SELECT lag".into());
-        let parse = |value| understood(&query, Some(&set(&["lag"], &[value])));
-        assert_eq!(parse(Some("3.7")).unwrap(), Beats::Behind(Some(3)));
-        assert_eq!(parse(Some("-1")).unwrap(), Beats::Behind(Some(0)));
-        assert_eq!(parse(None).unwrap(), Beats::Behind(None));
+        let parse = |value| parse_lag(&query, Some(&set(&["lag"], &[value])));
+        assert_eq!(parse(Some("3.7")).unwrap(), LagReading::Behind(Some(3)));
+        assert_eq!(parse(Some("-1")).unwrap(), LagReading::Behind(Some(0)));
+        assert_eq!(parse(None).unwrap(), LagReading::Behind(None));
         assert!(parse(Some("soon")).unwrap_err().to_string().contains("`soon`, which is not a number"));
         let table = LagSource::Table("a.b".into());
         let rows = set(&["server_id", "beat_us"], &[Some("7"), Some("-5")]);
-        assert_eq!(understood(&table, Some(&rows)).unwrap(), Beats::Of([(7, -5)].into()));
+        assert_eq!(parse_lag(&table, Some(&rows)).unwrap(), LagReading::Of([(7, -5)].into()));
     }
 }

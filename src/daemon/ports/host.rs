@@ -12,30 +12,33 @@ use futures::future::BoxFuture;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::watch;
 
-use super::{Host, Said};
-use crate::{core::publish::Next, daemon::publisher::Outlets, executor::Pulse, model::sinks::Destination};
+use super::{HookResult, Host};
+use crate::{
+    core::publish::Notification, daemon::publisher::SinkEndpoints, executor::StallDetector,
+    model::sinks::Destination,
+};
 
 /// Event loop delay above which the process counts as stalled and its observations are not trusted.
-const LATE: Duration = Duration::from_millis(200);
+const STALL_THRESHOLD: Duration = Duration::from_millis(200);
 /// Interval at which the delay is checked.
-const BEAT: Duration = Duration::from_millis(25);
+const CHECK_INTERVAL: Duration = Duration::from_millis(25);
 
 /// The [`Host`] of a real process.
-pub struct Machine {
+pub struct SystemHost {
     began: Instant,
-    pulse: Arc<Pulse>,
-    outlets: Arc<Outlets>,
+    stall_detector: Arc<StallDetector>,
+    sink_endpoints: Arc<SinkEndpoints>,
 }
 
-impl Machine {
+impl SystemHost {
     /// Creates a host whose monotonic clock starts now. It starts feeding `stall_detector` when
     /// [`Host::pauses`] is called.
-    pub fn new(stall_detector: Arc<Pulse>, sink_endpoints: Arc<Outlets>) -> Self {
-        Self { began: Instant::now(), pulse: stall_detector, outlets: sink_endpoints }
+    pub fn new(stall_detector: Arc<StallDetector>, sink_endpoints: Arc<SinkEndpoints>) -> Self {
+        Self { began: Instant::now(), stall_detector, sink_endpoints }
     }
 }
 
-impl Host for Machine {
+impl Host for SystemHost {
     fn now_ms(&self) -> u64 {
         self.began.elapsed().as_millis() as u64 + 1_000
     }
@@ -53,28 +56,31 @@ impl Host for Machine {
     }
 
     fn pauses(&self) -> watch::Receiver<u64> {
-        watch_pauses(self.began, self.pulse.clone())
+        watch_stalls(self.began, self.stall_detector.clone())
     }
 
     fn pausing_ms(&self) -> u64 {
-        let late = self.pulse.since_beat().map_or(Duration::ZERO, |since| since.saturating_sub(BEAT));
-        if late > LATE { late.as_millis() as u64 } else { 0 }
+        let late = self
+            .stall_detector
+            .since_heartbeat()
+            .map_or(Duration::ZERO, |since| since.saturating_sub(CHECK_INTERVAL));
+        if late > STALL_THRESHOLD { late.as_millis() as u64 } else { 0 }
     }
 
     fn ran_since(&self, since: tokio::time::Instant) -> bool {
-        self.pulse.ran_since(since)
+        self.stall_detector.ran_since(since)
     }
 
     fn sleep(&self, pause: Duration) -> BoxFuture<'static, ()> {
         Box::pin(tokio::time::sleep(pause))
     }
 
-    fn ask(&self, program: &str, question: Next) -> BoxFuture<'static, Said> {
-        self.outlets.ask(program, question)
+    fn ask(&self, program: &str, question: Notification) -> BoxFuture<'static, HookResult> {
+        self.sink_endpoints.run_hook(program, question)
     }
 
     fn defines(&self, destination: &Destination) -> bool {
-        self.outlets.defines(destination)
+        self.sink_endpoints.defines(destination)
     }
 
     fn task(&self, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
@@ -89,18 +95,18 @@ fn millis(clock: ClockId) -> u64 {
 
 /// Detects stalls: the event loop ran more than 200 ms late, or CLOCK_BOOTTIME drifted from CLOCK_MONOTONIC
 /// because the machine was suspended.
-fn watch_pauses(began: Instant, stall_detector: Arc<Pulse>) -> watch::Receiver<u64> {
+fn watch_stalls(began: Instant, stall_detector: Arc<StallDetector>) -> watch::Receiver<u64> {
     let (tx, rx) = watch::channel(0);
     let skew_now = move || millis(ClockId::Boottime).saturating_sub(began.elapsed().as_millis() as u64);
     tokio::spawn(async move {
         let (mut last, mut skew) = (Instant::now(), skew_now());
         loop {
-            tokio::time::sleep(BEAT).await;
-            let late = last.elapsed().saturating_sub(BEAT);
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            let late = last.elapsed().saturating_sub(CHECK_INTERVAL);
             let skew_now = skew_now();
-            let slept = skew_now.abs_diff(skew) > LATE.as_millis() as u64;
-            stall_detector.beat(late > LATE || slept);
-            if late > LATE || slept {
+            let slept = skew_now.abs_diff(skew) > STALL_THRESHOLD.as_millis() as u64;
+            stall_detector.heartbeat(late > STALL_THRESHOLD || slept);
+            if late > STALL_THRESHOLD || slept {
                 let late_ms = late.as_millis() as u64;
                 tracing::warn!(
                     late_ms,

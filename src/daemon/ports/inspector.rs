@@ -17,27 +17,27 @@ use crate::{
 };
 
 /// Maximum number of concurrent inspections per node. Each needs two logins.
-const AT_ONCE: usize = 8;
+const MAX_CONCURRENT: usize = 8;
 /// Timeout of one inspection.
-const WITHIN: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval after an inspection that failed or found a missing grant, unless the inventory interval is
 /// shorter.
-const AGAIN: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The permits that limit concurrent inspections.
 #[derive(Debug, Clone)]
-pub struct Places(Arc<Semaphore>);
+pub struct InspectionPermits(Arc<Semaphore>);
 
-impl Default for Places {
+impl Default for InspectionPermits {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(AT_ONCE)))
+        Self(Arc::new(Semaphore::new(MAX_CONCURRENT)))
     }
 }
 
 /// Inspects one server until it is dropped.
 pub struct Inspector {
-    every: watch::Sender<Duration>,
-    now: Arc<Notify>,
+    interval: watch::Sender<Duration>,
+    trigger: Arc<Notify>,
     task: AbortHandle,
 }
 
@@ -51,7 +51,7 @@ impl Inspector {
     /// Starts inspecting and sends the results to `events`.
     pub fn start(
         executor: Arc<Executor>,
-        permits: Places,
+        permits: InspectionPermits,
         target: ProbeTarget,
         interval: Duration,
         events: mpsc::Sender<ProbeEvent>,
@@ -65,9 +65,9 @@ impl Inspector {
                 let Ok(permit) = permits.0.acquire().await else { return };
                 let began = Instant::now();
                 // Inspections that hang must not pile up on the server.
-                let found = match timed_out && executor.has_hung_reads(&target.address, WITHIN).await {
-                    true => Err(SessionError::Silent { awaited: "answer", after: WITHIN }),
-                    false => executor.inspect(&target.address, is_requested, WITHIN).await,
+                let found = match timed_out && executor.has_hung_reads(&target.address, TIMEOUT).await {
+                    true => Err(SessionError::Silent { awaited: "answer", after: TIMEOUT }),
+                    false => executor.inspect(&target.address, is_requested, TIMEOUT).await,
                 };
                 timed_out = matches!(found, Err(SessionError::Silent { awaited: "answer", .. }));
                 drop(permit);
@@ -75,8 +75,11 @@ impl Inspector {
                 let next = match found {
                     Ok(found) => {
                         // Retry soon, so that an operator's fix shows up quickly.
-                        let interval =
-                            if grants::missing(&found).is_empty() { interval } else { AGAIN.min(interval) };
+                        let interval = if grants::missing(&found).is_empty() {
+                            interval
+                        } else {
+                            RETRY_INTERVAL.min(interval)
+                        };
                         let (server, address) = (target.server.clone(), target.address.clone());
                         let (ended, outcome) = (Instant::now(), Outcome::Inspected(found));
                         let event =
@@ -86,7 +89,7 @@ impl Inspector {
                         }
                         interval
                     }
-                    Err(_) => AGAIN.min(interval),
+                    Err(_) => RETRY_INTERVAL.min(interval),
                 };
                 is_requested = tokio::select! {
                     () = triggered.notified() => true,
@@ -95,16 +98,16 @@ impl Inspector {
                 };
             }
         };
-        Self { every: interval, now: trigger, task: tokio::spawn(work).abort_handle() }
+        Self { interval, trigger, task: tokio::spawn(work).abort_handle() }
     }
 
     /// Inspects now.
-    pub fn now(&self) {
-        self.now.notify_one();
+    pub fn inspect_now(&self) {
+        self.trigger.notify_one();
     }
 
     /// Changes the inspection interval.
-    pub fn set(&self, interval: Duration) {
-        self.every.send_if_modified(|current| std::mem::replace(current, interval) != interval);
+    pub fn set_interval(&self, interval: Duration) {
+        self.interval.send_if_modified(|current| std::mem::replace(current, interval) != interval);
     }
 }

@@ -3,11 +3,11 @@
 use futures::future::{BoxFuture, FutureExt as _};
 use tonic::{Response, Status};
 
-use super::{Delegation, Judged, Peers, Stamp};
+use super::{Delegation, LeaderTimestamp, Peers, VerdictTime};
 use crate::{
     core::{
-        analysis::{Code, Verdict, repairable::Ailing},
-        plan::watermarks::Marks,
+        analysis::{Code, Verdict, repairable::RepairableProblems},
+        plan::watermarks::Watermarks,
         replicated::{Change, Outcome, state::FEATURE_LEVEL},
         step::StepEnd,
     },
@@ -41,13 +41,14 @@ impl Peers for GrpcPeers {
         &self,
         node: u64,
         verdict: Verdict,
-        judged: Option<Judged>,
-    ) -> BoxFuture<'static, Result<Option<Stamp>, String>> {
+        judged: Option<VerdictTime>,
+    ) -> BoxFuture<'static, Result<Option<LeaderTimestamp>, String>> {
         let (stamp, since_ms) = judged.map_or((None, 0), |j| (Some(j.stamp.into()), j.since_ms));
         let report = Report { verdict_bytes: encode(&verdict), stamp, since_ms };
         let request = ReportRequest { reports: vec![report], applied: *self.raft.applied().borrow() };
         let client = self.client(node);
-        async move { Ok(said(client?.report(request).await)?.stamp.map(Stamp::from)) }.boxed()
+        async move { Ok(into_message(client?.report(request).await)?.stamp.map(LeaderTimestamp::from)) }
+            .boxed()
     }
 
     fn urgent(
@@ -58,7 +59,7 @@ impl Peers for GrpcPeers {
     ) -> BoxFuture<'static, Result<Verdict, String>> {
         let request = UrgentRequest { cluster: cluster.0, bound_ms, ..UrgentRequest::default() };
         let client = self.client(node);
-        async move { decode(&said(client?.urgent(request).await)?.verdict_bytes) }.boxed()
+        async move { decode(&into_message(client?.urgent(request).await)?.verdict_bytes) }.boxed()
     }
 
     fn delegate(&self, node: u64, delegation: Delegation) -> BoxFuture<'static, Result<StepEnd, String>> {
@@ -74,20 +75,24 @@ impl Peers for GrpcPeers {
             deadline_ms: within_ms,
         };
         let client = self.client(node);
-        async move { decode(&said(client?.delegate(request).await)?.end_bytes) }.boxed()
+        async move { decode(&into_message(client?.delegate(request).await)?.end_bytes) }.boxed()
     }
 
-    fn marks(&self, node: u64, cluster: ClusterId) -> BoxFuture<'static, Result<Marks, String>> {
+    fn marks(&self, node: u64, cluster: ClusterId) -> BoxFuture<'static, Result<Watermarks, String>> {
         let request = MarksRequest { cluster: cluster.0 };
         let client = self.client(node);
-        async move { decode(&said(client?.marks(request).await)?.marks_bytes) }.boxed()
+        async move { decode(&into_message(client?.marks(request).await)?.marks_bytes) }.boxed()
     }
 
-    fn ailing(&self, node: u64, cluster: ClusterId) -> BoxFuture<'static, Result<Ailing, String>> {
+    fn ailing(
+        &self,
+        node: u64,
+        cluster: ClusterId,
+    ) -> BoxFuture<'static, Result<RepairableProblems, String>> {
         let request = DeadSourcesRequest { cluster: cluster.0 };
         let client = self.client(node);
         async move {
-            let response = said(client?.dead_sources(request).await)?;
+            let response = into_message(client?.dead_sources(request).await)?;
             let dead =
                 response.servers.into_iter().map(|server| (Code::DeadIntermediateSource, ServerId(server)));
             // Skip codes that only a newer node knows, because this node could not repair them.
@@ -110,7 +115,7 @@ impl Peers for GrpcPeers {
             with_state: false,
         };
         let client = self.client(node);
-        async move { Ok(said(client?.hello(request).await)?.feature_level) }.boxed()
+        async move { Ok(into_message(client?.hello(request).await)?.feature_level) }.boxed()
     }
 
     fn hold_clients(
@@ -122,7 +127,7 @@ impl Peers for GrpcPeers {
     ) -> BoxFuture<'static, Result<bool, String>> {
         let request = v1::HoldClientsRequest { cluster: cluster.0, recovery, expires_in_ms };
         let client = self.client(node);
-        async move { Ok(said(client?.hold_clients(request).await)?.confirmed) }.boxed()
+        async move { Ok(into_message(client?.hold_clients(request).await)?.confirmed) }.boxed()
     }
 
     fn submit(
@@ -136,27 +141,27 @@ impl Peers for GrpcPeers {
             SubmitRequest { change_bytes: encode(&change), by, request_id: request_id.unwrap_or_default() };
         let client = self.client(node);
         async move {
-            let response = said(client?.submit(request).await)?;
+            let response = into_message(client?.submit(request).await)?;
             Ok((response.index, decode(&response.outcome_bytes)?))
         }
         .boxed()
     }
 }
 
-impl From<Stamp> for v1::Stamp {
-    fn from(Stamp { term, at_ms }: Stamp) -> Self {
+impl From<LeaderTimestamp> for v1::Stamp {
+    fn from(LeaderTimestamp { term, at_ms }: LeaderTimestamp) -> Self {
         Self { term, at_ms }
     }
 }
 
-impl From<v1::Stamp> for Stamp {
+impl From<v1::Stamp> for LeaderTimestamp {
     fn from(v1::Stamp { term, at_ms }: v1::Stamp) -> Self {
         Self { term, at_ms }
     }
 }
 
 /// Returns the response's message, or the peer's error text.
-fn said<T>(response: Result<Response<T>, Status>) -> Result<T, String> {
+fn into_message<T>(response: Result<Response<T>, Status>) -> Result<T, String> {
     response.map(Response::into_inner).map_err(|status| status.message().to_owned())
 }
 

@@ -10,8 +10,8 @@ use tokio::{
 
 use super::{
     Probe, Servers,
-    heartbeats::BeatReader,
-    inspector::{Inspector, Places},
+    heartbeats::HeartbeatReader,
+    inspector::{InspectionPermits, Inspector},
 };
 use crate::{
     core::{
@@ -21,22 +21,22 @@ use crate::{
     },
     executor::{Executor, Permit},
     model::{
-        access::Access, address::Address, binlog_transaction::Written, facts::ServerFacts, gtid::GtidSet,
-        lag::LagSource, server::ServerId,
+        access::Access, address::Address, binlog_transaction::BinlogTransaction, facts::ServerFacts,
+        gtid::GtidSet, lag::LagSource, server::ServerId,
     },
     probe::{self, ProbeEvent, ProbeHandle, ProbeSettings, ProbeTarget},
     session::{Account, Purpose, ReadError, Session, SessionOptions},
 };
 
 /// Timeout for reading one server.
-const READ: Duration = Duration::from_secs(3);
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for searching a server's binlogs.
-const TRAIL: Duration = Duration::from_secs(8);
+const BINLOG_SEARCH_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Access to real database servers with this node's account.
 pub struct SqlServers {
     executor: Arc<Executor>,
-    places: Places,
+    inspection_permits: InspectionPermits,
     account: Arc<Account>,
     node: u64,
     only_observed: bool,
@@ -47,7 +47,7 @@ impl SqlServers {
     /// `only_observed`, steps that would change a server are refused.
     pub fn new(executor: Executor, account: Account, node: u64, only_observed: bool) -> Self {
         let (executor, account) = (Arc::new(executor), Arc::new(account));
-        Self { executor, places: Places::default(), account, node, only_observed }
+        Self { executor, inspection_permits: InspectionPermits::default(), account, node, only_observed }
     }
 }
 
@@ -61,20 +61,21 @@ impl Servers for SqlServers {
         let (interval, inspection_events) = (settings.inventory_interval, events.clone());
         let inspector = Inspector::start(
             self.executor.clone(),
-            self.places.clone(),
+            self.inspection_permits.clone(),
             target.clone(),
             interval,
             inspection_events,
         );
         let (account, node) = (self.account.clone(), self.node);
         let probe = probe::spawn(target.clone(), account.clone(), node, settings, events.clone());
-        Box::new(Watched { probe, inspector, beats: None, account, node, target, events })
+        Box::new(ServerProbe { probe, inspector, heartbeats: None, account, node, target, events })
     }
 
     fn read(&self, address: &Address) -> BoxFuture<'_, Result<ServerFacts, ReadError>> {
         let address = address.clone();
         async move {
-            let mut reading = probe::read_once(&address, &self.account, self.node, true, READ).await?;
+            let mut reading =
+                probe::read_once(&address, &self.account, self.node, true, READ_TIMEOUT).await?;
             self.add_inherited(&address, &mut reading.facts);
             Ok(reading.facts)
         }
@@ -92,7 +93,7 @@ impl Servers for SqlServers {
     fn inspect(&self, address: &Address) -> BoxFuture<'_, Result<Option<Arc<Access>>, String>> {
         let address = address.clone();
         async move {
-            let found = self.executor.inspect(&address, true, READ).await;
+            let found = self.executor.inspect(&address, true, READ_TIMEOUT).await;
             found.map(Some).map_err(|error| error.to_string())
         }
         .boxed()
@@ -103,13 +104,16 @@ impl Servers for SqlServers {
         address: &Address,
         executed: GtidSet,
         wanted: GtidSet,
-    ) -> BoxFuture<'_, Result<Vec<Written>, String>> {
+    ) -> BoxFuture<'_, Result<Vec<BinlogTransaction>, String>> {
         let address = address.clone();
         async move {
             let options = SessionOptions::new(Purpose::Probe, self.node);
             let session = Session::open(&address, &self.account, &options).await;
             let session = session.map_err(|error| error.to_string())?;
-            session.trail(&executed, &wanted, TRAIL).await.map_err(|error| error.to_string())
+            session
+                .read_transactions(&executed, &wanted, BINLOG_SEARCH_TIMEOUT)
+                .await
+                .map_err(|error| error.to_string())
         }
         .boxed()
     }
@@ -123,7 +127,7 @@ impl Servers for SqlServers {
             let options = SessionOptions::new(Purpose::Probe, self.node);
             let session = Session::open(address, &self.account, &options).await;
             let mut session = session.map_err(|error| error.to_string())?;
-            let sets = session.run(sql, READ).await;
+            let sets = session.run(sql, READ_TIMEOUT).await;
             session.close().await;
             let sets = sets.map_err(|error| error.to_string())?;
             Ok(sets.last().and_then(|set| set.first()).map_or_else(Vec::new, |row| row.values().to_vec()))
@@ -171,17 +175,17 @@ impl Servers for SqlServers {
 }
 
 /// One server's prober, together with its inspector and heartbeat reader.
-struct Watched {
+struct ServerProbe {
     probe: ProbeHandle,
     inspector: Inspector,
-    beats: Option<BeatReader>,
+    heartbeats: Option<HeartbeatReader>,
     account: Arc<Account>,
     node: u64,
     target: ProbeTarget,
     events: mpsc::Sender<ProbeEvent>,
 }
 
-impl Probe for Watched {
+impl Probe for ServerProbe {
     fn urgent(&self, bound: Duration) -> oneshot::Receiver<ProbeEvent> {
         self.probe.urgent(bound)
     }
@@ -192,7 +196,7 @@ impl Probe for Watched {
 
     fn inventory_now(&self) {
         self.probe.inventory_now();
-        self.inspector.now();
+        self.inspector.inspect_now();
     }
 
     fn inventory_without_inspection(&self) {
@@ -200,7 +204,7 @@ impl Probe for Watched {
     }
 
     fn set(&self, settings: ProbeSettings) {
-        self.inspector.set(settings.inventory_interval);
+        self.inspector.set_interval(settings.inventory_interval);
         self.probe.set(settings);
     }
 
@@ -209,9 +213,9 @@ impl Probe for Watched {
     }
 
     fn measure(&mut self, by: Option<&LagSource>) {
-        self.beats = by.map(|source| {
+        self.heartbeats = by.map(|source| {
             let (account, target) = (self.account.clone(), self.target.clone());
-            BeatReader::start(account, self.node, target, source.clone(), self.events.clone())
+            HeartbeatReader::start(account, self.node, target, source.clone(), self.events.clone())
         });
     }
 }

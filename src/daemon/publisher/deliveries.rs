@@ -11,14 +11,14 @@ use std::{
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
 
-use super::Teller;
+use super::SinkSender;
 use crate::{
     core::{
         publish::{
-            self, Next, Recipient,
-            retry::{self, PROBLEM_MS, Verdict},
+            self, Notification, Recipient,
+            retry::{self, PROBLEM_MS, RetryDecision},
         },
-        replicated::{State, command::Told, state::DESIRED_STATE_LEVEL},
+        replicated::{State, command::DeliveryStatus, state::DESIRED_STATE_LEVEL},
     },
     model::{
         server::ClusterId,
@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// How long an abandoned event is reported as a problem, unless a later one of its kind is delivered.
-const GIVEN_UP_SHOWN_MS: u64 = 3_600_000;
+const ABANDONED_PROBLEM_MS: u64 = 3_600_000;
 /// The interval at which such problems are checked for expiry.
 const EXPIRY_INTERVAL_MS: u64 = 60_000;
 
@@ -37,16 +37,16 @@ const LIST_CONCURRENCY: usize = 32;
 
 /// The pending events of one sink.
 pub(super) struct Deliveries {
-    teller: Teller,
+    sender: SinkSender,
     /// The queue of each cluster, and under `None` that of the whole group. No queue is empty.
     queues: BTreeMap<Option<ClusterId>, Queue>,
     /// The last event that was considered for a queue.
-    seen: EventId,
+    last_scanned: EventId,
     /// The end of the receiver's last `Retry-After`.
     paused_until_ms: u64,
     /// The abandoned events that are still reported as problems, each with the time at which it was first
     /// noticed.
-    given_up: BTreeMap<EventId, u64>,
+    abandoned: BTreeMap<EventId, u64>,
     expire_at_ms: u64,
 }
 
@@ -60,7 +60,7 @@ struct Queue {
 }
 
 struct Delivery {
-    next: Next,
+    next: Notification,
     /// The recipients that are not done yet.
     recipients: VecDeque<Recipient>,
     /// The errors of the recipients for which delivery was abandoned.
@@ -93,23 +93,23 @@ impl Delivery {
 }
 
 impl Deliveries {
-    pub(super) fn new(sender: Teller) -> Self {
+    pub(super) fn new(sender: SinkSender) -> Self {
         let last_scanned =
-            sender.tools.read(|state| state.cursors.get(&sender.name).copied().unwrap_or_default());
+            sender.context.read(|state| state.cursors.get(&sender.name).copied().unwrap_or_default());
         Self {
-            teller: sender,
+            sender,
             queues: BTreeMap::new(),
-            seen: last_scanned,
+            last_scanned,
             paused_until_ms: 0,
-            given_up: BTreeMap::new(),
+            abandoned: BTreeMap::new(),
             expire_at_ms: 0,
         }
     }
 
     pub(super) async fn run(mut self) {
-        let context = self.teller.tools.clone();
+        let context = self.sender.context.clone();
         let mut applied = context.ports.log.applied();
-        let concurrency = if self.teller.sink.hooks().is_empty() { 1 } else { LIST_CONCURRENCY };
+        let concurrency = if self.sender.sink.hooks().is_empty() { 1 } else { LIST_CONCURRENCY };
         let mut running = FuturesUnordered::new();
         loop {
             applied.mark_unchanged();
@@ -120,7 +120,7 @@ impl Deliveries {
             });
             match due {
                 Some((due_ms, cluster)) if due_ms <= now_ms => {
-                    running.extend(self.begin(cluster).map(|delivery| self.teller.clone().advance(delivery)));
+                    running.extend(self.begin(cluster).map(|delivery| self.sender.clone().advance(delivery)));
                 }
                 _ if self.expire_at_ms <= now_ms => self.expire_problems(now_ms).await,
                 _ => {
@@ -141,13 +141,14 @@ impl Deliveries {
     }
 
     fn enqueue(&mut self, state: &State) {
-        while let Some(entry) = state.next_event(&self.teller.sink, self.seen) {
-            self.seen = entry.id();
-            if !state.is_handled(&self.teller.name, entry.cluster.as_ref(), entry.id()) {
+        while let Some(entry) = state.next_event(&self.sender.sink, self.last_scanned) {
+            self.last_scanned = entry.id();
+            if !state.is_handled(&self.sender.name, entry.cluster.as_ref(), entry.id()) {
                 self.queues.entry(entry.cluster.clone()).or_default().events.push_back(entry.id());
             }
         }
-        self.seen = state.audit.back().map_or(self.seen, |last| last.id().max(self.seen));
+        self.last_scanned =
+            state.audit.back().map_or(self.last_scanned, |last| last.id().max(self.last_scanned));
     }
 
     /// Returns the queue to serve next, and when it is due. Among queues that are due, it is the one with the
@@ -172,14 +173,14 @@ impl Deliveries {
         let event = *queue.events.front()?;
         let new = |state: &State| {
             let entry = state.event(event)?;
-            let recipients = publish::recipients(state, &self.teller.sink, entry).into();
-            let next = Next::of(state, entry);
+            let recipients = publish::recipients(state, &self.sender.sink, entry).into();
+            let next = Notification::from_entry(state, entry);
             Some(Delivery { next, recipients, failures: Vec::new(), retry: None, paused_until_ms: 0 })
         };
-        let delivery = queue.current.take().or_else(|| self.teller.tools.read(new));
+        let delivery = queue.current.take().or_else(|| self.sender.context.read(new));
         queue.is_running = true;
         if delivery.is_none() {
-            tracing::warn!(sink = self.teller.name, %event, "an event was trimmed from the audit log before it could be delivered");
+            tracing::warn!(sink = self.sender.name, %event, "an event was trimmed from the audit log before it could be delivered");
             self.remove_first(&cluster);
         }
         delivery
@@ -209,8 +210,8 @@ impl Deliveries {
     /// no successor whose delivery would clear them.
     async fn expire_problems(&mut self, now_ms: u64) {
         self.expire_at_ms = now_ms + EXPIRY_INTERVAL_MS;
-        let name = &self.teller.name;
-        let reported: BTreeMap<EventId, Option<ClusterId>> = self.teller.tools.read(|state| {
+        let name = &self.sender.name;
+        let reported: BTreeMap<EventId, Option<ClusterId>> = self.sender.context.read(|state| {
             let group_event = state.sink_progress.get(name).and_then(|progress| progress.failed_group_event);
             let failures = state.clusters.values().filter_map(|cluster| {
                 let event = cluster.untold.get(name)?.event;
@@ -218,23 +219,23 @@ impl Deliveries {
             });
             failures.filter(|(event, cluster)| state.is_handled(name, cluster.as_ref(), *event)).collect()
         });
-        self.given_up.retain(|event, _| reported.contains_key(event));
+        self.abandoned.retain(|event, _| reported.contains_key(event));
         for (event, cluster) in reported {
-            if now_ms - *self.given_up.entry(event).or_insert(now_ms) >= GIVEN_UP_SHOWN_MS {
-                self.teller.record(event, cluster, Told::Taken).await;
+            if now_ms - *self.abandoned.entry(event).or_insert(now_ms) >= ABANDONED_PROBLEM_MS {
+                self.sender.record(event, cluster, DeliveryStatus::Taken).await;
             }
         }
     }
 }
 
-impl Teller {
+impl SinkSender {
     /// Delivers an event as far as possible now, and records the result if no recipient is left.
     async fn advance(self, mut delivery: Delivery) -> Delivery {
         self.deliver(&mut delivery).await;
         if delivery.recipients.is_empty() {
             let status = match delivery.failures.is_empty() {
-                true => Told::Taken,
-                false => Told::GivenUp { why: delivery.failures.join("; ") },
+                true => DeliveryStatus::Taken,
+                false => DeliveryStatus::GivenUp { why: delivery.failures.join("; ") },
             };
             self.record(delivery.next.id, delivery.next.cluster.clone(), status).await;
         }
@@ -243,7 +244,7 @@ impl Teller {
 
     /// Goes through the recipients in order, until all are done or one has to wait for a retry.
     async fn deliver(&self, delivery: &mut Delivery) {
-        let (context, event) = (self.tools.clone(), delivery.next.id);
+        let (context, event) = (self.context.clone(), delivery.next.id);
         while let Some(recipient) = delivery.recipients.front().cloned() {
             let to = &recipient.sink.to;
             if context.read(|state| delivery.is_superseded(state)) {
@@ -272,18 +273,22 @@ impl Teller {
         }
     }
 
-    async fn attempt(&self, Recipient { sink, .. }: &Recipient, next: Next) -> Result<(), DeliveryError> {
-        let attempt = self.outlets.deliver(sink, next);
+    async fn attempt(
+        &self,
+        Recipient { sink, .. }: &Recipient,
+        next: Notification,
+    ) -> Result<(), DeliveryError> {
+        let attempt = self.transport.deliver(sink, next);
         let late = || {
             Err(format!("{} did not finish within {} ms and was cancelled", sink.to, sink.timeout_ms).into())
         };
-        self.tools.within(Duration::from_millis(sink.timeout_ms), attempt).await.unwrap_or_else(late)
+        self.context.within(Duration::from_millis(sink.timeout_ms), attempt).await.unwrap_or_else(late)
     }
 
     /// Schedules the next attempt and reports a persistent failure. Returns false if the time for retries is
     /// over.
     async fn schedule_retry(&self, delivery: &mut Delivery, error: &DeliveryError, began_ms: u64) -> bool {
-        let (sink, now_ms) = (&self.sink, self.tools.now_ms());
+        let (sink, now_ms) = (&self.sink, self.context.now_ms());
         let retry = delivery.retry.get_or_insert(Retry { began_ms, ..Retry::default() });
         retry.attempts += 1;
         let failing_ms = now_ms.saturating_sub(retry.began_ms);
@@ -291,13 +296,15 @@ impl Teller {
             error.retry_after.unwrap_or_default().min(Duration::from_millis(sink.give_up_after_ms));
         let requested_ms = requested.as_millis() as u64;
         delivery.paused_until_ms = now_ms + requested_ms;
-        let Verdict::Again { pause_ms, problem } = retry::after(sink, retry.attempts, failing_ms) else {
+        let RetryDecision::Again { pause_ms, problem } =
+            retry::after_failure(sink, retry.attempts, failing_ms)
+        else {
             return false;
         };
         retry.due_ms = now_ms + pause_ms;
         if (problem || requested_ms >= PROBLEM_MS) && retry.reported.as_ref() != Some(&error.why) {
             retry.reported = Some(error.why.clone());
-            let status = Told::Failing { why: error.why.clone() };
+            let status = DeliveryStatus::Failing { why: error.why.clone() };
             self.record(delivery.next.id, delivery.next.cluster.clone(), status).await;
         }
         true

@@ -9,11 +9,11 @@ use std::{
 
 use futures::future::{BoxFuture, FutureExt as _};
 
-use super::Tell;
+use super::SinkTransport;
 use crate::{
     config::{self, Config},
-    core::publish::Next,
-    daemon::ports::Said,
+    core::publish::Notification,
+    daemon::ports::HookResult,
     model::{
         shell,
         sinks::{Destination, Primary, Sink},
@@ -28,7 +28,7 @@ use crate::{
 
 /// The commands, webhooks and stores of this node's configuration file.
 #[derive(Default)]
-pub struct Outlets(RwLock<Arc<Endpoints>>);
+pub struct SinkEndpoints(RwLock<Arc<Endpoints>>);
 
 /// The result of one reading of the file. An attempt that is running keeps the definitions that it started with.
 #[derive(Default)]
@@ -41,14 +41,14 @@ struct Endpoints {
     host: String,
 }
 
-impl Outlets {
-    pub fn of(config: &Config) -> Self {
-        Self(RwLock::new(Arc::new(Endpoints::of(config))))
+impl SinkEndpoints {
+    pub fn from_config(config: &Config) -> Self {
+        Self(RwLock::new(Arc::new(Endpoints::from_config(config))))
     }
 
     /// Replaces all definitions with those of a file that was read again.
     pub fn reload(&self, config: &Config) {
-        let endpoints = Arc::new(Endpoints::of(config));
+        let endpoints = Arc::new(Endpoints::from_config(config));
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = endpoints;
     }
 
@@ -70,13 +70,13 @@ impl Outlets {
     }
 
     /// Runs a command as a hook. Its exit status decides the result.
-    pub fn ask(&self, name: &str, event: Next) -> BoxFuture<'static, Said> {
+    pub fn run_hook(&self, name: &str, event: Notification) -> BoxFuture<'static, HookResult> {
         let (endpoints, name) = (self.current(), name.to_owned());
         async move {
             match endpoints.run(&name, event).await {
-                Ok(Ok(())) => Said::Yes,
-                Ok(Err(why)) => Said::No(why),
-                Err(why) => Said::Nothing(why),
+                Ok(Ok(())) => HookResult::Yes,
+                Ok(Err(why)) => HookResult::No(why),
+                Err(why) => HookResult::Nothing(why),
             }
         }
         .boxed()
@@ -84,7 +84,7 @@ impl Outlets {
 }
 
 impl Endpoints {
-    fn of(config: &Config) -> Self {
+    fn from_config(config: &Config) -> Self {
         let stores = config.stores.iter().map(|(name, store)| (name.clone(), store_client(store)));
         let webhooks = config.webhooks.iter().map(|(name, hook)| {
             let headers = hook.headers.clone().into_iter().collect();
@@ -105,21 +105,21 @@ impl Endpoints {
         }
     }
 
-    fn lacks(&self, section: &str, name: &str) -> String {
+    fn undefined_error(&self, section: &str, name: &str) -> String {
         format!("`[{section}]` in the configuration file of the leader ({}) has no `{name}`", self.host)
     }
 
     /// Runs a command. The outer error means that it has no exit status.
-    async fn run(&self, name: &str, next: Next) -> Result<Result<(), String>, String> {
-        command::ask_inheriting(self.program(name, next)?, self.inheritance.clone()).await
+    async fn run(&self, name: &str, next: Notification) -> Result<Result<(), String>, String> {
+        command::run_for_status_inheriting(self.program(name, next)?, self.inheritance.clone()).await
     }
 
-    fn program(&self, name: &str, mut next: Next) -> Result<Program, String> {
+    fn program(&self, name: &str, mut next: Notification) -> Result<Program, String> {
         let Some(argv @ [path, ..]) = self.commands.get(name).map(Vec::as_slice) else {
-            return Err(self.lacks("commands", name));
+            return Err(self.undefined_error("commands", name));
         };
-        next.names.on(&self.host);
-        let Next { event, names, .. } = &next;
+        next.names.set_node_host(&self.host);
+        let Notification { event, names, .. } = &next;
         let mut environment: Vec<(String, String)> =
             names.environment().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
         let (script, is_forwarded) = (shell::script_index(argv), shell::forwards_to_shell(argv));
@@ -144,11 +144,11 @@ impl Endpoints {
         Ok(Program { path: path.into(), arguments, environment, input })
     }
 
-    async fn post(&self, name: &str, mut next: Next) -> Result<(), DeliveryError> {
-        let (hook, client) = self.webhooks.get(name).ok_or_else(|| self.lacks("webhooks", name))?;
-        next.names.on(&self.host);
+    async fn post(&self, name: &str, mut next: Notification) -> Result<(), DeliveryError> {
+        let (hook, client) = self.webhooks.get(name).ok_or_else(|| self.undefined_error("webhooks", name))?;
+        next.names.set_node_host(&self.host);
         let body = match &hook.body {
-            Some(body) => next.names.fill(body, inside_quotes).into_bytes(),
+            Some(body) => next.names.fill(body, escape_json).into_bytes(),
             None => serde_json::to_vec(&next.event).map_err(|error| error.to_string())?,
         };
         let (url, secret, ca) = (hook.url.clone(), hook.secret_file.clone(), hook.ca.clone());
@@ -156,9 +156,9 @@ impl Endpoints {
     }
 
     async fn publish(&self, name: &str, primaries: Vec<Primary>) -> Result<(), String> {
-        let store = self.stores.get(name).ok_or_else(|| self.lacks("stores", name))?;
+        let store = self.stores.get(name).ok_or_else(|| self.undefined_error("stores", name))?;
         for primary in primaries {
-            if store.keep(&primary).await? {
+            if store.publish(&primary).await? {
                 tracing::info!(cluster = primary.cluster, primary = %primary.address, "wrote the cluster's primary to the store");
             }
         }
@@ -177,17 +177,17 @@ fn store_client(store: &config::Store) -> StoreClient {
 }
 
 /// Escapes a value for use inside a JSON string.
-fn inside_quotes(value: &str) -> String {
+fn escape_json(value: &str) -> String {
     let quoted = serde_json::Value::from(value).to_string();
     quoted[1..quoted.len() - 1].to_owned()
 }
 
-impl Tell for Outlets {
-    fn tell(&self, sink: &Sink, next: Next) -> BoxFuture<'static, Result<(), String>> {
+impl SinkTransport for SinkEndpoints {
+    fn tell(&self, sink: &Sink, next: Notification) -> BoxFuture<'static, Result<(), String>> {
         self.deliver(sink, next).map(|result| result.map_err(|error| error.why)).boxed()
     }
 
-    fn deliver(&self, sink: &Sink, next: Next) -> BoxFuture<'static, Result<(), DeliveryError>> {
+    fn deliver(&self, sink: &Sink, next: Notification) -> BoxFuture<'static, Result<(), DeliveryError>> {
         let (endpoints, to) = (self.current(), sink.to.clone());
         async move {
             match &to {

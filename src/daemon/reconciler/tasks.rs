@@ -7,16 +7,16 @@ use tokio::sync::{Semaphore, oneshot};
 
 use crate::{
     core::{
-        analysis::repairable::Ailing,
-        operation::{authorization::Warrant, sequence::rejoin::Rejoin},
+        analysis::repairable::RepairableProblems,
+        operation::{authorization::Authorization, sequence::rejoin::Rejoin},
         reconcile::{AfterStep, Outcome, Response, Task},
         replicated::{self, Change, StepRecord, command::StartRecovery},
-        step::{Action, Chore, Step, StepEnd},
+        step::{Action, ServerCommand, Step, StepEnd},
     },
     daemon::{
-        context::Tools,
-        driver::{Driver, Hindered},
-        group::SELF,
+        context::NodeContext,
+        driver::{Driver, StepError},
+        group::SYSTEM_USER,
         leader::{LeaderHandle, Message, StartError},
         observer::ObserverHandle,
         pre_hooks,
@@ -30,37 +30,37 @@ use crate::{
 /// The timeout of reading one server over a new connection.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout of a request to another node.
-const ASK_TIMEOUT: Duration = Duration::from_millis(500);
+const PEER_TIMEOUT: Duration = Duration::from_millis(500);
 /// The timeout of a request for a node's feature level. It is longer because the nodes of a new group may
 /// still be connecting.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(1);
 /// If pre-hooks take longer than this, the reason for the repair is checked again, milliseconds.
 const SLOW_HOOKS_MS: u64 = 500;
 /// How many servers run an operator's query at a time.
-const QUERIES_AT_ONCE: usize = 16;
+const MAX_CONCURRENT_QUERIES: usize = 16;
 
 /// Executes the reconciler's tasks during one term.
 #[derive(Clone)]
 pub(super) struct Worker {
-    pub tools: Tools,
+    pub context: NodeContext,
     pub observer: ObserverHandle,
     pub term: u64,
     leader: LeaderHandle,
     queries: Arc<Semaphore>,
 }
 
-impl From<Hindered> for Outcome {
-    fn from(error: Hindered) -> Self {
+impl From<StepError> for Outcome {
+    fn from(error: StepError) -> Self {
         match error {
-            Hindered::Here(_) => Self::Postponed,
-            Hindered::There(why) => Self::Failed(why),
+            StepError::Here(_) => Self::Postponed,
+            StepError::There(why) => Self::Failed(why),
         }
     }
 }
 
 impl Worker {
-    pub fn new(context: Tools, observer: ObserverHandle, leader: LeaderHandle, term: u64) -> Self {
-        Self { tools: context, observer, term, leader, queries: Arc::new(Semaphore::new(QUERIES_AT_ONCE)) }
+    pub fn new(context: NodeContext, observer: ObserverHandle, leader: LeaderHandle, term: u64) -> Self {
+        Self { context, observer, term, leader, queries: Arc::new(Semaphore::new(MAX_CONCURRENT_QUERIES)) }
     }
 
     pub async fn perform(&self, cluster: Option<&ClusterId>, task: Task) -> Outcome {
@@ -71,8 +71,11 @@ impl Worker {
                 self.run(cluster, warrant, step, Duration::from_millis(timeout_ms), then).await
             }
             Task::Rejoin { order, primary } => {
-                let driver =
-                    Driver::new(&self.tools, self.term, Warrant::Rejoin(order.id, primary.server.clone()));
+                let driver = Driver::new(
+                    &self.context,
+                    self.term,
+                    Authorization::Rejoin(order.id, primary.server.clone()),
+                );
                 driver
                     .run(&mut Rejoin::new(order, primary))
                     .await
@@ -84,23 +87,23 @@ impl Worker {
             }
             Task::Read(batches) => Outcome::Answered(self.read(batches).await),
             Task::Query { addresses, sql } => Outcome::Answered(self.query(addresses, &sql).await),
-            Task::AskProblems(clusters) => Outcome::Answered(self.ask_problems(&clusters).await),
-            Task::AskLevels => Outcome::Answered(self.ask_levels().await),
+            Task::AskProblems(clusters) => Outcome::Answered(self.fetch_peer_problems(&clusters).await),
+            Task::AskLevels => Outcome::Answered(self.fetch_peer_levels().await),
             Task::Fail(why) => Outcome::Failed(why),
         }
     }
 
     async fn propose_after_hooks(&self, change: Change) -> Outcome {
-        let began_ms = self.tools.now_ms();
-        if let Err(refusal) = pre_hooks::before(&self.tools, self.term, &change).await {
+        let began_ms = self.context.now_ms();
+        if let Err(refusal) = pre_hooks::run_all(&self.context, self.term, &change).await {
             return refusal.into();
         }
         // While slow hooks ran, the dead source may have returned, or an operator may have disabled recoveries.
         if let Change::StartOperation(start) = &change
-            && self.tools.now_ms().saturating_sub(began_ms) > SLOW_HOOKS_MS
+            && self.context.now_ms().saturating_sub(began_ms) > SLOW_HOOKS_MS
         {
-            let problems = self.observer.ailing(start.cluster.clone()).await.unwrap_or_default();
-            let is_enabled = self.tools.read(|state| {
+            let problems = self.observer.repairable_problems(start.cluster.clone()).await.unwrap_or_default();
+            let is_enabled = self.context.read(|state| {
                 state.clusters.get(&start.cluster).is_some_and(|cluster| state.repairs_sources(cluster))
             });
             if !is_enabled
@@ -121,7 +124,12 @@ impl Worker {
             _ => None,
         };
         let name = change.name();
-        match self.tools.group.propose(self.term, change, SELF, None).await.map(|committed| committed.outcome)
+        match self
+            .context
+            .group
+            .propose(self.term, change, SYSTEM_USER, None)
+            .await
+            .map(|committed| committed.outcome)
         {
             Ok(replicated::Outcome::Refused(refusal)) => refusal.into(),
             Ok(_) => {
@@ -139,13 +147,15 @@ impl Worker {
 
     async fn switch_over(&self, start: Box<StartRecovery>) -> Outcome {
         if let Err(refusal) =
-            pre_hooks::before(&self.tools, self.term, &Change::StartRecovery(start.clone())).await
+            pre_hooks::run_all(&self.context, self.term, &Change::StartRecovery(start.clone())).await
         {
             return refusal.into();
         }
         tracing::info!(cluster = %start.cluster, "switching over to the preferred server, which has caught up");
         let (reply, response) = oneshot::channel();
-        self.leader.tell(Message::Operator { start, by: SELF.to_owned(), request_id: None, reply }).await;
+        self.leader
+            .send(Message::Operator { start, by: SYSTEM_USER.to_owned(), request_id: None, reply })
+            .await;
         match response.await {
             Ok(Ok(_)) => Outcome::Done,
             Ok(Err(StartError::Refused(refusal))) => refusal.into(),
@@ -156,18 +166,19 @@ impl Worker {
     async fn run(
         &self,
         cluster: Option<&ClusterId>,
-        warrant: Warrant,
+        warrant: Authorization,
         step: Step,
         timeout: Duration,
         then: AfterStep,
     ) -> Outcome {
-        let began_ms = self.tools.now_ms();
-        let end = match Driver::new(&self.tools, self.term, warrant).step(step.clone(), timeout).await {
+        let began_ms = self.context.now_ms();
+        let end = match Driver::new(&self.context, self.term, warrant).step(step.clone(), timeout).await {
             Ok(end) => end,
             Err(error) => return error.into(),
         };
         match &step.action {
-            Action::KillPredecessors | Action::Tend(Chore::WriteProbe | Chore::Mark { .. }) => {}
+            Action::KillPredecessors
+            | Action::Tend(ServerCommand::WriteProbe | ServerCommand::Mark { .. }) => {}
             _ if !end.is_done() => {}
             Action::Tend(command) => tracing::info!(server = %step.target.address, %end, "{command}"),
             _ => tracing::info!(%step, %end, "a step of the reconciler finished"),
@@ -185,13 +196,13 @@ impl Worker {
         let record = StepRecord {
             step: step.action.name().to_owned(),
             server: step.target.address.to_string(),
-            node: self.tools.node_id(),
+            node: self.context.node_id(),
             outcome: end.to_string(),
-            at_ms: self.tools.read(|state| {
+            at_ms: self.context.read(|state| {
                 let started_ms = state.recoveries.get(&recovery).map_or(0, |recovery| recovery.started_ms);
                 state.log_time_ms.saturating_sub(started_ms)
             }),
-            took_ms: self.tools.now_ms().saturating_sub(began_ms),
+            took_ms: self.context.now_ms().saturating_sub(began_ms),
         };
         self.propose(Change::RecordSteps { recovery, steps: vec![record] }).await
     }
@@ -205,47 +216,57 @@ impl Worker {
 
     async fn read(&self, batches: Vec<Vec<Address>>) -> Response {
         let request = async |address: Address| {
-            let facts = match self.tools.within(READ_TIMEOUT, self.tools.ports.servers.read(&address)).await {
-                Some(facts) => facts.map_err(|error| error.to_string()),
-                None => Err("the read timed out".to_owned()),
-            };
+            let facts =
+                match self.context.within(READ_TIMEOUT, self.context.ports.servers.read(&address)).await {
+                    Some(facts) => facts.map_err(|error| error.to_string()),
+                    None => Err("the read timed out".to_owned()),
+                };
             (address, facts)
         };
         let mut read = BTreeMap::new();
         for batch in batches {
             read.extend(join_all(batch.into_iter().map(request)).await);
         }
-        Response::Facts { read, unique: self.tools.ports.host.unique() }
+        Response::Facts { read, unique: self.context.ports.host.unique() }
     }
 
     async fn query(&self, addresses: Vec<Address>, sql: &str) -> Response {
         let request = async |address: Address| {
             let _permit = self.queries.acquire().await;
-            let row = self.tools.ports.servers.query(&address, sql).await;
+            let row = self.context.ports.servers.query(&address, sql).await;
             (address, row)
         };
         Response::Rows(join_all(addresses.into_iter().map(request)).await.into_iter().collect())
     }
 
-    async fn ask_problems(&self, clusters: &[ClusterId]) -> Response {
-        let (peers, nodes) = (&self.tools.ports.peers, self.tools.ports.log.membership().nodes);
+    async fn fetch_peer_problems(&self, clusters: &[ClusterId]) -> Response {
+        let (peers, nodes) = (&self.context.ports.peers, self.context.ports.log.membership().nodes);
         let request = async |node: u64| {
             let requests =
-                clusters.iter().map(|id| self.tools.within(ASK_TIMEOUT, peers.ailing(node, id.clone())));
-            let problems: Option<Vec<Ailing>> =
+                clusters.iter().map(|id| self.context.within(PEER_TIMEOUT, peers.ailing(node, id.clone())));
+            let problems: Option<Vec<RepairableProblems>> =
                 join_all(requests).await.into_iter().map(|problems| problems?.ok()).collect();
             Some((node, problems?.into_iter().flatten().collect()))
         };
-        let others = nodes.into_keys().filter(|node| *node != self.tools.node_id());
+        let others = nodes.into_keys().filter(|node| *node != self.context.node_id());
         Response::Problems(join_all(others.map(request)).await.into_iter().flatten().collect())
     }
 
-    async fn ask_levels(&self) -> Response {
+    async fn fetch_peer_levels(&self) -> Response {
         let request = async |node: u64| {
-            Some((node, self.tools.within(LEVEL_TIMEOUT, self.tools.ports.peers.level(node)).await?.ok()?))
+            Some((
+                node,
+                self.context.within(LEVEL_TIMEOUT, self.context.ports.peers.level(node)).await?.ok()?,
+            ))
         };
-        let others =
-            self.tools.ports.log.membership().voters.into_iter().filter(|node| *node != self.tools.node_id());
+        let others = self
+            .context
+            .ports
+            .log
+            .membership()
+            .voters
+            .into_iter()
+            .filter(|node| *node != self.context.node_id());
         Response::Levels(join_all(others.map(request)).await.into_iter().flatten().collect())
     }
 }

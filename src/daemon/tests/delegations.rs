@@ -4,23 +4,24 @@ use std::sync::Arc;
 
 use tokio::time::Duration;
 
-use super::fake_ports::{World, start};
+use super::fake_ports::{FakePorts, start};
 use crate::{
     core::{
-        replicated::{Change, Ending, Kind, Outcome},
+        replicated::{Change, Ending, Outcome, RecoveryKind},
         samples,
         step::{Action, Step, StepEnd},
     },
-    daemon::{actors, peer::Answers, ports::Delegation},
+    daemon::{actors, peer::PeerHandler, ports::Delegation},
     model::{gtid::GtidSet, server::Flavor},
 };
 
 /// Returns node 1 as a follower of node 2 in term 2, and the id of a failover that node 2 has started.
-fn follower() -> (Arc<World>, Answers, u64) {
-    let world = World::new();
+fn follower() -> (Arc<FakePorts>, PeerHandler, u64) {
+    let world = FakePorts::new();
     world.led_by(2, 2);
     let handler = actors::start(world.ports()).answers;
-    let Outcome::Done { id, .. } = world.commit(Change::StartRecovery(Box::new(start(Kind::Failover))))
+    let Outcome::Done { id, .. } =
+        world.commit(Change::StartRecovery(Box::new(start(RecoveryKind::Failover))))
     else {
         panic!("not started")
     };
@@ -28,14 +29,14 @@ fn follower() -> (Arc<World>, Answers, u64) {
 }
 
 /// Returns the request of the leader of `term` to fence the recovery's old primary.
-fn fence(world: &World, recovery: u64, term: u64) -> Delegation {
+fn fence(world: &FakePorts, recovery: u64, term: u64) -> Delegation {
     let target = world.recovery(recovery).old_primary;
     let step = Step::new(target, Action::Fence);
     Delegation { recovery, term, step, within: Duration::from_secs(1) }
 }
 
 /// Asserts that the delegation is refused with a message containing `expected`, and that no step was started.
-async fn refused(world: &World, handler: &Answers, delegation: Delegation, expected: &str) {
+async fn assert_refused(world: &FakePorts, handler: &PeerHandler, delegation: Delegation, expected: &str) {
     let end = handler.delegate(delegation).await;
     assert!(
         matches!(&end, StepEnd::Refused { why } if why.contains(expected)),
@@ -44,7 +45,7 @@ async fn refused(world: &World, handler: &Answers, delegation: Delegation, expec
     assert_eq!(world.begun().0, Vec::<String>::new());
 }
 
-fn give_up(recovery: u64) -> Change {
+fn abort(recovery: u64) -> Change {
     Change::BeginUndo { recovery, why: "cancelled by the client".into(), fence_unknown: false }
 }
 
@@ -60,20 +61,20 @@ async fn the_fence_of_a_running_recovery_is_sent() {
 async fn a_fence_is_refused_if_the_requester_does_not_own_the_recovery() {
     let (world, handler, id) = follower();
     for term in [1, 3] {
-        refused(&world, &handler, fence(&world, id, term), "belongs to term 2").await;
+        assert_refused(&world, &handler, fence(&world, id, term), "belongs to term 2").await;
     }
     world.led_by(3, 3);
     let taken = world.commit(Change::TakeOver { recovery: id, evidence: vec![] });
     assert!(matches!(taken, Outcome::Done { .. }), "{taken:?}");
-    refused(&world, &handler, fence(&world, id, 2), "belongs to term 3").await;
+    assert_refused(&world, &handler, fence(&world, id, 2), "belongs to term 3").await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_fence_is_refused_for_an_aborted_or_finished_recovery() {
     let (world, handler, id) = follower();
     let delegation = fence(&world, id, 2);
-    assert!(matches!(world.commit(give_up(id)), Outcome::Done { .. }));
-    refused(&world, &handler, delegation.clone(), "was aborted").await;
+    assert!(matches!(world.commit(abort(id)), Outcome::Done { .. }));
+    assert_refused(&world, &handler, delegation.clone(), "was aborted").await;
     let finish = Change::FinishRecovery {
         recovery: id,
         ending: Ending::Cancelled,
@@ -83,15 +84,15 @@ async fn a_fence_is_refused_for_an_aborted_or_finished_recovery() {
         candidate_open: false,
     };
     assert!(matches!(world.commit(finish), Outcome::Done { .. }));
-    refused(&world, &handler, delegation, "is not running").await;
+    assert_refused(&world, &handler, delegation, "is not running").await;
 }
 
 /// The recovery is aborted while this node opens its session and waits for the read barrier.
 #[tokio::test(start_paused = true)]
 async fn a_fence_is_refused_if_the_recovery_is_aborted_meanwhile() {
     let (world, handler, id) = follower();
-    world.commit_behind("read_barrier", give_up(id));
-    refused(&world, &handler, fence(&world, id, 2), "was aborted").await;
+    world.commit_after("read_barrier", abort(id));
+    assert_refused(&world, &handler, fence(&world, id, 2), "was aborted").await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -105,7 +106,7 @@ async fn nothing_but_the_fence_of_the_old_primary_is_delegated() {
     };
     for step in [another, writable] {
         let delegation = Delegation { step, ..fence.clone() };
-        refused(&world, &handler, delegation, "only the fence of the old primary").await;
+        assert_refused(&world, &handler, delegation, "only the fence of the old primary").await;
     }
 }
 
@@ -113,5 +114,5 @@ async fn nothing_but_the_fence_of_the_old_primary_is_delegated() {
 async fn a_fence_is_refused_until_the_recovery_is_applied_locally() {
     let (world, handler, id) = follower();
     let delegation = Delegation { recovery: id + 1, ..fence(&world, id, 2) };
-    refused(&world, &handler, delegation, "has not applied").await;
+    assert_refused(&world, &handler, delegation, "has not applied").await;
 }

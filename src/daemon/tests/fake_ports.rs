@@ -19,17 +19,20 @@ use tokio::{
 
 use crate::{
     core::{
-        analysis::{Verdict, repairable::Ailing},
-        plan::watermarks::Marks,
-        publish::Next,
+        analysis::{Verdict, repairable::RepairableProblems},
+        plan::watermarks::Watermarks,
+        publish::Notification,
         replicated::{
-            Change, Command, Course, EventKind, Kind, Outcome, Recovery, State, command::StartRecovery,
+            Change, Command, EventKind, OperationStatus, Outcome, Recovery, RecoveryKind, State,
+            command::StartRecovery,
         },
         samples,
         step::{Step, StepEnd, StepReport},
         structure::Target,
     },
-    daemon::ports::{Delegation, Host, Judged, Log, Peers, Ports, Probe, Said, Servers, Stamp},
+    daemon::ports::{
+        Delegation, HookResult, Host, LeaderTimestamp, Log, Peers, Ports, Probe, Servers, VerdictTime,
+    },
     executor::Permit,
     model::{
         address::Address,
@@ -47,38 +50,38 @@ pub const ME: u64 = 1;
 const DEADLINE: Duration = Duration::from_secs(30);
 
 /// The state behind the fake ports, which tests control and inspect.
-pub struct World {
+pub struct FakePorts {
     state: Mutex<State>,
     leadership: watch::Sender<Leadership>,
     applied: watch::Sender<u64>,
     /// The name of the commands that block until they are released.
     held: Mutex<Option<&'static str>>,
-    let_go: Notify,
+    released: Notify,
     /// The name of the commands whose proposal fails with an unknown outcome.
     lost: Mutex<Option<&'static str>>,
     /// A command that another node commits right after the next command with the given name, or at the next
     /// read barrier.
-    behind: Mutex<Option<(&'static str, Command)>>,
+    injected: Mutex<Option<(&'static str, Command)>>,
     /// Each step or driver started for a recovery, such as `drain of 11 in term 1`, and whether this node
     /// owned the recovery then.
     begun: Mutex<Vec<(String, bool)>>,
     /// The names of the steps that this node ran itself.
     ran: Mutex<Vec<String>>,
-    news: Notify,
-    opens_anew: Mutex<bool>,
+    step_started: Notify,
+    opens_new_sessions: Mutex<bool>,
     /// Whether the process has stalled unnoticed. The next step of an operation detects it.
-    paused: AtomicBool,
-    woke: Mutex<Option<Instant>>,
-    named: AtomicU64,
+    has_stalled: AtomicBool,
+    stall_ended_at: Mutex<Option<Instant>>,
+    next_unique_id: AtomicU64,
     began: Instant,
     suspended_ms: AtomicU64,
     /// The result of every hook. With `None`, hooks never finish.
-    pub says: Mutex<Option<Said>>,
+    pub hook_result: Mutex<Option<HookResult>>,
     /// The commands that were run as pre-hooks, in order.
     pub hooks_run: Mutex<Vec<String>>,
 }
 
-impl World {
+impl FakePorts {
     /// Creates ports in which node 1 is the leader in term 1, with one healthy cluster of four servers.
     pub fn new() -> Arc<Self> {
         let voters = (1..=3).map(|n| (n, format!("i{n}"))).collect();
@@ -90,19 +93,19 @@ impl World {
             leadership: watch::channel(Leadership::default()).0,
             applied: watch::channel(10).0,
             held: Mutex::new(None),
-            let_go: Notify::new(),
+            released: Notify::new(),
             lost: Mutex::new(None),
-            behind: Mutex::new(None),
+            injected: Mutex::new(None),
             begun: Mutex::new(Vec::new()),
             ran: Mutex::new(Vec::new()),
-            news: Notify::new(),
-            opens_anew: Mutex::new(false),
-            paused: AtomicBool::new(false),
-            woke: Mutex::new(None),
-            named: AtomicU64::new(0),
+            step_started: Notify::new(),
+            opens_new_sessions: Mutex::new(false),
+            has_stalled: AtomicBool::new(false),
+            stall_ended_at: Mutex::new(None),
+            next_unique_id: AtomicU64::new(0),
             began: Instant::now(),
             suspended_ms: AtomicU64::new(0),
-            says: Mutex::new(None),
+            hook_result: Mutex::new(None),
             hooks_run: Mutex::default(),
         };
         world.leads_in(1);
@@ -129,13 +132,13 @@ impl World {
     }
 
     /// Makes every step open a new session, which takes a moment.
-    pub fn opens_anew(&self) {
-        *lock(&self.opens_anew) = true;
+    pub fn require_new_sessions(&self) {
+        *lock(&self.opens_new_sessions) = true;
     }
 
     /// Simulates a stall that invalidates the next step's permit.
-    pub fn pauses(&self) {
-        self.paused.store(true, Ordering::Relaxed);
+    pub fn stall(&self) {
+        self.has_stalled.store(true, Ordering::Relaxed);
     }
 
     /// Blocks commands with this name before they are applied.
@@ -149,16 +152,16 @@ impl World {
     }
 
     /// Ends the effect of `hold` and `lose`.
-    pub fn let_go(&self) {
+    pub fn release(&self) {
         *lock(&self.held) = None;
         *lock(&self.lost) = None;
-        self.let_go.notify_waiters();
+        self.released.notify_waiters();
     }
 
     /// Makes node 2 commit `change` in term 2 right after the next command called `name`, before its proposer
     /// gets the result. With the name `read_barrier`, it commits before the next barrier returns.
-    pub fn commit_behind(&self, name: &'static str, change: Change) {
-        *lock(&self.behind) = Some((name, command(2, 2, change)));
+    pub fn commit_after(&self, name: &'static str, change: Change) {
+        *lock(&self.injected) = Some((name, command(2, 2, change)));
     }
 
     /// Applies a change as the current leader and returns its outcome.
@@ -184,10 +187,10 @@ impl World {
     }
 
     /// Waits until a step or driver has started whose description begins with `what`.
-    pub async fn sees(&self, what: &str) {
+    pub async fn wait_for_start(&self, what: &str) {
         let seen = async {
             loop {
-                let notified = self.news.notified();
+                let notified = self.step_started.notified();
                 if self.begun().0.iter().any(|begun| begun.starts_with(what)) {
                     return;
                 }
@@ -206,16 +209,16 @@ impl World {
     }
 
     /// Returns an operation's status.
-    pub fn course(&self, id: u64) -> Course {
+    pub fn operation_status(&self, id: u64) -> OperationStatus {
         lock(&self.state).operations[&id].course.clone()
     }
 
     /// Waits until an operation has ended, and returns its status.
-    pub async fn ended(&self, id: u64) -> Course {
+    pub async fn ended(&self, id: u64) -> OperationStatus {
         let mut applied = self.applied.subscribe();
-        let over = applied.wait_for(|_| self.course(id).ended());
-        assert!(matches!(timeout(DEADLINE, over).await, Ok(Ok(_))), "{:?}", self.course(id));
-        self.course(id)
+        let over = applied.wait_for(|_| self.operation_status(id).ended());
+        assert!(matches!(timeout(DEADLINE, over).await, Ok(Ok(_))), "{:?}", self.operation_status(id));
+        self.operation_status(id)
     }
 
     /// Returns the id of the cluster's active recovery.
@@ -236,8 +239,8 @@ impl World {
         outcome
     }
 
-    fn overtaken(&self, at: &'static str) {
-        let injected = lock(&self.behind).take_if(|(name, _)| *name == at);
+    fn apply_injected(&self, at: &'static str) {
+        let injected = lock(&self.injected).take_if(|(name, _)| *name == at);
         if let Some((_, command)) = injected {
             self.apply(&command);
         }
@@ -246,14 +249,15 @@ impl World {
     fn note(&self, what: &str, recovery: u64, term: u64) {
         let is_owned = lock(&self.state).recoveries.get(&recovery).is_some_and(|r| r.driven_by(ME, term));
         lock(&self.begun).push((format!("{what} of {recovery} in term {term}"), is_owned));
-        self.news.notify_waiters();
+        self.step_started.notify_waiters();
     }
 }
 
 /// Returns a command that starts a recovery of the sample cluster.
-pub fn start(kind: Kind) -> StartRecovery {
+pub fn start(kind: RecoveryKind) -> StartRecovery {
     let cluster = samples::cluster(Flavor::MySql, 4);
-    let evidence = if kind == Kind::Failover { vec![samples::dead(1), samples::dead(2)] } else { vec![] };
+    let evidence =
+        if kind == RecoveryKind::Failover { vec![samples::dead(1), samples::dead(2)] } else { vec![] };
     StartRecovery {
         kind,
         cluster: cluster.id.clone(),
@@ -263,7 +267,7 @@ pub fn start(kind: Kind) -> StartRecovery {
         generation: cluster.generation,
         subject: samples::id(1),
         evidence,
-        revoked: crate::core::plan::revoked::of(&cluster, |_| false),
+        revoked: crate::core::plan::revoked::select(&cluster, |_| false),
         semi_sync: None,
         waived: vec![],
         to: None,
@@ -279,7 +283,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().expect("the mutex is not poisoned")
 }
 
-impl Log for World {
+impl Log for FakePorts {
     fn node_id(&self) -> u64 {
         ME
     }
@@ -310,7 +314,7 @@ impl Log for World {
         async move {
             let name = command.change.name();
             loop {
-                let let_go = self.let_go.notified();
+                let let_go = self.released.notified();
                 if *lock(&self.held) != Some(name) {
                     break;
                 }
@@ -324,26 +328,26 @@ impl Log for World {
             }
             let outcome = self.apply(&command);
             let index = *self.applied.borrow();
-            self.overtaken(name);
+            self.apply_injected(name);
             Ok(Committed { index, term, outcome })
         }
         .boxed()
     }
 
     fn read_barrier(&self) -> BoxFuture<'_, Result<u64, ReadError>> {
-        self.overtaken("read_barrier");
+        self.apply_injected("read_barrier");
         future::ready(Ok(*self.applied.borrow())).boxed()
     }
 }
 
 /// Every request to another node fails.
-impl Peers for World {
+impl Peers for FakePorts {
     fn report(
         &self,
         _node: u64,
         _verdict: Verdict,
-        _judged: Option<Judged>,
-    ) -> BoxFuture<'static, Result<Option<Stamp>, String>> {
+        _judged: Option<VerdictTime>,
+    ) -> BoxFuture<'static, Result<Option<LeaderTimestamp>, String>> {
         silence()
     }
 
@@ -361,11 +365,15 @@ impl Peers for World {
         silence()
     }
 
-    fn marks(&self, _node: u64, _cluster: ClusterId) -> BoxFuture<'static, Result<Marks, String>> {
+    fn marks(&self, _node: u64, _cluster: ClusterId) -> BoxFuture<'static, Result<Watermarks, String>> {
         silence()
     }
 
-    fn ailing(&self, _node: u64, _cluster: ClusterId) -> BoxFuture<'static, Result<Ailing, String>> {
+    fn ailing(
+        &self,
+        _node: u64,
+        _cluster: ClusterId,
+    ) -> BoxFuture<'static, Result<RepairableProblems, String>> {
         silence()
     }
 
@@ -390,7 +398,7 @@ fn silence<T: Send + 'static>() -> BoxFuture<'static, Result<T, String>> {
 
 /// Probes return nothing. Stopping a receiver succeeds at once, a fence is refused, and other recovery steps
 /// never finish.
-impl Servers for World {
+impl Servers for FakePorts {
     fn watch(
         &self,
         _target: ProbeTarget,
@@ -418,7 +426,7 @@ impl Servers for World {
     }
 
     fn open(&self, _target: &Target, _deadline: Duration) -> BoxFuture<'static, Result<Instant, String>> {
-        match *lock(&self.opens_anew) {
+        match *lock(&self.opens_new_sessions) {
             // The session is old enough for every permit to cover it.
             false => future::ready(Ok(Instant::now() - Duration::from_secs(1))).boxed(),
             true => async {
@@ -433,9 +441,9 @@ impl Servers for World {
         let name = step.action.name();
         lock(&self.ran).push(name.to_owned());
         if permit.recovery.starts_with("operation") {
-            let end = match self.paused.swap(false, Ordering::Relaxed) {
+            let end = match self.has_stalled.swap(false, Ordering::Relaxed) {
                 true => {
-                    *lock(&self.woke) = Some(Instant::now() + Duration::from_millis(1));
+                    *lock(&self.stall_ended_at) = Some(Instant::now() + Duration::from_millis(1));
                     StepEnd::Refused { why: "this node paused".into() }
                 }
                 false => StepEnd::Done(StepReport::default()),
@@ -475,7 +483,7 @@ impl Probe for NoProbe {
     fn discard(&self) {}
 }
 
-impl Host for World {
+impl Host for FakePorts {
     fn now_ms(&self) -> u64 {
         self.began.elapsed().as_millis() as u64 + 1_000
     }
@@ -489,7 +497,7 @@ impl Host for World {
     }
 
     fn unique(&self) -> String {
-        format!("unique {}", self.named.fetch_add(1, Ordering::Relaxed))
+        format!("unique {}", self.next_unique_id.fetch_add(1, Ordering::Relaxed))
     }
 
     fn pauses(&self) -> watch::Receiver<u64> {
@@ -497,16 +505,16 @@ impl Host for World {
     }
 
     fn ran_since(&self, since: Instant) -> bool {
-        lock(&self.woke).is_none_or(|woke| woke <= since)
+        lock(&self.stall_ended_at).is_none_or(|woke| woke <= since)
     }
 
     fn sleep(&self, pause: Duration) -> BoxFuture<'static, ()> {
         Box::pin(tokio::time::sleep(pause))
     }
 
-    fn ask(&self, program: &str, _question: Next) -> BoxFuture<'static, Said> {
+    fn ask(&self, program: &str, _question: Notification) -> BoxFuture<'static, HookResult> {
         lock(&self.hooks_run).push(program.to_owned());
-        match lock(&self.says).clone() {
+        match lock(&self.hook_result).clone() {
             Some(result) => Box::pin(std::future::ready(result)),
             None => Box::pin(std::future::pending()),
         }

@@ -1,11 +1,13 @@
 //! Tests of the leader's execution of operations.
 
-use super::fake_ports::World;
+use super::fake_ports::FakePorts;
 use crate::{
     core::{
-        replicated::{Change, Course, Deed, Job, Outcome, command::StartOperation, state::FEATURE_LEVEL},
+        replicated::{
+            Change, Job, JobKind, OperationStatus, Outcome, command::StartOperation, state::FEATURE_LEVEL,
+        },
         samples,
-        step::Chore,
+        step::ServerCommand,
     },
     daemon::actors,
     model::server::{ClusterId, Flavor},
@@ -14,12 +16,12 @@ use crate::{
 /// A stall of this node is not a failure of the server, so the step is retried.
 #[tokio::test(start_paused = true)]
 async fn a_pause_of_this_node_takes_nothing_back() {
-    let world = World::new();
+    let world = FakePorts::new();
     let _actors = actors::start(world.ports());
     world.commit(Change::RaiseFeatureLevel { level: FEATURE_LEVEL });
-    world.pauses();
-    let chore = |acks| Chore::WaitForAcks { acks };
-    let deed = Deed::Tend { chore: chore(0), back: Some(chore(1)) };
+    world.stall();
+    let chore = |acks| ServerCommand::WaitForAcks { acks };
+    let deed = JobKind::Tend { chore: chore(0), back: Some(chore(1)) };
     let started = world.commit(Change::StartOperation(Box::new(StartOperation {
         cluster: ClusterId("c".into()),
         epoch: samples::cluster(Flavor::MySql, 4).epoch,
@@ -32,6 +34,6 @@ async fn a_pause_of_this_node_takes_nothing_back() {
     })));
     let Outcome::Done { id, .. } = started else { panic!("not started: {started:?}") };
     let status = world.ended(id).await;
-    assert!(matches!(status, Course::Done), "{status:?}");
+    assert!(matches!(status, OperationStatus::Done), "{status:?}");
     assert_eq!(world.ran().iter().filter(|step| *step == "tend").count(), 2);
 }

@@ -8,15 +8,15 @@ use std::{
 use futures::future::{self, BoxFuture, FutureExt as _};
 use tokio::time::{Duration, sleep};
 
-use super::fake_ports::{ME, World};
+use super::fake_ports::{FakePorts, ME};
 use crate::{
     core::{
-        publish::Next,
+        publish::Notification,
         replicated::{Change, EventKind, state::FEATURE_LEVEL},
     },
     daemon::{
-        context::Tools,
-        publisher::{Tell, publish},
+        context::NodeContext,
+        publisher::{SinkTransport, publish},
     },
     model::{
         policy::Policy,
@@ -28,17 +28,17 @@ use crate::{
 
 /// Records each delivery attempt. The sink `hangs` never completes, and `fails` always returns an error.
 #[derive(Default)]
-struct Ears(Mutex<Vec<(String, EventId)>>);
+struct RecordingTransport(Mutex<Vec<(String, EventId)>>);
 
-impl Ears {
-    fn heard(&self, name: &str) -> Vec<u64> {
+impl RecordingTransport {
+    fn attempts(&self, name: &str) -> Vec<u64> {
         let all = self.0.lock().unwrap();
         all.iter().filter(|(sink, _)| sink == name).map(|(_, event)| event.index).collect()
     }
 }
 
-impl Tell for Ears {
-    fn tell(&self, sink: &Sink, next: Next) -> BoxFuture<'static, Result<(), String>> {
+impl SinkTransport for RecordingTransport {
+    fn tell(&self, sink: &Sink, next: Notification) -> BoxFuture<'static, Result<(), String>> {
         let name = sink.to.name();
         self.0.lock().unwrap().push((name.to_owned(), next.id));
         match name {
@@ -51,7 +51,7 @@ impl Tell for Ears {
         }
     }
 
-    fn deliver(&self, sink: &Sink, next: Next) -> BoxFuture<'static, Result<(), DeliveryError>> {
+    fn deliver(&self, sink: &Sink, next: Notification) -> BoxFuture<'static, Result<(), DeliveryError>> {
         let rejected = DeliveryError::from("HTTP 4xx".to_owned());
         let error = match sink.to.name() {
             "rejects" => Some(DeliveryError { is_permanent: true, ..rejected }),
@@ -78,23 +78,23 @@ fn policy(names: &[&str]) -> Policy {
     Policy { sinks: names.iter().map(sink).collect::<BTreeMap<String, Sink>>(), ..Policy::default() }
 }
 
-fn news(world: &World) -> u64 {
+fn publish_event(world: &FakePorts) -> u64 {
     let cluster = Some(ClusterId("c".into()));
     let text = "db2 is the primary".to_owned();
     world.commit(Change::Note { kind: EventKind::Published, cluster, server: None, text });
     *crate::daemon::ports::Log::applied(world).borrow()
 }
 
-fn begin(names: &[&str]) -> (Arc<World>, Arc<Ears>) {
-    let world = World::new();
+fn start_with_commands(names: &[&str]) -> (Arc<FakePorts>, Arc<RecordingTransport>) {
+    let world = FakePorts::new();
     world.commit(Change::RaiseFeatureLevel { level: 3 });
     world.commit(Change::SetPolicy { version: 1, policy: Box::new(policy(names)) });
-    let transport = Arc::new(Ears::default());
-    publish(Tools::new(world.ports()), transport.clone());
+    let transport = Arc::new(RecordingTransport::default());
+    publish(NodeContext::new(world.ports()), transport.clone());
     (world, transport)
 }
 
-fn untold(world: &World) -> Vec<String> {
+fn failing_sinks(world: &FakePorts) -> Vec<String> {
     let mut names = Vec::new();
     let reader = &mut |state: &crate::core::replicated::State| {
         names = state.clusters.values().flat_map(|cluster| cluster.untold.keys().cloned()).collect();
@@ -105,53 +105,54 @@ fn untold(world: &World) -> Vec<String> {
 
 #[tokio::test(start_paused = true)]
 async fn a_hanging_sink_delays_no_other_and_is_a_problem() {
-    let (world, transport) = begin(&["hangs", "fails", "hears"]);
-    let (first, second) = (news(&world), news(&world));
+    let (world, transport) = start_with_commands(&["hangs", "fails", "hears"]);
+    let (first, second) = (publish_event(&world), publish_event(&world));
     sleep(Duration::from_secs(1)).await;
-    assert_eq!(transport.heard("hears"), [first, second]);
+    assert_eq!(transport.attempts("hears"), [first, second]);
     sleep(Duration::from_secs(40)).await;
-    assert_eq!(untold(&world), ["fails", "hangs"]);
+    assert_eq!(failing_sinks(&world), ["fails", "hangs"]);
     assert!(
-        transport.heard("fails").len() > 3 && transport.heard("fails").iter().all(|event| *event == first)
+        transport.attempts("fails").len() > 3
+            && transport.attempts("fails").iter().all(|event| *event == first)
     );
     // After the first event is abandoned, the second is attempted.
     sleep(Duration::from_secs(100)).await;
     assert_eq!(
-        (transport.heard("fails").last(), transport.heard("hangs").last()),
+        (transport.attempts("fails").last(), transport.attempts("hangs").last()),
         (Some(&second), Some(&second))
     );
-    assert_eq!(transport.heard("hears"), [first, second]);
+    assert_eq!(transport.attempts("hears"), [first, second]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_next_leader_delivers_events_whose_delivery_was_not_committed() {
-    let (world, transport) = begin(&["hears"]);
+    let (world, transport) = start_with_commands(&["hears"]);
     world.hold("record_told");
-    let event = news(&world);
+    let event = publish_event(&world);
     sleep(Duration::from_secs(1)).await;
-    assert_eq!(transport.heard("hears"), [event]);
+    assert_eq!(transport.attempts("hears"), [event]);
     // The delivery was not committed, so it is repeated with the same event id.
     world.led_by(2, 2);
-    let meanwhile = news(&world);
-    world.let_go();
+    let meanwhile = publish_event(&world);
+    world.release();
     sleep(Duration::from_secs(1)).await;
-    assert_eq!(transport.heard("hears"), [event]);
+    assert_eq!(transport.attempts("hears"), [event]);
     world.led_by(ME, 3);
     sleep(Duration::from_secs(1)).await;
-    assert_eq!(transport.heard("hears"), [event, event, meanwhile]);
+    assert_eq!(transport.attempts("hears"), [event, event, meanwhile]);
     // Committed deliveries are not repeated.
     world.leads_in(4);
     sleep(Duration::from_secs(1)).await;
-    assert_eq!(transport.heard("hears"), [event, event, meanwhile]);
+    assert_eq!(transport.attempts("hears"), [event, event, meanwhile]);
 }
 
-fn begin_with(sink: serde_json::Value) -> (Arc<World>, Arc<Ears>) {
-    let world = World::new();
+fn start_with_sink(sink: serde_json::Value) -> (Arc<FakePorts>, Arc<RecordingTransport>) {
+    let world = FakePorts::new();
     world.commit(Change::RaiseFeatureLevel { level: FEATURE_LEVEL });
     let sinks = [("sink".to_owned(), serde_json::from_value(sink).unwrap())].into();
     world.commit(Change::SetPolicy { version: 1, policy: Box::new(Policy { sinks, ..Policy::default() }) });
-    let transport = Arc::new(Ears::default());
-    publish(Tools::new(world.ports()), transport.clone());
+    let transport = Arc::new(RecordingTransport::default());
+    publish(NodeContext::new(world.ports()), transport.clone());
     (world, transport)
 }
 
@@ -168,19 +169,20 @@ async fn a_hook_list_runs_in_order_and_only_the_hook_that_failed_is_retried() {
             {"command": "fails", "on_failure": on_failure, "events": ["published"]},
             {"command": "last"},
         ]);
-        let (world, transport) = begin_with(serde_json::json!({"to": {"hooks": hooks}}));
-        news(&world);
+        let (world, transport) = start_with_sink(serde_json::json!({"to": {"hooks": hooks}}));
+        publish_event(&world);
         sleep(Duration::from_secs(10)).await;
         let run: Vec<String> = transport.0.lock().unwrap().iter().map(|(name, _)| name.clone()).collect();
         assert_eq!(run, expected);
-        assert_eq!(untold(&world), ["sink"], "{on_failure}");
+        assert_eq!(failing_sinks(&world), ["sink"], "{on_failure}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_failing_event_of_the_group_is_a_problem_and_holds_up_no_cluster() {
-    let (world, transport) =
-        begin_with(serde_json::json!({"to": {"command": "no-policy"}, "events": ["policy", "published"]}));
+    let (world, transport) = start_with_sink(
+        serde_json::json!({"to": {"command": "no-policy"}, "events": ["policy", "published"]}),
+    );
     world.commit(Change::Note {
         kind: EventKind::Policy,
         cluster: None,
@@ -188,61 +190,61 @@ async fn a_failing_event_of_the_group_is_a_problem_and_holds_up_no_cluster() {
         text: "changed".into(),
     });
     sleep(Duration::from_secs(10)).await;
-    assert_eq!(untold(&world), ["sink"]);
-    let published = news(&world);
+    assert_eq!(failing_sinks(&world), ["sink"]);
+    let published = publish_event(&world);
     sleep(Duration::from_secs(1)).await;
     // The next leader retries the older event, and does not repeat the newer one.
     world.leads_in(2);
     sleep(Duration::from_secs(1)).await;
-    let attempts = transport.heard("no-policy");
+    let attempts = transport.attempts("no-policy");
     assert_eq!(attempts.iter().filter(|event| **event == published).count(), 1, "{attempts:?}");
     assert_eq!(attempts.last(), attempts.first());
-    assert_eq!(untold(&world), ["sink"]);
+    assert_eq!(failing_sinks(&world), ["sink"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_rejected_event_is_not_retried_and_is_a_problem_for_an_hour() {
-    let (world, transport) = begin_with(serde_json::json!({"to": {"webhook": "rejects"}}));
-    let event = news(&world);
+    let (world, transport) = start_with_sink(serde_json::json!({"to": {"webhook": "rejects"}}));
+    let event = publish_event(&world);
     sleep(Duration::from_secs(3_000)).await;
-    assert_eq!((transport.heard("rejects"), untold(&world).len()), (vec![event], 1));
+    assert_eq!((transport.attempts("rejects"), failing_sinks(&world).len()), (vec![event], 1));
     sleep(Duration::from_secs(1_000)).await;
-    assert!(untold(&world).is_empty());
+    assert!(failing_sinks(&world).is_empty());
 }
 
 #[tokio::test(start_paused = true)]
 async fn retry_after_is_honoured() {
-    let (world, transport) = begin_with(serde_json::json!({"to": {"webhook": "throttles"}}));
-    news(&world);
+    let (world, transport) = start_with_sink(serde_json::json!({"to": {"webhook": "throttles"}}));
+    publish_event(&world);
     sleep(Duration::from_secs(29)).await;
-    assert_eq!((transport.heard("throttles").len(), untold(&world).len()), (1, 1));
+    assert_eq!((transport.attempts("throttles").len(), failing_sinks(&world).len()), (1, 1));
     sleep(Duration::from_secs(2)).await;
-    assert_eq!(transport.heard("throttles").len(), 2);
+    assert_eq!(transport.attempts("throttles").len(), 2);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_new_primary_does_not_wait_for_a_sweep_that_hangs() {
-    let (world, transport) = begin_with(serde_json::json!({"to": {"store": "hangs"}}));
+    let (world, transport) = start_with_sink(serde_json::json!({"to": {"store": "hangs"}}));
     sleep(Duration::from_secs(1)).await;
-    news(&world);
+    publish_event(&world);
     sleep(Duration::from_millis(1)).await;
-    assert_eq!(transport.heard("hangs").len(), 2);
+    assert_eq!(transport.attempts("hangs").len(), 2);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_store_that_fails_only_in_the_sweep_is_a_problem() {
-    let (world, _) = begin_with(serde_json::json!({"to": {"store": "fails"}}));
+    let (world, _) = start_with_sink(serde_json::json!({"to": {"store": "fails"}}));
     sleep(Duration::from_secs(6)).await;
-    assert_eq!(untold(&world), ["sink"]);
+    assert_eq!(failing_sinks(&world), ["sink"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_hook_that_hangs_holds_up_only_its_own_cluster() {
-    let (world, transport) = begin_with(serde_json::json!({"to": {"hooks": [{"command": "hangs"}]}}));
-    let first = news(&world);
-    news(&world);
+    let (world, transport) = start_with_sink(serde_json::json!({"to": {"hooks": [{"command": "hangs"}]}}));
+    let first = publish_event(&world);
+    publish_event(&world);
     let cluster = Some(ClusterId("other".into()));
     world.commit(Change::Note { kind: EventKind::Published, cluster, server: None, text: String::new() });
     sleep(Duration::from_secs(1)).await;
-    assert_eq!(transport.heard("hangs"), [first, first + 2]);
+    assert_eq!(transport.attempts("hangs"), [first, first + 2]);
 }

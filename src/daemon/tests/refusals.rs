@@ -3,51 +3,51 @@
 
 use tokio::time::{Duration, sleep};
 
-use super::test_leader::Night;
+use super::test_leader::TestLeader;
 use crate::{
     core::{
         analysis::{Finding, Verdict},
         replicated::{Change, Ending, Outcome},
         samples,
     },
-    daemon::ports::Said,
+    daemon::ports::HookResult,
     model::{policy::Policy, server::Flavor},
 };
 
 /// A leader to which nodes 2 and 3 repeatedly report a dead primary.
-struct Told {
-    night: Night,
+struct Fixture {
+    leader: TestLeader,
     sequence: u64,
 }
 
-impl Told {
+impl Fixture {
     fn new() -> Self {
-        Self { night: Night::new(), sequence: 1 }
+        Self { leader: TestLeader::new(), sequence: 1 }
     }
 
-    fn automatic(&self, enabled: bool) {
+    fn set_recoveries(&self, enabled: bool) {
         let cluster = Some(samples::cluster(Flavor::MySql, 4).id);
-        let done = self.night.world.commit(Change::SetRecoveries { cluster, enabled, why: "a test".into() });
+        let done = self.leader.world.commit(Change::SetRecoveries { cluster, enabled, why: "a test".into() });
         assert!(matches!(done, Outcome::Done { .. }), "{done:?}");
     }
 
     /// Has both nodes report the primary dead for one second of virtual time.
-    async fn said_again(&mut self) {
+    async fn report_dead_repeatedly(&mut self) {
         for _ in 0..10 {
             self.sequence += 1;
             for node in [2, 3] {
-                self.night.calls_it_dead(node, self.sequence).await;
+                self.leader.report_dead(node, self.sequence).await;
             }
             sleep(Duration::from_millis(100)).await;
         }
     }
 
     /// Has both nodes report `finding` once.
-    async fn both_say(&mut self, finding: Finding) {
+    async fn report_once(&mut self, finding: Finding) {
         self.sequence += 1;
         for node in [2, 3] {
             let (sequence, finding) = (self.sequence, finding.clone());
-            self.night.says(Verdict { sequence, finding, ..samples::dead(node).verdict }).await;
+            self.leader.report(Verdict { sequence, finding, ..samples::dead(node).verdict }).await;
         }
         sleep(Duration::from_millis(100)).await;
     }
@@ -55,46 +55,46 @@ impl Told {
 
 #[tokio::test(start_paused = true)]
 async fn a_lost_refusal_event_is_retried_until_it_is_committed_once() {
-    let mut fixture = Told::new();
-    fixture.automatic(false);
-    fixture.night.world.lose("note");
-    fixture.said_again().await;
-    assert_eq!(fixture.night.world.refusals(), Vec::<String>::new());
-    fixture.night.world.let_go();
-    fixture.said_again().await;
-    let refusals = fixture.night.world.refusals();
+    let mut fixture = Fixture::new();
+    fixture.set_recoveries(false);
+    fixture.leader.world.lose("note");
+    fixture.report_dead_repeatedly().await;
+    assert_eq!(fixture.leader.world.refusals(), Vec::<String>::new());
+    fixture.leader.world.release();
+    fixture.report_dead_repeatedly().await;
+    let refusals = fixture.leader.world.refusals();
     assert!(matches!(&refusals[..], [one] if one.starts_with("RECOVERIES_DISABLED")), "{refusals:?}");
-    fixture.said_again().await;
-    assert_eq!(fixture.night.world.refusals(), refusals);
+    fixture.report_dead_repeatedly().await;
+    assert_eq!(fixture.leader.world.refusals(), refusals);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_refusal_is_not_repeated_after_a_period_without_probe_results() {
-    let mut fixture = Told::new();
-    fixture.automatic(false);
-    fixture.said_again().await;
-    fixture.both_say(Finding::Blind { why: "no replica answers".into() }).await;
-    fixture.said_again().await;
-    assert_eq!(fixture.night.world.refusals().len(), 1);
-    fixture.both_say(Finding::Healthy).await;
-    fixture.said_again().await;
-    assert_eq!(fixture.night.world.refusals().len(), 2);
+    let mut fixture = Fixture::new();
+    fixture.set_recoveries(false);
+    fixture.report_dead_repeatedly().await;
+    fixture.report_once(Finding::Blind { why: "no replica answers".into() }).await;
+    fixture.report_dead_repeatedly().await;
+    assert_eq!(fixture.leader.world.refusals().len(), 1);
+    fixture.report_once(Finding::Healthy).await;
+    fixture.report_dead_repeatedly().await;
+    assert_eq!(fixture.leader.world.refusals().len(), 2);
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_same_refusal_is_reported_again_after_a_recovery() {
-    let mut fixture = Told::new();
-    fixture.automatic(false);
-    fixture.said_again().await;
-    assert_eq!(fixture.night.world.refusals().len(), 1);
+    let mut fixture = Fixture::new();
+    fixture.set_recoveries(false);
+    fixture.report_dead_repeatedly().await;
+    assert_eq!(fixture.leader.world.refusals().len(), 1);
 
-    fixture.automatic(true);
-    fixture.said_again().await;
-    let recovery = fixture.night.world.running().expect("a recovery runs");
+    fixture.set_recoveries(true);
+    fixture.report_dead_repeatedly().await;
+    let recovery = fixture.leader.world.running().expect("a recovery runs");
     let why = "its primary answers again".to_owned();
-    fixture.night.world.commit(Change::BeginUndo { recovery, why: why.clone(), fence_unknown: false });
-    fixture.automatic(false);
-    let done = fixture.night.world.commit(Change::FinishRecovery {
+    fixture.leader.world.commit(Change::BeginUndo { recovery, why: why.clone(), fence_unknown: false });
+    fixture.set_recoveries(false);
+    let done = fixture.leader.world.commit(Change::FinishRecovery {
         recovery,
         ending: Ending::Cancelled,
         reason: why,
@@ -103,37 +103,37 @@ async fn the_same_refusal_is_reported_again_after_a_recovery() {
         candidate_open: false,
     });
     assert!(matches!(done, Outcome::Done { .. }), "{done:?}");
-    fixture.said_again().await;
-    assert_eq!(fixture.night.world.refusals().len(), 2);
+    fixture.report_dead_repeatedly().await;
+    assert_eq!(fixture.leader.world.refusals().len(), 2);
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_ask_first_hook_can_veto_and_a_timeout_follows_the_policy() {
-    let no = Said::No("exit status: 1: a backup runs".into());
+    let no = HookResult::No("exit status: 1: a backup runs".into());
     for (hook_result, unanswered, begins) in [
-        (Some(Said::Yes), "refuse", true),
+        (Some(HookResult::Yes), "refuse", true),
         (Some(no), "go_on", false),
         (None, "go_on", true),
         (None, "refuse", false),
     ] {
-        let mut fixture = Told::new();
+        let mut fixture = Fixture::new();
         let first = serde_json::json!({"command": "may-i", "timeout_ms": 500, "unanswered": unanswered});
         let ask_first = Some(serde_json::from_value(first).unwrap());
         let policy = Box::new(Policy { ask_first, ..Policy::default() });
         let version = 1;
-        let done = fixture.night.world.commit(Change::SetPolicy { version, policy });
+        let done = fixture.leader.world.commit(Change::SetPolicy { version, policy });
         assert!(matches!(done, Outcome::Done { .. }), "{done:?}");
-        *fixture.night.world.says.lock().unwrap() = hook_result.clone();
-        fixture.said_again().await;
-        assert_eq!(fixture.night.world.running().is_some(), begins, "{hook_result:?} {unanswered}");
-        let refusals = fixture.night.world.refusals();
+        *fixture.leader.world.hook_result.lock().unwrap() = hook_result.clone();
+        fixture.report_dead_repeatedly().await;
+        assert_eq!(fixture.leader.world.running().is_some(), begins, "{hook_result:?} {unanswered}");
+        let refusals = fixture.leader.world.refusals();
         let vetoed = refusals.iter().filter(|text| text.starts_with("FAILOVER_VETOED")).count();
         assert_eq!(vetoed, usize::from(!begins), "{refusals:?}");
     }
 }
 
-impl Told {
-    fn with_pre_hooks(hook_result: Option<Said>) -> Self {
+impl Fixture {
+    fn with_pre_hooks(hook_result: Option<HookResult>) -> Self {
         let fixture = Self::new();
         let hooks = serde_json::json!([
             {"command": "first"},
@@ -143,37 +143,37 @@ impl Told {
         ]);
         let policy =
             Box::new(Policy { pre_hooks: serde_json::from_value(hooks).unwrap(), ..Policy::default() });
-        fixture.night.world.commit(Change::SetPolicy { version: 1, policy });
-        *fixture.night.world.says.lock().unwrap() = hook_result;
+        fixture.leader.world.commit(Change::SetPolicy { version: 1, policy });
+        *fixture.leader.world.hook_result.lock().unwrap() = hook_result;
         fixture
     }
 
     fn hooks_run(&self) -> Vec<String> {
-        self.night.world.hooks_run.lock().unwrap().clone()
+        self.leader.world.hooks_run.lock().unwrap().clone()
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn pre_hooks_run_in_order_and_a_veto_or_a_running_hook_holds_the_failover() {
     for (hook_result, run, begins) in [
-        (Some(Said::Yes), &["detected", "first", "fence"][..], true),
-        (Some(Said::No("exit status: 1".into())), &["detected", "first"], false),
+        (Some(HookResult::Yes), &["detected", "first", "fence"][..], true),
+        (Some(HookResult::No("exit status: 1".into())), &["detected", "first"], false),
         (None, &["detected", "first"], false),
     ] {
-        let mut fixture = Told::with_pre_hooks(hook_result);
-        fixture.said_again().await;
+        let mut fixture = Fixture::with_pre_hooks(hook_result);
+        fixture.report_dead_repeatedly().await;
         assert_eq!(fixture.hooks_run(), run);
-        assert_eq!(fixture.night.world.running().is_some(), begins);
+        assert_eq!(fixture.leader.world.running().is_some(), begins);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn detection_hooks_run_once_per_failure_even_with_recoveries_off() {
-    let mut fixture = Told::with_pre_hooks(Some(Said::Yes));
-    fixture.automatic(false);
-    fixture.said_again().await;
+    let mut fixture = Fixture::with_pre_hooks(Some(HookResult::Yes));
+    fixture.set_recoveries(false);
+    fixture.report_dead_repeatedly().await;
     assert_eq!(fixture.hooks_run(), ["detected"]);
-    fixture.both_say(Finding::Healthy).await;
-    fixture.said_again().await;
+    fixture.report_once(Finding::Healthy).await;
+    fixture.report_dead_repeatedly().await;
     assert_eq!(fixture.hooks_run(), ["detected", "detected"]);
 }

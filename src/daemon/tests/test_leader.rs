@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::fake_ports::World;
+use super::fake_ports::FakePorts;
 use crate::{
     core::{analysis::Verdict, samples},
     daemon::{
@@ -12,26 +12,26 @@ use crate::{
 };
 
 /// Node 1 as the leader of a group with one cluster.
-pub struct Night {
-    pub world: Arc<World>,
+pub struct TestLeader {
+    pub world: Arc<FakePorts>,
     leader: LeaderHandle,
 }
 
-impl Night {
+impl TestLeader {
     pub fn new() -> Self {
-        let world = World::new();
+        let world = FakePorts::new();
         let leader = actors::start(world.ports()).leader;
         Self { world, leader }
     }
 
     /// Delivers a fresh verdict from `node` that the primary is dead.
-    pub async fn calls_it_dead(&self, node: u64, sequence: u64) {
-        self.says(Verdict { sequence, ..samples::dead(node).verdict }).await;
+    pub async fn report_dead(&self, node: u64, sequence: u64) {
+        self.report(Verdict { sequence, ..samples::dead(node).verdict }).await;
     }
 
     /// Delivers a verdict that is dated now.
-    pub async fn says(&self, verdict: Verdict) {
+    pub async fn report(&self, verdict: Verdict) {
         let judged_ms = Some(self.world.ports().host.boottime_ms());
-        self.leader.tell(Message::Verdict { verdict, judged_ms }).await;
+        self.leader.send(Message::Verdict { verdict, judged_ms }).await;
     }
 }

@@ -2,11 +2,11 @@
 
 use tokio::time::{Duration, sleep};
 
-use super::test_leader::Night;
+use super::test_leader::TestLeader;
 
 /// Reports the primary dead from `node`, and lets half a second pass.
-async fn says(leader: &Night, node: u64, sequence: u64) {
-    leader.calls_it_dead(node, sequence).await;
+async fn report_and_wait(leader: &TestLeader, node: u64, sequence: u64) {
+    leader.report_dead(node, sequence).await;
     sleep(Duration::from_millis(500)).await;
 }
 
@@ -14,27 +14,27 @@ async fn says(leader: &Night, node: u64, sequence: u64) {
 /// nine-second-old verdict of a node that had died meanwhile was counted as 1.3 s old.
 #[tokio::test(start_paused = true)]
 async fn verdicts_age_while_the_leaders_machine_is_suspended() {
-    let leader = Night::new();
-    says(&leader, 2, 1).await;
+    let leader = TestLeader::new();
+    report_and_wait(&leader, 2, 1).await;
     leader.world.was_suspended(9_000);
-    says(&leader, 3, 1).await;
+    report_and_wait(&leader, 3, 1).await;
     assert_eq!(leader.world.running(), None, "one of the two verdicts is nine seconds old");
-    says(&leader, 2, 2).await;
+    report_and_wait(&leader, 2, 2).await;
     assert!(leader.world.running().is_some(), "both verdicts are less than a second old");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_start_whose_commit_spans_a_suspension_is_late() {
-    let leader = Night::new();
+    let leader = TestLeader::new();
     leader.world.hold("start_recovery");
-    says(&leader, 2, 1).await;
-    says(&leader, 3, 1).await;
+    report_and_wait(&leader, 2, 1).await;
+    report_and_wait(&leader, 3, 1).await;
     assert_eq!(leader.world.running(), None, "the start is not committed yet");
     leader.world.was_suspended(9_000);
-    leader.world.let_go();
-    says(&leader, 2, 2).await;
+    leader.world.release();
+    report_and_wait(&leader, 2, 2).await;
     assert!(leader.world.running().is_some());
     assert_eq!(leader.world.begun(), (vec![], vec![]), "one of the two verdicts is nine seconds old");
-    says(&leader, 3, 2).await;
+    report_and_wait(&leader, 3, 2).await;
     assert!(!leader.world.begun().0.is_empty(), "both verdicts are less than a second old");
 }

@@ -8,19 +8,19 @@ use super::{
 };
 use crate::{
     core::step::StepEnd,
-    executor::batch::{Run, done},
+    executor::batch::{StepRun, done},
     model::facts::Receiver,
 };
 
 /// Interval between two reads of a receiver that is connecting.
-const LOOK_AFTER: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Changes the setting and restarts a running receiver, because the change takes effect only when it
 /// reconnects.
-pub(super) async fn set(run: &mut Run<'_>, name: &str, on: bool) -> Result<StepEnd, StepEnd> {
+pub(super) async fn set(run: &mut StepRun<'_>, name: &str, on: bool) -> Result<StepEnd, StepEnd> {
     let mut profile = run.profile()?;
     if profile.semi_replica.is_none() {
-        profile = run.renewed_profile().await?;
+        profile = run.refresh_profile().await?;
     }
     let Some(names) = profile.semi_replica else {
         if !on {
@@ -33,7 +33,7 @@ pub(super) async fn set(run: &mut Run<'_>, name: &str, on: bool) -> Result<StepE
              while you run it",
         ));
     };
-    let facts = sessions::alone(run).await?;
+    let facts = sessions::kill_stale_sessions(run).await?;
     let is_receiving = channel(&facts, name).is_some_and(|found| found.receiver != Receiver::Stopped);
     let switch = format!("SET GLOBAL {}_enabled={}", names.replica(), if on { "ON" } else { "OFF" });
     if !is_receiving {
@@ -44,12 +44,12 @@ pub(super) async fn set(run: &mut Run<'_>, name: &str, on: bool) -> Result<StepE
     receiver::start(run, name).await?;
     let mut facts = run.facts().await?;
     while channel(&facts, name).is_none_or(|found| found.receiver != Receiver::Running) {
-        if run.left() <= LOOK_AFTER * 2 {
+        if run.time_left() <= POLL_INTERVAL * 2 {
             return Err(
                 run.unknown("the setting was changed, but the IO thread has not reconnected yet".to_owned())
             );
         }
-        tokio::time::sleep(LOOK_AFTER).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         facts = run.facts().await?;
     }
     Ok(done(facts))

@@ -10,7 +10,7 @@ use crate::{
         plan::applied::{is_applied, start_would_lose},
         step::StepEnd,
     },
-    executor::batch::{Run, Stopped, done},
+    executor::batch::{BatchError, StepRun, done},
     model::{
         facts::{Channel, Receiver, ServerFacts},
         gtid::GtidSet,
@@ -20,15 +20,15 @@ use crate::{
 };
 
 /// The longest single wait on the server. An applier that stops with an error is noticed within this time.
-const SLICE: Duration = Duration::from_millis(250);
+const MAX_SERVER_WAIT: Duration = Duration::from_millis(250);
 /// Polling interval for conditions that the server cannot wait for.
-const LOOK_AFTER: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long a drain waits for a lock that blocks writes before reporting it. Most such locks are short, but
 /// the caller may have a better candidate.
-const HELD_OFF_FOR: Duration = Duration::from_millis(500);
+const LOCK_GRACE: Duration = Duration::from_millis(500);
 /// Errors after which removing a channel is postponed: the instance is locked for backup, so the applier
 /// cannot be stopped (MySQL); a lock wait timed out; the account lacks the RELOAD privilege.
-const FORGET_LATER: [u16; 3] = [3857, 1205, 1227];
+const POSTPONE_REMOVAL_ERRORS: [u16; 3] = [3857, 1205, 1227];
 /// Time reserved before the deadline for the last response, so that the result is known and the session
 /// survives.
 const RESERVE: Duration = Duration::from_millis(50);
@@ -38,18 +38,18 @@ const RESERVE: Duration = Duration::from_millis(50);
 ///
 /// The result is *unknown* on timeout, with the applier still running, and *refused* if the applier cannot
 /// continue.
-pub(super) async fn drain(run: &mut Run<'_>, name: &str, until: &GtidSet) -> Result<StepEnd, StepEnd> {
+pub(super) async fn drain(run: &mut StepRun<'_>, name: &str, until: &GtidSet) -> Result<StepEnd, StepEnd> {
     let mut end = apply_all(run, name, until).await?;
-    let grace_end = Instant::now() + HELD_OFF_FOR;
-    while run.is_held_off() && Instant::now() < grace_end && run.left() > RESERVE {
-        tokio::time::sleep(LOOK_AFTER).await;
+    let grace_end = Instant::now() + LOCK_GRACE;
+    while run.writes_would_block() && Instant::now() < grace_end && run.time_left() > RESERVE {
+        tokio::time::sleep(POLL_INTERVAL).await;
         end = done(run.facts().await?);
     }
     Ok(end)
 }
 
-async fn apply_all(run: &mut Run<'_>, name: &str, until: &GtidSet) -> Result<StepEnd, StepEnd> {
-    let syntax = run.words()?;
+async fn apply_all(run: &mut StepRun<'_>, name: &str, until: &GtidSet) -> Result<StepEnd, StepEnd> {
+    let syntax = run.syntax()?;
     let mut facts = run.facts().await?;
     let mut started = false;
     loop {
@@ -66,13 +66,13 @@ async fn apply_all(run: &mut Run<'_>, name: &str, until: &GtidSet) -> Result<Ste
             return Ok(done(facts));
         }
         if !channel.applier_running {
-            cannot_apply(run, &facts, channel, started)?;
+            check_can_start_applier(run, &facts, channel, started)?;
             started = true;
-            facts = run.change_all(&[syntax.verb("START", "SQL_THREAD", name)]).await?;
+            facts = run.change_all(&[syntax.control("START", "SQL_THREAD", name)]).await?;
             continue;
         }
-        let Some(wait_time) = slice(run) else {
-            return Err(run.unknown(format!("still applying: {}", missing(&facts, channel, until))));
+        let Some(wait_time) = next_wait(run) else {
+            return Err(run.unknown(format!("still applying: {}", describe_missing(&facts, channel, until))));
         };
         release_if_waiting(run, &facts).await?;
         let mut goal = until.clone();
@@ -80,9 +80,9 @@ async fn apply_all(run: &mut Run<'_>, name: &str, until: &GtidSet) -> Result<Ste
         if facts.executed.contains(&goal.position()) {
             // The GTIDs are executed but the relay log is not at its end, so the wait would return at once
             // and spin.
-            tokio::time::sleep(LOOK_AFTER).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        facts = run.look(&[wait_for(&goal, wait_time)]).await?;
+        facts = run.read_after(&[wait_for(&goal, wait_time)]).await?;
     }
 }
 
@@ -90,12 +90,12 @@ async fn apply_all(run: &mut Run<'_>, name: &str, until: &GtidSet) -> Result<Ste
 /// again while the receiver is still running. With both threads stopped, MariaDB would delete the remaining
 /// relay log at the next start.
 pub(super) async fn start_applier(
-    run: &mut Run<'_>,
+    run: &mut StepRun<'_>,
     name: &str,
     received: &GtidSet,
 ) -> Result<ServerFacts, StepEnd> {
-    let syntax = run.words()?;
-    let mut facts = run.change_all(&[syntax.verb("START", "SQL_THREAD", name)]).await?;
+    let syntax = run.syntax()?;
+    let mut facts = run.change_all(&[syntax.control("START", "SQL_THREAD", name)]).await?;
     loop {
         let Some(channel) = channel(&facts, name) else {
             return Err(run.unknown("the replication channel no longer exists".to_owned()));
@@ -107,16 +107,18 @@ pub(super) async fn start_applier(
         if facts.executed.contains(received) {
             return Ok(facts);
         }
-        let Some(wait_time) = slice(run) else {
-            return Err(run.unknown(format!("still applying: {}", missing(&facts, channel, received))));
+        let Some(wait_time) = next_wait(run) else {
+            return Err(
+                run.unknown(format!("still applying: {}", describe_missing(&facts, channel, received)))
+            );
         };
         release_if_waiting(run, &facts).await?;
-        facts = run.look(&[wait_for(received, wait_time)]).await?;
+        facts = run.read_after(&[wait_for(received, wait_time)]).await?;
     }
 }
 
 /// Releases an applier that waits for a semi-sync acknowledgement, which nothing else does while a recovery runs.
-pub(super) async fn release_if_waiting(run: &mut Run<'_>, facts: &ServerFacts) -> Result<(), StepEnd> {
+pub(super) async fn release_if_waiting(run: &mut StepRun<'_>, facts: &ServerFacts) -> Result<(), StepEnd> {
     match facts.semi_sync.source_waiting > Some(0) {
         true => semi_sync::release_applier(run).await,
         false => Ok(()),
@@ -124,12 +126,20 @@ pub(super) async fn release_if_waiting(run: &mut Run<'_>, facts: &ServerFacts) -
 }
 
 /// Returns the duration of the next wait on the server, or `None` if the deadline is too close.
-fn slice(run: &Run<'_>) -> Option<Duration> {
-    run.left().checked_sub(RESERVE).map(|left| left.min(SLICE)).filter(|slice| !slice.is_zero())
+fn next_wait(run: &StepRun<'_>) -> Option<Duration> {
+    run.time_left()
+        .checked_sub(RESERVE)
+        .map(|left| left.min(MAX_SERVER_WAIT))
+        .filter(|slice| !slice.is_zero())
 }
 
 /// Refuses the step if starting the applier would be useless or would lose relay log.
-fn cannot_apply(run: &Run<'_>, facts: &ServerFacts, channel: &Channel, started: bool) -> Result<(), StepEnd> {
+fn check_can_start_applier(
+    run: &StepRun<'_>,
+    facts: &ServerFacts,
+    channel: &Channel,
+    started: bool,
+) -> Result<(), StepEnd> {
     if start_would_lose(run.flavor(), facts, channel) {
         return Err(run.refuse(
             "both replication threads are stopped with unapplied relay log, which MariaDB would \
@@ -145,13 +155,13 @@ fn cannot_apply(run: &Run<'_>, facts: &ServerFacts, channel: &Channel, started: 
     }
 }
 
-fn missing(facts: &ServerFacts, channel: &Channel, until: &GtidSet) -> String {
+fn describe_missing(facts: &ServerFacts, channel: &Channel, until: &GtidSet) -> String {
     let mut goal = until.clone();
     goal.merge(&channel.received);
     let rest = goal.subtract(&facts.executed);
     match rest.is_empty() {
         true => "the end of the relay log has not been reached".to_owned(),
-        false => format!("{} transactions missing ({rest})", facts.executed.lacks(&goal)),
+        false => format!("{} transactions missing ({rest})", facts.executed.count_missing(&goal)),
     }
 }
 
@@ -177,13 +187,13 @@ pub(super) fn wait_for(goal: &GtidSet, timeout: Duration) -> String {
 /// The step also succeeds if only the removal is blocked, by a backup's lock on MySQL or by a missing grant.
 /// The server receives nothing more and may be made writable. The reported facts then still include the
 /// channel.
-pub(super) async fn detach(run: &mut Run<'_>, name: &str, until: &GtidSet) -> Result<StepEnd, StepEnd> {
-    let syntax = run.words()?;
+pub(super) async fn detach(run: &mut StepRun<'_>, name: &str, until: &GtidSet) -> Result<StepEnd, StepEnd> {
+    let syntax = run.syntax()?;
     let mut facts = run.facts().await?;
-    prove_applied(run, &facts, name, until)?;
+    check_applied(run, &facts, name, until)?;
     if channel(&facts, name).is_some_and(|channel| channel.receiver != Receiver::Stopped) {
-        facts = run.change_all(&[syntax.verb("STOP", "IO_THREAD", name)]).await?;
-        prove_applied(run, &facts, name, until)?;
+        facts = run.change_all(&[syntax.control("STOP", "IO_THREAD", name)]).await?;
+        check_applied(run, &facts, name, until)?;
     }
     if channel(&facts, name).is_none() {
         if is_injected(Mutant::StepRerunNotIdempotent) {
@@ -192,28 +202,31 @@ pub(super) async fn detach(run: &mut Run<'_>, name: &str, until: &GtidSet) -> Re
         run.note("the replication channel does not exist");
         return Ok(done(facts));
     }
-    match run.change(&[syntax.verb("STOP", "", name), syntax.reset_all(name)]).await {
+    match run.change(&[syntax.control("STOP", "", name), syntax.reset_all(name)]).await {
         Ok(after) if channel(&after, name).is_none() => Ok(done(after)),
         Ok(_) => Err(run.unknown("the replication channel still exists after it was reset".to_owned())),
-        Err(Stopped::At(_, error)) if error.code().is_some_and(|code| FORGET_LATER.contains(&code)) => {
+        Err(Stopped::Statement(_, error))
+            if error.code().is_some_and(|code| POSTPONE_REMOVAL_ERRORS.contains(&code)) =>
+        {
             let facts = run.facts().await?;
-            prove_applied(run, &facts, name, until)?;
+            check_applied(run, &facts, name, until)?;
             run.note(format!("the IO thread is stopped, but the channel could not be removed yet: {error}"));
             Ok(done(facts))
         }
-        Err(stopped) => Err(run.ended(stopped)),
+        Err(stopped) => Err(run.fail(stopped)),
     }
 }
 
-fn prove_applied(run: &Run<'_>, facts: &ServerFacts, name: &str, until: &GtidSet) -> Result<(), StepEnd> {
+fn check_applied(run: &StepRun<'_>, facts: &ServerFacts, name: &str, until: &GtidSet) -> Result<(), StepEnd> {
     if !facts.executed.contains(until) {
         return Err(run
             .refuse(format!("these transactions are not applied yet: {}", until.subtract(&facts.executed))));
     }
     match channel(facts, name) {
-        Some(found) if !is_applied(facts, found) => {
-            Err(run.refuse(format!("the relay log is not fully applied: {}", missing(facts, found, until))))
-        }
+        Some(found) if !is_applied(facts, found) => Err(run.refuse(format!(
+            "the relay log is not fully applied: {}",
+            describe_missing(facts, found, until)
+        ))),
         _ => Ok(()),
     }
 }

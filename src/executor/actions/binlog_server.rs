@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use crate::{
     core::{
-        plan::rejoin::SOURCE_REFUSES,
-        step::{Action, Chore, SourceOptions, StepEnd},
+        plan::rejoin::FATAL_SOURCE_ERRORS,
+        step::{Action, ServerCommand, SourceOptions, StepEnd},
     },
-    executor::batch::{Run, done},
+    executor::batch::{StepRun, done},
     model::{
         facts::{Receiver, ServerFacts},
         replication_tls::ReplicationTls,
@@ -17,13 +17,13 @@ use crate::{
 };
 
 /// Polling interval for a receiver that is connecting.
-const LOOK_AFTER: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Returns when the source sends its next event or heartbeat: within a second, or after `net_timeout` if the
 /// source is unresponsive.
 const STOP: &str = "STOP SLAVE";
 const START: &str = "START SLAVE";
 
-pub(super) async fn perform(run: &mut Run<'_>, action: &Action) -> Result<StepEnd, StepEnd> {
+pub(super) async fn perform(run: &mut StepRun<'_>, action: &Action) -> Result<StepEnd, StepEnd> {
     // A session stays connected to the same server, so one identity check covers the whole step.
     let (facts, target) = (run.read().await?, run.target());
     if !target.identity.matches(&facts.identity) {
@@ -35,16 +35,16 @@ pub(super) async fn perform(run: &mut Run<'_>, action: &Action) -> Result<StepEn
     let facts = match action {
         // A binlog server cannot list sessions, and a late statement cannot change data there.
         Action::ReadFacts | Action::KillPredecessors => facts,
-        Action::StopReceiver { .. } | Action::Tend(Chore::Replicate { on: false, .. }) => {
-            tell(run, &[STOP]).await?
+        Action::StopReceiver { .. } | Action::Tend(ServerCommand::Replicate { on: false, .. }) => {
+            send_each(run, &[STOP]).await?
         }
-        Action::StartReceiver { .. } => tell(run, &[START]).await?,
-        Action::Tend(Chore::Replicate { on: true, .. }) => {
-            let facts = tell(run, &[START]).await?;
+        Action::StartReceiver { .. } => send_each(run, &[START]).await?,
+        Action::Tend(ServerCommand::Replicate { on: true, .. }) => {
+            let facts = send_each(run, &[START]).await?;
             wait_connected(run, facts).await?
         }
-        Action::Tend(Chore::PurgeLogs { before, .. }) => {
-            tell(run, &[&format!("PURGE BINARY LOGS TO {}", literal(before))]).await?
+        Action::Tend(ServerCommand::PurgeLogs { before, .. }) => {
+            send_each(run, &[&format!("PURGE BINARY LOGS TO {}", literal(before))]).await?
         }
         Action::Point { options, wait, .. } => {
             let facts = point(run, facts, options).await?;
@@ -55,9 +55,9 @@ pub(super) async fn perform(run: &mut Run<'_>, action: &Action) -> Result<StepEn
     Ok(done(facts))
 }
 
-async fn tell(run: &mut Run<'_>, statements: &[&str]) -> Result<ServerFacts, StepEnd> {
+async fn send_each(run: &mut StepRun<'_>, statements: &[&str]) -> Result<ServerFacts, StepEnd> {
     for statement in statements {
-        run.ask(statement).await?;
+        run.query(statement).await?;
         run.changed = true;
     }
     run.read().await
@@ -66,7 +66,7 @@ async fn tell(run: &mut Run<'_>, statements: &[&str]) -> Result<ServerFacts, Ste
 /// Changes the source but keeps the replication account, because a binlog server has no escapes in literals
 /// and stores passwords in clear text.
 async fn point(
-    run: &mut Run<'_>,
+    run: &mut StepRun<'_>,
     facts: ServerFacts,
     options: &SourceOptions,
 ) -> Result<ServerFacts, StepEnd> {
@@ -77,7 +77,7 @@ async fn point(
         ));
     };
     let lacks_tls =
-        run.options.channels.wish_for(&run.target().server) == ReplicationTls::Required && !before.tls;
+        run.options.channels.tls_mode_for(&run.target().server) == ReplicationTls::Required && !before.tls;
     if before.source == options.source && before.receiver == Receiver::Running && !lacks_tls {
         run.note("it already replicates from that source");
         return Ok(facts);
@@ -86,12 +86,12 @@ async fn point(
     let tls = if lacks_tls { ", MASTER_SSL=1" } else { "" };
     let change =
         format!("CHANGE MASTER TO MASTER_HOST={host}, MASTER_PORT={port}, MASTER_USE_GTID=slave_pos{tls}");
-    tell(run, &[STOP, &change, START]).await
+    send_each(run, &[STOP, &change, START]).await
 }
 
 /// Waits until the receiver is connected. A binlog server reports it as stopped until the first event
 /// arrives, and retries forever whatever error the source returns.
-async fn wait_connected(run: &mut Run<'_>, mut facts: ServerFacts) -> Result<ServerFacts, StepEnd> {
+async fn wait_connected(run: &mut StepRun<'_>, mut facts: ServerFacts) -> Result<ServerFacts, StepEnd> {
     loop {
         let Some(channel) = facts.channels.first() else {
             return Err(run.refuse("the binlog server has no source"));
@@ -100,12 +100,14 @@ async fn wait_connected(run: &mut Run<'_>, mut facts: ServerFacts) -> Result<Ser
             return Ok(facts);
         }
         let error = channel.receiver_error.as_ref();
-        if error.is_some_and(|(code, _)| SOURCE_REFUSES.contains(code)) || run.left() <= LOOK_AFTER * 2 {
+        if error.is_some_and(|(code, _)| FATAL_SOURCE_ERRORS.contains(code))
+            || run.time_left() <= POLL_INTERVAL * 2
+        {
             let why =
                 error.map_or("it is still connecting".to_owned(), |(code, text)| format!("{text} ({code})"));
             return Err(run.unknown(format!("replication was started, but nothing is being received: {why}")));
         }
-        tokio::time::sleep(LOOK_AFTER).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         facts = run.read().await?;
     }
 }

@@ -12,23 +12,23 @@ use crate::{
         plan::applied::{has_delayed_relay_log, is_applied, start_would_lose},
         step::StepEnd,
     },
-    executor::batch::{Run, done},
+    executor::batch::{StepRun, done},
     model::{facts::Receiver, gtid::GtidSet, server::Flavor},
 };
 
 /// Interval between two reads of threads that are starting.
-const LOOK_AFTER: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Starts both threads and waits until they are running.
-pub(super) async fn start(run: &mut Run<'_>, name: &str) -> Result<StepEnd, StepEnd> {
-    let before = sessions::alone(run).await?;
+pub(super) async fn start(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, StepEnd> {
+    let before = sessions::kill_stale_sessions(run).await?;
     if let Some(found) = channel(&before, name)
         && has_delayed_relay_log(&before, found)
         && start_would_lose(run.flavor(), &before, found)
     {
         delay::check_can_resend(run, &found.source, &before, found).await?;
     }
-    let mut facts = run.change_all(&[run.words()?.verb("START", "", name)]).await?;
+    let mut facts = run.change_all(&[run.syntax()?.control("START", "", name)]).await?;
     loop {
         let Some(found) = channel(&facts, name) else {
             return Err(run.refuse("the replication channel does not exist"));
@@ -39,19 +39,19 @@ pub(super) async fn start(run: &mut Run<'_>, name: &str) -> Result<StepEnd, Step
         let errors = found.receiver_error.iter().chain(&found.applier_error);
         let errors: Vec<String> = errors.map(|(code, text)| format!("{text} ({code})")).collect();
         let stopped = found.receiver == Receiver::Stopped || !found.applier_running;
-        if stopped && !errors.is_empty() || run.left() <= LOOK_AFTER * 2 {
+        if stopped && !errors.is_empty() || run.time_left() <= POLL_INTERVAL * 2 {
             let why = if errors.is_empty() { "it is still connecting".to_owned() } else { errors.join("; ") };
             return Err(run.unknown(format!("replication was started, but is not running: {why}")));
         }
-        tokio::time::sleep(LOOK_AFTER).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         facts = run.facts().await?;
     }
 }
 
 /// Stops both threads. On MariaDB the relay log is applied first, because the next start would delete it. A
 /// delayed replica fetches it again instead.
-pub(super) async fn stop(run: &mut Run<'_>, name: &str) -> Result<StepEnd, StepEnd> {
-    let facts = sessions::alone(run).await?;
+pub(super) async fn stop(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, StepEnd> {
+    let facts = sessions::kill_stale_sessions(run).await?;
     let Some(found) = channel(&facts, name) else {
         return Err(run.refuse("the replication channel does not exist"));
     };
@@ -60,24 +60,24 @@ pub(super) async fn stop(run: &mut Run<'_>, name: &str) -> Result<StepEnd, StepE
         receiver::stop(run, name).await?;
         apply::drain(run, name, &GtidSet::empty(run.flavor())).await?;
     }
-    Ok(done(run.change_all(&[run.words()?.verb("STOP", "", name)]).await?))
+    Ok(done(run.change_all(&[run.syntax()?.control("STOP", "", name)]).await?))
 }
 
 /// Removes the channel from a co-primary. The co-primary accepted no writes, so the relay log holds nothing
 /// worth keeping.
-pub(super) async fn unpair(run: &mut Run<'_>, name: &str) -> Result<StepEnd, StepEnd> {
-    let facts = sessions::alone(run).await?;
+pub(super) async fn unpair(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, StepEnd> {
+    let facts = sessions::kill_stale_sessions(run).await?;
     if channel(&facts, name).is_none() {
         run.note("the replication channel does not exist");
         return Ok(done(facts));
     }
-    let syntax = run.words()?;
-    Ok(done(run.change_all(&[syntax.verb("STOP", "", name), syntax.reset_all(name)]).await?))
+    let syntax = run.syntax()?;
+    Ok(done(run.change_all(&[syntax.control("STOP", "", name), syntax.reset_all(name)]).await?))
 }
 
 /// Sets the channel's delay. If the applier was stopped, nothing is started.
-pub(super) async fn delay(run: &mut Run<'_>, name: &str, seconds: u64) -> Result<StepEnd, StepEnd> {
-    let facts = sessions::alone(run).await?;
+pub(super) async fn delay(run: &mut StepRun<'_>, name: &str, seconds: u64) -> Result<StepEnd, StepEnd> {
+    let facts = sessions::kill_stale_sessions(run).await?;
     let Some(found) = channel(&facts, name) else {
         return Err(run.refuse("the replication channel does not exist"));
     };
@@ -88,19 +88,19 @@ pub(super) async fn delay(run: &mut Run<'_>, name: &str, seconds: u64) -> Result
     {
         delay::check_can_resend(run, &found.source, &facts, found).await?;
     }
-    let (syntax, change) = (run.words()?, delay::set_delay(run, name, seconds)?);
+    let (syntax, change) = (run.syntax()?, delay::set_delay(run, name, seconds)?);
     // MariaDB allows the change only with both threads stopped.
     let thread = if run.flavor() == Flavor::MySql { "SQL_THREAD" } else { "" };
     let was_running = found.applier_running;
-    let mut statements = vec![syntax.verb("STOP", thread, name), change];
-    statements.extend(was_running.then(|| syntax.verb("START", thread, name)));
+    let mut statements = vec![syntax.control("STOP", thread, name), change];
+    statements.extend(was_running.then(|| syntax.control("START", thread, name)));
     Ok(done(run.change_all(&statements).await?))
 }
 
 /// Discards the relay log. Refused if it contains acknowledged but unapplied transactions, which may exist
 /// nowhere else.
-pub(super) async fn receive_anew(run: &mut Run<'_>, name: &str) -> Result<(), StepEnd> {
-    let mut facts = sessions::alone(run).await?;
+pub(super) async fn discard_relay_log(run: &mut StepRun<'_>, name: &str) -> Result<(), StepEnd> {
+    let mut facts = sessions::kill_stale_sessions(run).await?;
     if facts.semi_sync.replica_enabled == Some(true) {
         let end = receiver::stop(run, name).await?;
         facts = end.facts().cloned().unwrap_or(facts);
@@ -116,7 +116,7 @@ pub(super) async fn receive_anew(run: &mut Run<'_>, name: &str) -> Result<(), St
                 .into(),
         });
     }
-    let syntax = run.words()?;
-    run.change_all(&[syntax.verb("STOP", "", name), syntax.reset(name)]).await?;
+    let syntax = run.syntax()?;
+    run.change_all(&[syntax.control("STOP", "", name), syntax.reset(name)]).await?;
     Ok(())
 }

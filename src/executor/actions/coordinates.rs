@@ -4,35 +4,35 @@
 use std::time::Duration;
 
 use super::{
-    receiver::{Words, channel},
+    receiver::{ReplicationSyntax, channel},
     sessions,
 };
 use crate::{
-    core::step::{Stand, StepEnd},
-    executor::batch::{Run, done},
+    core::step::{CoordinatePair, StepEnd},
+    executor::batch::{StepRun, done},
     model::{facts::ServerFacts, server::Flavor},
     session::{Profile, ResultSet, Row, literal},
 };
 
 /// Polling interval for a replica that is applying.
-const LOOK_AFTER: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Reads the applier's coordinates in the source's binlogs and in the server's own. The applier is stopped,
 /// read and restarted in one round trip, so that it resumes even if this node dies.
 ///
 /// Parallel workers close their gaps before a stop returns, unless one of them failed. So the coordinates are
 /// valid only after a stop without an error.
-pub(super) async fn stand(run: &mut Run<'_>, name: &str) -> Result<StepEnd, StepEnd> {
-    let (profile, syntax) = (run.profile()?, run.words()?);
-    let facts = sessions::alone(run).await?;
+pub(super) async fn read_coordinates(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, StepEnd> {
+    let (profile, syntax) = (run.profile()?, run.syntax()?);
+    let facts = sessions::kill_stale_sessions(run).await?;
     if !channel(&facts, name).is_some_and(|found| found.applier_running) {
         return Err(run.refuse("its SQL thread is not running, so its coordinates would be unreliable"));
     }
-    let start = syntax.verb("START", "SQL_THREAD", name);
+    let start = syntax.control("START", "SQL_THREAD", name);
     let queries = [profile.channels(), profile.binlog_status(), start.as_str()];
-    let response = run.change_and_ask_all(&[syntax.verb("STOP", "SQL_THREAD", name)], &queries).await;
-    let (facts, results) = response.map_err(|stopped| run.ended(stopped))?;
-    let Some(pair) = read(&results, name) else {
+    let response = run.change_and_query_all(&[syntax.control("STOP", "SQL_THREAD", name)], &queries).await;
+    let (facts, results) = response.map_err(|stopped| run.fail(stopped))?;
+    let Some(pair) = parse_coordinates(&results, name) else {
         run.change_all(&[start]).await?;
         return Err(run.unknown("the server did not report its binlog coordinates".to_owned()));
     };
@@ -43,7 +43,7 @@ pub(super) async fn stand(run: &mut Run<'_>, name: &str) -> Result<StepEnd, Step
     Ok(end)
 }
 
-fn read(results: &[ResultSet], name: &str) -> Option<Stand> {
+fn parse_coordinates(results: &[ResultSet], name: &str) -> Option<CoordinatePair> {
     let [channels, own, ..] = results else { return None };
     let is_this_channel = |row: &Row<'_>| {
         let channel_name = row.get("channel_name").or_else(|| row.get("connection_name")).unwrap_or_default();
@@ -52,25 +52,28 @@ fn read(results: &[ResultSet], name: &str) -> Option<Stand> {
     let (status, own) = (channels.rows().find(is_this_channel)?, own.first()?);
     let stopped_cleanly =
         status.get("replica_sql_running") == Some("No") && status.number("last_sql_errno") == Some(0_u32);
-    stopped_cleanly.then_some(Stand {
-        applied: (status.filled("relay_source_log_file")?.to_owned(), status.number("exec_source_log_pos")?),
-        written: (own.filled("file")?.to_owned(), own.number("position")?),
+    stopped_cleanly.then_some(CoordinatePair {
+        applied: (
+            status.non_empty("relay_source_log_file")?.to_owned(),
+            status.number("exec_source_log_pos")?,
+        ),
+        written: (own.non_empty("file")?.to_owned(), own.number("position")?),
     })
 }
 
 /// Lets a stopped replica apply everything before the given coordinates in its source's binlogs, and nothing
 /// after them.
-pub(super) async fn go_on(
-    run: &mut Run<'_>,
+pub(super) async fn apply_until(
+    run: &mut StepRun<'_>,
     name: &str,
     coordinates: (&str, u64),
 ) -> Result<StepEnd, StepEnd> {
-    let (profile, syntax) = (run.profile()?, run.words()?);
-    let mut facts = sessions::alone(run).await?;
-    if !stands_at(&facts, name, coordinates) {
-        facts = run.change_all(&[until(&profile, &syntax, name, coordinates)]).await?;
+    let (profile, syntax) = (run.profile()?, run.syntax()?);
+    let mut facts = sessions::kill_stale_sessions(run).await?;
+    if !has_applied_exactly(&facts, name, coordinates) {
+        facts = run.change_all(&[start_until_statement(&profile, &syntax, name, coordinates)]).await?;
     }
-    while !stands_at(&facts, name, coordinates) {
+    while !has_applied_exactly(&facts, name, coordinates) {
         let Some(found) = channel(&facts, name) else {
             return Err(run.refuse("the replication channel does not exist"));
         };
@@ -79,36 +82,41 @@ pub(super) async fn go_on(
                 run.unknown(format!("the SQL thread stopped before the target position: {text} ({code})"))
             );
         }
-        if !found.applier_running || run.left() <= LOOK_AFTER * 3 {
+        if !found.applier_running || run.time_left() <= POLL_INTERVAL * 3 {
             let (file, position) = &found.executed_position;
             return Err(run.unknown(format!(
                 "it has applied up to {file}:{position} instead of {}:{}",
                 coordinates.0, coordinates.1
             )));
         }
-        tokio::time::sleep(LOOK_AFTER).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         facts = run.facts().await?;
     }
-    facts = run.change_all(&[syntax.verb("STOP", "", name)]).await?;
-    match stands_at(&facts, name, coordinates) {
+    facts = run.change_all(&[syntax.control("STOP", "", name)]).await?;
+    match has_applied_exactly(&facts, name, coordinates) {
         true => Ok(done(facts)),
         false => Err(run.unknown("it applied past the target position".to_owned())),
     }
 }
 
-fn stands_at(facts: &ServerFacts, name: &str, (file, position): (&str, u64)) -> bool {
+fn has_applied_exactly(facts: &ServerFacts, name: &str, (file, position): (&str, u64)) -> bool {
     channel(facts, name).is_some_and(|found| {
         (found.executed_position.0.as_str(), found.executed_position.1) == (file, position)
     })
 }
 
-fn until(profile: &Profile, syntax: &Words, name: &str, (file, position): (&str, u64)) -> String {
+fn start_until_statement(
+    profile: &Profile,
+    syntax: &ReplicationSyntax,
+    name: &str,
+    (file, position): (&str, u64),
+) -> String {
     let has_new_keywords = profile.flavor == Flavor::MySql && profile.version.at_least((8, 0, 23));
     let prefix = if has_new_keywords { "SOURCE" } else { "MASTER" };
     let clause = format!("UNTIL {prefix}_LOG_FILE={}, {prefix}_LOG_POS={position}", literal(file));
     match profile.flavor {
         // On MySQL the clause goes before `FOR CHANNEL`.
-        Flavor::MySql => syntax.verb("START", &clause, name),
-        Flavor::MariaDb => format!("{} {clause}", syntax.verb("START", "", name)),
+        Flavor::MySql => syntax.control("START", &clause, name),
+        Flavor::MariaDb => format!("{} {clause}", syntax.control("START", "", name)),
     }
 }

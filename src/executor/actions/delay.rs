@@ -17,7 +17,7 @@ use crate::{
         plan::applied::{can_resend, start_would_lose},
         step::StepEnd,
     },
-    executor::batch::{Run, done},
+    executor::batch::{StepRun, done},
     model::{
         address::Address,
         facts::{Channel, Receiver, ServerFacts},
@@ -33,7 +33,7 @@ const WAIT: Duration = Duration::from_millis(500);
 /// Runs the applier without its delay and waits briefly for it to reach `until`. The reported facts show its
 /// progress.
 pub(super) async fn apply_relay_log(
-    run: &mut Run<'_>,
+    run: &mut StepRun<'_>,
     name: &str,
     until: &GtidSet,
 ) -> Result<StepEnd, StepEnd> {
@@ -48,8 +48,8 @@ pub(super) async fn apply_relay_log(
         return Err(run.refuse(format!("the SQL thread stopped: {text} ({code})")));
     }
     release_if_waiting(run, &facts).await?;
-    let syntax = run.words()?;
-    let start = syntax.verb("START", "SQL_THREAD", name);
+    let syntax = run.syntax()?;
+    let start = syntax.control("START", "SQL_THREAD", name);
     if found.delay_s > 0 || start_would_lose(run.flavor(), &facts, found) {
         if run.flavor() == Flavor::MariaDb {
             check_one_relay_log_position(run, &facts).await?;
@@ -62,7 +62,7 @@ pub(super) async fn apply_relay_log(
     } else if !found.applier_running {
         run.change_all(&[start]).await?;
     }
-    let facts = run.look(&[wait_for(until, WAIT.min(run.left() / 2))]).await?;
+    let facts = run.read_after(&[wait_for(until, WAIT.min(run.time_left() / 2))]).await?;
     if !facts.executed.contains(until) {
         run.note("still applying");
     }
@@ -70,8 +70,8 @@ pub(super) async fn apply_relay_log(
 }
 
 /// Undoes [`apply_relay_log`]'s changes to the channel. The relay log is kept if it is not applied yet.
-pub(super) async fn restore(run: &mut Run<'_>, name: &str, seconds: u64) -> Result<StepEnd, StepEnd> {
-    let mut facts = sessions::alone(run).await?;
+pub(super) async fn restore(run: &mut StepRun<'_>, name: &str, seconds: u64) -> Result<StepEnd, StepEnd> {
+    let mut facts = sessions::kill_stale_sessions(run).await?;
     let Some(found) = channel(&facts, name).cloned() else {
         return Err(run.refuse("the replication channel does not exist"));
     };
@@ -79,55 +79,56 @@ pub(super) async fn restore(run: &mut Run<'_>, name: &str, seconds: u64) -> Resu
         return Ok(done(facts));
     }
     if found.applier_running && found.delay_s == 0 && !facts.executed.contains(&found.received) {
-        facts = run.look(&[wait_for(&found.received, run.left() / 2)]).await?;
+        facts = run.read_after(&[wait_for(&found.received, run.time_left() / 2)]).await?;
     }
-    let syntax = run.words()?;
+    let syntax = run.syntax()?;
     let mut statements = Vec::new();
     // If the receiver is connected, the source can send the relay log again.
     if facts.executed.contains(&found.received) || found.receiver == Receiver::Running {
         let change = format!("{}, {}", delay_option(run, seconds)?, gtid_option(run, true)?);
-        statements.extend([syntax.verb("STOP", "", name), change_statement(run, name, &change)?]);
+        statements.extend([syntax.control("STOP", "", name), change_statement(run, name, &change)?]);
     } else {
         statements.push(stop_and_keep_relay_log(run, name, seconds).await?);
         run.note(
             "it replicates by binlog coordinates, because going back to GTID would delete its relay log",
         );
     }
-    statements.extend((found.receiver != Receiver::Stopped).then(|| syntax.verb("START", "IO_THREAD", name)));
-    statements.push(syntax.verb("START", "SQL_THREAD", name));
+    statements
+        .extend((found.receiver != Receiver::Stopped).then(|| syntax.control("START", "IO_THREAD", name)));
+    statements.push(syntax.control("START", "SQL_THREAD", name));
     let facts = run.change_all(&statements).await?;
     run.note(format!("restored its replication delay of {seconds} s"));
     Ok(done(facts))
 }
 
 /// Returns the statement that sets a channel's delay.
-pub(super) fn set_delay(run: &Run<'_>, name: &str, seconds: u64) -> Result<String, StepEnd> {
+pub(super) fn set_delay(run: &StepRun<'_>, name: &str, seconds: u64) -> Result<String, StepEnd> {
     change_statement(run, name, &delay_option(run, seconds)?)
 }
 
-fn change_statement(run: &Run<'_>, name: &str, options: &str) -> Result<String, StepEnd> {
+fn change_statement(run: &StepRun<'_>, name: &str, options: &str) -> Result<String, StepEnd> {
     Ok(change::statement(&run.profile()?, name, &[options.to_owned()]))
 }
 
-fn delay_option(run: &Run<'_>, seconds: u64) -> Result<String, StepEnd> {
-    Ok(format!("{}_DELAY={seconds}", change::noun(&run.profile()?)))
+fn delay_option(run: &StepRun<'_>, seconds: u64) -> Result<String, StepEnd> {
+    Ok(format!("{}_DELAY={seconds}", change::option_prefix(&run.profile()?)))
 }
 
-fn gtid_option(run: &Run<'_>, on: bool) -> Result<String, StepEnd> {
+fn gtid_option(run: &StepRun<'_>, on: bool) -> Result<String, StepEnd> {
     Ok(match run.flavor() {
-        Flavor::MySql => format!("{}_AUTO_POSITION={}", change::noun(&run.profile()?), u8::from(on)),
+        Flavor::MySql => format!("{}_AUTO_POSITION={}", change::option_prefix(&run.profile()?), u8::from(on)),
         Flavor::MariaDb => format!("MASTER_USE_GTID={}", if on { "slave_pos" } else { "no" }),
     })
 }
 
 /// Stops both threads, and returns the statement that sets the delay without deleting the relay log.
-async fn stop_and_keep_relay_log(run: &mut Run<'_>, name: &str, seconds: u64) -> Result<String, StepEnd> {
-    let syntax = run.words()?;
-    let stopped = run.change_and_ask(&[syntax.verb("STOP", "", name)], &syntax.status(name)).await;
-    let (_, status) = stopped.map_err(|stopped| run.ended(stopped))?;
+async fn stop_and_keep_relay_log(run: &mut StepRun<'_>, name: &str, seconds: u64) -> Result<String, StepEnd> {
+    let syntax = run.syntax()?;
+    let stopped = run.change_and_query(&[syntax.control("STOP", "", name)], &syntax.status(name)).await;
+    let (_, status) = stopped.map_err(|stopped| run.fail(stopped))?;
     let position = status
         .first()
-        .and_then(|row| Some((row.filled("relay_log_file")?, row.number::<u64>("relay_log_pos")?)));
+        .and_then(|row| Some((row.non_empty("relay_log_file")?, row.number::<u64>("relay_log_pos")?)));
     let Some((file, position)) = position else {
         return Err(run.refuse("the server does not report its position in the relay log"));
     };
@@ -137,11 +138,11 @@ async fn stop_and_keep_relay_log(run: &mut Run<'_>, name: &str, seconds: u64) ->
 
 /// Refuses a parallel MariaDB applier with several domains. It stops at another position in each domain, and without GTID it
 /// would apply some transactions twice.
-async fn check_one_relay_log_position(run: &mut Run<'_>, facts: &ServerFacts) -> Result<(), StepEnd> {
-    if !facts.in_hand().position().to_string().contains(',') {
+async fn check_one_relay_log_position(run: &mut StepRun<'_>, facts: &ServerFacts) -> Result<(), StepEnd> {
+    if !facts.executed_or_received().position().to_string().contains(',') {
         return Ok(());
     }
-    let sets = run.ask("SELECT @@GLOBAL.slave_parallel_threads AS threads").await?;
+    let sets = run.query("SELECT @@GLOBAL.slave_parallel_threads AS threads").await?;
     match sets.first().and_then(|set| set.first()?.number::<u64>("threads")) {
         Some(0) => Ok(()),
         _ => Err(run.refuse("it applies several GTID domains in parallel, so its relay log cannot be kept")),
@@ -150,7 +151,7 @@ async fn check_one_relay_log_position(run: &mut Run<'_>, facts: &ServerFacts) ->
 
 /// Checks that `from` can send everything in the channel's relay log again, before that is deleted.
 pub(super) async fn check_can_resend(
-    run: &mut Run<'_>,
+    run: &mut StepRun<'_>,
     from: &Address,
     facts: &ServerFacts,
     found: &Channel,

@@ -6,7 +6,7 @@ use crate::{
         plan::applied::{is_applied, position_after_errant},
         step::StepEnd,
     },
-    executor::batch::{Run, done},
+    executor::batch::{StepRun, done},
     model::{address::Address, gtid::GtidSet, server::Flavor},
     session::literal,
 };
@@ -14,13 +14,13 @@ use crate::{
 /// Skips the `errant` transactions that `from` has purged and this server lacks. On MySQL the caller
 /// guarantees that all of them are purged. A MariaDB channel is left stopped for the following `Point` step.
 pub(super) async fn skip_purged(
-    run: &mut Run<'_>,
+    run: &mut StepRun<'_>,
     name: &str,
     from: &Address,
     errant: &GtidSet,
 ) -> Result<StepEnd, StepEnd> {
-    let mut facts = sessions::alone(run).await?;
-    let lacking = errant.subtract(&facts.in_hand());
+    let mut facts = sessions::kill_stale_sessions(run).await?;
+    let lacking = errant.subtract(&facts.executed_or_received());
     if lacking.is_empty() {
         return Ok(done(facts));
     }
@@ -29,7 +29,7 @@ pub(super) async fn skip_purged(
         return skip::commit_empty(run, &lacking).await;
     }
     let source = source::read(run, from).await.map_err(|why| run.refuse(format!("{from} {why}")))?;
-    let Some(purged) = source.purged.filter(|purged| !purged.meet(&lacking).is_empty()) else {
+    let Some(purged) = source.purged.filter(|purged| !purged.intersection(&lacking).is_empty()) else {
         return Ok(done(facts));
     };
     if channel(&facts, name).is_some_and(|found| found.delay_s == 0 && !is_applied(&facts, found)) {
@@ -42,7 +42,7 @@ pub(super) async fn skip_purged(
     let Some(after) = position_after_errant(&position, &purged, errant) else { return Ok(done(facts)) };
     let mut statements = Vec::new();
     if is_replica {
-        statements.push(run.words()?.verb("STOP", "", name));
+        statements.push(run.syntax()?.control("STOP", "", name));
     }
     // A delayed applier may have advanced since the position was read. The guard statement then raises an
     // overflow error.
@@ -54,8 +54,8 @@ pub(super) async fn skip_purged(
     Ok(done(facts))
 }
 
-async fn replication_position(run: &mut Run<'_>) -> Result<GtidSet, StepEnd> {
-    let sets = run.ask("SELECT @@GLOBAL.gtid_slave_pos AS place").await?;
+async fn replication_position(run: &mut StepRun<'_>) -> Result<GtidSet, StepEnd> {
+    let sets = run.query("SELECT @@GLOBAL.gtid_slave_pos AS place").await?;
     let position =
         sets.first().and_then(|set| GtidSet::parse(Flavor::MariaDb, set.first()?.get("place")?).ok());
     position.ok_or_else(|| run.refuse("the server does not report gtid_slave_pos"))

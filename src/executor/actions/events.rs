@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::sessions::{self, Client, LOOK_AFTER};
+use super::sessions::{self, Client, KILL_POLL_INTERVAL};
 use crate::{
     core::{plan::events::status_changes, step::StepEnd},
-    executor::batch::{Run, Stopped, done},
+    executor::batch::{BatchError, StepRun, done},
     model::{facts::ServerFacts, inventory::ScheduledEvent, server::Flavor},
     session::{
         ResultSet, literal,
@@ -23,19 +23,19 @@ use crate::{
 };
 
 /// Lists the events that are enabled, if the scheduler is on.
-const RUNNING: &str = "SELECT EVENT_SCHEMA AS db, EVENT_NAME AS name, DEFINER AS definer, STATUS AS status, \
+const ENABLED_EVENTS: &str = "SELECT EVENT_SCHEMA AS db, EVENT_NAME AS name, DEFINER AS definer, STATUS AS status, \
     CHARACTER_SET_CLIENT AS character_set, COLLATION_CONNECTION AS collation_name \
     FROM information_schema.EVENTS WHERE STATUS='ENABLED' AND @@event_scheduler='ON'";
 /// Lists the events that a fence disabled on this server (MariaDB).
-pub(super) const STOPPED_HERE: &str = "SELECT EVENT_SCHEMA AS db, EVENT_NAME AS name, DEFINER AS definer, STATUS AS status, \
+pub(super) const DISABLED_BY_FENCE: &str = "SELECT EVENT_SCHEMA AS db, EVENT_NAME AS name, DEFINER AS definer, STATUS AS status, \
     CHARACTER_SET_CLIENT AS character_set, COLLATION_CONNECTION AS collation_name \
     FROM information_schema.EVENTS WHERE STATUS='SLAVESIDE_DISABLED' AND ORIGINATOR=@@server_id";
 /// Restores the character set with which every session starts.
-const OWN_CHARACTER_SET: &str =
+const RESET_CHARACTER_SET: &str =
     "SET SESSION character_set_client=utf8mb4, collation_connection=utf8mb4_general_ci";
 /// Counts the events executed since a MariaDB server started, including those that this account cannot see.
 /// Returns no row if the scheduler is off.
-const HAVE_RUN: &str = "SELECT VARIABLE_VALUE AS n FROM information_schema.GLOBAL_STATUS \
+const EXECUTED_EVENTS_COUNT: &str = "SELECT VARIABLE_VALUE AS n FROM information_schema.GLOBAL_STATUS \
     WHERE VARIABLE_NAME='EXECUTED_EVENTS' AND @@event_scheduler='ON'";
 
 /// Returns the privileges that Quorate's account needs to manage events.
@@ -53,8 +53,8 @@ fn names<'a>(events: impl IntoIterator<Item = &'a ScheduledEvent>) -> String {
 }
 
 /// Returns whether Quorate's account can see every event, or `None` if its grants are unknown.
-fn sees_all(run: &Run<'_>) -> Option<bool> {
-    let access = run.options.channels.known.of(&run.target().address)?;
+fn can_see_all_events(run: &StepRun<'_>) -> Option<bool> {
+    let access = run.options.channels.known.get(&run.target().address)?;
     access.grants.as_ref().map(|grants| grants.has("EVENT"))
 }
 
@@ -62,8 +62,8 @@ fn sees_all(run: &Run<'_>) -> Option<bool> {
 ///
 /// `ALTER EVENT` overwrites the event's character set and collation with the session's, so the session takes on the event's first.
 /// The SQL mode and the time zone are overwritten only together with the body or the schedule.
-async fn each(
-    run: &mut Run<'_>,
+async fn alter_each(
+    run: &mut StepRun<'_>,
     events: &[ScheduledEvent],
     statement: impl Fn(&ScheduledEvent) -> String,
 ) -> Result<Vec<(ScheduledEvent, String)>, StepEnd> {
@@ -76,16 +76,16 @@ async fn each(
     let mut from = 0;
     while from < events.len() {
         let pairs = events[from..].iter().flat_map(|event| [character_set_of(event), statement(event)]);
-        let batch: Vec<String> = pairs.chain([OWN_CHARACTER_SET.to_owned()]).collect();
+        let batch: Vec<String> = pairs.chain([RESET_CHARACTER_SET.to_owned()]).collect();
         match run.change(&batch).await {
             Ok(_) => break,
-            Err(Stopped::At(at, error)) => {
-                run.ask(OWN_CHARACTER_SET).await?;
+            Err(Stopped::Statement(at, error)) => {
+                run.query(RESET_CHARACTER_SET).await?;
                 from += at / 2;
                 refused.extend(events.get(from).map(|event| ((*event).clone(), error.to_string())));
                 from += 1;
             }
-            Err(stopped) => return Err(run.ended(stopped)),
+            Err(stopped) => return Err(run.fail(stopped)),
         }
     }
     Ok(refused)
@@ -97,12 +97,12 @@ fn character_set_of(event: &ScheduledEvent) -> String {
 }
 
 /// Returns the statements with which an operator sets the status and changes nothing else.
-fn by_hand(event: &ScheduledEvent, to: &str) -> String {
+fn manual_statements(event: &ScheduledEvent, to: &str) -> String {
     format!("{}; {}", character_set_of(event), alter(event, to))
 }
 
 /// Returns the names of the events that were not refused, or `None` if there are none.
-fn done_of(events: &[ScheduledEvent], refused: &[(ScheduledEvent, String)]) -> Option<String> {
+fn altered_names(events: &[ScheduledEvent], refused: &[(ScheduledEvent, String)]) -> Option<String> {
     let done = events.iter().filter(|event| !refused.iter().any(|(other, _)| other == *event));
     Some(names(done)).filter(|names| !names.is_empty())
 }
@@ -119,42 +119,46 @@ fn alter(event: &ScheduledEvent, to: &str) -> String {
 /// Changes the events' status without writing to the binlog (MariaDB), and returns those that were refused.
 /// If `may_log` is set, refused events are retried with binary logging. Replicas keep the events disabled
 /// either way.
-async fn alter_here(
-    run: &mut Run<'_>,
+async fn alter_locally(
+    run: &mut StepRun<'_>,
     events: &[ScheduledEvent],
     to: &str,
     may_log: bool,
 ) -> Result<Vec<(ScheduledEvent, String)>, StepEnd> {
     let without_binlog =
         |event: &ScheduledEvent| format!("SET STATEMENT sql_log_bin=0 FOR {}", alter(event, to));
-    let refused = each(run, events, without_binlog).await?;
+    let refused = alter_each(run, events, without_binlog).await?;
     if refused.is_empty() || !may_log {
         return Ok(refused);
     }
     let to_retry: Vec<ScheduledEvent> = refused.into_iter().map(|(event, _)| event).collect();
-    each(run, &to_retry, |event| alter(event, to)).await
+    alter_each(run, &to_retry, |event| alter(event, to)).await
 }
 
 // ---- On a former primary (MariaDB).
 
 /// Returns the queries that follow a fence in the same round trip. Their results go to [`stop`].
-pub(super) fn questions(run: &Run<'_>) -> Vec<&'static str> {
-    let unseen = (sees_all(run) == Some(false)).then_some(HAVE_RUN);
-    [RUNNING].into_iter().chain(unseen).collect()
+pub(super) fn fence_queries(run: &StepRun<'_>) -> Vec<&'static str> {
+    let unseen = (can_see_all_events(run) == Some(false)).then_some(EXECUTED_EVENTS_COUNT);
+    [ENABLED_EVENTS].into_iter().chain(unseen).collect()
 }
 
-/// Disables the enabled events, given the results of [`questions`], and returns whether there were any.
+/// Disables the enabled events, given the results of [`fence_queries`], and returns whether there were any.
 /// `may_log` says that the next primary will still receive what is written to this server's binlog.
-pub(super) async fn stop(run: &mut Run<'_>, results: &[ResultSet], may_log: bool) -> Result<bool, StepEnd> {
+pub(super) async fn stop(
+    run: &mut StepRun<'_>,
+    results: &[ResultSet],
+    may_log: bool,
+) -> Result<bool, StepEnd> {
     let events = results.first().map(listed).unwrap_or_default();
     if events.is_empty() {
-        if results.get(1).is_some_and(have_run) {
-            run.note(unseen());
+        if results.get(1).is_some_and(any_executed) {
+            run.note(invisible_events_warning());
         }
         return Ok(false);
     }
-    let refused = alter_here(run, &events, "DISABLE ON SLAVE", may_log).await?;
-    if let Some(stopped) = done_of(&events, &refused) {
+    let refused = alter_locally(run, &events, "DISABLE ON SLAVE", may_log).await?;
+    if let Some(stopped) = altered_names(&events, &refused) {
         run.note(format!("disabled scheduled events: {stopped}"));
     }
     if let Some((_, why)) = refused.first() {
@@ -169,11 +173,11 @@ pub(super) async fn stop(run: &mut Run<'_>, results: &[ResultSet], may_log: bool
     Ok(true)
 }
 
-fn have_run(result: &ResultSet) -> bool {
+fn any_executed(result: &ResultSet) -> bool {
     result.first().and_then(|row| row.number::<u64>("n")).is_some_and(|n| n > 0)
 }
 
-fn unseen() -> String {
+fn invisible_events_warning() -> String {
     format!(
         "the server runs scheduled events that Quorate's account cannot see. If their definer has \
          READ ONLY ADMIN, they write despite read_only, even on a former primary. Grant {} to the \
@@ -183,34 +187,42 @@ fn unseen() -> String {
 }
 
 /// Returns a warning if the server runs events that a failover or switchover could not stop.
-pub(super) async fn beyond_reach(run: &mut Run<'_>) -> Result<Option<String>, StepEnd> {
-    if run.flavor() == Flavor::MySql || sees_all(run) != Some(false) {
+pub(super) async fn check_invisible_events(run: &mut StepRun<'_>) -> Result<Option<String>, StepEnd> {
+    if run.flavor() == Flavor::MySql || can_see_all_events(run) != Some(false) {
         return Ok(None);
     }
-    Ok(run.ask(HAVE_RUN).await?.first().is_some_and(have_run).then(unseen))
+    Ok(run
+        .query(EXECUTED_EVENTS_COUNT)
+        .await?
+        .first()
+        .is_some_and(any_executed)
+        .then(invisible_events_warning))
 }
 
 /// Waits until no event is executing, because one that has already started keeps writing until it ends.
 /// Returns the facts read afterwards.
-pub(super) async fn see_ended(run: &mut Run<'_>, within: Duration) -> Result<ServerFacts, StepEnd> {
+pub(super) async fn wait_for_running_events(
+    run: &mut StepRun<'_>,
+    within: Duration,
+) -> Result<ServerFacts, StepEnd> {
     let until = Instant::now() + within;
     while sessions::clients(run).await?.iter().any(Client::is_event) {
-        if Instant::now() >= until || run.left() <= LOOK_AFTER {
+        if Instant::now() >= until || run.time_left() <= KILL_POLL_INTERVAL {
             return Err(run
                 .unknown("a scheduled event is still executing and may write despite read_only".to_owned()));
         }
-        tokio::time::sleep(LOOK_AFTER).await;
+        tokio::time::sleep(KILL_POLL_INTERVAL).await;
     }
     run.facts().await
 }
 
 /// Enables the events that a fence had disabled, because the server is writable again.
-pub(super) async fn wake(run: &mut Run<'_>, stopped: &ResultSet) -> Result<(), StepEnd> {
+pub(super) async fn reenable(run: &mut StepRun<'_>, stopped: &ResultSet) -> Result<(), StepEnd> {
     let events = listed(stopped);
     if events.is_empty() {
         return Ok(());
     }
-    let refused = alter_here(run, &events, "ENABLE", true).await?;
+    let refused = alter_locally(run, &events, "ENABLE", true).await?;
     run.note(match &refused[..] {
         [] => format!("re-enabled scheduled events: {}", names(&events)),
         [(event, why), ..] => format!(
@@ -218,7 +230,7 @@ pub(super) async fn wake(run: &mut Run<'_>, stopped: &ResultSet) -> Result<(), S
              the first, run: {}",
             refused.len(),
             events.len(),
-            by_hand(event, "ENABLE")
+            manual_statements(event, "ENABLE")
         ),
     });
     Ok(())
@@ -228,15 +240,15 @@ pub(super) async fn wake(run: &mut Run<'_>, stopped: &ResultSet) -> Result<(), S
 
 /// Gives each event that arrived by replication the status that it had on the old primary, whose events are `on_old`. Changes nothing
 /// if the status of any of them is not known.
-pub(super) async fn enable(run: &mut Run<'_>, on_old: &[ScheduledEvent]) -> Result<StepEnd, StepEnd> {
-    let result = run.ask(scheduled_events::EVENTS).await?.pop().unwrap_or_default();
+pub(super) async fn enable(run: &mut StepRun<'_>, on_old: &[ScheduledEvent]) -> Result<StepEnd, StepEnd> {
+    let result = run.query(scheduled_events::EVENTS).await?.pop().unwrap_or_default();
     let on_new = listed(&result);
     let scheduler_runs = result.first().and_then(|row| row.get("scheduler")) == Some("ON");
     match status_changes(on_old, &on_new, scheduler_runs) {
         Ok(changes) => {
             let enabled = set_status(run, &changes.enable, "ENABLE", "enabled").await?;
             if enabled && changes.needs_scheduler && !scheduler_runs {
-                switch_on(run).await?;
+                start_scheduler(run).await?;
             }
             set_status(run, &changes.disable, "DISABLE", "disabled").await?;
         }
@@ -245,7 +257,7 @@ pub(super) async fn enable(run: &mut Run<'_>, on_old: &[ScheduledEvent]) -> Resu
             unknown.join(", ")
         )),
     }
-    if on_new.is_empty() && on_old.is_empty() && sees_all(run) == Some(false) {
+    if on_new.is_empty() && on_old.is_empty() && can_see_all_events(run) == Some(false) {
         run.note(format!(
             "any scheduled events of the old primary now run nowhere, because Quorate's account \
              cannot see them. Grant it {}",
@@ -257,17 +269,18 @@ pub(super) async fn enable(run: &mut Run<'_>, on_old: &[ScheduledEvent]) -> Resu
 
 /// Alters the events and notes the result. Returns whether any was altered.
 async fn set_status(
-    run: &mut Run<'_>,
+    run: &mut StepRun<'_>,
     events: &[ScheduledEvent],
     to: &str,
     status: &str,
 ) -> Result<bool, StepEnd> {
-    let refused = each(run, events, |event| alter(event, to)).await?;
-    if let Some(altered) = done_of(events, &refused) {
+    let refused = alter_each(run, events, |event| alter(event, to)).await?;
+    if let Some(altered) = altered_names(events, &refused) {
         run.note(format!("scheduled events {status}, as on the old primary: {altered}"));
     }
     if !refused.is_empty() {
-        let statements = refused.iter().map(|(event, why)| format!("{} ({why})", by_hand(event, to)));
+        let statements =
+            refused.iter().map(|(event, why)| format!("{} ({why})", manual_statements(event, to)));
         run.note(format!(
             "some scheduled events could not be {status} and RUN NOWHERE (Quorate's account needs \
              {}). Run on this server: {}",
@@ -279,16 +292,16 @@ async fn set_status(
 }
 
 /// Starts the event scheduler, which was running on the old primary.
-async fn switch_on(run: &mut Run<'_>) -> Result<(), StepEnd> {
+async fn start_scheduler(run: &mut StepRun<'_>) -> Result<(), StepEnd> {
     match run.change(&["SET GLOBAL event_scheduler=ON".to_owned()]).await {
         Ok(_) => run.note("started the event scheduler"),
-        Err(Stopped::At(_, error)) => {
+        Err(Stopped::Statement(_, error)) => {
             run.note(format!(
                 "the event scheduler is OFF and could not be started ({error}). Run SET GLOBAL \
                  event_scheduler=ON"
             ));
         }
-        Err(stopped) => return Err(run.ended(stopped)),
+        Err(stopped) => return Err(run.fail(stopped)),
     }
     Ok(())
 }

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use super::{
     events,
-    semi_sync::{check_acks, enabling, guard_against_waiting, release_applier, source_names, with_source},
+    semi_sync::{
+        check_acks, enable_statements, guard_against_waiting, profile_with_source_plugin, release_applier,
+        source_names,
+    },
     sessions::{self, Client},
     write_probe,
 };
@@ -14,7 +17,7 @@ use crate::{
         plan::watermarks,
         step::{StepEnd, StepReport},
     },
-    executor::batch::{GUARD_RAISES, Run, Stopped, done},
+    executor::batch::{BatchError, GUARD_ERROR, StepRun, done},
     model::{
         facts::{Receiver, ServerFacts},
         gtid::GtidSet,
@@ -27,9 +30,9 @@ use crate::{
 /// The `lock_wait_timeout` of each attempt to set read-only. One second is the minimum.
 const LOCK_WAIT_S: u64 = 1;
 /// Lock wait timeout exceeded.
-const LOCK_WAIT_OVER: u16 = 1205;
+const LOCK_WAIT_TIMEOUT: u16 = 1205;
 /// Polling interval for sessions that are being killed.
-const LOOK_AFTER: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Returns the statements that make the server read-only.
 fn read_only_on(flavor: Flavor, lock_wait_s: u64) -> Vec<String> {
@@ -45,18 +48,18 @@ fn is_fenced(facts: &ServerFacts) -> bool {
 }
 
 /// Returns the queries that follow a fence in the same round trip. They find what read-only does not stop.
-fn questions(run: &Run<'_>) -> Vec<&'static str> {
-    let mut queries = vec![sessions::xa_question(run.flavor())];
+fn follow_up_queries(run: &StepRun<'_>) -> Vec<&'static str> {
+    let mut queries = vec![sessions::xa_query(run.flavor())];
     if run.flavor() == Flavor::MariaDb {
-        queries.extend(events::questions(run));
+        queries.extend(events::fence_queries(run));
     }
     queries
 }
 
-/// Reports prepared XA transactions and disables scheduled events, given the results of [`questions`].
+/// Reports prepared XA transactions and disables scheduled events, given the results of [`follow_up_queries`].
 /// Returns whether any event was enabled. A replica's events are left alone, because they are local to it.
-async fn hold_the_rest(
-    run: &mut Run<'_>,
+async fn handle_remaining_writers(
+    run: &mut StepRun<'_>,
     facts: &ServerFacts,
     results: &[ResultSet],
     may_log: bool,
@@ -77,21 +80,23 @@ fn fenced(facts: ServerFacts, killed: u32) -> StepEnd {
 }
 
 /// Makes the server read-only without killing any session. Gives up after `lock_wait_s`.
-pub(super) async fn make_read_only(run: &mut Run<'_>, lock_wait_s: u64) -> Result<StepEnd, StepEnd> {
-    let queries = questions(run);
-    match run.change_and_ask_all(&read_only_on(run.flavor(), lock_wait_s), &queries).await {
+pub(super) async fn make_read_only(run: &mut StepRun<'_>, lock_wait_s: u64) -> Result<StepEnd, StepEnd> {
+    let queries = follow_up_queries(run);
+    match run.change_and_query_all(&read_only_on(run.flavor(), lock_wait_s), &queries).await {
         // The next primary will wait for everything written here before the facts are read, so logging is
         // safe.
         Ok((after, results)) if is_fenced(&after) => {
-            match hold_the_rest(run, &after, &results, true).await? {
-                true => Ok(done(events::see_ended(run, Duration::from_secs(lock_wait_s)).await?)),
+            match handle_remaining_writers(run, &after, &results, true).await? {
+                true => {
+                    Ok(done(events::wait_for_running_events(run, Duration::from_secs(lock_wait_s)).await?))
+                }
                 false => Ok(done(after)),
             }
         }
         Ok(_) => {
             Err(run.unknown("read-only was set, but the server still reports that it is writable".to_owned()))
         }
-        Err(Stopped::At(1, error)) if error.code() == Some(LOCK_WAIT_OVER) => {
+        Err(Stopped::Statement(1, error)) if error.code() == Some(LOCK_WAIT_TIMEOUT) => {
             let facts = run.facts().await?;
             match is_fenced(&facts) || facts.read_only {
                 true => Err(run.unknown(format!("the server is only partly read-only: {error}"))),
@@ -103,14 +108,14 @@ pub(super) async fn make_read_only(run: &mut Run<'_>, lock_wait_s: u64) -> Resul
                 }),
             }
         }
-        Err(stopped) => Err(run.ended(stopped)),
+        Err(stopped) => Err(run.fail(stopped)),
     }
 }
 
 /// Makes the server writable if it has executed all of `must_hold`. The check is skipped if this session has
 /// already seen that. On a new session it is repeated, because a power failure can lose transactions without
 /// `sync_binlog=1`.
-pub(super) async fn make_writable(run: &mut Run<'_>, must_hold: &GtidSet) -> Result<StepEnd, StepEnd> {
+pub(super) async fn make_writable(run: &mut StepRun<'_>, must_hold: &GtidSet) -> Result<StepEnd, StepEnd> {
     if !run.has_seen_executed(must_hold) && !is_injected(Mutant::ShortenedCandidatePromoted) {
         let lost = must_hold.subtract(&run.facts().await?.executed);
         if !lost.is_empty() {
@@ -125,7 +130,7 @@ pub(super) async fn make_writable(run: &mut Run<'_>, must_hold: &GtidSet) -> Res
     if run.flavor() == Flavor::MySql {
         statements.insert(0, "SET GLOBAL transaction_read_only=OFF".to_owned());
     }
-    let after = open(run, &statements).await?;
+    let after = enable_writes(run, &statements).await?;
     match after.writable() {
         true => Ok(done(after)),
         false => Err(run.unknown("read_only is off, but offline_mode still rejects clients".to_owned())),
@@ -134,61 +139,65 @@ pub(super) async fn make_writable(run: &mut Run<'_>, must_hold: &GtidSet) -> Res
 
 /// Runs `statements`, which make the server writable, and enables the scheduled events that a fence had
 /// disabled.
-async fn open(run: &mut Run<'_>, statements: &[String]) -> Result<ServerFacts, StepEnd> {
+async fn enable_writes(run: &mut StepRun<'_>, statements: &[String]) -> Result<ServerFacts, StepEnd> {
     if run.flavor() == Flavor::MySql {
         return run.change_all(statements).await;
     }
-    let response = run.change_and_ask_all(statements, &[events::STOPPED_HERE]).await;
-    let (after, results) = response.map_err(|stopped| run.ended(stopped))?;
+    let response = run.change_and_query_all(statements, &[events::DISABLED_BY_FENCE]).await;
+    let (after, results) = response.map_err(|stopped| run.fail(stopped))?;
     if let Some(stopped) = results.first().filter(|_| after.writable()) {
-        events::wake(run, stopped).await?;
+        events::reenable(run, stopped).await?;
     }
     Ok(after)
 }
 
 /// Fences the server. The first attempt kills no session and is a single round trip, so a frozen server
 /// applies it when it resumes, unless commits are waiting there.
-pub(super) async fn fence(run: &mut Run<'_>) -> Result<StepEnd, StepEnd> {
+pub(super) async fn fence(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
     let mut statements = read_only_on(run.flavor(), LOCK_WAIT_S);
     if let Some(names) = run.profile()?.semi_source {
         statements.insert(0, guard_against_waiting(run, names));
     }
-    let queries = questions(run);
-    let waiting = match run.change_and_ask_all(&statements, &queries).await {
+    let queries = follow_up_queries(run);
+    let waiting = match run.change_and_query_all(&statements, &queries).await {
         Ok((after, results)) if is_fenced(&after) => {
-            hold_the_rest(run, &after, &results, false).await?;
-            return end_clients(run, after, 0).await;
+            handle_remaining_writers(run, &after, &results, false).await?;
+            return kill_clients_on_mariadb(run, after, 0).await;
         }
         Ok(_) => {
             return Err(
                 run.unknown("read-only was set, but the server still reports that it is writable".to_owned())
             );
         }
-        Err(Stopped::At(0, error)) if error.code() == Some(GUARD_RAISES) => {
+        Err(Stopped::Statement(0, error)) if error.code() == Some(GUARD_ERROR) => {
             run.note("commits were waiting for a semi-sync acknowledgement");
             true
         }
-        Err(Stopped::At(_, error)) if error.code() == Some(LOCK_WAIT_OVER) => {
+        Err(Stopped::Statement(_, error)) if error.code() == Some(LOCK_WAIT_TIMEOUT) => {
             run.note(format!("{FENCE_WAS_BLOCKED}: {error}"));
             false
         }
-        Err(stopped) => return Err(run.ended(stopped)),
+        Err(stopped) => return Err(run.fail(stopped)),
     };
     match run.flavor() {
-        Flavor::MySql => cut_off_mysql(run).await,
+        Flavor::MySql => force_fence_mysql(run).await,
         // If the first attempt timed out, the blocker may be an idle session with a table lock. The process
         // list does not show that, and there may be no time for a third attempt, so all clients are killed.
-        Flavor::MariaDb => cut_off_mariadb(run, !waiting).await,
+        Flavor::MariaDb => force_fence_mariadb(run, !waiting).await,
     }
 }
 
 /// Kills all client sessions on MariaDB. Its `read_only` does not stop accounts with READ ONLY ADMIN, and the
 /// documented grants cannot read which accounts have that, so any writer must at least log in again. MySQL's
 /// `super_read_only` stops every account.
-async fn end_clients(run: &mut Run<'_>, facts: ServerFacts, mut killed: u32) -> Result<StepEnd, StepEnd> {
+async fn kill_clients_on_mariadb(
+    run: &mut StepRun<'_>,
+    facts: ServerFacts,
+    mut killed: u32,
+) -> Result<StepEnd, StepEnd> {
     if run.flavor() == Flavor::MariaDb {
         let clients = sessions::clients(run).await?;
-        killed += sessions::kill(run, &sessions::ids(&clients, |client| !client.is_killed())).await?.done;
+        killed += sessions::kill(run, &sessions::ids(&clients, |client| !client.is_killed())).await?.count;
     }
     Ok(fenced(facts, killed))
 }
@@ -196,21 +205,21 @@ async fn end_clients(run: &mut Run<'_>, facts: ServerFacts, mut killed: u32) -> 
 /// Fences a blocked MySQL server. `offline_mode` disconnects the clients without an OK. Only when none is
 /// left to receive one is semi-sync disabled, which ends the waits. (Measured on 9.7: after KILL alone the
 /// commits keep waiting and keep their lock.)
-async fn cut_off_mysql(run: &mut Run<'_>) -> Result<StepEnd, StepEnd> {
+async fn force_fence_mysql(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
     run.change_all(&["SET GLOBAL offline_mode=ON".to_owned()]).await?;
     run.note("offline_mode is on until the server is rejoined or unfenced");
-    let killed = see_clients_killed(run).await?;
+    let killed = wait_for_clients_killed(run).await?;
     write_probe::kill_hung(run).await?;
     let mut statements = Vec::new();
     if let Some(names) = run.profile()?.semi_source {
         statements.push(format!("SET GLOBAL {}_enabled=OFF", names.source()));
     }
     statements.extend(read_only_on(Flavor::MySql, LOCK_WAIT_S));
-    let queries = questions(run);
+    let queries = follow_up_queries(run);
     loop {
-        match run.change_and_ask_all(&statements, &queries).await {
+        match run.change_and_query_all(&statements, &queries).await {
             Ok((after, results)) if is_fenced(&after) => {
-                hold_the_rest(run, &after, &results, false).await?;
+                handle_remaining_writers(run, &after, &results, false).await?;
                 return Ok(fenced(after, killed));
             }
             Ok(_) => {
@@ -218,36 +227,39 @@ async fn cut_off_mysql(run: &mut Run<'_>) -> Result<StepEnd, StepEnd> {
                     "read-only was set, but the server still reports that it is writable".to_owned(),
                 ));
             }
-            Err(Stopped::At(_, error)) if error.code() == Some(LOCK_WAIT_OVER) && !run.left().is_zero() => {}
-            Err(stopped) => return Err(run.ended(stopped)),
+            Err(Stopped::Statement(_, error))
+                if error.code() == Some(LOCK_WAIT_TIMEOUT) && !run.time_left().is_zero() => {}
+            Err(stopped) => return Err(run.fail(stopped)),
         }
     }
 }
 
 /// Fences a blocked MariaDB server. `KILL CONNECTION` ends a waiting commit without an OK, whereas `KILL
 /// QUERY` would send one.
-async fn cut_off_mariadb(run: &mut Run<'_>, mut kill_all: bool) -> Result<StepEnd, StepEnd> {
-    let (mut killed, queries) = (0, questions(run));
+async fn force_fence_mariadb(run: &mut StepRun<'_>, mut kill_all: bool) -> Result<StepEnd, StepEnd> {
+    let (mut killed, queries) = (0, follow_up_queries(run));
     loop {
         let clients = sessions::clients(run).await?;
         let chosen = |client: &Client| !client.is_killed() && (kill_all || client.is_writer());
-        killed += sessions::kill(run, &sessions::ids(&clients, chosen)).await?.done;
+        killed += sessions::kill(run, &sessions::ids(&clients, chosen)).await?.count;
         write_probe::kill_hung(run).await?;
         release_applier(run).await?;
-        match run.change_and_ask_all(&read_only_on(Flavor::MariaDb, LOCK_WAIT_S), &queries).await {
+        match run.change_and_query_all(&read_only_on(Flavor::MariaDb, LOCK_WAIT_S), &queries).await {
             Ok((after, results)) if is_fenced(&after) => {
-                hold_the_rest(run, &after, &results, false).await?;
-                return end_clients(run, after, killed).await;
+                handle_remaining_writers(run, &after, &results, false).await?;
+                return kill_clients_on_mariadb(run, after, killed).await;
             }
             Ok(_) => {
                 return Err(run.unknown(
                     "read-only was set, but the server still reports that it is writable".to_owned(),
                 ));
             }
-            Err(Stopped::At(_, error)) if error.code() == Some(LOCK_WAIT_OVER) && !run.left().is_zero() => {
+            Err(Stopped::Statement(_, error))
+                if error.code() == Some(LOCK_WAIT_TIMEOUT) && !run.time_left().is_zero() =>
+            {
                 kill_all = true;
             }
-            Err(stopped) => return Err(run.ended(stopped)),
+            Err(stopped) => return Err(run.fail(stopped)),
         }
     }
 }
@@ -255,7 +267,7 @@ async fn cut_off_mariadb(run: &mut Run<'_>, mut kill_all: bool) -> Result<StepEn
 /// Waits until every client session is gone or being killed, and kills those that `offline_mode` spares. An
 /// idle session that this account may not kill is tolerated: it is not waiting for an OK, and no fence stops
 /// its account anyway.
-async fn see_clients_killed(run: &mut Run<'_>) -> Result<u32, StepEnd> {
+async fn wait_for_clients_killed(run: &mut StepRun<'_>) -> Result<u32, StepEnd> {
     let mut killed = 0;
     let mut not_ours: Vec<u64> = Vec::new();
     loop {
@@ -269,38 +281,38 @@ async fn see_clients_killed(run: &mut Run<'_>) -> Result<u32, StepEnd> {
             return Ok(killed);
         }
         let round = sessions::kill(run, &alive).await?;
-        killed += round.done;
-        not_ours.extend(round.not_ours);
+        killed += round.count;
+        not_ours.extend(round.not_allowed);
         not_ours.dedup();
-        if run.left() <= LOOK_AFTER {
+        if run.time_left() <= POLL_INTERVAL {
             return Err(run.unknown(format!("{} client sessions could not be confirmed killed", alive.len())));
         }
-        tokio::time::sleep(LOOK_AFTER).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Undoes a fence.
 pub(super) async fn unfence(
-    run: &mut Run<'_>,
+    run: &mut StepRun<'_>,
     acks: Option<u32>,
     must_hold: &GtidSet,
 ) -> Result<StepEnd, StepEnd> {
-    if let Some(why) = watermarks::unfit_to_open(&run.facts().await?, must_hold) {
+    if let Some(why) = watermarks::unsafe_to_make_writable(&run.facts().await?, must_hold) {
         return Err(StepEnd::Refused { why });
     }
     let mut statements = Vec::new();
     if let Some(acks) = acks {
         check_acks(run, acks)?;
-        let profile = with_source(run).await?;
+        let profile = profile_with_source_plugin(run).await?;
         let names = source_names(run, &profile)?;
         // Semi-sync must be on before the first write can commit.
-        statements.extend(enabling(&profile, names, acks));
+        statements.extend(enable_statements(&profile, names, acks));
     }
     statements.push("SET GLOBAL read_only=OFF".to_owned());
     if run.flavor() == Flavor::MySql {
         statements.push("SET GLOBAL offline_mode=OFF".to_owned());
     }
-    let after = open(run, &statements).await?;
+    let after = enable_writes(run, &statements).await?;
     match after.writable() {
         true => Ok(done(after)),
         false => Err(run.unknown(

@@ -4,12 +4,12 @@ use super::verify;
 use crate::{
     core::step::StepEnd,
     executor::{
-        batch::{Run, done},
+        batch::{StepRun, done},
         write_probe,
     },
     model::{
         facts::{Channel, Receiver, ServerFacts},
-        ownership::Claim,
+        ownership::OwnershipMarker,
         server::Flavor,
     },
     session::literal,
@@ -17,10 +17,10 @@ use crate::{
 
 /// Creates the marker `claim` and drops those in `instead_of`. Every statement also succeeds on a replica
 /// that lacks the schema or already has the table.
-pub(super) async fn mark(
-    run: &mut Run<'_>,
-    claim: Option<&Claim>,
-    instead_of: &[Claim],
+pub(super) async fn write_markers(
+    run: &mut StepRun<'_>,
+    claim: Option<&OwnershipMarker>,
+    instead_of: &[OwnershipMarker],
 ) -> Result<StepEnd, StepEnd> {
     let facts = run.facts().await?;
     if !facts.writable() || is_replica(run, &facts).await? {
@@ -32,14 +32,14 @@ pub(super) async fn mark(
 
 /// Returns whether the server receives from a source that is not its own replica. A primary may have a stopped channel, or a
 /// co-primary.
-async fn is_replica(run: &mut Run<'_>, facts: &ServerFacts) -> Result<bool, StepEnd> {
+async fn is_replica(run: &mut StepRun<'_>, facts: &ServerFacts) -> Result<bool, StepEnd> {
     let receiving: Vec<&Channel> =
         facts.channels.iter().filter(|c| c.receiver != Receiver::Stopped).collect();
     if receiving.is_empty() {
         return Ok(false);
     }
     let has_new_syntax = run.flavor() == Flavor::MySql && facts.version.at_least((8, 0, 22));
-    let result = run.ask(if has_new_syntax { "SHOW REPLICAS" } else { "SHOW SLAVE HOSTS" }).await?;
+    let result = run.query(if has_new_syntax { "SHOW REPLICAS" } else { "SHOW SLAVE HOSTS" }).await?;
     let rows = result.iter().flat_map(|set| set.rows());
     let replicas: Vec<u32> = rows.filter_map(|row| row.number("server_id")).collect();
     Ok(receiving.iter().any(|channel| channel.source_server_id.is_none_or(|id| !replicas.contains(&id))))
@@ -47,7 +47,11 @@ async fn is_replica(run: &mut Run<'_>, facts: &ServerFacts) -> Result<bool, Step
 
 /// Returns the statements. The new marker is created before others are dropped: a group that found none in
 /// between would recreate its own, and both groups would manage the cluster.
-fn statements(group: &str, claim: Option<&Claim>, instead_of: &[Claim]) -> Result<Vec<String>, String> {
+fn statements(
+    group: &str,
+    claim: Option<&OwnershipMarker>,
+    instead_of: &[OwnershipMarker],
+) -> Result<Vec<String>, String> {
     // The table for the test write is created now. Creating it during a failover could wait for a backup's
     // lock.
     let mut statements: Vec<String> = verify::CREATE.map(str::to_owned).into();
@@ -61,8 +65,8 @@ fn statements(group: &str, claim: Option<&Claim>, instead_of: &[Claim]) -> Resul
             "CREATE TABLE IF NOT EXISTS quorate.`{table}` (nothing TINYINT NOT NULL PRIMARY KEY) COMMENT={comment}"
         ));
     }
-    let to_drop = instead_of.iter().filter(|other| !claim.is_some_and(|claim| claim.is(other)));
-    let to_drop = to_drop.filter_map(Claim::table);
+    let to_drop = instead_of.iter().filter(|other| !claim.is_some_and(|claim| claim.has_same_owner(other)));
+    let to_drop = to_drop.filter_map(OwnershipMarker::table);
     statements.extend(to_drop.map(|table| format!("DROP TABLE IF EXISTS quorate.`{table}`")));
     Ok(statements)
 }
@@ -74,7 +78,7 @@ mod tests {
 
     #[test]
     fn new_marker_is_created_before_old_ones_are_dropped() {
-        let marker = |group: &str| Claim {
+        let marker = |group: &str| OwnershipMarker {
             group: group.into(),
             cluster: ClusterId("c-1".into()),
             says: String::new(),

@@ -2,13 +2,13 @@
 
 use crate::{
     core::{step::StepEnd, structure::boot_settings::BootSettings},
-    executor::batch::{Run, done},
+    executor::batch::{StepRun, done},
     session::SemiSyncNames,
 };
 
 /// Writes the settings to `mysqld-auto.cnf`. `PERSIST_ONLY` leaves the running server as it is.
-pub(super) async fn persist(run: &mut Run<'_>, settings: &BootSettings) -> Result<StepEnd, StepEnd> {
-    let profile = run.renewed_profile().await?;
+pub(super) async fn persist(run: &mut StepRun<'_>, settings: &BootSettings) -> Result<StepEnd, StepEnd> {
+    let profile = run.refresh_profile().await?;
     let assignment = |(name, value): (&str, String)| {
         let names = if name.starts_with("rpl_semi_sync_replica") {
             profile.semi_replica

@@ -4,10 +4,10 @@ pub(super) mod change;
 
 use std::time::Duration;
 
-use self::change::Given;
+use self::change::ChannelSettings;
 use super::{
     apply, delay,
-    receiver::{Words, channel},
+    receiver::{ReplicationSyntax, channel},
     sessions,
 };
 use crate::{
@@ -15,7 +15,7 @@ use crate::{
         plan::applied::{has_delayed_relay_log, is_applied, start_would_lose},
         step::{SourceOptions, StepEnd},
     },
-    executor::batch::{Run, done},
+    executor::batch::{StepRun, done},
     model::{
         facts::{Channel, Receiver, ServerFacts},
         gtid::GtidSet,
@@ -25,15 +25,15 @@ use crate::{
 };
 
 /// The first interval between polls of a connecting receiver. It doubles up to the maximum.
-const LOOK_AFTER: Duration = Duration::from_millis(5);
-const LOOK_AFTER_MAX: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The source cannot send binlog events from the requested position.
 const POSITION_NOT_IN_BINLOG: u32 = 1236;
 
 /// Points the channel `name` at `options.source` by GTID and starts both threads.
 pub(super) async fn point(
-    run: &mut Run<'_>,
+    run: &mut StepRun<'_>,
     name: &str,
     options: &SourceOptions,
     semi_sync: Option<bool>,
@@ -41,17 +41,19 @@ pub(super) async fn point(
 ) -> Result<StepEnd, StepEnd> {
     let mut profile = run.profile()?;
     if semi_sync == Some(true) && profile.semi_replica.is_none() {
-        profile = run.renewed_profile().await?;
+        profile = run.refresh_profile().await?;
     }
     if semi_sync == Some(true) && profile.semi_replica.is_none() {
         return Err(run.refuse("the semi-sync replica plugin is not loaded"));
     }
-    let syntax = run.words()?;
+    let syntax = run.syntax()?;
     // A delayed STOP or CHANGE from another node could otherwise run after this step.
-    let mut facts = sessions::alone(run).await?;
-    let mut settings = Given::choose(run.options.clone(), run.target(), options, channel(&facts, name)).await;
-    let already = channel(&facts, name)
-        .is_some_and(|channel| is_pointed(&facts, channel, options, semi_sync) && settings.suits(channel));
+    let mut facts = sessions::kill_stale_sessions(run).await?;
+    let mut settings =
+        ChannelSettings::choose(run.options.clone(), run.target(), options, channel(&facts, name)).await;
+    let already = channel(&facts, name).is_some_and(|channel| {
+        is_pointed(&facts, channel, options, semi_sync) && settings.tls_is_satisfied_by(channel)
+    });
     if already {
         run.note("it already replicates from that source");
         return Ok(done(facts));
@@ -63,9 +65,9 @@ pub(super) async fn point(
     match channel(&facts, name).filter(|found| has_delayed_relay_log(&facts, found)) {
         Some(found) if found.source == options.source && found.applier_running => {
             // Restarting only the receiver keeps the relay log, even if the source is down.
-            let mut statements = vec![syntax.verb("STOP", "IO_THREAD", name)];
+            let mut statements = vec![syntax.control("STOP", "IO_THREAD", name)];
             statements.extend(semi_sync_replica(&profile, semi_sync));
-            statements.push(syntax.verb("START", "IO_THREAD", name));
+            statements.push(syntax.control("START", "IO_THREAD", name));
             facts = run.change_all(&statements).await?;
             return Ok(done(if wait {
                 wait_connected(run, name, facts, &mut settings).await?
@@ -80,7 +82,7 @@ pub(super) async fn point(
                 found.delay_s
             ));
         }
-        None => facts = settle_relay_log(run, &syntax, name, facts).await?,
+        None => facts = protect_relay_log(run, &syntax, name, facts).await?,
     }
 
     let before = channel(&facts, name);
@@ -90,20 +92,20 @@ pub(super) async fn point(
         run.flavor() == Flavor::MySql && before.is_some_and(|c| c.by_gtid && c.applier_running);
     let mut statements = Vec::new();
     if before.is_some() {
-        statements.push(syntax.verb("STOP", if keep_applier { "IO_THREAD" } else { "" }, name));
+        statements.push(syntax.control("STOP", if keep_applier { "IO_THREAD" } else { "" }, name));
     }
     statements.extend(semi_sync_replica(&profile, semi_sync));
     statements.extend(gtid_slave_pos(run.flavor(), options, &facts));
-    statements.push(settings.change(&profile, name, keep_applier));
+    statements.push(settings.change_by_gtid(&profile, name, keep_applier));
     statements.extend(transactions_writable(run));
-    statements.push(syntax.verb("START", "", name));
+    statements.push(syntax.control("START", "", name));
     facts = run.change_all(&statements).await?;
     if wait {
         facts = wait_connected(run, name, facts, &mut settings).await?;
     }
     // Skipped for an acker: its source counts it, and a failover is waiting for this step.
     if wait && semi_sync != Some(true) {
-        facts = wait_served(run, name, facts, &mut settings).await?;
+        facts = wait_for_first_response(run, name, facts, &mut settings).await?;
     }
     if facts.offline_mode == Some(true) && facts.super_read_only == Some(true) {
         // A fence left `offline_mode` on. Now that the server is a read-only replica, clients may connect
@@ -115,9 +117,13 @@ pub(super) async fn point(
 }
 
 /// Makes a primary replicate from its co-primary, while it stays writable.
-pub(super) async fn pair(run: &mut Run<'_>, name: &str, options: &SourceOptions) -> Result<StepEnd, StepEnd> {
-    let (profile, syntax) = (run.profile()?, run.words()?);
-    let facts = sessions::alone(run).await?;
+pub(super) async fn pair(
+    run: &mut StepRun<'_>,
+    name: &str,
+    options: &SourceOptions,
+) -> Result<StepEnd, StepEnd> {
+    let (profile, syntax) = (run.profile()?, run.syntax()?);
+    let facts = sessions::kill_stale_sessions(run).await?;
     let before = channel(&facts, name);
     if let Some(other) = before.filter(|found| found.source != options.source) {
         return Err(run.refuse(format!("it already replicates from {}", other.source)));
@@ -126,16 +132,16 @@ pub(super) async fn pair(run: &mut Run<'_>, name: &str, options: &SourceOptions)
         run.note("it already replicates from that source");
         return Ok(done(facts));
     }
-    let mut settings = Given::choose(run.options.clone(), run.target(), options, before).await;
+    let mut settings = ChannelSettings::choose(run.options.clone(), run.target(), options, before).await;
     if let Some(why) = settings.forbidden() {
         return Err(run.refuse(why));
     }
     let mut statements = Vec::new();
-    statements.extend(before.map(|_| syntax.verb("STOP", "", name)));
+    statements.extend(before.map(|_| syntax.control("STOP", "", name)));
     // MariaDB requests what follows this position, which must not be older than the server's own writes.
     let set_position = "SET GLOBAL gtid_slave_pos=@@GLOBAL.gtid_binlog_pos".to_owned();
     statements.extend((run.flavor() == Flavor::MariaDb).then_some(set_position));
-    statements.extend([settings.change(&profile, name, false), syntax.verb("START", "", name)]);
+    statements.extend([settings.change_by_gtid(&profile, name, false), syntax.control("START", "", name)]);
     let mut facts = run.change_all(&statements).await?;
     loop {
         let connected = poll_until_connected(run, name, facts, &mut settings).await;
@@ -143,32 +149,33 @@ pub(super) async fn pair(run: &mut Run<'_>, name: &str, options: &SourceOptions)
         // moment.
         let is_ahead =
             connected.as_ref().is_err_and(|failure| failure.receiver_error == Some(POSITION_NOT_IN_BINLOG));
-        if !is_ahead || run.flavor() != Flavor::MariaDb || run.left() <= LOOK_AFTER_MAX {
+        if !is_ahead || run.flavor() != Flavor::MariaDb || run.time_left() <= MAX_POLL_INTERVAL {
             return Ok(done(connected.map_err(|failure| failure.end)?));
         }
-        tokio::time::sleep(LOOK_AFTER).await;
-        facts = run.change_all(&[syntax.verb("START", "IO_THREAD", name)]).await?;
+        tokio::time::sleep(POLL_INTERVAL).await;
+        facts = run.change_all(&[syntax.control("START", "IO_THREAD", name)]).await?;
     }
 }
 
 /// Points a stopped replica at binlog coordinates of a new source.
 pub(super) async fn point_at(
-    run: &mut Run<'_>,
+    run: &mut StepRun<'_>,
     name: &str,
     options: &SourceOptions,
     coordinates: (&str, u64),
 ) -> Result<StepEnd, StepEnd> {
-    let (profile, syntax) = (run.profile()?, run.words()?);
-    let facts = sessions::alone(run).await?;
+    let (profile, syntax) = (run.profile()?, run.syntax()?);
+    let facts = sessions::kill_stale_sessions(run).await?;
     let before = channel(&facts, name);
     if before.is_some_and(|found| found.receiver != Receiver::Stopped || found.applier_running) {
         return Err(run.refuse("replication is running, so its position could change"));
     }
-    let mut settings = Given::choose(run.options.clone(), run.target(), options, before).await;
+    let mut settings = ChannelSettings::choose(run.options.clone(), run.target(), options, before).await;
     if let Some(why) = settings.forbidden() {
         return Err(run.refuse(why));
     }
-    let statements = [settings.change_to(&profile, name, coordinates), syntax.verb("START", "", name)];
+    let statements =
+        [settings.change_by_position(&profile, name, coordinates), syntax.control("START", "", name)];
     let facts = run.change_all(&statements).await?;
     Ok(done(wait_connected(run, name, facts, &mut settings).await?))
 }
@@ -176,16 +183,17 @@ pub(super) async fn point_at(
 /// Gives a channel the replication account from this node's configuration file. Threads that were stopped on
 /// purpose stay stopped.
 pub(super) async fn renew_account(
-    run: &mut Run<'_>,
+    run: &mut StepRun<'_>,
     name: &str,
     options: &SourceOptions,
 ) -> Result<StepEnd, StepEnd> {
-    let (profile, syntax) = (run.profile()?, run.words()?);
-    let facts = sessions::alone(run).await?;
+    let (profile, syntax) = (run.profile()?, run.syntax()?);
+    let facts = sessions::kill_stale_sessions(run).await?;
     let Some(before) = channel(&facts, name).cloned() else {
         return Err(run.refuse("the replication channel does not exist"));
     };
-    let mut settings = Given::choose(run.options.clone(), run.target(), options, Some(&before)).await;
+    let mut settings =
+        ChannelSettings::choose(run.options.clone(), run.target(), options, Some(&before)).await;
     if !settings.renew().await {
         return Err(run.refuse(format!("{} rejects the configured replication account", options.source)));
     }
@@ -196,15 +204,16 @@ pub(super) async fn renew_account(
     }
     match has_delayed_relay_log(&facts, &before) {
         true => delay::check_can_resend(run, &options.source, &facts, &before).await?,
-        false => drop(settle_relay_log(run, &syntax, name, facts).await?),
+        false => drop(protect_relay_log(run, &syntax, name, facts).await?),
     }
     // MariaDB allows the change only with both threads stopped.
     let thread = if run.flavor() == Flavor::MySql { "IO_THREAD" } else { "" };
     // A receiver that stopped with an error, such as the old account being rejected, should run again.
     let receives = before.receiver != Receiver::Stopped || before.receiver_error.is_some();
-    let mut statements = vec![syntax.verb("STOP", thread, name), settings.correct(&profile, name)];
-    statements.extend(before.applier_running.then(|| syntax.verb("START", "SQL_THREAD", name)));
-    statements.extend(receives.then(|| syntax.verb("START", "IO_THREAD", name)));
+    let mut statements =
+        vec![syntax.control("STOP", thread, name), settings.change_security_options(&profile, name)];
+    statements.extend(before.applier_running.then(|| syntax.control("START", "SQL_THREAD", name)));
+    statements.extend(receives.then(|| syntax.control("START", "IO_THREAD", name)));
     let facts = run.change_all(&statements).await?;
     Ok(done(if receives { wait_connected(run, name, facts, &mut settings).await? } else { facts }))
 }
@@ -230,7 +239,7 @@ fn is_pointed(
 }
 
 /// Makes the server read-only. This comes first, so that no client can write to a replica even briefly.
-async fn make_read_only(run: &mut Run<'_>, facts: ServerFacts) -> Result<ServerFacts, StepEnd> {
+async fn make_read_only(run: &mut StepRun<'_>, facts: ServerFacts) -> Result<ServerFacts, StepEnd> {
     let statement = match run.flavor() {
         Flavor::MySql if facts.super_read_only != Some(true) => "SET GLOBAL super_read_only=ON",
         Flavor::MariaDb if !facts.read_only => "SET GLOBAL read_only=ON",
@@ -240,9 +249,9 @@ async fn make_read_only(run: &mut Run<'_>, facts: ServerFacts) -> Result<ServerF
 }
 
 /// Applies the relay log unless it will survive. CHANGE deletes it when both threads are stopped.
-async fn settle_relay_log(
-    run: &mut Run<'_>,
-    syntax: &Words,
+async fn protect_relay_log(
+    run: &mut StepRun<'_>,
+    syntax: &ReplicationSyntax,
     name: &str,
     facts: ServerFacts,
 ) -> Result<ServerFacts, StepEnd> {
@@ -265,14 +274,14 @@ async fn settle_relay_log(
             apply::start_applier(run, name, &received).await?
         }
         Flavor::MySql if stopped => {
-            statements.push(syntax.verb("START", "SQL_THREAD", name));
+            statements.push(syntax.control("START", "SQL_THREAD", name));
             facts
         }
         _ => facts,
     };
     let receives = channel(&facts, name).is_some_and(|found| found.receiver != Receiver::Stopped);
     if receives {
-        statements.push(syntax.verb("STOP", "IO_THREAD", name));
+        statements.push(syntax.control("STOP", "IO_THREAD", name));
     }
     let facts = match statements.is_empty() {
         true => facts,
@@ -292,7 +301,7 @@ async fn settle_relay_log(
             if receives && run.flavor() == Flavor::MySql {
                 // The server was not moved, so let it receive again. Not on MariaDB, where that would delete
                 // the unapplied relay log.
-                let _ = run.change_all(&[syntax.verb("START", "IO_THREAD", name)]).await;
+                let _ = run.change_all(&[syntax.control("START", "IO_THREAD", name)]).await;
             }
             Err(other)
         }
@@ -301,8 +310,8 @@ async fn settle_relay_log(
 
 /// Returns the statement that switches MySQL's `transaction_read_only` off, if it is on. Replication threads
 /// inherit it when they start, and could then not write.
-fn transactions_writable(run: &mut Run<'_>) -> Option<String> {
-    let known = run.options.channels.known.of(&run.target().address)?;
+fn transactions_writable(run: &mut StepRun<'_>) -> Option<String> {
+    let known = run.options.channels.known.get(&run.target().address)?;
     let is_off = known.flavor == Flavor::MariaDb || known.setting("transaction_read_only") != Some("ON");
     if is_off {
         return None;
@@ -331,10 +340,10 @@ fn gtid_slave_pos(flavor: Flavor, options: &SourceOptions, facts: &ServerFacts) 
 /// Waits until the receiver is connected. If it stops with an error or does not connect in time, the result
 /// is *unknown*, because the server has been repointed and may still connect.
 async fn wait_connected(
-    run: &mut Run<'_>,
+    run: &mut StepRun<'_>,
     name: &str,
     facts: ServerFacts,
-    settings: &mut Given,
+    settings: &mut ChannelSettings,
 ) -> Result<ServerFacts, StepEnd> {
     poll_until_connected(run, name, facts, settings).await.map_err(|failure| failure.end)
 }
@@ -354,28 +363,29 @@ impl From<StepEnd> for ConnectFailure {
 
 /// Implements [`wait_connected`], and keeps the receiver's error code for callers that need it.
 async fn poll_until_connected(
-    run: &mut Run<'_>,
+    run: &mut StepRun<'_>,
     name: &str,
     mut facts: ServerFacts,
-    settings: &mut Given,
+    settings: &mut ChannelSettings,
 ) -> Result<ServerFacts, ConnectFailure> {
-    let mut interval = LOOK_AFTER;
+    let mut interval = POLL_INTERVAL;
     loop {
         let Some(found) = channel(&facts, name) else {
             return Err(run.unknown("the replication channel no longer exists".to_owned()).into());
         };
         let error = found.receiver_error.clone().filter(|_| found.receiver != Receiver::Running);
         if let Some((code, _)) = &error
-            && let Some(note) = settings.instead(*code).await
+            && let Some(note) = settings.fall_back(*code).await
         {
             run.note(note);
-            let (profile, syntax) = (run.profile()?, run.words()?);
+            let (profile, syntax) = (run.profile()?, run.syntax()?);
             // MariaDB allows the change only with both threads stopped. That is safe, because its relay log
             // was applied before it was pointed and nothing has arrived since. On MySQL the applier may have
             // relay log left, and keeps running.
             let thread = if profile.flavor == Flavor::MySql { "IO_THREAD" } else { "" };
-            let correct = settings.correct(&profile, name);
-            let statements = [syntax.verb("STOP", thread, name), correct, syntax.verb("START", thread, name)];
+            let correct = settings.change_security_options(&profile, name);
+            let statements =
+                [syntax.control("STOP", thread, name), correct, syntax.control("START", thread, name)];
             facts = run.change_all(&statements).await?;
             continue;
         }
@@ -390,14 +400,14 @@ async fn poll_until_connected(
                 );
                 return Err(ConnectFailure { end: run.unknown(why), receiver_error });
             }
-            _ if run.left() <= interval => {
+            _ if run.time_left() <= interval => {
                 let why = error.unwrap_or_else(|| "it is still connecting".to_owned());
                 let why = format!("the source was changed, but the IO thread is not connected: {why}");
                 return Err(run.unknown(why).into());
             }
             _ => tokio::time::sleep(interval).await,
         }
-        interval = (interval * 2).min(LOOK_AFTER_MAX);
+        interval = (interval * 2).min(MAX_POLL_INTERVAL);
         facts = run.facts().await?;
     }
 }
@@ -405,17 +415,17 @@ async fn poll_until_connected(
 /// Waits briefly until a MariaDB receiver knows the name of a source binlog. MariaDB reports the receiver as
 /// running before the source has responded, and the response may be that the requested transactions are
 /// purged.
-async fn wait_served(
-    run: &mut Run<'_>,
+async fn wait_for_first_response(
+    run: &mut StepRun<'_>,
     name: &str,
     mut facts: ServerFacts,
-    settings: &mut Given,
+    settings: &mut ChannelSettings,
 ) -> Result<ServerFacts, StepEnd> {
     let is_unanswered = |found: &Channel| found.read_position.0.is_empty();
-    let mut interval = LOOK_AFTER;
+    let mut interval = POLL_INTERVAL;
     while run.flavor() == Flavor::MariaDb
         && channel(&facts, name).is_some_and(is_unanswered)
-        && interval < LOOK_AFTER_MAX.min(run.left())
+        && interval < MAX_POLL_INTERVAL.min(run.time_left())
     {
         tokio::time::sleep(interval).await;
         interval *= 2;

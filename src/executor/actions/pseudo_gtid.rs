@@ -5,24 +5,24 @@
 //! After a write by a third server (a new primary before its first marker), the position is unknown.
 
 use crate::{
-    core::step::{Place, StepEnd, StepReport},
-    executor::batch::{Run, done},
+    core::step::{MarkerPosition, StepEnd, StepReport},
+    executor::batch::{StepRun, done},
     session::{Row, literal},
 };
 
 /// The number of most recent binlog files that are searched.
 const FILES_MAX: usize = 10;
 /// The number of events per query.
-const AT_ONCE: usize = 5_000;
+const EVENTS_PER_PAGE: usize = 5_000;
 /// The start of a marker statement.
 const DROP: &str = "drop view if exists ";
 /// The recognized markers, as a suffix of the schema and a prefix of the view name: Quorate's, orchestrator's
 /// automatic ones, and those of the scheduled event that orchestrator documents.
-const MARKS: [(&str, &str); 3] =
+const MARKER_PATTERNS: [(&str, &str); 3] =
     [("quorate.", "mark_"), ("_pseudo_gtid_.", "_asc:"), (".", "_pseudo_gtid_hint__")];
 
 /// Writes a marker. The statement changes nothing and is logged verbatim in every binlog format.
-pub(super) async fn mark(run: &mut Run<'_>, name: &str) -> Result<StepEnd, StepEnd> {
+pub(super) async fn write_marker(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, StepEnd> {
     let facts = run.facts().await?;
     if !facts.writable() {
         return Err(run.refuse("Pseudo-GTID markers can only be written on a writable primary"));
@@ -37,7 +37,7 @@ pub(super) async fn mark(run: &mut Run<'_>, name: &str) -> Result<StepEnd, StepE
 
 /// The state of a scan through binlog events.
 #[derive(Default)]
-struct Walk {
+struct Scan {
     /// The last marker, and the number of its writer's transactions after it.
     last: Option<(String, u64)>,
     /// The `server_id` of that marker's writer.
@@ -49,19 +49,19 @@ struct Walk {
 }
 
 /// The result of scanning one event.
-enum Step {
-    On,
+enum ScanResult {
+    Continue,
     Found(u64),
 }
 
-impl Walk {
+impl Scan {
     /// Scans one event. `wanted` is a marker and the number of transactions after it.
-    fn take(&mut self, event: &Event, wanted: Option<&(String, u64)>) -> Step {
+    fn visit(&mut self, event: &Event, wanted: Option<&(String, u64)>) -> ScanResult {
         let at_goal = |last: &Option<(String, u64)>| wanted.is_some() && last.as_ref() == wanted;
-        if event.begins {
+        if event.starts_transaction {
             // The first transaction after the wanted position begins here.
             if at_goal(&self.last) {
-                return Step::Found(event.position);
+                return ScanResult::Found(event.position);
             }
             match &mut self.last {
                 Some((_, offset)) if event.server_id == self.writer => *offset += 1,
@@ -69,11 +69,11 @@ impl Walk {
                 last => *last = None,
             }
         }
-        if let Some(marker) = &event.mark {
+        if let Some(marker) = &event.marker {
             (self.last, self.writer) = (Some((marker.clone(), 0)), event.server_id);
         }
         self.end = event.end;
-        Step::On
+        Step::Continue
     }
 }
 
@@ -84,8 +84,8 @@ struct Event {
     end: Option<u64>,
     server_id: u32,
     /// Whether the event starts a transaction.
-    begins: bool,
-    mark: Option<String>,
+    starts_transaction: bool,
+    marker: Option<String>,
 }
 
 impl Event {
@@ -95,15 +95,16 @@ impl Event {
             position: row.number("pos")?,
             end: row.number("end_log_pos").filter(|end| *end != 0),
             server_id: row.number("server_id")?,
-            begins: matches!(kind.as_str(), "gtid" | "anonymous_gtid") || kind.starts_with("gtid_tagged"),
-            mark: (kind == "query").then(|| marked(row.get("info")?)).flatten(),
+            starts_transaction: matches!(kind.as_str(), "gtid" | "anonymous_gtid")
+                || kind.starts_with("gtid_tagged"),
+            marker: (kind == "query").then(|| marker_name(row.get("info")?)).flatten(),
         })
     }
 }
 
 /// Returns the name of the marker that `statement` writes, if any. Only patterns with unique names count, or
 /// a position could be found after the wrong marker.
-fn marked(statement: &str) -> Option<String> {
+fn marker_name(statement: &str) -> Option<String> {
     let statement = match statement.strip_prefix("use ") {
         Some(rest) => rest.split_once("; ")?.1,
         None => statement,
@@ -111,20 +112,21 @@ fn marked(statement: &str) -> Option<String> {
     let (verb, rest) = statement.split_at_checked(DROP.len())?;
     let view = rest.split_whitespace().next().filter(|_| verb.eq_ignore_ascii_case(DROP))?.replace('`', "");
     let (schema, name) = view.split_at(view.find('.')? + 1);
-    let is_marker = MARKS.iter().any(|(suffix, prefix)| schema.ends_with(suffix) && name.starts_with(prefix));
+    let is_marker =
+        MARKER_PATTERNS.iter().any(|(suffix, prefix)| schema.ends_with(suffix) && name.starts_with(prefix));
     is_marker.then(|| name.to_owned())
 }
 
 /// Finds the position `wanted`, or the marker position of the end of the binlogs. It scans from the newest
 /// file, and starts one file earlier each time until it has seen the marker.
-pub(super) async fn find(run: &mut Run<'_>, wanted: Option<&(String, u64)>) -> Result<StepEnd, StepEnd> {
+pub(super) async fn find(run: &mut StepRun<'_>, wanted: Option<&(String, u64)>) -> Result<StepEnd, StepEnd> {
     let facts = run.facts().await?;
     if !facts.log_bin || !facts.log_replica_updates && !facts.channels.is_empty() {
         return Err(
             run.refuse("it has no Pseudo-GTID markers, because log_bin or log_replica_updates is off")
         );
     }
-    let files = run.ask("SHOW BINARY LOGS").await?;
+    let files = run.query("SHOW BINARY LOGS").await?;
     let rows = files.iter().flat_map(|set| set.rows());
     let files: Vec<String> = rows.filter_map(|row| row.get("log_name").map(str::to_owned)).collect();
     // The marker may be in an older file than the position, so each scan continues through all newer files.
@@ -132,9 +134,11 @@ pub(super) async fn find(run: &mut Run<'_>, wanted: Option<&(String, u64)>) -> R
     let mut newer: Vec<(String, u64)> = Vec::new();
     for file in files.iter().rev().take(FILES_MAX) {
         newer.insert(0, (file.clone(), 4));
-        let mut scan = Walk { own: facts.identity.server_id, ..Walk::default() };
-        found = through(run, &newer, wanted, &mut scan).await?;
-        if found.is_some() || scan.last.is_some() && wanted.is_none_or(|(marker, _)| knows(&scan, marker)) {
+        let mut scan = Scan { own: facts.identity.server_id, ..Scan::default() };
+        found = scan_files(run, &newer, wanted, &mut scan).await?;
+        if found.is_some()
+            || scan.last.is_some() && wanted.is_none_or(|(marker, _)| ends_after_marker(&scan, marker))
+        {
             break;
         }
     }
@@ -146,7 +150,7 @@ pub(super) async fn find(run: &mut Run<'_>, wanted: Option<&(String, u64)>) -> R
 }
 
 /// Returns whether `marker` is the last one in the binlogs. The wanted position is then beyond their end.
-fn knows(scan: &Walk, marker: &str) -> bool {
+fn ends_after_marker(scan: &Scan, marker: &str) -> bool {
     scan.last.as_ref().is_some_and(|(last, _)| last == marker)
 }
 
@@ -166,32 +170,33 @@ impl Page {
 }
 
 /// Scans `files` in order, up to the wanted position or to their end.
-async fn through(
-    run: &mut Run<'_>,
+async fn scan_files(
+    run: &mut StepRun<'_>,
     files: &[(String, u64)],
     wanted: Option<&(String, u64)>,
-    scan: &mut Walk,
-) -> Result<Option<Place>, StepEnd> {
-    let position_at = |scan: &Walk, file: &str, position: u64| {
+    scan: &mut Scan,
+) -> Result<Option<MarkerPosition>, StepEnd> {
+    let position_at = |scan: &Scan, file: &str, position: u64| {
         let (marker, offset) = scan.last.clone()?;
-        Some(Place { mark: marker, behind: offset, file: file.to_owned(), position })
+        Some(MarkerPosition { mark: marker, behind: offset, file: file.to_owned(), position })
     };
     let mut last_file = "";
     for (file, from) in files {
         let mut page = Page { from: *from, repeats_first: false };
         last_file = file;
         loop {
-            let sql = format!("SHOW BINLOG EVENTS IN {} FROM {} LIMIT {AT_ONCE}", literal(file), page.from);
-            let sets = run.ask(&sql).await?;
+            let sql =
+                format!("SHOW BINLOG EVENTS IN {} FROM {} LIMIT {EVENTS_PER_PAGE}", literal(file), page.from);
+            let sets = run.query(&sql).await?;
             let events: Vec<Event> =
                 sets.iter().flat_map(|set| set.rows()).filter_map(|row| Event::read(&row)).collect();
             for event in events.iter().skip(usize::from(page.repeats_first)) {
-                if let Step::Found(position) = scan.take(event, wanted) {
+                if let ScanResult::Found(position) = scan.visit(event, wanted) {
                     return Ok(position_at(scan, file, position));
                 }
             }
             match events.last() {
-                Some(last) if events.len() == AT_ONCE => page = Page::after(last),
+                Some(last) if events.len() == EVENTS_PER_PAGE => page = Page::after(last),
                 _ => break,
             }
         }
@@ -205,7 +210,13 @@ mod tests {
     use super::*;
 
     fn event(position: u64, server_id: u32, begins: bool, mark: Option<&str>) -> Event {
-        Event { position, end: Some(position + 10), server_id, begins, mark: mark.map(str::to_owned) }
+        Event {
+            position,
+            end: Some(position + 10),
+            server_id,
+            starts_transaction: begins,
+            marker: mark.map(str::to_owned),
+        }
     }
 
     /// Returns a marker from server 1, then two of its transactions with one from server 2 in between.
@@ -219,27 +230,27 @@ mod tests {
         ]
     }
 
-    fn on(own: u32) -> Walk {
-        Walk { own, ..Walk::default() }
+    fn scan_on(own: u32) -> Scan {
+        Scan { own, ..Scan::default() }
     }
 
     #[test]
     fn position_is_unknown_after_a_third_servers_write() {
-        let mut scan = on(3);
-        log().iter().for_each(|event| assert!(matches!(scan.take(event, None), Step::On)));
+        let mut scan = scan_on(3);
+        log().iter().for_each(|event| assert!(matches!(scan.visit(event, None), Step::Continue)));
         assert_eq!(scan.last, None);
     }
 
     #[test]
     fn local_writes_are_not_counted() {
-        let mut scan = on(2);
-        log().iter().for_each(|event| assert!(matches!(scan.take(event, None), Step::On)));
+        let mut scan = scan_on(2);
+        log().iter().for_each(|event| assert!(matches!(scan.visit(event, None), Step::Continue)));
         assert_eq!((scan.last.clone(), scan.end), (Some(("mark_7".into(), 2)), Some(150)));
         let at = |offset| {
-            let (mut scan, wanted) = (on(2), ("mark_7".to_owned(), offset));
-            log().iter().find_map(|event| match scan.take(event, Some(&wanted)) {
-                Step::Found(position) => Some(position),
-                Step::On => None,
+            let (mut scan, wanted) = (scan_on(2), ("mark_7".to_owned(), offset));
+            log().iter().find_map(|event| match scan.visit(event, Some(&wanted)) {
+                ScanResult::Found(position) => Some(position),
+                Step::Continue => None,
             })
         };
         assert_eq!(
@@ -264,18 +275,21 @@ mod tests {
 
     #[test]
     fn a_tagged_gtid_begins_a_transaction() {
-        assert!(read("Gtid_tagged_log_event", "900", "980").begins);
-        assert!(!read("Gtid_list", "256", "285").begins);
+        assert!(read("Gtid_tagged_log_event", "900", "980").starts_transaction);
+        assert!(!read("Gtid_list", "256", "285").starts_transaction);
     }
 
     #[test]
     fn own_and_orchestrator_markers_are_recognized() {
-        assert_eq!(marked("use `quorate`; DROP VIEW IF EXISTS `quorate`.`mark_17`"), Some("mark_17".into()));
+        assert_eq!(
+            marker_name("use `quorate`; DROP VIEW IF EXISTS `quorate`.`mark_17`"),
+            Some("mark_17".into())
+        );
         let theirs = "drop view if exists `meta`.`_pseudo_gtid_hint__asc:5:6`";
-        assert_eq!(marked(theirs), Some("_pseudo_gtid_hint__asc:5:6".into()));
+        assert_eq!(marker_name(theirs), Some("_pseudo_gtid_hint__asc:5:6".into()));
         let automatic = "drop view if exists `_pseudo_gtid_`.`_asc:5a64a70e:00000001:c7b8`";
         assert_eq!(
-            marked(automatic),
+            marker_name(automatic),
             Some("_asc:5a64a70e:00000001:c7b8".into()),
             "the name excludes the schema"
         );
@@ -290,7 +304,7 @@ mod tests {
             "drop view if exists `meta`.`_pseudo_gtid_view`",
             "INSERT INTO notes VALUES ('DROP VIEW IF EXISTS quorate.`mark_1`')",
         ] {
-            assert_eq!(marked(statement), None, "{statement}");
+            assert_eq!(marker_name(statement), None, "{statement}");
         }
     }
 }

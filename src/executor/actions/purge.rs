@@ -2,7 +2,7 @@
 
 use crate::{
     core::step::StepEnd,
-    executor::batch::{Run, done},
+    executor::batch::{StepRun, done},
     model::gtid::GtidSet,
     session::literal,
 };
@@ -10,14 +10,14 @@ use crate::{
 /// Deletes the binlogs before the file `before`, unless they contain a transaction that a delayed replica has not executed.
 /// `delayed` lists the address and the executed set of each.
 pub(super) async fn purge(
-    run: &mut Run<'_>,
+    run: &mut StepRun<'_>,
     before: &str,
     delayed: &[(String, GtidSet)],
 ) -> Result<StepEnd, StepEnd> {
     if !delayed.is_empty() {
         let deleted = written_before(run, before).await?;
         for (replica, executed) in delayed {
-            let needed = deleted.subtract(executed).subtract(&deleted.passed_at(executed));
+            let needed = deleted.subtract(executed).subtract(&deleted.at_or_before(executed));
             if !needed.is_empty() {
                 return Err(run.refuse(format!(
                     "the delayed replica {replica} has not executed {needed}, which would be \
@@ -30,8 +30,8 @@ pub(super) async fn purge(
 }
 
 /// Returns the transactions that precede a binlog. Its second event lists them, or its third if binlogs are encrypted.
-async fn written_before(run: &mut Run<'_>, file: &str) -> Result<GtidSet, StepEnd> {
-    let sets = run.ask(&format!("SHOW BINLOG EVENTS IN {} LIMIT 3", literal(file))).await?;
+async fn written_before(run: &mut StepRun<'_>, file: &str) -> Result<GtidSet, StepEnd> {
+    let sets = run.query(&format!("SHOW BINLOG EVENTS IN {} LIMIT 3", literal(file))).await?;
     let mut events = sets.iter().flat_map(|set| set.rows());
     let list = events.find(|row| matches!(row.get("event_type"), Some("Previous_gtids" | "Gtid_list")));
     let set =

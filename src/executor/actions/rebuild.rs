@@ -1,30 +1,30 @@
 //! Removes GTIDs from a MySQL replica by resetting its binlogs and setting `gtid_purged`.
 
 use super::{apply, receiver, sessions};
-use crate::{core::step::StepEnd, executor::batch::Run, model::gtid::GtidSet, session::literal};
+use crate::{core::step::StepEnd, executor::batch::StepRun, model::gtid::GtidSet, session::literal};
 
 /// Removes `set` from the executed GTID set. On success the caller may start replication.
-pub(super) async fn without(run: &mut Run<'_>, name: &str, set: &GtidSet) -> Result<(), StepEnd> {
-    let facts = sessions::alone(run).await?;
+pub(super) async fn remove_gtids(run: &mut StepRun<'_>, name: &str, set: &GtidSet) -> Result<(), StepEnd> {
+    let facts = sessions::kill_stale_sessions(run).await?;
     if facts.executed.is_empty() {
         return Err(run.refuse(
             "its GTID set is empty, so starting replication would apply everything again. The \
              leader's log contains the statement that restores it",
         ));
     }
-    if set.subtract(&facts.in_hand()).contains(set) {
+    if set.subtract(&facts.executed_or_received()).contains(set) {
         return Ok(());
     }
     if facts.writable() {
         return Err(run.refuse("the server is writable"));
     }
     receiver::stop(run, name).await?;
-    let syntax = run.words()?;
+    let syntax = run.syntax()?;
     match apply::drain(run, name, &GtidSet::empty(run.flavor())).await {
         Ok(StepEnd::Done(_)) => {}
         Ok(end) | Err(end) => return receiver::start(run, name).await.and(Err(end)),
     }
-    let facts = run.change_all(&[syntax.verb("STOP", "", name)]).await?;
+    let facts = run.change_all(&[syntax.control("STOP", "", name)]).await?;
     let restore = format!("SET GLOBAL gtid_purged={}", literal(&facts.executed.subtract(set).to_string()));
     tracing::warn!(server = %run.target().address, restore, "resetting the server's GTID set; if this is interrupted, run the `restore` statement");
     let reset =
@@ -37,7 +37,7 @@ pub(super) async fn without(run: &mut Run<'_>, name: &str, set: &GtidSet) -> Res
             // If the reset was refused before it changed the set, for example under a backup's lock, resume
             // replication.
             if run.facts().await?.executed.contains(&facts.executed) {
-                run.change_all(&[syntax.verb("START", "", name)]).await?;
+                run.change_all(&[syntax.control("START", "", name)]).await?;
             }
             Err(end)
         }

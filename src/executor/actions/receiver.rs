@@ -1,12 +1,12 @@
 //! Stops and starts the receiver, and builds the statements that refer to a channel.
 
-use super::sessions::{self, Others};
+use super::sessions::{self, OtherNodeSessions};
 use crate::{
     core::{
         plan::applied::{is_applied, start_would_lose},
         step::StepEnd,
     },
-    executor::batch::{Run, Stopped, done},
+    executor::batch::{BatchError, StepRun, done},
     model::{
         facts::{Channel, Receiver, ServerFacts},
         server::{Flavor, Version},
@@ -20,21 +20,21 @@ const NO_SUCH_CHANNEL: u16 = 3074;
 const NO_CONNECTION: [u16; 2] = [1617, 1200];
 
 /// Builds replication statements for one flavor and version. Every statement names its channel.
-pub(super) struct Words {
+pub(super) struct ReplicationSyntax {
     flavor: Flavor,
     /// `REPLICA` since MySQL 8.0.22, otherwise `SLAVE`. MySQL 8.4 removed `START SLAVE` and the related
     /// statements.
     noun: &'static str,
 }
 
-impl Words {
+impl ReplicationSyntax {
     pub(super) fn new(flavor: Flavor, version: &Version) -> Self {
         let new = flavor == Flavor::MySql && version.at_least((8, 0, 22));
         Self { flavor, noun: if new { "REPLICA" } else { "SLAVE" } }
     }
 
     /// Returns the `START` or `STOP` statement for `thread`: `IO_THREAD`, `SQL_THREAD`, or empty for both.
-    pub(super) fn verb(&self, verb: &str, thread: &str, channel: &str) -> String {
+    pub(super) fn control(&self, verb: &str, thread: &str, channel: &str) -> String {
         let (noun, name) = (self.noun, literal(channel));
         match self.flavor {
             Flavor::MySql => format!("{verb} {noun} {thread} FOR CHANNEL {name}"),
@@ -70,9 +70,9 @@ impl Words {
     }
 }
 
-impl Run<'_> {
-    pub(super) fn words(&self) -> Result<Words, StepEnd> {
-        Ok(Words::new(self.flavor(), &self.profile()?.version))
+impl StepRun<'_> {
+    pub(super) fn syntax(&self) -> Result<ReplicationSyntax, StepEnd> {
+        Ok(ReplicationSyntax::new(self.flavor(), &self.profile()?.version))
     }
 }
 
@@ -81,17 +81,17 @@ pub(super) fn channel<'a>(facts: &'a ServerFacts, name: &str) -> Option<&'a Chan
 }
 
 /// Returns whether the error says that the channel does not exist.
-pub(super) fn is_no_channel(stopped: &Stopped) -> bool {
-    let Stopped::At(_, error) = stopped else { return false };
+pub(super) fn is_no_channel(stopped: &BatchError) -> bool {
+    let Stopped::Statement(_, error) = stopped else { return false };
     error.code().is_some_and(|code| code == NO_SUCH_CHANNEL || NO_CONNECTION.contains(&code))
 }
 
 /// Stops the receiver and makes sure that it stays stopped: any START that another node sent earlier has
 /// either run or never will. Returns the facts read after that.
-pub(super) async fn stop(run: &mut Run<'_>, name: &str) -> Result<StepEnd, StepEnd> {
-    let others = Others::unless_gone(run);
+pub(super) async fn stop(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, StepEnd> {
+    let others = OtherNodeSessions::unless_gone(run);
     let (facts, sessions) = stop_once(run, name, &others).await?;
-    let (facts, killed) = others.end(run, facts, sessions).await?;
+    let (facts, killed) = others.kill_and_wait(run, facts, sessions).await?;
     if killed == 0 {
         return Ok(done(facts));
     }
@@ -107,13 +107,13 @@ pub(super) async fn stop(run: &mut Run<'_>, name: &str) -> Result<StepEnd, StepE
 
 /// Stops the receiver. Returns the facts after the stop and the connection ids of other nodes' sessions.
 async fn stop_once(
-    run: &mut Run<'_>,
+    run: &mut StepRun<'_>,
     name: &str,
-    others: &Others,
+    others: &OtherNodeSessions,
 ) -> Result<(ServerFacts, Vec<u64>), StepEnd> {
-    let syntax = run.words()?;
+    let syntax = run.syntax()?;
     if run.flavor() == Flavor::MariaDb {
-        let (facts, sessions) = others.look(run).await?;
+        let (facts, sessions) = others.list(run).await?;
         let Some(channel) = channel(&facts, name) else { return Ok(nothing_received(run, facts, sessions)) };
         if channel.receiver == Receiver::Stopped {
             run.note("the IO thread was already stopped");
@@ -121,36 +121,40 @@ async fn stop_once(
         }
         if !channel.applier_running && !is_applied(&facts, channel) {
             // While the receiver runs, this keeps the relay log. After the stop it would delete it.
-            run.change_all(&[syntax.verb("START", "SQL_THREAD", name)]).await?;
+            run.change_all(&[syntax.control("START", "SQL_THREAD", name)]).await?;
             run.note("started the SQL thread first, because the relay log was not applied");
         }
     }
-    match others.after(run, &[syntax.verb("STOP", "IO_THREAD", name)]).await {
+    match others.list_after(run, &[syntax.control("STOP", "IO_THREAD", name)]).await {
         Ok(after) => Ok(after),
         Err(stopped) if is_no_channel(&stopped) => {
-            let (facts, sessions) = others.look(run).await?;
+            let (facts, sessions) = others.list(run).await?;
             Ok(nothing_received(run, facts, sessions))
         }
-        Err(stopped) => Err(run.ended(stopped)),
+        Err(stopped) => Err(run.fail(stopped)),
     }
 }
 
-fn nothing_received(run: &mut Run<'_>, facts: ServerFacts, sessions: Vec<u64>) -> (ServerFacts, Vec<u64>) {
+fn nothing_received(
+    run: &mut StepRun<'_>,
+    facts: ServerFacts,
+    sessions: Vec<u64>,
+) -> (ServerFacts, Vec<u64>) {
     run.note("the replication channel does not exist, so nothing is being received");
     (facts, sessions)
 }
 
 /// Starts the receiver and makes sure that no earlier STOP from another node can run afterwards.
-pub(super) async fn start(run: &mut Run<'_>, name: &str) -> Result<StepEnd, StepEnd> {
-    let syntax = run.words()?;
-    let facts = sessions::alone(run).await?;
+pub(super) async fn start(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, StepEnd> {
+    let syntax = run.syntax()?;
+    let facts = sessions::kill_stale_sessions(run).await?;
     if channel(&facts, name).is_some_and(|channel| start_would_lose(run.flavor(), &facts, channel)) {
         return Err(run.refuse(
             "both replication threads are stopped with unapplied relay log, which MariaDB would \
              delete when they start",
         ));
     }
-    let after = run.change_all(&[syntax.verb("START", "IO_THREAD", name)]).await?;
+    let after = run.change_all(&[syntax.control("START", "IO_THREAD", name)]).await?;
     Ok(done(after))
 }
 
@@ -158,8 +162,8 @@ pub(super) async fn start(run: &mut Run<'_>, name: &str) -> Result<StepEnd, Step
 ///
 /// On MariaDB the relay log must be fully applied. The applier could fail between the two statements, and
 /// starting the receiver would then delete the relay log.
-pub(super) async fn restart(run: &mut Run<'_>, name: &str) -> Result<StepEnd, StepEnd> {
-    let syntax = run.words()?;
+pub(super) async fn restart(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, StepEnd> {
+    let syntax = run.syntax()?;
     let facts = run.facts().await?;
     let Some(channel) = channel(&facts, name) else {
         return Err(run.refuse("the replication channel does not exist"));
@@ -173,6 +177,6 @@ pub(super) async fn restart(run: &mut Run<'_>, name: &str) -> Result<StepEnd, St
     if run.flavor() == Flavor::MariaDb && !is_applied(&facts, channel) {
         return Err(run.refuse("it has unapplied relay log"));
     }
-    let statements = [syntax.verb("STOP", "IO_THREAD", name), syntax.verb("START", "IO_THREAD", name)];
+    let statements = [syntax.control("STOP", "IO_THREAD", name), syntax.control("START", "IO_THREAD", name)];
     Ok(done(run.change_all(&statements).await?))
 }

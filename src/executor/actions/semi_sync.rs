@@ -1,9 +1,9 @@
 //! Configures the source side of semi-sync.
 
-use super::sessions::LOOK_AFTER;
+use super::sessions::KILL_POLL_INTERVAL;
 use crate::{
     core::{step::StepEnd, structure::boot_settings::TIMEOUT_MAX_MS},
-    executor::batch::{GUARD_RAISES, Run, Stopped, done},
+    executor::batch::{BatchError, GUARD_ERROR, StepRun, done},
     model::{facts::SemiSync, gtid::GtidSet, server::Flavor},
     session::{Profile, SemiSyncNames},
 };
@@ -14,7 +14,7 @@ const WAITS_FOR_ACK: &str = "STATE LIKE 'Waiting for semi-sync ACK%'";
 const NO_SUCH_QUERY: u16 = 1957;
 
 /// Returns the variable names of the source plugin, or a refusal that says how to load it.
-pub(super) fn source_names(run: &Run<'_>, profile: &Profile) -> Result<SemiSyncNames, StepEnd> {
+pub(super) fn source_names(run: &StepRun<'_>, profile: &Profile) -> Result<SemiSyncNames, StepEnd> {
     profile.semi_source.ok_or_else(|| {
         run.refuse(
             "the semi-sync source plugin is not loaded. Run INSTALL PLUGIN rpl_semi_sync_source \
@@ -26,17 +26,17 @@ pub(super) fn source_names(run: &Run<'_>, profile: &Profile) -> Result<SemiSyncN
 
 /// Returns the server's profile, and reads it again if the source plugin was not loaded when the session was
 /// opened.
-pub(super) async fn with_source(run: &mut Run<'_>) -> Result<Profile, StepEnd> {
+pub(super) async fn profile_with_source_plugin(run: &mut StepRun<'_>) -> Result<Profile, StepEnd> {
     match run.profile()? {
         profile if profile.semi_source.is_some() => Ok(profile),
-        _ => run.renewed_profile().await,
+        _ => run.refresh_profile().await,
     }
 }
 
 /// Returns the statements that enable lossless semi-sync (P6). The timeout is the maximum, because a primary
 /// that freezes for longer than the timeout confirms commits without a replica. `AFTER_SYNC` hides a commit
 /// from other sessions until a replica has it.
-pub(super) fn enabling(profile: &Profile, names: SemiSyncNames, acks: u32) -> Vec<String> {
+pub(super) fn enable_statements(profile: &Profile, names: SemiSyncNames, acks: u32) -> Vec<String> {
     let mut statements = vec![
         format!("SET GLOBAL {}_timeout={TIMEOUT_MAX_MS}", names.source()),
         format!("SET GLOBAL {}=ON", names.wait_no_replica()),
@@ -50,7 +50,7 @@ pub(super) fn enabling(profile: &Profile, names: SemiSyncNames, acks: u32) -> Ve
 }
 
 /// Refuses a number of acknowledgements that the server's flavor does not support.
-pub(super) fn check_acks(run: &Run<'_>, acks: u32) -> Result<(), StepEnd> {
+pub(super) fn check_acks(run: &StepRun<'_>, acks: u32) -> Result<(), StepEnd> {
     match (run.flavor(), acks) {
         (_, 0) => Err(run.refuse("semi-sync needs at least one acknowledgement")),
         (Flavor::MariaDb, 2..) => {
@@ -61,11 +61,11 @@ pub(super) fn check_acks(run: &Run<'_>, acks: u32) -> Result<(), StepEnd> {
 }
 
 /// Enables the source side.
-pub(super) async fn enable(run: &mut Run<'_>, acks: u32) -> Result<StepEnd, StepEnd> {
+pub(super) async fn enable(run: &mut StepRun<'_>, acks: u32) -> Result<StepEnd, StepEnd> {
     check_acks(run, acks)?;
-    let profile = with_source(run).await?;
+    let profile = profile_with_source_plugin(run).await?;
     let names = source_names(run, &profile)?;
-    let after = run.change_all(&enabling(&profile, names, acks)).await?;
+    let after = run.change_all(&enable_statements(&profile, names, acks)).await?;
     match after.semi_sync.source_status {
         Some(true) => Ok(done(after)),
         _ => {
@@ -75,7 +75,7 @@ pub(super) async fn enable(run: &mut Run<'_>, acks: u32) -> Result<StepEnd, Step
 }
 
 /// Returns an SQL expression for the number of commits that are waiting for an acknowledgement.
-fn waiting_commits(run: &Run<'_>, names: SemiSyncNames) -> String {
+fn waiting_commits(run: &StepRun<'_>, names: SemiSyncNames) -> String {
     let table = match run.flavor() {
         Flavor::MySql => "performance_schema.global_status",
         Flavor::MariaDb => "information_schema.GLOBAL_STATUS",
@@ -87,7 +87,7 @@ fn waiting_commits(run: &Run<'_>, names: SemiSyncNames) -> String {
 }
 
 /// Returns a statement that fails while any commit is waiting, so that the rest of the batch does not run.
-pub(super) fn guard_against_waiting(run: &Run<'_>, names: SemiSyncNames) -> String {
+pub(super) fn guard_against_waiting(run: &StepRun<'_>, names: SemiSyncNames) -> String {
     // If the server does not report the number, the guard fails too.
     format!("SELECT ~0 + IF({}=0,0,1) AS quorate_waiting", waiting_commits(run, names))
 }
@@ -95,38 +95,38 @@ pub(super) fn guard_against_waiting(run: &Run<'_>, names: SemiSyncNames) -> Stri
 /// What to do about waiting commits when the source side is disabled. Disabling it reports them to their
 /// clients as successful.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Waiting {
+pub(super) enum WaitingCommits {
     /// Refuse the step if any commit is waiting.
-    Refused,
+    Refuse,
     /// Let them complete asynchronously, like all later commits. Used when that was requested.
-    LetGo,
+    Release,
 }
 
 /// Disables the source side.
-pub(super) async fn disable(run: &mut Run<'_>, waiting: Waiting) -> Result<StepEnd, StepEnd> {
-    let Some(names) = with_source(run).await?.semi_source else {
+pub(super) async fn disable(run: &mut StepRun<'_>, waiting: WaitingCommits) -> Result<StepEnd, StepEnd> {
+    let Some(names) = profile_with_source_plugin(run).await?.semi_source else {
         run.note("the semi-sync source plugin is not loaded");
         return Ok(done(run.facts().await?));
     };
     let off = format!("SET GLOBAL {}_enabled=OFF", names.source());
-    if waiting == Waiting::LetGo {
+    if waiting == Waiting::Release {
         return Ok(done(run.change_all(&[off]).await?));
     }
     let statements = [guard_against_waiting(run, names), off];
     match run.change(&statements).await {
         Ok(after) => Ok(done(after)),
-        Err(Stopped::At(0, error)) if error.code() == Some(GUARD_RAISES) => Err(run.refuse(
+        Err(Stopped::Statement(0, error)) if error.code() == Some(GUARD_ERROR) => Err(run.refuse(
             "commits are waiting for an acknowledgement, and disabling semi-sync would confirm \
                  them without one",
         )),
-        Err(stopped) => Err(run.ended(stopped)),
+        Err(stopped) => Err(run.fail(stopped)),
     }
 }
 
 /// Restores the source side's settings after a promotion was rolled back. It is always disabled first, which
 /// is safe because only the applier's commits can be waiting on a read-only server.
-pub(super) async fn restore(run: &mut Run<'_>, before: &SemiSync) -> Result<StepEnd, StepEnd> {
-    let profile = with_source(run).await?;
+pub(super) async fn restore(run: &mut StepRun<'_>, before: &SemiSync) -> Result<StepEnd, StepEnd> {
+    let profile = profile_with_source_plugin(run).await?;
     let Some(names) = profile.semi_source else {
         run.note("the semi-sync source plugin is not loaded");
         return Ok(done(run.facts().await?));
@@ -155,12 +155,12 @@ pub(super) async fn restore(run: &mut Run<'_>, before: &SemiSync) -> Result<Step
 
 /// Enables the source side with a finite timeout. The other settings stay as the server's configuration has them.
 pub(super) async fn enable_best_effort(
-    run: &mut Run<'_>,
+    run: &mut StepRun<'_>,
     acks: u32,
     timeout_ms: u64,
 ) -> Result<StepEnd, StepEnd> {
     check_acks(run, acks)?;
-    let profile = with_source(run).await?;
+    let profile = profile_with_source_plugin(run).await?;
     let names = source_names(run, &profile)?;
     let mut statements = vec![format!("SET GLOBAL {}_timeout={timeout_ms}", names.source())];
     if profile.flavor == Flavor::MySql {
@@ -171,22 +171,22 @@ pub(super) async fn enable_best_effort(
 }
 
 /// Disables the source side on a replica. It must be read-only, so that only the applier's commits can be waiting.
-pub(super) async fn disable_on_replica(run: &mut Run<'_>) -> Result<StepEnd, StepEnd> {
-    let profile = with_source(run).await?;
+pub(super) async fn disable_on_replica(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
+    let profile = profile_with_source_plugin(run).await?;
     let names = source_names(run, &profile)?;
     let guard = "SELECT ~0 + IF(@@read_only=1,0,1) AS quorate_writable".to_owned();
     match run.change(&[guard, format!("SET GLOBAL {}_enabled=OFF", names.source())]).await {
         Ok(after) => Ok(done(after)),
-        Err(Stopped::At(0, error)) if error.code() == Some(GUARD_RAISES) => {
+        Err(Stopped::Statement(0, error)) if error.code() == Some(GUARD_ERROR) => {
             Err(run.refuse("it is writable, so clients' commits may be waiting for an acknowledgement"))
         }
-        Err(stopped) => Err(run.ended(stopped)),
+        Err(stopped) => Err(run.fail(stopped)),
     }
 }
 
 /// Disables the source side if the applier, and no client, waits for an acknowledgement. That happens on a replica whose own
 /// configuration enables the source side. The waiting applier also holds a lock that blocks `read_only`.
-pub(super) async fn release_applier(run: &mut Run<'_>) -> Result<(), StepEnd> {
+pub(super) async fn release_applier(run: &mut StepRun<'_>) -> Result<(), StepEnd> {
     let profile = run.profile()?;
     let Some(names) = profile.semi_source else { return Ok(()) };
     let guard = format!(
@@ -198,14 +198,14 @@ pub(super) async fn release_applier(run: &mut Run<'_>) -> Result<(), StepEnd> {
             "disabled the source side of semi-sync, because the SQL thread was waiting for an \
              acknowledgement",
         ),
-        Err(Stopped::At(0, error)) if error.code() == Some(GUARD_RAISES) => {}
-        Err(stopped) => return Err(run.ended(stopped)),
+        Err(Stopped::Statement(0, error)) if error.code() == Some(GUARD_ERROR) => {}
+        Err(stopped) => return Err(run.fail(stopped)),
     }
     Ok(())
 }
 
 /// Releases commits that replicas received before they began to acknowledge. `held` is what enough of them have received.
-pub(super) async fn release_commits(run: &mut Run<'_>, held: &GtidSet) -> Result<StepEnd, StepEnd> {
+pub(super) async fn release_commits(run: &mut StepRun<'_>, held: &GtidSet) -> Result<StepEnd, StepEnd> {
     match run.flavor() {
         // The acknowledgement of any later transaction covers the earlier ones. This statement is logged and changes nothing.
         Flavor::MySql => {
@@ -217,24 +217,27 @@ pub(super) async fn release_commits(run: &mut Run<'_>, held: &GtidSet) -> Result
 
 /// On MariaDB a second waiting commit keeps every later one out of the binlog, so a new transaction would not help.
 /// `KILL QUERY` ends the wait and reports success to the client, which is right only if the replicas hold the commit.
-async fn release_mariadb_commits(run: &mut Run<'_>, held: &GtidSet) -> Result<StepEnd, StepEnd> {
+async fn release_mariadb_commits(run: &mut StepRun<'_>, held: &GtidSet) -> Result<StepEnd, StepEnd> {
     let query = format!("SELECT QUERY_ID AS id FROM information_schema.PROCESSLIST WHERE {WAITS_FOR_ACK}");
     loop {
-        let result = run.ask(&query).await?;
+        let result = run.query(&query).await?;
         let waiting: Vec<u64> =
             result.iter().flat_map(|set| set.rows().filter_map(|row| row.number("id"))).collect();
         // Read after the list: the binlog position then includes every commit in it.
         let facts = run.facts().await?;
-        if waiting.is_empty() || !held.contains(&facts.executed.position()) || run.left() <= LOOK_AFTER * 4 {
+        if waiting.is_empty()
+            || !held.contains(&facts.executed.position())
+            || run.time_left() <= KILL_POLL_INTERVAL * 4
+        {
             return Ok(done(facts));
         }
         for id in waiting {
             match run.change(&[format!("KILL QUERY ID {id}")]).await {
                 Ok(_) => {}
-                Err(Stopped::At(_, error)) if error.code() == Some(NO_SUCH_QUERY) => {}
-                Err(stopped) => return Err(run.ended(stopped)),
+                Err(Stopped::Statement(_, error)) if error.code() == Some(NO_SUCH_QUERY) => {}
+                Err(stopped) => return Err(run.fail(stopped)),
             }
         }
-        tokio::time::sleep(LOOK_AFTER).await;
+        tokio::time::sleep(KILL_POLL_INTERVAL).await;
     }
 }

@@ -8,23 +8,23 @@ use tokio::time::Instant;
 use super::events;
 use crate::{
     core::step::{Blocker, PREPARED_XA, StepEnd, StepReport, UNSEEN_EVENTS},
-    executor::batch::{Run, Stopped},
+    executor::batch::{BatchError, StepRun},
     model::{facts::ServerFacts, server::Flavor},
     mutant::{Mutant, is_injected},
     session::{ResultSet, Row, literal},
 };
 
 /// Polling interval for sessions that are being killed.
-pub(in crate::executor) const LOOK_AFTER: Duration = Duration::from_millis(5);
+pub(in crate::executor) const KILL_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// InnoDB refreshes its transaction list only after it has not been read for 100 ms.
-const LIST_RENEWED_AFTER: Duration = Duration::from_millis(110);
+const TRX_LIST_REFRESH: Duration = Duration::from_millis(110);
 /// Unknown thread id: the session has already ended.
 pub(in crate::executor) const NO_SUCH_THREAD: u16 = 1094;
 /// Not the owner of the thread: its account has SYSTEM_USER and Quorate's does not (MySQL 8.4 manual,
 /// 8.2.11).
 const NOT_OWNER: u16 = 1095;
 /// Session locks are checked for all node ids up to this one, in addition to the known nodes.
-const NODES_TRIED: u64 = 32;
+const MAX_GUESSED_NODE_ID: u64 = 32;
 /// The maximum number of kills per round trip.
 const KILLS_MAX: usize = 200;
 /// The explanation for sessions that this account may not kill.
@@ -36,7 +36,7 @@ const STATEMENT_MAX: usize = 200;
 const NAME_MAX: usize = 255;
 
 /// The maximum number of prepared XA transactions that a message lists.
-const XA_NAMED: usize = 5;
+const MAX_XA_LISTED: usize = 5;
 
 /// A client session or an executing scheduled event. Excludes server threads, replication, and sessions of
 /// Quorate's account.
@@ -92,7 +92,7 @@ impl Client {
 }
 
 /// Lists client sessions. Transactions may be missing if InnoDB's list was read less than 100 ms ago.
-pub(super) async fn clients(run: &mut Run<'_>) -> Result<Vec<Client>, StepEnd> {
+pub(super) async fn clients(run: &mut StepRun<'_>) -> Result<Vec<Client>, StepEnd> {
     let table = run.profile()?.process_list();
     let own = literal(&run.options.account.user);
     let in_state = match run.flavor() {
@@ -108,7 +108,7 @@ pub(super) async fn clients(run: &mut Run<'_>) -> Result<Vec<Client>, StepEnd> {
          WHERE p.ID<>CONNECTION_ID() AND p.USER NOT IN ('system user','event_scheduler','unauthenticated user',{own}) \
          AND p.COMMAND NOT IN ('Daemon','Binlog Dump','Binlog Dump GTID','Slave_IO','Slave_SQL','Slave_worker')"
     );
-    let sets = run.ask(&sql).await?;
+    let sets = run.query(&sql).await?;
     let flavor = run.flavor();
     Ok(sets
         .first()
@@ -117,7 +117,7 @@ pub(super) async fn clients(run: &mut Run<'_>) -> Result<Vec<Client>, StepEnd> {
 }
 
 fn client(flavor: Flavor, row: &Row<'_>) -> Option<Client> {
-    let text = |name: &str| row.words(name, STATEMENT_MAX.max(NAME_MAX));
+    let text = |name: &str| row.sanitized(name, STATEMENT_MAX.max(NAME_MAX));
     let in_state: i64 = row.number("in_state_ms").unwrap_or(0);
     let in_state = match flavor {
         // The value is the difference of two times in whole seconds.
@@ -140,7 +140,7 @@ fn client(flavor: Flavor, row: &Row<'_>) -> Option<Client> {
 
 /// Returns the query for prepared XA transactions. On MySQL it only counts them, because `XA RECOVER` fails
 /// without XA_RECOVER_ADMIN.
-pub(super) fn xa_question(flavor: Flavor) -> &'static str {
+pub(super) fn xa_query(flavor: Flavor) -> &'static str {
     match flavor {
         Flavor::MySql => {
             "SELECT COUNT(*) AS n FROM information_schema.INNODB_TRX WHERE trx_mysql_thread_id=0"
@@ -149,29 +149,29 @@ pub(super) fn xa_question(flavor: Flavor) -> &'static str {
     }
 }
 
-/// Returns a warning about prepared XA transactions, given the result of [`xa_question`]. No fence stops
+/// Returns a warning about prepared XA transactions, given the result of [`xa_query`]. No fence stops
 /// them: `XA COMMIT` succeeds despite `super_read_only`, and despite `read_only` on MariaDB without the fix
 /// for MDEV-30978.
-pub(super) async fn prepared_xa(run: &mut Run<'_>, result: &ResultSet) -> Option<String> {
+pub(super) async fn prepared_xa(run: &mut StepRun<'_>, result: &ResultSet) -> Option<String> {
     let names_in = |set: &ResultSet| -> Vec<String> {
-        set.rows().map(|row| format!("'{}'", row.words("data", STATEMENT_MAX))).collect()
+        set.rows().map(|row| format!("'{}'", row.sanitized("data", STATEMENT_MAX))).collect()
     };
     if run.flavor() == Flavor::MariaDb {
         let names = names_in(result);
-        return xa_in_words(names.len(), &names);
+        return describe_xa(names.len(), &names);
     }
     let counted = result.first().and_then(|row| row.number("n")).unwrap_or(0);
     if counted == 0 {
         return None;
     }
-    let names = run.ask("XA RECOVER").await.unwrap_or_default().first().map(names_in).unwrap_or_default();
-    xa_in_words(if names.is_empty() { counted } else { names.len() }, &names)
+    let names = run.query("XA RECOVER").await.unwrap_or_default().first().map(names_in).unwrap_or_default();
+    describe_xa(if names.is_empty() { counted } else { names.len() }, &names)
 }
 
-fn xa_in_words(count: usize, names: &[String]) -> Option<String> {
+fn describe_xa(count: usize, names: &[String]) -> Option<String> {
     let list = match names {
         [] => "grant XA_RECOVER_ADMIN to Quorate's account to list them".to_owned(),
-        some if some.len() > XA_NAMED => format!("{}, ...", some[..XA_NAMED].join(", ")),
+        some if some.len() > MAX_XA_LISTED => format!("{}, ...", some[..MAX_XA_LISTED].join(", ")),
         all => all.join(", "),
     };
     (count > 0).then(|| {
@@ -187,13 +187,13 @@ fn xa_in_words(count: usize, names: &[String]) -> Option<String> {
 #[derive(Debug, Default)]
 pub(super) struct Killed {
     /// The number of connections that existed and were killed.
-    pub(super) done: u32,
+    pub(super) count: u32,
     /// Connections that Quorate's account is not allowed to kill.
-    pub(super) not_ours: Vec<u64>,
+    pub(super) not_allowed: Vec<u64>,
 }
 
 /// Kills connections in as few round trips as possible. Each error ends a batch, so the rest is sent again.
-pub(super) async fn kill(run: &mut Run<'_>, ids: &[u64]) -> Result<Killed, StepEnd> {
+pub(super) async fn kill(run: &mut StepRun<'_>, ids: &[u64]) -> Result<Killed, StepEnd> {
     let mut killed = Killed::default();
     let mut from = 0;
     while from < ids.len() {
@@ -201,19 +201,19 @@ pub(super) async fn kill(run: &mut Run<'_>, ids: &[u64]) -> Result<Killed, StepE
         let batch: Vec<String> = ids[from..until].iter().map(|id| kill_connection(*id)).collect();
         let done = match run.change(&batch).await {
             Ok(_) => batch.len(),
-            Err(Stopped::At(done, error)) if error.code() == Some(NO_SUCH_THREAD) => {
+            Err(Stopped::Statement(done, error)) if error.code() == Some(NO_SUCH_THREAD) => {
                 from += 1;
                 done
             }
-            Err(Stopped::At(done, error)) if error.code() == Some(NOT_OWNER) => {
-                killed.not_ours.push(ids[from + done]);
+            Err(Stopped::Statement(done, error)) if error.code() == Some(NOT_OWNER) => {
+                killed.not_allowed.push(ids[from + done]);
                 from += 1;
                 done
             }
-            Err(stopped) => return Err(run.ended(stopped)),
+            Err(stopped) => return Err(run.fail(stopped)),
         };
         from += done;
-        killed.done += u32::try_from(done).unwrap_or(u32::MAX);
+        killed.count += u32::try_from(done).unwrap_or(u32::MAX);
     }
     Ok(killed)
 }
@@ -229,21 +229,21 @@ pub(super) fn ids<'a>(clients: &'a [Client], chosen: impl Fn(&Client) -> bool + 
 
 /// Kills the client sessions that have an open transaction, a running statement or a visible table lock. It
 /// makes two passes, because InnoDB's transaction list may be stale in the first.
-pub(super) async fn kill_writers(run: &mut Run<'_>) -> Result<StepEnd, StepEnd> {
-    let mut killed = kill_writers_seen(run).await?;
-    if run.left() > LIST_RENEWED_AFTER {
-        tokio::time::sleep(LIST_RENEWED_AFTER).await;
-        let more = kill_writers_seen(run).await?;
-        killed.done += more.done;
-        killed.not_ours = more.not_ours;
+pub(super) async fn kill_writers(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
+    let mut killed = kill_listed_writers(run).await?;
+    if run.time_left() > TRX_LIST_REFRESH {
+        tokio::time::sleep(TRX_LIST_REFRESH).await;
+        let more = kill_listed_writers(run).await?;
+        killed.count += more.count;
+        killed.not_allowed = more.not_allowed;
     }
-    if !killed.not_ours.is_empty() {
-        return Err(run.unknown(format!("{NOT_KILLED}: connections {:?}", killed.not_ours)));
+    if !killed.not_allowed.is_empty() {
+        return Err(run.unknown(format!("{NOT_KILLED}: connections {:?}", killed.not_allowed)));
     }
-    Ok(StepEnd::Done(StepReport { killed: killed.done, ..StepReport::default() }))
+    Ok(StepEnd::Done(StepReport { killed: killed.count, ..StepReport::default() }))
 }
 
-async fn kill_writers_seen(run: &mut Run<'_>) -> Result<Killed, StepEnd> {
+async fn kill_listed_writers(run: &mut StepRun<'_>) -> Result<Killed, StepEnd> {
     let clients = clients(run).await?;
     let mut writers: BTreeSet<u64> = ids(&clients, Client::is_writer).into_iter().collect();
     writers.extend(table_locks(run).await?.iter().map(|holder| holder.id));
@@ -252,7 +252,7 @@ async fn kill_writers_seen(run: &mut Run<'_>) -> Result<Killed, StepEnd> {
 
 impl Client {
     /// Returns the kind of the session's current work and its age, or `None` if it has none.
-    fn occupation(&self) -> Option<(&'static str, Age)> {
+    fn current_work(&self) -> Option<(&'static str, Age)> {
         match &self.transaction {
             _ if self.is_killed() => None,
             Some((_, age)) => Some(("transaction", *age)),
@@ -262,7 +262,7 @@ impl Client {
     }
 
     /// Returns whether `later` shows this session still in the same transaction or statement.
-    fn goes_on_as(&self, later: &Client) -> bool {
+    fn has_same_work_as(&self, later: &Client) -> bool {
         self.id == later.id
             && match (&self.transaction, &later.transaction) {
                 (Some((one, _)), Some((other, _))) => one == other,
@@ -282,11 +282,11 @@ impl Client {
 ///
 /// Reported ages can be wrong by a second. A session that may be old enough is therefore watched for
 /// `older_than_ms`, and counts if it is still doing the same work.
-pub(super) async fn list_blockers(run: &mut Run<'_>, older_than_ms: u64) -> Result<StepEnd, StepEnd> {
+pub(super) async fn list_blockers(run: &mut StepRun<'_>, older_than_ms: u64) -> Result<StepEnd, StepEnd> {
     let mut blockers = Vec::new();
     let mut uncertain = Vec::new();
     for client in clients(run).await? {
-        match client.occupation() {
+        match client.current_work() {
             Some((kind, age)) if age.at_least >= older_than_ms => {
                 blockers.push(client.blocker(kind, age.at_least))
             }
@@ -294,29 +294,29 @@ pub(super) async fn list_blockers(run: &mut Run<'_>, older_than_ms: u64) -> Resu
             _ => {}
         }
     }
-    let (began, watch_for) = (Instant::now(), Duration::from_millis(older_than_ms).min(run.left()));
+    let (began, watch_for) = (Instant::now(), Duration::from_millis(older_than_ms).min(run.time_left()));
     while !uncertain.is_empty() {
         // Almost all of these finish before the next poll, so a switchover rarely waits for the whole period.
-        tokio::time::sleep(LIST_RENEWED_AFTER.min(watch_for.saturating_sub(began.elapsed()))).await;
+        tokio::time::sleep(TRX_LIST_REFRESH.min(watch_for.saturating_sub(began.elapsed()))).await;
         let later = clients(run).await?;
-        uncertain.retain(|earlier| later.iter().any(|later| earlier.goes_on_as(later)));
+        uncertain.retain(|earlier| later.iter().any(|later| earlier.has_same_work_as(later)));
         if began.elapsed() < watch_for {
             continue;
         }
         for later in later {
-            let same = uncertain.iter().any(|earlier| earlier.goes_on_as(&later));
-            if let Some((kind, age)) = later.occupation().filter(|_| same) {
+            let same = uncertain.iter().any(|earlier| earlier.has_same_work_as(&later));
+            if let Some((kind, age)) = later.current_work().filter(|_| same) {
                 blockers.push(later.blocker(kind, age.at_least.max(older_than_ms)));
             }
         }
         break;
     }
     blockers.extend(table_locks(run).await?);
-    let prepared = match run.ask(xa_question(run.flavor())).await?.first() {
+    let prepared = match run.query(xa_query(run.flavor())).await?.first() {
         Some(result) => prepared_xa(run, result).await,
         None => None,
     };
-    let unfenceable = [(PREPARED_XA, prepared), (UNSEEN_EVENTS, events::beyond_reach(run).await?)];
+    let unfenceable = [(PREPARED_XA, prepared), (UNSEEN_EVENTS, events::check_invisible_events(run).await?)];
     let found = unfenceable.into_iter().filter_map(|(kind, statement)| Some((kind, statement?)));
     blockers.extend(found.map(|(kind, statement)| Blocker {
         id: 0,
@@ -330,7 +330,7 @@ pub(super) async fn list_blockers(run: &mut Run<'_>, older_than_ms: u64) -> Resu
 }
 
 /// Lists the sessions that hold `LOCK TABLES` locks, if the server exposes metadata locks.
-async fn table_locks(run: &mut Run<'_>) -> Result<Vec<Blocker>, StepEnd> {
+async fn table_locks(run: &mut StepRun<'_>) -> Result<Vec<Blocker>, StepEnd> {
     let profile = run.profile()?;
     if profile.flavor == Flavor::MariaDb || !profile.performance_schema {
         run.note("table locks could not be listed, because the server does not expose metadata locks");
@@ -345,17 +345,17 @@ async fn table_locks(run: &mut Run<'_>) -> Result<Vec<Blocker>, StepEnd> {
          AND m.LOCK_TYPE IN ('SHARED_READ_ONLY','SHARED_NO_WRITE','SHARED_NO_READ_WRITE','EXCLUSIVE') \
          GROUP BY 1,2,3,4"
     );
-    let sets = run.ask(&sql).await?;
+    let sets = run.query(&sql).await?;
     let rows = sets.first().map(|set| set.rows().collect::<Vec<_>>()).unwrap_or_default();
     Ok(rows
         .iter()
         .filter_map(|row| {
             Some(Blocker {
                 id: row.number("id")?,
-                user: row.words("user", NAME_MAX),
-                host: row.words("host", NAME_MAX),
+                user: row.sanitized("user", NAME_MAX),
+                host: row.sanitized("host", NAME_MAX),
                 for_ms: row.number("for_ms").unwrap_or(0),
-                statement: format!("holds a lock on {}", row.words("object", STATEMENT_MAX)),
+                statement: format!("holds a lock on {}", row.sanitized("object", STATEMENT_MAX)),
                 kind: "table lock".to_owned(),
             })
         })
@@ -363,19 +363,19 @@ async fn table_locks(run: &mut Run<'_>) -> Result<Vec<Blocker>, StepEnd> {
 }
 
 /// Kills the other nodes' executor sessions and waits until they are gone.
-pub(super) async fn kill_predecessors(run: &mut Run<'_>) -> Result<StepEnd, StepEnd> {
-    let others = Others::of(run);
-    let (facts, sessions) = others.look(run).await?;
-    let (facts, killed) = others.end(run, facts, sessions).await?;
+pub(super) async fn kill_predecessors(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
+    let others = OtherNodeSessions::all(run);
+    let (facts, sessions) = others.list(run).await?;
+    let (facts, killed) = others.kill_and_wait(run, facts, sessions).await?;
     Ok(StepEnd::Done(StepReport { killed, facts: Some(Box::new(facts)), ..StepReport::default() }))
 }
 
 /// Kills the other nodes' executor sessions, unless that was already done in this term. A late statement from
 /// one of them could undo this step. Returns the facts read afterwards.
-pub(super) async fn alone(run: &mut Run<'_>) -> Result<ServerFacts, StepEnd> {
-    let others = Others::unless_gone(run);
-    let (facts, sessions) = others.look(run).await?;
-    let (facts, killed) = others.end(run, facts, sessions).await?;
+pub(super) async fn kill_stale_sessions(run: &mut StepRun<'_>) -> Result<ServerFacts, StepEnd> {
+    let others = OtherNodeSessions::unless_gone(run);
+    let (facts, sessions) = others.list(run).await?;
+    let (facts, killed) = others.kill_and_wait(run, facts, sessions).await?;
     if killed > 0 {
         run.note(format!("killed {killed} executor session(s) of other nodes"));
     }
@@ -383,52 +383,52 @@ pub(super) async fn alone(run: &mut Run<'_>) -> Result<ServerFacts, StepEnd> {
 }
 
 /// Finds and kills the other nodes' executor sessions on this server, by their session locks.
-pub(super) struct Others {
+pub(super) struct OtherNodeSessions {
     /// The query for the lock holders. `None` if the sessions are known to be gone.
-    question: Option<String>,
+    query: Option<String>,
 }
 
-impl Others {
+impl OtherNodeSessions {
     /// Creates a search for all other nodes. A removed or still unknown node may have left a session too, so
     /// all small node ids are included.
-    pub(super) fn of(run: &Run<'_>) -> Self {
-        let (locks, own) = (run.options.marks(), run.options.node);
-        let nodes: BTreeSet<u64> = run.options.nodes.iter().copied().chain(1..=NODES_TRIED).collect();
-        let select = |node: u64| format!("SELECT IS_USED_LOCK({}) AS id", literal(&locks.of(node)));
+    pub(super) fn all(run: &StepRun<'_>) -> Self {
+        let (locks, own) = (run.options.session_locks(), run.options.node);
+        let nodes: BTreeSet<u64> = run.options.nodes.iter().copied().chain(1..=MAX_GUESSED_NODE_ID).collect();
+        let select = |node: u64| format!("SELECT IS_USED_LOCK({}) AS id", literal(&locks.name(node)));
         let selects: Vec<String> = nodes.into_iter().filter(|node| *node != own).map(select).collect();
-        Self { question: Some(selects.join(" UNION ALL ")) }
+        Self { query: Some(selects.join(" UNION ALL ")) }
     }
 
     /// Creates a search that is skipped if the sessions were already confirmed gone in this term.
-    pub(super) fn unless_gone(run: &Run<'_>) -> Self {
-        let gone = run.is_alone() || is_injected(Mutant::OthersLeftAtStop);
-        if gone { Self { question: None } } else { Self::of(run) }
+    pub(super) fn unless_gone(run: &StepRun<'_>) -> Self {
+        let gone = run.stale_sessions_are_gone() || is_injected(Mutant::OthersLeftAtStop);
+        if gone { Self { query: None } } else { Self::all(run) }
     }
 
     /// Runs `statements`, then returns the facts and the connection ids of the other nodes' sessions.
-    pub(super) async fn after(
+    pub(super) async fn list_after(
         &self,
-        run: &mut Run<'_>,
+        run: &mut StepRun<'_>,
         statements: &[String],
-    ) -> Result<(ServerFacts, Vec<u64>), Stopped> {
-        let Some(query) = &self.question else { return Ok((run.change(statements).await?, Vec::new())) };
-        let (facts, holders) = run.change_and_ask(statements, query).await?;
+    ) -> Result<(ServerFacts, Vec<u64>), BatchError> {
+        let Some(query) = &self.query else { return Ok((run.change(statements).await?, Vec::new())) };
+        let (facts, holders) = run.change_and_query(statements, query).await?;
         Ok((facts, holders.rows().filter_map(|row| row.number("id")).collect()))
     }
 
     /// Returns the facts and the connection ids of the other nodes' sessions.
-    pub(super) async fn look(&self, run: &mut Run<'_>) -> Result<(ServerFacts, Vec<u64>), StepEnd> {
-        let sessions = self.after(run, &[]).await;
-        sessions.map_err(|stopped| run.ended(stopped))
+    pub(super) async fn list(&self, run: &mut StepRun<'_>) -> Result<(ServerFacts, Vec<u64>), StepEnd> {
+        let sessions = self.list_after(run, &[]).await;
+        sessions.map_err(|stopped| run.fail(stopped))
     }
 
     /// Kills `sessions` and waits until they are gone. By then their statements have either run or never
     /// will. A node may reconnect at once, but its earlier permits do not cover the new session.
     ///
     /// Returns the latest facts and the number of sessions killed.
-    pub(super) async fn end(
+    pub(super) async fn kill_and_wait(
         &self,
-        run: &mut Run<'_>,
+        run: &mut StepRun<'_>,
         facts: ServerFacts,
         sessions: Vec<u64>,
     ) -> Result<(ServerFacts, u32), StepEnd> {
@@ -438,31 +438,31 @@ impl Others {
             let (after, current) = self.kill(run, &remaining).await?;
             facts = after;
             remaining.retain(|id| current.contains(id));
-            if !remaining.is_empty() && run.left() <= LOOK_AFTER {
+            if !remaining.is_empty() && run.time_left() <= KILL_POLL_INTERVAL {
                 return Err(run.unknown(format!(
                     "{} executor session(s) of other nodes could not be confirmed gone",
                     remaining.len()
                 )));
             }
             if !remaining.is_empty() {
-                tokio::time::sleep(LOOK_AFTER).await;
+                tokio::time::sleep(KILL_POLL_INTERVAL).await;
             }
         }
-        run.set_alone();
+        run.set_stale_sessions_gone();
         Ok((facts, killed))
     }
 
     /// Kills the sessions and lists those that remain. This takes one round trip unless one has already
     /// ended.
-    async fn kill(&self, run: &mut Run<'_>, ids: &[u64]) -> Result<(ServerFacts, Vec<u64>), StepEnd> {
+    async fn kill(&self, run: &mut StepRun<'_>, ids: &[u64]) -> Result<(ServerFacts, Vec<u64>), StepEnd> {
         let kills: Vec<String> = ids.iter().map(|id| kill_connection(*id)).collect();
-        match self.after(run, &kills).await {
+        match self.list_after(run, &kills).await {
             Ok(sessions) => Ok(sessions),
-            Err(Stopped::At(..)) => {
+            Err(Stopped::Statement(..)) => {
                 kill(run, ids).await?;
-                self.look(run).await
+                self.list(run).await
             }
-            Err(stopped) => Err(run.ended(stopped)),
+            Err(stopped) => Err(run.fail(stopped)),
         }
     }
 }

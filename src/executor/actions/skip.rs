@@ -4,17 +4,17 @@
 use super::{receiver::channel, sessions};
 use crate::{
     core::step::StepEnd,
-    executor::batch::{Run, Stopped, done},
+    executor::batch::{BatchError, StepRun, done},
     model::{facts::ServerFacts, gtid::GtidSet, server::Flavor},
     session::literal,
 };
 
 /// The number of empty transactions per round trip.
-const AT_ONCE: usize = 100;
+const BATCH_SIZE: usize = 100;
 
 /// Skips the transaction on which the applier stopped. The caller restarts replication.
-pub(super) async fn skip(run: &mut Run<'_>, name: &str) -> Result<(), StepEnd> {
-    let facts = sessions::alone(run).await?;
+pub(super) async fn skip(run: &mut StepRun<'_>, name: &str) -> Result<(), StepEnd> {
+    let facts = sessions::kill_stale_sessions(run).await?;
     let Some(found) = channel(&facts, name) else {
         return Err(run.refuse("the replication channel does not exist"));
     };
@@ -25,9 +25,9 @@ pub(super) async fn skip(run: &mut Run<'_>, name: &str) -> Result<(), StepEnd> {
         let (mut position, gtid) = next_in_relay_log(run, name).await?;
         // The receiver will request what follows the failed transaction.
         position.merge(&gtid);
-        let syntax = run.words()?;
+        let syntax = run.syntax()?;
         let position = format!("SET GLOBAL gtid_slave_pos={}", literal(&position.position().to_string()));
-        run.change_all(&[syntax.verb("STOP", "", name), position]).await?;
+        run.change_all(&[syntax.control("STOP", "", name), position]).await?;
         run.note(format!("skipped {gtid}: {why}"));
         return Ok(());
     }
@@ -42,20 +42,20 @@ pub(super) async fn skip(run: &mut Run<'_>, name: &str) -> Result<(), StepEnd> {
         run.note(format!("skipped the failed transaction: {why}"));
         return Ok(());
     }
-    let gtid = match named_in(&why) {
+    let gtid = match gtid_in_error(&why) {
         Some(gtid) => gtid,
-        None => applying(run, name).await?,
+        None => read_failed_gtid(run, name).await?,
     };
-    empty(run, std::slice::from_ref(&gtid)).await?;
+    commit_empty_batch(run, std::slice::from_ref(&gtid)).await?;
     run.note(format!("skipped {gtid}: {why}"));
     Ok(())
 }
 
 /// Returns a MariaDB applier's position and the GTID of the next transaction in its relay log.
-async fn next_in_relay_log(run: &mut Run<'_>, name: &str) -> Result<(GtidSet, GtidSet), StepEnd> {
+async fn next_in_relay_log(run: &mut StepRun<'_>, name: &str) -> Result<(GtidSet, GtidSet), StepEnd> {
     let parse = |text: &str| GtidSet::parse(Flavor::MariaDb, text).ok();
     let not_reported = "the server does not report which transaction failed";
-    let sets = run.ask("SELECT @@GLOBAL.gtid_slave_pos AS place; SHOW ALL SLAVES STATUS").await?;
+    let sets = run.query("SELECT @@GLOBAL.gtid_slave_pos AS place; SHOW ALL SLAVES STATUS").await?;
     let rows: Vec<_> = sets.iter().flat_map(|set| set.rows()).collect();
     let applied = rows.iter().find_map(|row| parse(row.get("place")?));
     let channel = rows.iter().find(|row| row.get("connection_name") == Some(name));
@@ -63,7 +63,7 @@ async fn next_in_relay_log(run: &mut Run<'_>, name: &str) -> Result<(GtidSet, Gt
         .and_then(|row| Some((row.get("relay_log_file")?.to_owned(), row.number::<u64>("relay_log_pos")?)));
     let (Some(applied), Some((file, position))) = (applied, at) else { return Err(run.refuse(not_reported)) };
     let (name, file) = (literal(name), literal(&file));
-    let sets = run.ask(&format!("SHOW RELAYLOG {name} EVENTS IN {file} FROM {position} LIMIT 20")).await?;
+    let sets = run.query(&format!("SHOW RELAYLOG {name} EVENTS IN {file} FROM {position} LIMIT 20")).await?;
     let gtid = sets.iter().flat_map(|set| set.rows()).find_map(|row| {
         let (_, gtid) = row.get("info")?.split_once("GTID ")?;
         parse(gtid.split_whitespace().next()?)
@@ -72,41 +72,41 @@ async fn next_in_relay_log(run: &mut Run<'_>, name: &str) -> Result<(GtidSet, Gt
 }
 
 /// Commits an empty transaction for each GTID in `set`. GTIDs that are already executed are no-ops.
-pub(super) async fn commit_empty(run: &mut Run<'_>, set: &GtidSet) -> Result<StepEnd, StepEnd> {
-    let gtids = each(&set.to_string());
-    for gtids in gtids.chunks(AT_ONCE) {
-        empty(run, gtids).await?;
+pub(super) async fn commit_empty(run: &mut StepRun<'_>, set: &GtidSet) -> Result<StepEnd, StepEnd> {
+    let gtids = expand_gtids(&set.to_string());
+    for gtids in gtids.chunks(BATCH_SIZE) {
+        commit_empty_batch(run, gtids).await?;
     }
     Ok(done(run.facts().await?))
 }
 
 /// Extracts the GTID from a worker's error message.
-fn named_in(error: &str) -> Option<String> {
+fn gtid_in_error(error: &str) -> Option<String> {
     let (_, rest) = error.split_once("transaction '")?;
     let (gtid, _) = rest.split_once('\'')?;
-    is_one(gtid).then(|| gtid.to_owned())
+    is_single_gtid(gtid).then(|| gtid.to_owned())
 }
 
-fn is_one(gtid: &str) -> bool {
+fn is_single_gtid(gtid: &str) -> bool {
     let set = GtidSet::parse(Flavor::MySql, gtid);
-    set.is_ok_and(|set| GtidSet::empty(Flavor::MySql).lacks(&set) == 1)
+    set.is_ok_and(|set| GtidSet::empty(Flavor::MySql).count_missing(&set) == 1)
 }
 
 /// Reads the GTID of the failed transaction from `performance_schema`, for errors that do not contain it.
-async fn applying(run: &mut Run<'_>, name: &str) -> Result<String, StepEnd> {
+async fn read_failed_gtid(run: &mut StepRun<'_>, name: &str) -> Result<String, StepEnd> {
     let sql = format!(
         "SELECT APPLYING_TRANSACTION AS gtid FROM performance_schema.replication_applier_status_by_worker \
          WHERE CHANNEL_NAME={} AND LAST_ERROR_NUMBER<>0",
         literal(name)
     );
-    let sets = run.ask(&sql).await?;
+    let sets = run.query(&sql).await?;
     let found = sets.iter().flat_map(|set| set.rows()).find_map(|row| row.get("gtid").map(str::to_owned));
     found
-        .filter(|name| is_one(name))
+        .filter(|name| is_single_gtid(name))
         .ok_or_else(|| run.refuse("the server does not report which transaction failed; it may have no GTID"))
 }
 
-async fn empty(run: &mut Run<'_>, gtids: &[String]) -> Result<ServerFacts, StepEnd> {
+async fn commit_empty_batch(run: &mut StepRun<'_>, gtids: &[String]) -> Result<ServerFacts, StepEnd> {
     let mut statements = Vec::new();
     for gtid in gtids {
         let next = format!("SET SESSION gtid_next={}", literal(gtid));
@@ -116,17 +116,17 @@ async fn empty(run: &mut Run<'_>, gtids: &[String]) -> Result<ServerFacts, StepE
     match run.change(&statements).await {
         Ok(facts) => Ok(facts),
         Err(stopped) => {
-            if matches!(stopped, Stopped::At(..)) {
+            if matches!(stopped, Stopped::Statement(..)) {
                 // Otherwise this session's next commit would use that GTID.
-                run.ask("ROLLBACK; SET SESSION gtid_next='AUTOMATIC'").await?;
+                run.query("ROLLBACK; SET SESSION gtid_next='AUTOMATIC'").await?;
             }
-            Err(run.ended(stopped))
+            Err(run.fail(stopped))
         }
     }
 }
 
 /// Expands a MySQL GTID set such as `uuid[:tag]:1-3:5,uuid:7` into single GTIDs.
-fn each(set: &str) -> Vec<String> {
+fn expand_gtids(set: &str) -> Vec<String> {
     let mut gtids = Vec::new();
     for uuid_set in set.split(',') {
         let mut parts = uuid_set.trim().split(':');
@@ -151,9 +151,9 @@ mod tests {
 
     #[test]
     fn set_expands_into_single_gtids() {
-        let names = each(&format!("{A}:1-2:5,{A}:tag:7"));
+        let names = expand_gtids(&format!("{A}:1-2:5,{A}:tag:7"));
         assert_eq!(names, [format!("{A}:1"), format!("{A}:2"), format!("{A}:5"), format!("{A}:tag:7")]);
-        assert_eq!(each(""), [""; 0]);
+        assert_eq!(expand_gtids(""), [""; 0]);
     }
 
     #[test]
@@ -162,8 +162,8 @@ mod tests {
             "Coordinator stopped because there were error(s) in the worker(s). The most recent failure being: Worker 1 failed \
              executing transaction '{A}:23' at source log binlog.000002, end_log_pos 1020."
         );
-        assert_eq!(named_in(&error), Some(format!("{A}:23")));
-        assert_eq!(named_in("Worker 1 failed executing transaction 'ANONYMOUS' at"), None);
-        assert_eq!(named_in("Duplicate entry"), None);
+        assert_eq!(gtid_in_error(&error), Some(format!("{A}:23")));
+        assert_eq!(gtid_in_error("Worker 1 failed executing transaction 'ANONYMOUS' at"), None);
+        assert_eq!(gtid_in_error("Duplicate entry"), None);
     }
 }

@@ -1,15 +1,15 @@
 //! Reads the source of a step's target, over a separate connection.
 
 use crate::{
-    executor::batch::Run,
+    executor::batch::StepRun,
     model::{address::Address, facts::ServerFacts},
     session::{FactsReader, Purpose, Session, SessionOptions},
 };
 
 /// Returns the facts of the server at `address`, including its purged set. The error text is meant to follow
 /// that address in a sentence.
-pub(super) async fn read(run: &mut Run<'_>, address: &Address) -> Result<ServerFacts, String> {
-    let (options, within) = (run.options.clone(), run.left() / 2);
+pub(super) async fn read(run: &mut StepRun<'_>, address: &Address) -> Result<ServerFacts, String> {
+    let (options, within) = (run.options.clone(), run.time_left() / 2);
     let read = async {
         let session_options = SessionOptions::new(Purpose::Probe, options.node);
         let mut session = Session::open(address, &options.account, &session_options)

@@ -2,12 +2,12 @@
 
 use crate::{
     core::step::StepEnd,
-    executor::batch::{Run, Stopped, done},
+    executor::batch::{BatchError, StepRun, done},
     session::literal,
 };
 
 /// Unknown database; no such table.
-const NOT_THERE: [u16; 2] = [1049, 1146];
+const NO_TABLE: [u16; 2] = [1049, 1146];
 
 /// Creates the schema and the table for the test write.
 pub(super) const CREATE: [&str; 2] = [
@@ -19,34 +19,34 @@ pub(super) const CREATE: [&str; 2] = [
 /// The account may not write to that table.
 const NOT_ALLOWED: u16 = 1142;
 /// Lock wait timeout exceeded.
-const LOCK_WAIT_OVER: u16 = 1205;
+const LOCK_WAIT_TIMEOUT: u16 = 1205;
 
 /// Writes a row keyed by `recovery`. Administrative accounts can write despite `read_only`, so the read-only
 /// settings are checked too. Only both together prove that clients can write.
 ///
 /// If the row cannot be written for a reason that does not affect clients, such as a missing grant, the
 /// settings alone decide and the note says so. That is better than leaving the cluster without a primary.
-pub(super) async fn write(run: &mut Run<'_>, recovery: &str, epoch: u64) -> Result<StepEnd, StepEnd> {
+pub(super) async fn write(run: &mut StepRun<'_>, recovery: &str, epoch: u64) -> Result<StepEnd, StepEnd> {
     let node = run.options.node;
     let insert = format!(
         "INSERT INTO quorate.verified_write (recovery, primary_epoch, node, at) VALUES ({}, {epoch}, {node}, NOW(6)) \
          ON DUPLICATE KEY UPDATE primary_epoch={epoch}, node={node}, at=NOW(6)",
         literal(recovery)
     );
-    let code = |stopped: &Stopped| match stopped {
-        Stopped::At(_, error) => error.code(),
-        Stopped::End(_) => None,
+    let code = |stopped: &BatchError| match stopped {
+        Stopped::Statement(_, error) => error.code(),
+        Stopped::StepEnded(_) => None,
     };
     let written = match run.change(std::slice::from_ref(&insert)).await {
         Err(stopped) if code(&stopped) == Some(NOT_ALLOWED) => {
-            return by_its_switches(run, "GRANT ALL ON quorate.* is missing").await;
+            return verify_by_settings(run, "GRANT ALL ON quorate.* is missing").await;
         }
-        Err(stopped) if code(&stopped).is_some_and(|code| NOT_THERE.contains(&code)) => {
+        Err(stopped) if code(&stopped).is_some_and(|code| NO_TABLE.contains(&code)) => {
             match run.change(&CREATE.map(str::to_owned)).await {
                 // Clients can write rows: a lock such as FLUSH TABLES WITH READ LOCK would have blocked the
                 // first INSERT.
-                Err(stopped) if code(&stopped) == Some(LOCK_WAIT_OVER) => {
-                    return by_its_switches(
+                Err(stopped) if code(&stopped) == Some(LOCK_WAIT_TIMEOUT) => {
+                    return verify_by_settings(
                         run,
                         "the table does not exist, and a backup's lock blocks creating it",
                     )
@@ -66,11 +66,11 @@ pub(super) async fn write(run: &mut Run<'_>, recovery: &str, epoch: u64) -> Resu
         Ok(_) => Err(run.unknown(
             "the test row was written, but clients cannot write because the server is read-only".to_owned(),
         )),
-        Err(stopped) => Err(run.ended(stopped)),
+        Err(stopped) => Err(run.fail(stopped)),
     }
 }
 
-async fn by_its_switches(run: &mut Run<'_>, why: &str) -> Result<StepEnd, StepEnd> {
+async fn verify_by_settings(run: &mut StepRun<'_>, why: &str) -> Result<StepEnd, StepEnd> {
     let facts = run.facts().await?;
     if !facts.writable() {
         return Err(run.refuse(format!("clients cannot write, and the test write failed: {why}")));

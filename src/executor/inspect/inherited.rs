@@ -34,7 +34,7 @@ impl InheritedGtids {
     /// Completes the executed set in `facts`, which were read at `address`.
     pub fn add_to(&self, address: &Address, facts: &mut ServerFacts) {
         if let Some((target, inherited)) = self.lock().get(address)
-            && target.identity.is_alike(&facts.identity)
+            && target.identity.matches_ignoring_uid(&facts.identity)
         {
             history::add_inherited(&mut facts.executed, &facts.identity, inherited);
         }

@@ -13,8 +13,8 @@ use crate::model::server::Identity;
 /// Returns the entries of the primary that a replica has passed. Only positions that the primary has passed too count, so a replica
 /// with a diverged history inherits nothing from beyond the point of divergence.
 pub fn passed_by_replica(replica: &GtidSet, primary: &GtidSet) -> GtidSet {
-    let mut common = replica.meet(primary);
-    common.merge(&primary.passed_at(&common));
+    let mut common = replica.intersection(primary);
+    common.merge(&primary.at_or_before(&common));
     common
 }
 
@@ -34,7 +34,7 @@ pub fn predating_primary(
     let mut older = GtidSet::empty(primary.flavor());
     for (entries, limit) in [(&unnamed, restored_at), (&received, purged)] {
         if let Some(limit) = limit {
-            older.merge(&entries.passed_at(limit));
+            older.merge(&entries.at_or_before(limit));
         }
     }
     older
@@ -50,15 +50,15 @@ pub fn add_inherited(executed: &mut GtidSet, identity: &Identity, inherited: &Gt
         return;
     }
     let mut position = executed.subtract(&executed.written_by(identity));
-    position.merge(&executed.meet(inherited));
-    executed.merge(&missing.passed_at(&position));
+    position.merge(&executed.intersection(inherited));
+    executed.merge(&missing.at_or_before(&position));
 }
 
 /// Returns the entries of `set` for whose domain and server `other` has no entry at all.
 fn missing_entries(set: &GtidSet, other: &GtidSet) -> GtidSet {
     match (set, other) {
         (GtidSet::MariaDb(set), GtidSet::MariaDb(other)) => {
-            GtidSet::MariaDb(set.subtract(&set.of_pairs_in(other)))
+            GtidSet::MariaDb(set.subtract(&set.restricted_to_pairs_of(other)))
         }
         _ => GtidSet::empty(set.flavor()),
     }

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, fmt, str::FromStr};
 use serde::{Deserialize, Serialize};
 
 use super::GtidError;
-use crate::model::{server::Flavor, text::tame};
+use crate::model::{server::Flavor, text::sanitize_text};
 
 /// Last sequence number per (domain, server_id). Containment and loss are judged per pair.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -42,7 +42,7 @@ impl MariaDbGtids {
 
     /// Returns how far this set is behind `other`, summed over all pairs. Sequence numbers may have gaps, so
     /// this is an upper bound on the number of missing transactions.
-    pub fn lacks(&self, other: &Self) -> u64 {
+    pub fn count_missing(&self, other: &Self) -> u64 {
         let behind = |(pair, theirs): (&(u32, u32), &u64)| {
             theirs.saturating_sub(self.last.get(pair).copied().unwrap_or(0))
         };
@@ -50,18 +50,18 @@ impl MariaDbGtids {
     }
 
     /// Returns the lower sequence number of each pair that is in both sets.
-    pub fn meet(&self, other: &Self) -> Self {
+    pub fn intersection(&self, other: &Self) -> Self {
         let less = |(pair, mine): (&(u32, u32), &u64)| Some((*pair, *mine.min(other.last.get(pair)?)));
         Self { last: self.last.iter().filter_map(less).collect() }
     }
 
     /// Returns the entries that originated on one server.
-    pub fn of_server(&self, server_id: u32) -> Self {
+    pub fn written_by(&self, server_id: u32) -> Self {
         Self { last: self.last.iter().filter(|((_, s), _)| *s == server_id).map(|(p, q)| (*p, *q)).collect() }
     }
 
     /// Returns the entries whose (domain, server_id) pair also occurs in `other`.
-    pub fn of_pairs_in(&self, other: &Self) -> Self {
+    pub fn restricted_to_pairs_of(&self, other: &Self) -> Self {
         let kept = self.last.iter().filter(|(pair, _)| other.last.contains_key(pair));
         Self { last: kept.map(|(p, s)| (*p, *s)).collect() }
     }
@@ -79,7 +79,7 @@ impl MariaDbGtids {
     }
 
     /// Returns the entries that are at or before `position` in their domain.
-    pub fn passed_at(&self, position: &Self) -> Self {
+    pub fn at_or_before(&self, position: &Self) -> Self {
         let highest: BTreeMap<u32, u64> =
             position.position().last.iter().map(|((domain, _), sequence)| (*domain, *sequence)).collect();
         let passed = |((domain, _), sequence): &(&(u32, u32), &u64)| {
@@ -101,7 +101,7 @@ impl MariaDbGtids {
 }
 
 fn fail(text: &str, why: &str) -> GtidError {
-    GtidError { flavor: Flavor::MariaDb, text: tame(text, 80), why: why.to_owned() }
+    GtidError { flavor: Flavor::MariaDb, text: sanitize_text(text, 80), why: why.to_owned() }
 }
 
 impl FromStr for MariaDbGtids {

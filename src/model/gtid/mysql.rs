@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::GtidError;
 use crate::model::{
     server::Flavor,
-    text::{is_uuid, tame},
+    text::{is_uuid, sanitize_text},
 };
 
 /// A MySQL GTID set. Each source's intervals are normalized: sorted, disjoint and not adjacent.
@@ -57,7 +57,7 @@ impl MySqlGtids {
     }
 
     /// Returns the transactions that originated on one server, with any tag.
-    pub fn of_source(&self, uuid: &str) -> Self {
+    pub fn written_by(&self, uuid: &str) -> Self {
         let uuid = uuid.to_ascii_lowercase();
         let own =
             |key: &str| key == uuid || key.strip_prefix(&uuid).is_some_and(|rest| rest.starts_with(':'));
@@ -139,7 +139,7 @@ fn subtract(mine: &[(u64, u64)], theirs: &[(u64, u64)]) -> Vec<(u64, u64)> {
 }
 
 fn fail(text: &str, why: &str) -> GtidError {
-    GtidError { flavor: Flavor::MySql, text: tame(text, 80), why: why.to_owned() }
+    GtidError { flavor: Flavor::MySql, text: sanitize_text(text, 80), why: why.to_owned() }
 }
 
 /// Returns whether the text is a GTID tag: a letter or `_`, followed by letters, digits or `_`, at most 32

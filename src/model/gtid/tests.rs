@@ -119,15 +119,15 @@ proptest! {
         prop_assert_eq!(again, both);
         prop_assert!(x.subtract(&x).is_empty());
         let (x, y) = (GtidSet::MySql(x), GtidSet::MySql(y));
-        prop_assert_eq!(x.lacks(&y), n.difference(&m).count() as u64);
-        prop_assert_eq!(model(&x.meet(&y).to_string()), m.intersection(&n).cloned().collect::<Model>());
+        prop_assert_eq!(x.count_missing(&y), n.difference(&m).count() as u64);
+        prop_assert_eq!(model(&x.intersection(&y).to_string()), m.intersection(&n).cloned().collect::<Model>());
     }
 
     #[test]
     fn selecting_a_source_includes_all_its_tags(text in mysql_text()) {
         let uuid = SOURCES[0].to_uppercase();
         let own: Model = model(&text).into_iter().filter(|(s, _)| s.starts_with(SOURCES[0])).collect();
-        prop_assert_eq!(model(&mysql(&text).of_source(&uuid).to_string()), own);
+        prop_assert_eq!(model(&mysql(&text).written_by(&uuid).to_string()), own);
     }
 
     #[test]
@@ -157,10 +157,10 @@ proptest! {
         again.merge(&y);
         prop_assert_eq!(again, both);
         let behind = n.iter().map(|(pair, last)| last.saturating_sub(m.get(pair).copied().unwrap_or(0)));
-        prop_assert_eq!(x.lacks(&y), behind.sum::<u64>());
+        prop_assert_eq!(x.count_missing(&y), behind.sum::<u64>());
         let shared: Positions =
             m.iter().filter_map(|(pair, last)| Some((*pair, *last.min(n.get(pair)?)))).collect();
-        prop_assert_eq!(positions(&x.meet(&y).to_string()), shared);
+        prop_assert_eq!(positions(&x.intersection(&y).to_string()), shared);
     }
 
     #[test]

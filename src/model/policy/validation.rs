@@ -11,7 +11,7 @@ use crate::model::{
 /// The longest duration in a policy: 366 days.
 const TIME_MS_MAX: u64 = 366 * 86_400_000;
 /// The upper bound of `audit_keep`, `recoveries_keep`, `breaker_recoveries` and `moves_at_once`.
-const KEPT_MAX: u64 = 100_000;
+const COUNT_MAX: u64 = 100_000;
 /// The upper bound of `semi_sync_acks` (MySQL 8.4 manual, `rpl_semi_sync_source_wait_for_replica_count`).
 const ACKS_MAX: u64 = 65_535;
 /// The maximum number of entries in `datacenters`, `regions` and `replication_tls`.
@@ -26,7 +26,7 @@ impl Policy {
             true => Ok(()),
             false => Err(format!("policy key `{key}` is {value}; it must be at least {least}")),
         };
-        self.check_most()?;
+        self.check_upper_bounds()?;
         sinks::check(&self.sinks)?;
         self.ask_first.as_ref().map_or(Ok(()), AskFirst::check)?;
         self.lag_by.as_ref().map_or(Ok(()), LagSource::check)?;
@@ -76,7 +76,7 @@ impl Policy {
     }
 
     /// Checks the upper bounds, so that adding a value to a timestamp cannot overflow.
-    fn check_most(&self) -> Result<(), String> {
+    fn check_upper_bounds(&self) -> Result<(), String> {
         let within = |key: &str, value: u64, max: u64| match value <= max {
             true => Ok(()),
             false => Err(format!("policy key `{key}` is {value}; it must be at most {max}")),
@@ -87,11 +87,11 @@ impl Policy {
         within("connect_retry_s", self.connect_retry_s, TIME_MS_MAX / 1_000)?;
         within("lag_s", self.lag_s, TIME_MS_MAX / 1_000)?;
         within("failover_lag_max_s", self.failover_lag_max_s, TIME_MS_MAX / 1_000)?;
-        within("breaker_recoveries", self.breaker_recoveries.into(), KEPT_MAX)?;
+        within("breaker_recoveries", self.breaker_recoveries.into(), COUNT_MAX)?;
         within("semi_sync_acks", self.semi_sync_acks.into(), ACKS_MAX)?;
-        within("moves_at_once", self.moves_at_once.into(), KEPT_MAX)?;
-        within("audit_keep", self.audit_keep, KEPT_MAX)?;
-        within("recoveries_keep", self.recoveries_keep, KEPT_MAX)?;
+        within("moves_at_once", self.moves_at_once.into(), COUNT_MAX)?;
+        within("audit_keep", self.audit_keep, COUNT_MAX)?;
+        within("recoveries_keep", self.recoveries_keep, COUNT_MAX)?;
         let long = |(address, name): (&String, &String)| address.len() > NAME_MAX || name.len() > NAME_MAX;
         if self.replication_tls.len() > SERVERS_MAX
             || self.replication_tls.keys().any(|name| name.len() > NAME_MAX)

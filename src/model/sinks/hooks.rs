@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
-use super::{AskFirst, MOST, NAME_MAX, Unanswered, half_a_minute};
+use super::{AskFirst, ENTRIES_MAX, NAME_MAX, Unanswered, default_timeout_ms};
 
 /// The allowed timeouts of a pre-hook, in milliseconds.
 const TIMEOUT_MS: RangeInclusive<u64> = 50..=3_600_000;
@@ -104,15 +104,18 @@ impl From<AskFirst> for PreHook {
 
 /// Validates the policy key `pre_hooks`.
 pub fn check_pre_hooks(hooks: &[PreHook]) -> Result<(), String> {
-    if hooks.len() > MOST {
-        return Err(format!("policy key `pre_hooks` has {} entries; the limit is {MOST}", hooks.len()));
+    if hooks.len() > ENTRIES_MAX {
+        return Err(format!(
+            "policy key `pre_hooks` has {} entries; the limit is {ENTRIES_MAX}",
+            hooks.len()
+        ));
     }
     for PreHook { command, kinds, clusters, timeout_ms, .. } in hooks {
         let mut names = clusters.iter().chain([command]);
         let fault = if names.any(|name| name.is_empty() || name.len() > NAME_MAX) {
             format!("names must have 1 to {NAME_MAX} characters")
-        } else if kinds.is_empty() || kinds.len() > MOST || clusters.len() > MOST {
-            format!("`kinds` needs 1 to {MOST} entries, and `clusters` may have {MOST}")
+        } else if kinds.is_empty() || kinds.len() > ENTRIES_MAX || clusters.len() > ENTRIES_MAX {
+            format!("`kinds` needs 1 to {ENTRIES_MAX} entries, and `clusters` may have {ENTRIES_MAX}")
         } else if !TIMEOUT_MS.contains(timeout_ms) {
             format!("`timeout_ms` must be {} to {}", TIMEOUT_MS.start(), TIMEOUT_MS.end())
         } else {

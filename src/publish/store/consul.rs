@@ -5,15 +5,15 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
-use super::{Endpoint, Fault, Kept, Pairs, StoreClient};
-use crate::{publish::read_first_line, wire::http::Answer};
+use super::{Endpoint, Fault, Pairs, StoreClient, StoredKeys};
+use crate::{publish::read_first_line, wire::http::HttpResponse};
 
 /// Reads all keys with the prefix `root`.
-pub async fn read(client: &StoreClient, endpoint: &Endpoint, root: &str) -> Result<Kept, Fault> {
-    let path = format!("kv/{}?recurse=true", in_path(root));
-    let is_missing = |response: &Answer| response.status == StatusCode::NOT_FOUND;
+pub async fn read(client: &StoreClient, endpoint: &Endpoint, root: &str) -> Result<StoredKeys, Fault> {
+    let path = format!("kv/{}?recurse=true", percent_encode(root));
+    let is_missing = |response: &HttpResponse| response.status == StatusCode::NOT_FOUND;
     let Some(body) = call(client, endpoint, Method::GET, &path, vec![], is_missing).await? else {
-        return Ok(Kept::new());
+        return Ok(StoredKeys::new());
     };
     let all: Vec<Value> = serde_json::from_slice(&body)
         .map_err(|_| format!("{}: the response is not a list of keys", endpoint.name()))?;
@@ -44,7 +44,7 @@ pub async fn write(
     };
     let all: Vec<Value> = pairs.iter().map(set).collect();
     // Every rolled-back transaction is a 409, including one that lacks a permission.
-    let is_stale = |answer: &Answer| {
+    let is_stale = |answer: &HttpResponse| {
         answer.status == StatusCode::CONFLICT
             && String::from_utf8_lossy(&answer.body).contains("index is stale")
     };
@@ -59,7 +59,7 @@ async fn call(
     method: Method,
     path: &str,
     body: Vec<u8>,
-    is_expected: fn(&Answer) -> bool,
+    is_expected: fn(&HttpResponse) -> bool,
 ) -> Result<Option<Vec<u8>>, Fault> {
     let token = match &client.store.login {
         Some(file) => Some(read_first_line(file).await?),
@@ -77,7 +77,7 @@ async fn call(
 }
 
 /// Percent-encodes a key for use in a URL path.
-fn in_path(key: &str) -> String {
+fn percent_encode(key: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~/".contains(&byte);
     let one = |byte: u8| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") };
     key.bytes().map(one).collect()

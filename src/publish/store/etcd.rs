@@ -5,8 +5,8 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
-use super::{Endpoint, Fault, Kept, Pairs, StoreClient};
-use crate::{publish::read_login, wire::http::Answer};
+use super::{Endpoint, Fault, Pairs, StoreClient, StoredKeys};
+use crate::{publish::read_login, wire::http::HttpResponse};
 
 /// A token and the login that it was issued for. It is reused, because each login costs etcd a bcrypt hash and a Raft entry.
 pub struct Session {
@@ -14,27 +14,27 @@ pub struct Session {
     token: String,
 }
 
-fn coded(text: &str) -> String {
+fn encode(text: &str) -> String {
     BASE64_STANDARD.encode(text)
 }
 
-fn plain(value: &Value) -> Option<String> {
+fn decode(value: &Value) -> Option<String> {
     String::from_utf8(BASE64_STANDARD.decode(value.as_str()?).ok()?).ok()
 }
 
 /// Reads all keys with the prefix `root`.
-pub async fn read(client: &StoreClient, endpoint: &Endpoint, root: &str) -> Result<Kept, Fault> {
+pub async fn read(client: &StoreClient, endpoint: &Endpoint, root: &str) -> Result<StoredKeys, Fault> {
     // The range ends at the first key without this prefix. UTF-8 has no byte 255, so the increment cannot
     // overflow.
     let mut end = root.as_bytes().to_vec();
     if let Some(last) = end.last_mut() {
         *last += 1;
     }
-    let range = json!({"key": coded(root), "range_end": BASE64_STANDARD.encode(end)});
+    let range = json!({"key": encode(root), "range_end": BASE64_STANDARD.encode(end)});
     let response = call(client, endpoint, "kv/range", range).await?;
     let parse_entry = |entry: &Value| {
         let revision = entry["mod_revision"].as_str()?.parse().ok()?;
-        Some((plain(&entry["key"])?, (plain(&entry["value"]).unwrap_or_default(), revision)))
+        Some((decode(&entry["key"])?, (decode(&entry["value"]).unwrap_or_default(), revision)))
     };
     Ok(response["kvs"].as_array().into_iter().flatten().filter_map(parse_entry).collect())
 }
@@ -48,10 +48,9 @@ pub async fn write(
     guard: &str,
     revision: u64,
 ) -> Result<bool, Fault> {
-    let put =
-        |(key, value): (&String, &String)| json!({"request_put": {"key": coded(key), "value": coded(value)}});
+    let put = |(key, value): (&String, &String)| json!({"request_put": {"key": encode(key), "value": encode(value)}});
     let same = json!({
-        "key": coded(guard), "target": "MOD", "result": "EQUAL", "mod_revision": revision.to_string(),
+        "key": encode(guard), "target": "MOD", "result": "EQUAL", "mod_revision": revision.to_string(),
     });
     let puts: Vec<Value> = pairs.iter().map(put).collect();
     let response = call(client, endpoint, "kv/txn", json!({"compare": [same], "success": puts})).await?;
@@ -69,7 +68,7 @@ async fn call(client: &StoreClient, endpoint: &Endpoint, path: &str, body: Value
 }
 
 /// Returns whether the token has expired, or predates a change of etcd's users and roles.
-fn has_expired(response: &Answer) -> bool {
+fn has_expired(response: &HttpResponse) -> bool {
     let body = String::from_utf8_lossy(&response.body);
     response.status == StatusCode::UNAUTHORIZED
         || !response.status.is_success()
@@ -84,7 +83,7 @@ async fn current_token(
 ) -> Result<Option<String>, Fault> {
     let Some(file) = &client.store.login else { return Ok(None) };
     let login = read_login(file).await?;
-    let mut session = client.in_time(endpoint, endpoint.session.lock()).await?;
+    let mut session = client.with_timeout(endpoint, endpoint.session.lock()).await?;
     if let Some(known) =
         session.as_ref().filter(|known| known.login == login && Some(known.token.as_str()) != expired)
     {
@@ -105,12 +104,12 @@ async fn post(
     path: &str,
     body: &Value,
     token: Option<&str>,
-) -> Result<Answer, Fault> {
+) -> Result<HttpResponse, Fault> {
     let headers = token.iter().map(|token| ("authorization".to_owned(), (*token).to_owned())).collect();
     client.send(endpoint, Method::POST, &format!("v3/{path}"), headers, body.to_string().into_bytes()).await
 }
 
-fn parse(endpoint: &Endpoint, response: &Answer, credential: &str) -> Result<Value, Fault> {
+fn parse(endpoint: &Endpoint, response: &HttpResponse, credential: &str) -> Result<Value, Fault> {
     if !response.status.is_success() {
         return Err(endpoint.fault(response, credential));
     }

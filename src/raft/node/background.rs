@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 
 use super::{Leadership, change, handover};
 use crate::raft::error::ChangeError;
-use crate::raft::machine::Machine;
+use crate::raft::machine::StateMachine;
 use crate::raft::options::Options;
 use crate::raft::peers::Peers;
 use crate::raft::ports::Disk;
@@ -22,12 +22,12 @@ use crate::raft::store::Store;
 use crate::raft::types::Types;
 
 /// Interval between checks of the free disk space.
-const ROOM_INTERVAL: Duration = Duration::from_secs(5);
+const FREE_SPACE_INTERVAL: Duration = Duration::from_secs(5);
 /// Number of consecutive checks without a completed write after which the disk counts as stalled. By then,
 /// proposals on this leader have timed out.
-const STALLED_LOOKS: u32 = 8;
+const STALL_CHECKS: u32 = 8;
 
-pub(super) type Openraft = openraft::Raft<Types, Machine>;
+pub(super) type Openraft = openraft::Raft<Types, StateMachine>;
 
 /// Starts the tasks. They end when the returned set is dropped or Raft stops.
 pub fn start(
@@ -40,17 +40,32 @@ pub fn start(
     let (tx, rx) = watch::channel(Leadership::default());
     let mut tasks = JoinSet::new();
     let grace = options.profile.election_timeout_max() * 2;
-    tasks.spawn(runtime::task(tell_who_leads(raft.clone(), peers, tx, stopped, options.data_dir.clone())));
+    tasks.spawn(runtime::task(publish_leadership(
+        raft.clone(),
+        peers,
+        tx,
+        stopped,
+        options.data_dir.clone(),
+    )));
     tasks.spawn(runtime::task(finish_changes(raft.clone(), grace)));
-    let eligibility = Arc::new(Fit { raft: raft.clone(), has_room: true.into(), moves: true.into() });
-    tasks.spawn(runtime::task(watch_room(eligibility.clone(), disk, options.free_bytes_min / 2, grace)));
-    tasks.spawn(runtime::task(watch_stalls(eligibility, store, options.profile.answer_timeout(), grace)));
+    let eligibility = Arc::new(LeaderEligibility {
+        raft: raft.clone(),
+        has_free_space: true.into(),
+        disk_responsive: true.into(),
+    });
+    tasks.spawn(runtime::task(watch_free_space(
+        eligibility.clone(),
+        disk,
+        options.free_bytes_min / 2,
+        grace,
+    )));
+    tasks.spawn(runtime::task(watch_stalls(eligibility, store, options.profile.response_timeout(), grace)));
     (rx, tasks)
 }
 
 /// Copies leadership changes into a separate watch, so that no openraft type leaves this module, and passes
 /// new member addresses to `peers`. When Raft stops, clears the leader and publishes the reason.
-async fn tell_who_leads(
+async fn publish_leadership(
     raft: Openraft,
     peers: Arc<Peers>,
     tx: watch::Sender<Leadership>,
@@ -65,8 +80,9 @@ async fn tell_who_leads(
             let current = metrics.borrow_watched();
             if membership_id != *current.membership_config.log_id() {
                 membership_id = *current.membership_config.log_id();
-                peers
-                    .learn(current.membership_config.nodes().map(|(id, node)| (*id, node.clone())).collect());
+                peers.set_members(
+                    current.membership_config.nodes().map(|(id, node)| (*id, node.clone())).collect(),
+                );
             }
             let is_leader = current.state.is_leader() && current.current_leader == Some(me);
             Leadership { term: current.vote.leader_id.term, leader: current.current_leader, is_leader }
@@ -81,14 +97,14 @@ async fn tell_who_leads(
     // metrics hold no error if openraft itself panicked.
     let last = raft.metrics().borrow_watched().running_state.clone();
     let fatal = last.err().unwrap_or(Fatal::Panicked);
-    let reason = why_it_stopped(&fatal.to_string(), &folder);
+    let reason = stop_reason(&fatal.to_string(), &folder);
     tx.send_modify(|last| *last = Leadership { leader: None, is_leader: false, ..*last });
     stopped.send_if_modified(|published| published.is_none() && published.replace(reason).is_none());
 }
 
 /// Returns openraft's error. For a storage failure, adds the data directory and, if the disk is full, what to
 /// do.
-fn why_it_stopped(fatal: &str, folder: &Path) -> String {
+fn stop_reason(fatal: &str, folder: &Path) -> String {
     if !fatal.contains("io::error::Error") {
         return fatal.to_owned();
     }
@@ -118,7 +134,7 @@ async fn finish_changes(raft: Openraft, grace: Duration) {
             tokio::time::sleep(grace).await;
             if joint_entry(&raft) == Some(before) {
                 tracing::warn!("a change of voters was interrupted; completing it");
-                match change::change(&raft, change::finish()).await {
+                match change::change(&raft, change::complete_joint_consensus()).await {
                     Ok(_) | Err(ChangeError::Busy) => {}
                     Err(error) => {
                         tracing::warn!(%error, "could not complete the interrupted change of voters")
@@ -134,16 +150,16 @@ async fn finish_changes(raft: Openraft, grace: Duration) {
 }
 
 /// The disk conditions that this node must meet to be the leader.
-struct Fit {
+struct LeaderEligibility {
     raft: Openraft,
-    has_room: AtomicBool,
-    moves: AtomicBool,
+    has_free_space: AtomicBool,
+    disk_responsive: AtomicBool,
 }
 
-impl Fit {
+impl LeaderEligibility {
     fn apply(&self) {
-        let responsive = self.moves.load(Ordering::Relaxed);
-        self.raft.runtime_config().elect(responsive && self.has_room.load(Ordering::Relaxed));
+        let responsive = self.disk_responsive.load(Ordering::Relaxed);
+        self.raft.runtime_config().elect(responsive && self.has_free_space.load(Ordering::Relaxed));
         // If leadership cannot be transferred, stopping the heartbeats makes the other nodes hold an
         // election.
         self.raft.runtime_config().heartbeat(responsive);
@@ -152,11 +168,16 @@ impl Fit {
 
 /// Keeps a node whose disk is nearly full out of elections, and transfers leadership if it is the leader, so
 /// that the disk does not fill up on the leader.
-async fn watch_room(eligibility: Arc<Fit>, disk: Arc<dyn Disk>, low: u64, grace: Duration) {
+async fn watch_free_space(
+    eligibility: Arc<LeaderEligibility>,
+    disk: Arc<dyn Disk>,
+    low: u64,
+    grace: Duration,
+) {
     let mut electable = true;
     loop {
         let polled_disk = disk.clone();
-        if let Ok(Ok(free)) = runtime::long(move || polled_disk.free_bytes()).await {
+        if let Ok(Ok(free)) = runtime::run_blocking(move || polled_disk.free_bytes()).await {
             let now = may_lead(electable, free, low);
             if now != electable {
                 tracing::warn!(
@@ -165,28 +186,33 @@ async fn watch_room(eligibility: Arc<Fit>, disk: Arc<dyn Disk>, low: u64, grace:
                     "free space in the data directory crossed the minimum for being the leader"
                 );
                 electable = now;
-                eligibility.has_room.store(now, Ordering::Relaxed);
+                eligibility.has_free_space.store(now, Ordering::Relaxed);
                 eligibility.apply();
             }
             if !electable && eligibility.raft.is_leader() {
                 hand_over(&eligibility.raft, grace).await;
             }
         }
-        tokio::time::sleep(ROOM_INTERVAL).await;
+        tokio::time::sleep(FREE_SPACE_INTERVAL).await;
     }
 }
 
 /// Gives up leadership when the disk has completed no write for `limit`. Heartbeats do not wait for the disk,
 /// so such a leader would otherwise stay in place without committing anything. Shorter stalls are ignored.
-async fn watch_stalls(eligibility: Arc<Fit>, store: Weak<Store>, limit: Duration, grace: Duration) {
+async fn watch_stalls(
+    eligibility: Arc<LeaderEligibility>,
+    store: Weak<Store>,
+    limit: Duration,
+    grace: Duration,
+) {
     let (mut previous_rounds, mut stalled_checks) = (0, 0);
     loop {
-        tokio::time::sleep(limit / STALLED_LOOKS).await;
+        tokio::time::sleep(limit / STALL_CHECKS).await;
         let Some((rounds, busy)) = store.upgrade().map(|store| store.flusher().progress()) else { return };
         stalled_checks = if busy && rounds == previous_rounds { stalled_checks + 1 } else { 0 };
         previous_rounds = rounds;
-        let responsive = stalled_checks < STALLED_LOOKS;
-        if eligibility.moves.load(Ordering::Relaxed) == responsive {
+        let responsive = stalled_checks < STALL_CHECKS;
+        if eligibility.disk_responsive.load(Ordering::Relaxed) == responsive {
             continue;
         }
         match responsive {
@@ -201,7 +227,7 @@ async fn watch_stalls(eligibility: Arc<Fit>, store: Weak<Store>, limit: Duration
         if !responsive && eligibility.raft.is_leader() {
             hand_over(&eligibility.raft, grace).await;
         }
-        eligibility.moves.store(responsive, Ordering::Relaxed);
+        eligibility.disk_responsive.store(responsive, Ordering::Relaxed);
         eligibility.apply();
     }
 }

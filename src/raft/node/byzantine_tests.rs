@@ -14,8 +14,8 @@ use proptest::prelude::*;
 use serde::Serialize;
 use tonic::{Code, Response, Status};
 
-use super::test_env::{DEADLINE, Stage, eventually, unknown_entry};
-use crate::corrupt::{cases, spoils};
+use super::test_env::{DEADLINE, TestEnv, eventually, unknown_entry};
+use crate::corrupt::{cases, corruptions};
 use crate::proto::raft::v1::raft_server::Raft as _;
 use crate::raft::types::{Entry, LogId, NodeInfo, Proposal, Types, Vote};
 
@@ -59,15 +59,15 @@ fn members(configs: &[&[u64]], nodes: &[u64]) -> Entry {
 }
 
 /// Starts node 1 in a group with node 2, which is the leader of term 1.
-async fn member() -> Stage {
-    let env = Stage::set(|_| {}).await;
+async fn start_follower() -> TestEnv {
+    let env = TestEnv::start(|_| {}).await;
     let first = env.first_entry(vec![BTreeSet::from([1, 2])]);
     env.append(Vote::new_committed(1, 2), None, first, Some(id(1, 0))).await.expect("node 1 joins the group");
     eventually("the first entry is applied", || env.raft.status().applied).await;
     env
 }
 
-async fn goes_on(env: &Stage) {
+async fn assert_still_running(env: &TestEnv) {
     let last =
         env.raft.inner.shared.raft.metrics().borrow_watched().last_applied.expect("something is applied");
     let next = blank(99, last.index() + 1);
@@ -76,7 +76,7 @@ async fn goes_on(env: &Stage) {
     assert_eq!(env.raft.status().stopped, None);
 }
 
-fn refused<T>(name: &str, response: Result<Response<T>, Status>, expected: &str) {
+fn assert_rejected<T>(name: &str, response: Result<Response<T>, Status>, expected: &str) {
     let status = response.err().unwrap_or_else(|| panic!("{name}: the message was accepted"));
     assert_eq!(status.code(), Code::InvalidArgument, "{name}: {status}");
     assert!(
@@ -88,7 +88,7 @@ fn refused<T>(name: &str, response: Result<Response<T>, Status>, expected: &str)
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_append_requests_are_rejected_with_a_reason() {
-    let env = member().await;
+    let env = start_follower().await;
     let vote = |vote| Append { vote, ..append(vec![]) };
     let same_version =
         Entry::new(id(1, 1), EntryPayload::Normal(Proposal::raw(env!("CARGO_PKG_VERSION"), b"nonsense")));
@@ -155,7 +155,7 @@ async fn invalid_append_requests_are_rejected_with_a_reason() {
         ("a huge command", append(vec![huge]), "log entry 1: the command is too large"),
     ];
     for (name, rpc, expected) in cases {
-        refused(name, env.service.append(env.request(&rpc)).await, expected);
+        assert_rejected(name, env.service.append(env.request(&rpc)).await, expected);
         assert!(
             env.raft.status().refused.is_some_and(|reason| reason.contains(expected)),
             "{name} appears in the status"
@@ -163,13 +163,13 @@ async fn invalid_append_requests_are_rejected_with_a_reason() {
     }
     assert!(!env.raft.leadership().borrow().is_leader);
     assert_eq!(env.raft.status().last_log, Some(0));
-    goes_on(&env).await;
+    assert_still_running(&env).await;
     env.raft.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_vote_and_transfer_requests_are_rejected_with_a_reason() {
-    let env = member().await;
+    let env = start_follower().await;
     let cases = [
         (
             "elected already",
@@ -204,8 +204,8 @@ async fn invalid_vote_and_transfer_requests_are_rejected_with_a_reason() {
     ];
     for (name, mut rpc, expected) in cases {
         rpc.leadership_transfer = true;
-        refused(name, env.service.vote(env.request::<VoteRequest<Types>>(&rpc)).await, expected);
-        refused(name, env.service.pre_vote(env.request(&rpc)).await, expected);
+        assert_rejected(name, env.service.vote(env.request::<VoteRequest<Types>>(&rpc)).await, expected);
+        assert_rejected(name, env.service.pre_vote(env.request(&rpc)).await, expected);
     }
     let transfer = |vote| TransferLeaderRequest::<Types>::new(vote, 1, Some(id(1, 0)));
     for (name, rpc, expected) in [
@@ -217,10 +217,10 @@ async fn invalid_vote_and_transfer_requests_are_rejected_with_a_reason() {
         ),
         ("maximum term", transfer(Vote::new_committed(u64::MAX, 2)), "term 18446744073709551615"),
     ] {
-        refused(name, env.service.transfer_leader(env.request(&rpc)).await, expected);
+        assert_rejected(name, env.service.transfer_leader(env.request(&rpc)).await, expected);
     }
     assert_eq!(env.raft.leadership().borrow().term, 1, "no vote was given");
-    goes_on(&env).await;
+    assert_still_running(&env).await;
     env.raft.shutdown().await;
 }
 
@@ -229,7 +229,7 @@ async fn invalid_vote_and_transfer_requests_are_rejected_with_a_reason() {
 #[test]
 fn corrupted_frames_do_not_stop_the_node() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-    let env = runtime.block_on(member());
+    let env = runtime.block_on(start_follower());
     let info = NodeInfo { incarnation: "two".to_owned(), ..NodeInfo::default() };
     let nodes = BTreeMap::from([(1, env.raft.own_info()), (2, info)]);
     let change = Membership::new(vec![BTreeSet::from([1, 2])], nodes).unwrap();
@@ -247,7 +247,7 @@ fn corrupted_frames_do_not_stop_the_node() {
         ))
         .unwrap(),
     ];
-    proptest!(cases(200), |(frame_index in 0..4_usize, method in 0..4_usize, spoils in spoils())| {
+    proptest!(cases(200), |(frame_index in 0..4_usize, method in 0..4_usize, spoils in corruptions())| {
         let mut body = frames[frame_index].clone();
         spoils.iter().for_each(|spoil| spoil.apply(&mut body));
         let request = env.frame(body);

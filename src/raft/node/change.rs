@@ -11,7 +11,7 @@ use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, ForwardReason, ForwardToLeader, RaftError};
 
-use super::{Machine, Raft, Types, handover};
+use super::{Raft, StateMachine, Types, handover};
 use crate::raft::error::ChangeError;
 use crate::raft::runtime;
 use crate::raft::types::NodeInfo;
@@ -21,7 +21,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a membership change may take to commit.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long [`Raft::make_voter`] waits for a newly added learner to catch up.
-const LEARNS_WITHIN: Duration = Duration::from_secs(5);
+const LEARNER_WAIT: Duration = Duration::from_secs(5);
 /// A learner that is more entries behind than this is not made a voter, because commits might wait for it.
 const LAG_MAX: u64 = 1000;
 
@@ -31,7 +31,7 @@ impl Raft {
     /// Adds a learner. Returns when the membership entry is committed, without waiting for the node to catch
     /// up.
     pub async fn add_learner(&self, id: u64, info: NodeInfo) -> Result<(), ChangeError> {
-        self.never_used(id, &info)?;
+        self.check_new_node(id, &info)?;
         self.change(ChangeMembers::AddNodes(BTreeMap::from([(id, info)]))).await.map(drop)
     }
 
@@ -45,15 +45,15 @@ impl Raft {
             return Err(refused(format!("node {id} is not a member; add it first")));
         }
         let required_index = self.last_index().saturating_sub(LAG_MAX);
-        if !self.holds_within(id, required_index, LEARNS_WITHIN).await? {
-            return Err(refused(match self.behind(id)? {
+        if !self.wait_for_index(id, required_index, LEARNER_WAIT).await? {
+            return Err(refused(match self.replication_lag(id)? {
                 Some(behind) => {
                     format!(
                         "node {id} is {behind} log entries behind (the limit is {LAG_MAX}); wait for \
                          it to catch up"
                     )
                 }
-                None => format!("node {id} has not received any of the log yet ({})", self.trouble_of(id)),
+                None => format!("node {id} has not received any of the log yet ({})", self.lag_cause(id)),
             }));
         }
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([id]))).await.map(drop)
@@ -89,7 +89,7 @@ impl Raft {
         if members.nodes.get(&new) != Some(&info) {
             self.add_learner(new, info).await?;
         }
-        self.caught_up(new).await?;
+        self.wait_until_caught_up(new).await?;
         if members.voters.contains(&old) {
             let mut voters = members.voters;
             voters.remove(&old);
@@ -106,7 +106,7 @@ impl Raft {
         match members.nodes.get(&id) {
             None => Err(refused(format!("node {id} is not a member"))),
             Some(known) if known.incarnation != info.incarnation => {
-                Err(refused(reused(id, &known.incarnation)))
+                Err(refused(id_reused_message(id, &known.incarnation)))
             }
             Some(known) if *known == info => Ok(()),
             Some(_) => self.change(ChangeMembers::SetNodes(BTreeMap::from([(id, info)]))).await.map(drop),
@@ -129,7 +129,7 @@ impl Raft {
         let requested = handover::hand_over(self.openraft(), to, step_down_after).await;
         let watchdog = requested.map_err(|fatal| ChangeError::Unknown { what: fatal.to_string() })?;
         runtime::spawn_within(self.inner.process.clone(), watchdog);
-        let limit = self.inner.options.profile.answer_timeout();
+        let limit = self.inner.options.profile.response_timeout();
         let mut leadership = self.leadership();
         let new_leader =
             leadership.wait_for(|current| current.term > before.term && current.leader.is_some());
@@ -159,7 +159,7 @@ impl Raft {
     }
 
     /// Checks that neither the id nor the incarnation of a new node has been used in this group.
-    fn never_used(&self, id: u64, info: &NodeInfo) -> Result<(), ChangeError> {
+    fn check_new_node(&self, id: u64, info: &NodeInfo) -> Result<(), ChangeError> {
         if info.incarnation.is_empty() {
             return Err(refused(format!(
                 "the incarnation of node {id} is unknown; the node must be running when it is added"
@@ -172,15 +172,15 @@ impl Raft {
                 "this data directory already belongs to the group, as node {other}"
             )));
         }
-        match self.inner.applied.member_ever(id) {
-            Some(before) => Err(refused(reused(id, &before))),
+        match self.inner.applied.recorded_incarnation(id) {
+            Some(before) => Err(refused(id_reused_message(id, &before))),
             None if members.nodes.contains_key(&id) => Err(refused(format!("node {id} is already a member"))),
             None => Ok(()),
         }
     }
 
     /// Returns how many log entries a member lacks, or `None` if it has acknowledged none yet.
-    fn behind(&self, id: u64) -> Result<Option<u64>, ChangeError> {
+    fn replication_lag(&self, id: u64) -> Result<Option<u64>, ChangeError> {
         let metrics = self.openraft().metrics();
         let metrics = metrics.borrow_watched();
         let Some(replication) = &metrics.replication else {
@@ -194,11 +194,11 @@ impl Raft {
         self.openraft().metrics().borrow_watched().last_log_index.unwrap_or(0)
     }
 
-    async fn caught_up(&self, id: u64) -> Result<(), ChangeError> {
-        match self.holds_within(id, self.last_index(), CATCH_UP_TIMEOUT).await? {
+    async fn wait_until_caught_up(&self, id: u64) -> Result<(), ChangeError> {
+        match self.wait_for_index(id, self.last_index(), CATCH_UP_TIMEOUT).await? {
             true => Ok(()),
             false => {
-                let (seconds, cause) = (CATCH_UP_TIMEOUT.as_secs(), self.trouble_of(id));
+                let (seconds, cause) = (CATCH_UP_TIMEOUT.as_secs(), self.lag_cause(id));
                 let what = format!("node {id} has not caught up within {seconds} s ({cause})");
                 Err(ChangeError::Unfinished { what })
             }
@@ -206,7 +206,7 @@ impl Raft {
     }
 
     /// Waits until a member has the log up to `index`, and returns whether it did so before the timeout.
-    async fn holds_within(&self, id: u64, index: u64, timeout: Duration) -> Result<bool, ChangeError> {
+    async fn wait_for_index(&self, id: u64, index: u64, timeout: Duration) -> Result<bool, ChangeError> {
         let mut metrics = self.openraft().metrics();
         let reached = async {
             loop {
@@ -228,29 +228,29 @@ impl Raft {
         tokio::time::timeout(timeout, reached).await.unwrap_or(Ok(false))
     }
 
-    fn trouble_of(&self, id: u64) -> String {
+    fn lag_cause(&self, id: u64) -> String {
         self.inner.peers.contact(id).trouble.unwrap_or_else(|| "it responds, but slowly".to_owned())
     }
 }
 
 /// Makes one membership change, including both entries of a joint consensus.
 pub(super) async fn change(
-    raft: &openraft::Raft<Types, Machine>,
+    raft: &openraft::Raft<Types, StateMachine>,
     changes: Changes,
 ) -> Result<u64, ChangeError> {
     match raft.change_membership(changes, false).await {
         Ok(done) => Ok(done.log_id.index()),
         Err(RaftError::Fatal(fatal)) => Err(ChangeError::Unknown { what: fatal.to_string() }),
-        Err(RaftError::APIError(error)) => Err(explain(error)),
+        Err(RaftError::APIError(error)) => Err(to_change_error(error)),
     }
 }
 
 /// Returns an empty change, whose only effect is to complete a joint consensus.
-pub(super) fn finish() -> Changes {
+pub(super) fn complete_joint_consensus() -> Changes {
     ChangeMembers::AddVoterIds(BTreeSet::new())
 }
 
-fn explain(error: ClientWriteError<Types>) -> ChangeError {
+fn to_change_error(error: ClientWriteError<Types>) -> ChangeError {
     match error {
         ClientWriteError::ForwardToLeader(ForwardToLeader {
             reason: ForwardReason::LeaseExpired, ..
@@ -267,7 +267,7 @@ fn refused(what: String) -> ChangeError {
     ChangeError::Refused { what }
 }
 
-fn reused(id: u64, before: &str) -> String {
+fn id_reused_message(id: u64, before: &str) -> String {
     format!(
         "node id {id} was already used, by incarnation {before}; ids are never reused, so choose a new one"
     )

@@ -15,7 +15,7 @@ use openraft::raft::{AppendEntriesResponse, VoteResponse};
 use serde::de::DeserializeOwned;
 use tonic::{Response, Status};
 
-use super::test_env::{self, DEADLINE, Stage};
+use super::test_env::{self, DEADLINE, TestEnv};
 use crate::proto::raft::v1::Frame;
 use crate::raft::store::Store;
 use crate::raft::store::sync::{DurableSync, Fdatasync};
@@ -26,7 +26,7 @@ struct HeldDisk {
     held: Mutex<bool>,
     released: Condvar,
     trace: Mutex<Vec<&'static str>>,
-    survives: PathBuf,
+    durable_copy: PathBuf,
 }
 
 impl HeldDisk {
@@ -37,7 +37,7 @@ impl HeldDisk {
 
     /// Opens the database as a power failure would leave it.
     fn after_power_cut(&self) -> Arc<Store> {
-        let opened = Store::open(&self.survives, Arc::new(Fdatasync), Box::new(()));
+        let opened = Store::open(&self.durable_copy, Arc::new(Fdatasync), Box::new(()));
         opened.expect("opens after a power cut").0
     }
 }
@@ -47,12 +47,12 @@ impl DurableSync for HeldDisk {
         let held = self.held.lock().expect("held");
         drop(self.released.wait_while(held, |held| *held).expect("held"));
         file.sync_data()?;
-        let _ = fs::remove_dir_all(&self.survives);
-        fs::create_dir_all(&self.survives)?;
+        let _ = fs::remove_dir_all(&self.durable_copy);
+        fs::create_dir_all(&self.durable_copy)?;
         for from in fs::read_dir(folder)?.map(|file| file.map(|file| file.path())) {
             let from = from?;
             if from.is_file() {
-                fs::copy(&from, self.survives.join(from.file_name().unwrap_or_default()))?;
+                fs::copy(&from, self.durable_copy.join(from.file_name().unwrap_or_default()))?;
             }
         }
         self.trace.lock().expect("trace").push("sync");
@@ -66,7 +66,7 @@ impl DurableSync for HeldDisk {
 
 /// Makes the call while syncs are held back, checks that no response arrives until they are released, and
 /// returns the response.
-async fn answered_only_when_durable<A: DeserializeOwned, F>(disk: &HeldDisk, call: F) -> A
+async fn assert_responds_after_sync<A: DeserializeOwned, F>(disk: &HeldDisk, call: F) -> A
 where
     F: Future<Output = Result<Response<Frame>, Status>> + Send + 'static,
 {
@@ -90,9 +90,9 @@ where
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn opening_syncs_existing_data_before_it_is_used() {
     let folder = tempfile::tempdir().expect("tempdir");
-    let disk = Arc::new(HeldDisk { survives: folder.path().join("survives"), ..HeldDisk::default() });
+    let disk = Arc::new(HeldDisk { durable_copy: folder.path().join("survives"), ..HeldDisk::default() });
     let held = disk.clone();
-    let env = Stage::set(move |options| options.sync = held).await;
+    let env = TestEnv::start(move |options| options.sync = held).await;
     assert_eq!(disk.trace.lock().expect("trace").first(), Some(&"sync"));
     assert_eq!(disk.after_power_cut().last_log_id().expect("last"), None);
     env.raft.shutdown().await;
@@ -101,11 +101,11 @@ async fn opening_syncs_existing_data_before_it_is_used() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_answered_append_and_vote_survives_a_power_cut() {
     let folder = tempfile::tempdir().expect("tempdir");
-    let disk = Arc::new(HeldDisk { survives: folder.path().join("survives"), ..HeldDisk::default() });
+    let disk = Arc::new(HeldDisk { durable_copy: folder.path().join("survives"), ..HeldDisk::default() });
     let held = disk.clone();
-    let env = Stage::set(move |options| options.sync = held).await;
+    let env = TestEnv::start(move |options| options.sync = held).await;
     let append = |vote, previous, entry| {
-        answered_only_when_durable::<AppendEntriesResponse<Types>, _>(
+        assert_responds_after_sync::<AppendEntriesResponse<Types>, _>(
             &disk,
             env.append(vote, previous, entry, None),
         )
@@ -118,7 +118,7 @@ async fn every_answered_append_and_vote_survives_a_power_cut() {
     for round in 1..=12 {
         let term = 1 + round;
         let vote_call = env.vote(Vote::new(term, 2), LogId::new_term_index(term, 1_000));
-        let response: VoteResponse<Types> = answered_only_when_durable(&disk, vote_call).await;
+        let response: VoteResponse<Types> = assert_responds_after_sync(&disk, vote_call).await;
         assert!(response.vote_granted, "{response}");
         let vote = disk.after_power_cut().vote().expect("vote");
         assert_eq!(vote, Some(Vote::new(term, 2)), "a granted vote is lost by a power cut");

@@ -19,16 +19,16 @@ use tonic::server::NamedService;
 use tonic::transport::server::TcpIncoming;
 
 use super::Raft;
-use super::test_env::{DEADLINE, Stage, eventually, two, unknown_entry};
+use super::test_env::{DEADLINE, TestEnv, eventually, node_two, unknown_entry};
 use crate::raft::GrpcService;
 use crate::raft::error::OpenError;
-use crate::raft::gate::Me;
+use crate::raft::gate::LocalIdentity;
 use crate::raft::options::Options;
 use crate::raft::types::{LogId, Vote};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_stops_before_a_command_it_does_not_understand() {
-    let env = Stage::set(|_| {}).await;
+    let env = TestEnv::start(|_| {}).await;
     let (first, undecodable) = (LogId::new_term_index(1, 0), LogId::new_term_index(1, 1));
     let leader = Vote::new_committed(1, 2);
     let members = env.first_entry(vec![BTreeSet::from([1, 2])]);
@@ -59,7 +59,7 @@ async fn a_node_stops_before_a_command_it_does_not_understand() {
 /// published.
 #[tokio::test]
 async fn stop_reason_is_published_after_an_abandoned_shutdown() {
-    let env = Stage::set(|_| {}).await;
+    let env = TestEnv::start(|_| {}).await;
     // The runtime has one thread, so openraft's core sees the request only after it has been abandoned.
     assert!(env.raft.openraft().shutdown().now_or_never().is_none());
     let reason =
@@ -71,7 +71,7 @@ async fn stop_reason_is_published_after_an_abandoned_shutdown() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn calls_with_a_mismatched_identity_are_rejected() {
-    let mut env = Stage::set(|_| {}).await;
+    let mut env = TestEnv::start(|_| {}).await;
     let own_incarnation = env.raft.incarnation().to_owned();
     let first = LogId::new_term_index(1, 0);
     let members = env.first_entry(vec![BTreeSet::from([1, 2])]);
@@ -81,15 +81,25 @@ async fn calls_with_a_mismatched_identity_are_rejected() {
     eventually("node 2 leads", || (env.raft.leadership().borrow().term == 1).then_some(())).await;
 
     let mismatches = [
-        ("another group", Me { group: "prod".to_owned(), ..two() }, 1, own_incarnation.as_str()),
-        ("another generation", Me { generation: 2.into(), ..two() }, 1, &own_incarnation),
-        ("no generation", Me { generation: 0.into(), ..two() }, 1, &own_incarnation),
-        ("a wiped caller", Me { incarnation: "wiped".to_owned(), ..two() }, 1, &own_incarnation),
-        ("for another node", two(), 3, &own_incarnation),
-        ("for an earlier incarnation of this node", two(), 1, "gone"),
+        (
+            "another group",
+            LocalIdentity { group: "prod".to_owned(), ..node_two() },
+            1,
+            own_incarnation.as_str(),
+        ),
+        ("another generation", LocalIdentity { generation: 2.into(), ..node_two() }, 1, &own_incarnation),
+        ("no generation", LocalIdentity { generation: 0.into(), ..node_two() }, 1, &own_incarnation),
+        (
+            "a wiped caller",
+            LocalIdentity { incarnation: "wiped".to_owned(), ..node_two() },
+            1,
+            &own_incarnation,
+        ),
+        ("for another node", node_two(), 3, &own_incarnation),
+        ("for an earlier incarnation of this node", node_two(), 1, "gone"),
     ];
     for (name, caller, callee, incarnation) in mismatches {
-        env.claim(caller, callee, incarnation);
+        env.set_identities(caller, callee, incarnation);
         let refused = env.vote(Vote::new(9, 2), LogId::new_term_index(9, 9)).await;
         assert_eq!(refused.expect_err(name).code(), tonic::Code::FailedPrecondition, "{name}");
         let entry = unknown_entry(LogId::new_term_index(9, 1));
@@ -100,7 +110,7 @@ async fn calls_with_a_mismatched_identity_are_rejected() {
     assert_eq!(env.raft.status().last_log, Some(0));
 
     // The same request succeeds with the right identity, so the identity was the cause of the rejections.
-    env.claim(two(), 1, &own_incarnation);
+    env.set_identities(node_two(), 1, &own_incarnation);
     env.vote(Vote::new(9, 2), LogId::new_term_index(9, 9)).await.expect("answered");
     eventually("the vote is given", || (env.raft.leadership().borrow().term == 9).then_some(())).await;
     env.raft.shutdown().await;
@@ -108,7 +118,7 @@ async fn calls_with_a_mismatched_identity_are_rejected() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_of_voters_left_half_done_is_finished_by_the_next_leader() {
-    let env = Stage::set(|_| {}).await;
+    let env = TestEnv::start(|_| {}).await;
     // From {1} to {1} is the smallest joint consensus, and node 1 can complete it alone.
     let joint_entry = env.first_entry(vec![BTreeSet::from([1]), BTreeSet::from([1])]);
     env.append(Vote::new_committed(1, 2), None, joint_entry, None).await.expect("appended");
@@ -130,7 +140,7 @@ async fn stalled_snapshot_does_not_block_heartbeats_and_large_snapshot_arrives()
     eventually("node 1 leads", || leader.leadership().borrow().is_leader.then_some(())).await;
 
     // Add about 20 MB of state and purge the log, so that only a snapshot can transfer it.
-    leader.inner.applied.stuff(200_000);
+    leader.inner.applied.pad_for_test(200_000);
     let last = eventually("something is applied", || leader.status().applied).await;
     leader.openraft().trigger().snapshot().await.expect("snapshot");
     eventually("a snapshot is made", || leader.status().snapshot.filter(|index| *index >= last)).await;
@@ -152,9 +162,12 @@ async fn stalled_snapshot_does_not_block_heartbeats_and_large_snapshot_arrives()
     }
     assert_eq!(learner.status().snapshot, None, "the snapshot transfer should still be stalled");
     hold.released.store(true, Ordering::SeqCst);
-    hold.go.notify_waiters();
+    hold.on_release.notify_waiters();
     eventually("the snapshot arrives", || learner.status().snapshot.filter(|index| *index >= last)).await;
-    assert_eq!(learner.inner.applied.member_ever(200_000), leader.inner.applied.member_ever(200_000));
+    assert_eq!(
+        learner.inner.applied.recorded_incarnation(200_000),
+        leader.inner.applied.recorded_incarnation(200_000)
+    );
     leader.shutdown().await;
     learner.shutdown().await;
 }
@@ -165,7 +178,7 @@ async fn serve(mut options: Options, hold: Option<Arc<Hold>>) -> Raft {
     options.node_addr = listener.local_addr().expect("address").to_string();
     options.free_bytes_min = 0;
     let raft = Raft::open(options).await.expect("open");
-    let service = Stalling { inner: raft.grpc_service(), hold };
+    let service = StallingService { inner: raft.grpc_service(), hold };
     let router = tonic::transport::Server::builder().add_service(service);
     tokio::spawn(router.serve_with_incoming(TcpIncoming::from(listener)));
     raft
@@ -176,20 +189,20 @@ async fn serve(mut options: Options, hold: Option<Arc<Hold>>) -> Raft {
 struct Hold {
     stalled: AtomicBool,
     released: AtomicBool,
-    go: Notify,
+    on_release: Notify,
 }
 
 #[derive(Clone)]
-struct Stalling {
+struct StallingService {
     inner: GrpcService,
     hold: Option<Arc<Hold>>,
 }
 
-impl NamedService for Stalling {
+impl NamedService for StallingService {
     const NAME: &'static str = GrpcService::NAME;
 }
 
-impl Service<http::Request<Body>> for Stalling {
+impl Service<http::Request<Body>> for StallingService {
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Infallible>> + Send>>;
@@ -204,7 +217,7 @@ impl Service<http::Request<Body>> for Stalling {
         Box::pin(async move {
             if let Some(hold) = hold {
                 hold.stalled.store(true, Ordering::SeqCst);
-                let go = hold.go.notified();
+                let go = hold.on_release.notified();
                 if !hold.released.load(Ordering::SeqCst) {
                     go.await;
                 }

@@ -22,25 +22,25 @@ pub async fn hand_over(
     to: u64,
     step_down_after: Duration,
 ) -> Result<impl Future<Output = ()> + Send + use<>, Fatal<Types>> {
-    let term = leads_in(raft);
+    let term = leader_term(raft);
     raft.trigger().transfer_leader(to).await?;
     let raft = raft.clone();
     Ok(async move {
         tokio::time::sleep(step_down_after).await;
-        if let Some(term) = term.filter(|term| leads_in(&raft) == Some(*term)) {
-            give_up(&raft, term, to).await;
+        if let Some(term) = term.filter(|term| leader_term(&raft) == Some(*term)) {
+            step_down(&raft, term, to).await;
         }
     })
 }
 
 /// Returns the current term if this node is the leader.
-fn leads_in(raft: &Openraft) -> Option<u64> {
+fn leader_term(raft: &Openraft) -> Option<u64> {
     let metrics = raft.server_metrics();
     let current = metrics.borrow_watched();
     current.state.is_leader().then_some(current.vote.leader_id.term)
 }
 
-async fn give_up(raft: &Openraft, term: u64, to: u64) {
+async fn step_down(raft: &Openraft, term: u64, to: u64) {
     tracing::warn!(term, to, "no node took over leadership; stepping down");
     let last = raft.metrics().borrow_watched().last_log_index;
     // A leader's last entry is always from its own term.

@@ -22,7 +22,7 @@ const FIRST_GENERATION: u64 = 1;
 
 /// A node's description of itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Identified {
+pub struct IdentifiedNode {
     pub node_id: u64,
     /// The membership entry for the node, with the addresses that it advertises.
     pub info: NodeInfo,
@@ -36,25 +36,26 @@ pub struct Identified {
 
 /// How long a node must have been listening before it initialises a group, as a multiple of the maximum
 /// election timeout. A peer that has lost its leader requests votes within two timeouts.
-const LISTEN_FOR: u32 = 3;
-const LISTEN_AGAIN: Duration = Duration::from_millis(20);
+const LISTEN_ELECTION_TIMEOUTS: u32 = 3;
+const LISTEN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Maximum length of a name, address or version that a node reports. These values are stored in the
 /// membership.
-const WORD_MAX: usize = 255;
+const FIELD_BYTES_MAX: usize = 255;
 
 /// Fails if an existing group knows the node. A second group would run failovers on the same servers as the
 /// first.
-fn no_group_knows(wiped: Option<&Wiped>) -> Result<(), InitError> {
+fn check_not_wiped(wiped: Option<&Wiped>) -> Result<(), InitError> {
     let Some(wiped) = wiped else { return Ok(()) };
     let hint = "If that group is permanently gone, restart this node and try again";
     Err(InitError::Failed { what: format!("{wiped}. {hint}") })
 }
 
 /// Returns the first field of the response that is invalid.
-fn unfit(response: &IdentifyResponse) -> Option<&'static str> {
-    let is_token = |text: &str| text.len() <= WORD_MAX && text.bytes().all(|byte| byte.is_ascii_graphic());
-    let is_name = |text: &str| text.len() <= WORD_MAX && !text.chars().any(char::is_control);
+fn invalid_field(response: &IdentifyResponse) -> Option<&'static str> {
+    let is_token =
+        |text: &str| text.len() <= FIELD_BYTES_MAX && text.bytes().all(|byte| byte.is_ascii_graphic());
+    let is_name = |text: &str| text.len() <= FIELD_BYTES_MAX && !text.chars().any(char::is_control);
     let fields = [
         ("its incarnation", is_token(&response.incarnation) && !response.incarnation.is_empty()),
         ("its node address", is_token(&response.node_address)),
@@ -68,19 +69,19 @@ fn unfit(response: &IdentifyResponse) -> Option<&'static str> {
 impl Raft {
     /// Identifies the node whose node port is at `address` (`HOST:PORT`). Fails unless it is `node_id` of
     /// this group.
-    pub async fn identify(&self, node_id: u64, address: &str) -> Result<Identified, InitError> {
+    pub async fn identify(&self, node_id: u64, address: &str) -> Result<IdentifiedNode, InitError> {
         let unreachable =
             |what: String| InitError::Unreachable { node: node_id, address: address.to_owned(), what };
         let connection = self.inner.peers.dial_lazily(node_id, address).map_err(unreachable)?;
         let mut request = Request::new(IdentifyRequest { group: self.group().to_owned() });
-        request.set_timeout(self.inner.options.profile.answer_timeout());
+        request.set_timeout(self.inner.options.profile.response_timeout());
         let result = RaftClient::new(connection).identify(request).await;
-        let response = result.map_err(|status| unreachable(network::say(&status)))?.into_inner();
+        let response = result.map_err(|status| unreachable(network::format_status(&status)))?.into_inner();
         if response.node_id != node_id || response.group != self.group() {
             let found = format!("node {} of group {}", response.node_id, response.group);
             return Err(InitError::OtherNode { node: node_id, address: address.to_owned(), found });
         }
-        if let Some(what) = unfit(&response) {
+        if let Some(what) = invalid_field(&response) {
             return Err(unreachable(format!("the node reported an invalid value for {what}")));
         }
         let info = NodeInfo {
@@ -90,7 +91,13 @@ impl Raft {
             datacenter: Some(response.datacenter).filter(|name| !name.is_empty()),
         };
         let wiped = Some(Wiped { node: node_id, by: response.wiped_says }).filter(|wiped| wiped.by != 0);
-        Ok(Identified { node_id, info, initialised: response.initialised, wiped, version: response.version })
+        Ok(IdentifiedNode {
+            node_id,
+            info,
+            initialised: response.initialised,
+            wiped,
+            version: response.version,
+        })
     }
 
     /// Returns the membership entry for this node.
@@ -115,12 +122,12 @@ impl Raft {
         if members.get(&node).is_none_or(|info| info.incarnation != self.incarnation()) {
             return Err(InitError::NotThisNode { node, incarnation: self.incarnation().to_owned() });
         }
-        self.listen().await;
-        no_group_knows(self.wiped())?;
+        self.wait_for_peer_calls().await;
+        check_not_wiped(self.wiped())?;
         // This includes this node's own address, because the other nodes will connect to it there.
         for (id, info) in &members {
             let found = self.identify(*id, &info.node_addr).await?;
-            no_group_knows(found.wiped.as_ref())?;
+            check_not_wiped(found.wiped.as_ref())?;
             if found.initialised {
                 return Err(InitError::AlreadyInitialised { node: *id });
             }
@@ -141,10 +148,11 @@ impl Raft {
 
     /// Waits long enough for a call from any existing group that knows this node. Members call each other
     /// constantly, but a node that has just started may not have received a call yet.
-    async fn listen(&self) {
-        let until = self.inner.began + self.inner.options.profile.election_timeout_max() * LISTEN_FOR;
+    async fn wait_for_peer_calls(&self) {
+        let until = self.inner.started_at
+            + self.inner.options.profile.election_timeout_max() * LISTEN_ELECTION_TIMEOUTS;
         while self.wiped().is_none() && Instant::now() < until {
-            tokio::time::sleep(LISTEN_AGAIN).await;
+            tokio::time::sleep(LISTEN_POLL_INTERVAL).await;
         }
     }
 

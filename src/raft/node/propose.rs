@@ -46,10 +46,10 @@ impl Raft {
             request = request.with_leader(term);
         }
         let unknown = |what: String| ProposeError::Unknown { what };
-        let limit = self.inner.options.profile.answer_timeout();
+        let limit = self.inner.options.profile.response_timeout();
         let written = async {
             request.await.map_err(|fatal| unknown(fatal.to_string()))?;
-            response.await.map_err(|_| unknown("raft has stopped".to_owned()))?.map_err(explain)
+            response.await.map_err(|_| unknown("raft has stopped".to_owned()))?.map_err(to_propose_error)
         };
         let written = tokio::time::timeout(limit, written)
             .await
@@ -61,7 +61,7 @@ impl Raft {
     }
 }
 
-fn explain(error: ClientWriteError<Types>) -> ProposeError {
+fn to_propose_error(error: ClientWriteError<Types>) -> ProposeError {
     match error {
         // openraft guarantees that this error means the command was rejected before it was appended.
         ClientWriteError::ForwardToLeader(forward) => refused(&forward),

@@ -15,7 +15,7 @@ impl Raft {
     /// the log index reached. A majority confirms the leader on every call, so neither a lease nor a clock is
     /// trusted. A follower gets the read index from the leader.
     pub async fn read_barrier(&self) -> Result<u64, ReadError> {
-        let limit = self.inner.options.profile.answer_timeout();
+        let limit = self.inner.options.profile.response_timeout();
         let deadline = tokio::time::Instant::now() + limit;
         let index = match tokio::time::timeout_at(deadline, self.read_index()).await {
             Ok(index) => index?,
@@ -32,13 +32,13 @@ impl Raft {
         let leadership = *self.leadership().borrow();
         if !leadership.is_leader {
             let leader = leadership.leader.filter(|leader| *leader != self.node_id());
-            return self.ask(leader.ok_or(ReadError::NoLeader)?).await;
+            return self.read_index_from(leader.ok_or(ReadError::NoLeader)?).await;
         }
         match self.openraft().get_read_log_id(ReadPolicy::ReadIndex).await {
             Ok((read, _)) => Ok(read.index()),
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {
                 match forward.leader_id {
-                    Some(leader) if leader != self.node_id() => self.ask(leader).await,
+                    Some(leader) if leader != self.node_id() => self.read_index_from(leader).await,
                     _ => Err(ReadError::NoLeader),
                 }
             }
@@ -47,12 +47,14 @@ impl Raft {
         }
     }
 
-    async fn ask(&self, leader: u64) -> Result<u64, ReadError> {
+    async fn read_index_from(&self, leader: u64) -> Result<u64, ReadError> {
         let failed = |what: String| ReadError::LeaderUnreachable { leader, what };
         let channel = self.peer_channel(leader).map_err(|error| failed(error.to_string()))?;
         let mut request = Request::new(ReadIndexRequest {});
-        request.set_timeout(self.inner.options.profile.answer_timeout());
+        request.set_timeout(self.inner.options.profile.response_timeout());
         let response = RaftClient::new(channel).read_index(request).await;
-        response.map(|response| response.into_inner().index).map_err(|status| failed(network::say(&status)))
+        response
+            .map(|response| response.into_inner().index)
+            .map_err(|status| failed(network::format_status(&status)))
     }
 }

@@ -92,7 +92,7 @@ impl Raft {
     /// Measures the database's size on disk. Returns `None` after shutdown.
     pub async fn disk_bytes(&self) -> Option<u64> {
         let store = self.inner.shared.store.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
-        runtime::long(move || store.bytes_on_disk()).await.ok()?.ok()
+        runtime::run_blocking(move || store.bytes_on_disk()).await.ok()?.ok()
     }
 
     /// Returns the last applied index and the hash of the state at that index, or `None` if nothing has been
@@ -101,7 +101,7 @@ impl Raft {
         let (image, last, _) = self.applied_image();
         let index = last?.index();
         // The task fails only if it panics, and then there is no hash to report.
-        let hash = runtime::long(move || image.state.hash()).await.ok()?;
+        let hash = runtime::run_blocking(move || image.state.hash()).await.ok()?;
         Some((index, hash))
     }
 
@@ -110,11 +110,11 @@ impl Raft {
     pub async fn comparable_state_hash(&self) -> Option<(u64, String)> {
         let (image, last, _) = self.applied_image();
         let index = last.filter(|_| image.state.has_comparable_hash())?.index();
-        Some((index, runtime::long(move || image.state.hash()).await.ok()?))
+        Some((index, runtime::run_blocking(move || image.state.hash()).await.ok()?))
     }
 
     /// Waits for a response from openraft's core loop. Returns `false` if the loop has stopped.
-    pub async fn answers(&self) -> bool {
+    pub async fn is_responsive(&self) -> bool {
         // Use a separate task: if the caller abandoned this call, openraft could panic on later calls.
         let raft = self.openraft().clone();
         let task = runtime::spawn(async move { raft.is_initialized().await });

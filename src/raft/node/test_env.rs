@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status};
 use super::Raft;
 use crate::proto::raft::v1::Frame;
 use crate::proto::raft::v1::raft_server::Raft as _;
-use crate::raft::gate::{Me, Stamp};
+use crate::raft::gate::{IdentityInterceptor, LocalIdentity};
 use crate::raft::options::Options;
 use crate::raft::service::Service;
 use crate::raft::types::{Entry, LogId, NodeInfo, Proposal, Types, Vote};
@@ -23,33 +23,34 @@ use crate::raft::types::{Entry, LogId, NodeInfo, Proposal, Types, Vote};
 pub const DEADLINE: Duration = Duration::from_secs(60);
 
 /// A real node 1 and a scripted node 2.
-pub struct Stage {
+pub struct TestEnv {
     /// Node 1.
     pub raft: Raft,
     /// The options with which node 1 was opened.
     pub options: Options,
     /// Node 1's service for peer calls.
     pub service: Arc<Service>,
-    stamp: Stamp,
+    stamp: IdentityInterceptor,
     _folder: tempfile::TempDir,
 }
 
-impl Stage {
+impl TestEnv {
     /// Opens node 1, which belongs to no group yet.
-    pub async fn set(tune: impl FnOnce(&mut Options)) -> Stage {
+    pub async fn start(tune: impl FnOnce(&mut Options)) -> TestEnv {
         let folder = tempfile::tempdir().expect("tempdir");
         let mut options = Options::new(1, "test", folder.path().join("node1"));
         options.free_bytes_min = 0;
         tune(&mut options);
         let raft = Raft::open(options.clone()).await.expect("open");
-        let stamp = Stamp::new(Arc::new(two()), 1, raft.incarnation()).expect("ASCII names");
+        let stamp =
+            IdentityInterceptor::new(Arc::new(node_two()), 1, raft.incarnation()).expect("ASCII names");
         let service = Arc::new(Service::new(raft.inner.shared.clone()));
-        Stage { raft, options, service, stamp, _folder: folder }
+        TestEnv { raft, options, service, stamp, _folder: folder }
     }
 
     /// Sets the identities of caller and receiver for later calls.
-    pub fn claim(&mut self, caller: Me, callee: u64, incarnation: &str) {
-        self.stamp = Stamp::new(Arc::new(caller), callee, incarnation).expect("ASCII names");
+    pub fn set_identities(&mut self, caller: LocalIdentity, callee: u64, incarnation: &str) {
+        self.stamp = IdentityInterceptor::new(Arc::new(caller), callee, incarnation).expect("ASCII names");
     }
 
     /// Encodes a message as a request from node 2.
@@ -59,11 +60,11 @@ impl Stage {
 
     /// Wraps raw bytes as a request from node 2.
     pub fn frame(&self, body: Vec<u8>) -> Request<Frame> {
-        self.stamped(Frame { body })
+        self.with_identity(Frame { body })
     }
 
     /// Wraps any message in a request that carries node 2's identity.
-    pub fn stamped<T>(&self, message: T) -> Request<T> {
+    pub fn with_identity<T>(&self, message: T) -> Request<T> {
         let stamped = self.stamp.clone().call(Request::new(())).expect("stamp");
         stamped.map(|()| message)
     }
@@ -105,8 +106,8 @@ impl Stage {
 }
 
 /// Returns node 2's identity as node 1 knows it.
-pub fn two() -> Me {
-    Me {
+pub fn node_two() -> LocalIdentity {
+    LocalIdentity {
         node_id: 2,
         group: "test".to_owned(),
         incarnation: "two".to_owned(),

@@ -35,10 +35,10 @@ pub type Pairs<'a> = Box<dyn DoubleEndedIterator<Item = io::Result<Pair>> + Send
 
 /// A key-value database.
 ///
-/// A write is visible to reads at once, and durable after the next [`Base::sync`]. A crash keeps everything
+/// A write is visible to reads at once, and durable after the next [`StorageBackend::sync`]. A crash keeps everything
 /// durable plus a prefix of the later batches, in the order in which they were written across all trees. No
 /// batch is partly kept.
-pub trait Base: Send + Sync {
+pub trait StorageBackend: Send + Sync {
     fn get(&self, tree: Tree, key: &[u8]) -> io::Result<Option<Vec<u8>>>;
     /// Applies a batch atomically.
     fn write(&self, tree: Tree, batch: Batch) -> io::Result<()>;
@@ -53,10 +53,10 @@ pub trait Base: Send + Sync {
 }
 
 /// A small fixed-size file that holds the two slots of the high-water mark.
-pub trait Slots: Send {
+pub trait SlotFile: Send {
     /// Reads the whole file.
     fn read(&self) -> io::Result<Vec<u8>>;
-    /// Overwrites bytes at an offset. They are durable after the next [`Slots::sync`] at the latest.
+    /// Overwrites bytes at an offset. They are durable after the next [`SlotFile::sync`] at the latest.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
     /// Returns when everything written is durable.
     fn sync(&self) -> io::Result<()>;
@@ -66,12 +66,12 @@ pub trait Slots: Send {
 pub type StartQueue = Box<dyn FnOnce(Worker) -> io::Result<Box<dyn Queue>> + Send>;
 
 /// A database that has been opened but not yet verified.
-pub struct Found {
+pub struct UnverifiedDatabase {
     /// The database's directory, for error messages.
     pub folder: PathBuf,
-    pub base: Arc<dyn Base>,
+    pub base: Arc<dyn StorageBackend>,
     /// The file of the high-water mark.
-    pub mark: Box<dyn Slots>,
+    pub mark: Box<dyn SlotFile>,
     /// Starts the worker that writes and syncs.
     pub queue: StartQueue,
     /// The directory's lock, kept for as long as the database is open.
@@ -80,7 +80,7 @@ pub struct Found {
 
 impl Batch {
     /// Creates a batch that sets one key.
-    pub fn of(key: &[u8], value: Vec<u8>) -> Self {
+    pub fn single(key: &[u8], value: Vec<u8>) -> Self {
         Batch { changes: vec![(key.to_vec(), Some(value))] }
     }
 
@@ -114,10 +114,10 @@ impl Tree {
 }
 
 /// Convenience methods for any backend.
-impl dyn Base {
+impl dyn StorageBackend {
     /// Adds or replaces one value.
     pub(super) fn insert(&self, tree: Tree, key: &[u8], value: Vec<u8>) -> io::Result<()> {
-        self.write(tree, Batch::of(key, value))
+        self.write(tree, Batch::single(key, value))
     }
 
     /// Removes one key.

@@ -15,7 +15,7 @@ use rand::{Rng, SeedableRng};
 use super::log::LogStore;
 use super::sync::Fdatasync;
 use super::{Store, StoreError};
-use crate::raft::machine::{Applied, Image};
+use crate::raft::machine::{AppliedState, SnapshotImage};
 use crate::raft::types::{Entry, LogId, Proposal, SnapshotMeta, StoredMembership, Vote};
 
 /// Environment variable that gives the child process its database directory.
@@ -36,8 +36,12 @@ fn open(folder: &Path) -> Result<Arc<Store>, StoreError> {
 
 async fn save_snapshot(store: &Arc<Store>, last: LogId) {
     let members_ever = (0..5_000).map(|id| (id, last.to_string())).collect();
-    let image =
-        Image { format: 1, version: "0".to_owned(), members_ever, state: Applied::new().image().0.state };
+    let image = SnapshotImage {
+        format: 1,
+        version: "0".to_owned(),
+        members_ever,
+        state: AppliedState::new().image().0.state,
+    };
     let meta = SnapshotMeta { last_log_id: Some(last), last_membership: StoredMembership::default() };
     store.save_snapshot(&meta, &image.encode().expect("encode")).await.expect("snapshot");
 }
@@ -76,7 +80,7 @@ async fn victim() {
                 report(format!("cut {}", kept.log_id.index()));
                 log.truncate_after(Some(kept.log_id())).await.expect("truncate");
                 last = Some(kept.log_id.index());
-                store.flusher().all(None).await.expect("cut");
+                store.flusher().flush(None).await.expect("cut");
             }
         }
         if rng.random_bool(0.2)
@@ -97,14 +101,14 @@ async fn victim() {
 
 /// The writes that the child reported as durable, across all its runs.
 #[derive(Default)]
-struct Promised {
+struct ReportedWrites {
     term: u64,
     last: Option<(u64, u64)>,
     cut: Option<u64>,
 }
 
-impl Promised {
-    fn hear(&mut self, line: &str) {
+impl ReportedWrites {
+    fn record_line(&mut self, line: &str) {
         let mut words = line.split(' ');
         let (word, mut number) = (words.next(), || words.next().and_then(|word| word.parse::<u64>().ok()));
         match (word, number(), number()) {
@@ -121,7 +125,7 @@ impl Promised {
 fn durable_writes_survive_sigkill() {
     let folder = tempfile::tempdir().expect("tempdir");
     Store::create(folder.path()).expect("create");
-    let mut reported = Promised::default();
+    let mut reported = ReportedWrites::default();
     let mut rng = StdRng::from_os_rng();
     for run in 0..KILLS {
         let mut child = Command::new(std::env::current_exe().expect("exe"))
@@ -135,7 +139,7 @@ fn durable_writes_survive_sigkill() {
         // Kill the child after a random number of reports and a further random delay.
         let kill_after = rng.random_range(1..60);
         for line in lines.by_ref() {
-            reported.hear(&line.expect("line"));
+            reported.record_line(&line.expect("line"));
             line_count += 1;
             if line_count > kill_after {
                 break;
@@ -146,13 +150,13 @@ fn durable_writes_survive_sigkill() {
         child.kill().expect("kill");
         child.wait().expect("wait");
         // Reports still in the pipe count too. The last line may be incomplete.
-        lines.map_while(Result::ok).for_each(|line| reported.hear(&line));
+        lines.map_while(Result::ok).for_each(|line| reported.record_line(&line));
         check(folder.path(), &reported, run);
     }
     assert!(reported.last.is_some_and(|(_, index)| index > 100), "hardly anything was written");
 }
 
-fn check(folder: &Path, reported: &Promised, run: usize) {
+fn check(folder: &Path, reported: &ReportedWrites, run: usize) {
     let store = open(folder).unwrap_or_else(|error| panic!("run {run}: {error:?}"));
     let vote = store.vote().expect("vote").map_or(0, |vote| vote.leader_id.term);
     assert!(

@@ -43,13 +43,13 @@ pub struct Identity {
     /// The name of the database's subdirectory.
     pub database: String,
     /// Whether the database has been completely created.
-    pub state: Made,
+    pub state: CreationState,
 }
 
 /// The progress of creating a data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Made {
+pub enum CreationState {
     /// The directory has never been used and may be created again.
     Creating,
     /// In use.
@@ -73,7 +73,7 @@ impl Identity {
             node_id: options.node_id,
             database: format!("raft-{}", &incarnation[..8]),
             incarnation,
-            state: Made::Creating,
+            state: CreationState::Creating,
         }
     }
 }
@@ -83,7 +83,7 @@ impl DataDir {
     pub fn lock(options: &Options) -> Result<Self, OpenError> {
         let path = options.data_dir.clone();
         fs::create_dir_all(&path).map_err(|source| unwritable(&path, "create the directory", source))?;
-        enough_room(&path, options.free_bytes_min)?;
+        check_free_space(&path, options.free_bytes_min)?;
         let name = path.join(LOCK);
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&name);
         let mut lock = file.map_err(|source| unwritable(&name, "create the lock file", source))?;
@@ -134,7 +134,7 @@ impl DataDir {
 
     /// Reads the identity and checks that it matches the configured node and group. Returns `None` if the
     /// directory is unused.
-    pub fn owned_by(&self, options: &Options) -> Result<Option<Identity>, OpenError> {
+    pub fn checked_identity(&self, options: &Options) -> Result<Option<Identity>, OpenError> {
         let Some(identity) = self.identity()? else { return Ok(None) };
         let path = self.path.clone();
         if identity.group != options.group {
@@ -156,7 +156,7 @@ impl DataDir {
                 .map_err(|source| unwritable(&folder, "remove an unused database", source))?;
         }
         fs::create_dir(&folder).map_err(|source| unwritable(&folder, "create the database", source))?;
-        Store::create(&folder).map_err(|error| self.explain(&folder, error))?;
+        Store::create(&folder).map_err(|error| self.open_error(&folder, error))?;
         Ok(folder)
     }
 
@@ -180,19 +180,20 @@ impl DataDir {
 
     /// Opens the database that `identity` names. The caller must keep this directory locked while the store
     /// is open.
-    pub fn open_beside(
+    pub fn open_store(
         &self,
         identity: &Identity,
         options: &Options,
     ) -> Result<(Arc<Store>, oneshot::Receiver<()>), OpenError> {
         let folder = self.path.join(&identity.database);
-        Store::open(&folder, options.sync.clone(), Box::new(())).map_err(|error| self.explain(&folder, error))
+        Store::open(&folder, options.sync.clone(), Box::new(()))
+            .map_err(|error| self.open_error(&folder, error))
     }
 
     fn make(&self, mut identity: Identity) -> Result<Identity, OpenError> {
         self.commit(&identity)?;
         self.make_database(&identity)?;
-        identity.state = Made::Ready;
+        identity.state = CreationState::Ready;
         self.commit(&identity)?;
         Ok(identity)
     }
@@ -215,31 +216,31 @@ impl DataDir {
         Ok(())
     }
 
-    fn explain(&self, folder: &Path, error: StoreError) -> OpenError {
-        explain_at(&self.path, folder, error, free_bytes(&self.path).unwrap_or(0))
+    fn open_error(&self, folder: &Path, error: StoreError) -> OpenError {
+        classify_store_error(&self.path, folder, error, free_bytes(&self.path).unwrap_or(0))
     }
 }
 
 /// The real disk of this machine.
-pub struct HereDisk {
+pub struct LocalDisk {
     /// The directory whose free space is reported.
     pub folder: PathBuf,
 }
 
-impl Disk for HereDisk {
+impl Disk for LocalDisk {
     fn open(&self, options: &Options) -> Result<Directory, OpenError> {
         let dir = DataDir::lock(options)?;
-        let identity = match dir.owned_by(options)? {
-            Some(identity) if identity.state == Made::Ready => identity,
+        let identity = match dir.checked_identity(options)? {
+            Some(identity) if identity.state == CreationState::Ready => identity,
             Some(identity) => dir.make(identity)?,
             None => dir.make(Identity::fresh(options))?,
         };
         let folder = dir.path.join(&identity.database);
         // The directory stays locked as long as the database is open.
         let DataDir { path, lock } = dir;
-        let found = sled_backend::find(&folder, options.sync.clone(), Box::new(lock));
-        let found =
-            found.map_err(|error| explain_at(&path, &folder, error, free_bytes(&path).unwrap_or(0)))?;
+        let found = sled_backend::open_existing(&folder, options.sync.clone(), Box::new(lock));
+        let found = found
+            .map_err(|error| classify_store_error(&path, &folder, error, free_bytes(&path).unwrap_or(0)))?;
         Ok(Directory { incarnation: identity.incarnation, found })
     }
 
@@ -249,19 +250,19 @@ impl Disk for HereDisk {
 }
 
 /// Converts a failure to open the database in `folder` to an [`OpenError`].
-pub fn explain(disk: &dyn Disk, options: &Options, folder: &Path, error: StoreError) -> OpenError {
-    explain_at(&options.data_dir, folder, error, disk.free_bytes().unwrap_or(0))
+pub fn to_open_error(disk: &dyn Disk, options: &Options, folder: &Path, error: StoreError) -> OpenError {
+    classify_store_error(&options.data_dir, folder, error, disk.free_bytes().unwrap_or(0))
 }
 
-fn explain_at(path: &Path, folder: &Path, error: StoreError, free: u64) -> OpenError {
+fn classify_store_error(path: &Path, folder: &Path, error: StoreError, free: u64) -> OpenError {
     match error {
         StoreError::Corrupt(what) => OpenError::Corrupt { path: folder.to_owned(), what },
-        StoreError::Io(source) if source.kind() == io::ErrorKind::StorageFull => full(path, free),
+        StoreError::Io(source) if source.kind() == io::ErrorKind::StorageFull => disk_full(path, free),
         StoreError::Io(source) => unwritable(folder, "use the database", source),
     }
 }
 
-fn enough_room(path: &Path, needed: u64) -> Result<(), OpenError> {
+fn check_free_space(path: &Path, needed: u64) -> Result<(), OpenError> {
     let free = free_bytes(path).map_err(|source| unwritable(path, "determine the free space", source))?;
     if free < needed {
         return Err(OpenError::DiskFull { path: path.to_owned(), free, needed });
@@ -275,13 +276,13 @@ pub fn free_bytes(path: &Path) -> io::Result<u64> {
     Ok(stats.f_bavail.saturating_mul(stats.f_frsize))
 }
 
-fn full(path: &Path, free: u64) -> OpenError {
+fn disk_full(path: &Path, free: u64) -> OpenError {
     OpenError::DiskFull { path: path.to_owned(), free, needed: 1 }
 }
 
 fn unwritable(path: &Path, attempt: &'static str, source: io::Error) -> OpenError {
     if source.kind() == io::ErrorKind::StorageFull {
-        return full(path, free_bytes(path).unwrap_or(0));
+        return disk_full(path, free_bytes(path).unwrap_or(0));
     }
     OpenError::Unwritable { path: path.to_owned(), attempt, source }
 }

@@ -6,7 +6,7 @@
 
 use std::io;
 
-use super::backend::{Slots, damaged};
+use super::backend::{SlotFile, damaged};
 use crate::raft::types::{LogId, Vote};
 
 const MAGIC: u32 = 0x5152_4d31;
@@ -26,12 +26,12 @@ pub struct HighWater {
 
 impl HighWater {
     /// Returns the fields of a log id that the high-water mark stores.
-    pub fn of_log(id: &LogId) -> (u64, u64) {
+    pub fn log_fields(id: &LogId) -> (u64, u64) {
         (id.committed_leader_id().term, id.index())
     }
 
     /// Returns the fields of a vote that the high-water mark stores.
-    pub fn of_vote(vote: &Vote) -> (u64, u64, bool) {
+    pub fn vote_fields(vote: &Vote) -> (u64, u64, bool) {
         (vote.leader_id.term, vote.leader_id.voted_for, vote.committed)
     }
 
@@ -69,8 +69,8 @@ impl HighWater {
 
 /// The file of the high-water mark. Its two slots are written alternately, so a torn write leaves the older
 /// value intact.
-pub struct MarkFile {
-    slots: Box<dyn Slots>,
+pub struct HighWaterFile {
+    slots: Box<dyn SlotFile>,
     sequence: u64,
     mark: HighWater,
 }
@@ -79,35 +79,35 @@ pub struct MarkFile {
 pub fn blank() -> [u8; BYTES] {
     let mut bytes = [0; BYTES];
     for sequence in [1, 2] {
-        let offset = place(sequence);
+        let offset = slot_offset(sequence);
         bytes[offset..offset + SLOT_BYTES].copy_from_slice(&HighWater::default().encode(sequence as u64));
     }
     bytes
 }
 
-fn place(sequence: usize) -> usize {
+fn slot_offset(sequence: usize) -> usize {
     sequence % 2 * SLOT_BYTES
 }
 
-impl MarkFile {
+impl HighWaterFile {
     /// Reads the newest intact slot. Fails with `InvalidData` if neither slot is intact.
-    pub fn open(slots: Box<dyn Slots>) -> io::Result<Self> {
+    pub fn open(slots: Box<dyn SlotFile>) -> io::Result<Self> {
         let bytes = slots.read()?;
         let newest =
             bytes.chunks(SLOT_BYTES).filter_map(HighWater::decode).max_by_key(|(sequence, _)| *sequence);
         let (sequence, mark) =
             newest.ok_or_else(|| damaged("the high-water mark file has no intact slot"))?;
-        Ok(MarkFile { slots, sequence, mark })
+        Ok(HighWaterFile { slots, sequence, mark })
     }
 
     pub fn get(&self) -> HighWater {
         self.mark
     }
 
-    /// Writes a new value. It becomes durable when the kernel writes it back, or with [`MarkFile::sync`].
+    /// Writes a new value. It becomes durable when the kernel writes it back, or with [`HighWaterFile::sync`].
     pub fn set(&mut self, mark: HighWater) -> io::Result<()> {
         self.sequence += 1;
-        self.slots.write_at(&mark.encode(self.sequence), place(self.sequence as usize) as u64)?;
+        self.slots.write_at(&mark.encode(self.sequence), slot_offset(self.sequence as usize) as u64)?;
         self.mark = mark;
         Ok(())
     }
@@ -134,7 +134,7 @@ mod tests {
             options.open(folder.path().join("mark")).expect("open")
         };
         open().write_all_at(&blank(), 0).expect("write");
-        let read = || MarkFile::open(Box::new(open()));
+        let read = || HighWaterFile::open(Box::new(open()));
         let mut file = read().expect("blank");
         assert_eq!(file.get(), HighWater::default());
         let older = HighWater { last: Some((3, 7)), vote: Some((4, 2, false)) };
@@ -143,7 +143,7 @@ mod tests {
         file.set(newer).expect("set");
         assert_eq!(read().expect("open").get(), newer);
 
-        let torn = place(file.sequence as usize) as u64 + 20;
+        let torn = slot_offset(file.sequence as usize) as u64 + 20;
         open().write_all_at(&[0xff; 4], torn).expect("tear");
         assert_eq!(read().expect("open").get(), older);
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 
-use super::backend::{Base, Batch, Tree};
+use super::backend::{Batch, StorageBackend, Tree};
 use super::sync::Work;
 use super::{COMMITTED, Store, parts, record};
 use crate::raft::types::{Entry, LogId, Types, Vote};
@@ -38,7 +38,7 @@ impl LogStore {
     pub fn new(store: Arc<Store>) -> io::Result<Self> {
         let (last, purged) = (store.last_log_id()?, store.purged()?);
         let committed: Option<Option<LogId>> = store.read_meta(COMMITTED)?;
-        store.recent.begin(last.map_or(0, |id| id.index() + 1), store.vote()?);
+        store.cache.reset(last.map_or(0, |id| id.index() + 1), store.vote()?);
         Ok(LogStore { store, last, purged, committed: committed.flatten() })
     }
 }
@@ -47,7 +47,7 @@ impl Store {
     /// Returns the log id of the last entry, or the last purged log id if the log is empty.
     pub fn last_log_id(&self) -> io::Result<Option<LogId>> {
         let purged = self.purged()?;
-        let mut newest_first = self.base.all(Tree::Log).rev();
+        let mut newest_first = self.backend.all(Tree::Log).rev();
         let newest = newest_first.find(|pair| pair.as_ref().map_or(true, |(key, _)| parts::is_entry(key)));
         let last = newest.transpose()?.map(|(key, value)| self.decode_entry(&key, &value)).transpose()?;
         Ok(last.map(|entry| entry.log_id()).max(purged))
@@ -63,7 +63,7 @@ impl Store {
         };
         let mut entries: Vec<Entry> = Vec::new();
         let mut bytes = 0;
-        for pair in self.base.range(Tree::Log, key(range.start_bound()), key(range.end_bound())) {
+        for pair in self.backend.range(Tree::Log, key(range.start_bound()), key(range.end_bound())) {
             let (key, value) = pair?;
             if !parts::is_entry(&key) {
                 continue;
@@ -73,7 +73,7 @@ impl Store {
             if let Some(before) = entries.last()
                 && before.index() + 1 != entry.index()
             {
-                return Err(hole(before.index() + 1, entry.index()));
+                return Err(gap_error(before.index() + 1, entry.index()));
             }
             bytes += content.len();
             entries.push(entry);
@@ -110,7 +110,7 @@ impl RaftLogStorage<Types> for LogStore {
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.committed = committed;
         let value = record::encode(COMMITTED, &committed)?;
-        self.store.flusher.write(Work::Write(Tree::Meta, Batch::of(COMMITTED, value))).await
+        self.store.flusher.write(Work::Write(Tree::Meta, Batch::single(COMMITTED, value))).await
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
@@ -127,14 +127,14 @@ impl RaftLogStorage<Types> for LogStore {
         for entry in entries {
             let id = entry.log_id();
             if let Some(last) = self.last.filter(|last| last.index() + 1 != id.index()) {
-                return Err(hole(last.index() + 1, id.index()));
+                return Err(gap_error(last.index() + 1, id.index()));
             }
             let content = rmp_serde::to_vec_named(&entry).map_err(io::Error::other)?;
             parts::insert(&mut batch, id.index(), &content)?;
             self.last = Some(id);
             appended.push((entry, content.len()));
         }
-        let truncations = self.store.recent.append(appended);
+        let truncations = self.store.cache.append(appended);
         self.store.flusher.append(batch, self.last, truncations, callback).await;
         Ok(())
     }
@@ -144,13 +144,13 @@ impl RaftLogStorage<Types> for LogStore {
             return Ok(());
         }
         self.last = last;
-        self.store.recent.cut(last.map_or(0, |id| id.index() + 1));
+        self.store.cache.truncate(last.map_or(0, |id| id.index() + 1));
         self.store.flusher.write(Work::Cut(last)).await
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
         (self.last, self.purged) = (self.last.max(Some(upto)), self.purged.max(Some(upto)));
-        self.store.recent.purge(upto.index() + 1);
+        self.store.cache.purge(upto.index() + 1);
         self.store.flusher.write(Work::Purge(upto)).await
     }
 }
@@ -174,7 +174,7 @@ impl RaftLogReader<Types> for LogReader {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        Ok(self.store.recent.vote())
+        Ok(self.store.cache.vote())
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
@@ -184,7 +184,7 @@ impl RaftLogReader<Types> for LogReader {
 
 /// Removes the entries from index `from` up to but excluding `to`. Without `to`, removes the rest of the log,
 /// newest first.
-pub(super) fn remove(base: &dyn Base, from: u64, to: Option<u64>) -> io::Result<()> {
+pub(super) fn remove(base: &dyn StorageBackend, from: u64, to: Option<u64>) -> io::Result<()> {
     // The range extends to the next entry's key, so that it includes the parts of the last entry.
     let end = to.map_or(Bound::Unbounded, |to| Bound::Excluded(to.to_be_bytes().to_vec()));
     let pairs = base.range(Tree::Log, Bound::Included(from.to_be_bytes().to_vec()), end);
@@ -213,7 +213,7 @@ fn decode(key: &[u8], content: &[u8]) -> io::Result<Entry> {
     Ok(entry)
 }
 
-fn hole(expected: u64, found: u64) -> io::Error {
+fn gap_error(expected: u64, found: u64) -> io::Error {
     let what = format!("the log has a gap: expected index {expected}, found {found}");
     io::Error::new(io::ErrorKind::InvalidData, what)
 }

@@ -17,7 +17,7 @@ use crate::raft::types::{Entry, LogId, Vote};
 const KEPT_BYTES: usize = if cfg!(test) { 100 * 1024 } else { 16 * 1024 * 1024 };
 
 #[derive(Default)]
-pub struct Recent {
+pub struct LogCache {
     inner: Mutex<Inner>,
     /// Locked for writing while entries are removed from the database, and for reading while they are read
     /// from it, so that a read sees a consistent log.
@@ -28,31 +28,31 @@ pub struct Recent {
 struct Inner {
     /// Index of the first cached entry, or of the next entry if the cache is empty.
     first: u64,
-    held: VecDeque<(Entry, usize)>,
+    entries: VecDeque<(Entry, usize)>,
     bytes: usize,
     /// All entries before this index are in the database.
     written: u64,
     /// All entries before this index were purged.
-    begins: u64,
+    log_start: u64,
     /// Number of times that the log has been truncated.
-    cuts: u64,
+    truncations: u64,
     vote: Option<Vote>,
 }
 
 /// The result of looking up a range of the log in the cache.
-enum Place {
+enum Lookup {
     /// The log was truncated since the read began.
-    Cut,
+    Truncated,
     /// The cached entries of the range.
-    Here(Vec<Entry>),
+    Cached(Vec<Entry>),
     /// The range from the first index up to the second must be read from the database before the rest is
     /// looked up.
     Database(u64, u64),
 }
 
-impl Recent {
+impl LogCache {
     /// Resets the cache for a log whose next entry will have index `next`.
-    pub fn begin(&self, next: u64, vote: Option<Vote>) {
+    pub fn reset(&self, next: u64, vote: Option<Vote>) {
         *self.lock() = Inner { first: next, written: next, vote, ..Inner::default() };
     }
 
@@ -62,72 +62,72 @@ impl Recent {
     }
 
     /// Caches a vote that is about to be written.
-    pub fn give(&self, vote: Vote) {
+    pub fn set_vote(&self, vote: Vote) {
         self.lock().vote = Some(vote);
     }
 
     /// Caches entries, given with their encoded sizes, at the end of the log. Returns the truncation count to
-    /// pass to [`Recent::written`].
+    /// pass to [`LogCache::written`].
     pub fn append(&self, entries: Vec<(Entry, usize)>) -> u64 {
         let mut inner = self.lock();
         for (entry, bytes) in entries {
-            if inner.held.is_empty() {
+            if inner.entries.is_empty() {
                 inner.first = entry.index();
             }
             inner.bytes += bytes;
-            inner.held.push_back((entry, bytes));
+            inner.entries.push_back((entry, bytes));
         }
-        inner.cuts
+        inner.truncations
     }
 
     /// Records that all entries before `next` are in the database. Does nothing if the log has been truncated
     /// since they were appended.
     pub fn written(&self, next: u64, truncations: u64) {
         let mut inner = self.lock();
-        if truncations == inner.cuts {
+        if truncations == inner.truncations {
             inner.written = inner.written.max(next);
-            inner.make_room();
+            inner.evict();
         }
     }
 
     /// Removes the entries from index `from` on.
-    pub fn cut(&self, from: u64) {
+    pub fn truncate(&self, from: u64) {
         let mut inner = self.lock();
-        while inner.held.back().is_some_and(|(entry, _)| entry.index() >= from) {
-            inner.bytes -= inner.held.pop_back().map_or(0, |(_, bytes)| bytes);
+        while inner.entries.back().is_some_and(|(entry, _)| entry.index() >= from) {
+            inner.bytes -= inner.entries.pop_back().map_or(0, |(_, bytes)| bytes);
         }
         inner.first = inner.first.min(from);
         inner.written = inner.written.min(from);
-        inner.cuts += 1;
+        inner.truncations += 1;
     }
 
     /// Removes the entries before index `next`.
     pub fn purge(&self, next: u64) {
         let mut inner = self.lock();
-        while inner.held.front().is_some_and(|(entry, _)| entry.index() < next) {
+        while inner.entries.front().is_some_and(|(entry, _)| entry.index() < next) {
             inner.drop_first();
         }
         inner.first = inner.first.max(next);
-        inner.begins = inner.begins.max(next);
+        inner.log_start = inner.log_start.max(next);
     }
 
-    fn place(&self, truncations: u64, from: u64, to: u64, bytes_max: usize) -> Place {
+    fn lookup(&self, truncations: u64, from: u64, to: u64, bytes_max: usize) -> Lookup {
         let inner = self.lock();
-        let from = from.max(inner.begins);
-        if truncations != inner.cuts {
-            return Place::Cut;
+        let from = from.max(inner.log_start);
+        if truncations != inner.truncations {
+            return Place::Truncated;
         }
         if from < to && from < inner.first {
-            return Place::Database(from, to.min(inner.first));
+            return Lookup::Database(from, to.min(inner.first));
         }
         let skipped = usize::try_from(from - inner.first.min(from)).unwrap_or(usize::MAX);
         let mut bytes = 0;
-        let wanted = inner.held.iter().skip(skipped).take_while(|(entry, size)| {
+        let wanted = inner.entries.iter().skip(skipped).take_while(|(entry, size)| {
             let more = bytes < bytes_max && entry.index() < to;
             bytes += size;
             more
         });
-        Place::Here(wanted.map(|(entry, _)| entry.clone()).collect())
+        Place::Cached(wanted.map(|(entry, _)| entry.clone()).collect())
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -136,14 +136,14 @@ impl Recent {
 }
 
 impl Inner {
-    fn make_room(&mut self) {
-        while self.bytes > KEPT_BYTES && self.first < self.written && !self.held.is_empty() {
+    fn evict(&mut self) {
+        while self.bytes > KEPT_BYTES && self.first < self.written && !self.entries.is_empty() {
             self.drop_first();
         }
     }
 
     fn drop_first(&mut self) {
-        if let Some((entry, bytes)) = self.held.pop_front() {
+        if let Some((entry, bytes)) = self.entries.pop_front() {
             self.first = entry.index() + 1;
             self.bytes -= bytes;
         }
@@ -155,23 +155,23 @@ impl Store {
     /// of the log. May stop early after about `bytes_max` bytes.
     pub async fn read(self: &Arc<Self>, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         'retry: loop {
-            let truncations = self.recent.lock().cuts;
+            let truncations = self.cache.lock().truncations;
             let (mut read, mut next): (Vec<Entry>, u64) = (Vec::new(), from);
             loop {
-                let (begin, end) = match self.recent.place(truncations, next, to, bytes_max) {
-                    Place::Cut => continue 'retry,
-                    Place::Here(rest) => {
+                let (begin, end) = match self.cache.lookup(truncations, next, to, bytes_max) {
+                    Place::Truncated => continue 'retry,
+                    Place::Cached(rest) => {
                         if follows(&read, &rest) {
                             read.extend(rest);
                             return Ok(read);
                         }
                         continue 'retry;
                     }
-                    Place::Database(begin, end) => (begin, end),
+                    Lookup::Database(begin, end) => (begin, end),
                 };
                 let store = self.clone();
-                let older = runtime::long(move || {
-                    let _no_removal = store.recent.in_database.read().unwrap_or_else(PoisonError::into_inner);
+                let older = runtime::run_blocking(move || {
+                    let _no_removal = store.cache.in_database.read().unwrap_or_else(PoisonError::into_inner);
                     store.entries(begin..end, bytes_max)
                 });
                 let older = older.await??;
@@ -182,7 +182,7 @@ impl Store {
                 let has_enough = older.last().is_some_and(|last| last.index() + 1 < end);
                 read.extend(older);
                 if has_enough {
-                    match self.recent.lock().cuts == truncations {
+                    match self.cache.lock().truncations == truncations {
                         true => return Ok(read),
                         false => continue 'retry,
                     }

@@ -15,10 +15,10 @@ use super::{Store, record};
 /// Size of one part, and of the largest entry that is stored as a single value.
 const PART_BYTES: usize = record::CONTENT_BYTES_MAX;
 /// First byte of a header. MessagePack never uses this byte, so a header cannot be mistaken for an entry.
-const HEAD: u8 = 0xc1;
+const HEADER_TAG: u8 = 0xc1;
 
 #[derive(Serialize, Deserialize)]
-struct Head {
+struct PartsHeader {
     parts: u32,
     bytes: u64,
     crc: u32,
@@ -37,8 +37,8 @@ pub fn insert(batch: &mut Batch, index: u64, content: &[u8]) -> io::Result<()> {
         batch.insert(&key, record::seal(&key, part)?);
         parts += 1;
     }
-    let header = Head { parts, bytes: content.len() as u64, crc: crc32fast::hash(content) };
-    let mut encoded = vec![HEAD];
+    let header = PartsHeader { parts, bytes: content.len() as u64, crc: crc32fast::hash(content) };
+    let mut encoded = vec![HEADER_TAG];
     encoded.extend(rmp_serde::to_vec_named(&header).map_err(io::Error::other)?);
     batch.insert(&key, record::seal(&key, &encoded)?);
     Ok(())
@@ -61,12 +61,12 @@ impl Store {
     /// Returns the encoded entry under `key`, reassembled from its parts if it has any.
     pub(super) fn entry_content(&self, key: &[u8], value: &[u8]) -> io::Result<Vec<u8>> {
         let content = record::unseal(key, value)?;
-        let Some(header) = head_of(key, content)? else { return Ok(content.to_vec()) };
+        let Some(header) = decode_header(key, content)? else { return Ok(content.to_vec()) };
         let index = index_of(key)?;
         let mut whole = Vec::new();
         for number in 0..header.parts {
             let key = part_key(index, number);
-            let part = self.base.get(Tree::Log, &key)?;
+            let part = self.backend.get(Tree::Log, &key)?;
             let part =
                 part.ok_or_else(|| damaged(format!("part {number} of log index {index} is missing")))?;
             whole.extend_from_slice(record::unseal(&key, &part)?);
@@ -82,25 +82,26 @@ impl Store {
     /// Removes parts that no header refers to.
     pub(super) fn drop_stray_parts(&self) -> io::Result<()> {
         let mut counted = None;
-        for pair in self.base.all(Tree::Log) {
+        for pair in self.backend.all(Tree::Log) {
             let (key, value) = pair?;
             let index = index_of(&key)?;
             if is_entry(&key) {
-                counted = head_of(&key, record::unseal(&key, &value)?)?.map(|header| (index, header.parts));
+                counted =
+                    decode_header(&key, record::unseal(&key, &value)?)?.map(|header| (index, header.parts));
                 continue;
             }
             let belongs_to =
                 |(entry_index, parts): (u64, u32)| entry_index == index && *key < part_key(index, parts)[..];
             if !counted.is_some_and(belongs_to) {
-                self.base.remove(Tree::Log, &key)?;
+                self.backend.remove(Tree::Log, &key)?;
             }
         }
         Ok(())
     }
 }
 
-fn head_of(key: &[u8], content: &[u8]) -> io::Result<Option<Head>> {
-    let Some((&HEAD, encoded)) = content.split_first() else { return Ok(None) };
+fn decode_header(key: &[u8], content: &[u8]) -> io::Result<Option<PartsHeader>> {
+    let Some((&HEADER_TAG, encoded)) = content.split_first() else { return Ok(None) };
     let header = rmp_serde::from_slice(encoded);
     header
         .map(Some)
@@ -160,13 +161,13 @@ mod tests {
             assert!(read == [entry(index, *bytes)], "index {index} is what was written");
         }
         log.truncate_after(Some(LogId::new_term_index(1, 3))).await.expect("truncate");
-        store.flusher().all(None).await.expect("flush");
+        store.flusher().flush(None).await.expect("flush");
         assert_eq!(store.last_log_id().expect("last").map(|id| id.index()), Some(3));
         log.blocking_append([entry(4, 100)]).await.expect("append where a large one was");
         log.purge(LogId::new_term_index(1, 2)).await.expect("purge");
-        store.flusher().all(None).await.expect("flush");
+        store.flusher().flush(None).await.expect("flush");
         assert_eq!(indexes(&store), [3, 4]);
-        let keys = store.base.all(Tree::Log).map(|pair| pair.expect("pair").0);
+        let keys = store.backend.all(Tree::Log).map(|pair| pair.expect("pair").0);
         let parts = keys.filter(|key| !is_entry(key)).count();
         // The entry is a little larger than its command.
         assert_eq!(parts, 200_100_usize.div_ceil(PART_BYTES), "only the parts of index 3 are left");
@@ -178,17 +179,20 @@ mod tests {
         let (store, mut log) = filled(folder.path()).await;
         // Simulate an interrupted truncation, which removes the header before the parts.
         log.truncate_after(Some(LogId::new_term_index(1, 3))).await.expect("truncate");
-        store.flusher().all(None).await.expect("flush");
+        store.flusher().flush(None).await.expect("flush");
         let part = part_key(4, 0);
-        store.base.insert(Tree::Log, &part, record::seal(&part, b"a part").expect("seal")).expect("insert");
+        store
+            .backend
+            .insert(Tree::Log, &part, record::seal(&part, b"a part").expect("seal"))
+            .expect("insert");
         assert_eq!(store.last_log_id().expect("last").map(|id| id.index()), Some(3));
         drop((store, log));
         let store = open(folder.path());
         assert_eq!(indexes(&store), [0, 1, 2, 3]);
-        assert!(store.base.get(Tree::Log, &part_key(4, 0)).expect("get").is_none(), "removed");
+        assert!(store.backend.get(Tree::Log, &part_key(4, 0)).expect("get").is_none(), "removed");
 
-        store.base.remove(Tree::Log, &part_key(3, 1)).expect("remove");
-        store.flusher().all(None).await.expect("flush");
+        store.backend.remove(Tree::Log, &part_key(3, 1)).expect("remove");
+        store.flusher().flush(None).await.expect("flush");
         drop(store);
         let error = Store::open(folder.path(), Arc::new(Fdatasync), Box::new(())).err().expect("damaged");
         assert!(format!("{error:?}").contains("part 1 of log index 3 is missing"), "{error:?}");

@@ -67,11 +67,11 @@ fn checksum(key: &[u8], content: &[u8]) -> u32 {
 }
 
 fn damaged(key: &[u8], what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("the value of key {} {what}", name(key)))
+    io::Error::new(io::ErrorKind::InvalidData, format!("the value of key {} {what}", format_key(key)))
 }
 
 /// Formats a key for an error message, as a name, a log index or hexadecimal bytes.
-fn name(key: &[u8]) -> String {
+fn format_key(key: &[u8]) -> String {
     if key.iter().all(|byte| byte.is_ascii_lowercase()) {
         return String::from_utf8_lossy(key).into_owned();
     }

@@ -10,21 +10,21 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use super::backend::{Base, Batch, Found, Pairs, Slots, Tree, damaged};
+use super::backend::{Batch, Pairs, SlotFile, StorageBackend, Tree, UnverifiedDatabase, damaged};
 use super::sync::{DurableSync, Job, Queue, Worker};
-use super::{StoreError, high_water, no_panic};
+use super::{StoreError, catch_sled_panic, high_water};
 
 /// Size of sled's page cache.
 const CACHE_BYTES: u64 = 16 * 1024 * 1024;
 
 /// How long to retry while sled's file lock is still held after its owner has closed the database.
-const LOCK_LINGERS: Duration = Duration::from_secs(2);
+const LOCK_RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// File name of the high-water mark.
-const MARK: &str = "mark";
+const HIGH_WATER_FILE: &str = "mark";
 
 /// An open database.
-struct OnSled {
+struct SledBackend {
     log: sled::Tree,
     meta: sled::Tree,
     snap: sled::Tree,
@@ -38,13 +38,13 @@ struct OnSled {
 
 /// Creates an empty database in `folder`, which must exist and be empty. The database is durable on return.
 pub fn create(folder: &Path) -> Result<(), StoreError> {
-    let mark = OpenOptions::new().write(true).create_new(true).open(folder.join(MARK))?;
+    let mark = OpenOptions::new().write(true).create_new(true).open(folder.join(HIGH_WATER_FILE))?;
     mark.write_all_at(&high_water::blank(), 0)?;
     let db = open_sled(folder)?;
     for tree in Tree::ALL {
-        db.open_tree(tree.name()).map_err(said)?;
+        db.open_tree(tree.name()).map_err(to_io_error)?;
     }
-    db.flush().map_err(said)?;
+    db.flush().map_err(to_io_error)?;
     drop((db, mark));
     for file in std::fs::read_dir(folder)? {
         File::open(file?.path())?.sync_all()?;
@@ -54,15 +54,15 @@ pub fn create(folder: &Path) -> Result<(), StoreError> {
 }
 
 /// Opens a database made by [`create`]. `guard` is kept for as long as the database is open.
-pub fn find(
+pub fn open_existing(
     folder: &Path,
     disk: Arc<dyn DurableSync>,
     guard: Box<dyn Send + Sync>,
-) -> Result<Found, StoreError> {
+) -> Result<UnverifiedDatabase, StoreError> {
     if !folder.join("db").is_file() {
         return Err(StoreError::Corrupt(format!("{} is missing", folder.join("db").display())));
     }
-    let mark = OpenOptions::new().read(true).write(true).open(folder.join(MARK));
+    let mark = OpenOptions::new().read(true).write(true).open(folder.join(HIGH_WATER_FILE));
     let mark = mark.map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => StoreError::Corrupt("its high-water mark is missing".to_owned()),
         _ => error.into(),
@@ -73,20 +73,21 @@ pub fn find(
             "the database is empty, though this directory was in use".to_owned(),
         ));
     }
-    let open = |tree: Tree| db.open_tree(tree.name()).map_err(said);
-    let (log, meta, snap) = no_panic(|| Ok((open(Tree::Log)?, open(Tree::Meta)?, open(Tree::Snap)?)))?;
+    let open = |tree: Tree| db.open_tree(tree.name()).map_err(to_io_error);
+    let (log, meta, snap) =
+        catch_sled_panic(|| Ok((open(Tree::Log)?, open(Tree::Meta)?, open(Tree::Snap)?)))?;
     let file = File::open(folder.join("db"))?;
     let folder = folder.to_owned();
-    Ok(Found {
-        base: Arc::new(OnSled { log, meta, snap, db, folder: folder.clone(), file, disk }),
+    Ok(UnverifiedDatabase {
+        base: Arc::new(SledBackend { log, meta, snap, db, folder: folder.clone(), file, disk }),
         mark: Box::new(mark),
-        queue: Box::new(|worker| Ok(Box::new(Thread::start(worker)?))),
+        queue: Box::new(|worker| Ok(Box::new(WriterThread::start(worker)?))),
         folder,
         guard,
     })
 }
 
-impl OnSled {
+impl SledBackend {
     fn tree(&self, tree: Tree) -> &sled::Tree {
         match tree {
             Tree::Log => &self.log,
@@ -96,9 +97,9 @@ impl OnSled {
     }
 }
 
-impl Base for OnSled {
+impl StorageBackend for SledBackend {
     fn get(&self, tree: Tree, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
-        Ok(self.tree(tree).get(key).map_err(said)?.map(|value| value.to_vec()))
+        Ok(self.tree(tree).get(key).map_err(to_io_error)?.map(|value| value.to_vec()))
     }
 
     fn write(&self, tree: Tree, batch: Batch) -> io::Result<()> {
@@ -110,7 +111,7 @@ impl Base for OnSled {
                 None => self.tree(tree).remove(key),
             }
             .map(drop)
-            .map_err(said);
+            .map_err(to_io_error);
         }
         let mut batch = sled::Batch::default();
         for (key, value) in changes {
@@ -119,24 +120,24 @@ impl Base for OnSled {
                 None => batch.remove(key),
             }
         }
-        self.tree(tree).apply_batch(batch).map_err(said)
+        self.tree(tree).apply_batch(batch).map_err(to_io_error)
     }
 
     fn range(&self, tree: Tree, from: Bound<Vec<u8>>, to: Bound<Vec<u8>>) -> Pairs<'_> {
         let pairs = self.tree(tree).range::<Vec<u8>, _>((from, to));
         Box::new(pairs.map(|pair| {
-            let (key, value) = pair.map_err(said)?;
+            let (key, value) = pair.map_err(to_io_error)?;
             Ok((key.to_vec(), value.to_vec()))
         }))
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.db.flush().map_err(said)?;
+        self.db.flush().map_err(to_io_error)?;
         self.disk.sync(&self.folder, &self.file)
     }
 
     fn bytes(&self) -> io::Result<u64> {
-        self.db.size_on_disk().map_err(said)
+        self.db.size_on_disk().map_err(to_io_error)
     }
 
     fn promised(&self, what: &'static str) {
@@ -144,7 +145,7 @@ impl Base for OnSled {
     }
 }
 
-impl Slots for File {
+impl SlotFile for File {
     fn read(&self) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; high_water::BYTES];
         self.read_exact_at(&mut bytes, 0).map_err(|error| damaged(error.to_string()))?;
@@ -163,17 +164,17 @@ impl Slots for File {
 /// The writer thread. It takes all queued jobs and processes them together, so the busier the log is, the
 /// more writers share one sync. Dropping it completes the queued jobs and joins the thread. The `Flusher`
 /// limits the length of the queue.
-struct Thread {
+struct WriterThread {
     queue: Mutex<Option<Sender<Job>>>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
-impl Thread {
+impl WriterThread {
     fn start(worker: Worker) -> io::Result<Self> {
         let (queue, jobs) = channel();
         let thread =
             std::thread::Builder::new().name("quorate-fsync".to_owned()).spawn(move || run(worker, &jobs))?;
-        Ok(Thread { queue: Mutex::new(Some(queue)), thread: Mutex::new(Some(thread)) })
+        Ok(WriterThread { queue: Mutex::new(Some(queue)), thread: Mutex::new(Some(thread)) })
     }
 }
 
@@ -183,7 +184,7 @@ fn run(mut worker: Worker, jobs: &Receiver<Job>) {
     }
 }
 
-impl Queue for Thread {
+impl Queue for WriterThread {
     fn push(&self, job: Job) -> Result<(), Job> {
         match &*self.queue.lock().unwrap_or_else(PoisonError::into_inner) {
             Some(queue) => queue.send(job).map_err(|error| error.0),
@@ -192,7 +193,7 @@ impl Queue for Thread {
     }
 }
 
-impl Drop for Thread {
+impl Drop for WriterThread {
     fn drop(&mut self) {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(thread) = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take() {
@@ -211,9 +212,9 @@ fn open_sled(folder: &Path) -> Result<sled::Db, StoreError> {
         .flush_every_ms(Some(1000));
     let began = Instant::now();
     loop {
-        match no_panic(|| Ok(config.open().map_err(said)?)) {
-            Err(StoreError::Io(error)) if is_locked(&error) && began.elapsed() < LOCK_LINGERS => {
-                std::thread::sleep(LOCK_LINGERS / 100);
+        match catch_sled_panic(|| Ok(config.open().map_err(to_io_error)?)) {
+            Err(StoreError::Io(error)) if is_locked(&error) && began.elapsed() < LOCK_RETRY_TIMEOUT => {
+                std::thread::sleep(LOCK_RETRY_TIMEOUT / 100);
             }
             opened => return opened,
         }
@@ -227,7 +228,7 @@ fn is_locked(error: &io::Error) -> bool {
     error.to_string().contains("could not acquire lock")
 }
 
-fn said(error: sled::Error) -> io::Error {
+fn to_io_error(error: sled::Error) -> io::Error {
     match error {
         sled::Error::Io(error) => error,
         sled::Error::Corruption { .. } | sled::Error::ReportableBug(_) => damaged(error.to_string()),

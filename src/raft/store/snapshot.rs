@@ -16,11 +16,11 @@ use super::{Store, record};
 use crate::raft::runtime;
 use crate::raft::types::SnapshotMeta;
 
-const HEAD: &[u8] = b"h";
+const HEADER_KEY: &[u8] = b"h";
 const CHUNK_BYTES: usize = record::CONTENT_BYTES_MAX;
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Head {
+struct SnapshotHeader {
     number: u64,
     meta: SnapshotMeta,
     chunks: u32,
@@ -34,19 +34,19 @@ impl Store {
     pub async fn save_snapshot(self: &Arc<Self>, meta: &SnapshotMeta, data: &Bytes) -> io::Result<()> {
         let _one_at_a_time = self.saving.lock().await;
         let (store, meta, content) = (self.clone(), meta.clone(), data.clone());
-        let Some(head) = runtime::long(move || store.write_chunks(meta, &content)).await?? else {
+        let Some(head) = runtime::run_blocking(move || store.write_chunks(meta, &content)).await?? else {
             return Ok(());
         };
-        self.flusher.all(None).await?;
-        let record = Batch::of(HEAD, record::encode(HEAD, &head)?);
-        self.flusher.all(Some(Work::Write(Tree::Snap, record))).await?;
+        self.flusher.flush(None).await?;
+        let record = Batch::single(HEADER_KEY, record::encode(HEADER_KEY, &head)?);
+        self.flusher.flush(Some(Work::Write(Tree::Snap, record))).await?;
         let store = self.clone();
-        runtime::long(move || store.drop_chunks_except(head.number)).await?
+        runtime::run_blocking(move || store.drop_chunks_except(head.number)).await?
     }
 
     /// Writes the chunks and returns their header, or `None` if the stored snapshot is at least as new.
-    fn write_chunks(&self, meta: SnapshotMeta, data: &Bytes) -> io::Result<Option<Head>> {
-        let old = self.head()?;
+    fn write_chunks(&self, meta: SnapshotMeta, data: &Bytes) -> io::Result<Option<SnapshotHeader>> {
+        let old = self.snapshot_header()?;
         if old.as_ref().is_some_and(|old| old.meta.last_log_id >= meta.last_log_id) {
             return Ok(None);
         }
@@ -54,20 +54,20 @@ impl Store {
         let mut chunks = 0;
         for chunk in data.chunks(CHUNK_BYTES) {
             let key = chunk_key(number, chunks);
-            self.base.insert(Tree::Snap, &key, record::seal(&key, chunk)?)?;
+            self.backend.insert(Tree::Snap, &key, record::seal(&key, chunk)?)?;
             chunks += 1;
         }
         let crc = crc32fast::hash(data);
-        Ok(Some(Head { number, meta, chunks, bytes: data.len() as u64, crc }))
+        Ok(Some(SnapshotHeader { number, meta, chunks, bytes: data.len() as u64, crc }))
     }
 
     /// Reads the snapshot, if there is one.
     pub fn snapshot(&self) -> io::Result<Option<(SnapshotMeta, Bytes)>> {
-        let Some(head) = self.head()? else { return Ok(None) };
+        let Some(head) = self.snapshot_header()? else { return Ok(None) };
         let mut data = Vec::with_capacity(usize::try_from(head.bytes).unwrap_or(0));
         for index in 0..head.chunks {
             let key = chunk_key(head.number, index);
-            let value = self.base.get(Tree::Snap, &key)?.ok_or_else(|| {
+            let value = self.backend.get(Tree::Snap, &key)?.ok_or_else(|| {
                 damaged(format!("chunk {index} of {} of the snapshot is missing", head.chunks))
             })?;
             data.extend_from_slice(record::unseal(&key, &value)?);
@@ -80,19 +80,19 @@ impl Store {
 
     /// Removes what an interrupted save left behind.
     pub(super) fn drop_stray_chunks(&self) -> io::Result<()> {
-        self.drop_chunks_except(self.head()?.map_or(0, |head| head.number))
+        self.drop_chunks_except(self.snapshot_header()?.map_or(0, |head| head.number))
     }
 
-    fn head(&self) -> io::Result<Option<Head>> {
-        self.base.get(Tree::Snap, HEAD)?.map(|value| record::decode(HEAD, &value)).transpose()
+    fn snapshot_header(&self) -> io::Result<Option<SnapshotHeader>> {
+        self.backend.get(Tree::Snap, HEADER_KEY)?.map(|value| record::decode(HEADER_KEY, &value)).transpose()
     }
 
     fn drop_chunks_except(&self, number: u64) -> io::Result<()> {
         let kept = chunk_prefix(number);
-        for pair in self.base.all(Tree::Snap) {
+        for pair in self.backend.all(Tree::Snap) {
             let (key, _) = pair?;
-            if key != HEAD && !key.starts_with(&kept) {
-                self.base.remove(Tree::Snap, &key)?;
+            if key != HEADER_KEY && !key.starts_with(&kept) {
+                self.backend.remove(Tree::Snap, &key)?;
             }
         }
         Ok(())

@@ -11,23 +11,23 @@ use tempfile::TempDir;
 use super::Store;
 use super::log::LogStore;
 use super::sync::Fdatasync;
-use crate::raft::machine::{Applied, Machine};
+use crate::raft::machine::{AppliedState, StateMachine};
 use crate::raft::types::Types;
 
 struct OnDisk;
 
-impl StoreBuilder<Types, LogStore, Machine, TempDir> for OnDisk {
-    async fn build(&self) -> Result<(TempDir, LogStore, Machine), StorageError<Types>> {
+impl StoreBuilder<Types, LogStore, StateMachine, TempDir> for OnDisk {
+    async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), StorageError<Types>> {
         build().map_err(|error| StorageError::read(Types::err_from_error(&error)))
     }
 }
 
-fn build() -> io::Result<(TempDir, LogStore, Machine)> {
+fn build() -> io::Result<(TempDir, LogStore, StateMachine)> {
     let folder = tempfile::tempdir()?;
     let failed = |error| io::Error::other(format!("{error:?}"));
     Store::create(folder.path()).map_err(failed)?;
     let (store, _closed) = Store::open(folder.path(), Arc::new(Fdatasync), Box::new(())).map_err(failed)?;
-    let machine = Machine::restore(store.clone(), Applied::new())?;
+    let machine = StateMachine::restore(store.clone(), AppliedState::new())?;
     Ok((folder, LogStore::new(store)?, machine))
 }
 

@@ -15,9 +15,9 @@ use std::time::Instant;
 use openraft::storage::IOFlushed;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use super::backend::{Base, Batch, StartQueue, Tree};
-use super::high_water::{HighWater, MarkFile};
-use super::log_cache::Recent;
+use super::backend::{Batch, StartQueue, StorageBackend, Tree};
+use super::high_water::{HighWater, HighWaterFile};
+use super::log_cache::LogCache;
 use super::{PURGED, log, record};
 use crate::raft::types::{LogId, Types, Vote};
 
@@ -61,7 +61,7 @@ struct Counters {
 /// A queued write and the waiter to notify when it is durable.
 pub struct Job {
     work: Option<Work>,
-    wait: Wait,
+    wait: Waiter,
     /// The job's share of the queue's capacity, released when the job is dropped.
     _permit: OwnedSemaphorePermit,
 }
@@ -78,21 +78,21 @@ pub enum Work {
     Purge(LogId),
 }
 
-enum Wait {
+enum Waiter {
     /// An append. `truncations` is the number of truncations before it.
     Append {
         last: Option<LogId>,
-        cuts: u64,
+        truncations: u64,
         done: IOFlushed<Types>,
     },
     Vote {
         vote: Vote,
         done: oneshot::Sender<io::Result<()>>,
     },
-    Plain {
+    Other {
         done: oneshot::Sender<io::Result<()>>,
     },
-    Nobody,
+    Detached,
 }
 
 /// A FIFO queue of jobs. Dropping it completes the queued jobs.
@@ -102,35 +102,35 @@ pub trait Queue: Send + Sync {
 }
 
 /// Maximum number of unfinished jobs. Further writers wait for a permit.
-const PLACES: usize = 4096;
+const JOBS_MAX: usize = 4096;
 
 /// The handle for queueing writes.
 pub struct Flusher {
     queue: Box<dyn Queue>,
     counters: Arc<Counters>,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 impl Flusher {
     /// Starts the worker for the database in `folder`. The worker reports written entries to `cache`.
     pub fn start(
         folder: &Path,
-        backend: Arc<dyn Base>,
-        mark: MarkFile,
-        cache: Arc<Recent>,
+        backend: Arc<dyn StorageBackend>,
+        mark: HighWaterFile,
+        cache: Arc<LogCache>,
         queue: StartQueue,
     ) -> io::Result<Self> {
         let counters = Arc::new(Counters::default());
         let worker = Worker {
             folder: folder.to_owned(),
-            base: backend,
+            backend,
             mark,
-            recent: cache,
+            cache,
             counters: counters.clone(),
-            cuts: 0,
+            truncations: 0,
             failed: None,
         };
-        Ok(Flusher { queue: queue(worker)?, counters, places: Arc::new(Semaphore::new(PLACES)) })
+        Ok(Flusher { queue: queue(worker)?, counters, permits: Arc::new(Semaphore::new(JOBS_MAX)) })
     }
 
     /// Queues log entries that end with `last`. `done` is completed when they are durable.
@@ -142,8 +142,8 @@ impl Flusher {
         done: IOFlushed<Types>,
     ) {
         let work = Some(Work::Append(entries, last, truncations));
-        if let Err(Wait::Append { done, .. }) =
-            self.push(work, Wait::Append { last, cuts: truncations, done }).await
+        if let Err(Waiter::Append { done, .. }) =
+            self.push(work, Waiter::Append { last, cuts: truncations, done }).await
         {
             done.io_completed(Err(stopped()));
         }
@@ -151,17 +151,17 @@ impl Flusher {
 
     /// Writes a vote and waits until it is durable.
     pub async fn vote(&self, record: Batch, vote: Vote) -> io::Result<()> {
-        self.wait(Some(Work::Write(Tree::Meta, record)), |done| Wait::Vote { vote, done }).await
+        self.wait(Some(Work::Write(Tree::Meta, record)), |done| Waiter::Vote { vote, done }).await
     }
 
     /// Waits until `work` and all earlier writes are durable.
-    pub async fn all(&self, work: Option<Work>) -> io::Result<()> {
-        self.wait(work, |done| Wait::Plain { done }).await
+    pub async fn flush(&self, work: Option<Work>) -> io::Result<()> {
+        self.wait(work, |done| Wait::Other { done }).await
     }
 
     /// Queues a change without waiting for it to be written or synced.
     pub async fn write(&self, work: Work) -> io::Result<()> {
-        self.push(Some(work), Wait::Nobody).await.map_err(|_| stopped())
+        self.push(Some(work), Wait::Detached).await.map_err(|_| stopped())
     }
 
     pub fn stats(&self) -> SyncStats {
@@ -175,13 +175,13 @@ impl Flusher {
     /// Returns the number of completed batches and whether jobs are pending. If jobs are pending and the
     /// number stops growing, the disk has stalled.
     pub fn progress(&self) -> (u64, bool) {
-        (self.counters.rounds.load(Ordering::Relaxed), self.places.available_permits() < PLACES)
+        (self.counters.rounds.load(Ordering::Relaxed), self.permits.available_permits() < JOBS_MAX)
     }
 
     async fn wait(
         &self,
         work: Option<Work>,
-        wait: impl FnOnce(oneshot::Sender<io::Result<()>>) -> Wait,
+        wait: impl FnOnce(oneshot::Sender<io::Result<()>>) -> Waiter,
     ) -> io::Result<()> {
         let (done, completion) = oneshot::channel();
         if self.push(work, wait(done)).await.is_err() {
@@ -191,8 +191,8 @@ impl Flusher {
     }
 
     /// Queues a job, or returns its waiter if the store is closed.
-    async fn push(&self, work: Option<Work>, wait: Wait) -> Result<(), Wait> {
-        let _permit = self.places.clone().acquire_owned().await.expect("the semaphore is never closed");
+    async fn push(&self, work: Option<Work>, wait: Waiter) -> Result<(), Waiter> {
+        let _permit = self.permits.clone().acquire_owned().await.expect("the semaphore is never closed");
         self.queue.push(Job { work, wait, _permit }).map_err(|job| job.wait)
     }
 }
@@ -200,12 +200,12 @@ impl Flusher {
 /// The worker that writes jobs, syncs them and notifies their waiters.
 pub struct Worker {
     folder: std::path::PathBuf,
-    base: Arc<dyn Base>,
-    mark: MarkFile,
-    recent: Arc<Recent>,
+    backend: Arc<dyn StorageBackend>,
+    mark: HighWaterFile,
+    cache: Arc<LogCache>,
     counters: Arc<Counters>,
     /// Number of times that the log has been truncated.
-    cuts: u64,
+    truncations: u64,
     failed: Option<(io::ErrorKind, String)>,
 }
 
@@ -214,14 +214,14 @@ impl Worker {
     pub fn write(&mut self, batch: &mut [Job]) {
         for work in batch.iter_mut().filter_map(|job| job.work.take()) {
             let result = if self.failed.is_none() { self.change(work) } else { Ok(()) };
-            self.note(result);
+            self.record_failure(result);
         }
     }
 
     /// Writes the jobs, syncs once if any has a waiter, and completes them.
     pub fn work(&mut self, mut batch: Vec<Job>) {
         self.write(&mut batch);
-        if batch.iter().any(|job| !matches!(job.wait, Wait::Nobody)) {
+        if batch.iter().any(|job| !matches!(job.wait, Wait::Detached)) {
             self.make_durable(&batch);
         }
         for job in batch {
@@ -232,29 +232,29 @@ impl Worker {
 
     fn change(&mut self, work: Work) -> io::Result<()> {
         match work {
-            Work::Write(tree, batch) => self.base.write(tree, batch),
+            Work::Write(tree, batch) => self.backend.write(tree, batch),
             Work::Append(entries, last, truncations) => {
-                self.base.write(Tree::Log, entries)?;
-                self.recent.written(last.map_or(0, |last| last.index() + 1), truncations);
+                self.backend.write(Tree::Log, entries)?;
+                self.cache.written(last.map_or(0, |last| last.index() + 1), truncations);
                 Ok(())
             }
-            Work::Cut(last) => self.cut(last),
+            Work::Cut(last) => self.truncate(last),
             Work::Purge(upto) => {
-                self.base.insert(Tree::Meta, PURGED, record::encode(PURGED, &upto)?)?;
+                self.backend.insert(Tree::Meta, PURGED, record::encode(PURGED, &upto)?)?;
                 // The marker and the entries are in different trees, so only this sync guarantees that the
                 // marker reaches the disk first.
-                self.base.sync()?;
+                self.backend.sync()?;
                 self.remove(0, Some(upto.index() + 1))
             }
         }
     }
 
     /// Truncates the log. The high-water mark is lowered durably first, so that it is never ahead of the log.
-    fn cut(&mut self, last: Option<LogId>) -> io::Result<()> {
-        self.cuts += 1;
+    fn truncate(&mut self, last: Option<LogId>) -> io::Result<()> {
+        self.truncations += 1;
         let mut mark = self.mark.get();
-        if mark.last > last.as_ref().map(HighWater::of_log) {
-            mark.last = last.as_ref().map(HighWater::of_log);
+        if mark.last > last.as_ref().map(HighWater::log_fields) {
+            mark.last = last.as_ref().map(HighWater::log_fields);
             self.mark.set(mark)?;
             self.mark.sync()?;
         }
@@ -262,8 +262,8 @@ impl Worker {
     }
 
     fn remove(&self, from: u64, to: Option<u64>) -> io::Result<()> {
-        let _nobody_reads = self.recent.in_database.write().unwrap_or_else(PoisonError::into_inner);
-        log::remove(&*self.base, from, to)
+        let _nobody_reads = self.cache.in_database.write().unwrap_or_else(PoisonError::into_inner);
+        log::remove(&*self.backend, from, to)
     }
 
     fn make_durable(&mut self, batch: &[Job]) {
@@ -271,56 +271,56 @@ impl Worker {
             return;
         }
         let begun = Instant::now();
-        let result = self.base.sync().and_then(|()| self.raise_mark(batch));
+        let result = self.backend.sync().and_then(|()| self.raise_high_water_mark(batch));
         let took = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
         self.counters.count.fetch_add(1, Ordering::Relaxed);
         self.counters.last_us.store(took, Ordering::Relaxed);
         self.counters.max_us.fetch_max(took, Ordering::Relaxed);
-        self.note(result);
+        self.record_failure(result);
     }
 
-    fn note(&mut self, result: io::Result<()>) {
+    fn record_failure(&mut self, result: io::Result<()>) {
         if let Err(error) = result {
             tracing::error!(folder = %self.folder.display(), %error, "writing to the Raft log failed; this node will stop");
             self.failed = Some((error.kind(), format!("{}: write failed: {error}", self.folder.display())));
         }
     }
 
-    fn raise_mark(&mut self, batch: &[Job]) -> io::Result<()> {
+    fn raise_high_water_mark(&mut self, batch: &[Job]) -> io::Result<()> {
         let mut mark = self.mark.get();
         for job in batch {
             match &job.wait {
                 // An append that was followed by a truncation may no longer be in the log, so it does not
                 // count.
-                Wait::Append { last: Some(last), cuts: truncations, .. } if *truncations == self.cuts => {
-                    mark.last = Some(HighWater::of_log(last));
+                Waiter::Append { last: Some(last), truncations, .. } if *truncations == self.truncations => {
+                    mark.last = Some(HighWater::log_fields(last));
                 }
-                Wait::Vote { vote, .. } => mark.vote = Some(HighWater::of_vote(vote)),
-                Wait::Append { .. } | Wait::Plain { .. } | Wait::Nobody => {}
+                Waiter::Vote { vote, .. } => mark.vote = Some(HighWater::vote_fields(vote)),
+                Waiter::Append { .. } | Wait::Other { .. } | Wait::Detached => {}
             }
         }
         if mark != self.mark.get() { self.mark.set(mark) } else { Ok(()) }
     }
 
-    fn complete(&self, wait: Wait) {
+    fn complete(&self, wait: Waiter) {
         let result = match &self.failed {
             None => Ok(()),
             Some((kind, what)) => Err(io::Error::new(*kind, what.clone())),
         };
         match wait {
-            Wait::Append { done, .. } => {
-                self.base.promised("append");
+            Waiter::Append { done, .. } => {
+                self.backend.promised("append");
                 done.io_completed(result);
             }
-            Wait::Vote { done, .. } => {
-                self.base.promised("vote");
+            Waiter::Vote { done, .. } => {
+                self.backend.promised("vote");
                 // The waiter may have been dropped, which does not affect durability.
                 let _ = done.send(result);
             }
-            Wait::Plain { done } => {
+            Wait::Other { done } => {
                 let _ = done.send(result);
             }
-            Wait::Nobody => {}
+            Wait::Detached => {}
         }
     }
 }

@@ -18,12 +18,15 @@ pub fn verify(store: &Store, high_water: HighWater) -> Result<(), StoreError> {
     store.generation()?;
     let covered = snapshot(store)?;
     if purged > covered {
-        let what =
-            format!("the log is purged up to {}, but the snapshot ends at {}", show(&purged), show(&covered));
+        let what = format!(
+            "the log is purged up to {}, but the snapshot ends at {}",
+            format_index(&purged),
+            format_index(&covered)
+        );
         return Err(StoreError::Corrupt(what));
     }
-    let last = entries(store, purged, high_water)?;
-    not_behind(high_water, last, vote)?;
+    let last = verify_entries(store, purged, high_water)?;
+    check_not_behind(high_water, last, vote)?;
     finish_purge(store, purged)?;
     store.drop_stray_chunks()?;
     store.drop_stray_parts()?;
@@ -38,19 +41,23 @@ fn finish_purge(store: &Store, purged: Option<LogId>) -> Result<(), StoreError> 
     let Some(purged) = purged else { return Ok(()) };
     // The range extends to the next entry's key, so that it includes the parts of the last entry.
     let end = Bound::Excluded(purged.index().saturating_add(1).to_be_bytes().to_vec());
-    for pair in store.base.range(Tree::Log, Bound::Unbounded, end) {
-        store.base.remove(Tree::Log, &pair?.0)?;
+    for pair in store.backend.range(Tree::Log, Bound::Unbounded, end) {
+        store.backend.remove(Tree::Log, &pair?.0)?;
     }
     Ok(())
 }
 
 /// Checks every entry's checksum, and that indexes are contiguous and terms never decrease. Returns the last
 /// log id.
-fn entries(store: &Store, purged: Option<LogId>, high_water: HighWater) -> Result<Option<LogId>, StoreError> {
+fn verify_entries(
+    store: &Store,
+    purged: Option<LogId>,
+    high_water: HighWater,
+) -> Result<Option<LogId>, StoreError> {
     let mut before = purged;
     let begin = purged.map_or(0, |id| id.index() + 1);
     let begin = Bound::Included(begin.to_be_bytes().to_vec());
-    for pair in store.base.range(Tree::Log, begin, Bound::Unbounded) {
+    for pair in store.backend.range(Tree::Log, begin, Bound::Unbounded) {
         let (key, value) = pair?;
         if !parts::is_entry(&key) {
             continue;
@@ -79,18 +86,22 @@ fn entries(store: &Store, purged: Option<LogId>, high_water: HighWater) -> Resul
     Ok(before)
 }
 
-fn not_behind(high_water: HighWater, last: Option<LogId>, vote: Option<Vote>) -> Result<(), StoreError> {
+fn check_not_behind(
+    high_water: HighWater,
+    last: Option<LogId>,
+    vote: Option<Vote>,
+) -> Result<(), StoreError> {
     if let Some((term, index)) = high_water.last
         && last.is_none_or(|last| last.index() < index)
     {
         let what = format!(
             "the log ends at {}, but entries up to index {index} of term {term} were acknowledged",
-            show(&last)
+            format_index(&last)
         );
         return Err(StoreError::Corrupt(what));
     }
-    let now = vote.as_ref().map(HighWater::of_vote);
-    if high_water.vote.is_some_and(|high_water| now.is_none_or(|now| forgot(high_water, now))) {
+    let now = vote.as_ref().map(HighWater::vote_fields);
+    if high_water.vote.is_some_and(|high_water| now.is_none_or(|now| vote_was_lost(high_water, now))) {
         let what = format!(
             "the stored vote is {now:?}, but {:?} was acknowledged (term, node, committed)",
             high_water.vote
@@ -102,12 +113,12 @@ fn not_behind(high_water: HighWater, last: Option<LogId>, vote: Option<Vote>) ->
 
 /// Returns whether the vote `stored` shows that the node has forgotten its earlier vote `synced`. Within one
 /// term, a vote may only change to a committed vote for the elected leader, whichever node it was for before.
-fn forgot(synced: (u64, u64, bool), stored: (u64, u64, bool)) -> bool {
+fn vote_was_lost(synced: (u64, u64, bool), stored: (u64, u64, bool)) -> bool {
     let learned_leader = !synced.2 && stored.2;
     stored.0 < synced.0 || stored.0 == synced.0 && stored != synced && !learned_leader
 }
 
-fn show(id: &Option<LogId>) -> String {
+fn format_index(id: &Option<LogId>) -> String {
     id.map_or_else(|| "no index".to_owned(), |id| format!("index {}", id.index()))
 }
 
@@ -129,7 +140,7 @@ mod tests {
             (leader, (3, 4, false)),
             (given, (3, 5, false)),
         ] {
-            assert!(!forgot(synced, stored), "{synced:?} then {stored:?}");
+            assert!(!vote_was_lost(synced, stored), "{synced:?} then {stored:?}");
         }
         for (synced, stored) in [
             (given, to_another),
@@ -138,7 +149,7 @@ mod tests {
             (leader, other_leader),
             ((3, 4, false), leader),
         ] {
-            assert!(forgot(synced, stored), "{synced:?} then {stored:?}");
+            assert!(vote_was_lost(synced, stored), "{synced:?} then {stored:?}");
         }
     }
 }

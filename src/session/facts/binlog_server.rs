@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{channels, parse::Answers};
+use super::{channels, parse::PartResults};
 use crate::{
     model::{
         facts::{Channel, Receiver, SemiSync, ServerFacts},
@@ -28,11 +28,11 @@ pub(super) async fn read(session: &mut Session, timeout: Duration) -> Result<Ser
 /// Builds the facts from two result sets: the server id and the channel status.
 fn facts(version: Version, sets: &[ResultSet]) -> Result<ServerFacts, SessionError> {
     let parts = [Part::Variables, Part::Channels].map(|part| (part, String::new()));
-    let results = Answers::new(Flavor::MariaDb, &parts, sets);
-    let server_id = results.of(Part::Variables).and_then(|set| set.first()?.only()?.parse().ok());
+    let results = PartResults::new(Flavor::MariaDb, &parts, sets);
+    let server_id = results.get(Part::Variables).and_then(|set| set.first()?.only()?.parse().ok());
     let server_id =
         server_id.ok_or_else(|| SessionError::Protocol("the server returned no server_id".into()))?;
-    let status = results.of(Part::Channels).and_then(ResultSet::first);
+    let status = results.get(Part::Channels).and_then(ResultSet::first);
     let error = status.and_then(|row| channels::error(&row, "last_errno", "last_error"));
     let channels: Vec<Channel> =
         channels::read(&results)?.into_iter().map(|reported| channel(reported, error.clone())).collect();

@@ -1,11 +1,11 @@
 //! Parses the replication channels from `SHOW REPLICA STATUS` and its equivalents.
 
-use super::parse::{Answers, uuid};
+use super::parse::{PartResults, uuid};
 use crate::{
     model::{
         address::Address,
         facts::{Channel, Receiver},
-        text::{is_plain, tame},
+        text::{is_printable, sanitize_text},
     },
     session::{ResultSet, Row, SessionError, dialect::Part},
 };
@@ -35,23 +35,24 @@ const FILE_MAX: usize = 512;
 const AHEAD_MAX_US: i64 = 1_000_000;
 
 /// Parses all channels, except the internal ones of Group Replication.
-pub(super) fn read(results: &Answers<'_>) -> Result<Vec<Channel>, SessionError> {
-    let Some(set) = results.of(Part::Channels) else { return Ok(Vec::new()) };
+pub(super) fn read(results: &PartResults<'_>) -> Result<Vec<Channel>, SessionError> {
+    let Some(set) = results.get(Part::Channels) else { return Ok(Vec::new()) };
     let mut channels = Vec::new();
     for row in set.rows() {
         let name = row.get("channel_name").or_else(|| row.get("connection_name")).unwrap_or_default();
-        let Some(host) = row.filled("source_host").filter(|_| !name.starts_with("group_replication_")) else {
+        let Some(host) = row.non_empty("source_host").filter(|_| !name.starts_with("group_replication_"))
+        else {
             continue;
         };
         let invalid = |what: &str, value: &str| {
-            let value = tame(value, 60);
+            let value = sanitize_text(value, 60);
             SessionError::Protocol(format!(
                 "the server reported `{value}` as the {what} of a replication channel"
             ))
         };
-        let source = Address::told(host, row.number("source_port").unwrap_or(3306))
+        let source = Address::from_reported(host, row.number("source_port").unwrap_or(3306))
             .ok_or_else(|| invalid("source", host))?;
-        if name.chars().count() > NAME_MAX || !name.chars().all(is_plain) {
+        if name.chars().count() > NAME_MAX || !name.chars().all(is_printable) {
             return Err(invalid("name", name));
         }
         channels.push(channel(results, &row, name, source)?);
@@ -60,13 +61,13 @@ pub(super) fn read(results: &Answers<'_>) -> Result<Vec<Channel>, SessionError> 
 }
 
 fn channel(
-    results: &Answers<'_>,
+    results: &PartResults<'_>,
     row: &Row<'_>,
     name: &str,
     source: Address,
 ) -> Result<Channel, SessionError> {
     let heartbeat = results
-        .of(Part::Heartbeats)
+        .get(Part::Heartbeats)
         .and_then(|set: &ResultSet| set.rows().find(|row| row.get("channel_name") == Some(name)));
     let received = row.get("retrieved_gtid_set").or_else(|| row.get("gtid_io_pos")).unwrap_or_default();
     let by_gtid = match row.get("using_gtid") {
@@ -96,17 +97,17 @@ fn channel(
         lag_by: Default::default(),
         delay_s: row.number("sql_delay").unwrap_or(0),
         heartbeat_period_ms: period_s.map(|s| (s * 1000.0).round() as u64),
-        heartbeats: match answers_mariadb(row) {
+        heartbeats: match is_mariadb_status(row) {
             true => row.number("replica_received_heartbeats"),
             false => heartbeat.and_then(|row| row.number("heartbeats")),
         },
         heartbeat_age_ms: age_us.map(|us| u64::try_from(us / 1000).unwrap_or(0)),
-        filtered: FILTERS.iter().any(|name| row.filled(name).is_some()),
+        filtered: FILTERS.iter().any(|name| row.non_empty(name).is_some()),
         tls: row.switch("source_ssl_allowed") == Some(true),
     })
 }
 
-fn answers_mariadb(row: &Row<'_>) -> bool {
+fn is_mariadb_status(row: &Row<'_>) -> bool {
     row.get("replica_received_heartbeats").is_some()
 }
 
@@ -125,5 +126,5 @@ pub(super) fn error(row: &Row<'_>, number: &str, text: &str) -> Option<(u32, Str
 }
 
 fn position(row: &Row<'_>, file: &str, offset: &str) -> (String, u64) {
-    (row.words(file, FILE_MAX), row.number(offset).unwrap_or(0))
+    (row.sanitized(file, FILE_MAX), row.number(offset).unwrap_or(0))
 }

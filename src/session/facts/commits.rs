@@ -3,7 +3,7 @@
 //! Sessions behind `FLUSH TABLES WITH READ LOCK`, `BACKUP STAGE` or `LOCK INSTANCE` wait for a metadata lock before their
 //! commit begins. They have other states, and are not selected.
 
-use super::parse::Answers;
+use super::parse::PartResults;
 use crate::{
     model::commits::{CommitQueue, CommittingSession, TransactionSize},
     session::{
@@ -31,16 +31,16 @@ pub(super) fn statements(profile: &Profile, with_sizes: bool) -> Vec<(Part, Stri
     );
     let mut all = vec![(Part::Commits, sessions)];
     all.extend(with_sizes.then(|| (Part::Transactions, TRANSACTIONS.to_owned())));
-    all.retain(|(part, _)| !profile.without.contains(part));
+    all.retain(|(part, _)| !profile.skipped.contains(part));
     all
 }
 
 /// Returns the sample, or `None` if the reading did not include one.
-pub(super) fn read(results: &Answers<'_>) -> Option<CommitQueue> {
-    let listed = results.of(Part::Commits)?;
+pub(super) fn read(results: &PartResults<'_>) -> Option<CommitQueue> {
+    let listed = results.get(Part::Commits)?;
     let is_held_back = |row: &Row<'_>| row.switch("held_back") == Some(true);
     let size_of = |id: u64| {
-        let row = results.of(Part::Transactions)?.rows().find(|row| row.number("id") == Some(id))?;
+        let row = results.get(Part::Transactions)?.rows().find(|row| row.number("id") == Some(id))?;
         Some(TransactionSize { rows: row.number("changed")?, age_s: row.number("age_s").unwrap_or(0) })
     };
     let session = |row: Row<'_>| {

@@ -1,11 +1,11 @@
 //! Parses a server's binlog filters, the start of its binlogs and its scheduled events from the results of an
 //! inventory.
 
-use super::parse::Answers;
+use super::parse::PartResults;
 use crate::{
     model::{
         gtid::GtidSet,
-        inventory::{EventStatus, Routine, ScheduledEvent},
+        inventory::{EventStatus, FiltersAndEvents, ScheduledEvent},
     },
     session::{ResultSet, Row, dialect::Part},
 };
@@ -23,12 +23,12 @@ pub(crate) const EVENTS: &str = "SELECT UNIX_TIMESTAMP() AS now_s, @@read_only A
     FROM (SELECT 1) AS this_server LEFT JOIN information_schema.EVENTS ON TRUE";
 
 /// Returns `None` if the probe was not an inventory.
-pub(super) fn read(results: &Answers<'_>) -> Option<Routine> {
-    let (filters, listed) = (results.of(Part::BinlogFilters), results.of(Part::Events));
+pub(super) fn read(results: &PartResults<'_>) -> Option<FiltersAndEvents> {
+    let (filters, listed) = (results.get(Part::BinlogFilters), results.get(Part::Events));
     filters.or(listed)?;
     let status = filters.and_then(ResultSet::first);
     let filter = |column: &str| {
-        let names = status.as_ref()?.words(column, FILTER_MAX);
+        let names = status.as_ref()?.sanitized(column, FILTER_MAX);
         (!names.is_empty()).then(|| format!("{column}={names}"))
     };
     let unlogged: Vec<String> =
@@ -36,7 +36,7 @@ pub(super) fn read(results: &Answers<'_>) -> Option<Routine> {
     let server = listed.and_then(ResultSet::first);
     let read_at_s = server.and_then(|row| row.number("now_s"));
     let is_writable = server.and_then(|row| row.switch("read_only")) == Some(false);
-    Some(Routine {
+    Some(FiltersAndEvents {
         unlogged: unlogged.join(", "),
         events: listed.map(events).unwrap_or_default(),
         read_at_s,
@@ -76,9 +76,9 @@ fn event(row: &Row<'_>) -> Option<ScheduledEvent> {
 
 /// Returns the position before the first transaction that a MariaDB server ever logged. In a domain in which it has logged nothing,
 /// that is its `gtid_slave_pos`.
-fn binlogs_begin_after(results: &Answers<'_>) -> Option<GtidSet> {
-    let first_events = results.of(Part::Purged)?;
-    let variables = results.of(Part::Variables)?.first()?;
+fn binlogs_begin_after(results: &PartResults<'_>) -> Option<GtidSet> {
+    let first_events = results.get(Part::Purged)?;
+    let variables = results.get(Part::Variables)?.first()?;
     let domain = |gtid: &str| gtid.trim().split('-').next().map(str::to_owned);
     let logged: Vec<String> = variables.get("gtid_binlog_state")?.split(',').filter_map(domain).collect();
     let applied = variables.get("gtid_replica_pos")?.split(',');

@@ -7,9 +7,9 @@ use crate::{
         address::Address,
         facts::{DumpClient, ListedReplica, SemiSync, ServerFacts},
         gtid::GtidSet,
-        ownership::Claim,
+        ownership::OwnershipMarker,
         server::{Flavor, Identity, Version},
-        text::{is_uuid, tame},
+        text::{is_uuid, sanitize_text},
     },
     session::{
         ResultSet, Row, SessionError,
@@ -26,18 +26,18 @@ const NAME_MAX: usize = 255;
 const HOSTS_MAX: usize = 9;
 
 /// The result sets of one reading, looked up by the [`Part`] that produced them.
-pub(super) struct Answers<'a> {
+pub(super) struct PartResults<'a> {
     flavor: Flavor,
     parts: &'a [(Part, String)],
     sets: &'a [ResultSet],
 }
 
-impl<'a> Answers<'a> {
+impl<'a> PartResults<'a> {
     pub(super) fn new(flavor: Flavor, parts: &'a [(Part, String)], sets: &'a [ResultSet]) -> Self {
         Self { flavor, parts, sets }
     }
 
-    pub(super) fn of(&self, part: Part) -> Option<&'a ResultSet> {
+    pub(super) fn get(&self, part: Part) -> Option<&'a ResultSet> {
         self.sets.get(self.parts.iter().position(|(p, _)| *p == part)?)
     }
 
@@ -58,10 +58,10 @@ pub(super) fn facts(
         let what = format!("the server returned {} results for {} statements", sets.len(), parts.len());
         return Err(SessionError::Protocol(what));
     }
-    let results = Answers::new(profile.flavor, parts, sets);
+    let results = PartResults::new(profile.flavor, parts, sets);
     let variables =
-        results.of(Part::Variables).and_then(ResultSet::first).ok_or_else(|| missing("variables"))?;
-    let status = Status(results.of(Part::Status));
+        results.get(Part::Variables).and_then(ResultSet::first).ok_or_else(|| missing("variables"))?;
+    let status = Status(results.get(Part::Status));
     let needed = |name: &str| variables.switch(name).ok_or_else(|| missing(name));
     let version: Version = variables
         .get("version")
@@ -93,34 +93,35 @@ pub(super) fn facts(
         purged,
         log_bin: needed("log_bin")?,
         log_replica_updates: needed("log_replica_updates")?,
-        binlog_format: Some(variables.words("binlog_format", NAME_MAX)).filter(|format| !format.is_empty()),
+        binlog_format: Some(variables.sanitized("binlog_format", NAME_MAX))
+            .filter(|format| !format.is_empty()),
         semi_sync: semi_sync(profile.flavor, &variables, &status),
         connections,
         channels: channels::read(&results)?,
-        replicas: results.of(Part::Replicas).map(|set| set.rows().filter_map(|row| replica(&row)).collect()),
+        replicas: results.get(Part::Replicas).map(|set| set.rows().filter_map(|row| replica(&row)).collect()),
         dump_clients: results
-            .of(Part::DumpThreads)
+            .get(Part::DumpThreads)
             .map(|set| set.rows().filter_map(|row| dump_client(&row)).collect()),
         durability: results
-            .of(Part::Durability)
+            .get(Part::Durability)
             .and_then(ResultSet::first)
             .and_then(|row| row.number("sync_binlog").zip(row.number("innodb_flush_log_at_trx_commit"))),
-        claims: results.of(Part::Claims).map(|set| {
-            let by_sessions = results.of(Part::Keepers).and_then(keepers);
-            claims(set).into_iter().chain(by_sessions).collect()
+        claims: results.get(Part::Claims).map(|set| {
+            let by_sessions = results.get(Part::Keepers).and_then(marker_from_sessions);
+            ownership_markers(set).into_iter().chain(by_sessions).collect()
         }),
         routine: super::inventory::read(&results),
         alliance: results
-            .of(Part::Alliance)
-            .zip(profile.alliance)
+            .get(Part::Alliance)
+            .zip(profile.replication_group)
             .and_then(|(set, kind)| replication_group::read(kind, set)),
     })
 }
 
 /// Returns the GTID position at the start of the oldest binlog. The event's text looks like
 /// `[0-1-100,1-2-7]`.
-fn before_the_oldest_binlog(results: &Answers<'_>) -> Option<GtidSet> {
-    let list = results.of(Part::Purged)?.rows().find(|row| row.get("event_type") == Some("Gtid_list"))?;
+fn before_the_oldest_binlog(results: &PartResults<'_>) -> Option<GtidSet> {
+    let list = results.get(Part::Purged)?.rows().find(|row| row.get("event_type") == Some("Gtid_list"))?;
     results.gtids(list.get("info")?.strip_prefix('[')?.strip_suffix(']')?).ok()
 }
 
@@ -152,32 +153,32 @@ fn identity(flavor: Flavor, variables: &Row<'_>) -> Result<Identity, SessionErro
         return Err(missing("server_uuid"));
     }
     // The value is `unknown` if the host has no network card to derive it from.
-    let server_uid = variables.filled("server_uid").filter(|uid| *uid != "unknown");
+    let server_uid = variables.non_empty("server_uid").filter(|uid| *uid != "unknown");
     Ok(Identity {
         flavor,
         server_uuid,
         server_id: variables.number("server_id").ok_or_else(|| missing("server_id"))?,
-        server_uid: server_uid.map(|uid| tame(uid, NAME_MAX)),
+        server_uid: server_uid.map(|uid| sanitize_text(uid, NAME_MAX)),
     })
 }
 
 /// Returns the column's value in lower case, if it is a UUID.
 pub(super) fn uuid(row: &Row<'_>, name: &str) -> Option<String> {
-    row.filled(name).filter(|text| is_uuid(text)).map(str::to_ascii_lowercase)
+    row.non_empty(name).filter(|text| is_uuid(text)).map(str::to_ascii_lowercase)
 }
 
 /// Parses `read_only`. MariaDB 12 made it an enumeration in which every value but `OFF` refuses ordinary
 /// writes.
 fn read_only(variables: &Row<'_>) -> Option<bool> {
-    let text = variables.filled("read_only")?;
+    let text = variables.non_empty("read_only")?;
     Some(switch(text).unwrap_or(true))
 }
 
 fn reports_as(variables: &Row<'_>) -> Option<Address> {
-    let host = variables.filled("report_host").or_else(|| variables.filled("hostname"))?;
+    let host = variables.non_empty("report_host").or_else(|| variables.non_empty("hostname"))?;
     let port =
         variables.number("report_port").filter(|port| *port != 0).or_else(|| variables.number("port"))?;
-    Address::told(host, port)
+    Address::from_reported(host, port)
 }
 
 fn semi_sync(flavor: Flavor, variables: &Row<'_>, status: &Status<'_>) -> SemiSync {
@@ -198,20 +199,21 @@ fn semi_sync(flavor: Flavor, variables: &Row<'_>, status: &Status<'_>) -> SemiSy
             .semi(["source", "master"], "wait_sessions")
             .and_then(|text| text.trim().parse().ok()),
         source_after_sync: variables
-            .filled("semi_source_wait_point")
+            .non_empty("semi_source_wait_point")
             .map(|point| point.eq_ignore_ascii_case("AFTER_SYNC")),
         replica_enabled: variables.switch("semi_replica_enabled"),
         replica_status: status.semi(["replica", "slave"], "status").and_then(switch),
     }
 }
 
-fn keepers(set: &ResultSet) -> Option<Claim> {
-    let hosts: Vec<String> = set.rows().map(|row| row.words("host", NAME_MAX)).take(HOSTS_MAX).collect();
-    (!hosts.is_empty()).then(|| Claim::by_sessions(&hosts.join(", ")))
+fn marker_from_sessions(set: &ResultSet) -> Option<OwnershipMarker> {
+    let hosts: Vec<String> = set.rows().map(|row| row.sanitized("host", NAME_MAX)).take(HOSTS_MAX).collect();
+    (!hosts.is_empty()).then(|| OwnershipMarker::by_sessions(&hosts.join(", ")))
 }
 
-fn claims(set: &ResultSet) -> Vec<Claim> {
-    let claim = |row: Row<'_>| Claim::read(row.get("name")?, row.get("says").unwrap_or_default());
+fn ownership_markers(set: &ResultSet) -> Vec<OwnershipMarker> {
+    let claim =
+        |row: Row<'_>| OwnershipMarker::from_table(row.get("name")?, row.get("says").unwrap_or_default());
     set.rows().filter_map(claim).collect()
 }
 
@@ -219,17 +221,17 @@ fn replica(row: &Row<'_>) -> Option<ListedReplica> {
     let port = row.number("port").filter(|port| *port != 0);
     Some(ListedReplica {
         server_id: row.number("server_id")?,
-        address: row.filled("host").zip(port).and_then(|(host, port)| Address::told(host, port)),
+        address: row.non_empty("host").zip(port).and_then(|(host, port)| Address::from_reported(host, port)),
         server_uuid: uuid(row, "replica_uuid"),
     })
 }
 
 fn dump_client(row: &Row<'_>) -> Option<DumpClient> {
-    let host = row.words("host", NAME_MAX);
+    let host = row.sanitized("host", NAME_MAX);
     let host = host.as_str();
     Some(DumpClient {
         id: row.number("id")?,
-        user: row.words("user", NAME_MAX),
+        user: row.sanitized("user", NAME_MAX),
         host: host.rsplit_once(':').map_or(host, |(host, _)| host).to_owned(),
     })
 }

@@ -3,8 +3,8 @@
 use crate::{
     model::{
         address::Address,
-        server::{Alliance, AllianceKind},
-        text::tame,
+        server::{ReplicationGroup, ReplicationGroupKind},
+        text::sanitize_text,
     },
     session::{ResultSet, Row},
 };
@@ -15,43 +15,43 @@ const WORD_MAX: usize = 64;
 const MEMBERS_MAX: usize = 32;
 
 /// Returns the server's current group, or `None` if the software is loaded but the server is in no group.
-pub(super) fn read(kind: AllianceKind, set: &ResultSet) -> Option<Alliance> {
+pub(super) fn read(kind: ReplicationGroupKind, set: &ResultSet) -> Option<ReplicationGroup> {
     match kind {
-        AllianceKind::GroupReplication => group_replication(set),
-        AllianceKind::Galera => galera(set),
+        ReplicationGroupKind::GroupReplication => group_replication(set),
+        ReplicationGroupKind::Galera => galera(set),
     }
 }
 
-fn group_replication(set: &ResultSet) -> Option<Alliance> {
+fn group_replication(set: &ResultSet) -> Option<ReplicationGroup> {
     // A server whose plug-in is stopped lists only itself, as OFFLINE.
     let own = set.rows().find(|row| row.switch("own") == Some(true))?;
-    let state = own.words("state", WORD_MAX);
-    let name = own.filled("name").filter(|_| !state.eq_ignore_ascii_case("offline"))?;
-    let role = own.words("role", WORD_MAX);
-    let address_of = |row: Row<'_>| Address::told(row.filled("host")?, row.number("port")?);
-    Some(Alliance {
-        kind: AllianceKind::GroupReplication,
-        name: tame(name, WORD_MAX),
+    let state = own.sanitized("state", WORD_MAX);
+    let name = own.non_empty("name").filter(|_| !state.eq_ignore_ascii_case("offline"))?;
+    let role = own.sanitized("role", WORD_MAX);
+    let address_of = |row: Row<'_>| Address::from_reported(row.non_empty("host")?, row.number("port")?);
+    Some(ReplicationGroup {
+        kind: ReplicationGroupKind::GroupReplication,
+        name: sanitize_text(name, WORD_MAX),
         state: [state, role].into_iter().filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" "),
         members: set.rows().filter_map(address_of).take(MEMBERS_MAX).collect(),
     })
 }
 
-fn galera(set: &ResultSet) -> Option<Alliance> {
+fn galera(set: &ResultSet) -> Option<ReplicationGroup> {
     let value = |name: &str| {
         let row =
             set.rows().find(|row| row.get("variable_name").is_some_and(|n| n.eq_ignore_ascii_case(name)))?;
-        row.filled("value")
+        row.non_empty("value")
     };
     // If `wsrep_on` is set without a provider library, the UUID is empty or all zeros and there is no group.
     let name =
         value("wsrep_cluster_state_uuid").filter(|uuid| uuid.chars().any(|c| !matches!(c, '0' | '-')))?;
     let listed = value("wsrep_incoming_addresses").unwrap_or_default();
     let parse_address = |text: &str| text.trim().parse::<Address>().ok();
-    Some(Alliance {
-        kind: AllianceKind::Galera,
-        name: tame(name, WORD_MAX),
-        state: tame(value("wsrep_local_state_comment").unwrap_or_default(), WORD_MAX),
+    Some(ReplicationGroup {
+        kind: ReplicationGroupKind::Galera,
+        name: sanitize_text(name, WORD_MAX),
+        state: sanitize_text(value("wsrep_local_state_comment").unwrap_or_default(), WORD_MAX),
         members: listed.split(',').filter_map(parse_address).take(MEMBERS_MAX).collect(),
     })
 }
@@ -78,12 +78,12 @@ mod tests {
                 &["db2", "3306", "ONLINE", "SECONDARY", "1", "aaaa"],
             ],
         );
-        let membership = read(AllianceKind::GroupReplication, &group).expect("a member");
+        let membership = read(ReplicationGroupKind::GroupReplication, &group).expect("a member");
         assert_eq!((membership.name.as_str(), membership.state.as_str()), ("aaaa", "ONLINE SECONDARY"));
         assert_eq!(membership.members, [Address::new("db1", 3306), Address::new("db2", 3306)]);
         let alone = table(&columns, &[&["db2", "3306", "OFFLINE", "", "1", "aaaa"]]);
-        assert_eq!(read(AllianceKind::GroupReplication, &alone), None);
-        assert_eq!(read(AllianceKind::GroupReplication, &table(&columns, &[])), None);
+        assert_eq!(read(ReplicationGroupKind::GroupReplication, &alone), None);
+        assert_eq!(read(ReplicationGroupKind::GroupReplication, &table(&columns, &[])), None);
     }
 
     #[test]
@@ -99,9 +99,9 @@ mod tests {
                 ],
             )
         };
-        let membership = read(AllianceKind::Galera, &status("6c1e-11")).expect("a member");
+        let membership = read(ReplicationGroupKind::Galera, &status("6c1e-11")).expect("a member");
         assert_eq!((membership.state.as_str(), membership.members.len()), ("Synced", 2));
-        assert_eq!(read(AllianceKind::Galera, &status("00000000-0000")), None);
-        assert_eq!(read(AllianceKind::Galera, &status("")), None);
+        assert_eq!(read(ReplicationGroupKind::Galera, &status("00000000-0000")), None);
+        assert_eq!(read(ReplicationGroupKind::Galera, &status("")), None);
     }
 }

@@ -7,17 +7,17 @@ use std::{
 };
 
 use crate::{
-    api::backend::{Backend, look},
-    core::replicated::{AuditEntry, Kind, State, audit::EventKind, recovery::Ending},
+    api::backend::{Backend, read_state},
+    core::replicated::{AuditEntry, RecoveryKind, State, audit::EventKind, recovery::Ending},
     wire::metrics::{Histogram, Scrape},
 };
 
 /// Upper bounds of the histogram buckets, in seconds.
 const BOUNDS: [f64; 12] = [0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 120.0];
 /// Maximum number of clusters that have their own histograms. The remaining clusters share one set.
-const CLUSTERS_MOST: usize = 500;
+const MAX_CLUSTERS: usize = 500;
 /// The `cluster` label of the clusters beyond the limit.
-const REST: &str = "_others";
+const OTHER_CLUSTERS: &str = "_others";
 /// Each phase, with the event that ends it.
 const PHASES: [(&str, EventKind); 4] = [
     ("decide", EventKind::Decided),
@@ -25,7 +25,7 @@ const PHASES: [(&str, EventKind); 4] = [
     ("open", EventKind::Published),
     ("finish", EventKind::RecoveryEnded),
 ];
-const KINDS: [Kind; 3] = [Kind::Failover, Kind::Forced, Kind::Switchover];
+const KINDS: [RecoveryKind; 3] = [RecoveryKind::Failover, RecoveryKind::Forced, RecoveryKind::Switchover];
 const ENDINGS: [Ending; 3] = [Ending::Succeeded, Ending::Failed, Ending::Cancelled];
 
 /// Recovery metrics accumulated from audit events.
@@ -39,21 +39,23 @@ pub struct Phases {
 /// The series of one cluster. All exist from zero, because `increase()` does not see the first value of a series.
 struct ClusterCounts {
     /// In the order of `PHASES`.
-    took: [Histogram; PHASES.len()],
+    durations: [Histogram; PHASES.len()],
     /// Finished recoveries by kind and outcome.
     ended: BTreeMap<(String, String), u64>,
 }
 
 impl Default for ClusterCounts {
     fn default() -> Self {
-        let ended = KINDS.iter().flat_map(|kind| ENDINGS.map(|ending| ((name(kind), name(&ending)), 0)));
-        Self { took: PHASES.map(|_| Histogram::new(BOUNDS)), ended: ended.collect() }
+        let ended = KINDS
+            .iter()
+            .flat_map(|kind| ENDINGS.map(|ending| ((serialized_name(kind), serialized_name(&ending)), 0)));
+        Self { durations: PHASES.map(|_| Histogram::new(BOUNDS)), ended: ended.collect() }
     }
 }
 
 impl Phases {
     /// Updates the metrics with one audit event.
-    pub fn hear(&mut self, state: &State, event: &AuditEntry) {
+    pub fn record_event(&mut self, state: &State, event: &AuditEntry) {
         let Some(id) = event.recovery else { return };
         if event.kind == EventKind::RecoveryStarted {
             self.running.insert(id, event.at_ms);
@@ -67,33 +69,33 @@ impl Phases {
         let Some(since) = since else { return };
         let Some(cluster) = event.cluster.as_ref().and_then(|id| state.clusters.get(id)) else { return };
         let counts = self.counts_of(cluster.name());
-        counts.took[phase].observe(event.at_ms.saturating_sub(since) as f64 / 1_000.0);
+        counts.durations[phase].observe(event.at_ms.saturating_sub(since) as f64 / 1_000.0);
         if event.kind == EventKind::RecoveryEnded
             && let Some(recovery) = state.recoveries.get(&id)
         {
-            let ending = recovery.ending.map_or("unknown".to_owned(), |ending| name(&ending));
-            *counts.ended.entry((name(&recovery.kind), ending)).or_default() += 1;
+            let ending = recovery.ending.map_or("unknown".to_owned(), |ending| serialized_name(&ending));
+            *counts.ended.entry((serialized_name(&recovery.kind), ending)).or_default() += 1;
         }
     }
 
     /// Creates the series of new clusters, and drops those of clusters that were renamed or forgotten.
     pub(super) fn track_clusters(&mut self, state: &State) {
         let names: BTreeSet<&str> = state.clusters.values().map(|cluster| cluster.name()).collect();
-        self.clusters.retain(|name, _| name == REST || names.contains(name.as_str()));
+        self.clusters.retain(|name, _| name == OTHER_CLUSTERS || names.contains(name.as_str()));
         for name in names {
             self.counts_of(name);
         }
     }
 
     fn counts_of(&mut self, cluster: &str) -> &mut ClusterCounts {
-        let has_room = self.clusters.contains_key(cluster) || self.clusters.len() < CLUSTERS_MOST;
-        self.clusters.entry(if has_room { cluster } else { REST }.to_owned()).or_default()
+        let has_room = self.clusters.contains_key(cluster) || self.clusters.len() < MAX_CLUSTERS;
+        self.clusters.entry(if has_room { cluster } else { OTHER_CLUSTERS }.to_owned()).or_default()
     }
 
     /// Writes all series to `scrape`.
-    pub fn tell(&self, scrape: &mut Scrape) {
+    pub fn write_metrics(&self, scrape: &mut Scrape) {
         for (cluster, counts) in &self.clusters {
-            for ((phase, _), took) in PHASES.iter().zip(&counts.took) {
+            for ((phase, _), took) in PHASES.iter().zip(&counts.durations) {
                 let help = "Duration of the phases of recoveries and switchovers, in Raft log time.";
                 let labels = [("cluster", cluster.as_str()), ("phase", *phase)];
                 scrape.histogram("quorate_recovery_phase_seconds", help, &labels, took);
@@ -108,7 +110,7 @@ impl Phases {
 }
 
 /// Returns the serialized name of an enum variant.
-fn name(value: &impl serde::Serialize) -> String {
+fn serialized_name(value: &impl serde::Serialize) -> String {
     serde_json::to_value(value).ok().and_then(|v| v.as_str().map(str::to_owned)).unwrap_or_default()
 }
 
@@ -118,11 +120,11 @@ pub async fn follow(node: Arc<dyn Backend>, phases: Arc<std::sync::Mutex<Phases>
     let mut next = applied.borrow_and_update().saturating_add(1);
     while applied.changed().await.is_ok() {
         let newest = *applied.borrow_and_update();
-        look(node.as_ref(), |state| {
+        read_state(node.as_ref(), |state| {
             let start = state.audit.partition_point(|entry| entry.index < next);
             let mut phases = phases.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
             for event in state.audit.range(start..) {
-                phases.hear(state, event);
+                phases.record_event(state, event);
                 next = event.index.saturating_add(1);
             }
         });

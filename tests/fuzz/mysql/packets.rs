@@ -45,13 +45,13 @@ pub fn error(code: u16, state: &str, text: &[u8]) -> Vec<u8> {
     payload
 }
 
-pub fn end(more: u16) -> Vec<u8> {
+pub fn end_of_rows(more: u16) -> Vec<u8> {
     let mut payload = ok(more);
     payload[0] = 0xfe;
     payload
 }
 
-pub fn number(bytes: &mut Vec<u8>, n: u64) {
+pub fn push_length_encoded_int(bytes: &mut Vec<u8>, n: u64) {
     match n {
         0..=250 => bytes.push(n as u8),
         251..=0xffff => {
@@ -69,15 +69,15 @@ pub fn number(bytes: &mut Vec<u8>, n: u64) {
     }
 }
 
-pub fn text(bytes: &mut Vec<u8>, text: &[u8]) {
-    number(bytes, text.len() as u64);
+pub fn push_length_encoded_string(bytes: &mut Vec<u8>, text: &[u8]) {
+    push_length_encoded_int(bytes, text.len() as u64);
     bytes.extend_from_slice(text);
 }
 
 pub fn column(name: &str) -> Vec<u8> {
     let mut payload = Vec::new();
     for part in ["def", "", "", "", name, name] {
-        text(&mut payload, part.as_bytes());
+        push_length_encoded_string(&mut payload, part.as_bytes());
     }
     payload.extend_from_slice(&[0x0c, 33, 0, 0, 4, 0, 0, 0xfd, 0, 0, 0, 0, 0]);
     payload
@@ -88,7 +88,7 @@ pub fn row(values: &[Option<Vec<u8>>]) -> Vec<u8> {
     let mut payload = Vec::new();
     for value in values {
         match value {
-            Some(value) => text(&mut payload, value),
+            Some(value) => push_length_encoded_string(&mut payload, value),
             None => payload.push(0xfb),
         }
     }

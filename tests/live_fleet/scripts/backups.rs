@@ -3,13 +3,13 @@
 use super::{BOTH, MYSQL};
 use crate::{
     fleet::{Account, BackupLock, Statement},
-    line::{Deed, Fact, Fault, Line, Script, insert},
+    line::{Condition, Fault, Line, Script, ScriptAction, insert},
 };
 
 /// A timeout that is long enough for every step that can finish.
 const LONG_MS: u64 = 30_000;
 
-fn step(server: usize, deed: Deed) -> Line {
+fn step(server: usize, deed: ScriptAction) -> Line {
     Line::Step(server, deed, LONG_MS)
 }
 
@@ -18,23 +18,23 @@ fn step(server: usize, deed: Deed) -> Line {
 fn locked(lock: BackupLock) -> Vec<Line> {
     vec![
         Line::Fault(2, Fault::Follow(1)),
-        step(1, Deed::VerifyWrite(1)),
-        Line::Does(1, insert(1)),
-        Line::Until(2, Fact::HasApplied(1)),
-        Line::See(1),
-        step(2, Deed::ReadFacts),
+        step(1, ScriptAction::VerifyWrite(1)),
+        Line::RunSql(1, insert(1)),
+        Line::Until(2, Condition::HasApplied(1)),
+        Line::RecordFacts(1),
+        step(2, ScriptAction::ReadFacts),
         Line::Login("the backup", 2, Account::Admin),
         Line::Sends("the backup", vec![Statement::LockForBackup(lock)]),
-        Line::Hears("the backup"),
+        Line::Response("the backup"),
         Line::Fault(1, Fault::Kill),
-        Line::Until(2, Fact::ReceiverFailed),
-        step(2, Deed::StopReceiver),
-        step(2, Deed::Drain(Some(1))),
+        Line::Until(2, Condition::ReceiverFailed),
+        step(2, ScriptAction::StopReceiver),
+        step(2, ScriptAction::Drain(Some(1))),
     ]
 }
 
-fn over() -> [Line; 2] {
-    [Line::Sends("the backup", vec![Statement::UnlockForBackup]), Line::Hears("the backup")]
+fn release_lock() -> [Line; 2] {
+    [Line::Sends("the backup", vec![Statement::UnlockForBackup]), Line::Response("the backup")]
 }
 
 pub fn scripts() -> Vec<Script> {
@@ -45,12 +45,12 @@ pub fn scripts() -> Vec<Script> {
             servers: 2,
             lines: |_| {
                 let mut lines = locked(BackupLock::Writes);
-                lines.extend(over());
+                lines.extend(release_lock());
                 lines.extend([
-                    step(2, Deed::Drain(Some(1))),
-                    step(2, Deed::Detach(Some(1))),
-                    step(2, Deed::MakeWritable),
-                    step(2, Deed::VerifyWrite(2)),
+                    step(2, ScriptAction::Drain(Some(1))),
+                    step(2, ScriptAction::Detach(Some(1))),
+                    step(2, ScriptAction::MakeWritable),
+                    step(2, ScriptAction::VerifyWrite(2)),
                 ]);
                 lines
             },
@@ -63,12 +63,12 @@ pub fn scripts() -> Vec<Script> {
             lines: |_| {
                 let mut lines = locked(BackupLock::Writes);
                 lines.extend([
-                    step(2, Deed::Detach(Some(1))),
-                    step(2, Deed::MakeWritable),
-                    Line::StepEnds(2, Deed::VerifyWrite(2), LONG_MS),
-                    step(2, Deed::MakeReadOnly(1)),
+                    step(2, ScriptAction::Detach(Some(1))),
+                    step(2, ScriptAction::MakeWritable),
+                    Line::StepOutcome(2, ScriptAction::VerifyWrite(2), LONG_MS),
+                    step(2, ScriptAction::MakeReadOnly(1)),
                 ]);
-                lines.extend(over());
+                lines.extend(release_lock());
                 lines
             },
         },
@@ -79,12 +79,12 @@ pub fn scripts() -> Vec<Script> {
             lines: |_| {
                 let mut lines = locked(BackupLock::Instance);
                 lines.extend([
-                    step(2, Deed::Detach(Some(1))),
-                    step(2, Deed::MakeWritable),
-                    step(2, Deed::VerifyWrite(2)),
+                    step(2, ScriptAction::Detach(Some(1))),
+                    step(2, ScriptAction::MakeWritable),
+                    step(2, ScriptAction::VerifyWrite(2)),
                 ]);
-                lines.extend(over());
-                lines.push(step(2, Deed::Detach(Some(1))));
+                lines.extend(release_lock());
+                lines.push(step(2, ScriptAction::Detach(Some(1))));
                 lines
             },
         },

@@ -5,22 +5,22 @@ use quorate::model::facts::Receiver;
 use super::{BOTH, MARIADB, MYSQL};
 use crate::{
     fleet::{Account, Statement, Thread},
-    line::{Fact, Fault, Line, Script, insert, start, stop},
+    line::{Condition, Fault, Line, Script, insert, start, stop},
 };
 
 /// Returns lines after which server 2 has two received but unapplied rows, and its source is dead.
 pub fn with_unapplied() -> Vec<Line> {
     vec![
         Line::Fault(2, Fault::Follow(1)),
-        Line::Does(1, insert(1)),
-        Line::Until(2, Fact::HasApplied(1)),
-        Line::Does(2, stop(Thread::Applier)),
-        Line::Does(1, insert(2)),
-        Line::Does(1, insert(3)),
-        Line::Until(2, Fact::HasReceived(1)),
-        Line::See(1),
+        Line::RunSql(1, insert(1)),
+        Line::Until(2, Condition::HasApplied(1)),
+        Line::RunSql(2, stop(Thread::Applier)),
+        Line::RunSql(1, insert(2)),
+        Line::RunSql(1, insert(3)),
+        Line::Until(2, Condition::HasReceived(1)),
+        Line::RecordFacts(1),
         Line::Fault(1, Fault::Kill),
-        Line::Until(2, Fact::ReceiverFailed),
+        Line::Until(2, Condition::ReceiverFailed),
     ]
 }
 
@@ -37,16 +37,16 @@ pub fn scripts() -> Vec<Script> {
             servers: 2,
             lines: |_| {
                 vec![
-                    Line::See(1),
+                    Line::RecordFacts(1),
                     Line::Fault(2, Fault::Follow(1)),
-                    Line::Does(1, insert(1)),
-                    Line::Does(1, insert(2)),
-                    Line::Until(2, Fact::HasApplied(1)),
-                    Line::Until(2, Fact::Heartbeat),
-                    Line::See(1),
-                    Line::See(2),
+                    Line::RunSql(1, insert(1)),
+                    Line::RunSql(1, insert(2)),
+                    Line::Until(2, Condition::HasApplied(1)),
+                    Line::Until(2, Condition::Heartbeat),
+                    Line::RecordFacts(1),
+                    Line::RecordFacts(2),
                     Line::Rows(2),
-                    Line::Does(1, insert(2)),
+                    Line::RunSql(1, insert(2)),
                 ]
             },
         },
@@ -58,12 +58,12 @@ pub fn scripts() -> Vec<Script> {
                 after(
                     with_unapplied(),
                     vec![
-                        Line::See(2),
+                        Line::RecordFacts(2),
                         Line::Rows(2),
-                        Line::Does(2, start(Thread::Applier)),
-                        Line::Until(2, Fact::HasApplied(1)),
+                        Line::RunSql(2, start(Thread::Applier)),
+                        Line::Until(2, Condition::HasApplied(1)),
                         Line::Rows(2),
-                        Line::See(2),
+                        Line::RecordFacts(2),
                     ],
                 )
             },
@@ -76,11 +76,11 @@ pub fn scripts() -> Vec<Script> {
                 after(
                     with_unapplied(),
                     vec![
-                        Line::Does(2, stop(Thread::Receiver)),
-                        Line::See(2),
-                        Line::Does(2, start(Thread::Applier)),
+                        Line::RunSql(2, stop(Thread::Receiver)),
+                        Line::RecordFacts(2),
+                        Line::RunSql(2, start(Thread::Applier)),
                         Line::Fault(2, Fault::Rest(300)),
-                        Line::See(2),
+                        Line::RecordFacts(2),
                         Line::Rows(2),
                     ],
                 )
@@ -94,10 +94,10 @@ pub fn scripts() -> Vec<Script> {
                 after(
                     with_unapplied(),
                     vec![
-                        Line::Does(2, stop(Thread::Receiver)),
-                        Line::Does(2, start(Thread::Receiver)),
-                        Line::Until(2, Fact::ReceiverFailed),
-                        Line::See(2),
+                        Line::RunSql(2, stop(Thread::Receiver)),
+                        Line::RunSql(2, start(Thread::Receiver)),
+                        Line::Until(2, Condition::ReceiverFailed),
+                        Line::RecordFacts(2),
                     ],
                 )
             },
@@ -110,10 +110,10 @@ pub fn scripts() -> Vec<Script> {
                 after(
                     with_unapplied(),
                     vec![
-                        Line::Changes(2, 3, true),
-                        Line::Does(2, stop(Thread::Receiver)),
-                        Line::Changes(2, 3, true),
-                        Line::See(2),
+                        Line::ChangeSource(2, 3, true),
+                        Line::RunSql(2, stop(Thread::Receiver)),
+                        Line::ChangeSource(2, 3, true),
+                        Line::RecordFacts(2),
                         Line::Rows(2),
                     ],
                 )
@@ -126,20 +126,20 @@ pub fn scripts() -> Vec<Script> {
             lines: |_| {
                 vec![
                     Line::Fault(2, Fault::Follow(1)),
-                    Line::Does(1, insert(1)),
-                    Line::Until(2, Fact::HasApplied(1)),
+                    Line::RunSql(1, insert(1)),
+                    Line::Until(2, Condition::HasApplied(1)),
                     Line::Fault(2, Fault::HoldApplier(2)),
-                    Line::Does(1, insert(2)),
-                    Line::Until(2, Fact::HasReceived(1)),
-                    Line::See(1),
+                    Line::RunSql(1, insert(2)),
+                    Line::Until(2, Condition::HasReceived(1)),
+                    Line::RecordFacts(1),
                     Line::Fault(1, Fault::Kill),
-                    Line::Until(2, Fact::ReceiverFailed),
-                    Line::Does(2, stop(Thread::Receiver)),
-                    Line::Changes(2, 3, true),
-                    Line::Changes(2, 3, false),
-                    Line::See(2),
+                    Line::Until(2, Condition::ReceiverFailed),
+                    Line::RunSql(2, stop(Thread::Receiver)),
+                    Line::ChangeSource(2, 3, true),
+                    Line::ChangeSource(2, 3, false),
+                    Line::RecordFacts(2),
                     Line::Fault(2, Fault::LetApplierGo),
-                    Line::Until(2, Fact::HasApplied(1)),
+                    Line::Until(2, Condition::HasApplied(1)),
                     Line::Rows(2),
                 ]
             },
@@ -154,9 +154,9 @@ pub fn scripts() -> Vec<Script> {
                     vec![
                         Line::Fault(2, Fault::Kill),
                         Line::Fault(2, Fault::Boot),
-                        Line::Until(2, Fact::ReceiverFailed),
+                        Line::Until(2, Condition::ReceiverFailed),
                         Line::Fault(2, Fault::Rest(300)),
-                        Line::See(2),
+                        Line::RecordFacts(2),
                         Line::Rows(2),
                     ],
                 )
@@ -170,10 +170,10 @@ pub fn scripts() -> Vec<Script> {
                 after(
                     with_unapplied(),
                     vec![
-                        Line::Does(2, vec![Statement::ResetAll(String::new())]),
-                        Line::Does(2, stop(Thread::Receiver)),
-                        Line::Does(2, vec![Statement::ResetAll(String::new())]),
-                        Line::See(2),
+                        Line::RunSql(2, vec![Statement::ResetAll(String::new())]),
+                        Line::RunSql(2, stop(Thread::Receiver)),
+                        Line::RunSql(2, vec![Statement::ResetAll(String::new())]),
+                        Line::RecordFacts(2),
                         Line::Rows(2),
                     ],
                 )
@@ -185,9 +185,9 @@ pub fn scripts() -> Vec<Script> {
             servers: 1,
             lines: |_| {
                 vec![
-                    Line::Does(1, stop(Thread::Receiver)),
-                    Line::Does(1, start(Thread::Receiver)),
-                    Line::Does(1, vec![Statement::ResetAll(String::new())]),
+                    Line::RunSql(1, stop(Thread::Receiver)),
+                    Line::RunSql(1, start(Thread::Receiver)),
+                    Line::RunSql(1, vec![Statement::ResetAll(String::new())]),
                 ]
             },
         },
@@ -198,19 +198,19 @@ pub fn scripts() -> Vec<Script> {
             lines: |_| {
                 vec![
                     Line::Fault(2, Fault::Follow(1)),
-                    Line::Does(1, insert(1)),
-                    Line::Until(2, Fact::HasApplied(1)),
-                    Line::See(1),
+                    Line::RunSql(1, insert(1)),
+                    Line::Until(2, Condition::HasApplied(1)),
+                    Line::RecordFacts(1),
                     Line::Fault(1, Fault::Freeze),
-                    Line::See(2),
-                    Line::Until(2, Fact::Receiver(Receiver::Connecting)),
-                    Line::See(2),
+                    Line::RecordFacts(2),
+                    Line::Until(2, Condition::Receiver(Receiver::Connecting)),
+                    Line::RecordFacts(2),
                     Line::Login("late", 1, Account::App),
                     Line::Fault(1, Fault::Thaw),
-                    Line::Until(2, Fact::Receiver(Receiver::Running)),
-                    Line::Does(1, insert(2)),
-                    Line::Until(2, Fact::HasApplied(1)),
-                    Line::See(2),
+                    Line::Until(2, Condition::Receiver(Receiver::Running)),
+                    Line::RunSql(1, insert(2)),
+                    Line::Until(2, Condition::HasApplied(1)),
+                    Line::RecordFacts(2),
                 ]
             },
         },
@@ -221,16 +221,16 @@ pub fn scripts() -> Vec<Script> {
             lines: |_| {
                 vec![
                     Line::Fault(2, Fault::Follow(1)),
-                    Line::Does(1, insert(1)),
-                    Line::Until(2, Fact::HasApplied(1)),
+                    Line::RunSql(1, insert(1)),
+                    Line::Until(2, Condition::HasApplied(1)),
                     Line::Fault(1, Fault::Kill),
                     Line::Login("app", 1, Account::App),
-                    Line::Until(2, Fact::ReceiverFailed),
-                    Line::See(2),
+                    Line::Until(2, Condition::ReceiverFailed),
+                    Line::RecordFacts(2),
                     Line::Fault(1, Fault::Boot),
-                    Line::Until(2, Fact::Receiver(Receiver::Running)),
-                    Line::See(2),
-                    Line::See(1),
+                    Line::Until(2, Condition::Receiver(Receiver::Running)),
+                    Line::RecordFacts(2),
+                    Line::RecordFacts(1),
                 ]
             },
         },
@@ -241,14 +241,14 @@ pub fn scripts() -> Vec<Script> {
             lines: |_| {
                 vec![
                     Line::Fault(2, Fault::Follow(1)),
-                    Line::Does(1, insert(1)),
-                    Line::Until(2, Fact::HasApplied(1)),
+                    Line::RunSql(1, insert(1)),
+                    Line::Until(2, Condition::HasApplied(1)),
                     Line::Fault(2, Fault::Errant(50)),
-                    Line::See(2),
-                    Line::Does(1, insert(2)),
-                    Line::Until(2, Fact::HasReceived(1)),
+                    Line::RecordFacts(2),
+                    Line::RunSql(1, insert(2)),
+                    Line::Until(2, Condition::HasReceived(1)),
                     Line::Fault(2, Fault::Rest(300)),
-                    Line::See(2),
+                    Line::RecordFacts(2),
                     Line::Rows(2),
                 ]
             },
@@ -261,9 +261,9 @@ pub fn scripts() -> Vec<Script> {
                 vec![
                     Line::Fault(2, Fault::Follow(1)),
                     Line::Fault(2, Fault::Unlogged(7)),
-                    Line::Does(1, insert(7)),
-                    Line::Until(2, Fact::ApplierStopped),
-                    Line::See(2),
+                    Line::RunSql(1, insert(7)),
+                    Line::Until(2, Condition::ApplierStopped),
+                    Line::RecordFacts(2),
                 ]
             },
         },
@@ -274,23 +274,23 @@ pub fn scripts() -> Vec<Script> {
             lines: |_| {
                 vec![
                     Line::Fault(2, Fault::Follow(1)),
-                    Line::Does(1, insert(1)),
-                    Line::Until(2, Fact::HasApplied(1)),
-                    Line::Does(2, stop(Thread::Both)),
+                    Line::RunSql(1, insert(1)),
+                    Line::Until(2, Condition::HasApplied(1)),
+                    Line::RunSql(2, stop(Thread::Both)),
                     Line::Fault(3, Fault::Follow(1)),
-                    Line::Until(3, Fact::HasApplied(1)),
-                    Line::Does(3, stop(Thread::Both)),
+                    Line::Until(3, Condition::HasApplied(1)),
+                    Line::RunSql(3, stop(Thread::Both)),
                     // Server 3 writes as if it had been promoted. Server 2 replicates that write and is then
                     // pointed back at server 1.
                     Line::Fault(3, Fault::Errant(2)),
-                    Line::Changes(2, 3, true),
-                    Line::Does(2, start(Thread::Both)),
-                    Line::Until(2, Fact::HasApplied(3)),
-                    Line::Does(2, stop(Thread::Both)),
-                    Line::Changes(2, 1, true),
-                    Line::Does(2, start(Thread::Both)),
+                    Line::ChangeSource(2, 3, true),
+                    Line::RunSql(2, start(Thread::Both)),
+                    Line::Until(2, Condition::HasApplied(3)),
+                    Line::RunSql(2, stop(Thread::Both)),
+                    Line::ChangeSource(2, 1, true),
+                    Line::RunSql(2, start(Thread::Both)),
                     Line::Fault(2, Fault::Rest(500)),
-                    Line::See(2),
+                    Line::RecordFacts(2),
                 ]
             },
         },
@@ -301,17 +301,17 @@ pub fn scripts() -> Vec<Script> {
             lines: |_| {
                 vec![
                     Line::Fault(2, Fault::Follow(1)),
-                    Line::Does(1, insert(1)),
-                    Line::Does(1, insert(2)),
-                    Line::Until(2, Fact::HasApplied(1)),
-                    Line::Does(2, stop(Thread::Both)),
-                    Line::Does(2, vec![Statement::ResetAll(String::new()), Statement::ReadOnly(false)]),
-                    Line::Does(2, insert(3)),
-                    Line::See(2),
-                    Line::Changes(1, 2, true),
-                    Line::Does(1, start(Thread::Both)),
+                    Line::RunSql(1, insert(1)),
+                    Line::RunSql(1, insert(2)),
+                    Line::Until(2, Condition::HasApplied(1)),
+                    Line::RunSql(2, stop(Thread::Both)),
+                    Line::RunSql(2, vec![Statement::ResetAll(String::new()), Statement::ReadOnly(false)]),
+                    Line::RunSql(2, insert(3)),
+                    Line::RecordFacts(2),
+                    Line::ChangeSource(1, 2, true),
+                    Line::RunSql(1, start(Thread::Both)),
                     Line::Fault(1, Fault::Rest(500)),
-                    Line::See(1),
+                    Line::RecordFacts(1),
                     Line::Rows(1),
                 ]
             },
@@ -323,19 +323,19 @@ pub fn scripts() -> Vec<Script> {
             lines: |_| {
                 vec![
                     Line::Fault(2, Fault::Follow(1)),
-                    Line::Does(1, insert(1)),
-                    Line::Does(1, insert(2)),
-                    Line::Until(2, Fact::HasApplied(1)),
-                    Line::Does(2, stop(Thread::Both)),
-                    Line::Does(2, vec![Statement::ResetAll(String::new()), Statement::ReadOnly(false)]),
-                    Line::Does(2, insert(3)),
-                    Line::See(2),
-                    Line::Changes(1, 2, true),
-                    Line::Does(1, vec![Statement::GtidSlavePos("0-1-1".into())]),
-                    Line::Does(1, vec![Statement::GtidSlavePos("0-1-2".into())]),
-                    Line::Does(1, start(Thread::Both)),
-                    Line::Until(1, Fact::HasApplied(2)),
-                    Line::See(1),
+                    Line::RunSql(1, insert(1)),
+                    Line::RunSql(1, insert(2)),
+                    Line::Until(2, Condition::HasApplied(1)),
+                    Line::RunSql(2, stop(Thread::Both)),
+                    Line::RunSql(2, vec![Statement::ResetAll(String::new()), Statement::ReadOnly(false)]),
+                    Line::RunSql(2, insert(3)),
+                    Line::RecordFacts(2),
+                    Line::ChangeSource(1, 2, true),
+                    Line::RunSql(1, vec![Statement::GtidSlavePos("0-1-1".into())]),
+                    Line::RunSql(1, vec![Statement::GtidSlavePos("0-1-2".into())]),
+                    Line::RunSql(1, start(Thread::Both)),
+                    Line::Until(1, Condition::HasApplied(2)),
+                    Line::RecordFacts(1),
                     Line::Rows(1),
                 ]
             },

@@ -3,18 +3,18 @@
 use super::{BOTH, MYSQL};
 use crate::{
     fleet::{Account, Statement},
-    line::{Fact, Fault, Line, Script, insert},
+    line::{Condition, Fault, Line, Script, insert},
 };
 use quorate::model::server::Flavor;
 
 /// Returns lines that enable semi-sync on server 1 without any semi-sync replica, and leave one client's
 /// commit waiting.
-fn one_waits(timeout_ms: u64) -> Vec<Line> {
+fn with_waiting_commit(timeout_ms: u64) -> Vec<Line> {
     vec![
-        Line::Does(1, vec![Statement::SemiSyncTimeout(timeout_ms), Statement::SemiSyncSource(true)]),
+        Line::RunSql(1, vec![Statement::SemiSyncTimeout(timeout_ms), Statement::SemiSyncSource(true)]),
         Line::Login("client", 1, Account::App),
         Line::Sends("client", insert(1)),
-        Line::Until(1, Fact::CommitsWait),
+        Line::Until(1, Condition::CommitsWait),
     ]
 }
 
@@ -32,7 +32,10 @@ pub fn scripts() -> Vec<Script> {
             flavors: BOTH,
             servers: 1,
             lines: |_| {
-                after(one_waits(LONG_MS), vec![Line::HearsNothing("client"), Line::See(1), Line::Rows(1)])
+                after(
+                    with_waiting_commit(LONG_MS),
+                    vec![Line::NoResponseYet("client"), Line::RecordFacts(1), Line::Rows(1)],
+                )
             },
         },
         Script {
@@ -40,14 +43,14 @@ pub fn scripts() -> Vec<Script> {
             flavors: BOTH,
             servers: 1,
             lines: |flavor| {
-                let mut lines = after(one_waits(LONG_MS), vec![Line::Kills(1, "client", false)]);
+                let mut lines = after(with_waiting_commit(LONG_MS), vec![Line::Kills(1, "client", false)]);
                 match flavor {
                     Flavor::MySql => {
-                        lines.extend([Line::Fault(1, Fault::Rest(300)), Line::HearsNothing("client")]);
+                        lines.extend([Line::Fault(1, Fault::Rest(300)), Line::NoResponseYet("client")]);
                     }
-                    Flavor::MariaDb => lines.push(Line::Hears("client")),
+                    Flavor::MariaDb => lines.push(Line::Response("client")),
                 }
-                lines.extend([Line::See(1), Line::Rows(1)]);
+                lines.extend([Line::RecordFacts(1), Line::Rows(1)]);
                 lines
             },
         },
@@ -57,14 +60,14 @@ pub fn scripts() -> Vec<Script> {
             servers: 1,
             lines: |_| {
                 after(
-                    one_waits(LONG_MS),
+                    with_waiting_commit(LONG_MS),
                     vec![
                         Line::Kills(1, "client", true),
-                        Line::Hears("client"),
+                        Line::Response("client"),
                         Line::Fault(1, Fault::Rest(300)),
                         Line::Rows(1),
-                        Line::Does(1, vec![Statement::LockWaitTimeout(1), Statement::ReadOnly(true)]),
-                        Line::See(1),
+                        Line::RunSql(1, vec![Statement::LockWaitTimeout(1), Statement::ReadOnly(true)]),
+                        Line::RecordFacts(1),
                     ],
                 )
             },
@@ -75,11 +78,11 @@ pub fn scripts() -> Vec<Script> {
             servers: 1,
             lines: |_| {
                 after(
-                    one_waits(LONG_MS),
+                    with_waiting_commit(LONG_MS),
                     vec![
-                        Line::Does(1, vec![Statement::LockWaitTimeout(1), Statement::ReadOnly(true)]),
-                        Line::HearsNothing("client"),
-                        Line::See(1),
+                        Line::RunSql(1, vec![Statement::LockWaitTimeout(1), Statement::ReadOnly(true)]),
+                        Line::NoResponseYet("client"),
+                        Line::RecordFacts(1),
                     ],
                 )
             },
@@ -90,15 +93,15 @@ pub fn scripts() -> Vec<Script> {
             servers: 1,
             lines: |_| {
                 after(
-                    one_waits(LONG_MS),
+                    with_waiting_commit(LONG_MS),
                     vec![
                         Line::Login("second", 1, Account::App),
                         Line::Sends("second", insert(2)),
-                        Line::Until(1, Fact::Busy(2)),
-                        Line::Does(1, vec![Statement::SemiSyncSource(false)]),
-                        Line::Hears("client"),
-                        Line::Hears("second"),
-                        Line::See(1),
+                        Line::Until(1, Condition::Busy(2)),
+                        Line::RunSql(1, vec![Statement::SemiSyncSource(false)]),
+                        Line::Response("client"),
+                        Line::Response("second"),
+                        Line::RecordFacts(1),
                         Line::Rows(1),
                     ],
                 )
@@ -111,12 +114,12 @@ pub fn scripts() -> Vec<Script> {
             servers: 1,
             lines: |_| {
                 after(
-                    one_waits(LONG_MS),
+                    with_waiting_commit(LONG_MS),
                     vec![
-                        Line::Does(1, vec![Statement::OfflineMode(true)]),
-                        Line::Hears("client"),
+                        Line::RunSql(1, vec![Statement::OfflineMode(true)]),
+                        Line::Response("client"),
                         Line::Login("late", 1, Account::App),
-                        Line::Does(
+                        Line::RunSql(
                             1,
                             vec![
                                 Statement::SemiSyncSource(false),
@@ -124,7 +127,7 @@ pub fn scripts() -> Vec<Script> {
                                 Statement::SuperReadOnly(true),
                             ],
                         ),
-                        Line::See(1),
+                        Line::RecordFacts(1),
                         Line::Rows(1),
                     ],
                 )
@@ -136,15 +139,15 @@ pub fn scripts() -> Vec<Script> {
             servers: 1,
             lines: |_| {
                 after(
-                    one_waits(1_000),
+                    with_waiting_commit(1_000),
                     vec![
                         Line::Fault(1, Fault::Freeze),
                         Line::Fault(1, Fault::Rest(1_500)),
-                        Line::HearsNothing("client"),
+                        Line::NoResponseYet("client"),
                         Line::Fault(1, Fault::Thaw),
-                        Line::Hears("client"),
-                        Line::Until(1, Fact::SemiSync(false)),
-                        Line::See(1),
+                        Line::Response("client"),
+                        Line::Until(1, Condition::SemiSync(false)),
+                        Line::RecordFacts(1),
                         Line::Rows(1),
                     ],
                 )
@@ -156,12 +159,12 @@ pub fn scripts() -> Vec<Script> {
             servers: 1,
             lines: |_| {
                 after(
-                    one_waits(LONG_MS),
+                    with_waiting_commit(LONG_MS),
                     vec![
                         Line::Fault(1, Fault::Kill),
-                        Line::Hears("client"),
+                        Line::Response("client"),
                         Line::Fault(1, Fault::Boot),
-                        Line::See(1),
+                        Line::RecordFacts(1),
                         Line::Rows(1),
                     ],
                 )
@@ -173,16 +176,19 @@ pub fn scripts() -> Vec<Script> {
             servers: 1,
             lines: |_| {
                 vec![
-                    Line::Does(1, vec![Statement::SemiSyncTimeout(LONG_MS), Statement::SemiSyncSource(true)]),
+                    Line::RunSql(
+                        1,
+                        vec![Statement::SemiSyncTimeout(LONG_MS), Statement::SemiSyncSource(true)],
+                    ),
                     Line::Login("looker", 1, Account::Admin),
                     Line::Login("client", 1, Account::Admin),
                     Line::Sends("client", vec![Statement::CreateUser]),
                     Line::Fault(1, Fault::Rest(500)),
-                    Line::HearsNothing("client"),
+                    Line::NoResponseYet("client"),
                     Line::Login("late", 1, Account::App),
                     Line::Sends("looker", vec![Statement::SemiSyncSource(false)]),
-                    Line::Hears("looker"),
-                    Line::Hears("client"),
+                    Line::Response("looker"),
+                    Line::Response("client"),
                     Line::Login("later", 1, Account::App),
                 ]
             },
@@ -193,16 +199,16 @@ pub fn scripts() -> Vec<Script> {
             servers: 2,
             lines: |_| {
                 after(
-                    vec![Line::Does(2, vec![Statement::SemiSyncReplica(true)])],
+                    vec![Line::RunSql(2, vec![Statement::SemiSyncReplica(true)])],
                     after(
-                        one_waits(LONG_MS),
+                        with_waiting_commit(LONG_MS),
                         vec![
                             Line::Fault(2, Fault::Follow(1)),
-                            Line::Hears("client"),
-                            Line::Until(1, Fact::Ackers(1)),
-                            Line::Until(2, Fact::HasApplied(1)),
-                            Line::See(1),
-                            Line::See(2),
+                            Line::Response("client"),
+                            Line::Until(1, Condition::Ackers(1)),
+                            Line::Until(2, Condition::HasApplied(1)),
+                            Line::RecordFacts(1),
+                            Line::RecordFacts(2),
                         ],
                     ),
                 )
@@ -219,24 +225,24 @@ pub fn scripts() -> Vec<Script> {
                 }
                 on.push(Statement::SemiSyncSource(true));
                 let mut lines = vec![
-                    Line::Does(2, vec![Statement::SemiSyncReplica(true)]),
-                    Line::Does(3, vec![Statement::SemiSyncReplica(true)]),
+                    Line::RunSql(2, vec![Statement::SemiSyncReplica(true)]),
+                    Line::RunSql(3, vec![Statement::SemiSyncReplica(true)]),
                     Line::Fault(2, Fault::Follow(1)),
-                    Line::Does(2, crate::line::stop(crate::fleet::Thread::Applier)),
-                    Line::Does(1, on),
-                    Line::Until(1, Fact::Ackers(1)),
+                    Line::RunSql(2, crate::line::stop(crate::fleet::Thread::Applier)),
+                    Line::RunSql(1, on),
+                    Line::Until(1, Condition::Ackers(1)),
                     Line::Login("client", 1, Account::App),
                     Line::Sends("client", insert(1)),
                 ];
                 if flavor == Flavor::MySql {
                     lines.extend([
-                        Line::Until(1, Fact::CommitsWait),
+                        Line::Until(1, Condition::CommitsWait),
                         Line::Fault(1, Fault::Rest(300)),
-                        Line::HearsNothing("client"),
+                        Line::NoResponseYet("client"),
                         Line::Fault(3, Fault::Follow(1)),
                     ]);
                 }
-                lines.extend([Line::Hears("client"), Line::Rows(1), Line::Rows(2), Line::See(1)]);
+                lines.extend([Line::Response("client"), Line::Rows(1), Line::Rows(2), Line::RecordFacts(1)]);
                 lines
             },
         },
@@ -247,15 +253,15 @@ pub fn scripts() -> Vec<Script> {
             servers: 2,
             lines: |_| {
                 after(
-                    one_waits(300),
+                    with_waiting_commit(300),
                     vec![
-                        Line::Hears("client"),
-                        Line::Until(1, Fact::SemiSync(false)),
-                        Line::Does(2, vec![Statement::SemiSyncReplica(true)]),
+                        Line::Response("client"),
+                        Line::Until(1, Condition::SemiSync(false)),
+                        Line::RunSql(2, vec![Statement::SemiSyncReplica(true)]),
                         Line::Fault(2, Fault::Follow(1)),
-                        Line::Until(2, Fact::HasApplied(1)),
-                        Line::Until(1, Fact::SemiSync(true)),
-                        Line::See(1),
+                        Line::Until(2, Condition::HasApplied(1)),
+                        Line::Until(1, Condition::SemiSync(true)),
+                        Line::RecordFacts(1),
                     ],
                 )
             },
@@ -267,11 +273,11 @@ pub fn scripts() -> Vec<Script> {
             lines: |_| {
                 vec![
                     Line::Fault(2, Fault::Follow(1)),
-                    Line::Does(1, vec![Statement::OfflineMode(true)]),
+                    Line::RunSql(1, vec![Statement::OfflineMode(true)]),
                     // A connection attempt in progress may fail in its TLS handshake (error 2026). The next
                     // attempt gets error 3032.
-                    Line::Until(2, Fact::ReceiverError(3032)),
-                    Line::See(2),
+                    Line::Until(2, Condition::ReceiverError(3032)),
+                    Line::RecordFacts(2),
                 ]
             },
         },

@@ -4,17 +4,17 @@
 use super::{BOTH, MARIADB, replication::with_unapplied};
 use crate::{
     fleet::{Account, Statement, Thread},
-    line::{Deed, Fact, Fault, Line, Script, insert, stop},
+    line::{Condition, Fault, Line, Script, ScriptAction, insert, stop},
 };
 use quorate::{
-    core::step::Chore,
+    core::step::ServerCommand,
     model::{facts::Receiver, server::Flavor},
 };
 
 /// A timeout that is long enough for every step that can finish.
 const LONG_MS: u64 = 30_000;
 
-fn step(server: usize, deed: Deed) -> Line {
+fn step(server: usize, deed: ScriptAction) -> Line {
     Line::Step(server, deed, LONG_MS)
 }
 
@@ -22,9 +22,9 @@ fn step(server: usize, deed: Deed) -> Line {
 fn pair() -> Vec<Line> {
     vec![
         Line::Fault(2, Fault::Follow(1)),
-        Line::Does(1, insert(1)),
-        Line::Until(2, Fact::HasApplied(1)),
-        Line::See(1),
+        Line::RunSql(1, insert(1)),
+        Line::Until(2, Condition::HasApplied(1)),
+        Line::RecordFacts(1),
     ]
 }
 
@@ -40,27 +40,29 @@ pub fn scripts() -> Vec<Script> {
             flavors: BOTH,
             servers: 2,
             lines: |_| {
-                let mut lines =
-                    after(pair(), vec![Line::Fault(1, Fault::Kill), Line::Until(2, Fact::ReceiverFailed)]);
+                let mut lines = after(
+                    pair(),
+                    vec![Line::Fault(1, Fault::Kill), Line::Until(2, Condition::ReceiverFailed)],
+                );
                 let twice = [
-                    Deed::StopReceiver,
-                    Deed::Drain(Some(1)),
-                    Deed::Detach(Some(1)),
-                    Deed::MakeWritable,
-                    Deed::VerifyWrite(2),
-                    Deed::ReadFacts,
+                    ScriptAction::StopReceiver,
+                    ScriptAction::Drain(Some(1)),
+                    ScriptAction::Detach(Some(1)),
+                    ScriptAction::MakeWritable,
+                    ScriptAction::VerifyWrite(2),
+                    ScriptAction::ReadFacts,
                 ];
                 lines.extend(twice.into_iter().flat_map(|deed| [step(2, deed.clone()), step(2, deed)]));
                 lines.extend([
                     Line::Fault(1, Fault::Boot),
-                    Line::StepEnds(1, Deed::Point(2, Some(true), true, true), LONG_MS),
-                    Line::Until(1, Fact::HasApplied(2)),
-                    step(1, Deed::Point(2, Some(true), true, true)),
-                    Line::See(1),
-                    step(2, Deed::Fence),
-                    step(2, Deed::Fence),
-                    step(2, Deed::Unfence(None)),
-                    step(2, Deed::Unfence(None)),
+                    Line::StepOutcome(1, ScriptAction::Point(2, Some(true), true, true), LONG_MS),
+                    Line::Until(1, Condition::HasApplied(2)),
+                    step(1, ScriptAction::Point(2, Some(true), true, true)),
+                    Line::RecordFacts(1),
+                    step(2, ScriptAction::Fence),
+                    step(2, ScriptAction::Fence),
+                    step(2, ScriptAction::Unfence(None)),
+                    step(2, ScriptAction::Unfence(None)),
                 ]);
                 lines
             },
@@ -69,7 +71,7 @@ pub fn scripts() -> Vec<Script> {
             name: "a step is refused if the server has another identity",
             flavors: BOTH,
             servers: 2,
-            lines: |_| vec![step(1, Deed::ReadFactsOf(2)), step(1, Deed::ReadFacts)],
+            lines: |_| vec![step(1, ScriptAction::ReadFactsOf(2)), step(1, ScriptAction::ReadFacts)],
         },
         Script {
             name: "steps on a server that is dead or frozen",
@@ -77,14 +79,14 @@ pub fn scripts() -> Vec<Script> {
             servers: 2,
             lines: |_| {
                 vec![
-                    step(1, Deed::ReadFacts),
+                    step(1, ScriptAction::ReadFacts),
                     Line::Fault(1, Fault::Freeze),
-                    Line::Step(1, Deed::ReadFacts, 500),
-                    Line::Step(1, Deed::ReadFacts, 500),
+                    Line::Step(1, ScriptAction::ReadFacts, 500),
+                    Line::Step(1, ScriptAction::ReadFacts, 500),
                     Line::Fault(1, Fault::Thaw),
-                    step(1, Deed::ReadFacts),
+                    step(1, ScriptAction::ReadFacts),
                     Line::Fault(1, Fault::Kill),
-                    Line::Step(1, Deed::ReadFacts, 500),
+                    Line::Step(1, ScriptAction::ReadFacts, 500),
                 ]
             },
         },
@@ -96,12 +98,12 @@ pub fn scripts() -> Vec<Script> {
                 after(
                     with_unapplied(),
                     vec![
-                        step(2, Deed::Detach(None)),
-                        step(2, Deed::Detach(Some(1))),
-                        step(2, Deed::RestartReceiver),
-                        step(2, Deed::Drain(Some(1))),
-                        step(2, Deed::StopReceiver),
-                        step(2, Deed::Detach(Some(1))),
+                        step(2, ScriptAction::Detach(None)),
+                        step(2, ScriptAction::Detach(Some(1))),
+                        step(2, ScriptAction::RestartReceiver),
+                        step(2, ScriptAction::Drain(Some(1))),
+                        step(2, ScriptAction::StopReceiver),
+                        step(2, ScriptAction::Detach(Some(1))),
                         Line::Rows(2),
                     ],
                 )
@@ -115,9 +117,9 @@ pub fn scripts() -> Vec<Script> {
                 after(
                     with_unapplied(),
                     vec![
-                        Line::Does(2, stop(Thread::Receiver)),
-                        Line::StepEnds(2, Deed::Point(3, None, false, false), LONG_MS),
-                        Line::StepEnds(2, Deed::Drain(Some(1)), LONG_MS),
+                        Line::RunSql(2, stop(Thread::Receiver)),
+                        Line::StepOutcome(2, ScriptAction::Point(3, None, false, false), LONG_MS),
+                        Line::StepOutcome(2, ScriptAction::Drain(Some(1)), LONG_MS),
                         Line::Rows(2),
                     ],
                 )
@@ -131,18 +133,18 @@ pub fn scripts() -> Vec<Script> {
                 after(
                     pair(),
                     vec![
-                        step(2, Deed::StopReceiver),
-                        step(2, Deed::RestartReceiver),
-                        Line::Step(2, Deed::StartReceiver, LONG_MS),
-                        Line::Until(2, Fact::Receiver(Receiver::Running)),
-                        step(2, Deed::ReadFacts),
-                        Line::Does(2, stop(Thread::Applier)),
-                        step(2, Deed::RestartReceiver),
-                        step(1, Deed::RestartReceiver),
-                        step(1, Deed::StopReceiver),
-                        step(1, Deed::StartReceiver),
-                        step(1, Deed::Detach(None)),
-                        step(1, Deed::Drain(None)),
+                        step(2, ScriptAction::StopReceiver),
+                        step(2, ScriptAction::RestartReceiver),
+                        Line::Step(2, ScriptAction::StartReceiver, LONG_MS),
+                        Line::Until(2, Condition::Receiver(Receiver::Running)),
+                        step(2, ScriptAction::ReadFacts),
+                        Line::RunSql(2, stop(Thread::Applier)),
+                        step(2, ScriptAction::RestartReceiver),
+                        step(1, ScriptAction::RestartReceiver),
+                        step(1, ScriptAction::StopReceiver),
+                        step(1, ScriptAction::StartReceiver),
+                        step(1, ScriptAction::Detach(None)),
+                        step(1, ScriptAction::Drain(None)),
                     ],
                 )
             },
@@ -156,17 +158,17 @@ pub fn scripts() -> Vec<Script> {
                     pair(),
                     vec![
                         Line::Fault(2, Fault::HoldApplier(2)),
-                        Line::Does(1, insert(2)),
-                        Line::Until(2, Fact::HasReceived(1)),
-                        Line::See(1),
-                        Line::Step(2, Deed::Drain(Some(1)), 700),
+                        Line::RunSql(1, insert(2)),
+                        Line::Until(2, Condition::HasReceived(1)),
+                        Line::RecordFacts(1),
+                        Line::Step(2, ScriptAction::Drain(Some(1)), 700),
                         Line::Fault(2, Fault::LetApplierGo),
-                        step(2, Deed::Drain(Some(1))),
+                        step(2, ScriptAction::Drain(Some(1))),
                         Line::Fault(2, Fault::Unlogged(9)),
-                        Line::Does(1, insert(9)),
-                        Line::See(1),
-                        Line::Until(2, Fact::ApplierStopped),
-                        step(2, Deed::Drain(Some(1))),
+                        Line::RunSql(1, insert(9)),
+                        Line::RecordFacts(1),
+                        Line::Until(2, Condition::ApplierStopped),
+                        step(2, ScriptAction::Drain(Some(1))),
                     ],
                 )
             },
@@ -179,8 +181,8 @@ pub fn scripts() -> Vec<Script> {
                 after(
                     with_unapplied(),
                     vec![
-                        step(2, Deed::Point(3, None, false, false)),
-                        Line::Until(2, Fact::HasApplied(1)),
+                        step(2, ScriptAction::Point(3, None, false, false)),
+                        Line::Until(2, Condition::HasApplied(1)),
                         Line::Rows(2),
                     ],
                 )
@@ -195,12 +197,12 @@ pub fn scripts() -> Vec<Script> {
                     pair(),
                     vec![
                         Line::Fault(2, Fault::Unlogged(9)),
-                        Line::Does(1, insert(9)),
-                        Line::See(1),
-                        Line::Until(2, Fact::ApplierStopped),
-                        step(2, Deed::Point(1, None, true, false)),
-                        Line::Until(2, Fact::Receiver(Receiver::Running)),
-                        Line::Until(2, Fact::HasReceived(1)),
+                        Line::RunSql(1, insert(9)),
+                        Line::RecordFacts(1),
+                        Line::Until(2, Condition::ApplierStopped),
+                        step(2, ScriptAction::Point(1, None, true, false)),
+                        Line::Until(2, Condition::Receiver(Receiver::Running)),
+                        Line::Until(2, Condition::HasReceived(1)),
                     ],
                 )
             },
@@ -210,7 +212,10 @@ pub fn scripts() -> Vec<Script> {
             flavors: BOTH,
             servers: 2,
             lines: |_| {
-                vec![Line::Fault(1, Fault::Kill), Line::Step(2, Deed::Point(1, None, true, false), 1_500)]
+                vec![
+                    Line::Fault(1, Fault::Kill),
+                    Line::Step(2, ScriptAction::Point(1, None, true, false), 1_500),
+                ]
             },
         },
         Script {
@@ -219,19 +224,19 @@ pub fn scripts() -> Vec<Script> {
             servers: 2,
             lines: |_| {
                 vec![
-                    step(1, Deed::EnableSemiSync(0)),
-                    step(1, Deed::EnableSemiSync(1)),
-                    step(1, Deed::EnableSemiSync(1)),
+                    step(1, ScriptAction::EnableSemiSync(0)),
+                    step(1, ScriptAction::EnableSemiSync(1)),
+                    step(1, ScriptAction::EnableSemiSync(1)),
                     Line::Login("client", 1, Account::App),
                     Line::Sends("client", insert(1)),
-                    Line::Until(1, Fact::CommitsWait),
-                    step(1, Deed::DisableSemiSync),
-                    Line::HearsNothing("client"),
-                    Line::StepEnds(2, Deed::Point(1, Some(true), true, false), LONG_MS),
-                    Line::Hears("client"),
-                    Line::Until(2, Fact::HasApplied(1)),
-                    step(1, Deed::DisableSemiSync),
-                    step(1, Deed::DisableSemiSync),
+                    Line::Until(1, Condition::CommitsWait),
+                    step(1, ScriptAction::DisableSemiSync),
+                    Line::NoResponseYet("client"),
+                    Line::StepOutcome(2, ScriptAction::Point(1, Some(true), true, false), LONG_MS),
+                    Line::Response("client"),
+                    Line::Until(2, Condition::HasApplied(1)),
+                    step(1, ScriptAction::DisableSemiSync),
+                    step(1, ScriptAction::DisableSemiSync),
                 ]
             },
         },
@@ -241,17 +246,17 @@ pub fn scripts() -> Vec<Script> {
             servers: 1,
             lines: |_| {
                 vec![
-                    step(1, Deed::EnableSemiSync(1)),
+                    step(1, ScriptAction::EnableSemiSync(1)),
                     Line::Login("one", 1, Account::App),
                     Line::Login("two", 1, Account::App),
                     Line::Sends("one", insert(1)),
                     Line::Sends("two", insert(2)),
-                    Line::Until(1, Fact::Busy(2)),
-                    Line::Until(1, Fact::CommitsWait),
-                    step(1, Deed::Fence),
-                    Line::Hears("one"),
-                    Line::Hears("two"),
-                    step(1, Deed::Unfence(Some(1))),
+                    Line::Until(1, Condition::Busy(2)),
+                    Line::Until(1, Condition::CommitsWait),
+                    step(1, ScriptAction::Fence),
+                    Line::Response("one"),
+                    Line::Response("two"),
+                    step(1, ScriptAction::Unfence(Some(1))),
                     Line::Rows(1),
                 ]
             },
@@ -264,13 +269,13 @@ pub fn scripts() -> Vec<Script> {
                 vec![
                     Line::Login("holder", 1, Account::App),
                     Line::Sends("holder", vec![Statement::LockTables]),
-                    Line::Hears("holder"),
-                    step(1, Deed::MakeReadOnly(1)),
-                    step(1, Deed::Fence),
-                    Line::Hears("holder"),
-                    step(1, Deed::MakeWritable),
-                    step(1, Deed::Unfence(None)),
-                    step(1, Deed::MakeReadOnly(1)),
+                    Line::Response("holder"),
+                    step(1, ScriptAction::MakeReadOnly(1)),
+                    step(1, ScriptAction::Fence),
+                    Line::Response("holder"),
+                    step(1, ScriptAction::MakeWritable),
+                    step(1, ScriptAction::Unfence(None)),
+                    step(1, ScriptAction::MakeReadOnly(1)),
                 ]
             },
         },
@@ -279,7 +284,11 @@ pub fn scripts() -> Vec<Script> {
             flavors: BOTH,
             servers: 1,
             lines: |_| {
-                vec![step(1, Deed::VerifyWrite(1)), step(1, Deed::Fence), step(1, Deed::VerifyWrite(2))]
+                vec![
+                    step(1, ScriptAction::VerifyWrite(1)),
+                    step(1, ScriptAction::Fence),
+                    step(1, ScriptAction::VerifyWrite(2)),
+                ]
             },
         },
         Script {
@@ -292,18 +301,18 @@ pub fn scripts() -> Vec<Script> {
                     Line::Login("open", 1, Account::App),
                     Line::Login("busy", 1, Account::App),
                     Line::Sends("open", vec![Statement::Begin, Statement::Insert(1)]),
-                    Line::Hears("open"),
+                    Line::Response("open"),
                     Line::Sends("busy", vec![Statement::Sleep(20_000)]),
-                    Line::Until(1, Fact::Busy(1)),
+                    Line::Until(1, Condition::Busy(1)),
                     // Statement ages are reported in whole seconds, and InnoDB caches its transaction list
                     // for 100 ms.
                     Line::Fault(1, Fault::Rest(1_500)),
-                    step(1, Deed::ListBlockers(300)),
+                    step(1, ScriptAction::ListBlockers(300)),
                     Line::Fault(1, Fault::Rest(300)),
-                    step(1, Deed::KillWriters),
-                    Line::Hears("busy"),
-                    Line::Hears("open"),
-                    Line::Hears("idle"),
+                    step(1, ScriptAction::KillWriters),
+                    Line::Response("busy"),
+                    Line::Response("open"),
+                    Line::Response("idle"),
                     Line::Rows(1),
                 ]
             },
@@ -314,14 +323,14 @@ pub fn scripts() -> Vec<Script> {
             servers: 2,
             lines: |_| {
                 let lines = vec![
-                    Line::OtherStep(2, Deed::ReadFacts, LONG_MS),
-                    step(2, Deed::StopReceiver),
-                    step(2, Deed::StopReceiver),
-                    Line::OtherStep(2, Deed::ReadFacts, LONG_MS),
+                    Line::OtherStep(2, ScriptAction::ReadFacts, LONG_MS),
+                    step(2, ScriptAction::StopReceiver),
+                    step(2, ScriptAction::StopReceiver),
+                    Line::OtherStep(2, ScriptAction::ReadFacts, LONG_MS),
                     // They are killed only once per term and session.
-                    step(2, Deed::StopReceiver),
+                    step(2, ScriptAction::StopReceiver),
                     Line::NewExecutor,
-                    step(2, Deed::StopReceiver),
+                    step(2, ScriptAction::StopReceiver),
                 ];
                 after(pair(), lines)
             },
@@ -332,13 +341,13 @@ pub fn scripts() -> Vec<Script> {
             servers: 1,
             lines: |_| {
                 vec![
-                    step(1, Deed::ReadFacts),
-                    Line::OtherStep(1, Deed::ReadFacts, LONG_MS),
-                    step(1, Deed::KillPredecessors),
-                    step(1, Deed::KillPredecessors),
+                    step(1, ScriptAction::ReadFacts),
+                    Line::OtherStep(1, ScriptAction::ReadFacts, LONG_MS),
+                    step(1, ScriptAction::KillPredecessors),
+                    step(1, ScriptAction::KillPredecessors),
                     Line::NewExecutor,
-                    step(1, Deed::MakeReadOnly(1)),
-                    step(1, Deed::MakeWritable),
+                    step(1, ScriptAction::MakeReadOnly(1)),
+                    step(1, ScriptAction::MakeWritable),
                 ]
             },
         },
@@ -348,27 +357,27 @@ pub fn scripts() -> Vec<Script> {
         flavors: BOTH,
         servers: 2,
         lines: |_| {
-            let tend = |server, chore| Line::StepEnds(server, Deed::Tend(chore), LONG_MS);
-            let acknowledge = |on| Chore::Acknowledge { channel: String::new(), on };
-            let replicate = |on| Chore::Replicate { channel: String::new(), on };
+            let tend = |server, chore| Line::StepOutcome(server, ScriptAction::Tend(chore), LONG_MS);
+            let acknowledge = |on| ServerCommand::Acknowledge { channel: String::new(), on };
+            let replicate = |on| ServerCommand::Replicate { channel: String::new(), on };
             let lines = vec![
                 tend(2, acknowledge(true)),
-                tend(1, Chore::WaitForAcks { acks: 1 }),
-                Line::Until(1, Fact::Ackers(1)),
-                Line::Does(1, insert(2)),
-                Line::Until(2, Fact::HasApplied(1)),
-                Line::See(1),
-                Line::See(2),
-                tend(1, Chore::WaitForAcks { acks: 0 }),
+                tend(1, ServerCommand::WaitForAcks { acks: 1 }),
+                Line::Until(1, Condition::Ackers(1)),
+                Line::RunSql(1, insert(2)),
+                Line::Until(2, Condition::HasApplied(1)),
+                Line::RecordFacts(1),
+                Line::RecordFacts(2),
+                tend(1, ServerCommand::WaitForAcks { acks: 0 }),
                 tend(2, replicate(false)),
                 tend(2, acknowledge(false)),
                 tend(2, replicate(true)),
-                Line::Until(1, Fact::Ackers(0)),
-                tend(1, Chore::ReadOnly { on: true }),
-                Line::See(1),
-                tend(1, Chore::ReadOnly { on: false }),
-                tend(2, Chore::Unpair { channel: String::new() }),
-                Line::See(2),
+                Line::Until(1, Condition::Ackers(0)),
+                tend(1, ServerCommand::ReadOnly { on: true }),
+                Line::RecordFacts(1),
+                tend(1, ServerCommand::ReadOnly { on: false }),
+                tend(2, ServerCommand::Unpair { channel: String::new() }),
+                Line::RecordFacts(2),
             ];
             after(pair(), lines)
         },
@@ -377,7 +386,7 @@ pub fn scripts() -> Vec<Script> {
         name: "MariaDB cannot wait for two acknowledgements",
         flavors: &[Flavor::MariaDb],
         servers: 1,
-        lines: |_| vec![step(1, Deed::EnableSemiSync(2))],
+        lines: |_| vec![step(1, ScriptAction::EnableSemiSync(2))],
     });
     all
 }

@@ -2,14 +2,14 @@
 
 use quorate::core::replicated::{Change, Command, Outcome};
 
-use crate::{raft::Load, trace::Event};
+use crate::{raft::EntryPayload, trace::Event};
 
 /// Returns the index, the command and the id of the object it created, if the event commits a command that
 /// took effect.
-pub fn done(event: &Event) -> Option<(u64, &Command, u64)> {
+pub fn applied_command(event: &Event) -> Option<(u64, &Command, u64)> {
     match event {
         Event::Committed { index, entry, outcome: Some(Outcome::Done { id, .. }) } => match &entry.load {
-            Load::Command(command) => Some((*index, command, *id)),
+            EntryPayload::Command(command) => Some((*index, command, *id)),
             _ => None,
         },
         _ => None,
@@ -17,6 +17,6 @@ pub fn done(event: &Event) -> Option<(u64, &Command, u64)> {
 }
 
 /// Returns the change and the id of the object it created, if the event commits a change that took effect.
-pub fn changed(event: &Event) -> Option<(&Change, u64)> {
-    done(event).map(|(_, command, id)| (&command.change, id))
+pub fn applied_change(event: &Event) -> Option<(&Change, u64)> {
+    applied_command(event).map(|(_, command, id)| (&command.change, id))
 }

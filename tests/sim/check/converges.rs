@@ -4,8 +4,8 @@
 
 use quorate::{
     core::{
-        plan::rejoin::SOURCE_REFUSES,
-        replicated::{Course, Ending, Operation, Recovery},
+        plan::rejoin::FATAL_SOURCE_ERRORS,
+        replicated::{Ending, Operation, OperationStatus, Recovery},
         structure::{Durability, Member, MemberState},
     },
     model::server::ServerId,
@@ -32,7 +32,7 @@ impl Check for Converges {
         "L1/L2 the cluster converges"
     }
 
-    fn see(&mut self, _: u64, _: &Event, _: &World) -> Result<(), String> {
+    fn on_event(&mut self, _: u64, _: &Event, _: &World) -> Result<(), String> {
         Ok(())
     }
 
@@ -40,16 +40,16 @@ impl Check for Converges {
         one_group(world)?;
         let state = &world.group.state;
         let running = state.recoveries.values().find(|recovery| recovery.running());
-        if let Some(recovery) = running.filter(|recovery| !is_undone_lately(world, recovery)) {
+        if let Some(recovery) = running.filter(|recovery| !is_rollback_recent(world, recovery)) {
             return Err(format!(
                 "recovery {} ({:?}) is still running in phase {:?}{}",
                 recovery.id,
                 recovery.kind,
                 recovery.phase,
-                if recovery.undoing() { ", rolling back" } else { "" }
+                if recovery.is_rolling_back() { ", rolling back" } else { "" }
             ));
         }
-        if left_to_a_person(world) {
+        if needs_operator(world) {
             return Ok(());
         }
         let Some(primary) = world.primary() else { return Err("the cluster has no primary".into()) };
@@ -65,8 +65,9 @@ impl Check for Converges {
         // two minutes.
         let idle = world.clients.last(primary).is_none_or(|at| at + SERVED_MS < world.now);
         let since = world.now.saturating_sub(SERVED_MS);
-        let waits = server.semi.source_enabled && world.fleet.was_word_held_up(primary, since);
-        if idle && !waits && !unnoticed(world, primary) && !has_too_few_ackers(world, primary) {
+        let waits = server.semi.source_enabled && world.fleet.was_ack_delayed(primary, since);
+        if idle && !waits && !awaits_replica_reconnect(world, primary) && !has_too_few_ackers(world, primary)
+        {
             return Err(format!("the primary, server {}, has not acknowledged a write recently", primary.0));
         }
         operations_ended(world)?;
@@ -78,14 +79,14 @@ impl Check for Converges {
 const UNDO_MS: u64 = 16_000;
 
 /// Returns whether the recovery's rollback is still within its time limit.
-fn is_undone_lately(world: &World, recovery: &Recovery) -> bool {
+fn is_rollback_recent(world: &World, recovery: &Recovery) -> bool {
     let now_ms = world.group.state.log_time_ms;
     recovery.undo.as_ref().is_some_and(|undo| now_ms < undo.since_ms + UNDO_MS)
 }
 
 /// Returns whether a recovery failed after its point of no return. The old primary may then be fenced and the
 /// candidate read-only, which is not repaired automatically (docs/failover.md).
-fn left_to_a_person(world: &World) -> bool {
+fn needs_operator(world: &World) -> bool {
     let ends = world.group.state.recoveries.values().rev().filter_map(|recovery| recovery.ending);
     ends.take_while(|ending| *ending != Ending::Succeeded).any(|ending| ending == Ending::Failed)
 }
@@ -101,7 +102,7 @@ fn lost_its_tail(world: &World, primary: ServerNo) -> bool {
     let more = |other: &crate::fleet::SimServer| {
         let theirs = other.log.executed_as_read().written_by(&server.spec.identity());
         let refused = |error: &Option<(u32, String)>| {
-            error.as_ref().is_some_and(|(code, _)| SOURCE_REFUSES.contains(code))
+            error.as_ref().is_some_and(|(code, _)| FATAL_SOURCE_ERRORS.contains(code))
         };
         !own.contains(&theirs)
             || other.channels.iter().any(|channel| refused(&channel.receiver_error))
@@ -132,7 +133,7 @@ fn has_too_few_ackers(world: &World, primary: ServerNo) -> bool {
             && state
                 .operations
                 .values()
-                .any(|operation| operation.holds().any(|held| *held == member.server));
+                .any(|operation| operation.changed_servers().any(|held| *held == member.server));
         let chained = (moved || world.chained.contains(&no)) && !channels.is_empty();
         chained || channels.iter().any(|channel| channel.options.source == server.spec.address)
     };
@@ -149,7 +150,7 @@ fn has_too_few_ackers(world: &World, primary: ServerNo) -> bool {
 /// after a power loss. The replica notices the dead connection only after `replica_net_timeout` (one minute).
 /// It may also be reconnecting, waiting for its next attempt (another minute), or connected for less than
 /// `SERVED_MS`.
-fn unnoticed(world: &World, primary: ServerNo) -> bool {
+fn awaits_replica_reconnect(world: &World, primary: ServerNo) -> bool {
     let source = world.fleet.server(primary);
     let to_primary = |channel: &&Channel| channel.options.source == source.spec.address;
     let mut channels = world.fleet.servers().iter().flat_map(|server| &server.channels).filter(to_primary);
@@ -169,7 +170,7 @@ fn unnoticed(world: &World, primary: ServerNo) -> bool {
 
 /// Checks convergence and allows no exceptions: the primary has committed a write in the last `served_ms`,
 /// and every other server is replicating.
-pub fn without_excuse(world: &World, served_ms: u64) -> Result<(), String> {
+pub fn check_strictly(world: &World, served_ms: u64) -> Result<(), String> {
     Converges.end(world)?;
     let primary = world.primary().ok_or("the cluster has no primary")?;
     let served = world.clients.last(primary).is_some_and(|at| at + served_ms >= world.now);
@@ -208,18 +209,23 @@ fn others_are_read_only(world: &World, primary: ServerNo) -> Result<(), String> 
 fn waits_for_a_slow_server(world: &World, operation: &Operation) -> bool {
     let is_slow = |member: &&Member| {
         let server = world.server_at(&member.address).map(|no| world.fleet.server(no));
-        server
-            .is_some_and(|server| server.channels.iter().any(|c| c.applier_running && c.relay.len() > BEHIND))
+        server.is_some_and(|server| {
+            server.channels.iter().any(|c| c.applier_running && c.relay.len() > SLOW_BACKLOG)
+        })
     };
     let members = world.group.state.clusters.values().flat_map(|cluster| cluster.members.values());
     members.filter(is_slow).any(|Member { server, .. }| {
         operation.through.contains(server)
-            || operation.stages.iter().flatten().any(|job| job.touches(server) || job.server == *server)
+            || operation
+                .stages
+                .iter()
+                .flatten()
+                .any(|job| job.involves_source(server) || job.server == *server)
     })
 }
 
 /// Number of unapplied transactions above which a server counts as slow.
-const BEHIND: usize = 20;
+const SLOW_BACKLOG: usize = 20;
 
 /// Checks that every operation has completed or been rolled back.
 fn operations_ended(world: &World) -> Result<(), String> {
@@ -250,8 +256,9 @@ fn repointed_follow(world: &World, primary: ServerNo) -> Result<(), String> {
         if named && world.fleet.server(no).channels.iter().any(is_seen_to) {
             continue;
         }
-        let is_moving =
-            |operation: &Operation| !operation.course.ended() && operation.holds().any(|held| held == id);
+        let is_moving = |operation: &Operation| {
+            !operation.course.ended() && operation.changed_servers().any(|held| held == id)
+        };
         if state
             .operations
             .values()
@@ -264,11 +271,12 @@ fn repointed_follow(world: &World, primary: ServerNo) -> Result<(), String> {
         }
         // An operator may have moved the replica since.
         let since = state.operations.values().rev().take_while(|o| done.is_some_and(|r| o.id > r.id));
-        let moved = since.filter(|o| o.course == Course::Done).flat_map(|o| o.stages.iter().flatten());
+        let moved =
+            since.filter(|o| o.course == OperationStatus::Done).flat_map(|o| o.stages.iter().flatten());
         let to = moved.filter(|job| &job.server == id).find_map(|job| cluster.members.get(job.source()?));
         let source = to.map_or(address, |member| &member.address);
         let follows = world.fleet.server(no).channels.iter().any(|channel| &channel.options.source == source);
-        if !follows && !was_taken_back(world, id, no) {
+        if !follows && !was_rolled_back(world, id, no) {
             return Err(format!("server {} does not replicate from {source}", no.0));
         }
     }
@@ -277,12 +285,12 @@ fn repointed_follow(world: &World, primary: ServerNo) -> Result<(), String> {
 
 /// Returns whether the server is back on the source it had before an operation that was rolled back, for
 /// example by a failover.
-fn was_taken_back(world: &World, server: &ServerId, no: ServerNo) -> bool {
+fn was_rolled_back(world: &World, server: &ServerId, no: ServerNo) -> bool {
     let state = &world.group.state;
-    let undone = state.operations.values().filter(|operation| operation.course != Course::Done);
+    let undone = state.operations.values().filter(|operation| operation.course != OperationStatus::Done);
     let jobs =
         undone.flat_map(|operation| operation.stages.iter().flatten()).filter(|job| job.server == *server);
-    let mut homes = jobs.filter_map(|job| state.find_server(&job.undone_by()?.source()?.0).ok());
+    let mut homes = jobs.filter_map(|job| state.find_server(&job.rollback_job()?.source()?.0).ok());
     let channels = &world.fleet.server(no).channels;
     homes.any(|(_, home)| {
         home.source.is_some() && channels.iter().any(|channel| channel.options.source == home.address)
@@ -290,6 +298,6 @@ fn was_taken_back(world: &World, server: &ServerId, no: ServerNo) -> bool {
 }
 
 /// Returns whether an operation ended and listed the server as not rolled back.
-pub fn is_left_by(course: &Course, server: &ServerId) -> bool {
-    matches!(course, Course::Unfinished { left, .. } if left.iter().any(|(id, _)| id == server))
+pub fn is_left_by(course: &OperationStatus, server: &ServerId) -> bool {
+    matches!(course, OperationStatus::Unfinished { left, .. } if left.iter().any(|(id, _)| id == server))
 }

@@ -18,7 +18,7 @@ impl Check for DesiredState {
         "semi-sync survives restarts"
     }
 
-    fn see(&mut self, _: u64, _: &Event, _: &World) -> Result<(), String> {
+    fn on_event(&mut self, _: u64, _: &Event, _: &World) -> Result<(), String> {
         Ok(())
     }
 

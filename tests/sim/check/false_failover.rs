@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use quorate::core::replicated::{Change, Kind as Recovery};
+use quorate::core::replicated::{Change, RecoveryKind as Recovery};
 
-use super::{Check, account::changed};
+use super::{Check, account::applied_change};
 use crate::{scenario::Kind, trace::Event, world::World};
 
 #[derive(Default)]
@@ -18,8 +18,8 @@ impl Check for FalseFailover {
         "I3/L4 no false failover"
     }
 
-    fn see(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {
-        match (changed(event), world.kind) {
+    fn on_event(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {
+        match (applied_change(event), world.kind) {
             (Some((Change::StartRecovery(start), id)), Kind::Observers)
                 if start.kind == Recovery::Failover =>
             {

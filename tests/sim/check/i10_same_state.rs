@@ -11,7 +11,7 @@ impl Check for SameState {
         "I10 the same state on every node"
     }
 
-    fn see(&mut self, _: u64, event: &Event, _: &World) -> Result<(), String> {
+    fn on_event(&mut self, _: u64, event: &Event, _: &World) -> Result<(), String> {
         match event {
             Event::Compared { node, index, equal: false } => Err(format!(
                 "node {node}'s state at index {index} differs from the state that the log produces"

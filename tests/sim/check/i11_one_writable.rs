@@ -1,9 +1,9 @@
 //! I11: while semi-sync is in force, the old primary acknowledges no write that it accepted after its
 //! replicas were stopped and another server was chosen.
 
-use quorate::core::replicated::{Kind, Phase, Recovery, recovery::Waiver};
+use quorate::core::replicated::{Phase, Recovery, RecoveryKind, recovery::Waiver};
 
-use super::{Check, i16_relay_log::in_hand};
+use super::{Check, i16_relay_log::executed_or_received};
 use crate::{
     fleet::{
         ServerNo,
@@ -24,7 +24,7 @@ impl Check for OneWritable {
         "I11 one server acknowledges"
     }
 
-    fn see(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {
+    fn on_event(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {
         if let Event::Fault { what, .. } = event {
             self.tampered |= what.starts_with("SemiSyncTimeout");
         }
@@ -40,7 +40,8 @@ impl Check for OneWritable {
         let last = state.recoveries.values().rev().find(|recovery| {
             recovery.phase == Phase::Published || (recovery.decision.is_some() && recovery.ending.is_some())
         });
-        let Some(recovery) = last.filter(|r| r.kind != Kind::Switchover && r.semi_sync.is_some()) else {
+        let Some(recovery) = last.filter(|r| r.kind != RecoveryKind::Switchover && r.semi_sync.is_some())
+        else {
             return Ok(());
         };
         let is_old_primary = world.server_at(&recovery.old_primary.address) == Some(*server);
@@ -72,7 +73,7 @@ fn followed_again(world: &World, recovery: &Recovery, old: ServerNo, row: &Entry
         .filter(|no| world.restarted.contains(no) && world.fleet.server(*no).semi.replica_enabled)
         .collect();
     let others = (0..world.fleet.servers().len()).map(ServerNo).filter(|no| *no != old);
-    let received = others.filter(|no| in_hand(world, *no).contains(&row.txn.gtid));
+    let received = others.filter(|no| executed_or_received(world, *no).contains(&row.txn.gtid));
     let (of_left, others): (Vec<_>, Vec<_>) = received.partition(|no| left.contains(no));
     let waits_for = world.fleet.server(old).semi.source.wait_for.max(1) as usize;
     !of_left.is_empty() && others.len() < waits_for

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::{
     core::{
-        replicated::{Change, Kind, Recovery, recovery::Decision},
+        replicated::{Change, Recovery, RecoveryKind, recovery::Decision},
         step::{Action, StepEnd},
         structure::MemberState,
     },
@@ -15,8 +15,8 @@ use quorate::{
 
 use super::{
     Check,
-    account::{changed, done},
-    i16_relay_log::in_hand,
+    account::{applied_change, applied_command},
+    i16_relay_log::executed_or_received,
 };
 use crate::{fleet::ServerNo, trace::Event, world::World};
 
@@ -39,24 +39,24 @@ impl Check for Candidate {
         "I14 the candidate may be promoted"
     }
 
-    fn see(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {
+    fn on_event(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {
         if let Event::StepEnded { step, permit, end: StepEnd::Done(report), .. } = event
             && let (Action::StopReceiver { .. }, Ok(recovery)) = (&step.action, permit.recovery.parse())
         {
             self.stopped.insert((recovery, step.target.server.clone()), at);
             self.locked.extend(report.held_off.as_ref().map(|_| (recovery, step.target.server.clone())));
         }
-        if let Some((Change::StartRecovery(_), id)) = changed(event) {
+        if let Some((Change::StartRecovery(_), id)) = applied_change(event) {
             self.started.entry(id).or_insert(at);
         }
-        if let Some((Change::TakeOver { recovery, .. }, _)) = changed(event) {
+        if let Some((Change::TakeOver { recovery, .. }, _)) = applied_change(event) {
             // A new owner does not know what its predecessor read.
             self.stopped.retain(|(id, _), _| id != recovery);
         }
-        if let (Some((Change::Publish { .. }, _)), Some(primary)) = (changed(event), world.primary()) {
+        if let (Some((Change::Publish { .. }, _)), Some(primary)) = (applied_change(event), world.primary()) {
             self.published.insert(primary, at);
         }
-        let Some((_, command, _)) = done(event) else { return Ok(()) };
+        let Some((_, command, _)) = applied_command(event) else { return Ok(()) };
         let (Change::DecidePromotion { recovery, decision }
         | Change::NextCandidate { recovery, decision, .. }) = &command.change
         else {
@@ -86,7 +86,7 @@ impl Check for Candidate {
         // A row that was written while others replicated from the server, as during a switchover, is not
         // errant.
         let alone = no.is_some_and(|no| holds_alone(world, no));
-        if errant && alone && record.kind == Kind::Failover {
+        if errant && alone && record.kind == RecoveryKind::Failover {
             let left = no.and_then(|no| self.holds_as_much(world, (record, proposed), decision, no));
             if let Some(other) = left {
                 return wrong(&format!(
@@ -95,7 +95,7 @@ impl Check for Candidate {
             }
         }
         match no
-            .filter(|_| record.kind != Kind::Switchover)
+            .filter(|_| record.kind != RecoveryKind::Switchover)
             .and_then(|no| self.holds_more(world, (record, proposed), decision, no))
         {
             Some(better) => wrong(&format!("and {better} received all that it did, and more")),
@@ -106,9 +106,9 @@ impl Check for Candidate {
 
 /// Returns whether a server has a transaction that no other server has.
 fn holds_alone(world: &World, no: ServerNo) -> bool {
-    let held = in_hand(world, no);
+    let held = executed_or_received(world, no);
     let others = (0..world.fleet.servers().len()).map(ServerNo).filter(|other| *other != no);
-    let alone = others.fold(held, |left, other| left.subtract(&in_hand(world, other)));
+    let alone = others.fold(held, |left, other| left.subtract(&executed_or_received(world, other)));
     !alone.is_empty()
 }
 
@@ -122,7 +122,7 @@ impl Candidate {
         candidate: ServerNo,
     ) -> Option<Address> {
         let identity = world.fleet.server(candidate).spec.identity();
-        let held = in_hand(world, candidate);
+        let held = executed_or_received(world, candidate);
         let received = held.subtract(&held.written_by(&identity));
         let state = &world.group.state;
         let free = |server: &ServerId| {
@@ -141,7 +141,7 @@ impl Candidate {
         decision: &Decision,
         candidate: ServerNo,
     ) -> Option<Address> {
-        if world.strangers.since(candidate).is_some() {
+        if world.impostors.since(candidate).is_some() {
             // A different server has taken over the address since it was read (P11).
             return None;
         }
@@ -153,7 +153,7 @@ impl Candidate {
             return None;
         }
         // The candidate counts with what it will fetch from a donor; P5 checks that it has that before it is writable.
-        let mut held = in_hand(world, candidate);
+        let mut held = executed_or_received(world, candidate);
         decision.catch_up().into_iter().for_each(|catch_up| held.merge(&catch_up.missing));
         self.others(world, (record, proposed), decision, |_, theirs| {
             theirs.contains(&held) && !held.contains(theirs)
@@ -183,7 +183,7 @@ impl Candidate {
             let well = world.fleet.server(no).channels.iter().all(|channel| channel.applier_error.is_none());
             well && !world.errant.contains_key(&no)
                 && !world.restarted.contains(&no)
-                && wanted(&other.server, &in_hand(world, no))
+                && wanted(&other.server, &executed_or_received(world, no))
         });
         better.map(|other| other.address.clone())
     }

@@ -27,7 +27,7 @@ impl Check for RelayLog {
         "I16 no relay log is discarded"
     }
 
-    fn see(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {
+    fn on_event(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {
         match event {
             Event::Fault { what, .. } if what.starts_with("StopReceiver") => {
                 self.meddled = true;
@@ -41,7 +41,9 @@ impl Check for RelayLog {
                 ) && statements.iter().any(changes) =>
             {
                 let started = world.fleet.server(*server).started_ms;
-                self.before.entry((*node, *server)).or_insert_with(|| (in_hand(world, *server), started));
+                self.before
+                    .entry((*node, *server))
+                    .or_insert_with(|| (executed_or_received(world, *server), started));
             }
             Event::StepEnded { node, step, permit, .. } => {
                 let Some(server) = world.server_at(&step.target.address) else { return Ok(()) };
@@ -52,7 +54,7 @@ impl Check for RelayLog {
                 if now.started_ms != started || matches!(now.process, Process::Down | Process::Starting(_)) {
                     return Ok(());
                 }
-                let mut gone = before.subtract(&in_hand(world, server));
+                let mut gone = before.subtract(&executed_or_received(world, server));
                 let recovery =
                     permit.recovery.parse().ok().and_then(|id| world.group.state.recoveries.get(&id));
                 if let Some(decision) = recovery.and_then(|recovery| recovery.decision.as_ref()) {
@@ -79,7 +81,7 @@ fn passed(world: &World, server: ServerNo, gone: &GtidSet) -> bool {
 }
 
 /// Returns the GTID set that a server has executed or received.
-pub fn in_hand(world: &World, server: ServerNo) -> GtidSet {
+pub fn executed_or_received(world: &World, server: ServerNo) -> GtidSet {
     let server = world.fleet.server(server);
     let mut all = server.log.executed_as_read();
     for channel in &server.channels {

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use quorate::{
     core::{
         replicated::Change,
-        structure::rejoin_tasks::{Cause, OrderStage},
+        structure::rejoin_tasks::{RejoinCause, RejoinTaskStage},
     },
     model::{address::Address, gtid::GtidSet},
 };
 
-use super::{Check, account::done};
+use super::{Check, account::applied_command};
 use crate::{fleet::SimServer, trace::Event, world::World};
 
 /// Maximum time for comparing two servers and acting on the result.
@@ -21,7 +21,7 @@ const COMPARED_MS: u64 = 5_000;
 #[derive(Default)]
 pub struct Rejoined {
     /// The target and the cause of each rejoin task.
-    targets: BTreeMap<u64, (Address, Cause)>,
+    targets: BTreeMap<u64, (Address, RejoinCause)>,
 }
 
 impl Check for Rejoined {
@@ -29,8 +29,8 @@ impl Check for Rejoined {
         "I19 a rejoin loses no transactions"
     }
 
-    fn see(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {
-        let Some((_, command, _)) = done(event) else { return Ok(()) };
+    fn on_event(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {
+        let Some((_, command, _)) = applied_command(event) else { return Ok(()) };
         let Change::AdvanceOrder { order, stage } = &command.change else { return Ok(()) };
         // The servers were compared before the proposal, however late it is committed.
         let proposed = world.proposed.get(&(command.node, command.term, command.at_ms));
@@ -39,15 +39,15 @@ impl Check for Rejoined {
             self.targets.insert(order.id, (order.target.address.clone(), order.cause));
         }
         let order = self.targets.get(order);
-        let was_replica = order.is_some_and(|(_, cause)| *cause == Cause::LeftBehind);
+        let was_replica = order.is_some_and(|(_, cause)| *cause == RejoinCause::LeftBehind);
         let target = order.and_then(|(address, _)| world.server_at(address));
         // The product cannot see a write that arrives after it has read the server.
         let target = target.filter(|no| !world.errant.contains_key(no));
         // Skip an address that a different server has just taken over.
-        let since = |no| world.strangers.since(no);
+        let since = |no| world.impostors.since(no);
         let target = target.filter(|no| since(*no).is_none_or(|since| since + COMPARED_MS < proposed));
         // A different server may be at the primary's address (P11).
-        let primary = world.primary().filter(|primary| world.strangers.since(*primary).is_none());
+        let primary = world.primary().filter(|primary| world.impostors.since(*primary).is_none());
         let (Some(target), Some(primary)) = (target, primary) else { return Ok(()) };
         let server = world.fleet.server(target);
         let held = server.log.executed_as_read();
@@ -63,19 +63,21 @@ impl Check for Rejoined {
         let is_refused =
             server.channels.iter().any(|channel| matches!(channel.receiver_error, Some((1236 | 13_114, _))));
         match stage {
-            OrderStage::Quarantined { errant, .. } if errant.is_empty() && lost.is_empty() && !is_refused => {
+            RejoinTaskStage::Quarantined { errant, .. }
+                if errant.is_empty() && lost.is_empty() && !is_refused =>
+            {
                 return Err(format!(
                     "server {} was quarantined although its transactions match the primary's",
                     target.0
                 ));
             }
-            OrderStage::Rejoined if !lost.is_empty() && knows_its_own(server, &lost) => {
+            RejoinTaskStage::Rejoined if !lost.is_empty() && knows_its_own(server, &lost) => {
                 return Err(format!(
                     "server {} was rejoined but can never receive its own transactions {lost}",
                     target.0
                 ));
             }
-            OrderStage::Rejoined => {}
+            RejoinTaskStage::Rejoined => {}
             _ => return Ok(()),
         }
         let alone = held.subtract(&primary.log.executed_as_read());
@@ -94,6 +96,6 @@ impl Check for Rejoined {
 /// history has none of its own and its position is already past the lost ones.
 fn knows_its_own(server: &SimServer, lost: &GtidSet) -> bool {
     let executed = server.log.executed_as_read();
-    let has_come_so_far = executed.is_empty() || lost.passed_at(&executed).contains(lost);
+    let has_come_so_far = executed.is_empty() || lost.at_or_before(&executed).contains(lost);
     !executed.written_by(&server.spec.identity()).is_empty() || !has_come_so_far
 }

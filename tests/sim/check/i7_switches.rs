@@ -1,9 +1,9 @@
 //! I7: after a disable, a downtime or a maintenance is committed, no automatic recovery starts until it has
 //! ended.
 
-use quorate::core::replicated::{Change, Kind};
+use quorate::core::replicated::{Change, RecoveryKind};
 
-use super::{Check, account::done};
+use super::{Check, account::applied_command};
 use crate::{trace::Event, world::World};
 
 /// The settings that currently block automatic recoveries of the run's only cluster.
@@ -21,8 +21,8 @@ impl Check for Switches {
         "I7 a committed disable holds"
     }
 
-    fn see(&mut self, _: u64, event: &Event, _: &World) -> Result<(), String> {
-        let Some((index, command, id)) = done(event) else { return Ok(()) };
+    fn on_event(&mut self, _: u64, event: &Event, _: &World) -> Result<(), String> {
+        let Some((index, command, id)) = applied_command(event) else { return Ok(()) };
         self.log_ms = self.log_ms.max(command.at_ms);
         let now = self.log_ms;
         // A repeated request has no second effect.
@@ -41,7 +41,7 @@ impl Check for Switches {
             Change::SetMaintenance { for_ms, .. } => {
                 self.maintenance_until = for_ms.map_or(0, |for_ms| now + for_ms);
             }
-            Change::StartRecovery(start) if start.kind == Kind::Failover => {
+            Change::StartRecovery(start) if start.kind == RecoveryKind::Failover => {
                 let standing = [
                     (self.globally, "recoveries are disabled globally"),
                     (self.cluster, "recoveries of the cluster are disabled"),

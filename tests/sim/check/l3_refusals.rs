@@ -5,13 +5,13 @@
 //! leader is unchanged. A delay caused by a partition or a stalled node is not a refusal.
 
 use quorate::core::{
-    analysis::{Class, Finding, PrimarySign, Verdict},
+    analysis::{Class, Finding, PrimaryEvidence, Verdict},
     replicated::{Change, EventKind},
     structure::Cluster,
 };
 
 use super::Check;
-use crate::{fleet::Process, raft::Load, trace::Event, world::World};
+use crate::{fleet::Process, raft::EntryPayload, trace::Event, world::World};
 
 /// Time limit for reporting a refusal.
 const WITHIN_MS: u64 = 2_000;
@@ -19,13 +19,13 @@ const WITHIN_MS: u64 = 2_000;
 #[derive(Default)]
 pub struct Refusals {
     /// The leader, and since when the group has been stable.
-    calm: Option<(u64, u64)>,
+    stable: Option<(u64, u64)>,
     /// Since when a stable majority has called for a failover of a primary that is down or shutting down.
     asked_since: Option<u64>,
     /// Whether this failure has led to a recovery or a logged refusal. It is reset when the primary is back,
     /// a node reports it healthy, and no majority disagrees. A stale verdict from a node that was stalled
     /// does not reset it.
-    said: bool,
+    handled: bool,
 }
 
 impl Check for Refusals {
@@ -33,17 +33,17 @@ impl Check for Refusals {
         "L3 refusals are reported in time"
     }
 
-    fn see(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {
-        self.look_around(at, event, world);
-        let over = is_healthy(event) && !is_dead(world) && !is_majority(world, says_dead);
-        self.said = says(event) || (self.said && !over);
-        if let Event::OperatorTold { request, after_ms, refused: true, what, .. } = event
+    fn on_event(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {
+        self.update_stability(at, event, world);
+        let over = is_healthy(event) && !is_dead(world) && !is_majority(world, reports_primary_failure);
+        self.handled = is_start_or_refusal(event) || (self.handled && !over);
+        if let Event::OperatorResponse { request, after_ms, refused: true, what, .. } = event
             && *after_ms > WITHIN_MS
-            && self.calm.is_some_and(|(_, since)| at - since >= *after_ms)
+            && self.stable.is_some_and(|(_, since)| at - since >= *after_ms)
         {
             return Err(format!("{request} was refused only after {after_ms} ms: {what}"));
         }
-        if !is_dead(world) || self.said || self.calm.is_none() || !is_asked_for(world) {
+        if !is_dead(world) || self.handled || self.stable.is_none() || !is_failover_due(world) {
             self.asked_since = None;
             return Ok(());
         }
@@ -51,7 +51,7 @@ impl Check for Refusals {
         if late <= WITHIN_MS {
             return Ok(());
         }
-        self.said = true;
+        self.handled = true;
         Err(format!(
             "a majority has called for a failover for {late} ms, but none started and no reason was logged"
         ))
@@ -59,14 +59,14 @@ impl Check for Refusals {
 }
 
 impl Refusals {
-    fn look_around(&mut self, at: u64, event: &Event, world: &World) {
+    fn update_stability(&mut self, at: u64, event: &Event, world: &World) {
         // A partition may have started and ended since the previous event.
         if matches!(event, Event::Fault { .. } | Event::FaultOver { .. }) {
-            (self.calm, self.asked_since) = (None, None);
+            (self.stable, self.asked_since) = (None, None);
         }
         let runs = world.group.state.voters.keys().all(|node| world.runs(*node));
-        let leader = world.leader().filter(|_| runs && world.net.is_calm());
-        self.calm = match (leader, self.calm) {
+        let leader = world.leader().filter(|_| runs && world.net.is_healthy());
+        self.stable = match (leader, self.stable) {
             (Some(leader), Some((same, since))) if leader == same => Some((same, since)),
             (leader, _) => leader.map(|leader| (leader, at)),
         };
@@ -75,14 +75,14 @@ impl Refusals {
 
 fn is_healthy(event: &Event) -> bool {
     let Event::Committed { entry, .. } = event else { return false };
-    let Load::Command(command) = &entry.load else { return false };
+    let EntryPayload::Command(command) = &entry.load else { return false };
     matches!(&command.change, Change::ReportVerdict { verdict } if verdict.finding == Finding::Healthy)
 }
 
 /// Returns whether the event commits a recovery start (even a rejected one) or a refusal.
-fn says(event: &Event) -> bool {
+fn is_start_or_refusal(event: &Event) -> bool {
     let Event::Committed { entry, .. } = event else { return false };
-    let Load::Command(command) = &entry.load else { return false };
+    let EntryPayload::Command(command) = &entry.load else { return false };
     matches!(command.change, Change::StartRecovery(_) | Change::Note { kind: EventKind::RecoveryRefused, .. })
 }
 
@@ -95,16 +95,16 @@ fn is_dead(world: &World) -> bool {
 
 /// Returns whether the log has conclusive failure verdicts from a majority, no verdict holds them up, and no
 /// recovery is running.
-fn is_asked_for(world: &World) -> bool {
+fn is_failover_due(world: &World) -> bool {
     let idle = world.group.state.clusters.values().any(|cluster| cluster.slot.is_none());
-    let doubted = voices(world).iter().any(|verdict| doubts(verdict)) && !is_majority(world, is_hard);
-    idle && is_majority(world, asks) && !doubted
+    let doubted = voter_verdicts(world).iter().any(|verdict| doubts(verdict)) && !is_majority(world, is_hard);
+    idle && is_majority(world, calls_for_failover) && !doubted
 }
 
 /// Returns whether the verdict calls for a failover with hard evidence, which other nodes' doubts cannot hold
 /// up.
 fn is_hard(verdict: &Verdict, cluster: &Cluster) -> bool {
-    asks(verdict, cluster) && verdict.failure().is_some_and(|(_, _, evidence)| evidence.hard)
+    calls_for_failover(verdict, cluster) && verdict.failure().is_some_and(|(_, _, evidence)| evidence.hard)
 }
 
 /// Returns whether the node reaches the primary, or cannot connect but knows a replica that still receives
@@ -114,7 +114,7 @@ fn doubts(verdict: &Verdict) -> bool {
     match &verdict.finding {
         Finding::Healthy => true,
         Finding::Failure { class: Class::None, evidence, .. } => {
-            !(evidence.urgent_round_done && matches!(evidence.primary, PrimarySign::Silent { .. }))
+            !(evidence.urgent_round_done && matches!(evidence.primary, PrimaryEvidence::Silent { .. }))
         }
         _ => false,
     }
@@ -124,12 +124,12 @@ fn doubts(verdict: &Verdict) -> bool {
 fn is_majority(world: &World, predicate: fn(&Verdict, &Cluster) -> bool) -> bool {
     let state = &world.group.state;
     let Some(cluster) = state.clusters.values().next() else { return false };
-    let number = voices(world).iter().filter(|verdict| predicate(verdict, cluster)).count();
+    let number = voter_verdicts(world).iter().filter(|verdict| predicate(verdict, cluster)).count();
     number > state.voters.len() / 2
 }
 
 /// Returns the voters' verdicts on the cluster.
-fn voices(world: &World) -> Vec<&Verdict> {
+fn voter_verdicts(world: &World) -> Vec<&Verdict> {
     let state = &world.group.state;
     let verdicts = state.clusters.keys().next().and_then(|cluster| state.verdicts.get(cluster));
     let verdict_of = |(node, incarnation): (&u64, &String)| {
@@ -139,14 +139,14 @@ fn voices(world: &World) -> Vec<&Verdict> {
 }
 
 /// Returns whether the verdict reports a failure of the current primary.
-fn says_dead(verdict: &Verdict, cluster: &Cluster) -> bool {
+fn reports_primary_failure(verdict: &Verdict, cluster: &Cluster) -> bool {
     let about = verdict.epoch == cluster.epoch && Some(&verdict.subject) == cluster.primary.as_ref();
     about && verdict.failure().is_some_and(|(class, ..)| class == Class::Primary)
 }
 
 /// Returns whether the verdict reports a failure of the primary with conclusive evidence.
-fn asks(verdict: &Verdict, cluster: &Cluster) -> bool {
+fn calls_for_failover(verdict: &Verdict, cluster: &Cluster) -> bool {
     let enough =
         verdict.failure().is_some_and(|(_, _, evidence)| evidence.hard || evidence.urgent_round_done);
-    says_dead(verdict, cluster) && enough
+    reports_primary_failure(verdict, cluster) && enough
 }

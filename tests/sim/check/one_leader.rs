@@ -15,7 +15,7 @@ impl Check for OneLeader {
         "one leader per term"
     }
 
-    fn see(&mut self, _: u64, event: &Event, _: &World) -> Result<(), String> {
+    fn on_event(&mut self, _: u64, event: &Event, _: &World) -> Result<(), String> {
         let Event::Leads { node, term } = event else { return Ok(()) };
         match self.leaders.insert(*term, *node) {
             Some(other) if other != *node => Err(format!("nodes {other} and {node} lead in term {term}")),

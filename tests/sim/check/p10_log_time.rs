@@ -3,7 +3,7 @@
 //! clock jumps.
 
 use super::Check;
-use crate::{raft::Load, trace::Event, world::World};
+use crate::{raft::EntryPayload, trace::Event, world::World};
 
 /// Allowance for clocks that run 5 % fast, and for message delay.
 const SLACK_PERCENT: u64 = 6;
@@ -20,9 +20,9 @@ impl Check for LogTime {
         "P10 log time is elapsed time"
     }
 
-    fn see(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {
+    fn on_event(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {
         let Event::Committed { entry, .. } = event else { return Ok(()) };
-        let Load::Command(command) = &entry.load else { return Ok(()) };
+        let EntryPayload::Command(command) = &entry.load else { return Ok(()) };
         let log_ms = world.group.state.log_time_ms;
         if log_ms < self.log_ms {
             return Err(format!("log time goes back from {} to {log_ms}", self.log_ms));

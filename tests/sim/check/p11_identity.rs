@@ -1,9 +1,9 @@
 //! P11: a server is identified by its recorded identity, not by its address. An impostor (a different server
 //! at that address) is never changed or promoted, and its responses are never used as evidence.
 
-use quorate::core::{analysis::ReplicaSign, replicated::Change};
+use quorate::core::{analysis::ReplicaEvidence, replicated::Change};
 
-use super::{Check, account::done, p1_permitted::changes};
+use super::{Check, account::applied_command, p1_permitted::changes};
 use crate::{fleet::ServerNo, trace::Event, world::World};
 
 /// Time after which data read before an impostor appeared has expired. A replica is probed at least every two
@@ -13,7 +13,7 @@ const OUTDATED_MS: u64 = 10_000;
 #[derive(Default)]
 pub struct IdentityNotAddress {
     /// Impostors already reported, so that each is reported once.
-    told: Vec<(ServerNo, u64)>,
+    reported: Vec<(ServerNo, u64)>,
 }
 
 impl Check for IdentityNotAddress {
@@ -21,9 +21,9 @@ impl Check for IdentityNotAddress {
         "P11 identity, not address"
     }
 
-    fn see(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {
+    fn on_event(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {
         self.untouched(world)?;
-        let Some((_, command, id)) = done(event) else { return Ok(()) };
+        let Some((_, command, id)) = applied_command(event) else { return Ok(()) };
         match &command.change {
             Change::StartRecovery(start) => {
                 // The record may contain old verdicts, so each is judged by the time at which it was made.
@@ -33,7 +33,7 @@ impl Check for IdentityNotAddress {
                 });
                 let signs = dated_evidence
                     .flat_map(|(at, evidence)| evidence.replicas.iter().map(move |sign| (at, sign)));
-                let heard = signs.filter(|(_, (_, sign))| *sign != ReplicaSign::Unreachable);
+                let heard = signs.filter(|(_, (_, sign))| *sign != ReplicaEvidence::Unreachable);
                 for (at, (server, sign)) in heard {
                     let mut clusters = world.group.state.clusters.values();
                     let member = clusters.find_map(|cluster| cluster.members.get(server));
@@ -68,12 +68,12 @@ impl Check for IdentityNotAddress {
 
 impl IdentityNotAddress {
     fn untouched(&mut self, world: &World) -> Result<(), String> {
-        for stranger in world.strangers.iter() {
+        for stranger in world.impostors.iter() {
             let server = world.fleet.server(stranger.server);
-            let spied = server.spied.iter().flatten();
-            let known = self.told.contains(&(stranger.server, stranger.since));
+            let spied = server.recorded.iter().flatten();
+            let known = self.reported.contains(&(stranger.server, stranger.since));
             if let Some(change) = spied.into_iter().find(|statement| changes(statement)).filter(|_| !known) {
-                self.told.push((stranger.server, stranger.since));
+                self.reported.push((stranger.server, stranger.since));
                 let bound = world.bound_at(stranger.server).map(ToString::to_string).unwrap_or_default();
                 return Err(format!(
                     "{change:?} was executed on {}, an impostor at server {}, instead of on {bound}",
@@ -89,5 +89,5 @@ impl IdentityNotAddress {
 /// Returns whether an impostor has been at the address for so long that all earlier probe results have
 /// expired.
 fn is_old(world: &World, no: ServerNo, at: u64) -> bool {
-    world.strangers.since(no).is_some_and(|since| since + OUTDATED_MS < at)
+    world.impostors.since(no).is_some_and(|since| since + OUTDATED_MS < at)
 }

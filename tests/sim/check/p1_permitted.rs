@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use quorate::core::replicated::Change;
 
-use super::{Check, account::done};
+use super::{Check, account::applied_command};
 use crate::{
     fleet::{ServerNo, Statement},
     trace::Event,
@@ -23,8 +23,8 @@ impl Check for Permitted {
         "P1 no statement without a committed permit"
     }
 
-    fn see(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {
-        if let Some((index, command, _)) = done(event)
+    fn on_event(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {
+        if let Some((index, command, _)) = applied_command(event)
             && allows(&command.change)
         {
             self.allowed.insert(index);

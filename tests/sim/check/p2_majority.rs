@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 
 use quorate::core::{
     agreement::DatedVerdict,
-    replicated::{Change, Kind},
+    replicated::{Change, RecoveryKind},
 };
 
-use super::{Check, account::done};
+use super::{Check, account::applied_command};
 use crate::{fleet::ServerNo, prober::LastSeen, trace::Event, world::World};
 
 /// Allowance, beyond a verdict's age, for probe rounds and the leader's delay.
@@ -23,10 +23,10 @@ impl Check for Majority {
         "P2 a majority observed the failure"
     }
 
-    fn see(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {
-        let Some((index, command, id)) = done(event) else { return Ok(()) };
+    fn on_event(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {
+        let Some((index, command, id)) = applied_command(event) else { return Ok(()) };
         let Change::StartRecovery(start) = &command.change else { return Ok(()) };
-        if start.kind != Kind::Failover || id != index {
+        if start.kind != RecoveryKind::Failover || id != index {
             return Ok(());
         }
         // The evidence was gathered before the proposal, however late it was committed.
@@ -45,7 +45,7 @@ impl Check for Majority {
             });
             if votes && about && fresh && fails {
                 nodes.insert(verdict.node);
-                saw(world, proposed, dated)?;
+                check_observed(world, proposed, dated)?;
             }
         }
         let need = state.voters.len() / 2 + 1;
@@ -59,7 +59,7 @@ impl Check for Majority {
 }
 
 /// Checks a verdict against what its node really observed. `at` is when the recovery was proposed.
-fn saw(world: &World, at: u64, dated: &DatedVerdict) -> Result<(), String> {
+fn check_observed(world: &World, at: u64, dated: &DatedVerdict) -> Result<(), String> {
     let verdict = &dated.verdict;
     let Some((_, member)) = world.group.state.find_server(&verdict.subject.0).ok() else { return Ok(()) };
     let Some(ServerNo(server)) = world.server_at(&member.address) else { return Ok(()) };
@@ -68,12 +68,12 @@ fn saw(world: &World, at: u64, dated: &DatedVerdict) -> Result<(), String> {
     let since = at.saturating_sub(dated.age_ms + LATE_MS);
     let silence = world.group.state.policy.silence_ms * 9 / 10;
     // An impostor has been responding at the address, so the real primary has been gone for long enough.
-    if world.strangers.since(ServerNo(server)).is_some_and(|since| at >= since + silence) {
+    if world.impostors.since(ServerNo(server)).is_some_and(|since| at >= since + silence) {
         return Ok(());
     }
     let LastSeen { answered, gone, gaps, silent_round } = seen;
     // An impostor's response does not count as the primary's.
-    let answered = answered.filter(|answered| !world.strangers.stood(ServerNo(server), *answered));
+    let answered = answered.filter(|answered| !world.impostors.was_present(ServerNo(server), *answered));
     let heard_nothing = answered.is_none_or(|answered| at >= answered + silence)
         || gaps.iter().flatten().any(|(ended, ms)| *ended >= since && *ms >= silence);
     let turned_away = gone.is_some_and(|gone| gone >= since);

@@ -5,25 +5,25 @@
 use std::collections::BTreeMap;
 
 use quorate::{
-    core::replicated::{Change, Ending, Kind, command::AckScope},
+    core::replicated::{Change, Ending, RecoveryKind, command::AckScope},
     model::server::ClusterId,
 };
 
-use super::{Check, account::done};
+use super::{Check, account::applied_command};
 use crate::{trace::Event, world::World};
 
 #[derive(Default)]
-struct Account {
+struct ClusterRecord {
     running: Option<(u64, bool)>,
-    kind: Option<Kind>,
+    kind: Option<RecoveryKind>,
     blocked_until: u64,
 }
 
 #[derive(Default)]
 pub struct OneSlot {
-    clusters: BTreeMap<ClusterId, Account>,
+    clusters: BTreeMap<ClusterId, ClusterRecord>,
     /// The cluster of each recovery.
-    of: BTreeMap<u64, ClusterId>,
+    cluster_of: BTreeMap<u64, ClusterId>,
     log_ms: u64,
 }
 
@@ -32,22 +32,22 @@ impl Check for OneSlot {
         "P3 one recovery at a time, then a cooldown"
     }
 
-    fn see(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {
-        let Some((index, command, id)) = done(event) else { return Ok(()) };
+    fn on_event(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {
+        let Some((index, command, id)) = applied_command(event) else { return Ok(()) };
         self.log_ms = self.log_ms.max(command.at_ms);
         match &command.change {
             // A repeated request has no second effect: its outcome has the id of the first.
             Change::StartRecovery(start) if id == index => {
-                self.of.insert(id, start.cluster.clone());
+                self.cluster_of.insert(id, start.cluster.clone());
                 let account = self.clusters.entry(start.cluster.clone()).or_default();
                 if let Some((holder, given_up)) = account.running
-                    && (!given_up || start.kind == Kind::Switchover)
+                    && (!given_up || start.kind == RecoveryKind::Switchover)
                 {
                     return Err(format!("recovery {id} started while {holder} holds the recovery lock"));
                 }
                 account.running = Some((id, false));
                 account.kind = Some(start.kind);
-                if start.kind == Kind::Failover && self.log_ms < account.blocked_until {
+                if start.kind == RecoveryKind::Failover && self.log_ms < account.blocked_until {
                     let left = account.blocked_until - self.log_ms;
                     return Err(format!(
                         "recovery {id} started automatically {left} ms before the cooldown expired"
@@ -73,7 +73,7 @@ impl Check for OneSlot {
                         ));
                     }
                 }
-                if *ending == Ending::Succeeded && account.kind == Some(Kind::Failover) {
+                if *ending == Ending::Succeeded && account.kind == Some(RecoveryKind::Failover) {
                     account.blocked_until = log_ms + block_ms;
                 }
             }
@@ -88,8 +88,9 @@ impl Check for OneSlot {
 }
 
 impl OneSlot {
-    fn account(&mut self, recovery: u64) -> Result<&mut Account, String> {
-        let cluster = self.of.get(&recovery).ok_or_else(|| format!("recovery {recovery} never started"))?;
+    fn account(&mut self, recovery: u64) -> Result<&mut ClusterRecord, String> {
+        let cluster =
+            self.cluster_of.get(&recovery).ok_or_else(|| format!("recovery {recovery} never started"))?;
         Ok(self.clusters.entry(cluster.clone()).or_default())
     }
 
@@ -97,7 +98,7 @@ impl OneSlot {
         let only = match scope {
             AckScope::All => None,
             AckScope::Cluster(cluster) => Some(cluster.clone()),
-            AckScope::Recovery(id) => self.of.get(id).cloned(),
+            AckScope::Recovery(id) => self.cluster_of.get(id).cloned(),
         };
         for (cluster, account) in &mut self.clusters {
             if only.as_ref().is_none_or(|only| only == cluster) {

@@ -4,16 +4,16 @@
 
 use std::collections::BTreeMap;
 
-use quorate::core::replicated::{Change, Kind};
+use quorate::core::replicated::{Change, RecoveryKind};
 
-use super::{Check, account::done};
+use super::{Check, account::applied_command};
 use crate::{trace::Event, world::World};
 
 /// Allowance on top of `start_within` for clock drift, and for the leadership check between the commit and
 /// the first step.
 const MARGIN_MS: u64 = 150;
 
-struct Begun {
+struct StartedRecovery {
     proposer: u64,
     /// Time from proposal to commit, in simulated milliseconds.
     late: u64,
@@ -23,7 +23,7 @@ struct Begun {
 
 #[derive(Default)]
 pub struct BeginsFresh {
-    begun: BTreeMap<u64, Begun>,
+    begun: BTreeMap<u64, StartedRecovery>,
 }
 
 impl Check for BeginsFresh {
@@ -31,21 +31,22 @@ impl Check for BeginsFresh {
         "P4 a late start rechecks the verdicts"
     }
 
-    fn see(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {
+    fn on_event(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {
         if let Event::StepBegan { node, step, permit, .. } = event
             && step.action.name() == "stop_receiver"
         {
             return self.began(*node, permit.recovery.parse().unwrap_or(0), world);
         }
-        let Some((index, command, id)) = done(event) else { return Ok(()) };
+        let Some((index, command, id)) = applied_command(event) else { return Ok(()) };
         match &command.change {
             // A recovery that supersedes another waits for that one's last step.
-            Change::StartRecovery(start) if id == index && start.kind == Kind::Failover => {
+            Change::StartRecovery(start) if id == index && start.kind == RecoveryKind::Failover => {
                 let proposed = world.proposed.get(&(command.node, command.term, command.at_ms));
                 let supersedes =
                     world.group.state.recoveries.get(&id).is_some_and(|r| r.supersedes.is_some());
                 let proposed = proposed.copied().unwrap_or(at);
-                let begun = Begun { proposer: command.node, late: at - proposed, proven: supersedes };
+                let begun =
+                    StartedRecovery { proposer: command.node, late: at - proposed, proven: supersedes };
                 self.begun.insert(id, begun);
             }
             Change::TakeOver { recovery, evidence } if !evidence.is_empty() => self.proven(*recovery),

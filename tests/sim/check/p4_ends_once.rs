@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use quorate::core::replicated::{Change, EventKind, Phase};
 
-use super::{Check, account::done};
+use super::{Check, account::applied_command};
 use crate::{trace::Event, world::World};
 
 #[derive(Default)]
@@ -18,8 +18,8 @@ impl Check for EndsOnce {
         "P4 a recovery ends once"
     }
 
-    fn see(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {
-        let Some((index, command, id)) = done(event) else { return Ok(()) };
+    fn on_event(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {
+        let Some((index, command, id)) = applied_command(event) else { return Ok(()) };
         match &command.change {
             Change::StartRecovery(_) if id == index => {
                 if let Some(superseded) = world.group.state.recoveries.get(&id).and_then(|r| r.supersedes) {

@@ -9,7 +9,7 @@ use quorate::{core::step::Action, model::server::ServerId};
 
 use super::{Check, p1_permitted::changes};
 use crate::{
-    trace::{Event, Permitted},
+    trace::{Event, PermitInfo},
     world::World,
 };
 
@@ -24,7 +24,7 @@ impl Check for OneOwner {
         "P4 one owner"
     }
 
-    fn see(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {
+    fn on_event(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {
         match event {
             Event::StepBegan { node, permit, .. } => owned(world, *node, permit),
             Event::StepEnded { node, step, permit, end }
@@ -36,7 +36,7 @@ impl Check for OneOwner {
             Event::Sent { node, session, permit, target, statements, action, .. }
                 if recovery(permit).is_some()
                     && statements.iter().any(changes)
-                    && session.is_some_and(|session| world.fleet.hears(session)) =>
+                    && session.is_some_and(|session| world.fleet.accepts_statements(session)) =>
             {
                 match self.cleared.get(target) {
                     Some((by, term)) if by != node && permit.term < *term => Err(format!(
@@ -54,11 +54,11 @@ impl Check for OneOwner {
 
 /// Returns the recovery that a permit is for. Permits for rejoin tasks and canary restarts have non-numeric
 /// names.
-fn recovery(permit: &Permitted) -> Option<u64> {
+fn recovery(permit: &PermitInfo) -> Option<u64> {
     permit.recovery.parse().ok()
 }
 
-fn owned(world: &World, node: u64, permit: &Permitted) -> Result<(), String> {
+fn owned(world: &World, node: u64, permit: &PermitInfo) -> Result<(), String> {
     let Some(id) = recovery(permit) else { return Ok(()) };
     let owner = world.reads(node, |state| state.recoveries.get(&id).map(|recovery| recovery.owner));
     match owner.flatten() {

@@ -7,16 +7,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::{
     core::{
-        replicated::{Change, Kind, Phase, Recovery},
+        replicated::{Change, Phase, Recovery, RecoveryKind},
         step::{Step, StepEnd},
     },
     model::server::ServerId,
 };
 
-use super::{Check, account::done};
+use super::{Check, account::applied_command};
 use crate::{
     fleet::{ServerNo, Statement},
-    trace::{Event, Permitted},
+    trace::{Event, PermitInfo},
     world::World,
 };
 
@@ -43,7 +43,7 @@ impl Check for Barriers {
         "P5 barriers in order"
     }
 
-    fn see(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {
+    fn on_event(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {
         match event {
             Event::Opening { node, server } => drop(self.wanted.insert((*node, server.clone()), at)),
             Event::StepBegan { node, step, permit } => self.began(*node, step, permit),
@@ -58,7 +58,7 @@ impl Check for Barriers {
             }
             _ => {}
         }
-        let Some((_, command, id)) = done(event) else { return Ok(()) };
+        let Some((_, command, id)) = applied_command(event) else { return Ok(()) };
         let change = &command.change;
         if let Change::StartRecovery(_) = change {
             self.started.entry(id).or_insert(at);
@@ -84,7 +84,7 @@ impl Check for Barriers {
 }
 
 impl Barriers {
-    fn began(&mut self, node: u64, step: &Step, permit: &Permitted) {
+    fn began(&mut self, node: u64, step: &Step, permit: &PermitInfo) {
         self.wanted.remove(&(node, step.target.server.clone()));
         if let Ok(recovery) = permit.recovery.parse() {
             if step.action.name() == "kill_predecessors" {
@@ -102,7 +102,7 @@ impl Barriers {
         in_vain || self.begun.contains(&(recovery, step, server.clone()))
     }
 
-    fn ended(&mut self, step: &Step, permit: &Permitted) {
+    fn ended(&mut self, step: &Step, permit: &PermitInfo) {
         let Ok(recovery) = permit.recovery.parse() else { return };
         self.done.insert((recovery, step.action.name(), step.target.server.clone()));
         if step.action.name() == "point" {
@@ -112,7 +112,7 @@ impl Barriers {
 
     fn decided(&self, recovery: &Recovery) -> Result<(), String> {
         let (id, old) = (recovery.id, &recovery.old_primary);
-        if recovery.kind == Kind::Switchover {
+        if recovery.kind == RecoveryKind::Switchover {
             return match self.done.contains(&(id, "make_read_only", old.server.clone())) {
                 true => Ok(()),
                 false => Err(format!("{} was not seen read-only", old.address)),
@@ -158,8 +158,9 @@ impl Barriers {
             }
             "point" if statements.iter().any(|s| matches!(s, Statement::ChangeSource(..))) => {
                 let cluster = world.group.state.clusters.get(&recovery.cluster);
-                let between =
-                    cluster.and_then(|c| c.between(&recovery.old_primary.server, c.members.get(target)?));
+                let between = cluster.and_then(|c| {
+                    c.intermediate_source(&recovery.old_primary.server, c.members.get(target)?)
+                });
                 let home = between.map_or(&recovery.old_primary.address, |source| &source.address);
                 let back = |s: &Statement| match s {
                     Statement::ChangeSource(_, change) => {
@@ -193,7 +194,7 @@ impl Barriers {
 }
 
 fn writable(world: &World, recovery: &Recovery, server: ServerNo, target: &ServerId) -> Result<(), String> {
-    if !world.fleet.server(server).runs() || world.strangers.since(server).is_some() {
+    if !world.fleet.server(server).runs() || world.impostors.since(server).is_some() {
         // The statement reaches either no server (which may have lost data by now) or an impostor, which
         // rejects it (P11).
         return Ok(());

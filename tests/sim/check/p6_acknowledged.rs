@@ -10,11 +10,11 @@ use std::{
 };
 
 use quorate::core::{
-    replicated::{Change, Kind, Recovery, recovery::Waiver},
+    replicated::{Change, Recovery, RecoveryKind, recovery::Waiver},
     step::StepEnd,
 };
 
-use super::{Check, account::changed};
+use super::{Check, account::applied_change};
 use crate::{
     fleet::{
         ServerNo, Statement,
@@ -38,7 +38,7 @@ pub struct Acknowledged {
     /// servers.
     renumbered: bool,
     /// Servers that have acknowledged a write since the last power failure.
-    went_on: BTreeSet<ServerNo>,
+    resumed: BTreeSet<ServerNo>,
     /// Replicas that were read when their receivers were stopped, by recovery.
     read: BTreeSet<(u64, ServerNo)>,
     /// When each candidate was last verified to have the required transactions.
@@ -50,7 +50,7 @@ impl Check for Acknowledged {
         "P6 no acknowledged write is lost under semi-sync"
     }
 
-    fn see(&mut self, now: u64, event: &Event, world: &World) -> Result<(), String> {
+    fn on_event(&mut self, now: u64, event: &Event, world: &World) -> Result<(), String> {
         match event {
             Event::Acknowledged { server, row, .. } if !world.forgot_semi_sync(*server) => {
                 self.acknowledged(*server, *row, world);
@@ -59,7 +59,7 @@ impl Check for Acknowledged {
                 self.tampered |= what.starts_with("SemiSyncTimeout");
                 if what.contains("Power") {
                     self.renumbered = true;
-                    self.went_on.clear();
+                    self.resumed.clear();
                 }
             }
             Event::StepEnded { step, permit, end: StepEnd::Done(_), .. }
@@ -79,11 +79,11 @@ impl Check for Acknowledged {
             {
                 let recovery = permit.recovery.parse().ok();
                 let recovery = recovery.and_then(|id| world.group.state.recoveries.get(&id));
-                return recovery.map_or(Ok(()), |recovery| self.opened(*server, recovery, world));
+                return recovery.map_or(Ok(()), |recovery| self.check_unfenced(*server, recovery, world));
             }
             _ => {}
         }
-        let Some((Change::Publish { recovery }, _)) = changed(event) else { return Ok(()) };
+        let Some((Change::Publish { recovery }, _)) = applied_change(event) else { return Ok(()) };
         match world.group.state.recoveries.get(recovery) {
             Some(recovery) => self.published(recovery, world),
             None => Ok(()),
@@ -100,7 +100,7 @@ impl Acknowledged {
             self.written.insert(row, txn.clone());
         }
         let rows = self.rows.entry(server).or_default();
-        if self.went_on.insert(server) && self.renumbered {
+        if self.resumed.insert(server) && self.renumbered {
             rows.retain(|row| log.holds(*row));
         }
         rows.push(row);
@@ -112,7 +112,7 @@ impl Acknowledged {
 
     /// Checks that an unfenced old primary lacks no acknowledged row that this recovery could have seen on a
     /// replica.
-    fn opened(&self, old: ServerNo, recovery: &Recovery, world: &World) -> Result<(), String> {
+    fn check_unfenced(&self, old: ServerNo, recovery: &Recovery, world: &World) -> Result<(), String> {
         let log = &world.fleet.server(old).log;
         if !self.is_protected(recovery) || !world.fleet.server(old).switches.read_only {
             return Ok(());
@@ -123,11 +123,11 @@ impl Acknowledged {
         let shows = |row: u64, holder: &&Log| holder.holds(row) && !stands_for_another(row, holder, log);
         let lost = |row: &&u64| !log.holds(**row) && holders.iter().any(|holder| shows(**row, holder));
         let what = || format!("server {} was made writable by recovery {}", old.0, recovery.id);
-        self.without(old, lost, what)
+        self.check_none_lost(old, lost, what)
     }
 
     /// Fails if any row that `old` acknowledged is `lost`.
-    fn without(
+    fn check_none_lost(
         &self,
         old: ServerNo,
         lost: impl Fn(&&u64) -> bool,
@@ -143,7 +143,7 @@ impl Acknowledged {
 
     fn published(&self, recovery: &Recovery, world: &World) -> Result<(), String> {
         let Some(decision) = &recovery.decision else { return Ok(()) };
-        let switchover = recovery.kind == Kind::Switchover;
+        let switchover = recovery.kind == RecoveryKind::Switchover;
         if !switchover && !self.is_protected(recovery) {
             return Ok(());
         }
@@ -152,7 +152,7 @@ impl Acknowledged {
         else {
             return Ok(());
         };
-        if [old, new].iter().any(|server| world.strangers.since(*server).is_some()) {
+        if [old, new].iter().any(|server| world.impostors.since(*server).is_some()) {
             // An impostor has taken over the address since it was read (P11).
             return Ok(());
         }
@@ -168,7 +168,7 @@ impl Acknowledged {
         let excused = |row| self.renumbered && stands_for_another(row);
         let asked = |row| !switchover || here.holds(row);
         let lost = |row: &&u64| !there.holds(**row) && asked(**row) && !excused(**row);
-        self.without(old, lost, || format!("server {} is published", new.0))
+        self.check_none_lost(old, lost, || format!("server {} is published", new.0))
     }
 }
 

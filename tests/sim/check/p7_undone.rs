@@ -27,7 +27,7 @@ impl Check for Undone {
         "P7 a rollback restarts stopped receivers"
     }
 
-    fn see(&mut self, _: u64, event: &Event, _: &World) -> Result<(), String> {
+    fn on_event(&mut self, _: u64, event: &Event, _: &World) -> Result<(), String> {
         self.by_hand |= matches!(event, Event::Fault { what, .. } if what.starts_with("StopReceiver"));
         Ok(())
     }
@@ -56,9 +56,10 @@ impl Check for Undone {
             let reported = reported(&target.address.to_string()) || left(&target.server);
             // `converges` checks that operations end.
             let mut open = state.operations.values().filter(|operation| !operation.course.ended());
-            let is_moving = open.any(|operation| operation.holds().any(|held| *held == target.server));
+            let is_moving =
+                open.any(|operation| operation.changed_servers().any(|held| *held == target.server));
             let ours = follows(cluster, &target.server) && !reported && !is_moving;
-            if ours && stands(world, no) {
+            if ours && is_receiver_stopped(world, no) {
                 return Err(format!(
                     "the receiver of server {} was stopped by a recovery and never restarted",
                     no.0
@@ -76,7 +77,7 @@ fn follows(cluster: &Cluster, server: &ServerId) -> bool {
 }
 
 /// Returns whether the server's receiver was stopped deliberately. One that failed has an error.
-fn stands(world: &World, no: ServerNo) -> bool {
+fn is_receiver_stopped(world: &World, no: ServerNo) -> bool {
     let channels = &world.fleet.server(no).channels;
     channels.iter().any(|c| c.receiver == Receiver::Stopped && c.receiver_error.is_none())
 }

@@ -14,7 +14,7 @@ impl Check for FailStatic {
         "P8 only a running recovery fences the primary"
     }
 
-    fn see(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {
+    fn on_event(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {
         let Event::Sent { node, server, permit, action, statements, .. } = event else { return Ok(()) };
         let fences = |statement: &Statement| {
             matches!(

@@ -6,11 +6,11 @@ use std::{collections::BTreeMap, sync::Arc};
 use quorate::core::replicated::Command;
 
 use super::Check;
-use crate::{raft::Load, trace::Event, world::World};
+use crate::{raft::EntryPayload, trace::Event, world::World};
 
 #[derive(Default)]
 pub struct Proposals {
-    told: BTreeMap<u64, (u64, Arc<Command>)>,
+    acknowledged: BTreeMap<u64, (u64, Arc<Command>)>,
 }
 
 impl Check for Proposals {
@@ -18,14 +18,14 @@ impl Check for Proposals {
         "P9 acknowledged proposals are in the log"
     }
 
-    fn see(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {
+    fn on_event(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {
         let Event::Proposed { index, term, command, .. } = event else { return Ok(()) };
-        self.told.insert(*index, (*term, command.clone()));
+        self.acknowledged.insert(*index, (*term, command.clone()));
         holds(world, *index, *term, command)
     }
 
     fn end(&mut self, world: &World) -> Result<(), String> {
-        self.told.iter().try_for_each(|(index, (term, command))| holds(world, *index, *term, command))
+        self.acknowledged.iter().try_for_each(|(index, (term, command))| holds(world, *index, *term, command))
     }
 }
 
@@ -33,7 +33,7 @@ fn holds(world: &World, index: u64, term: u64, command: &Command) -> Result<(), 
     let name = command.change.name();
     match world.group.entry(index) {
         None => Err(format!("{name} was acknowledged at log index {index}, which no node has applied")),
-        Some(entry) if entry.term == term && entry.load == Load::Command(command.clone()) => Ok(()),
+        Some(entry) if entry.term == term && entry.load == EntryPayload::Command(command.clone()) => Ok(()),
         Some(entry) => Err(format!(
             "{name} was acknowledged at log index {index} of term {term}; there is another entry, of term {}",
             entry.term

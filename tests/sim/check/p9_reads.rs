@@ -11,7 +11,7 @@ impl Check for Reads {
         "P9 no stale read"
     }
 
-    fn see(&mut self, _: u64, event: &Event, _: &World) -> Result<(), String> {
+    fn on_event(&mut self, _: u64, event: &Event, _: &World) -> Result<(), String> {
         match event {
             Event::Barrier { node, acknowledged, index, applied }
                 if index < acknowledged || applied < index =>

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::Check;
-use crate::{raft::Load, trace::Event, world::World};
+use crate::{raft::EntryPayload, trace::Event, world::World};
 
 #[derive(Default)]
 pub struct Votes {
@@ -21,7 +21,7 @@ impl Check for Votes {
         "P9 one vote, no acknowledged change lost"
     }
 
-    fn see(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {
+    fn on_event(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {
         match event {
             Event::Voted { node, term, for_node } => {
                 if let Some(voter) = world.nodes.get(node) {
@@ -45,7 +45,7 @@ impl Check for Votes {
                     _ => Ok(()),
                 }
             }
-            Event::OperatorTold { request, index: Some(index), .. } => {
+            Event::OperatorResponse { request, index: Some(index), .. } => {
                 self.acknowledged.insert(request.clone(), *index);
                 Ok(())
             }
@@ -57,7 +57,7 @@ impl Check for Votes {
         for (request, index) in &self.acknowledged {
             let entry = world.group.entry(*index);
             let holds = entry.is_some_and(|entry| match &entry.load {
-                Load::Command(command) => command.request_id.as_ref() == Some(request),
+                EntryPayload::Command(command) => command.request_id.as_ref() == Some(request),
                 _ => false,
             });
             if !holds {

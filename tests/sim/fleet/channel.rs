@@ -37,7 +37,7 @@ pub struct Channel {
     /// Whether semi-sync was enabled when the receiver connected.
     pub semi_sync: bool,
     /// Heartbeat state of the stream.
-    pub flow: Flow,
+    pub flow: Heartbeats,
 }
 
 /// The receiver thread.
@@ -66,7 +66,7 @@ impl Receiver {
 /// The heartbeats of a stream, computed on demand rather than scheduled. While `on` is set, one arrives every
 /// period after the last event.
 #[derive(Debug, Clone, Default)]
-pub struct Flow {
+pub struct Heartbeats {
     /// Whether heartbeats currently get through.
     pub on: bool,
     /// Period, milliseconds.
@@ -81,15 +81,15 @@ pub struct Flow {
     pub heard_ms: u64,
 }
 
-impl Flow {
+impl Heartbeats {
     /// Records a new connection.
     pub fn connected(&mut self, now_ms: u64, period_ms: u64) {
         self.period_ms = period_ms;
-        self.heard(now_ms);
+        self.on_event(now_ms);
     }
 
     /// Records an event, which restarts the source's heartbeat timer.
-    pub fn heard(&mut self, now_ms: u64) {
+    pub fn on_event(&mut self, now_ms: u64) {
         self.settle(now_ms);
         self.heard_ms = now_ms;
         self.next_ms = now_ms + self.period_ms;
@@ -97,7 +97,7 @@ impl Flow {
 
     /// Records a heartbeat.
     pub fn beat(&mut self, now_ms: u64) {
-        self.heard(now_ms);
+        self.on_event(now_ms);
         self.count += 1;
         self.last_ms = Some(now_ms);
     }
@@ -134,12 +134,12 @@ impl Channel {
             read: 0,
             applied: 0,
             semi_sync: false,
-            flow: Flow::default(),
+            flow: Heartbeats::default(),
         }
     }
 
     /// Returns whether both threads are stopped.
-    pub fn stands(&self) -> bool {
+    pub fn is_stopped(&self) -> bool {
         self.receiver == Receiver::Stopped && !self.applier_running
     }
 

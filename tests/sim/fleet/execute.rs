@@ -13,19 +13,19 @@ use super::{
 };
 
 /// The result of running or resuming a statement.
-pub(super) enum Turn {
+pub(super) enum Progress {
     Done(Reply),
     /// The statement failed, which ends the batch.
     Fail(SqlError),
     Wait(Wait),
 }
 
-pub(super) fn ok() -> Turn {
-    Turn::Done(Reply::Ok)
+pub(super) fn ok() -> Progress {
+    Progress::Done(Reply::Ok)
 }
 
-pub(super) fn fail(code: u16, message: impl Into<String>) -> Turn {
-    Turn::Fail(SqlError::new(code, message))
+pub(super) fn fail(code: u16, message: impl Into<String>) -> Progress {
+    Progress::Fail(SqlError::new(code, message))
 }
 
 impl SimServer {
@@ -60,7 +60,7 @@ impl SimServer {
                 session.running =
                     Some(Running { ticket, statements, replies: Vec::new(), began_ms: now_ms, wait: None });
             }
-            match self.turn(id, now_ms) {
+            match self.run_statement(id, now_ms) {
                 true => moved = true,
                 false => break,
             }
@@ -74,7 +74,7 @@ impl SimServer {
     }
 
     /// Starts or resumes the session's current statement, and returns whether it ended.
-    fn turn(&mut self, id: u64, now_ms: u64) -> bool {
+    fn run_statement(&mut self, id: u64, now_ms: u64) -> bool {
         let Some(session) = self.sessions.get_mut(&id) else { return false };
         let Some(running) = session.running.as_mut() else { return false };
         let Some(statement) = running.statements.get(running.replies.len()).cloned() else {
@@ -105,18 +105,18 @@ impl SimServer {
     }
 
     /// Records a statement that an executor session completed, if recording is on.
-    fn spy(&mut self, id: u64, statement: &Statement, turn: &Turn) {
+    fn spy(&mut self, id: u64, statement: &Statement, turn: &Progress) {
         let executor = self.sessions.get(&id).is_some_and(|session| session.account == Account::Executor);
-        if let (Some(spied), Turn::Done(_), true) = (&mut self.spied, turn, executor) {
+        if let (Some(spied), Progress::Done(_), true) = (&mut self.recorded, turn, executor) {
             spied.push(statement.clone());
         }
     }
 
-    fn settle_turn(&mut self, id: u64, turn: Turn, limit: u64, now_ms: u64) -> bool {
+    fn settle_turn(&mut self, id: u64, turn: Progress, limit: u64, now_ms: u64) -> bool {
         let Some(session) = self.sessions.get_mut(&id) else { return false };
         let Some(running) = session.running.as_mut() else { return false };
         match turn {
-            Turn::Done(reply) => {
+            Progress::Done(reply) => {
                 running.replies.push(reply);
                 session.interrupted = None;
                 if session.killed || running.replies.len() == running.statements.len() {
@@ -124,12 +124,12 @@ impl SimServer {
                 }
                 true
             }
-            Turn::Fail(error) => {
+            Progress::Fail(error) => {
                 session.interrupted = None;
                 self.end_batch(id, Some(error), now_ms);
                 true
             }
-            Turn::Wait(wait) => {
+            Progress::Wait(wait) => {
                 let until = match &wait {
                     Wait::Ack(_, since) => Some(since.saturating_add(self.semi.source.timeout_ms)),
                     other => other.until(),
@@ -150,12 +150,12 @@ impl SimServer {
         session.since_ms = now_ms;
         let (no, heard) = (session.no, !session.killed && !session.hung_up);
         if heard {
-            self.tell(no, running.ticket, Answer { replies: running.replies, error });
+            self.send_response(no, running.ticket, Answer { replies: running.replies, error });
         }
     }
 
     /// Interrupts a waiting statement after KILL, KILL QUERY or its time limit.
-    fn interrupt(&mut self, id: u64, statement: &Statement, wait: Wait, why: u16, now_ms: u64) -> Turn {
+    fn interrupt(&mut self, id: u64, statement: &Statement, wait: Wait, why: u16, now_ms: u64) -> Progress {
         match (wait, self.flavor()) {
             // Measured on MariaDB 10.11: KILL QUERY acknowledges the unreplicated write; KILL CONNECTION releases it.
             (Wait::Ack(..), Flavor::MariaDb) => ok(),
@@ -165,19 +165,19 @@ impl SimServer {
         }
     }
 
-    fn execute(&mut self, id: u64, statement: &Statement, wait: Option<Wait>, now_ms: u64) -> Turn {
+    fn execute(&mut self, id: u64, statement: &Statement, wait: Option<Wait>, now_ms: u64) -> Progress {
         match statement {
             Statement::Ping => ok(),
             Statement::Sleep(ms) => match wait {
                 Some(Wait::Until(at)) if now_ms >= at => ok(),
-                Some(wait) => Turn::Wait(wait),
-                None => Turn::Wait(Wait::Until(now_ms + ms)),
+                Some(wait) => Progress::Wait(wait),
+                None => Progress::Wait(Wait::Until(now_ms + ms)),
             },
             Statement::LockWaitTimeout(seconds) => {
                 self.set_session(id, |session| session.lock_wait_ms = seconds.saturating_mul(1000))
             }
             Statement::MaxStatementTime(ms) => self.set_session(id, |session| session.statement_ms = *ms),
-            Statement::CheckIdentity(identity) => match self.is_it(identity) {
+            Statement::CheckIdentity(identity) => match self.has_identity(identity) {
                 true => ok(),
                 false if identity.flavor != self.flavor() => {
                     fail(code::UNKNOWN_VARIABLE, "Unknown system variable")
@@ -194,21 +194,23 @@ impl SimServer {
             },
             Statement::ListAckWaiters => {
                 let waiting = self.sessions.values().filter(|s| matches!(s.wait(), Some(Wait::Ack(..))));
-                Turn::Done(Reply::Holders(waiting.map(|session| session.id).collect()))
+                Progress::Done(Reply::Holders(waiting.map(|session| session.id).collect()))
             }
-            Statement::AskProfile => Turn::Done(Reply::Profile(Profile {
+            Statement::AskProfile => Progress::Done(Reply::Profile(Profile {
                 flavor: self.flavor(),
                 version: self.spec.version.clone(),
                 semi_sync: self.spec.has_semi_sync(),
             })),
-            Statement::ReadFacts(inventory) => Turn::Done(Reply::Facts(self.read_facts(*inventory, now_ms))),
-            Statement::TakeMark(mark) => Turn::Done(Reply::Mark(self.take_mark(id, mark))),
+            Statement::ReadFacts(inventory) => {
+                Progress::Done(Reply::Facts(self.read_facts(*inventory, now_ms)))
+            }
+            Statement::TakeMark(mark) => Progress::Done(Reply::Mark(self.take_mark(id, mark))),
             Statement::MarkHolders(marks) => {
                 let holders = marks.iter().filter_map(|mark| self.mark_holder(mark)).collect();
-                Turn::Done(Reply::Holders(holders))
+                Progress::Done(Reply::Holders(holders))
             }
-            Statement::ListClients => Turn::Done(Reply::Clients(self.clients(id, now_ms))),
-            Statement::ListTableLocks => Turn::Done(Reply::Clients(self.table_lockers(now_ms))),
+            Statement::ListClients => Progress::Done(Reply::Clients(self.clients(id, now_ms))),
+            Statement::ListTableLocks => Progress::Done(Reply::Clients(self.table_lockers(now_ms))),
             Statement::KillConnection(target) => self.kill_connection(id, *target),
             Statement::KillQuery(target) => self.kill_query(id, *target),
             Statement::KillAckWait(target, written) => match self.sessions.get(target).and_then(|s| s.wait())
@@ -238,7 +240,7 @@ impl SimServer {
                 };
                 match self.has_applied(set) || now_ms >= until {
                     true => ok(),
-                    false => Turn::Wait(Wait::Gtids(set.clone(), until)),
+                    false => Progress::Wait(Wait::Gtids(set.clone(), until)),
                 }
             }
             Statement::Rollback => self.set_session(id, |session| session.transaction = None),
@@ -252,20 +254,20 @@ impl SimServer {
             Statement::LockForBackup(lock) => self.set_session(id, |session| session.backup = Some(*lock)),
             Statement::UnlockForBackup => self.set_session(id, |session| session.backup = None),
             Statement::AskOpening => {
-                Turn::Done(Reply::HeldOff(self.is_locked_for_backup(BackupLock::Writes)))
+                Progress::Done(Reply::HeldOff(self.is_locked_for_backup(BackupLock::Writes)))
             }
             _ => self.write(id, statement, wait, now_ms),
         }
     }
 
-    fn set_session(&mut self, id: u64, set: impl FnOnce(&mut super::session::Session)) -> Turn {
+    fn set_session(&mut self, id: u64, set: impl FnOnce(&mut super::session::Session)) -> Progress {
         if let Some(session) = self.sessions.get_mut(&id) {
             set(session);
         }
         ok()
     }
 
-    fn is_it(&self, expected: &quorate::model::server::Identity) -> bool {
+    fn has_identity(&self, expected: &quorate::model::server::Identity) -> bool {
         let own = self.spec.identity();
         expected.server_id == own.server_id
             && (expected.server_uuid.is_none() || expected.server_uuid == own.server_uuid)
@@ -325,13 +327,13 @@ impl SimServer {
         }
     }
 
-    fn kill_connection(&mut self, killer: u64, target: u64) -> Turn {
+    fn kill_connection(&mut self, killer: u64, target: u64) -> Progress {
         if let Some(dump) = self.dumps.iter().find(|dump| dump.id == target) {
             self.effects.push(Effect::CloseDump(dump.stream));
             return ok();
         }
         match self.may_kill(killer, target) {
-            Err(error) => Turn::Fail(error),
+            Err(error) => Progress::Fail(error),
             Ok(()) => {
                 self.cut(target, "killed");
                 ok()
@@ -348,13 +350,13 @@ impl SimServer {
         session.killed = true;
         session.inbox.clear();
         let no = session.no;
-        self.tell_closed(no, why);
+        self.send_closed(no, why);
         self.facts_stale = true;
     }
 
-    fn kill_query(&mut self, killer: u64, target: u64) -> Turn {
+    fn kill_query(&mut self, killer: u64, target: u64) -> Progress {
         match self.may_kill(killer, target) {
-            Err(error) => Turn::Fail(error),
+            Err(error) => Progress::Fail(error),
             Ok(()) => {
                 if let Some(session) = self.sessions.get_mut(&target)
                     && session.running.is_some()
@@ -367,11 +369,11 @@ impl SimServer {
     }
 
     /// Starts or resumes a write statement.
-    fn write(&mut self, id: u64, statement: &Statement, wait: Option<Wait>, now_ms: u64) -> Turn {
+    fn write(&mut self, id: u64, statement: &Statement, wait: Option<Wait>, now_ms: u64) -> Progress {
         match wait {
             Some(Wait::Ack(index, since)) => return self.acknowledge(index, since),
             Some(Wait::Disk) => return self.commit(id, statement, now_ms),
-            Some(Wait::Update(at)) if now_ms < at => return Turn::Wait(Wait::Update(at)),
+            Some(Wait::Update(at)) if now_ms < at => return Progress::Wait(Wait::Update(at)),
             Some(Wait::Update(_)) => return self.commit(id, statement, now_ms),
             _ => {}
         }
@@ -384,7 +386,7 @@ impl SimServer {
                 self.log.write_unlogged(*row);
                 ok()
             }
-            Statement::LongUpdate(ms) => Turn::Wait(Wait::Update(now_ms + ms)),
+            Statement::LongUpdate(ms) => Progress::Wait(Wait::Update(now_ms + ms)),
             Statement::Insert(row) if self.log.holds(*row) => {
                 fail(code::DUPLICATE, format!("Duplicate entry '{row}' for key 't.PRIMARY'"))
             }
@@ -408,7 +410,13 @@ impl SimServer {
 
     /// Returns a wait if a new write is blocked by a pending read-only switch or a lock, or an error if the
     /// server is read-only.
-    fn held_up(&mut self, id: u64, statement: &Statement, wait: Option<Wait>, now_ms: u64) -> Option<Turn> {
+    fn held_up(
+        &mut self,
+        id: u64,
+        statement: &Statement,
+        wait: Option<Wait>,
+        now_ms: u64,
+    ) -> Option<Progress> {
         let session = self.sessions.get(&id)?;
         let others = || self.sessions.values().filter(|other| other.id != id);
         let behind = others().any(|o| o.table_lock || matches!(o.wait(), Some(Wait::Switch(_))));
@@ -422,7 +430,7 @@ impl SimServer {
             };
             return Some(match now_ms >= until {
                 true => fail(code::LOCK_WAIT_OVER, "Lock wait timeout exceeded; try restarting transaction"),
-                false => Turn::Wait(Wait::Writes(until)),
+                false => Progress::Wait(Wait::Writes(until)),
             });
         }
         let refused =
@@ -436,7 +444,7 @@ impl SimServer {
     }
 
     /// Writes the transaction to the binlog and waits for semi-sync acknowledgements if required.
-    fn commit(&mut self, id: u64, statement: &Statement, now_ms: u64) -> Turn {
+    fn commit(&mut self, id: u64, statement: &Statement, now_ms: u64) -> Progress {
         let payload = match statement {
             Statement::Insert(row) => Payload::Rows(vec![*row]),
             Statement::LongUpdate(_) | Statement::EmptyCommit => Payload::Update,
@@ -453,7 +461,7 @@ impl SimServer {
             }
         };
         if self.stalled {
-            return Turn::Wait(Wait::Disk);
+            return Progress::Wait(Wait::Disk);
         }
         self.set_session(id, |session| session.transaction = None);
         let index = self.log.write(payload, now_ms);
@@ -466,9 +474,9 @@ impl SimServer {
         self.acknowledge(index, now_ms)
     }
 
-    fn acknowledge(&mut self, index: usize, since: u64) -> Turn {
+    fn acknowledge(&mut self, index: usize, since: u64) -> Progress {
         if self.semi.source_enabled && self.semi.source_on && !self.is_acknowledged(index) {
-            return Turn::Wait(Wait::Ack(index, since));
+            return Progress::Wait(Wait::Ack(index, since));
         }
         self.log.commit(index);
         self.facts_stale = true;

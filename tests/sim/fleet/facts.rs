@@ -19,7 +19,7 @@ const EPOCH_S: u64 = 1_700_000_000;
 const BINLOG_HEAD: u64 = 158;
 const TRANSACTION: u64 = 300;
 /// Initial uptime of the servers.
-const OLD_S: u64 = 86_400;
+const INITIAL_UPTIME_S: u64 = 86_400;
 
 impl SimServer {
     /// Returns the server's current facts.
@@ -38,7 +38,7 @@ impl SimServer {
         }
         let uptime_s = (EPOCH_S + now_ms / 1000).saturating_sub(self.started_at_s());
         // The exact uptime of a long-running server is never used, so the cached facts are not copied for it.
-        if facts.uptime_s.is_none_or(|shown| shown != uptime_s && shown < OLD_S) {
+        if facts.uptime_s.is_none_or(|shown| shown != uptime_s && shown < INITIAL_UPTIME_S) {
             Arc::make_mut(&mut facts).uptime_s = Some(uptime_s);
         }
         self.facts = Some(facts.clone());
@@ -54,7 +54,7 @@ impl SimServer {
     /// Returns the Unix start time. Servers that never restarted started a day before the run.
     fn started_at_s(&self) -> u64 {
         match self.started_ms {
-            0 => EPOCH_S - OLD_S,
+            0 => EPOCH_S - INITIAL_UPTIME_S,
             at => EPOCH_S + at / 1000,
         }
     }

@@ -35,15 +35,15 @@ impl Fleet {
                 server.log.lose_after(now_ms.saturating_sub(lost_ms));
             }
         }
-        server.dark = how != Kill::Process;
+        server.machine_off = how != Kill::Process;
         self.end_process(no);
     }
 
     /// Starts `other` at this server's address, and returns the previous server with its process ended.
-    pub fn put_in(&mut self, no: ServerNo, mut other: SimServer, now_ms: u64) -> SimServer {
+    pub fn replace_server(&mut self, no: ServerNo, mut other: SimServer, now_ms: u64) -> SimServer {
         self.pass(now_ms);
         let server = &mut self.servers[no.0];
-        server.dark = false;
+        server.machine_off = false;
         self.end_process(no);
         let server = &mut self.servers[no.0];
         other.spec.address = server.spec.address.clone();
@@ -51,7 +51,7 @@ impl Fleet {
         // Keep the pending disconnect notices, and do not reuse connection ids.
         other.effects.append(&mut server.effects);
         other.next_id = other.next_id.max(server.next_id);
-        (other.frozen, other.dark, other.stalled) = (false, false, false);
+        (other.frozen, other.machine_off, other.stalled) = (false, false, false);
         other.others = 0;
         other.process = Process::Starting(now_ms + other.spec.startup_ms);
         let before = std::mem::replace(server, other);
@@ -62,14 +62,14 @@ impl Fleet {
     /// Swaps the addresses of two servers.
     pub fn swap(&mut self, a: ServerNo, b: ServerNo, now_ms: u64) {
         let spec = self.servers[b.0].spec.clone();
-        let first = self.put_in(a, SimServer::new(spec), now_ms);
-        let second = self.put_in(b, first, now_ms);
-        drop(self.put_in(a, second, now_ms));
+        let first = self.replace_server(a, SimServer::new(spec), now_ms);
+        let second = self.replace_server(b, first, now_ms);
+        drop(self.replace_server(a, second, now_ms));
     }
 
     /// Starts or stops recording the statements that executor sessions complete on a server.
     pub fn spy(&mut self, no: ServerNo, on: bool) {
-        self.servers[no.0].spied = on.then(Vec::new);
+        self.servers[no.0].recorded = on.then(Vec::new);
     }
 
     pub(super) fn end_process(&mut self, no: ServerNo) {
@@ -77,7 +77,7 @@ impl Fleet {
         self.reflow = true;
         self.due(Item::Ended(no));
         self.due(Item::Server(no));
-        self.look_at_streams_of(no);
+        self.schedule_streams_of(no);
     }
 
     /// Restarts the process and its machine. The server responds after its startup time. A running shutdown
@@ -88,7 +88,7 @@ impl Fleet {
             self.end_process(no);
         }
         let server = &mut self.servers[no.0];
-        server.dark = false;
+        server.machine_off = false;
         if server.process == Process::Down {
             let at = now_ms + server.spec.startup_ms;
             server.process = Process::Starting(at);
@@ -212,8 +212,8 @@ impl Fleet {
 
     /// Returns whether a replica's packet to `source` has awaited retransmission since `since_ms`. After a
     /// partition that can take two minutes.
-    pub fn was_word_held_up(&self, source: ServerNo, since_ms: u64) -> bool {
-        self.streams.iter().any(|stream| stream.was_word_held_up(source, since_ms))
+    pub fn was_ack_delayed(&self, source: ServerNo, since_ms: u64) -> bool {
+        self.streams.iter().any(|stream| stream.was_ack_delayed(source, since_ms))
     }
 
     /// Sets `read_only` without waiting for writers.
@@ -246,7 +246,7 @@ impl Fleet {
         self.servers[no.0].facts_stale = true;
         self.reflow = true;
         self.due(Item::Server(no));
-        self.look_at_streams_of(no);
+        self.schedule_streams_of(no);
     }
 
     fn settle_flows(&mut self) {

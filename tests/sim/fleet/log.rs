@@ -341,7 +341,7 @@ impl Log {
 
     fn start_of_mysql(&self, known: &GtidSet) -> Result<usize, String> {
         let GtidSet::MySql(theirs) = known else { return Ok(0) };
-        let own = GtidSet::MySql(theirs.of_source(&self.uuid));
+        let own = GtidSet::MySql(theirs.written_by(&self.uuid));
         // Uncommitted binlog entries count too.
         let mut has = self.executed.clone();
         self.entries.iter().filter(|e| !e.committed).for_each(|e| has.merge(&e.txn.gtid));

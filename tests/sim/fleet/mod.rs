@@ -56,8 +56,8 @@ pub use self::{
     server::{Process, SimServer},
     spec::{Account, Config, SemiSyncSource, ServerSpec},
     statement::{
-        Answer, BackupLock, ChangeSource, Dialled, Happened, Reply, SessionNo, SqlError, Statement, Thread,
-        Ticket,
+        Answer, BackupLock, ChangeSource, ConnectResult, Reply, ServerOutput, SessionNo, SqlError, Statement,
+        Thread, Ticket,
     },
 };
 
@@ -72,14 +72,14 @@ pub struct Fleet {
     now_ms: u64,
     /// Scheduled wake-ups. Stale entries are harmless. This is a set because each wake-up schedules the next
     /// ones again, and duplicates would multiply.
-    agenda: BTreeSet<(u64, Item)>,
+    wake_ups: BTreeSet<(u64, Item)>,
     /// Items to process now.
     due: VecDeque<Item>,
     is_due: BTreeSet<Item>,
     reflow: bool,
     last_stream: u64,
     last_ticket: u64,
-    done: Vec<Happened>,
+    done: Vec<ServerOutput>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -133,7 +133,7 @@ impl Fleet {
         if self.reflow || !self.due.is_empty() {
             return Some(self.now_ms);
         }
-        self.agenda.first().map(|(at, _)| *at)
+        self.wake_ups.first().map(|(at, _)| *at)
     }
 
     /// Processes all events that are due up to `now_ms`.
@@ -143,12 +143,12 @@ impl Fleet {
                 self.find_flows(net);
             } else if let Some(item) = self.due.pop_front() {
                 self.is_due.remove(&item);
-                self.look_at(item, net);
+                self.process(item, net);
             } else {
-                match self.agenda.first().copied() {
+                match self.wake_ups.first().copied() {
                     Some((at, item)) if at <= now_ms => {
                         self.now_ms = self.now_ms.max(at);
-                        self.agenda.pop_first();
+                        self.wake_ups.pop_first();
                         self.due(item);
                     }
                     _ => break,
@@ -159,7 +159,7 @@ impl Fleet {
     }
 
     /// Returns what the servers have sent to clients since the last call.
-    pub fn take_done(&mut self) -> Vec<Happened> {
+    pub fn take_done(&mut self) -> Vec<ServerOutput> {
         std::mem::take(&mut self.done)
     }
 
@@ -175,7 +175,7 @@ impl Fleet {
     }
 
     /// Connects to a server and logs in, instantaneously.
-    pub fn connect(&mut self, server: ServerNo, host: &str, account: Account, now_ms: u64) -> Dialled {
+    pub fn connect(&mut self, server: ServerNo, host: &str, account: Account, now_ms: u64) -> ConnectResult {
         self.pass(now_ms);
         let target = &mut self.servers[server.0];
         let no = SessionNo(((server.0 as u64) << CONNECTION_BITS) | (target.next_id + 1));
@@ -188,7 +188,7 @@ impl Fleet {
         self.pass(now_ms);
         self.last_ticket += 1;
         let ticket = Ticket(self.last_ticket);
-        let (server, id) = place(session);
+        let (server, id) = split_session_no(session);
         if let Some(session) =
             self.servers[server.0].sessions.get_mut(&id).filter(|session| session.takes_statements())
         {
@@ -199,15 +199,15 @@ impl Fleet {
     }
 
     /// Returns whether the session still accepts statements.
-    pub fn hears(&self, session: SessionNo) -> bool {
-        let (server, id) = place(session);
+    pub fn accepts_statements(&self, session: SessionNo) -> bool {
+        let (server, id) = split_session_no(session);
         self.servers[server.0].sessions.get(&id).is_some_and(session::Session::takes_statements)
     }
 
     /// Marks the client as disconnected. Statements that it sent earlier are still executed.
     pub fn hang_up(&mut self, session: SessionNo, now_ms: u64) {
         self.pass(now_ms);
-        let (server, id) = place(session);
+        let (server, id) = split_session_no(session);
         if let Some(session) = self.servers[server.0].sessions.get_mut(&id) {
             session.hung_up = true;
             self.due(Item::Server(server));
@@ -216,33 +216,33 @@ impl Fleet {
 
     /// Returns whether the session still exists on its server.
     pub fn is_there(&self, session: SessionNo) -> bool {
-        let (server, id) = place(session);
+        let (server, id) = split_session_no(session);
         self.servers[server.0].sessions.contains_key(&id)
     }
 
     /// Returns a session's connection id.
     pub fn connection_id(session: SessionNo) -> u64 {
-        place(session).1
+        split_session_no(session).1
     }
 
     /// Returns a session's server.
     pub fn server_of(session: SessionNo) -> ServerNo {
-        place(session).0
+        split_session_no(session).0
     }
 
-    fn look_at(&mut self, item: Item, net: &mut dyn Net) {
+    fn process(&mut self, item: Item, net: &mut dyn Net) {
         match item {
-            Item::Stream(id) => self.look_at_stream(id, net),
+            Item::Stream(id) => self.process_stream(id, net),
             Item::Ended(server) => self.end_streams_of(server, net),
-            Item::Server(no) => self.look_at_server(no, net),
+            Item::Server(no) => self.process_server(no, net),
         }
     }
 
-    fn look_at_server(&mut self, no: ServerNo, net: &mut dyn Net) {
+    fn process_server(&mut self, no: ServerNo, net: &mut dyn Net) {
         let now = self.now_ms;
         let server = &mut self.servers[no.0];
         match server.process {
-            Process::Starting(at) if at <= now && !server.dark => {
+            Process::Starting(at) if at <= now && !server.machine_off => {
                 server.start(now);
                 self.reflow = true;
             }
@@ -254,15 +254,15 @@ impl Fleet {
         let server = &mut self.servers[no.0];
         server.run_appliers(now);
         server.run_sessions(now);
-        self.carry_out(no, net);
+        self.apply_effects(no, net);
         self.dial_sources(no, net);
         self.dump_binlog(no, net);
     }
 
-    fn carry_out(&mut self, no: ServerNo, net: &mut dyn Net) {
+    fn apply_effects(&mut self, no: ServerNo, net: &mut dyn Net) {
         for effect in std::mem::take(&mut self.servers[no.0].effects) {
             match effect {
-                server::Effect::Tell(happened) => self.done.push(happened),
+                server::Effect::Send(happened) => self.done.push(happened),
                 server::Effect::Wake(at) => self.wake(at, Item::Server(no)),
                 server::Effect::CloseReceiver(stream) => self.close_receiver(stream, net),
                 server::Effect::CloseDump(stream) => self.close_dump(stream, net),
@@ -284,11 +284,11 @@ impl Fleet {
     fn wake(&mut self, at_ms: u64, item: Item) {
         match at_ms <= self.now_ms {
             true => self.due(item),
-            false => drop(self.agenda.insert((at_ms, item))),
+            false => drop(self.wake_ups.insert((at_ms, item))),
         }
     }
 }
 
-fn place(session: SessionNo) -> (ServerNo, u64) {
+fn split_session_no(session: SessionNo) -> (ServerNo, u64) {
     (ServerNo((session.0 >> CONNECTION_BITS) as usize), session.0 & ((1 << CONNECTION_BITS) - 1))
 }

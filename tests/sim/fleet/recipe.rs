@@ -27,13 +27,16 @@ use super::statement::{Answer, Profile, Reply, SqlError, Statement, code};
 /// The session was closed, or no response came before the step's deadline. Statements already sent may still
 /// be executed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Gone(pub String);
+pub struct SessionLost(pub String);
 
 /// An executor session for the duration of one step.
 pub trait Wire: Send {
     /// Makes one round trip, waiting until the step's deadline at most. After an error the session is never
     /// used again.
-    fn send(&mut self, statements: Vec<Statement>) -> impl Future<Output = Result<Answer, Gone>> + Send;
+    fn send(
+        &mut self,
+        statements: Vec<Statement>,
+    ) -> impl Future<Output = Result<Answer, SessionLost>> + Send;
     fn sleep(&mut self, ms: u64) -> impl Future<Output = ()> + Send;
     /// Returns the milliseconds until the step's deadline.
     fn left_ms(&self) -> u64;
@@ -56,14 +59,14 @@ pub struct Node {
 
 /// The state of a session that is kept from step to step.
 #[derive(Debug, Clone)]
-pub struct Slot {
+pub struct SessionState {
     pub profile: Profile,
     /// An earlier session of this node that still holds the session lock.
     pub predecessor: Option<u64>,
     /// Whether the session can still be used. If a step lost it, the next step opens another.
     pub is_open: bool,
     /// The term in which the other nodes' sessions were verified to be gone.
-    pub alone_in: Option<u64>,
+    pub cleared_in_term: Option<u64>,
     /// The executed GTID set at the last read. It cannot shrink while the session lives.
     pub executed: Option<GtidSet>,
 }
@@ -72,30 +75,30 @@ pub struct Slot {
 const LOCK_WAIT_S: u64 = 1;
 
 /// Prepares a new session: applies its settings, takes the session lock and reads the server's profile.
-pub async fn open(wire: &mut impl Wire, node: &Node) -> Result<Slot, Gone> {
-    let first = wire.send(vec![Statement::LockWaitTimeout(LOCK_WAIT_S), take_mark(node)]).await?;
+pub async fn open(wire: &mut impl Wire, node: &Node) -> Result<SessionState, SessionLost> {
+    let first = wire.send(vec![Statement::LockWaitTimeout(LOCK_WAIT_S), take_session_lock(node)]).await?;
     let predecessor = holder(first.replies.last());
     let second = wire.send(vec![Statement::AskProfile]).await?;
     match second.replies.into_iter().next() {
         Some(Reply::Profile(profile)) => {
-            Ok(Slot { profile, predecessor, is_open: true, alone_in: None, executed: None })
+            Ok(SessionState { profile, predecessor, is_open: true, cleared_in_term: None, executed: None })
         }
-        _ => Err(Gone("the server did not report its profile".to_owned())),
+        _ => Err(SessionLost("the server did not report its profile".to_owned())),
     }
 }
 
 /// Pings an idle session, or retries taking the session lock if another session holds it.
-pub async fn ping(wire: &mut impl Wire, node: &Node, slot: &mut Slot) -> Result<(), Gone> {
+pub async fn ping(wire: &mut impl Wire, node: &Node, slot: &mut SessionState) -> Result<(), SessionLost> {
     match slot.predecessor {
         None => drop(wire.send(vec![Statement::Ping]).await?),
-        Some(_) => slot.predecessor = holder(wire.send(vec![take_mark(node)]).await?.replies.last()),
+        Some(_) => slot.predecessor = holder(wire.send(vec![take_session_lock(node)]).await?.replies.last()),
     }
     Ok(())
 }
 
 /// Runs one step over an open session. Afterwards the session state shows whether it is still open.
-pub async fn run<W: Wire>(wire: &mut W, node: &Node, slot: &mut Slot, step: &Step) -> StepEnd {
-    let mut run = Run { wire, node, slot, step, changed: false, notes: Vec::new(), held_off: false };
+pub async fn run<W: Wire>(wire: &mut W, node: &Node, slot: &mut SessionState, step: &Step) -> StepEnd {
+    let mut run = Run { wire, node, slot, step, changed: false, notes: Vec::new(), writes_blocked: false };
     let end = run.perform(&step.action).await.unwrap_or_else(|end| end);
     run.finish(end)
 }
@@ -106,37 +109,37 @@ pub async fn end_predecessor(
     wire: &mut impl Wire,
     node: &Node,
     identity: &Identity,
-    slot: &mut Slot,
-) -> Result<bool, Gone> {
+    slot: &mut SessionState,
+) -> Result<bool, SessionLost> {
     let (before, mut killed) = (slot.predecessor, BTreeSet::new());
     if before.is_some() {
         let answer = wire.send(vec![Statement::CheckIdentity(identity.clone())]).await?;
         if let Some(error) = answer.error {
-            return Err(Gone(format!("the server is not {identity}: {error}")));
+            return Err(SessionLost(format!("the server is not {identity}: {error}")));
         }
     }
     while let Some(holder) = slot.predecessor {
-        if wire.left_ms() <= sessions::LOOK_AFTER_MS {
-            return Err(Gone(format!(
+        if wire.left_ms() <= sessions::POLL_INTERVAL_MS {
+            return Err(SessionLost(format!(
                 "an earlier executor session of this node (connection {holder}) is still open"
             )));
         }
         match holder != 0 && killed.insert(holder) {
             true => drop(wire.send(vec![Statement::KillConnection(holder)]).await?),
-            false => wire.sleep(sessions::LOOK_AFTER_MS).await,
+            false => wire.sleep(sessions::POLL_INTERVAL_MS).await,
         }
-        slot.predecessor = self::holder(wire.send(vec![take_mark(node)]).await?.replies.last());
+        slot.predecessor = self::holder(wire.send(vec![take_session_lock(node)]).await?.replies.last());
     }
     Ok(before.is_some())
 }
 
 /// Returns the name of a node's session lock, as the real executor builds it.
-pub fn mark(group: &str, node: u64) -> String {
+pub fn session_lock_name(group: &str, node: u64) -> String {
     format!("quorate/exec/{group}/{node}")
 }
 
-fn take_mark(node: &Node) -> Statement {
-    Statement::TakeMark(mark(&node.group, node.number))
+fn take_session_lock(node: &Node) -> Statement {
+    Statement::TakeMark(session_lock_name(&node.group, node.number))
 }
 
 fn holder(reply: Option<&Reply>) -> Option<u64> {
@@ -150,13 +153,13 @@ fn holder(reply: Option<&Reply>) -> Option<u64> {
 struct Run<'a, W> {
     wire: &'a mut W,
     node: &'a Node,
-    slot: &'a mut Slot,
+    slot: &'a mut SessionState,
     step: &'a Step,
     /// Whether a statement of this step changed anything.
     changed: bool,
     notes: Vec<String>,
     /// Whether a lock would block writes, according to the last read that checked.
-    held_off: bool,
+    writes_blocked: bool,
 }
 
 /// Why a batch ended early.
@@ -194,7 +197,7 @@ impl<W: Wire> Run<'_, W> {
             Action::ApplyRelayLog { channel, until } => self.apply_relay_log(channel, until).await,
             // No statement changes a simulated channel's delay, and simulated servers purge no errant transactions.
             Action::RestoreDelay { .. } | Action::SkipPurged { .. } => Ok(done(self.facts().await?)),
-            Action::Tend(chore) => self.tend(chore).await,
+            Action::Tend(chore) => self.run_server_command(chore).await,
             Action::ListBlockers { older_than_ms } => self.list_blockers(*older_than_ms).await,
             Action::KillWriters => self.kill_writers().await,
             Action::KillPredecessors => self.kill_predecessors().await,
@@ -234,7 +237,7 @@ impl<W: Wire> Run<'_, W> {
         }
         match self.wire.send(statements).await {
             Ok(answer) => Ok(answer),
-            Err(Gone(why)) => {
+            Err(SessionLost(why)) => {
                 self.slot.is_open = false;
                 Err(self.unknown(why))
             }
@@ -242,7 +245,7 @@ impl<W: Wire> Run<'_, W> {
     }
 
     /// Runs a statement that changes nothing.
-    async fn ask(&mut self, statement: Statement) -> Result<Reply, StepEnd> {
+    async fn query(&mut self, statement: Statement) -> Result<Reply, StepEnd> {
         let answer = self.send(vec![statement]).await?;
         match (answer.error, answer.replies.into_iter().next_back()) {
             (Some(error), _) => Err(self.refuse(error.to_string())),
@@ -252,7 +255,7 @@ impl<W: Wire> Run<'_, W> {
     }
 
     /// Returns the guard statements that precede a step's own.
-    fn lead(&self) -> Vec<Statement> {
+    fn guards(&self) -> Vec<Statement> {
         let mut lead = Vec::with_capacity(8);
         if self.flavor() == Flavor::MariaDb {
             // A statement whose sender has timed out is stopped a second later.
@@ -286,7 +289,7 @@ impl<W: Wire> Run<'_, W> {
 
     /// Runs guarded statements, and returns the facts and the replies that precede them.
     async fn guarded(&mut self, statements: &[Statement]) -> Result<(Arc<ServerFacts>, Vec<Reply>), Stopped> {
-        let mut all = self.lead();
+        let mut all = self.guards();
         let lead = all.len();
         all.extend_from_slice(statements);
         all.push(Statement::ReadFacts(false));
@@ -297,7 +300,7 @@ impl<W: Wire> Run<'_, W> {
         all.extend(asks.then_some(Statement::AskOpening));
         let Answer { mut replies, error } = self.send(all).await.map_err(Stopped::End)?;
         if let Some(Reply::HeldOff(held_off)) = replies.last() {
-            self.held_off = *held_off;
+            self.writes_blocked = *held_off;
             replies.pop();
         }
         match error {
@@ -326,7 +329,7 @@ impl<W: Wire> Run<'_, W> {
     }
 
     /// Runs guarded statements that change nothing, and returns the facts.
-    async fn look(&mut self, statements: &[Statement]) -> Result<Arc<ServerFacts>, StepEnd> {
+    async fn read(&mut self, statements: &[Statement]) -> Result<Arc<ServerFacts>, StepEnd> {
         let result = self.guarded(statements).await;
         result.map(|(facts, _)| facts).map_err(|stopped| self.ended(stopped))
     }
@@ -346,7 +349,7 @@ impl<W: Wire> Run<'_, W> {
     }
 
     async fn facts(&mut self) -> Result<Arc<ServerFacts>, StepEnd> {
-        self.look(&[]).await
+        self.read(&[]).await
     }
 
     fn finish(self, end: StepEnd) -> StepEnd {
@@ -354,7 +357,7 @@ impl<W: Wire> Run<'_, W> {
             StepEnd::Done(report) => {
                 let own = Some(report.note.clone()).filter(|note| !note.is_empty());
                 let note = own.into_iter().chain(self.notes).collect::<Vec<_>>().join("; ");
-                let held_off = self.held_off.then(|| "a lock blocks writes".to_owned());
+                let held_off = self.writes_blocked.then(|| "a lock blocks writes".to_owned());
                 let held_off = held_off.filter(|_| !self.step.brief);
                 let facts =
                     report.facts.map(|facts| if self.step.brief { Box::new(briefly(*facts)) } else { facts });

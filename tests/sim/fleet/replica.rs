@@ -4,7 +4,7 @@ use quorate::model::{gtid::GtidSet, server::Flavor};
 
 use super::{
     channel::{Channel, Receiver},
-    execute::{Turn, fail, ok},
+    execute::{Progress, fail, ok},
     log::Conflict,
     server::{Effect, SimServer},
     session::Wait,
@@ -16,7 +16,7 @@ use super::{
 const SLOW_STOP_MS: u64 = 2_000;
 
 impl SimServer {
-    fn no_channel(&self, name: &str) -> Turn {
+    fn no_channel(&self, name: &str) -> Progress {
         match (self.flavor(), name) {
             (Flavor::MySql, "") => fail(
                 code::NOT_CONFIGURED,
@@ -33,14 +33,14 @@ impl SimServer {
     }
 
     /// START REPLICA.
-    pub(super) fn start_replica(&mut self, name: &str, thread: Thread, now_ms: u64) -> Turn {
+    pub(super) fn start_replica(&mut self, name: &str, thread: Thread, now_ms: u64) -> Progress {
         let flavor = self.flavor();
         let applied = self.log.slave_pos().clone();
         if self.channel(name).is_none() {
             return self.no_channel(name);
         }
         let Some(channel) = self.channel_mut(name) else { return ok() };
-        if flavor == Flavor::MariaDb && channel.stands() {
+        if flavor == Flavor::MariaDb && channel.is_stopped() {
             // Measured on 10.11: what was received and not applied is deleted, without an error.
             channel.discard_relay(applied);
         }
@@ -64,7 +64,7 @@ impl SimServer {
         thread: Thread,
         wait: Option<Wait>,
         now_ms: u64,
-    ) -> Turn {
+    ) -> Progress {
         let flavor = self.flavor();
         let Some(channel) = self.channel(name) else {
             return match (flavor, name) {
@@ -78,8 +78,8 @@ impl SimServer {
             && matches!(channel.receiver, Receiver::Dialling(..))
             && channel.receiver_error.is_some();
         match wait {
-            Some(Wait::SlowStop(at)) if now_ms < at => return Turn::Wait(Wait::SlowStop(at)),
-            None if slow => return Turn::Wait(Wait::SlowStop(now_ms + SLOW_STOP_MS)),
+            Some(Wait::SlowStop(at)) if now_ms < at => return Progress::Wait(Wait::SlowStop(at)),
+            None if slow => return Progress::Wait(Wait::SlowStop(now_ms + SLOW_STOP_MS)),
             _ => {}
         }
         let locked = flavor == Flavor::MySql && self.is_locked_for_backup(BackupLock::Instance);
@@ -111,7 +111,7 @@ impl SimServer {
     }
 
     /// CHANGE REPLICATION SOURCE TO / CHANGE MASTER TO.
-    pub(super) fn change_source(&mut self, name: &str, change: &ChangeSource) -> Turn {
+    pub(super) fn change_source(&mut self, name: &str, change: &ChangeSource) -> Progress {
         let (flavor, nothing) = (self.flavor(), GtidSet::empty(self.flavor()));
         let Some(channel) = self.channel_mut(name) else {
             self.channels.push(Channel::new(name, change.clone(), nothing));
@@ -126,7 +126,7 @@ impl SimServer {
         if channel.applier_running && needs_applier_stopped {
             return fail(code, "This operation cannot be performed with a running replica sql thread");
         }
-        if channel.stands() {
+        if channel.is_stopped() {
             // MariaDB keeps showing the old received position until the channel is started.
             let shown = if flavor == Flavor::MySql { nothing } else { channel.received.clone() };
             channel.discard_relay(shown);
@@ -139,12 +139,12 @@ impl SimServer {
     }
 
     /// RESET REPLICA ALL.
-    pub(super) fn reset_replica_all(&mut self, name: &str) -> Turn {
+    pub(super) fn reset_replica_all(&mut self, name: &str) -> Progress {
         let flavor = self.flavor();
         match self.channel(name) {
             None if name.is_empty() => ok(),
             None => self.no_channel(name),
-            Some(channel) if !channel.stands() => {
+            Some(channel) if !channel.is_stopped() => {
                 let code = if flavor == Flavor::MySql { code::CHANNEL_RUNS } else { code::MUST_STOP };
                 fail(code, "This operation cannot be performed as you have a running replica")
             }
@@ -157,11 +157,11 @@ impl SimServer {
     }
 
     /// `SET GLOBAL gtid_slave_pos`.
-    pub(super) fn set_gtid_slave_pos(&mut self, position: &str) -> Turn {
+    pub(super) fn set_gtid_slave_pos(&mut self, position: &str) -> Progress {
         if self.flavor() == Flavor::MySql {
             return fail(code::UNKNOWN_VARIABLE, "Unknown system variable 'gtid_slave_pos'");
         }
-        if !self.channels.iter().all(Channel::stands) {
+        if !self.channels.iter().all(Channel::is_stopped) {
             return fail(code::MUST_STOP, "This operation cannot be performed as you have a running slave");
         }
         self.facts_stale = true;
@@ -209,14 +209,14 @@ impl SimServer {
             }
             Err(conflict) => {
                 channel.applier_running = false;
-                channel.applier_error = Some(words(&conflict, &txn.gtid));
+                channel.applier_error = Some(applier_error(&conflict, &txn.gtid));
                 false
             }
         }
     }
 }
 
-fn words(conflict: &Conflict, gtid: &GtidSet) -> (u32, String) {
+fn applier_error(conflict: &Conflict, gtid: &GtidSet) -> (u32, String) {
     match conflict {
         Conflict::Duplicate(row) => (
             u32::from(code::DUPLICATE),

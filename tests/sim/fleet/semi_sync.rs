@@ -73,12 +73,12 @@ impl SimServer {
     pub(super) fn switch_semi_sync_source(&mut self, on: bool) {
         self.semi.source_enabled = on;
         self.semi.source_on = on;
-        self.leave_if_too_few();
+        self.fall_back_if_too_few();
         self.facts_stale = true;
     }
 
     /// Falls back to asynchronous replication if too few replicas are connected and `wait_no_replica` is off.
-    pub(super) fn leave_if_too_few(&mut self) {
+    pub(super) fn fall_back_if_too_few(&mut self) {
         let few = (self.semi_sync_clients() as usize) < self.acks_needed();
         if self.semi.source_on && few && !self.semi.source.wait_no_replica {
             self.semi.source_on = false;

@@ -15,14 +15,14 @@ use super::{
     semi_sync::SemiSync,
     session::Session,
     spec::{Account, ServerSpec},
-    statement::{BackupLock, Dialled, Happened, SessionNo, Statement, Ticket, code},
+    statement::{BackupLock, ConnectResult, ServerOutput, SessionNo, Statement, Ticket, code},
 };
 
 /// An action that a server requests from the fleet.
 #[derive(Debug)]
 pub enum Effect {
     /// Send something to a client.
-    Tell(Happened),
+    Send(ServerOutput),
     /// Process this server again at this time.
     Wake(u64),
     /// The receiver closed this stream.
@@ -88,7 +88,7 @@ pub struct SimServer {
     /// SIGSTOP.
     pub frozen: bool,
     /// The machine is off, so connections are not even refused.
-    pub dark: bool,
+    pub machine_off: bool,
     /// The disk blocks writes without an error.
     pub stalled: bool,
     /// When the process started.
@@ -109,7 +109,7 @@ pub struct SimServer {
     /// A backup lock held from outside the simulated sessions.
     pub backup: Option<BackupLock>,
     /// The statements that executor sessions completed here, if recording is on.
-    pub spied: Option<Vec<Statement>>,
+    pub recorded: Option<Vec<Statement>>,
     /// The power has failed since the last start, so the unsynced relay log is lost.
     pub(super) power_failed: bool,
     /// When the power last failed.
@@ -126,7 +126,7 @@ impl SimServer {
         let mut server = Self {
             process: Process::Up,
             frozen: false,
-            dark: false,
+            machine_off: false,
             stalled: false,
             started_ms: 0,
             switches: Switches::default(),
@@ -138,7 +138,7 @@ impl SimServer {
             others: 0,
             applier_held: false,
             backup: None,
-            spied: None,
+            recorded: None,
             power_failed: false,
             power_failed_ms: None,
             next_id: 10,
@@ -157,7 +157,7 @@ impl SimServer {
 
     /// Returns whether the process is up and not frozen.
     pub fn runs(&self) -> bool {
-        matches!(self.process, Process::Up | Process::Leaving(_)) && !self.frozen && !self.dark
+        matches!(self.process, Process::Up | Process::Leaving(_)) && !self.frozen && !self.machine_off
     }
 
     /// Resets the settings to those of the configuration file.
@@ -188,33 +188,33 @@ impl SimServer {
     }
 
     /// Handles a connection attempt.
-    pub fn dial(&mut self, no: SessionNo, account: Account, host: &str, now_ms: u64) -> Dialled {
-        if let Some(no) = self.turns_away(account) {
+    pub fn dial(&mut self, no: SessionNo, account: Account, host: &str, now_ms: u64) -> ConnectResult {
+        if let Some(no) = self.login_failure(account) {
             return no;
         }
         let id = self.id();
         self.sessions.insert(id, Session::new(id, no, account, host, now_ms));
         self.facts_stale = true;
-        Dialled::Greeted(no)
+        ConnectResult::Greeted(no)
     }
 
     /// Returns why a login with this account would fail now, if it would.
-    pub fn turns_away(&self, account: Account) -> Option<Dialled> {
+    pub fn login_failure(&self, account: Account) -> Option<ConnectResult> {
         match self.process {
-            _ if self.dark => return Some(Dialled::Silent),
-            Process::Down | Process::Starting(_) => return Some(Dialled::Refused),
-            _ if self.frozen => return Some(Dialled::Silent),
-            Process::Leaving(_) => return Some(Dialled::ShuttingDown),
+            _ if self.machine_off => return Some(ConnectResult::Silent),
+            Process::Down | Process::Starting(_) => return Some(ConnectResult::Refused),
+            _ if self.frozen => return Some(ConnectResult::Silent),
+            Process::Leaving(_) => return Some(ConnectResult::ShuttingDown),
             Process::Up => {}
         }
         if self.login_hangs() {
-            return Some(Dialled::Silent);
+            return Some(ConnectResult::Silent);
         }
         let room = self.spec.max_connections + u32::from(account.is_privileged());
         if self.connected() >= room {
-            return Some(Dialled::TooManyConnections);
+            return Some(ConnectResult::TooManyConnections);
         }
-        (self.switches.offline && !account.is_privileged()).then_some(Dialled::OfflineMode)
+        (self.switches.offline && !account.is_privileged()).then_some(ConnectResult::OfflineMode)
     }
 
     /// Ends the process abruptly. Its sockets are closed unless the machine is off.
@@ -225,12 +225,12 @@ impl SimServer {
         self.process = Process::Down;
         self.frozen = false;
         self.backup = None;
-        let sockets_close = !self.dark;
+        let sockets_close = !self.machine_off;
         for session in std::mem::take(&mut self.sessions)
             .into_values()
             .filter(|session| !session.killed && sockets_close)
         {
-            self.tell_closed(session.no, "the server's process ended");
+            self.send_closed(session.no, "the server's process ended");
         }
         self.dumps.clear();
         for channel in &mut self.channels {
@@ -277,18 +277,23 @@ impl SimServer {
             if let Some(session) = self.sessions.remove(&id)
                 && !session.killed
             {
-                self.tell_closed(session.no, why);
+                self.send_closed(session.no, why);
             }
         }
         self.facts_stale = true;
     }
 
-    pub(super) fn tell_closed(&mut self, session: SessionNo, why: &str) {
-        self.effects.push(Effect::Tell(Happened::Closed { session, why: why.to_owned() }));
+    pub(super) fn send_closed(&mut self, session: SessionNo, why: &str) {
+        self.effects.push(Effect::Send(ServerOutput::Closed { session, why: why.to_owned() }));
     }
 
-    pub(super) fn tell(&mut self, session: SessionNo, ticket: Ticket, answer: super::statement::Answer) {
-        self.effects.push(Effect::Tell(Happened::Answered { session, ticket, answer }));
+    pub(super) fn send_response(
+        &mut self,
+        session: SessionNo,
+        ticket: Ticket,
+        answer: super::statement::Answer,
+    ) {
+        self.effects.push(Effect::Send(ServerOutput::Answered { session, ticket, answer }));
     }
 
     pub fn channel(&self, name: &str) -> Option<&Channel> {
@@ -301,11 +306,11 @@ impl SimServer {
     }
 
     /// Returns the receiver's error code for a failed login.
-    pub(super) fn turned_away_code(dialled: &Dialled) -> u32 {
+    pub(super) fn turned_away_code(dialled: &ConnectResult) -> u32 {
         match dialled {
-            Dialled::TooManyConnections => u32::from(code::TOO_MANY_CONNECTIONS),
-            Dialled::ShuttingDown => u32::from(code::SHUTTING_DOWN),
-            Dialled::OfflineMode => u32::from(code::OFFLINE),
+            ConnectResult::TooManyConnections => u32::from(code::TOO_MANY_CONNECTIONS),
+            ConnectResult::ShuttingDown => u32::from(code::SHUTTING_DOWN),
+            ConnectResult::OfflineMode => u32::from(code::OFFLINE),
             _ => code::CANNOT_CONNECT,
         }
     }

@@ -292,7 +292,7 @@ pub struct Ticket(pub u64);
 
 /// What a server sent to a client. The network decides whether it arrives.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Happened {
+pub enum ServerOutput {
     /// A response.
     Answered {
         session: SessionNo,
@@ -310,7 +310,7 @@ pub enum Happened {
 
 /// The result of a connection attempt.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Dialled {
+pub enum ConnectResult {
     /// Logged in.
     Greeted(SessionNo),
     /// Nothing is listening.

@@ -10,7 +10,7 @@ use quorate::model::{
 
 use super::{
     Fleet, Item,
-    channel::{Flow, Receiver},
+    channel::{Heartbeats, Receiver},
     log::Txn,
     net::{Net, ServerNo},
     pipe::Pipe,
@@ -68,7 +68,7 @@ enum Down {
 impl Stream {
     /// Returns whether this is an open stream of `source` on which the replica's packets have been blocked
     /// since `since_ms`.
-    pub(super) fn was_word_held_up(&self, source: ServerNo, since_ms: u64) -> bool {
+    pub(super) fn was_ack_delayed(&self, source: ServerNo, since_ms: u64) -> bool {
         self.source == source && self.dump_open && self.up.was_held_up(since_ms)
     }
 }
@@ -159,7 +159,7 @@ impl Fleet {
     }
 
     /// Processes everything that is due on one stream.
-    pub(super) fn look_at_stream(&mut self, id: u64, net: &mut dyn Net) {
+    pub(super) fn process_stream(&mut self, id: u64, net: &mut dyn Net) {
         let now = self.now_ms;
         let Some(stream) = self.stream_mut(id) else { return };
         let (source, replica) = (stream.source, stream.replica);
@@ -173,7 +173,7 @@ impl Fleet {
         self.deliver_up(id, net);
         self.deliver_down(id, net);
         self.beat(id, net);
-        self.give_up_waiting(id, net);
+        self.check_net_timeout(id, net);
         self.streams.retain(|stream| {
             stream.id != id || stream.dump_open || stream.receiver_open || !stream.up.is_empty()
         });
@@ -186,11 +186,11 @@ impl Fleet {
             let source = self.streams[at].source;
             let host = &self.servers[source.0];
             // The kernel buffers packets for a frozen process.
-            if host.frozen && !host.dark {
+            if host.frozen && !host.machine_off {
                 return;
             }
             let Some(message) = self.streams[at].up.next(now) else { return };
-            if host.dark {
+            if host.machine_off {
                 continue;
             }
             match message {
@@ -209,10 +209,10 @@ impl Fleet {
         else {
             return;
         };
-        if let Some(no) = self.servers[source.0].turns_away(Account::Replication) {
+        if let Some(no) = self.servers[source.0].login_failure(Account::Replication) {
             let code = SimServer::turned_away_code(&no);
             // A hanging login is never answered.
-            if no != super::statement::Dialled::Silent {
+            if no != super::statement::ConnectResult::Silent {
                 self.send_down(id, Down::TurnedAway(code, format!("{no:?}")), net);
             }
             return;
@@ -285,7 +285,7 @@ impl Fleet {
         let server = &mut self.servers[source.0];
         server.dumps.retain(|dump| dump.stream != id);
         server.facts_stale = true;
-        server.leave_if_too_few();
+        server.fall_back_if_too_few();
         self.reflow = true;
         self.due(Item::Server(source));
     }
@@ -347,12 +347,12 @@ impl Fleet {
             let Some(at) = self.streams.iter().position(|stream| stream.id == id) else { return };
             let replica = self.streams[at].replica;
             let host = &self.servers[replica.0];
-            let waits = (host.frozen || host.stalled) && !host.dark;
+            let waits = (host.frozen || host.stalled) && !host.machine_off;
             if waits || !self.streams[at].receiver_open {
                 return;
             }
             let Some(message) = self.streams[at].down.next(now) else { return };
-            if !host.dark && !self.take_down(id, replica, message, net) {
+            if !host.machine_off && !self.take_down(id, replica, message, net) {
                 return;
             }
         }
@@ -424,7 +424,7 @@ impl Fleet {
         let own = txn.server_id == server.spec.server_id;
         let had = flavor == Flavor::MySql && server.log.executed().contains(&txn.gtid);
         let channel = &mut server.channels[at];
-        channel.flow.heard(now);
+        channel.flow.on_event(now);
         channel.read += 1;
         match flavor {
             _ if own || had => channel.applied += usize::from(channel.relay.is_empty()),
@@ -464,7 +464,7 @@ impl Fleet {
         }
     }
 
-    fn flow_mut(&mut self, id: u64) -> Option<&mut Flow> {
+    fn flow_mut(&mut self, id: u64) -> Option<&mut Heartbeats> {
         let replica = self.streams.iter().find(|stream| stream.id == id)?.replica;
         let running = |receiver: Receiver| matches!(receiver, Receiver::Running(stream) if stream == id);
         let channels = &mut self.servers[replica.0].channels;
@@ -472,7 +472,7 @@ impl Fleet {
     }
 
     /// Reconnects a receiver that has received nothing, or has been connecting, for `replica_net_timeout`.
-    fn give_up_waiting(&mut self, id: u64, net: &mut dyn Net) {
+    fn check_net_timeout(&mut self, id: u64, net: &mut dyn Net) {
         let now = self.now_ms;
         let Some(replica) = self.stream_mut(id).filter(|s| s.receiver_open).map(|s| s.replica) else {
             return;
@@ -508,7 +508,7 @@ impl Fleet {
         for at in 0..self.streams.len() {
             let Stream { id, source, replica, dump_open, .. } = self.streams[at];
             let clear = self.streams[at].down.is_clear();
-            let alive = self.servers[source.0].runs() && !self.servers[replica.0].dark;
+            let alive = self.servers[source.0].runs() && !self.servers[replica.0].machine_off;
             let path = net.path(source, replica);
             let Some(flow) = self.flow_mut(id) else { continue };
             let on = dump_open && clear && alive && path.is_some();
@@ -526,7 +526,7 @@ impl Fleet {
 
     /// Closes the stream ends of a process that has exited.
     pub(super) fn end_streams_of(&mut self, server: ServerNo, net: &mut dyn Net) {
-        let dark = self.servers[server.0].dark;
+        let dark = self.servers[server.0].machine_off;
         let ends: Vec<(u64, bool, bool)> = self
             .streams
             .iter()
@@ -554,7 +554,7 @@ impl Fleet {
     }
 
     /// Schedules all streams of this server for processing.
-    pub(super) fn look_at_streams_of(&mut self, server: ServerNo) {
+    pub(super) fn schedule_streams_of(&mut self, server: ServerNo) {
         let ids: Vec<u64> =
             self.streams.iter().filter(|s| s.source == server || s.replica == server).map(|s| s.id).collect();
         ids.into_iter().for_each(|id| self.due(Item::Stream(id)));

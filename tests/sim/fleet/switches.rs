@@ -3,7 +3,7 @@
 use quorate::model::server::Flavor;
 
 use super::{
-    execute::{Turn, fail, ok},
+    execute::{Progress, fail, ok},
     server::SimServer,
     session::Wait,
     spec::Account,
@@ -12,7 +12,13 @@ use super::{
 
 impl SimServer {
     /// Sets `read_only`, `super_read_only` or `offline_mode`.
-    pub(super) fn switch(&mut self, id: u64, statement: &Statement, wait: Option<Wait>, now_ms: u64) -> Turn {
+    pub(super) fn switch(
+        &mut self,
+        id: u64,
+        statement: &Statement,
+        wait: Option<Wait>,
+        now_ms: u64,
+    ) -> Progress {
         let mysql = self.flavor() == Flavor::MySql;
         let mut after = self.switches;
         match statement {
@@ -30,7 +36,7 @@ impl SimServer {
         }
         let closes = (after.read_only && !self.switches.read_only)
             || (after.super_read_only && !self.switches.super_read_only);
-        if closes && let Some(turn) = self.behind_writers(id, wait, now_ms) {
+        if closes && let Some(turn) = self.wait_for_writers(id, wait, now_ms) {
             return turn;
         }
         self.switches = after;
@@ -40,7 +46,7 @@ impl SimServer {
 
     /// Returns a wait or a timeout if other sessions are writing, because the global read lock waits for
     /// them.
-    fn behind_writers(&self, id: u64, wait: Option<Wait>, now_ms: u64) -> Option<Turn> {
+    fn wait_for_writers(&self, id: u64, wait: Option<Wait>, now_ms: u64) -> Option<Progress> {
         if !self.sessions.values().any(|other| other.id != id && other.blocks_switch()) {
             return None;
         }
@@ -51,12 +57,12 @@ impl SimServer {
         };
         Some(match now_ms >= until {
             true => fail(code::LOCK_WAIT_OVER, "Lock wait timeout exceeded; try restarting transaction"),
-            false => Turn::Wait(Wait::Switch(until)),
+            false => Progress::Wait(Wait::Switch(until)),
         })
     }
 
     /// Sets `offline_mode`. Enabling it disconnects unprivileged clients without an OK, including replicas.
-    fn switch_offline_mode(&mut self, own: u64, on: bool) -> Turn {
+    fn switch_offline_mode(&mut self, own: u64, on: bool) -> Progress {
         self.switches.offline = on;
         self.facts_stale = true;
         if on {
@@ -71,7 +77,7 @@ impl SimServer {
     }
 
     /// Sets a semi-sync variable.
-    pub(super) fn set_semi_sync(&mut self, statement: &Statement) -> Turn {
+    pub(super) fn set_semi_sync(&mut self, statement: &Statement) -> Progress {
         if !self.spec.has_semi_sync() {
             return fail(code::UNKNOWN_VARIABLE, "Unknown system variable");
         }
@@ -82,7 +88,7 @@ impl SimServer {
             Statement::SemiSyncTimeout(ms) => self.semi.source.timeout_ms = *ms,
             Statement::SemiSyncWaitNoReplica(on) => {
                 self.semi.source.wait_no_replica = *on;
-                self.leave_if_too_few();
+                self.fall_back_if_too_few();
             }
             Statement::SemiSyncWaitFor(_) if self.flavor() == Flavor::MariaDb => {
                 return fail(code::UNKNOWN_VARIABLE, "Unknown system variable");

@@ -19,7 +19,7 @@ impl Config {
 
 /// The payload of a log entry.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Load {
+pub enum EntryPayload {
     /// A new leader's first entry.
     Blank,
     /// A membership change.
@@ -32,7 +32,7 @@ pub enum Load {
 pub struct Entry {
     /// Term of the leader that made it.
     pub term: u64,
-    pub load: Load,
+    pub load: EntryPayload,
 }
 
 /// A state as of an index.
@@ -144,7 +144,7 @@ impl Disk {
     /// Adds an entry.
     pub fn push(&mut self, entry: Arc<Entry>) -> u64 {
         let index = self.log.push(entry.clone());
-        if let Load::Config(config) = &entry.load {
+        if let EntryPayload::Config(config) = &entry.load {
             self.configs.push((index, config.clone()));
         }
         index
@@ -158,7 +158,7 @@ impl Disk {
 
     /// Installs a snapshot. If the log contains its last entry, the later entries are kept: the node has
     /// acknowledged them, so the leader will not send them again.
-    pub fn begin_behind(&mut self, snapshot: Arc<Snapshot>) {
+    pub fn install_snapshot(&mut self, snapshot: Arc<Snapshot>) {
         let index = snapshot.index;
         match self.log.term_at(index) == Some(snapshot.term) {
             true => self.log.compact(index),

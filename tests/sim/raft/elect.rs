@@ -2,16 +2,16 @@
 
 use quorate::raft::Leadership;
 
-use super::{Entry, Load, Role};
+use super::{Entry, EntryPayload, Role};
 use crate::{
-    net::End,
+    net::Endpoint,
     trace::Event,
     world::{POISON, World},
 };
 
 /// A request for a vote.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Ask {
+pub(super) struct VoteRequest {
     /// Whether this is a pre-vote.
     pub(super) pre: bool,
     pub(super) term: u64,
@@ -61,12 +61,12 @@ impl World {
             let (boot, wait) = (process.boot, process.raft.election_at - now);
             return self.process_after(node, boot, wait, move |world| world.election_timer(node));
         }
-        self.stand(node, true);
+        self.campaign(node, true);
         self.arm_election(node);
     }
 
     /// Starts an election or a pre-vote, if the node is a voter.
-    fn stand(&mut self, node: u64, pre: bool) {
+    fn campaign(&mut self, node: u64, pre: bool) {
         let entry = self.nodes.get_mut(&node).expect("a node");
         let config = entry.disk.config();
         if config.voters.get(&node) != Some(&entry.incarnation) {
@@ -77,20 +77,23 @@ impl World {
             entry.disk.term += 1;
             entry.disk.voted = Some(node);
         }
-        let request = Ask { pre, term: entry.disk.term + u64::from(pre), last: entry.disk.log.last() };
+        let request =
+            VoteRequest { pre, term: entry.disk.term + u64::from(pre), last: entry.disk.log.last() };
         let live = &mut entry.process.as_mut().expect("it runs").raft;
         live.role = Role::Candidate;
         live.pre = pre;
         live.votes = [node].into();
         live.leader = None;
-        self.tell_leadership(node);
+        self.publish_leadership(node);
         for voter in others {
-            self.send_as(Call::Voting, node, voter, move |world, to| world.asked_for_vote(to, node, request));
+            self.send_as(Call::Voting, node, voter, move |world, to| {
+                world.on_vote_request(to, node, request)
+            });
         }
         self.count_votes(node);
     }
 
-    fn asked_for_vote(&mut self, node: u64, from: u64, request: Ask) {
+    fn on_vote_request(&mut self, node: u64, from: u64, request: VoteRequest) {
         if request.term > self.nodes[&node].disk.term && !request.pre {
             self.follow(node, request.term, None);
         }
@@ -118,10 +121,10 @@ impl World {
             self.note(Event::Voted { node, term, for_node: from });
             self.arm_election(node);
         }
-        self.send(node, from, move |world, to| world.heard_vote(to, node, request, term, granted));
+        self.send(node, from, move |world, to| world.on_vote_response(to, node, request, term, granted));
     }
 
-    fn heard_vote(&mut self, node: u64, from: u64, request: Ask, term: u64, granted: bool) {
+    fn on_vote_response(&mut self, node: u64, from: u64, request: VoteRequest, term: u64, granted: bool) {
         if term > self.nodes[&node].disk.term {
             return self.follow(node, term, None);
         }
@@ -144,7 +147,7 @@ impl World {
             return;
         }
         match live.pre {
-            true => self.stand(node, false),
+            true => self.campaign(node, false),
             false => self.win(node),
         }
     }
@@ -167,8 +170,8 @@ impl World {
             live.peers.insert(peer, progress);
         }
         self.note(Event::Leads { node, term });
-        self.tell_leadership(node);
-        self.append_own(node, Entry { term, load: Load::Blank });
+        self.publish_leadership(node);
+        self.append_own(node, Entry { term, load: EntryPayload::Blank });
         self.heartbeat(node, term);
     }
 
@@ -188,18 +191,18 @@ impl World {
         if led && live.proposals() > 0 {
             self.counts.reach("proposal with unknown outcome");
         }
-        self.tell_leadership(node);
+        self.publish_leadership(node);
         if led || leader.is_some() {
             self.arm_election(node);
         }
     }
 
-    pub(super) fn tell_leadership(&mut self, node: u64) {
+    pub(super) fn publish_leadership(&mut self, node: u64) {
         let entry = &self.nodes[&node];
         let live = &entry.process.as_ref().expect("it runs").raft;
         let now =
             Leadership { term: entry.disk.term, leader: live.leader, is_leader: live.role == Role::Leader };
-        live.replica.leadership.tell(now);
+        live.replica.leadership.set(now);
         let config = entry.disk.config();
         let mut known = live.replica.config.lock().expect(POISON);
         if *known != *config {
@@ -234,7 +237,7 @@ impl World {
         let entry = &self.nodes[&from];
         let incarnation = entry.incarnation.clone();
         let meant = entry.disk.config().voters.get(&to).cloned();
-        self.travel(End::Node(from), End::Node(to), move |world| {
+        self.travel(Endpoint::Node(from), Endpoint::Node(to), move |world| {
             let Some(entry) = world.nodes.get(&to) else { return };
             let Some(process) = &entry.process else { return };
             let admitted = match entry.disk.config().voters.get(&from) {

@@ -8,7 +8,7 @@ impl World {
     pub fn found_group(&mut self, voters: &[u64]) {
         let entry = std::sync::Arc::new(super::Entry {
             term: 1,
-            load: super::Load::Config(Config {
+            load: super::EntryPayload::Config(Config {
                 voters: voters.iter().map(|id| (*id, self.nodes[id].incarnation.clone())).collect(),
             }),
         });

@@ -13,7 +13,7 @@ use tokio::{
     time::Instant,
 };
 
-use super::{Asker, Entry, Load, Replica};
+use super::{Entry, EntryPayload, ReadRequester, Replica};
 use crate::{
     fault::Point,
     world::{POISON, Sim, World},
@@ -111,7 +111,7 @@ impl Log for SimLog {
             }
             let answer = self.sim.with(|world| world.propose(node, boot, term, command))?;
             let unknown = |what: &str| Err(ProposeError::Unknown { what: what.into() });
-            match self.sim.clock().by(deadline, answer).await {
+            match self.sim.clock().timeout_at(deadline, answer).await {
                 Some(Ok(result)) => result,
                 Some(Err(_)) => unknown("another leader's entry took its place"),
                 None => unknown("no response in time"),
@@ -124,9 +124,9 @@ impl Log for SimLog {
         let deadline = Instant::now() + self.answer_within;
         async move {
             let clock = self.sim.clock();
-            let index = clock.by(deadline, self.read_index()).await.ok_or(ReadError::NoQuorum)??;
+            let index = clock.timeout_at(deadline, self.read_index()).await.ok_or(ReadError::NoQuorum)??;
             let mut applied = self.applied();
-            let reached = clock.by(deadline, applied.wait_for(|applied| *applied >= index)).await;
+            let reached = clock.timeout_at(deadline, applied.wait_for(|applied| *applied >= index)).await;
             match reached {
                 Some(Ok(_)) => Ok(index),
                 _ => Err(ReadError::Behind { index, applied: self.replica.applied.now() }),
@@ -161,7 +161,7 @@ impl World {
         if !live.leads() || entry.disk.term != term {
             return Err(ProposeError::NotLeader { leader: live.leader });
         }
-        if self.majority_heard_since(node) + lease < self.now {
+        if self.last_quorum_contact(node) + lease < self.now {
             return Err(ProposeError::NoQuorum);
         }
         self.note_proposal(node, term, &command);
@@ -171,7 +171,7 @@ impl World {
         let (reply, answer) = oneshot::channel();
         let index = self.nodes[&node].disk.log.last().0 + 1;
         self.process(node).expect("it lives").raft.pending.insert(index, (term, reply));
-        self.append_own(node, Entry { term, load: Load::Command(command) });
+        self.append_own(node, Entry { term, load: EntryPayload::Command(command) });
         Ok(answer)
     }
 
@@ -187,14 +187,16 @@ impl World {
         }
         let live = &mut self.process(node).expect("it lives").raft;
         if live.leads() {
-            self.ask_majority(node, Asker::Here(reply));
+            self.confirm_leadership(node, ReadRequester::Here(reply));
             return Ok(node);
         }
         let leader = live.leader.filter(|leader| *leader != node).ok_or(ReadError::NoLeader)?;
         live.next_ask += 1;
         let id = live.next_ask;
         live.asked.insert(id, reply);
-        self.send(node, leader, move |world, to| world.ask_majority(to, Asker::Node { node, boot, id }));
+        self.send(node, leader, move |world, to| {
+            world.confirm_leadership(to, ReadRequester::Node { node, boot, id })
+        });
         Ok(leader)
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate::raft::Committed;
 
-use super::{Asker, Config, Entry, Load, Snapshot, apply, decode, encode};
+use super::{Config, Entry, EntryPayload, ReadRequester, Snapshot, apply, decode, encode};
 use crate::{
     trace::Event,
     world::{POISON, World},
@@ -13,7 +13,7 @@ use crate::{
 /// Maximum number of entries per message.
 const BATCH: usize = 64;
 /// Minimum time before a snapshot is sent again.
-const SNAPSHOT_AGAIN_MS: u64 = 1_000;
+const SNAPSHOT_RETRY_MS: u64 = 1_000;
 
 #[derive(Clone)]
 struct Append {
@@ -54,7 +54,7 @@ impl World {
             return;
         }
         let boot = process.boot;
-        if self.majority_heard_since(node) + timing.election_max_ms * 5 / 2 < now {
+        if self.last_quorum_contact(node) + timing.election_max_ms * 5 / 2 < now {
             // The leader has had no contact with a quorum for too long, so it steps down.
             self.note(Event::StepsDown { node, term });
             return self.follow(node, term, None);
@@ -64,7 +64,7 @@ impl World {
     }
 
     /// Returns the latest time by which a majority had responded to this leader.
-    pub(super) fn majority_heard_since(&self, node: u64) -> u64 {
+    pub(super) fn last_quorum_contact(&self, node: u64) -> u64 {
         let entry = &self.nodes[&node];
         let live = &entry.process.as_ref().expect("it runs").raft;
         let config = entry.disk.config();
@@ -82,12 +82,12 @@ impl World {
         let (term, commit, seq) = (entry.disk.term, live.commit, live.seq);
         let peer = live.peers.get_mut(&to).expect("a peer");
         if peer.next <= entry.disk.log.base() {
-            let recent = peer.snapshot_ms.is_some_and(|at| now < at + SNAPSHOT_AGAIN_MS);
+            let recent = peer.snapshot_ms.is_some_and(|at| now < at + SNAPSHOT_RETRY_MS);
             let snapshot = entry.disk.snapshot.clone().expect("what is compacted is in a snapshot");
             if !recent {
                 peer.snapshot_ms = Some(now);
                 self.send_leading(node, to, move |world, to| {
-                    world.take_snapshot(to, node, term, seq, &snapshot)
+                    world.on_snapshot(to, node, term, seq, &snapshot)
                 });
             }
             return;
@@ -97,12 +97,12 @@ impl World {
         let entries = entry.disk.log.from(peer.next, BATCH);
         peer.next += entries.len() as u64;
         let append = Append { term, prev, entries, commit, seq };
-        self.send_leading(node, to, move |world, to| world.take_append(to, node, &append));
+        self.send_leading(node, to, move |world, to| world.on_append(to, node, &append));
     }
 
     /// Handles the term of a leader's message and resets the election timer. Returns `false` if the term is
     /// stale.
-    fn heed(&mut self, node: u64, from: u64, term: u64) -> bool {
+    fn accept_leader(&mut self, node: u64, from: u64, term: u64) -> bool {
         let now = self.now;
         let known = self.nodes[&node].disk.term;
         if term < known {
@@ -123,8 +123,8 @@ impl World {
         true
     }
 
-    fn take_append(&mut self, node: u64, from: u64, append: &Append) {
-        if !self.heed(node, from, append.term) {
+    fn on_append(&mut self, node: u64, from: u64, append: &Append) {
+        if !self.accept_leader(node, from, append.term) {
             return;
         }
         let entry = self.nodes.get_mut(&node).expect("a node");
@@ -160,15 +160,15 @@ impl World {
         }
         let (seq, term, sync_ms, boot) =
             (append.seq, append.term, entry.sync_ms, entry.process.as_ref().map_or(0, |p| p.boot));
-        self.tell_leadership(node);
+        self.publish_leadership(node);
         self.apply_ready(node);
         let wait = if append.entries.is_empty() || sync_ms == 0 { 0 } else { self.rng.range(0, sync_ms + 1) };
         self.process_after(node, boot, wait, move |world| {
-            world.send(node, from, move |world, to| world.heard_append(to, node, term, seq, matched));
+            world.send(node, from, move |world, to| world.on_append_response(to, node, term, seq, matched));
         });
     }
 
-    fn heard_append(&mut self, node: u64, from: u64, term: u64, seq: u64, matched: Result<u64, u64>) {
+    fn on_append_response(&mut self, node: u64, from: u64, term: u64, seq: u64, matched: Result<u64, u64>) {
         let now = self.now;
         let entry = self.nodes.get_mut(&node).expect("a node");
         let live = &mut entry.process.as_mut().expect("it runs").raft;
@@ -248,7 +248,7 @@ impl World {
         let live = &mut self.process(node).expect("it runs").raft;
         let outcome = apply(&mut live.replica.state.lock().expect(POISON), index, entry);
         live.applied = index;
-        live.replica.applied.tell(index);
+        live.replica.applied.set(index);
         let answer = live.pending.remove(&index);
         if let (Some((term, answer)), Some(outcome)) = (answer, outcome)
             && term == entry.term
@@ -299,8 +299,8 @@ impl World {
         self.note(Event::SnapshotMade { node, index });
     }
 
-    fn take_snapshot(&mut self, node: u64, from: u64, term: u64, seq: u64, snapshot: &Arc<Snapshot>) {
-        if !self.heed(node, from, term) {
+    fn on_snapshot(&mut self, node: u64, from: u64, term: u64, seq: u64, snapshot: &Arc<Snapshot>) {
+        if !self.accept_leader(node, from, term) {
             return;
         }
         let entry = self.nodes.get_mut(&node).expect("a node");
@@ -310,18 +310,18 @@ impl World {
             live.commit = snapshot.index;
             live.applied = snapshot.index;
             live.pending.clear();
-            live.replica.applied.tell(snapshot.index);
-            entry.disk.begin_behind(snapshot.clone());
+            live.replica.applied.set(snapshot.index);
+            entry.disk.install_snapshot(snapshot.clone());
             self.note(Event::SnapshotInstalled { node, index: snapshot.index });
-            self.tell_leadership(node);
+            self.publish_leadership(node);
             self.compare_now(node);
         }
         let index = snapshot.index;
-        self.send(node, from, move |world, to| world.heard_append(to, node, term, seq, Ok(index)));
+        self.send(node, from, move |world, to| world.on_append_response(to, node, term, seq, Ok(index)));
     }
 
     /// Confirms leadership with a majority and then responds with a read index.
-    pub(super) fn ask_majority(&mut self, node: u64, asker: Asker) {
+    pub(super) fn confirm_leadership(&mut self, node: u64, asker: ReadRequester) {
         let entry = self.nodes.get_mut(&node).expect("a node");
         let live = &mut entry.process.as_mut().expect("it runs").raft;
         if !live.leads() {
@@ -350,12 +350,12 @@ impl World {
         }
     }
 
-    fn answer_read(&mut self, node: u64, asker: Asker, index: Option<u64>) {
+    fn answer_read(&mut self, node: u64, asker: ReadRequester, index: Option<u64>) {
         match asker {
-            Asker::Here(reply) => {
+            ReadRequester::Here(reply) => {
                 let _ = reply.send(index);
             }
-            Asker::Node { node: to, boot, id } => self.send(node, to, move |world, to| {
+            ReadRequester::Node { node: to, boot, id } => self.send(node, to, move |world, to| {
                 world.as_process(to, boot, move |world| {
                     let live = &mut world.process(to).expect("it runs").raft;
                     if let Some(reply) = live.asked.remove(&id) {
@@ -391,10 +391,10 @@ impl World {
             let fresh = super::Progress { next: last + 1, acked_ms: now, ..Default::default() };
             live.peers.entry(*voter).or_insert(fresh);
         }
-        let index = self.append_own(node, Entry { term, load: Load::Config(config.clone()) });
+        let index = self.append_own(node, Entry { term, load: EntryPayload::Config(config.clone()) });
         if let Some(process) = self.process(node) {
             process.raft.peers.retain(|peer, _| config.voters.contains_key(peer));
-            self.tell_leadership(node);
+            self.publish_leadership(node);
         }
         index
     }

@@ -10,14 +10,16 @@ use std::{
 
 use quorate::raft::{
     OpenError, Options,
-    ports::{Base, Batch, Directory, Disk, Found, Job, Pairs, Queue, Slots, Tree, Worker},
+    ports::{
+        Batch, Directory, Disk, Job, Pairs, Queue, SlotFile, StorageBackend, Tree, UnverifiedDatabase, Worker,
+    },
 };
 
-use super::sim_disk::{Platter, Trouble};
+use super::sim_disk::{DiskFault, SimulatedDisk};
 use crate::world::{POISON, Sim, World};
 
 /// Free bytes on a healthy disk.
-const ROOM: u64 = 1 << 40;
+const FREE_BYTES: u64 = 1 << 40;
 
 /// The `Disk` port of one process.
 pub struct SimDisk {
@@ -26,7 +28,7 @@ pub struct SimDisk {
     pub boot: u64,
     /// Identifies the data directory.
     pub incarnation: String,
-    pub platter: Arc<Platter>,
+    pub disk: Arc<SimulatedDisk>,
 }
 
 impl Disk for SimDisk {
@@ -36,20 +38,20 @@ impl Disk for SimDisk {
         if free < needed {
             return Err(OpenError::DiskFull { path, free, needed });
         }
-        let (sim, node, boot, platter) = (self.sim.clone(), self.node, self.boot, self.platter.clone());
+        let (sim, node, boot, platter) = (self.sim.clone(), self.node, self.boot, self.disk.clone());
         let queue = move |worker| -> io::Result<Box<dyn Queue>> {
             let flush = Flush { worker: Some(worker), waiting: Vec::new(), busy: false };
             Ok(Box::new(SimQueue {
                 sim,
                 node,
                 boot,
-                shared: Arc::new(Shared { flush: Mutex::new(flush), platter }),
+                shared: Arc::new(Shared { flush: Mutex::new(flush), disk: platter }),
             }))
         };
-        let found = Found {
+        let found = UnverifiedDatabase {
             folder: PathBuf::from(format!("/node{}/{}", self.node, self.incarnation)),
-            base: Arc::new(SimBase(self.platter.clone())),
-            mark: Box::new(SimSlots(self.platter.clone())),
+            base: Arc::new(SimBase(self.disk.clone())),
+            mark: Box::new(SimSlots(self.disk.clone())),
             queue: Box::new(queue),
             guard: Box::new(()),
         };
@@ -57,18 +59,18 @@ impl Disk for SimDisk {
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        Ok(match self.platter.room() {
-            Some(Trouble::Full) => 0,
+        Ok(match self.disk.query_free_space() {
+            Some(DiskFault::Full) => 0,
             // Not full, but less than a leader needs.
-            Some(Trouble::Low) => 1 << 20,
-            _ => ROOM,
+            Some(DiskFault::Low) => 1 << 20,
+            _ => FREE_BYTES,
         })
     }
 }
 
-struct SimBase(Arc<Platter>);
+struct SimBase(Arc<SimulatedDisk>);
 
-impl Base for SimBase {
+impl StorageBackend for SimBase {
     fn get(&self, tree: Tree, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
         Ok(self.0.get(tree, key))
     }
@@ -90,9 +92,9 @@ impl Base for SimBase {
     }
 }
 
-struct SimSlots(Arc<Platter>);
+struct SimSlots(Arc<SimulatedDisk>);
 
-impl Slots for SimSlots {
+impl SlotFile for SimSlots {
     fn read(&self) -> io::Result<Vec<u8>> {
         Ok(self.0.mark())
     }
@@ -116,7 +118,7 @@ struct Flush {
 
 struct Shared {
     flush: Mutex<Flush>,
-    platter: Arc<Platter>,
+    disk: Arc<SimulatedDisk>,
 }
 
 struct SimQueue {
@@ -149,10 +151,10 @@ impl World {
     /// Starts a sync for all waiting jobs, and completes them when it ends.
     fn begin_sync(&mut self, node: u64, boot: u64, shared: Arc<Shared>) {
         let jobs = std::mem::take(&mut shared.flush.lock().expect(POISON).waiting);
-        shared.platter.begin_sync();
+        shared.disk.begin_sync();
         let max_ms = self.nodes.get(&node).map_or(0, |entry| entry.sync_ms);
         let took = if max_ms == 0 { 0 } else { self.rng.range(0, max_ms + 1) };
-        self.sync_began(node, boot, shared.platter.writes_vote(), took);
+        self.sync_began(node, boot, shared.disk.writes_vote(), took);
         self.process_after(node, boot, took, move |world| {
             let worker = shared.flush.lock().expect(POISON).worker.take();
             let mut worker = worker.expect("one sync at a time");

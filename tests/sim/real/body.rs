@@ -27,7 +27,7 @@ pub enum Piece {
 }
 
 /// Collects all frames of a body, without `End`. The body must not wait for anything from the other side.
-pub async fn take_apart(mut body: Body) -> Result<Vec<Piece>, Status> {
+pub async fn collect_frames(mut body: Body) -> Result<Vec<Piece>, Status> {
     let mut pieces = Vec::new();
     while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
         pieces.push(match frame?.into_data() {

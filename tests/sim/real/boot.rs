@@ -30,7 +30,7 @@ use crate::{
 /// Name of the group.
 const GROUP: &str = "sim";
 /// The supervisor's delay before it restarts a daemon.
-const AGAIN_MS: u64 = 1_000;
+const RESTART_DELAY_MS: u64 = 1_000;
 
 /// The `Process` port.
 struct SimProcess {
@@ -51,7 +51,7 @@ impl ports::Process for SimProcess {
 /// Runs a daemon until its process ends.
 pub async fn begin(sim: Sim, node: u64, boot: u64, host: Arc<dyn Host>) {
     let (options, ports) = sim.with(|world| world.raft_of(node, boot));
-    let (answer_within, process) = (options.profile.answer_timeout(), ports.process.clone());
+    let (answer_within, process) = (options.profile.response_timeout(), ports.process.clone());
     let raft = match Raft::open_over(options, ports).await {
         Ok(raft) => raft,
         Err(error) => return sim.with(|world| world.not_opened(node, boot, &error)),
@@ -117,7 +117,7 @@ impl World {
             node,
             boot,
             incarnation: entry.incarnation.to_string(),
-            platter: entry.home.platter.clone(),
+            disk: entry.home.disk.clone(),
         };
         let dial_within = Duration::from_millis(self.group.timing.election_max_ms / 2);
         let net = SimNet { sim: self.handle.clone(), node, boot, dial_within };
@@ -143,49 +143,49 @@ impl World {
         if !self.lives(node, boot) {
             return;
         }
-        self.tell_of(format!("node {node} cannot open its store: {error}"));
-        let troubled = self.nodes[&node].home.platter.troubled().is_some();
+        self.log_message(format!("node {node} cannot open its store: {error}"));
+        let troubled = self.nodes[&node].home.disk.fault().is_some();
         match error {
             OpenError::DiskFull { .. } => self.counts.reach("node refused to start: disk full"),
             // The first sync failed.
             OpenError::Unwritable { .. } | OpenError::Start { .. } if troubled => {}
             other => {
-                self.broken("P9 the store opens after any crash", format!("node {node}: {other}"));
+                self.record_violation("P9 the store opens after any crash", format!("node {node}: {other}"));
                 self.kill_node(node);
                 return;
             }
         }
-        self.start_again(node);
+        self.restart_daemon(node);
     }
 
     fn raft_stopped(&mut self, node: u64, boot: u64, why: &str) {
         if !self.lives(node, boot) {
             return;
         }
-        self.tell_of(format!("node {node}: raft stopped: {why}"));
-        match self.nodes[&node].home.platter.troubled() {
+        self.log_message(format!("node {node}: raft stopped: {why}"));
+        match self.nodes[&node].home.disk.fault() {
             _ if why.contains("panicked") && subprocess::only_in_debug_builds() => {
-                self.tell_of("this panic occurs only in debug builds")
+                self.log_message("this panic occurs only in debug builds")
             }
             // After a failed sync the store rejects the next write with that error, even if the disk has
             // recovered by then.
             None if why.contains("the simulated disk") => self.counts.reach("node stopped by a failing disk"),
-            None => self.broken("Raft stops only on disk errors", format!("node {node}: {why}")),
-            Some(super::sim_disk::Trouble::Full) => self.counts.reach("node stopped by a full disk"),
+            None => self.record_violation("Raft stops only on disk errors", format!("node {node}: {why}")),
+            Some(super::sim_disk::DiskFault::Full) => self.counts.reach("node stopped by a full disk"),
             Some(_) => self.counts.reach("node stopped by a failing disk"),
         }
-        self.start_again(node);
+        self.restart_daemon(node);
     }
 
-    fn start_again(&mut self, node: u64) {
+    fn restart_daemon(&mut self, node: u64) {
         self.kill_node(node);
-        self.after(AGAIN_MS, move |world| {
+        self.after(RESTART_DELAY_MS, move |world| {
             world.start_node(node);
         });
     }
 
     /// Records a violation that no event shows, once however often it is seen.
-    pub(super) fn broken(&mut self, check: &'static str, what: String) {
+    pub(super) fn record_violation(&mut self, check: &'static str, what: String) {
         if self.violations.iter().any(|known| known.check == check && known.what == what) {
             return;
         }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, future::pending, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
 use quorate::raft::{
-    ports::{Carried, Carrier, Line, Net},
+    ports::{Net, PeerConnection, PeerTransport, ResponseFuture},
     within,
 };
 use tokio::{
@@ -19,8 +19,8 @@ use tonic::{
 };
 
 use super::{
-    body::{Arriving, Piece, take_apart},
-    wire::{ConnNo, Way},
+    body::{Arriving, Piece, collect_frames},
+    wire::{ConnNo, Direction},
 };
 use crate::world::{Sim, World};
 
@@ -38,10 +38,10 @@ pub struct SimNet {
 }
 
 impl Net for SimNet {
-    fn dial_lazily(&self, _node_id: u64, address: &str) -> Result<Line, String> {
+    fn dial_lazily(&self, _node_id: u64, address: &str) -> Result<PeerConnection, String> {
         let to = address.strip_prefix("node").and_then(|rest| rest.split(':').next()?.parse().ok());
         let to = to.ok_or_else(|| format!("no node has the address {address:?}"))?;
-        Ok(Line::Other(Arc::new(SimLine { net: self.clone(), to, conn: Arc::default() })))
+        Ok(PeerConnection::Other(Arc::new(SimLine { net: self.clone(), to, conn: Arc::default() })))
     }
 }
 
@@ -52,8 +52,8 @@ struct SimLine {
     conn: Arc<Mutex<Option<ConnNo>>>,
 }
 
-impl Carrier for SimLine {
-    fn carry(&self, call: http::Request<Body>) -> Carried {
+impl PeerTransport for SimLine {
+    fn carry(&self, call: http::Request<Body>) -> ResponseFuture {
         let line = self.clone();
         async move { Ok(line.carried(call).await?) }.boxed()
     }
@@ -62,7 +62,7 @@ impl Carrier for SimLine {
 impl SimLine {
     async fn carried(self, call: http::Request<Body>) -> Result<http::Response<Body>, Status> {
         let (head, body) = call.into_parts();
-        let pieces = take_apart(body).await?;
+        let pieces = collect_frames(body).await?;
         let conn = self.connected().await.map_err(Status::unavailable)?;
         let (reply, answer) = oneshot::channel();
         let no = self.net.sim.with(|world| world.begin_call(conn, head, pieces, reply));
@@ -104,7 +104,7 @@ struct Guard {
 impl Drop for Guard {
     fn drop(&mut self) {
         if let Some(call) = self.call {
-            self.sim.leave(move |world| world.cancel_call(call));
+            self.sim.defer(move |world| world.cancel_call(call));
         }
     }
 }
@@ -112,7 +112,7 @@ impl Drop for Guard {
 /// A pending call.
 struct Call {
     conn: ConnNo,
-    tell: oneshot::Sender<Answered>,
+    reply: oneshot::Sender<Answered>,
     /// Receives the rest of the request body, once the headers have arrived.
     body: Option<mpsc::UnboundedSender<Piece>>,
     /// Cancels the call's handler.
@@ -141,16 +141,16 @@ impl World {
             drop(tell);
             return no;
         }
-        self.calls.calls.insert(no, Call { conn, tell, body: None, handler: None });
+        self.calls.calls.insert(no, Call { conn, reply: tell, body: None, handler: None });
         let mut pieces = pieces.into_iter();
         let first = pieces.next();
         let rest: Vec<Piece> = pieces.chain([Piece::End]).collect();
         // A short body travels in one packet, and a stream in one packet per frame.
         let (together, apart) = if rest.len() == 1 { (rest, Vec::new()) } else { (Vec::new(), rest) };
         let together: Vec<Piece> = first.into_iter().chain(together).collect();
-        self.send_over(conn, Way::There, move |world| world.handle(no, head, together));
+        self.send_over(conn, Way::Request, move |world| world.handle(no, head, together));
         for piece in apart {
-            self.send_over(conn, Way::There, move |world| world.pass_on(no, piece));
+            self.send_over(conn, Way::Request, move |world| world.pass_on(no, piece));
         }
         no
     }
@@ -167,7 +167,7 @@ impl World {
         let (handler, gone) = oneshot::channel();
         call.body = Some(body_sender);
         call.handler = Some(handler);
-        let Some((node, _)) = self.receiver(conn, Way::There) else { return };
+        let Some((node, _)) = self.receiver(conn, Way::Request) else { return };
         let Some(process) = self.process(node) else { return };
         let Some(member) = &process.member else { return };
         let (mut service, its_process) = (member.service.clone(), member.process.clone());
@@ -179,16 +179,16 @@ impl World {
                 Ok(answer) => answer.into_parts(),
                 Err(never) => match never {},
             };
-            let Ok(pieces) = take_apart(body).await else { return };
+            let Ok(pieces) = collect_frames(body).await else { return };
             sim.with(|world| {
-                world.overhear(node, &path, request.as_ref(), &pieces);
+                world.inspect_response(node, &path, request.as_ref(), &pieces);
                 world.answer(no, conn, head, pieces);
             });
         };
         let task = async move {
             tokio::select! {
                 biased;
-                () = told(gone) => {}
+                () = cancelled(gone) => {}
                 () = work => {}
             }
         };
@@ -204,9 +204,9 @@ impl World {
     }
 
     fn answer(&mut self, no: u64, conn: ConnNo, head: Head, pieces: Vec<Piece>) {
-        self.send_over(conn, Way::Back, move |world| {
+        self.send_over(conn, Way::Response, move |world| {
             if let Some(call) = world.calls.calls.remove(&no) {
-                let _ = call.tell.send(Ok((head, pieces)));
+                let _ = call.reply.send(Ok((head, pieces)));
             }
         });
     }
@@ -216,7 +216,7 @@ impl World {
         if let Some(call) = self.calls.calls.remove(&no)
             && let Some(handler) = call.handler
         {
-            self.send_over(call.conn, Way::There, move |_| {
+            self.send_over(call.conn, Way::Request, move |_| {
                 let _ = handler.send(());
             });
         }
@@ -227,13 +227,13 @@ impl World {
         let lost: Vec<Call> =
             self.calls.calls.extract_if(.., |_, call| call.conn == conn).map(|(_, call)| call).collect();
         for call in lost {
-            let _ = call.tell.send(Err("the connection was lost".to_owned()));
+            let _ = call.reply.send(Err("the connection was lost".to_owned()));
         }
     }
 }
 
 /// Completes when the signal is sent. Never completes if the sender is dropped.
-async fn told(signal: oneshot::Receiver<()>) {
+async fn cancelled(signal: oneshot::Receiver<()>) {
     if signal.await.is_err() {
         pending::<()>().await;
     }

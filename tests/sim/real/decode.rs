@@ -7,7 +7,7 @@ use prost::Message as _;
 use quorate::{core::replicated::Command, proto::raft::v1::Frame};
 use serde::{Deserialize, de::IgnoredAny};
 
-use crate::raft::{Config, Entry, Load};
+use crate::raft::{Config, Entry, EntryPayload};
 
 /// Bytes of the checksum before each value.
 const CHECKSUM: usize = 4;
@@ -152,12 +152,12 @@ pub fn entry(index: u64, value: &[u8], parts: &[Vec<u8>]) -> Entry {
         "an entry is stored under the wrong index: a bug in the harness or in the store"
     );
     let load = match stored.payload {
-        Payload::Blank => Load::Blank,
+        Payload::Blank => EntryPayload::Blank,
         Payload::Normal(proposal) => {
             let command: Command = rmp_serde::from_slice(&proposal.command).expect("a command");
-            Load::Command(command)
+            EntryPayload::Command(command)
         }
-        Payload::Membership(membership) => Load::Config(config(&membership)),
+        Payload::Membership(membership) => EntryPayload::Config(config(&membership)),
     };
     Entry { term: stored.log_id.leader_id, load }
 }

@@ -48,7 +48,7 @@ impl World {
                 None if at < self.group.next_index() => by_snapshot = true,
                 None => match self.entry_of_majority(node, at) {
                     Some(entry) => self.note_applied(node, at, entry),
-                    None => self.broken(
+                    None => self.record_violation(
                         "state machine safety",
                         format!(
                             "node {node} has applied index {at}, which is on neither its own disk \
@@ -77,7 +77,7 @@ impl World {
                     "node {node} has applied another entry at index {index} (term {}) than was committed (term {})",
                     entry.term, known.term
                 );
-                self.broken("state machine safety", what);
+                self.record_violation("state machine safety", what);
             }
             None => self.note_committed(index, &Arc::new(entry)),
         }
@@ -97,7 +97,7 @@ impl World {
     /// Returns whether this entry differs from the committed one and is covered by the node's snapshot.
     fn overlaid(&self, node: u64, index: u64, entry: &Entry) -> bool {
         let other = self.group.entry(index).is_some_and(|known| **known != *entry);
-        let head = self.nodes.get(&node).and_then(|entry| entry.home.platter.get(Tree::Snap, HEAD));
+        let head = self.nodes.get(&node).and_then(|entry| entry.home.disk.get(Tree::Snap, HEAD));
         other && in_snapshot(head) >= Some(index)
     }
 
@@ -114,7 +114,7 @@ impl World {
     }
 
     fn entry_on_disk(&self, node: u64, index: u64) -> Option<Entry> {
-        let platter = &self.nodes.get(&node)?.home.platter;
+        let platter = &self.nodes.get(&node)?.home.disk;
         let (from, to) = (index.to_be_bytes().to_vec(), (index + 1).to_be_bytes().to_vec());
         let mut pairs = platter.range(Tree::Log, Bound::Included(from), Bound::Excluded(to)).into_iter();
         let (key, value) = pairs.next()?;
@@ -144,7 +144,13 @@ impl World {
     }
 
     /// Inspects a response as a node sends it.
-    pub(super) fn overhear(&mut self, node: u64, path: &str, request: Option<&Piece>, response: &[Piece]) {
+    pub(super) fn inspect_response(
+        &mut self,
+        node: u64,
+        path: &str,
+        request: Option<&Piece>,
+        response: &[Piece],
+    ) {
         let (Some(Piece::Data(request)), Some(Piece::Data(response))) = (request, response.first()) else {
             return;
         };
@@ -168,12 +174,12 @@ impl World {
         let Some(entry) = self.nodes.get_mut(&node) else { return };
         // A heartbeat may refer to an index below the one already acknowledged.
         entry.home.acknowledged = entry.home.acknowledged.max(Some(last));
-        if !self.holds_for_good(node, last) {
+        if !self.holds_durably(node, last) {
             let what = format!(
                 "node {node} acknowledges log index {} of term {} before it is durable",
                 last.1, last.0
             );
-            self.broken("P9 votes and acknowledgements are durable", what);
+            self.record_violation("P9 votes and acknowledgements are durable", what);
         }
         self.append_acknowledged(node);
     }
@@ -183,12 +189,12 @@ impl World {
     pub fn crash_disk(&mut self, node: u64, how: Crash) {
         let promised = self.nodes[&node].home.acknowledged.filter(|last| self.holds(node, *last));
         let entry = self.nodes.get_mut(&node).expect("a node of the run");
-        let lost = entry.home.platter.crash(how, &mut self.rng);
+        let lost = entry.home.disk.crash(how, &mut self.rng);
         if let Some((term, index)) = promised.filter(|last| !self.holds(node, *last)) {
             let what = format!(
                 "node {node} had acknowledged log index {index} of term {term}, and lost it in a crash"
             );
-            self.broken("P9 acknowledged entries survive a crash", what);
+            self.record_violation("P9 acknowledged entries survive a crash", what);
         }
         if lost.vote {
             self.counts.reach("unsynced vote lost");
@@ -206,14 +212,14 @@ impl World {
 
     /// Returns whether a node's disk has the entry, in its log or in its snapshot.
     fn holds(&self, node: u64, (term, index): (u64, u64)) -> bool {
-        let platter = &self.nodes[&node].home.platter;
+        let platter = &self.nodes[&node].home.disk;
         in_snapshot(platter.get(Tree::Snap, HEAD)) >= Some(index)
             || self.entry_on_disk(node, index).is_some_and(|entry| entry.term == term)
     }
 
     /// Returns whether the entry would survive a power loss.
-    fn holds_for_good(&self, node: u64, last: (u64, u64)) -> bool {
-        let platter = &self.nodes[&node].home.platter;
+    fn holds_durably(&self, node: u64, last: (u64, u64)) -> bool {
+        let platter = &self.nodes[&node].home.disk;
         let key = last.1.to_be_bytes();
         in_snapshot(platter.durable(Tree::Snap, HEAD)) >= Some(last.1)
             || self.holds(node, last) && platter.durable(Tree::Log, &key) == platter.get(Tree::Log, &key)
@@ -221,14 +227,14 @@ impl World {
 
     fn note_vote(&mut self, node: u64, term: u64, for_node: u64) {
         let Some(entry) = self.nodes.get(&node) else { return };
-        let vote = entry.home.platter.durable(Tree::Meta, b"vote").map(|value| decode::vote(&value));
+        let vote = entry.home.disk.durable(Tree::Meta, b"vote").map(|value| decode::vote(&value));
         // A node that follows the term's leader grants no other vote in that term.
         let keeps = |(on_record, to, leads): (u64, Option<u64>, bool)| {
             on_record > term || on_record == term && (leads || to == Some(for_node))
         };
         if !vote.is_some_and(keeps) {
             let what = format!("node {node} votes for {for_node} in term {term} before that is durable");
-            self.broken("P9 votes and acknowledgements are durable", what);
+            self.record_violation("P9 votes and acknowledgements are durable", what);
         }
         let incarnation = self.nodes.get(&node).map(|entry| entry.incarnation.to_string());
         let bound = self.group.members_ever.get(&node);
@@ -237,7 +243,7 @@ impl World {
             && mine != bound
         {
             let what = format!("node {node} was {bound}; as {mine} it votes for {for_node} in term {term}");
-            self.broken("P9 a wiped node has no vote", what);
+            self.record_violation("P9 a wiped node has no vote", what);
         }
         self.note(Event::Voted { node, term, for_node });
     }

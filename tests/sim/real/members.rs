@@ -9,12 +9,12 @@ use quorate::raft::{ChangeError, InitError, Membership, NodeInfo, Raft};
 
 use crate::{
     host::Tasks,
-    net::End,
+    net::Endpoint,
     node::Node,
     world::{Sim, World},
 };
 
-const AGAIN: Duration = Duration::from_millis(300);
+const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 /// Attempts before an operator gives up.
 const TRIES: u32 = 300;
 
@@ -28,7 +28,7 @@ pub struct Members {
 }
 
 /// One attempt at a membership change.
-type Wish = Box<dyn for<'a> Fn(&'a Raft) -> BoxFuture<'a, Result<(), ChangeError>> + Send + Sync>;
+type MembershipChange = Box<dyn for<'a> Fn(&'a Raft) -> BoxFuture<'a, Result<(), ChangeError>> + Send + Sync>;
 
 impl World {
     /// Runs the equivalent of `quorate init` on the first node as soon as all nodes are up.
@@ -36,8 +36,8 @@ impl World {
         let sim = self.handle.clone();
         tokio::spawn(async move {
             loop {
-                tokio::time::sleep(AGAIN / 10).await;
-                let Some(all) = sim.try_with(|world| world.everybody()) else { return };
+                tokio::time::sleep(RETRY_INTERVAL / 10).await;
+                let Some(all) = sim.try_with(|world| world.initial_members()) else { return };
                 let Some((first, members)) = all else { continue };
                 match first.init(members).await {
                     Ok(()) => return,
@@ -49,7 +49,7 @@ impl World {
         });
     }
 
-    fn everybody(&mut self) -> Option<(Raft, BTreeMap<u64, NodeInfo>)> {
+    fn initial_members(&mut self) -> Option<(Raft, BTreeMap<u64, NodeInfo>)> {
         let raft = |node: &Node| Some(node.process.as_ref()?.member.as_ref()?.raft.clone());
         let all: Option<Vec<Raft>> = self.nodes.values().map(raft).collect();
         let all = all?;
@@ -69,8 +69,8 @@ impl World {
         let new = newest + 1;
         let snapshot_every = self.nodes[&beside].snapshot_every;
         self.nodes.insert(new, Node::new(format!("i{new}"), snapshot_every));
-        let datacenter = self.net.datacenter(End::Node(beside));
-        self.net.place(End::Node(new), datacenter);
+        let datacenter = self.net.datacenter(Endpoint::Node(beside));
+        self.net.place(Endpoint::Node(new), datacenter);
         self.start_node(new);
         new
     }
@@ -79,7 +79,7 @@ impl World {
     pub(super) fn replace(&mut self, old: u64) {
         let new = self.new_node(old);
         let info = self.info(new);
-        let change: Wish = Box::new(move |raft| {
+        let change: MembershipChange = Box::new(move |raft| {
             let info = info.clone();
             Box::pin(async move {
                 let members = settled(raft).await?;
@@ -100,9 +100,9 @@ impl World {
     }
 
     /// Adds a new node as a learner or a voter.
-    pub(super) fn take_in(&mut self, new: u64, vote: bool) {
+    pub(super) fn add_node(&mut self, new: u64, vote: bool) {
         let info = self.info(new);
-        let change: Wish = Box::new(move |raft| {
+        let change: MembershipChange = Box::new(move |raft| {
             let info = info.clone();
             Box::pin(async move {
                 let members = settled(raft).await?;
@@ -123,8 +123,8 @@ impl World {
     }
 
     /// Removes a node permanently.
-    pub(super) fn take_out(&mut self, node: u64) {
-        let change: Wish = Box::new(move |raft| {
+    pub(super) fn remove_node(&mut self, node: u64) {
+        let change: MembershipChange = Box::new(move |raft| {
             Box::pin(async move {
                 match settled(raft).await?.nodes.contains_key(&node) {
                     true => raft.remove(node).await,
@@ -153,7 +153,7 @@ impl World {
                     Ok(()) => world.counts.reach("leadership transferred"),
                     Err(_) => world.counts.reach("leadership transfer failed"),
                 }
-                world.tell_of(format!("leadership transfer to node {to}: {end:?}"));
+                world.log_message(format!("leadership transfer to node {to}: {end:?}"));
             });
         });
         true
@@ -182,12 +182,12 @@ impl World {
     fn ask_leader(
         &mut self,
         what: String,
-        change: Wish,
+        change: MembershipChange,
         after: impl FnOnce(&mut World, bool) + Send + 'static,
     ) {
         let sim = self.handle.clone();
         tokio::spawn(async move {
-            let done = insist(&sim, &what, change).await;
+            let done = retry_on_leader(&sim, &what, change).await;
             sim.try_with(|world| after(world, done));
         });
     }
@@ -208,9 +208,9 @@ fn lost() -> Result<(), ChangeError> {
     Err(ChangeError::Unknown { what: "the connection was lost".to_owned() })
 }
 
-async fn insist(sim: &Sim, what: &str, change: Wish) -> bool {
+async fn retry_on_leader(sim: &Sim, what: &str, change: MembershipChange) -> bool {
     for _ in 0..TRIES {
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
         let leader = sim.try_with(|world| {
             let leader = world.leader().filter(|leader| world.runs(*leader))?;
             world.raft_of_leader(leader)
@@ -219,11 +219,11 @@ async fn insist(sim: &Sim, what: &str, change: Wish) -> bool {
         let Some((tasks, raft)) = leader else { continue };
         match tasks.serve(change(&raft)).await.unwrap_or_else(lost) {
             Ok(()) => {
-                sim.try_with(|world| world.tell_of(format!("operator: {what}: done")));
+                sim.try_with(|world| world.log_message(format!("operator: {what}: done")));
                 return true;
             }
             Err(error) => {
-                sim.try_with(|world| world.tell_of(format!("operator: {what}: {error}")));
+                sim.try_with(|world| world.log_message(format!("operator: {what}: {error}")));
             }
         }
     }

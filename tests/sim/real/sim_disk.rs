@@ -19,7 +19,7 @@ use crate::{rng::Rng, world::POISON};
 
 /// A disk fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Trouble {
+pub enum DiskFault {
     /// Syncs fail, leaving it unknown what was written.
     Errors,
     /// Nothing more can be written.
@@ -53,14 +53,14 @@ pub struct Lost {
 type Content = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// An unsynced batch, with the previous values needed to revert it.
-struct Written {
+struct UnsyncedBatch {
     tree: Tree,
     before: Vec<(Vec<u8>, Option<Vec<u8>>)>,
 }
 
 struct Inner {
     trees: BTreeMap<Tree, Content>,
-    unsynced: VecDeque<Written>,
+    unsynced: VecDeque<UnsyncedBatch>,
     /// Number of unsynced batches that a killed process left in the kernel's cache.
     with_kernel: usize,
     /// Number of unsynced batches that the running sync covers.
@@ -68,17 +68,17 @@ struct Inner {
     mark: Vec<u8>,
     mark_unsynced: Vec<(usize, Vec<u8>)>,
     mark_durable: Vec<u8>,
-    trouble: Option<Trouble>,
+    fault: Option<DiskFault>,
     /// Whether an operation has run into the fault.
-    met: bool,
+    fault_hit: bool,
 }
 
 /// A simulated disk, shared by the node and the process that has it open.
-pub struct Platter {
+pub struct SimulatedDisk {
     inner: Mutex<Inner>,
 }
 
-impl Default for Platter {
+impl Default for SimulatedDisk {
     fn default() -> Self {
         let inner = Inner {
             trees: Tree::ALL.into_iter().map(|tree| (tree, Content::new())).collect(),
@@ -88,36 +88,36 @@ impl Default for Platter {
             mark: blank_mark().to_vec(),
             mark_unsynced: Vec::new(),
             mark_durable: blank_mark().to_vec(),
-            trouble: None,
-            met: false,
+            fault: None,
+            fault_hit: false,
         };
         Self { inner: Mutex::new(inner) }
     }
 }
 
-impl Platter {
+impl SimulatedDisk {
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock().expect(POISON)
     }
 
     /// Sets or clears the disk fault. Returns whether an operation ran into the previous one.
-    pub fn trouble(&self, fault: Option<Trouble>) -> bool {
+    pub fn set_fault(&self, fault: Option<DiskFault>) -> bool {
         let mut inner = self.lock();
-        inner.trouble = fault;
-        std::mem::take(&mut inner.met)
+        inner.fault = fault;
+        std::mem::take(&mut inner.fault_hit)
     }
 
     /// Returns the current disk fault.
-    pub fn troubled(&self) -> Option<Trouble> {
-        self.lock().trouble
+    pub fn fault(&self) -> Option<DiskFault> {
+        self.lock().fault
     }
 
     /// Returns the current disk fault for a free-space query, which counts as running into a full or nearly
     /// full disk.
-    pub fn room(&self) -> Option<Trouble> {
+    pub fn query_free_space(&self) -> Option<DiskFault> {
         let mut inner = self.lock();
-        inner.met |= matches!(inner.trouble, Some(Trouble::Full | Trouble::Low));
-        inner.trouble
+        inner.fault_hit |= matches!(inner.fault, Some(DiskFault::Full | DiskFault::Low));
+        inner.fault
     }
 
     /// Returns a value, synced or not.
@@ -134,8 +134,8 @@ impl Platter {
     /// Writes a batch atomically.
     pub fn write(&self, tree: Tree, batch: Batch) -> io::Result<()> {
         let mut inner = self.lock();
-        if inner.trouble == Some(Trouble::Full) {
-            inner.met = true;
+        if inner.fault == Some(DiskFault::Full) {
+            inner.fault_hit = true;
             return Err(io::Error::new(io::ErrorKind::StorageFull, "no space left on the simulated disk"));
         }
         let content = inner.trees.get_mut(&tree).expect("every tree exists");
@@ -147,7 +147,7 @@ impl Platter {
             };
             before.push((key, old));
         }
-        inner.unsynced.push_back(Written { tree, before });
+        inner.unsynced.push_back(UnsyncedBatch { tree, before });
         Ok(())
     }
 
@@ -171,7 +171,7 @@ impl Platter {
 
     /// Returns whether a vote is among the unsynced writes.
     pub fn writes_vote(&self) -> bool {
-        let changes = |written: &Written| {
+        let changes = |written: &UnsyncedBatch| {
             written.tree == Tree::Meta && written.before.iter().any(|(key, _)| key == b"vote")
         };
         self.lock().unsynced.iter().any(changes)
@@ -187,9 +187,9 @@ impl Platter {
     pub fn end_sync(&self) -> io::Result<()> {
         let mut inner = self.lock();
         let covered = inner.syncing.take().unwrap_or(inner.unsynced.len());
-        match inner.trouble {
-            Some(Trouble::Errors) => {
-                inner.met = true;
+        match inner.fault {
+            Some(DiskFault::Errors) => {
+                inner.fault_hit = true;
                 Err(io::Error::other("the simulated disk fails (EIO)"))
             }
             _ => {
@@ -215,7 +215,7 @@ impl Platter {
     /// Makes the high-water mark file durable.
     pub fn sync_mark(&self) -> io::Result<()> {
         let mut inner = self.lock();
-        if inner.trouble == Some(Trouble::Errors) {
+        if inner.fault == Some(DiskFault::Errors) {
             return Err(io::Error::other("the simulated disk fails (EIO)"));
         }
         inner.mark_durable = inner.mark.clone();
@@ -247,7 +247,7 @@ impl Platter {
 }
 
 impl Inner {
-    fn undo(&mut self, written: Written) {
+    fn undo(&mut self, written: UnsyncedBatch) {
         let content = self.trees.get_mut(&written.tree).expect("every tree exists");
         for (key, before) in written.before.into_iter().rev() {
             match before {
@@ -278,7 +278,7 @@ impl Inner {
 }
 
 impl Lost {
-    fn note(&mut self, written: &Written) {
+    fn note(&mut self, written: &UnsyncedBatch) {
         self.batches += 1;
         let added = written.before.iter().filter(|(_, before)| before.is_none()).count();
         match written.tree {

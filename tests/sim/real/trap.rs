@@ -6,7 +6,7 @@ use crate::{fault::Undo, world::World};
 
 /// The trigger of a trap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Spring {
+pub enum Trigger {
     /// The power fails during this node's next sync.
     Sync(u64),
     /// The power fails during the next sync of a vote on any node.
@@ -23,15 +23,15 @@ pub enum Spring {
 /// A power loss that waits for its trigger.
 pub struct Trap {
     number: u64,
-    spring: Spring,
+    trigger: Trigger,
     caught: Option<u64>,
 }
 
 impl World {
     /// Sets a trap. Reverting it restarts the node that it hit.
-    pub(super) fn lay_trap(&mut self, spring: Spring) -> Undo {
+    pub(super) fn lay_trap(&mut self, spring: Trigger) -> Undo {
         let number = self.traps.last().map_or(0, |trap| trap.number) + 1;
-        self.traps.push(Trap { number, spring, caught: None });
+        self.traps.push(Trap { number, trigger: spring, caught: None });
         Box::new(move |world| {
             let at = world.traps.iter().position(|trap| trap.number == number);
             let trap = world.traps.remove(at.expect("a trap is taken away once"));
@@ -44,39 +44,39 @@ impl World {
 
     /// Handles the start of a sync that will take `took_ms`.
     pub(super) fn sync_began(&mut self, node: u64, boot: u64, vote: bool, took_ms: u64) {
-        let meets = |trap: &&mut Trap| match trap.spring {
-            Spring::Sync(of) | Spring::Killed(of, _) => of == node,
-            Spring::Vote => vote,
-            Spring::Acknowledged(..) | Spring::Sprung => false,
+        let meets = |trap: &&mut Trap| match trap.trigger {
+            Trigger::Sync(of) | Trigger::Killed(of, _) => of == node,
+            Trigger::Vote => vote,
+            Trigger::Acknowledged(..) | Trigger::Sprung => false,
         };
         let Some(trap) = self.traps.iter_mut().find(meets) else { return };
         trap.caught = Some(node);
-        let (number, was) = (trap.number, std::mem::replace(&mut trap.spring, Spring::Sprung));
+        let (number, was) = (trap.number, std::mem::replace(&mut trap.trigger, Trigger::Sprung));
         let after_ms = self.rng.range(0, took_ms + 2);
         self.after(after_ms, move |world| {
             if !world.lives(node, boot) {
                 return;
             }
-            let Spring::Killed(_, acks) = was else {
+            let Trigger::Killed(_, acks) = was else {
                 world.end_process(node, Crash::Power);
                 return;
             };
             world.kill_node(node);
             world.start_node(node);
             if let Some(trap) = world.traps.iter_mut().find(|trap| trap.number == number) {
-                trap.spring = Spring::Acknowledged(node, acks);
+                trap.trigger = Trigger::Acknowledged(node, acks);
             }
         });
     }
 
     /// Handles a node's acknowledgement of an append.
     pub(super) fn append_acknowledged(&mut self, node: u64) {
-        let meets = |trap: &&mut Trap| matches!(trap.spring, Spring::Acknowledged(of, _) if of == node);
+        let meets = |trap: &&mut Trap| matches!(trap.trigger, Trigger::Acknowledged(of, _) if of == node);
         let Some(trap) = self.traps.iter_mut().find(meets) else { return };
-        let Spring::Acknowledged(_, left) = &mut trap.spring else { return };
+        let Trigger::Acknowledged(_, left) = &mut trap.trigger else { return };
         *left = left.saturating_sub(1);
         if *left == 0 {
-            trap.spring = Spring::Sprung;
+            trap.trigger = Trigger::Sprung;
             self.after(1, move |world| {
                 world.end_process(node, Crash::Power);
             });

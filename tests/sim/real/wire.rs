@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, VecDeque};
 
 use tokio::sync::oneshot;
 
-use crate::{net::End, world::World};
+use crate::{net::Endpoint, world::World};
 
 /// Initial and maximum retransmission interval.
-const AGAIN_MS: u64 = 200;
-const AGAIN_MAX_MS: u64 = 1_600;
+const RETRANSMIT_MS: u64 = 200;
+const RETRANSMIT_MAX_MS: u64 = 1_600;
 /// Interval and timeout of keep-alive pings.
 const KEEP_ALIVE_MS: u64 = 500;
 
@@ -19,11 +19,11 @@ pub type ConnNo = u64;
 
 /// A direction on a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Way {
+pub enum Direction {
     /// From the node that connected.
-    There,
+    Request,
     /// To the node that connected.
-    Back,
+    Response,
 }
 
 type Packet = Box<dyn FnOnce(&mut World) + Send>;
@@ -55,18 +55,18 @@ pub struct Wires {
 }
 
 impl Conn {
-    fn lane(&mut self, direction: Way) -> &mut Lane {
+    fn lane(&mut self, direction: Direction) -> &mut Lane {
         match direction {
-            Way::There => &mut self.there,
-            Way::Back => &mut self.back,
+            Way::Request => &mut self.there,
+            Way::Response => &mut self.back,
         }
     }
 
     /// Returns the sender and the receiver, each as (node, boot).
-    fn ends(&self, direction: Way) -> ((u64, u64), (u64, u64)) {
+    fn ends(&self, direction: Direction) -> ((u64, u64), (u64, u64)) {
         match direction {
-            Way::There => (self.from, self.to),
-            Way::Back => (self.to, self.from),
+            Way::Request => (self.from, self.to),
+            Way::Response => (self.to, self.from),
         }
     }
 }
@@ -92,17 +92,17 @@ impl World {
                     let _ = result.send(end);
                 });
             };
-            world.insist(End::Node(to), End::Node(from.0), 0, Box::new(greet));
+            world.send_with_retries(Endpoint::Node(to), Endpoint::Node(from.0), 0, Box::new(greet));
         };
-        self.insist(End::Node(from.0), End::Node(to), 0, Box::new(on_syn));
+        self.send_with_retries(Endpoint::Node(from.0), Endpoint::Node(to), 0, Box::new(on_syn));
     }
 
     /// Retransmits a packet that belongs to no connection until it arrives, for up to half a minute.
-    fn insist(&mut self, from: End, to: End, tries: u32, packet: Packet) {
-        match self.net.late(from, to, &mut self.rng) {
+    fn send_with_retries(&mut self, from: Endpoint, to: Endpoint, tries: u32, packet: Packet) {
+        match self.net.delay_with_retries(from, to, &mut self.rng) {
             Some(delay) => self.after(delay, packet),
             None if tries < 20 => {
-                self.after(again_ms(tries), move |world| world.insist(from, to, tries + 1, packet));
+                self.after(retransmit_ms(tries), move |world| world.insist(from, to, tries + 1, packet));
             }
             None => {}
         }
@@ -121,7 +121,7 @@ impl World {
     }
 
     /// Returns the (node, boot) at the receiving end of a direction.
-    pub(super) fn receiver(&self, no: ConnNo, direction: Way) -> Option<(u64, u64)> {
+    pub(super) fn receiver(&self, no: ConnNo, direction: Direction) -> Option<(u64, u64)> {
         self.wires.conns.get(&no).map(|conn| conn.ends(direction).1)
     }
 
@@ -129,18 +129,18 @@ impl World {
     pub(super) fn send_over(
         &mut self,
         no: ConnNo,
-        direction: Way,
+        direction: Direction,
         packet: impl FnOnce(&mut World) + Send + 'static,
     ) {
         let Some(conn) = self.wires.conns.get_mut(&no) else { return };
         conn.lane(direction).out.push_back(Box::new(packet));
         if !conn.lane(direction).stuck {
-            self.push_on(no, direction, 0);
+            self.flush_lane(no, direction, 0);
         }
     }
 
     /// Sends the queued packets of one direction until the network drops one.
-    fn push_on(&mut self, no: ConnNo, direction: Way, tries: u32) {
+    fn flush_lane(&mut self, no: ConnNo, direction: Direction, tries: u32) {
         loop {
             let Some(conn) = self.wires.conns.get_mut(&no) else { return };
             let (from, to) = conn.ends(direction);
@@ -148,10 +148,12 @@ impl World {
                 conn.lane(direction).stuck = false;
                 return;
             }
-            let Some(delay) = self.net.late(End::Node(from.0), End::Node(to.0), &mut self.rng) else {
+            let Some(delay) =
+                self.net.delay_with_retries(Endpoint::Node(from.0), Endpoint::Node(to.0), &mut self.rng)
+            else {
                 conn.lane(direction).stuck = true;
-                self.after(again_ms(tries), move |world| world.push_on(no, direction, tries + 1));
-                return self.doubt(no);
+                self.after(retransmit_ms(tries), move |world| world.push_on(no, direction, tries + 1));
+                return self.start_keep_alive_timeout(no);
             };
             let lane = conn.lane(direction);
             let packet = lane.out.pop_front().expect("it is not empty");
@@ -168,13 +170,13 @@ impl World {
         match self.lives(to.0, to.1) {
             true => self.as_process(to.0, to.1, packet),
             // The receiving process is gone.
-            false => self.doubt(no),
+            false => self.start_keep_alive_timeout(no),
         }
     }
 
     /// Starts the keep-alive timeout after an undelivered packet. The connection is closed unless it recovers
     /// in time.
-    fn doubt(&mut self, no: ConnNo) {
+    fn start_keep_alive_timeout(&mut self, no: ConnNo) {
         let Some(conn) = self.wires.conns.get_mut(&no) else { return };
         if std::mem::replace(&mut conn.doubted, true) {
             return;
@@ -198,7 +200,7 @@ impl World {
 
     /// Handles the connections of a dead process. If its machine is up, the kernel closes them. If it is
     /// `silent`, the peers notice when their keep-alive times out.
-    pub fn wires_of_dead(&mut self, node: u64, boot: u64, silent: bool) {
+    pub fn close_wires_of(&mut self, node: u64, boot: u64, silent: bool) {
         let own: Vec<ConnNo> = self.conns_where(|conn| conn.from == (node, boot));
         for no in own {
             self.break_conn(no);
@@ -206,10 +208,15 @@ impl World {
         for no in self.conns_where(|conn| conn.to == (node, boot)) {
             let other = self.wires.conns[&no].from.0;
             if silent {
-                self.doubt(no);
+                self.start_keep_alive_timeout(no);
                 continue;
             }
-            self.insist(End::Node(node), End::Node(other), 0, Box::new(move |world| world.break_conn(no)));
+            self.send_with_retries(
+                Endpoint::Node(node),
+                Endpoint::Node(other),
+                0,
+                Box::new(move |world| world.break_conn(no)),
+            );
         }
     }
 
@@ -218,6 +225,6 @@ impl World {
     }
 }
 
-fn again_ms(tries: u32) -> u64 {
-    (AGAIN_MS << tries.min(3)).min(AGAIN_MAX_MS)
+fn retransmit_ms(tries: u32) -> u64 {
+    (RETRANSMIT_MS << tries.min(3)).min(RETRANSMIT_MAX_MS)
 }

@@ -24,15 +24,15 @@ pub struct Grant {
     from_ms: f64,
     to_ms: f64,
     /// Per server, the time at which the grant ends early, regardless of `to_ms`.
-    over: BTreeMap<usize, f64>,
+    revoked_at: BTreeMap<usize, f64>,
     /// Selects the statements that must all come from one node, if the audit log does not name that node.
-    pub sole: Option<fn(&str) -> bool>,
+    pub single_sender: Option<fn(&str) -> bool>,
 }
 
 impl Grant {
     /// Returns whether the statement's server and time fall within this grant.
     pub fn covers(&self, statement: &Statement) -> bool {
-        let over = self.over.get(&statement.server).copied().unwrap_or(f64::INFINITY);
+        let over = self.revoked_at.get(&statement.server).copied().unwrap_or(f64::INFINITY);
         self.server.is_none_or(|server| server == statement.server)
             && statement.to_ms >= self.from_ms
             && statement.from_ms <= self.to_ms.min(over) + ROUNDED_MS
@@ -54,8 +54,8 @@ impl Grant {
             late: false,
             from_ms,
             to_ms,
-            over: BTreeMap::new(),
-            sole: None,
+            revoked_at: BTreeMap::new(),
+            single_sender: None,
         }
     }
 }
@@ -81,34 +81,34 @@ pub fn grants(
 ) -> Vec<Grant> {
     let mut grants = Vec::new();
     for recovery in recoveries {
-        grants.extend(of_recovery(evidence, recovery, events, statements));
+        grants.extend(recovery_grants(evidence, recovery, events, statements));
     }
-    grants.extend(orders(evidence, recoveries, events));
-    grants.extend(witnesses(evidence, events));
+    grants.extend(rejoin_grants(evidence, recoveries, events));
+    grants.extend(canary_grants(evidence, events));
     grants.extend(operations::operations(events));
-    grants.extend(marks(events));
+    grants.extend(ownership_grant(events));
     grants.extend(reconciler::grants(evidence, events));
     grants.extend(isolation(events));
-    grants.extend(recoveries.iter().filter_map(|recovery| afterwards(evidence, recovery, events)));
+    grants.extend(recoveries.iter().filter_map(|recovery| follow_up_grant(evidence, recovery, events)));
     grants
 }
 
 /// Returns the grant for the leader's follow-up work on a new primary: enabling scheduled events, and
 /// removing the old replication channel if a backup lock prevented that earlier.
-fn afterwards(evidence: &Evidence, recovery: &Value, events: &[Event]) -> Option<Grant> {
+fn follow_up_grant(evidence: &Evidence, recovery: &Value, events: &[Event]) -> Option<Grant> {
     let id = recovery["id"].as_u64().filter(|_| recovery["state"] == "succeeded")?;
     let ended = events.iter().find(|e| e.kind == "recovery_ended" && e.recovery == Some(id))?;
     let server = recovery["new_primary"].as_str().and_then(|address| evidence.number(address))?;
     Some(Grant {
         server: Some(server),
-        only: Some(|sql| is_forgetting(sql) || is_waking(sql)),
+        only: Some(|sql| is_channel_removal(sql) || is_scheduled_event_change(sql)),
         ..Grant::any(format!("the follow-up of recovery {id}"), ended.time_ms, f64::INFINITY)
     })
 }
 
 /// Returns whether every change in `sql` stops or removes a whole channel. Stopping only the IO thread does
 /// not count.
-fn is_forgetting(sql: &str) -> bool {
+fn is_channel_removal(sql: &str) -> bool {
     const FORGETTING: [&str; 4] = ["STOP REPLICA", "STOP SLAVE", "RESET REPLICA ALL", "RESET SLAVE"];
     let is_part = |part: &str| {
         let part = part.trim().to_uppercase();
@@ -118,7 +118,7 @@ fn is_forgetting(sql: &str) -> bool {
 }
 
 /// Returns whether every changing part of `sql` sets the status of a scheduled event or starts the scheduler.
-fn is_waking(sql: &str) -> bool {
+fn is_scheduled_event_change(sql: &str) -> bool {
     let is_part = |part: &str| {
         let part = part.trim().to_uppercase();
         part == "SET GLOBAL EVENT_SCHEDULER=ON"
@@ -131,10 +131,10 @@ fn is_waking(sql: &str) -> bool {
 
 /// Returns the grant for maintaining ownership markers and killing the sessions of earlier leaders, from the
 /// cluster's adoption on.
-fn marks(events: &[Event]) -> Option<Grant> {
+fn ownership_grant(events: &[Event]) -> Option<Grant> {
     let adopted = events.iter().find(|e| e.kind == "discovered")?;
     Some(Grant {
-        only: Some(is_care),
+        only: Some(is_housekeeping),
         ..Grant::any("the ownership of the cluster".into(), adopted.time_ms, f64::INFINITY)
     })
 }
@@ -149,7 +149,7 @@ fn isolation(events: &[Event]) -> Option<Grant> {
 
 /// Returns whether every change in `sql` creates the `quorate` schema or its tables, creates or drops a
 /// marker there, or kills one of Quorate's own sessions.
-pub fn is_care(sql: &str) -> bool {
+pub fn is_housekeeping(sql: &str) -> bool {
     const MARKING: [&str; 6] = [
         "CREATE TABLE IF NOT EXISTS QUORATE.WRITE_PROBE ",
         "DROP VIEW IF EXISTS QUORATE.`MARK_",
@@ -165,7 +165,7 @@ pub fn is_care(sql: &str) -> bool {
     sql.split(';').filter(|part| crate::gather::general_log::is_changing(part)).all(is_part)
 }
 
-fn of_recovery(
+fn recovery_grants(
     evidence: &Evidence,
     recovery: &Value,
     events: &[Event],
@@ -199,13 +199,15 @@ fn of_recovery(
             _ => takeovers[owner - 1].1,
         };
         let over = match takeovers.get(owner) {
-            Some((at, Some(successor))) => over(evidence, node, *at, &cleared(*successor, *at, statements)),
+            Some((at, Some(successor))) => {
+                revocation_times(evidence, node, *at, &cleared(*successor, *at, statements))
+            }
             _ => BTreeMap::new(),
         };
         grants.push(Grant {
             node,
-            over,
-            sole: (owner == 0 && node.is_none()).then_some(|sql| !is_fence(sql)),
+            revoked_at: over,
+            single_sender: (owner == 0 && node.is_none()).then_some(|sql| !is_fence(sql)),
             ..Grant::any(format!("recovery {id}"), from, ended)
         });
     }
@@ -242,7 +244,7 @@ fn statements_of(step: &str) -> fn(&str) -> bool {
 
 /// Returns, per server, when the permission of the previous owner `node` ends after a takeover at `at_ms`. If
 /// that node was frozen during the takeover, it ends everywhere when the node is resumed.
-fn over(
+fn revocation_times(
     evidence: &Evidence,
     node: Option<u64>,
     at_ms: f64,
@@ -273,7 +275,7 @@ fn cleared(successor: u64, at_ms: f64, statements: &[Statement]) -> BTreeMap<usi
 /// Returns grants for rejoin tasks. Such a task is created for the old primary when a failover is published,
 /// for a candidate that a failed recovery may have made writable, and for a server that is writable alongside
 /// the primary or was left behind.
-fn orders(evidence: &Evidence, recoveries: &[Value], events: &[Event]) -> Vec<Grant> {
+fn rejoin_grants(evidence: &Evidence, recoveries: &[Value], events: &[Event]) -> Vec<Grant> {
     let mut orders = Vec::new();
     for (at, event) in events.iter().enumerate() {
         let record = recoveries.iter().find(|r| r["id"].as_u64() == event.recovery);
@@ -300,7 +302,7 @@ fn orders(evidence: &Evidence, recoveries: &[Value], events: &[Event]) -> Vec<Gr
 
 /// Returns grants for restarts of canary replicas. Events of kind `witness` mark both the start and the end
 /// of a restart, and do not name the node.
-fn witnesses(evidence: &Evidence, events: &[Event]) -> Vec<Grant> {
+fn canary_grants(evidence: &Evidence, events: &[Event]) -> Vec<Grant> {
     let mut told = events.iter().filter(|e| e.kind == "witness");
     let mut grants = Vec::new();
     while let Some(call) = told.next() {
@@ -310,7 +312,7 @@ fn witnesses(evidence: &Evidence, events: &[Event]) -> Vec<Grant> {
         grants.push(Grant {
             server,
             // A new leader only makes sure that the IO thread runs.
-            sole: Some(|sql| sql.to_uppercase().contains("STOP ")),
+            single_sender: Some(|sql| sql.to_uppercase().contains("STOP ")),
             ..Grant::any(name, call.time_ms, settled)
         });
     }

@@ -2,9 +2,9 @@
 
 use crate::{
     install::{self, bundle::Bundle},
-    process::{Proc, Start},
+    process::{Proc, ProcessSpec},
     scenario::primary_faults,
-    test_env::Stage,
+    test_env::TestEnv,
     wait,
 };
 use anyhow::{Context, Result};
@@ -21,7 +21,7 @@ use tokio::{
 };
 
 const KEY: &str = "mysql/master/orders";
-const WITHIN: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Member {
     port: u16,
@@ -30,13 +30,13 @@ struct Member {
 
 /// Freezes one etcd member and kills the primary. The sink's timeout is an hour, so only the per-endpoint
 /// timeout can get the leader past the frozen member.
-pub async fn member_frozen(stage: &mut Stage<'_>) -> Result<()> {
+pub async fn member_frozen(stage: &mut TestEnv<'_>) -> Result<()> {
     let members = start(stage)?;
     let urls: Vec<String> =
         members.iter().map(|member| format!("http://127.0.0.1:{}", member.port)).collect();
     for member in &members {
         let is_up = async || range(member.port).await.ok().filter(|response| response.contains("revision"));
-        wait::every(Duration::from_millis(100), "etcd to elect a leader", WITHIN, is_up).await?;
+        wait::every(Duration::from_millis(100), "etcd to elect a leader", TIMEOUT, is_up).await?;
     }
     for node in &stage.group.nodes {
         let file = node.log().with_file_name("quorate.toml");
@@ -55,7 +55,7 @@ pub async fn member_frozen(stage: &mut Stage<'_>) -> Result<()> {
     let old = stage.primary().address();
     let watch = async {
         let changed = async || published(&members[2]).await.filter(|value| *value != base64(&old));
-        wait::every(Duration::from_millis(50), "etcd to hold another primary", WITHIN, changed)
+        wait::every(Duration::from_millis(50), "etcd to hold another primary", TIMEOUT, changed)
             .await
             .map(|_| killed.elapsed())
     };
@@ -65,7 +65,7 @@ pub async fn member_frozen(stage: &mut Stage<'_>) -> Result<()> {
     until_published(&members[2], &stage.primary().address()).await
 }
 
-fn start(stage: &Stage<'_>) -> Result<Vec<Member>> {
+fn start(stage: &TestEnv<'_>) -> Result<Vec<Member>> {
     let program = install::program(&Bundle::etcd(), "etcd")?;
     let ports = (0..3).map(|n| Ok((stage.net.port(2379 + 2 * n)?, stage.net.port(2380 + 2 * n)?)));
     let ports: Vec<(u16, u16)> = ports.collect::<Result<_>>()?;
@@ -84,7 +84,7 @@ fn start(stage: &Stage<'_>) -> Result<Vec<Member>> {
             format!("--initial-advertise-peer-urls=http://127.0.0.1:{peer}"),
             format!("--initial-cluster={}", peers.join(",")),
         ];
-        let start = Start {
+        let start = ProcessSpec {
             name: format!("etcd-{peer}"),
             program: program.clone(),
             args: args.map(Into::into).into(),
@@ -99,7 +99,7 @@ fn start(stage: &Stage<'_>) -> Result<Vec<Member>> {
 
 async fn until_published(member: &Member, address: &str) -> Result<()> {
     let holds = async || published(member).await.filter(|value| *value == base64(address));
-    wait::every(Duration::from_millis(50), &format!("etcd to hold {address}"), WITHIN, holds).await.map(drop)
+    wait::every(Duration::from_millis(50), &format!("etcd to hold {address}"), TIMEOUT, holds).await.map(drop)
 }
 
 /// Returns the primary that a member holds, in base64.

@@ -6,16 +6,16 @@ use serde_json::{Value, json};
 use tokio::time::{Duration, Instant, sleep};
 use tonic::{Code, Status};
 
-use super::{SILENCE_MAX, client, show};
+use super::{UNREACHABLE_TIMEOUT, client, show};
 use crate::{
     cli::{
         Printer,
-        args::WorkArgs,
+        args::DrainArgs,
         commands::operate,
         connect::Session,
         error::{CliError, EXIT_FAILED, EXIT_NO_LEADER, EXIT_UNREACHABLE},
         json,
-        show::{cluster_name, style::Paint},
+        show::{cluster_name, style::Style},
     },
     proto::v1 as pb,
 };
@@ -28,7 +28,7 @@ pub async fn drain_servers(
     session: &mut Session,
     out: &Printer,
     servers: Vec<String>,
-    work: &WorkArgs,
+    work: &DrainArgs,
 ) -> Result<(), CliError> {
     let request = pb::DrainServersRequest { servers, ..drain_request(session, work) };
     let cluster = only_cluster(follow(session, out, &Call::Drain(request)).await?)?;
@@ -63,7 +63,7 @@ pub async fn evacuate(
     session: &mut Session,
     out: &Printer,
     datacenter: &str,
-    work: &WorkArgs,
+    work: &DrainArgs,
 ) -> Result<(), CliError> {
     let request =
         pb::DrainServersRequest { datacenter: datacenter.to_owned(), ..drain_request(session, work) };
@@ -84,7 +84,7 @@ pub async fn return_datacenter(
     print_datacenter(out, datacenter, &clusters, operation_json, operation_text)
 }
 
-fn drain_request(session: &Session, work: &WorkArgs) -> pb::DrainServersRequest {
+fn drain_request(session: &Session, work: &DrainArgs) -> pb::DrainServersRequest {
     pb::DrainServersRequest {
         for_ms: work.for_.ms(),
         why: work.why.clone(),
@@ -117,13 +117,13 @@ impl Call {
                 let call = |channel, request| async move {
                     client(channel).drain_servers(request).await.map_err(explain_old_version)
                 };
-                session.ask(request.clone(), call).await
+                session.call(request.clone(), call).await
             }
             Self::Return(request) => {
                 let call = |channel, request| async move {
                     client(channel).return_servers(request).await.map_err(explain_old_version)
                 };
-                session.ask(request.clone(), call).await
+                session.call(request.clone(), call).await
             }
         }
     }
@@ -158,7 +158,7 @@ async fn follow(
             Err(error) => {
                 let is_transient =
                     matches!(error.exit, EXIT_UNREACHABLE | EXIT_NO_LEADER) || error.reason == "FATE_UNKNOWN";
-                if !is_transient || last_response.elapsed() > SILENCE_MAX {
+                if !is_transient || last_response.elapsed() > UNREACHABLE_TIMEOUT {
                     let text = format!(
                         "the command was started, but its result is unknown; repeat it to finish it ({})",
                         error.text
@@ -212,7 +212,7 @@ fn drain_json(cluster: &pb::ClusterDrain) -> Value {
     })
 }
 
-fn drain_text(cluster: &pb::ClusterDrain, paint: Paint) -> String {
+fn drain_text(cluster: &pb::ClusterDrain, paint: Style) -> String {
     let mut text = match (cluster.primary.as_str(), &cluster.switchover) {
         ("", _) => String::new(),
         (primary, Some(switchover)) => {
@@ -233,8 +233,8 @@ fn operation_json(cluster: &pb::ClusterDrain) -> Value {
     cluster.operation.as_ref().map_or(Value::Null, json::operation)
 }
 
-fn operation_text(cluster: &pb::ClusterDrain, paint: Paint) -> String {
-    cluster.operation.as_ref().map(|operation| show::whole(operation, paint)).unwrap_or_default()
+fn operation_text(cluster: &pb::ClusterDrain, paint: Style) -> String {
+    cluster.operation.as_ref().map(|operation| show::details(operation, paint)).unwrap_or_default()
 }
 
 /// Prints the result of each cluster in a datacenter, and fails if any cluster has failed.
@@ -243,7 +243,7 @@ fn print_datacenter(
     datacenter: &str,
     clusters: &[pb::ClusterDrain],
     to_json: fn(&pb::ClusterDrain) -> Value,
-    to_text: fn(&pb::ClusterDrain, Paint) -> String,
+    to_text: fn(&pb::ClusterDrain, Style) -> String,
 ) -> Result<(), CliError> {
     if clusters.is_empty() {
         return Err(CliError::usage(format!(
@@ -255,7 +255,7 @@ fn print_datacenter(
         Some(error) => json!({"cluster": name(cluster), "done": null, "refused": error.text}),
     };
     let section = |cluster: &pb::ClusterDrain| match &cluster.error {
-        None => format!("{}: {}", name(cluster), to_text(cluster, Paint(false))),
+        None => format!("{}: {}", name(cluster), to_text(cluster, Style(false))),
         Some(error) => format!("{}: {}\n", name(cluster), error.text),
     };
     out.print(|| clusters.iter().map(entry).collect(), |_| clusters.iter().map(section).collect())?;

@@ -10,7 +10,7 @@ use crate::{
         commands::topology,
         connect::Session,
         json,
-        show::{or_dash, style::Paint, table, time},
+        show::{format_utc, or_dash, style::Style, table},
     },
     model::address::Address,
     proto::v1 as pb,
@@ -78,7 +78,7 @@ fn text(
     member: &pb::Member,
     ahead: Option<&str>,
     details: Option<&pb::ListErrantResponse>,
-    paint: Paint,
+    paint: Style,
 ) -> String {
     let name = &member.address;
     let Some(details) = details.filter(|details| !details.set.is_empty()) else {
@@ -103,7 +103,7 @@ fn text(
         let connection = if errant.connection == 0 { String::new() } else { errant.connection.to_string() };
         vec![
             format!("  {}", errant.gtid),
-            time(errant.time_unix_ms),
+            format_utc(errant.time_unix_ms),
             origin,
             or_dash(&connection).to_owned(),
             or_dash(&errant.tables.join(", ")).to_owned(),

@@ -2,13 +2,13 @@
 
 use crate::{
     cli::{
-        duration::spoken,
-        show::{cluster_name, style::Paint, table, time},
+        duration::format_duration,
+        show::{cluster_name, format_utc, style::Style, table},
     },
     proto::v1 as pb,
 };
 
-fn state(operation: &pb::Operation, paint: Paint) -> String {
+fn state(operation: &pb::Operation, paint: Style) -> String {
     match operation.state.as_str() {
         "done" => paint.good("done"),
         "undone" | "unfinished" => paint.bad(&operation.state),
@@ -17,17 +17,17 @@ fn state(operation: &pb::Operation, paint: Paint) -> String {
 }
 
 /// Formats a table of operations.
-pub fn list(operations: &[pb::Operation], paint: Paint) -> String {
+pub fn list(operations: &[pb::Operation], paint: Style) -> String {
     if operations.is_empty() {
         return "no operations\n".into();
     }
     let row = |operation: &pb::Operation| {
         vec![
             operation.id.to_string(),
-            time(operation.started_unix_ms),
+            format_utc(operation.started_unix_ms),
             cluster_name(&operation.alias, &operation.cluster).to_owned(),
             state(operation, paint),
-            spoken(operation.took_ms),
+            format_duration(operation.took_ms),
             operation.requested_by.clone(),
             match operation.why.as_str() {
                 "" => operation.wish.clone(),
@@ -40,7 +40,7 @@ pub fn list(operations: &[pb::Operation], paint: Paint) -> String {
 }
 
 /// Formats one operation in full: its plan if it has not started, and otherwise its result.
-pub fn whole(operation: &pb::Operation, paint: Paint) -> String {
+pub fn details(operation: &pb::Operation, paint: Style) -> String {
     if operation.jobs.is_empty() {
         return format!("{}: nothing to do, this is already the case\n", operation.wish);
     }
@@ -54,7 +54,7 @@ pub fn whole(operation: &pb::Operation, paint: Paint) -> String {
             "operation {id}: {}: {} after {}\n",
             operation.wish,
             state(operation, paint),
-            spoken(operation.took_ms)
+            format_duration(operation.took_ms)
         ),
     };
     let row = |job: &pb::operation::Job| {

@@ -29,7 +29,10 @@ pub fn edges(text: &str) -> Result<Vec<Edge>, String> {
     let text = text.replace("\r\n", "\n");
     for (number, line) in text.split(['\n', '\r']).enumerate() {
         let at_line = |why: String| format!("line {}: {why}", number + 1);
-        let Some(Line { front, signed, name }) = Line::read(line).map_err(at_line)? else { continue };
+        let Some(Line { indentation: front, has_sign: signed, name }) = Line::read(line).map_err(at_line)?
+        else {
+            continue;
+        };
         let is_tab = |c: char| c == '\t';
         if front.chars().any(|c| *indent.get_or_insert(is_tab(c)) != is_tab(c)) {
             return Err(at_line("the indentation mixes tabs and spaces; use only one of them".into()));
@@ -52,8 +55,8 @@ pub fn edges(text: &str) -> Result<Vec<Edge>, String> {
 /// A line that names a server.
 struct Line<'a> {
     /// The line's leading whitespace.
-    front: &'a str,
-    signed: bool,
+    indentation: &'a str,
+    has_sign: bool,
     name: &'a str,
 }
 
@@ -74,7 +77,7 @@ impl<'a> Line<'a> {
         let has_port = name.contains(':') && !name.ends_with(']');
         let address = if has_port { name.parse::<Address>() } else { format!("{name}:1").parse() };
         match address {
-            Ok(_) => Ok(Some(Self { front, signed, name })),
+            Ok(_) => Ok(Some(Self { indentation: front, has_sign: signed, name })),
             Err(_) if name.is_empty() => Ok(None),
             Err(_) if !signed && is_prose(name, front.is_empty()) => Ok(None),
             Err(_) => Err(format!("`{name}` is not a server; write HOST:PORT or HOST")),
@@ -102,15 +105,15 @@ pub fn read(file: &str) -> Result<String, CliError> {
 /// Decodes a file in any encoding that an editor may use. Server names are ASCII, so invalid bytes in a
 /// comment are harmless.
 fn as_text(bytes: Vec<u8>) -> String {
-    String::from_utf8_lossy(&pem::plain(bytes)).into_owned()
+    String::from_utf8_lossy(&pem::normalize(bytes)).into_owned()
 }
 
 /// Opens the current tree in the user's editor and returns the edited text.
 pub fn edited(cluster: &pb::Cluster) -> Result<String, CliError> {
-    let tree = show::tree::members(&cluster.members, show::style::Paint(false));
+    let tree = show::tree::members(&cluster.members, show::style::Style(false));
     let file = std::env::temp_dir().join(format!("quorate-{}.tree", uuid::Uuid::new_v4()));
     let failed = |what: &str, error: std::io::Error| CliError::local(format!("{what}: {error}"));
-    std::fs::write(&file, format!("{HELP}{}", show::layout::fit(&tree, None)))
+    std::fs::write(&file, format!("{HELP}{}", show::layout::render(&tree, None)))
         .map_err(|error| failed("cannot write the tree to a temporary file", error))?;
     let editor = ["VISUAL", "EDITOR"].into_iter().find_map(|name| std::env::var(name).ok());
     let editor = editor.unwrap_or_else(|| "vi".into());
@@ -125,7 +128,7 @@ pub fn edited(cluster: &pb::Cluster) -> Result<String, CliError> {
 }
 
 /// Formats the tree as it will be after the operation, with the current source of each server that moves.
-pub fn after(cluster: &pb::Cluster, planned: &pb::Operation) -> String {
+pub fn planned_tree(cluster: &pb::Cluster, planned: &pb::Operation) -> String {
     let moved: BTreeMap<&str, &pb::operation::Job> =
         planned.jobs.iter().filter(|job| !job.to.is_empty()).map(|job| (job.server.as_str(), job)).collect();
     let mut below: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
@@ -178,7 +181,7 @@ mod tests {
         let cluster = pb::Cluster { members, ..Default::default() };
         let planned = pb::Operation { jobs, ..Default::default() };
         let expected = "a:1\n+ b:1\n  + c:1   <- was below a:1\n    + d:1   <- had no source\n";
-        assert_eq!(after(&cluster, &planned), expected);
+        assert_eq!(planned_tree(&cluster, &planned), expected);
     }
 
     fn read(text: &str) -> Result<Vec<(String, String)>, String> {

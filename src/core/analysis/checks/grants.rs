@@ -2,7 +2,7 @@
 //! each in turn.
 
 use crate::{
-    core::analysis::{checks::Found, members::server::Server},
+    core::analysis::{checks::Issues, members::server::ServerView},
     model::{
         access::Access, grants::Grants, inventory::EventStatus, policy::ScheduledEvents, server::Flavor,
     },
@@ -12,7 +12,7 @@ use crate::{
 const SCHEMA: &str = "quorate";
 
 /// A privilege, and the step that needs it.
-struct Need {
+struct RequiredGrant {
     privilege: &'static str,
     /// Older privileges that include this one.
     or: &'static [&'static str],
@@ -21,13 +21,13 @@ struct Need {
     step: &'static str,
 }
 
-const fn global(privilege: &'static str, or: &'static [&'static str], step: &'static str) -> Need {
-    Need { privilege, or, schema: None, step }
+const fn global(privilege: &'static str, or: &'static [&'static str], step: &'static str) -> RequiredGrant {
+    RequiredGrant { privilege, or, schema: None, step }
 }
 
 // Tested on MySQL 9.7, MariaDB 10.11 and MariaDB 11.8. [`super_includes`] says on which versions SUPER still
 // counts.
-const MYSQL: &[Need] = &[
+const MYSQL: &[RequiredGrant] = &[
     global("REPLICATION CLIENT", &["SUPER"], "reading the replication status"),
     global("REPLICATION SLAVE", &[], "finding replicas"),
     global("PROCESS", &[], "finding sessions that block writes"),
@@ -35,14 +35,14 @@ const MYSQL: &[Need] = &[
     global("REPLICATION_SLAVE_ADMIN", &["SUPER"], "stopping and repointing replicas"),
     global("SYSTEM_VARIABLES_ADMIN", &["SUPER"], "switching read_only on and off"),
     global("CONNECTION_ADMIN", &["SUPER"], "fencing the old primary and killing its sessions"),
-    Need {
+    RequiredGrant {
         privilege: "SELECT",
         or: &[],
         schema: Some("performance_schema"),
         step: "reading the replicas' heartbeats",
     },
 ];
-const MARIADB: &[Need] = &[
+const MARIADB: &[RequiredGrant] = &[
     global("SLAVE MONITOR", &["SUPER"], "reading the replication status"),
     global("BINLOG MONITOR", &["REPLICATION CLIENT", "SUPER"], "reading binlog positions"),
     global("PROCESS", &[], "finding sessions that block writes"),
@@ -55,10 +55,10 @@ const MARIADB: &[Need] = &[
 
 /// The privileges that are checked on Quorate's own schema. They stand in for the rest, because the schema is
 /// granted with `ALL`.
-const OWN: [&str; 4] = ["CREATE", "INSERT", "UPDATE", "SELECT"];
+const SCHEMA_PRIVILEGES: [&str; 4] = ["CREATE", "INSERT", "UPDATE", "SELECT"];
 
 /// The privileges that are needed to detach a server from its source and make it writable.
-const OPENS: [&str; 6] = [
+const PROMOTION_PRIVILEGES: [&str; 6] = [
     "RELOAD",
     "REPLICATION_SLAVE_ADMIN",
     "REPLICATION SLAVE ADMIN",
@@ -73,8 +73,8 @@ const ESSENTIAL: [&str; 4] =
     ["REPLICATION_SLAVE_ADMIN", "REPLICATION SLAVE ADMIN", "SYSTEM_VARIABLES_ADMIN", "READ_ONLY ADMIN"];
 
 /// Returns the missing grants that a promotion of this server uses, with the statement that grants them.
-pub fn hinder(access: &Access) -> Option<String> {
-    lacking_among(access, &OPENS)
+pub fn missing_for_promotion(access: &Access) -> Option<String> {
+    lacking_among(access, &PROMOTION_PRIVILEGES)
 }
 
 /// Returns the missing grants that would make a failover to this server fail, with the statement that grants them.
@@ -97,13 +97,13 @@ fn super_includes(access: &Access, privilege: &str) -> bool {
     access.flavor == Flavor::MySql || !access.version.at_least(removed_in)
 }
 
-fn lacking(access: &Access) -> Vec<&'static Need> {
+fn lacking(access: &Access) -> Vec<&'static RequiredGrant> {
     let Some(grants) = &access.grants else { return Vec::new() };
     let needs = match access.flavor {
         Flavor::MySql => MYSQL,
         Flavor::MariaDb => MARIADB,
     };
-    let has = |need: &&Need| {
+    let has = |need: &&RequiredGrant| {
         let counts = |other: &&&str| **other != "SUPER" || super_includes(access, need.privilege);
         let mut any = std::iter::once(&need.privilege).chain(need.or.iter().filter(counts));
         any.any(|privilege| match need.schema {
@@ -116,12 +116,12 @@ fn lacking(access: &Access) -> Vec<&'static Need> {
 
 /// Returns the missing grants, with one statement for each scope. Returns nothing if the account's grants are
 /// unknown.
-pub fn missing(access: &Access) -> Found {
+pub fn missing(access: &Access) -> Issues {
     let Some(grants) = &access.grants else { return Vec::new() };
     let lacking = lacking(access);
     let account = &access.account;
     let mut found = Vec::new();
-    let server_wide: Vec<&&Need> = lacking.iter().filter(|need| need.schema.is_none()).collect();
+    let server_wide: Vec<&&RequiredGrant> = lacking.iter().filter(|need| need.schema.is_none()).collect();
     if !server_wide.is_empty() {
         let steps: Vec<String> =
             server_wide.iter().map(|need| format!("{} ({})", need.privilege, need.step)).collect();
@@ -135,7 +135,7 @@ pub fn missing(access: &Access) -> Found {
             found.push((format!("{account} lacks {} on {schema} ({})", need.privilege, need.step), fix));
         }
     }
-    if !OWN.iter().all(|privilege| grants.has_on(SCHEMA, privilege)) {
+    if !SCHEMA_PRIVILEGES.iter().all(|privilege| grants.has_on(SCHEMA, privilege)) {
         let what =
             format!("{account} cannot write to schema {SCHEMA} (verifying a new primary with a test write)");
         found.push((what, format!("GRANT ALL ON {SCHEMA}.* TO {account}")));
@@ -145,7 +145,7 @@ pub fn missing(access: &Access) -> Found {
 
 /// Returns the grants that are missing to move scheduled events to the next primary. A failover proceeds
 /// without them, but the events then stop running.
-pub fn for_events(access: &Access) -> Found {
+pub fn for_events(access: &Access) -> Issues {
     let Some(grants) = access.grants.as_ref().filter(|_| access.has_events) else { return Vec::new() };
     let (needs, consequence): (&[&str], _) = match access.flavor {
         Flavor::MySql if access.version.at_least((8, 2, 0)) => {
@@ -170,7 +170,7 @@ pub fn for_events(access: &Access) -> Found {
 }
 
 /// Returns what would keep the primary's running events from running on this replica after its promotion.
-pub fn for_events_of_primary(server: &Server<'_>) -> Found {
+pub fn for_events_of_primary(server: &ServerView<'_>) -> Issues {
     let is_candidate = !server.is_primary && server.policy.scheduled_events != ScheduledEvents::Leave;
     let routine = server.primary.and_then(|primary| primary.routine.as_ref()).filter(|_| is_candidate);
     let running =
@@ -182,7 +182,7 @@ pub fn for_events_of_primary(server: &Server<'_>) -> Found {
     }
 }
 
-fn to_run_events(access: &Access, grants: &Grants, definers: &[&str]) -> Found {
+fn to_run_events(access: &Access, grants: &Grants, definers: &[&str]) -> Issues {
     let account = &access.account;
     let mut found = Vec::new();
     let cannot_start = match access.setting("event_scheduler") {

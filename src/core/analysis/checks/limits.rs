@@ -2,12 +2,12 @@
 //! an operator should know of them before a failure.
 
 use crate::{
-    core::analysis::{checks::Found, members::server::Server},
+    core::analysis::{checks::Issues, members::server::ServerView},
     model::server::Flavor,
 };
 
 /// Finds the limits of detecting stalled commits on the primary, and of failing over because of them.
-pub(super) fn stalled_commits(server: &Server<'_>) -> Found {
+pub(super) fn stalled_commits(server: &ServerView<'_>) -> Issues {
     let Some(facts) = server.facts.filter(|_| server.is_primary) else { return Vec::new() };
     let (cluster, policy) = (server.cluster, server.policy);
     let name = cluster.name();
@@ -37,7 +37,7 @@ pub(super) fn stalled_commits(server: &Server<'_>) -> Found {
 
 /// Finds a semi-sync replica whose IO thread may be impossible to stop. A failover cannot tell what it has
 /// acknowledged.
-pub(super) fn stalled_acker(server: &Server<'_>) -> Found {
+pub(super) fn stalled_acker(server: &ServerView<'_>) -> Issues {
     let is_acker = server.cluster.durability.ackers().contains(&server.member.server);
     if !is_acker || !server.source_answers || server.receiver_silent_ms.is_none() {
         return Vec::new();
@@ -55,8 +55,8 @@ mod tests {
         core::{
             analysis::{
                 checks,
-                members::server::Server,
-                observation::{AttemptEnd, Observation},
+                members::server::ServerView,
+                observation::{Observation, ProbeResult},
                 problem::View,
                 receiver::ReceiverIdle,
             },
@@ -94,7 +94,7 @@ mod tests {
         let observe = |n| Observation {
             facts: Some(Arc::new(samples::facts(flavor, n))),
             answered_ms: Some(NOW_MS),
-            last_attempt: Some((NOW_MS, AttemptEnd::Answered)),
+            last_attempt: Some((NOW_MS, ProbeResult::Answered)),
             ..Observation::default()
         };
         let observations = [1, 2].map(|n| (id(n), observe(n))).into();
@@ -112,7 +112,7 @@ mod tests {
             moving: &Default::default(),
         };
         let members = case.cluster.members.values();
-        let found: Vec<_> = members.flat_map(|m| checks::limits(&Server::of(&view, None, m))).collect();
+        let found: Vec<_> = members.flat_map(|m| checks::limits(&ServerView::new(&view, None, m))).collect();
         assert_eq!(found.len(), expected.len(), "{found:?}");
         for (finding, start) in found.iter().zip(expected) {
             assert!(finding.what.starts_with(start), "{finding}");

@@ -1,7 +1,7 @@
 //! Checks the replication account, replication TLS, and other mechanisms that can change a replica's source.
 
 use crate::{
-    core::analysis::{checks::Found, members::server::Server},
+    core::analysis::{checks::Issues, members::server::ServerView},
     model::{
         access::{Access, Login},
         server::Flavor,
@@ -10,7 +10,7 @@ use crate::{
 
 /// Checks the replication account by logging in from this node. Replicas connect from other hosts, so the
 /// result can be a false alarm: a host pattern that excludes only this node looks like a wrong password.
-pub(super) fn account(access: &Access) -> Found {
+pub(super) fn account(access: &Access) -> Issues {
     match &access.replication {
         Login::Works { account, may_replicate: Some(false), .. } => vec![(
             format!("the replication account {account} lacks REPLICATION SLAVE"),
@@ -29,7 +29,7 @@ pub(super) fn account(access: &Access) -> Found {
 
 /// Finds a replica that uses TLS but could not offer it as a primary, or that uses no TLS although its source
 /// offers it.
-pub(super) fn tls(server: &Server<'_>) -> Found {
+pub(super) fn tls(server: &ServerView<'_>) -> Issues {
     let encrypts = |on: bool| server.channel.is_some_and(|channel| channel.tls == on);
     let Some(access) = server.access else { return Vec::new() };
     if encrypts(true) && !access.offers_tls && !server.member.is_binlog_server() {
@@ -54,7 +54,7 @@ pub(super) fn tls(server: &Server<'_>) -> Found {
     Vec::new()
 }
 
-pub(super) fn movers(server: &Server<'_>) -> Found {
+pub(super) fn movers(server: &ServerView<'_>) -> Issues {
     let movers = server.access.map(|access| access.movers.as_slice()).unwrap_or_default();
     movers.iter().map(|mover| (mover.what.clone(), mover.mend.clone())).collect()
 }

@@ -2,14 +2,14 @@
 
 use crate::{
     core::{
-        analysis::{checks::Found, members::server::Server},
+        analysis::{checks::Issues, members::server::ServerView},
         structure::{boot_settings::TIMEOUT_MAX_MS, desired::SemiSyncGoal},
     },
     model::server::Flavor,
 };
 
 /// Finds a server that is not known to start read-only. As a former primary it could acknowledge writes that are then lost.
-pub(super) fn starts_writable(server: &Server<'_>) -> Found {
+pub(super) fn starts_writable(server: &ServerView<'_>) -> Issues {
     let (cluster, id) = (server.cluster, &server.member.server);
     let SemiSyncGoal::On { acks } = cluster.desired.semi_sync else { return Vec::new() };
     if cluster.may_start_writable().all(|member| member.server != *id) {

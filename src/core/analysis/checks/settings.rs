@@ -2,7 +2,7 @@
 
 use crate::{
     core::{
-        analysis::{checks::Found, members::server::Server},
+        analysis::{checks::Issues, members::server::ServerView},
         structure::Durability,
     },
     model::server::Flavor,
@@ -15,19 +15,19 @@ const NET_TIMEOUT_MAX_S: u64 = 60;
 /// The largest accepted clock difference. A larger one makes records and logs hard to correlate.
 const CLOCK_MAX_MS: u64 = 2_000;
 
-fn one(what: impl Into<String>, fix: impl Into<String>) -> Found {
+fn single_issue(what: impl Into<String>, fix: impl Into<String>) -> Issues {
     vec![(what.into(), fix.into())]
 }
 
 /// Returns the statement that changes a setting permanently. MariaDB has no `SET PERSIST`.
-fn set(server: &Server<'_>, name: &str, value: impl std::fmt::Display) -> String {
+fn persist_statement(server: &ServerView<'_>, name: &str, value: impl std::fmt::Display) -> String {
     match server.member.identity.flavor {
         Flavor::MySql => format!("SET PERSIST {name}={value}"),
         Flavor::MariaDb => format!("SET GLOBAL {name}={value}; and {name}={value} in my.cnf"),
     }
 }
 
-pub(super) fn heartbeat(server: &Server<'_>) -> Found {
+pub(super) fn heartbeat(server: &ServerView<'_>) -> Issues {
     let Some(channel) = server.channel else { return Vec::new() };
     let Some(period_ms) = channel.heartbeat_period_ms.filter(|ms| *ms == 0 || *ms > HEARTBEAT_MAX_MS) else {
         return Vec::new();
@@ -48,10 +48,13 @@ pub(super) fn heartbeat(server: &Server<'_>) -> Found {
         0 => "replication heartbeats are off".to_owned(),
         ms => format!("its heartbeat period is {} s", ms as f64 / 1000.0),
     };
-    one(format!("{heartbeat}, so it cannot quickly confirm whether an unresponsive primary is alive"), fix)
+    single_issue(
+        format!("{heartbeat}, so it cannot quickly confirm whether an unresponsive primary is alive"),
+        fix,
+    )
 }
 
-pub(super) fn timeouts(server: &Server<'_>) -> Found {
+pub(super) fn timeouts(server: &ServerView<'_>) -> Issues {
     let seconds = server.access.and_then(|access| access.setting("replica_net_timeout")?.parse::<u64>().ok());
     let Some(seconds) = seconds.filter(|s| *s > NET_TIMEOUT_MAX_S) else { return Vec::new() };
     let name = match server.member.identity.flavor {
@@ -59,11 +62,11 @@ pub(super) fn timeouts(server: &Server<'_>) -> Found {
         Flavor::MariaDb => "slave_net_timeout",
     };
     let what = format!("its IO thread needs {seconds} s to notice a dead connection");
-    one(what, set(server, name, NET_TIMEOUT_MAX_S))
+    single_issue(what, persist_statement(server, name, NET_TIMEOUT_MAX_S))
 }
 
-pub(super) fn durability(server: &Server<'_>) -> Found {
-    let mut found = synced(server);
+pub(super) fn durability(server: &ServerView<'_>) -> Issues {
+    let mut found = flush_settings(server);
     if let (true, Durability::Unprotected { why }) = (server.is_primary, &server.cluster.durability) {
         let is_off = server.facts.is_some_and(|facts| facts.semi_sync.source_enabled != Some(true));
         let enable = format!("quorate semi-sync on {}", server.cluster.name());
@@ -79,7 +82,7 @@ pub(super) fn durability(server: &Server<'_>) -> Found {
     found
 }
 
-fn synced(server: &Server<'_>) -> Found {
+fn flush_settings(server: &ServerView<'_>) -> Issues {
     let Some((sync_binlog, flush)) = server.facts.and_then(|facts| facts.durability) else {
         return Vec::new();
     };
@@ -87,21 +90,21 @@ fn synced(server: &Server<'_>) -> Found {
     if sync_binlog != 1 {
         let what =
             format!("sync_binlog is {sync_binlog}, so a power failure may lose acknowledged transactions");
-        found.push((what, set(server, "sync_binlog", 1)));
+        found.push((what, persist_statement(server, "sync_binlog", 1)));
     }
     if flush != 1 {
         let what = format!(
             "innodb_flush_log_at_trx_commit is {flush}, so a power failure may lose acknowledged \
              transactions"
         );
-        found.push((what, set(server, "innodb_flush_log_at_trx_commit", 1)));
+        found.push((what, persist_statement(server, "innodb_flush_log_at_trx_commit", 1)));
     }
     found
 }
 
-pub(super) fn filters(server: &Server<'_>) -> Found {
+pub(super) fn filters(server: &ServerView<'_>) -> Issues {
     match server.channel.is_some_and(|channel| channel.filtered) {
-        true => one(
+        true => single_issue(
             "it has replication filters, so as a primary it would lack the filtered data",
             format!(
                 "remove replicate_* from my.cnf and restart the server, or exclude it from promotion: quorate promotion-rule {} must-not",
@@ -112,7 +115,7 @@ pub(super) fn filters(server: &Server<'_>) -> Found {
     }
 }
 
-pub(super) fn logging(server: &Server<'_>) -> Found {
+pub(super) fn logging(server: &ServerView<'_>) -> Issues {
     let Some(facts) = server.facts else { return Vec::new() };
     let updates = match server.member.identity.flavor {
         Flavor::MySql => "log_replica_updates",
@@ -123,7 +126,7 @@ pub(super) fn logging(server: &Server<'_>) -> Found {
     if server.access.and_then(|access| access.setting("gtid_strict_mode")) == Some("OFF") {
         let what =
             "gtid_strict_mode is off, so a transaction written on a replica would go unnoticed".to_owned();
-        found.push((what, set(server, "gtid_strict_mode", "ON")));
+        found.push((what, persist_statement(server, "gtid_strict_mode", "ON")));
     }
     if !facts.log_bin {
         found.push(("the binary log is off, so it cannot be a source".to_owned(), in_file("log_bin=binlog")));
@@ -151,11 +154,11 @@ pub(super) fn logging(server: &Server<'_>) -> Found {
     found
 }
 
-pub(super) fn clock(server: &Server<'_>) -> Found {
+pub(super) fn clock(server: &ServerView<'_>) -> Issues {
     let off =
         server.access.and_then(|access| access.clock_off_ms).filter(|ms| ms.unsigned_abs() > CLOCK_MAX_MS);
     let Some(off) = off else { return Vec::new() };
     let side = if off > 0 { "ahead of" } else { "behind" };
     let what = format!("its clock is {:.1} s {side} this node's", off.unsigned_abs() as f64 / 1000.0);
-    one(what, "synchronize the clocks of both machines with chrony or ntpd")
+    single_issue(what, "synchronize the clocks of both machines with chrony or ntpd")
 }

@@ -1,7 +1,7 @@
 //! Problems with the grants and accounts that a failover needs. Each message ends with the statement that
 //! fixes it. The checks themselves are in `core::analysis::checks`.
 
-use super::{MemberRow, server::Server};
+use super::{MemberRow, server::ServerView};
 use crate::core::analysis::{Class, Code, Repair, Severity, checks::Check};
 
 pub(super) const ROWS: &[MemberRow] = &[
@@ -12,7 +12,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         repair: Repair::Nothing,
         describes: "Quorate's account lacks a grant, so a failover step would fail",
         applies: |s| finds(s, Check::Grants),
-        says: |s| says(s, Check::Grants),
+        says: |s| message(s, Check::Grants),
     },
     MemberRow {
         code: Code::ReplicationAccountRefused,
@@ -21,7 +21,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         repair: Repair::Nothing,
         describes: "a server rejects the replication account, so it cannot be a source",
         applies: |s| finds(s, Check::ReplicationAccount),
-        says: |s| says(s, Check::ReplicationAccount),
+        says: |s| message(s, Check::ReplicationAccount),
     },
     MemberRow {
         code: Code::MovedByOthers,
@@ -30,15 +30,15 @@ pub(super) const ROWS: &[MemberRow] = &[
         repair: Repair::Nothing,
         describes: "something other than Quorate can change a server's source",
         applies: |s| finds(s, Check::Movers),
-        says: |s| says(s, Check::Movers),
+        says: |s| message(s, Check::Movers),
     },
 ];
 
-fn finds(server: &Server<'_>, check: Check) -> bool {
-    server.access.is_some() && !check.look(server).is_empty()
+fn finds(server: &ServerView<'_>, check: Check) -> bool {
+    server.access.is_some() && !check.run(server).is_empty()
 }
 
-fn says(server: &Server<'_>, check: Check) -> String {
-    let found: Vec<String> = check.look(server).iter().map(ToString::to_string).collect();
+fn message(server: &ServerView<'_>, check: Check) -> String {
+    let found: Vec<String> = check.run(server).iter().map(ToString::to_string).collect();
     format!("{}: {}", server.title(), found.join("; "))
 }

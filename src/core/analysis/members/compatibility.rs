@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{MemberRow, server::Server};
+use super::{MemberRow, server::ServerView};
 use crate::{
     core::analysis::{Class, Code, Repair, Severity},
     model::{facts::ServerFacts, server::Flavor},
@@ -15,7 +15,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         severity: Severity::Warning,
         repair: Repair::Nothing,
         describes: "no replica of the primary logs replicated transactions, so none can be a source",
-        applies: |s| several(s) && logging(s).next().is_none(),
+        applies: |s| has_several_replicas(s) && logging(s).next().is_none(),
         says: |s| {
             format!(
                 "none of the {} replicas of {} logs replicated transactions",
@@ -30,7 +30,10 @@ pub(super) const ROWS: &[MemberRow] = &[
         severity: Severity::Warning,
         repair: Repair::Nothing,
         describes: "no replica of the primary uses GTIDs, so none can be moved to another source by GTID",
-        applies: |s| several(s) && s.followers.iter().all(|(_, channel)| channel.is_some_and(|c| !c.by_gtid)),
+        applies: |s| {
+            has_several_replicas(s)
+                && s.followers.iter().all(|(_, channel)| channel.is_some_and(|c| !c.by_gtid))
+        },
         says: |s| {
             format!("all {} replicas of {} replicate by file and position", s.followers.len(), s.title())
         },
@@ -57,10 +60,10 @@ pub(super) const ROWS: &[MemberRow] = &[
         severity: Severity::Info,
         repair: Repair::Nothing,
         describes: "replicas run different major versions; an older one cannot replicate from a newer one",
-        applies: |s| s.is_primary && series(s).len() > 1,
+        applies: |s| s.is_primary && major_versions(s).len() > 1,
         says: |s| {
             let all: Vec<String> =
-                series(s).iter().map(|(major, minor)| format!("{major}.{minor}")).collect();
+                major_versions(s).iter().map(|(major, minor)| format!("{major}.{minor}")).collect();
             format!("the replicas of {} run versions {}", s.title(), all.join(" and "))
         },
     },
@@ -87,16 +90,16 @@ pub(super) const ROWS: &[MemberRow] = &[
 const FORMATS: [&str; 3] = ["STATEMENT", "MIXED", "ROW"];
 
 /// Returns whether the server is the primary and more than one of its replicas responds.
-fn several(s: &Server<'_>) -> bool {
+fn has_several_replicas(s: &ServerView<'_>) -> bool {
     s.is_primary && !s.recovery_runs && s.followers.len() > 1
 }
 
-fn logging<'a>(s: &Server<'a>) -> impl Iterator<Item = &'a ServerFacts> {
+fn logging<'a>(s: &ServerView<'a>) -> impl Iterator<Item = &'a ServerFacts> {
     s.followers.iter().map(|(facts, _)| *facts).filter(|facts| facts.log_bin && facts.log_replica_updates)
 }
 
 /// Returns, for each of [`FORMATS`], whether a replica that logs replicated transactions uses it.
-pub(super) fn formats(s: &Server<'_>) -> [bool; 3] {
+pub(super) fn formats(s: &ServerView<'_>) -> [bool; 3] {
     let used = |name: &str| {
         let is =
             |facts: &ServerFacts| facts.binlog_format.as_ref().is_some_and(|f| f.eq_ignore_ascii_case(name));
@@ -105,7 +108,7 @@ pub(super) fn formats(s: &Server<'_>) -> [bool; 3] {
     FORMATS.map(used)
 }
 
-fn series(s: &Server<'_>) -> BTreeSet<(u16, u16)> {
+fn major_versions(s: &ServerView<'_>) -> BTreeSet<(u16, u16)> {
     logging(s)
         .filter(|facts| !facts.version.is_binlog_server())
         .map(|facts| (facts.version.number.0, facts.version.number.1))

@@ -1,6 +1,6 @@
 //! Scheduled events on a primary that are still in the status in which they arrived by replication.
 
-use super::{MemberRow, server::Server};
+use super::{MemberRow, server::ServerView};
 use crate::{
     core::analysis::{Class, Code, Repair, Severity},
     model::{
@@ -24,7 +24,7 @@ pub(super) const ROWS: &[MemberRow] = &[MemberRow {
     says: message,
 }];
 
-fn undecided<'a>(server: &Server<'a>) -> Vec<&'a ScheduledEvent> {
+fn undecided<'a>(server: &ServerView<'a>) -> Vec<&'a ScheduledEvent> {
     let is_managed = server.is_primary
         && !server.recovery_runs
         && server.policy.scheduled_events != ScheduledEvents::Leave;
@@ -38,7 +38,7 @@ fn undecided<'a>(server: &Server<'a>) -> Vec<&'a ScheduledEvent> {
     routine.events.iter().filter(|event| event.status == EventStatus::Replicated).collect()
 }
 
-fn message(server: &Server<'_>) -> String {
+fn message(server: &ServerView<'_>) -> String {
     let events = undecided(server);
     let mut names: Vec<String> = events.iter().take(NAMED_MAX).map(ToString::to_string).collect();
     if events.len() > NAMED_MAX {

@@ -2,11 +2,11 @@
 
 use super::{
     MemberRow,
-    server::{Presence, Server},
+    server::{ServerReachability, ServerView},
 };
 use crate::{
     core::analysis::{Class, Code, Repair, Severity},
-    model::ownership::Claim,
+    model::ownership::OwnershipMarker,
 };
 
 pub(super) const ROWS: &[MemberRow] = &[
@@ -16,7 +16,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         severity: Severity::Warning,
         repair: Repair::Nothing,
         describes: "a different server responds at a replica's address; Quorate neither changes nor promotes it",
-        applies: |s| !s.is_primary && matches!(s.presence, Presence::Stranger { .. }),
+        applies: |s| !s.is_primary && matches!(s.presence, ServerReachability::Stranger { .. }),
         says: changed,
     },
     MemberRow {
@@ -25,9 +25,9 @@ pub(super) const ROWS: &[MemberRow] = &[
         severity: Severity::Critical,
         repair: Repair::Nothing,
         describes: "another Quorate group manages this cluster, so this group no longer recovers it",
-        applies: |s| anothers(s).is_some(),
+        applies: |s| foreign_marker(s).is_some(),
         says: |s| {
-            let (title, claim) = (s.title(), anothers(s));
+            let (title, claim) = (s.title(), foreign_marker(s));
             let owner =
                 claim.map(|claim| format!("{} (group {})", claim.says, claim.group)).unwrap_or_default();
             format!(
@@ -53,9 +53,9 @@ pub(super) const ROWS: &[MemberRow] = &[
     },
 ];
 
-fn changed(s: &Server<'_>) -> String {
+fn changed(s: &ServerView<'_>) -> String {
     let seen = match &s.presence {
-        Presence::Stranger { seen } => seen.as_str(),
+        ServerReachability::Stranger { seen } => seen.as_str(),
         _ => "another server",
     };
     let address = &s.member.address;
@@ -66,8 +66,8 @@ fn changed(s: &Server<'_>) -> String {
 }
 
 /// Returns another group's ownership marker on the primary, if this group's marker is missing.
-fn anothers<'a>(s: &Server<'a>) -> Option<&'a Claim> {
+fn foreign_marker<'a>(s: &ServerView<'a>) -> Option<&'a OwnershipMarker> {
     let claims = s.facts.filter(|_| s.is_primary)?.claims.as_ref()?;
     let own = claims.iter().any(|claim| claim.cluster == s.cluster.id);
-    claims.iter().find(|claim| claim.is_mark()).filter(|_| !own)
+    claims.iter().find(|claim| claim.is_table()).filter(|_| !own)
 }

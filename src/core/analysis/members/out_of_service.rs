@@ -2,8 +2,8 @@
 
 use super::{
     MemberRow,
-    reachability::away,
-    server::{Presence, Server, span},
+    reachability::unreachable_message,
+    server::{ServerReachability, ServerView, format_duration},
 };
 use crate::core::{
     analysis::{Class, Code, Repair, Severity},
@@ -31,37 +31,39 @@ pub(super) const ROWS: &[MemberRow] = &[
     },
 ];
 
-fn quarantined(s: &Server<'_>) -> String {
+fn quarantined(s: &ServerView<'_>) -> String {
     let MemberState::Quarantined { errant, why } = &s.member.state else { return s.title() };
     format!("server {} is quarantined: it {}", s.member.address, quarantine_text(errant, why))
 }
 
-fn replaced(s: &Server<'_>) -> String {
+fn replaced(s: &ServerView<'_>) -> String {
     let address = &s.member.address;
     match &s.presence {
-        Presence::Answers => {
+        ServerReachability::Answers => {
             format!(
                 "old primary {address} is back; it is being fenced, checked for errant transactions \
                  and rejoined"
             )
         }
-        Presence::Away { how, for_ms: Some(ms) } => {
-            let ago = span(*ms);
+        ServerReachability::Away { how, for_ms: Some(ms) } => {
+            let ago = format_duration(*ms);
             format!(
                 "old primary {address} is still down ({how}, last response {ago} ago); it will be \
                  fenced when it returns"
             )
         }
-        Presence::Away { .. } => format!("old primary {address} is still down; {}", away(s)),
-        Presence::Full => format!("old primary {address} cannot be fenced: too many connections"),
-        Presence::LoginFailed { why } => {
+        ServerReachability::Away { .. } => {
+            format!("old primary {address} is still down; {}", unreachable_message(s))
+        }
+        ServerReachability::Full => format!("old primary {address} cannot be fenced: too many connections"),
+        ServerReachability::LoginFailed { why } => {
             format!("old primary {address} cannot be fenced because this node cannot log in: {why}")
         }
-        Presence::Stranger { seen } => {
+        ServerReachability::Stranger { seen } => {
             format!(
                 "old primary {address} has not returned; a different server responds at its address: {seen}"
             )
         }
-        Presence::Unknown { why } => format!("old primary {address} has not returned: {why}"),
+        ServerReachability::Unknown { why } => format!("old primary {address} has not returned: {why}"),
     }
 }

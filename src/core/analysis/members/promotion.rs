@@ -1,6 +1,6 @@
 //! Problems of the cluster as a whole: whether it has a primary, and whether it could fail over.
 
-use super::{MemberRow, server::Server};
+use super::{MemberRow, server::ServerView};
 use crate::core::{
     analysis::{Class, Code, Repair, Severity},
     refusal::Refusal,
@@ -8,7 +8,7 @@ use crate::core::{
 
 /// The message lists this many servers, and truncates each reason to `REASON_MAX` bytes. `quorate plan` shows
 /// everything.
-const TOLD: usize = 4;
+const SERVERS_LISTED: usize = 4;
 const REASON_MAX: usize = 100;
 
 pub(super) const ROWS: &[MemberRow] = &[
@@ -35,11 +35,11 @@ pub(super) const ROWS: &[MemberRow] = &[
         repair: Repair::Nothing,
         describes: "no replica could be promoted if the primary failed now",
         applies: |s| s.is_primary && s.replicas > 0 && !s.recovery_runs && s.nobody.is_some(),
-        says: nobody,
+        says: no_candidate_message,
     },
 ];
 
-fn nobody(s: &Server<'_>) -> String {
+fn no_candidate_message(s: &ServerView<'_>) -> String {
     let considered = match s.nobody {
         Some(Refusal::NoSafeCandidate { considered }) if !considered.is_empty() => considered,
         other => {
@@ -47,12 +47,12 @@ fn nobody(s: &Server<'_>) -> String {
             return format!("if {} failed now, the failover would be refused: {why}", s.title());
         }
     };
-    let each = considered.iter().take(TOLD).map(|c| {
+    let each = considered.iter().take(SERVERS_LISTED).map(|c| {
         let short = &c.why[..c.why.floor_char_boundary(REASON_MAX)];
         let more = if short.len() < c.why.len() { " ..." } else { "" };
         format!("{}: {short}{more}", c.address)
     });
-    let rest = match considered.len().saturating_sub(TOLD) {
+    let rest = match considered.len().saturating_sub(SERVERS_LISTED) {
         0 => String::new(),
         more => format!("; and {more} more"),
     };

@@ -2,7 +2,7 @@
 
 use super::{
     MemberRow,
-    server::{Presence, Server, span},
+    server::{ServerReachability, ServerView, format_duration},
 };
 use crate::core::{
     analysis::{Class, Code, Repair, Severity},
@@ -17,9 +17,9 @@ pub(super) const ROWS: &[MemberRow] = &[
         severity: Severity::Info,
         repair: Repair::Nothing,
         describes: "this node has no recent probe result for a server",
-        applies: |s| matches!(s.presence, Presence::Unknown { .. }) && !is_replaced(s),
+        applies: |s| matches!(s.presence, ServerReachability::Unknown { .. }) && !is_replaced(s),
         says: |s| match &s.presence {
-            Presence::Unknown { why } => format!("the state of {} is unknown: {why}", s.title()),
+            ServerReachability::Unknown { why } => format!("the state of {} is unknown: {why}", s.title()),
             _ => s.title(),
         },
     },
@@ -29,13 +29,13 @@ pub(super) const ROWS: &[MemberRow] = &[
         severity: Severity::Critical,
         repair: Repair::MoveReplicas,
         describes: "an intermediate source does not respond, so its replicas fall behind",
-        applies: |s| has_replicas_and_is_away(s) && !s.followers.is_empty() && s.receiving() == 0,
+        applies: |s| is_unreachable_source(s) && !s.followers.is_empty() && s.receiving() == 0,
         says: |s| {
             let behind = match s.replicas {
                 1 => "its replica receives".to_owned(),
                 more => format!("its {more} replicas receive"),
             };
-            format!("{}; {behind} nothing", away(s))
+            format!("{}; {behind} nothing", unreachable_message(s))
         },
     },
     MemberRow {
@@ -44,8 +44,8 @@ pub(super) const ROWS: &[MemberRow] = &[
         severity: Severity::Critical,
         repair: Repair::Nothing,
         describes: "neither an intermediate source nor any of its replicas responds",
-        applies: |s| has_replicas_and_is_away(s) && s.followers.is_empty(),
-        says: |s| format!("{}; none of its {} replicas responds either", away(s), s.replicas),
+        applies: |s| is_unreachable_source(s) && s.followers.is_empty(),
+        says: |s| format!("{}; none of its {} replicas responds either", unreachable_message(s), s.replicas),
     },
     MemberRow {
         code: Code::UnreachableIntermediateSource,
@@ -53,9 +53,14 @@ pub(super) const ROWS: &[MemberRow] = &[
         severity: Severity::Warning,
         repair: Repair::Nothing,
         describes: "this node cannot reach an intermediate source, but its replicas can",
-        applies: |s| has_replicas_and_is_away(s) && s.receiving() > 0,
+        applies: |s| is_unreachable_source(s) && s.receiving() > 0,
         says: |s| {
-            format!("{}; {} of its {} replicas still receive from it", away(s), s.receiving(), s.replicas)
+            format!(
+                "{}; {} of its {} replicas still receive from it",
+                unreachable_message(s),
+                s.receiving(),
+                s.replicas
+            )
         },
     },
     MemberRow {
@@ -65,7 +70,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         repair: Repair::Nothing,
         describes: "an intermediate source responds, but none of its replicas replicates from it",
         applies: |s| {
-            let answers = !s.is_primary && !s.recovery_runs && s.presence == Presence::Answers;
+            let answers = !s.is_primary && !s.recovery_runs && s.presence == ServerReachability::Answers;
             answers && !s.followers.is_empty() && s.resting < s.replicas && s.replicating() == 0
         },
         says: |s| {
@@ -82,7 +87,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         severity: Severity::Critical,
         repair: Repair::MoveReplicas,
         describes: "the co-primary does not respond, and no server receives from it",
-        applies: |s| is_away(s) && s.is_co_primary() && s.receiving() == 0,
+        applies: |s| is_unreachable(s) && s.is_co_primary() && s.receiving() == 0,
         says: |s| format!("co-primary {} {}; no server receives from it", s.member.address, failure(s)),
     },
     MemberRow {
@@ -91,7 +96,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         severity: Severity::Warning,
         repair: Repair::Nothing,
         describes: "this node cannot reach the co-primary, but other servers can",
-        applies: |s| is_away(s) && s.is_co_primary() && s.receiving() > 0,
+        applies: |s| is_unreachable(s) && s.is_co_primary() && s.receiving() > 0,
         says: |s| {
             format!("co-primary {} {}; other servers still receive from it", s.member.address, failure(s))
         },
@@ -102,8 +107,8 @@ pub(super) const ROWS: &[MemberRow] = &[
         severity: Severity::Warning,
         repair: Repair::Nothing,
         describes: "a replica does not respond: it is down, frozen or cut off from this node",
-        applies: |s| is_away(s) && s.replicas == 0,
-        says: away,
+        applies: |s| is_unreachable(s) && s.replicas == 0,
+        says: unreachable_message,
     },
     MemberRow {
         code: Code::SaturatedReplica,
@@ -111,7 +116,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         severity: Severity::Warning,
         repair: Repair::Nothing,
         describes: "a replica has too many connections, so its state is unknown",
-        applies: |s| !s.is_primary && !is_replaced(s) && s.presence == Presence::Full,
+        applies: |s| !s.is_primary && !is_replaced(s) && s.presence == ServerReachability::Full,
         says: |s| format!("{} is alive but rejects logins with \"too many connections\"", s.title()),
     },
     MemberRow {
@@ -120,9 +125,11 @@ pub(super) const ROWS: &[MemberRow] = &[
         severity: Severity::Warning,
         repair: Repair::Nothing,
         describes: "this node cannot log in to a replica, or lacks a grant on it",
-        applies: |s| !s.is_primary && !is_replaced(s) && matches!(s.presence, Presence::LoginFailed { .. }),
+        applies: |s| {
+            !s.is_primary && !is_replaced(s) && matches!(s.presence, ServerReachability::LoginFailed { .. })
+        },
         says: |s| match &s.presence {
-            Presence::LoginFailed { why } => {
+            ServerReachability::LoginFailed { why } => {
                 format!("{} is alive, but this node cannot log in or lacks a grant: {why}", s.title())
             }
             _ => s.title(),
@@ -131,30 +138,30 @@ pub(super) const ROWS: &[MemberRow] = &[
 ];
 
 /// A replaced primary is reported as `ReplacedPrimary` instead.
-fn is_replaced(s: &Server<'_>) -> bool {
+fn is_replaced(s: &ServerView<'_>) -> bool {
     s.member.state == MemberState::Replaced
 }
 
-fn is_away(s: &Server<'_>) -> bool {
-    !s.is_primary && !is_replaced(s) && matches!(s.presence, Presence::Away { .. })
+fn is_unreachable(s: &ServerView<'_>) -> bool {
+    !s.is_primary && !is_replaced(s) && matches!(s.presence, ServerReachability::Away { .. })
 }
 
-fn has_replicas_and_is_away(s: &Server<'_>) -> bool {
-    is_away(s) && s.replicas > 0 && !s.is_co_primary()
+fn is_unreachable_source(s: &ServerView<'_>) -> bool {
+    is_unreachable(s) && s.replicas > 0 && !s.is_co_primary()
 }
 
 /// Returns the message for an unreachable server.
-pub(super) fn away(s: &Server<'_>) -> String {
+pub(super) fn unreachable_message(s: &ServerView<'_>) -> String {
     format!("{} {}", s.title(), failure(s))
 }
 
 /// Describes how a server is unreachable, as a phrase that follows its name.
-fn failure(s: &Server<'_>) -> String {
+fn failure(s: &ServerView<'_>) -> String {
     match &s.presence {
-        Presence::Away { how, for_ms: Some(ms) } => {
-            format!("does not respond ({how}, last response {} ago)", span(*ms))
+        ServerReachability::Away { how, for_ms: Some(ms) } => {
+            format!("does not respond ({how}, last response {} ago)", format_duration(*ms))
         }
-        Presence::Away { how, for_ms: None } => format!("has never responded ({how})"),
+        ServerReachability::Away { how, for_ms: None } => format!("has never responded ({how})"),
         _ => "does not respond".to_owned(),
     }
 }

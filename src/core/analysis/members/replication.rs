@@ -2,7 +2,7 @@
 
 use super::{
     MemberRow,
-    server::{Server, span},
+    server::{ServerView, format_duration},
 };
 use crate::{
     core::{
@@ -47,9 +47,9 @@ pub(super) const ROWS: &[MemberRow] = &[
             let (behind_s, delay_s) = lag(s).unwrap_or_default();
             let delay = match delay_s {
                 0 => String::new(),
-                delay_s => format!(", of which {} is configured delay", span(delay_s * 1_000)),
+                delay_s => format!(", of which {} is configured delay", format_duration(delay_s * 1_000)),
             };
-            format!("{} is {} behind{delay}", s.title(), span(behind_s * 1_000))
+            format!("{} is {} behind{delay}", s.title(), format_duration(behind_s * 1_000))
         },
     },
     // If the source does not respond, the problem is reported for the source.
@@ -68,7 +68,7 @@ pub(super) const ROWS: &[MemberRow] = &[
                 "{} reports a running IO thread, but has received nothing for {}: check its relay log disk, \
                  relay_log_space_limit and the network to its source",
                 s.title(),
-                span(s.receiver_silent_ms.unwrap_or(0))
+                format_duration(s.receiver_silent_ms.unwrap_or(0))
             )
         },
     },
@@ -76,7 +76,7 @@ pub(super) const ROWS: &[MemberRow] = &[
 
 /// Returns the errors of the replication threads. A connection error is omitted if the source is unreachable,
 /// because that is reported for the source.
-fn errors(s: &Server<'_>) -> Vec<String> {
+fn errors(s: &ServerView<'_>) -> Vec<String> {
     let Some(channel) = s.channel else { return Vec::new() };
     let receiver = channel.receiver_error.as_ref().filter(|(number, _)| {
         let of_source = is_connection_error(*number) || *number == TOO_MANY_CONNECTIONS;
@@ -84,7 +84,7 @@ fn errors(s: &Server<'_>) -> Vec<String> {
     });
     let applier = channel.applier_error.as_ref().filter(|_| !channel.applier_running);
     let describe = |thread: &str, (number, text): &(u32, String)| {
-        let class = class(*number).map(|class| format!("{class}: ")).unwrap_or_default();
+        let class = error_cause(*number).map(|class| format!("{class}: ")).unwrap_or_default();
         format!("{class}{thread} error {number}: {text}")
     };
     let receiver = receiver.map(|error| describe("IO thread", error));
@@ -92,7 +92,7 @@ fn errors(s: &Server<'_>) -> Vec<String> {
 }
 
 /// Returns the likely cause of a replication error, if it is known.
-fn class(number: u32) -> Option<&'static str> {
+fn error_cause(number: u32) -> Option<&'static str> {
     Some(match number {
         1045 | 1130 | 1698 | 3118 | 3159 | 4151 => "its source rejects the login",
         1236 | 13114 => "its source no longer has the binlogs that it needs",
@@ -108,7 +108,7 @@ fn class(number: u32) -> Option<&'static str> {
 
 /// Describes what is stopped on a server that should replicate. Members that are out of service or have a
 /// rejoin task are covered by other rows.
-fn stopped(s: &Server<'_>) -> Option<String> {
+fn stopped(s: &ServerView<'_>) -> Option<String> {
     let in_service = s.member.state == MemberState::Normal && s.order.is_none();
     let expected = !s.is_primary && in_service && s.cluster.primary.is_some();
     let facts = s.facts.filter(|_| expected)?;
@@ -126,7 +126,7 @@ fn stopped(s: &Server<'_>) -> Option<String> {
 }
 
 /// Returns the lag and the configured delay in seconds, if the lag exceeds what policy allows.
-fn lag(s: &Server<'_>) -> Option<(u64, u64)> {
+fn lag(s: &ServerView<'_>) -> Option<(u64, u64)> {
     let runs = |channel: &&Channel| channel.applier_running && !s.is_primary;
     let channel = s.channel.filter(runs)?;
     let behind_s = channel.lag_s?;

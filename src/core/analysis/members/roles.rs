@@ -1,10 +1,10 @@
 //! Problems of servers whose state does not match their role: writable, errant, or left behind by a recovery.
 
-use super::{MemberRow, server::Server};
+use super::{MemberRow, server::ServerView};
 use crate::{
     core::{
         analysis::{Class, Code, Repair, Severity},
-        structure::{Member, MemberState, rejoin_tasks::Cause},
+        structure::{Member, MemberState, rejoin_tasks::RejoinCause},
     },
     model::{gtid::GtidSet, policy::OnWritableReplica},
 };
@@ -16,7 +16,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         severity: Severity::Critical,
         repair: Repair::StandingOrder,
         describes: "a server other than the primary is writable (risk of split brain)",
-        applies: |s| is_beside(s) && s.facts.is_some_and(|facts| facts.writable()),
+        applies: |s| is_settled_non_primary(s) && s.facts.is_some_and(|facts| facts.writable()),
         says: writable,
     },
     MemberRow {
@@ -25,7 +25,9 @@ pub(super) const ROWS: &[MemberRow] = &[
         severity: Severity::Warning,
         repair: Repair::Nothing,
         describes: "a replica has errant transactions, which the primary lacks",
-        applies: |s| is_beside(s) && s.member.state == MemberState::Normal && !errant(s).is_empty(),
+        applies: |s| {
+            is_settled_non_primary(s) && s.member.state == MemberState::Normal && !errant(s).is_empty()
+        },
         says: |s| format!("{} has errant transactions, which the primary lacks: {}", s.title(), errant(s)),
     },
     MemberRow {
@@ -35,9 +37,9 @@ pub(super) const ROWS: &[MemberRow] = &[
         repair: Repair::StandingOrder,
         describes: "the last failover or switchover did not point a replica at the new primary",
         applies: |s| {
-            is_beside(s)
+            is_settled_non_primary(s)
                 && s.member.state == MemberState::Normal
-                && s.order.is_some_and(|order| order.cause == Cause::LeftBehind)
+                && s.order.is_some_and(|order| order.cause == RejoinCause::LeftBehind)
         },
         says: |s| {
             let order = s.order.map(|order| order.id).unwrap_or_default();
@@ -68,22 +70,22 @@ pub(super) const ROWS: &[MemberRow] = &[
 ];
 
 /// Returns the primary's desired co-primary, if the primary has no channel from it.
-fn missing_partner<'a>(s: &Server<'a>) -> Option<&'a Member> {
+fn missing_partner<'a>(s: &ServerView<'a>) -> Option<&'a Member> {
     let facts = s.facts.filter(|_| s.is_primary && !s.recovery_runs)?;
     let partner = s.cluster.members.get(s.cluster.desired.partner_of(&s.member.server)?)?;
     facts.channel_from(&partner.identity, &partner.address, "").is_none().then_some(partner)
 }
 
 /// Returns whether another server is the primary and no recovery or operation is changing this one.
-fn is_beside(s: &Server<'_>) -> bool {
+fn is_settled_non_primary(s: &ServerView<'_>) -> bool {
     !s.is_primary && s.cluster.primary.is_some() && !s.recovery_runs
 }
 
-fn primary(s: &Server<'_>) -> String {
+fn primary(s: &ServerView<'_>) -> String {
     s.cluster.primary_member().map(|primary| primary.address.to_string()).unwrap_or_default()
 }
 
-fn writable(s: &Server<'_>) -> String {
+fn writable(s: &ServerView<'_>) -> String {
     let what = match (s.order, s.policy.on_writable_replica) {
         (Some(order), _) => format!("rejoin task {} is making it read-only", order.id),
         (None, OnWritableReplica::Tell) => {
@@ -98,9 +100,9 @@ fn writable(s: &Server<'_>) -> String {
 
 /// Returns the transactions that the server has executed and the primary lacks. Those that originate on the
 /// primary are excluded, because the primary's probe result may simply be older.
-fn errant(s: &Server<'_>) -> GtidSet {
+fn errant(s: &ServerView<'_>) -> GtidSet {
     let nothing = GtidSet::empty(s.cluster.flavor);
     let (Some(facts), Some(primary)) = (s.facts, s.primary) else { return nothing };
-    let ahead = facts.executed.subtract(&primary.in_hand());
+    let ahead = facts.executed.subtract(&primary.executed_or_received());
     ahead.subtract(&ahead.written_by(&primary.identity))
 }

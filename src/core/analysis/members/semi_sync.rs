@@ -3,7 +3,7 @@
 
 use super::{
     MemberRow,
-    server::{Server, span},
+    server::{ServerView, format_duration},
 };
 use crate::{
     core::{
@@ -27,18 +27,20 @@ pub(super) const ROWS: &[MemberRow] = &[
         repair: Repair::AdjustAckers,
         describes: "commits are blocked waiting for semi-sync acknowledgements, so clients hang",
         applies: |s| {
-            let is_unanswered = of_primary(s).is_some() && s.ack_wait_ms >= Some(UNANSWERED_AFTER_MS);
+            let is_unanswered = primary_settings(s).is_some() && s.ack_wait_ms >= Some(UNANSWERED_AFTER_MS);
             is_unanswered || too_few(s).is_some_and(|semi| semi.source_waiting > Some(0))
         },
         says: |s| {
-            let waiting = of_primary(s).and_then(|semi| semi.source_waiting).unwrap_or_default();
+            let waiting = primary_settings(s).and_then(|semi| semi.source_waiting).unwrap_or_default();
             match too_few(s) {
-                Some(_) => format!("{waiting} commits on {} are blocked: each {}", s.title(), told(s)),
+                Some(_) => {
+                    format!("{waiting} commits on {} are blocked: each {}", s.title(), ack_counts_text(s))
+                }
                 None => format!(
                     "{waiting} commits on {} have waited {} for an acknowledgement: its semi-sync \
                      replicas are connected, but too few of them respond",
                     s.title(),
-                    span(s.ack_wait_ms.unwrap_or_default())
+                    format_duration(s.ack_wait_ms.unwrap_or_default())
                 ),
             }
         },
@@ -50,7 +52,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         repair: Repair::AdjustAckers,
         describes: "fewer semi-sync replicas are connected than a commit waits for, so the next commit will hang",
         applies: |s| too_few(s).is_some_and(|semi| semi.source_waiting.is_none_or(|waiting| waiting == 0)),
-        says: |s| format!("the next commit on {} will block: it {}", s.title(), told(s)),
+        says: |s| format!("the next commit on {} will block: it {}", s.title(), ack_counts_text(s)),
     },
     MemberRow {
         code: Code::PrimaryWithTooManyAckers,
@@ -62,7 +64,7 @@ pub(super) const ROWS: &[MemberRow] = &[
             let exact = s.policy.semi_sync_ackers == Ackers::Exact;
             exact && in_effect(s).is_some_and(|semi| semi.source_clients > semi.source_wait_for)
         },
-        says: |s| format!("a commit on {} {}", s.title(), told(s)),
+        says: |s| format!("a commit on {} {}", s.title(), ack_counts_text(s)),
     },
     MemberRow {
         code: Code::SemiSyncFellBack,
@@ -72,7 +74,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         describes: "semi-sync has fallen back to asynchronous replication, so a failover can lose \
              acknowledged writes",
         applies: |s| {
-            let semi = of_primary(s).filter(|semi| semi.source_enabled == Some(true));
+            let semi = primary_settings(s).filter(|semi| semi.source_enabled == Some(true));
             semi.is_some_and(|semi| semi.source_status == Some(false))
         },
         says: |s| {
@@ -85,9 +87,9 @@ pub(super) const ROWS: &[MemberRow] = &[
         severity: Severity::Warning,
         repair: Repair::RestoreDesiredState,
         describes: "the primary's semi-sync settings differ from the desired state",
-        applies: |s| of_primary(s).is_some_and(|semi| !s.cluster.desired.semi_sync.is_met_by(semi)),
+        applies: |s| primary_settings(s).is_some_and(|semi| !s.cluster.desired.semi_sync.is_met_by(semi)),
         says: |s| {
-            let actual = of_primary(s).map(SemiSyncGoal::observed).unwrap_or_default();
+            let actual = primary_settings(s).map(SemiSyncGoal::observed).unwrap_or_default();
             let goal = s.cluster.desired.semi_sync;
             let next =
                 if goal.acks().is_some() { "; it is restored once enough replicas acknowledge" } else { "" };
@@ -150,7 +152,7 @@ pub(super) const ROWS: &[MemberRow] = &[
 const UNANSWERED_AFTER_MS: u64 = 1_500;
 
 /// Returns whether a connected, direct replica should acknowledge, if it does the opposite.
-fn replica_drift(s: &Server<'_>) -> Option<bool> {
+fn replica_drift(s: &ServerView<'_>) -> Option<bool> {
     let desired = &s.cluster.desired;
     let wanted = *desired.semi_sync.acks().and(desired.ackers.get(&s.member.server))?;
     let semi = &s.facts?.semi_sync;
@@ -164,21 +166,21 @@ fn replica_drift(s: &Server<'_>) -> Option<bool> {
     (applies && differs).then_some(wanted)
 }
 
-fn of_primary<'a>(s: &Server<'a>) -> Option<&'a SemiSync> {
+fn primary_settings<'a>(s: &ServerView<'a>) -> Option<&'a SemiSync> {
     s.facts.filter(|_| s.is_primary && !s.recovery_runs).map(|facts| &facts.semi_sync)
 }
 
 /// Returns the primary's semi-sync status if commits currently wait for acknowledgements.
-fn in_effect<'a>(s: &Server<'a>) -> Option<&'a SemiSync> {
+fn in_effect<'a>(s: &ServerView<'a>) -> Option<&'a SemiSync> {
     let on = |semi: &&SemiSync| semi.source_enabled == Some(true) && semi.source_status == Some(true);
-    of_primary(s).filter(on)
+    primary_settings(s).filter(on)
 }
 
-fn too_few<'a>(s: &Server<'a>) -> Option<&'a SemiSync> {
+fn too_few<'a>(s: &ServerView<'a>) -> Option<&'a SemiSync> {
     in_effect(s).filter(|semi| semi.source_clients.is_some() && semi.source_clients < semi.source_wait_for)
 }
 
-fn told(s: &Server<'_>) -> String {
+fn ack_counts_text(s: &ServerView<'_>) -> String {
     let (clients, acks) =
         in_effect(s).and_then(|semi| semi.source_clients.zip(semi.source_wait_for)).unwrap_or_default();
     format!("needs {acks} acknowledgement(s), and {clients} semi-sync replica(s) are connected")

@@ -5,14 +5,14 @@ use crate::{
     core::{
         analysis::{
             derive::fresh_for_ms,
-            observation::{AttemptEnd, Observation},
-            orchestrator::Below,
+            observation::{Observation, ProbeResult},
+            orchestrator::ReplicaSummary,
             problem::View,
             receiver,
             replica_evidence::is_connection_error,
         },
         refusal::Refusal,
-        structure::{Cluster, Member, Pause, rejoin_tasks::StandingOrder},
+        structure::{Cluster, Member, Suspension, rejoin_tasks::RejoinTask},
     },
     model::{
         access::Access,
@@ -23,7 +23,7 @@ use crate::{
 
 /// A server's reachability from this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Presence {
+pub enum ServerReachability {
     /// The server responds.
     Answers,
     /// The server refuses connections, or has not responded for longer than a brief hiccup.
@@ -51,12 +51,12 @@ pub enum Presence {
 
 /// One member of a cluster as this node sees it.
 #[derive(Debug)]
-pub struct Server<'a> {
+pub struct ServerView<'a> {
     pub member: &'a Member,
     pub cluster: &'a Cluster,
     /// Whether the server is the recorded primary.
     pub is_primary: bool,
-    pub presence: Presence,
+    pub presence: ServerReachability,
     /// The server's facts, if it responds.
     pub facts: Option<&'a ServerFacts>,
     /// The server's grants, accounts and settings, if it responds.
@@ -85,9 +85,9 @@ pub struct Server<'a> {
     /// The number of direct replicas that are in downtime.
     pub resting: usize,
     /// The server's downtime. It is appended to each of its problems.
-    pub downtime: Option<&'a Pause>,
+    pub downtime: Option<&'a Suspension>,
     /// The server's rejoin task.
-    pub order: Option<&'a StandingOrder>,
+    pub order: Option<&'a RejoinTask>,
     /// The reason why a failover would be refused now, if that was evaluated.
     pub nobody: Option<&'a Refusal>,
     /// Whether a recovery is running in the cluster or an operation is changing this server. Their changes
@@ -96,11 +96,11 @@ pub struct Server<'a> {
     pub policy: &'a Policy,
 }
 
-impl<'a> Server<'a> {
+impl<'a> ServerView<'a> {
     /// Derives the facts for a member. `nobody` is the reason why a failover would be refused now, if any.
-    pub fn of(view: &View<'a>, nobody: Option<&'a Refusal>, member: &'a Member) -> Self {
+    pub fn new(view: &View<'a>, nobody: Option<&'a Refusal>, member: &'a Member) -> Self {
         let cluster = view.cluster;
-        let facts = answered(view, member);
+        let facts = current_facts(view, member);
         let source = member.source.as_ref().and_then(|source| cluster.members.get(source));
         let primary = cluster.primary_member();
         Self {
@@ -112,9 +112,9 @@ impl<'a> Server<'a> {
             access: facts.and_then(|_| access(view, member)),
             channel: facts.and_then(|facts| cluster.channel_of(member, facts)),
             source,
-            source_answers: source.is_none_or(|source| answered(view, source).is_some()),
+            source_answers: source.is_none_or(|source| current_facts(view, source).is_some()),
             source_offers_tls: source.and_then(|source| access(view, source)).is_some_and(|a| a.offers_tls),
-            primary: primary.and_then(|primary| answered(view, primary)),
+            primary: primary.and_then(|primary| current_facts(view, primary)),
             replicas: cluster.replicas_of(&member.server).count(),
             followers: followers(view, member),
             silent_followers: cluster
@@ -160,13 +160,13 @@ impl<'a> Server<'a> {
     }
 
     /// Returns the counts from which orchestrator's problem name is chosen.
-    pub fn below(&self) -> Below {
+    pub fn replica_summary(&self) -> ReplicaSummary {
         let lost = |channel: &&Channel| {
             let number = channel.receiver_error.as_ref().map(|(number, _)| *number);
             channel.receiver != Receiver::Running && number.is_some_and(is_connection_error)
         };
         let lags = |channel: &&Channel| channel.lag_s.is_some_and(|lag| lag > self.policy.lag_s);
-        Below {
+        ReplicaSummary {
             all: self.replicas,
             answer: self.followers.len(),
             replicate: self.replicating(),
@@ -195,12 +195,12 @@ impl<'a> Server<'a> {
 
 fn followers<'a>(view: &View<'a>, member: &Member) -> Vec<(&'a ServerFacts, Option<&'a Channel>)> {
     let replicas = view.cluster.replicas_of(&member.server);
-    let answers = replicas.filter_map(|replica| Some((replica, answered(view, replica)?)));
+    let answers = replicas.filter_map(|replica| Some((replica, current_facts(view, replica)?)));
     answers.map(|(replica, facts)| (facts, view.cluster.channel_of(replica, facts))).collect()
 }
 
 fn receiver_silent_ms(view: &View<'_>, member: &Member) -> Option<u64> {
-    let channel = view.cluster.channel_of(member, answered(view, member)?)?;
+    let channel = view.cluster.channel_of(member, current_facts(view, member)?)?;
     receiver::silent_for_ms(view.observations.get(&member.server)?, channel)
 }
 
@@ -209,14 +209,14 @@ fn access<'a>(view: &View<'a>, member: &Member) -> Option<&'a Access> {
 }
 
 /// Returns a server's facts if it currently responds.
-fn answered<'a>(view: &View<'a>, member: &Member) -> Option<&'a ServerFacts> {
+fn current_facts<'a>(view: &View<'a>, member: &Member) -> Option<&'a ServerFacts> {
     let seen = view.observations.get(&member.server)?;
-    seen.facts.as_deref().filter(|_| presence(view, member) == Presence::Answers)
+    seen.facts.as_deref().filter(|_| presence(view, member) == ServerReachability::Answers)
 }
 
-fn presence(view: &View<'_>, member: &Member) -> Presence {
+fn presence(view: &View<'_>, member: &Member) -> ServerReachability {
     let Some(seen) = view.observations.get(&member.server) else {
-        return Presence::Unknown { why: "this node has not probed it yet".into() };
+        return ServerReachability::Unknown { why: "this node has not probed it yet".into() };
     };
     let is_primary = view.cluster.primary.as_ref() == Some(&member.server);
     let interval_ms = match is_primary {
@@ -225,42 +225,42 @@ fn presence(view: &View<'_>, member: &Member) -> Presence {
     };
     let since = seen.answered_ms.or(seen.watched_since_ms);
     let quiet_ms = since.map_or(0, |at| view.now_ms.saturating_sub(at));
-    let away = |how: &str| Presence::Away {
+    let away = |how: &str| ServerReachability::Away {
         how: how.to_owned(),
         for_ms: seen.answered_ms.map(|at| view.now_ms.saturating_sub(at)),
     };
     // A single late response does not make a server unreachable.
     let is_overdue =
         quiet_ms >= view.policy.silence_ms.max(interval_ms.saturating_add(view.policy.silence_ms));
-    match ended_after_answer(seen) {
-        Some(AttemptEnd::Refused) => away("connection refused"),
-        Some(AttemptEnd::ShuttingDown) => away("shutting down"),
-        Some(AttemptEnd::TooManyConnections) => Presence::Full,
-        Some(AttemptEnd::LoginFailed { why }) => Presence::LoginFailed { why: why.clone() },
-        Some(AttemptEnd::WrongIdentity { seen }) => Presence::Stranger { seen: seen.clone() },
-        Some(AttemptEnd::Failed { why }) if is_overdue => away(why),
-        Some(AttemptEnd::Silent { greeted: true }) if is_overdue => away("no response after the handshake"),
-        Some(AttemptEnd::Silent { .. } | AttemptEnd::Closed) if is_overdue => away("timed out"),
+    match last_failure(seen) {
+        Some(ProbeResult::Refused) => away("connection refused"),
+        Some(ProbeResult::ShuttingDown) => away("shutting down"),
+        Some(ProbeResult::TooManyConnections) => ServerReachability::Full,
+        Some(ProbeResult::LoginFailed { why }) => ServerReachability::LoginFailed { why: why.clone() },
+        Some(ProbeResult::WrongIdentity { seen }) => ServerReachability::Stranger { seen: seen.clone() },
+        Some(ProbeResult::Failed { why }) if is_overdue => away(why),
+        Some(ProbeResult::Silent { greeted: true }) if is_overdue => away("no response after the handshake"),
+        Some(ProbeResult::Silent { .. } | ProbeResult::Closed) if is_overdue => away("timed out"),
         _ if seen.answered_ms.is_none() => {
-            Presence::Unknown { why: "it has not responded to this node yet".into() }
+            ServerReachability::Unknown { why: "it has not responded to this node yet".into() }
         }
         _ if seen.waiting_since_ms.is_some() && is_overdue => away("timed out"),
         _ if quiet_ms > fresh_for_ms(interval_ms) => {
-            Presence::Unknown { why: format!("its last response was {quiet_ms} ms ago") }
+            ServerReachability::Unknown { why: format!("its last response was {quiet_ms} ms ago") }
         }
-        _ => Presence::Answers,
+        _ => ServerReachability::Answers,
     }
 }
 
 /// Returns the failure of the last probe, unless a response has arrived since.
-fn ended_after_answer(seen: &Observation) -> Option<&AttemptEnd> {
+fn last_failure(seen: &Observation) -> Option<&ProbeResult> {
     let (at, end) = seen.last_attempt.as_ref()?;
     let later = seen.answered_ms.is_none_or(|answered| *at >= answered);
-    (later && *end != AttemptEnd::Answered).then_some(end)
+    (later && *end != ProbeResult::Answered).then_some(end)
 }
 
 /// Formats a duration in its largest unit: `900 ms`, `4 s`, `12 min`, `3 h`.
-pub fn span(ms: u64) -> String {
+pub fn format_duration(ms: u64) -> String {
     match ms {
         0..1_000 => format!("{ms} ms"),
         1_000..120_000 => format!("{} s", ms / 1_000),

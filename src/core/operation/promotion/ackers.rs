@@ -8,8 +8,8 @@ use crate::{
     core::{
         agreement::{self, DatedVerdict},
         operation::promotion::{
-            Context, Effect, Machine, Purpose, Stage,
-            stages::{POINT_MS, QUICK_MS},
+            Context, Effect, PromotionMachine, Stage, StepPurpose,
+            stages::{POINT_TIMEOUT_MS, SHORT_TIMEOUT_MS},
         },
         replicated::recovery::{Decision, Recovery, Waiver},
         step::{Action, StepEnd},
@@ -22,7 +22,7 @@ use crate::{
 /// A drain of this length gives a replica time to restart, which also restarts its receiver.
 const LONG_DRAIN_MS: u64 = 1_000;
 /// After a long drain, how long to wait for the remaining ackers when enough are already connected.
-const ACKERS_APART_MS: u64 = 1_000;
+const REMAINING_ACKERS_WAIT_MS: u64 = 1_000;
 
 /// The state of the `Ackers` stage.
 #[derive(Debug, Clone, Default)]
@@ -35,11 +35,15 @@ pub(super) struct AckersState {
     pub(super) source_enable_sent: bool,
 }
 
-impl Machine {
+impl PromotionMachine {
     /// Returns a reason to roll back if an in-service acker has transactions that an earlier leader's
     /// decision does not cover. Under semi-sync a decision covers everything that was read at the time, so
     /// they must have arrived later.
-    pub(super) fn acknowledged_since(&self, decision: &Decision, context: &Context<'_>) -> Option<String> {
+    pub(super) fn acker_ahead_of_decision(
+        &self,
+        decision: &Decision,
+        context: &Context<'_>,
+    ) -> Option<String> {
         let (_, ackers) = self.recovery.semi_sync.as_ref()?;
         if self.is_switchover() || self.recovery.waived.contains(&Waiver::Loss) {
             return None;
@@ -47,28 +51,28 @@ impl Machine {
         let members = &context.state.clusters.get(&self.recovery.cluster)?.members;
         ackers.iter().filter(|acker| **acker != decision.candidate.server).find_map(|acker| {
             let (member, facts) = (members.get(acker)?, self.inputs.facts.get(acker)?);
-            let received = beyond(decision, &decision.must_hold, facts);
+            let received = unexpected_transactions(decision, &decision.must_hold, facts);
             let counts = member.state == MemberState::Normal && !received.is_empty();
             counts.then(|| format!("{} received {received} after the candidate was chosen", member.address))
         })
     }
 
     pub(super) fn start_ackers(&mut self, context: &Context<'_>) -> Vec<Effect> {
-        let decision = self.decided();
+        let decision = self.current_decision();
         let Some(acks) = decision.semi_sync_acks.filter(|_| !is_injected(Mutant::AckersAfterWritable)) else {
             return self.start_commit(context);
         };
         self.enter(Stage::Ackers, context.now_ms);
         self.touched.insert(decision.candidate.server.clone());
         // Ackers that were being pointed at an earlier candidate do not count.
-        self.running.retain(|_, r| !matches!(r.purpose, Purpose::Acker | Purpose::SemiSyncSource));
+        self.running.retain(|_, r| !matches!(r.purpose, StepPurpose::Acker | StepPurpose::SemiSyncSource));
         (self.ackers.connected, self.ackers.source_enabled, self.ackers.source_enable_sent) =
             (0, false, true);
         let mut effects = vec![self.run(
-            Purpose::SemiSyncSource,
+            StepPurpose::SemiSyncSource,
             decision.candidate.clone(),
             Action::EnableSemiSyncSource { acks },
-            self.in_pause(QUICK_MS, context),
+            self.cap_to_write_pause(SHORT_TIMEOUT_MS, context),
         )];
         effects.extend(self.point_ackers(context));
         effects
@@ -76,31 +80,34 @@ impl Machine {
 
     /// Points the ackers at the candidate, except those for which that step is already running.
     pub(super) fn point_ackers(&mut self, context: &Context<'_>) -> Vec<Effect> {
-        let (decision, mut effects) = (self.decided(), Vec::new());
+        let (decision, mut effects) = (self.current_decision(), Vec::new());
         for acker in decision.ackers.clone() {
             let mut running = self.running.values();
-            if running.any(|r| r.purpose == Purpose::Acker && r.step.target.server == acker.target.server) {
+            if running.any(|r| r.purpose == StepPurpose::Acker && r.step.target.server == acker.target.server)
+            {
                 continue;
             }
             self.touched.insert(acker.target.server.clone());
             let action = self.point_at(&decision.candidate, &acker.channel, Some(true), None);
             let actions =
                 decision.preparations(&acker.target.server, &acker.channel).into_iter().chain([action]);
-            let actions = actions.map(|action| (action, self.in_pause(POINT_MS, context))).collect();
-            effects.push(self.run_each(Purpose::Acker, acker.target, actions));
+            let actions =
+                actions.map(|action| (action, self.cap_to_write_pause(POINT_TIMEOUT_MS, context))).collect();
+            effects.push(self.run_in_order(StepPurpose::Acker, acker.target, actions));
         }
         effects
     }
 
-    pub(super) fn acker_ended(
+    pub(super) fn on_acker_step_ended(
         &mut self,
-        purpose: Purpose,
+        purpose: StepPurpose,
         acker: &Target,
         end: StepEnd,
         context: &Context<'_>,
     ) -> Vec<Effect> {
-        let acker_facts = end.facts().filter(|_| purpose == Purpose::Acker && self.stage == Stage::Ackers);
-        if let Some(received) = acker_facts.and_then(|facts| self.received_since(acker, facts)) {
+        let acker_facts =
+            end.facts().filter(|_| purpose == StepPurpose::Acker && self.stage == Stage::Ackers);
+        if let Some(received) = acker_facts.and_then(|facts| self.received_since_decision(acker, facts)) {
             let why = format!(
                 "{} received {received} after its IO thread was stopped: it has restarted, and the \
                  old primary is alive",
@@ -110,29 +117,32 @@ impl Machine {
         }
         if end.is_done() {
             match purpose {
-                Purpose::SemiSyncSource => self.ackers.source_enabled = true,
+                StepPurpose::SemiSyncSource => self.ackers.source_enabled = true,
                 _ => self.ackers.connected += 1,
             }
         }
         if self.stage != Stage::Ackers {
             return Vec::new();
         }
-        let needed = self.decided().semi_sync_acks.unwrap_or(0);
+        let needed = self.current_decision().semi_sync_acks.unwrap_or(0);
         if self.ackers.source_enabled && self.ackers.connected >= needed {
-            return self.ackers_settled(context);
+            return self.maybe_finish_ackers(context);
         }
-        let waiting = self.waiting_for(Purpose::Acker) || self.waiting_for(Purpose::SemiSyncSource);
+        let waiting = self.is_running(StepPurpose::Acker) || self.is_running(StepPurpose::SemiSyncSource);
         match waiting {
             true => Vec::new(),
             false => {
-                let why = format!("{} ({end})", self.too_few_follow(&self.decided().candidate.address));
+                let why = format!(
+                    "{} ({end})",
+                    self.describe_missing_ackers(&self.current_decision().candidate.address)
+                );
                 self.start_undo(why, context)
             }
         }
     }
 
-    pub(super) fn too_few_follow(&self, candidate: &Address) -> String {
-        let needed = self.decided().semi_sync_acks.unwrap_or(0);
+    pub(super) fn describe_missing_ackers(&self, candidate: &Address) -> String {
+        let needed = self.current_decision().semi_sync_acks.unwrap_or(0);
         match self.ackers.source_enabled {
             true => format!(
                 "{} of {needed} required semi-sync replicas are connected to {candidate}",
@@ -147,13 +157,13 @@ impl Machine {
     /// After a long drain the remaining ackers get a short wait too, because one may have restarted
     /// meanwhile. While the old primary is back, all their steps must end, because a restarted acker would be
     /// acknowledging its writes right now.
-    pub(super) fn ackers_settled(&mut self, context: &Context<'_>) -> Vec<Effect> {
-        let needed = self.decided().semi_sync_acks.unwrap_or(0);
+    pub(super) fn maybe_finish_ackers(&mut self, context: &Context<'_>) -> Vec<Effect> {
+        let needed = self.current_decision().semi_sync_acks.unwrap_or(0);
         let enough = self.ackers.source_enabled && self.ackers.connected >= needed;
         let drained_long = self.stage_entered_ms.saturating_sub(self.decided_ms) >= LONG_DRAIN_MS;
-        let in_time = context.now_ms.saturating_sub(self.stage_entered_ms) < ACKERS_APART_MS;
+        let in_time = context.now_ms.saturating_sub(self.stage_entered_ms) < REMAINING_ACKERS_WAIT_MS;
         let wait_for_all = drained_long && in_time || self.old_primary_is_back(context);
-        match enough && !(wait_for_all && self.waiting_for(Purpose::Acker)) {
+        match enough && !(wait_for_all && self.is_running(StepPurpose::Acker)) {
             true => self.start_commit(context),
             false => Vec::new(),
         }
@@ -171,19 +181,22 @@ impl Machine {
         let logged = context.state.verdicts.get(cluster).into_iter().flat_map(|by_node| by_node.values());
         let verdicts: Vec<DatedVerdict> =
             logged.map(|verdict| DatedVerdict { verdict: verdict.clone(), age_ms: 0 }).collect();
-        agreement::is_over(&context.state.question(cluster, *epoch, &old_primary.server), &verdicts)
+        agreement::is_healthy_again(
+            &context.state.vote_context(cluster, *epoch, &old_primary.server),
+            &verdicts,
+        )
     }
 
     /// Returns the transactions that an acker has received since the decision and that the candidate lacks. A
     /// server that restarts starts its receiver automatically, and then acknowledges commits of an old
     /// primary that has come back (P6).
-    pub(super) fn received_since(&self, acker: &Target, current: &ServerFacts) -> Option<GtidSet> {
-        let decision = self.decided();
+    pub(super) fn received_since_decision(&self, acker: &Target, current: &ServerFacts) -> Option<GtidSet> {
+        let decision = self.current_decision();
         if self.is_switchover() || self.recovery.waived.contains(&Waiver::Loss) {
             return None;
         }
         let before = self.inputs.facts.get(&acker.server)?;
-        let received = beyond(&decision, &before.in_hand(), current);
+        let received = unexpected_transactions(&decision, &before.executed_or_received(), current);
         (!received.is_empty()).then_some(received)
     }
 }
@@ -193,10 +206,10 @@ impl Machine {
 /// Transactions written by the server itself or by the candidate are excluded. So, on MariaDB, are those
 /// below a known position: MariaDB reports only the last received GTID of a domain, and earlier ones appear
 /// when they are applied.
-fn beyond(decision: &Decision, known: &GtidSet, facts: &ServerFacts) -> GtidSet {
-    let held = facts.in_hand();
+fn unexpected_transactions(decision: &Decision, known: &GtidSet, facts: &ServerFacts) -> GtidSet {
+    let held = facts.executed_or_received();
     let own = [&facts.identity, &decision.candidate.identity].map(|identity| held.written_by(identity));
-    let passed = [&decision.must_hold, known].map(|known| held.passed_at(known));
+    let passed = [&decision.must_hold, known].map(|known| held.at_or_before(known));
     let known = [&decision.must_hold, &decision.lost, known].into_iter().chain(&own).chain(&passed);
     known.fold(held.clone(), |rest, known| rest.subtract(known))
 }

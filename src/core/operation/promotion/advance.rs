@@ -2,7 +2,9 @@
 
 use crate::{
     core::{
-        operation::promotion::{Context, Effect, Event, Machine, Purpose, Running, Stage, stalled},
+        operation::promotion::{
+            Context, Effect, Event, PromotionMachine, RunningStep, Stage, StepPurpose, stalled,
+        },
         replicated::{
             Outcome,
             recovery::{Phase, StepRecord},
@@ -13,7 +15,7 @@ use crate::{
     mutant::{Mutant, is_injected},
 };
 
-impl Machine {
+impl PromotionMachine {
     /// Handles one event and returns the effects that the driver must carry out.
     pub fn advance(&mut self, event: Event, context: &Context<'_>) -> Vec<Effect> {
         if self.stage == Stage::Over {
@@ -21,12 +23,12 @@ impl Machine {
         }
         match event {
             Event::Begin { resumed } => self.begin(resumed, context),
-            Event::StepEnded { id, end, began_ms } => self.step_ended(id, end, began_ms, context),
-            Event::FenceEnded { node, end } => self.fence_ended(node, end, context),
-            Event::Committed { outcome } => self.committed(outcome, context),
-            Event::PrimaryAnswers { how } => self.primary_answers(how, context),
-            Event::Cancel { why } => self.cancelled(why, context),
-            Event::Tick => self.tick(context),
+            Event::StepEnded { id, end, began_ms } => self.on_step_ended(id, end, began_ms, context),
+            Event::FenceEnded { node, end } => self.on_fence_ended(node, end, context),
+            Event::Committed { outcome } => self.on_committed(outcome, context),
+            Event::PrimaryAnswers { how } => self.on_old_primary_responds(how, context),
+            Event::Cancel { why } => self.on_cancel(why, context),
+            Event::Tick => self.on_tick(context),
         }
     }
 
@@ -35,15 +37,15 @@ impl Machine {
         self.resumed = resumed;
         self.inputs = context.known.clone();
         if resumed || self.recovery.supersedes.is_some() {
-            self.fences.inherited();
+            self.fences.assume_earlier_fences();
             // A rollback must also cover every replica that the earlier leader or recovery may have changed.
             self.touched = self.recovery.revoked.iter().map(|r| r.target.server.clone()).collect();
         }
         match resumed {
             true => self.start_clear(context),
-            false => match self.touched_by_others(context) {
-                targets if targets.is_empty() => self.start_work(context),
-                targets => self.clear(targets, context),
+            false => match self.replicas_used_by_other_nodes(context) {
+                targets if targets.is_empty() => self.start_from_phase(context),
+                targets => self.clear_sessions(targets, context),
             },
         }
     }
@@ -51,21 +53,21 @@ impl Machine {
     /// Returns the replicas on which another node's late statement could restart a receiver that this
     /// recovery stops. That node may have been rolling back the superseded recovery, or restarting a canary
     /// replica.
-    fn touched_by_others(&self, context: &Context<'_>) -> Vec<Target> {
+    fn replicas_used_by_other_nodes(&self, context: &Context<'_>) -> Vec<Target> {
         let superseding = self.recovery.supersedes.is_some();
         let undone = self.recovery.revoked.iter().filter(|_| superseding).map(|r| r.target.clone());
-        undone.chain(self.foreign_witness(context)).collect()
+        undone.chain(self.other_leaders_canary(context)).collect()
     }
 
     /// Returns the canary replica if another leader began its restart and the result is still unknown.
-    fn foreign_witness(&self, context: &Context<'_>) -> Option<Target> {
+    fn other_leaders_canary(&self, context: &Context<'_>) -> Option<Target> {
         let cluster = context.state.clusters.get(&self.recovery.cluster)?;
         let canary = cluster.witness.as_ref().filter(|w| w.owner != self.recovery.owner && !w.settled)?;
         Some(canary.target.clone())
     }
 
     /// Enters the stage that corresponds to the recovery's committed phase.
-    pub(super) fn start_work(&mut self, context: &Context<'_>) -> Vec<Effect> {
+    pub(super) fn start_from_phase(&mut self, context: &Context<'_>) -> Vec<Effect> {
         let undoable = self.recovery.phase < Phase::Intent;
         // A recovery whose rollback has begun never goes forward again.
         let rollback_reason = self.recovery.undo.as_ref().map(|undo| undo.why.clone());
@@ -77,37 +79,39 @@ impl Machine {
             (Phase::Started | Phase::Decided, true) => self.start_fence(context),
             (Phase::Intent, _) => self.start_commit(context),
             (Phase::Published, _) => self.start_repoint(context),
-            (Phase::Ended, _) => self.over(),
+            (Phase::Ended, _) => self.stop(),
         }
     }
 
-    fn step_ended(&mut self, id: u32, end: StepEnd, began_ms: u64, context: &Context<'_>) -> Vec<Effect> {
+    fn on_step_ended(&mut self, id: u32, end: StepEnd, began_ms: u64, context: &Context<'_>) -> Vec<Effect> {
         let Some(running) = self.running.remove(&id) else {
             return Vec::new();
         };
         match running.purpose {
-            Purpose::Reopen => return self.reopen_ended(&running.step, end, began_ms, context),
-            Purpose::Undo => return self.undo_ended(&running.step, &end, began_ms, context),
+            Purpose::UnfenceOldPrimary => {
+                return self.on_unfence_step_ended(&running.step, end, began_ms, context);
+            }
+            StepPurpose::Undo => return self.on_undo_step_ended(&running.step, &end, began_ms, context),
             _ => {}
         }
-        if running.purpose == Purpose::Fence {
-            self.fences.ended(context.node, &end);
+        if running.purpose == StepPurpose::Fence {
+            self.fences.on_fence_ended(context.node, &end);
         }
-        let record = self.record_news(&running, &end, began_ms, context);
+        let record = self.record_unless_repeated(&running, &end, began_ms, context);
         let server = running.step.target.server.clone();
         // Continue even if `SkipPurged` failed. Pointing the replica shows whether the skip was needed.
         let may_continue = end.is_done() || matches!(running.step.action, Action::SkipPurged { .. });
-        if may_continue && !running.then.is_empty() {
-            let next = self.run_each(running.purpose, running.step.target, running.then);
+        if may_continue && !running.remaining_actions.is_empty() {
+            let next = self.run_in_order(running.purpose, running.step.target, running.remaining_actions);
             return [next].into_iter().chain(record).collect();
         }
-        if running.purpose != Purpose::CatchUp {
-            self.inputs.hear_of_opening(&server, &end);
+        if running.purpose != StepPurpose::CatchUp {
+            self.inputs.record_lock_check(&server, &end);
         }
         let mut effects = match running.purpose {
-            Purpose::Clear => self.clear_ended(&server, &end, context),
-            Purpose::Revoke | Purpose::Read => {
-                let revoked = running.purpose == Purpose::Revoke;
+            StepPurpose::Clear => self.on_clear_ended(&server, &end, context),
+            StepPurpose::Revoke | StepPurpose::Read => {
+                let revoked = running.purpose == StepPurpose::Revoke;
                 self.note_late_stop(context);
                 // Readings taken while waiting in `Drain` are not stored, because later readings are compared
                 // with the first one.
@@ -116,20 +120,22 @@ impl Machine {
                 }
                 self.maybe_decide(context)
             }
-            Purpose::Fence => self.switchover_fence_ended(&running.step, end, context),
-            Purpose::KillWriters => self.retry_fence(context),
-            Purpose::Drain => self.drain_ended(end, context),
-            Purpose::CatchUp => self.catch_up_ended(&running.step, &end, context),
-            Purpose::Acker | Purpose::SemiSyncSource => {
-                self.acker_ended(running.purpose, &running.step.target, end, context)
+            StepPurpose::Fence => self.on_switchover_fence_ended(&running.step, end, context),
+            StepPurpose::KillWriters => self.retry_fence(context),
+            StepPurpose::Drain => self.on_drain_ended(end, context),
+            StepPurpose::CatchUp => self.on_catch_up_step_ended(&running.step, &end, context),
+            StepPurpose::Acker | StepPurpose::SemiSyncSource => {
+                self.on_acker_step_ended(running.purpose, &running.step.target, end, context)
             }
-            Purpose::Detach => self.detach_ended(end, context),
-            Purpose::Writable => self.writable_ended(end, context),
-            Purpose::Verify => self.verify_ended(end, context),
-            Purpose::Close => self.close_ended(end, context),
-            Purpose::Forget => self.forget_ended(&end, context),
-            Purpose::Repoint => self.repoint_ended(&server, &running.step.action, end, context),
-            Purpose::Undo | Purpose::Reopen => unreachable!("rollback steps are handled above"),
+            StepPurpose::Detach => self.on_detach_ended(end, context),
+            StepPurpose::Writable => self.on_writable_ended(end, context),
+            StepPurpose::Verify => self.on_verify_ended(end, context),
+            Purpose::MakeCandidateReadOnly => self.on_candidate_read_only(end, context),
+            Purpose::RemoveOldChannel => self.on_old_channel_removal_ended(&end, context),
+            StepPurpose::Repoint => self.on_repoint_step_ended(&server, &running.step.action, end, context),
+            StepPurpose::Undo | Purpose::UnfenceOldPrimary => {
+                unreachable!("rollback steps are handled above")
+            }
         };
         effects.extend(record);
         effects
@@ -137,27 +143,31 @@ impl Machine {
 
     /// Returns the history record for a step, unless it only repeats the last result seen while waiting for
     /// the candidate.
-    fn record_news(
+    fn record_unless_repeated(
         &mut self,
-        running: &Running,
+        running: &RunningStep,
         end: &StepEnd,
         began_ms: u64,
         context: &Context<'_>,
     ) -> Option<Effect> {
-        if running.purpose == Purpose::CatchUp && running.step.action == Action::ReadFacts && end.is_done() {
+        if running.purpose == StepPurpose::CatchUp
+            && running.step.action == Action::ReadFacts
+            && end.is_done()
+        {
             // This read only checks that the donor still responds, between two waits for the candidate.
             return None;
         }
-        let repeats = matches!(running.purpose, Purpose::Drain | Purpose::Read | Purpose::CatchUp);
+        let repeats =
+            matches!(running.purpose, StepPurpose::Drain | StepPurpose::Read | StepPurpose::CatchUp);
         let waiting = self.stage == Stage::Drain && repeats;
         let result = waiting.then(|| format!("{} {end}", running.step));
         let is_new = result.is_none() || result != self.drain.last_result;
         self.drain.last_result = result.or(self.drain.last_result.take());
-        is_new.then(|| Effect::Record(vec![self.record(context, &running.step, end, began_ms)]))
+        is_new.then(|| Effect::Record(vec![self.step_record(context, &running.step, end, began_ms)]))
     }
 
-    fn fence_ended(&mut self, node: u64, end: StepEnd, context: &Context<'_>) -> Vec<Effect> {
-        self.fences.ended(node, &end);
+    fn on_fence_ended(&mut self, node: u64, end: StepEnd, context: &Context<'_>) -> Vec<Effect> {
+        self.fences.on_fence_ended(node, &end);
         let record = self.record_fence(node, &end, context);
         self.fence_results.insert(node, end);
         let mut effects = match self.stage {
@@ -172,13 +182,13 @@ impl Machine {
     /// cannot block. Failed attempts are not recorded, because they are expected when the server is down.
     fn record_fence(&self, node: u64, end: &StepEnd, context: &Context<'_>) -> Option<Effect> {
         let step = Step::new(self.recovery.old_primary.clone(), Action::Fence);
-        let record = StepRecord { node, ..self.record(context, &step, end, self.stage_entered_ms) };
+        let record = StepRecord { node, ..self.step_record(context, &step, end, self.stage_entered_ms) };
         end.is_done().then(|| Effect::Record(vec![record]))
     }
 
-    fn committed(&mut self, outcome: Outcome, context: &Context<'_>) -> Vec<Effect> {
+    fn on_committed(&mut self, outcome: Outcome, context: &Context<'_>) -> Vec<Effect> {
         if let Outcome::Refused(refusal) = &outcome {
-            return self.proposal_refused(refusal.to_string(), context);
+            return self.on_proposal_refused(refusal.to_string(), context);
         }
         match self.stage {
             Stage::Decide => {
@@ -189,13 +199,13 @@ impl Machine {
                     false => self.start_drain(context),
                 }
             }
-            Stage::Drain => self.drain_next(context),
+            Stage::Drain => self.on_next_candidate_committed(context),
             // This is the commit of `TakeBack`. The intent was proposed earlier, so its commit always arrives
             // first.
             Stage::Commit | Stage::Writable | Stage::Verify
                 if self.commit.take_back_reason.is_some() && self.commit.intent_committed =>
             {
-                self.taken_back(context)
+                self.on_take_back_committed(context)
             }
             Stage::Commit => {
                 self.commit.intent_committed = true;
@@ -207,24 +217,24 @@ impl Machine {
             }
             Stage::Undo => {
                 self.undo.committed = true;
-                self.fences.given_up(context.now_ms);
+                self.fences.on_rollback_committed(context.now_ms);
                 self.maybe_finish_undo(context)
             }
-            Stage::Finish => self.over(),
+            Stage::Finish => self.stop(),
             _ => Vec::new(),
         }
     }
 
     /// Stops the machine after the log refused its command, normally because another leader now owns the
     /// recovery. Any rollback is left to the owner.
-    fn proposal_refused(&mut self, why: String, _context: &Context<'_>) -> Vec<Effect> {
+    fn on_proposal_refused(&mut self, why: String, _context: &Context<'_>) -> Vec<Effect> {
         self.undo.not_undone.push(why);
-        self.over()
+        self.stop()
     }
 
-    fn primary_answers(&mut self, evidence: String, context: &Context<'_>) -> Vec<Effect> {
+    fn on_old_primary_responds(&mut self, evidence: String, context: &Context<'_>) -> Vec<Effect> {
         if self.stage == Stage::Undo {
-            self.fences.hurry();
+            self.fences.skip_retry_delay();
             return self.maybe_finish_undo(context);
         }
         let clearing = matches!(self.stage, Stage::New | Stage::Clear);
@@ -245,7 +255,7 @@ impl Machine {
         )
     }
 
-    fn cancelled(&mut self, why: String, context: &Context<'_>) -> Vec<Effect> {
+    fn on_cancel(&mut self, why: String, context: &Context<'_>) -> Vec<Effect> {
         match self.stage {
             Stage::New | Stage::Clear => {
                 self.clear.cancel_pending = Some(why);
@@ -256,23 +266,23 @@ impl Machine {
         }
     }
 
-    fn tick(&mut self, context: &Context<'_>) -> Vec<Effect> {
-        if let Some(undo) = self.end_of_pause(context) {
+    fn on_tick(&mut self, context: &Context<'_>) -> Vec<Effect> {
+        if let Some(undo) = self.undo_if_write_pause_expired(context) {
             return undo;
         }
         match self.stage {
             Stage::Revoke => self.maybe_decide(context),
-            Stage::Drain => self.drain_again(context),
-            Stage::Ackers => self.ackers_settled(context),
+            Stage::Drain => self.retry_drain_if_due(context),
+            Stage::Ackers => self.maybe_finish_ackers(context),
             Stage::Commit | Stage::Writable | Stage::Verify => {
-                self.fence_again(context).into_iter().chain(self.try_again(context)).collect()
+                self.refence_if_due(context).into_iter().chain(self.retry_if_due(context)).collect()
             }
             Stage::Undo => self.maybe_finish_undo(context),
             _ => Vec::new(),
         }
     }
 
-    pub(super) fn over(&mut self) -> Vec<Effect> {
+    pub(super) fn stop(&mut self) -> Vec<Effect> {
         self.stage = Stage::Over;
         vec![Effect::Over]
     }

@@ -10,10 +10,12 @@
 
 use crate::{
     core::{
-        operation::promotion::{Context, Effect, Machine, Purpose, Stage, stages::QUICK_MS},
+        operation::promotion::{
+            Context, Effect, PromotionMachine, Stage, StepPurpose, stages::SHORT_TIMEOUT_MS,
+        },
         plan::choose,
         replicated::{Change, recovery::CatchUp},
-        step::{Action, Chore, Coordinates, Step, StepEnd},
+        step::{Action, Coordinates, ServerCommand, Step, StepEnd},
         structure::Target,
     },
     model::{
@@ -23,7 +25,7 @@ use crate::{
 };
 
 /// Timeout of a step that changes a channel. A donor that does not respond in this time counts as frozen.
-const STEP_MS: u64 = 5_000;
+const CHANNEL_STEP_TIMEOUT_MS: u64 = 5_000;
 /// How long the candidate may receive nothing from a responsive donor.
 const NO_PROGRESS_MS: u64 = 10_000;
 
@@ -31,7 +33,7 @@ const NO_PROGRESS_MS: u64 = 10_000;
 #[derive(Debug, Clone, Default)]
 pub(super) enum Progress {
     #[default]
-    NotBegun,
+    NotStarted,
     /// The donor and the candidate are being prepared.
     Preparing,
     /// The candidate replicates from the donor, and `read_position` has not changed since `since_ms`.
@@ -63,13 +65,13 @@ impl Failure {
         Self { why, donor_is_silent: false }
     }
 
-    fn of(step: &Step, end: &StepEnd, catch_up: &CatchUp) -> Self {
+    fn from_step(step: &Step, end: &StepEnd, catch_up: &CatchUp) -> Self {
         let donor_is_silent = step.target == catch_up.donor && matches!(end, StepEnd::Unknown { .. });
         Self { why: format!("{step} {end}"), donor_is_silent }
     }
 }
 
-impl Machine {
+impl PromotionMachine {
     /// Returns the catch-up of the current decision, unless it is done.
     pub(super) fn pending_catch_up(&self) -> Option<CatchUp> {
         let catch_up = self.decision.as_ref()?.catch_up()?;
@@ -82,15 +84,15 @@ impl Machine {
     }
 
     fn catch_up_step(&mut self, target: Target, action: Action) -> Vec<Effect> {
-        let deadline_ms = if action.changes() { STEP_MS } else { QUICK_MS };
-        vec![self.run(Purpose::CatchUp, target, action, deadline_ms)]
+        let deadline_ms = if action.changes() { CHANNEL_STEP_TIMEOUT_MS } else { SHORT_TIMEOUT_MS };
+        vec![self.run(StepPurpose::CatchUp, target, action, deadline_ms)]
     }
 
     fn apply_on(&mut self, target: Target, channel: String, catch_up: &CatchUp) -> Vec<Effect> {
         self.catch_up_step(target, Action::ApplyRelayLog { channel, until: catch_up.missing.clone() })
     }
 
-    pub(super) fn catch_up_ended(
+    pub(super) fn on_catch_up_step_ended(
         &mut self,
         step: &Step,
         end: &StepEnd,
@@ -99,23 +101,27 @@ impl Machine {
         let Some(catch_up) = self.pending_catch_up().filter(|_| self.stage == Stage::Drain) else {
             return Vec::new();
         };
-        let decision = self.decided();
+        let decision = self.current_decision();
         match (self.drain.catch_up.clone(), end.facts()) {
-            (Progress::NotBegun | Progress::Done, _) => Vec::new(),
-            (Progress::Preparing, Some(facts)) => self.prepared(&step.action, facts, &catch_up, context),
+            (Progress::NotStarted | Progress::Done, _) => Vec::new(),
+            (Progress::Preparing, Some(facts)) => {
+                self.on_preparation_done(&step.action, facts, &catch_up, context)
+            }
             (Progress::Preparing, None) => {
-                self.abandon(Failure::of(step, end, &catch_up), &catch_up, context)
+                self.abandon(Failure::from_step(step, end, &catch_up), &catch_up, context)
             }
             (Progress::Fetching { .. }, Some(facts)) if step.target == decision.candidate => {
-                self.candidate_read(facts, &catch_up, context)
+                self.on_candidate_read(facts, &catch_up, context)
             }
             // The donor responds, although the candidate has received nothing new.
             (Progress::Fetching { .. }, Some(_)) => {
                 self.apply_on(decision.candidate, decision.channel, &catch_up)
             }
-            (Progress::Fetching { .. }, None) => self.stop_fetching(Some(Failure::of(step, end, &catch_up))),
+            (Progress::Fetching { .. }, None) => {
+                self.stop_fetching(Some(Failure::from_step(step, end, &catch_up)))
+            }
             (Progress::Stopping { failure }, Some(facts)) => {
-                self.fetching_stopped(facts, failure, &catch_up, context)
+                self.on_fetching_stopped(facts, failure, &catch_up, context)
             }
             (Progress::Stopping { .. }, None) => {
                 let why = format!("{} failed during its catch-up ({step} {end})", decision.candidate.address);
@@ -128,7 +134,7 @@ impl Machine {
     }
 
     /// Runs the step that follows `done`, up to pointing the candidate at the donor.
-    fn prepared(
+    fn on_preparation_done(
         &mut self,
         done: &Action,
         facts: &ServerFacts,
@@ -136,7 +142,7 @@ impl Machine {
         context: &Context<'_>,
     ) -> Vec<Effect> {
         let (decision, donor, channel) =
-            (self.decided(), catch_up.donor.clone(), catch_up.donor_channel.clone());
+            (self.current_decision(), catch_up.donor.clone(), catch_up.donor_channel.clone());
         match (done, catch_up.restore_delay_s) {
             (Action::ApplyRelayLog { .. }, _) if !facts.executed.contains(&catch_up.missing) => {
                 match self.overdue(&donor, context) {
@@ -150,7 +156,7 @@ impl Machine {
             (Action::ApplyRelayLog { .. } | Action::RestoreDelay { .. }, _)
                 if !catch_up.skipped.is_empty() =>
             {
-                let skip = Chore::CommitEmpty { set: catch_up.skipped.clone() };
+                let skip = ServerCommand::CommitEmpty { set: catch_up.skipped.clone() };
                 self.catch_up_step(decision.candidate, Action::Tend(skip))
             }
             _ => {
@@ -162,20 +168,20 @@ impl Machine {
     }
 
     /// Handles a reading of the candidate while it replicates from the donor.
-    fn candidate_read(
+    fn on_candidate_read(
         &mut self,
         facts: &ServerFacts,
         catch_up: &CatchUp,
         context: &Context<'_>,
     ) -> Vec<Effect> {
-        let decision = self.decided();
+        let decision = self.current_decision();
         if facts.executed.contains(&catch_up.missing) {
             return self.stop_fetching(None);
         }
         if let Some(failure) = self.overdue(&decision.candidate, context) {
             return self.stop_fetching(Some(failure));
         }
-        if facts.in_hand().contains(&catch_up.missing.position()) {
+        if facts.executed_or_received().contains(&catch_up.missing.position()) {
             return self.apply_on(decision.candidate, decision.channel, catch_up);
         }
         let channel = facts.channel(&decision.channel);
@@ -217,11 +223,11 @@ impl Machine {
     /// Stops the candidate's receiver. The donor will replicate from the candidate, and the two must not form a loop.
     fn stop_fetching(&mut self, failure: Option<Failure>) -> Vec<Effect> {
         self.drain.catch_up = Progress::Stopping { failure };
-        let decision = self.decided();
+        let decision = self.current_decision();
         self.catch_up_step(decision.candidate, Action::StopReceiver { channel: decision.channel })
     }
 
-    fn fetching_stopped(
+    fn on_fetching_stopped(
         &mut self,
         facts: &ServerFacts,
         failure: Option<Failure>,
@@ -229,7 +235,7 @@ impl Machine {
         context: &Context<'_>,
     ) -> Vec<Effect> {
         let can_apply = facts.channels.iter().all(|channel| channel.applier_error.is_none());
-        let has_all = can_apply && facts.in_hand().contains(&catch_up.missing.position());
+        let has_all = can_apply && facts.executed_or_received().contains(&catch_up.missing.position());
         match failure.filter(|_| !has_all) {
             None => {
                 self.drain.catch_up = Progress::Done;
@@ -263,7 +269,7 @@ impl Machine {
             Some(facts) => self.inputs.facts.insert(donor.server.clone(), facts.clone()),
             None => self.inputs.facts.remove(&donor.server),
         };
-        let mut before = self.decided();
+        let mut before = self.current_decision();
         if let Some(last) = before.special.catch_ups.last_mut() {
             last.abandoned = Some(why.clone());
         }

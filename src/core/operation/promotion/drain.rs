@@ -8,7 +8,8 @@
 use crate::{
     core::{
         operation::promotion::{
-            Context, Effect, Machine, Purpose, Stage, catch_up::Progress, stages::QUICK_MS,
+            Context, Effect, PromotionMachine, Stage, StepPurpose, catch_up::Progress,
+            stages::SHORT_TIMEOUT_MS,
         },
         plan::next_candidate,
         replicated::{
@@ -21,11 +22,11 @@ use crate::{
 };
 
 /// Delay before retrying a drain that was refused, for example because the applier is broken.
-const AGAIN_MS: u64 = 1_000;
+const DRAIN_RETRY_MS: u64 = 1_000;
 /// Polling interval for a candidate that is blocked by a lock.
-const HELD_AGAIN_MS: u64 = 50;
+const BLOCKED_CANDIDATE_POLL_MS: u64 = 50;
 /// Polling interval for the other replicas that are blocked by a lock.
-const OTHERS_AGAIN_MS: u64 = 1_000;
+const BLOCKED_REPLICAS_POLL_MS: u64 = 1_000;
 
 /// The state of the `Drain` stage.
 #[derive(Debug, Clone, Default)]
@@ -41,7 +42,7 @@ pub(super) struct DrainState {
     pub(super) last_result: Option<String>,
 }
 
-impl Machine {
+impl PromotionMachine {
     pub(super) fn start_drain(&mut self, context: &Context<'_>) -> Vec<Effect> {
         self.enter(Stage::Drain, context.now_ms);
         vec![self.drain_step(context)]
@@ -49,26 +50,27 @@ impl Machine {
 
     pub(super) fn drain_step(&mut self, context: &Context<'_>) -> Effect {
         self.drain.retry_at_ms = None;
-        let decision = self.decided();
-        let deadline = self.in_pause(self.policy.drain_deadline_ms, context);
+        let decision = self.current_decision();
+        let deadline = self.cap_to_write_pause(self.policy.drain_deadline_ms, context);
         let until = match self.pending_catch_up() {
             Some(_) => decision.held_without_catch_up(),
             None => decision.must_hold.clone(),
         };
         let action = Action::Drain { channel: decision.channel.clone(), until };
-        self.run(Purpose::Drain, decision.candidate, action, deadline)
+        self.run(StepPurpose::Drain, decision.candidate, action, deadline)
     }
 
-    pub(super) fn drain_ended(&mut self, end: StepEnd, context: &Context<'_>) -> Vec<Effect> {
+    pub(super) fn on_drain_ended(&mut self, end: StepEnd, context: &Context<'_>) -> Vec<Effect> {
         if self.stage != Stage::Drain {
             return Vec::new();
         }
-        let candidate = self.decided().candidate;
+        let candidate = self.current_decision().candidate;
         let blocked_by = self.inputs.held_off.get(&candidate.server).cloned();
         if end.is_done() {
             // An earlier leader may have finished the catch-up.
-            let holds_all =
-                || end.facts().is_some_and(|facts| facts.executed.contains(&self.decided().must_hold));
+            let holds_all = || {
+                end.facts().is_some_and(|facts| facts.executed.contains(&self.current_decision().must_hold))
+            };
             let catch_up = self.pending_catch_up().filter(|_| !holds_all());
             return match (blocked_by, catch_up) {
                 (None, None) => self.start_ackers(context),
@@ -89,13 +91,13 @@ impl Machine {
         let why =
             format!("it did not apply its relay log within {} ms ({end})", self.policy.drain_deadline_ms);
         if (self.policy.drain_policy == DrainPolicy::NextCandidate || blocked_by.is_some())
-            && let Some(next) = self.propose_next(why, context)
+            && let Some(next) = self.propose_next_candidate(why, context)
         {
             return vec![next];
         }
         match end {
             StepEnd::Refused { .. } => {
-                self.drain.retry_at_ms = Some(context.now_ms + AGAIN_MS);
+                self.drain.retry_at_ms = Some(context.now_ms + DRAIN_RETRY_MS);
                 Vec::new()
             }
             _ => vec![self.drain_step(context)],
@@ -110,36 +112,38 @@ impl Machine {
             _ => self.policy.drain_max_ms,
         };
         if !self.is_switchover() {
-            if let Some(next) = self.propose_next(why.to_owned(), context) {
+            if let Some(next) = self.propose_next_candidate(why.to_owned(), context) {
                 return vec![next];
             }
             if waited >= limit_ms {
-                let candidate = self.decided().candidate.address;
+                let candidate = self.current_decision().candidate.address;
                 let why = format!("{candidate} still cannot be made writable after {waited} ms: {why}");
                 return self.start_undo(why, context);
             }
         }
-        self.drain.retry_at_ms = Some(context.now_ms + HELD_AGAIN_MS);
-        self.ask_others(context)
+        self.drain.retry_at_ms = Some(context.now_ms + BLOCKED_CANDIDATE_POLL_MS);
+        self.poll_blocked_replicas(context)
     }
 
     /// Polls the other replicas that were blocked by a lock, so that the first to be unblocked is promoted.
-    fn ask_others(&mut self, context: &Context<'_>) -> Vec<Effect> {
+    fn poll_blocked_replicas(&mut self, context: &Context<'_>) -> Vec<Effect> {
         if self.is_switchover()
             || context.now_ms < self.drain.recheck_blocked_at_ms
-            || self.waiting_for(Purpose::Read)
+            || self.is_running(StepPurpose::Read)
         {
             return Vec::new();
         }
-        self.drain.recheck_blocked_at_ms = context.now_ms + OTHERS_AGAIN_MS;
-        let candidate = self.decided().candidate.server;
+        self.drain.recheck_blocked_at_ms = context.now_ms + BLOCKED_REPLICAS_POLL_MS;
+        let candidate = self.current_decision().candidate.server;
         let blocked: Vec<ServerId> =
             self.inputs.held_off.keys().filter(|s| **s != candidate).cloned().collect();
         let others = self.recovery.revoked.clone().into_iter().filter(|r| blocked.contains(&r.target.server));
-        others.map(|other| self.run(Purpose::Read, other.target, Action::ReadFacts, QUICK_MS)).collect()
+        others
+            .map(|other| self.run(StepPurpose::Read, other.target, Action::ReadFacts, SHORT_TIMEOUT_MS))
+            .collect()
     }
 
-    pub(super) fn drain_again(&mut self, context: &Context<'_>) -> Vec<Effect> {
+    pub(super) fn retry_drain_if_due(&mut self, context: &Context<'_>) -> Vec<Effect> {
         match self.drain.retry_at_ms.is_some_and(|at| context.now_ms >= at) {
             true => vec![self.drain_step(context)],
             false => Vec::new(),
@@ -149,7 +153,7 @@ impl Machine {
     // ---- Replacing the candidate with one that has the same transactions.
 
     /// Proposes another candidate. Returns `None` if no other replica is eligible.
-    pub(super) fn propose_next(&mut self, why: String, context: &Context<'_>) -> Option<Effect> {
+    pub(super) fn propose_next_candidate(&mut self, why: String, context: &Context<'_>) -> Option<Effect> {
         // Choose relative to this machine's current decision, which equals the committed one.
         self.recovery.decision = self.decision.clone();
         let decision = next_candidate::choose(context.state, &self.recovery, &self.inputs, &why).ok()?;
@@ -162,13 +166,13 @@ impl Machine {
     }
 
     /// Starts to drain the next candidate, now that its decision is committed.
-    pub(super) fn drain_next(&mut self, context: &Context<'_>) -> Vec<Effect> {
+    pub(super) fn on_next_candidate_committed(&mut self, context: &Context<'_>) -> Vec<Effect> {
         let Some((next, why)) = self.drain.next_candidate.take() else { return Vec::new() };
-        let before = self.decided();
+        let before = self.current_decision();
         if !next.abandons_catch_up_of(&before) {
             self.recovery.passed_over.push(PassedOver { server: before.candidate.server, why });
         }
-        (self.decision, self.drain.catch_up) = (Some(next), Progress::NotBegun);
+        (self.decision, self.drain.catch_up) = (Some(next), Progress::NotStarted);
         vec![self.drain_step(context)]
     }
 }

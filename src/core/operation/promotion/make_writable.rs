@@ -10,7 +10,9 @@ use std::collections::BTreeSet;
 
 use crate::{
     core::{
-        operation::promotion::{Context, Effect, Machine, Purpose, Stage, stages::QUICK_MS},
+        operation::promotion::{
+            Context, Effect, PromotionMachine, Stage, StepPurpose, stages::SHORT_TIMEOUT_MS,
+        },
         replicated::{
             Change,
             command::TAKE_BACK_LEVEL,
@@ -23,17 +25,17 @@ use crate::{
 };
 
 /// Attempts per step before the candidate is made read-only again.
-const TRIES: u32 = 5;
+const MAX_ATTEMPTS: u32 = 5;
 /// Delay between attempts.
-const AGAIN_MS: u64 = 50;
+const RETRY_DELAY_MS: u64 = 50;
 /// Delay before the promotion of the only candidate is started again.
-const ANEW_MS: u64 = 1_000;
+const SOLE_CANDIDATE_RETRY_MS: u64 = 1_000;
 /// Interval between fences of an unreachable old primary while these stages last.
-const FENCE_AGAIN_MS: u64 = 250;
+const REFENCE_INTERVAL_MS: u64 = 250;
 /// Timeout for detaching the candidate, which includes deleting its relay log.
-const DETACH_MS: u64 = QUICK_MS + 5_000;
+const DETACH_TIMEOUT_MS: u64 = SHORT_TIMEOUT_MS + 5_000;
 /// How long running statements may delay making the candidate read-only again.
-const CLOSE_LOCK_WAIT_S: u64 = 1;
+const READ_ONLY_LOCK_WAIT_S: u64 = 1;
 
 /// The state of the `Commit` stage and of `Writable` and `Verify`, which share its retries.
 #[derive(Debug, Clone, Default)]
@@ -63,14 +65,14 @@ impl CommitState {
     }
 }
 
-impl Machine {
+impl PromotionMachine {
     // ---- Commit: record the intent and detach the candidate, in parallel.
 
     pub(super) fn start_commit(&mut self, context: &Context<'_>) -> Vec<Effect> {
         self.enter(Stage::Commit, context.now_ms);
         self.commit.failed_attempts = 0;
-        self.commit.refence_at_ms = context.now_ms + FENCE_AGAIN_MS;
-        self.touched.insert(self.decided().candidate.server);
+        self.commit.refence_at_ms = context.now_ms + REFENCE_INTERVAL_MS;
+        self.touched.insert(self.current_decision().candidate.server);
         let mut effects = Vec::new();
         if !self.commit.intent_committed {
             effects.push(Effect::Propose(Change::RecordIntent { recovery: self.recovery.id }));
@@ -80,12 +82,12 @@ impl Machine {
     }
 
     fn detach_step(&mut self) -> Effect {
-        let decision = self.decided();
+        let decision = self.current_decision();
         let action = Action::Detach { channel: decision.channel.clone(), until: decision.must_hold.clone() };
-        self.run(Purpose::Detach, decision.candidate, action, DETACH_MS)
+        self.run(StepPurpose::Detach, decision.candidate, action, DETACH_TIMEOUT_MS)
     }
 
-    pub(super) fn detach_ended(&mut self, end: StepEnd, context: &Context<'_>) -> Vec<Effect> {
+    pub(super) fn on_detach_ended(&mut self, end: StepEnd, context: &Context<'_>) -> Vec<Effect> {
         if self.stage != Stage::Commit {
             return Vec::new();
         }
@@ -94,7 +96,10 @@ impl Machine {
             self.repoint.old_channel_removed = end.facts().is_some_and(|facts| facts.channels.is_empty());
             return self.maybe_promote(context);
         }
-        self.failed_try(format!("the candidate could not be detached from the old primary: {end}"), context)
+        self.on_attempt_failed(
+            format!("the candidate could not be detached from the old primary: {end}"),
+            context,
+        )
     }
 
     pub(super) fn maybe_promote(&mut self, context: &Context<'_>) -> Vec<Effect> {
@@ -107,14 +112,15 @@ impl Machine {
     }
 
     fn writable_step(&mut self) -> Effect {
-        let candidate = self.decided().candidate;
-        let must_hold = self.decided().must_hold;
-        self.run(Purpose::Writable, candidate, Action::MakeWritable { must_hold }, QUICK_MS)
+        let candidate = self.current_decision().candidate;
+        let must_hold = self.current_decision().must_hold;
+        self.run(StepPurpose::Writable, candidate, Action::MakeWritable { must_hold }, SHORT_TIMEOUT_MS)
     }
 
-    pub(super) fn writable_ended(&mut self, end: StepEnd, context: &Context<'_>) -> Vec<Effect> {
+    pub(super) fn on_writable_ended(&mut self, end: StepEnd, context: &Context<'_>) -> Vec<Effect> {
         if !end.is_done() {
-            return self.failed_try(format!("the candidate could not be made writable: {end}"), context);
+            return self
+                .on_attempt_failed(format!("the candidate could not be made writable: {end}"), context);
         }
         if !self.policy.verify_by_write {
             return self.start_publish(context);
@@ -125,14 +131,14 @@ impl Machine {
     }
 
     fn verify_step(&mut self) -> Effect {
-        let candidate = self.decided().candidate;
+        let candidate = self.current_decision().candidate;
         let action =
             Action::VerifyWrite { recovery: self.recovery.id.to_string(), epoch: self.recovery.epoch + 1 };
-        self.run(Purpose::Verify, candidate, action, QUICK_MS)
+        self.run(StepPurpose::Verify, candidate, action, SHORT_TIMEOUT_MS)
     }
 
-    pub(super) fn verify_ended(&mut self, end: StepEnd, context: &Context<'_>) -> Vec<Effect> {
-        let must_hold = self.decided().must_hold;
+    pub(super) fn on_verify_ended(&mut self, end: StepEnd, context: &Context<'_>) -> Vec<Effect> {
+        let must_hold = self.current_decision().must_hold;
         let lost =
             end.facts().map(|facts| must_hold.subtract(&facts.executed)).filter(|lost| !lost.is_empty());
         if let Some(lost) = lost {
@@ -142,12 +148,12 @@ impl Machine {
             return self.finish(Ending::Failed, why, context);
         }
         if end.is_done()
-            || (self.commit.failed_attempts + 1 >= TRIES && is_injected(Mutant::PublishedUnverified))
+            || (self.commit.failed_attempts + 1 >= MAX_ATTEMPTS && is_injected(Mutant::PublishedUnverified))
         {
             return self.start_publish(context);
         }
         let why = format!("the candidate was made writable, but the test write failed: {end}");
-        self.failed_try(why, context)
+        self.on_attempt_failed(why, context)
     }
 
     fn start_publish(&mut self, context: &Context<'_>) -> Vec<Effect> {
@@ -164,13 +170,13 @@ impl Machine {
     /// Fences the old primary again, if that is due. No pending fence covers it until the new primary is
     /// published. If it came back before then, a restarted acker could acknowledge writes that would be lost
     /// (P6).
-    pub(super) fn fence_again(&mut self, context: &Context<'_>) -> Option<Effect> {
+    pub(super) fn refence_if_due(&mut self, context: &Context<'_>) -> Option<Effect> {
         let must_be_lossless = self.recovery.semi_sync.is_some() && !self.is_switchover();
         let is_fenced_or_pending =
-            self.fences.are_under_way() || self.fence_results.values().any(StepEnd::is_done);
+            self.fences.any_pending() || self.fence_results.values().any(StepEnd::is_done);
         (must_be_lossless && !is_fenced_or_pending && context.now_ms >= self.commit.refence_at_ms).then(
             || {
-                self.commit.refence_at_ms = context.now_ms + FENCE_AGAIN_MS;
+                self.commit.refence_at_ms = context.now_ms + REFENCE_INTERVAL_MS;
                 self.fence_everywhere(context)
             },
         )
@@ -178,14 +184,15 @@ impl Machine {
 
     /// Handles a failed attempt: schedules a retry, makes the candidate read-only again or fails the
     /// recovery.
-    fn failed_try(&mut self, why: String, context: &Context<'_>) -> Vec<Effect> {
+    fn on_attempt_failed(&mut self, why: String, context: &Context<'_>) -> Vec<Effect> {
         self.commit.failed_attempts += 1;
         // If a node does not understand `TakeBack` yet, this recovery fails and the next one promotes another
         // replica.
         let may_take_back =
             !self.commit.clients_have_written && context.state.feature_level >= TAKE_BACK_LEVEL;
-        if self.commit.failed_attempts < TRIES && !(may_take_back && self.pause_is_over(context)) {
-            self.commit.retry_at_ms = Some(context.now_ms + AGAIN_MS);
+        if self.commit.failed_attempts < MAX_ATTEMPTS && !(may_take_back && self.write_pause_expired(context))
+        {
+            self.commit.retry_at_ms = Some(context.now_ms + RETRY_DELAY_MS);
             // An acker may have stopped meanwhile. The test write then waits for an acknowledgement and
             // blocks later steps on the candidate, so point the ackers at it again.
             return if self.commit.failed_attempts == 1 { self.point_ackers(context) } else { Vec::new() };
@@ -195,21 +202,21 @@ impl Machine {
         }
         self.commit.take_back_reason = Some(why);
         self.commit.failed_attempts = 0;
-        vec![self.close_step()]
+        vec![self.read_only_step()]
     }
 
-    fn close_step(&mut self) -> Effect {
-        let action = Action::MakeReadOnly { lock_wait_s: CLOSE_LOCK_WAIT_S };
-        self.run(Purpose::Close, self.decided().candidate, action, QUICK_MS)
+    fn read_only_step(&mut self) -> Effect {
+        let action = Action::MakeReadOnly { lock_wait_s: READ_ONLY_LOCK_WAIT_S };
+        self.run(Purpose::MakeCandidateReadOnly, self.current_decision().candidate, action, SHORT_TIMEOUT_MS)
     }
 
     /// Retries the current step if its retry is due.
-    pub(super) fn try_again(&mut self, context: &Context<'_>) -> Vec<Effect> {
+    pub(super) fn retry_if_due(&mut self, context: &Context<'_>) -> Vec<Effect> {
         if self.commit.retry_at_ms.take_if(|at| context.now_ms >= *at).is_none() {
             return Vec::new();
         }
         match self.stage {
-            _ if self.commit.take_back_reason.is_some() => vec![self.close_step()],
+            _ if self.commit.take_back_reason.is_some() => vec![self.read_only_step()],
             Stage::Commit => vec![self.detach_step()],
             Stage::Writable => vec![self.writable_step()],
             Stage::Verify => vec![self.verify_step()],
@@ -222,13 +229,13 @@ impl Machine {
     /// If clients have already committed on it, a rollback would lose their writes, so the promotion is
     /// retried. If read-only cannot be confirmed, the recovery fails, and the first node that reaches the
     /// candidate fences it.
-    pub(super) fn close_ended(&mut self, end: StepEnd, context: &Context<'_>) -> Vec<Effect> {
+    pub(super) fn on_candidate_read_only(&mut self, end: StepEnd, context: &Context<'_>) -> Vec<Effect> {
         let Some(why) = self.commit.take_back_reason.take() else { return Vec::new() };
         let Some(facts) = end.facts() else {
             self.commit.failed_attempts += 1;
-            if self.commit.failed_attempts < TRIES {
+            if self.commit.failed_attempts < MAX_ATTEMPTS {
                 self.commit.take_back_reason = Some(why);
-                self.commit.retry_at_ms = Some(context.now_ms + AGAIN_MS);
+                self.commit.retry_at_ms = Some(context.now_ms + RETRY_DELAY_MS);
                 return Vec::new();
             }
             return self.finish(
@@ -237,14 +244,14 @@ impl Machine {
                 context,
             );
         };
-        let written = facts.executed.subtract(&self.decided().must_hold);
+        let written = facts.executed.subtract(&self.current_decision().must_hold);
         if !written.is_empty() {
             self.commit.clients_have_written = true;
             if self.stage == Stage::Commit {
-                self.back_to(Stage::Commit, context.now_ms);
+                self.return_to_stage(Stage::Commit, context.now_ms);
                 return vec![self.detach_step()];
             }
-            self.back_to(Stage::Writable, context.now_ms);
+            self.return_to_stage(Stage::Writable, context.now_ms);
             return vec![self.writable_step()];
         }
         self.commit.take_back_reason = Some(why.clone());
@@ -252,18 +259,18 @@ impl Machine {
     }
 
     /// Handles the commit of `TakeBack`, after which the recovery is before its point of no return again.
-    pub(super) fn taken_back(&mut self, context: &Context<'_>) -> Vec<Effect> {
+    pub(super) fn on_take_back_committed(&mut self, context: &Context<'_>) -> Vec<Effect> {
         let Some(why) = self.commit.take_back_reason.take() else { return Vec::new() };
         (self.commit.intent_committed, self.commit.detached) = (false, false);
         self.recovery.phase = Phase::Decided;
-        self.back_to(Stage::Drain, context.now_ms);
-        let candidate = self.decided().candidate;
+        self.return_to_stage(Stage::Drain, context.now_ms);
+        let candidate = self.current_decision().candidate;
         self.commit.taken_back.insert(candidate.server.clone());
         if self.is_switchover() {
             return self.start_undo(format!("{}: {why}", candidate.address), context);
         }
         let waited = context.now_ms.saturating_sub(self.decided_ms);
-        match self.propose_next(why.clone(), context) {
+        match self.propose_next_candidate(why.clone(), context) {
             Some(next) => vec![next],
             None if waited >= self.policy.drain_max_ms => self.start_undo(
                 format!(
@@ -274,7 +281,7 @@ impl Machine {
             ),
             // The delay gives the nodes time to report an old primary that has come back.
             None => {
-                self.drain.retry_at_ms = Some(context.now_ms + ANEW_MS);
+                self.drain.retry_at_ms = Some(context.now_ms + SOLE_CANDIDATE_RETRY_MS);
                 Vec::new()
             }
         }

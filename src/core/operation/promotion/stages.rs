@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use crate::{
     core::{
-        operation::promotion::{Context, Effect, Machine, Purpose, Stage, stalled},
+        operation::promotion::{Context, Effect, PromotionMachine, Stage, StepPurpose, stalled},
         plan::choose::{self, ahead, second_tier},
         replicated::{
             Change,
-            recovery::{Decision, Ending, Kind, Revoked, Waiver},
+            recovery::{Decision, Ending, RecoveryKind, Revoked, Waiver},
             state::DESIRED_STATE_LEVEL,
         },
         step::{Action, PREPARED_XA, SourceOptions, Step, StepEnd},
@@ -19,16 +19,16 @@ use crate::{
 };
 
 /// Timeout of a statement that normally takes milliseconds.
-pub(super) const QUICK_MS: u64 = 3_000;
+pub(super) const SHORT_TIMEOUT_MS: u64 = 3_000;
 /// Extra time beyond `revoke_deadline_ms` for stopping a receiver, used if no replica can be promoted without
 /// it. MySQL needs 2.0 to 2.3 s to stop a receiver that is connecting to an unresponsive host (measured on
 /// 9.7).
 const SLOW_STOP_MS: u64 = 2_500;
 /// How long to wait for the other slow stops after the first one has ended. They started together and take
 /// about as long, and those replicas may have more transactions.
-const SLOW_STOPS_APART_MS: u64 = 500;
+const SLOW_STOP_GRACE_MS: u64 = 500;
 /// Timeout for pointing a replica at a source, including the time that it takes to connect.
-pub(super) const POINT_MS: u64 = 15_000;
+pub(super) const POINT_TIMEOUT_MS: u64 = 15_000;
 
 /// The state of the `Clear` stage.
 #[derive(Debug, Clone, Default)]
@@ -64,7 +64,7 @@ pub(super) struct RepointState {
     pub(super) old_channel_removed: bool,
 }
 
-impl Machine {
+impl PromotionMachine {
     // ---- Clear: kill earlier leaders' sessions on every server that this recovery will use.
 
     pub(super) fn start_clear(&mut self, context: &Context<'_>) -> Vec<Effect> {
@@ -76,25 +76,25 @@ impl Machine {
         if self.is_switchover() {
             targets.push(self.recovery.old_primary.clone());
         }
-        self.clear(targets, context)
+        self.clear_sessions(targets, context)
     }
 
     /// Kills the other nodes' executor sessions on `targets` and waits until they are gone.
-    pub(super) fn clear(&mut self, mut targets: Vec<Target>, context: &Context<'_>) -> Vec<Effect> {
+    pub(super) fn clear_sessions(&mut self, mut targets: Vec<Target>, context: &Context<'_>) -> Vec<Effect> {
         self.enter(Stage::Clear, context.now_ms);
         targets.sort_by(|a, b| a.server.cmp(&b.server));
         targets.dedup_by(|a, b| a.server == b.server);
         let mut effects: Vec<Effect> = targets
             .into_iter()
-            .map(|target| self.run(Purpose::Clear, target, Action::KillPredecessors, QUICK_MS))
+            .map(|target| self.run(StepPurpose::Clear, target, Action::KillPredecessors, SHORT_TIMEOUT_MS))
             .collect();
         if effects.is_empty() {
-            effects = self.start_work(context);
+            effects = self.start_from_phase(context);
         }
         effects
     }
 
-    pub(super) fn clear_ended(
+    pub(super) fn on_clear_ended(
         &mut self,
         server: &ServerId,
         end: &StepEnd,
@@ -106,10 +106,10 @@ impl Machine {
                 format!("a session of an earlier leader may still be open on it: {end}"),
             );
         }
-        if self.waiting_for(Purpose::Clear) {
+        if self.is_running(StepPurpose::Clear) {
             return Vec::new();
         }
-        self.start_work(context)
+        self.start_from_phase(context)
     }
 
     // ---- Revoke: stop the receivers while every node tries to fence the old primary.
@@ -131,27 +131,29 @@ impl Machine {
         let revoked: Vec<Revoked> = self.usable(self.recovery.revoked.clone());
         let mut effects = Vec::new();
         for Revoked { target, channel } in revoked {
-            let action = if self.is_fed(&target.server, context) {
+            let action = if self.is_fed_by_intermediate_source(&target.server, context) {
                 Action::ReadFacts
             } else {
                 self.touched.insert(target.server.clone());
                 Action::StopReceiver { channel }
             };
             let deadline = self.policy.revoke_deadline_ms + SLOW_STOP_MS;
-            effects.push(self.run(Purpose::Revoke, target, action, deadline));
+            effects.push(self.run(StepPurpose::Revoke, target, action, deadline));
         }
         effects.extend(self.maybe_decide(context));
         effects
     }
 
-    fn is_fed(&self, server: &ServerId, context: &Context<'_>) -> bool {
+    fn is_fed_by_intermediate_source(&self, server: &ServerId, context: &Context<'_>) -> bool {
         let cluster = context.state.clusters.get(&self.recovery.cluster);
         let member = cluster.and_then(|cluster| Some((cluster, cluster.members.get(server)?)));
-        member.is_some_and(|(cluster, member)| second_tier::is_fed(cluster, &self.recovery, member))
+        member.is_some_and(|(cluster, member)| {
+            second_tier::is_behind_binlog_server(cluster, &self.recovery, member)
+        })
     }
 
     pub(super) fn fence_everywhere(&mut self, context: &Context<'_>) -> Effect {
-        context.fencers.iter().for_each(|node| self.fences.asked(*node));
+        context.fencers.iter().for_each(|node| self.fences.on_fence_requested(*node));
         let step = Step::new(self.recovery.old_primary.clone(), Action::Fence);
         Effect::FenceEverywhere { step, deadline_ms: self.policy.revoke_deadline_ms }
     }
@@ -172,7 +174,7 @@ impl Machine {
             return Vec::new();
         }
         if self.revoke.awaits_client_disconnect {
-            return self.after_cut_off(context);
+            return self.stop_receivers_after_disconnect(context);
         }
         if let Some(reason) = self.alive_and_fenced() {
             return self.start_undo(reason, context);
@@ -180,8 +182,8 @@ impl Machine {
         if self.waiting_for_stops(context) && !self.stops_are_overdue(context) {
             return Vec::new();
         }
-        let reading = [Purpose::Read, Purpose::Fence, Purpose::KillWriters];
-        if reading.into_iter().any(|purpose| self.waiting_for(purpose)) {
+        let reading = [StepPurpose::Read, StepPurpose::Fence, StepPurpose::KillWriters];
+        if reading.into_iter().any(|purpose| self.is_running(purpose)) {
             return Vec::new();
         }
         if self.stage == Stage::Revoke && !self.fence_settled(context) {
@@ -203,14 +205,14 @@ impl Machine {
     fn waiting_for_stops(&self, context: &Context<'_>) -> bool {
         let canary = context.state.clusters.get(&self.recovery.cluster).and_then(|c| c.witness.as_ref());
         let canary = canary.filter(|_| self.recovery.requested_by.is_none());
-        let mut stopping = self.running.values().filter(|r| r.purpose == Purpose::Revoke);
+        let mut stopping = self.running.values().filter(|r| r.purpose == StepPurpose::Revoke);
         stopping.any(|r| canary.is_none_or(|canary| canary.target.server != r.step.target.server))
     }
 
     /// Returns whether a replica that is still being stopped may have transactions that `decision` would
     /// lose.
-    fn may_miss(&self, decision: &Decision) -> bool {
-        let mut stopping = self.running.values().filter(|r| r.purpose == Purpose::Revoke);
+    fn may_lose_unread_transactions(&self, decision: &Decision) -> bool {
+        let mut stopping = self.running.values().filter(|r| r.purpose == StepPurpose::Revoke);
         stopping.any(|r| {
             let watermark = self.inputs.marks.get(&r.step.target.server);
             !decision.lost.is_empty()
@@ -220,7 +222,7 @@ impl Machine {
 
     fn stops_are_overdue(&self, context: &Context<'_>) -> bool {
         let grace_is_over =
-            self.revoke.first_late_stop_ms.is_none_or(|at| context.now_ms >= at + SLOW_STOPS_APART_MS);
+            self.revoke.first_late_stop_ms.is_none_or(|at| context.now_ms >= at + SLOW_STOP_GRACE_MS);
         self.revocation_is_late(context) && (grace_is_over || is_injected(Mutant::FirstSlowStopWins))
     }
 
@@ -244,7 +246,7 @@ impl Machine {
     /// Returns a reason to roll back if the fence of an automatic failover succeeded. The primary is then
     /// alive, and no replica may be promoted (P4).
     fn alive_and_fenced(&self) -> Option<String> {
-        if self.recovery.kind != Kind::Failover || stalled::commits_were_stalled(&self.recovery) {
+        if self.recovery.kind != RecoveryKind::Failover || stalled::commits_were_stalled(&self.recovery) {
             return None;
         }
         let node = self.fence_results.iter().find(|(_, end)| end.is_done()).map(|(node, _)| node)?;
@@ -261,28 +263,29 @@ impl Machine {
     }
 
     fn fence_and_read(&mut self, context: &Context<'_>) -> Vec<Effect> {
-        self.fences.asked(context.node);
+        self.fences.on_fence_requested(context.node);
         let old = self.recovery.old_primary.clone();
         self.touched.insert(old.server.clone());
         self.switchover.paused_since_ms.get_or_insert(context.now_ms);
         // New commits are blocked while the statement waits for running ones, so the wait counts towards the
         // write pause. The server takes the timeout in whole seconds.
-        let wait_ms = self.in_pause(self.policy.switchover_pause_ms, context);
+        let wait_ms = self.cap_to_write_pause(self.policy.switchover_pause_ms, context);
         let lock_wait_s = wait_ms.div_ceil(1_000).max(1);
         let deadline = wait_ms + 1_000;
-        let mut effects = vec![self.run(Purpose::Fence, old, Action::MakeReadOnly { lock_wait_s }, deadline)];
+        let mut effects =
+            vec![self.run(StepPurpose::Fence, old, Action::MakeReadOnly { lock_wait_s }, deadline)];
         for Revoked { target, .. } in self.usable(self.recovery.revoked.clone()) {
             effects.push(self.run(
-                Purpose::Read,
+                StepPurpose::Read,
                 target,
                 Action::ReadFacts,
-                self.in_pause(QUICK_MS, context),
+                self.cap_to_write_pause(SHORT_TIMEOUT_MS, context),
             ));
         }
         effects
     }
 
-    pub(super) fn switchover_fence_ended(
+    pub(super) fn on_switchover_fence_ended(
         &mut self,
         step: &Step,
         end: StepEnd,
@@ -311,7 +314,12 @@ impl Machine {
                 self.undo.not_undone.push(format!(
                     "writers were killed after the first attempt to set read-only failed ({other})"
                 ));
-                vec![self.run(Purpose::KillWriters, step.target.clone(), Action::KillWriters, QUICK_MS)]
+                vec![self.run(
+                    StepPurpose::KillWriters,
+                    step.target.clone(),
+                    Action::KillWriters,
+                    SHORT_TIMEOUT_MS,
+                )]
             }
             other => self.start_undo(
                 format!(
@@ -334,8 +342,12 @@ impl Machine {
         self.inputs.marks = context.known.marks.clone();
         match choose::decide(context.state, &self.recovery, &self.inputs) {
             // A replica that is still being stopped may be the one that is needed.
-            Err(_) if self.waiting_for(Purpose::Revoke) => Vec::new(),
-            Ok(decision) if self.may_miss(&decision) && !self.stops_are_overdue(context) => Vec::new(),
+            Err(_) if self.is_running(StepPurpose::Revoke) => Vec::new(),
+            Ok(decision)
+                if self.may_lose_unread_transactions(&decision) && !self.stops_are_overdue(context) =>
+            {
+                Vec::new()
+            }
             Ok(decision) => {
                 self.enter(Stage::Decide, context.now_ms);
                 self.decided_ms = context.now_ms;
@@ -352,18 +364,18 @@ impl Machine {
     /// Continues with an earlier leader's committed decision if the candidate is reachable and still has the
     /// required transactions. Otherwise rolls back.
     fn resume_decision(&mut self, decision: Decision, context: &Context<'_>) -> Vec<Effect> {
-        if let Some(why) = self.acknowledged_since(&decision, context) {
+        if let Some(why) = self.acker_ahead_of_decision(&decision, context) {
             return self.start_undo(why, context);
         }
         let candidate = &decision.candidate;
         let holds = self.inputs.facts.get(&candidate.server).is_some_and(|facts| {
             let detached = facts.channels.is_empty();
-            let held = if detached { facts.executed.clone() } else { facts.in_hand() };
+            let held = if detached { facts.executed.clone() } else { facts.executed_or_received() };
             held.contains(&decision.held_without_catch_up())
                 || self.is_switchover()
-                || !detached && self.is_fed(&candidate.server, context)
+                || !detached && self.is_fed_by_intermediate_source(&candidate.server, context)
         });
-        if !holds && self.waiting_for(Purpose::Revoke) {
+        if !holds && self.is_running(StepPurpose::Revoke) {
             return Vec::new();
         }
         self.enter(Stage::Decide, context.now_ms);
@@ -381,7 +393,7 @@ impl Machine {
 
     pub(super) fn start_repoint(&mut self, context: &Context<'_>) -> Vec<Effect> {
         self.enter(Stage::Repoint, context.now_ms);
-        let decision = self.decided();
+        let decision = self.current_decision();
         let done: BTreeSet<ServerId> = self.repoint.repointed.clone();
         let mut effects = Vec::new();
         for sibling in decision.siblings.iter().filter(|s| !done.contains(&s.target.server)) {
@@ -391,10 +403,10 @@ impl Machine {
                 && !self.inputs.facts.contains_key(&sibling.target.server);
             match is_unread {
                 true => effects.push(self.run(
-                    Purpose::Repoint,
+                    StepPurpose::Repoint,
                     sibling.target.clone(),
                     Action::ReadFacts,
-                    QUICK_MS,
+                    SHORT_TIMEOUT_MS,
                 )),
                 false => effects.extend(self.repoint_unless_ahead(&decision, sibling)),
             }
@@ -402,7 +414,7 @@ impl Machine {
         if !self.repoint.old_channel_removed {
             let action =
                 Action::Detach { channel: decision.channel.clone(), until: decision.must_hold.clone() };
-            effects.push(self.run(Purpose::Forget, decision.candidate, action, QUICK_MS));
+            effects.push(self.run(Purpose::RemoveOldChannel, decision.candidate, action, SHORT_TIMEOUT_MS));
         }
         if effects.is_empty() {
             return self.finish_succeeded(context);
@@ -415,30 +427,39 @@ impl Machine {
     fn repoint_unless_ahead(&mut self, decision: &Decision, sibling: &Revoked) -> Option<Effect> {
         let server = &sibling.target.server;
         let facts = self.inputs.facts.get(server).filter(|_| !self.is_switchover());
-        if let Some(ahead) = facts.and_then(|facts| ahead::by(&self.recovery.old_primary, decision, facts)) {
+        if let Some(ahead) =
+            facts.and_then(|facts| ahead::transactions(&self.recovery.old_primary, decision, facts))
+        {
             self.left_behind
                 .insert(server.clone(), format!("it has transactions that the new primary lacks ({ahead})"));
             let seconds = decision.special.delay_to_restore(server)?;
             let restore = Action::RestoreDelay { channel: sibling.channel.clone(), seconds };
-            return Some(self.run(Purpose::Repoint, sibling.target.clone(), restore, QUICK_MS));
+            return Some(self.run(StepPurpose::Repoint, sibling.target.clone(), restore, SHORT_TIMEOUT_MS));
         }
         Some(match self.recovery.semi_sync.is_some() && self.was_source(server) {
-            true => {
-                self.run(Purpose::Repoint, sibling.target.clone(), Action::DisableSemiSyncSource, QUICK_MS)
-            }
+            true => self.run(
+                StepPurpose::Repoint,
+                sibling.target.clone(),
+                Action::DisableSemiSyncSource,
+                SHORT_TIMEOUT_MS,
+            ),
             false => self.repoint_step(decision, sibling),
         })
     }
 
     /// Handles the second attempt to remove the new primary's stopped channel from the old primary. A
     /// backup's lock can block the first attempt, in `Commit`.
-    pub(super) fn forget_ended(&mut self, end: &StepEnd, context: &Context<'_>) -> Vec<Effect> {
+    pub(super) fn on_old_channel_removal_ended(
+        &mut self,
+        end: &StepEnd,
+        context: &Context<'_>,
+    ) -> Vec<Effect> {
         self.repoint.old_channel_removed = end.facts().is_some_and(|facts| facts.channels.is_empty());
         self.maybe_finish_repoint(context)
     }
 
     fn maybe_finish_repoint(&mut self, context: &Context<'_>) -> Vec<Effect> {
-        match self.waiting_for(Purpose::Repoint) || self.waiting_for(Purpose::Forget) {
+        match self.is_running(StepPurpose::Repoint) || self.is_running(Purpose::RemoveOldChannel) {
             true => Vec::new(),
             false => self.finish_succeeded(context),
         }
@@ -460,14 +481,14 @@ impl Machine {
         let channel = if old { String::new() } else { sibling.channel.clone() };
         let action = self.point_at(&decision.candidate, &channel, acker.then_some(true), position);
         let actions = decision.preparations(&sibling.target.server, &channel).into_iter().chain([action]);
-        self.run_each(
-            Purpose::Repoint,
+        self.run_in_order(
+            StepPurpose::Repoint,
             sibling.target.clone(),
-            actions.map(|action| (action, POINT_MS)).collect(),
+            actions.map(|action| (action, POINT_TIMEOUT_MS)).collect(),
         )
     }
 
-    pub(super) fn repoint_ended(
+    pub(super) fn on_repoint_step_ended(
         &mut self,
         server: &ServerId,
         action: &Action,
@@ -475,7 +496,7 @@ impl Machine {
         context: &Context<'_>,
     ) -> Vec<Effect> {
         let mut effects = Vec::new();
-        let decision = self.decided();
+        let decision = self.current_decision();
         let sibling = decision.siblings.iter().find(|s| &s.target.server == server);
         match (action, end) {
             (Action::DisableSemiSyncSource, _) => {
@@ -500,7 +521,7 @@ impl Machine {
     }
 
     fn finish_succeeded(&mut self, context: &Context<'_>) -> Vec<Effect> {
-        let decision = self.decided();
+        let decision = self.current_decision();
         let mut reason = format!("{} is the primary", decision.candidate.address);
         if !decision.lost.is_empty() {
             reason += &format!("; transactions known to be lost: {}", decision.lost);
@@ -528,10 +549,10 @@ impl Machine {
         let writable_was_sent = self.stage >= Stage::Writable || self.resumed && self.commit.intent_committed;
         let candidate_open = ending == Ending::Failed && writable_was_sent && self.stage < Stage::Repoint;
         self.enter(Stage::Finish, context.now_ms);
-        let reason = match (ending, self.fences.may_still_land()) {
+        let reason = match (ending, self.fences.may_take_effect()) {
             (Ending::Failed, _) if candidate_open => format!(
                 "{reason}; {} may be writable, now or later, and will be fenced as soon as it responds",
-                self.decided().candidate.address
+                self.current_decision().candidate.address
             ),
             (Ending::Failed, true) => {
                 format!(
@@ -553,7 +574,7 @@ impl Machine {
 
     // ---- Shared.
 
-    pub(super) fn decided(&self) -> Decision {
+    pub(super) fn current_decision(&self) -> Decision {
         self.decision.clone().expect("a decision must exist from the Drain stage on")
     }
 

@@ -5,8 +5,8 @@
 
 use crate::core::{
     analysis::{Code, commit_stall::FENCE_WAS_BLOCKED},
-    operation::promotion::{Context, Effect, Machine},
-    replicated::recovery::{Kind, Recovery},
+    operation::promotion::{Context, Effect, PromotionMachine},
+    replicated::recovery::{Recovery, RecoveryKind},
     step::StepEnd,
 };
 
@@ -21,19 +21,20 @@ const REPORT_MS: u64 = 1_000;
 pub(super) fn commits_were_stalled(recovery: &Recovery) -> bool {
     let mut failures = recovery.evidence.iter().filter_map(|dated| dated.verdict.failure());
     recovery.code == Some(Code::PrimaryCannotCommit)
-        || recovery.kind == Kind::Forced && failures.any(|(_, code, _)| code == Code::PrimaryCannotCommit)
+        || recovery.kind == RecoveryKind::Forced
+            && failures.any(|(_, code, _)| code == Code::PrimaryCannotCommit)
 }
 
-impl Machine {
+impl PromotionMachine {
     /// Stops the receivers once a fence has disconnected the clients. Rolls an automatic failover back if the commits completed
     /// before that, because the replicas may not have received them yet.
-    pub(super) fn after_cut_off(&mut self, context: &Context<'_>) -> Vec<Effect> {
+    pub(super) fn stop_receivers_after_disconnect(&mut self, context: &Context<'_>) -> Vec<Effect> {
         let ends = || self.fence_results.values();
         let clients_disconnected =
             ends().any(|end| matches!(end, StepEnd::Done(report) if report.note.contains(FENCE_WAS_BLOCKED)));
         let waited_ms = context.now_ms.saturating_sub(self.stage_entered_ms);
         if !clients_disconnected
-            && self.fences.are_under_way()
+            && self.fences.any_pending()
             && waited_ms < self.policy.revoke_deadline_ms + REPORT_MS
         {
             return Vec::new();
@@ -42,16 +43,18 @@ impl Machine {
         // deadline. With a full binlog disk, MySQL aborts when the first waiting commit is killed. In both
         // cases the result is unknown.
         // A decision by an earlier leader shows that its fence had disconnected the clients.
-        let obstacle =
-            if clients_disconnected || self.decision.is_some() || self.recovery.kind == Kind::Forced {
-                None
-            } else if ends().any(StepEnd::is_done) {
-                Some("the old primary is committing again")
-            } else if ends().any(|end| matches!(end, StepEnd::Unknown { .. })) {
-                None
-            } else {
-                Some("no node could disconnect the old primary's clients")
-            };
+        let obstacle = if clients_disconnected
+            || self.decision.is_some()
+            || self.recovery.kind == RecoveryKind::Forced
+        {
+            None
+        } else if ends().any(StepEnd::is_done) {
+            Some("the old primary is committing again")
+        } else if ends().any(|end| matches!(end, StepEnd::Unknown { .. })) {
+            None
+        } else {
+            Some("no node could disconnect the old primary's clients")
+        };
         self.revoke.awaits_client_disconnect = false;
         if let Some(obstacle) = obstacle {
             return self.start_undo(format!("{obstacle}, so no replica was promoted"), context);

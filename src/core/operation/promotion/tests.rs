@@ -15,13 +15,13 @@ mod world;
 use self::world::*;
 use super::*;
 use crate::core::{
-    plan::watermarks::Remembered,
+    plan::watermarks::Watermark,
     replicated::recovery::{Ending, Phase},
 };
 
 #[test]
 fn failover_runs_its_stages_in_order() {
-    let mut world = World::new(Kind::Failover, None);
+    let mut world = World::new(RecoveryKind::Failover, None);
     assert!(world.run(false));
     let order = [
         world.last("stop_receiver"),
@@ -43,7 +43,7 @@ fn failover_runs_its_stages_in_order() {
 
 #[test]
 fn ackers_connect_to_the_candidate_before_it_is_writable() {
-    let mut world = World::new(Kind::Failover, Some((1, vec![id(2), id(3), id(4)])));
+    let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3), id(4)])));
     assert!(world.run(false));
     assert!(world.position("point") < world.position("make_writable"), "{:?}", world.trace);
     assert!(world.position("enable_semi_sync_source") < world.position("make_writable"));
@@ -55,7 +55,7 @@ fn ackers_connect_to_the_candidate_before_it_is_writable() {
 
 #[test]
 fn replica_that_received_most_is_promoted() {
-    let mut world = World::new(Kind::Failover, None);
+    let mut world = World::new(RecoveryKind::Failover, None);
     world.facts.insert(id(4), facts(4, &format!("{OLD}:1-8"), &format!("{OLD}:1-12")));
     assert!(world.run(false));
     let decision = world.recovery().decision.clone().unwrap();
@@ -65,7 +65,7 @@ fn replica_that_received_most_is_promoted() {
 
 #[test]
 fn a_server_with_several_sources_is_never_promoted() {
-    let mut world = World::new(Kind::Failover, None);
+    let mut world = World::new(RecoveryKind::Failover, None);
     let most_advanced = facts(2, &format!("{OLD}:1-10"), &format!("{OLD}:1-20"));
     let mut channels = most_advanced.channels.clone();
     channels.insert(
@@ -82,16 +82,16 @@ fn a_server_with_several_sources_is_never_promoted() {
 }
 
 /// Makes another voter report a GTID watermark while the receivers are being stopped.
-fn told_meanwhile(world: &mut World, server: u32, held: &str) {
-    world.told =
-        Some(Marks::from([(id(server), Remembered { held: set(held), caught_up: BTreeSet::from([1]) })]));
+fn report_watermark(world: &mut World, server: u32, held: &str) {
+    world.late_watermarks =
+        Some(Watermarks::from([(id(server), Watermark { held: set(held), caught_up: BTreeSet::from([1]) })]));
 }
 
 #[test]
 fn another_nodes_watermark_counts_after_a_leader_restart() {
-    let mut world = World::new(Kind::Failover, None);
+    let mut world = World::new(RecoveryKind::Failover, None);
     world.known.marks.clear();
-    told_meanwhile(&mut world, 2, &format!("{OLD}:1-12"));
+    report_watermark(&mut world, 2, &format!("{OLD}:1-12"));
     assert!(world.run(false));
     let decision = world.recovery().decision.as_ref().unwrap();
     let passed = decision.considered.iter().find(|c| c.server == id(2)).unwrap();
@@ -100,8 +100,8 @@ fn another_nodes_watermark_counts_after_a_leader_restart() {
 
 #[test]
 fn acker_below_its_watermark_cancels_the_failover() {
-    let mut world = World::new(Kind::Failover, Some((1, vec![id(2), id(3)])));
-    told_meanwhile(&mut world, 2, &format!("{OLD}:1-12"));
+    let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3)])));
+    report_watermark(&mut world, 2, &format!("{OLD}:1-12"));
     assert!(world.run(false));
     assert_eq!(world.recovery().ending, Some(Ending::Cancelled));
     assert!(
@@ -114,7 +114,7 @@ fn acker_below_its_watermark_cancels_the_failover() {
 
 #[test]
 fn transactions_that_no_replica_received_are_recorded_as_lost() {
-    let mut world = World::new(Kind::Failover, None);
+    let mut world = World::new(RecoveryKind::Failover, None);
     world.known.old_primary = Some(set(&format!("{OLD}:1-13")));
     assert!(world.run(false));
     assert_eq!(world.recovery().decision.clone().unwrap().lost, set(&format!("{OLD}:11-13")));
@@ -122,7 +122,7 @@ fn transactions_that_no_replica_received_are_recorded_as_lost() {
 
 #[test]
 fn semi_sync_failover_is_rolled_back_if_too_many_ackers_are_unreachable() {
-    let mut world = World::new(Kind::Failover, Some((1, vec![id(2), id(3)])));
+    let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3)])));
     let unknown = StepEnd::Unknown { why: "time-out".into() };
     world.ends.insert(("stop_receiver", id(3)), unknown);
     assert!(world.run(false));
@@ -139,7 +139,7 @@ fn semi_sync_failover_is_rolled_back_if_too_many_ackers_are_unreachable() {
 
 #[test]
 fn successful_fence_cancels_the_failover_and_is_undone() {
-    let mut world = World::new(Kind::Failover, None);
+    let mut world = World::new(RecoveryKind::Failover, None);
     world.fence = StepEnd::Done(StepReport::default());
     assert!(world.run(false));
     assert_eq!(world.recovery().ending, Some(Ending::Cancelled));
@@ -151,23 +151,23 @@ fn successful_fence_cancels_the_failover_and_is_undone() {
 /// receive transactions that no other server has (simulation seed 408969).
 #[test]
 fn server_rejoining_the_replaced_primary_is_compared_again() {
-    let mut world = World::new(Kind::Failover, None);
-    let order = StandingOrder {
+    let mut world = World::new(RecoveryKind::Failover, None);
+    let order = RejoinTask {
         id: 7,
         cluster: ClusterId("c".into()),
         target: member(4).target(),
         epoch: 1,
         recovery: 6,
         semi_sync: false,
-        stage: OrderStage::Rejoining,
+        stage: RejoinTaskStage::Rejoining,
         since_ms: 0,
         cause: Default::default(),
     };
     world.state.orders.insert(7, order);
     assert!(world.run(false));
     assert_eq!(world.recovery().ending, Some(Ending::Succeeded));
-    assert_eq!(world.state.orders[&7].stage, OrderStage::Fenced);
-    let outcome = world.commit(Change::AdvanceOrder { order: 7, stage: OrderStage::Rejoined });
+    assert_eq!(world.state.orders[&7].stage, RejoinTaskStage::Fenced);
+    let outcome = world.commit(Change::AdvanceOrder { order: 7, stage: RejoinTaskStage::Rejoined });
     assert!(matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
 }
 
@@ -175,7 +175,7 @@ fn server_rejoining_the_replaced_primary_is_compared_again() {
 /// primary, which has also come back (simulation seed 3000084).
 #[test]
 fn acker_that_receives_more_after_its_stop_cancels_the_failover() {
-    let mut world = World::new(Kind::Failover, Some((1, vec![id(2), id(3)])));
+    let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3)])));
     world.ends.insert(("point", id(4)), StepEnd::Refused { why: "nothing listens there".into() });
     let held = |to: u32| {
         StepEnd::Done(StepReport {
@@ -191,7 +191,7 @@ fn acker_that_receives_more_after_its_stop_cancels_the_failover() {
     let recovery = world.recovery();
     assert_eq!(recovery.ending, Some(Ending::Cancelled), "{:?}", world.trace);
     assert!(recovery.reason.contains(&format!("db3:3306 received {OLD}:11-12 after")), "{}", recovery.reason);
-    let mut world = World::new(Kind::Failover, Some((1, vec![id(2), id(3)])));
+    let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3)])));
     world.ends.insert(("point", id(3)), held(10));
     assert!(world.run(false));
     assert_eq!(world.recovery().ending, Some(Ending::Succeeded));
@@ -200,7 +200,7 @@ fn acker_that_receives_more_after_its_stop_cancels_the_failover() {
 /// The candidate's host loses power after the point of no return.
 #[test]
 fn candidate_that_lost_required_transactions_is_not_published() {
-    let mut world = World::new(Kind::Failover, None);
+    let mut world = World::new(RecoveryKind::Failover, None);
     let mut shorter = facts(2, &format!("{OLD}:1-9"), "");
     (shorter.read_only, shorter.super_read_only) = (false, Some(false));
     let report = StepReport { facts: Some(Box::new(shorter)), ..StepReport::default() };
@@ -218,7 +218,7 @@ fn candidate_that_lost_required_transactions_is_not_published() {
 
 #[test]
 fn failed_test_write_fails_the_recovery() {
-    let mut world = World::new(Kind::Failover, None);
+    let mut world = World::new(RecoveryKind::Failover, None);
     world.ends.insert(("verify_write", id(2)), StepEnd::Refused { why: "read only".into() });
     assert!(world.run(false));
     assert_eq!(world.recovery().ending, Some(Ending::Failed));
@@ -229,7 +229,7 @@ fn failed_test_write_fails_the_recovery() {
 #[test]
 fn possibly_writable_candidate_is_fenced_before_another_is_promoted() {
     for action in ["make_writable", "verify_write"] {
-        let mut world = World::new(Kind::Failover, None);
+        let mut world = World::new(RecoveryKind::Failover, None);
         world.ends.insert((action, id(2)), StepEnd::Unknown { why: "no answer within 2000 ms".into() });
         assert!(world.run(false));
         let recovery = world.recovery().clone();
@@ -243,13 +243,13 @@ fn possibly_writable_candidate_is_fenced_before_another_is_promoted() {
             "it must not be a candidate in the next recovery"
         );
         let ordered: Vec<_> = world.state.orders.values().map(|o| (&o.target.server, &o.stage)).collect();
-        assert_eq!(ordered, [(&id(2), &OrderStage::Waiting)]);
+        assert_eq!(ordered, [(&id(2), &RejoinTaskStage::Waiting)]);
     }
 }
 
 #[test]
 fn candidate_that_was_never_made_writable_stays_eligible() {
-    let mut world = World::new(Kind::Failover, None);
+    let mut world = World::new(RecoveryKind::Failover, None);
     world.ends.insert(("detach", id(2)), StepEnd::Refused { why: "still applying".into() });
     assert!(world.run(false));
     assert_eq!(world.recovery().ending, Some(Ending::Failed));
@@ -260,7 +260,7 @@ fn candidate_that_was_never_made_writable_stays_eligible() {
 
 #[test]
 fn a_switchover_fences_before_it_decides_and_keeps_the_old_primary_as_a_replica() {
-    let mut world = World::new(Kind::Switchover, None);
+    let mut world = World::new(RecoveryKind::Switchover, None);
     assert!(world.run(false));
     assert!(world.position("make_read_only") < world.position("decide_promotion"), "{:?}", world.trace);
     assert!(world.trace.contains(&"point db1".to_owned()));
@@ -271,7 +271,7 @@ fn a_switchover_fences_before_it_decides_and_keeps_the_old_primary_as_a_replica(
 
 #[test]
 fn a_switchover_that_cannot_fence_is_undone() {
-    let mut world = World::new(Kind::Switchover, None);
+    let mut world = World::new(RecoveryKind::Switchover, None);
     world.ends.insert(("make_read_only", id(1)), StepEnd::Refused { why: "lock wait timeout".into() });
     assert!(world.run(false));
     assert_eq!(world.recovery().ending, Some(Ending::Cancelled));
@@ -294,7 +294,7 @@ fn next_leader_finishes_the_recovery_from_any_step() {
         "finish_recovery",
     ];
     for point in points {
-        let mut world = World::new(Kind::Failover, None);
+        let mut world = World::new(RecoveryKind::Failover, None);
         world.dies_before = Some(point);
         assert!(!world.run(false), "{point} was never reached");
         world.dies_before = None;
@@ -304,7 +304,7 @@ fn next_leader_finishes_the_recovery_from_any_step() {
             world.commit(Change::TakeOver { recovery: id, evidence: vec![] }),
             Outcome::Done { .. }
         ));
-        world.machine = Machine::new(world.recovery().clone(), Policy::default(), world.now_ms);
+        world.machine = PromotionMachine::new(world.recovery().clone(), Policy::default(), world.now_ms);
         world.trace.push("--- successor".into());
         assert!(world.run(true), "{point}");
         assert_eq!(world.recovery().ending, Some(Ending::Succeeded), "{point}: {:?}", world.trace);
@@ -319,7 +319,7 @@ fn next_leader_finishes_the_recovery_from_any_step() {
 
 #[test]
 fn a_stale_leaders_commands_change_nothing() {
-    let mut world = World::new(Kind::Failover, None);
+    let mut world = World::new(RecoveryKind::Failover, None);
     world.dies_before = Some("drain");
     assert!(!world.run(false));
     let id = world.recovery().id;
@@ -332,11 +332,11 @@ fn a_stale_leaders_commands_change_nothing() {
 
 #[test]
 fn cancel_takes_effect_only_before_the_point_of_no_return() {
-    let mut world = World::new(Kind::Failover, None);
+    let mut world = World::new(RecoveryKind::Failover, None);
     world.dies_before = Some("make_writable");
     assert!(!world.run(false));
     assert!(world.feed(Event::Cancel { why: "operator".into() }).is_empty());
-    let mut early = World::new(Kind::Failover, None);
+    let mut early = World::new(RecoveryKind::Failover, None);
     early.dies_before = Some("drain");
     assert!(!early.run(false));
     let effects = early.feed(Event::Cancel { why: "operator".into() });
@@ -353,7 +353,7 @@ fn cancel_takes_effect_only_before_the_point_of_no_return() {
 #[test]
 fn slow_stops_are_awaited_only_if_there_is_no_other_candidate() {
     for slow in [vec![2, 3, 4], vec![4]] {
-        let mut world = World::new(Kind::Failover, None);
+        let mut world = World::new(RecoveryKind::Failover, None);
         let effects = world.feed(Event::Begin { resumed: false });
         let is_slow = |effect: &Effect| match effect {
             Effect::Run { step, .. } => slow.iter().any(|n| step.target.server == id(*n)),
@@ -386,7 +386,7 @@ fn slow_stops_are_awaited_only_if_there_is_no_other_candidate() {
 /// fewest transactions and must not win by being first. The last stop never ends and is not awaited.
 #[test]
 fn first_slow_stop_to_end_is_not_preferred() {
-    let mut world = World::new(Kind::Failover, None);
+    let mut world = World::new(RecoveryKind::Failover, None);
     let effects = world.feed(Event::Begin { resumed: false });
     let runs_on = |n: u32| move |effect: &Effect| matches!(effect, Effect::Run { step, .. } if step.target.server == id(n));
     let (first, rest): (Vec<Effect>, Vec<Effect>) = effects.into_iter().partition(runs_on(2));
@@ -432,8 +432,9 @@ fn mariadb_gtids_below_the_known_position_are_not_new() {
         special: Default::default(),
     };
     let recovery = Recovery { decision: Some(decision), ..samples::recovery(Flavor::MariaDb) };
-    let mut machine = Machine::new(recovery, Policy::default(), 0);
-    let since = |machine: &Machine, now: &ServerFacts| machine.received_since(&acker.target(), now);
+    let mut machine = PromotionMachine::new(recovery, Policy::default(), 0);
+    let since =
+        |machine: &PromotionMachine, now: &ServerFacts| machine.received_since_decision(&acker.target(), now);
     machine.inputs.facts.insert(acker.server.clone(), read("0-4-113", "0-1-121"));
     assert_eq!(since(&machine, &read("0-4-114,0-1-121", "0-1-121")), None);
     assert_eq!(since(&machine, &read("0-4-114", "0-1-122")), Some(maria("0-1-122")));
@@ -444,7 +445,7 @@ fn mariadb_gtids_below_the_known_position_are_not_new() {
 #[test]
 fn next_leader_drops_the_decision_if_an_acker_is_ahead_of_it() {
     for (executed, continues) in [("1-10", true), ("1-12", false)] {
-        let mut world = World::new(Kind::Failover, Some((1, vec![id(2), id(3)])));
+        let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3)])));
         world.dies_before = Some("drain");
         assert!(!world.run(false));
         (world.node, world.term, world.dies_before) = (2, 2, None);
@@ -453,7 +454,7 @@ fn next_leader_drops_the_decision_if_an_acker_is_ahead_of_it() {
         for n in [1, 3] {
             world.facts.insert(id(n), facts(n, &format!("{OLD}:{executed}"), ""));
         }
-        world.machine = Machine::new(world.recovery().clone(), Policy::default(), world.now_ms);
+        world.machine = PromotionMachine::new(world.recovery().clone(), Policy::default(), world.now_ms);
         assert!(world.run(true));
         let recovery = world.recovery();
         let ending = if continues { Ending::Succeeded } else { Ending::Cancelled };
@@ -467,7 +468,7 @@ fn next_leader_drops_the_decision_if_an_acker_is_ahead_of_it() {
 #[test]
 fn all_ackers_are_awaited_after_a_long_drain() {
     for is_long in [false, true] {
-        let mut world = World::new(Kind::Failover, Some((1, vec![id(2), id(3), id(4)])));
+        let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3), id(4)])));
         if is_long {
             world.ends.insert(("drain", id(2)), StepEnd::Refused { why: "not yet".into() });
         }
@@ -480,7 +481,7 @@ fn all_ackers_are_awaited_after_a_long_drain() {
         while world.now_ms < began_ms + 4_500 {
             while let Some(effect) = queue.pop_front() {
                 if !is_acker(&effect) {
-                    queue.extend(world.answer(effect));
+                    queue.extend(world.carry_out(effect));
                 }
             }
             world.now_ms += 50;
@@ -519,13 +520,13 @@ fn all_ackers_are_awaited_while_the_old_primary_is_back() {
     let hangs = |effect: &Effect| matches!(effect, Effect::Run { step, .. } if step.action.name() == "point" && step.target.server == id(4));
     let intent_is_recorded = |world: &World| world.trace.contains(&"record_intent".to_owned());
     for healthy in 0..=3 {
-        let mut world = World::new(Kind::Failover, Some((1, vec![id(2), id(3), id(4)])));
+        let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3), id(4)])));
         set_healthy_verdicts(&mut world, healthy);
         let mut queue = VecDeque::from(world.feed(Event::Begin { resumed: false }));
         for _ in 0..100 {
             while let Some(effect) = queue.pop_front() {
                 if !hangs(&effect) {
-                    queue.extend(world.answer(effect));
+                    queue.extend(world.carry_out(effect));
                 }
             }
             world.now_ms += 50;
@@ -540,7 +541,7 @@ fn all_ackers_are_awaited_while_the_old_primary_is_back() {
 
 #[test]
 fn next_leader_promotes_the_committed_candidate() {
-    let mut world = World::new(Kind::Failover, None);
+    let mut world = World::new(RecoveryKind::Failover, None);
     world.dies_before = Some("drain");
     assert!(!world.run(false));
     assert_eq!(world.recovery().decision.as_ref().unwrap().candidate.server, id(2));
@@ -551,7 +552,7 @@ fn next_leader_promotes_the_committed_candidate() {
     let rule = crate::model::policy::PromotionRule::Prefer;
     let rule = crate::core::replicated::state::Rule { rule, by: "t".into(), until_ms: None };
     world.state.rules.insert(id(3), rule);
-    world.machine = Machine::new(world.recovery().clone(), Policy::default(), world.now_ms);
+    world.machine = PromotionMachine::new(world.recovery().clone(), Policy::default(), world.now_ms);
     assert!(world.run(true));
     let recovery = world.recovery();
     assert_eq!(recovery.ending, Some(Ending::Succeeded), "{}", recovery.reason);

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use crate::{
     core::{
-        operation::promotion::{Context, Effect, Machine, Purpose, Stage},
+        operation::promotion::{Context, Effect, PromotionMachine, Stage, StepPurpose},
         replicated::{
             Change,
             recovery::{Ending, Revoked},
@@ -26,18 +26,18 @@ const UNDO_MAX_MS: u64 = 15_000;
 /// Timeout of one rollback step on a replica.
 const UNDO_STEP_MS: u64 = 4_000;
 /// Delay before a failed rollback step is retried.
-const UNDO_AGAIN_MS: u64 = 500;
+const UNDO_RETRY_MS: u64 = 500;
 /// Timeout of one step of unfencing the old primary. A failed attempt is repeated.
-const REOPEN_MS: u64 = 1_500;
+const UNFENCE_STEP_TIMEOUT_MS: u64 = 1_500;
 
 /// A rollback step on a replica that has not succeeded yet.
 #[derive(Debug, Clone)]
-pub(super) struct Unfinished {
+pub(super) struct FailedStep {
     step: Step,
     /// The result of the last attempt.
     end: String,
     /// When to retry, in monotonic milliseconds. `None` while a retry is running.
-    next_ms: Option<u64>,
+    retry_at_ms: Option<u64>,
 }
 
 /// The state of the `Undo` stage.
@@ -47,12 +47,12 @@ pub(super) struct UndoState {
     why: Option<String>,
     /// The start of the rollback is in the log.
     pub(super) committed: bool,
-    failed_steps: BTreeMap<ServerId, Unfinished>,
+    failed_steps: BTreeMap<ServerId, FailedStep>,
     /// Changes that a rollback cannot reverse, for the final reason. Earlier stages add to it too.
     pub(super) not_undone: Vec<String>,
 }
 
-impl Machine {
+impl PromotionMachine {
     pub(super) fn start_undo(&mut self, why: String, context: &Context<'_>) -> Vec<Effect> {
         assert!(
             self.stage < Stage::Commit,
@@ -61,29 +61,29 @@ impl Machine {
         self.undo.why = Some(why.clone());
         // Ignore all running steps except the fence, whose result says whether the old primary must be
         // unfenced.
-        self.running.retain(|_, running| running.purpose == Purpose::Fence);
+        self.running.retain(|_, running| running.purpose == StepPurpose::Fence);
         self.enter(Stage::Undo, context.now_ms);
-        let fence_unknown = self.fences.may_still_land();
+        let fence_unknown = self.fences.may_take_effect();
         let mut effects =
             vec![Effect::Propose(Change::BeginUndo { recovery: self.recovery.id, why, fence_unknown })];
         for revoked in self.recovery.revoked.clone() {
             let was_read = self.inputs.facts.contains_key(&revoked.target.server);
             let is_skipped = !was_read && is_injected(Mutant::UndoForgetsUnknownStops);
             if self.touched.contains(&revoked.target.server) && !is_skipped {
-                let action = self.source_side_before(&revoked.target.server);
-                let action = action.or_else(|| self.delay_before(&revoked));
+                let action = self.restore_semi_sync_action(&revoked.target.server);
+                let action = action.or_else(|| self.restore_delay_action(&revoked));
                 let action = action.unwrap_or_else(|| self.undo_action(&revoked, context));
-                effects.push(self.run(Purpose::Undo, revoked.target, action, UNDO_STEP_MS));
+                effects.push(self.run(StepPurpose::Undo, revoked.target, action, UNDO_STEP_MS));
             }
         }
-        effects.extend(self.reopen(context));
+        effects.extend(self.start_unfence(context));
         effects
     }
 
     /// Returns the action that restores the candidate's semi-sync source settings, if they were changed. It
     /// must run first, or the applier would wait for acknowledgements that no replica sends. After a takeover
     /// the earlier settings are unknown, so the source side is switched off.
-    fn source_side_before(&self, server: &ServerId) -> Option<Action> {
+    fn restore_semi_sync_action(&self, server: &ServerId) -> Option<Action> {
         let decision =
             self.decision.as_ref().filter(|d| d.semi_sync_acks.is_some() && &d.candidate.server == server)?;
         let facts = self.inputs.facts.get(&decision.candidate.server).filter(|_| !self.resumed);
@@ -92,7 +92,7 @@ impl Machine {
     }
 
     /// Returns the action that gives a donor its delay back.
-    fn delay_before(&self, revoked: &Revoked) -> Option<Action> {
+    fn restore_delay_action(&self, revoked: &Revoked) -> Option<Action> {
         let seconds = self.decision.as_ref()?.special.delay_to_restore(&revoked.target.server)?;
         Some(Action::RestoreDelay { channel: revoked.channel.clone(), seconds })
     }
@@ -101,16 +101,16 @@ impl Machine {
 
     /// Starts an attempt to unfence the old primary, if one is due. Its first step kills the other nodes'
     /// sessions.
-    fn reopen(&mut self, context: &Context<'_>) -> Option<Effect> {
+    fn start_unfence(&mut self, context: &Context<'_>) -> Option<Effect> {
         let fence_ms = if self.is_switchover() { 0 } else { self.policy.revoke_deadline_ms };
-        if !self.fences.try_now(context.now_ms, fence_ms) {
+        if !self.fences.start_unfence_if_due(context.now_ms, fence_ms) {
             return None;
         }
         let old = self.recovery.old_primary.clone();
-        Some(self.run(Purpose::Reopen, old, Action::KillPredecessors, REOPEN_MS))
+        Some(self.run(Purpose::UnfenceOldPrimary, old, Action::KillPredecessors, UNFENCE_STEP_TIMEOUT_MS))
     }
 
-    pub(super) fn reopen_ended(
+    pub(super) fn on_unfence_step_ended(
         &mut self,
         step: &Step,
         end: StepEnd,
@@ -118,12 +118,12 @@ impl Machine {
         context: &Context<'_>,
     ) -> Vec<Effect> {
         if end.is_done() && step.action == Action::KillPredecessors {
-            if !self.fences.may_still_land() {
+            if !self.fences.may_take_effect() {
                 // Every fence has been refused meanwhile, so there is nothing to undo.
-                self.fences.left_alone();
+                self.fences.cancel_unfence();
                 return self.maybe_finish_undo(context);
             }
-            if self.fences.was_started_anew(&end) {
+            if self.fences.restarted_since_unfence(&end) {
                 // Since it was unfenced it may have accepted and then lost writes that this node knows
                 // nothing about. It is now treated like any other restarted primary.
                 let note = format!(
@@ -133,17 +133,22 @@ impl Machine {
                 if !self.undo.not_undone.contains(&note) {
                     self.undo.not_undone.push(note);
                 }
-                self.fences.tried(&end, context.now_ms);
+                self.fences.on_unfence_ended(&end, context.now_ms);
                 return self.maybe_finish_undo(context);
             }
             let semi_sync_acks = self.recovery.semi_sync.as_ref().map(|(acks, _)| *acks);
             let must_hold = self.written_by_old_primary(context);
             let action = Action::Unfence { semi_sync_acks, must_hold };
-            return vec![self.run(Purpose::Reopen, step.target.clone(), action, REOPEN_MS)];
+            return vec![self.run(
+                Purpose::UnfenceOldPrimary,
+                step.target.clone(),
+                action,
+                UNFENCE_STEP_TIMEOUT_MS,
+            )];
         }
         let mut effects = Vec::new();
-        if self.fences.tried(&end, context.now_ms) {
-            effects.push(Effect::Record(vec![self.record(context, step, &end, began_ms)]));
+        if self.fences.on_unfence_ended(&end, context.now_ms) {
+            effects.push(Effect::Record(vec![self.step_record(context, step, &end, began_ms)]));
         }
         effects.extend(self.maybe_finish_undo(context));
         effects
@@ -159,7 +164,7 @@ impl Machine {
             server == old || member.is_some_and(|member| member.state == MemberState::Normal)
         };
         let held = self.inputs.facts.iter().filter(|(server, _)| in_service(server));
-        let held = held.map(|(_, facts)| facts.in_hand());
+        let held = held.map(|(_, facts)| facts.executed_or_received());
         let watermarks =
             self.inputs.marks.iter().chain(&context.known.marks).filter(|(server, _)| in_service(server));
         let seen = held
@@ -178,7 +183,7 @@ impl Machine {
     /// Returns the action that restores a replica. One that may have been moved or detached is pointed back.
     /// For the others, starting the receiver is enough.
     fn undo_action(&self, revoked: &Revoked, context: &Context<'_>) -> Action {
-        let options = self.way_home(&revoked.target.server, context);
+        let options = self.original_source(&revoked.target.server, context);
         // An earlier leader may have got further with a candidate that was later replaced, and a superseded
         // recovery may have pointed any replica at its own candidate.
         let moved_earlier = self.commit.taken_back.contains(&revoked.target.server)
@@ -206,18 +211,19 @@ impl Machine {
 
     /// Returns the options for a replica's original source: its recorded intermediate source, or else the old
     /// primary.
-    fn way_home(&self, server: &ServerId, context: &Context<'_>) -> SourceOptions {
+    fn original_source(&self, server: &ServerId, context: &Context<'_>) -> SourceOptions {
         let old = &self.recovery.old_primary;
         let cluster = context.state.clusters.get(&self.recovery.cluster);
-        let source = cluster.and_then(|cluster| cluster.between(&old.server, cluster.members.get(server)?));
+        let source = cluster
+            .and_then(|cluster| cluster.intermediate_source(&old.server, cluster.members.get(server)?));
         match source {
-            Some(source) => SourceOptions::to(source, &self.policy),
-            None => SourceOptions::of(&old.address, &self.policy),
+            Some(source) => SourceOptions::for_member(source, &self.policy),
+            None => SourceOptions::for_address(&old.address, &self.policy),
         }
     }
 
     /// Handles the result of a rollback step on a replica. A failed step is retried while there is time.
-    pub(super) fn undo_ended(
+    pub(super) fn on_undo_step_ended(
         &mut self,
         step: &Step,
         end: &StepEnd,
@@ -229,10 +235,10 @@ impl Machine {
         let result = end.to_string();
         let is_new = previous.is_none_or(|previous| previous.end != result);
         if !end.is_done() {
-            let next_ms = Some(context.now_ms + UNDO_AGAIN_MS);
+            let next_ms = Some(context.now_ms + UNDO_RETRY_MS);
             self.undo
                 .failed_steps
-                .insert(server.clone(), Unfinished { step: step.clone(), end: result, next_ms });
+                .insert(server.clone(), FailedStep { step: step.clone(), end: result, retry_at_ms: next_ms });
         }
         let restored = end.is_done()
             && matches!(step.action, Action::RestoreSemiSyncSource { .. } | Action::RestoreDelay { .. });
@@ -240,25 +246,25 @@ impl Machine {
         let mut effects = Vec::new();
         if let Some(revoked) = revoked {
             let action = self.undo_action(&revoked, context);
-            effects.push(self.run(Purpose::Undo, revoked.target, action, UNDO_STEP_MS));
+            effects.push(self.run(StepPurpose::Undo, revoked.target, action, UNDO_STEP_MS));
         }
         effects.extend(self.maybe_finish_undo(context));
         if is_new {
-            effects.push(Effect::Record(vec![self.record(context, step, end, began_ms)]));
+            effects.push(Effect::Record(vec![self.step_record(context, step, end, began_ms)]));
         }
         effects
     }
 
     /// Retries the failed rollback steps that are due.
-    fn undo_again(&mut self, context: &Context<'_>) -> Vec<Effect> {
+    fn retry_undo_steps(&mut self, context: &Context<'_>) -> Vec<Effect> {
         let mut due = Vec::new();
         for unfinished in self.undo.failed_steps.values_mut() {
-            if unfinished.next_ms.take_if(|next| context.now_ms >= *next).is_some() {
+            if unfinished.retry_at_ms.take_if(|next| context.now_ms >= *next).is_some() {
                 due.push(unfinished.step.clone());
             }
         }
         due.into_iter()
-            .map(|Step { target, action, .. }| self.run(Purpose::Undo, target, action, UNDO_STEP_MS))
+            .map(|Step { target, action, .. }| self.run(StepPurpose::Undo, target, action, UNDO_STEP_MS))
             .collect()
     }
 
@@ -266,19 +272,19 @@ impl Machine {
         if self.stage != Stage::Undo {
             return Vec::new();
         }
-        let mut effects: Vec<Effect> = self.reopen(context).into_iter().collect();
+        let mut effects: Vec<Effect> = self.start_unfence(context).into_iter().collect();
         let over_time = context.now_ms.saturating_sub(self.stage_entered_ms) > UNDO_MAX_MS;
         // Retry if the step can end before the deadline, or while the recovery waits for the old primary
         // anyway.
         let in_time = context.now_ms.saturating_sub(self.stage_entered_ms) + UNDO_STEP_MS <= UNDO_MAX_MS;
-        if in_time || self.fences.may_still_land() {
-            effects.extend(self.undo_again(context));
+        if in_time || self.fences.may_take_effect() {
+            effects.extend(self.retry_undo_steps(context));
         }
         let will_retry = !self.undo.failed_steps.is_empty() && in_time;
-        let waits_for_replicas = (self.waiting_for(Purpose::Undo) && !over_time) || will_retry;
+        let waits_for_replicas = (self.is_running(StepPurpose::Undo) && !over_time) || will_retry;
         // Nothing may be sent to the old primary after the recovery has ended (P1), so a running attempt must
         // end first.
-        let waits_for_primary = self.fences.may_still_land() || self.waiting_for(Purpose::Reopen);
+        let waits_for_primary = self.fences.may_take_effect() || self.is_running(Purpose::UnfenceOldPrimary);
         if waits_for_replicas || waits_for_primary || !self.undo.committed {
             return effects;
         }
@@ -288,12 +294,12 @@ impl Machine {
 
     fn undo_reason(&self) -> String {
         let mut reason = self.undo.why.clone().unwrap_or_default();
-        if self.fences.opened() {
+        if self.fences.is_unfenced() {
             reason += &format!("; {} is confirmed writable", self.recovery.old_primary.address);
         }
-        let waiting = self.running.values().filter(|running| running.purpose == Purpose::Undo);
+        let waiting = self.running.values().filter(|running| running.purpose == StepPurpose::Undo);
         let still_running = waiting.map(|running| format!("{} has not ended", running.step));
-        let ended = self.undo.failed_steps.values().filter(|unfinished| unfinished.next_ms.is_some());
+        let ended = self.undo.failed_steps.values().filter(|unfinished| unfinished.retry_at_ms.is_some());
         let failed = ended.map(|unfinished| format!("{} {}", unfinished.step, unfinished.end));
         let not_undone: Vec<String> =
             self.undo.not_undone.iter().cloned().chain(failed).chain(still_running).collect();

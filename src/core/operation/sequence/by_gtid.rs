@@ -4,12 +4,15 @@
 
 use std::mem;
 
-use super::{Ended, Now, POINT_MS, STEP_MS, Sequence, Turn, facts, job::Move};
+use super::{
+    ActionResult, NextAction, POINT_TIMEOUT_MS, STEP_TIMEOUT_MS, Sequence, SequenceContext, facts,
+    job::MoveSpec,
+};
 use crate::{
     core::{
         plan::{
             applied::stop_would_strand,
-            arrange::rules::{CATCH_UP_S, must_hold},
+            arrange::rules::{CATCH_UP_S, required_on_source},
         },
         step::{Action, SourceOptions},
     },
@@ -17,19 +20,19 @@ use crate::{
 };
 
 /// The first interval between polls of the new source. It doubles up to the maximum.
-const LOOK_AFTER_MS: u64 = 2;
-const LOOK_AFTER_MAX_MS: u64 = 100;
+const POLL_INTERVAL_MS: u64 = 2;
+const MAX_POLL_INTERVAL_MS: u64 = 100;
 
-pub(super) struct ByGtid {
-    way: Move,
+pub(super) struct GtidMove {
+    spec: MoveSpec,
     /// The last reading of the replica that is being moved.
-    below: ServerFacts,
-    pause_ms: u64,
-    at: At,
+    replica_facts: ServerFacts,
+    poll_interval_ms: u64,
+    phase: Phase,
 }
 
 /// The action that was requested last.
-enum At {
+enum Phase {
     Waited,
     SourceRead,
     /// The receiver was stopped, after the new source had reported these facts.
@@ -37,41 +40,45 @@ enum At {
     Pointed,
 }
 
-impl Sequence for ByGtid {
-    fn next(&mut self, last: Ended, context: &Now<'_>) -> Result<Turn, String> {
-        let (phase, action) = match mem::replace(&mut self.at, At::Waited) {
-            At::Waited => (At::SourceRead, Turn::read_briefly(&self.way.source)),
-            At::SourceRead => self.compare(&facts(last)?, context)?,
-            At::Stopped(source_facts) => {
-                (self.below, self.pause_ms) = (facts(last)?, LOOK_AFTER_MS);
+impl Sequence for GtidMove {
+    fn next(&mut self, last: ActionResult, context: &SequenceContext<'_>) -> Result<NextAction, String> {
+        let (phase, action) = match mem::replace(&mut self.phase, Phase::Waited) {
+            Phase::Waited => (Phase::SourceRead, NextAction::read_briefly(&self.spec.source)),
+            Phase::SourceRead => self.compare(&facts(last)?, context)?,
+            Phase::Stopped(source_facts) => {
+                (self.replica_facts, self.poll_interval_ms) = (facts(last)?, POLL_INTERVAL_MS);
                 self.compare(&source_facts, context)?
             }
-            At::Pointed => last.map(|_| (At::Pointed, self.way.done()))?,
+            Phase::Pointed => last.map(|_| (Phase::Pointed, self.spec.done()))?,
         };
-        self.at = phase;
+        self.phase = phase;
         Ok(action)
     }
 }
 
-impl ByGtid {
-    pub fn new(spec: Move, replica_facts: ServerFacts) -> Self {
-        Self { way: spec, below: replica_facts, pause_ms: LOOK_AFTER_MS, at: At::Waited }
+impl GtidMove {
+    pub fn new(spec: MoveSpec, replica_facts: ServerFacts) -> Self {
+        Self { spec, replica_facts, poll_interval_ms: POLL_INTERVAL_MS, phase: Phase::Waited }
     }
 
-    fn compare(&mut self, source_facts: &ServerFacts, context: &Now<'_>) -> Result<(At, Turn), String> {
-        let Move { server, channel, source, until_ms } = &self.way;
-        let found = self.below.channel(channel);
+    fn compare(
+        &mut self,
+        source_facts: &ServerFacts,
+        context: &SequenceContext<'_>,
+    ) -> Result<(Phase, NextAction), String> {
+        let MoveSpec { server, channel, source, until_ms } = &self.spec;
+        let found = self.replica_facts.channel(channel);
         if found.is_some_and(|found| found.source == source.address && found.replicates()) {
-            return Ok((At::Pointed, self.way.done()));
+            return Ok((Phase::Pointed, self.spec.done()));
         }
-        if let Some(why) = found.and_then(|found| stop_would_strand(&self.below, found)) {
+        if let Some(why) = found.and_then(|found| stop_would_strand(&self.replica_facts, found)) {
             return Err(why);
         }
         let cluster = context
             .state
             .cluster_of(&server.server)
             .ok_or("the server is no longer a member of the cluster")?;
-        let needed = must_hold(cluster, &self.below, source_facts);
+        let needed = required_on_source(cluster, &self.replica_facts, source_facts);
         if !source_facts.executed.contains(&needed) {
             if let [Channel { applier_running: false, applier_error: Some((code, _)), .. }] =
                 source_facts.channels[..]
@@ -83,28 +90,28 @@ impl ByGtid {
             }
             if context.ms >= *until_ms {
                 let (source, lacks, server) =
-                    (&source.address, source_facts.executed.lacks(&needed), &server.address);
+                    (&source.address, source_facts.executed.count_missing(&needed), &server.address);
                 return Err(format!(
                     "{source} still lacks {lacks} transactions that {server} has, after {CATCH_UP_S} s"
                 ));
             }
-            let wait = Turn::Pause(self.pause_ms);
-            self.pause_ms = (self.pause_ms * 2).min(LOOK_AFTER_MAX_MS);
-            return Ok((At::Waited, wait));
+            let wait = NextAction::Pause(self.poll_interval_ms);
+            self.poll_interval_ms = (self.poll_interval_ms * 2).min(MAX_POLL_INTERVAL_MS);
+            return Ok((Phase::Waited, wait));
         }
         let channel = channel.clone();
         if found.is_some_and(|found| found.receiver != Receiver::Stopped) {
             return Ok((
-                At::Stopped(source_facts.clone()),
-                Turn::run_briefly(server, Action::StopReceiver { channel }, STEP_MS),
+                Phase::Stopped(source_facts.clone()),
+                NextAction::run_briefly(server, Action::StopReceiver { channel }, STEP_TIMEOUT_MS),
             ));
         }
         let member = cluster
             .members
             .get(&source.server)
             .ok_or("the new source is no longer a member of the cluster")?;
-        let options = SourceOptions::to(member, context.state.policy_of(&cluster.id));
+        let options = SourceOptions::for_member(member, context.state.policy_of(&cluster.id));
         let point = Action::Point { channel, options, semi_sync_replica: None, wait: true };
-        Ok((At::Pointed, Turn::run_briefly(server, point, POINT_MS)))
+        Ok((Phase::Pointed, NextAction::run_briefly(server, point, POINT_TIMEOUT_MS)))
     }
 }

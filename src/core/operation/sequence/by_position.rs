@@ -9,32 +9,32 @@
 use std::mem;
 
 use super::{
-    Ended, Now, POINT_MS, Sequence, Turn, facts,
-    job::{CATCH_UP_MS, Move},
+    ActionResult, NextAction, POINT_TIMEOUT_MS, Sequence, SequenceContext, facts,
+    job::{CATCH_UP_MS, MoveSpec},
 };
 use crate::{
     core::{
         plan::arrange::rules::CATCH_UP_S,
         replicated::State,
-        step::{Action, Chore, Coordinates, SourceOptions},
+        step::{Action, Coordinates, ServerCommand, SourceOptions},
         structure::Target,
     },
     model::facts::{Channel, ServerFacts},
 };
 
 /// Interval between polls of a server that has not caught up yet.
-const LOOK_AFTER_MS: u64 = 100;
+const POLL_INTERVAL_MS: u64 = 100;
 
-pub(super) struct ByPosition {
-    way: Move,
+pub(super) struct PositionMove {
+    spec: MoveSpec,
     /// The current source. `None` if it is not a member or the replica is delayed, which rules out a
     /// reference replica.
-    old: Option<Target>,
-    at: At,
+    old_source: Option<Target>,
+    phase: Phase,
 }
 
 #[derive(Clone)]
-struct Guide {
+struct ReferenceReplica {
     server: Target,
     channel: String,
     /// The source that it must still replicate from for its coordinates to be valid.
@@ -45,22 +45,22 @@ struct Guide {
 #[derive(Clone)]
 enum Search {
     /// Ask a reference replica. The moved replica has stopped at these coordinates.
-    Guided(Guide, Coordinates),
+    ByReference(ReferenceReplica, Coordinates),
     /// Search for a Pseudo-GTID marker. The moved replica has stopped this many transactions after it.
-    Marked(String, u64),
+    ByMarker(String, u64),
 }
 
 /// The action that was requested last.
-enum At {
-    Begun,
+enum Phase {
+    Start,
     /// The replica already has the new source.
-    There,
-    NewRead(Target),
-    OldRead(Target),
-    Stopped(Option<Guide>),
-    OwnPlaceRead,
+    AlreadyMoved,
+    NewSourceRead(Target),
+    OldSourceRead(Target),
+    Stopped(Option<ReferenceReplica>),
+    OwnMarkerRead,
     Waited(Search),
-    Asked(Search),
+    Searched(Search),
     /// The replica applied up to the event that has these coordinates in the new source's binlogs.
     Aligned(Coordinates),
     Pointed,
@@ -69,59 +69,68 @@ enum At {
     Resumed(Option<String>),
 }
 
-impl Sequence for ByPosition {
-    fn next(&mut self, last: Ended, context: &Now<'_>) -> Result<Turn, String> {
-        let phase = mem::replace(&mut self.at, At::Begun);
-        let may_be_stopped = !matches!(phase, At::NewRead(_) | At::Resumed(_));
+impl Sequence for PositionMove {
+    fn next(&mut self, last: ActionResult, context: &SequenceContext<'_>) -> Result<NextAction, String> {
+        let phase = mem::replace(&mut self.phase, At::Start);
+        let may_be_stopped = !matches!(phase, At::NewSourceRead(_) | Phase::Resumed(_));
         let (phase, action) = match self.advance(phase, last, context) {
             Err(why) if may_be_stopped => self.resume(Some(why)),
             next => next?,
         };
-        self.at = phase;
+        self.phase = phase;
         Ok(action)
     }
 }
 
-impl ByPosition {
-    pub fn new(spec: Move, found: &Channel, state: &State) -> Self {
+impl PositionMove {
+    pub fn new(spec: MoveSpec, found: &Channel, state: &State) -> Self {
         let members = state.cluster_of(&spec.server.server).into_iter().flat_map(|c| c.members.values());
         let old_source = members.map(|member| member.target()).find(|member| receives_from(found, member));
-        let phase = if found.source == spec.source.address { At::There } else { At::Begun };
-        Self { way: spec, old: old_source.filter(|_| found.delay_s == 0), at: phase }
+        let phase = if found.source == spec.source.address { At::AlreadyMoved } else { At::Start };
+        Self { spec, old_source: old_source.filter(|_| found.delay_s == 0), phase }
     }
 
-    fn advance(&self, phase: At, last: Ended, context: &Now<'_>) -> Result<(At, Turn), String> {
-        let Move { server, channel, source, .. } = &self.way;
+    fn advance(
+        &self,
+        phase: Phase,
+        last: ActionResult,
+        context: &SequenceContext<'_>,
+    ) -> Result<(Phase, NextAction), String> {
+        let MoveSpec { server, channel, source, .. } = &self.spec;
         Ok(match phase {
-            At::There => self.resume(None),
-            At::Begun => match &self.old {
-                Some(old) => (At::NewRead(old.clone()), Turn::read(source)),
+            At::AlreadyMoved => self.resume(None),
+            At::Start => match &self.old_source {
+                Some(old) => (At::NewSourceRead(old.clone()), NextAction::read(source)),
                 None => self.stop(None),
             },
-            At::NewRead(old) => match guide(source, &facts(last)?, &old) {
-                None => (At::OldRead(old.clone()), Turn::read(&old)),
+            At::NewSourceRead(old) => match as_reference(source, &facts(last)?, &old) {
+                None => (At::OldSourceRead(old.clone()), NextAction::read(&old)),
                 guide => self.stop(guide),
             },
-            At::OldRead(old) => self.stop(facts(last).ok().and_then(|reading| guide(&old, &reading, source))),
-            At::Stopped(Some(guide)) => {
+            At::OldSourceRead(old) => {
+                self.stop(facts(last).ok().and_then(|reading| as_reference(&old, &reading, source)))
+            }
+            Phase::Stopped(Some(guide)) => {
                 let reading = facts(last)?;
                 let found =
                     reading.channel(channel).ok_or("the server did not report its replication position")?;
-                self.ask(Search::Guided(guide, found.executed_position.clone()))
+                self.search(Search::ByReference(guide, found.executed_position.clone()))
             }
-            At::Stopped(None) => last.map(|_| (At::OwnPlaceRead, find(server, None)))?,
-            At::OwnPlaceRead => {
+            Phase::Stopped(None) => last.map(|_| (At::OwnMarkerRead, find_marker(server, None)))?,
+            At::OwnMarkerRead => {
                 let marker = last?.place.ok_or(
                     "its binlogs do not end with a Pseudo-GTID marker followed only by writes from \
                      the same server. Wait for the next marker (policy binlog_marks_ms), or switch it \
                      to GTID",
                 )?;
-                self.ask(Search::Marked(marker.mark, marker.behind))
+                self.search(Search::ByMarker(marker.mark, marker.behind))
             }
-            At::Waited(search) => self.ask(search),
-            At::Asked(search) => match self.found(&search, last, context)? {
+            Phase::Waited(search) => self.search(search),
+            At::Searched(search) => match self.on_search_result(&search, last, context)? {
                 Some(next) => next,
-                None if context.ms < self.way.until_ms => (At::Waited(search), Turn::Pause(LOOK_AFTER_MS)),
+                None if context.ms < self.spec.until_ms => {
+                    (Phase::Waited(search), NextAction::Pause(POLL_INTERVAL_MS))
+                }
                 None => {
                     return Err(format!(
                         "its position was not found in the binlogs of {} within {CATCH_UP_S} s",
@@ -129,86 +138,97 @@ impl ByPosition {
                     ));
                 }
             },
-            At::Aligned(from) => last.map(|_| self.point(from, context))?,
-            At::Resuming(why) => (At::Resumed(why), self.replicate(true)),
-            At::Resumed(Some(why)) => return Err(why),
-            At::Pointed | At::Resumed(None) => last.map(|_| (At::Pointed, self.way.done()))?,
+            Phase::Aligned(from) => last.map(|_| self.point(from, context))?,
+            Phase::Resuming(why) => (Phase::Resumed(why), self.replicate(true)),
+            Phase::Resumed(Some(why)) => return Err(why),
+            Phase::Pointed | Phase::Resumed(None) => last.map(|_| (Phase::Pointed, self.spec.done()))?,
         })
     }
 
-    fn stop(&self, guide: Option<Guide>) -> (At, Turn) {
-        (At::Stopped(guide), self.replicate(false))
+    fn stop(&self, guide: Option<ReferenceReplica>) -> (Phase, NextAction) {
+        (Phase::Stopped(guide), self.replicate(false))
     }
 
     /// Restarts replication from the current source. It stops first, because a running applier remembers an
     /// earlier `UNTIL` clause.
-    fn resume(&self, why: Option<String>) -> (At, Turn) {
-        (At::Resuming(why), self.replicate(false))
+    fn resume(&self, why: Option<String>) -> (Phase, NextAction) {
+        (Phase::Resuming(why), self.replicate(false))
     }
 
-    fn replicate(&self, on: bool) -> Turn {
-        let command = Chore::Replicate { channel: self.way.channel.clone(), on };
-        Turn::run(&self.way.server, Action::Tend(command), POINT_MS)
+    fn replicate(&self, on: bool) -> NextAction {
+        let command = ServerCommand::Replicate { channel: self.spec.channel.clone(), on };
+        NextAction::run(&self.spec.server, Action::Tend(command), POINT_TIMEOUT_MS)
     }
 
-    fn ask(&self, search: Search) -> (At, Turn) {
+    fn search(&self, search: Search) -> (Phase, NextAction) {
         let action = match &search {
-            Search::Marked(marker, offset) => find(&self.way.source, Some((marker.clone(), *offset))),
-            Search::Guided(guide, _) => {
-                let read_position = Chore::Stand { channel: guide.channel.clone() };
-                Turn::run(&guide.server, Action::Tend(read_position), POINT_MS)
+            Search::ByMarker(marker, offset) => {
+                find_marker(&self.spec.source, Some((marker.clone(), *offset)))
+            }
+            Search::ByReference(guide, _) => {
+                let read_position = ServerCommand::Stand { channel: guide.channel.clone() };
+                NextAction::run(&guide.server, Action::Tend(read_position), POINT_TIMEOUT_MS)
             }
         };
-        (At::Asked(search), action)
+        (At::Searched(search), action)
     }
 
     /// Handles the result of a search. Returns `None` while the queried server has not reached the replica's
     /// position.
-    fn found(&self, search: &Search, last: Ended, context: &Now<'_>) -> Result<Option<(At, Turn)>, String> {
+    fn on_search_result(
+        &self,
+        search: &Search,
+        last: ActionResult,
+        context: &SequenceContext<'_>,
+    ) -> Result<Option<(Phase, NextAction)>, String> {
         let report = last?;
-        let Search::Guided(reference, stopped_at) = search else {
+        let Search::ByReference(reference, stopped_at) = search else {
             return Ok(report.place.map(|found| self.point((found.file, found.position), context)));
         };
         // If the reference replica was moved meanwhile, its coordinates refer to another server's binlogs.
         let is_valid = report
             .facts
-            .is_some_and(|reading| guide(&reference.server, &reading, &reference.source).is_some());
+            .is_some_and(|reading| as_reference(&reference.server, &reading, &reference.source).is_some());
         let positions = report.stand.filter(|_| is_valid).ok_or_else(|| {
             format!(
                 "{} did not report its position in the binlogs of {}",
                 reference.server.address, reference.source.address
             )
         })?;
-        let (apply_until, start_at) = match reference.server.server == self.way.source.server {
+        let (apply_until, start_at) = match reference.server.server == self.spec.source.server {
             true => (positions.applied, positions.written),
             false => (positions.written, positions.applied),
         };
         Ok((!is_before(&apply_until, stopped_at)).then(|| {
-            let apply = Chore::GoOn { channel: self.way.channel.clone(), until: apply_until };
-            (At::Aligned(start_at), Turn::run(&self.way.server, Action::Tend(apply), CATCH_UP_MS))
+            let apply = ServerCommand::GoOn { channel: self.spec.channel.clone(), until: apply_until };
+            (Phase::Aligned(start_at), NextAction::run(&self.spec.server, Action::Tend(apply), CATCH_UP_MS))
         }))
     }
 
-    fn point(&self, (file, position): Coordinates, context: &Now<'_>) -> (At, Turn) {
-        let options = SourceOptions::of(
-            &self.way.source.address,
-            context.state.policy_of_server(&self.way.server.server),
+    fn point(&self, (file, position): Coordinates, context: &SequenceContext<'_>) -> (Phase, NextAction) {
+        let options = SourceOptions::for_address(
+            &self.spec.source.address,
+            context.state.policy_of_server(&self.spec.server.server),
         );
-        let point = Chore::PointAt { channel: self.way.channel.clone(), options, file, position };
-        (At::Pointed, Turn::run(&self.way.server, Action::Tend(point), POINT_MS))
+        let point = ServerCommand::PointAt { channel: self.spec.channel.clone(), options, file, position };
+        (Phase::Pointed, NextAction::run(&self.spec.server, Action::Tend(point), POINT_TIMEOUT_MS))
     }
 }
 
-fn find(server: &Target, behind: Option<(String, u64)>) -> Turn {
-    Turn::run(server, Action::Tend(Chore::FindPlace { behind }), CATCH_UP_MS)
+fn find_marker(server: &Target, behind: Option<(String, u64)>) -> NextAction {
+    NextAction::run(server, Action::Tend(ServerCommand::FindPlace { behind }), CATCH_UP_MS)
 }
 
 /// Returns `server` as a reference replica if it replicates from `source` by position. With GTID it may have
 /// more than its position says.
-fn guide(server: &Target, facts: &ServerFacts, source: &Target) -> Option<Guide> {
+fn as_reference(server: &Target, facts: &ServerFacts, source: &Target) -> Option<ReferenceReplica> {
     let [found] = &facts.channels[..] else { return None };
     let fits = !found.by_gtid && found.replicates() && receives_from(found, source);
-    fits.then(|| Guide { server: server.clone(), channel: found.name.clone(), source: source.clone() })
+    fits.then(|| ReferenceReplica {
+        server: server.clone(),
+        channel: found.name.clone(),
+        source: source.clone(),
+    })
 }
 
 /// Returns whether `channel` replicates from `source`. Until it has connected, a channel still reports its

@@ -1,12 +1,13 @@
 //! Turns one job of an operation into a sequence.
 
 use super::{
-    Ended, Listed, Now, POINT_MS, STEP_MS, Sequence, Turn, by_gtid::ByGtid, by_position::ByPosition, facts,
+    ActionResult, FixedSequence, NextAction, POINT_TIMEOUT_MS, STEP_TIMEOUT_MS, Sequence, SequenceContext,
+    by_gtid::GtidMove, by_position::PositionMove, facts,
 };
 use crate::{
     core::{
         plan::arrange::rules::CATCH_UP_S,
-        replicated::{Deed, Job, State},
+        replicated::{Job, JobKind, State},
         step::Action,
         structure::Target,
     },
@@ -23,55 +24,62 @@ pub fn target(state: &State, server: &ServerId) -> Option<Target> {
 
 /// Returns the sequence that carries out `job`. `is_rollback` says that the job reverses an earlier one, and
 /// `until_ms` is the deadline for a new source to catch up.
-pub fn of(state: &State, job: &Job, is_rollback: bool, until_ms: u64) -> Result<Box<dyn Sequence>, String> {
+pub fn sequence_for(
+    state: &State,
+    job: &Job,
+    is_rollback: bool,
+    until_ms: u64,
+) -> Result<Box<dyn Sequence>, String> {
     let server = target(state, &job.server).ok_or("the server is no longer a member of the cluster")?;
     Ok(match &job.deed {
-        Deed::Tend { chore: command, .. } => {
-            Box::new(Listed::new(vec![Turn::run(&server, Action::Tend(command.clone()), POINT_MS)]))
-        }
-        Deed::Leave { channel, .. } => Box::new(Leave::new(&server, channel)),
-        Deed::Follow { channel, to, .. } => {
+        JobKind::Tend { chore: command, .. } => Box::new(FixedSequence::new(vec![NextAction::run(
+            &server,
+            Action::Tend(command.clone()),
+            POINT_TIMEOUT_MS,
+        )])),
+        JobKind::Leave { channel, .. } => Box::new(DetachReplica::new(&server, channel)),
+        JobKind::Follow { channel, to, .. } => {
             let source = target(state, to).ok_or("the new source is no longer a member of the cluster")?;
-            let spec = Move { server, channel: channel.clone(), source, until_ms };
-            Box::new(Follow { way: spec, back: is_rollback, at: At::Begun })
+            let spec = MoveSpec { server, channel: channel.clone(), source, until_ms };
+            Box::new(MoveReplica { spec, is_rollback, phase: At::Start })
         }
     })
 }
 
 /// Returns the history text for a finished job. `note` is the summary that its sequence ended with.
-pub fn told(job: &Job, note: &str) -> String {
+pub fn describe_result(job: &Job, note: &str) -> String {
     match &job.deed {
-        Deed::Tend { chore, .. } if note.is_empty() => format!("done: {chore}"),
-        Deed::Tend { chore, .. } => format!("done: {chore}: {note}"),
-        Deed::Leave { .. } => "done: detached from its source".to_owned(),
-        Deed::Follow { .. } => format!("done: {note}"),
+        JobKind::Tend { chore, .. } if note.is_empty() => format!("done: {chore}"),
+        JobKind::Tend { chore, .. } => format!("done: {chore}: {note}"),
+        JobKind::Leave { .. } => "done: detached from its source".to_owned(),
+        JobKind::Follow { .. } => format!("done: {note}"),
     }
 }
 
 /// The parameters of moving a replica to a new source.
 #[derive(Clone)]
-pub(super) struct Move {
+pub(super) struct MoveSpec {
     pub server: Target,
     pub channel: String,
     pub source: Target,
     pub until_ms: u64,
 }
 
-impl Move {
-    pub fn done(&self) -> Turn {
-        Turn::Done(format!("replicates from {}", self.source.address))
+impl MoveSpec {
+    pub fn done(&self) -> NextAction {
+        NextAction::Done(format!("replicates from {}", self.source.address))
     }
 }
 
 /// Moves a replica by GTID or by position, depending on how it replicates now.
-struct Follow {
-    way: Move,
-    back: bool,
-    at: At,
+struct MoveReplica {
+    spec: MoveSpec,
+    is_rollback: bool,
+    phase: Phase,
 }
 
-enum At {
-    Begun,
+enum Phase {
+    Start,
     Read,
     Moving(Box<dyn Sequence>),
     /// The replica was read again after moving it back had failed for this reason.
@@ -79,46 +87,50 @@ enum At {
     Receiving(String),
 }
 
-impl Sequence for Follow {
-    fn next(&mut self, last: Ended, context: &Now<'_>) -> Result<Turn, String> {
-        let Move { server, channel, source, .. } = &self.way;
-        let (phase, action) = match &mut self.at {
-            At::Begun => (At::Read, Turn::read_briefly(server)),
-            At::Read => {
+impl Sequence for MoveReplica {
+    fn next(&mut self, last: ActionResult, context: &SequenceContext<'_>) -> Result<NextAction, String> {
+        let MoveSpec { server, channel, source, .. } = &self.spec;
+        let (phase, action) = match &mut self.phase {
+            At::Start => (Phase::Read, NextAction::read_briefly(server)),
+            Phase::Read => {
                 let replica_facts = facts(last)?;
-                if self.back && replica_facts.channel(channel).is_some_and(|found| only_stands(found, source))
+                if self.is_rollback
+                    && replica_facts
+                        .channel(channel)
+                        .is_some_and(|found| only_needs_receiver_start(found, source))
                 {
-                    self.at = At::Receiving("its IO thread could not be restarted".into());
-                    return Ok(Turn::run(
+                    self.phase = Phase::Receiving("its IO thread could not be restarted".into());
+                    return Ok(NextAction::run(
                         server,
                         Action::StartReceiver { channel: channel.clone() },
-                        STEP_MS,
+                        STEP_TIMEOUT_MS,
                     ));
                 }
-                self.at = At::Moving(match replica_facts.channel(channel).filter(|found| !found.by_gtid) {
-                    Some(found) => Box::new(ByPosition::new(self.way.clone(), found, context.state)),
-                    None => Box::new(ByGtid::new(self.way.clone(), replica_facts)),
-                });
+                self.phase =
+                    Phase::Moving(match replica_facts.channel(channel).filter(|found| !found.by_gtid) {
+                        Some(found) => Box::new(PositionMove::new(self.spec.clone(), found, context.state)),
+                        None => Box::new(GtidMove::new(self.spec.clone(), replica_facts)),
+                    });
                 return self.next(Ok(Default::default()), context);
             }
-            At::Moving(method) => match method.next(last, context) {
-                Err(why) if self.back => (At::NotMoved(why), Turn::read(server)),
+            Phase::Moving(method) => match method.next(last, context) {
+                Err(why) if self.is_rollback => (Phase::NotMoved(why), NextAction::read(server)),
                 action => return action,
             },
             // The original source does not respond. If the replica still points at it, start the receiver, so
             // that replication resumes when the source is back.
-            At::NotMoved(why) => {
+            Phase::NotMoved(why) => {
                 let reading = facts(last).map_err(|_| why.clone())?;
                 reading
                     .channel(channel)
                     .filter(|found| found.source == source.address)
                     .ok_or(why.as_str())?;
                 let start = Action::StartReceiver { channel: channel.clone() };
-                (At::Receiving(why.clone()), Turn::run(server, start, STEP_MS))
+                (Phase::Receiving(why.clone()), NextAction::run(server, start, STEP_TIMEOUT_MS))
             }
-            At::Receiving(why) => return last.map(|_| self.way.done()).map_err(|_| why.clone()),
+            Phase::Receiving(why) => return last.map(|_| self.spec.done()).map_err(|_| why.clone()),
         };
-        self.at = phase;
+        self.phase = phase;
         Ok(action)
     }
 }
@@ -126,37 +138,37 @@ impl Sequence for Follow {
 /// Returns whether the channel still points at `source` and at most its receiver was stopped. Pointing it
 /// there again would needlessly wait for the source to catch up and, on MariaDB, for the whole relay log to
 /// be applied.
-fn only_stands(channel: &Channel, source: &Target) -> bool {
+fn only_needs_receiver_start(channel: &Channel, source: &Target) -> bool {
     let was_not_stopped = channel.applier_running || channel.applier_error.is_some();
     channel.by_gtid && channel.source == source.address && was_not_stopped
 }
 
 /// Detaches a replica: applies its relay log and removes the channel.
-struct Leave {
+struct DetachReplica {
     channel: String,
-    steps: Listed,
+    steps: FixedSequence,
 }
 
-impl Leave {
+impl DetachReplica {
     fn new(server: &Target, name: &str) -> Self {
         let (channel, until) = (|| name.to_owned(), || GtidSet::empty(server.identity.flavor));
-        let steps = Listed::new(vec![
-            Turn::run(server, Action::StopReceiver { channel: channel() }, STEP_MS),
-            Turn::run(server, Action::Drain { channel: channel(), until: until() }, CATCH_UP_MS),
-            Turn::run(server, Action::Detach { channel: channel(), until: until() }, STEP_MS),
+        let steps = FixedSequence::new(vec![
+            NextAction::run(server, Action::StopReceiver { channel: channel() }, STEP_TIMEOUT_MS),
+            NextAction::run(server, Action::Drain { channel: channel(), until: until() }, CATCH_UP_MS),
+            NextAction::run(server, Action::Detach { channel: channel(), until: until() }, STEP_TIMEOUT_MS),
         ]);
         Self { channel: channel(), steps }
     }
 }
 
-impl Sequence for Leave {
-    fn next(&mut self, last: Ended, context: &Now<'_>) -> Result<Turn, String> {
+impl Sequence for DetachReplica {
+    fn next(&mut self, last: ActionResult, context: &SequenceContext<'_>) -> Result<NextAction, String> {
         let report = last?;
         let is_kept = report.facts.as_ref().is_some_and(|facts| facts.channel(&self.channel).is_some());
         match self.steps.next(Ok(report), context)? {
             // A backup's lock or a missing grant kept the channel, so replication would resume at the next
             // server start.
-            Turn::Done(note) if is_kept => {
+            NextAction::Done(note) if is_kept => {
                 Err(format!("its replication channel could not be removed: {note}"))
             }
             turn => Ok(turn),

@@ -3,15 +3,15 @@
 
 use std::{collections::VecDeque, mem};
 
-use super::{Ended, Now, POINT_MS, STEP_MS, Sequence, Turn, facts};
+use super::{ActionResult, NextAction, POINT_TIMEOUT_MS, STEP_TIMEOUT_MS, Sequence, SequenceContext, facts};
 use crate::{
     core::{
-        plan::rejoin::{self, Return},
+        plan::rejoin::{self, Comparison},
         replicated::{Change, Decision, State},
         step::{Action, SourceOptions},
         structure::{
             Target,
-            rejoin_tasks::{Cause, OrderStage, StandingOrder},
+            rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
         },
     },
     model::facts::ServerFacts,
@@ -19,88 +19,96 @@ use crate::{
 
 /// One attempt to rejoin a server.
 pub struct Rejoin {
-    order: StandingOrder,
+    order: RejoinTask,
     primary: Target,
-    at: At,
+    phase: Phase,
 }
 
 /// The action that was requested last.
-enum At {
-    Begun,
-    Seen,
-    Alone,
+enum Phase {
+    Start,
+    FirstRead,
+    SessionsKilled,
     Read,
     Stopped,
-    ReadStopped,
+    ReadAfterStop,
     /// The primary was read, after the returned server had reported these facts.
     Compared(ServerFacts),
     /// The server is being rejoined. Holds the remaining actions, the last of which points it at the primary.
-    Joining(VecDeque<Turn>),
+    Joining(VecDeque<NextAction>),
     /// The server was read again after pointing it had failed for this reason.
     NotPointed(String),
-    GivenUp(String),
+    Aborted(String),
     Recorded,
 }
 
 impl Sequence for Rejoin {
-    fn next(&mut self, last: Ended, context: &Now<'_>) -> Result<Turn, String> {
+    fn next(&mut self, last: ActionResult, context: &SequenceContext<'_>) -> Result<NextAction, String> {
         let server = &self.order.target;
-        let (phase, action) = match mem::replace(&mut self.at, At::Recorded) {
-            At::Begun => (At::Seen, Turn::read(server)),
-            At::Seen => match rejoin::not_yet(&self.order, &facts(last)?) {
+        let (phase, action) = match mem::replace(&mut self.phase, Phase::Recorded) {
+            At::Start => (At::FirstRead, NextAction::read(server)),
+            At::FirstRead => match rejoin::reason_to_wait(&self.order, &facts(last)?) {
                 Some(why) => return Err(why),
                 // An earlier leader's session could still send a statement.
-                None => (At::Alone, Turn::run(server, Action::KillPredecessors, STEP_MS)),
+                None => {
+                    (At::SessionsKilled, NextAction::run(server, Action::KillPredecessors, STEP_TIMEOUT_MS))
+                }
             },
-            At::Alone => last.map(|_| (At::Read, Turn::read(server)))?,
-            At::Read => self.hold_still(facts(last)?)?,
-            At::Stopped => last.map(|_| (At::ReadStopped, Turn::read(server)))?,
-            At::ReadStopped => (At::Compared(facts(last)?), Turn::read(&self.primary)),
-            At::Compared(returned) => self.decide(context.state, &returned, &facts(last)?),
-            At::Joining(actions) => match last {
-                Err(failure) if actions.is_empty() => (At::NotPointed(failure.why), Turn::read(server)),
+            At::SessionsKilled => last.map(|_| (Phase::Read, NextAction::read(server)))?,
+            Phase::Read => self.stop_receiving(facts(last)?)?,
+            Phase::Stopped => last.map(|_| (At::ReadAfterStop, NextAction::read(server)))?,
+            At::ReadAfterStop => (Phase::Compared(facts(last)?), NextAction::read(&self.primary)),
+            Phase::Compared(returned) => self.decide(context.state, &returned, &facts(last)?),
+            Phase::Joining(actions) => match last {
+                Err(failure) if actions.is_empty() => {
+                    (Phase::NotPointed(failure.why), NextAction::read(server))
+                }
                 last => last.map(|_| self.join(actions))?,
             },
-            At::NotPointed(why) => match facts(last).ok().as_ref().and_then(rejoin::refused_for_good) {
-                Some(why) => self.set_aside(String::new(), why),
-                None => (At::GivenUp(why), self.advance(OrderStage::Waiting)),
+            Phase::NotPointed(why) => match facts(last).ok().as_ref().and_then(rejoin::permanent_refusal) {
+                Some(why) => self.quarantine(String::new(), why),
+                None => (At::Aborted(why), self.advance(RejoinTaskStage::Waiting)),
             },
             // The commit's result does not matter: a refusal means that the task was already reset or is
             // gone.
-            At::GivenUp(why) => return Err(why),
-            At::Recorded => last.map(|_| (At::Recorded, Turn::Done(String::new())))?,
+            At::Aborted(why) => return Err(why),
+            Phase::Recorded => last.map(|_| (Phase::Recorded, NextAction::Done(String::new())))?,
         };
-        self.at = phase;
+        self.phase = phase;
         Ok(action)
     }
 }
 
 impl Rejoin {
     /// Creates an attempt for the server that `order` names.
-    pub fn new(order: StandingOrder, primary: Target) -> Self {
-        Self { order, primary, at: At::Begun }
+    pub fn new(order: RejoinTask, primary: Target) -> Self {
+        Self { order, primary, phase: At::Start }
     }
 
     /// Returns whether the server is a replica that was merely found writable. It keeps its current source.
-    fn stays(&self) -> bool {
-        self.order.cause == Cause::Writable
+    fn keeps_its_source(&self) -> bool {
+        self.order.cause == RejoinCause::Writable
     }
 
     /// Stops the receiver if the server has another source, so that it receives nothing after the comparison.
-    fn hold_still(&self, returned: ServerFacts) -> Result<(At, Turn), String> {
+    fn stop_receiving(&self, returned: ServerFacts) -> Result<(Phase, NextAction), String> {
         if returned.writable() {
             return Err("the server is writable again and must be fenced first".into());
         }
-        Ok(match rejoin::follows_another(&returned, &self.primary).filter(|_| !self.stays()) {
-            Some(channel) => {
-                let stop = Action::StopReceiver { channel: channel.name.clone() };
-                (At::Stopped, Turn::run(&self.order.target, stop, STEP_MS))
-            }
-            None => (At::Compared(returned), Turn::read(&self.primary)),
-        })
+        Ok(
+            match rejoin::channel_from_other_source(&returned, &self.primary)
+                .filter(|_| !self.keeps_its_source())
+            {
+                Some(channel) => {
+                    let stop = Action::StopReceiver { channel: channel.name.clone() };
+                    (Phase::Stopped, NextAction::run(&self.order.target, stop, STEP_TIMEOUT_MS))
+                }
+                None => (Phase::Compared(returned), NextAction::read(&self.primary)),
+            },
+        )
     }
 
-    fn decide(&self, state: &State, returned: &ServerFacts, primary: &ServerFacts) -> (At, Turn) {
+    fn decide(&self, state: &State, returned: &ServerFacts, primary: &ServerFacts) -> (Phase, NextAction) {
         // If the recovery's record is gone, assume the worst.
         let recovery = state.recoveries.get(&self.order.recovery);
         let left_behind =
@@ -113,10 +121,12 @@ impl Rejoin {
             primary.purged = primary.purged.map(|purged| purged.subtract(errant));
         }
         match rejoin::compare(&self.order, left_behind, returned, &primary) {
-            Return::Errant { errant, why } => self.set_aside(errant.to_string(), why),
-            Return::Lost { why } | Return::Purged { why } => self.set_aside(String::new(), why),
-            Return::Contained { .. } if self.stays() => self.join(VecDeque::new()),
-            Return::Contained { gtid_slave_pos } => self.join(self.way_back(state, returned, gtid_slave_pos)),
+            Comparison::Errant { errant, why } => self.quarantine(errant.to_string(), why),
+            Comparison::Lost { why } | Comparison::Purged { why } => self.quarantine(String::new(), why),
+            Comparison::Contained { .. } if self.keeps_its_source() => self.join(VecDeque::new()),
+            Comparison::Contained { gtid_slave_pos } => {
+                self.join(self.rejoin_actions(state, returned, gtid_slave_pos))
+            }
         }
     }
 
@@ -126,14 +136,19 @@ impl Rejoin {
         (decision.candidate.server == self.primary.server).then_some(decision)
     }
 
-    fn way_back(&self, state: &State, returned: &ServerFacts, position: Option<String>) -> VecDeque<Turn> {
+    fn rejoin_actions(
+        &self,
+        state: &State,
+        returned: &ServerFacts,
+        position: Option<String>,
+    ) -> VecDeque<NextAction> {
         let (server, mut actions) = (&self.order.target, VecDeque::new());
-        if self.order.stage != OrderStage::Rejoining {
-            actions.push_back(self.advance(OrderStage::Rejoining));
+        if self.order.stage != RejoinTaskStage::Rejoining {
+            actions.push_back(self.advance(RejoinTaskStage::Rejoining));
         }
         let was_source = returned.semi_sync.source_enabled == Some(true);
         if was_source {
-            actions.push_back(Turn::run(server, Action::DisableSemiSyncSource, STEP_MS));
+            actions.push_back(NextAction::run(server, Action::DisableSemiSyncSource, STEP_TIMEOUT_MS));
         }
         let channel = match &returned.channels[..] {
             [channel] => channel.name.clone(),
@@ -141,32 +156,37 @@ impl Rejoin {
         };
         let preparations =
             self.promotion(state).map(|decision| decision.preparations(&server.server, &channel));
-        actions.extend(preparations.into_iter().flatten().map(|action| Turn::run(server, action, POINT_MS)));
+        actions.extend(
+            preparations
+                .into_iter()
+                .flatten()
+                .map(|action| NextAction::run(server, action, POINT_TIMEOUT_MS)),
+        );
         // A replica's `gtid_slave_pos` is more reliable than its binlog, which may contain a local `FLUSH`.
-        let was_replica = self.order.cause == Cause::LeftBehind && !returned.channels.is_empty();
+        let was_replica = self.order.cause == RejoinCause::LeftBehind && !returned.channels.is_empty();
         let options = SourceOptions {
             gtid_slave_pos: position.filter(|_| !was_replica),
-            ..SourceOptions::of(&self.primary.address, state.policy_of(&self.order.cluster))
+            ..SourceOptions::for_address(&self.primary.address, state.policy_of(&self.order.cluster))
         };
         let semi_sync_replica = (was_source && self.order.semi_sync).then_some(true);
         let point = Action::Point { channel, options, semi_sync_replica, wait: true };
-        actions.push_back(Turn::run(server, point, POINT_MS));
+        actions.push_back(NextAction::run(server, point, POINT_TIMEOUT_MS));
         actions
     }
 
-    fn join(&self, mut actions: VecDeque<Turn>) -> (At, Turn) {
+    fn join(&self, mut actions: VecDeque<NextAction>) -> (Phase, NextAction) {
         match actions.pop_front() {
-            Some(next) => (At::Joining(actions), next),
-            None => (At::Recorded, self.advance(OrderStage::Rejoined)),
+            Some(next) => (Phase::Joining(actions), next),
+            None => (Phase::Recorded, self.advance(RejoinTaskStage::Rejoined)),
         }
     }
 
     /// Quarantines the server. Retrying would not help, so operators are notified once.
-    fn set_aside(&self, errant: String, why: String) -> (At, Turn) {
-        (At::Recorded, self.advance(OrderStage::Quarantined { errant, why }))
+    fn quarantine(&self, errant: String, why: String) -> (Phase, NextAction) {
+        (Phase::Recorded, self.advance(RejoinTaskStage::Quarantined { errant, why }))
     }
 
-    fn advance(&self, stage: OrderStage) -> Turn {
-        Turn::Commit(Change::AdvanceOrder { order: self.order.id, stage })
+    fn advance(&self, stage: RejoinTaskStage) -> NextAction {
+        NextAction::Commit(Change::AdvanceOrder { order: self.order.id, stage })
     }
 }

@@ -3,12 +3,12 @@
 use super::{rejoin::Rejoin, *};
 use crate::{
     core::{
-        replicated::{Deed, Job},
+        replicated::{Job, JobKind},
         samples::{self, id},
-        step::{Chore, Place, Stand},
+        step::{CoordinatePair, MarkerPosition, ServerCommand},
         structure::{
-            Witness,
-            rejoin_tasks::{Cause, StandingOrder},
+            CanaryCheck,
+            rejoin_tasks::{RejoinCause, RejoinTask},
         },
     },
     model::{facts::Receiver, gtid::GtidSet, server::Flavor},
@@ -21,13 +21,16 @@ fn state() -> State {
 
 /// Runs a sequence and returns a description of each action except reads, followed by the error if it failed.
 /// `answer` receives the server's number and returns the result of the step.
-fn played(sequence: &mut dyn Sequence, mut answer: impl FnMut(u32, &Action) -> Ended) -> Vec<String> {
+fn run_sequence(
+    sequence: &mut dyn Sequence,
+    mut answer: impl FnMut(u32, &Action) -> ActionResult,
+) -> Vec<String> {
     let (state, mut ms, mut trace, mut last) = (state(), 0, Vec::new(), Ok(StepReport::default()));
     loop {
-        let next = sequence.next(last, &Now { state: &state, ms });
+        let next = sequence.next(last, &SequenceContext { state: &state, ms });
         last = Ok(StepReport::default());
         match next {
-            Ok(Turn::Run(Step { target, action, .. }, _)) => {
+            Ok(NextAction::Run(Step { target, action, .. }, _)) => {
                 let n = target.identity.server_id;
                 last = answer(n, &action);
                 match action {
@@ -36,26 +39,26 @@ fn played(sequence: &mut dyn Sequence, mut answer: impl FnMut(u32, &Action) -> E
                     action => trace.push(format!("{n} {}", action.name())),
                 }
             }
-            Ok(Turn::Commit(Change::AdvanceOrder { stage, .. })) => {
+            Ok(NextAction::Commit(Change::AdvanceOrder { stage, .. })) => {
                 trace.extend(format!("{stage:?}").split(' ').next().map(str::to_owned));
             }
-            Ok(Turn::Commit(change)) => trace.push(change.name().to_owned()),
-            Ok(Turn::Pause(pause_ms)) => ms += pause_ms,
-            Ok(Turn::Done(_)) => return trace,
+            Ok(NextAction::Commit(change)) => trace.push(change.name().to_owned()),
+            Ok(NextAction::Pause(pause_ms)) => ms += pause_ms,
+            Ok(NextAction::Done(_)) => return trace,
             Err(why) => return [trace, vec![format!("failed: {why}")]].concat(),
         }
     }
 }
 
-fn says(facts: ServerFacts) -> Ended {
+fn reports(facts: ServerFacts) -> ActionResult {
     Ok(StepReport { facts: Some(Box::new(facts)), ..StepReport::default() })
 }
 
-fn fails(may_land: bool) -> Ended {
-    Err(NotDone { why: "no".into(), may_land })
+fn fails(may_land: bool) -> ActionResult {
+    Err(ActionFailure { why: "no".into(), may_land })
 }
 
-fn holding(n: u32, until: u32) -> ServerFacts {
+fn facts_up_to(n: u32, until: u32) -> ServerFacts {
     ServerFacts {
         executed: samples::set(&format!("{}:1-{until}", id(1))),
         ..samples::facts(Flavor::MySql, n)
@@ -64,8 +67,8 @@ fn holding(n: u32, until: u32) -> ServerFacts {
 
 /// Returns the sequence that moves server 3 below server `to`.
 fn moving(to: u32, is_rollback: bool) -> Box<dyn Sequence> {
-    let kind = Deed::Follow { channel: String::new(), from: None, to: id(to) };
-    job::of(&state(), &Job { server: id(3), deed: kind }, is_rollback, 1_000).unwrap()
+    let kind = JobKind::Follow { channel: String::new(), from: None, to: id(to) };
+    job::sequence_for(&state(), &Job { server: id(3), deed: kind }, is_rollback, 1_000).unwrap()
 }
 
 #[test]
@@ -74,17 +77,17 @@ fn a_server_is_pointed_only_at_a_source_that_holds_all_it_had_when_it_stopped() 
         [(11, &[][..]), (13, &["3 stop_receiver"]), (14, &["3 stop_receiver", "3 point"])]
     {
         let mut has = 9;
-        let mut trace = played(&mut *moving(2, false), |n, action| match (n, action) {
+        let mut trace = run_sequence(&mut *moving(2, false), |n, action| match (n, action) {
             (2, _) => {
                 has = source_max.min(has + 1);
-                says(holding(2, has))
+                reports(facts_up_to(2, has))
             }
-            (_, Action::ReadFacts) => says(holding(3, 12)),
+            (_, Action::ReadFacts) => reports(facts_up_to(3, 12)),
             _ => {
-                let mut stopped = holding(3, 14);
+                let mut stopped = facts_up_to(3, 14);
                 stopped.executed.merge(&samples::set(&format!("{}:1-2", id(3))));
                 stopped.channels[0].receiver = Receiver::Stopped;
-                says(stopped)
+                reports(stopped)
             }
         });
         if source_max < 14 {
@@ -96,11 +99,11 @@ fn a_server_is_pointed_only_at_a_source_that_holds_all_it_had_when_it_stopped() 
 
 #[test]
 fn finished_move_does_nothing_and_rollback_to_a_dead_source_starts_the_receiver() {
-    assert_eq!(played(&mut *moving(1, false), |n, _| says(holding(n, 5))), [""; 0]);
-    let dead = |n, _: &Action| if n == 3 { says(holding(3, 5)) } else { fails(false) };
-    assert_eq!(played(&mut *moving(1, true), dead), ["3 start_receiver"]);
+    assert_eq!(run_sequence(&mut *moving(1, false), |n, _| reports(facts_up_to(n, 5))), [""; 0]);
+    let dead = |n, _: &Action| if n == 3 { reports(facts_up_to(3, 5)) } else { fails(false) };
+    assert_eq!(run_sequence(&mut *moving(1, true), dead), ["3 start_receiver"]);
     assert_eq!(
-        played(&mut *moving(2, true), dead),
+        run_sequence(&mut *moving(2, true), dead),
         ["failed: no"],
         "the replica does not point at that source"
     );
@@ -109,27 +112,27 @@ fn finished_move_does_nothing_and_rollback_to_a_dead_source_starts_the_receiver(
 #[test]
 fn broken_source_is_not_awaited_and_an_unmoved_replica_restarts_at_once() {
     let answer = |n, _: &Action| {
-        let mut reading = holding(n, n);
+        let mut reading = facts_up_to(n, n);
         for channel in &mut reading.channels {
             match n {
                 2 => (channel.applier_running, channel.applier_error) = (false, Some((1062, "twice".into()))),
                 _ => channel.receiver = Receiver::Stopped,
             }
         }
-        says(reading)
+        reports(reading)
     };
     assert_eq!(
-        played(&mut *moving(2, false), answer),
+        run_sequence(&mut *moving(2, false), answer),
         ["failed: db2:3306 cannot catch up: its SQL thread stopped with error 1062"]
     );
     let only_server_3 =
         |n, action: &Action| if n == 3 { answer(n, action) } else { panic!("the source must not be read") };
-    assert_eq!(played(&mut *moving(1, true), only_server_3), ["3 start_receiver"]);
+    assert_eq!(run_sequence(&mut *moving(1, true), only_server_3), ["3 start_receiver"]);
 }
 
 /// Scripts a topology without GTID in which 2 replicates from 1, and 3 and 4 from 2. Server 3 has applied up
 /// to position 500. A reference replica has applied up to 700 and written up to 900.
-fn by_position(n: u32, action: &Action) -> Ended {
+fn by_position(n: u32, action: &Action) -> ActionResult {
     let source = if n > 2 { 2 } else { 1 };
     let at = |of: u32, position| (format!("of{of}.1"), position);
     let mut reading = samples::facts(Flavor::MySql, n);
@@ -137,13 +140,14 @@ fn by_position(n: u32, action: &Action) -> Ended {
         *channel = samples::channel(Flavor::MySql, source);
         (channel.by_gtid, channel.executed_position) = (false, at(source, 500));
     }
-    let mut report = says(reading)?;
+    let mut report = reports(reading)?;
     match action {
-        Action::Tend(Chore::Stand { .. }) => {
-            report.stand = Some(Stand { applied: at(source, 700), written: at(n, 900) })
+        Action::Tend(ServerCommand::Stand { .. }) => {
+            report.stand = Some(CoordinatePair { applied: at(source, 700), written: at(n, 900) })
         }
-        Action::Tend(Chore::FindPlace { .. }) => {
-            report.place = Some(Place { mark: "m".into(), behind: 1, file: at(n, 0).0, position: 333 });
+        Action::Tend(ServerCommand::FindPlace { .. }) => {
+            report.place =
+                Some(MarkerPosition { mark: "m".into(), behind: 1, file: at(n, 0).0, position: 333 });
         }
         _ => {}
     }
@@ -159,14 +163,14 @@ fn move_by_one_level_uses_a_reference_replica() {
             format!("3 apply up to {until}, then stop"),
             format!("3 replicate from db{to}:3306, starting at {from}"),
         ];
-        assert_eq!(played(&mut *moving(to, false), by_position), expected);
+        assert_eq!(run_sequence(&mut *moving(to, false), by_position), expected);
     }
 }
 
 #[test]
 fn gtid_replica_is_not_used_as_a_reference() {
-    let trace = played(&mut *moving(1, false), |n, action| match n {
-        2 => says(holding(2, 5)),
+    let trace = run_sequence(&mut *moving(1, false), |n, action| match n {
+        2 => reports(facts_up_to(2, 5)),
         _ => by_position(n, action),
     });
     assert_eq!(trace.last().unwrap(), "3 replicate from db1:3306, starting at of1.1:333");
@@ -174,7 +178,7 @@ fn gtid_replica_is_not_used_as_a_reference() {
 
 #[test]
 fn failed_move_by_position_restarts_replication_from_the_old_source() {
-    type Fault = fn(&Action, StepReport) -> Ended;
+    type Fault = fn(&Action, StepReport) -> ActionResult;
     let faults: [Fault; 3] = [
         |_, mut report| {
             if report.stand.is_some() {
@@ -187,11 +191,12 @@ fn failed_move_by_position_restarts_replication_from_the_old_source() {
             Ok(report)
         },
         |action, report| {
-            if matches!(action, Action::Tend(Chore::GoOn { .. })) { fails(true) } else { Ok(report) }
+            if matches!(action, Action::Tend(ServerCommand::GoOn { .. })) { fails(true) } else { Ok(report) }
         },
     ];
     for fault in faults {
-        let mut trace = played(&mut *moving(4, false), |n, action| fault(action, by_position(n, action)?));
+        let mut trace =
+            run_sequence(&mut *moving(4, false), |n, action| fault(action, by_position(n, action)?));
         assert!(trace.pop().unwrap().starts_with("failed"), "{trace:?}");
         assert!(trace.iter().all(|entry| !entry.contains("replicate from")), "{trace:?}");
         assert_eq!(trace[trace.len() - 2..], ["3 stop replication", "3 start replication"]);
@@ -202,19 +207,19 @@ fn failed_move_by_position_restarts_replication_from_the_old_source() {
 fn a_returned_server_is_pointed_only_when_the_primary_holds_all_that_it_has() {
     let rejoined = |returned: ServerFacts, points: bool| {
         let mut rejoin = Rejoin::new(samples::order(3), samples::member(Flavor::MySql, 1).target());
-        let trace = played(&mut rejoin, |n, action| match (n, action) {
-            (1, _) => says(holding(1, 9)),
+        let trace = run_sequence(&mut rejoin, |n, action| match (n, action) {
+            (1, _) => reports(facts_up_to(1, 9)),
             (_, Action::Point { .. }) if !points => fails(true),
-            _ => says(returned.clone()),
+            _ => reports(returned.clone()),
         });
         trace[1..].join(", ")
     };
-    assert_eq!(rejoined(holding(3, 9), true), "Rejoining, 3 point, Rejoined");
-    assert_eq!(rejoined(holding(3, 9), false), "Rejoining, 3 point, Waiting, failed: no");
-    assert_eq!(rejoined(holding(3, 10), true), "Quarantined");
-    let elsewhere = ServerFacts { channels: vec![samples::channel(Flavor::MySql, 2)], ..holding(3, 9) };
+    assert_eq!(rejoined(facts_up_to(3, 9), true), "Rejoining, 3 point, Rejoined");
+    assert_eq!(rejoined(facts_up_to(3, 9), false), "Rejoining, 3 point, Waiting, failed: no");
+    assert_eq!(rejoined(facts_up_to(3, 10), true), "Quarantined");
+    let elsewhere = ServerFacts { channels: vec![samples::channel(Flavor::MySql, 2)], ..facts_up_to(3, 9) };
     assert!(rejoined(elsewhere, true).starts_with("3 stop_receiver, Rejoining"));
-    let writable = ServerFacts { read_only: false, super_read_only: Some(false), ..holding(3, 9) };
+    let writable = ServerFacts { read_only: false, super_read_only: Some(false), ..facts_up_to(3, 9) };
     assert!(rejoined(writable, true).starts_with("failed: the server is writable again"));
 }
 
@@ -222,7 +227,7 @@ fn a_returned_server_is_pointed_only_when_the_primary_holds_all_that_it_has() {
 fn canary_restart_with_an_unknown_result_is_not_settled() {
     let (cluster, target) =
         (samples::cluster(Flavor::MySql, 1).id, samples::member(Flavor::MySql, 2).target());
-    let canary = Witness {
+    let canary = CanaryCheck {
         id: 5,
         target,
         channel: String::new(),
@@ -232,14 +237,14 @@ fn canary_restart_with_an_unknown_result_is_not_settled() {
         answered: false,
     };
     for (end, expected) in [
-        (says(holding(2, 1)), "settle_witness"),
+        (reports(facts_up_to(2, 1)), "settle_witness"),
         (fails(false), "settle_witness"),
         (fails(true), "failed: no"),
     ] {
-        let trace = played(&mut canary::restart(cluster.clone(), canary.clone()), |_, _| end.clone());
+        let trace = run_sequence(&mut canary::restart(cluster.clone(), canary.clone()), |_, _| end.clone());
         assert_eq!(trace, ["2 restart_receiver", expected]);
     }
-    let trace = played(&mut canary::settle(cluster, canary), |n, _| says(holding(n, 1)));
+    let trace = run_sequence(&mut canary::settle(cluster, canary), |n, _| reports(facts_up_to(n, 1)));
     assert_eq!(trace, ["2 kill_predecessors", "2 start_receiver", "settle_witness"]);
 }
 
@@ -250,10 +255,10 @@ fn a_broken_replica_of_mariadb_keeps_its_receiver() {
     let channel = &mut broken.channels[0];
     (channel.received, channel.applier_running, channel.applier_error) =
         (received.clone(), false, Some((1062, "twice".into())));
-    let trace = played(&mut *moving(2, false), |n, action| match (n, action) {
-        (3, Action::ReadFacts) => says(broken.clone()),
+    let trace = run_sequence(&mut *moving(2, false), |n, action| match (n, action) {
+        (3, Action::ReadFacts) => reports(broken.clone()),
         (3, _) => fails(true),
-        _ => says(ServerFacts { executed: received.clone(), ..samples::facts(Flavor::MariaDb, n) }),
+        _ => reports(ServerFacts { executed: received.clone(), ..samples::facts(Flavor::MariaDb, n) }),
     });
     assert!(trace[0].starts_with("failed: its SQL thread has failed"), "{trace:?}");
 }
@@ -262,10 +267,12 @@ fn a_broken_replica_of_mariadb_keeps_its_receiver() {
 fn own_writes_of_a_left_behind_former_primary_lead_to_quarantine() {
     for (channels, end) in [(vec![samples::channel(Flavor::MySql, 1)], "Rejoined"), (vec![], "Quarantined")] {
         let returned =
-            ServerFacts { channels, executed: samples::set(&format!("{}:1", id(3))), ..holding(3, 1) };
-        let order = StandingOrder { cause: Cause::LeftBehind, ..samples::order(3) };
+            ServerFacts { channels, executed: samples::set(&format!("{}:1", id(3))), ..facts_up_to(3, 1) };
+        let order = RejoinTask { cause: RejoinCause::LeftBehind, ..samples::order(3) };
         let mut rejoin = Rejoin::new(order, samples::member(Flavor::MySql, 1).target());
-        let trace = played(&mut rejoin, |n, _| says(if n == 1 { holding(1, 9) } else { returned.clone() }));
+        let trace = run_sequence(&mut rejoin, |n, _| {
+            reports(if n == 1 { facts_up_to(1, 9) } else { returned.clone() })
+        });
         assert_eq!(trace.last().unwrap(), end);
     }
 }

@@ -5,26 +5,26 @@ pub mod enough;
 
 use super::{
     Plan,
-    topology::{Fleet, Seat},
+    topology::{ClusterTopology, TopologyEntry},
 };
 use crate::{
     core::{
         refusal::Refusal,
-        replicated::{Deed, Job},
-        step::Chore,
+        replicated::{Job, JobKind},
+        step::ServerCommand,
         structure::{MemberState, desired::SemiSyncGoal},
     },
     model::server::Flavor,
 };
 
 /// Plans the jobs that make commits wait for `acks` acknowledgements. Zero switches semi-sync off.
-pub fn plan(topology: &Fleet<'_>, acks: u32) -> Result<Plan, Refusal> {
+pub fn plan(topology: &ClusterTopology<'_>, acks: u32) -> Result<Plan, Refusal> {
     let invalid = |why: String| Err(Refusal::Invalid(why));
     let name = topology.cluster.name();
     let Some((primary, facts)) = topology.cluster.primary_member().zip(topology.primary()) else {
         return invalid(format!("the primary of {name} is unknown or unreachable"));
     };
-    let replicas: Vec<&Seat<'_>> =
+    let replicas: Vec<&TopologyEntry<'_>> =
         topology.replicas_of(&primary.server).filter(|replica| may_acknowledge(replica)).collect();
     if replicas.len() < acks as usize {
         let available = replicas.len();
@@ -38,19 +38,19 @@ pub fn plan(topology: &Fleet<'_>, acks: u32) -> Result<Plan, Refusal> {
         return invalid(format!("MariaDB waits for one acknowledgement and cannot wait for {acks}"));
     }
     let on = acks > 0;
-    let needs_change = |replica: &&Seat<'_>| topology.acknowledges(&replica.member.server) != on;
-    let replica_job = |replica: &Seat<'_>| {
-        let chore = |on| Chore::Acknowledge { channel: replica.member.channel.clone(), on };
+    let needs_change = |replica: &&TopologyEntry<'_>| topology.acknowledges(&replica.member.server) != on;
+    let replica_job = |replica: &TopologyEntry<'_>| {
+        let chore = |on| ServerCommand::Acknowledge { channel: replica.member.channel.clone(), on };
         Job {
             server: replica.member.server.clone(),
-            deed: Deed::Tend { chore: chore(on), back: Some(chore(!on)) },
+            deed: JobKind::Tend { chore: chore(on), back: Some(chore(!on)) },
         }
     };
     let replicas: Vec<Job> = replicas.into_iter().filter(needs_change).map(replica_job).collect();
     let semi = &facts.semi_sync;
     let current_acks = if semi.source_enabled == Some(true) { semi.source_wait_for.unwrap_or(1) } else { 0 };
-    let chore = Chore::WaitForAcks { acks };
-    let deed = Deed::Tend { chore, back: Some(Chore::WaitForAcks { acks: current_acks }) };
+    let chore = ServerCommand::WaitForAcks { acks };
+    let deed = JobKind::Tend { chore, back: Some(ServerCommand::WaitForAcks { acks: current_acks }) };
     let source = Job { server: primary.server.clone(), deed };
     // The job also records the request as the desired state, so it runs whenever that differs.
     let goal = if on { SemiSyncGoal::On { acks } } else { SemiSyncGoal::Off };
@@ -62,8 +62,8 @@ pub fn plan(topology: &Fleet<'_>, acks: u32) -> Result<Plan, Refusal> {
     Ok(Plan { stages: stages.into_iter().filter(|jobs| !jobs.is_empty()).collect(), ..Plan::default() })
 }
 
-fn may_acknowledge(replica: &Seat<'_>) -> bool {
+fn may_acknowledge(replica: &TopologyEntry<'_>) -> bool {
     replica.member.state == MemberState::Normal
-        && replica.receives().is_some()
+        && replica.cluster_channel().is_some()
         && !replica.member.is_binlog_server()
 }

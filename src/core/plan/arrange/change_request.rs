@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Ask, Fleet, Plan, Want, acks, acks::enough, detach, move_request, notes, plan, server_request};
+use super::{
+    ClusterTopology, MoveRequest, Plan, ServerRequest, acks, acks::enough, detach, move_request, notes, plan,
+    server_request,
+};
 use crate::{
     core::{
         refusal::Refusal,
@@ -17,11 +20,11 @@ use crate::{
 
 /// An operator's request, with server names resolved to IDs.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Wish {
+pub enum ChangeRequest {
     /// Moves replicas.
-    Edges(Ask),
+    Edges(MoveRequest),
     /// Runs a command on one server.
-    Tend(ServerId, Want),
+    Tend(ServerId, ServerRequest),
     /// Detaches servers from their sources.
     Detach(Vec<ServerId>),
     /// Sets how many acknowledgements a commit waits for.
@@ -31,7 +34,7 @@ pub enum Wish {
 /// The facts read from a cluster's servers to plan one request. Reading waits for unresponsive servers, so
 /// the cluster may change meanwhile.
 #[derive(Debug, Clone)]
-pub struct Reading {
+pub struct ClusterReading {
     pub cluster: ClusterId,
     /// The primary epoch before the servers were read.
     epoch: u64,
@@ -43,7 +46,7 @@ pub struct Reading {
     pub facts: BTreeMap<ServerId, ServerFacts>,
 }
 
-impl Reading {
+impl ClusterReading {
     /// Starts a reading. Call this before any server is read.
     pub fn begin(cluster: &Cluster) -> Self {
         let Cluster { id, epoch, generation, .. } = cluster;
@@ -63,7 +66,7 @@ impl Reading {
         state.operations.values().filter(|operation| operation.cluster == self.cluster).filter(ended_since)
     }
 
-    fn fleet<'a>(&'a self, state: &'a State) -> Result<Fleet<'a>, Refusal> {
+    fn topology<'a>(&'a self, state: &'a State) -> Result<ClusterTopology<'a>, Refusal> {
         let cluster = state.find_cluster(&self.cluster.0)?;
         if cluster.epoch != self.epoch {
             return Err(Refusal::Outdated {
@@ -72,10 +75,10 @@ impl Reading {
                 now: cluster.epoch,
             });
         }
-        let mut topology = Fleet::new(cluster, &self.facts).by(state);
-        topology.in_work.extend(self.overtaken_by(state).flat_map(Operation::holds));
+        let mut topology = ClusterTopology::new(cluster, &self.facts).with_state(state);
+        topology.in_work.extend(self.overtaken_by(state).flat_map(Operation::changed_servers));
         // If the record changed during the reading, it may be newer than the facts.
-        Ok(if cluster.generation == self.generation { topology.as_they_say() } else { topology })
+        Ok(if cluster.generation == self.generation { topology.with_observed_sources() } else { topology })
     }
 }
 
@@ -83,12 +86,12 @@ impl Reading {
 /// needs to change.
 pub fn start(
     state: &State,
-    reading: &Reading,
-    request: &Wish,
+    reading: &ClusterReading,
+    request: &ChangeRequest,
 ) -> Result<(StartOperation, Vec<String>), Refusal> {
-    let topology = reading.fleet(state)?;
+    let topology = reading.topology(state)?;
     let drained = match request {
-        Wish::Edges(Ask::Drain { servers }) => servers.as_slice(),
+        ChangeRequest::Edges(MoveRequest::Drain { servers }) => servers.as_slice(),
         _ => &[],
     };
     if topology.cluster.primary.as_ref().is_some_and(|primary| drained.contains(primary)) {
@@ -97,29 +100,33 @@ pub fn start(
     }
     let (mut plan, description) = planned(state, &topology, request)?;
     match request {
-        Wish::SemiSync(acks) => enough::check_raise(state, &topology, &mut plan, *acks)?,
+        ChangeRequest::SemiSync(acks) => enough::check_raise(state, &topology, &mut plan, *acks)?,
         _ => enough::check(state, &topology, &mut plan, drained)?,
     }
-    if let Wish::Edges(Ask::Return { servers }) = request {
+    if let ChangeRequest::Edges(MoveRequest::Return { servers }) = request {
         enough::restore(state, &topology, &mut plan, servers);
     }
     let drained: BTreeSet<ServerId> = drained.iter().cloned().collect();
-    let notes = notes::of(&topology, &plan);
+    let notes = notes::for_plan(&topology, &plan);
     Ok((StartOperation { drained, ..plan.into_operation(topology.cluster, description) }, notes))
 }
 
-fn planned(state: &State, topology: &Fleet<'_>, request: &Wish) -> Result<(Plan, String), Refusal> {
+fn planned(
+    state: &State,
+    topology: &ClusterTopology<'_>,
+    request: &ChangeRequest,
+) -> Result<(Plan, String), Refusal> {
     Ok(match request {
-        Wish::Edges(moves) => {
+        ChangeRequest::Edges(moves) => {
             let (edges, description) = move_request::edges(state, topology, moves)?;
             (plan(topology, &edges)?, description)
         }
-        Wish::Tend(server, want) => server_request::plan(state, topology, server, want)?,
-        Wish::Detach(servers) => {
+        ChangeRequest::Tend(server, want) => server_request::plan(state, topology, server, want)?,
+        ChangeRequest::Detach(servers) => {
             (detach::plan(topology, servers)?, format!("detach {}", move_request::names(topology, servers)))
         }
-        Wish::SemiSync(0) => (acks::plan(topology, 0)?, "switch semi-sync off".to_owned()),
-        Wish::SemiSync(acks) => {
+        ChangeRequest::SemiSync(0) => (acks::plan(topology, 0)?, "switch semi-sync off".to_owned()),
+        ChangeRequest::SemiSync(acks) => {
             (acks::plan(topology, *acks)?, format!("semi-sync with {acks} acknowledgements"))
         }
     })
@@ -135,13 +142,13 @@ mod tests {
 
     /// Servers 2 to 4 reported the primary as their source; then `meanwhile` changes the record. Returns the
     /// number of planned stages.
-    fn wished(meanwhile: fn(&mut Cluster)) -> Result<usize, Refusal> {
+    fn planned_stages(meanwhile: fn(&mut Cluster)) -> Result<usize, Refusal> {
         let mut cluster = samples::cluster(Flavor::MySql, 4);
         let facts = (1..=4).map(|n| (id(n), samples::facts(Flavor::MySql, n))).collect();
-        let reading = Reading { facts, ..Reading::begin(&cluster) };
+        let reading = ClusterReading { facts, ..ClusterReading::begin(&cluster) };
         meanwhile(&mut cluster);
         let state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..State::default() };
-        let request = Wish::Edges(Ask::Below { servers: vec![id(3)], target: id(2) });
+        let request = ChangeRequest::Edges(MoveRequest::Below { servers: vec![id(3)], target: id(2) });
         Ok(start(&state, &reading, &request)?.0.stages.len())
     }
 
@@ -150,12 +157,12 @@ mod tests {
         fn moved(cluster: &mut Cluster) {
             cluster.members.get_mut(&id(3)).unwrap().source = Some(id(2));
         }
-        assert_eq!(wished(moved), Ok(1), "the record is stale: the server was moved back manually");
-        let since = wished(|cluster| {
+        assert_eq!(planned_stages(moved), Ok(1), "the record is stale: the server was moved back manually");
+        let since = planned_stages(|cluster| {
             moved(cluster);
             cluster.generation += 1;
         });
         assert_eq!(since, Ok(0), "the server was moved during the reading");
-        assert!(matches!(wished(|cluster| cluster.epoch += 1), Err(Refusal::Outdated { .. })));
+        assert!(matches!(planned_stages(|cluster| cluster.epoch += 1), Err(Refusal::Outdated { .. })));
     }
 }

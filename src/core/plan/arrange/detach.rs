@@ -1,20 +1,20 @@
 //! Plans detaching replicas from their source.
 
-use super::{Plan, rules, topology::Fleet};
+use super::{Plan, rules, topology::ClusterTopology};
 use crate::{
     core::{
         refusal::Refusal,
-        replicated::{Deed, Job},
+        replicated::{Job, JobKind},
     },
     model::server::ServerId,
 };
 
 /// Plans the jobs that remove the servers' replication channels. A server that has replicas is refused,
 /// because they would stop receiving transactions.
-pub fn plan(topology: &Fleet<'_>, servers: &[ServerId]) -> Result<Plan, Refusal> {
+pub fn plan(topology: &ClusterTopology<'_>, servers: &[ServerId]) -> Result<Plan, Refusal> {
     let (mut jobs, mut refusals) = (Vec::new(), Vec::new());
     for server in servers {
-        let replica = topology.seat(server)?;
+        let replica = topology.entry(server)?;
         let address = &replica.member.address;
         let Some(from) = replica.source else {
             // A replica without a channel is already detached.
@@ -24,7 +24,7 @@ pub fn plan(topology: &Fleet<'_>, servers: &[ServerId]) -> Result<Plan, Refusal>
             }
             continue;
         };
-        if let Err(why) = rules::may_leave(replica) {
+        if let Err(why) = rules::check_detach(replica) {
             refusals.push(why);
         }
         let downstream: Vec<String> =
@@ -36,7 +36,7 @@ pub fn plan(topology: &Fleet<'_>, servers: &[ServerId]) -> Result<Plan, Refusal>
                 downstream.join(", ")
             ));
         }
-        let deed = Deed::Leave { channel: replica.member.channel.clone(), from: from.clone() };
+        let deed = JobKind::Leave { channel: replica.member.channel.clone(), from: from.clone() };
         jobs.push(Job { server: server.clone(), deed });
     }
     if !refusals.is_empty() {

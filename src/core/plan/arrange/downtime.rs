@@ -2,12 +2,12 @@
 
 use std::iter;
 
-use super::{Fleet, Seat, rules};
+use super::{ClusterTopology, TopologyEntry, rules};
 use crate::model::server::ServerId;
 
 /// How a possible source is affected by downtime, best first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Exposure {
+pub(super) enum DowntimeExposure {
     None,
     /// The server replicates through another replica that is in downtime.
     Upstream,
@@ -16,23 +16,26 @@ pub(super) enum Exposure {
 
 /// Returns how `server` is affected. Sources for which `is_bypassed` holds do not count, because they lose their replicas.
 pub(super) fn exposure(
-    topology: &Fleet<'_>,
+    topology: &ClusterTopology<'_>,
     server: &ServerId,
     is_bypassed: impl Fn(&ServerId) -> bool,
-) -> Exposure {
+) -> DowntimeExposure {
     let counts =
         |source: &&ServerId| topology.cluster.primary.as_ref() != Some(source) && !is_bypassed(source);
     if topology.in_downtime.contains(server) {
-        Exposure::Itself
+        DowntimeExposure::Itself
     } else if ancestors(topology, server).filter(counts).any(|source| topology.in_downtime.contains(source)) {
-        Exposure::Upstream
+        DowntimeExposure::Upstream
     } else {
-        Exposure::None
+        DowntimeExposure::None
     }
 }
 
 /// Returns the servers through which `server` replicates, nearest first.
-pub(super) fn ancestors<'a>(topology: &Fleet<'a>, server: &ServerId) -> impl Iterator<Item = &'a ServerId> {
+pub(super) fn ancestors<'a>(
+    topology: &ClusterTopology<'a>,
+    server: &ServerId,
+) -> impl Iterator<Item = &'a ServerId> {
     iter::successors(topology.source_of(server), |source| topology.source_of(source)).take(topology.len())
 }
 
@@ -40,23 +43,23 @@ pub(super) fn ancestors<'a>(topology: &Fleet<'a>, server: &ServerId) -> impl Ite
 /// downtime and there is an alternative that is not: a server further upstream, or a replica of such a
 /// server.
 pub(super) fn source_after_drain(
-    topology: &Fleet<'_>,
+    topology: &ClusterTopology<'_>,
     replica: &ServerId,
     nearest: &ServerId,
     drained: &[ServerId],
 ) -> ServerId {
-    let Some(entry) = topology.seat(replica).ok().filter(|_| topology.in_downtime.contains(nearest)) else {
+    let Some(entry) = topology.entry(replica).ok().filter(|_| topology.in_downtime.contains(nearest)) else {
         return nearest.clone();
     };
     let above: Vec<&ServerId> =
         ancestors(topology, replica).filter(|source| !drained.contains(source)).collect();
     let beside = above.iter().flat_map(|source| topology.replicas_of(source));
-    let candidates = above.iter().filter_map(|source| topology.seat(source).ok()).chain(beside);
-    let is_eligible = |source: &&Seat<'_>| {
+    let candidates = above.iter().filter_map(|source| topology.entry(source).ok()).chain(beside);
+    let is_eligible = |source: &&TopologyEntry<'_>| {
         let server = &source.member.server;
         !drained.contains(server)
             && !topology.in_downtime.contains(server)
-            && rules::may_follow(topology, entry, source).is_ok()
+            && rules::check_move(topology, entry, source).is_ok()
     };
     let best = candidates
         .filter(is_eligible)
@@ -71,10 +74,10 @@ mod tests {
     use super::*;
     use crate::{
         core::{
-            plan::arrange::{Ask, Edges, move_request, orphans, plan},
+            plan::arrange::{Edges, MoveRequest, move_request, orphans, plan},
             replicated::State,
             samples::{self, id},
-            structure::Pause,
+            structure::Suspension,
         },
         model::server::Flavor,
     };
@@ -83,7 +86,7 @@ mod tests {
     fn new_sources(
         sources: &[u32],
         downtimes: &[u32],
-        edges: impl Fn(&State, &Fleet<'_>) -> Edges,
+        edges: impl Fn(&State, &ClusterTopology<'_>) -> Edges,
     ) -> Vec<u32> {
         let mut cluster = samples::cluster(Flavor::MySql, sources.len() as u32 + 1);
         let mut facts = BTreeMap::from([(id(1), samples::facts(Flavor::MySql, 1))]);
@@ -92,10 +95,10 @@ mod tests {
             let replica = facts.entry(id(n)).or_insert(samples::facts(Flavor::MySql, n));
             replica.channels = vec![samples::channel(Flavor::MySql, *source)];
         }
-        let pause = Pause { by: String::new(), why: String::new(), until_ms: u64::MAX };
+        let pause = Suspension { by: String::new(), why: String::new(), until_ms: u64::MAX };
         let downtimes = downtimes.iter().map(|n| (id(*n), pause.clone())).collect();
         let state = State { downtimes, ..State::default() };
-        let topology = Fleet::new(&cluster, &facts).by(&state);
+        let topology = ClusterTopology::new(&cluster, &facts).with_state(&state);
         let edges = edges(&state, &topology);
         assert!(plan(&topology, &edges).is_ok());
         edges.values().map(|source| cluster.members[source].identity.server_id).collect()
@@ -116,17 +119,17 @@ mod tests {
 
     #[test]
     fn drain_and_regroup_avoid_servers_in_downtime() {
-        let sources_after = |sources: &[u32], downtimes: &[u32], request: Ask| {
+        let sources_after = |sources: &[u32], downtimes: &[u32], request: MoveRequest| {
             new_sources(sources, downtimes, |state, topology| {
                 move_request::edges(state, topology, &request).unwrap().0
             })
         };
-        let drain = || Ask::Drain { servers: vec![id(3)] };
+        let drain = || MoveRequest::Drain { servers: vec![id(3)] };
         assert_eq!(sources_after(&[1, 2, 3], &[3], drain()), [2]);
         assert_eq!(sources_after(&[1, 2, 3], &[2, 3], drain()), [1]);
         assert_eq!(sources_after(&[1, 1, 3], &[1, 3], drain()), [2]);
         assert_eq!(sources_after(&[1, 2, 3], &[1, 2, 3], drain()), [2], "no other server will do");
-        assert_eq!(sources_after(&[1, 1], &[], Ask::Regroup { of: id(1) }), [2]);
-        assert_eq!(sources_after(&[1, 1], &[2], Ask::Regroup { of: id(1) }), [3]);
+        assert_eq!(sources_after(&[1, 1], &[], MoveRequest::Regroup { of: id(1) }), [2]);
+        assert_eq!(sources_after(&[1, 1], &[2], MoveRequest::Regroup { of: id(1) }), [3]);
     }
 }

@@ -4,13 +4,13 @@
 
 use super::{
     rules,
-    topology::{Fleet, Seat},
+    topology::{ClusterTopology, TopologyEntry},
 };
 use crate::{
     core::{
         refusal::Refusal,
-        replicated::{Deed, Job},
-        step::Chore,
+        replicated::{Job, JobKind},
+        step::ServerCommand,
     },
     model::{
         gtid::GtidSet,
@@ -23,9 +23,9 @@ const ADOPTED_MAX: u64 = 1_000;
 
 /// Plans committing empty transactions with the errant GTIDs on the primary, so that they are no longer
 /// errant.
-pub fn adopted(topology: &Fleet<'_>, entry: &Seat<'_>) -> Result<Vec<Job>, Refusal> {
-    let (primary, set) = held_alone(topology, entry)?;
-    match GtidSet::empty(Flavor::MySql).lacks(&set) {
+pub fn plan_adopt(topology: &ClusterTopology<'_>, entry: &TopologyEntry<'_>) -> Result<Vec<Job>, Refusal> {
+    let (primary, set) = primary_and_errant(topology, entry)?;
+    match GtidSet::empty(Flavor::MySql).count_missing(&set) {
         0 => Ok(Vec::new()),
         number if number > ADOPTED_MAX => Err(Refusal::Invalid(format!(
             "{} has {number} transactions that the primary lacks, and at most {ADOPTED_MAX} can be \
@@ -34,19 +34,23 @@ pub fn adopted(topology: &Fleet<'_>, entry: &Seat<'_>) -> Result<Vec<Job>, Refus
         ))),
         _ => Ok(vec![Job {
             server: primary,
-            deed: Deed::Tend { chore: Chore::CommitEmpty { set }, back: None },
+            deed: JobKind::Tend { chore: ServerCommand::CommitEmpty { set }, back: None },
         }]),
     }
 }
 
 /// Plans resetting the server's executed GTID set to one without the errant GTIDs. This deletes its binlogs.
-pub fn rebuilt(topology: &Fleet<'_>, entry: &Seat<'_>, channel: String) -> Result<Vec<Job>, Refusal> {
+pub fn plan_rebuild(
+    topology: &ClusterTopology<'_>,
+    entry: &TopologyEntry<'_>,
+    channel: String,
+) -> Result<Vec<Job>, Refusal> {
     let (server, address) = (&entry.member.server, &entry.member.address);
-    let (_, set) = held_alone(topology, entry)?;
+    let (_, set) = primary_and_errant(topology, entry)?;
     if set.is_empty() {
         return Ok(Vec::new());
     }
-    let source = entry.source.and_then(|source| topology.seat(source).ok()?.facts);
+    let source = entry.source.and_then(|source| topology.entry(source).ok()?.facts);
     let checks = [
         (
             topology.primary().is_some_and(|primary| !primary.channels.is_empty()),
@@ -57,11 +61,15 @@ pub fn rebuilt(topology: &Fleet<'_>, entry: &Seat<'_>, channel: String) -> Resul
             "its replicas need its binlogs; move them away with `quorate drain`",
         ),
         (
-            entry.receives().is_none_or(|found| !found.by_gtid || !found.replicates() || found.delay_s > 0),
+            entry
+                .cluster_channel()
+                .is_none_or(|found| !found.by_gtid || !found.replicates() || found.delay_s > 0),
             "it must be replicating by GTID and without a delay, so that its relay log is applied first",
         ),
         (
-            source.is_none_or(|source_facts| !set.subtract(&source_facts.in_hand()).contains(&set)),
+            source.is_none_or(|source_facts| {
+                !set.subtract(&source_facts.executed_or_received()).contains(&set)
+            }),
             "its source may have them too, and would send them again; move it below the primary",
         ),
     ];
@@ -71,12 +79,15 @@ pub fn rebuilt(topology: &Fleet<'_>, entry: &Seat<'_>, channel: String) -> Resul
     // There is no rollback: a server whose GTID set was only partly restored must not be started.
     Ok(vec![Job {
         server: server.clone(),
-        deed: Deed::Tend { chore: Chore::RebuildWithout { channel, set }, back: None },
+        deed: JobKind::Tend { chore: ServerCommand::RebuildWithout { channel, set }, back: None },
     }])
 }
 
 /// Returns the primary's ID and the server's errant transactions.
-fn held_alone(topology: &Fleet<'_>, entry: &Seat<'_>) -> Result<(ServerId, GtidSet), Refusal> {
+fn primary_and_errant(
+    topology: &ClusterTopology<'_>,
+    entry: &TopologyEntry<'_>,
+) -> Result<(ServerId, GtidSet), Refusal> {
     let invalid = |why: String| Err(Refusal::Invalid(why));
     let address = &entry.member.address;
     let (Some(primary), Some(primary_facts), Some(facts)) =

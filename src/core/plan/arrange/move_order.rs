@@ -6,13 +6,13 @@ use std::{
     iter,
 };
 
-use super::{Edges, topology::Fleet};
+use super::{Edges, topology::ClusterTopology};
 use crate::model::{facts::Channel, server::ServerId};
 
 /// The order in which the moves of one request run.
-pub struct Way<'a> {
+pub struct MoveOrder<'a> {
     /// The topology before the first move.
-    pub fleet: &'a Fleet<'a>,
+    pub fleet: &'a ClusterTopology<'a>,
     /// The final source of each moved server.
     moves: BTreeMap<&'a ServerId, &'a ServerId>,
     stages: BTreeMap<&'a ServerId, usize>,
@@ -20,22 +20,22 @@ pub struct Way<'a> {
     pub passed: BTreeSet<&'a ServerId>,
 }
 
-impl<'a> Way<'a> {
+impl<'a> MoveOrder<'a> {
     /// Assigns each move to a stage. A server moves after all servers that are upstream of it in the
     /// requested topology. It may instead move together with them in the first stage, if no order of those
     /// moves can create a replication loop.
-    pub fn new(fleet: &'a Fleet<'a>, requested: &'a Edges) -> Self {
+    pub fn new(fleet: &'a ClusterTopology<'a>, requested: &'a Edges) -> Self {
         let moves = requested.iter().filter(|(server, to)| fleet.source_of(server) != Some(to)).collect();
         let mut order = Self { fleet, moves, stages: BTreeMap::new(), passed: BTreeSet::new() };
         let mut by_depth: Vec<_> =
-            order.moves.keys().map(|server| (order.above(server).count(), *server)).collect();
+            order.moves.keys().map(|server| (order.ancestors(server).count(), *server)).collect();
         by_depth.retain(|(depth, _)| *depth < fleet.len());
         by_depth.sort_unstable();
-        let flows = by_depth.len() > 1 && order.all_flows();
+        let flows = by_depth.len() > 1 && order.all_replicate_by_gtid();
         for (_, server) in by_depth {
-            let after = order.above(server).find_map(|source| order.stage_of(source));
+            let after = order.ancestors(server).find_map(|source| order.stage_of(source));
             let stage = match after {
-                Some(0) if flows && order.joins_the_first(server) => 0,
+                Some(0) if flows && order.try_join_first_stage(server) => 0,
                 after => after.map_or(0, |stage| stage + 1),
             };
             order.stages.insert(server, stage);
@@ -45,19 +45,20 @@ impl<'a> Way<'a> {
 
     /// Returns whether every replica replicates by GTID without a delay. Then each new source receives
     /// transactions even before its own move, and no move depends on another server's coordinates.
-    fn all_flows(&self) -> bool {
+    fn all_replicate_by_gtid(&self) -> bool {
         let flows = |channel: &Channel| channel.by_gtid && channel.replicates() && channel.delay_s == 0;
-        let mut entries = self.fleet.cluster.members.keys().filter_map(|server| self.fleet.seat(server).ok());
+        let mut entries =
+            self.fleet.cluster.members.keys().filter_map(|server| self.fleet.entry(server).ok());
         entries.all(|entry| {
             self.fleet.cluster.primary.as_ref() == Some(&entry.member.server)
-                || entry.receives().is_some_and(flows)
+                || entry.cluster_channel().is_some_and(flows)
         })
     }
 
     /// Returns whether the server can move in the first stage: no path of current and first-stage edges leads
     /// from its new source back to it. An acker never can, because the replica that replaces it may have to
     /// arrive first.
-    fn joins_the_first(&mut self, server: &'a ServerId) -> bool {
+    fn try_join_first_stage(&mut self, server: &'a ServerId) -> bool {
         if self.fleet.acknowledges(server)
             && self.fleet.source_of(server) == self.fleet.cluster.primary.as_ref()
         {
@@ -79,7 +80,7 @@ impl<'a> Way<'a> {
 
     /// Returns the servers upstream of `server` in the requested topology, nearest first. In a loop, stops
     /// after as many servers as the cluster has.
-    pub fn above(&self, server: &ServerId) -> impl Iterator<Item = &'a ServerId> {
+    pub fn ancestors(&self, server: &ServerId) -> impl Iterator<Item = &'a ServerId> {
         let final_source =
             |server: &ServerId| self.moves.get(server).copied().or_else(|| self.fleet.source_of(server));
         iter::successors(final_source(server), move |source| final_source(source)).take(self.fleet.len())

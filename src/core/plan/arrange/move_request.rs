@@ -2,19 +2,19 @@
 
 use super::{
     Edges, downtime, rules,
-    topology::{Fleet, Seat},
+    topology::{ClusterTopology, TopologyEntry},
 };
 use crate::{
     core::{
         refusal::Refusal,
-        replicated::{Course, Deed, Job, State},
+        replicated::{Job, JobKind, OperationStatus, State},
     },
-    model::{server::ServerId, text::is_like},
+    model::{server::ServerId, text::matches_wildcard},
 };
 
 /// A request to change the replication topology.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Ask {
+pub enum MoveRequest {
     /// Makes `servers` replicate from `target`.
     Below { servers: Vec<ServerId>, target: ServerId },
     /// Makes the replicas of one server replicate from `target`.
@@ -49,12 +49,12 @@ pub enum Ask {
 /// since.
 fn moved_away<'a>(
     state: &'a State,
-    topology: &'a Fleet<'_>,
+    topology: &'a ClusterTopology<'_>,
     server: &'a ServerId,
 ) -> impl Iterator<Item = &'a ServerId> {
     let mut newest = state.operations.values().rev();
-    let drained =
-        newest.find(|operation| operation.drained.contains(server) && operation.course == Course::Done);
+    let drained = newest
+        .find(|operation| operation.drained.contains(server) && operation.course == OperationStatus::Done);
     let jobs = drained.into_iter().flat_map(|operation| operation.stages.iter().flatten());
     let since = drained.map_or(u64::MAX, |operation| operation.id);
     let moved_since = move |replica: &ServerId| {
@@ -64,20 +64,26 @@ fn moved_away<'a>(
             .any(|job| job.server == *replica && job.source().is_some())
     };
     let stays = move |job: &&Job| {
-        job.touches(server) && topology.source_of(&job.server) == job.source() && !moved_since(&job.server)
+        job.involves_source(server)
+            && topology.source_of(&job.server) == job.source()
+            && !moved_since(&job.server)
     };
     jobs.filter(stays).map(|job| &job.server)
 }
 
 /// Returns the source that `server` had when it was last detached.
-fn left<'a>(state: &'a State, topology: &Fleet<'_>, server: &ServerId) -> Result<&'a ServerId, Refusal> {
-    let done = state.operations.values().rev().filter(|operation| operation.course == Course::Done);
+fn source_before_detach<'a>(
+    state: &'a State,
+    topology: &ClusterTopology<'_>,
+    server: &ServerId,
+) -> Result<&'a ServerId, Refusal> {
+    let done = state.operations.values().rev().filter(|operation| operation.course == OperationStatus::Done);
     let mut left =
         done.flat_map(|operation| operation.stages.iter().flatten()).filter_map(|job| match &job.deed {
-            Deed::Leave { from, .. } if job.server == *server => Some(from),
+            JobKind::Leave { from, .. } if job.server == *server => Some(from),
             _ => None,
         });
-    left.next().filter(|from| topology.seat(from).is_ok()).ok_or_else(|| {
+    left.next().filter(|from| topology.entry(from).is_ok()).ok_or_else(|| {
         let name = topology.name(server);
         Refusal::Invalid(format!(
             "the former source of {name} is not on record; name one with `quorate move {name} \
@@ -87,7 +93,11 @@ fn left<'a>(state: &'a State, topology: &Fleet<'_>, server: &ServerId) -> Result
 }
 
 /// Returns the nearest server upstream of `server` that is not being drained.
-fn above<'a>(topology: &Fleet<'a>, server: &ServerId, drained: &[ServerId]) -> Result<&'a ServerId, Refusal> {
+fn undrained_ancestor<'a>(
+    topology: &ClusterTopology<'a>,
+    server: &ServerId,
+    drained: &[ServerId],
+) -> Result<&'a ServerId, Refusal> {
     let mut at = source(topology, server)?;
     // The topology should have no loop; the limit guarantees termination if it has one.
     for _ in 0..topology.len() {
@@ -100,45 +110,49 @@ fn above<'a>(topology: &Fleet<'a>, server: &ServerId, drained: &[ServerId]) -> R
 }
 
 /// Returns the requested sources and a human-readable description of the request.
-pub fn edges(state: &State, topology: &Fleet<'_>, request: &Ask) -> Result<(Edges, String), Refusal> {
+pub fn edges(
+    state: &State,
+    topology: &ClusterTopology<'_>,
+    request: &MoveRequest,
+) -> Result<(Edges, String), Refusal> {
     match request {
-        Ask::Below { servers, target } => {
+        MoveRequest::Below { servers, target } => {
             let description = format!("move {} below {}", names(topology, servers), topology.name(target));
             Ok((all_below(servers, target), description))
         }
-        Ask::Replicas { of, target, matching } => replicas(topology, of, target, matching.as_deref()),
-        Ask::Up { servers } => {
+        MoveRequest::Replicas { of, target, matching } => replicas(topology, of, target, matching.as_deref()),
+        MoveRequest::Up { servers } => {
             let each: Result<Edges, Refusal> = servers
                 .iter()
                 .map(|server| Ok((server.clone(), grandparent(topology, server)?.clone())))
                 .collect();
             Ok((each?, format!("move {} up", names(topology, servers))))
         }
-        Ask::Regroup { of } => regroup(topology, of),
-        Ask::Swap { server } => {
+        MoveRequest::Regroup { of } => regroup(topology, of),
+        MoveRequest::Swap { server } => {
             let above = grandparent(topology, server)?.clone();
             let source = source(topology, server)?.clone();
             let description =
                 format!("swap {} with its source {}", topology.name(server), topology.name(&source));
             Ok((Edges::from([(server.clone(), above), (source, server.clone())]), description))
         }
-        Ask::Drain { servers } => {
+        MoveRequest::Drain { servers } => {
             let all = servers
                 .iter()
                 .flat_map(|server| topology.replicas_of(server))
                 .map(|entry| &entry.member.server);
             let moved = all.filter(|replica| !servers.contains(replica));
             let edge = |replica: &ServerId| {
-                let nearest = above(topology, replica, servers)?;
+                let nearest = undrained_ancestor(topology, replica, servers)?;
                 Ok((replica.clone(), downtime::source_after_drain(topology, replica, nearest, servers)))
             };
             let edges: Result<Edges, Refusal> = moved.map(edge).collect();
             Ok((edges?, format!("drain {} of replicas", names(topology, servers))))
         }
-        Ask::Return { servers } => {
+        MoveRequest::Return { servers } => {
             let mut edges = Edges::new();
             for server in servers {
-                let back = rules::is_back(topology, topology.seat(server)?);
+                let back = rules::check_back_in_service(topology, topology.entry(server)?);
                 back.map_err(|why| Refusal::CannotFollow { each: vec![why] })?;
                 edges.extend(
                     moved_away(state, topology, server).map(|replica| (replica.clone(), server.clone())),
@@ -146,18 +160,18 @@ pub fn edges(state: &State, topology: &Fleet<'_>, request: &Ask) -> Result<(Edge
             }
             Ok((edges, format!("return {} to service", names(topology, servers))))
         }
-        Ask::Attach { servers } => {
+        MoveRequest::Attach { servers } => {
             let each: Result<Edges, Refusal> = servers
                 .iter()
                 .map(|server| {
                     let now = topology.source_of(server);
-                    let to = now.map_or_else(|| left(state, topology, server), Ok)?;
+                    let to = now.map_or_else(|| source_before_detach(state, topology, server), Ok)?;
                     Ok((server.clone(), to.clone()))
                 })
                 .collect();
             Ok((each?, format!("attach {}", names(topology, servers))))
         }
-        Ask::Tree { edges } => {
+        MoveRequest::Tree { edges } => {
             let moved = edges.iter().filter(|(server, to)| topology.source_of(server) != Some(to)).count();
             let servers = if moved == 1 { "server moves" } else { "servers move" };
             Ok((edges.clone(), format!("rearrange the topology: {moved} {servers}")))
@@ -170,7 +184,7 @@ fn all_below(servers: &[ServerId], target: &ServerId) -> Edges {
 }
 
 /// Formats the servers' addresses as a short list for a message.
-pub fn names(topology: &Fleet<'_>, servers: &[ServerId]) -> String {
+pub fn names(topology: &ClusterTopology<'_>, servers: &[ServerId]) -> String {
     const SHOWN: usize = 5;
     let mut names: Vec<String> = servers.iter().take(SHOWN).map(|server| topology.name(server)).collect();
     if servers.len() > SHOWN {
@@ -179,14 +193,14 @@ pub fn names(topology: &Fleet<'_>, servers: &[ServerId]) -> String {
     names.join(", ")
 }
 
-fn source<'a>(topology: &Fleet<'a>, server: &ServerId) -> Result<&'a ServerId, Refusal> {
+fn source<'a>(topology: &ClusterTopology<'a>, server: &ServerId) -> Result<&'a ServerId, Refusal> {
     let name = topology.name(server);
     topology.source_of(server).ok_or_else(|| Refusal::CannotFollow {
         each: vec![format!("{name} does not replicate from a member of this cluster")],
     })
 }
 
-fn grandparent<'a>(topology: &Fleet<'a>, server: &ServerId) -> Result<&'a ServerId, Refusal> {
+fn grandparent<'a>(topology: &ClusterTopology<'a>, server: &ServerId) -> Result<&'a ServerId, Refusal> {
     let above = source(topology, server)?;
     topology.source_of(above).ok_or_else(|| {
         let (server, above) = (topology.name(server), topology.name(above));
@@ -199,14 +213,14 @@ fn grandparent<'a>(topology: &Fleet<'a>, server: &ServerId) -> Result<&'a Server
 }
 
 fn replicas(
-    topology: &Fleet<'_>,
+    topology: &ClusterTopology<'_>,
     of: &ServerId,
     target: &ServerId,
     matching: Option<&str>,
 ) -> Result<(Edges, String), Refusal> {
-    let wanted = |entry: &&Seat<'_>| {
+    let wanted = |entry: &&TopologyEntry<'_>| {
         let address = entry.member.address.to_string();
-        entry.member.server != *target && matching.is_none_or(|pattern| is_like(&address, pattern))
+        entry.member.server != *target && matching.is_none_or(|pattern| matches_wildcard(&address, pattern))
     };
     let servers: Vec<ServerId> =
         topology.replicas_of(of).filter(wanted).map(|entry| entry.member.server.clone()).collect();
@@ -221,8 +235,8 @@ fn replicas(
 
 /// Makes one replica the source of its siblings. Prefers the replica that the most siblings can replicate
 /// from, then one that is not in downtime, then the one with the most replicas, then the most up to date.
-fn regroup(topology: &Fleet<'_>, of: &ServerId) -> Result<(Edges, String), Refusal> {
-    let replicas: Vec<&Seat<'_>> = topology.replicas_of(of).collect();
+fn regroup(topology: &ClusterTopology<'_>, of: &ServerId) -> Result<(Edges, String), Refusal> {
+    let replicas: Vec<&TopologyEntry<'_>> = topology.replicas_of(of).collect();
     let name = topology.name(of);
     if replicas.len() < 2 {
         return Err(Refusal::Invalid(format!(
@@ -230,13 +244,13 @@ fn regroup(topology: &Fleet<'_>, of: &ServerId) -> Result<(Edges, String), Refus
             replicas.len()
         )));
     }
-    let refused = |best: &Seat<'_>| -> Vec<String> {
+    let refused = |best: &TopologyEntry<'_>| -> Vec<String> {
         let others = replicas.iter().filter(|entry| entry.member.server != best.member.server);
-        others.filter_map(|entry| rules::may_follow(topology, entry, best).err()).collect()
+        others.filter_map(|entry| rules::check_move(topology, entry, best).err()).collect()
     };
-    let rank = |entry: &Seat<'_>| {
+    let rank = |entry: &TopologyEntry<'_>| {
         let missing = match (topology.primary(), entry.facts) {
-            (Some(primary), Some(facts)) => facts.executed.lacks(&primary.executed),
+            (Some(primary), Some(facts)) => facts.executed.count_missing(&primary.executed),
             _ => u64::MAX,
         };
         let server = &entry.member.server;

@@ -1,41 +1,41 @@
 //! Warnings that an operator should read before a plan runs: what it waits for and what it risks.
 
-use super::{Fleet, Plan, rules};
+use super::{ClusterTopology, Plan, rules};
 use crate::{
     core::{
-        replicated::{Deed, Job},
-        step::Chore,
+        replicated::{Job, JobKind},
+        step::ServerCommand,
         structure::Durability,
     },
     model::server::{Flavor, ServerId},
 };
 
 /// Returns the plan's warnings, one sentence each.
-pub fn of(topology: &Fleet<'_>, plan: &Plan) -> Vec<String> {
+pub fn for_plan(topology: &ClusterTopology<'_>, plan: &Plan) -> Vec<String> {
     let jobs = plan.stages.iter().flatten();
-    let mut notes: Vec<String> = jobs.filter_map(|job| of_job(topology, job)).collect();
+    let mut notes: Vec<String> = jobs.filter_map(|job| for_job(topology, job)).collect();
     notes.extend(fewer_ackers(topology, plan));
     notes.extend(after_restarts(topology, plan));
     notes
 }
 
-fn of_job(topology: &Fleet<'_>, job: &Job) -> Option<String> {
+fn for_job(topology: &ClusterTopology<'_>, job: &Job) -> Option<String> {
     let server = topology.name(&job.server);
     match &job.deed {
-        Deed::Follow { to, .. } => waits(topology, &job.server, to),
-        Deed::Leave { .. } => {
+        JobKind::Follow { to, .. } => catch_up_note(topology, &job.server, to),
+        JobKind::Leave { .. } => {
             Some(format!("{server} will stop receiving transactions until you run `quorate attach {server}`"))
         }
-        Deed::Tend { chore, .. } => {
-            of_chore(topology, &job.server, chore).map(|what| format!("{server}: {what}"))
+        JobKind::Tend { chore, .. } => {
+            for_command(topology, &job.server, chore).map(|what| format!("{server}: {what}"))
         }
     }
 }
 
 /// Returns a warning if the new source must first catch up with the moved server.
-fn waits(topology: &Fleet<'_>, server: &ServerId, to: &ServerId) -> Option<String> {
-    let (replica, source) = (topology.seat(server).ok()?.facts?, topology.seat(to).ok()?.facts?);
-    let lacks = source.executed.lacks(&rules::must_hold(topology.cluster, replica, source));
+fn catch_up_note(topology: &ClusterTopology<'_>, server: &ServerId, to: &ServerId) -> Option<String> {
+    let (replica, source) = (topology.entry(server).ok()?.facts?, topology.entry(to).ok()?.facts?);
+    let lacks = source.executed.count_missing(&rules::required_on_source(topology.cluster, replica, source));
     (lacks > 0).then(|| {
         let (replica, source) = (topology.name(server), topology.name(to));
         format!(
@@ -46,41 +46,47 @@ fn waits(topology: &Fleet<'_>, server: &ServerId, to: &ServerId) -> Option<Strin
     })
 }
 
-fn of_chore(topology: &Fleet<'_>, server: &ServerId, chore: &Chore) -> Option<&'static str> {
+fn for_command(
+    topology: &ClusterTopology<'_>,
+    server: &ServerId,
+    chore: &ServerCommand,
+) -> Option<&'static str> {
     let is_primary = topology.cluster.primary.as_ref() == Some(server);
     Some(match chore {
-        Chore::ReadOnly { on: true } if is_primary => {
+        ServerCommand::ReadOnly { on: true } if is_primary => {
             "it is the primary, so clients cannot write anywhere until it is made writable again"
         }
-        Chore::Skip { .. } => {
+        ServerCommand::Skip { .. } => {
             "the skipped transaction's changes will be missing on this server; compare its data with \
              the primary's, or rebuild it"
         }
-        Chore::CommitEmpty { .. } => {
+        ServerCommand::CommitEmpty { .. } => {
             "the rows that the errant transactions changed are neither reverted nor copied to other servers"
         }
-        Chore::RebuildWithout { .. } => {
+        ServerCommand::RebuildWithout { .. } => {
             "all its binlogs are deleted, and the rows that the errant transactions changed are not \
              reverted"
         }
-        Chore::PurgeLogs { .. } => {
+        ServerCommand::PurgeLogs { .. } => {
             "the purged binlogs are no longer available for point-in-time recovery, or to a replica \
              that has been offline for a long time"
         }
-        Chore::WaitForAcks { acks: 0 } => "a failover may lose transactions that clients saw commit",
-        Chore::WaitForAcks { .. } => {
+        ServerCommand::WaitForAcks { acks: 0 } => "a failover may lose transactions that clients saw commit",
+        ServerCommand::WaitForAcks { .. } => {
             "the semi-sync timeout is raised to its maximum (49 days), commits wait even while no replica is connected, and the \
              wait point becomes AFTER_SYNC. Commits hang whenever too few replicas acknowledge"
         }
-        Chore::Acknowledge { .. } => "its IO thread is restarted to change the replica side of semi-sync",
+        ServerCommand::Acknowledge { .. } => {
+            "its IO thread is restarted to change the replica side of semi-sync"
+        }
         _ => return None,
     })
 }
 
 /// Returns a note on what happens to the settings of `semi-sync on` when a server restarts.
-fn after_restarts(topology: &Fleet<'_>, plan: &Plan) -> Option<String> {
+fn after_restarts(topology: &ClusterTopology<'_>, plan: &Plan) -> Option<String> {
     let switches_on =
-        |job: &Job| matches!(job.deed, Deed::Tend { chore: Chore::WaitForAcks { acks: 1.. }, .. });
+        |job: &Job| matches!(job.deed, JobKind::Tend { chore: ServerCommand::WaitForAcks { acks: 1.. }, .. });
     plan.stages.iter().flatten().any(switches_on).then(|| match topology.cluster.flavor {
         Flavor::MySql => "read_only=ON, super_read_only=ON and the semi-sync settings are persisted for the next start of every \
                           member (SET PERSIST_ONLY), if Quorate's account has PERSIST_RO_VARIABLES_ADMIN"
@@ -93,14 +99,14 @@ fn after_restarts(topology: &Fleet<'_>, plan: &Plan) -> Option<String> {
     })
 }
 
-fn fewer_ackers(topology: &Fleet<'_>, plan: &Plan) -> Option<String> {
+fn fewer_ackers(topology: &ClusterTopology<'_>, plan: &Plan) -> Option<String> {
     let Durability::SemiSync { acks, ackers } = &topology.cluster.durability else { return None };
     let primary = topology.cluster.primary.as_ref()?;
     let now = ackers.iter().filter(|server| topology.source_of(server) == Some(primary)).count();
     let leaves_primary = |job: &&Job| {
         ackers.contains(&job.server)
             && topology.source_of(&job.server) == Some(primary)
-            && matches!(&job.deed, Deed::Follow { to, .. } if to != primary)
+            && matches!(&job.deed, JobKind::Follow { to, .. } if to != primary)
     };
     let gone = plan.stages.iter().flatten().filter(leaves_primary).count();
     (gone > 0).then(|| {

@@ -6,12 +6,15 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use super::{Edges, Fleet, downtime, move_order::Way, rules::may_follow_on, topology::Seat};
+use super::{
+    ClusterTopology, Edges, downtime, move_order::MoveOrder, rules::check_move_in_order,
+    topology::TopologyEntry,
+};
 use crate::model::{address::Address, gtid::GtidSet, server::ServerId};
 
 /// The planned moves of orphaned replicas.
 #[derive(Debug, Default, PartialEq)]
-pub struct Rescue {
+pub struct OrphanMoves {
     /// The new source of each replica.
     pub edges: Edges,
     /// One reason for each replica that has no eligible source.
@@ -20,10 +23,10 @@ pub struct Rescue {
 
 /// How a possible new source is related to the dead source, in order of preference.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Kin {
+enum Relation {
     Sibling,
-    Above,
-    Own,
+    Ancestor,
+    OtherOrphan,
     /// A server further up, or one of its replicas. It is only considered when the nearest one is in downtime.
     Distant,
 }
@@ -37,36 +40,39 @@ enum Kin {
 /// The most up-to-date orphan is placed first. That way only one stream crosses datacenters, and this orphan
 /// can serve others that need transactions which every other server has purged.
 pub fn plan(
-    topology: &Fleet<'_>,
+    topology: &ClusterTopology<'_>,
     dead: &BTreeSet<ServerId>,
     datacenter_of: impl Fn(&Address) -> Option<String>,
-) -> Rescue {
-    let mut moves = Rescue::default();
+) -> OrphanMoves {
+    let mut moves = OrphanMoves::default();
     let mut load: BTreeMap<&ServerId, usize> = BTreeMap::new();
     let orphans =
         dead.iter().flat_map(|source| topology.replicas_of(source).map(move |entry| (source, entry)));
     let mut orphans: Vec<_> =
         orphans.filter(|(_, entry)| !dead.contains(&entry.member.server) && entry.facts.is_some()).collect();
     let nothing = GtidSet::empty(topology.cluster.flavor);
-    orphans
-        .sort_by_cached_key(|(_, entry)| Reverse(entry.facts.map(|facts| nothing.lacks(&facts.in_hand()))));
-    let mut placed_outside: Vec<&Seat<'_>> = Vec::new();
+    orphans.sort_by_cached_key(|(_, entry)| {
+        Reverse(entry.facts.map(|facts| nothing.count_missing(&facts.executed_or_received())))
+    });
+    let mut placed_outside: Vec<&TopologyEntry<'_>> = Vec::new();
     for (source, orphan) in orphans {
         // If the servers upstream are dead or unknown too, fall back to the primary.
-        let ancestor = living_above(topology, source, dead).or(topology.cluster.primary.as_ref());
+        let ancestor = living_ancestor(topology, source, dead).or(topology.cluster.primary.as_ref());
         let siblings = ancestor.into_iter().flat_map(|ancestor| topology.replicas_of(ancestor));
-        let siblings =
-            siblings.filter(|entry| !dead.contains(&entry.member.server)).map(|entry| (Kin::Sibling, entry));
-        let top = ancestor.and_then(|ancestor| topology.seat(ancestor).ok()).map(|entry| (Kin::Above, entry));
+        let siblings = siblings
+            .filter(|entry| !dead.contains(&entry.member.server))
+            .map(|entry| (Relation::Sibling, entry));
+        let top =
+            ancestor.and_then(|ancestor| topology.entry(ancestor).ok()).map(|entry| (Kin::Ancestor, entry));
         let home = datacenter_of(&orphan.member.address);
-        let own = placed_outside.iter().map(|entry| (Kin::Own, *entry));
-        let mut candidates: Vec<(Kin, &Seat<'_>)> = siblings.chain(top).chain(own).collect();
+        let own = placed_outside.iter().map(|entry| (Kin::OtherOrphan, *entry));
+        let mut candidates: Vec<(Relation, &TopologyEntry<'_>)> = siblings.chain(top).chain(own).collect();
         if let Some(ancestor) = ancestor.filter(|ancestor| topology.in_downtime.contains(ancestor)) {
             let further = downtime::ancestors(topology, ancestor).filter(|server| !dead.contains(server));
             let distant = further
-                .flat_map(|server| topology.seat(server).into_iter().chain(topology.replicas_of(server)));
+                .flat_map(|server| topology.entry(server).into_iter().chain(topology.replicas_of(server)));
             let living = distant.filter(|entry| !dead.contains(&entry.member.server));
-            candidates.extend(living.map(|entry| (Kin::Distant, entry)));
+            candidates.extend(living.map(|entry| (Relation::Distant, entry)));
         }
         candidates.sort_by_cached_key(|(rank, entry)| {
             let server = &entry.member.server;
@@ -75,17 +81,18 @@ pub fn plan(
             (exposure, datacenter_of(&entry.member.address) != home, *rank, taken, server.clone())
         });
         let mut why = format!("no server upstream of {} is alive", topology.name(source));
-        let order = Way::new(topology, &moves.edges);
-        let chosen = candidates.into_iter().find(|(_, entry)| match may_follow_on(&order, orphan, entry) {
-            Ok(()) => true,
-            Err(refused) => {
-                why = refused;
-                false
-            }
-        });
+        let order = MoveOrder::new(topology, &moves.edges);
+        let chosen =
+            candidates.into_iter().find(|(_, entry)| match check_move_in_order(&order, orphan, entry) {
+                Ok(()) => true,
+                Err(refused) => {
+                    why = refused;
+                    false
+                }
+            });
         match chosen {
             Some((relation, entry)) => {
-                placed_outside.extend((relation != Kin::Own).then_some(orphan));
+                placed_outside.extend((relation != Kin::OtherOrphan).then_some(orphan));
                 *load.entry(&entry.member.server).or_default() += 1;
                 moves.edges.insert(orphan.member.server.clone(), entry.member.server.clone());
             }
@@ -96,14 +103,14 @@ pub fn plan(
 }
 
 /// Returns the nearest reachable server upstream of a dead source.
-fn living_above<'a>(
-    topology: &Fleet<'a>,
+fn living_ancestor<'a>(
+    topology: &ClusterTopology<'a>,
     source: &ServerId,
     dead: &BTreeSet<ServerId>,
 ) -> Option<&'a ServerId> {
     let mut at = topology.source_of(source)?;
     for _ in 0..topology.len() {
-        if !dead.contains(at) && topology.seat(at).is_ok_and(|entry| entry.facts.is_some()) {
+        if !dead.contains(at) && topology.entry(at).is_ok_and(|entry| entry.facts.is_some()) {
             return Some(at);
         }
         at = topology.source_of(at)?;

@@ -3,13 +3,13 @@
 
 use super::{
     Plan,
-    topology::{Fleet, Seat},
+    topology::{ClusterTopology, TopologyEntry},
 };
 use crate::{
     core::{
         refusal::Refusal,
-        replicated::{Deed, Job, State},
-        step::{Chore, SourceOptions},
+        replicated::{Job, JobKind, State},
+        step::{ServerCommand, SourceOptions},
     },
     model::{
         facts::{Receiver, ServerFacts},
@@ -20,11 +20,11 @@ use crate::{
 /// Plans pairing the primary with `server` (`on`), or ending that pairing.
 pub fn plan(
     state: &State,
-    topology: &Fleet<'_>,
+    topology: &ClusterTopology<'_>,
     server: &ServerId,
     on: bool,
 ) -> Result<(Plan, String), Refusal> {
-    let partner = topology.seat(server)?;
+    let partner = topology.entry(server)?;
     let name = &partner.member.address;
     let refuse = |why: String| Err(Refusal::CannotFollow { each: vec![why] });
     let Some((primary, facts)) = topology.cluster.primary_member().zip(topology.primary()) else {
@@ -34,16 +34,20 @@ pub fn plan(
     let (chore, back, description) = match (on, pair_channel) {
         (true, Some(_)) => return Ok((Plan::default(), format!("pair {} with {name}", primary.address))),
         (true, None) => {
-            if let Some(why) = hinders(partner, &primary.server, facts) {
+            if let Some(why) = obstacle(partner, &primary.server, facts) {
                 return refuse(format!("{} cannot replicate from {name}: {why}", primary.address));
             }
-            let options = SourceOptions::of(name, state.policy_of(&topology.cluster.id));
+            let options = SourceOptions::for_address(name, state.policy_of(&topology.cluster.id));
             let channel = String::new();
-            let back = Chore::Unpair { channel: channel.clone() };
-            (Chore::Pair { channel, options }, Some(back), format!("pair {} with {name}", primary.address))
+            let back = ServerCommand::Unpair { channel: channel.clone() };
+            (
+                ServerCommand::Pair { channel, options },
+                Some(back),
+                format!("pair {} with {name}", primary.address),
+            )
         }
         (false, Some(found)) => {
-            let chore = Chore::Unpair { channel: found.name.clone() };
+            let chore = ServerCommand::Unpair { channel: found.name.clone() };
             (chore, None, format!("unpair {} and {name}", primary.address))
         }
         // The pair is only desired, for example while the co-primary is down.
@@ -51,20 +55,24 @@ pub fn plan(
             if topology.cluster.desired.partner_of(&primary.server) == Some(server)
                 && facts.channels.is_empty() =>
         {
-            (Chore::Unpair { channel: String::new() }, None, format!("unpair {} and {name}", primary.address))
+            (
+                ServerCommand::Unpair { channel: String::new() },
+                None,
+                format!("unpair {} and {name}", primary.address),
+            )
         }
         (false, None) => return refuse(format!("{} does not replicate from {name}", primary.address)),
     };
-    let job = Job { server: primary.server.clone(), deed: Deed::Tend { chore, back } };
+    let job = Job { server: primary.server.clone(), deed: JobKind::Tend { chore, back } };
     Ok((Plan { stages: vec![vec![job]], ..Plan::default() }, description))
 }
 
 /// Returns why the primary may not replicate from the given server.
-fn hinders(partner: &Seat<'_>, primary: &ServerId, primary_facts: &ServerFacts) -> Option<String> {
+fn obstacle(partner: &TopologyEntry<'_>, primary: &ServerId, primary_facts: &ServerFacts) -> Option<String> {
     let Some(facts) = partner.facts else { return Some("it is unreachable".into()) };
-    let channel = partner.receives();
+    let channel = partner.cluster_channel();
     let errant = || {
-        let more = facts.in_hand().subtract(&primary_facts.in_hand());
+        let more = facts.executed_or_received().subtract(&primary_facts.executed_or_received());
         let more = more.subtract(&more.written_by(&primary_facts.identity));
         (!more.is_empty()).then(|| format!("it has errant transactions ({more}), which would spread"))
     };

@@ -2,17 +2,21 @@
 //! source, so the matching position must be found from another server's coordinates or from Pseudo-GTID
 //! markers (see `operation::sequence::by_position`).
 
-use super::{move_order::Way, topology::Seat};
+use super::{move_order::MoveOrder, topology::TopologyEntry};
 use crate::model::{facts::ServerFacts, server::ServerId};
 
 /// Returns the server whose coordinates translate the replica's position: the new source if it is the
 /// replica's sibling, or the old source if it replicates from the new one.
-pub fn guide<'a>(order: &Way<'a>, replica: &Seat<'a>, source: &Seat<'a>) -> Option<&'a ServerId> {
+pub fn reference_server<'a>(
+    order: &MoveOrder<'a>,
+    replica: &TopologyEntry<'a>,
+    source: &TopologyEntry<'a>,
+) -> Option<&'a ServerId> {
     // A delayed replica would need its whole delay to reach the reference server's position.
-    replica.receives().filter(|channel| !channel.by_gtid && channel.delay_s == 0)?;
+    replica.cluster_channel().filter(|channel| !channel.by_gtid && channel.delay_s == 0)?;
     let (old, new) = (replica.source?, &source.member.server);
     let can_translate = |(guide, above): &(&ServerId, &ServerId)| {
-        let probed = order.fleet.seat(guide).ok().and_then(|seat| seat.facts);
+        let probed = order.fleet.entry(guide).ok().and_then(|seat| seat.facts);
         probed.is_some_and(
             |probed| matches!(&probed.channels[..], [only] if !only.by_gtid && only.replicates()),
         ) && order.source_meanwhile(guide, &replica.member.server) == Some(*above)
@@ -21,10 +25,10 @@ pub fn guide<'a>(order: &Way<'a>, replica: &Seat<'a>, source: &Seat<'a>) -> Opti
 }
 
 /// Returns why the replica's position cannot be found on the new source, and how to fix that.
-pub fn hinders<'a>(
-    order: &Way<'a>,
-    replica: &Seat<'a>,
-    source: &Seat<'a>,
+pub fn obstacle<'a>(
+    order: &MoveOrder<'a>,
+    replica: &TopologyEntry<'a>,
+    source: &TopologyEntry<'a>,
     facts: &ServerFacts,
 ) -> Option<String> {
     if source.member.is_binlog_server() {
@@ -33,7 +37,7 @@ pub fn hinders<'a>(
         return Some(why.to_owned());
     }
     let logs = facts.log_bin && facts.log_replica_updates;
-    if order.fleet.marked && logs || guide(order, replica, source).is_some() {
+    if order.fleet.marked && logs || reference_server(order, replica, source).is_some() {
         return None;
     }
     let advice = match logs {

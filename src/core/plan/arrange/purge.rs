@@ -2,7 +2,7 @@
 //! yet. A relay log is not a safe copy, because MariaDB deletes it at every restart of replication, and MySQL
 //! does with `relay_log_recovery`.
 
-use super::topology::{Fleet, Seat};
+use super::topology::{ClusterTopology, TopologyEntry};
 use crate::{
     core::{plan::applied::is_applied, refusal::Refusal},
     model::gtid::GtidSet,
@@ -10,7 +10,11 @@ use crate::{
 
 /// Returns the server's first binlog to keep: `until`, or if that is empty the oldest one that a replica
 /// still needs.
-pub fn first_kept(topology: &Fleet<'_>, entry: &Seat<'_>, until: &str) -> Result<String, Refusal> {
+pub fn first_kept(
+    topology: &ClusterTopology<'_>,
+    entry: &TopologyEntry<'_>,
+    until: &str,
+) -> Result<String, Refusal> {
     let address = &entry.member.address;
     let mut needed = Vec::new();
     for replica in topology.replicas_of(&entry.member.server) {
@@ -38,15 +42,15 @@ pub fn first_kept(topology: &Fleet<'_>, entry: &Seat<'_>, until: &str) -> Result
 /// executor to compare with the binlogs. File names do not show what such a replica needs: it may have to
 /// replicate from the purged server after a failover, and after a move its applier's position refers to the
 /// files of its former source.
-pub fn delayed_replicas(topology: &Fleet<'_>, entry: &Seat<'_>) -> Vec<(String, GtidSet)> {
+pub fn delayed_replicas(topology: &ClusterTopology<'_>, entry: &TopologyEntry<'_>) -> Vec<(String, GtidSet)> {
     let others = topology.cluster.members.keys().filter(|server| **server != entry.member.server);
-    let delayed = others
-        .filter_map(|server| topology.seat(server).ok())
-        .filter(|other| other.receives().is_some_and(|channel| channel.delay_s > 0 && channel.by_gtid));
+    let delayed = others.filter_map(|server| topology.entry(server).ok()).filter(|other| {
+        other.cluster_channel().is_some_and(|channel| channel.delay_s > 0 && channel.by_gtid)
+    });
     // No replica needs the errant transactions of the server that is purged.
     let errant =
         entry.facts.zip(topology.primary()).map(|(facts, primary)| super::rules::errant(facts, primary));
-    let executed = |replica: &Seat<'_>| {
+    let executed = |replica: &TopologyEntry<'_>| {
         let mut executed = replica.facts?.executed.clone();
         if let Some(errant @ GtidSet::MySql(_)) = &errant {
             executed.merge(errant);
@@ -56,8 +60,8 @@ pub fn delayed_replicas(topology: &Fleet<'_>, entry: &Seat<'_>) -> Vec<(String, 
     delayed.filter_map(executed).collect()
 }
 
-fn oldest_needed<'a>(replica: &'a Seat<'_>) -> Option<&'a str> {
-    let (facts, channel) = replica.facts.zip(replica.receives())?;
+fn oldest_needed<'a>(replica: &'a TopologyEntry<'_>) -> Option<&'a str> {
+    let (facts, channel) = replica.facts.zip(replica.cluster_channel())?;
     let (read, executed) = (channel.read_position.0.as_str(), channel.executed_position.0.as_str());
     let is_behind = !replica.member.is_binlog_server() && !is_applied(facts, channel);
     let file = if is_behind && order(executed) < order(read) { executed } else { read };
@@ -89,12 +93,12 @@ mod tests {
         let delayed = &mut facts.get_mut(&id(3)).unwrap().channels[0];
         (delayed.delay_s, delayed.executed_position.0) = (3_600, "b.4".into());
         delayed.received = samples::set(&format!("{}:1-9", id(1)));
-        let topology = Fleet::new(&cluster, &facts);
-        let primary = topology.seat(&id(1)).unwrap();
+        let topology = ClusterTopology::new(&cluster, &facts);
+        let primary = topology.entry(&id(1)).unwrap();
         assert_eq!(first_kept(&topology, primary, ""), Ok("b.4".into()));
         assert_eq!(first_kept(&topology, primary, "b.2"), Ok("b.2".into()));
         assert!(first_kept(&topology, primary, "b.5").is_err());
-        let sibling = topology.seat(&id(2)).unwrap();
+        let sibling = topology.entry(&id(2)).unwrap();
         assert_eq!(delayed_replicas(&topology, sibling), [("db3:3306".to_owned(), samples::set(""))]);
     }
 }

@@ -5,9 +5,9 @@ use std::iter;
 
 use super::{
     Edges,
-    move_order::Way,
+    move_order::MoveOrder,
     position,
-    topology::{Fleet, Seat},
+    topology::{ClusterTopology, TopologyEntry},
 };
 use crate::{
     core::{
@@ -30,7 +30,7 @@ pub const CATCH_UP_S: u64 = 60;
 /// Transactions that the server wrote itself (a `FLUSH`, for example) are not required. On MySQL, neither are
 /// those written by an intermediate source between the server and the primary. On MariaDB only the GTID
 /// position counts.
-pub fn must_hold(cluster: &Cluster, facts: &ServerFacts, source: &ServerFacts) -> GtidSet {
+pub fn required_on_source(cluster: &Cluster, facts: &ServerFacts, source: &ServerFacts) -> GtidSet {
     let first = facts
         .channels
         .first()
@@ -41,48 +41,54 @@ pub fn must_hold(cluster: &Cluster, facts: &ServerFacts, source: &ServerFacts) -
         .take_while(|member| {
             member.state == MemberState::Normal && cluster.primary.as_ref() != Some(&member.server)
         });
-    let writers = between.map(|member| &member.identity).filter(|writer| !writer.is_alike(&source.identity));
+    let writers = between
+        .map(|member| &member.identity)
+        .filter(|writer| !writer.matches_ignoring_uid(&source.identity));
     writers
         .chain([&facts.identity])
-        .fold(facts.in_hand(), |all, writer| all.subtract(&all.written_by(writer)))
+        .fold(facts.executed_or_received(), |all, writer| all.subtract(&all.written_by(writer)))
         .position()
 }
 
 /// Returns the server's errant transactions: those that the primary lacks. The primary's own transactions are
 /// excluded, because the primary may have been probed before it wrote them.
 pub fn errant(facts: &ServerFacts, primary: &ServerFacts) -> GtidSet {
-    let more = facts.in_hand().subtract(&primary.in_hand());
+    let more = facts.executed_or_received().subtract(&primary.executed_or_received());
     more.subtract(&more.written_by(&primary.identity))
 }
 
 /// Checks that `replica` may replicate from `source` in the current topology.
-pub fn may_follow(topology: &Fleet<'_>, replica: &Seat<'_>, source: &Seat<'_>) -> Result<(), String> {
-    may_follow_on(&Way::new(topology, &Edges::new()), replica, source)
+pub fn check_move(
+    topology: &ClusterTopology<'_>,
+    replica: &TopologyEntry<'_>,
+    source: &TopologyEntry<'_>,
+) -> Result<(), String> {
+    check_move_in_order(&MoveOrder::new(topology, &Edges::new()), replica, source)
 }
 
 /// Checks that `replica` may replicate from `source` once the earlier moves of the plan are done.
-pub(super) fn may_follow_on<'a>(
-    order: &Way<'a>,
-    replica: &Seat<'a>,
-    source: &Seat<'a>,
+pub(super) fn check_move_in_order<'a>(
+    order: &MoveOrder<'a>,
+    replica: &TopologyEntry<'a>,
+    source: &TopologyEntry<'a>,
 ) -> Result<(), String> {
     let topology = order.fleet;
     let (replica_address, source_address) = (&replica.member.address, &source.member.address);
     if replica.member.server == source.member.server {
         return Err(format!("{replica_address} cannot replicate from itself"));
     }
-    let replica_facts =
-        in_service(replica).and_then(|replica_facts| Ok((replica_facts, in_service(source)?)));
+    let replica_facts = facts_if_in_service(replica)
+        .and_then(|replica_facts| Ok((replica_facts, facts_if_in_service(source)?)));
     let (replica_facts, upstream) = replica_facts
         .map_err(|why| format!("{replica_address} cannot be moved below {source_address}: {why}"))?;
     let checks = [
-        is_movable(order, replica, source, replica_facts),
-        serves(order, source, upstream),
-        replica.receives().and_then(|channel| stop_would_strand(replica_facts, channel)),
-        suits(replica_facts, written_by(topology, source).unwrap_or(upstream)),
-        stands_still(topology, replica, source, replica_facts, upstream),
-        holds_what_is_needed(replica_facts, upstream),
-        holds_nothing_more(topology, replica, source, replica_facts, upstream),
+        replica_obstacle(order, replica, source, replica_facts),
+        source_obstacle(order, source, upstream),
+        replica.cluster_channel().and_then(|channel| stop_would_strand(replica_facts, channel)),
+        incompatibility(replica_facts, binlog_author(topology, source).unwrap_or(upstream)),
+        lag_obstacle(topology, replica, source, replica_facts, upstream),
+        purge_obstacle(replica_facts, upstream),
+        errant_obstacle(topology, replica, source, replica_facts, upstream),
     ];
     let obstacles: Vec<String> = checks.into_iter().flatten().collect();
     match obstacles.is_empty() {
@@ -93,7 +99,7 @@ pub(super) fn may_follow_on<'a>(
     }
 }
 
-fn in_service<'a>(entry: &Seat<'a>) -> Result<&'a ServerFacts, String> {
+fn facts_if_in_service<'a>(entry: &TopologyEntry<'a>) -> Result<&'a ServerFacts, String> {
     let address = &entry.member.address;
     match (&entry.member.state, entry.facts) {
         (MemberState::Normal, Some(facts)) => Ok(facts),
@@ -107,10 +113,10 @@ fn in_service<'a>(entry: &Seat<'a>) -> Result<&'a ServerFacts, String> {
     }
 }
 
-fn is_movable<'a>(
-    order: &Way<'a>,
-    replica: &Seat<'a>,
-    source: &Seat<'a>,
+fn replica_obstacle<'a>(
+    order: &MoveOrder<'a>,
+    replica: &TopologyEntry<'a>,
+    source: &TopologyEntry<'a>,
     facts: &ServerFacts,
 ) -> Option<String> {
     if order.fleet.cluster.primary.as_ref() == Some(&replica.member.server) {
@@ -126,8 +132,8 @@ fn is_movable<'a>(
         )),
         (0, _) => None,
         (1, None) => Some("its source is not a member of this cluster".into()),
-        (1, Some(_)) if replica.receives().is_some_and(|channel| !channel.by_gtid) => {
-            position::hinders(order, replica, source, facts)
+        (1, Some(_)) if replica.cluster_channel().is_some_and(|channel| !channel.by_gtid) => {
+            position::obstacle(order, replica, source, facts)
         }
         (1, Some(_)) => None,
         (many, _) => Some(format!("it has {many} sources; Quorate does not change multi-source replicas")),
@@ -135,8 +141,8 @@ fn is_movable<'a>(
 }
 
 /// Checks that a replica can be detached and later attached again.
-pub fn may_leave(replica: &Seat<'_>) -> Result<(), String> {
-    let facts = in_service(replica)?;
+pub fn check_detach(replica: &TopologyEntry<'_>) -> Result<(), String> {
+    let facts = facts_if_in_service(replica)?;
     let address = &replica.member.address;
     match (&facts.channels[..], &facts.alliance) {
         _ if replica.member.is_binlog_server() => Err(format!(
@@ -167,8 +173,11 @@ pub fn may_leave(replica: &Seat<'_>) -> Result<(), String> {
 }
 
 /// Checks that a drained server is reachable again and, unless it is the primary, replicating.
-pub fn is_back(topology: &Fleet<'_>, entry: &Seat<'_>) -> Result<(), String> {
-    in_service(entry)?;
+pub fn check_back_in_service(
+    topology: &ClusterTopology<'_>,
+    entry: &TopologyEntry<'_>,
+) -> Result<(), String> {
+    facts_if_in_service(entry)?;
     let is_primary = topology.cluster.primary.as_ref() == Some(&entry.member.server);
     match is_primary || replicates(entry) {
         true => Ok(()),
@@ -176,12 +185,12 @@ pub fn is_back(topology: &Fleet<'_>, entry: &Seat<'_>) -> Result<(), String> {
     }
 }
 
-fn replicates(entry: &Seat<'_>) -> bool {
-    entry.receives().is_some_and(Channel::replicates)
+fn replicates(entry: &TopologyEntry<'_>) -> bool {
+    entry.cluster_channel().is_some_and(Channel::replicates)
 }
 
 /// Returns why a server cannot act as a source.
-fn serves(order: &Way<'_>, source: &Seat<'_>, facts: &ServerFacts) -> Option<String> {
+fn source_obstacle(order: &MoveOrder<'_>, source: &TopologyEntry<'_>, facts: &ServerFacts) -> Option<String> {
     let address = &source.member.address;
     if !facts.log_bin {
         return Some(format!("{address} writes no binlog (log_bin)"));
@@ -202,19 +211,19 @@ fn serves(order: &Way<'_>, source: &Seat<'_>, facts: &ServerFacts) -> Option<Str
     }
     // A source whose own source is dead resumes receiving once it has been moved, which happens first.
     let will_replicate = order.stage_of(&source.member.server).is_some()
-        && source.receives().is_some_and(|channel| channel.applier_running);
+        && source.cluster_channel().is_some_and(|channel| channel.applier_running);
     (!replicates(source) && !will_replicate).then(|| format!("{address} is not replicating"))
 }
 
 /// Returns the facts of the server that wrote the binlogs which `source` serves: `source` itself or, for a
 /// binlog server, the nearest regular server upstream.
-fn written_by<'a>(topology: &Fleet<'a>, source: &Seat<'a>) -> Option<&'a ServerFacts> {
-    let upstream = iter::successors(Some(source), |entry| topology.seat(entry.source?).ok());
+fn binlog_author<'a>(topology: &ClusterTopology<'a>, source: &TopologyEntry<'a>) -> Option<&'a ServerFacts> {
+    let upstream = iter::successors(Some(source), |entry| topology.entry(entry.source?).ok());
     upstream.take(topology.len()).find(|entry| !entry.member.is_binlog_server())?.facts
 }
 
 /// Returns why the two servers are incompatible in version, GTID mode, binlog format or replication filters.
-fn suits(replica_facts: &ServerFacts, upstream: &ServerFacts) -> Option<String> {
+fn incompatibility(replica_facts: &ServerFacts, upstream: &ServerFacts) -> Option<String> {
     let series = |facts: &ServerFacts| (facts.version.number.0, facts.version.number.1);
     if series(replica_facts) < series(upstream) && !replica_facts.version.is_binlog_server() {
         return Some(format!(
@@ -251,15 +260,15 @@ fn suits(replica_facts: &ServerFacts, upstream: &ServerFacts) -> Option<String> 
 
 /// Returns why the move would stall the replica, which receives nothing until the new source has caught up
 /// with it.
-fn stands_still(
-    topology: &Fleet<'_>,
-    replica: &Seat<'_>,
-    source: &Seat<'_>,
+fn lag_obstacle(
+    topology: &ClusterTopology<'_>,
+    replica: &TopologyEntry<'_>,
+    source: &TopologyEntry<'_>,
     replica_facts: &ServerFacts,
     upstream: &ServerFacts,
 ) -> Option<String> {
-    let channel = source.receives()?;
-    let own = replica.receives().map_or(0, |channel| channel.delay_s);
+    let channel = source.cluster_channel()?;
+    let own = replica.cluster_channel().map_or(0, |channel| channel.delay_s);
     if channel.delay_s > own {
         return Some(format!(
             "the new source is delayed by {} s, and the replica only by {own} s",
@@ -267,7 +276,8 @@ fn stands_still(
         ));
     }
     let lag = channel.lag_s.filter(|lag| *lag > CATCH_UP_S.saturating_add(channel.delay_s))?;
-    let lacks = upstream.executed.lacks(&must_hold(topology.cluster, replica_facts, upstream));
+    let lacks =
+        upstream.executed.count_missing(&required_on_source(topology.cluster, replica_facts, upstream));
     (lacks > 0).then(|| {
         format!(
             "the new source is {lag} s behind and lacks {lacks} of the replica's transactions; a \
@@ -276,37 +286,37 @@ fn stands_still(
     })
 }
 
-fn holds_what_is_needed(replica_facts: &ServerFacts, upstream: &ServerFacts) -> Option<String> {
+fn purge_obstacle(replica_facts: &ServerFacts, upstream: &ServerFacts) -> Option<String> {
     let receives_again =
         replica_facts.channels.iter().any(|channel| has_delayed_relay_log(replica_facts, channel));
     let gone = upstream.has_purged_for(&if receives_again {
         replica_facts.executed.clone()
     } else {
-        replica_facts.in_hand()
+        replica_facts.executed_or_received()
     })?;
     Some(format!("it needs {gone}, which the new source has purged from its binlogs"))
 }
 
 /// Returns the obstacle if only one of the two servers has some errant transactions. The new source would
 /// never receive the replica's, and its own would spread to the replica.
-fn holds_nothing_more(
-    topology: &Fleet<'_>,
-    replica: &Seat<'_>,
-    source: &Seat<'_>,
+fn errant_obstacle(
+    topology: &ClusterTopology<'_>,
+    replica: &TopologyEntry<'_>,
+    source: &TopologyEntry<'_>,
     replica_facts: &ServerFacts,
     upstream: &ServerFacts,
 ) -> Option<String> {
     let primary = topology.primary()?;
     let errant = |set: GtidSet, other: &ServerFacts| -> GtidSet {
-        let rest = set.subtract(&other.in_hand()).subtract(&primary.in_hand());
+        let rest = set.subtract(&other.executed_or_received()).subtract(&primary.executed_or_received());
         // The primary was probed at a different moment, and keeps writing.
         rest.subtract(&rest.written_by(&primary.identity))
     };
     // Clients may have written to a detached server, so its own transactions count too.
     let required = if replica_facts.channels.is_empty() {
-        replica_facts.in_hand()
+        replica_facts.executed_or_received()
     } else {
-        must_hold(topology.cluster, replica_facts, upstream)
+        required_on_source(topology.cluster, replica_facts, upstream)
     };
     let own = errant(required, upstream);
     if !own.is_empty() {
@@ -319,7 +329,7 @@ fn holds_nothing_more(
     let is_primary = topology.cluster.primary.as_ref() == Some(&source.member.server);
     // MariaDB's received set is only a position, which does not show what precedes it.
     let theirs = match upstream.identity.flavor {
-        Flavor::MySql => errant(upstream.in_hand(), replica_facts),
+        Flavor::MySql => errant(upstream.executed_or_received(), replica_facts),
         Flavor::MariaDb => errant(upstream.executed.clone(), replica_facts),
     };
     let spreads = !is_primary && !theirs.is_empty();

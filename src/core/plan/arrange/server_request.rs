@@ -2,20 +2,20 @@
 
 use super::{
     Plan, errant, pair, purge,
-    topology::{Fleet, Seat},
+    topology::{ClusterTopology, TopologyEntry},
 };
 use crate::{
     core::{
         refusal::Refusal,
-        replicated::{Deed, Job, State, state::DESIRED_STATE_LEVEL},
-        step::{Chore, SourceOptions},
+        replicated::{Job, JobKind, State, state::DESIRED_STATE_LEVEL},
+        step::{ServerCommand, SourceOptions},
     },
     model::{policy::OnWritableReplica, server::ServerId},
 };
 
 /// An operator's request for one server.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Want {
+pub enum ServerRequest {
     /// Starts the receiver and the applier.
     Start,
     /// Stops the receiver and the applier.
@@ -49,89 +49,102 @@ pub enum Want {
 /// Returns the plan and a human-readable description of the request.
 pub fn plan(
     state: &State,
-    topology: &Fleet<'_>,
+    topology: &ClusterTopology<'_>,
     server: &ServerId,
-    request: &Want,
+    request: &ServerRequest,
 ) -> Result<(Plan, String), Refusal> {
-    if let Want::Pair(on) = request {
+    if let ServerRequest::Pair(on) = request {
         return pair::plan(state, topology, server, *on);
     }
-    let entry = topology.seat(server)?;
+    let entry = topology.entry(server)?;
     let name = &entry.member.address;
     if entry.member.is_binlog_server()
-        && !matches!(request, Want::Start | Want::Stop | Want::Restart | Want::PurgeLogs(_))
+        && !matches!(
+            request,
+            ServerRequest::Start | ServerRequest::Stop | ServerRequest::Restart | ServerRequest::PurgeLogs(_)
+        )
     {
         let why = format!("{name} is a binlog server, which can only be moved, stopped, started and purged");
         return Err(Refusal::Invalid(why));
     }
-    let job =
-        |chore: Chore, back: Option<Chore>| Job { server: server.clone(), deed: Deed::Tend { chore, back } };
-    let replicate =
-        |on: bool| -> Result<Chore, Refusal> { Ok(Chore::Replicate { channel: its_channel(entry)?, on }) };
+    let job = |chore: ServerCommand, back: Option<ServerCommand>| Job {
+        server: server.clone(),
+        deed: JobKind::Tend { chore, back },
+    };
+    let replicate = |on: bool| -> Result<ServerCommand, Refusal> {
+        Ok(ServerCommand::Replicate { channel: only_channel(entry)?, on })
+    };
     let (jobs, description) = match request {
-        Want::Start => (vec![job(replicate(true)?, None)], format!("start replication on {name}")),
-        Want::Stop => {
+        ServerRequest::Start => (vec![job(replicate(true)?, None)], format!("start replication on {name}")),
+        ServerRequest::Stop => {
             (vec![job(replicate(false)?, Some(replicate(true)?))], format!("stop replication on {name}"))
         }
-        Want::Restart => (
+        ServerRequest::Restart => (
             vec![job(replicate(false)?, Some(replicate(true)?)), job(replicate(true)?, None)],
             format!("restart replication on {name}"),
         ),
-        Want::ReadOnly(on) => {
-            stays_open(state, topology, entry, *on)?;
+        ServerRequest::ReadOnly(on) => {
+            check_may_be_writable(state, topology, entry, *on)?;
             let text = if *on { "read-only" } else { "writable" };
-            (vec![job(Chore::ReadOnly { on: *on }, None)], format!("make {name} {text}"))
+            (vec![job(ServerCommand::ReadOnly { on: *on }, None)], format!("make {name} {text}"))
         }
-        Want::Delay(seconds) => {
-            let channel = its_channel(entry)?;
-            let before = entry.receives().map_or(0, |channel| channel.delay_s);
-            let back = Chore::Delay { channel: channel.clone(), seconds: before };
+        ServerRequest::Delay(seconds) => {
+            let channel = only_channel(entry)?;
+            let before = entry.cluster_channel().map_or(0, |channel| channel.delay_s);
+            let back = ServerCommand::Delay { channel: channel.clone(), seconds: before };
             let text = format!("set the replication delay of {name} to {seconds} s");
-            (vec![job(Chore::Delay { channel, seconds: *seconds }, Some(back))], text)
+            (vec![job(ServerCommand::Delay { channel, seconds: *seconds }, Some(back))], text)
         }
-        Want::FlushLogs => (vec![job(Chore::FlushLogs, None)], format!("rotate the binlog on {name}")),
-        Want::PurgeLogs(until) => {
+        ServerRequest::FlushLogs => {
+            (vec![job(ServerCommand::FlushLogs, None)], format!("rotate the binlog on {name}"))
+        }
+        ServerRequest::PurgeLogs(until) => {
             let before = purge::first_kept(topology, entry, until)?;
             let text = format!("delete the binlogs of {name} before {before}");
             let is_checked = state.feature_level >= DESIRED_STATE_LEVEL;
             let delayed = if is_checked { purge::delayed_replicas(topology, entry) } else { Vec::new() };
-            (vec![job(Chore::PurgeLogs { before, delayed }, None)], text)
+            (vec![job(ServerCommand::PurgeLogs { before, delayed }, None)], text)
         }
-        Want::Skip => {
-            let channel = its_channel(entry)?;
-            stopped_on(entry)?;
-            (vec![job(Chore::Skip { channel }, None)], format!("skip a transaction on {name}"))
+        ServerRequest::Skip => {
+            let channel = only_channel(entry)?;
+            check_applier_failed(entry)?;
+            (vec![job(ServerCommand::Skip { channel }, None)], format!("skip a transaction on {name}"))
         }
-        Want::ReceiveAnew => {
-            let channel = its_channel(entry)?;
-            source_has_all(topology, entry)?;
-            (vec![job(Chore::ReceiveAnew { channel }, None)], format!("fetch the relay log of {name} again"))
+        ServerRequest::ReceiveAnew => {
+            let channel = only_channel(entry)?;
+            check_source_can_resend(topology, entry)?;
+            (
+                vec![job(ServerCommand::ReceiveAnew { channel }, None)],
+                format!("fetch the relay log of {name} again"),
+            )
         }
-        Want::Pair(_) => unreachable!("planned above"),
-        Want::RebuildErrant => (
-            errant::rebuilt(topology, entry, its_channel(entry)?)?,
+        ServerRequest::Pair(_) => unreachable!("planned above"),
+        ServerRequest::RebuildErrant => (
+            errant::plan_rebuild(topology, entry, only_channel(entry)?)?,
             format!("remove the errant GTIDs from {name}"),
         ),
-        Want::RenewAccount => {
+        ServerRequest::RenewAccount => {
             let source = entry.source.ok_or_else(|| {
                 Refusal::Invalid(format!("{name} does not replicate from a member of this cluster"))
             })?;
-            let options = SourceOptions::of(
-                &topology.seat(source)?.member.address,
+            let options = SourceOptions::for_address(
+                &topology.entry(source)?.member.address,
                 state.policy_of(&topology.cluster.id),
             );
-            let chore = Chore::RenewAccount { channel: its_channel(entry)?, options };
+            let chore = ServerCommand::RenewAccount { channel: only_channel(entry)?, options };
             (vec![job(chore, None)], format!("update the replication account on {name}"))
         }
-        Want::Acknowledge(on) => {
+        ServerRequest::Acknowledge(on) => {
             let jobs = match entry.facts.is_some() && topology.acknowledges(server) == *on {
                 true => Vec::new(),
-                false => vec![job(Chore::Acknowledge { channel: its_channel(entry)?, on: *on }, None)],
+                false => {
+                    vec![job(ServerCommand::Acknowledge { channel: only_channel(entry)?, on: *on }, None)]
+                }
             };
             (jobs, format!("switch semi-sync acknowledgements {} for {name}", if *on { "on" } else { "off" }))
         }
-        Want::AdoptErrant => (
-            errant::adopted(topology, entry)?,
+        ServerRequest::AdoptErrant => (
+            errant::plan_adopt(topology, entry)?,
             format!("commit empty transactions for the errant GTIDs of {name}"),
         ),
     };
@@ -139,7 +152,7 @@ pub fn plan(
     Ok((plan, description))
 }
 
-fn its_channel(entry: &Seat<'_>) -> Result<String, Refusal> {
+fn only_channel(entry: &TopologyEntry<'_>) -> Result<String, Refusal> {
     let address = &entry.member.address;
     match entry.facts.map(|facts| &facts.channels[..]) {
         None => Err(Refusal::Invalid(format!("{address} is unreachable"))),
@@ -154,7 +167,12 @@ fn its_channel(entry: &Seat<'_>) -> Result<String, Refusal> {
 
 /// Refuses to make a replica writable if policy would make it read-only again at once. Writes on it would be
 /// errant.
-fn stays_open(state: &State, topology: &Fleet<'_>, entry: &Seat<'_>, on: bool) -> Result<(), Refusal> {
+fn check_may_be_writable(
+    state: &State,
+    topology: &ClusterTopology<'_>,
+    entry: &TopologyEntry<'_>,
+    on: bool,
+) -> Result<(), Refusal> {
     let is_primary = topology.cluster.primary.as_ref() == Some(&entry.member.server);
     match on
         || is_primary
@@ -170,8 +188,8 @@ fn stays_open(state: &State, topology: &Fleet<'_>, entry: &Seat<'_>, on: bool) -
 }
 
 /// Checks that the applier has stopped on an error, because otherwise there is nothing to skip.
-fn stopped_on(entry: &Seat<'_>) -> Result<(), Refusal> {
-    let channel = entry.receives();
+fn check_applier_failed(entry: &TopologyEntry<'_>) -> Result<(), Refusal> {
+    let channel = entry.cluster_channel();
     match channel.is_some_and(|channel| !channel.applier_running && channel.applier_error.is_some()) {
         true => Ok(()),
         false => {
@@ -185,9 +203,9 @@ fn stopped_on(entry: &Seat<'_>) -> Result<(), Refusal> {
 }
 
 /// Checks that the source can resend the relay log that is about to be discarded.
-fn source_has_all(topology: &Fleet<'_>, entry: &Seat<'_>) -> Result<(), Refusal> {
+fn check_source_can_resend(topology: &ClusterTopology<'_>, entry: &TopologyEntry<'_>) -> Result<(), Refusal> {
     let address = &entry.member.address;
-    let source = entry.source.and_then(|source| topology.seat(source).ok());
+    let source = entry.source.and_then(|source| topology.entry(source).ok());
     let Some((source, source_facts)) = source.and_then(|source| Some((source, source.facts?))) else {
         return Err(Refusal::Invalid(format!(
             "the source of {address} is unreachable, so the relay log could not be fetched again"

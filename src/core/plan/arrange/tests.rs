@@ -4,7 +4,7 @@
 use super::*;
 use crate::{
     core::{
-        replicated::{Course, Operation, State},
+        replicated::{Operation, OperationStatus, State},
         samples,
         structure::{
             Cluster, Durability, MemberState,
@@ -26,7 +26,7 @@ fn next(seed: &mut u64, limit: u32) -> u32 {
 
 /// Builds a random topology in which server 1 is the primary and every other server replicates from one with
 /// a lower number.
-fn fleet(seed: &mut u64, size: u32) -> (Cluster, BTreeMap<ServerId, ServerFacts>) {
+fn random_topology(seed: &mut u64, size: u32) -> (Cluster, BTreeMap<ServerId, ServerFacts>) {
     let mut cluster = samples::cluster(Flavor::MySql, size);
     let mut facts = BTreeMap::from([(samples::id(1), samples::facts(Flavor::MySql, 1))]);
     for n in 2..=size {
@@ -49,7 +49,7 @@ fn planned(
     facts: &BTreeMap<ServerId, ServerFacts>,
     requested: &Edges,
 ) -> Result<Plan, Refusal> {
-    plan(&Fleet::new(cluster, facts), requested)
+    plan(&ClusterTopology::new(cluster, facts), requested)
 }
 
 fn reaches_the_primary(cluster: &Cluster, server: &ServerId) -> bool {
@@ -69,8 +69,8 @@ fn any_topology_is_reached_without_an_intermediate_loop() {
     for seed in 0..300_u64 {
         let mut rng = seed;
         let size = 2 + next(&mut rng, 24);
-        let (mut cluster, facts) = fleet(&mut rng, size);
-        let (other, _) = fleet(&mut rng, size);
+        let (mut cluster, facts) = random_topology(&mut rng, size);
+        let (other, _) = random_topology(&mut rng, size);
         // Relabel the servers, so that two servers can be in opposite order in the two topologies.
         let shift = next(&mut rng, size);
         let rename = |id: &ServerId| {
@@ -112,14 +112,14 @@ fn no_replica_is_moved_to_a_source_that_purged_what_it_needs() {
     for seed in 0..400_u64 {
         let mut rng = seed;
         let size = 3 + next(&mut rng, 12);
-        let (cluster, mut facts) = fleet(&mut rng, size);
+        let (cluster, mut facts) = random_topology(&mut rng, size);
         for n in 1..=size {
             let probed = facts.get_mut(&samples::id(n)).unwrap();
             let held = if n == 1 { 100 } else { 80 + next(&mut rng, 20) };
             probed.executed = of_primary(held);
             probed.purged = Some(of_primary(60 + next(&mut rng, 25)));
         }
-        let (other, _) = fleet(&mut rng, size);
+        let (other, _) = random_topology(&mut rng, size);
         let edge =
             |member: &crate::core::structure::Member| Some((member.server.clone(), member.source.clone()?));
         let requested: Edges = other.members.values().filter_map(edge).collect();
@@ -249,9 +249,9 @@ fn errant_gtids_are_not_removed_from_a_source_or_if_they_would_be_resent() {
     let rebuilt = |n| {
         server_request::plan(
             &State::default(),
-            &Fleet::new(&cluster, &facts),
+            &ClusterTopology::new(&cluster, &facts),
             &samples::id(n),
-            &Want::RebuildErrant,
+            &ServerRequest::RebuildErrant,
         )
     };
     assert!(rebuilt(2).unwrap_err().to_string().contains("its replicas need its binlogs"));
@@ -284,7 +284,7 @@ fn a_chain_takes_one_stage_and_a_manual_move_counts_at_once() {
     let chain = (3..=5).map(|n| (samples::id(n), samples::id(n - 1))).collect();
     assert_eq!(planned(&cluster, &facts, &chain).unwrap().stages.len(), 1);
     follow(&mut cluster.clone(), &mut facts, 3, 2);
-    let probed = Fleet::new(&cluster, &facts).as_they_say();
+    let probed = ClusterTopology::new(&cluster, &facts).with_observed_sources();
     assert_eq!(plan(&probed, &[(samples::id(3), samples::id(1))].into()).unwrap().stages.len(), 1);
     assert!(plan(&probed, &[(samples::id(2), samples::id(3))].into()).is_err(), "a replication loop");
 }
@@ -298,15 +298,16 @@ fn plans_rely_on_neither_a_moving_acker_nor_a_writable_replica() {
     facts.values_mut().for_each(|facts| facts.semi_sync.replica_enabled = Some(true));
     let (requested, moved, state) =
         ([(samples::id(3), samples::id(2))].into(), samples::id(4), State::default());
-    let mut fleet = Fleet::new(&cluster, &facts).by(&state);
-    let checked =
-        |fleet: &Fleet<'_>| acks::enough::check(&state, fleet, &mut plan(fleet, &requested).unwrap(), &[]);
+    let mut fleet = ClusterTopology::new(&cluster, &facts).with_state(&state);
+    let checked = |fleet: &ClusterTopology<'_>| {
+        acks::enough::check(&state, fleet, &mut plan(fleet, &requested).unwrap(), &[])
+    };
     assert!(checked(&fleet).is_ok());
     fleet.in_work.insert(&moved);
     assert!(checked(&fleet).unwrap_err().to_string().contains("1 servers would be left"));
     let open = facts.get_mut(&samples::id(2)).unwrap();
     (open.read_only, open.super_read_only) = (false, Some(false));
-    let refused = plan(&Fleet::new(&cluster, &facts).by(&state), &requested).unwrap_err();
+    let refused = plan(&ClusterTopology::new(&cluster, &facts).with_state(&state), &requested).unwrap_err();
     assert!(refused.to_string().contains("db2:3306 is writable"));
 }
 
@@ -329,7 +330,7 @@ fn return_and_attach_restore_the_former_sources() {
             drained: ids(drained).into_iter().collect(),
             agreed: Vec::new(),
             stage: 1,
-            course: Course::Done,
+            course: OperationStatus::Done,
             by: String::new(),
             owner: (1, 1),
             steps: Vec::new(),
@@ -344,40 +345,44 @@ fn return_and_attach_restore_the_former_sources() {
         (state.clone(), cluster.clone())
     };
     let drain = |cluster: &Cluster, state: &State| {
-        let fleet = Fleet::new(cluster, &facts);
-        let (edges, _) = move_request::edges(state, &fleet, &Ask::Drain { servers: ids(&[2]) }).unwrap();
+        let fleet = ClusterTopology::new(cluster, &facts);
+        let (edges, _) =
+            move_request::edges(state, &fleet, &MoveRequest::Drain { servers: ids(&[2]) }).unwrap();
         plan(&fleet, &edges).unwrap().stages
     };
     let before = done(Vec::new(), &[]);
     let (state, after) = done(drain(&before.1, &before.0), &[2]);
-    let fleet = Fleet::new(&after, &facts);
+    let fleet = ClusterTopology::new(&after, &facts);
     assert_eq!(fleet.replicas_of(&samples::id(2)).count(), 0);
-    let (edges, _) = move_request::edges(&state, &fleet, &Ask::Return { servers: ids(&[2]) }).unwrap();
+    let (edges, _) =
+        move_request::edges(&state, &fleet, &MoveRequest::Return { servers: ids(&[2]) }).unwrap();
     assert_eq!(edges.into_keys().collect::<Vec<_>>(), ids(&[3, 4, 5]));
 
     let apart = detach::plan(&fleet, &ids(&[4])).unwrap().stages;
     let (state, after) = done(apart, &[]);
     let mut facts = facts.clone();
     facts.get_mut(&samples::id(4)).unwrap().channels.clear();
-    let fleet = Fleet::new(&after, &facts);
-    let (edges, _) = move_request::edges(&state, &fleet, &Ask::Attach { servers: ids(&[4]) }).unwrap();
+    let fleet = ClusterTopology::new(&after, &facts);
+    let (edges, _) =
+        move_request::edges(&state, &fleet, &MoveRequest::Attach { servers: ids(&[4]) }).unwrap();
     assert_eq!(edges, Edges::from([(samples::id(4), samples::id(1))]));
     let attach = plan(&fleet, &edges).unwrap();
-    assert!(matches!(&attach.stages[0][0].deed, Deed::Follow { from: None, .. }));
+    assert!(matches!(&attach.stages[0][0].deed, JobKind::Follow { from: None, .. }));
     // Writes that the server took while it was detached are errant.
     facts.get_mut(&samples::id(4)).unwrap().executed = samples::set(&format!("{}:1-3", samples::id(4)));
-    let why = plan(&Fleet::new(&after, &facts), &edges).unwrap_err().to_string();
+    let why = plan(&ClusterTopology::new(&after, &facts), &edges).unwrap_err().to_string();
     assert!(why.contains(":1-3, which the primary lacks"), "{why}");
 
     // Server 3 was returned and then moved up again, so a second return leaves it where it is.
     let follow = |from, to| {
         let (from, to) = (Some(samples::id(from)), samples::id(to));
-        vec![vec![Job { server: samples::id(3), deed: Deed::Follow { channel: String::new(), from, to } }]]
+        vec![vec![Job { server: samples::id(3), deed: JobKind::Follow { channel: String::new(), from, to } }]]
     };
     done(follow(1, 2), &[]);
     let (state, after) = done(follow(2, 1), &[]);
-    let fleet = Fleet::new(&after, &facts);
-    let (edges, _) = move_request::edges(&state, &fleet, &Ask::Return { servers: ids(&[2]) }).unwrap();
+    let fleet = ClusterTopology::new(&after, &facts);
+    let (edges, _) =
+        move_request::edges(&state, &fleet, &MoveRequest::Return { servers: ids(&[2]) }).unwrap();
     assert_eq!(edges.into_keys().collect::<Vec<_>>(), ids(&[5]));
 }
 
@@ -387,7 +392,7 @@ fn replicas_enable_semi_sync_first_and_disable_it_last() {
     let mut facts: BTreeMap<ServerId, ServerFacts> =
         (1..=3).map(|n| (samples::id(n), samples::facts(Flavor::MySql, n))).collect();
     let sizes = |cluster: &Cluster, facts: &BTreeMap<ServerId, ServerFacts>, acks: u32| {
-        let plan = acks::plan(&Fleet::new(cluster, facts), acks).map_err(|why| why.to_string())?;
+        let plan = acks::plan(&ClusterTopology::new(cluster, facts), acks).map_err(|why| why.to_string())?;
         Ok(plan.stages.iter().map(Vec::len).collect::<Vec<_>>())
     };
     assert_eq!(sizes(&cluster, &facts, 1), Ok(vec![2, 1]));
@@ -412,11 +417,11 @@ fn replicas_enable_semi_sync_first_and_disable_it_last() {
 #[ignore = "a measurement"]
 fn a_thousand_plans_for_two_hundred_servers() {
     let mut rng = 7;
-    let (cluster, facts) = fleet(&mut rng, 200);
+    let (cluster, facts) = random_topology(&mut rng, 200);
     let requested: Edges =
         (3..=200).map(|n| (samples::id(n), samples::id(1 + next(&mut rng, n - 1)))).collect();
     for _ in 0..1_000 {
-        plan(&Fleet::new(&cluster, &facts), &requested).unwrap();
+        plan(&ClusterTopology::new(&cluster, &facts), &requested).unwrap();
     }
 }
 
@@ -427,8 +432,8 @@ fn each_move_request_yields_the_expected_sources() {
     for (n, source) in [(3, 2), (4, 2), (5, 3)] {
         follow(&mut cluster, &mut facts, n, source);
     }
-    let fleet = Fleet::new(&cluster, &facts);
-    let edges = |ask: Ask| {
+    let fleet = ClusterTopology::new(&cluster, &facts);
+    let edges = |ask: MoveRequest| {
         let edges = move_request::edges(&State::default(), &fleet, &ask).map(|(edges, _)| edges);
         edges.map_err(|why| why.to_string()).map(|edges| {
             let number = |id: &ServerId| id.0.trim_start_matches(['0', '-']).to_owned();
@@ -436,28 +441,28 @@ fn each_move_request_yields_the_expected_sources() {
         })
     };
     let id = samples::id;
-    assert_eq!(edges(Ask::Up { servers: vec![id(3), id(5)] }).unwrap(), "1<3 2<5");
+    assert_eq!(edges(MoveRequest::Up { servers: vec![id(3), id(5)] }).unwrap(), "1<3 2<5");
     assert!(
-        edges(Ask::Up { servers: vec![id(2)] })
+        edges(MoveRequest::Up { servers: vec![id(2)] })
             .unwrap_err()
             .contains("quorate switchover db1:3306 --to db2:3306")
     );
-    assert_eq!(edges(Ask::Swap { server: id(3) }).unwrap(), "3<2 1<3");
-    assert_eq!(edges(Ask::Regroup { of: id(2) }).unwrap(), "3<4", "it has a replica already");
+    assert_eq!(edges(MoveRequest::Swap { server: id(3) }).unwrap(), "3<2 1<3");
+    assert_eq!(edges(MoveRequest::Regroup { of: id(2) }).unwrap(), "3<4", "it has a replica already");
     let replicas = |matching: Option<&str>| {
-        edges(Ask::Replicas { of: id(1), target: id(6), matching: matching.map(str::to_owned) })
+        edges(MoveRequest::Replicas { of: id(1), target: id(6), matching: matching.map(str::to_owned) })
     };
     assert_eq!(replicas(None).unwrap(), "6<2");
     assert_eq!(replicas(Some("*2:3*")).unwrap(), "6<2");
     assert!(replicas(Some("eu-*")).unwrap_err().contains("no other replicas matching `eu-*`"));
-    assert_eq!(edges(Ask::Drain { servers: vec![id(2)] }).unwrap(), "1<3 1<4");
+    assert_eq!(edges(MoveRequest::Drain { servers: vec![id(2)] }).unwrap(), "1<3 1<4");
     assert_eq!(
-        edges(Ask::Drain { servers: vec![id(2), id(3)] }).unwrap(),
+        edges(MoveRequest::Drain { servers: vec![id(2), id(3)] }).unwrap(),
         "1<4 1<5",
         "both servers are drained"
     );
     assert!(
-        edges(Ask::Drain { servers: vec![id(1)] })
+        edges(MoveRequest::Drain { servers: vec![id(1)] })
             .unwrap_err()
             .contains("db1:3306 does not replicate from a member")
     );
@@ -480,14 +485,14 @@ fn orphans_move_to_a_sibling_of_the_dead_source_in_their_datacenter() {
             Some(if is_far { "far" } else { "near" }.to_owned())
         }
     };
-    let places = |fleet: &Fleet<'_>, far: &'static [u32]| -> Vec<ServerId> {
+    let places = |fleet: &ClusterTopology<'_>, far: &'static [u32]| -> Vec<ServerId> {
         let found = orphans::plan(fleet, &dead, datacenter(far));
         assert_eq!(found.left, [""; 0]);
         assert!(plan(fleet, &found.edges).is_ok());
         found.edges.into_values().collect()
     };
     let of = |numbers: [u32; 4]| numbers.map(samples::id).to_vec();
-    let fleet = Fleet::new(&cluster, &facts);
+    let fleet = ClusterTopology::new(&cluster, &facts);
     assert_eq!(places(&fleet, &[]), of([3, 4, 3, 4]), "spread evenly");
     assert_eq!(places(&fleet, &[4, 7, 8]), of([3, 3, 4, 4]), "in their datacenters");
     assert_eq!(places(&fleet, &[6, 7, 8]), of([3, 4, 6, 6]), "only one orphan replicates across datacenters");
@@ -498,15 +503,19 @@ fn orphans_move_to_a_sibling_of_the_dead_source_in_their_datacenter() {
         (probed.executed, probed.purged) = (first(holds), lacks.then(|| first(5)));
     }
     assert_eq!(
-        places(&Fleet::new(&cluster, &purged), &[]),
+        places(&ClusterTopology::new(&cluster, &purged), &[]),
         of([7, 7, 3, 7]),
         "only server 7 has the binlogs that the others need"
     );
     let mut alone = facts.clone();
     alone.retain(|server, _| ![3, 4].map(samples::id).contains(server));
-    assert_eq!(places(&Fleet::new(&cluster, &alone), &[]), of([1, 1, 1, 1]), "the dead source's source");
+    assert_eq!(
+        places(&ClusterTopology::new(&cluster, &alone), &[]),
+        of([1, 1, 1, 1]),
+        "the dead source's source"
+    );
     // An unreachable replica is not moved, and does not hold up the others.
     alone.remove(&samples::id(8));
-    let found = orphans::plan(&Fleet::new(&cluster, &alone), &dead, |_| None);
+    let found = orphans::plan(&ClusterTopology::new(&cluster, &alone), &dead, |_| None);
     assert_eq!(found.edges.len(), 3);
 }

@@ -17,7 +17,7 @@ use crate::{
 
 /// One server in the replication topology.
 #[derive(Debug)]
-pub struct Seat<'a> {
+pub struct TopologyEntry<'a> {
     /// The server's record in the replicated state.
     pub member: &'a Member,
     /// The probed facts, or `None` if the server is unreachable.
@@ -26,19 +26,19 @@ pub struct Seat<'a> {
     pub source: Option<&'a ServerId>,
 }
 
-impl Seat<'_> {
+impl TopologyEntry<'_> {
     /// Returns the replication channel that connects the server to this cluster.
-    pub fn receives(&self) -> Option<&Channel> {
+    pub fn cluster_channel(&self) -> Option<&Channel> {
         self.facts?.channels.iter().find(|channel| channel.name == self.member.channel)
     }
 }
 
 /// The replication topology of one cluster.
 #[derive(Debug)]
-pub struct Fleet<'a> {
+pub struct ClusterTopology<'a> {
     /// The cluster's record in the replicated state.
     pub cluster: &'a Cluster,
-    seats: BTreeMap<&'a ServerId, Seat<'a>>,
+    entries: BTreeMap<&'a ServerId, TopologyEntry<'a>>,
     /// Whether the binlogs contain Pseudo-GTID markers, by which replicas without GTIDs can be moved.
     pub marked: bool,
     /// Whether policy makes writable replicas read-only. Such a replica may be quarantined for its writes, so
@@ -50,17 +50,17 @@ pub struct Fleet<'a> {
     pub in_downtime: BTreeSet<&'a ServerId>,
 }
 
-impl<'a> Fleet<'a> {
+impl<'a> ClusterTopology<'a> {
     /// Builds the topology from the cluster's record and the facts of the reachable servers. Sources are
     /// taken from the record, because the facts may predate the last move.
     pub fn new(cluster: &'a Cluster, facts: &'a BTreeMap<ServerId, ServerFacts>) -> Self {
         let entry = |member: &'a Member| {
             let source = member.source.as_ref().filter(|_| cluster.primary.as_ref() != Some(&member.server));
-            (&member.server, Seat { member, facts: facts.get(&member.server), source })
+            (&member.server, TopologyEntry { member, facts: facts.get(&member.server), source })
         };
         Self {
             cluster,
-            seats: cluster.members.values().map(entry).collect(),
+            entries: cluster.members.values().map(entry).collect(),
             marked: false,
             closes_replicas: false,
             in_work: BTreeSet::new(),
@@ -70,16 +70,16 @@ impl<'a> Fleet<'a> {
 
     /// Takes each server's source from its facts instead of the record. Use this when the facts were read for
     /// the current request: the record learns of a manual move only about a second later.
-    pub fn as_they_say(mut self) -> Self {
-        for entry in self.seats.values_mut().filter(|entry| entry.source.is_some()) {
-            let source = entry.receives().and_then(|channel| self.cluster.source_of(channel));
+    pub fn with_observed_sources(mut self) -> Self {
+        for entry in self.entries.values_mut().filter(|entry| entry.source.is_some()) {
+            let source = entry.cluster_channel().and_then(|channel| self.cluster.source_of(channel));
             entry.source = source.map(|member| &member.server).or(entry.source);
         }
         self
     }
 
     /// Adds the cluster's policy, downtimes and running operations.
-    pub fn by(self, state: &'a State) -> Self {
+    pub fn with_state(self, state: &'a State) -> Self {
         let open = state
             .operations
             .values()
@@ -89,22 +89,22 @@ impl<'a> Fleet<'a> {
             in_downtime: state.downtimes.keys().collect(),
             marked: policy.binlog_marks_ms > 0,
             closes_replicas: policy.on_writable_replica == OnWritableReplica::Close,
-            in_work: open.flat_map(Operation::holds).collect(),
+            in_work: open.flat_map(Operation::changed_servers).collect(),
             ..self
         }
     }
 
     pub fn len(&self) -> usize {
-        self.seats.len()
+        self.entries.len()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.seats.is_empty()
+        self.entries.is_empty()
     }
 
     /// Returns the server's entry, or a refusal if the server is not a member.
-    pub fn seat(&self, server: &ServerId) -> Result<&Seat<'a>, Refusal> {
-        self.seats.get(server).ok_or_else(|| Refusal::Unknown {
+    pub fn entry(&self, server: &ServerId) -> Result<&TopologyEntry<'a>, Refusal> {
+        self.entries.get(server).ok_or_else(|| Refusal::Unknown {
             what: "server".into(),
             name: server.0.clone(),
             near: Vec::new(),
@@ -112,27 +112,27 @@ impl<'a> Fleet<'a> {
     }
 
     pub fn source_of(&self, server: &ServerId) -> Option<&'a ServerId> {
-        self.seats.get(server)?.source
+        self.entries.get(server)?.source
     }
 
     /// Returns the server's direct replicas.
-    pub fn replicas_of<'b>(&'b self, server: &'b ServerId) -> impl Iterator<Item = &'b Seat<'a>> {
-        self.seats.values().filter(move |entry| entry.source == Some(server))
+    pub fn replicas_of<'b>(&'b self, server: &'b ServerId) -> impl Iterator<Item = &'b TopologyEntry<'a>> {
+        self.entries.values().filter(move |entry| entry.source == Some(server))
     }
 
     /// Returns the server's address, or its ID if it is not a member.
     pub fn name(&self, server: &ServerId) -> String {
-        self.seats.get(server).map_or_else(|| server.0.clone(), |entry| entry.member.address.to_string())
+        self.entries.get(server).map_or_else(|| server.0.clone(), |entry| entry.member.address.to_string())
     }
 
     /// Returns the primary's facts, if it is reachable.
     pub fn primary(&self) -> Option<&'a ServerFacts> {
-        self.seats.get(self.cluster.primary.as_ref()?)?.facts
+        self.entries.get(self.cluster.primary.as_ref()?)?.facts
     }
 
     /// Returns whether the server has the replica side of semi-sync enabled.
     pub fn acknowledges(&self, server: &ServerId) -> bool {
-        let facts = self.seats.get(server).and_then(|entry| entry.facts);
+        let facts = self.entries.get(server).and_then(|entry| entry.facts);
         facts.is_some_and(|facts| facts.semi_sync.replica_enabled == Some(true))
     }
 }

@@ -5,7 +5,7 @@ use crate::{
     core::{
         replicated::recovery::Revoked,
         samples::{self, id, set},
-        structure::{Durability, Member, MemberState, Pause},
+        structure::{Durability, Member, MemberState, Suspension},
     },
     model::{
         facts::Channel,
@@ -28,7 +28,7 @@ fn facts(n: u32) -> ServerFacts {
 /// A silent primary db1 with the replicas db2 (the preferred candidate), db3 and db4.
 struct Case {
     state: State,
-    sets: Sets,
+    inputs: DecisionInputs,
 }
 
 impl Case {
@@ -37,7 +37,10 @@ impl Case {
         let cluster = samples::cluster(Flavor::MySql, 4);
         state.clusters.insert(cluster.id.clone(), cluster);
         let facts = (2..=4).map(|n| (id(n), facts(n))).collect();
-        Self { state, sets: Sets { facts, marks: samples::caught_up(2..=4), ..Sets::default() } }
+        Self {
+            state,
+            inputs: DecisionInputs { facts, marks: samples::caught_up(2..=4), ..DecisionInputs::default() },
+        }
     }
 
     fn cluster(&mut self) -> &mut Cluster {
@@ -49,7 +52,7 @@ impl Case {
     }
 
     fn facts(&mut self, n: u32) -> &mut ServerFacts {
-        self.sets.facts.get_mut(&id(n)).unwrap()
+        self.inputs.facts.get_mut(&id(n)).unwrap()
     }
 
     fn channel(&mut self, n: u32) -> &mut Channel {
@@ -69,15 +72,15 @@ impl Case {
         };
         let revoked =
             (2..=4).map(|n| Revoked { target: member(n).target(), channel: String::new() }).collect();
-        let request = Previewed {
-            kind: Kind::Failover,
+        let request = PreviewRequest {
+            kind: RecoveryKind::Failover,
             to: None,
             waived: vec![],
             kill_writers: false,
             revoked,
             semi_sync,
         };
-        choose(&self.state, cluster, &request, &self.sets)
+        choose(&self.state, cluster, &request, &self.inputs)
     }
 }
 
@@ -92,7 +95,7 @@ fn the_canary_is_never_the_preferred_candidate() {
     let mut case = Case::new();
     for n in [3, 4] {
         case.cluster().members.remove(&id(n));
-        case.sets.facts.remove(&id(n));
+        case.inputs.facts.remove(&id(n));
     }
     let refused = case.choose().unwrap_err();
     assert!(refused.to_string().contains("db2:3306: it is the preferred candidate"), "{refused}");
@@ -130,7 +133,7 @@ fn each_rule_passes_a_replica_over() {
         (|case, n| case.channel(n).receiver = Receiver::Connecting, "its IO thread is not running"),
         (|case, n| case.channel(n).receiver = Receiver::Stopped, "its IO thread is not running"),
         (|case, n| case.facts(n).channels.clear(), "it is not a replica"),
-        (|case, n| drop(case.sets.facts.remove(&id(n))), "it is unreachable"),
+        (|case, n| drop(case.inputs.facts.remove(&id(n))), "it is unreachable"),
         (|case, n| case.member(n).source = Some(id(2)), "it is not a direct replica of the primary"),
         (|case, n| case.member(n).channels = 2, "it is not in service, or has several sources"),
         (
@@ -139,7 +142,7 @@ fn each_rule_passes_a_replica_over() {
         ),
         (
             |case, n| {
-                let pause = Pause { by: "a".into(), why: "b".into(), until_ms: u64::MAX };
+                let pause = Suspension { by: "a".into(), why: "b".into(), until_ms: u64::MAX };
                 case.state.downtimes.insert(id(n), pause);
             },
             "it is in downtime",
@@ -163,7 +166,7 @@ fn each_rule_passes_a_replica_over() {
 #[test]
 fn a_second_canary_is_refused_until_the_first_has_finished() {
     let mut case = Case::new();
-    let witness = |settled, answered| crate::core::structure::Witness {
+    let witness = |settled, answered| crate::core::structure::CanaryCheck {
         id: 9,
         target: member(3).target(),
         channel: String::new(),
@@ -177,12 +180,12 @@ fn a_second_canary_is_refused_until_the_first_has_finished() {
     {
         case.cluster().witness = Some(witness(settled, answered));
         let cluster = &case.state.clusters[&ClusterId("c".into())];
-        let refused = case.state.witness_allowed(cluster, 3_600_000);
+        let refused = case.state.canary_refusal(cluster, 3_600_000);
         assert_eq!(refused.is_none(), allowed, "settled {settled}, answered {answered}: {refused:?}");
     }
     // It is also refused until `witness_pause_ms` has passed.
     let cluster = &case.state.clusters[&ClusterId("c".into())];
-    assert!(case.state.witness_allowed(cluster, case.state.policy.witness_pause_ms - 1).is_some());
+    assert!(case.state.canary_refusal(cluster, case.state.policy.witness_pause_ms - 1).is_some());
 }
 
 #[test]

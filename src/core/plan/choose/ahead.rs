@@ -1,6 +1,6 @@
 //! Replicas that hold transactions of the old primary which the new primary will lack.
 
-use super::Sets;
+use super::DecisionInputs;
 use crate::{
     core::{
         replicated::recovery::{Decision, Recovery},
@@ -10,28 +10,28 @@ use crate::{
 };
 
 /// Returns the transactions by which a replica is ahead of the candidate. A binlog server holds no data, and is never ahead.
-pub fn by(old_primary: &Target, decision: &Decision, facts: &ServerFacts) -> Option<GtidSet> {
+pub fn transactions(old_primary: &Target, decision: &Decision, facts: &ServerFacts) -> Option<GtidSet> {
     let Decision { candidate, must_hold, lost, .. } = decision;
-    let in_hand = facts.in_hand();
+    let in_hand = facts.executed_or_received();
     let mut ahead = in_hand.written_by(&old_primary.identity);
-    ahead.merge(&in_hand.meet(lost));
+    ahead.merge(&in_hand.intersection(lost));
     ahead = ahead.subtract(must_hold).subtract(&ahead.written_by(&candidate.identity));
     // The executed set of a MariaDB candidate that was restored from a backup omits what precedes its
     // position.
     let position = must_hold.subtract(&must_hold.written_by(&candidate.identity));
-    ahead = ahead.subtract(&ahead.passed_at(&position));
+    ahead = ahead.subtract(&ahead.at_or_before(&position));
     (!ahead.is_empty() && !facts.version.is_binlog_server()).then_some(ahead)
 }
 
 /// Lists in `decision` the replicas that are ahead of its candidate, and says so in the sentence about each.
-pub(super) fn name(recovery: &Recovery, inputs: &Sets, decision: &mut Decision) {
+pub(super) fn record(recovery: &Recovery, inputs: &DecisionInputs, decision: &mut Decision) {
     if decision.lost.is_empty() {
         return;
     }
     for sibling in decision.siblings.clone() {
         let server = sibling.target.server;
         let Some(ahead) =
-            inputs.facts.get(&server).and_then(|facts| by(&recovery.old_primary, decision, facts))
+            inputs.facts.get(&server).and_then(|facts| transactions(&recovery.old_primary, decision, facts))
         else {
             continue;
         };

@@ -1,12 +1,12 @@
 //! Finds, for each candidate that lacks transactions, the replica from which it can fetch them (the donor). A candidate with a
 //! donor counts as holding what it will fetch, so a server that should not be promoted need not be in order to save its data.
 
-use super::{Candidate, Sets, errant, passed_by, second_tier, union};
+use super::{Candidate, DecisionInputs, errant, implied_by_position, second_tier, union};
 use crate::{
     core::{
         plan::applied::start_would_lose,
         replicated::{
-            recovery::{CatchUp, Kind, Recovery},
+            recovery::{CatchUp, Recovery, RecoveryKind},
             state::{DESIRED_STATE_LEVEL, State},
         },
         structure::{Cluster, Member, MemberState},
@@ -34,15 +34,15 @@ pub(super) fn assign(
     state: &State,
     cluster: &Cluster,
     recovery: &Recovery,
-    inputs: &Sets,
+    inputs: &DecisionInputs,
     held: &GtidSet,
     candidates: &mut [Candidate<'_>],
 ) {
     let is_ideal =
-        |c: &Candidate<'_>| c.against.weight() == 0 && c.suits_followers() && c.held.contains(held);
+        |c: &Candidate<'_>| c.drawbacks.weight() == 0 && c.suits_followers() && c.held.contains(held);
     // In a switchover every replica still receives from the old primary.
     if state.feature_level < DESIRED_STATE_LEVEL
-        || recovery.kind == Kind::Switchover
+        || recovery.kind == RecoveryKind::Switchover
         || recovery.to.is_none() && candidates.iter().any(is_ideal)
     {
         return;
@@ -56,11 +56,13 @@ pub(super) fn assign(
     // same data. As a donor it would be the only server with its errant rows.
     let only_errant: Vec<ServerId> = candidates
         .iter()
-        .filter(|c| c.against.is_only_errant() && c.suits_followers())
+        .filter(|c| c.drawbacks.is_only_errant() && c.suits_followers())
         .map(|c| c.member.server.clone())
         .collect();
     for candidate in candidates {
-        if candidate.held.contains(held) || second_tier::is_fed(cluster, recovery, candidate.member) {
+        if candidate.held.contains(held)
+            || second_tier::is_behind_binlog_server(cluster, recovery, candidate.member)
+        {
             continue;
         }
         let server = &candidate.member.server;
@@ -82,10 +84,10 @@ pub(super) fn assign(
             let mut after = candidate.held.clone();
             after.merge(&catch_up.missing);
             (
-                after.lacks(held),
+                after.count_missing(held),
                 catch_up.restore_delay_s.is_some(),
                 !catch_up.skipped.is_empty(),
-                donor.facts.executed.lacks(&catch_up.missing),
+                donor.facts.executed.count_missing(&catch_up.missing),
                 donor.member.address.clone(),
             )
         });
@@ -95,7 +97,11 @@ pub(super) fn assign(
 
 /// Returns the donors of earlier attempts to replace this primary whose delay is still suspended. Such a channel replicates by
 /// binlog coordinates. A donor that was not read may be in that state, too.
-pub(super) fn suspended_delays(state: &State, recovery: &Recovery, inputs: &Sets) -> Vec<(ServerId, u64)> {
+pub(super) fn suspended_delays(
+    state: &State,
+    recovery: &Recovery,
+    inputs: &DecisionInputs,
+) -> Vec<(ServerId, u64)> {
     let attempts = state.recoveries.values().filter(|earlier| {
         earlier.id != recovery.id && earlier.epoch == recovery.epoch && earlier.cluster == recovery.cluster
     });
@@ -115,7 +121,7 @@ fn donor<'a>(
     state: &State,
     cluster: &Cluster,
     recovery: &Recovery,
-    inputs: &'a Sets,
+    inputs: &'a DecisionInputs,
     member: &'a Member,
 ) -> Option<Donor<'a>> {
     let facts = inputs.facts.get(&member.server)?;
@@ -126,9 +132,9 @@ fn donor<'a>(
     if !is_stopped || was_passed_over || member.state != MemberState::Normal || member.is_binlog_server() {
         return None;
     }
-    let errant = errant::of(state, recovery, inputs, facts);
+    let errant = errant::written_locally(state, recovery, inputs, facts);
     let mut holds = union(cluster, recovery, inputs, |other| other.server == member.server);
-    holds.merge(&passed_by(recovery, facts, inputs));
+    holds.merge(&implied_by_position(recovery, facts, inputs));
     holds.merge(&facts.executed.written_by(&facts.identity));
     Some(Donor { member, facts, channel, holds: holds.subtract(&errant), errant })
 }
@@ -137,19 +143,18 @@ fn donor<'a>(
 /// "it cannot catch up from DONOR, ...".
 fn offer(
     recovery: &Recovery,
-    inputs: &Sets,
+    inputs: &DecisionInputs,
     donor: &Donor<'_>,
     candidate: &Candidate<'_>,
 ) -> Result<Option<CatchUp>, String> {
     let Donor { member, facts, channel, .. } = donor;
     // MariaDB sends only what comes after the candidate's position.
-    let not_yet_sent =
-        |set: &GtidSet| {
-            let set = set.subtract(&candidate.held);
-            set.subtract(&set.passed_at(
-                &candidate.in_hand.subtract(&candidate.in_hand.written_by(&candidate.facts.identity)),
-            ))
-        };
+    let not_yet_sent = |set: &GtidSet| {
+        let set = set.subtract(&candidate.held);
+        set.subtract(&set.at_or_before(
+            &candidate.reported.subtract(&candidate.reported.written_by(&candidate.facts.identity)),
+        ))
+    };
     let mut missing = not_yet_sent(&donor.holds);
     missing = missing.subtract(&missing.written_by(&candidate.facts.identity));
     if missing.is_empty() {
@@ -157,7 +162,7 @@ fn offer(
     }
     check_can_serve(recovery, inputs, donor)?;
     if let Some((number, _)) = channel.applier_error.as_ref().filter(|_| !channel.applier_running) {
-        missing = missing.meet(&facts.executed);
+        missing = missing.intersection(&facts.executed);
         if not_yet_sent(&missing).is_empty() {
             return Err(format!("whose SQL thread stopped with error {number}"));
         }
@@ -168,7 +173,7 @@ fn offer(
         return Err(format!("which would also send its errant transactions {skipped}"));
     }
     // MariaDB's purged set is not read during a failover. There the donor refuses the connection instead.
-    let purged = facts.has_purged_for(&candidate.in_hand).filter(|_| flavor == Flavor::MySql);
+    let purged = facts.has_purged_for(&candidate.reported).filter(|_| flavor == Flavor::MySql);
     if let Some(purged) = purged.map(|purged| purged.subtract(&skipped)).filter(|purged| !purged.is_empty()) {
         return Err(format!("which has purged {purged} from its binlogs"));
     }
@@ -187,7 +192,7 @@ fn offer(
 }
 
 /// Checks that the donor's binlog contains everything that it receives, and that it has not failed as a donor before.
-fn check_can_serve(recovery: &Recovery, inputs: &Sets, donor: &Donor<'_>) -> Result<(), String> {
+fn check_can_serve(recovery: &Recovery, inputs: &DecisionInputs, donor: &Donor<'_>) -> Result<(), String> {
     let (server, facts) = (&donor.member.server, donor.facts);
     let mut earlier = recovery.decision.iter().flat_map(|decision| &decision.special.catch_ups);
     if let Some(why) =

@@ -1,6 +1,6 @@
 //! Errant transactions that other servers may skip without losing any of the cluster's data.
 
-use super::Sets;
+use super::DecisionInputs;
 use crate::{
     core::replicated::{
         recovery::{Ending, Recovery},
@@ -16,7 +16,12 @@ const SKIPPED_MAX: u64 = 1_000;
 /// Returns the transactions that a replica wrote itself and that are known not to be the cluster's. The
 /// result is empty if the old primary's set is unknown, because the replica may have written them as an
 /// earlier primary.
-pub(super) fn of(state: &State, recovery: &Recovery, inputs: &Sets, facts: &ServerFacts) -> GtidSet {
+pub(super) fn written_locally(
+    state: &State,
+    recovery: &Recovery,
+    inputs: &DecisionInputs,
+    facts: &ServerFacts,
+) -> GtidSet {
     let own = facts.executed.written_by(&facts.identity);
     let errant = own.subtract(inputs.old_primary.as_ref().unwrap_or(&own));
     if errant.is_empty() {
@@ -33,7 +38,7 @@ pub(super) fn of(state: &State, recovery: &Recovery, inputs: &Sets, facts: &Serv
 
 /// Returns whether a set is small enough to be skipped. MariaDB's sets do not tell how many transactions a server wrote.
 pub(super) fn are_few(set: &GtidSet) -> bool {
-    matches!(set, GtidSet::MariaDb(_)) || GtidSet::empty(set.flavor()).lacks(set) <= SKIPPED_MAX
+    matches!(set, GtidSet::MariaDb(_)) || GtidSet::empty(set.flavor()).count_missing(set) <= SKIPPED_MAX
 }
 
 /// Returns the errant transactions of a candidate that its binlogs may no longer contain. A replica that
@@ -42,12 +47,12 @@ pub(super) fn are_few(set: &GtidSet) -> bool {
 pub(super) fn purged(
     state: &State,
     recovery: &Recovery,
-    inputs: &Sets,
+    inputs: &DecisionInputs,
     facts: &ServerFacts,
 ) -> Option<GtidSet> {
-    let errant = of(state, recovery, inputs, facts);
+    let errant = written_locally(state, recovery, inputs, facts);
     let purged = match &errant {
-        GtidSet::MySql(_) => errant.meet(facts.purged.as_ref()?),
+        GtidSet::MySql(_) => errant.intersection(facts.purged.as_ref()?),
         GtidSet::MariaDb(_) => errant,
     };
     (state.feature_level >= DESIRED_STATE_LEVEL && !purged.is_empty() && are_few(&purged)).then_some(purged)

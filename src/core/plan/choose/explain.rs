@@ -1,14 +1,14 @@
 //! The sentences that say why one candidate was chosen and the others were not.
 
-use super::{Candidate, passed};
+use super::{Candidate, not_chosen};
 use crate::{
-    core::{refusal::Considered, replicated::recovery::Kind},
+    core::{refusal::Considered, replicated::recovery::RecoveryKind},
     model::gtid::GtidSet,
 };
 
 /// Adds one sentence for each candidate to `considered`.
 pub(super) fn explain(
-    kind: Kind,
+    kind: RecoveryKind,
     chosen: &Candidate<'_>,
     others: &[Candidate<'_>],
     held: &GtidSet,
@@ -20,13 +20,15 @@ pub(super) fn explain(
             "will have everything that the replicas received".to_owned()
         }
         (true, _) => "has everything that the replicas received".to_owned(),
-        (false, Kind::Switchover) => format!("will catch up before it is promoted (now lacks {lacks})"),
+        (false, RecoveryKind::Switchover) => {
+            format!("will catch up before it is promoted (now lacks {lacks})")
+        }
         (false, _) => format!(
             "is the most up to date, but received transactions are lost (it lacks {lacks}{})",
             chosen.unusable_donors_text()
         ),
     };
-    let to_apply = chosen.facts.executed.lacks(&chosen.in_hand);
+    let to_apply = chosen.facts.executed.count_missing(&chosen.reported);
     let catch_up = chosen.catch_up.as_ref().map(|catch_up| format!("; {catch_up}")).unwrap_or_default();
     let against = chosen.reservations();
     considered.push(Considered {
@@ -36,14 +38,19 @@ pub(super) fn explain(
         why: format!("{holds}, {to_apply} still to apply, promotion rule {}{catch_up}{against}", chosen.rule),
     });
     for other in others {
-        considered.push(passed(other.member, behind(kind, chosen, other, held)));
+        considered.push(not_chosen(other.member, why_ranked_lower(kind, chosen, other, held)));
     }
 }
 
 /// Returns why `other` is ranked after the chosen candidate: the first criterion in which they differ.
-fn behind(kind: Kind, chosen: &Candidate<'_>, other: &Candidate<'_>, held: &GtidSet) -> String {
+fn why_ranked_lower(
+    kind: RecoveryKind,
+    chosen: &Candidate<'_>,
+    other: &Candidate<'_>,
+    held: &GtidSet,
+) -> String {
     let lacks = held.subtract(&other.will_hold());
-    if kind == Kind::Switchover {
+    if kind == RecoveryKind::Switchover {
         if other.lags() && !chosen.lags() {
             return match other.lag_s {
                 Some(lag) => format!("it lags by {lag} s"),
@@ -53,13 +60,15 @@ fn behind(kind: Kind, chosen: &Candidate<'_>, other: &Candidate<'_>, held: &Gtid
     } else if !lacks.is_empty() && !held.subtract(&chosen.will_hold()).contains(&lacks) {
         return format!("it lacks {lacks}");
     }
-    if let Some(against) = other.against.text().filter(|_| other.against.weight() > chosen.against.weight()) {
+    if let Some(against) =
+        other.drawbacks.text().filter(|_| other.drawbacks.weight() > chosen.drawbacks.weight())
+    {
         return against;
     }
-    if let Some(strands) = other.strands().filter(|_| other.stranded.len() > chosen.stranded.len()) {
+    if let Some(strands) = other.purge_warning().filter(|_| other.stranded.len() > chosen.stranded.len()) {
         return strands;
     }
-    if let (None, Some(against)) = (&chosen.older, other.against_it()) {
+    if let (None, Some(against)) = (&chosen.older_replica, other.version_warning()) {
         return against;
     }
     if let (None, Some(catch_up)) = (&chosen.catch_up, &other.catch_up) {
@@ -68,7 +77,7 @@ fn behind(kind: Kind, chosen: &Candidate<'_>, other: &Candidate<'_>, held: &Gtid
     if other.rule != chosen.rule {
         return format!("its promotion rule is {}, and the chosen server's is {}", other.rule, chosen.rule);
     }
-    if let (None, Some(source)) = (chosen.behind, other.behind) {
+    if let (None, Some(source)) = (chosen.intermediate_source, other.intermediate_source) {
         return format!(
             "it is no more up to date than the chosen server, and replicates through {}",
             source.address

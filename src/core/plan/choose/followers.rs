@@ -1,6 +1,6 @@
 //! Whether the other replicas could replicate from a candidate.
 
-use super::{Sets, is_sibling};
+use super::{DecisionInputs, is_sibling};
 use crate::{
     core::{
         replicated::recovery::Recovery,
@@ -16,7 +16,7 @@ pub(super) fn older_follower(
     recovery: &Recovery,
     member: &Member,
     facts: &ServerFacts,
-    inputs: &Sets,
+    inputs: &DecisionInputs,
 ) -> Option<(String, String)> {
     let major_version = |facts: &ServerFacts| (facts.version.number.0, facts.version.number.1);
     let followers =
@@ -37,7 +37,7 @@ pub(super) fn stranded(
     member: &Member,
     facts: &ServerFacts,
     skipped: Option<&GtidSet>,
-    inputs: &Sets,
+    inputs: &DecisionInputs,
 ) -> Vec<String> {
     // MariaDB's purged set is read only in an inventory. Using it would make a dry run choose differently
     // from the real failover.
@@ -45,7 +45,8 @@ pub(super) fn stranded(
     let purged = &skipped.map_or_else(|| purged.clone(), |skipped| purged.subtract(skipped));
     let followers =
         cluster.members.values().filter(|m| m.server != member.server && is_sibling(cluster, recovery, m));
-    let lacks =
-        |m: &&Member| inputs.facts.get(&m.server).is_some_and(|replica| !replica.in_hand().contains(purged));
+    let lacks = |m: &&Member| {
+        inputs.facts.get(&m.server).is_some_and(|replica| !replica.executed_or_received().contains(purged))
+    };
     followers.filter(lacks).map(|m| m.address.to_string()).collect()
 }

@@ -4,12 +4,12 @@
 
 use std::collections::BTreeMap;
 
-use super::{Candidate, Sets, passed};
+use super::{Candidate, DecisionInputs, not_chosen};
 use crate::{
     core::{
         refusal::Considered,
         replicated::{
-            recovery::{Kind, Recovery},
+            recovery::{Recovery, RecoveryKind},
             state::State,
         },
     },
@@ -18,7 +18,7 @@ use crate::{
 
 /// The reasons not to promote a server, least serious first.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Against {
+pub(super) struct Drawbacks {
     /// Errant transactions: written by the server itself, and not known to be on any other.
     pub own: Option<GtidSet>,
     /// A description of the server's downtime.
@@ -30,8 +30,13 @@ pub(super) struct Against {
     pub held_off: Option<String>,
 }
 
-impl Against {
-    fn of(state: &State, recovery: &Recovery, candidate: &Candidate<'_>, inputs: &Sets) -> Self {
+impl Drawbacks {
+    fn assess(
+        state: &State,
+        recovery: &Recovery,
+        candidate: &Candidate<'_>,
+        inputs: &DecisionInputs,
+    ) -> Self {
         let of_old = inputs.unlogged.get(&recovery.old_primary.server);
         let unlogged = inputs.unlogged.get(&candidate.member.server).filter(|own| of_old != Some(own));
         Self {
@@ -73,9 +78,14 @@ pub(super) fn downtime(state: &State, server: &ServerId) -> Option<String> {
 }
 
 /// Determines the drawbacks of each candidate.
-pub(super) fn assess(state: &State, recovery: &Recovery, candidates: &mut [Candidate<'_>], inputs: &Sets) {
+pub(super) fn assess(
+    state: &State,
+    recovery: &Recovery,
+    candidates: &mut [Candidate<'_>],
+    inputs: &DecisionInputs,
+) {
     for candidate in candidates {
-        candidate.against = Against::of(state, recovery, candidate, inputs);
+        candidate.drawbacks = Drawbacks::assess(state, recovery, candidate, inputs);
     }
 }
 
@@ -88,39 +98,39 @@ pub(super) fn hold_back(
 ) {
     let free: BTreeMap<ServerId, GtidSet> = candidates
         .iter()
-        .filter(|c| c.against.weight() == 0)
+        .filter(|c| c.drawbacks.weight() == 0)
         .map(|c| (c.member.server.clone(), c.will_hold()))
         .collect();
     let is_needed = |candidate: &Candidate<'_>| {
-        let shared = match &candidate.against.own {
+        let shared = match &candidate.drawbacks.own {
             Some(own) => candidate.will_hold().subtract(own),
             None => candidate.will_hold(),
         };
-        let as_much = |held: &GtidSet| recovery.kind == Kind::Switchover || held.contains(&shared);
+        let as_much = |held: &GtidSet| recovery.kind == RecoveryKind::Switchover || held.contains(&shared);
         !free.values().any(as_much)
     };
     let (kept, held_back): (Vec<_>, Vec<_>) =
-        std::mem::take(candidates).into_iter().partition(|c| c.against.weight() == 0 || is_needed(c));
+        std::mem::take(candidates).into_iter().partition(|c| c.drawbacks.weight() == 0 || is_needed(c));
     *candidates = kept;
-    considered.extend(held_back.iter().filter_map(|c| Some(passed(c.member, c.against.text()?))));
+    considered.extend(held_back.iter().filter_map(|c| Some(not_chosen(c.member, c.drawbacks.text()?))));
 }
 
 /// Returns the transactions that a server wrote itself and that no other server, including the old primary,
 /// is known to have.
-fn errant_of(candidate: &Candidate<'_>, inputs: &Sets) -> GtidSet {
-    let mut elsewhere = GtidSet::empty(candidate.in_hand.flavor());
+fn errant_of(candidate: &Candidate<'_>, inputs: &DecisionInputs) -> GtidSet {
+    let mut elsewhere = GtidSet::empty(candidate.reported.flavor());
     for (server, facts) in &inputs.facts {
         if server != &candidate.member.server {
-            elsewhere.merge(&facts.in_hand());
+            elsewhere.merge(&facts.executed_or_received());
         }
     }
     if let Some(old) = &inputs.old_primary {
         elsewhere.merge(old);
     }
-    let mut own = candidate.in_hand.written_by(&candidate.facts.identity).subtract(&elsewhere);
-    if let Some((source, old)) = candidate.behind.zip(inputs.old_primary.as_ref()) {
+    let mut own = candidate.reported.written_by(&candidate.facts.identity).subtract(&elsewhere);
+    if let Some((source, old)) = candidate.intermediate_source.zip(inputs.old_primary.as_ref()) {
         // The intermediate source's own writes are errant, even though all its replicas have them.
-        own.merge(&candidate.in_hand.written_by(&source.identity).subtract(old));
+        own.merge(&candidate.reported.written_by(&source.identity).subtract(old));
     }
     own
 }

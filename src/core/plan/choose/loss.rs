@@ -1,13 +1,13 @@
 //! Refuses a failover that would or might lose data. An operator can override each refusal with the `loss`
 //! waiver.
 
-use super::{Candidate, Sets, passed_by};
+use super::{Candidate, DecisionInputs, implied_by_position};
 use crate::{
     core::{
         plan::watermarks,
         refusal::Refusal,
         replicated::{
-            recovery::{Kind, Recovery, Waiver},
+            recovery::{Recovery, RecoveryKind, Waiver},
             state::State,
         },
         structure::{Cluster, Member, MemberState},
@@ -22,17 +22,21 @@ use crate::{
 pub(super) fn check_semi_sync(
     cluster: &Cluster,
     recovery: &Recovery,
-    inputs: &Sets,
+    inputs: &DecisionInputs,
     held: &GtidSet,
 ) -> Result<(), Refusal> {
     let Some((acks, ackers)) = &recovery.semi_sync else { return Ok(()) };
-    if recovery.kind == Kind::Switchover || recovery.waived.contains(&Waiver::Loss) {
+    if recovery.kind == RecoveryKind::Switchover || recovery.waived.contains(&Waiver::Loss) {
         return Ok(());
     }
     let doubt = |acker: &ServerId| {
         let Some(facts) = inputs.facts.get(acker) else { return Some("unreachable".into()) };
-        watermarks::doubt(inputs.marks.get(acker), facts, &passed_by(recovery, facts, inputs))
-            .or_else(|| not_counted(cluster.members.get(acker)?, facts, held))
+        watermarks::possible_loss(
+            inputs.marks.get(acker),
+            facts,
+            &implied_by_position(recovery, facts, inputs),
+        )
+        .or_else(|| not_counted(cluster.members.get(acker)?, facts, held))
     };
     let doubts: Vec<String> = ackers
         .iter()
@@ -58,7 +62,7 @@ pub(super) fn check_semi_sync(
 /// back.
 fn not_counted(acker: &Member, facts: &ServerFacts, held: &GtidSet) -> Option<String> {
     let MemberState::Changed { .. } = acker.state else { return None };
-    let in_hand = facts.in_hand();
+    let in_hand = facts.executed_or_received();
     let received = in_hand.subtract(&in_hand.written_by(&facts.identity));
     let alone = received.subtract(held);
     (!alone.is_empty()).then(|| format!("only it has {alone}, and its identity changed; confirm it first"))
@@ -74,7 +78,11 @@ pub(super) fn check_loss(state: &State, recovery: &Recovery, lost: &GtidSet) -> 
         state.policy_of(&recovery.cluster).allow_known_loss || recovery.waived.contains(&Waiver::Loss);
     // A switchover loses nothing, because the candidate catches up. Under semi-sync, transactions that no
     // acker received were never acknowledged, so their loss is recorded and not refused.
-    if lost.is_empty() || accepted || recovery.kind == Kind::Switchover || recovery.semi_sync.is_some() {
+    if lost.is_empty()
+        || accepted
+        || recovery.kind == RecoveryKind::Switchover
+        || recovery.semi_sync.is_some()
+    {
         return Ok(());
     }
     Err(Refusal::PossibleDataLoss {
@@ -86,8 +94,9 @@ pub(super) fn check_loss(state: &State, recovery: &Recovery, lost: &GtidSet) -> 
 /// because all others have fewer transactions.
 pub(super) fn check_lag(state: &State, recovery: &Recovery, best: &Candidate<'_>) -> Result<(), Refusal> {
     let max_lag_s = state.policy_of(&recovery.cluster).failover_lag_max_s;
-    let counts =
-        max_lag_s > 0 && recovery.kind != Kind::Switchover && !recovery.waived.contains(&Waiver::Loss);
+    let counts = max_lag_s > 0
+        && recovery.kind != RecoveryKind::Switchover
+        && !recovery.waived.contains(&Waiver::Loss);
     match best.lag_s.filter(|lag| counts && *lag > max_lag_s) {
         None => Ok(()),
         Some(lag) => Err(Refusal::PossibleDataLoss {
@@ -113,7 +122,8 @@ mod tests {
         let cluster = samples::cluster(Flavor::MySql, 2);
         let mut state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..State::default() };
         let facts = [(samples::id(2), samples::facts(Flavor::MySql, 2))].into();
-        let inputs = Sets { facts, lags: [(samples::id(2), 61)].into(), ..Sets::default() };
+        let inputs =
+            DecisionInputs { facts, lags: [(samples::id(2), 61)].into(), ..DecisionInputs::default() };
         for (max_lag_s, waived, promoted) in
             [(0, vec![], true), (61, vec![], true), (60, vec![], false), (60, vec![Waiver::Loss], true)]
         {

@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use super::Sets;
+use super::DecisionInputs;
 use crate::{
     core::{
         replicated::recovery::Recovery,
@@ -14,13 +14,13 @@ use crate::{
 
 /// Returns the member's source if the member is a second-tier replica that this recovery reads.
 pub fn source<'a>(cluster: &'a Cluster, recovery: &Recovery, member: &Member) -> Option<&'a Member> {
-    let source = cluster.between(&recovery.old_primary.server, member)?;
+    let source = cluster.intermediate_source(&recovery.old_primary.server, member)?;
     recovery.revoked.iter().any(|read| read.target.server == member.server).then_some(source)
 }
 
 /// Returns whether the member replicates from a binlog server. Such a member keeps receiving: the binlog
 /// server is stopped instead, and sends it the remaining transactions.
-pub fn is_fed(cluster: &Cluster, recovery: &Recovery, member: &Member) -> bool {
+pub fn is_behind_binlog_server(cluster: &Cluster, recovery: &Recovery, member: &Member) -> bool {
     source(cluster, recovery, member).is_some_and(Member::is_binlog_server)
 }
 
@@ -32,11 +32,11 @@ pub(super) fn not_direct_text(cluster: &Cluster, member: &Member) -> String {
 }
 
 /// Returns why a server that is not a direct replica of the old primary may not be promoted.
-pub(super) fn hinders(
+pub(super) fn obstacle(
     cluster: &Cluster,
     recovery: &Recovery,
     member: &Member,
-    inputs: &Sets,
+    inputs: &DecisionInputs,
 ) -> Option<String> {
     let Some(source) = source(cluster, recovery, member) else {
         return Some(not_direct_text(cluster, member));
@@ -62,7 +62,11 @@ pub(super) fn hinders(
 
 /// Returns the inputs as if second-tier replicas replicated from the old primary, and had already received
 /// everything on their binlog server.
-pub(super) fn as_replicas<'a>(cluster: &Cluster, recovery: &Recovery, inputs: &'a Sets) -> Cow<'a, Sets> {
+pub(super) fn as_replicas<'a>(
+    cluster: &Cluster,
+    recovery: &Recovery,
+    inputs: &'a DecisionInputs,
+) -> Cow<'a, DecisionInputs> {
     let mut adjusted = Cow::Borrowed(inputs);
     for member in cluster.members.values().filter(|member| inputs.facts.contains_key(&member.server)) {
         let Some(source) = source(cluster, recovery, member) else { continue };

@@ -10,7 +10,7 @@ use crate::{
     core::{
         replicated::{recovery::PassedOver, state::Rule},
         samples::{self, id, set},
-        structure::Pause,
+        structure::Suspension,
     },
     model::{address::Address, facts::Receiver, policy::PromotionRule, server::Flavor},
 };
@@ -23,7 +23,7 @@ const THIRD: &str = "00000000-0000-0000-0000-000000000003";
 struct Case {
     state: State,
     recovery: Recovery,
-    sets: Sets,
+    inputs: DecisionInputs,
 }
 
 fn maria(text: &str) -> GtidSet {
@@ -32,10 +32,10 @@ fn maria(text: &str) -> GtidSet {
 
 impl Case {
     fn new() -> Self {
-        Self::of(Kind::Failover)
+        Self::of(RecoveryKind::Failover)
     }
 
-    fn of(kind: Kind) -> Self {
+    fn of(kind: RecoveryKind) -> Self {
         let mut state = State::default();
         let cluster = samples::cluster(Flavor::MySql, 4);
         state.clusters.insert(cluster.id.clone(), cluster);
@@ -50,14 +50,14 @@ impl Case {
             channels: vec![channel.clone()],
             ..samples::facts(Flavor::MySql, n)
         };
-        let sets = Sets {
+        let sets = DecisionInputs {
             held_off: BTreeMap::new(),
             facts: (2..=4).map(|n| (id(n), facts(n))).collect(),
             old_primary: Some(all.clone()),
             marks: samples::caught_up(2..=4),
-            ..Sets::default()
+            ..DecisionInputs::default()
         };
-        Self { state, recovery: Recovery { kind, ..samples::recovery(Flavor::MySql) }, sets }
+        Self { state, recovery: Recovery { kind, ..samples::recovery(Flavor::MySql) }, inputs: sets }
     }
 
     /// Builds a MariaDB case from each server's number, executed set and received position.
@@ -73,7 +73,7 @@ impl Case {
                 channels: vec![channel],
                 ..samples::facts(Flavor::MariaDb, n)
             };
-            case.sets.facts.insert(id(n), facts);
+            case.inputs.facts.insert(id(n), facts);
         }
         case
     }
@@ -83,7 +83,7 @@ impl Case {
     }
 
     fn facts(&mut self, n: u32) -> &mut ServerFacts {
-        self.sets.facts.get_mut(&id(n)).unwrap()
+        self.inputs.facts.get_mut(&id(n)).unwrap()
     }
 
     fn channel(&mut self, n: u32) -> &mut Channel {
@@ -98,8 +98,8 @@ impl Case {
     }
 
     /// Sets the watermark of server `n` to 1-`to`.
-    fn held(&mut self, n: u32, to: u32) {
-        self.sets.marks.get_mut(&id(n)).unwrap().held = set(&format!("{PRIMARY}:1-{to}"));
+    fn set_watermark(&mut self, n: u32, to: u32) {
+        self.inputs.marks.get_mut(&id(n)).unwrap().held = set(&format!("{PRIMARY}:1-{to}"));
     }
 
     fn rule(&mut self, n: u32, rule: PromotionRule) {
@@ -107,7 +107,7 @@ impl Case {
     }
 
     fn downtime(&mut self, n: u32) {
-        let pause = Pause { by: "anna".into(), why: "new disks".into(), until_ms: u64::MAX };
+        let pause = Suspension { by: "anna".into(), why: "new disks".into(), until_ms: u64::MAX };
         self.state.downtimes.insert(id(n), pause);
     }
 
@@ -122,7 +122,7 @@ impl Case {
     }
 
     fn decide(&self) -> Result<Decision, Refusal> {
-        decide(&self.state, &self.recovery, &self.sets)
+        decide(&self.state, &self.recovery, &self.inputs)
     }
 
     fn chosen(&self) -> ServerId {
@@ -159,7 +159,7 @@ fn each_hard_rule_passes_a_server_over_and_says_why() {
             case.member(n).state = MemberState::Replaced;
         }),
         ("its promotion rule is must_not", |case, n| case.rule(n, PromotionRule::MustNot)),
-        ("its IO thread was not confirmed stopped", |case, n| drop(case.sets.facts.remove(&id(n)))),
+        ("its IO thread was not confirmed stopped", |case, n| drop(case.inputs.facts.remove(&id(n)))),
         ("it has 2 sources; multi-source servers are never promoted", |case, n| case.member(n).channels = 2),
         ("it is not a replica", |case, n| case.facts(n).channels.clear()),
         ("not a direct replica of the primary", |case, n| case.member(n).source = Some(id(9))),
@@ -173,7 +173,7 @@ fn each_hard_rule_passes_a_server_over_and_says_why() {
         }),
         ("it is a delayed replica (3600 s)", |case, n| case.channel(n).delay_s = 3600),
         ("it has lost transactions that it had before", |case, n| {
-            case.held(n, 11);
+            case.set_watermark(n, 11);
         }),
     ];
     for (expected, breaks) in rules {
@@ -193,7 +193,7 @@ fn each_hard_rule_passes_a_server_over_and_says_why() {
 fn the_old_primary_is_never_its_own_successor() {
     let mut case = Case::new();
     let itself = samples::facts(Flavor::MySql, 1);
-    case.sets.facts.insert(id(1), itself);
+    case.inputs.facts.insert(id(1), itself);
     let decision = case.decide().unwrap();
     assert!(decision.considered.iter().all(|c| c.server != id(1)));
 }
@@ -291,7 +291,7 @@ fn if_all_replicas_are_errant_the_best_is_promoted_with_a_warning() {
 
 #[test]
 fn a_server_in_downtime_is_a_last_resort() {
-    for kind in [Kind::Failover, Kind::Forced, Kind::Switchover] {
+    for kind in [RecoveryKind::Failover, RecoveryKind::Forced, RecoveryKind::Switchover] {
         let mut case = Case::of(kind);
         case.downtime(2);
         case.rule(2, PromotionRule::Must);
@@ -300,7 +300,7 @@ fn a_server_in_downtime_is_a_last_resort() {
         case.recovery.to = Some(id(2));
         assert!(case.decide().is_err(), "{kind:?}: naming a server does not override its downtime");
         case.recovery.to = None;
-        if kind == Kind::Switchover {
+        if kind == RecoveryKind::Switchover {
             continue;
         }
         (3..=4).for_each(|n| case.downtime(n));
@@ -315,23 +315,23 @@ fn a_server_in_downtime_is_a_last_resort() {
 #[test]
 fn a_server_blocked_by_a_lock_is_a_last_resort() {
     let why = "writes would wait there for a lock";
-    for kind in [Kind::Failover, Kind::Switchover] {
+    for kind in [RecoveryKind::Failover, RecoveryKind::Switchover] {
         let mut case = Case::of(kind);
         case.rule(2, PromotionRule::Must);
-        case.sets.held_off.insert(id(2), why.into());
+        case.inputs.held_off.insert(id(2), why.into());
         assert_eq!(case.chosen(), id(3), "{kind:?}");
         assert!(case.why(2).ends_with(why), "{}", case.why(2));
-        (3..=4).for_each(|n| drop(case.sets.held_off.insert(id(n), why.into())));
+        (3..=4).for_each(|n| drop(case.inputs.held_off.insert(id(n), why.into())));
         match kind {
             // A failover waits for the lock. A switchover is refused, and the old primary keeps taking
             // writes.
-            Kind::Failover => assert_eq!(case.chosen(), id(2)),
+            RecoveryKind::Failover => assert_eq!(case.chosen(), id(2)),
             _ => assert!(case.decide().is_err()),
         }
-        case.sets.held_off.remove(&id(4));
+        case.inputs.held_off.remove(&id(4));
         case.downtime(4);
         match kind {
-            Kind::Failover => {
+            RecoveryKind::Failover => {
                 assert_eq!(case.chosen(), id(4), "a server in downtime can take writes, a locked one cannot")
             }
             _ => assert!(case.decide().is_err(), "the current primary is kept"),
@@ -343,8 +343,8 @@ fn a_server_blocked_by_a_lock_is_a_last_resort() {
 /// databases.
 #[test]
 fn a_server_with_additional_binlog_filters_is_a_last_resort() {
-    let leaves_out = |case: &mut Case, n, what: &str| drop(case.sets.unlogged.insert(id(n), what.into()));
-    for kind in [Kind::Failover, Kind::Switchover] {
+    let leaves_out = |case: &mut Case, n, what: &str| drop(case.inputs.unlogged.insert(id(n), what.into()));
+    for kind in [RecoveryKind::Failover, RecoveryKind::Switchover] {
         let mut case = Case::of(kind);
         case.rule(2, PromotionRule::Must);
         leaves_out(&mut case, 2, "binlog_do_db=shop");
@@ -401,7 +401,7 @@ fn own_transactions_that_other_servers_have_are_not_errant() {
 #[test]
 fn transactions_that_no_replica_received_are_reported_as_lost() {
     let mut case = Case::new();
-    case.sets.old_primary = Some(set(&format!("{PRIMARY}:1-12")));
+    case.inputs.old_primary = Some(set(&format!("{PRIMARY}:1-12")));
     let decision = case.decide().unwrap();
     assert_eq!(decision.lost, set(&format!("{PRIMARY}:11-12")));
     assert_eq!(decision.must_hold, set(&format!("{PRIMARY}:1-10")));
@@ -423,8 +423,8 @@ fn transactions_only_on_an_excluded_server_are_reported_as_lost() {
 
 #[test]
 fn a_switchover_waits_for_all_that_the_fenced_primary_holds() {
-    let mut case = Case::of(Kind::Switchover);
-    case.sets.old_primary = Some(set(&format!("{PRIMARY}:1-12")));
+    let mut case = Case::of(RecoveryKind::Switchover);
+    case.inputs.old_primary = Some(set(&format!("{PRIMARY}:1-12")));
     let decision = case.decide().unwrap();
     assert_eq!(decision.must_hold, set(&format!("{PRIMARY}:1-12")));
     assert!(decision.lost.is_empty());
@@ -433,7 +433,7 @@ fn a_switchover_waits_for_all_that_the_fenced_primary_holds() {
 
 #[test]
 fn a_requested_candidate_is_promoted_or_refused_but_never_replaced() {
-    let mut case = Case::of(Kind::Forced);
+    let mut case = Case::of(RecoveryKind::Forced);
     case.recovery.to = Some(id(4));
     assert_eq!(case.chosen(), id(4));
     case.holds(3, 11);
@@ -458,7 +458,7 @@ fn semi_sync_demands_all_ackers_but_k_minus_one() {
         case.semi_sync(acks, &[2, 3, 4]);
         case.state.policy.on_too_few_ackers = TooFewAckers::PromoteUnprotected;
         for n in 0..unreached {
-            case.sets.facts.remove(&id(4 - n));
+            case.inputs.facts.remove(&id(4 - n));
         }
         let decided = case.decide();
         assert_eq!(decided.is_ok(), safe, "k = {acks}, {unreached} unreached: {decided:?}");
@@ -474,7 +474,7 @@ fn semi_sync_demands_all_ackers_but_k_minus_one() {
 fn an_acker_whose_set_shrank_counts_as_unreached() {
     let mut case = Case::new();
     case.semi_sync(1, &[2, 3]);
-    case.held(3, 11);
+    case.set_watermark(3, 11);
     assert_eq!(case.decide().unwrap_err().reason(), "POSSIBLE_DATA_LOSS");
 }
 
@@ -505,7 +505,7 @@ fn a_restarted_acker_counts_as_unreachable_until_it_was_seen_caught_up() {
     case.recovery.semi_sync = None;
     assert_eq!(case.chosen(), id(2), "without semi-sync nothing was promised");
     case.semi_sync(1, &[2, 3]);
-    case.sets.marks.get_mut(&id(3)).unwrap().caught_up.insert(5_000);
+    case.inputs.marks.get_mut(&id(3)).unwrap().caught_up.insert(5_000);
     assert_eq!(case.chosen(), id(2));
 }
 
@@ -534,7 +534,7 @@ fn policy_decides_whether_to_promote_with_too_few_ackers() {
 #[test]
 fn a_switchover_to_the_only_acker_enables_semi_sync_on_another_replica() {
     for (policy, acks) in [(Ackers::Exact, Some(1)), (Ackers::AsTheyAre, None)] {
-        let mut case = Case::of(Kind::Switchover);
+        let mut case = Case::of(RecoveryKind::Switchover);
         (case.state.feature_level, case.state.policy.semi_sync_ackers) = (DESIRED_STATE_LEVEL, policy);
         case.semi_sync(1, &[2]);
         case.facts(4).semi_sync.replica_enabled = Some(false);
@@ -555,7 +555,7 @@ fn only_replicas_in_service_are_repointed() {
 /// Under write load no replica is ever fully caught up, but a switchover waits for its candidate anyway.
 #[test]
 fn a_switchover_goes_by_the_rules_unless_the_preferred_lags() {
-    let mut case = Case::of(Kind::Switchover);
+    let mut case = Case::of(RecoveryKind::Switchover);
     case.rule(4, PromotionRule::Prefer);
     case.holds(4, 8);
     assert_eq!(case.chosen(), id(4));
@@ -563,7 +563,7 @@ fn a_switchover_goes_by_the_rules_unless_the_preferred_lags() {
     case.channel(4).lag_s = Some(60);
     assert_eq!(case.chosen(), id(2));
     assert_eq!(case.why(4), "it lags by 60 s");
-    case.sets.lags = [(id(4), 0), (id(2), 9)].into();
+    case.inputs.lags = [(id(4), 0), (id(2), 9)].into();
     assert_eq!(case.chosen(), id(4), "the heartbeat shows no lag");
     case.recovery.to = Some(id(4));
     assert_eq!(case.chosen(), id(4), "a requested candidate is chosen");

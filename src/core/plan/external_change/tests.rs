@@ -31,7 +31,7 @@ fn facts(n: u32, text: &str) -> ServerFacts {
 }
 
 /// Parses a topology such as `1:w 2:r>1`. Members that are not listed are unreachable.
-fn seen(picture: &str) -> BTreeMap<ServerId, Arc<ServerFacts>> {
+fn parse_topology(picture: &str) -> BTreeMap<ServerId, Arc<ServerFacts>> {
     picture
         .split_whitespace()
         .map(|member| {
@@ -55,8 +55,8 @@ fn a_change_is_accepted_only_if_all_reachable_members_agree() {
         ("1:r>2 2:w 3:r>2>9 4:r>2", "one has a second source, which is no member"),
     ];
     for (picture, name) in moved {
-        let judged = changed_by_others(&cluster(), &seen(picture));
-        let is = matches!(&judged, Outside::Moved { primary, why }
+        let judged = detect(&cluster(), &parse_topology(picture));
+        let is = matches!(&judged, ExternalChange::Moved { primary, why }
             if primary == &id(2) && why.starts_with("changed outside Quorate"));
         assert!(is, "{name}: {judged:?}");
     }
@@ -71,8 +71,8 @@ fn a_change_is_accepted_only_if_all_reachable_members_agree() {
         ("1:r>2 2:w 3:r 4:r>2", "db3:3306 is not seen", "one follows nobody"),
     ];
     for (picture, text, name) in unclear {
-        let judged = changed_by_others(&cluster(), &seen(picture));
-        let is = matches!(&judged, Outside::Unclear { why } if why.contains(text));
+        let judged = detect(&cluster(), &parse_topology(picture));
+        let is = matches!(&judged, ExternalChange::Unclear { why } if why.contains(text));
         assert!(is, "{name}: {judged:?}");
     }
     let same = [
@@ -84,7 +84,7 @@ fn a_change_is_accepted_only_if_all_reachable_members_agree() {
         ("", "all members are unreachable"),
     ];
     for (picture, name) in same {
-        assert_eq!(changed_by_others(&cluster(), &seen(picture)), Outside::Same, "{name}");
+        assert_eq!(detect(&cluster(), &parse_topology(picture)), ExternalChange::Same, "{name}");
     }
 }
 
@@ -93,16 +93,19 @@ fn a_quarantined_server_is_not_accepted_as_primary_and_is_otherwise_ignored() {
     let quarantined = MemberState::Quarantined { errant: "0-1-9".into(), why: String::new() };
     let mut with = cluster();
     with.members.get_mut(&id(2)).unwrap().state = quarantined.clone();
-    let judged = changed_by_others(&with, &seen("1:r>2 2:w 3:r>2 4:r>2"));
-    assert!(matches!(&judged, Outside::Unclear { why } if why.contains("out of service")), "{judged:?}");
+    let judged = detect(&with, &parse_topology("1:r>2 2:w 3:r>2 4:r>2"));
+    assert!(
+        matches!(&judged, ExternalChange::Unclear { why } if why.contains("out of service")),
+        "{judged:?}"
+    );
     let mut with = cluster();
     with.members.get_mut(&id(4)).unwrap().state = quarantined;
-    let judged = changed_by_others(&with, &seen("1:r>2 2:w 3:r>2 4:r"));
-    assert!(matches!(judged, Outside::Moved { .. }), "{judged:?}");
+    let judged = detect(&with, &parse_topology("1:r>2 2:w 3:r>2 4:r"));
+    assert!(matches!(judged, ExternalChange::Moved { .. }), "{judged:?}");
 }
 
 #[test]
 fn a_cluster_without_a_primary_is_not_judged() {
     let none = Cluster { primary: None, ..cluster() };
-    assert_eq!(changed_by_others(&none, &seen("1:r>2 2:w 3:r>2 4:r>2")), Outside::Same);
+    assert_eq!(detect(&none, &parse_topology("1:r>2 2:w 3:r>2 4:r>2")), ExternalChange::Same);
 }

@@ -20,39 +20,39 @@ fn nothing() -> GtidSet {
     GtidSet::empty(Flavor::MySql)
 }
 
-fn mark(to: u32, caught_up: &[u64]) -> Remembered {
-    Remembered { held: upto(to), caught_up: caught_up.iter().copied().collect() }
+fn watermark(to: u32, caught_up: &[u64]) -> Watermark {
+    Watermark { held: upto(to), caught_up: caught_up.iter().copied().collect() }
 }
 
 #[test]
 fn an_acker_counts_that_was_seen_caught_up_since_its_present_start() {
     let now = holds(10, Some(1_000));
-    assert_eq!(doubt(Some(&mark(10, &[1_000])), &now, &nothing()), None);
+    assert_eq!(possible_loss(Some(&watermark(10, &[1_000])), &now, &nothing()), None);
     assert_eq!(
-        doubt(Some(&mark(9, &[500, 1_001])), &now, &nothing()),
+        possible_loss(Some(&watermark(9, &[500, 1_001])), &now, &nothing()),
         None,
         "start times jitter by a second"
     );
     for (earlier, expected) in [
         (None, "since it was started"),
-        (Some(mark(10, &[])), "since it was started"),
-        (Some(mark(10, &[500])), "since it was started"),
-        (Some(mark(12, &[1_000])), "had before (00000000-0000-0000-0000-000000000001:11-12)"),
+        (Some(watermark(10, &[])), "since it was started"),
+        (Some(watermark(10, &[500])), "since it was started"),
+        (Some(watermark(12, &[1_000])), "had before (00000000-0000-0000-0000-000000000001:11-12)"),
     ] {
-        let why = doubt(earlier.as_ref(), &now, &nothing()).unwrap();
+        let why = possible_loss(earlier.as_ref(), &now, &nothing()).unwrap();
         assert!(why.contains(expected), "{earlier:?}: {why}");
     }
     let undated = holds(10, None);
-    assert!(doubt(Some(&mark(10, &[1_000])), &undated, &nothing()).is_some());
+    assert!(possible_loss(Some(&watermark(10, &[1_000])), &undated, &nothing()).is_some());
 }
 
 #[test]
 fn merging_keeps_the_observations_of_every_voter() {
     let server = ServerId("s2".into());
-    let mut marks = Marks::new();
-    raise(&mut marks, Marks::from([(server.clone(), mark(10, &[]))]));
-    raise(&mut marks, Marks::from([(server.clone(), mark(8, &[1_000]))]));
-    assert_eq!(marks[&server], mark(10, &[1_000]));
+    let mut marks = Watermarks::new();
+    merge(&mut marks, Watermarks::from([(server.clone(), watermark(10, &[]))]));
+    merge(&mut marks, Watermarks::from([(server.clone(), watermark(8, &[1_000]))]));
+    assert_eq!(marks[&server], watermark(10, &[1_000]));
 }
 
 #[test]
@@ -64,11 +64,11 @@ fn an_old_primary_that_lost_its_own_transactions_stays_read_only() {
         identity: identity.clone(),
         ..holds(to, Some(1_000))
     };
-    let why = unfit_to_open(&now(9, true), &upto(10)).expect("it would reuse GTID 10");
+    let why = unsafe_to_make_writable(&now(9, true), &upto(10)).expect("it would reuse GTID 10");
     assert!(why.contains("missing: 00000000-0000-0000-0000-000000000001:10"), "{why}");
-    assert_eq!(unfit_to_open(&now(10, true), &upto(10)), None);
-    assert_eq!(unfit_to_open(&now(11, true), &upto(10)), None);
-    assert_eq!(unfit_to_open(&now(9, false), &upto(10)), None, "an operator made it writable");
+    assert_eq!(unsafe_to_make_writable(&now(10, true), &upto(10)), None);
+    assert_eq!(unsafe_to_make_writable(&now(11, true), &upto(10)), None);
+    assert_eq!(unsafe_to_make_writable(&now(9, false), &upto(10)), None, "an operator made it writable");
 }
 
 /// A MariaDB server that has no record of a domain (restored from a backup without binlogs) is not assumed to
@@ -77,8 +77,8 @@ fn an_old_primary_that_lost_its_own_transactions_stays_read_only() {
 fn an_unknown_mariadb_domain_does_not_count_as_lost() {
     let of = |text: &str| GtidSet::parse(Flavor::MariaDb, text).unwrap();
     let now = ServerFacts { read_only: true, executed: of("0-1-5"), ..samples::facts(Flavor::MariaDb, 1) };
-    assert_eq!(unfit_to_open(&now, &of("0-1-5,7-1-9")), None);
-    assert!(unfit_to_open(&now, &of("0-1-6,7-1-9")).is_some());
+    assert_eq!(unsafe_to_make_writable(&now, &of("0-1-5,7-1-9")), None);
+    assert!(unsafe_to_make_writable(&now, &of("0-1-6,7-1-9")).is_some());
 }
 
 /// Regression test for simulation seed 9065165. A primary lost everything that it had written since its
@@ -87,7 +87,7 @@ fn an_unknown_mariadb_domain_does_not_count_as_lost() {
 fn a_primary_that_lost_all_its_own_transactions_stays_read_only() {
     let of = |text: &str| GtidSet::parse(Flavor::MariaDb, text).unwrap();
     let now = ServerFacts { read_only: true, executed: of("0-2-65"), ..samples::facts(Flavor::MariaDb, 1) };
-    let why = unfit_to_open(&now, &of("0-2-65,0-1-71")).expect("it would reuse GTIDs 66 to 71");
+    let why = unsafe_to_make_writable(&now, &of("0-2-65,0-1-71")).expect("it would reuse GTIDs 66 to 71");
     assert!(why.contains("missing: 0-1-71"), "{why}");
-    assert_eq!(unfit_to_open(&now, &of("0-2-65,0-1-60")), None, "restored to a later position");
+    assert_eq!(unsafe_to_make_writable(&now, &of("0-2-65,0-1-60")), None, "restored to a later position");
 }

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     core::{
-        analysis::{Code, observation::AttemptEnd},
+        analysis::{Code, observation::ProbeResult},
         samples::{self, id},
     },
     model::{facts::ListedReplica, server::Flavor},
@@ -20,8 +20,8 @@ fn list(w: &mut World, n: u32) {
     w.outsiders.insert(samples::address(4), samples::facts(Flavor::MySql, n));
 }
 
-fn stranger(w: &mut World, seen: String) {
-    w.seen(2).last_attempt = Some((NOW_MS, AttemptEnd::WrongIdentity { seen }));
+fn report_other_identity(w: &mut World, seen: String) {
+    w.observation(2).last_attempt = Some((NOW_MS, ProbeResult::WrongIdentity { seen }));
 }
 
 /// An operator promoted server 2 by hand.
@@ -55,13 +55,13 @@ pub const TABLES: &[Table] = &[
     ("report an unclear primary", &[("two are writable", |w| { promoted_by_hand(w); w.set_read_only(1, false); w.facts(1).channels.clear(); }, "Alert")]),
     ("record changed members", &[
         ("a replica was moved by hand", |w| w.facts(3).channels = vec![samples::channel(Flavor::MySql, 2)], "db3:3306 replicates from db2:3306"),
-        ("the probe began before the last switchover ended", |w| { w.facts(3).channels = vec![samples::channel(Flavor::MySql, 2)]; w.seen(3).asked_ms = Some(9); }, NOTHING),
-        ("another server answers", |w| stranger(w, "mysql server_id 77".into()), "Changed"),
-        ("that same server was confirmed since", |w| stranger(w, samples::identity(Flavor::MySql, 2).to_string()), NOTHING),
+        ("the probe began before the last switchover ended", |w| { w.facts(3).channels = vec![samples::channel(Flavor::MySql, 2)]; w.observation(3).asked_ms = Some(9); }, NOTHING),
+        ("another server answers", |w| report_other_identity(w, "mysql server_id 77".into()), "Changed"),
+        ("that same server was confirmed since", |w| report_other_identity(w, samples::identity(Flavor::MySql, 2).to_string()), NOTHING),
     ]),
     ("recognise a server", &[("another MariaDB server answers", |w| {
         w.cluster().flavor = Flavor::MariaDb;
-        stranger(w, "mariadb server_id 77".into());
+        report_other_identity(w, "mariadb server_id 77".into());
         w.outsiders.insert(samples::address(2), samples::facts(Flavor::MariaDb, 77));
     }, "Changed")]),
     ("adopt a listed replica", &[

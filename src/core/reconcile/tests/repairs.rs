@@ -6,13 +6,13 @@ use crate::{
         analysis::Code,
         replicated::{recovery::Revoked, state::Rule},
         samples::{self, id},
-        structure::rejoin_tasks::OrderStage,
+        structure::rejoin_tasks::RejoinTaskStage,
     },
     model::{
         facts::Receiver,
-        ownership::Claim,
+        ownership::OwnershipMarker,
         policy::PromotionRule,
-        server::{Alliance, AllianceKind, ClusterId, Flavor},
+        server::{ClusterId, Flavor, ReplicationGroup, ReplicationGroupKind},
     },
 };
 
@@ -29,8 +29,11 @@ fn paired(w: &mut World) {
 }
 
 fn foreign_marker(w: &mut World) {
-    w.facts(1).claims =
-        Some(vec![Claim { group: "0b".into(), cluster: ClusterId("x".into()), says: "theirs".into() }]);
+    w.facts(1).claims = Some(vec![OwnershipMarker {
+        group: "0b".into(),
+        cluster: ClusterId("x".into()),
+        says: "theirs".into(),
+    }]);
 }
 
 fn preferred(w: &mut World) {
@@ -52,7 +55,7 @@ pub const TABLES: &[Table] = &[
     ]),
     ("rejoin a server", &[
         ("it is fenced", |w| drop(w.state.orders.insert(7, samples::order(3))), "Rejoin"),
-        ("it is not fenced yet", |w| w.state.orders.entry(7).or_insert(samples::order(3)).stage = OrderStage::Waiting, NOTHING),
+        ("it is not fenced yet", |w| w.state.orders.entry(7).or_insert(samples::order(3)).stage = RejoinTaskStage::Waiting, NOTHING),
         ("policy forbids it", |w| { w.state.orders.insert(7, samples::order(3)); w.state.policy.rejoin = false; }, NOTHING),
     ]),
     ("move the replicas of a dead source", &[
@@ -82,14 +85,14 @@ pub const TABLES: &[Table] = &[
     ]),
     ("write the ownership marker", &[
         ("there is none", |w| w.facts(1).claims = Some(Vec::new()), "Mark { claim: Some"),
-        ("its commit would hang", |w| { w.facts(1).claims = Some(Vec::new()); w.silence(2); w.silence(3); }, NOTHING),
+        ("its commit would hang", |w| { w.facts(1).claims = Some(Vec::new()); w.disable_acks(2); w.disable_acks(3); }, NOTHING),
     ]),
     ("yield to another group", &[
         ("its marker replaced ours", foreign_marker, "enabled: false"),
         ("the inventory was outdated", |w| { foreign_marker(w); w.outsiders.insert(samples::address(1), samples::facts(Flavor::MySql, 1)); }, "Refresh"),
     ]),
     ("leave the cluster to its replication group", &[("the primary is in one", |w| {
-        w.facts(1).alliance = Some(Alliance { kind: AllianceKind::Galera, name: "g".into(), state: "Synced".into(), members: vec![] });
+        w.facts(1).alliance = Some(ReplicationGroup { kind: ReplicationGroupKind::Galera, name: "g".into(), state: "Synced".into(), members: vec![] });
     }, "enabled: false")]),
     ("write a Pseudo-GTID marker", &[
         ("a replica has no GTID", |w| { w.state.policy.binlog_marks_ms = 500; w.facts(2).channels[0].by_gtid = false; }, "Mark { name"),

@@ -29,7 +29,7 @@ fn moved_away(w: &mut World) {
 }
 
 fn with_unknown_acker(w: &mut World) {
-    w.cluster().durability = w.cluster().durability.clone().with([Durability::unknown_acker(1)]);
+    w.cluster().durability = w.cluster().durability.clone().with_ackers([Durability::unknown_acker(1)]);
 }
 
 /// Server 3's IO thread is stopped. The primary still counts two semi-sync clients.
@@ -59,7 +59,7 @@ pub const TABLES: &[Table] = &[
         ("a replica acknowledges until it reconnects", |w| { w.add(4); w.semi(4).replica_enabled = Some(false); }, "000000000004"),
         ("a replica of a replica does not acknowledge", |w| { w.add(4); w.follow(4, 2); }, NOTHING),
         ("the primary counts one more than is known", |w| w.semi(1).source_clients = Some(3), "unknown semi-sync replica 1"),
-        ("all ackers restarted without semi-sync", |w| { w.silence(2); w.silence(3); }, NOTHING),
+        ("all ackers restarted without semi-sync", |w| { w.disable_acks(2); w.disable_acks(3); }, NOTHING),
         ("the primary restarted read-only without it", |w| { w.source_side(1, false); w.set_read_only(1, true); }, NOTHING),
         ("the primary restarted writable without it", |w| w.source_side(1, false), "Unprotected"),
         ("the timeout can expire", |w| w.semi(1).source_timeout_ms = Some(10_000), "10000 ms"),
@@ -70,7 +70,7 @@ pub const TABLES: &[Table] = &[
         ("it takes the place of a stopped acker", stopped_but_counted, "unknown semi-sync replica 1"),
         ("it takes the place of a dead acker", |w| w.kill(3), "unknown semi-sync replica 1"),
         ("the stopped acker is no longer counted", |w| { stopped_but_counted(w); w.semi(1).source_clients = Some(1); }, NOTHING),
-        ("a frozen acker is still counted", |w| { w.kill(3); w.seen(3).last_attempt = None; }, NOTHING),
+        ("a frozen acker is still counted", |w| { w.kill(3); w.observation(3).last_attempt = None; }, NOTHING),
     ]),
     ("retire a former semi-sync replica", &[
         ("both ackers hold everything after the count was raised", |w| w.semi(1).source_wait_for = Some(2), "acks: 2"),
@@ -80,7 +80,7 @@ pub const TABLES: &[Table] = &[
         ("the other acker is behind", |w| { moved_away(w); w.facts(2).executed = written(9); }, NOTHING),
         ("the primary still counts it", |w| w.follow(3, 2), NOTHING),
         ("it is down", |w| { moved_away(w); w.kill(3); }, NOTHING),
-        ("its replica side is about to be restored", |w| w.silence(3), NOTHING),
+        ("its replica side is about to be restored", |w| w.disable_acks(3), NOTHING),
         ("the unknown replica is gone", with_unknown_acker, "SetDurability"),
         ("the unknown replica is still counted", |w| { with_unknown_acker(w); w.semi(1).source_clients = Some(3); }, NOTHING),
     ]),
@@ -100,7 +100,7 @@ pub const TABLES: &[Table] = &[
     ("restore semi-sync on the primary", &[
         ("a restart switched it off", |w| w.source_side(1, false), "WaitForAcks { acks: 1 }"),
         ("a restart brought the default timeout", |w| w.semi(1).source_timeout_ms = Some(10_000), "WaitForAcks { acks: 1 }"),
-        ("commits would hang", |w| { w.source_side(1, false); w.kill(2); w.silence(3); }, NOTHING),
+        ("commits would hang", |w| { w.source_side(1, false); w.kill(2); w.disable_acks(3); }, NOTHING),
         ("it is still read-only", |w| { w.source_side(1, false); w.kill(2); w.kill(3); w.set_read_only(1, true); }, "WaitForAcks"),
         ("recoveries are disabled", |w| { w.source_side(1, false); w.cluster().recoveries.enabled = false; }, NOTHING),
         ("its configuration undoes `semi-sync off`", |w| w.cluster().desired.semi_sync = SemiSyncGoal::Off, "WaitForAcks { acks: 0 }"),
@@ -110,11 +110,11 @@ pub const TABLES: &[Table] = &[
         }, "timeout_ms: 500"),
     ]),
     ("restore semi-sync on replicas", &[
-        ("a restart switched it off", |w| w.silence(3), "enable the replica side of semi-sync on db3"),
+        ("a restart switched it off", |w| w.disable_acks(3), "enable the replica side of semi-sync on db3"),
         ("it is enabled but not in effect", |w| w.semi(3).replica_status = Some(false), "on db3"),
-        ("policy chooses the ackers", |w| { w.silence(3); w.state.policy.semi_sync_ackers = Ackers::Exact; }, NOTHING),
-        ("the only acker is in downtime", |w| { w.silence(3); w.state.policy.semi_sync_ackers = Ackers::Exact; w.downtime(2); }, "on db3"),
-        ("it was switched off by hand", |w| { w.silence(3); w.state.policy.semi_sync_ackers = Ackers::AsTheyAre; }, NOTHING),
+        ("policy chooses the ackers", |w| { w.disable_acks(3); w.state.policy.semi_sync_ackers = Ackers::Exact; }, NOTHING),
+        ("the only acker is in downtime", |w| { w.disable_acks(3); w.state.policy.semi_sync_ackers = Ackers::Exact; w.downtime(2); }, "on db3"),
+        ("it was switched off by hand", |w| { w.disable_acks(3); w.state.policy.semi_sync_ackers = Ackers::AsTheyAre; }, NOTHING),
         ("an operator switched it off", |w| { w.cluster().desired.ackers.insert(id(3), false); }, "disable the replica side"),
         ("but it is the last one", |w| { w.cluster().desired.ackers.insert(id(3), false); w.kill(2); }, NOTHING),
     ]),
@@ -130,14 +130,14 @@ pub const TABLES: &[Table] = &[
     ("release waiting commits", &[
         ("the ackers hold them", |w| w.semi(1).source_waiting = Some(1), "ReleaseCommits"),
         ("no acker holds them", |w| { w.semi(1).source_waiting = Some(1); w.facts(1).executed = written(11); }, NOTHING),
-        ("no replica acknowledges", |w| { w.semi(1).source_waiting = Some(1); w.silence(2); w.silence(3); }, NOTHING),
+        ("no replica acknowledges", |w| { w.semi(1).source_waiting = Some(1); w.disable_acks(2); w.disable_acks(3); }, NOTHING),
     ]),
     ("adjust the number of semi-sync replicas", &[
         ("the only acker died", |w| {
-            w.silence(2); w.silence(3); w.kill(2);
+            w.disable_acks(2); w.disable_acks(3); w.kill(2);
             w.others_see.insert((Code::PrimaryWithTooFewAckers, id(1)));
         }, "on: true"),
-        ("only the leader sees that", |w| { w.silence(2); w.silence(3); w.kill(2); }, NOTHING),
+        ("only the leader sees that", |w| { w.disable_acks(2); w.disable_acks(3); w.kill(2); }, NOTHING),
         ("policy wants exactly one", |w| {
             w.state.policy.semi_sync_ackers = Ackers::Exact;
             w.others_see.insert((Code::PrimaryWithTooManyAckers, id(1)));
@@ -175,7 +175,7 @@ pub const TABLES: &[Table] = &[
     ("record how servers start", &[
         ("it started read-only", |w| w.restart(2), "read_only: Some(true)"),
         ("it started writable", |w| w.restart(1), "read_only: Some(false)"),
-        ("it was first read long after its start", |w| { w.restart(2); w.seen(2).boot.as_mut().unwrap().uptime_s = 600; }, "read_only: None"),
+        ("it was first read long after its start", |w| { w.restart(2); w.observation(2).boot.as_mut().unwrap().uptime_s = 600; }, "read_only: None"),
         ("read-only was persisted", |w| w.inspect(2, "USAGE", &[("persisted_value_of_read_only", "ON")]), "persisted: true"),
         ("and is ignored", |w| { w.cluster().starts.servers.get_mut(&id(1)).unwrap().persisted = true; w.restart(1); }, "ignores_persisted: true"),
     ]),

@@ -8,10 +8,10 @@ use std::{
 use crate::{
     core::{
         analysis::{
-            observation::{AttemptEnd, Observation},
-            repairable::Ailing,
+            observation::{Observation, ProbeResult},
+            repairable::RepairableProblems,
         },
-        plan::watermarks::Marks,
+        plan::watermarks::Watermarks,
         reconcile::{
             ClusterView, GroupView, Response, Task,
             context::{Context, GroupContext},
@@ -21,7 +21,7 @@ use crate::{
         replicated::{Decision, Ending, Phase, Recovery, State, state::FEATURE_LEVEL},
         samples::{self, id},
         structure::{
-            Cluster, Durability, Member, Pause,
+            Cluster, Durability, Member, Suspension,
             desired::{Desired, FOREVER_MS, SemiSyncGoal},
             starts::{PrimaryRun, ServerStart, WriteMode},
         },
@@ -42,10 +42,10 @@ pub const NOW_MS: u64 = 100_000;
 pub struct World {
     pub state: State,
     pub observations: BTreeMap<ServerId, Observation>,
-    pub watermarks: Marks,
+    pub watermarks: Watermarks,
     pub history: History,
     /// The problems that nodes 2 and 3 report.
-    pub others_see: Ailing,
+    pub others_see: RepairableProblems,
     /// Servers that can be read and are not members.
     pub outsiders: BTreeMap<Address, ServerFacts>,
     /// The feature levels that nodes 2 and 3 report.
@@ -88,9 +88,9 @@ impl World {
         let mut world = Self {
             state,
             observations: BTreeMap::new(),
-            watermarks: Marks::new(),
+            watermarks: Watermarks::new(),
             history: History::default(),
-            others_see: Ailing::new(),
+            others_see: RepairableProblems::new(),
             outsiders: BTreeMap::new(),
             levels: [(2, FEATURE_LEVEL), (3, FEATURE_LEVEL)].into(),
             moving: BTreeSet::new(),
@@ -109,7 +109,7 @@ impl World {
         let observation = Observation {
             watched_since_ms: Some(0),
             answered_ms: Some(NOW_MS),
-            last_attempt: Some((NOW_MS, AttemptEnd::Answered)),
+            last_attempt: Some((NOW_MS, ProbeResult::Answered)),
             source_heard_ms: Some(NOW_MS),
             boot: BootObservation::update(None, None, &facts),
             facts: Some(Arc::new(facts)),
@@ -131,12 +131,12 @@ impl World {
         self.cluster().members.get_mut(&id(n)).unwrap()
     }
 
-    pub fn seen(&mut self, n: u32) -> &mut Observation {
+    pub fn observation(&mut self, n: u32) -> &mut Observation {
         self.observations.get_mut(&id(n)).unwrap()
     }
 
     pub fn facts(&mut self, n: u32) -> &mut ServerFacts {
-        Arc::make_mut(self.seen(n).facts.as_mut().unwrap())
+        Arc::make_mut(self.observation(n).facts.as_mut().unwrap())
     }
 
     pub fn semi(&mut self, n: u32) -> &mut SemiSync {
@@ -144,13 +144,13 @@ impl World {
     }
 
     pub fn kill(&mut self, n: u32) {
-        (self.seen(n).answered_ms, self.seen(n).last_attempt) =
-            (Some(0), Some((NOW_MS, AttemptEnd::Refused)));
+        (self.observation(n).answered_ms, self.observation(n).last_attempt) =
+            (Some(0), Some((NOW_MS, ProbeResult::Refused)));
         self.history.unreachable.insert(id(n));
     }
 
     pub fn downtime(&mut self, n: u32) {
-        self.state.downtimes.insert(id(n), Pause { by: "t".into(), why: "t".into(), until_ms: NOW_MS });
+        self.state.downtimes.insert(id(n), Suspension { by: "t".into(), why: "t".into(), until_ms: NOW_MS });
     }
 
     pub fn set_read_only(&mut self, n: u32, on: bool) {
@@ -162,7 +162,7 @@ impl World {
     }
 
     /// Switches a replica's acknowledgements off, and removes it from the primary's count.
-    pub fn silence(&mut self, n: u32) {
+    pub fn disable_acks(&mut self, n: u32) {
         (self.semi(n).replica_enabled, self.semi(n).replica_status) = (Some(false), Some(false));
         self.semi(1).source_clients = self.semi(1).source_clients.map(|clients| clients - 1);
     }
@@ -170,7 +170,7 @@ impl World {
     /// Makes the server's current facts the first reading of a new run.
     pub fn restart(&mut self, n: u32) {
         (self.facts(n).started_at_s, self.facts(n).uptime_s) = (Some(500), Some(1));
-        self.seen(n).boot = BootObservation::update(None, None, self.facts(n));
+        self.observation(n).boot = BootObservation::update(None, None, self.facts(n));
     }
 
     pub fn follow(&mut self, n: u32, source: u32) {
@@ -194,7 +194,7 @@ impl World {
             clock_off_ms: None,
             settings: settings.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
         };
-        self.seen(n).access = Some(Arc::new(access));
+        self.observation(n).access = Some(Arc::new(access));
     }
 
     /// Records that failover 5 replaced server 3 by the current primary.

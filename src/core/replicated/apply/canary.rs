@@ -1,26 +1,26 @@
 //! Starts and ends a canary check, in which one replica's IO thread is restarted to test an unresponsive
 //! primary.
 
-use super::{Context, Done, members::unknown};
+use super::{Applied, Context, members::unknown};
 use crate::{
     core::{
         agreement,
         analysis::Class,
         refusal::Refusal,
-        replicated::{audit::EventKind, command::CallWitness, recovery::Kind, state::State},
-        structure::{Cluster, MemberState, Witness},
+        replicated::{audit::EventKind, command::StartCanaryCheck, recovery::RecoveryKind, state::State},
+        structure::{CanaryCheck, Cluster, MemberState},
     },
     model::server::{ClusterId, ServerId},
 };
 
 impl State {
     /// Starts a canary check. It needs a quorum, and is refused whenever an automatic failover would be.
-    pub(super) fn call_witness(
+    pub(super) fn start_canary_check(
         &mut self,
         context: &mut Context<'_>,
-        call: &CallWitness,
-    ) -> Result<Done, Refusal> {
-        let cluster = self.cluster_checked(&call.cluster, call.generation)?;
+        call: &StartCanaryCheck,
+    ) -> Result<Applied, Refusal> {
+        let cluster = self.cluster_at_generation(&call.cluster, call.generation)?;
         if cluster.epoch != call.epoch {
             return Err(Refusal::Outdated {
                 what: "primary epoch".into(),
@@ -31,13 +31,13 @@ impl State {
         if cluster.primary.as_ref() != Some(&call.subject) {
             return Err(unknown("primary", &call.subject.0));
         }
-        self.witness_allowed(cluster, self.log_time_ms).map_or(Ok(()), Err)?;
-        let question = self.question(&call.cluster, call.epoch, &call.subject);
-        let nodes = agreement::agree_on_witness(&question, &call.evidence)?;
-        self.witness_fits(cluster, &call.replica, &call.candidate)
+        self.canary_refusal(cluster, self.log_time_ms).map_or(Ok(()), Err)?;
+        let question = self.vote_context(&call.cluster, call.epoch, &call.subject);
+        let nodes = agreement::agree_on_canary_check(&question, &call.evidence)?;
+        self.check_canary_replica(cluster, &call.replica, &call.candidate)
             .map_err(|why| Refusal::NoWitness { why })?;
         let member = &cluster.members[&call.replica];
-        let witness = Witness {
+        let witness = CanaryCheck {
             id: context.index,
             target: member.target(),
             channel: member.channel.clone(),
@@ -54,37 +54,37 @@ impl State {
             nodes.len()
         );
         self.audit(context, EventKind::Witness, Some(&call.cluster), Some(address), None, text);
-        Ok(Done { id: Some(context.index), ..Done::default() })
+        Ok(Applied { id: Some(context.index), ..Applied::default() })
     }
 
-    pub(super) fn settle_witness(
+    pub(super) fn finish_canary_check(
         &mut self,
         context: &mut Context<'_>,
         id: &ClusterId,
         call: u64,
         result: &str,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         let witness = self.cluster_mut(id)?.witness.as_mut().filter(|w| w.id == call);
         let Some(witness) = witness else { return Err(unknown("witness", &call.to_string())) };
         if std::mem::replace(&mut witness.settled, true) {
-            return Ok(Done::default());
+            return Ok(Applied::default());
         }
         let address = witness.target.address.to_string();
         self.audit(context, EventKind::Witness, Some(id), Some(address), None, result.to_owned());
-        Ok(Done::default())
+        Ok(Applied::default())
     }
 
     /// Returns the refusal if no canary check may start in this cluster at this log time. The evidence is not
     /// checked.
-    pub fn witness_allowed(&self, cluster: &Cluster, log_now_ms: u64) -> Option<Refusal> {
+    pub fn canary_refusal(&self, cluster: &Cluster, log_now_ms: u64) -> Option<Refusal> {
         let refuse = |why: String| Some(Refusal::NoWitness { why });
         let pause_ms = self.policy_of(&cluster.id).witness_pause_ms;
         if pause_ms == 0 {
             return refuse("policy `witness_pause_ms` is 0".into());
         }
-        let held = self.slot_refusal(cluster, Kind::Switchover);
-        let paused = held.or_else(|| self.automatic_pause(cluster));
-        if let Some(refusal) = paused.or_else(|| self.automatic_rate(cluster, Class::Primary)) {
+        let held = self.recovery_lock_refusal(cluster, RecoveryKind::Switchover);
+        let paused = held.or_else(|| self.suspension_refusal(cluster));
+        if let Some(refusal) = paused.or_else(|| self.automatic_rate_refusal(cluster, Class::Primary)) {
             return Some(refusal);
         }
         let last = cluster.witness.as_ref()?;
@@ -109,7 +109,7 @@ impl State {
     }
 
     /// Checks that the recorded state allows this replica to be the canary.
-    pub fn witness_fits(
+    pub fn check_canary_replica(
         &self,
         cluster: &Cluster,
         replica: &ServerId,

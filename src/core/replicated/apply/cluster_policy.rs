@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Context, Done};
+use super::{Applied, Context};
 use crate::{
     core::{
         refusal::Refusal,
@@ -22,7 +22,7 @@ impl State {
         id: &ClusterId,
         version: u64,
         overrides: &Overrides,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         if version != self.policy_version {
             return Err(Refusal::Outdated {
                 what: "policy version".into(),
@@ -41,7 +41,7 @@ impl State {
         let changes = if changes.is_empty() { "no value changes" } else { &changes };
         let text = format!("policy version {}, for this cluster only: {changes}", self.policy_version);
         self.audit(context, EventKind::Policy, Some(id), None, None, text);
-        Ok(Done::default())
+        Ok(Applied::default())
     }
 
     /// Applies each cluster's overrides to a new group policy. Fails if a combination is invalid.

@@ -3,10 +3,10 @@
 use super::members::unknown;
 use crate::{
     core::{
-        agreement::{self, DatedVerdict, Question},
+        agreement::{self, DatedVerdict, VoteContext},
         refusal::Refusal,
         replicated::{
-            recovery::{Decision, Kind, Recovery},
+            recovery::{Decision, Recovery, RecoveryKind},
             state::State,
         },
         structure::MemberState,
@@ -51,12 +51,12 @@ impl State {
         recovery: &Recovery,
         evidence: &[DatedVerdict],
     ) -> Result<(), Refusal> {
-        if recovery.side_effects || recovery.kind != Kind::Failover || evidence.is_empty() {
+        if recovery.side_effects || recovery.kind != RecoveryKind::Failover || evidence.is_empty() {
             return Ok(());
         }
-        let question = Question {
+        let question = VoteContext {
             newest: None,
-            ..self.question(&recovery.cluster, recovery.epoch, &recovery.old_primary.server)
+            ..self.vote_context(&recovery.cluster, recovery.epoch, &recovery.old_primary.server)
         };
         let agreed = agreement::agree(&question, evidence)?;
         match agreed.class == recovery.class {

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use super::{Context, Done};
+use super::{Applied, Context};
 use crate::{
     core::{
         refusal::Refusal,
         replicated::{
-            Course, Deed, EventKind, Job, Operation, State,
+            EventKind, Job, JobKind, Operation, OperationStatus, State,
             state::{DESIRED_STATE_LEVEL, FIRST_FEATURE_LEVEL},
         },
-        step::Chore,
+        step::ServerCommand,
         structure::{
             Cluster, Durability,
             desired::{Desired, SemiSyncGoal},
@@ -33,7 +33,7 @@ impl State {
         }
         if !self.clusters.is_empty() {
             // A group from the first release has no id. Otherwise it would take a change of a cluster to give it one.
-            self.name_group(context.index, context.command.wall_ms);
+            self.assign_group_id(context.index, context.command.wall_ms);
         }
         let ids: Vec<ClusterId> = self.clusters.keys().cloned().collect();
         for id in ids {
@@ -51,9 +51,11 @@ impl State {
     /// Replays the operators' commands that are still on record, and lets the last recorded durability override them.
     fn desired_from_records(&self, cluster: &Cluster) -> Desired {
         let mut desired = Desired::default();
-        let done =
-            self.operations.values().filter(|op| op.cluster == cluster.id && op.course == Course::Done);
-        done.for_each(|operation| follow_command(&mut desired, cluster, operation));
+        let done = self
+            .operations
+            .values()
+            .filter(|op| op.cluster == cluster.id && op.course == OperationStatus::Done);
+        done.for_each(|operation| apply_operation_to_desired(&mut desired, cluster, operation));
         let recorded = Desired::from_recorded(&cluster.durability);
         match cluster.durability {
             Durability::SemiSync { .. } => {
@@ -69,17 +71,17 @@ impl State {
     }
 
     /// Makes the result of an operator's finished operation the desired state.
-    pub(super) fn adopt_command(&mut self, operation: &Operation) {
-        if self.feature_level < DESIRED_STATE_LEVEL || operation.course != Course::Done {
+    pub(super) fn adopt_operation_result(&mut self, operation: &Operation) {
+        if self.feature_level < DESIRED_STATE_LEVEL || operation.course != OperationStatus::Done {
             return;
         }
         if let Some(cluster) = self.clusters.get_mut(&operation.cluster) {
             let mut desired = cluster.desired.clone();
-            follow_command(&mut desired, cluster, operation);
+            apply_operation_to_desired(&mut desired, cluster, operation);
             cluster.desired = desired;
             let makes_writable = |job: &Job| {
                 cluster.primary.as_ref() == Some(&job.server)
-                    && matches!(job.deed, Deed::Tend { chore: Chore::ReadOnly { on: false }, .. })
+                    && matches!(job.deed, JobKind::Tend { chore: ServerCommand::ReadOnly { on: false }, .. })
             };
             // The operation may have failed on that server, if it was an automatic repair.
             let has_failed = operation.steps.iter().any(|step| !step.outcome.starts_with("done"));
@@ -111,7 +113,7 @@ impl State {
         id: &ClusterId,
         (before, after): (&Desired, &Desired),
         why: &str,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         let cluster = self.cluster_mut(id)?;
         if cluster.desired != *before {
             return Err(Refusal::Invalid("the desired state was changed concurrently; try again".into()));
@@ -120,21 +122,21 @@ impl State {
         if !why.is_empty() {
             self.audit(context, EventKind::Durability, Some(id), None, None, why.to_owned());
         }
-        Ok(Done::default())
+        Ok(Applied::default())
     }
 
     pub(super) fn record_starts(
         &mut self,
         id: &ClusterId,
         starts: &BTreeMap<ServerId, ServerStart>,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         let Cluster { members, starts: recorded, .. } = self.cluster_mut(id)?;
         let of_members = starts.iter().filter(|(server, _)| members.contains_key(*server));
         recorded.servers.extend(of_members.map(|(server, start)| (server.clone(), *start)));
-        Ok(Done::default())
+        Ok(Applied::default())
     }
 
-    pub(super) fn record_primary_run(&mut self, id: &ClusterId, run: PrimaryRun) -> Result<Done, Refusal> {
+    pub(super) fn record_primary_run(&mut self, id: &ClusterId, run: PrimaryRun) -> Result<Applied, Refusal> {
         let cluster = self.cluster_mut(id)?;
         if run.epoch != cluster.epoch {
             return Err(Refusal::Outdated {
@@ -150,7 +152,7 @@ impl State {
             cluster.desired.read_only_in_epoch = None;
         }
         cluster.starts.primary = Some(run);
-        Ok(Done::default())
+        Ok(Applied::default())
     }
 }
 
@@ -162,26 +164,28 @@ fn promoted_run(cluster: &Cluster) -> PrimaryRun {
 }
 
 /// Applies to `desired` what an operation asked for. Automatic repairs (`each`) ask for nothing.
-fn follow_command(desired: &mut Desired, cluster: &Cluster, operation: &Operation) {
+fn apply_operation_to_desired(desired: &mut Desired, cluster: &Cluster, operation: &Operation) {
     let jobs = || operation.stages.iter().flatten().filter(|_| !operation.each);
     for Job { server, deed } in jobs() {
-        let Deed::Tend { chore, .. } = deed else { continue };
+        let JobKind::Tend { chore, .. } = deed else { continue };
         match chore {
-            Chore::WaitForAcks { acks: 0 } => desired.semi_sync = SemiSyncGoal::Off,
-            Chore::WaitForAcks { acks } => desired.semi_sync = SemiSyncGoal::On { acks: *acks },
-            Chore::Acknowledge { on, .. } => drop(desired.ackers.insert(server.clone(), *on)),
-            Chore::ReadOnly { on } if cluster.primary.as_ref() == Some(server) => {
+            ServerCommand::WaitForAcks { acks: 0 } => desired.semi_sync = SemiSyncGoal::Off,
+            ServerCommand::WaitForAcks { acks } => desired.semi_sync = SemiSyncGoal::On { acks: *acks },
+            ServerCommand::Acknowledge { on, .. } => drop(desired.ackers.insert(server.clone(), *on)),
+            ServerCommand::ReadOnly { on } if cluster.primary.as_ref() == Some(server) => {
                 desired.read_only_in_epoch = on.then_some(cluster.epoch);
             }
-            Chore::Pair { options, .. } => {
+            ServerCommand::Pair { options, .. } => {
                 let other = cluster.member_at(&options.source);
                 desired.pair = other.map(|other| [server.clone(), other.server.clone()]);
             }
-            Chore::Unpair { .. } => desired.pair = None,
+            ServerCommand::Unpair { .. } => desired.pair = None,
             _ => {}
         }
     }
-    if jobs().any(|job| matches!(job.deed, Deed::Tend { chore: Chore::WaitForAcks { acks: 0 }, .. })) {
+    if jobs()
+        .any(|job| matches!(job.deed, JobKind::Tend { chore: ServerCommand::WaitForAcks { acks: 0 }, .. }))
+    {
         desired.ackers.clear();
     }
 }
@@ -215,8 +219,8 @@ mod tests {
     }
 
     /// Runs an operation of one job to its end. `is_repair` marks it as the reconciler's.
-    fn run(state: &mut State, server: u32, chore: Chore, is_repair: bool) {
-        let job = Job { server: id(server), deed: Deed::Tend { chore, back: None } };
+    fn run(state: &mut State, server: u32, chore: ServerCommand, is_repair: bool) {
+        let job = Job { server: id(server), deed: JobKind::Tend { chore, back: None } };
         let mut start =
             Plan { stages: vec![vec![job]], ..Plan::default() }.into_operation(cluster(state), "t".into());
         start.each = is_repair;
@@ -228,8 +232,8 @@ mod tests {
         apply(state, 0, Change::FinishOperation { operation, left: vec![], steps: vec![] });
     }
 
-    fn acknowledge(on: bool) -> Chore {
-        Chore::Acknowledge { channel: String::new(), on }
+    fn acknowledge(on: bool) -> ServerCommand {
+        ServerCommand::Acknowledge { channel: String::new(), on }
     }
 
     #[test]
@@ -237,8 +241,8 @@ mod tests {
         let mut state = state(8, Durability::Async);
         run(&mut state, 2, acknowledge(true), false);
         run(&mut state, 3, acknowledge(false), false);
-        run(&mut state, 1, Chore::WaitForAcks { acks: 1 }, false);
-        run(&mut state, 1, Chore::ReadOnly { on: true }, false);
+        run(&mut state, 1, ServerCommand::WaitForAcks { acks: 1 }, false);
+        run(&mut state, 1, ServerCommand::ReadOnly { on: true }, false);
         let asked = Desired {
             semi_sync: SemiSyncGoal::On { acks: 1 },
             ackers: [(id(2), true), (id(3), false)].into(),
@@ -248,7 +252,7 @@ mod tests {
         assert_eq!(cluster(&state).desired, asked);
         run(&mut state, 3, acknowledge(true), true);
         assert_eq!(cluster(&state).desired, asked);
-        run(&mut state, 1, Chore::WaitForAcks { acks: 0 }, false);
+        run(&mut state, 1, ServerCommand::WaitForAcks { acks: 0 }, false);
         let desired = &cluster(&state).desired;
         assert_eq!((desired.semi_sync, desired.ackers.len()), (SemiSyncGoal::Off, 0));
     }
@@ -263,7 +267,7 @@ mod tests {
             (Durability::Async, SemiSyncGoal::Unset, 0),
         ] {
             let mut state = state(7, Durability::Async);
-            run(&mut state, 1, Chore::WaitForAcks { acks: 1 }, false);
+            run(&mut state, 1, ServerCommand::WaitForAcks { acks: 1 }, false);
             assert!(cluster(&state).desired.is_default(), "level 7 nodes must compute the same state");
             state.clusters.values_mut().for_each(|cluster| cluster.durability = durability.clone());
             apply(&mut state, 0, Change::RaiseFeatureLevel { level: 8 });
@@ -275,7 +279,7 @@ mod tests {
     #[test]
     fn an_old_read_only_command_does_not_bind_a_primary_that_is_writable_after_the_upgrade() {
         let mut state = state(7, Durability::Async);
-        run(&mut state, 1, Chore::ReadOnly { on: true }, false);
+        run(&mut state, 1, ServerCommand::ReadOnly { on: true }, false);
         apply(&mut state, 0, Change::RaiseFeatureLevel { level: 8 });
         let run = PrimaryRun { epoch: 1, started_at_s: 1, mode: WriteMode::Writable };
         state.record_primary_run(&cluster(&state).id.clone(), run).unwrap();

@@ -6,7 +6,7 @@ use crate::{core::replicated::State, model::server::ClusterId};
 
 impl State {
     /// Checks the clusters that the command changed. They are found through the events that it recorded.
-    pub(super) fn assert_sound(&self, context: &Context<'_>, log_time_before: u64) {
+    pub(super) fn assert_invariants(&self, context: &Context<'_>, log_time_before: u64) {
         assert!(self.log_time_ms >= log_time_before, "log time decreased in entry {}", context.index);
         let new_events = self.audit.iter().rev().take(context.part as usize);
         for cluster in new_events.filter_map(|entry| entry.cluster.as_ref()) {

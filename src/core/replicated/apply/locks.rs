@@ -1,12 +1,12 @@
 //! Locks that operators take on single servers. orchestrator calls them maintenance.
 
-use super::{Context, Done, members::unknown};
+use super::{Applied, Context, members::unknown};
 use crate::{
     core::{
         refusal::{Refusal, format_seconds},
         replicated::{
             audit::EventKind,
-            operation::{Deed, Operation},
+            operation::{JobKind, Operation},
             state::{ServerLock, State},
         },
         structure::Cluster,
@@ -21,17 +21,17 @@ impl State {
         server: &ServerId,
         for_ms: u64,
         why: &str,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         let cluster = self.cluster_of(server).ok_or_else(|| unknown("server", &server.0))?;
         if let Some(refusal) = self.lock_refusal(cluster, server) {
             return Err(refusal);
         }
         let (id, address) = (cluster.id.clone(), cluster.members[server].address.to_string());
-        let lock = ServerLock { id: context.index, pause: self.pause(context, for_ms, why)? };
+        let lock = ServerLock { id: context.index, pause: self.new_suspension(context, for_ms, why)? };
         self.locks.insert(server.clone(), lock);
         let text = format!("{address} is locked against moves for {}: {why}", format_seconds(for_ms / 1_000));
         self.audit(context, EventKind::Maintenance, Some(&id), Some(address), None, text);
-        Ok(Done::default())
+        Ok(Applied::default())
     }
 
     pub(super) fn unlock_server(
@@ -39,7 +39,7 @@ impl State {
         context: &mut Context<'_>,
         server: &ServerId,
         lock: Option<u64>,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         let cluster = self.cluster_of(server).ok_or_else(|| unknown("server", &server.0))?;
         let (id, address) = (cluster.id.clone(), cluster.members[server].address.to_string());
         let held = self.locks.get(server).filter(|held| lock.is_none_or(|lock| lock == held.id));
@@ -47,7 +47,7 @@ impl State {
         let text = format!("the maintenance lock of {} on {address} was released", held.pause.by);
         self.locks.remove(server);
         self.audit(context, EventKind::Maintenance, Some(&id), Some(address), None, text);
-        Ok(Done::default())
+        Ok(Applied::default())
     }
 
     /// Returns the refusal that a server's lock causes, if the server is locked.
@@ -64,7 +64,7 @@ impl State {
         if !operation.agreed.is_empty() {
             return Ok(());
         }
-        let moves = operation.stages.iter().flatten().filter(|job| !matches!(job.deed, Deed::Tend { .. }));
+        let moves = operation.stages.iter().flatten().filter(|job| !matches!(job.deed, JobKind::Tend { .. }));
         let mut servers = moves.flat_map(|job| job.source().into_iter().chain([&job.server]));
         servers.find_map(|server| self.lock_refusal(cluster, server)).map_or(Ok(()), Err)
     }
@@ -75,9 +75,9 @@ mod tests {
     use super::*;
     use crate::{
         core::{
-            replicated::Kind,
+            replicated::RecoveryKind,
             samples::{self, id},
-            structure::Pause,
+            structure::Suspension,
         },
         model::server::Flavor,
     };
@@ -87,10 +87,10 @@ mod tests {
         let cluster = samples::cluster(Flavor::MySql, 3);
         let mut state =
             State { clusters: [(cluster.id.clone(), cluster.clone())].into(), ..State::default() };
-        let pause = Pause { by: "t".into(), why: "t".into(), until_ms: 60_000 };
+        let pause = Suspension { by: "t".into(), why: "t".into(), until_ms: 60_000 };
         state.locks.insert(id(2), ServerLock { id: 1, pause });
-        assert!(state.start_lock_refusal(&cluster, Kind::Switchover).is_some());
-        assert_eq!(state.start_lock_refusal(&cluster, Kind::Failover), None);
-        assert_eq!(state.witness_allowed(&cluster, 0), None);
+        assert!(state.start_lock_refusal(&cluster, RecoveryKind::Switchover).is_some());
+        assert_eq!(state.start_lock_refusal(&cluster, RecoveryKind::Failover), None);
+        assert_eq!(state.canary_refusal(&cluster, 0), None);
     }
 }

@@ -1,12 +1,12 @@
 //! Adds, changes and removes clusters and members.
 
-use super::{Context, Done};
+use super::{Applied, Context};
 use crate::{
     core::{
         refusal::{GENERATION, Refusal},
         replicated::{
             audit::EventKind,
-            state::{DESIRED_STATE_LEVEL, MARKS_LEVEL, State},
+            state::{DESIRED_STATE_LEVEL, OWNERSHIP_MARKER_LEVEL, State},
         },
         structure::{Cluster, Durability, Member, MemberState, desired::Desired},
     },
@@ -28,7 +28,7 @@ impl State {
         context: &mut Context<'_>,
         id: &ClusterId,
         adoption: &Adoption<'_>,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         let &Adoption { alias, flavor, primary, members, durability } = adoption;
         if self.clusters.contains_key(id) {
             return Err(exists("cluster", &id.0, None));
@@ -68,9 +68,9 @@ impl State {
             cluster.primary_member().map(|m| m.address.to_string()).unwrap_or_else(|| "unknown".into())
         );
         self.clusters.insert(id.clone(), cluster);
-        self.name_group(context.index, context.command.wall_ms);
+        self.assign_group_id(context.index, context.command.wall_ms);
         self.audit(context, EventKind::Discovered, Some(id), None, None, text);
-        Ok(Done::default())
+        Ok(Applied::default())
     }
 
     pub(super) fn update_members(
@@ -80,8 +80,8 @@ impl State {
         generation: u64,
         members: &[Member],
         why: &str,
-    ) -> Result<Done, Refusal> {
-        let cluster = self.cluster_checked(id, generation)?;
+    ) -> Result<Applied, Refusal> {
+        let cluster = self.cluster_at_generation(id, generation)?;
         if let Some(slot) = cluster.slot {
             return Err(Refusal::SlotHeld { what: "recovery".into(), id: slot });
         }
@@ -95,22 +95,22 @@ impl State {
         for member in members {
             let mut member = member.clone();
             if let Some(known) = cluster.members.get(&member.server)
-                && sets_aside(&known.state, &member.state)
+                && keeps_recorded_state(&known.state, &member.state)
             {
                 member.state = known.state.clone();
             }
             cluster.members.insert(member.server.clone(), member);
         }
         cluster.generation += 1;
-        self.bind_orders(members);
-        self.name_group(context.index, context.command.wall_ms);
+        self.retarget_rejoin_tasks(members);
+        self.assign_group_id(context.index, context.command.wall_ms);
         self.audit(context, EventKind::Discovered, Some(id), None, None, why.to_owned());
-        Ok(Done::default())
+        Ok(Applied::default())
     }
 
     /// Updates the rejoin tasks of these members to their new identity and address.
-    fn bind_orders(&mut self, members: &[Member]) {
-        if self.feature_level < MARKS_LEVEL {
+    fn retarget_rejoin_tasks(&mut self, members: &[Member]) {
+        if self.feature_level < OWNERSHIP_MARKER_LEVEL {
             return;
         }
         for order in self.orders.values_mut() {
@@ -127,8 +127,8 @@ impl State {
         generation: u64,
         primary: &ServerId,
         durability: &Durability,
-    ) -> Result<Done, Refusal> {
-        let cluster = self.cluster_checked(id, generation)?;
+    ) -> Result<Applied, Refusal> {
+        let cluster = self.cluster_at_generation(id, generation)?;
         if cluster.primary.is_some() {
             return Err(Refusal::Invalid(
                 "the cluster already has a primary; only a failover or a switchover can change it".into(),
@@ -145,21 +145,21 @@ impl State {
         cluster.generation += 1;
         let text = format!("{address} is the primary, {durability}");
         self.audit(context, EventKind::Discovered, Some(id), Some(address), None, text);
-        Ok(Done::default())
+        Ok(Applied::default())
     }
 
     /// Records a primary that was promoted outside Quorate. The cluster must have a primary and no running
     /// recovery, and the new primary must be in service. The new epoch invalidates all verdicts on the old
     /// primary.
-    pub(super) fn follow_primary(
+    pub(super) fn record_external_promotion(
         &mut self,
         context: &mut Context<'_>,
         id: &ClusterId,
         generation: u64,
         primary: &ServerId,
         why: &str,
-    ) -> Result<Done, Refusal> {
-        let cluster = self.cluster_checked(id, generation)?;
+    ) -> Result<Applied, Refusal> {
+        let cluster = self.cluster_at_generation(id, generation)?;
         if let Some(slot) = cluster.slot {
             return Err(Refusal::SlotHeld { what: "recovery".into(), id: slot });
         }
@@ -175,7 +175,7 @@ impl State {
             return Err(Refusal::Invalid(format!("{} is not in service", member.address)));
         }
         let address = member.address.to_string();
-        self.compare_anew(id);
+        self.restart_rejoins(id);
         let cluster = self.cluster_mut(id)?;
         cluster.primary = Some(primary.clone());
         cluster.epoch += 1;
@@ -188,7 +188,7 @@ impl State {
         // The primary must never have a rejoin task, which would fence it.
         self.orders.retain(|_, order| &order.target.server != primary);
         self.audit(context, EventKind::Alert, Some(id), Some(address), None, why.to_owned());
-        Ok(Done::default())
+        Ok(Applied::default())
     }
 
     pub(super) fn forget_server(
@@ -196,7 +196,7 @@ impl State {
         context: &mut Context<'_>,
         id: &ClusterId,
         server: &ServerId,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         let cluster = self.clusters.get(id).ok_or_else(|| unknown("cluster", &id.0))?;
         if let Some(slot) = cluster.slot {
             return Err(Refusal::SlotHeld { what: "recovery".into(), id: slot });
@@ -224,14 +224,14 @@ impl State {
         let address = member.address.to_string();
         let text = format!("removed {address} from the cluster");
         self.audit(context, EventKind::Forgotten, Some(id), Some(address), None, text);
-        Ok(Done::default())
+        Ok(Applied::default())
     }
 
     pub(super) fn forget_cluster(
         &mut self,
         context: &mut Context<'_>,
         id: &ClusterId,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         let cluster = self.clusters.get(id).ok_or_else(|| unknown("cluster", &id.0))?;
         if let Some(slot) = cluster.slot {
             return Err(Refusal::SlotHeld { what: "recovery".into(), id: slot });
@@ -253,7 +253,7 @@ impl State {
             self.confirmed.remove(&server);
         }
         self.audit(context, EventKind::Forgotten, Some(id), None, None, text);
-        Ok(Done::default())
+        Ok(Applied::default())
     }
 
     pub(super) fn set_alias(
@@ -261,7 +261,7 @@ impl State {
         context: &mut Context<'_>,
         id: &ClusterId,
         alias: &Option<String>,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         self.check_alias(alias, Some(id))?;
         self.cluster_mut(id)?.alias = alias.clone();
         let text = match alias {
@@ -269,7 +269,7 @@ impl State {
             None => format!("the alias of cluster {id} was removed"),
         };
         self.audit(context, EventKind::Policy, Some(id), None, None, text);
-        Ok(Done::default())
+        Ok(Applied::default())
     }
 
     pub(super) fn set_durability(
@@ -277,14 +277,14 @@ impl State {
         context: &mut Context<'_>,
         id: &ClusterId,
         durability: &Durability,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         let cluster = self.cluster_mut(id)?;
         if &cluster.durability == durability {
-            return Ok(Done::default());
+            return Ok(Applied::default());
         }
         cluster.durability = durability.clone();
         self.audit(context, EventKind::Durability, Some(id), None, None, durability.to_string());
-        Ok(Done::default())
+        Ok(Applied::default())
     }
 
     pub(super) fn confirm_member(
@@ -292,7 +292,7 @@ impl State {
         context: &mut Context<'_>,
         id: &ClusterId,
         server: &ServerId,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         let cluster = self.cluster_mut(id)?;
         let Some(member) = cluster.members.get_mut(server) else {
             return Err(unknown("server", &server.0));
@@ -306,10 +306,10 @@ impl State {
         }
         let text = format!("{address} was confirmed as a member");
         self.audit(context, EventKind::Discovered, Some(id), Some(address), None, text);
-        Ok(Done::default())
+        Ok(Applied::default())
     }
 
-    pub(super) fn cluster_checked(&self, id: &ClusterId, generation: u64) -> Result<&Cluster, Refusal> {
+    pub(super) fn cluster_at_generation(&self, id: &ClusterId, generation: u64) -> Result<&Cluster, Refusal> {
         let cluster = self.clusters.get(id).ok_or_else(|| unknown("cluster", &id.0))?;
         if cluster.generation != generation {
             return Err(Refusal::Outdated {
@@ -348,7 +348,7 @@ impl State {
 
 /// Returns whether a member's recorded state takes precedence over the state from a discovery. A discovery
 /// can take a member out of service, but only an operator, a rejoin or a promotion returns it to service.
-fn sets_aside(known: &MemberState, seen: &MemberState) -> bool {
+fn keeps_recorded_state(known: &MemberState, seen: &MemberState) -> bool {
     match known {
         MemberState::Normal => false,
         MemberState::Changed { .. } => *seen == MemberState::Normal,
@@ -377,22 +377,22 @@ mod tests {
         core::{
             replicated::{Change, Command, State},
             samples,
-            structure::rejoin_tasks::{OrderStage, StandingOrder},
+            structure::rejoin_tasks::{RejoinTask, RejoinTaskStage},
         },
         model::server::Flavor,
     };
 
     /// Returns the state after replaced member 1 was recorded with a new `server_uid`, as after a change of
     /// network card.
-    fn bound_anew(feature_level: u32) -> State {
+    fn after_identity_change(feature_level: u32) -> State {
         let cluster = samples::cluster(Flavor::MariaDb, 2);
         let (id, mut member) = (cluster.id.clone(), samples::member(Flavor::MariaDb, 1));
         // The task is in the format of the first release, which had fewer fields.
         let order = serde_json::json!({
             "id": 7, "cluster": id, "target": member.target(), "epoch": 1, "recovery": 6, "semi_sync": false,
-            "stage": OrderStage::Waiting, "since_ms": 0,
+            "stage": RejoinTaskStage::Waiting, "since_ms": 0,
         });
-        let order: StandingOrder = serde_json::from_value(order).expect("a valid rejoin task");
+        let order: RejoinTask = serde_json::from_value(order).expect("a valid rejoin task");
         let mut state = State { feature_level, ..State::default() };
         state.clusters.insert(id.clone(), cluster);
         state.orders.insert(7, order);
@@ -407,11 +407,11 @@ mod tests {
 
     #[test]
     fn a_rejoin_task_follows_an_identity_change() {
-        let state = bound_anew(2);
+        let state = after_identity_change(2);
         assert_eq!(state.orders[&7].target.identity.server_uid.as_deref(), Some("another"));
         assert!(state.group_id.is_some());
         // At level 1 the result must match that of the first release.
-        let state = bound_anew(1);
+        let state = after_identity_change(1);
         assert_eq!((state.orders[&7].target.identity.server_uid.clone(), state.group_id), (None, None));
     }
 }

@@ -1,12 +1,12 @@
 //! Observe mode, in which failures are recorded but not repaired.
 
-use super::{Context, Done, members::unknown, operators::RecoveryMode};
+use super::{Applied, Context, members::unknown, operators::RecoveryMode};
 use crate::{
     core::{
         refusal::Refusal,
         replicated::{
             audit::EventKind,
-            observation::{Observation, Observed, Outcome},
+            observation::{Observation, ObservedFailure, Outcome},
             state::State,
         },
         structure::{Cluster, Switch},
@@ -31,7 +31,7 @@ impl State {
         context: &mut Context<'_>,
         id: Option<&ClusterId>,
         why: &str,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         let done = self.set_recoveries(context, id, RecoveryMode::Observe, why)?;
         let text = "failovers are recorded but not run; list them with `quorate observations`".to_owned();
         self.audit(context, EventKind::Switched, id, None, None, text);
@@ -41,15 +41,15 @@ impl State {
     pub(super) fn record_observation(
         &mut self,
         context: &mut Context<'_>,
-        seen: &Observed,
-    ) -> Result<Done, Refusal> {
+        seen: &ObservedFailure,
+    ) -> Result<Applied, Refusal> {
         let cluster = self.clusters.get(&seen.cluster).ok_or_else(|| unknown("cluster", &seen.cluster.0))?;
         if cluster.epoch != seen.epoch {
             let what = "primary epoch".into();
             return Err(Refusal::Outdated { what, then: seen.epoch, now: cluster.epoch });
         }
         if let Some(known) = self.open_observation(&seen.cluster) {
-            return Ok(Done { id: Some(known.id), ..Done::default() });
+            return Ok(Applied { id: Some(known.id), ..Applied::default() });
         }
         let plan = match &seen.candidate {
             Some(candidate) => format!("would have promoted {candidate}"),
@@ -71,7 +71,7 @@ impl State {
             self.observations.pop_first();
         }
         self.audit(context, EventKind::Alert, Some(&seen.cluster), server, None, text);
-        Ok(Done { id: Some(id), ..Done::default() })
+        Ok(Applied { id: Some(id), ..Applied::default() })
     }
 
     pub(super) fn end_observation(
@@ -80,7 +80,7 @@ impl State {
         id: u64,
         primary: Option<&ServerId>,
         what: &str,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         let address = |server: &ServerId| {
             let member = self.cluster_of(server).and_then(|cluster| cluster.members.get(server));
             member.map_or_else(|| server.0.clone(), |member| member.address.to_string())
@@ -93,7 +93,7 @@ impl State {
             let cluster = known.seen.cluster.clone();
             self.audit(context, EventKind::Alert, Some(&cluster), primary, None, what.to_owned());
         }
-        Ok(Done { id: Some(id), ..Done::default() })
+        Ok(Applied { id: Some(id), ..Applied::default() })
     }
 }
 
@@ -105,7 +105,7 @@ mod tests {
             analysis::Code,
             replicated::{Change, Command, Outcome as Answer, state::FEATURE_LEVEL},
             samples,
-            structure::rejoin_tasks::Cause,
+            structure::rejoin_tasks::RejoinCause,
         },
         model::server::Flavor,
     };
@@ -126,18 +126,20 @@ mod tests {
         state.clusters.insert(id.clone(), cluster);
         apply(&mut state, 1, Change::ObserveRecoveries { cluster: Some(id.clone()), why: "trial".into() });
         assert!(
-            state.is_observed(&state.clusters[&id]) && state.automatic_pause(&state.clusters[&id]).is_some()
+            state.is_observed(&state.clusters[&id])
+                && state.suspension_refusal(&state.clusters[&id]).is_some()
         );
-        let refusal = state.automatic_pause(&state.clusters[&id]).unwrap().to_string();
+        let refusal = state.suspension_refusal(&state.clusters[&id]).unwrap().to_string();
         for text in [&refusal, &state.audit[0].text] {
             assert!(text.contains("observe mode") && !text.contains("disabled"), "{text}");
         }
         // Another tool may be promoting this server, so it must not be made read-only.
         let (server, why) = (samples::id(2), "takes writes".to_owned());
-        let order = Change::IssueOrder { cluster: id.clone(), epoch, server, cause: Cause::Writable, why };
+        let order =
+            Change::IssueOrder { cluster: id.clone(), epoch, server, cause: RejoinCause::Writable, why };
         assert!(matches!(apply(&mut state, 2, order), Answer::Refused(_)));
 
-        let seen = Observed {
+        let seen = ObservedFailure {
             cluster: id.clone(),
             epoch,
             code: Code::DeadPrimary,

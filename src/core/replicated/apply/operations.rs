@@ -2,19 +2,19 @@
 //!
 //! Every event text here must start with `operation ID`, because `State::operation_of` parses it.
 
-use super::{Context, Done, members::unknown};
+use super::{Applied, Context, members::unknown};
 use crate::{
     core::{
         agreement::majority,
         refusal::Refusal,
         replicated::{
             audit::EventKind,
-            command::{MENDING_LEVEL, StartOperation},
-            operation::{Agreement, Course, Deed, Job, Operation},
+            command::{REPAIR_LEVEL, StartOperation},
+            operation::{Agreement, Job, JobKind, Operation, OperationStatus},
             recovery::{Revoked, StepRecord},
             state::State,
         },
-        step::Chore,
+        step::ServerCommand,
         structure::{Cluster, Durability, MemberState},
     },
     model::server::{ClusterId, ServerId},
@@ -30,7 +30,7 @@ impl State {
         &mut self,
         context: &mut Context<'_>,
         start: &StartOperation,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         let cluster =
             self.clusters.get(&start.cluster).ok_or_else(|| unknown("cluster", &start.cluster.0))?;
         if let Some(slot) = cluster.slot {
@@ -50,7 +50,7 @@ impl State {
             each: start.each,
             agreed: start.agreed.clone(),
             stage: 0,
-            course: Course::Running,
+            course: OperationStatus::Running,
             by: context.command.by.clone(),
             owner: (context.command.node, context.command.term),
             steps: Vec::new(),
@@ -66,9 +66,9 @@ impl State {
         let text = format!("operation {id} started: {}{agreed}", operation.wish);
         self.operations.insert(id, operation);
         self.audit(context, EventKind::OperationStarted, Some(&name), None, None, text);
-        let durability = self.with_operations(&name, self.clusters[&name].durability.clone());
+        let durability = self.durability_during_operations(&name, self.clusters[&name].durability.clone());
         self.set_durability(context, &name, &durability)?;
-        Ok(Done { id: Some(id), ..Done::default() })
+        Ok(Applied { id: Some(id), ..Applied::default() })
     }
 
     /// Checks that a majority of the voters saw the problem (P2). Returns a description to append to the
@@ -98,7 +98,7 @@ impl State {
             let others = job.source().into_iter();
             for server in others.chain([&job.server]) {
                 let member = cluster.members.get(server).ok_or_else(|| unknown("server", &server.0))?;
-                if let Some(order) = self.order_of(server) {
+                if let Some(order) = self.rejoin_task_of(server) {
                     let (server, by) = (member.address.to_string(), format!("rejoin task {}", order.id));
                     return Err(Refusal::Held { server, by });
                 }
@@ -109,8 +109,8 @@ impl State {
                 ));
             }
         }
-        for other in self.open_operations(&cluster.id) {
-            if let Some(server) = operation.collides(other) {
+        for other in self.active_operations(&cluster.id) {
+            if let Some(server) = operation.conflicting_server(other) {
                 let address = cluster.members.get(server).map(|m| m.address.to_string());
                 let server = address.unwrap_or_else(|| server.0.clone());
                 return Err(Refusal::Held { server, by: format!("operation {} ({})", other.id, other.wish) });
@@ -126,14 +126,14 @@ impl State {
         id: u64,
         stage: usize,
         steps: &[StepRecord],
-    ) -> Result<Done, Refusal> {
-        let operation = self.open_operation(context, id)?;
+    ) -> Result<Applied, Refusal> {
+        let operation = self.active_operation_mut(context, id)?;
         let is_next = stage == operation.stage || stage == operation.stage + 1;
-        if is_next && operation.course == Course::Running && stage <= operation.stages.len() {
+        if is_next && operation.course == OperationStatus::Running && stage <= operation.stages.len() {
             operation.stage = stage;
         }
-        keep(operation, steps);
-        Ok(Done { id: Some(id), ..Done::default() })
+        append_steps(operation, steps);
+        Ok(Applied { id: Some(id), ..Applied::default() })
     }
 
     /// Aborts an operation. From now on every leader only rolls it back.
@@ -143,16 +143,16 @@ impl State {
         id: u64,
         why: &str,
         steps: &[StepRecord],
-    ) -> Result<Done, Refusal> {
-        let operation = self.open_operation(context, id)?;
-        keep(operation, steps);
-        if operation.course == Course::Running {
-            operation.course = Course::Undoing { why: why.to_owned() };
+    ) -> Result<Applied, Refusal> {
+        let operation = self.active_operation_mut(context, id)?;
+        append_steps(operation, steps);
+        if operation.course == OperationStatus::Running {
+            operation.course = OperationStatus::Undoing { why: why.to_owned() };
             let (cluster, text) =
                 (operation.cluster.clone(), format!("operation {id} is being rolled back: {why}"));
             self.audit(context, EventKind::OperationUndoing, Some(&cluster), None, None, text);
         }
-        Ok(Done { id: Some(id), ..Done::default() })
+        Ok(Applied { id: Some(id), ..Applied::default() })
     }
 
     /// Ends an operation. `left` lists the servers that could not be changed or rolled back.
@@ -162,35 +162,40 @@ impl State {
         id: u64,
         left: &[(ServerId, String)],
         steps: &[StepRecord],
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         let now_ms = self.log_time_ms;
-        let operation = self.open_operation(context, id)?;
-        keep(operation, steps);
-        let was_undone = operation.course != Course::Running;
+        let operation = self.active_operation_mut(context, id)?;
+        append_steps(operation, steps);
+        let was_undone = operation.course != OperationStatus::Running;
         operation.course = match operation.course.clone() {
-            Course::Running if operation.stage == operation.stages.len() && left.is_empty() => Course::Done,
-            Course::Running if operation.stage == operation.stages.len() && operation.each => {
-                Course::Unfinished { why: "not every server could be moved".into(), left: left.to_vec() }
+            OperationStatus::Running if operation.stage == operation.stages.len() && left.is_empty() => {
+                OperationStatus::Done
             }
-            Course::Undoing { why } if left.is_empty() => Course::Undone { why },
-            Course::Undoing { why } => Course::Unfinished { why, left: left.to_vec() },
+            OperationStatus::Running if operation.stage == operation.stages.len() && operation.each => {
+                OperationStatus::Unfinished {
+                    why: "not every server could be moved".into(),
+                    left: left.to_vec(),
+                }
+            }
+            OperationStatus::Undoing { why } if left.is_empty() => OperationStatus::Undone { why },
+            OperationStatus::Undoing { why } => OperationStatus::Unfinished { why, left: left.to_vec() },
             _ => return Err(Refusal::Invalid(format!("operation {id} still has unfinished jobs"))),
         };
         operation.ended_ms = Some(now_ms);
         let operation = operation.clone();
         if !was_undone {
-            self.record_edges(&operation, left);
+            self.record_new_sources(&operation, left);
         }
-        self.adopt_command(&operation);
+        self.adopt_operation_result(&operation);
         let text = self.end_text(&operation);
         self.audit(context, EventKind::OperationEnded, Some(&operation.cluster), None, None, text);
-        Ok(Done { id: Some(id), ..Done::default() })
+        Ok(Applied { id: Some(id), ..Applied::default() })
     }
 
     fn end_text(&self, operation: &Operation) -> String {
         let (id, description) = (operation.id, &operation.wish);
         match &operation.course {
-            Course::Unfinished { why, left } => {
+            OperationStatus::Unfinished { why, left } => {
                 let members = self.clusters.get(&operation.cluster).map(|cluster| &cluster.members);
                 let name = |server: &ServerId| {
                     let member = members.and_then(|members| members.get(server));
@@ -206,21 +211,23 @@ impl State {
                     ),
                 }
             }
-            Course::Undone { why } => format!("operation {id} ({description}) was rolled back: {why}"),
+            OperationStatus::Undone { why } => {
+                format!("operation {id} ({description}) was rolled back: {why}")
+            }
             _ => format!("operation {id} finished: {description}"),
         }
     }
 
     /// Records the new source of each server that the operation moved.
-    fn record_edges(&mut self, operation: &Operation, left: &[(ServerId, String)]) {
+    fn record_new_sources(&mut self, operation: &Operation, left: &[(ServerId, String)]) {
         let Some(cluster) = self.clusters.get_mut(&operation.cluster) else { return };
         let mut changed = false;
         let moved = |job: &&Job| left.iter().all(|(server, _)| *server != job.server);
         for Job { server, deed } in operation.stages.iter().flatten().filter(moved) {
             let (channel, source) = match deed {
-                Deed::Follow { channel, to, .. } => (channel, Some(to.clone())),
-                Deed::Leave { channel, .. } => (channel, None),
-                Deed::Tend { .. } => continue,
+                JobKind::Follow { channel, to, .. } => (channel, Some(to.clone())),
+                JobKind::Leave { channel, .. } => (channel, None),
+                JobKind::Tend { .. } => continue,
             };
             let Some(member) = cluster.members.get_mut(server) else { continue };
             let channels = if source.is_some() { member.channels.max(1) } else { 0 };
@@ -241,14 +248,15 @@ impl State {
         let old_primary = self.recoveries.get(&by).map(|recovery| recovery.old_primary.server.clone());
         for operation in self.operations.values_mut().filter(|o| &o.cluster == cluster && !o.course.ended()) {
             let (id, description) = (operation.id, operation.wish.clone());
-            if operation.course == Course::Running {
-                operation.course = Course::Undoing { why: format!("interrupted by recovery {by}") };
+            if operation.course == OperationStatus::Running {
+                operation.course = OperationStatus::Undoing { why: format!("interrupted by recovery {by}") };
             }
             texts.push(format!(
                 "operation {id} ({description}) was interrupted and will be rolled back after the recovery"
             ));
             let jobs = operation.stages.iter().flatten();
-            let of_primary = jobs.filter(|job| old_primary.as_ref().is_some_and(|old| job.touches(old)));
+            let of_primary =
+                jobs.filter(|job| old_primary.as_ref().is_some_and(|old| job.involves_source(old)));
             revoked.extend(of_primary.map(|job| job.server.clone()));
         }
         for text in texts {
@@ -269,30 +277,34 @@ impl State {
     /// Adjusts `durability` for the cluster's active operations (P6). A server that is being pointed at the
     /// primary is recorded as a semi-sync replica before it can acknowledge. If an operation lowers the
     /// number of acknowledgements, the lower number is recorded first.
-    pub(super) fn with_operations(&self, cluster: &ClusterId, durability: Durability) -> Durability {
+    pub(super) fn durability_during_operations(
+        &self,
+        cluster: &ClusterId,
+        durability: Durability,
+    ) -> Durability {
         let Some(primary) = self.clusters.get(cluster).and_then(|c| c.primary.as_ref()) else {
             return durability;
         };
-        let jobs = || self.open_operations(cluster).flat_map(|operation| operation.stages.iter().flatten());
+        let jobs = || self.active_operations(cluster).flat_map(|operation| operation.stages.iter().flatten());
         let acknowledges = |job: &Job| {
-            let on = |chore: &Chore| matches!(chore, Chore::Acknowledge { on: true, .. });
-            let Deed::Tend { chore, back } = &job.deed else { return false };
-            self.feature_level >= MENDING_LEVEL && (on(chore) || back.as_ref().is_some_and(on))
+            let on = |chore: &ServerCommand| matches!(chore, ServerCommand::Acknowledge { on: true, .. });
+            let JobKind::Tend { chore, back } = &job.deed else { return false };
+            self.feature_level >= REPAIR_LEVEL && (on(chore) || back.as_ref().is_some_and(on))
         };
-        let new_ackers = jobs().filter(|job| job.touches(primary) || acknowledges(job));
+        let new_ackers = jobs().filter(|job| job.involves_source(primary) || acknowledges(job));
         let new_ackers = new_ackers.map(|job| job.server.clone());
-        let required_acks = |chore: &Chore| match chore {
-            Chore::WaitForAcks { acks } => Some(*acks),
+        let required_acks = |chore: &ServerCommand| match chore {
+            ServerCommand::WaitForAcks { acks } => Some(*acks),
             _ => None,
         };
         // A rollback can restore the previous value at any time, so both values count.
         let fewest = jobs().filter_map(|job| match &job.deed {
-            Deed::Tend { chore, back } => {
+            JobKind::Tend { chore, back } => {
                 required_acks(chore).into_iter().chain(back.as_ref().and_then(required_acks)).min()
             }
             _ => None,
         });
-        match (durability.with(new_ackers), fewest.min()) {
+        match (durability.with_ackers(new_ackers), fewest.min()) {
             (Durability::SemiSync { .. }, Some(0)) => {
                 Durability::Unprotected { why: "semi-sync is being switched on or off".into() }
             }
@@ -303,7 +315,7 @@ impl State {
         }
     }
 
-    fn open_operation(&mut self, context: &Context<'_>, id: u64) -> Result<&mut Operation, Refusal> {
+    fn active_operation_mut(&mut self, context: &Context<'_>, id: u64) -> Result<&mut Operation, Refusal> {
         let owner = (context.command.node, context.command.term);
         match self.operations.get_mut(&id) {
             None => Err(unknown("operation", &id.to_string())),
@@ -335,7 +347,7 @@ impl State {
     }
 }
 
-fn keep(operation: &mut Operation, steps: &[StepRecord]) {
+fn append_steps(operation: &mut Operation, steps: &[StepRecord]) {
     let room = STEPS_KEPT.saturating_sub(operation.steps.len());
     operation.steps.extend(steps.iter().take(room).cloned());
 }
@@ -368,7 +380,8 @@ mod tests {
 
     /// Returns the command that moves `server` below `to`, which replicates through `through`.
     fn start(server: u32, to: u32, through: &[u32]) -> Change {
-        let deed = Deed::Follow { channel: String::new(), from: Some(samples::id(1)), to: samples::id(to) };
+        let deed =
+            JobKind::Follow { channel: String::new(), from: Some(samples::id(1)), to: samples::id(to) };
         Change::StartOperation(Box::new(StartOperation {
             cluster: ClusterId("c".into()),
             epoch: 1,
@@ -522,8 +535,10 @@ mod tests {
             let before = Durability::SemiSync { acks: 2, ackers: ackers.clone() };
             state.clusters.get_mut(&id).unwrap().durability = before;
             state.operations.clear();
-            let deed =
-                Deed::Tend { chore: Chore::WaitForAcks { acks }, back: Some(Chore::WaitForAcks { acks: 2 }) };
+            let deed = JobKind::Tend {
+                chore: ServerCommand::WaitForAcks { acks },
+                back: Some(ServerCommand::WaitForAcks { acks: 2 }),
+            };
             let Change::StartOperation(mut start) = start(3, 2, &[]) else {
                 panic!("expected StartOperation")
             };

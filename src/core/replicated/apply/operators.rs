@@ -1,7 +1,7 @@
 //! Applies operators' settings: acknowledgements, recovery switches, downtime, maintenance, promotion rules
 //! and policy.
 
-use super::{Context, Done, members::unknown};
+use super::{Applied, Context, members::unknown};
 use crate::{
     core::{
         refusal::{Refusal, format_seconds},
@@ -11,7 +11,7 @@ use crate::{
             recovery::Acknowledgement,
             state::{Rule, State},
         },
-        structure::{Pause, Switch},
+        structure::{Suspension, Switch},
     },
     model::{
         policy::{Policy, PromotionRule},
@@ -34,7 +34,7 @@ impl State {
         context: &mut Context<'_>,
         scope: &AckScope,
         comment: &str,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         if comment.trim().is_empty() {
             return Err(Refusal::Invalid("an acknowledgement needs a comment".into()));
         }
@@ -86,7 +86,7 @@ impl State {
         if matches!(scope, AckScope::All) {
             self.starts.clear();
         }
-        Ok(Done { id: None, acknowledged: acknowledged.into_iter().map(|(id, _)| id).collect() })
+        Ok(Applied { id: None, acknowledged: acknowledged.into_iter().map(|(id, _)| id).collect() })
     }
 
     pub(super) fn set_recoveries(
@@ -95,7 +95,7 @@ impl State {
         id: Option<&ClusterId>,
         mode: RecoveryMode,
         why: &str,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         let (enabled, observe) = (mode == RecoveryMode::Enabled, mode == RecoveryMode::Observe);
         if !enabled && why.trim().is_empty() {
             return Err(Refusal::Invalid("a reason is required to turn automatic recoveries off".into()));
@@ -125,7 +125,7 @@ impl State {
         let reason = if why.trim().is_empty() { String::new() } else { format!(": {why}") };
         let text = format!("automatic recoveries {change} for {scope}{reason}");
         self.audit(context, EventKind::Switched, id, None, None, text);
-        Ok(Done::default())
+        Ok(Applied::default())
     }
 
     pub(super) fn set_downtime(
@@ -134,12 +134,12 @@ impl State {
         server: &ServerId,
         for_ms: Option<u64>,
         why: &str,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         let cluster = self.cluster_of(server).ok_or_else(|| unknown("server", &server.0))?;
         let (id, address) = (cluster.id.clone(), cluster.members[server].address.to_string());
         let text = match for_ms {
             Some(for_ms) => {
-                let pause = self.pause(context, for_ms, why)?;
+                let pause = self.new_suspension(context, for_ms, why)?;
                 self.downtimes.insert(server.clone(), pause);
                 format!("{address} is in downtime for {}: {why}", format_seconds(for_ms / 1_000))
             }
@@ -149,7 +149,7 @@ impl State {
             }
         };
         self.audit(context, EventKind::Maintenance, Some(&id), Some(address), None, text);
-        Ok(Done::default())
+        Ok(Applied::default())
     }
 
     pub(super) fn set_maintenance(
@@ -158,13 +158,13 @@ impl State {
         id: &ClusterId,
         for_ms: Option<u64>,
         why: &str,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         if !self.clusters.contains_key(id) {
             return Err(unknown("cluster", &id.0));
         }
         let text = match for_ms {
             Some(for_ms) => {
-                let pause = self.pause(context, for_ms, why)?;
+                let pause = self.new_suspension(context, for_ms, why)?;
                 self.maintenance.insert(id.clone(), pause);
                 format!("the cluster is in maintenance for {}: {why}", format_seconds(for_ms / 1_000))
             }
@@ -174,14 +174,19 @@ impl State {
             }
         };
         self.audit(context, EventKind::Maintenance, Some(id), None, None, text);
-        Ok(Done::default())
+        Ok(Applied::default())
     }
 
-    pub(super) fn pause(&self, context: &Context<'_>, for_ms: u64, why: &str) -> Result<Pause, Refusal> {
+    pub(super) fn new_suspension(
+        &self,
+        context: &Context<'_>,
+        for_ms: u64,
+        why: &str,
+    ) -> Result<Suspension, Refusal> {
         if for_ms == 0 || why.trim().is_empty() {
             return Err(Refusal::Invalid("a duration greater than zero and a reason are required".into()));
         }
-        Ok(Pause {
+        Ok(Suspension {
             by: context.command.by.clone(),
             why: why.to_owned(),
             until_ms: self.log_time_ms.saturating_add(for_ms),
@@ -194,7 +199,7 @@ impl State {
         server: &ServerId,
         rule: PromotionRule,
         for_ms: Option<u64>,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         let cluster = self.cluster_of(server).ok_or_else(|| unknown("server", &server.0))?;
         let (id, address) = (cluster.id.clone(), cluster.members[server].address.to_string());
         match rule {
@@ -208,7 +213,7 @@ impl State {
         }
         let text = format!("the promotion rule of {address} was set to {rule}");
         self.audit(context, EventKind::Policy, Some(&id), Some(address), None, text);
-        Ok(Done::default())
+        Ok(Applied::default())
     }
 
     pub(super) fn set_policy(
@@ -216,7 +221,7 @@ impl State {
         context: &mut Context<'_>,
         version: u64,
         policy: &Policy,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         if version != self.policy_version {
             return Err(Refusal::Outdated {
                 what: "policy version".into(),
@@ -240,6 +245,6 @@ impl State {
             _ => format!("policy version {}: {changes}", self.policy_version),
         };
         self.audit(context, EventKind::Policy, None, None, None, text);
-        Ok(Done::default())
+        Ok(Applied::default())
     }
 }

@@ -6,24 +6,24 @@ mod selection;
 
 use std::collections::BTreeMap;
 
-use super::{Context, Done, members::unknown};
+use super::{Applied, Context, members::unknown};
 use crate::{
     core::{
         refusal::Refusal,
         replicated::{
             audit::{AuditEntry, EventKind},
-            command::Told,
+            command::DeliveryStatus,
             state::{DESIRED_STATE_LEVEL, State},
         },
     },
     model::{
         server::ClusterId,
-        sinks::{EventId, Sink, Untold},
+        sinks::{DeliveryFailure, EventId, Sink},
     },
 };
 
 /// The maximum number of characters that are kept of a sink's error message.
-const WHY_MAX: usize = 400;
+const ERROR_CHARS_MAX: usize = 400;
 
 impl AuditEntry {
     /// Returns the id by which sinks know the event.
@@ -34,21 +34,21 @@ impl AuditEntry {
 
 impl State {
     /// Returns whether a sink subscribes to an event.
-    pub fn concerns(&self, sink: &Sink, entry: &AuditEntry) -> bool {
+    pub fn sink_selects(&self, sink: &Sink, entry: &AuditEntry) -> bool {
         sink.events.contains(&entry.kind.name())
-            && self.of_its_clusters(sink, entry.cluster.as_ref())
+            && self.sink_covers_cluster(sink, entry.cluster.as_ref())
             && self.matches_change(entry, &sink.kinds, sink.outcome)
             && (sink.hooks().is_empty() || sink.hooks().iter().any(|hook| self.runs_hook(hook, entry)))
     }
 
     /// Returns whether a sink subscribes to a cluster. `None` stands for events of the whole group.
-    pub fn of_its_clusters(&self, sink: &Sink, cluster: Option<&ClusterId>) -> bool {
-        self.is_among(&sink.clusters, cluster)
+    pub fn sink_covers_cluster(&self, sink: &Sink, cluster: Option<&ClusterId>) -> bool {
+        self.names_match_cluster(&sink.clusters, cluster)
     }
 
     /// Returns whether `names` contains the cluster's alias or id. An empty list matches every cluster and
     /// the whole group.
-    pub fn is_among(&self, names: &[String], cluster: Option<&ClusterId>) -> bool {
+    pub fn names_match_cluster(&self, names: &[String], cluster: Option<&ClusterId>) -> bool {
         let Some(id) = cluster else { return names.is_empty() };
         let alias = self.clusters.get(id).and_then(|cluster| cluster.alias.as_ref());
         names.is_empty() || names.iter().any(|name| *name == id.0 || Some(name) == alias)
@@ -57,12 +57,12 @@ impl State {
     /// Returns the first event after `after` that the sink subscribes to.
     pub fn next_event(&self, sink: &Sink, after: EventId) -> Option<&AuditEntry> {
         let from = self.audit.partition_point(|entry| entry.id() <= after);
-        self.audit.range(from..).find(|entry| self.concerns(sink, entry))
+        self.audit.range(from..).find(|entry| self.sink_selects(sink, entry))
     }
 
     /// Updates the cursors after a policy change. A new sink starts at the current event. So does a sink
     /// whose selection changed, unless an event of its old selection is still pending.
-    pub(super) fn keep_cursors(&mut self, context: &Context<'_>, before: &BTreeMap<String, Sink>) {
+    pub(super) fn update_cursors(&mut self, context: &Context<'_>, before: &BTreeMap<String, Sink>) {
         let now = EventId::after(context.index);
         let sinks = self.policy.sinks.clone();
         self.cursors.retain(|name, _| sinks.contains_key(name));
@@ -87,52 +87,52 @@ impl State {
     }
 
     /// Records that the delivery of an event succeeded, is failing or was abandoned.
-    pub(super) fn record_told(
+    pub(super) fn record_delivery_status(
         &mut self,
         context: &mut Context<'_>,
         sink: &str,
         event: EventId,
         id: Option<&ClusterId>,
-        status: &Told,
-    ) -> Result<Done, Refusal> {
+        status: &DeliveryStatus,
+    ) -> Result<Applied, Refusal> {
         if self.feature_level >= DESIRED_STATE_LEVEL {
             let definition = self.policy.sinks.get(sink).cloned().ok_or_else(|| unknown("sink", sink))?;
             self.record_delivery(context, (sink, &definition), event, id, status);
-            return Ok(Done::default());
+            return Ok(Applied::default());
         }
         let cursor = self.cursors.get_mut(sink).ok_or_else(|| unknown("sink", sink))?;
         if event <= *cursor {
-            return Ok(Done::default());
+            return Ok(Applied::default());
         }
-        if !matches!(status, Told::Failing { .. }) {
+        if !matches!(status, DeliveryStatus::Failing { .. }) {
             *cursor = event;
         }
         let mut cluster = id.and_then(|id| self.clusters.get_mut(id));
         let before = cluster.as_mut().and_then(|cluster| cluster.untold.remove(sink));
         let text = match status {
-            Told::Taken => return Ok(Done::default()),
-            Told::Failing { why } => {
-                let why: String = why.chars().take(WHY_MAX).collect();
+            DeliveryStatus::Taken => return Ok(Applied::default()),
+            DeliveryStatus::Failing { why } => {
+                let why: String = why.chars().take(ERROR_CHARS_MAX).collect();
                 let text =
                     format!("delivery of event {event} to sink `{sink}` failed and will be retried: {why}");
                 if let Some(cluster) = cluster {
-                    cluster.untold.insert(sink.to_owned(), Untold { event, why });
+                    cluster.untold.insert(sink.to_owned(), DeliveryFailure { event, why });
                 }
                 text
             }
-            Told::GivenUp { why } => {
-                let why: String = why.chars().take(WHY_MAX).collect();
+            DeliveryStatus::GivenUp { why } => {
+                let why: String = why.chars().take(ERROR_CHARS_MAX).collect();
                 format!("gave up delivering event {event} to sink `{sink}`: {why}")
             }
         };
-        let is_repeated = before.is_some() && matches!(status, Told::Failing { .. });
+        let is_repeated = before.is_some() && matches!(status, DeliveryStatus::Failing { .. });
         // Otherwise a failing sink for alerts would raise a new alert for each alert that it fails to
         // deliver.
         let is_alert = self.audit.iter().rev().any(|e| e.id() == event && e.kind == EventKind::Alert);
         if !is_repeated && !is_alert {
             self.audit(context, EventKind::Alert, id, None, None, text);
         }
-        Ok(Done::default())
+        Ok(Applied::default())
     }
 }
 
@@ -140,7 +140,7 @@ impl State {
 mod tests {
     use crate::{
         core::{
-            replicated::{Change, Command, EventKind, State, command::Told},
+            replicated::{Change, Command, EventKind, State, command::DeliveryStatus},
             samples,
         },
         model::{
@@ -189,7 +189,7 @@ mod tests {
             self.0.next_event(sink, self.0.cursors["pager"]).map(|entry| entry.index)
         }
 
-        fn tell(&mut self, index: u64, status: Told) {
+        fn record_status(&mut self, index: u64, status: DeliveryStatus) {
             let (sink, event) = ("pager".to_owned(), EventId { index, part: 0 });
             let cluster = self.0.clusters.keys().next().cloned();
             self.commit(Change::RecordTold { sink, event, cluster, told: status });
@@ -209,13 +209,13 @@ mod tests {
         log.note(EventKind::Verdict);
         let (first, second) = (log.note(EventKind::Published), log.note(EventKind::Published));
         assert_eq!(log.next(), Some(first));
-        log.tell(first, Told::Taken);
-        log.tell(first, Told::Taken);
+        log.record_status(first, DeliveryStatus::Taken);
+        log.record_status(first, DeliveryStatus::Taken);
         assert_eq!(log.next(), Some(second));
         // A wider selection does not deliver old verdicts, but the pending event is kept.
         log.set(&["published", "verdict"]);
         assert_eq!(log.next(), Some(second));
-        log.tell(second, Told::Taken);
+        log.record_status(second, DeliveryStatus::Taken);
         log.note(EventKind::Witness);
         log.set(&["witness"]);
         assert_eq!(log.next(), None);
@@ -228,15 +228,15 @@ mod tests {
         let event = log.note(EventKind::Published);
         let failures = |log: &Log| log.0.clusters.values().next().unwrap().untold.len();
         for _ in 0..2 {
-            log.tell(event, Told::Failing { why: "exit status 1".into() });
+            log.record_status(event, DeliveryStatus::Failing { why: "exit status 1".into() });
             assert_eq!((failures(&log), log.next(), log.alerts()), (1, Some(event), 1));
         }
-        log.tell(event, Told::GivenUp { why: "exit status 1".into() });
+        log.record_status(event, DeliveryStatus::GivenUp { why: "exit status 1".into() });
         assert_eq!((failures(&log), log.alerts()), (0, 2));
         // A failed delivery of an alert must not raise another alert.
         while let Some(alert) = log.next() {
-            log.tell(alert, Told::Failing { why: "exit status 1".into() });
-            log.tell(alert, Told::GivenUp { why: "exit status 1".into() });
+            log.record_status(alert, DeliveryStatus::Failing { why: "exit status 1".into() });
+            log.record_status(alert, DeliveryStatus::GivenUp { why: "exit status 1".into() });
         }
         assert_eq!((failures(&log), log.alerts()), (0, 2));
     }

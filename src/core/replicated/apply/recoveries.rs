@@ -1,7 +1,7 @@
 //! Applies the commands of a recovery: its start checks, its decision, the new primary, its end and the
 //! cooldown.
 
-use super::{Context, Done, members::unknown};
+use super::{Applied, Context, members::unknown};
 use crate::{
     core::{
         agreement::{self, DatedVerdict},
@@ -10,12 +10,12 @@ use crate::{
         replicated::{
             audit::EventKind,
             command::StartRecovery,
-            recovery::{Decision, Ending, Kind, PassedOver, Phase, Recovery, StepRecord, Waiver},
-            state::{Block, DESIRED_STATE_LEVEL, State},
+            recovery::{Decision, Ending, PassedOver, Phase, Recovery, RecoveryKind, StepRecord, Waiver},
+            state::{Cooldown, DESIRED_STATE_LEVEL, State},
         },
         structure::{
             Cluster, Durability, MemberState,
-            rejoin_tasks::{Cause, OrderStage, StandingOrder},
+            rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
         },
     },
     model::server::ServerId,
@@ -30,16 +30,16 @@ impl State {
         &mut self,
         context: &mut Context<'_>,
         verdict: &Verdict,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         if !self.clusters.contains_key(&verdict.cluster) {
             return Err(unknown("cluster", &verdict.cluster.0));
         }
-        self.note_verdict(context, verdict);
-        Ok(Done::default())
+        self.store_verdict(context, verdict);
+        Ok(Applied::default())
     }
 
     /// Stores a verdict if it is the node's newest, and records an event if its finding changed.
-    fn note_verdict(&mut self, context: &mut Context<'_>, verdict: &Verdict) {
+    fn store_verdict(&mut self, context: &mut Context<'_>, verdict: &Verdict) {
         let of_cluster = self.verdicts.entry(verdict.cluster.clone()).or_default();
         let old = of_cluster.get(&verdict.node);
         let newer = old.is_none_or(|o| o.incarnation != verdict.incarnation || o.sequence < verdict.sequence);
@@ -74,23 +74,23 @@ impl State {
         &mut self,
         context: &mut Context<'_>,
         start: &StartRecovery,
-    ) -> Result<Done, Refusal> {
-        let cluster = self.cluster_checked(&start.cluster, start.generation)?;
+    ) -> Result<Applied, Refusal> {
+        let cluster = self.cluster_at_generation(&start.cluster, start.generation)?;
         self.check_subject(cluster, start)?;
-        self.check_slot(cluster, start)?;
-        self.check_not_paused(cluster, start)?;
+        self.check_recovery_lock(cluster, start)?;
+        self.check_not_suspended(cluster, start)?;
         let mut code = start.code;
-        if start.kind != Kind::Switchover && !start.waived.contains(&Waiver::Verdict) {
+        if start.kind != RecoveryKind::Switchover && !start.waived.contains(&Waiver::Verdict) {
             code = Some(self.check_evidence(start)?);
         }
         self.check_rate(cluster, start)?;
         let member = cluster.primary_member().ok_or_else(|| unknown("server", &start.subject.0))?;
         let old_primary = member.target();
         for dated in &start.evidence {
-            self.note_verdict(context, &dated.verdict);
+            self.store_verdict(context, &dated.verdict);
         }
         let id = context.index;
-        let by_operator = start.kind != Kind::Failover;
+        let by_operator = start.kind != RecoveryKind::Failover;
         let recovery = Recovery {
             id,
             cluster: start.cluster.clone(),
@@ -136,12 +136,12 @@ impl State {
         }
         self.recoveries.insert(id, recovery);
         self.cluster_mut(&start.cluster)?.slot = Some(id);
-        if start.kind == Kind::Failover {
+        if start.kind == RecoveryKind::Failover {
             let now = self.log_time_ms;
             self.starts.push_back(now);
         }
         self.audit(context, EventKind::RecoveryStarted, Some(&start.cluster), Some(server), Some(id), text);
-        Ok(Done { id: Some(id), ..Done::default() })
+        Ok(Applied { id: Some(id), ..Applied::default() })
     }
 
     fn check_subject(&self, cluster: &Cluster, start: &StartRecovery) -> Result<(), Refusal> {
@@ -155,7 +155,7 @@ impl State {
         if cluster.primary.as_ref() != Some(&start.subject) {
             return Err(unknown("primary", &start.subject.0));
         }
-        if start.kind == Kind::Failover && !start.waived.is_empty() {
+        if start.kind == RecoveryKind::Failover && !start.waived.is_empty() {
             return Err(Refusal::Invalid("an automatic failover cannot waive safety checks".into()));
         }
         if start.class != Class::Primary {
@@ -168,24 +168,24 @@ impl State {
         }
     }
 
-    fn check_slot(&self, cluster: &Cluster, start: &StartRecovery) -> Result<(), Refusal> {
-        self.slot_refusal(cluster, start.kind)
+    fn check_recovery_lock(&self, cluster: &Cluster, start: &StartRecovery) -> Result<(), Refusal> {
+        self.recovery_lock_refusal(cluster, start.kind)
             .or_else(|| self.start_lock_refusal(cluster, start.kind))
             .map_or(Ok(()), Err)
     }
 
-    fn check_not_paused(&self, cluster: &Cluster, start: &StartRecovery) -> Result<(), Refusal> {
-        if start.kind == Kind::Switchover || start.waived.contains(&Waiver::Disabled) {
+    fn check_not_suspended(&self, cluster: &Cluster, start: &StartRecovery) -> Result<(), Refusal> {
+        if start.kind == RecoveryKind::Switchover || start.waived.contains(&Waiver::Disabled) {
             return Ok(());
         }
-        self.automatic_pause(cluster).map_or(Ok(()), Err)
+        self.suspension_refusal(cluster).map_or(Ok(()), Err)
     }
 
     fn check_evidence(&self, start: &StartRecovery) -> Result<Code, Refusal> {
-        let question = self.question(&start.cluster, start.epoch, &start.subject);
+        let question = self.vote_context(&start.cluster, start.epoch, &start.subject);
         let agreed = agreement::agree(&question, &start.evidence)?;
         let stalled_for_ms = self.policy_of(&start.cluster).failover_stalled_commits_ms;
-        if start.kind == Kind::Failover
+        if start.kind == RecoveryKind::Failover
             && !agreement::is_failover_due(&agreed, self.voters.len(), &start.evidence, stalled_for_ms)
         {
             let why =
@@ -210,11 +210,11 @@ impl State {
         context: &mut Context<'_>,
         id: u64,
         evidence: &[DatedVerdict],
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         let owner = (context.command.node, context.command.term);
         let recovery = self.running_mut(id)?;
         if recovery.owner.1 > owner.1 {
-            return Err(wrong(recovery, "owned by a leader of this term or an older one"));
+            return Err(wrong_phase(recovery, "owned by a leader of this term or an older one"));
         }
         let recovery = recovery.clone();
         self.check_takeover(&recovery, evidence)?;
@@ -228,7 +228,7 @@ impl State {
         let cluster = recovery.cluster.clone();
         let text = format!("node {} took over recovery {id} in phase {}", owner.0, recovery.phase);
         self.audit(context, EventKind::TakenOver, Some(&cluster), None, Some(id), text);
-        Ok(Done { id: Some(id), ..Done::default() })
+        Ok(Applied { id: Some(id), ..Applied::default() })
     }
 
     pub(super) fn decide_promotion(
@@ -236,15 +236,15 @@ impl State {
         context: &mut Context<'_>,
         id: u64,
         decision: &Decision,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         let recovery = self.owned_mut(context, id)?;
         if recovery.phase != Phase::Started || recovery.undo.is_some() {
-            return Err(wrong(recovery, "started and not aborted"));
+            return Err(wrong_phase(recovery, "started and not aborted"));
         }
         let (cluster, old_primary) = (recovery.cluster.clone(), recovery.old_primary.server.clone());
         self.check_decision(&cluster, &old_primary, decision)?;
-        self.take_decision(context, id, decision)?;
-        Ok(Done { id: Some(id), ..Done::default() })
+        self.record_decision(context, id, decision)?;
+        Ok(Applied { id: Some(id), ..Applied::default() })
     }
 
     /// Replaces the decision before the point of no return, provided that this loses no further data. A
@@ -256,12 +256,15 @@ impl State {
         id: u64,
         why: &str,
         decision: &Decision,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         let recovery = self.owned_mut(context, id)?;
-        if recovery.phase != Phase::Decided || recovery.undo.is_some() || recovery.kind == Kind::Switchover {
-            return Err(wrong(recovery, "a failover that is decided and not aborted"));
+        if recovery.phase != Phase::Decided
+            || recovery.undo.is_some()
+            || recovery.kind == RecoveryKind::Switchover
+        {
+            return Err(wrong_phase(recovery, "a failover that is decided and not aborted"));
         }
-        let Some(before) = recovery.decision.clone() else { return Err(wrong(recovery, "decided")) };
+        let Some(before) = recovery.decision.clone() else { return Err(wrong_phase(recovery, "decided")) };
         let was_passed_over = |server: &ServerId| recovery.passed_over.iter().any(|p| &p.server == server);
         let chosen = &decision.candidate.server;
         let donor_failed = decision.abandons_catch_up_of(&before);
@@ -273,10 +276,12 @@ impl State {
         }
         let semi_sync = recovery.semi_sync.is_some();
         match donor_failed {
-            false => decision.keeps(&before, semi_sync),
+            false => decision.check_no_further_loss(&before, semi_sync),
             // What only the donor held may be lost now. The loss rules of the decision have accepted that.
-            true if semi_sync => decision
-                .keeps(&Decision { must_hold: before.held_without_catch_up(), ..before.clone() }, true),
+            true if semi_sync => decision.check_no_further_loss(
+                &Decision { must_hold: before.held_without_catch_up(), ..before.clone() },
+                true,
+            ),
             true => Ok(()),
         }
         .map_err(Refusal::Invalid)?;
@@ -291,11 +296,11 @@ impl State {
             format!("candidate {address} was passed over: {why}")
         };
         self.audit(context, EventKind::Decided, Some(&cluster), Some(address), Some(id), text);
-        self.take_decision(context, id, decision)?;
-        Ok(Done { id: Some(id), ..Done::default() })
+        self.record_decision(context, id, decision)?;
+        Ok(Applied { id: Some(id), ..Applied::default() })
     }
 
-    fn take_decision(
+    fn record_decision(
         &mut self,
         context: &mut Context<'_>,
         id: u64,
@@ -311,7 +316,7 @@ impl State {
         {
             // A replica on which a switchover enables semi-sync acknowledges the old primary's commits after a rollback.
             let ackers = decision.ackers.iter().map(|acker| acker.target.server.clone());
-            cluster.durability = cluster.durability.clone().with(ackers);
+            cluster.durability = cluster.durability.clone().with_ackers(ackers);
         }
         // The candidate's rejoin task is cancelled in the same command, so that no node fences it afterwards.
         self.orders.retain(|_, order| order.target.server != decision.candidate.server);
@@ -330,28 +335,28 @@ impl State {
         Ok(())
     }
 
-    pub(super) fn record_intent(&mut self, context: &mut Context<'_>, id: u64) -> Result<Done, Refusal> {
+    pub(super) fn record_intent(&mut self, context: &mut Context<'_>, id: u64) -> Result<Applied, Refusal> {
         let recovery = self.owned_mut(context, id)?;
         if !matches!(recovery.phase, Phase::Decided | Phase::Intent) || recovery.undo.is_some() {
-            return Err(wrong(recovery, "decided and not aborted"));
+            return Err(wrong_phase(recovery, "decided and not aborted"));
         }
         recovery.phase = Phase::Intent;
         let cluster = recovery.cluster.clone();
         let server = recovery.decision.as_ref().map(|d| d.candidate.address.to_string());
         let text = "point of no return: the candidate may be made writable".to_owned();
         self.audit(context, EventKind::Intent, Some(&cluster), server, Some(id), text);
-        Ok(Done { id: Some(id), ..Done::default() })
+        Ok(Applied { id: Some(id), ..Applied::default() })
     }
 
     /// Records the new primary and starts a new epoch. After a failover it also creates the rejoin task that
     /// fences the old primary when it returns.
-    pub(super) fn publish(&mut self, context: &mut Context<'_>, id: u64) -> Result<Done, Refusal> {
+    pub(super) fn publish(&mut self, context: &mut Context<'_>, id: u64) -> Result<Applied, Refusal> {
         let recovery = self.owned_mut(context, id)?;
         if recovery.phase != Phase::Intent {
-            return Err(wrong(recovery, "past its point of no return"));
+            return Err(wrong_phase(recovery, "past its point of no return"));
         }
         let Some(decision) = recovery.decision.clone() else {
-            return Err(wrong(recovery, "decided"));
+            return Err(wrong_phase(recovery, "decided"));
         };
         recovery.phase = Phase::Published;
         let (cluster_id, old, kind) = (recovery.cluster.clone(), recovery.old_primary.clone(), recovery.kind);
@@ -359,7 +364,7 @@ impl State {
         let durability = durability_of(recovery, &decision);
         let loss = recovery.loss_summary().unwrap_or_default();
         let new = decision.candidate.clone();
-        self.compare_anew(&cluster_id);
+        self.restart_rejoins(&cluster_id);
         let cluster = self.cluster_mut(&cluster_id)?;
         cluster.primary = Some(new.server.clone());
         cluster.epoch += 1;
@@ -372,21 +377,21 @@ impl State {
             member.state = MemberState::Normal;
         }
         if let Some(member) = cluster.members.get_mut(&old.server)
-            && kind != Kind::Switchover
+            && kind != RecoveryKind::Switchover
         {
             member.state = MemberState::Replaced;
         }
-        if kind != Kind::Switchover {
-            let order = StandingOrder {
+        if kind != RecoveryKind::Switchover {
+            let order = RejoinTask {
                 id: context.index,
                 cluster: cluster_id.clone(),
                 target: old,
                 epoch,
                 recovery: id,
                 semi_sync,
-                stage: OrderStage::Waiting,
+                stage: RejoinTaskStage::Waiting,
                 since_ms: self.log_time_ms,
-                cause: Cause::Replaced,
+                cause: RejoinCause::Replaced,
             };
             self.orders.insert(context.index, order);
         }
@@ -397,17 +402,17 @@ impl State {
         if let Some(durability) = durability {
             self.set_durability(context, &cluster_id, &durability)?;
         }
-        Ok(Done { id: Some(id), ..Done::default() })
+        Ok(Applied { id: Some(id), ..Applied::default() })
     }
 
-    pub(super) fn record_steps(&mut self, id: u64, steps: &[StepRecord]) -> Result<Done, Refusal> {
+    pub(super) fn record_steps(&mut self, id: u64, steps: &[StepRecord]) -> Result<Applied, Refusal> {
         let Some(recovery) = self.recoveries.get_mut(&id) else {
             return Err(unknown("recovery", &id.to_string()));
         };
         recovery.side_effects = true;
         let room = STEPS_KEPT.saturating_sub(recovery.steps.len());
         recovery.steps.extend(steps.iter().take(room).cloned());
-        Ok(Done { id: Some(id), ..Done::default() })
+        Ok(Applied { id: Some(id), ..Applied::default() })
     }
 
     pub(super) fn finish_recovery(
@@ -418,15 +423,15 @@ impl State {
         reason: &str,
         left_behind: &[(ServerId, String)],
         repointed: &[ServerId],
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         let now = self.log_time_ms;
         let recovery = self.owned_mut(context, id)?;
         let past = matches!(recovery.phase, Phase::Intent | Phase::Published);
         if ending == Ending::Succeeded && recovery.phase != Phase::Published {
-            return Err(wrong(recovery, "published"));
+            return Err(wrong_phase(recovery, "published"));
         }
         if ending == Ending::Cancelled && past {
-            return Err(wrong(recovery, "before its point of no return"));
+            return Err(wrong_phase(recovery, "before its point of no return"));
         }
         recovery.phase = Phase::Ended;
         recovery.ending = Some(ending);
@@ -435,10 +440,10 @@ impl State {
         recovery.ended_wall_ms = Some(context.command.wall_ms);
         recovery.left_behind = left_behind.to_vec();
         let ended = recovery.clone();
-        self.release_slot(&ended, repointed);
+        self.release_recovery_lock(&ended, repointed);
         // An aborted recovery was already counted at the abort, because its rollback can take long.
         if ended.undo.is_none() {
-            self.settle_attempts(&ended);
+            self.update_backoff(&ended);
         }
         if ending != Ending::Cancelled || !is_injected(Mutant::EndNotAudited) {
             let loss = ended.loss_summary().filter(|_| ending == Ending::Succeeded);
@@ -446,10 +451,10 @@ impl State {
             let text = format!("{} {id} {}: {loss}{reason}", kind_name(ended.kind), ended.state_name());
             self.audit(context, EventKind::RecoveryEnded, Some(&ended.cluster), None, Some(id), text);
         }
-        if ending == Ending::Succeeded && ended.kind == Kind::Failover {
-            self.block(context, &ended);
+        if ending == Ending::Succeeded && ended.kind == RecoveryKind::Failover {
+            self.start_cooldown(context, &ended);
         }
-        Ok(Done { id: Some(id), ..Done::default() })
+        Ok(Applied { id: Some(id), ..Applied::default() })
     }
 
     /// Creates a rejoin task for the candidate of a failed recovery that may have made it writable. The first
@@ -462,16 +467,16 @@ impl State {
         let Some(candidate) = ended.decision.as_ref().map(|decision| decision.candidate.clone()) else {
             return;
         };
-        let order = StandingOrder {
+        let order = RejoinTask {
             id: context.index,
             cluster: ended.cluster.clone(),
             target: candidate.clone(),
             epoch: ended.epoch,
             recovery: id,
             semi_sync: ended.semi_sync.is_some(),
-            stage: OrderStage::Waiting,
+            stage: RejoinTaskStage::Waiting,
             since_ms: self.log_time_ms,
-            cause: Cause::Replaced,
+            cause: RejoinCause::Replaced,
         };
         let Some(cluster) = self.clusters.get_mut(&ended.cluster) else { return };
         if cluster.primary.as_ref() == Some(&candidate.server) {
@@ -484,7 +489,7 @@ impl State {
         }
     }
 
-    fn release_slot(&mut self, ended: &Recovery, repointed: &[ServerId]) {
+    fn release_recovery_lock(&mut self, ended: &Recovery, repointed: &[ServerId]) {
         let Some(cluster) = self.clusters.get_mut(&ended.cluster) else { return };
         cluster.slot = None;
         if repointed.is_empty() {
@@ -502,7 +507,7 @@ impl State {
 
     /// Updates the backoff. A successful recovery resets it, and each unsuccessful automatic failover doubles
     /// it.
-    pub(super) fn settle_attempts(&mut self, ended: &Recovery) {
+    pub(super) fn update_backoff(&mut self, ended: &Recovery) {
         let policy = self.policy_of(&ended.cluster);
         let (initial_ms, max_ms, now) =
             (policy.retry_backoff_ms, policy.retry_backoff_max_ms, self.log_time_ms);
@@ -510,19 +515,19 @@ impl State {
         if ended.ending == Some(Ending::Succeeded) {
             cluster.failed_attempts = 0;
             cluster.retry_not_before_ms = 0;
-        } else if ended.kind == Kind::Failover {
+        } else if ended.kind == RecoveryKind::Failover {
             cluster.failed_attempts = cluster.failed_attempts.saturating_add(1);
             let doubled = initial_ms.saturating_mul(1 << (cluster.failed_attempts - 1).min(16));
             cluster.retry_not_before_ms = now.saturating_add(doubled.min(max_ms));
         }
     }
 
-    fn block(&mut self, context: &mut Context<'_>, ended: &Recovery) {
+    fn start_cooldown(&mut self, context: &mut Context<'_>, ended: &Recovery) {
         let for_ms = self.policy_of(&ended.cluster).block_for_ms;
         if for_ms == 0 {
             return;
         }
-        let block = Block {
+        let block = Cooldown {
             recovery: ended.id,
             cluster: ended.cluster.clone(),
             class: ended.class,
@@ -555,7 +560,7 @@ impl State {
         let recovery = self.recoveries.get_mut(&id).ok_or_else(|| unknown("recovery", &id.to_string()))?;
         match recovery.running() {
             true => Ok(recovery),
-            false => Err(wrong(recovery, "running")),
+            false => Err(wrong_phase(recovery, "running")),
         }
     }
 
@@ -566,26 +571,26 @@ impl State {
         let recovery = self.running_mut(id)?;
         match recovery.owner == by {
             true => Ok(recovery),
-            false => Err(wrong(recovery, "owned by the node and term of this command")),
+            false => Err(wrong_phase(recovery, "owned by the node and term of this command")),
         }
     }
 }
 
-fn kind_name(kind: Kind) -> &'static str {
+fn kind_name(kind: RecoveryKind) -> &'static str {
     match kind {
-        Kind::Failover => "failover",
-        Kind::Forced => "forced failover",
-        Kind::Switchover => "switchover",
+        RecoveryKind::Failover => "failover",
+        RecoveryKind::Forced => "forced failover",
+        RecoveryKind::Switchover => "switchover",
     }
 }
 
-pub(super) fn wrong(recovery: &Recovery, needs: &str) -> Refusal {
+pub(super) fn wrong_phase(recovery: &Recovery, needs: &str) -> Refusal {
     Refusal::WrongPhase {
         recovery: recovery.id,
         is: format!(
             "{}{}, owned by node {} in term {}",
             recovery.phase,
-            if recovery.undoing() { " (rolling back)" } else { "" },
+            if recovery.is_rolling_back() { " (rolling back)" } else { "" },
             recovery.owner.0,
             recovery.owner.1
         ),
@@ -603,6 +608,6 @@ fn durability_of(recovery: &Recovery, decision: &Decision) -> Option<Durability>
     };
     let ackers = decision.ackers.iter().map(|acker| acker.target.server.clone());
     // A switchover points the old primary at the new one.
-    let returns = (recovery.kind == Kind::Switchover).then(|| recovery.old_primary.server.clone());
-    Some(Durability::SemiSync { acks, ackers: Vec::new() }.with(ackers.chain(returns)))
+    let returns = (recovery.kind == RecoveryKind::Switchover).then(|| recovery.old_primary.server.clone());
+    Some(Durability::SemiSync { acks, ackers: Vec::new() }.with_ackers(ackers.chain(returns)))
 }

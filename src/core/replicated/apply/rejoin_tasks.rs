@@ -1,7 +1,7 @@
 //! Applies the commands that create a rejoin task and advance it: fenced, rejoining, and finally rejoined or
 //! quarantined.
 
-use super::{Context, Done, members::unknown};
+use super::{Applied, Context, members::unknown};
 use crate::{
     core::{
         refusal::Refusal,
@@ -11,7 +11,7 @@ use crate::{
         },
         structure::{
             Durability, MemberState, Target,
-            rejoin_tasks::{Cause, OrderStage, StandingOrder, quarantine_text},
+            rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage, quarantine_text},
         },
     },
     model::server::{ClusterId, ServerId},
@@ -25,14 +25,14 @@ impl State {
     /// Creates a rejoin task for a server, or returns its existing one. It is refused for the primary, during
     /// a recovery, and for a member that is out of service. A member whose identity changed can still be
     /// fenced if it is writable.
-    pub(super) fn issue_order(
+    pub(super) fn create_rejoin_task(
         &mut self,
         context: &mut Context<'_>,
         (id, epoch): (&ClusterId, u64),
         server: &ServerId,
-        cause: Cause,
+        cause: RejoinCause,
         why: &str,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         let cluster = self.clusters.get(id).ok_or_else(|| unknown("cluster", &id.0))?;
         if let Some(slot) = cluster.slot {
             return Err(Refusal::SlotHeld { what: "recovery".into(), id: slot });
@@ -43,7 +43,7 @@ impl State {
         // In observe mode another tool may be replacing the primary, so a server that becomes writable is
         // left alone.
         if self.is_observed(cluster)
-            && let Some(observed) = self.automatic_pause(cluster)
+            && let Some(observed) = self.suspension_refusal(cluster)
         {
             return Err(observed);
         }
@@ -51,57 +51,58 @@ impl State {
         if cluster.primary.as_ref() == Some(server) {
             return Err(Refusal::Invalid(format!("{} is the primary", member.address)));
         }
-        if let Some(known) = self.order_of(server) {
-            return Ok(Done { id: Some(known.id), ..Done::default() });
+        if let Some(known) = self.rejoin_task_of(server) {
+            return Ok(Applied { id: Some(known.id), ..Applied::default() });
         }
-        let may_be_fenced = cause == Cause::Writable && matches!(member.state, MemberState::Changed { .. });
+        let may_be_fenced =
+            cause == RejoinCause::Writable && matches!(member.state, MemberState::Changed { .. });
         if member.state != MemberState::Normal && !may_be_fenced {
             return Err(Refusal::Invalid(format!("{} is not in service", member.address)));
         }
-        let order = StandingOrder {
+        let order = RejoinTask {
             id: context.index,
             cluster: id.clone(),
             target: member.target(),
             epoch,
             recovery: self
                 .left_behind_by(id, epoch, server)
-                .filter(|_| cause != Cause::Writable)
+                .filter(|_| cause != RejoinCause::Writable)
                 .unwrap_or(0),
             semi_sync: matches!(cluster.durability, Durability::SemiSync { .. }),
-            stage: OrderStage::Waiting,
+            stage: RejoinTaskStage::Waiting,
             since_ms: self.log_time_ms,
             cause,
         };
-        let (address, recovery) = (order.target.address.to_string(), order.of_recovery());
+        let (address, recovery) = (order.target.address.to_string(), order.recovery_id());
         self.orders.insert(order.id, order);
         self.audit(context, EventKind::Ordered, Some(id), Some(address), recovery, why.to_owned());
-        Ok(Done { id: Some(context.index), ..Done::default() })
+        Ok(Applied { id: Some(context.index), ..Applied::default() })
     }
 
-    pub(super) fn advance_order(
+    pub(super) fn advance_rejoin_task(
         &mut self,
         context: &mut Context<'_>,
         id: u64,
-        stage: &OrderStage,
-    ) -> Result<Done, Refusal> {
+        stage: &RejoinTaskStage,
+    ) -> Result<Applied, Refusal> {
         let Some(order) = self.orders.get_mut(&id) else {
             return Err(unknown("standing order", &id.to_string()));
         };
         let legal = matches!(
             (&order.stage, stage),
-            (OrderStage::Waiting | OrderStage::Fenced, OrderStage::Fenced | OrderStage::Rejoining)
+            (RejoinTaskStage::Waiting | RejoinTaskStage::Fenced, RejoinTaskStage::Fenced | RejoinTaskStage::Rejoining)
                 | (
-                    OrderStage::Waiting | OrderStage::Fenced | OrderStage::Rejoining,
-                    OrderStage::Quarantined { .. }
+                    RejoinTaskStage::Waiting | RejoinTaskStage::Fenced | RejoinTaskStage::Rejoining,
+                    RejoinTaskStage::Quarantined { .. }
                 )
                 // `Fenced` is not allowed here: a fence that finishes late would remove the server from the
                 // recorded semi-sync replicas while it is being pointed at the primary.
-                | (OrderStage::Rejoining, OrderStage::Rejoined | OrderStage::Waiting)
+                | (RejoinTaskStage::Rejoining, RejoinTaskStage::Rejoined | RejoinTaskStage::Waiting)
         );
         // A writable replica kept replicating, so making it read-only is all that it needs.
         let legal = legal
-            || order.cause == Cause::Writable
-                && (&order.stage, stage) == (&OrderStage::Fenced, &OrderStage::Rejoined);
+            || order.cause == RejoinCause::Writable
+                && (&order.stage, stage) == (&RejoinTaskStage::Fenced, &RejoinTaskStage::Rejoined);
         if !legal {
             return Err(Refusal::Invalid(format!(
                 "a rejoin task cannot go from {:?} to {stage:?}",
@@ -109,23 +110,23 @@ impl State {
             )));
         }
         if &order.stage == stage {
-            return Ok(Done { id: Some(id), ..Done::default() });
+            return Ok(Applied { id: Some(id), ..Applied::default() });
         }
         // No server is pointed at the primary while a recovery may replace that primary.
         let slot = self.clusters.get(&order.cluster).and_then(|cluster| cluster.slot);
-        if let (Some(slot), OrderStage::Rejoining | OrderStage::Rejoined) = (slot, stage) {
+        if let (Some(slot), RejoinTaskStage::Rejoining | RejoinTaskStage::Rejoined) = (slot, stage) {
             return Err(Refusal::SlotHeld { what: "recovery".into(), id: slot });
         }
         order.stage = stage.clone();
         let order = order.clone();
-        let (kind, text) = told(order.cause, stage);
-        self.settle_member(&order, stage);
-        if *stage == OrderStage::Rejoining && !is_injected(Mutant::RejoiningAckerNotListed) {
-            self.list_acker(context, &order);
+        let (kind, text) = stage_event(order.cause, stage);
+        self.update_member_for_stage(&order, stage);
+        if *stage == RejoinTaskStage::Rejoining && !is_injected(Mutant::RejoiningAckerNotListed) {
+            self.record_acker(context, &order);
         }
         let address = order.target.address.to_string();
-        self.audit(context, kind, Some(&order.cluster), Some(address), order.of_recovery(), text);
-        Ok(Done { id: Some(id), ..Done::default() })
+        self.audit(context, kind, Some(&order.cluster), Some(address), order.recovery_id(), text);
+        Ok(Applied { id: Some(id), ..Applied::default() })
     }
 
     /// Ends the downtime of a server that has become the primary. A downtime that was set for a replica must
@@ -147,10 +148,10 @@ impl State {
 
     /// Resets the tasks of servers that were being pointed at the previous primary, so that they are compared
     /// with the new one.
-    pub(super) fn compare_anew(&mut self, cluster: &ClusterId) {
+    pub(super) fn restart_rejoins(&mut self, cluster: &ClusterId) {
         let tasks = self.orders.values_mut().filter(|order| order.cluster == *cluster);
-        for order in tasks.filter(|order| order.stage == OrderStage::Rejoining) {
-            order.stage = OrderStage::Fenced;
+        for order in tasks.filter(|order| order.stage == RejoinTaskStage::Rejoining) {
+            order.stage = RejoinTaskStage::Fenced;
         }
     }
 
@@ -158,28 +159,28 @@ impl State {
     pub(super) fn rejoining(&self, cluster: &ClusterId) -> Vec<ServerId> {
         let orders = self.orders.values().filter(|_| self.feature_level >= DESIRED_STATE_LEVEL);
         let rejoining =
-            orders.filter(|order| order.cluster == *cluster && order.stage == OrderStage::Rejoining);
+            orders.filter(|order| order.cluster == *cluster && order.stage == RejoinTaskStage::Rejoining);
         rejoining.map(|order| order.target.server.clone()).collect()
     }
 
     /// Records the server as a semi-sync replica before it is pointed at the primary and can acknowledge
     /// (P6).
-    fn list_acker(&mut self, context: &mut Context<'_>, order: &StandingOrder) {
+    fn record_acker(&mut self, context: &mut Context<'_>, order: &RejoinTask) {
         let Some(cluster) = self.clusters.get(&order.cluster) else { return };
-        let durability = cluster.durability.clone().with([order.target.server.clone()]);
+        let durability = cluster.durability.clone().with_ackers([order.target.server.clone()]);
         let id = order.cluster.clone();
         let _ = self.set_durability(context, &id, &durability);
     }
 
-    fn settle_member(&mut self, order: &StandingOrder, stage: &OrderStage) {
-        if *stage == OrderStage::Rejoined {
+    fn update_member_for_stage(&mut self, order: &RejoinTask, stage: &RejoinTaskStage) {
+        if *stage == RejoinTaskStage::Rejoined {
             self.orders.remove(&order.id);
             if let Some(recovery) = self.recoveries.get_mut(&order.recovery) {
                 // A server that has rejoined is no longer listed as left behind.
                 let was_left = |(server, _): &(ServerId, String)| *server == order.target.server;
-                recovery.left_behind.retain(|left| order.cause != Cause::LeftBehind || !was_left(left));
+                recovery.left_behind.retain(|left| order.cause != RejoinCause::LeftBehind || !was_left(left));
             }
-            if order.cause == Cause::Writable {
+            if order.cause == RejoinCause::Writable {
                 return;
             }
         }
@@ -187,12 +188,12 @@ impl State {
         let primary = cluster.primary.clone();
         let Some(member) = cluster.members.get_mut(&order.target.server) else { return };
         match stage {
-            OrderStage::Rejoined => {
+            RejoinTaskStage::Rejoined => {
                 member.state = MemberState::Normal;
                 member.source = primary;
                 member.channels = 1;
             }
-            OrderStage::Quarantined { errant, why } => {
+            RejoinTaskStage::Quarantined { errant, why } => {
                 member.state = MemberState::Quarantined { errant: errant.clone(), why: why.clone() };
             }
             _ => return,
@@ -202,28 +203,30 @@ impl State {
 }
 
 /// Returns the kind and the text of the event for a stage.
-fn told(cause: Cause, stage: &OrderStage) -> (EventKind, String) {
+fn stage_event(cause: RejoinCause, stage: &RejoinTaskStage) -> (EventKind, String) {
     let subject = cause.subject();
     match stage {
-        OrderStage::Waiting => (
+        RejoinTaskStage::Waiting => (
             EventKind::Fenced,
             "the server could not be pointed at the primary; it will be fenced and compared again".to_owned(),
         ),
-        OrderStage::Fenced => (EventKind::Fenced, format!("{subject} is fenced (read-only)")),
-        OrderStage::Rejoining => (
+        RejoinTaskStage::Fenced => (EventKind::Fenced, format!("{subject} is fenced (read-only)")),
+        RejoinTaskStage::Rejoining => (
             EventKind::Fenced,
             "the server has no errant transactions and is rejoining the cluster".to_owned(),
         ),
-        OrderStage::Quarantined { errant, why } => {
-            let subject = if cause == Cause::Replaced { "the old primary" } else { subject };
+        RejoinTaskStage::Quarantined { errant, why } => {
+            let subject = if cause == RejoinCause::Replaced { "the old primary" } else { subject };
             (EventKind::Quarantined, format!("{subject} is quarantined: it {}", quarantine_text(errant, why)))
         }
-        OrderStage::Rejoined => (
+        RejoinTaskStage::Rejoined => (
             EventKind::Rejoined,
             match cause {
-                Cause::Replaced => "the old primary now replicates from the new primary".to_owned(),
-                Cause::Writable => "the server is read-only again and has no errant transactions".to_owned(),
-                Cause::LeftBehind => format!("{subject} now replicates from the primary"),
+                RejoinCause::Replaced => "the old primary now replicates from the new primary".to_owned(),
+                RejoinCause::Writable => {
+                    "the server is read-only again and has no errant transactions".to_owned()
+                }
+                RejoinCause::LeftBehind => format!("{subject} now replicates from the primary"),
             },
         ),
     }
@@ -236,8 +239,8 @@ mod tests {
             replicated::{Change, Command, State, apply::Context},
             samples,
             structure::{
-                Durability, Pause,
-                rejoin_tasks::{Cause, OrderStage, StandingOrder},
+                Durability, Suspension,
+                rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
             },
         },
         model::server::Flavor,
@@ -245,12 +248,12 @@ mod tests {
 
     /// Returns the durability after the rejoin task of server 1 has advanced to `stage`. Server 2 is the
     /// primary.
-    fn listed(before: Durability, stage: OrderStage) -> Durability {
+    fn listed(before: Durability, stage: RejoinTaskStage) -> Durability {
         let state = advanced(before, stage, None);
         state.clusters.into_values().next().expect("one cluster").durability
     }
 
-    fn advanced(before: Durability, stage: OrderStage, slot: Option<u64>) -> State {
+    fn advanced(before: Durability, stage: RejoinTaskStage, slot: Option<u64>) -> State {
         let mut cluster = samples::cluster(Flavor::MySql, 3);
         cluster.primary = Some(samples::id(2));
         cluster.durability = before;
@@ -258,23 +261,23 @@ mod tests {
         let id = cluster.id.clone();
         let mut state = State::default();
         state.clusters.insert(id.clone(), cluster);
-        let order = StandingOrder {
+        let order = RejoinTask {
             id: 7,
             cluster: id.clone(),
             target: samples::member(Flavor::MySql, 1).target(),
             epoch: 1,
             recovery: 6,
             semi_sync: true,
-            stage: OrderStage::Fenced,
+            stage: RejoinTaskStage::Fenced,
             since_ms: 0,
-            cause: Cause::Replaced,
+            cause: RejoinCause::Replaced,
         };
         state.orders.insert(7, order);
         advance(&mut state, 9, stage);
         state
     }
 
-    fn advance(state: &mut State, index: u64, stage: OrderStage) {
+    fn advance(state: &mut State, index: u64, stage: RejoinTaskStage) {
         state.apply(index, &command(Change::AdvanceOrder { order: 7, stage }));
     }
 
@@ -288,7 +291,7 @@ mod tests {
     fn a_promotion_ends_the_downtime_from_level_2_on() {
         for (level, left) in [(1, 1), (2, 0)] {
             let mut state = State { feature_level: level, ..State::default() };
-            let pause = Pause { by: "anna".into(), why: "new disks".into(), until_ms: u64::MAX };
+            let pause = Suspension { by: "anna".into(), why: "new disks".into(), until_ms: u64::MAX };
             state.downtimes.insert(samples::id(2), pause);
             let tick = command(Change::Tick);
             let mut context = Context { index: 9, command: &tick, part: 0 };
@@ -303,11 +306,11 @@ mod tests {
     /// rows that no other server had.
     #[test]
     fn a_late_fence_does_not_move_a_rejoining_task_back() {
-        let mut state = advanced(Durability::Async, OrderStage::Rejoining, None);
+        let mut state = advanced(Durability::Async, RejoinTaskStage::Rejoining, None);
         for (index, stage, then) in [
-            (10, OrderStage::Fenced, OrderStage::Rejoining),
-            (11, OrderStage::Waiting, OrderStage::Waiting),
-            (12, OrderStage::Fenced, OrderStage::Fenced),
+            (10, RejoinTaskStage::Fenced, RejoinTaskStage::Rejoining),
+            (11, RejoinTaskStage::Waiting, RejoinTaskStage::Waiting),
+            (12, RejoinTaskStage::Fenced, RejoinTaskStage::Fenced),
         ] {
             advance(&mut state, index, stage);
             assert_eq!(state.orders[&7].stage, then, "{index}");
@@ -317,8 +320,8 @@ mod tests {
     /// The recovery may replace the primary at any time.
     #[test]
     fn no_server_rejoins_during_a_recovery() {
-        for (slot, then) in [(None, OrderStage::Rejoining), (Some(5), OrderStage::Fenced)] {
-            let state = advanced(Durability::Async, OrderStage::Rejoining, slot);
+        for (slot, then) in [(None, RejoinTaskStage::Rejoining), (Some(5), RejoinTaskStage::Fenced)] {
+            let state = advanced(Durability::Async, RejoinTaskStage::Rejoining, slot);
             assert_eq!(state.orders[&7].stage, then, "{slot:?}");
         }
     }
@@ -330,9 +333,9 @@ mod tests {
             acks: 1,
             ackers: ackers.iter().map(|n| samples::id(*n)).collect(),
         };
-        assert_eq!(listed(semi(&[3]), OrderStage::Rejoining), semi(&[1, 3]));
-        let quarantined = OrderStage::Quarantined { errant: "x:1".into(), why: "t".into() };
+        assert_eq!(listed(semi(&[3]), RejoinTaskStage::Rejoining), semi(&[1, 3]));
+        let quarantined = RejoinTaskStage::Quarantined { errant: "x:1".into(), why: "t".into() };
         assert_eq!(listed(semi(&[3]), quarantined), semi(&[3]));
-        assert_eq!(listed(Durability::Async, OrderStage::Rejoining), Durability::Async);
+        assert_eq!(listed(Durability::Async, RejoinTaskStage::Rejoining), Durability::Async);
     }
 }

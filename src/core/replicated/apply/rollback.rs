@@ -1,6 +1,6 @@
 //! Rolls back a promotion, aborts a recovery, and lets a new failover supersede an aborted one.
 
-use super::{Context, Done, recoveries::wrong};
+use super::{Applied, Context, recoveries::wrong_phase};
 use crate::core::{
     refusal::Refusal,
     replicated::{
@@ -12,22 +12,22 @@ use crate::core::{
 
 impl State {
     /// Returns a recovery from `Intent` to `Decided`. It can then choose another candidate or be aborted.
-    pub(super) fn take_back(
+    pub(super) fn roll_back_intent(
         &mut self,
         context: &mut Context<'_>,
         id: u64,
         why: &str,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         let recovery = self.owned_mut(context, id)?;
         if recovery.phase != Phase::Intent {
-            return Err(wrong(recovery, "past its point of no return and not published"));
+            return Err(wrong_phase(recovery, "past its point of no return and not published"));
         }
         recovery.phase = Phase::Decided;
         let cluster = recovery.cluster.clone();
         let server = recovery.decision.as_ref().map(|d| d.candidate.address.to_string());
         let text = format!("the candidate is read-only again and received no writes: {why}");
         self.audit(context, EventKind::Decided, Some(&cluster), server, Some(id), text);
-        Ok(Done { id: Some(id), ..Done::default() })
+        Ok(Applied { id: Some(id), ..Applied::default() })
     }
 
     /// Aborts a recovery. From now on it promotes no server (P4) and delegates no fence, and a failover may
@@ -38,32 +38,32 @@ impl State {
         id: u64,
         why: &str,
         fence_unknown: bool,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         let now = self.log_time_ms;
         let recovery = self.owned_mut(context, id)?;
         if recovery.phase >= Phase::Intent {
-            return Err(wrong(recovery, "before its point of no return"));
+            return Err(wrong_phase(recovery, "before its point of no return"));
         }
         if let Some(undo) = &mut recovery.undo {
             undo.fence_unknown |= fence_unknown;
-            return Ok(Done { id: Some(id), ..Done::default() });
+            return Ok(Applied { id: Some(id), ..Applied::default() });
         }
         recovery.undo = Some(Undo { why: why.to_owned(), fence_unknown, since_ms: now });
         let aborted = recovery.clone();
-        self.settle_attempts(&aborted);
+        self.update_backoff(&aborted);
         let fence = if fence_unknown { "; the old primary may still be fenced" } else { "" };
         let text = format!("recovery {id} was aborted and is being rolled back{fence}: {why}");
         let server = aborted.old_primary.address.to_string();
         self.audit(context, EventKind::Undoing, Some(&aborted.cluster), Some(server), Some(id), text);
-        Ok(Done { id: Some(id), ..Done::default() })
+        Ok(Applied { id: Some(id), ..Applied::default() })
     }
 
     /// Ends the recovery that holds the lock, as part of starting recovery `by`. The new recovery takes over
     /// the unfinished rollback.
     pub(super) fn supersede(&mut self, context: &mut Context<'_>, holder: u64, by: u64) {
         let (now, wall) = (self.log_time_ms, context.command.wall_ms);
-        let Some(recovery) = self.recoveries.get_mut(&holder).filter(|r| r.undoing()) else { return };
-        let reason = reason(recovery, by);
+        let Some(recovery) = self.recoveries.get_mut(&holder).filter(|r| r.is_rolling_back()) else { return };
+        let reason = superseded_reason(recovery, by);
         recovery.phase = Phase::Ended;
         recovery.ending = Some(Ending::Cancelled);
         recovery.reason = reason.clone();
@@ -78,7 +78,7 @@ impl State {
     }
 }
 
-fn reason(recovery: &Recovery, by: u64) -> String {
+fn superseded_reason(recovery: &Recovery, by: u64) -> String {
     let why = recovery.undo.as_ref().map(|undo| undo.why.clone()).unwrap_or_default();
     match recovery.fence_unknown() {
         true => format!(

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Context, Done};
+use super::{Applied, Context};
 use crate::{
     core::{
         refusal::Refusal,
@@ -17,7 +17,7 @@ impl State {
         &mut self,
         context: &mut Context<'_>,
         sites: &BTreeMap<ServerId, Site>,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         if self.policy.datacenter_query.is_none() {
             return Err(Refusal::Invalid("the policy no longer has a `datacenter_query`".into()));
         }
@@ -36,6 +36,6 @@ impl State {
                 self.audit(context, EventKind::Policy, Some(&id), Some(address), None, text);
             }
         }
-        Ok(Done::default())
+        Ok(Applied::default())
     }
 }

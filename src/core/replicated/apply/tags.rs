@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Context, Done, members::unknown};
+use super::{Applied, Context, members::unknown};
 use crate::{
     core::{
         refusal::Refusal,
@@ -26,21 +26,21 @@ impl State {
         clusters: &BTreeSet<ClusterId>,
         tag: &str,
         value: Option<&str>,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<Applied, Refusal> {
         let mut names = Vec::new();
         for server in servers {
             let cluster = self.cluster_of(server).ok_or_else(|| unknown("server", &server.0))?;
             let address = cluster.members[server].address.to_string();
-            room(self.tags.get(server), tag, value, &address)?;
+            check_tag_limit(self.tags.get(server), tag, value, &address)?;
             names.push((cluster.id.clone(), Some(address)));
         }
         for id in clusters {
             let cluster = self.clusters.get(id).ok_or_else(|| unknown("cluster", &id.0))?;
-            room(self.cluster_tags.get(id), tag, value, cluster.name())?;
+            check_tag_limit(self.cluster_tags.get(id), tag, value, cluster.name())?;
             names.push((id.clone(), None));
         }
-        servers.iter().for_each(|server| put(&mut self.tags, server, tag, value));
-        clusters.iter().for_each(|cluster| put(&mut self.cluster_tags, cluster, tag, value));
+        servers.iter().for_each(|server| set_or_remove_tag(&mut self.tags, server, tag, value));
+        clusters.iter().for_each(|cluster| set_or_remove_tag(&mut self.cluster_tags, cluster, tag, value));
         let change = match value {
             Some("") => format!("tagged {tag}"),
             Some(value) => format!("tagged {tag}={value}"),
@@ -51,11 +51,11 @@ impl State {
             let text = format!("{subject} {}{change}", if value.is_some() { "was " } else { "" });
             self.audit(context, EventKind::Policy, Some(&cluster), server.clone(), None, text);
         }
-        Ok(Done::default())
+        Ok(Applied::default())
     }
 }
 
-fn room(tags: Option<&Tags>, tag: &str, value: Option<&str>, name: &str) -> Result<(), Refusal> {
+fn check_tag_limit(tags: Option<&Tags>, tag: &str, value: Option<&str>, name: &str) -> Result<(), Refusal> {
     let full = tags.is_some_and(|tags| tags.len() >= TAGS_MAX && !tags.contains_key(tag));
     match full && value.is_some() {
         true => Err(Refusal::Invalid(format!("{name} already has {TAGS_MAX} tags; remove one first"))),
@@ -63,7 +63,7 @@ fn room(tags: Option<&Tags>, tag: &str, value: Option<&str>, name: &str) -> Resu
     }
 }
 
-fn put<K: Ord + Clone>(all: &mut BTreeMap<K, Tags>, key: &K, tag: &str, value: Option<&str>) {
+fn set_or_remove_tag<K: Ord + Clone>(all: &mut BTreeMap<K, Tags>, key: &K, tag: &str, value: Option<&str>) {
     let tags = all.entry(key.clone()).or_default();
     match value {
         Some(value) => tags.insert(tag.to_owned(), value.to_owned()),

@@ -36,7 +36,7 @@ impl Change {
 
     /// Returns whether the change starts work on servers. A node that runs with `--observe-only` never
     /// proposes such a change.
-    pub fn begins_something(&self) -> bool {
+    pub fn starts_server_changes(&self) -> bool {
         matches!(
             self,
             Self::StartRecovery(_) | Self::CallWitness(_) | Self::StartOperation(_) | Self::IssueOrder { .. }

@@ -4,28 +4,28 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{AGREEMENT_LEVEL, MENDING_LEVEL, OPERATIONS_LEVEL};
+use super::{AGREEMENT_LEVEL, OPERATIONS_LEVEL, REPAIR_LEVEL};
 use crate::{
     core::{
         agreement::DatedVerdict,
         analysis::{Class, Code},
         replicated::{
-            operation::{Agreement, Deed, Job},
-            recovery::{Kind, Revoked, Waiver},
+            operation::{Agreement, Job, JobKind},
+            recovery::{RecoveryKind, Revoked, Waiver},
             state::DESIRED_STATE_LEVEL,
         },
-        step::Chore,
+        step::ServerCommand,
     },
     model::server::{ClusterId, ServerId},
 };
 
-/// The feature level that introduced [`Chore::RebuildWithout`] and [`Chore::RenewAccount`].
+/// The feature level that introduced [`ServerCommand::RebuildWithout`] and [`ServerCommand::RenewAccount`].
 const REBUILD_LEVEL: u32 = 6;
 
 /// The command that starts a failover or switchover.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StartRecovery {
-    pub kind: Kind,
+    pub kind: RecoveryKind,
     pub cluster: ClusterId,
     /// The class of the agreed problem.
     pub class: Class,
@@ -53,7 +53,7 @@ pub struct StartRecovery {
 
 /// The command that starts a canary check.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct CallWitness {
+pub struct StartCanaryCheck {
     pub cluster: ClusterId,
     /// The primary epoch that the verdicts refer to.
     pub epoch: u64,
@@ -95,12 +95,15 @@ impl StartOperation {
     /// Returns the highest feature level that any part of the command needs.
     pub(super) fn level(&self) -> u32 {
         let level = |job: &Job| match &job.deed {
-            Deed::Tend { chore: Chore::WaitForAcksBestEffort { .. }, .. } => DESIRED_STATE_LEVEL,
+            JobKind::Tend { chore: ServerCommand::WaitForAcksBestEffort { .. }, .. } => DESIRED_STATE_LEVEL,
             _ if !self.agreed.is_empty() => AGREEMENT_LEVEL,
-            Deed::Tend { chore: Chore::RebuildWithout { .. } | Chore::RenewAccount { .. }, .. } => {
-                REBUILD_LEVEL
+            JobKind::Tend {
+                chore: ServerCommand::RebuildWithout { .. } | ServerCommand::RenewAccount { .. },
+                ..
+            } => REBUILD_LEVEL,
+            JobKind::Tend { chore: ServerCommand::Pair { .. } | ServerCommand::Unpair { .. }, .. } => {
+                REPAIR_LEVEL
             }
-            Deed::Tend { chore: Chore::Pair { .. } | Chore::Unpair { .. }, .. } => MENDING_LEVEL,
             _ => OPERATIONS_LEVEL,
         };
         self.stages.iter().flatten().map(level).max().unwrap_or(OPERATIONS_LEVEL)

@@ -6,40 +6,40 @@ use super::Worker;
 use crate::{
     core::{
         operation::sequence::job,
-        replicated::{Deed, Job, StepRecord},
+        replicated::{Job, JobKind, StepRecord},
     },
-    daemon::driver::Hindered,
+    daemon::driver::StepError,
     model::server::ServerId,
 };
 
 /// Number of attempts for a job. A failure may be no more than a dropped connection.
-const TRIES: usize = 3;
-const TRY_AFTER: Duration = Duration::from_millis(200);
+const MAX_ATTEMPTS: usize = 3;
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// A finished job: its server, its step record and its result.
-pub(super) type Ended = (ServerId, StepRecord, Result<(), Hindered>);
+pub(super) type JobOutcome = (ServerId, StepRecord, Result<(), StepError>);
 
 impl Worker {
     /// Runs a job. `is_rollback` means that the job reverts an earlier one.
-    pub(super) async fn job(&self, job: Job, is_rollback: bool) -> Ended {
-        let at_ms = self.tools.now_ms();
-        let result = self.tried(&job, is_rollback, at_ms + job::CATCH_UP_MS).await;
+    pub(super) async fn run_job(&self, job: Job, is_rollback: bool) -> JobOutcome {
+        let at_ms = self.context.now_ms();
+        let result = self.run_with_retries(&job, is_rollback, at_ms + job::CATCH_UP_MS).await;
         let name = match &job.deed {
-            Deed::Follow { .. } => "follow",
-            Deed::Leave { .. } => "leave",
-            Deed::Tend { .. } => "tend",
+            JobKind::Follow { .. } => "follow",
+            JobKind::Leave { .. } => "leave",
+            JobKind::Tend { .. } => "tend",
         };
         let server = self.target(&job.server);
         let record = StepRecord {
             step: if is_rollback { format!("{name}_back") } else { name.to_owned() },
             server: server.map_or_else(|| job.server.0.clone(), |server| server.address.to_string()),
-            node: self.tools.node_id(),
+            node: self.context.node_id(),
             outcome: match &result {
-                Ok(note) => job::told(&job, note),
+                Ok(note) => job::describe_result(&job, note),
                 Err(error) => format!("failed: {error}"),
             },
             at_ms: at_ms.saturating_sub(self.began_ms),
-            took_ms: self.tools.now_ms().saturating_sub(at_ms),
+            took_ms: self.context.now_ms().saturating_sub(at_ms),
         };
         tracing::info!(
             operation = self.id,
@@ -52,17 +52,22 @@ impl Worker {
 
     /// Runs a job and retries it if that is safe. A move checks the current state before each step, and most
     /// server commands are idempotent.
-    async fn tried(&self, job: &Job, is_rollback: bool, until_ms: u64) -> Result<String, Hindered> {
-        let once = matches!(&job.deed, Deed::Tend { chore: command, .. } if !command.names_an_end());
-        let mut left = if once { 1 } else { TRIES };
+    async fn run_with_retries(
+        &self,
+        job: &Job,
+        is_rollback: bool,
+        until_ms: u64,
+    ) -> Result<String, StepError> {
+        let once = matches!(&job.deed, JobKind::Tend { chore: command, .. } if !command.is_idempotent());
+        let mut left = if once { 1 } else { MAX_ATTEMPTS };
         loop {
             let mut sequence = self
-                .tools
-                .read(|state| job::of(state, job, is_rollback, until_ms))
-                .map_err(Hindered::There)?;
+                .context
+                .read(|state| job::sequence_for(state, job, is_rollback, until_ms))
+                .map_err(StepError::There)?;
             left -= 1;
             match self.driver.run(&mut *sequence).await {
-                Err(Hindered::There(_)) if left > 0 => self.tools.sleep(TRY_AFTER).await,
+                Err(StepError::There(_)) if left > 0 => self.context.sleep(RETRY_DELAY).await,
                 ended => return ended,
             }
         }

@@ -22,22 +22,22 @@ fn replica(started_at_s: u64, to: u32) -> ServerFacts {
 }
 
 #[derive(Default)]
-struct Told(Option<Life>);
+struct Tracker(Option<ServerRun>);
 
-impl Told {
+impl Tracker {
     fn read(&mut self, facts: &ServerFacts, at_ms: u64) -> Option<u64> {
-        Life::read(&mut self.0, facts, Part::Receives, at_ms);
+        ServerRun::update(&mut self.0, facts, Part::Receiving, at_ms);
         self.0.as_ref()?.caught_up_since()
     }
 
     fn measure(&mut self, to: u32, began_ms: u64) {
-        let _ = self.0.as_mut().unwrap().measure(&upto(to), began_ms);
+        let _ = self.0.as_mut().unwrap().set_goal(&upto(to), began_ms);
     }
 }
 
 #[test]
 fn a_restarted_server_is_caught_up_once_it_has_what_the_primary_had_at_the_restart() {
-    let mut tracker = Told::default();
+    let mut tracker = Tracker::default();
     assert_eq!(tracker.read(&replica(100, 10), 1_000), None);
     tracker.measure(10, 999);
     assert_eq!(
@@ -46,8 +46,8 @@ fn a_restarted_server_is_caught_up_once_it_has_what_the_primary_had_at_the_resta
         "the primary was read before the restart was observed"
     );
     let run = tracker.0.as_mut().unwrap();
-    assert!(run.measure(&upto(12), 1_200), "the first reading sets a goal");
-    assert!(!run.measure(&upto(900), 1_300), "a later reading keeps the goal");
+    assert!(run.set_goal(&upto(12), 1_200), "the first reading sets a goal");
+    assert!(!run.set_goal(&upto(900), 1_300), "a later reading keeps the goal");
     assert_eq!(tracker.read(&replica(100, 11), 1_400), None);
     assert_eq!(tracker.read(&replica(101, 12), 1_500), Some(100), "the goal stays");
     // The server lost power, so transactions that it acknowledged may be gone.
@@ -65,7 +65,7 @@ fn a_restarted_server_is_caught_up_once_it_has_what_the_primary_had_at_the_resta
 fn a_restart_with_the_same_start_time_is_not_mistaken_for_the_caught_up_run() {
     let up =
         |started_at_s, to, uptime_s| ServerFacts { uptime_s: Some(uptime_s), ..replica(started_at_s, to) };
-    let mut tracker = Told::default();
+    let mut tracker = Tracker::default();
     assert_eq!(tracker.read(&up(100, 10, 0), 1_000), None);
     tracker.measure(10, 1_100);
     assert_eq!(tracker.read(&up(100, 10, 1), 1_300), None, "another run could have the same start time");
@@ -80,7 +80,7 @@ fn a_restart_with_the_same_start_time_is_not_mistaken_for_the_caught_up_run() {
 fn a_replica_that_caught_up_just_after_its_start_counts_unless_its_connection_broke() {
     let up = |uptime_s| ServerFacts { uptime_s: Some(uptime_s), ..replica(100, 10) };
     for (is_interrupted, expected) in [(false, Some(100)), (true, None)] {
-        let mut tracker = Told::default();
+        let mut tracker = Tracker::default();
         tracker.read(&up(1), 1_000);
         tracker.measure(10, 1_100);
         assert_eq!(tracker.read(&up(1), 1_200), None, "its start time is still ambiguous");
@@ -88,30 +88,30 @@ fn a_replica_that_caught_up_just_after_its_start_counts_unless_its_connection_br
             tracker.0.as_mut().unwrap().interrupt();
         }
         // The primary has died, so nothing more can be measured and the receiver no longer runs.
-        Life::read(&mut tracker.0, &up(5), Part::Other, 5_000);
+        ServerRun::update(&mut tracker.0, &up(5), Role::Other, 5_000);
         assert_eq!(tracker.0.unwrap().caught_up_since(), expected);
     }
 }
 
 #[test]
 fn only_the_primary_and_receiving_replicas_can_be_caught_up() {
-    for (role, caught_up) in [(Part::Other, None), (Part::Receives, Some(100)), (Part::Primary, Some(100))] {
+    for (role, caught_up) in [(Role::Other, None), (Part::Receiving, Some(100)), (Role::Primary, Some(100))] {
         let mut run = None;
-        Life::read(&mut run, &replica(100, 10), Part::Other, 1_000);
-        assert!(run.as_mut().unwrap().measure(&upto(10), 1_100));
-        Life::read(&mut run, &replica(100, 10), role, 1_200);
+        ServerRun::update(&mut run, &replica(100, 10), Role::Other, 1_000);
+        assert!(run.as_mut().unwrap().set_goal(&upto(10), 1_100));
+        ServerRun::update(&mut run, &replica(100, 10), role, 1_200);
         assert_eq!(run.unwrap().caught_up_since(), caught_up, "{role:?}");
     }
 }
 
 #[test]
 fn an_unreachable_goal_is_dropped() {
-    let mut tracker = Told::default();
+    let mut tracker = Tracker::default();
     tracker.read(&replica(100, 10), 1_000);
     tracker.measure(20, 1_100);
     tracker.measure(15, 1_200);
     assert_eq!(tracker.read(&replica(100, 15), 1_300), Some(100), "the primary lost the rest itself");
-    let mut tracker = Told::default();
+    let mut tracker = Tracker::default();
     tracker.read(&replica(100, 10), 1_000);
     tracker.measure(20, 1_100);
     tracker.0.as_mut().unwrap().forget_goal();
@@ -129,15 +129,15 @@ fn on_mariadb_the_goal_is_the_primarys_gtid_position() {
     facts.executed = maria("0-2-100");
     facts.channels[0].received = maria("0-2-100");
     let mut run = None;
-    Life::read(&mut run, &facts, Part::Receives, 1_000);
-    assert!(run.as_mut().unwrap().measure(&maria("0-1-50,0-2-100"), 1_100));
-    Life::read(&mut run, &facts, Part::Receives, 1_200);
+    ServerRun::update(&mut run, &facts, Part::Receiving, 1_000);
+    assert!(run.as_mut().unwrap().set_goal(&maria("0-1-50,0-2-100"), 1_100));
+    ServerRun::update(&mut run, &facts, Part::Receiving, 1_200);
     assert!(run.unwrap().caught_up_since().is_some());
 }
 
 #[test]
 fn a_server_without_a_start_time_is_never_caught_up() {
-    let mut tracker = Told::default();
+    let mut tracker = Tracker::default();
     tracker.read(&replica(100, 10), 1_000);
     tracker.measure(10, 1_100);
     assert_eq!(tracker.read(&ServerFacts { started_at_s: None, ..replica(100, 10) }, 1_200), None);

@@ -8,7 +8,7 @@ use crate::{
     executor::ExecutorOptions,
     model::{
         facts::Channel,
-        replication_tls::{self, Choice, Known, ReplicationTls},
+        replication_tls::{self, ReplicationTls, TlsChoice, TlsContext},
         server::Flavor,
     },
     session::{Profile, access, literal},
@@ -22,22 +22,22 @@ const TLS_FAILED: u32 = 2026;
 const DENIED: [u32; 5] = [1045, 1130, 1698, 4151, 3118];
 
 /// The source, credentials and TLS settings that a channel is given.
-pub(super) struct Given {
+pub(super) struct ChannelSettings {
     executor: Arc<ExecutorOptions>,
     source: SourceOptions,
     /// Whether the channel gets the account from this node's configuration file instead of keeping its own.
-    credentials: bool,
+    sets_credentials: bool,
     /// Whether the source is known to accept that account.
-    proven: bool,
+    account_is_verified: bool,
     /// Whether falling back to that account has already been considered.
-    tried: bool,
-    tls: Choice,
-    wish: ReplicationTls,
+    account_fallback_tried: bool,
+    tls: TlsChoice,
+    tls_mode: ReplicationTls,
     /// Whether the source is known to offer no TLS.
-    bare: bool,
+    source_lacks_tls: bool,
 }
 
-impl Given {
+impl ChannelSettings {
     /// Chooses the settings. A replica keeps its existing credentials unless the source rejects them, so that
     /// a wrong account in the configuration file never breaks working replication. A server without a channel
     /// gets the configured account.
@@ -48,22 +48,23 @@ impl Given {
         before: Option<&Channel>,
     ) -> Self {
         let channels = &executor.channels;
-        let source_access = channels.known.of(&source.source);
+        let source_access = channels.known.get(&source.source);
         let offered = match &source_access {
             Some(source_access) => Some(source_access.offers_tls),
             None => access::offers_tls(&source.source, &executor.account, executor.node).await,
         };
-        let tls_mode = channels.wish_for(&target.server);
+        let tls_mode = channels.tls_mode_for(&target.server);
         let options_before = channels.known.tls_options(&target.address, &source.source);
-        let known = Known { offered, in_use: before.map(|channel| channel.tls), before: options_before };
-        let proven = source_access.is_some_and(|source_access| source_access.replication.serves());
+        let known = TlsContext { offered, in_use: before.map(|channel| channel.tls), before: options_before };
+        let proven =
+            source_access.is_some_and(|source_access| source_access.replication.allows_replication());
         Self {
-            credentials: before.is_none(),
-            proven,
-            tried: false,
+            sets_credentials: before.is_none(),
+            account_is_verified: proven,
+            account_fallback_tried: false,
             tls: replication_tls::choose(tls_mode, &known, &channels.options),
-            wish: tls_mode,
-            bare: offered == Some(false),
+            tls_mode,
+            source_lacks_tls: offered == Some(false),
             source: source.clone(),
             executor,
         }
@@ -72,36 +73,37 @@ impl Given {
     /// Returns a reason to refuse if TLS is required and the source has none. MariaDB's receiver would
     /// silently connect in clear text.
     pub(super) fn forbidden(&self) -> Option<&'static str> {
-        let forbidden = self.bare && self.wish == ReplicationTls::Required;
+        let forbidden = self.source_lacks_tls && self.tls_mode == ReplicationTls::Required;
         forbidden.then_some("replication_tls requires encryption, but the source does not offer TLS")
     }
 
     /// Returns whether a running channel meets the TLS requirement.
-    pub(super) fn suits(&self, channel: &Channel) -> bool {
-        self.wish != ReplicationTls::Required || channel.tls
+    pub(super) fn tls_is_satisfied_by(&self, channel: &Channel) -> bool {
+        self.tls_mode != ReplicationTls::Required || channel.tls
     }
 
     /// Switches to the configured account if the source accepts it now, and returns whether it does.
     pub(super) async fn renew(&mut self) -> bool {
-        let (account, node) = (self.executor.as_replicas(), self.executor.node);
-        self.credentials = access::lets_in(&self.source.source, &account, node).await;
-        self.credentials
+        let (account, node) = (self.executor.replication_test_account(), self.executor.node);
+        self.sets_credentials = access::accepts_replication_login(&self.source.source, &account, node).await;
+        self.sets_credentials
     }
 
     /// Switches to a fallback for the receiver's `error`, if there is an unused one, and returns a note about
     /// it.
-    pub(super) async fn instead(&mut self, error: u32) -> Option<&'static str> {
-        if DENIED.contains(&error) && !self.credentials && !self.tried {
-            self.tried = true;
-            let (account, node) = (self.executor.as_replicas(), self.executor.node);
+    pub(super) async fn fall_back(&mut self, error: u32) -> Option<&'static str> {
+        if DENIED.contains(&error) && !self.sets_credentials && !self.account_fallback_tried {
+            self.account_fallback_tried = true;
+            let (account, node) = (self.executor.replication_test_account(), self.executor.node);
             // If the source rejects the configured account too, the channel keeps retrying with its own.
-            self.credentials = self.proven || access::lets_in(&self.source.source, &account, node).await;
+            self.sets_credentials = self.account_is_verified
+                || access::accepts_replication_login(&self.source.source, &account, node).await;
             return self
-                .credentials
+                .sets_credentials
                 .then_some("the source rejected its replication account, so it now uses the configured one");
         }
         let encrypted = self.tls.on != Some(false);
-        if error != TLS_FAILED || !encrypted || self.wish != ReplicationTls::Preferred {
+        if error != TLS_FAILED || !encrypted || self.tls_mode != ReplicationTls::Preferred {
             return None;
         }
         // The cached information may predate the source's last restart.
@@ -110,7 +112,7 @@ impl Given {
         if !tls_is_gone && !self.tls.may_fall_back {
             return None;
         }
-        self.tls = Choice { on: Some(false), ..Choice::default() };
+        self.tls = TlsChoice { on: Some(false), ..TlsChoice::default() };
         Some(match tls_is_gone {
             true => "it replicates unencrypted, because the source does not offer TLS",
             false => "it replicates unencrypted, as it did before, because TLS with the source failed",
@@ -119,7 +121,7 @@ impl Given {
 
     /// Returns the TLS and credential options. The password comes last, so that an error message that quotes
     /// the start of the statement cannot reveal it.
-    fn parts(&self, flavor: Flavor, noun: &str) -> Vec<String> {
+    fn security_options(&self, flavor: Flavor, noun: &str) -> Vec<String> {
         let account = &self.executor.replication;
         let mut parts = Vec::new();
         if let Some(on) = self.tls.on {
@@ -135,7 +137,7 @@ impl Given {
             // Without TLS `caching_sha2_password` needs the source's RSA key.
             parts.push(format!("GET_{noun}_PUBLIC_KEY=1"));
         }
-        if self.credentials {
+        if self.sets_credentials {
             parts.push(format!("{noun}_USER={}", literal(&account.user)));
             parts.push(format!("{noun}_PASSWORD={}", literal(&account.password.expose())));
         }
@@ -143,7 +145,7 @@ impl Given {
     }
 
     /// Returns the options for the source's address, the heartbeat and reconnecting.
-    fn source(&self, noun: &str) -> Vec<String> {
+    fn connection_options(&self, noun: &str) -> Vec<String> {
         let options = &self.source;
         let seconds = options.heartbeat_ms as f64 / 1000.0;
         vec![
@@ -155,22 +157,27 @@ impl Given {
     }
 
     /// Returns the complete statement for replicating from binlog coordinates.
-    pub(super) fn change_to(&self, profile: &Profile, name: &str, (file, position): (&str, u64)) -> String {
-        let noun = noun(profile);
-        let mut parts = self.source(noun);
+    pub(super) fn change_by_position(
+        &self,
+        profile: &Profile,
+        name: &str,
+        (file, position): (&str, u64),
+    ) -> String {
+        let noun = option_prefix(profile);
+        let mut parts = self.connection_options(noun);
         parts.extend([format!("{noun}_LOG_FILE={}", literal(file)), format!("{noun}_LOG_POS={position}")]);
         parts.push(match profile.flavor {
             Flavor::MySql => format!("{noun}_AUTO_POSITION=0"),
             Flavor::MariaDb => "MASTER_USE_GTID=no".to_owned(),
         });
-        parts.extend(self.parts(profile.flavor, noun));
+        parts.extend(self.security_options(profile.flavor, noun));
         statement(profile, name, &parts)
     }
 
     /// Returns the complete statement for replicating by GTID.
-    pub(super) fn change(&self, profile: &Profile, name: &str, keep_applier: bool) -> String {
-        let noun = noun(profile);
-        let mut parts = self.source(noun);
+    pub(super) fn change_by_gtid(&self, profile: &Profile, name: &str, keep_applier: bool) -> String {
+        let noun = option_prefix(profile);
+        let mut parts = self.connection_options(noun);
         match profile.flavor {
             Flavor::MySql => {
                 parts.push(format!("{noun}_RETRY_COUNT={RETRY_COUNT}"));
@@ -181,30 +188,32 @@ impl Given {
             // MariaDB uses `--master-retry-count`. CHANGE MASTER has no such option before version 12.
             Flavor::MariaDb => parts.push("MASTER_USE_GTID=slave_pos".to_owned()),
         }
-        parts.extend(self.parts(profile.flavor, noun));
+        parts.extend(self.security_options(profile.flavor, noun));
         statement(profile, name, &parts)
     }
 
     /// Returns the statement that changes only the TLS and credential options of an existing channel.
-    pub(super) fn correct(&self, profile: &Profile, name: &str) -> String {
-        statement(profile, name, &self.parts(profile.flavor, noun(profile)))
+    pub(super) fn change_security_options(&self, profile: &Profile, name: &str) -> String {
+        statement(profile, name, &self.security_options(profile.flavor, option_prefix(profile)))
     }
 }
 
-fn is_new(profile: &Profile) -> bool {
+fn has_source_keywords(profile: &Profile) -> bool {
     profile.flavor == Flavor::MySql && profile.version.at_least((8, 0, 23))
 }
 
 /// Returns the prefix of the channel options: `SOURCE` or `MASTER`.
-pub(in crate::executor::actions) fn noun(profile: &Profile) -> &'static str {
-    if is_new(profile) { "SOURCE" } else { "MASTER" }
+pub(in crate::executor::actions) fn option_prefix(profile: &Profile) -> &'static str {
+    if has_source_keywords(profile) { "SOURCE" } else { "MASTER" }
 }
 
 /// Returns the statement that changes a channel.
 pub(in crate::executor::actions) fn statement(profile: &Profile, name: &str, parts: &[String]) -> String {
     let (list, name) = (parts.join(", "), literal(name));
     match profile.flavor {
-        Flavor::MySql if is_new(profile) => format!("CHANGE REPLICATION SOURCE TO {list} FOR CHANNEL {name}"),
+        Flavor::MySql if has_source_keywords(profile) => {
+            format!("CHANGE REPLICATION SOURCE TO {list} FOR CHANNEL {name}")
+        }
         Flavor::MySql => format!("CHANGE MASTER TO {list} FOR CHANNEL {name}"),
         Flavor::MariaDb => format!("CHANGE MASTER {name} TO {list}"),
     }

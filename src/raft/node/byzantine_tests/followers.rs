@@ -20,16 +20,16 @@ use crate::raft::types::{NodeInfo, Types, Vote};
 use crate::raft::validate::{self, InvalidMessage};
 
 /// A follower that responds to the leader by cycling through a list of prepared responses.
-struct Liar {
-    answers: Vec<Vec<u8>>,
-    asked: std::sync::atomic::AtomicUsize,
+struct ByzantineFollower {
+    responses: Vec<Vec<u8>>,
+    calls: std::sync::atomic::AtomicUsize,
 }
 
 #[tonic::async_trait]
-impl raft_server::Raft for Liar {
+impl raft_server::Raft for ByzantineFollower {
     async fn append(&self, _: Request<Frame>) -> Result<Response<Frame>, Status> {
-        let call = self.asked.fetch_add(1, std::sync::atomic::Ordering::SeqCst);
-        Ok(Response::new(Frame { body: self.answers[call % self.answers.len()].clone() }))
+        let call = self.calls.fetch_add(1, std::sync::atomic::Ordering::SeqCst);
+        Ok(Response::new(Frame { body: self.responses[call % self.responses.len()].clone() }))
     }
     async fn vote(&self, _: Request<Frame>) -> Result<Response<Frame>, Status> {
         Err(Status::unimplemented("not called in this test"))
@@ -38,7 +38,7 @@ impl raft_server::Raft for Liar {
         Err(Status::unimplemented("not called in this test"))
     }
     async fn snapshot(&self, _: Request<Streaming<SnapshotPart>>) -> Result<Response<Frame>, Status> {
-        Ok(Response::new(Frame { body: self.answers[0].clone() }))
+        Ok(Response::new(Frame { body: self.responses[0].clone() }))
     }
     async fn transfer_leader(&self, _: Request<Frame>) -> Result<Response<Frame>, Status> {
         Err(Status::unimplemented("not called in this test"))
@@ -94,7 +94,7 @@ async fn invalid_append_responses_are_reported_and_the_leader_keeps_leading() {
         eventually("node 1 leads", || leader.leadership().borrow().is_leader.then_some(())).await;
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind");
         let node_addr = listener.local_addr().expect("address").to_string();
-        let follower = Arc::new(Liar { answers: responses, asked: Default::default() });
+        let follower = Arc::new(ByzantineFollower { responses, calls: Default::default() });
         let serving = tonic::transport::Server::builder().add_service(RaftServer::from_arc(follower.clone()));
         let serving = tokio::spawn(serving.serve_with_incoming(TcpIncoming::from(listener)));
         let error = leader.identify(2, &node_addr).await.expect_err("the incarnation is invalid");
@@ -109,9 +109,9 @@ async fn invalid_append_responses_are_reported_and_the_leader_keeps_leading() {
             last_error().filter(|reason| reason.contains(expected))
         })
         .await;
-        let calls = follower.asked.load(std::sync::atomic::Ordering::SeqCst);
+        let calls = follower.calls.load(std::sync::atomic::Ordering::SeqCst);
         eventually("the leader retries", || {
-            (follower.asked.load(std::sync::atomic::Ordering::SeqCst) > calls + 2).then_some(())
+            (follower.calls.load(std::sync::atomic::Ordering::SeqCst) > calls + 2).then_some(())
         })
         .await;
         assert!(leader.leadership().borrow().is_leader, "{name}");
@@ -129,7 +129,7 @@ async fn invalid_append_responses_are_reported_and_the_leader_keeps_leading() {
 fn invalid_vote_and_snapshot_responses_are_rejected_with_a_reason() {
     let request = VoteRequest::<Types>::new(Vote::new(5, 1), Some(id(4, 7)));
     let validate_vote =
-        |vote: Vote, last| validate::vote_answer(&request, &VoteResponse::new(vote, last, false));
+        |vote: Vote, last| validate::vote_response(&request, &VoteResponse::new(vote, last, false));
     assert_eq!(validate_vote(Vote::new_committed(6, 2), Some(id(6, 9))), Ok(()));
     assert!(matches!(validate_vote(Vote::new(u64::MAX, 2), None), Err(InvalidMessage::TermTooHigh { .. })));
     assert!(matches!(
@@ -138,7 +138,7 @@ fn invalid_vote_and_snapshot_responses_are_rejected_with_a_reason() {
     ));
     let sent = Vote::new_committed(5, 1);
     let validate_snapshot =
-        |vote| validate::snapshot_answer(&sent, &openraft::raft::SnapshotResponse::new(vote));
+        |vote| validate::snapshot_response(&sent, &openraft::raft::SnapshotResponse::new(vote));
     assert_eq!(validate_snapshot(sent), Ok(()));
     assert_eq!(validate_snapshot(Vote::new_committed(6, 2)), Ok(()));
     assert!(matches!(validate_snapshot(Vote::new(4, 2)), Err(InvalidMessage::VoteNotHigher { .. })));

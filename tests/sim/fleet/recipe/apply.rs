@@ -19,9 +19,9 @@ use super::{Run, Stopped, Wire, channel, done};
 /// Maximum length of one wait on the server.
 const SLICE_MS: u64 = 250;
 /// Polling interval when there is nothing to wait for on the server.
-const LOOK_AFTER_MS: u64 = 5;
+const POLL_INTERVAL_MS: u64 = 5;
 /// How long a caught-up server is rechecked while a lock blocks writes on it.
-const HELD_OFF_FOR_MS: u64 = 500;
+const LOCK_RECHECK_MS: u64 = 500;
 /// Time reserved before the deadline for the last response.
 const RESERVE_MS: u64 = 50;
 
@@ -31,9 +31,9 @@ const FORGET_LATER: [u16; 2] = [code::LOCKED_FOR_BACKUP, code::LOCK_WAIT_OVER];
 impl<W: Wire> Run<'_, W> {
     pub(super) async fn drain(&mut self, name: &str, until: &GtidSet) -> Result<StepEnd, StepEnd> {
         let mut end = self.apply_all(name, until).await?;
-        let least = self.wire.left_ms().saturating_sub(HELD_OFF_FOR_MS).max(RESERVE_MS);
-        while self.held_off && self.wire.left_ms() > least {
-            self.wire.sleep(LOOK_AFTER_MS).await;
+        let least = self.wire.left_ms().saturating_sub(LOCK_RECHECK_MS).max(RESERVE_MS);
+        while self.writes_blocked && self.wire.left_ms() > least {
+            self.wire.sleep(POLL_INTERVAL_MS).await;
             end = done(self.facts().await?);
         }
         Ok(end)
@@ -70,9 +70,9 @@ impl<W: Wire> Run<'_, W> {
             let mut goal = until.clone();
             goal.merge(&found.received);
             if facts.executed.contains(&goal.position()) {
-                self.wire.sleep(LOOK_AFTER_MS).await;
+                self.wire.sleep(POLL_INTERVAL_MS).await;
             }
-            facts = self.look(&[Statement::WaitForGtids(goal.position(), slice)]).await?;
+            facts = self.read(&[Statement::WaitForGtids(goal.position(), slice)]).await?;
         }
     }
 
@@ -95,7 +95,7 @@ impl<W: Wire> Run<'_, W> {
             self.change_all(&[Statement::Start(name.to_owned(), Thread::Applier)]).await?;
         }
         let wait_ms = (2 * SLICE_MS).min(self.wire.left_ms() / 2);
-        Ok(done(self.look(&[Statement::WaitForGtids(until.position(), wait_ms)]).await?))
+        Ok(done(self.read(&[Statement::WaitForGtids(until.position(), wait_ms)]).await?))
     }
 
     /// Starts a stopped applier and waits until it has applied `received`, or has stopped again.
@@ -120,7 +120,7 @@ impl<W: Wire> Run<'_, W> {
             if slice == 0 {
                 return Err(self.unknown(format!("still applying: {}", missing(&facts, found, received))));
             }
-            facts = self.look(&[Statement::WaitForGtids(received.position(), slice)]).await?;
+            facts = self.read(&[Statement::WaitForGtids(received.position(), slice)]).await?;
         }
     }
 
@@ -192,6 +192,6 @@ fn missing(facts: &ServerFacts, channel: &Channel, until: &GtidSet) -> String {
     let rest = goal.subtract(&facts.executed);
     match rest.is_empty() {
         true => "the end of the relay log has not been reached".to_owned(),
-        false => format!("{} transactions missing ({rest})", facts.executed.lacks(&goal)),
+        false => format!("{} transactions missing ({rest})", facts.executed.count_missing(&goal)),
     }
 }

@@ -17,7 +17,7 @@ use super::{Run, Stopped, Wire, done};
 /// `lock_wait_timeout` of the first attempt, which kills no sessions.
 const LOCK_WAIT_S: u64 = 1;
 /// Polling interval for sessions that are being killed.
-const LOOK_AFTER_MS: u64 = 5;
+const POLL_INTERVAL_MS: u64 = 5;
 
 fn read_only_on(flavor: Flavor, lock_wait_s: u64) -> Vec<Statement> {
     let switch = match flavor {
@@ -39,14 +39,14 @@ fn fenced(facts: Arc<ServerFacts>, killed: u32) -> StepEnd {
 }
 
 impl<W: Wire> Run<'_, W> {
-    fn not_so(&self) -> StepEnd {
+    fn still_writable(&self) -> StepEnd {
         self.unknown("read-only was set, but the server still reports that it is writable")
     }
 
     pub(super) async fn make_read_only(&mut self, lock_wait_s: u64) -> Result<StepEnd, StepEnd> {
         match self.change(&read_only_on(self.flavor(), lock_wait_s)).await {
             Ok(after) if is_fenced(&after) => Ok(done(after)),
-            Ok(_) => Err(self.not_so()),
+            Ok(_) => Err(self.still_writable()),
             Err(Stopped::At(1, error)) if error.code == code::LOCK_WAIT_OVER => {
                 let facts = self.facts().await?;
                 match is_fenced(&facts) || facts.read_only {
@@ -86,7 +86,7 @@ impl<W: Wire> Run<'_, W> {
         }
         let waiting = match self.change(&statements).await {
             Ok(after) if is_fenced(&after) => return self.end_clients(after, 0).await,
-            Ok(_) => return Err(self.not_so()),
+            Ok(_) => return Err(self.still_writable()),
             Err(Stopped::At(0, error)) if error.code == code::GUARD => {
                 self.note("commits were waiting for a semi-sync acknowledgement");
                 true
@@ -123,7 +123,7 @@ impl<W: Wire> Run<'_, W> {
         loop {
             match self.change(&statements).await {
                 Ok(after) if is_fenced(&after) => return Ok(fenced(after, killed)),
-                Ok(_) => return Err(self.not_so()),
+                Ok(_) => return Err(self.still_writable()),
                 Err(Stopped::At(_, error))
                     if error.code == code::LOCK_WAIT_OVER && self.wire.left_ms() > 0 => {}
                 Err(stopped) => return Err(self.ended(stopped)),
@@ -139,7 +139,7 @@ impl<W: Wire> Run<'_, W> {
             killed += self.kill(&ids(&clients, chosen)).await?.done;
             match self.change(&read_only_on(Flavor::MariaDb, LOCK_WAIT_S)).await {
                 Ok(after) if is_fenced(&after) => return self.end_clients(after, killed).await,
-                Ok(_) => return Err(self.not_so()),
+                Ok(_) => return Err(self.still_writable()),
                 Err(Stopped::At(_, error))
                     if error.code == code::LOCK_WAIT_OVER && self.wire.left_ms() > 0 =>
                 {
@@ -167,12 +167,12 @@ impl<W: Wire> Run<'_, W> {
             killed += round.done;
             not_ours.extend(round.not_ours);
             not_ours.dedup();
-            if self.wire.left_ms() <= LOOK_AFTER_MS {
+            if self.wire.left_ms() <= POLL_INTERVAL_MS {
                 return Err(
                     self.unknown(format!("{} client sessions could not be confirmed killed", alive.len()))
                 );
             }
-            self.wire.sleep(LOOK_AFTER_MS).await;
+            self.wire.sleep(POLL_INTERVAL_MS).await;
         }
     }
 
@@ -182,7 +182,7 @@ impl<W: Wire> Run<'_, W> {
         must_hold: &GtidSet,
     ) -> Result<StepEnd, StepEnd> {
         let before = self.facts().await?;
-        if let Some(why) = watermarks::unfit_to_open(&before, must_hold) {
+        if let Some(why) = watermarks::unsafe_to_make_writable(&before, must_hold) {
             return Err(StepEnd::Refused { why });
         }
         let mut statements = Vec::new();

@@ -18,8 +18,8 @@ use super::super::statement::{ChangeSource, Statement, Thread};
 use super::{Run, Wire, channel, done};
 
 /// Initial and maximum polling interval for a connecting receiver. The interval doubles each time.
-const LOOK_AFTER_MS: u64 = 5;
-const LOOK_AFTER_MAX_MS: u64 = 100;
+const POLL_INTERVAL_MS: u64 = 5;
+const POLL_INTERVAL_MAX_MS: u64 = 100;
 
 impl<W: Wire> Run<'_, W> {
     pub(super) async fn point(
@@ -32,7 +32,7 @@ impl<W: Wire> Run<'_, W> {
         if semi_sync == Some(true) && !self.has_semi_sync().await? {
             return Err(self.refuse("the semi-sync replica plugin is not loaded"));
         }
-        let mut facts = self.alone().await?;
+        let mut facts = self.kill_stale_sessions().await?;
         if channel(&facts, name).is_some_and(|channel| is_pointed(&facts, channel, options, semi_sync)) {
             self.note("it already replicates from that source");
             return Ok(done(facts));
@@ -150,7 +150,7 @@ impl<W: Wire> Run<'_, W> {
         name: &str,
         mut facts: Arc<ServerFacts>,
     ) -> Result<Arc<ServerFacts>, StepEnd> {
-        let mut pause = LOOK_AFTER_MS;
+        let mut pause = POLL_INTERVAL_MS;
         loop {
             let Some(found) = channel(&facts, name) else {
                 return Err(self.unknown("the replication channel no longer exists"));
@@ -172,7 +172,7 @@ impl<W: Wire> Run<'_, W> {
                 }
                 _ => self.wire.sleep(pause).await,
             }
-            pause = (pause * 2).min(LOOK_AFTER_MAX_MS);
+            pause = (pause * 2).min(POLL_INTERVAL_MAX_MS);
             facts = self.facts().await?;
         }
     }

@@ -69,7 +69,7 @@ impl<W: Wire> Run<'_, W> {
     }
 
     pub(super) async fn start_receiver(&mut self, name: &str) -> Result<StepEnd, StepEnd> {
-        let facts = self.alone().await?;
+        let facts = self.kill_stale_sessions().await?;
         if channel(&facts, name).is_some_and(|c| start_would_lose(self.flavor(), &facts, c)) {
             return Err(self.refuse(UNAPPLIED));
         }

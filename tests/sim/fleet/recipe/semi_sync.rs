@@ -16,7 +16,7 @@ impl<W: Wire> Run<'_, W> {
     /// Returns whether the plugins are loaded, asking the server again if they were not before.
     pub(super) async fn has_semi_sync(&mut self) -> Result<bool, StepEnd> {
         if !self.slot.profile.semi_sync
-            && let Reply::Profile(profile) = self.ask(Statement::AskProfile).await?
+            && let Reply::Profile(profile) = self.query(Statement::AskProfile).await?
         {
             self.slot.profile = profile;
         }
@@ -73,7 +73,7 @@ impl<W: Wire> Run<'_, W> {
 
     /// Verifies writability from the server's settings, for when a lock blocks creating the test table but
     /// not client writes.
-    async fn by_its_switches(&mut self) -> Result<StepEnd, StepEnd> {
+    async fn verify_by_settings(&mut self) -> Result<StepEnd, StepEnd> {
         let facts = self.facts().await?;
         match facts.writable() {
             true => Ok(done(facts)),
@@ -110,7 +110,7 @@ impl<W: Wire> Run<'_, W> {
                 match self.change(&[ProofPart::Database, ProofPart::Table].map(Statement::CreateProof)).await
                 {
                     Err(Stopped::At(_, error)) if error.code == code::LOCK_WAIT_OVER => {
-                        return self.by_its_switches().await;
+                        return self.verify_by_settings().await;
                     }
                     Err(stopped) => Err(stopped),
                     Ok(_) => {

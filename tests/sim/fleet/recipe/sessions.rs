@@ -11,11 +11,11 @@ use super::super::statement::{Client, Reply, Statement, code};
 use super::{
     Run, Stopped, Wire,
     fence::{ids, is_writer},
-    holder, mark, take_mark,
+    holder, session_lock_name, take_session_lock,
 };
 
 /// Polling interval for sessions that are being killed.
-pub(super) const LOOK_AFTER_MS: u64 = 5;
+pub(super) const POLL_INTERVAL_MS: u64 = 5;
 /// InnoDB renews its list of transactions when nobody has read it for 100 ms.
 const LIST_RENEWED_AFTER_MS: u64 = 110;
 /// Sessions of node ids up to this are searched for, in addition to those of known nodes.
@@ -45,7 +45,7 @@ fn occupation(flavor: Flavor, client: &Client) -> Option<(&'static str, u64, u64
 }
 
 /// Returns whether `later` is still in the same transaction or statement.
-fn goes_on_as(earlier: &Client, later: &Client) -> bool {
+fn is_same_activity(earlier: &Client, later: &Client) -> bool {
     earlier.id == later.id
         && match (&earlier.transaction, &later.transaction) {
             (Some((one, _)), Some((other, _))) => one == other,
@@ -61,7 +61,7 @@ fn blocker(client: Client, kind: &str, for_ms: u64) -> Blocker {
 
 impl<W: Wire> Run<'_, W> {
     pub(super) async fn clients(&mut self) -> Result<Vec<Client>, StepEnd> {
-        match self.ask(Statement::ListClients).await? {
+        match self.query(Statement::ListClients).await? {
             Reply::Clients(clients) => Ok(clients),
             _ => Ok(Vec::new()),
         }
@@ -109,7 +109,7 @@ impl<W: Wire> Run<'_, W> {
     async fn kill_writers_seen(&mut self) -> Result<Killed, StepEnd> {
         let clients = self.clients().await?;
         let mut writers: BTreeSet<u64> = ids(&clients, is_writer).into_iter().collect();
-        if let Reply::Clients(lockers) = self.ask(Statement::ListTableLocks).await? {
+        if let Reply::Clients(lockers) = self.query(Statement::ListTableLocks).await? {
             writers.extend(lockers.iter().map(|client| client.id));
         }
         self.kill(&writers.into_iter().collect::<Vec<_>>()).await
@@ -132,13 +132,13 @@ impl<W: Wire> Run<'_, W> {
             let pause = older_than_ms.min(self.wire.left_ms());
             self.wire.sleep(pause).await;
             for later in self.clients().await? {
-                let same = doubtful.iter().any(|earlier| goes_on_as(earlier, &later));
+                let same = doubtful.iter().any(|earlier| is_same_activity(earlier, &later));
                 if let Some((kind, least, _)) = occupation(flavor, &later).filter(|_| same) {
                     blockers.push(blocker(later, kind, least.max(older_than_ms)));
                 }
             }
         }
-        if let Reply::Clients(lockers) = self.ask(Statement::ListTableLocks).await? {
+        if let Reply::Clients(lockers) = self.query(Statement::ListTableLocks).await? {
             blockers.extend(lockers.into_iter().map(|client| {
                 let for_ms = client.in_state_ms;
                 blocker(client, "table lock", for_ms)
@@ -157,14 +157,14 @@ impl<W: Wire> Run<'_, W> {
         }))
     }
 
-    fn is_alone(&self) -> bool {
-        self.slot.alone_in == Some(self.wire.term())
+    fn stale_sessions_cleared(&self) -> bool {
+        self.slot.cleared_in_term == Some(self.wire.term())
     }
 
     fn others(&self) -> Statement {
         let nodes: BTreeSet<u64> = self.node.nodes.iter().copied().chain(1..=NODES_TRIED).collect();
         let others = nodes.into_iter().filter(|node| *node != self.node.number);
-        Statement::MarkHolders(others.map(|node| mark(&self.node.group, node)).collect())
+        Statement::MarkHolders(others.map(|node| session_lock_name(&self.node.group, node)).collect())
     }
 
     /// Runs `statements` and then lists other nodes' executor sessions, unless they were verified gone in
@@ -173,7 +173,7 @@ impl<W: Wire> Run<'_, W> {
         &mut self,
         statements: &[Statement],
     ) -> Result<(Arc<ServerFacts>, Vec<u64>), Stopped> {
-        match self.is_alone() {
+        match self.stale_sessions_cleared() {
             true => Ok((self.change(statements).await?, Vec::new())),
             false => self.before_others(statements).await,
         }
@@ -198,7 +198,7 @@ impl<W: Wire> Run<'_, W> {
     }
 
     /// Kills other nodes' executor sessions, unless that was already done in this term.
-    pub(super) async fn alone(&mut self) -> Result<Arc<ServerFacts>, StepEnd> {
+    pub(super) async fn kill_stale_sessions(&mut self) -> Result<Arc<ServerFacts>, StepEnd> {
         let (facts, seen) = self.look_for_any().await?;
         let (facts, killed) = self.end_others(facts, seen).await?;
         if killed > 0 {
@@ -224,16 +224,16 @@ impl<W: Wire> Run<'_, W> {
             let (after, now) = self.kill_others(&left).await?;
             facts = after;
             left.retain(|id| now.contains(id));
-            if !left.is_empty() && self.wire.left_ms() <= LOOK_AFTER_MS {
+            if !left.is_empty() && self.wire.left_ms() <= POLL_INTERVAL_MS {
                 let why =
                     format!("{} executor sessions of other nodes could not be confirmed gone", left.len());
                 return Err(self.unknown(why));
             }
             if !left.is_empty() {
-                self.wire.sleep(LOOK_AFTER_MS).await;
+                self.wire.sleep(POLL_INTERVAL_MS).await;
             }
         }
-        self.slot.alone_in = Some(self.wire.term());
+        self.slot.cleared_in_term = Some(self.wire.term());
         Ok((facts, killed))
     }
 

@@ -3,7 +3,7 @@
 use quorate::{
     core::{
         plan::applied::is_applied,
-        step::{Chore, StepEnd, StepReport},
+        step::{ServerCommand, StepEnd, StepReport},
     },
     model::{facts::Receiver, gtid::GtidSet, server::Flavor},
 };
@@ -17,32 +17,32 @@ const LOCK_WAIT_S: u64 = 2;
 const POLL_INTERVAL_MS: u64 = 20;
 
 impl<W: Wire> Run<'_, W> {
-    pub(super) async fn tend(&mut self, chore: &Chore) -> Result<StepEnd, StepEnd> {
+    pub(super) async fn run_server_command(&mut self, chore: &ServerCommand) -> Result<StepEnd, StepEnd> {
         match chore {
-            Chore::Replicate { channel, on: true } => self.start_replication(channel).await,
-            Chore::Replicate { channel, on: false } => self.stop_replication(channel).await,
-            Chore::ReadOnly { on: true } => self.make_read_only(LOCK_WAIT_S).await,
-            Chore::ReadOnly { on: false } => self.make_writable(&GtidSet::empty(self.flavor())).await,
-            Chore::Acknowledge { channel, on } => self.acknowledge(channel, *on).await,
-            Chore::WaitForAcks { acks: 0 } => self.stop_waiting_for_acks().await,
-            Chore::WaitForAcks { acks } => self.enable_semi_sync(*acks).await,
-            Chore::Unpair { channel } => self.unpair(channel).await,
-            Chore::WaitForAcksBestEffort { acks, timeout_ms } => {
+            ServerCommand::Replicate { channel, on: true } => self.start_replication(channel).await,
+            ServerCommand::Replicate { channel, on: false } => self.stop_replication(channel).await,
+            ServerCommand::ReadOnly { on: true } => self.make_read_only(LOCK_WAIT_S).await,
+            ServerCommand::ReadOnly { on: false } => self.make_writable(&GtidSet::empty(self.flavor())).await,
+            ServerCommand::Acknowledge { channel, on } => self.acknowledge(channel, *on).await,
+            ServerCommand::WaitForAcks { acks: 0 } => self.stop_waiting_for_acks().await,
+            ServerCommand::WaitForAcks { acks } => self.enable_semi_sync(*acks).await,
+            ServerCommand::Unpair { channel } => self.unpair(channel).await,
+            ServerCommand::WaitForAcksBestEffort { acks, timeout_ms } => {
                 self.wait_with_timeout(*acks, *timeout_ms).await
             }
-            Chore::DisableSourceSide => Ok(done(
+            ServerCommand::DisableSourceSide => Ok(done(
                 self.change_all(&[Statement::GuardReadOnly, Statement::SemiSyncSource(false)]).await?,
             )),
-            Chore::ReleaseCommits { held } => self.release_commits(held).await,
+            ServerCommand::ReleaseCommits { held } => self.release_commits(held).await,
             // The real write has a session of its own, and only serves to show a commit queue, which is not simulated.
-            Chore::WriteProbe => Ok(StepEnd::Done(StepReport::default())),
+            ServerCommand::WriteProbe => Ok(StepEnd::Done(StepReport::default())),
             // The remaining commands need binlog coordinates, accounts, persisted settings or a pair of primaries, which are not simulated.
             _ => Err(StepEnd::Refused { why: "not simulated".into() }),
         }
     }
 
     async fn start_replication(&mut self, name: &str) -> Result<StepEnd, StepEnd> {
-        self.alone().await?;
+        self.kill_stale_sessions().await?;
         let mut facts = self.change_all(&[Statement::Start(name.to_owned(), Thread::Both)]).await?;
         loop {
             let Some(found) = channel(&facts, name) else {
@@ -62,7 +62,7 @@ impl<W: Wire> Run<'_, W> {
     }
 
     async fn stop_replication(&mut self, name: &str) -> Result<StepEnd, StepEnd> {
-        let facts = self.alone().await?;
+        let facts = self.kill_stale_sessions().await?;
         let Some(found) = channel(&facts, name) else {
             return Err(self.refuse("the replication channel does not exist"));
         };
@@ -74,7 +74,7 @@ impl<W: Wire> Run<'_, W> {
     }
 
     async fn unpair(&mut self, name: &str) -> Result<StepEnd, StepEnd> {
-        let facts = self.alone().await?;
+        let facts = self.kill_stale_sessions().await?;
         if channel(&facts, name).is_none() {
             self.note("the replication channel does not exist");
             return Ok(done(facts));
@@ -93,7 +93,7 @@ impl<W: Wire> Run<'_, W> {
             self.note("the semi-sync replica plugin is not loaded");
             return Ok(done(self.facts().await?));
         }
-        let facts = self.alone().await?;
+        let facts = self.kill_stale_sessions().await?;
         let switch = [Statement::SemiSyncReplica(on)];
         if channel(&facts, name).is_none_or(|found| found.receiver == Receiver::Stopped) {
             return Ok(done(self.change_all(&switch).await?));
@@ -128,7 +128,7 @@ impl<W: Wire> Run<'_, W> {
             return Ok(done(self.change_all(&[Statement::EmptyCommit]).await?));
         }
         loop {
-            let Reply::Holders(waiting) = self.ask(Statement::ListAckWaiters).await? else {
+            let Reply::Holders(waiting) = self.query(Statement::ListAckWaiters).await? else {
                 return Err(self.unknown("no list of waiting commits"));
             };
             let facts = self.facts().await?;

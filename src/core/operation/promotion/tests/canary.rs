@@ -5,10 +5,10 @@ use super::*;
 
 /// Returns a world in which server `n` is the canary replica. `owner` is the node and term that restarted it,
 /// and `settled` says whether the result of the restart is known.
-fn with_witness(n: u32, owner: (u64, u64), settled: bool, semi_sync: Option<(u32, Vec<ServerId>)>) -> World {
-    let mut world = World::new(Kind::Failover, semi_sync);
+fn with_canary(n: u32, owner: (u64, u64), settled: bool, semi_sync: Option<(u32, Vec<ServerId>)>) -> World {
+    let mut world = World::new(RecoveryKind::Failover, semi_sync);
     let cluster = world.state.clusters.get_mut(&ClusterId("c".into())).unwrap();
-    cluster.witness = Some(crate::core::structure::Witness {
+    cluster.witness = Some(crate::core::structure::CanaryCheck {
         id: 9,
         target: member(n).target(),
         channel: String::new(),
@@ -21,7 +21,7 @@ fn with_witness(n: u32, owner: (u64, u64), settled: bool, semi_sync: Option<(u32
 }
 
 /// Starts the recovery and returns the steps for the server `slow` without running them.
-fn begun_without(world: &mut World, slow: &ServerId) -> Vec<Effect> {
+fn start_with_slow_server(world: &mut World, slow: &ServerId) -> Vec<Effect> {
     let effects = world.feed(Event::Begin { resumed: false });
     let is_slow = |effect: &Effect| matches!(effect, Effect::Run { step, .. } if step.target.server == *slow);
     let (held, rest): (Vec<Effect>, Vec<Effect>) = effects.into_iter().partition(is_slow);
@@ -42,10 +42,10 @@ fn canary_that_may_be_ahead_is_awaited() {
         ("transactions would be lost", |world| world.known.old_primary = Some(set(&format!("{OLD}:1-12")))),
     ];
     for (name, setup) in cases {
-        let mut world = with_witness(4, (1, 1), true, None);
+        let mut world = with_canary(4, (1, 1), true, None);
         setup(&mut world);
         world.facts.insert(id(4), facts(4, &format!("{OLD}:1-10"), &format!("{OLD}:1-12")));
-        let held = begun_without(&mut world, &id(4));
+        let held = start_with_slow_server(&mut world, &id(4));
         assert!(!world.trace.contains(&"decide_promotion".to_owned()), "{name}: {:?}", world.trace);
         world.settle(held);
         world.wait(200);
@@ -59,9 +59,9 @@ fn canary_that_may_be_ahead_is_awaited() {
 #[test]
 fn forced_failover_awaits_the_canary() {
     for by in [None, Some("an operator".to_owned())] {
-        let mut world = with_witness(4, (1, 1), true, None);
+        let mut world = with_canary(4, (1, 1), true, None);
         world.machine.recovery.requested_by = by.clone();
-        let held = begun_without(&mut world, &id(4));
+        let held = start_with_slow_server(&mut world, &id(4));
         assert_eq!(world.trace.contains(&"decide_promotion".to_owned()), by.is_none(), "{:?}", world.trace);
         world.settle(held);
         world.wait(200);
@@ -72,8 +72,8 @@ fn forced_failover_awaits_the_canary() {
 #[test]
 fn slow_canary_is_awaited_only_if_it_is_an_acker() {
     for semi_sync in [None, Some((1, vec![id(2), id(3), id(4)]))] {
-        let mut world = with_witness(4, (1, 1), true, semi_sync.clone());
-        let held = begun_without(&mut world, &id(4));
+        let mut world = with_canary(4, (1, 1), true, semi_sync.clone());
+        let held = start_with_slow_server(&mut world, &id(4));
         assert_eq!(
             world.trace.contains(&"decide_promotion".to_owned()),
             semi_sync.is_none(),
@@ -90,7 +90,7 @@ fn slow_canary_is_awaited_only_if_it_is_an_acker() {
 /// receiver is stopped.
 #[test]
 fn sessions_on_another_leaders_canary_are_killed_first() {
-    let mut world = with_witness(3, (3, 0), false, None);
+    let mut world = with_canary(3, (3, 0), false, None);
     assert!(world.run(false));
     assert!(world.position("kill_predecessors db3") < world.position("stop_receiver"), "{:?}", world.trace);
     assert_eq!(world.recovery().ending, Some(Ending::Succeeded));

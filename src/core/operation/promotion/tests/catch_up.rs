@@ -5,14 +5,14 @@ use crate::{
     core::{
         plan::{placement, second_step},
         replicated::state::DESIRED_STATE_LEVEL,
-        structure::Pause,
+        structure::Suspension,
     },
     model::policy::DrainPolicy,
 };
 
 /// Returns a failover in which only db3, which is delayed, has received transactions 11 and 12.
 fn delayed_donor(semi_sync: bool) -> World {
-    let mut world = World::new(Kind::Failover, semi_sync.then(|| (1, vec![id(2), id(3), id(4)])));
+    let mut world = World::new(RecoveryKind::Failover, semi_sync.then(|| (1, vec![id(2), id(3), id(4)])));
     world.state.feature_level = DESIRED_STATE_LEVEL;
     let mut donor = facts(3, &format!("{OLD}:1-4"), &format!("{OLD}:1-12"));
     donor.channels[0].delay_s = 3_600;
@@ -59,7 +59,7 @@ fn the_next_leader_finishes_a_catch_up() {
         assert!(!world.run(false), "{step}");
         (world.dies_before, world.node, world.term) = (None, 2, 2);
         world.commit(Change::TakeOver { recovery: world.recovery().id, evidence: vec![] });
-        world.machine = Machine::new(world.recovery().clone(), Policy::default(), world.now_ms);
+        world.machine = PromotionMachine::new(world.recovery().clone(), Policy::default(), world.now_ms);
         assert!(world.run(true), "{step}");
         assert_caught_up(&world);
     }
@@ -98,7 +98,7 @@ fn under_semi_sync_a_failed_catch_up_is_undone() {
 fn a_donor_that_applies_too_slowly_gets_its_delay_back() {
     let mut world = delayed_donor(false);
     let policy = Policy { drain_policy: DrainPolicy::Refuse, drain_deadline_ms: 20, ..Policy::default() };
-    world.machine = Machine::new(world.recovery().clone(), policy, world.now_ms);
+    world.machine = PromotionMachine::new(world.recovery().clone(), policy, world.now_ms);
     let facts = Some(Box::new(world.facts[&id(3)].clone()));
     world
         .ends
@@ -115,19 +115,25 @@ fn a_donor_in_downtime_is_the_last_resort_and_is_not_kept() {
     world
         .state
         .downtimes
-        .insert(id(3), Pause { by: "anna".into(), why: "reboot".into(), until_ms: u64::MAX });
+        .insert(id(3), Suspension { by: "anna".into(), why: "reboot".into(), until_ms: u64::MAX });
     world.ends.insert(("point", id(2)), StepEnd::Refused { why: "access denied".into() });
     assert!(world.run(false));
     let cluster = &world.state.clusters[&ClusterId("c".into())];
     assert_eq!(cluster.primary, Some(id(3)), "{:?}", world.trace);
     let (db4, caught_up) = (id(4), [(id(4), samples::facts(Flavor::MySql, 4))].into());
-    let better = second_step::better(&world.state, cluster, &samples::address(1), &[&db4].into(), &caught_up);
+    let better = second_step::preferred_replica(
+        &world.state,
+        cluster,
+        &samples::address(1),
+        &[&db4].into(),
+        &caught_up,
+    );
     assert_eq!(better.map(|member| &member.server), Some(&db4));
 }
 
 #[test]
 fn replicas_skip_purged_errant_transactions_before_they_are_pointed() {
-    let mut world = World::new(Kind::Failover, Some((1, vec![id(2), id(3), id(4)])));
+    let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3), id(4)])));
     world.state.feature_level = DESIRED_STATE_LEVEL;
     let own = format!("{}:1", id(2));
     let candidate = facts(2, &format!("{OLD}:1-12,{own}"), &format!("{OLD}:1-12"));
@@ -144,10 +150,13 @@ fn replicas_skip_purged_errant_transactions_before_they_are_pointed() {
 fn a_switchover_is_undone_when_its_fence_finds_a_prepared_xa_transaction() {
     use crate::core::replicated::recovery::Waiver;
     for (waived, ending) in [(vec![], Ending::Cancelled), (vec![Waiver::PreparedXa], Ending::Succeeded)] {
-        let mut world = World::new(Kind::Switchover, None);
+        let mut world = World::new(RecoveryKind::Switchover, None);
         world.state.feature_level = DESIRED_STATE_LEVEL;
-        world.machine =
-            Machine::new(Recovery { waived, ..world.recovery().clone() }, Policy::default(), world.now_ms);
+        world.machine = PromotionMachine::new(
+            Recovery { waived, ..world.recovery().clone() },
+            Policy::default(),
+            world.now_ms,
+        );
         let (facts, note) =
             (Some(Box::new(world.facts[&id(1)].clone())), "1 prepared XA transaction ('a')".into());
         world.ends.insert(

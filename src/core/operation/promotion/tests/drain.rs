@@ -9,7 +9,7 @@ fn slow() -> StepEnd {
 
 /// Returns a failover in which db2 is chosen and never finishes its drain.
 fn world(policy: DrainPolicy, semi_sync: bool) -> World {
-    let mut world = World::new(Kind::Failover, semi_sync.then(|| (1, vec![id(2), id(3), id(4)])));
+    let mut world = World::new(RecoveryKind::Failover, semi_sync.then(|| (1, vec![id(2), id(3), id(4)])));
     world.ends.insert(("drain", id(2)), slow());
     world.state.policy.drain_policy = policy;
     restart(&mut world);
@@ -18,7 +18,7 @@ fn world(policy: DrainPolicy, semi_sync: bool) -> World {
 
 /// Replaces the machine with a new one for the recovery as it is committed now.
 fn restart(world: &mut World) {
-    world.machine = Machine::new(world.recovery().clone(), world.state.policy.clone(), world.now_ms);
+    world.machine = PromotionMachine::new(world.recovery().clone(), world.state.policy.clone(), world.now_ms);
 }
 
 fn received(n: u32, to: u32) -> ServerFacts {
@@ -70,7 +70,7 @@ fn slow_candidate_is_awaited_if_the_others_have_fewer_transactions() {
         assert!(!run_until(&mut world, "next_candidate", 40));
         assert!(world.trace.iter().filter(|t| *t == "drain db2").count() > 5, "{:?}", world.trace);
         world.ends.clear();
-        assert!(go_on(&mut world));
+        assert!(run_to_end(&mut world));
         assert_eq!(promoted(&world), Some(id(2)));
         assert!(world.recovery().decision.as_ref().unwrap().lost.is_empty());
     }
@@ -92,7 +92,7 @@ fn wait_and_refuse_policies_never_replace_the_candidate() {
     let mut waiting = world(DrainPolicy::Wait, false);
     assert!(!run_until(&mut waiting, "next_candidate", 40));
     waiting.ends.clear();
-    assert!(go_on(&mut waiting));
+    assert!(run_to_end(&mut waiting));
     assert_eq!(promoted(&waiting), Some(id(2)));
 
     let mut refusing = world(DrainPolicy::Refuse, false);
@@ -198,26 +198,26 @@ fn run_until(world: &mut World, command: &str, max_effects: usize) -> bool {
     let mut queue: VecDeque<Effect> = world.feed(Event::Begin { resumed: false }).into();
     for _ in 0..max_effects {
         let Some(effect) = queue.pop_front() else { break };
-        let effects = world.answer(effect);
+        let effects = world.carry_out(effect);
         queue.extend(effects);
     }
-    world.left = queue;
+    world.pending_effects = queue;
     world.trace.iter().any(|t| t == command)
 }
 
 /// Continues after [`run_until`], and returns whether the recovery ended.
-fn go_on(world: &mut World) -> bool {
+fn run_to_end(world: &mut World) -> bool {
     for _ in 0..1_000 {
-        match world.left.pop_front() {
+        match world.pending_effects.pop_front() {
             Some(effect) => {
-                let effects = world.answer(effect);
-                world.left.extend(effects);
+                let effects = world.carry_out(effect);
+                world.pending_effects.extend(effects);
             }
             None if world.machine.stage() == Stage::Over => return true,
             None => {
                 world.now_ms += 50;
                 let effects = world.feed(Event::Tick);
-                world.left.extend(effects);
+                world.pending_effects.extend(effects);
             }
         }
     }

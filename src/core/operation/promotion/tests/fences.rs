@@ -1,7 +1,7 @@
 //! Tests that a rollback lasts for as long as a fence can still take effect on the old primary.
 
 use super::*;
-use crate::core::plan::watermarks::Remembered;
+use crate::core::plan::watermarks::Watermark;
 
 fn frozen() -> StepEnd {
     StepEnd::Unknown { why: "no answer within 1500 ms".into() }
@@ -9,8 +9,8 @@ fn frozen() -> StepEnd {
 
 /// Returns a failover that is being rolled back, because an acker is unreachable, and whose fence had an
 /// unknown result.
-fn given_up_on_a_frozen_primary() -> World {
-    let mut world = World::new(Kind::Failover, Some((1, vec![id(2), id(3)])));
+fn rollback_with_frozen_primary() -> World {
+    let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3)])));
     world.fence = frozen();
     world.ends.insert(("stop_receiver", id(3)), frozen());
     let no_session = StepEnd::Refused { why: "no session to db1 in time".into() };
@@ -22,7 +22,7 @@ fn given_up_on_a_frozen_primary() -> World {
 
 #[test]
 fn rollback_lasts_until_the_old_primary_is_read_as_writable() {
-    let mut world = given_up_on_a_frozen_primary();
+    let mut world = rollback_with_frozen_primary();
     world.wait(3_600_000);
     assert_eq!(world.machine.stage(), Stage::Undo);
     assert!(world.recovery().fence_unknown());
@@ -52,7 +52,7 @@ fn rollback_lasts_until_the_old_primary_is_read_as_writable() {
 /// would reuse their GTIDs.
 #[test]
 fn old_primary_that_lost_transactions_stays_read_only_until_an_operator_acts() {
-    let mut world = given_up_on_a_frozen_primary();
+    let mut world = rollback_with_frozen_primary();
     world.ends.remove(&("kill_predecessors", id(1)));
     world.facts.insert(id(1), facts(1, &format!("{OLD}:1-9"), ""));
     world.wait(60_000);
@@ -66,9 +66,9 @@ fn old_primary_that_lost_transactions_stays_read_only_until_an_operator_acts() {
 /// Transactions that are known only from a voter's GTID watermark count too.
 #[test]
 fn old_primary_must_reach_its_watermark_to_be_unfenced() {
-    let mut world = given_up_on_a_frozen_primary();
+    let mut world = rollback_with_frozen_primary();
     world.ends.remove(&("kill_predecessors", id(1)));
-    let held = Remembered { held: set(&format!("{OLD}:1-12")), caught_up: BTreeSet::new() };
+    let held = Watermark { held: set(&format!("{OLD}:1-12")), caught_up: BTreeSet::new() };
     world.known.marks.insert(id(1), held);
     world.wait(60_000);
     assert_eq!(world.machine.stage(), Stage::Undo);
@@ -80,9 +80,9 @@ fn old_primary_must_reach_its_watermark_to_be_unfenced() {
 /// Transactions on a member that is out of service do not belong to the cluster.
 #[test]
 fn watermark_of_an_out_of_service_member_does_not_prevent_the_unfence() {
-    let mut world = given_up_on_a_frozen_primary();
+    let mut world = rollback_with_frozen_primary();
     world.ends.remove(&("kill_predecessors", id(1)));
-    let held = Remembered { held: set(&format!("{OLD}:1-12")), caught_up: BTreeSet::new() };
+    let held = Watermark { held: set(&format!("{OLD}:1-12")), caught_up: BTreeSet::new() };
     world.known.marks.insert(id(4), held);
     world.wait(5_000);
     assert_eq!(world.machine.stage(), Stage::Undo, "db4 is still in service");
@@ -96,7 +96,7 @@ fn watermark_of_an_out_of_service_member_does_not_prevent_the_unfence() {
 /// check comes after the rollback is in the log and the longest possible fence has ended.
 #[test]
 fn unfence_is_repeated_once_no_node_can_start_a_fence() {
-    let mut world = given_up_on_a_frozen_primary();
+    let mut world = rollback_with_frozen_primary();
     world.ends.remove(&("kill_predecessors", id(1)));
     let since = world.now_ms;
     while world.machine.stage() == Stage::Undo {
@@ -110,7 +110,7 @@ fn unfence_is_repeated_once_no_node_can_start_a_fence() {
 
 #[test]
 fn primary_is_not_unfenced_if_every_fence_was_refused() {
-    let mut world = World::new(Kind::Failover, Some((1, vec![id(2), id(3)])));
+    let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3)])));
     world.ends.insert(("stop_receiver", id(3)), frozen());
     assert!(world.run(false));
     assert_eq!(world.recovery().ending, Some(Ending::Cancelled));
@@ -119,13 +119,13 @@ fn primary_is_not_unfenced_if_every_fence_was_refused() {
 
 #[test]
 fn next_leader_continues_the_rollback_and_never_promotes() {
-    let mut world = given_up_on_a_frozen_primary();
+    let mut world = rollback_with_frozen_primary();
     (world.node, world.term) = (2, 2);
     let id = world.recovery().id;
     world.commit(Change::TakeOver { recovery: id, evidence: vec![] });
     world.ends.clear();
     world.trace.clear();
-    world.machine = Machine::new(world.recovery().clone(), Policy::default(), world.now_ms);
+    world.machine = PromotionMachine::new(world.recovery().clone(), Policy::default(), world.now_ms);
     assert!(world.run(true));
     assert_eq!(world.recovery().ending, Some(Ending::Cancelled));
     assert!(world.trace.iter().all(|t| t != "decide_promotion"), "{:?}", world.trace);
@@ -136,7 +136,7 @@ fn next_leader_continues_the_rollback_and_never_promotes() {
 /// rollback blocks a switchover but not a failover, which inherits its unknown fence.
 #[test]
 fn a_failover_supersedes_one_that_is_being_undone_and_inherits_its_fence() {
-    let mut world = given_up_on_a_frozen_primary();
+    let mut world = rollback_with_frozen_primary();
     let first = world.recovery().id;
     world.wait(6_000);
     let start = |kind| {
@@ -158,8 +158,13 @@ fn a_failover_supersedes_one_that_is_being_undone_and_inherits_its_fence() {
             kill_writers: false,
         }))
     };
-    assert!(matches!(world.commit(start(Kind::Switchover)), Outcome::Refused(Refusal::SlotHeld { .. })));
-    let Outcome::Done { id: second, .. } = world.commit(start(Kind::Failover)) else { panic!("refused") };
+    assert!(matches!(
+        world.commit(start(RecoveryKind::Switchover)),
+        Outcome::Refused(Refusal::SlotHeld { .. })
+    ));
+    let Outcome::Done { id: second, .. } = world.commit(start(RecoveryKind::Failover)) else {
+        panic!("refused")
+    };
     let old = &world.state.recoveries[&first];
     assert_eq!(old.ending, Some(Ending::Cancelled));
     assert!(old.reason.contains(&format!("superseded by recovery {second}")), "{}", old.reason);
@@ -172,7 +177,7 @@ fn a_failover_supersedes_one_that_is_being_undone_and_inherits_its_fence() {
     // The second recovery's own fence is refused, because the host is gone. It is rolled back too, and the
     // first fence is still unknown.
     let machine = |world: &World| {
-        Machine::new(world.state.recoveries[&second].clone(), Policy::default(), world.now_ms)
+        PromotionMachine::new(world.state.recoveries[&second].clone(), Policy::default(), world.now_ms)
     };
     world.fence = StepEnd::Refused { why: "connection refused".into() };
     world.machine = machine(&world);
@@ -184,11 +189,14 @@ fn a_failover_supersedes_one_that_is_being_undone_and_inherits_its_fence() {
     world.settle(effects);
     assert!(world.state.recoveries[&second].fence_unknown());
     // If the second recovery can promote a replica, it ends. A pending fence covers the old primary.
-    let mut world = given_up_on_a_frozen_primary();
+    let mut world = rollback_with_frozen_primary();
     world.wait(6_000);
     world.ends.remove(&("stop_receiver", id(3)));
-    let Outcome::Done { id: second, .. } = world.commit(start(Kind::Failover)) else { panic!("refused") };
-    world.machine = Machine::new(world.state.recoveries[&second].clone(), Policy::default(), world.now_ms);
+    let Outcome::Done { id: second, .. } = world.commit(start(RecoveryKind::Failover)) else {
+        panic!("refused")
+    };
+    world.machine =
+        PromotionMachine::new(world.state.recoveries[&second].clone(), Policy::default(), world.now_ms);
     let effects = world.feed(Event::Begin { resumed: false });
     world.settle(effects);
     world.wait(1_000);
@@ -198,7 +206,7 @@ fn a_failover_supersedes_one_that_is_being_undone_and_inherits_its_fence() {
 
 #[test]
 fn switchover_rollback_lasts_while_read_only_may_still_take_effect() {
-    let mut world = World::new(Kind::Switchover, None);
+    let mut world = World::new(RecoveryKind::Switchover, None);
     world.ends.insert(("make_read_only", id(1)), frozen());
     world.ends.insert(("unfence", id(1)), frozen());
     let effects = world.feed(Event::Begin { resumed: false });
@@ -214,7 +222,7 @@ fn switchover_rollback_lasts_while_read_only_may_still_take_effect() {
 /// after the recovery has ended.
 #[test]
 fn nothing_is_sent_to_the_old_primary_once_the_recovery_has_ended() {
-    let mut world = World::new(Kind::Failover, None);
+    let mut world = World::new(RecoveryKind::Failover, None);
     world.feed(Event::Begin { resumed: false });
     let effects = world.feed(Event::Cancel { why: "withdrawn".into() });
     let is_unfence_attempt =
@@ -240,11 +248,11 @@ fn nothing_is_sent_to_the_old_primary_once_the_recovery_has_ended() {
 /// is rolled back too, starting their receivers is not enough (simulation tier B, seed 21828).
 #[test]
 fn replicas_moved_by_a_superseded_recovery_are_pointed_back() {
-    let mut world = given_up_on_a_frozen_primary();
+    let mut world = rollback_with_frozen_primary();
     world.wait(20_000);
     let mut second = world.recovery().clone();
     (second.supersedes, second.undo) = (Some(second.id), None);
-    world.machine = Machine::new(second, Policy::default(), world.now_ms);
+    world.machine = PromotionMachine::new(second, Policy::default(), world.now_ms);
     world.facts.get_mut(&id(2)).unwrap().channels[0].source = Address::new("db3", 3306);
     world.trace.clear();
     let effects = world.feed(Event::Begin { resumed: false });
@@ -260,7 +268,7 @@ fn replicas_moved_by_a_superseded_recovery_are_pointed_back() {
 fn failed_rollback_step_is_retried_until_the_deadline() {
     let refused = StepEnd::Refused { why: "nothing listens there".into() };
     let lost = StepEnd::Unknown { why: "the connection has ended".into() };
-    let mut world = World::new(Kind::Failover, Some((1, vec![id(2), id(3)])));
+    let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3)])));
     world.ends.insert(("stop_receiver", id(3)), frozen());
     world.ends.insert(("start_receiver", id(2)), lost);
     world.ends.insert(("start_receiver", id(3)), refused);
@@ -288,7 +296,7 @@ fn failed_rollback_step_is_retried_until_the_deadline() {
 /// reason must still list those steps.
 #[test]
 fn unfinished_rollback_step_is_listed_in_the_reason() {
-    let mut world = World::new(Kind::Failover, None);
+    let mut world = World::new(RecoveryKind::Failover, None);
     let refused = StepEnd::Refused { why: "nothing listens there".into() };
     let (on_db2, _): (Vec<Effect>, Vec<Effect>) = world
         .feed(Event::Begin { resumed: false })

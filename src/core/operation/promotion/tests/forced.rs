@@ -9,7 +9,7 @@ fn forced(world: &World, waived: &[Waiver]) -> Change {
     let primary = cluster.primary.clone().unwrap();
     let others = cluster.members.values().filter(|m| m.server != primary && m.server != id(1));
     Change::StartRecovery(Box::new(StartRecovery {
-        kind: Kind::Forced,
+        kind: RecoveryKind::Forced,
         cluster: cluster.id.clone(),
         class: Class::Primary,
         code: None,
@@ -27,7 +27,7 @@ fn forced(world: &World, waived: &[Waiver]) -> Change {
 
 #[test]
 fn cooldown_blocks_a_forced_failover_unless_waived_or_acknowledged() {
-    let mut world = World::new(Kind::Failover, None);
+    let mut world = World::new(RecoveryKind::Failover, None);
     assert!(world.run(false));
     let recovery = world.recovery().id;
     let blocked = world.commit(forced(&world, &[Waiver::Verdict, Waiver::Disabled, Waiver::Loss]));
@@ -49,13 +49,13 @@ fn cooldown_blocks_a_forced_failover_unless_waived_or_acknowledged() {
 /// The rate limits for automatic attempts do not apply to an operator.
 #[test]
 fn backoff_and_breaker_apply_only_to_automatic_failovers() {
-    let mut world = World::new(Kind::Failover, None);
+    let mut world = World::new(RecoveryKind::Failover, None);
     world.fence = StepEnd::Done(StepReport::default());
     assert!(world.run(false));
     assert_eq!(world.recovery().ending, Some(Ending::Cancelled));
     world.state.policy.breaker_recoveries = 1;
     let cluster = &world.state.clusters[&ClusterId("c".into())];
-    assert!(world.state.automatic_rate(cluster, Class::Primary).is_some());
+    assert!(world.state.automatic_rate_refusal(cluster, Class::Primary).is_some());
     let started = world.commit(forced(&world, &[Waiver::Verdict]));
     assert!(matches!(started, Outcome::Done { .. }), "{started:?}");
 }

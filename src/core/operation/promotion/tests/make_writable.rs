@@ -12,14 +12,14 @@ fn promoted(world: &World) -> Option<ServerId> {
 }
 
 /// Makes db3 and db4 unreachable, so that db2 is the only candidate.
-fn alone(world: &mut World) {
+fn leave_only_db2(world: &mut World) {
     for n in [3, 4] {
         world.ends.insert(("stop_receiver", id(n)), refused("nothing listens there"));
     }
 }
 
 /// Returns a world whose feature level allows `TakeBack`.
-fn upgraded(kind: Kind, semi_sync: Option<(u32, Vec<ServerId>)>) -> World {
+fn upgraded(kind: RecoveryKind, semi_sync: Option<(u32, Vec<ServerId>)>) -> World {
     let mut world = World::new(kind, semi_sync);
     world.state.feature_level = 2;
     world
@@ -34,9 +34,9 @@ fn begin(world: &mut World, ms: u64) {
 
 #[test]
 fn candidate_blocked_by_a_lock_after_the_decision_is_replaced() {
-    let mut world = World::new(Kind::Failover, None);
-    world.held_off_at = Some("drain");
-    world.held_off.insert(id(2));
+    let mut world = World::new(RecoveryKind::Failover, None);
+    world.lock_reported_by = Some("drain");
+    world.blocked_by_lock.insert(id(2));
     assert!(world.run(false));
     assert_eq!(promoted(&world), Some(id(3)), "{:?}", world.trace);
     let recovery = world.recovery();
@@ -51,23 +51,23 @@ fn candidate_blocked_by_a_lock_after_the_decision_is_replaced() {
 
 #[test]
 fn sole_candidate_is_promoted_when_its_lock_is_released() {
-    let mut world = World::new(Kind::Failover, None);
-    alone(&mut world);
-    world.held_off.insert(id(2));
+    let mut world = World::new(RecoveryKind::Failover, None);
+    leave_only_db2(&mut world);
+    world.blocked_by_lock.insert(id(2));
     begin(&mut world, 60_000);
     assert!(!world.trace.contains(&"record_intent".to_owned()), "{:?}", world.trace);
-    world.held_off.clear();
+    world.blocked_by_lock.clear();
     world.wait(100);
     assert_eq!(promoted(&world), Some(id(2)));
 }
 
 #[test]
 fn first_replica_to_be_unblocked_is_promoted() {
-    let mut world = World::new(Kind::Failover, None);
-    world.held_off.extend((2..=4).map(id));
+    let mut world = World::new(RecoveryKind::Failover, None);
+    world.blocked_by_lock.extend((2..=4).map(id));
     begin(&mut world, 5_000);
     assert_eq!(promoted(&world), Some(id(1)), "no replica is promoted yet");
-    world.held_off.remove(&id(4));
+    world.blocked_by_lock.remove(&id(4));
     world.wait(1_500);
     assert_eq!(promoted(&world), Some(id(4)), "{:?}", world.trace);
 }
@@ -75,7 +75,7 @@ fn first_replica_to_be_unblocked_is_promoted() {
 #[test]
 fn candidate_that_rejects_writes_is_made_read_only_and_replaced() {
     for (action, why) in [("make_writable", "the account may not"), ("verify_write", "the disk is full")] {
-        let mut world = upgraded(Kind::Failover, None);
+        let mut world = upgraded(RecoveryKind::Failover, None);
         world.ends.insert((action, id(2)), refused(why));
         assert!(world.run(false));
         let recovery = world.recovery();
@@ -93,7 +93,7 @@ fn candidate_that_rejects_writes_is_made_read_only_and_replaced() {
 /// writes.
 #[test]
 fn a_candidate_that_clients_wrote_to_is_not_taken_back() {
-    let mut world = upgraded(Kind::Failover, None);
+    let mut world = upgraded(RecoveryKind::Failover, None);
     world.ends.insert(("verify_write", id(2)), refused("the verification table is locked"));
     let written = format!("{OLD}:1-10,{}:1-3", id(2).0);
     let report = StepReport { facts: Some(Box::new(facts(2, &written, ""))), ..StepReport::default() };
@@ -111,8 +111,8 @@ fn a_candidate_that_clients_wrote_to_is_not_taken_back() {
 #[test]
 fn sole_candidate_is_retried_until_it_succeeds_or_the_old_primary_returns() {
     for is_back in [false, true] {
-        let mut world = upgraded(Kind::Failover, None);
-        alone(&mut world);
+        let mut world = upgraded(RecoveryKind::Failover, None);
+        leave_only_db2(&mut world);
         world.ends.insert(("verify_write", id(2)), refused("the disk is full"));
         begin(&mut world, 60_000);
         assert_eq!(world.recovery().ending, None, "{}", world.recovery().reason);
@@ -139,7 +139,7 @@ fn sole_candidate_is_retried_until_it_succeeds_or_the_old_primary_returns() {
 /// Otherwise both servers would stay read-only.
 #[test]
 fn switchover_is_rolled_back_if_the_candidate_rejects_writes() {
-    let mut world = upgraded(Kind::Switchover, None);
+    let mut world = upgraded(RecoveryKind::Switchover, None);
     world.ends.insert(("verify_write", id(2)), refused("the disk is full"));
     assert!(world.run(false));
     let recovery = world.recovery();
@@ -155,7 +155,7 @@ fn switchover_is_rolled_back_if_the_candidate_rejects_writes() {
 #[test]
 fn one_failed_attempt_after_the_write_pause_does_not_fail_the_switchover() {
     for level in [1, 2] {
-        let mut world = World::new(Kind::Switchover, None);
+        let mut world = World::new(RecoveryKind::Switchover, None);
         world.state.feature_level = level;
         world.ends.insert(("detach", id(2)), refused("not begun in time"));
         let effects = world.feed(Event::Begin { resumed: false });
@@ -164,7 +164,7 @@ fn one_failed_attempt_after_the_write_pause_does_not_fail_the_switchover() {
             if matches!(&effect, Effect::Run { step, .. } if step.action.name() == "detach") {
                 world.now_ms += 3_000;
             }
-            queue.extend(world.answer(effect));
+            queue.extend(world.carry_out(effect));
         }
         world.ends.clear();
         world.wait(3_000);
@@ -175,7 +175,7 @@ fn one_failed_attempt_after_the_write_pause_does_not_fail_the_switchover() {
 
 #[test]
 fn switchover_is_rolled_back_when_its_write_pause_expires() {
-    let mut world = World::new(Kind::Switchover, Some((1, vec![id(2), id(3)])));
+    let mut world = World::new(RecoveryKind::Switchover, Some((1, vec![id(2), id(3)])));
     let effects = world.feed(Event::Begin { resumed: false });
     let began_ms = world.now_ms;
     let mut queue = VecDeque::from(effects);
@@ -186,7 +186,7 @@ fn switchover_is_rolled_back_when_its_write_pause_expires() {
                 Effect::Run { step, deadline_ms, .. } if step.action.name() == "point" => {
                     assert!(*deadline_ms <= 2_000, "{deadline_ms}");
                 }
-                _ => queue.extend(world.answer(effect)),
+                _ => queue.extend(world.carry_out(effect)),
             }
         }
         world.now_ms += 50;
@@ -209,7 +209,7 @@ fn switchover_is_rolled_back_when_its_write_pause_expires() {
 /// hang.
 #[test]
 fn rollback_restores_the_candidates_semi_sync_source_settings() {
-    for kind in [Kind::Switchover, Kind::Failover] {
+    for kind in [RecoveryKind::Switchover, RecoveryKind::Failover] {
         let mut world = World::new(kind, Some((1, vec![id(2), id(3), id(4)])));
         for n in [3, 4] {
             world.ends.insert(("point", id(n)), refused("it cannot connect"));
@@ -224,7 +224,7 @@ fn rollback_restores_the_candidates_semi_sync_source_settings() {
 
 #[test]
 fn channel_that_cannot_be_removed_yet_does_not_delay_the_promotion() {
-    let mut world = World::new(Kind::Failover, None);
+    let mut world = World::new(RecoveryKind::Failover, None);
     let kept = facts(2, &format!("{OLD}:1-10"), &format!("{OLD}:1-10"));
     let report = StepReport { facts: Some(Box::new(kept)), ..StepReport::default() };
     world.ends.insert(("detach", id(2)), StepEnd::Done(report));
@@ -242,7 +242,7 @@ fn channel_that_cannot_be_removed_yet_does_not_delay_the_promotion() {
 #[test]
 fn fence_is_repeated_until_it_succeeds_while_the_promotion_hangs() {
     for hangs in ["detach", "make_writable", "verify_write"] {
-        let mut world = upgraded(Kind::Failover, Some((1, vec![id(2), id(3)])));
+        let mut world = upgraded(RecoveryKind::Failover, Some((1, vec![id(2), id(3)])));
         world.dies_before = Some(hangs);
         assert!(!world.run(false));
         let mut fenced = Vec::new();
@@ -261,7 +261,7 @@ fn fence_is_repeated_until_it_succeeds_while_the_promotion_hangs() {
 
 #[test]
 fn ackers_are_pointed_again_if_the_test_write_hangs() {
-    let mut world = upgraded(Kind::Failover, Some((1, vec![id(2), id(3)])));
+    let mut world = upgraded(RecoveryKind::Failover, Some((1, vec![id(2), id(3)])));
     world.ends.insert(("verify_write", id(2)), StepEnd::Unknown { why: "no answer in time".into() });
     begin(&mut world, 50);
     assert!(world.last("point db3") > world.position("verify_write db2"), "{:?}", world.trace);

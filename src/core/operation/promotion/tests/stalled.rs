@@ -4,9 +4,9 @@ use super::*;
 use crate::core::analysis::{Code, commit_stall::FENCE_WAS_BLOCKED};
 
 fn stalled_world(fence: StepEnd) -> World {
-    let mut world = World::new(Kind::Failover, None);
+    let mut world = World::new(RecoveryKind::Failover, None);
     let recovery = Recovery { code: Some(Code::PrimaryCannotCommit), ..world.recovery().clone() };
-    (world.machine, world.fence) = (Machine::new(recovery, Policy::default(), world.now_ms), fence);
+    (world.machine, world.fence) = (PromotionMachine::new(recovery, Policy::default(), world.now_ms), fence);
     world
 }
 

@@ -8,11 +8,11 @@ use crate::{
 
 /// Returns a failover in which the candidate is the only acker.
 fn world(policy: TooFewAckers, waived: &[Waiver]) -> World {
-    let mut world = World::new(Kind::Failover, Some((1, vec![id(2)])));
+    let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2)])));
     world.state.policy.on_too_few_ackers = policy;
     let recovery = world.recovery().id;
     world.state.recoveries.get_mut(&recovery).unwrap().waived = waived.to_vec();
-    world.machine = Machine::new(world.recovery().clone(), world.state.policy.clone(), world.now_ms);
+    world.machine = PromotionMachine::new(world.recovery().clone(), world.state.policy.clone(), world.now_ms);
     world
 }
 
@@ -62,7 +62,8 @@ fn policy_does_not_apply_with_enough_ackers() {
         let recovery = world.recovery().id;
         let semi_sync = Some((1, vec![id(2), id(3)]));
         world.state.recoveries.get_mut(&recovery).unwrap().semi_sync = semi_sync;
-        world.machine = Machine::new(world.recovery().clone(), world.state.policy.clone(), world.now_ms);
+        world.machine =
+            PromotionMachine::new(world.recovery().clone(), world.state.policy.clone(), world.now_ms);
         assert!(world.run(false));
         let recovery = world.recovery();
         assert_eq!(recovery.ending, Some(Ending::Succeeded));
@@ -74,7 +75,7 @@ fn policy_does_not_apply_with_enough_ackers() {
 #[test]
 fn semi_sync_source_is_always_disabled_on_a_demoted_primary() {
     for ackers in [vec![id(2)], vec![id(2), id(3)]] {
-        let mut world = World::new(Kind::Switchover, Some((1, ackers)));
+        let mut world = World::new(RecoveryKind::Switchover, Some((1, ackers)));
         assert!(world.run(false));
         assert!(world.position("disable_semi_sync_source db1") < world.position("point db1"));
     }

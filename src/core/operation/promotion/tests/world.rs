@@ -6,14 +6,14 @@ use super::super::*;
 pub(super) use crate::{
     core::{
         analysis::Class,
-        plan::watermarks::{self, Marks},
+        plan::watermarks::{self, Watermarks},
         refusal::Refusal,
         replicated::{Command, command::StartRecovery, recovery::Revoked},
         samples::{self, dead, id, set},
         step::StepReport,
         structure::{
             Durability, Member, MemberState,
-            rejoin_tasks::{OrderStage, StandingOrder},
+            rejoin_tasks::{RejoinTask, RejoinTaskStage},
         },
     },
     model::{
@@ -50,8 +50,8 @@ pub(super) fn facts(n: u32, executed: &str, received: &str) -> ServerFacts {
 /// The replicated state, the machine and the fake servers. Tests choose how individual steps end.
 pub(super) struct World {
     pub(super) state: State,
-    pub(super) machine: Machine,
-    pub(super) known: Sets,
+    pub(super) machine: PromotionMachine,
+    pub(super) known: DecisionInputs,
     pub(super) fencers: BTreeSet<u64>,
     pub(super) now_ms: u64,
     pub(super) index: u64,
@@ -62,32 +62,32 @@ pub(super) struct World {
     pub(super) ends: BTreeMap<(&'static str, ServerId), StepEnd>,
     pub(super) fence: StepEnd,
     /// Servers on which a lock blocks writes, as reported by the steps that check for locks.
-    pub(super) held_off: BTreeSet<ServerId>,
+    pub(super) blocked_by_lock: BTreeSet<ServerId>,
     /// If set, only steps with this name report the lock, as if it had been taken later.
-    pub(super) held_off_at: Option<&'static str>,
+    pub(super) lock_reported_by: Option<&'static str>,
     /// All steps and commands that were carried out, in order.
     pub(super) trace: Vec<String>,
     /// Other nodes' GTID watermarks, which arrive after the recovery has started.
-    pub(super) told: Option<Marks>,
+    pub(super) late_watermarks: Option<Watermarks>,
     /// The name of the step or command before which the leader dies.
     pub(super) dies_before: Option<&'static str>,
     /// Effects that are still to be carried out, for tests that stop part of the way.
-    pub(super) left: VecDeque<Effect>,
+    pub(super) pending_effects: VecDeque<Effect>,
 }
 
 impl World {
-    pub(super) fn new(kind: Kind, semi_sync: Option<(u32, Vec<ServerId>)>) -> Self {
+    pub(super) fn new(kind: RecoveryKind, semi_sync: Option<(u32, Vec<ServerId>)>) -> Self {
         let voters = (1..=3).map(|n| (n, format!("i{n}"))).collect();
         let mut state = State { voters, ..State::default() };
         let cluster = samples::cluster(Flavor::MySql, 4);
         state.clusters.insert(cluster.id.clone(), cluster);
         let mut world = World {
-            machine: Machine::new(samples::recovery(Flavor::MySql), Policy::default(), 0),
+            machine: PromotionMachine::new(samples::recovery(Flavor::MySql), Policy::default(), 0),
             state,
-            known: Sets {
+            known: DecisionInputs {
                 old_primary: Some(set(&format!("{OLD}:1-10"))),
                 marks: samples::caught_up(2..=4),
-                ..Sets::default()
+                ..DecisionInputs::default()
             },
             fencers: BTreeSet::from([1, 2, 3]),
             now_ms: 10_000,
@@ -99,14 +99,14 @@ impl World {
                 .collect(),
             ends: BTreeMap::new(),
             fence: StepEnd::Refused { why: "connection refused".into() },
-            held_off: BTreeSet::new(),
-            held_off_at: None,
+            blocked_by_lock: BTreeSet::new(),
+            lock_reported_by: None,
             trace: Vec::new(),
-            told: None,
+            late_watermarks: None,
             dies_before: None,
-            left: VecDeque::new(),
+            pending_effects: VecDeque::new(),
         };
-        let evidence = if kind == Kind::Switchover { vec![] } else { vec![dead(1), dead(2)] };
+        let evidence = if kind == RecoveryKind::Switchover { vec![] } else { vec![dead(1), dead(2)] };
         let revoked =
             (2..=4).map(|n| Revoked { target: member(n).target(), channel: String::new() }).collect();
         let outcome = world.commit(Change::StartRecovery(Box::new(StartRecovery {
@@ -125,7 +125,8 @@ impl World {
             kill_writers: false,
         })));
         let Outcome::Done { id, .. } = outcome else { panic!("{outcome:?}") };
-        world.machine = Machine::new(world.state.recoveries[&id].clone(), Policy::default(), world.now_ms);
+        world.machine =
+            PromotionMachine::new(world.state.recoveries[&id].clone(), Policy::default(), world.now_ms);
         world
     }
 
@@ -157,7 +158,7 @@ impl World {
     /// Runs the recovery to its end. Returns `false` if the leader died first (`dies_before`).
     pub(super) fn run(&mut self, resumed: bool) -> bool {
         let mut queue: VecDeque<Effect> = self.feed(Event::Begin { resumed }).into();
-        self.known.raise(self.told.take().unwrap_or_default());
+        self.known.merge_watermarks(self.late_watermarks.take().unwrap_or_default());
         for _ in 0..1_000 {
             let Some(effect) = queue.pop_front() else {
                 if self.machine.stage() == Stage::Over {
@@ -203,13 +204,13 @@ impl World {
     pub(super) fn settle(&mut self, effects: Vec<Effect>) {
         let mut queue: VecDeque<Effect> = effects.into();
         while let Some(effect) = queue.pop_front() {
-            let effects = self.answer(effect);
+            let effects = self.carry_out(effect);
             queue.extend(effects);
         }
     }
 
     /// Carries out one effect and returns the effects that follow from it.
-    pub(super) fn answer(&mut self, effect: Effect) -> Vec<Effect> {
+    pub(super) fn carry_out(&mut self, effect: Effect) -> Vec<Effect> {
         match effect {
             Effect::Run { id, step, .. } => {
                 let end = self.end_of(&step);
@@ -252,17 +253,17 @@ impl World {
         }
         let mut facts = self.facts[server].clone();
         if let Action::Unfence { must_hold, .. } = &step.action
-            && let Some(why) = watermarks::unfit_to_open(&facts, must_hold)
+            && let Some(why) = watermarks::unsafe_to_make_writable(&facts, must_hold)
         {
             return StepEnd::Refused { why };
         }
         if let Action::Drain { .. } = step.action {
-            facts.executed = facts.in_hand();
+            facts.executed = facts.executed_or_received();
             self.facts.insert(server.clone(), facts.clone());
         }
         match &step.action {
             Action::ApplyRelayLog { until, .. } if !facts.executed.contains(until) => {
-                (facts.executed, facts.channels[0].delay_s) = (facts.in_hand(), 0);
+                (facts.executed, facts.channels[0].delay_s) = (facts.executed_or_received(), 0);
                 self.facts.insert(server.clone(), facts.clone());
             }
             Action::RestoreDelay { seconds, .. } => {
@@ -288,8 +289,8 @@ impl World {
         let name = step.action.name();
         let checks_for_locks = matches!(name, "stop_receiver" | "read_facts" | "drain");
         let finds_lock = checks_for_locks
-            && self.held_off_at.is_none_or(|only| only == name)
-            && self.held_off.contains(server);
+            && self.lock_reported_by.is_none_or(|only| only == name)
+            && self.blocked_by_lock.contains(server);
         let held_off = finds_lock.then(|| "a lock blocks writes".to_owned());
         StepEnd::Done(StepReport { facts: Some(Box::new(facts)), held_off, ..StepReport::default() })
     }

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use crate::{
     core::{
-        plan::arrange::{Fleet, Plan, Seat},
+        plan::arrange::{ClusterTopology, Plan, TopologyEntry},
         refusal::Refusal,
-        replicated::{Deed, Job, State},
-        step::Chore,
+        replicated::{Job, JobKind, State},
+        step::ServerCommand,
         structure::{Durability, MemberState, desired::SemiSyncGoal},
     },
     model::{
@@ -26,28 +26,28 @@ pub fn is_in_effect(semi: &SemiSync) -> bool {
 }
 
 /// The direct replicas of the primary that are connected and have the semi-sync plugin, in order of preference.
-pub struct Connected<'a, 'b> {
+pub struct ConnectedReplicas<'a, 'b> {
     /// The connected replicas that acknowledge.
-    pub acknowledging: Vec<&'b Seat<'a>>,
+    pub acknowledging: Vec<&'b TopologyEntry<'a>>,
     /// The connected replicas that do not acknowledge.
-    pub silent: Vec<&'b Seat<'a>>,
+    pub silent: Vec<&'b TopologyEntry<'a>>,
 }
 
-impl<'a, 'b> Connected<'a, 'b> {
+impl<'a, 'b> ConnectedReplicas<'a, 'b> {
     /// Collects the connected replicas. A replica that another operation, a pending fence or a rejoin task is
     /// changing is left out.
-    pub fn of(state: &State, topology: &'b Fleet<'a>) -> Self {
-        let is_connected = |replica: &&Seat<'_>| {
+    pub fn collect(state: &State, topology: &'b ClusterTopology<'a>) -> Self {
+        let is_connected = |replica: &&TopologyEntry<'_>| {
             let server = &replica.member.server;
             replica.member.state == MemberState::Normal
                 && !replica.member.is_binlog_server()
                 && !topology.in_work.contains(server)
-                && state.order_of(server).is_none()
+                && state.rejoin_task_of(server).is_none()
                 && replica.facts.is_some_and(|facts| facts.semi_sync.replica_enabled.is_some())
-                && replica.receives().is_some_and(|channel| channel.receiver == Receiver::Running)
+                && replica.cluster_channel().is_some_and(|channel| channel.receiver == Receiver::Running)
         };
         let direct = topology.cluster.primary.iter().flat_map(|primary| topology.replicas_of(primary));
-        let mut all: Vec<&Seat<'_>> = direct.filter(is_connected).collect();
+        let mut all: Vec<&TopologyEntry<'_>> = direct.filter(is_connected).collect();
         all.sort_by_key(|replica| {
             let server = &replica.member.server;
             let is_switched_off = topology.cluster.desired.ackers.get(server) == Some(&false);
@@ -59,30 +59,30 @@ impl<'a, 'b> Connected<'a, 'b> {
             )
         });
         let acknowledges =
-            |replica: &&Seat<'_>| replica.facts.is_some_and(|facts| is_in_effect(&facts.semi_sync));
+            |replica: &&TopologyEntry<'_>| replica.facts.is_some_and(|facts| is_in_effect(&facts.semi_sync));
         let (acknowledging, silent) = all.into_iter().partition(acknowledges);
         Self { acknowledging, silent }
     }
 }
 
 /// Returns whether commits can count on a connected replica: it is not in downtime, and not far behind in receiving.
-pub fn is_dependable(state: &State, topology: &Fleet<'_>, replica: &Seat<'_>) -> bool {
+pub fn is_dependable(state: &State, topology: &ClusterTopology<'_>, replica: &TopologyEntry<'_>) -> bool {
     let backlog = replica
         .facts
         .zip(topology.primary())
-        .map(|(own, primary)| own.in_hand().lacks(&primary.executed.position()));
+        .map(|(own, primary)| own.executed_or_received().count_missing(&primary.executed.position()));
     !state.downtimes.contains_key(&replica.member.server)
         && backlog.is_none_or(|count| count <= RECEIVE_BACKLOG_MAX)
 }
 
 /// Returns the job that switches a replica's acknowledgements on or off.
-pub fn acknowledge(replica: &Seat<'_>, on: bool) -> Job {
-    let chore = Chore::Acknowledge { channel: replica.member.channel.clone(), on };
-    Job { server: replica.member.server.clone(), deed: Deed::Tend { chore, back: None } }
+pub fn acknowledge(replica: &TopologyEntry<'_>, on: bool) -> Job {
+    let chore = ServerCommand::Acknowledge { channel: replica.member.channel.clone(), on };
+    Job { server: replica.member.server.clone(), deed: JobKind::Tend { chore, back: None } }
 }
 
 /// Returns how many acknowledgements commits wait for without a time limit, now or by the desired state.
-fn required(topology: &Fleet<'_>) -> Option<usize> {
+fn required(topology: &ClusterTopology<'_>) -> Option<usize> {
     let strict = |goal| if let SemiSyncGoal::On { acks } = goal { Some(acks) } else { None };
     let recorded = match topology.cluster.durability {
         Durability::SemiSync { acks, .. } => Some(acks),
@@ -96,23 +96,31 @@ fn required(topology: &Fleet<'_>) -> Option<usize> {
 fn stops_acknowledging(job: &Job, plan: &Plan) -> bool {
     let starts_again = |later: &Job| {
         later.server == job.server
-            && matches!(later.deed, Deed::Tend { chore: Chore::Replicate { on: true, .. }, .. })
+            && matches!(later.deed, JobKind::Tend { chore: ServerCommand::Replicate { on: true, .. }, .. })
     };
     match &job.deed {
-        Deed::Follow { .. } | Deed::Leave { .. } => true,
-        Deed::Tend { chore: Chore::Replicate { on: false, .. }, .. } => {
+        JobKind::Follow { .. } | JobKind::Leave { .. } => true,
+        JobKind::Tend { chore: ServerCommand::Replicate { on: false, .. }, .. } => {
             !plan.stages.iter().flatten().any(starts_again)
         }
-        Deed::Tend { chore, .. } => {
-            matches!(chore, Chore::Acknowledge { on: false, .. } | Chore::RebuildWithout { .. })
+        JobKind::Tend { chore, .. } => {
+            matches!(
+                chore,
+                ServerCommand::Acknowledge { on: false, .. } | ServerCommand::RebuildWithout { .. }
+            )
         }
     }
 }
 
 /// Returns the fewest dependable ackers that remain after any step that takes an acker away; `None` if no step does.
-fn fewest_left(state: &State, topology: &Fleet<'_>, plan: &Plan, drained: &[ServerId]) -> Option<usize> {
+fn fewest_left(
+    state: &State,
+    topology: &ClusterTopology<'_>,
+    plan: &Plan,
+    drained: &[ServerId],
+) -> Option<usize> {
     let primary = topology.cluster.primary.as_ref()?;
-    let connected = Connected::of(state, topology).acknowledging;
+    let connected = ConnectedReplicas::collect(state, topology).acknowledging;
     let acknowledges =
         |server: &ServerId| topology.source_of(server) == Some(primary) && topology.acknowledges(server);
     let dependable = connected.into_iter().filter(|replica| is_dependable(state, topology, replica));
@@ -139,7 +147,7 @@ fn fewest_left(state: &State, topology: &Fleet<'_>, plan: &Plan, drained: &[Serv
 /// Otherwise the plan is refused. `drained` are the servers that the operator takes out of service.
 pub fn check(
     state: &State,
-    topology: &Fleet<'_>,
+    topology: &ClusterTopology<'_>,
     plan: &mut Plan,
     drained: &[ServerId],
 ) -> Result<(), Refusal> {
@@ -156,8 +164,9 @@ pub fn check(
     let jobs = || plan.stages.iter().flatten();
     // A rebuild is recognised by being the first job of its operation.
     let may_enlist = state.policy_of(&topology.cluster.id).semi_sync_ackers != Ackers::AsTheyAre
-        && !jobs().any(|job| matches!(job.deed, Deed::Tend { chore: Chore::RebuildWithout { .. }, .. }));
-    let is_spare = |replica: &&Seat<'_>| {
+        && !jobs()
+            .any(|job| matches!(job.deed, JobKind::Tend { chore: ServerCommand::RebuildWithout { .. }, .. }));
+    let is_spare = |replica: &&TopologyEntry<'_>| {
         let server = &replica.member.server;
         may_enlist
             && is_dependable(state, topology, replica)
@@ -166,7 +175,7 @@ pub fn check(
             && !drained.contains(server)
             && jobs().all(|job| job.server != *server)
     };
-    let spare = Connected::of(state, topology).silent.into_iter().filter(is_spare);
+    let spare = ConnectedReplicas::collect(state, topology).silent.into_iter().filter(is_spare);
     let enlisted: Vec<Job> = spare.take(missing).map(|replica| acknowledge(replica, true)).collect();
     if enlisted.len() == missing {
         plan.through.retain(|server| enlisted.iter().all(|job| job.server != *server));
@@ -189,7 +198,12 @@ pub fn check(
 
 /// Checks a plan that makes commits wait for `acks` replicas. If that is more than now, as many must be ready to acknowledge, and
 /// no other operation may take them away meanwhile.
-pub fn check_raise(state: &State, topology: &Fleet<'_>, plan: &mut Plan, acks: u32) -> Result<(), Refusal> {
+pub fn check_raise(
+    state: &State,
+    topology: &ClusterTopology<'_>,
+    plan: &mut Plan,
+    acks: u32,
+) -> Result<(), Refusal> {
     let Some((primary, facts)) = topology.cluster.primary_member().zip(topology.primary()) else {
         return Ok(());
     };
@@ -197,10 +211,10 @@ pub fn check_raise(state: &State, topology: &Fleet<'_>, plan: &mut Plan, acks: u
     if acks <= now {
         return Ok(());
     }
-    let is_ready = |replica: &&Seat<'_>| {
+    let is_ready = |replica: &&TopologyEntry<'_>| {
         replica.member.state == MemberState::Normal
             && !replica.member.is_binlog_server()
-            && replica.receives().is_some_and(|channel| channel.receiver == Receiver::Running)
+            && replica.cluster_channel().is_some_and(|channel| channel.receiver == Receiver::Running)
             && is_dependable(state, topology, replica)
     };
     let ready: Vec<&ServerId> = topology
@@ -223,15 +237,17 @@ pub fn check_raise(state: &State, topology: &Fleet<'_>, plan: &mut Plan, acks: u
 }
 
 /// Adds the jobs that let returning servers acknowledge again, so that the next server can be drained right away.
-pub fn restore(state: &State, topology: &Fleet<'_>, plan: &mut Plan, returning: &[ServerId]) {
+pub fn restore(state: &State, topology: &ClusterTopology<'_>, plan: &mut Plan, returning: &[ServerId]) {
     let desired = &topology.cluster.desired;
     let is_exact = state.policy_of(&topology.cluster.id).semi_sync_ackers == Ackers::Exact;
     if is_exact || desired.semi_sync.acks().is_none() {
         return;
     }
     let is_due = |server: &ServerId| returning.contains(server) && desired.ackers.get(server) == Some(&true);
-    let silent =
-        Connected::of(state, topology).silent.into_iter().filter(|replica| is_due(&replica.member.server));
+    let silent = ConnectedReplicas::collect(state, topology)
+        .silent
+        .into_iter()
+        .filter(|replica| is_due(&replica.member.server));
     let jobs: Vec<Job> = silent.map(|replica| acknowledge(replica, true)).collect();
     if !jobs.is_empty() {
         plan.stages.insert(0, jobs);
@@ -246,11 +262,11 @@ mod tests {
     use crate::{
         core::{
             plan::arrange::{
-                Ask, Want,
-                change_request::{self, Reading, Wish},
+                MoveRequest, ServerRequest,
+                change_request::{self, ChangeRequest, ClusterReading},
             },
             samples::{self, id},
-            structure::Pause,
+            structure::Suspension,
         },
         model::{facts::ServerFacts, server::Flavor},
     };
@@ -258,13 +274,13 @@ mod tests {
     type Facts = BTreeMap<ServerId, ServerFacts>;
 
     /// Plans on a cluster whose commits wait for two of the three replicas 2, 3 and 4. Returns the first stage or the refusal.
-    fn planned(request: &Wish, change: fn(&mut State, &mut Facts)) -> String {
+    fn planned(request: &ChangeRequest, change: fn(&mut State, &mut Facts)) -> String {
         let mut cluster = samples::cluster(Flavor::MySql, 4);
         cluster.desired.semi_sync = SemiSyncGoal::On { acks: 2 };
         cluster.desired.ackers = (2..=4).map(|n| (id(n), true)).collect();
         let mut facts: Facts = (1..=4).map(|n| (id(n), samples::facts(Flavor::MySql, n))).collect();
         facts.values_mut().for_each(|facts| facts.semi_sync.replica_enabled = Some(true));
-        let mut reading = Reading::begin(&cluster);
+        let mut reading = ClusterReading::begin(&cluster);
         let mut state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..State::default() };
         change(&mut state, &mut facts);
         reading.facts = facts;
@@ -278,13 +294,13 @@ mod tests {
         facts.get_mut(&id(4)).unwrap()
     }
 
-    fn removals() -> [Wish; 5] {
+    fn removals() -> [ChangeRequest; 5] {
         [
-            Wish::Edges(Ask::Drain { servers: vec![id(3)] }),
-            Wish::Edges(Ask::Below { servers: vec![id(3)], target: id(2) }),
-            Wish::Detach(vec![id(3)]),
-            Wish::Tend(id(3), Want::Stop),
-            Wish::Tend(id(3), Want::Acknowledge(false)),
+            ChangeRequest::Edges(MoveRequest::Drain { servers: vec![id(3)] }),
+            ChangeRequest::Edges(MoveRequest::Below { servers: vec![id(3)], target: id(2) }),
+            ChangeRequest::Detach(vec![id(3)]),
+            ChangeRequest::Tend(id(3), ServerRequest::Stop),
+            ChangeRequest::Tend(id(3), ServerRequest::Acknowledge(false)),
         ]
     }
 
@@ -294,16 +310,20 @@ mod tests {
             |_, facts| drop(facts.remove(&id(4))),
             |_, facts| fourth(facts).channels[0].receiver = Receiver::Stopped,
             |state, _| {
-                drop(state.downtimes.insert(id(4), Pause { by: "t".into(), why: "t".into(), until_ms: 9 }))
+                drop(
+                    state
+                        .downtimes
+                        .insert(id(4), Suspension { by: "t".into(), why: "t".into(), until_ms: 9 }),
+                )
             },
             |_, facts| {
                 let all = samples::set("00000000-0000-0000-0000-000000000001:1-50000");
                 (1..=3).for_each(|n| facts.get_mut(&id(n)).unwrap().executed = all.clone());
             },
         ];
-        assert!(planned(&Wish::SemiSync(3), |_, _| {}).starts_with("planned"));
+        assert!(planned(&ChangeRequest::SemiSync(3), |_, _| {}).starts_with("planned"));
         for (n, change) in cases.into_iter().enumerate() {
-            let result = planned(&Wish::SemiSync(3), change);
+            let result = planned(&ChangeRequest::SemiSync(3), change);
             assert!(result.contains("would wait for 3 acknowledgements"), "{n}: {result}");
         }
         for request in removals() {
@@ -333,14 +353,14 @@ mod tests {
 
     #[test]
     fn draining_the_primary_needs_one_more_replica_for_the_promotion() {
-        let request = Wish::Edges(Ask::Drain { servers: vec![id(1)] });
+        let request = ChangeRequest::Edges(MoveRequest::Drain { servers: vec![id(1)] });
         assert!(!planned(&request, |_, _| {}).contains("would be left"));
         assert!(planned(&request, |_, facts| drop(facts.remove(&id(4)))).contains("1 servers would be left"));
     }
 
     #[test]
     fn a_returning_server_acknowledges_again() {
-        let request = Wish::Edges(Ask::Return { servers: vec![id(4)] });
+        let request = ChangeRequest::Edges(MoveRequest::Return { servers: vec![id(4)] });
         assert_eq!(planned(&request, |_, _| {}), "planned None");
         assert!(
             planned(&request, |_, facts| fourth(facts).semi_sync.replica_enabled = Some(false))

@@ -28,7 +28,7 @@ fn the_candidate_catches_up_from_a_server_that_should_not_be_promoted() {
         ("delayed", delayed),
         ("downtime", |case| case.downtime(3)),
         ("newer", |case| case.facts(3).version = "10.1.0".parse().unwrap()),
-        ("locked", |case| drop(case.sets.held_off.insert(id(3), "a lock".into()))),
+        ("locked", |case| drop(case.inputs.held_off.insert(id(3), "a lock".into()))),
         ("another was asked for", |case| case.recovery.to = Some(id(2))),
     ];
     for (name, reason) in reasons {
@@ -115,7 +115,7 @@ fn errant_transactions_of_a_donor_are_not_copied() {
     for (executed, fetches) in [("0-1-12,0-3-5", true), ("0-1-12,7-3-1", false)] {
         let mut case =
             Case::mariadb([(2, "0-1-10", "0-1-10"), (3, executed, "0-1-12"), (4, "0-1-9", "0-1-9")]);
-        (case.state.feature_level, case.sets.old_primary) = (DESIRED_STATE_LEVEL, Some(maria("0-1-10")));
+        (case.state.feature_level, case.inputs.old_primary) = (DESIRED_STATE_LEVEL, Some(maria("0-1-10")));
         case.rule(3, PromotionRule::MustNot);
         assert_eq!(case.decide().unwrap().catch_up().is_some(), fetches, "{executed}");
     }
@@ -131,13 +131,13 @@ fn replicas_skip_what_the_candidate_wrote_itself_and_has_purged() {
     assert_eq!(decision.special.purged_errant, Some(set(&format!("{THIRD}:1-2"))));
     assert!(!case.why(3).contains("would need"), "{}", case.why(3));
     // If db3 wrote them as an earlier primary, they are the cluster's data.
-    case.sets.old_primary = Some(set(&format!("{PRIMARY}:1-10,{THIRD}:1-3")));
+    case.inputs.old_primary = Some(set(&format!("{PRIMARY}:1-10,{THIRD}:1-3")));
     assert_eq!(case.decide().unwrap().special.purged_errant, None);
 }
 
 #[test]
 fn a_switchover_goes_to_a_server_in_downtime_only_by_name() {
-    let mut case = Case::of(Kind::Switchover);
+    let mut case = Case::of(RecoveryKind::Switchover);
     (2..=4).for_each(|n| case.downtime(n));
     assert_eq!(case.decide().unwrap_err().reason(), "NO_SAFE_CANDIDATE");
     case.recovery.to = Some(id(3));

@@ -7,7 +7,7 @@ use super::*;
 fn of_two_incomplete_mariadb_servers_the_one_that_lacks_less_is_chosen() {
     let held = [(2, "0-1-100"), (3, "0-1-499"), (4, "0-1-500")];
     let mut case = Case::mariadb(held.map(|(n, held)| (n, held, held)));
-    case.sets.old_primary = None;
+    case.inputs.old_primary = None;
     case.rule(2, PromotionRule::Prefer);
     case.rule(4, PromotionRule::MustNot);
     assert_eq!(case.chosen(), id(3), "completeness outranks promotion rules");
@@ -21,20 +21,20 @@ fn of_two_incomplete_mariadb_servers_the_one_that_lacks_less_is_chosen() {
 fn a_mariadb_replica_has_everything_before_its_received_position() {
     let mut case =
         Case::mariadb([(2, "0-2-114", "0-2-114"), (3, "0-2-113", "0-1-121"), (4, "0-2-113", "0-2-113")]);
-    case.sets.old_primary = Some(maria("0-1-121,0-2-114"));
+    case.inputs.old_primary = Some(maria("0-1-121,0-2-114"));
     let decision = case.decide().unwrap();
     assert_eq!(decision.candidate.server, id(3));
     assert!(decision.lost.is_empty(), "{}", decision.lost);
     assert_eq!(decision.must_hold.to_string(), "0-1-121,0-2-113", "only what its own facts can confirm");
     // Seed 9204433: a watermark at the implied position must not make the acker look as if it had lost
     // transactions.
-    case.sets.marks.get_mut(&id(3)).unwrap().held = maria("0-2-114");
+    case.inputs.marks.get_mut(&id(3)).unwrap().held = maria("0-2-114");
     case.semi_sync(1, &[3]);
     assert_eq!(case.chosen(), id(3));
     case.recovery.semi_sync = None;
-    case.sets.marks = samples::caught_up(2..=4);
+    case.inputs.marks = samples::caught_up(2..=4);
     // The replica has lost its own transactions, which a source never sends back.
-    let mut own = case.sets.clone();
+    let mut own = case.inputs.clone();
     own.old_primary = Some(maria("0-1-121,0-2-114,0-3-100"));
     let decision = decide(&case.state, &case.recovery, &own).unwrap();
     assert_eq!(decision.lost.to_string(), "0-3-100");
@@ -51,13 +51,13 @@ fn a_mariadb_replica_has_everything_before_its_received_position() {
 fn a_mariadb_position_outside_the_old_primarys_history_implies_nothing() {
     let mut case =
         Case::mariadb([(2, "0-2-114", "0-2-118"), (3, "0-2-114", "0-1-117"), (4, "0-2-100", "0-2-100")]);
-    case.sets.old_primary = Some(maria("0-1-117,0-2-114"));
+    case.inputs.old_primary = Some(maria("0-1-117,0-2-114"));
     let decision = case.decide().unwrap();
     assert_eq!(decision.candidate.server, id(3), "it alone has 0-1-117");
     // A server that logs replicated transactions and has applied its relay log reports everything that it
     // has. A server that does not log them reports only the newest, so it still counts as an acker.
-    case.sets.old_primary = Some(maria("0-1-50,0-2-100"));
-    case.sets.marks.get_mut(&id(4)).unwrap().held = maria("0-1-50,0-2-90");
+    case.inputs.old_primary = Some(maria("0-1-50,0-2-100"));
+    case.inputs.marks.get_mut(&id(4)).unwrap().held = maria("0-1-50,0-2-90");
     assert_eq!(case.why(4), "it has lost transactions that it had before (0-1-50)");
     case.semi_sync(1, &[4]);
     assert!(matches!(case.decide(), Err(Refusal::PossibleDataLoss { .. })));

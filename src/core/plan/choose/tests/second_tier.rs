@@ -12,7 +12,7 @@ fn behind_db2() -> Case {
     }
     case.recovery.revoked =
         (2..=4).map(|n| Revoked { target: case.member(n).target(), channel: String::new() }).collect();
-    case.sets.passing_all.insert(id(2));
+    case.inputs.passing_all.insert(id(2));
     case
 }
 
@@ -22,12 +22,12 @@ fn a_second_tier_replica_is_a_candidate_only_if_its_source_is_dead_and_was_compl
     assert_eq!(case.chosen(), id(2));
     assert_eq!(case.why(3), "it is a second-tier replica, and its source db2:3306 is reachable");
 
-    case.sets.facts.remove(&id(2));
+    case.inputs.facts.remove(&id(2));
     case.holds(4, 11);
     assert_eq!(case.chosen(), id(4));
     assert!(case.why(4).contains("its source db2:3306 is unreachable too"), "{}", case.why(4));
 
-    case.sets.passing_all.clear();
+    case.inputs.passing_all.clear();
     assert!(case.decide().is_err());
     assert!(case.why(4).contains("is not known to have passed on every transaction"), "{}", case.why(4));
 }
@@ -36,7 +36,7 @@ fn a_second_tier_replica_is_a_candidate_only_if_its_source_is_dead_and_was_compl
 fn second_tier_replicas_do_not_replace_an_unreachable_acker() {
     let mut case = behind_db2();
     case.semi_sync(1, &[2]);
-    case.sets.facts.remove(&id(2));
+    case.inputs.facts.remove(&id(2));
     assert!(matches!(case.decide(), Err(Refusal::PossibleDataLoss { .. })), "{:?}", case.decide());
 }
 
@@ -54,11 +54,11 @@ fn a_binlog_server_is_never_promoted_but_its_transactions_count_for_its_replicas
 
 #[test]
 fn a_server_that_is_not_read_by_design_is_not_called_unreachable() {
-    for kind in [Kind::Failover, Kind::Switchover] {
+    for kind in [RecoveryKind::Failover, RecoveryKind::Switchover] {
         let mut case = Case::of(kind);
         case.member(3).source = Some(id(2));
         case.member(4).channels = 2;
-        case.sets.facts.retain(|server, _| *server == id(2));
+        case.inputs.facts.retain(|server, _| *server == id(2));
         assert_eq!(case.why(3), "it is not a direct replica of the primary (it replicates from db2:3306)");
         assert_eq!(case.why(4), "it has 2 sources; multi-source servers are never promoted");
     }

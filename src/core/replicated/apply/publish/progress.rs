@@ -1,11 +1,11 @@
 //! Records deliveries from feature level 8 on. Each cluster advances on its own, and every failure is a problem.
 
-use super::{Context, WHY_MAX};
+use super::{Context, ERROR_CHARS_MAX};
 use crate::{
-    core::replicated::{AuditEntry, EventKind, State, command::Told},
+    core::replicated::{AuditEntry, EventKind, State, command::DeliveryStatus},
     model::{
         server::ClusterId,
-        sinks::{Destination, EventId, Sink, SinkProgress, Untold},
+        sinks::{DeliveryFailure, Destination, EventId, Sink, SinkProgress},
     },
 };
 
@@ -27,26 +27,26 @@ impl State {
         (name, sink): (&str, &Sink),
         event: EventId,
         cluster: Option<&ClusterId>,
-        status: &Told,
+        status: &DeliveryStatus,
     ) {
         if matches!(sink.to, Destination::Store(_)) {
             return self.record_store_health(context, name, event, cluster, status);
         }
         if self.is_handled(name, cluster, event) {
             // The leader repeats `Taken` for an abandoned event, to let its problem expire.
-            if *status == Told::Taken {
+            if *status == DeliveryStatus::Taken {
                 self.clear_failures(name, |failure| failure.event == event);
             }
         } else {
             match status {
-                Told::Taken => self.clear_resolved_failure(name, event, cluster),
-                Told::Failing { why } | Told::GivenUp { why } => {
-                    let is_final = matches!(status, Told::GivenUp { .. });
-                    let failure = Untold { event, why: why.chars().take(WHY_MAX).collect() };
+                DeliveryStatus::Taken => self.clear_resolved_failure(name, event, cluster),
+                DeliveryStatus::Failing { why } | DeliveryStatus::GivenUp { why } => {
+                    let is_final = matches!(status, DeliveryStatus::GivenUp { .. });
+                    let failure = DeliveryFailure { event, why: why.chars().take(ERROR_CHARS_MAX).collect() };
                     self.record_failure(context, (name, sink), cluster, failure, is_final);
                 }
             }
-            if !matches!(status, Told::Failing { .. }) {
+            if !matches!(status, DeliveryStatus::Failing { .. }) {
                 self.advance_cursor(name, sink, event, cluster);
             }
         }
@@ -60,17 +60,17 @@ impl State {
         name: &str,
         event: EventId,
         id: Option<&ClusterId>,
-        status: &Told,
+        status: &DeliveryStatus,
     ) {
         let was_failing = self.clusters.values().any(|cluster| cluster.untold.contains_key(name));
         let Some(cluster) = id.and_then(|id| self.clusters.get_mut(id)) else { return };
-        let (Told::Failing { why } | Told::GivenUp { why }) = status else {
+        let (DeliveryStatus::Failing { why } | DeliveryStatus::GivenUp { why }) = status else {
             cluster.untold.remove(name);
             return;
         };
-        let why: String = why.chars().take(WHY_MAX).collect();
+        let why: String = why.chars().take(ERROR_CHARS_MAX).collect();
         let text = format!("sink `{name}` cannot publish the primary: {why}");
-        cluster.untold.insert(name.to_owned(), Untold { event, why });
+        cluster.untold.insert(name.to_owned(), DeliveryFailure { event, why });
         if !was_failing {
             self.audit(context, EventKind::Alert, id, None, None, text);
         }
@@ -82,10 +82,10 @@ impl State {
         context: &mut Context<'_>,
         (name, sink): (&str, &Sink),
         id: Option<&ClusterId>,
-        failure: Untold,
+        failure: DeliveryFailure,
         is_final: bool,
     ) {
-        let Untold { event, why } = &failure;
+        let DeliveryFailure { event, why } = &failure;
         let progress = self.sink_progress.entry(name.to_owned()).or_default();
         let before = progress.failed_group_event;
         let is_repeated = match id {
@@ -138,7 +138,7 @@ impl State {
         }
     }
 
-    pub(super) fn clear_failures(&mut self, name: &str, is_over: impl Fn(&Untold) -> bool) {
+    pub(super) fn clear_failures(&mut self, name: &str, is_over: impl Fn(&DeliveryFailure) -> bool) {
         for cluster in self.clusters.values_mut() {
             cluster.untold.retain(|sink, failure| sink != name || !is_over(failure));
         }

@@ -3,17 +3,17 @@
 use crate::{
     core::{
         analysis::Code,
-        replicated::{AuditEntry, Course, Ending, EventKind, Kind, Operation, State},
+        replicated::{AuditEntry, Ending, EventKind, Operation, OperationStatus, RecoveryKind, State},
     },
     model::sinks::{ChangeKind, ChangeOutcome, EventId, Hook},
 };
 
-impl From<Kind> for ChangeKind {
-    fn from(kind: Kind) -> Self {
+impl From<RecoveryKind> for ChangeKind {
+    fn from(kind: RecoveryKind) -> Self {
         match kind {
-            Kind::Failover => Self::Failover,
-            Kind::Forced => Self::Forced,
-            Kind::Switchover => Self::Switchover,
+            RecoveryKind::Failover => Self::Failover,
+            RecoveryKind::Forced => Self::Forced,
+            RecoveryKind::Switchover => Self::Switchover,
         }
     }
 }
@@ -50,7 +50,7 @@ impl State {
             EventKind::RecoveryEnded => {
                 self.recoveries.get(&entry.recovery?)?.ending == Some(Ending::Succeeded)
             }
-            EventKind::OperationEnded => self.operation_of(entry)?.course == Course::Done,
+            EventKind::OperationEnded => self.operation_of(entry)?.course == OperationStatus::Done,
             _ => return None,
         };
         Some(if has_succeeded { ChangeOutcome::Succeeded } else { ChangeOutcome::Failed })
