@@ -143,7 +143,7 @@ impl Permits {
     fn acquire(&self, kind: CallClass, from: Option<SocketAddr>) -> Result<Permit, Status> {
         let (semaphore, max, what) = match kind {
             CallClass::Short => (&self.short, MAX_CONCURRENT_REQUESTS, "requests"),
-            Kind::LongRunning => (&self.long_running, self.max_long_running, "streams and waits"),
+            CallClass::LongRunning => (&self.long_running, self.max_long_running, "streams and waits"),
             CallClass::Backup => (&self.backups, MAX_CONCURRENT_BACKUPS, "backups"),
         };
         let permit =
@@ -228,8 +228,10 @@ impl Service<http::Request<AxumBody>> for Limited {
         };
         let request = match kind {
             // Reflection is the only method whose requests are a stream.
-            Kind::LongRunning if request.uri().path().starts_with("/grpc.reflection.") => request,
-            CallClass::Short | Kind::LongRunning | CallClass::Backup => request.map(with_request_timeout),
+            CallClass::LongRunning if request.uri().path().starts_with("/grpc.reflection.") => request,
+            CallClass::Short | CallClass::LongRunning | CallClass::Backup => {
+                request.map(with_request_timeout)
+            }
         };
         let (mut request, mut inner) = (request, self.inner.clone());
         let entry = entry.clone().map(|entry| (entry.evidence(&request), entry));

@@ -92,7 +92,7 @@ pub struct Connect {
     #[arg(long, global = true, value_name = "FILE", env = "QUORATE_LOGIN_FILE")]
     pub login_file: Option<PathBuf>,
     /// How long to wait for each response.
-    #[arg(long, global = true, value_name = "TIME", default_value = "30s", value_parser = span)]
+    #[arg(long, global = true, value_name = "TIME", default_value = "30s", value_parser = parse_duration)]
     pub timeout: DurationArg,
     /// Read the node's local state, even without a leader; it may be out of date.
     #[arg(long, global = true)]
@@ -349,7 +349,7 @@ pub enum Command {
         #[arg(value_enum)]
         rule: Rule,
         /// How long the rule applies (default: until it is changed).
-        #[arg(long = "for", value_name = "TIME", value_parser = span)]
+        #[arg(long = "for", value_name = "TIME", value_parser = parse_duration)]
         for_: Option<DurationArg>,
     },
     /// Set or remove a tag on servers or clusters.
@@ -447,7 +447,7 @@ pub struct EventArgs {
 #[group(skip)]
 pub struct SuspensionArgs {
     /// Duration, such as 30m, 2h or 1d.
-    #[arg(long = "for", value_name = "TIME", value_parser = span, required_unless_present = "end")]
+    #[arg(long = "for", value_name = "TIME", value_parser = parse_duration, required_unless_present = "end")]
     pub for_: Option<DurationArg>,
     /// Reason, recorded in the audit log.
     #[arg(long, required_unless_present = "end")]

@@ -120,7 +120,7 @@ impl Session {
             let mut request = self.request(input.clone());
             let left = until.saturating_duration_since(Instant::now());
             request.set_timeout(left);
-            if I::FATE == Fate::NonIdempotentWrite
+            if I::FATE == RetrySafety::NonIdempotentWrite
                 && let Err(status) = ping(&channel, left).await
             {
                 unreachable.push(format!("{name}: {}", transport_text(&status)));
@@ -131,7 +131,7 @@ impl Session {
             let response = timeout(left, call(channel, request)).await;
             match response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response in time"))) {
                 Ok(response) => return Ok(response.into_inner()),
-                Err(status) if is_timeout(&status) && I::FATE == Fate::Read => timed_out.push(name),
+                Err(status) if is_timeout(&status) && I::FATE == RetrySafety::Read => timed_out.push(name),
                 Err(status) if error_info(&status).is_none() && is_outcome_unknown(&status, I::FATE) => {
                     let cause = match is_timeout(&status) {
                         true => format!("no response within {} ms", time_limit.as_millis()),
@@ -144,7 +144,7 @@ impl Session {
                 }
                 Err(status) => {
                     let mut error = CliError::from_status(&status);
-                    if error.reason == "FATE_UNKNOWN" && I::FATE == Fate::IdempotentWrite {
+                    if error.reason == "FATE_UNKNOWN" && I::FATE == RetrySafety::IdempotentWrite {
                         error.text.push_str(&format!(" (--request-id {})", self.request_id));
                     }
                     if error.exit != EXIT_NO_LEADER {
@@ -163,10 +163,10 @@ impl Session {
 
     /// Refuses the flags that a request of this kind cannot honour.
     fn check_flags(&self, fate: RetrySafety) -> Result<(), CliError> {
-        if self.stale && fate != Fate::Read {
+        if self.stale && fate != RetrySafety::Read {
             return Err(CliError::usage("--stale is for reads; this command needs the leader"));
         }
-        if self.has_given_request_id && fate == Fate::NonIdempotentWrite {
+        if self.has_given_request_id && fate == RetrySafety::NonIdempotentWrite {
             return Err(CliError::usage(
                 "--request-id cannot make this command safe to repeat; check `quorate nodes status` \
                  before you repeat it",

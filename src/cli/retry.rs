@@ -23,9 +23,9 @@ pub trait ApiRequest: Clone {
 
 impl<R: Rpc> ApiRequest for R {
     const FATE: RetrySafety = match R::EFFECT {
-        Effect::Read => Fate::Read,
-        Effect::IdempotentWrite => Fate::IdempotentWrite,
-        Effect::Write => Fate::NonIdempotentWrite,
+        Effect::Read => RetrySafety::Read,
+        Effect::IdempotentWrite => RetrySafety::IdempotentWrite,
+        Effect::Write => RetrySafety::NonIdempotentWrite,
     };
 }
 
@@ -41,13 +41,13 @@ pub fn is_timeout(status: &Status) -> bool {
 /// Returns whether a write's outcome must be reported as unknown: it timed out, or the connection broke and
 /// it cannot be resent.
 pub fn is_outcome_unknown(status: &Status, safety: RetrySafety) -> bool {
-    is_timeout(status) || safety == Fate::NonIdempotentWrite && is_transport(status)
+    is_timeout(status) || safety == RetrySafety::NonIdempotentWrite && is_transport(status)
 }
 
 /// Returns the error for a write that may or may not have been applied.
 pub fn unknown_outcome_error(safety: RetrySafety, node: &str, cause: &str, request_id: &str) -> CliError {
     let advice = match safety {
-        Fate::NonIdempotentWrite => "Check `quorate nodes status` before you retry".to_owned(),
+        RetrySafety::NonIdempotentWrite => "Check `quorate nodes status` before you retry".to_owned(),
         _ => format!("Retry with --request-id {request_id}, which prevents it from being applied twice"),
     };
     let text = format!("{node}: {cause}; the change may or may not have been applied. {advice}");
@@ -63,19 +63,20 @@ mod tests {
         let late = Status::deadline_exceeded("no answer in time");
         let broken = Status::unavailable("connection reset");
         assert!(
-            is_outcome_unknown(&late, Fate::IdempotentWrite)
-                && is_outcome_unknown(&late, Fate::NonIdempotentWrite)
+            is_outcome_unknown(&late, RetrySafety::IdempotentWrite)
+                && is_outcome_unknown(&late, RetrySafety::NonIdempotentWrite)
         );
         // A write with a request id can be resent after a broken connection; any other write cannot.
         assert!(
-            !is_outcome_unknown(&broken, Fate::IdempotentWrite)
-                && is_outcome_unknown(&broken, Fate::NonIdempotentWrite)
+            !is_outcome_unknown(&broken, RetrySafety::IdempotentWrite)
+                && is_outcome_unknown(&broken, RetrySafety::NonIdempotentWrite)
         );
         let message =
-            unknown_outcome_error(Fate::IdempotentWrite, "db1:7102", "no answer within 5000 ms", "r7")
+            unknown_outcome_error(RetrySafety::IdempotentWrite, "db1:7102", "no answer within 5000 ms", "r7")
                 .human();
         assert!(message.starts_with("unknown: db1:7102") && message.contains("--request-id r7"), "{message}");
-        let message = unknown_outcome_error(Fate::NonIdempotentWrite, "db1:7102", "it broke", "r7").human();
+        let message =
+            unknown_outcome_error(RetrySafety::NonIdempotentWrite, "db1:7102", "it broke", "r7").human();
         assert!(message.contains("nodes status") && !message.contains("r7"), "{message}");
     }
 }

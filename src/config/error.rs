@@ -13,7 +13,7 @@ pub enum ConfigError {
         source: io::Error,
     },
     /// The file is not valid TOML.
-    #[error("{}{}: {what}", file.display(), At(*.line))]
+    #[error("{}{}: {what}", file.display(), LineSuffix(*.line))]
     Syntax {
         file: PathBuf,
         line: Option<usize>,
@@ -21,7 +21,7 @@ pub enum ConfigError {
         what: String,
     },
     /// The file has an unknown key.
-    #[error("{}{}: unknown key `{key}`; {hint}", file.display(), At(*.line))]
+    #[error("{}{}: unknown key `{key}`; {hint}", file.display(), LineSuffix(*.line))]
     UnknownKey {
         file: PathBuf,
         line: Option<usize>,
@@ -31,7 +31,7 @@ pub enum ConfigError {
         hint: String,
     },
     /// A value is invalid or missing.
-    #[error("{}{}: `{key}` {what}", file.display(), At(*.line))]
+    #[error("{}{}: `{key}` {what}", file.display(), LineSuffix(*.line))]
     Value {
         file: PathBuf,
         /// The key's line, if the key is in the file.
@@ -42,7 +42,7 @@ pub enum ConfigError {
         what: String,
     },
     /// A file that a key refers to cannot be read.
-    #[error("{}{}: `{key}` names {}, which cannot be read", file.display(), At(*.line), path.display())]
+    #[error("{}{}: `{key}` names {}, which cannot be read", file.display(), LineSuffix(*.line), path.display())]
     File {
         /// The configuration file.
         file: PathBuf,

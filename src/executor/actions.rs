@@ -57,7 +57,7 @@ async fn perform(run: &mut StepRun<'_>, action: &Action) -> Result<StepEnd, Step
             point::point(run, channel, options, *semi_sync_replica, *wait).await
         }
         Action::EnableSemiSyncSource { acks } => semi_sync::enable(run, *acks).await,
-        Action::DisableSemiSyncSource => semi_sync::disable(run, semi_sync::Waiting::Refuse).await,
+        Action::DisableSemiSyncSource => semi_sync::disable(run, semi_sync::WaitingCommits::Refuse).await,
         Action::RestoreSemiSyncSource { before } => semi_sync::restore(run, before).await,
         Action::MakeWritable { must_hold } => fence::make_writable(run, must_hold).await,
         Action::MakeReadOnly { lock_wait_s } => fence::make_read_only(run, *lock_wait_s).await,

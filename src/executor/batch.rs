@@ -218,7 +218,7 @@ impl<'a> StepRun<'a> {
         let all: Vec<String> = statements.iter().cloned().chain(extra).collect();
         match self.change_and_read(&all).await {
             Ok((facts, mut sets)) => Ok((facts, sets.split_off(statements.len().min(sets.len())))),
-            Err(Stopped::Statement(at, error)) if at >= statements.len() => {
+            Err(BatchError::Statement(at, error)) if at >= statements.len() => {
                 tracing::debug!(%error, "a follow-up query failed after a change");
                 Ok((self.facts().await?, Vec::new()))
             }
@@ -231,13 +231,13 @@ impl<'a> StepRun<'a> {
         statements: &[String],
     ) -> Result<(ServerFacts, Vec<ResultSet>), BatchError> {
         let result = self.guarded(statements).await;
-        self.denied |= matches!(&result, Err(Stopped::Statement(_, error)) if lacks_privilege(error));
+        self.denied |= matches!(&result, Err(BatchError::Statement(_, error)) if lacks_privilege(error));
         self.changed |= match &result {
             Ok(_) => statements.iter().any(|statement| is_change(statement)),
-            Err(Stopped::Statement(done, _)) => {
+            Err(BatchError::Statement(done, _)) => {
                 statements[..*done].iter().any(|statement| is_change(statement))
             }
-            Err(Stopped::StepEnded(_)) => false,
+            Err(BatchError::StepEnded(_)) => false,
         };
         result
     }
@@ -271,7 +271,7 @@ impl<'a> StepRun<'a> {
         match error {
             Some(error) if sets.len() < preamble.len() => Err(self.on_guard_failed(error).await.into()),
             Some(error) if sets.len() < preamble.len() + statements.len() => {
-                Err(Stopped::Statement(sets.len() - preamble.len(), error))
+                Err(BatchError::Statement(sets.len() - preamble.len(), error))
             }
             // Every statement succeeded but reading the facts failed. A separate read recovers or finds the
             // cause.
@@ -296,8 +296,8 @@ impl<'a> StepRun<'a> {
     /// Converts a batch error into the step's result, for errors that need no special handling.
     pub(super) fn fail(&self, stopped: BatchError) -> StepEnd {
         match stopped {
-            Stopped::StepEnded(end) => end,
-            Stopped::Statement(_, error) => self.refuse(describe_error(&error)),
+            BatchError::StepEnded(end) => end,
+            BatchError::Statement(_, error) => self.refuse(describe_error(&error)),
         }
     }
 

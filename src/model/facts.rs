@@ -198,7 +198,7 @@ pub struct Channel {
     /// unknown.
     pub lag_s: Option<u64>,
     /// How `lag_s` was measured.
-    #[serde(default, skip_serializing_if = "LagBy::is_usual")]
+    #[serde(default, skip_serializing_if = "LagBy::is_default")]
     pub lag_by: LagBy,
     /// Configured delay, seconds.
     pub delay_s: u64,

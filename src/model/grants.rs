@@ -84,7 +84,7 @@ fn parse_line(line: &str) -> Option<(bool, BTreeSet<String>, Option<String>)> {
     };
     let on = tokens.iter().position(|word| word.is("ON"))?;
     let (schema, object) = match &tokens[on + 1..] {
-        [schema, Piece::Punctuation('.'), object, ..] => (schema, object),
+        [schema, Token::Punctuation('.'), object, ..] => (schema, object),
         // For example `PROCEDURE schema.name`, which is not a schema-level grant.
         _ => return None,
     };
@@ -92,7 +92,7 @@ fn parse_line(line: &str) -> Option<(bool, BTreeSet<String>, Option<String>)> {
         return None;
     }
     let mut privileges = BTreeSet::new();
-    for privilege in tokens[1..on].split(|word| matches!(word, Piece::Punctuation(','))) {
+    for privilege in tokens[1..on].split(|word| matches!(word, Token::Punctuation(','))) {
         // Skip column privileges such as `SELECT (a, b)`. Each of their parts contains a parenthesis or a
         // quoted name.
         if privilege.iter().all(|word| word.bare().is_some()) && !privilege.is_empty() {
@@ -103,7 +103,7 @@ fn parse_line(line: &str) -> Option<(bool, BTreeSet<String>, Option<String>)> {
     let schema = match schema {
         Token::Bare(name) if name == "*" => None,
         Token::Bare(name) | Token::Quoted(name) => Some(name.clone()),
-        Piece::Punctuation(_) => return None,
+        Token::Punctuation(_) => return None,
     };
     Some((is_grant, privileges, schema))
 }
@@ -149,7 +149,7 @@ fn tokenize(line: &str) -> Vec<Token> {
                 pieces.push(Token::Quoted(name));
             }
             c if c.is_whitespace() => {}
-            ',' | '.' | '(' | ')' | '@' => pieces.push(Piece::Punctuation(c)),
+            ',' | '.' | '(' | ')' | '@' => pieces.push(Token::Punctuation(c)),
             c => {
                 let mut word = String::from(c);
                 while let Some(next) = rest.next_if(|next| {

@@ -328,7 +328,7 @@ pub struct Policy {
     #[serde(skip_serializing_if = "is_default")]
     pub on_dead_source: OnDeadSource,
     /// Maximum number of servers that one operation changes in parallel. Default 32.
-    #[serde(skip_serializing_if = "is_usual_moves")]
+    #[serde(skip_serializing_if = "is_default_moves_at_once")]
     pub moves_at_once: u32,
     /// A [pre-failover hook](publishing.md#asked-before-a-failover) that can veto an automatic failover.
     /// Default null.

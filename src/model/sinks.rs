@@ -27,17 +27,17 @@ const GIVE_UP_AFTER_MS: RangeInclusive<u64> = 1_000..=2_592_000_000;
 pub struct Sink {
     pub to: Destination,
     /// The kinds of event that it receives, as `quorate events` names them.
-    #[serde(default = "new_primary")]
+    #[serde(default = "default_events")]
     pub events: Vec<String>,
     /// Aliases or ids of the clusters whose events it receives. An empty list selects all clusters and the
     /// group's own events.
     #[serde(default)]
     pub clusters: Vec<String>,
     /// The timeout of one delivery attempt.
-    #[serde(default = "half_a_minute")]
+    #[serde(default = "default_timeout_ms")]
     pub timeout_ms: u64,
     /// How long a failing delivery is retried. Later events wait meanwhile.
-    #[serde(default = "an_hour")]
+    #[serde(default = "default_give_up_after_ms")]
     pub give_up_after_ms: u64,
     /// The kinds of change whose events it receives. An empty list selects every event.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -109,7 +109,7 @@ pub struct AskFirst {
     /// Aliases or ids of the clusters that it runs for. An empty list selects all.
     #[serde(default)]
     pub clusters: Vec<String>,
-    #[serde(default = "two_seconds")]
+    #[serde(default = "default_ask_first_timeout_ms")]
     pub timeout_ms: u64,
     /// The action if the program gives no result.
     #[serde(default)]

@@ -60,22 +60,22 @@ enum ServerAction {
 
 fn parse_action(endpoint: &str, arguments: &[&str]) -> Option<ServerAction> {
     let action = match (endpoint, arguments) {
-        ("start-replica", []) => One::Command(Want::Replicate(true)),
-        ("stop-replica" | "stop-replica-nice", []) => One::Command(Want::Replicate(false)),
-        ("restart-replica" | "repoint" | "rematch", []) => One::Command(Want::Restart(true)),
-        ("skip-query", []) => One::Command(Want::Skip(true)),
-        ("set-read-only", []) => One::Command(Want::ReadOnly(true)),
-        ("set-writeable", []) => One::Command(Want::ReadOnly(false)),
-        ("flush-binary-logs", []) => One::Command(Want::FlushLogs(true)),
-        ("purge-binary-logs", ["latest"]) => One::Command(Want::PurgeLogs(String::new())),
-        ("purge-binary-logs", [before]) => One::Command(Want::PurgeLogs((*before).to_owned())),
-        ("delay-replication", [seconds]) => One::Command(Want::DelayS(seconds.parse().ok()?)),
-        ("gtid-errant-inject-empty", []) => One::Command(Want::AdoptErrant(true)),
-        ("gtid-errant-reset-master", []) => One::Command(Want::RebuildErrant(true)),
-        ("change-master-credentials", []) => One::Command(Want::RenewAccount(true)),
-        ("enable-semi-sync-replica", []) => One::Command(Want::Acknowledge(true)),
-        ("disable-semi-sync-replica", []) => One::Command(Want::Acknowledge(false)),
-        ("make-co-master", []) => One::Command(Want::Pair(true)),
+        ("start-replica", []) => ServerAction::Command(Want::Replicate(true)),
+        ("stop-replica" | "stop-replica-nice", []) => ServerAction::Command(Want::Replicate(false)),
+        ("restart-replica" | "repoint" | "rematch", []) => ServerAction::Command(Want::Restart(true)),
+        ("skip-query", []) => ServerAction::Command(Want::Skip(true)),
+        ("set-read-only", []) => ServerAction::Command(Want::ReadOnly(true)),
+        ("set-writeable", []) => ServerAction::Command(Want::ReadOnly(false)),
+        ("flush-binary-logs", []) => ServerAction::Command(Want::FlushLogs(true)),
+        ("purge-binary-logs", ["latest"]) => ServerAction::Command(Want::PurgeLogs(String::new())),
+        ("purge-binary-logs", [before]) => ServerAction::Command(Want::PurgeLogs((*before).to_owned())),
+        ("delay-replication", [seconds]) => ServerAction::Command(Want::DelayS(seconds.parse().ok()?)),
+        ("gtid-errant-inject-empty", []) => ServerAction::Command(Want::AdoptErrant(true)),
+        ("gtid-errant-reset-master", []) => ServerAction::Command(Want::RebuildErrant(true)),
+        ("change-master-credentials", []) => ServerAction::Command(Want::RenewAccount(true)),
+        ("enable-semi-sync-replica", []) => ServerAction::Command(Want::Acknowledge(true)),
+        ("disable-semi-sync-replica", []) => ServerAction::Command(Want::Acknowledge(false)),
+        ("make-co-master", []) => ServerAction::Command(Want::Pair(true)),
         ("move-up" | "match-up", []) => ServerAction::Up,
         ("move-up-replicas" | "match-up-replicas", []) => ServerAction::ReplicasUp,
         ("repoint-replicas", []) => ServerAction::Repoint,
@@ -85,8 +85,8 @@ fn parse_action(endpoint: &str, arguments: &[&str]) -> Option<ServerAction> {
         ) => ServerAction::Regroup,
         ("take-siblings", []) => ServerAction::Siblings,
         ("take-master" | "make-local-master", []) => ServerAction::Swap,
-        ("reset-replica" | "detach-replica" | "detach-replica-master-host", []) => One::Detach(true),
-        ("reattach-replica" | "reattach-replica-master-host", []) => One::Detach(false),
+        ("reset-replica" | "detach-replica" | "detach-replica-master-host", []) => ServerAction::Detach(true),
+        ("reattach-replica" | "reattach-replica-master-host", []) => ServerAction::Detach(false),
         ("enable-semi-sync-master", []) => ServerAction::SemiSync(true),
         ("disable-semi-sync-master", []) => ServerAction::SemiSync(false),
         _ => return None,
@@ -106,13 +106,15 @@ async fn change(
     let is_primary = address == server.cluster.primary;
     let itself = || Servers { servers: vec![address.clone()] };
     let action = match action {
-        One::Command(command) => Wish::Tend(Tend { server: address.clone(), want: Some(command.clone()) }),
+        ServerAction::Command(command) => {
+            Wish::Tend(Tend { server: address.clone(), want: Some(command.clone()) })
+        }
         ServerAction::Up => Wish::Up(itself()),
-        One::Detach(true) if is_primary && !server.member().source.is_empty() => {
+        ServerAction::Detach(true) if is_primary && !server.member().source.is_empty() => {
             Wish::Tend(Tend { server: server.member().source.clone(), want: Some(Want::Pair(false)) })
         }
-        One::Detach(true) => Wish::Detach(itself()),
-        One::Detach(false) => Wish::Attach(itself()),
+        ServerAction::Detach(true) => Wish::Detach(itself()),
+        ServerAction::Detach(false) => Wish::Attach(itself()),
         ServerAction::ReplicasUp => {
             let servers = replicas(&server, pattern)?;
             return if servers.is_empty() {
@@ -166,13 +168,13 @@ async fn change(
 fn reject_no_op(server: &Server, action: &ServerAction) -> Result<(), ApiError> {
     let (address, member) = (server.address(), server.member());
     let message = match action {
-        One::Command(Want::AdoptErrant(_)) if instance::errant(member).is_empty() => {
+        ServerAction::Command(Want::AdoptErrant(_)) if instance::errant(member).is_empty() => {
             format!("gtid-errant-inject-empty will not operate on {address}: it holds no errant GTID")
         }
-        One::Command(Want::RebuildErrant(_)) if instance::errant(member).is_empty() => {
+        ServerAction::Command(Want::RebuildErrant(_)) if instance::errant(member).is_empty() => {
             format!("gtid-errant-reset-master will not operate on {address}: it holds no errant GTID")
         }
-        One::Command(Want::Pair(_))
+        ServerAction::Command(Want::Pair(_))
             if lookup::in_replication_loop(&server.cluster).contains(&member.server.as_str()) =>
         {
             format!("instance {address} is already co master of {}", member.source)

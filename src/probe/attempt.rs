@@ -67,7 +67,7 @@ impl Attempt {
         let began = Instant::now();
         tokio::spawn(async move {
             let (fresh, opened, timeout) = match connection {
-                Over::Persistent(session) => (false, Ok(session), LATE_RESPONSE_TIMEOUT),
+                AttemptConnection::Persistent(session) => (false, Ok(session), LATE_RESPONSE_TIMEOUT),
                 AttemptConnection::Fresh => {
                     let options = SessionOptions {
                         login_within: NEW_CONNECTION_TIMEOUT,

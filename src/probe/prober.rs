@@ -117,7 +117,7 @@ impl Prober {
     pub(super) async fn run(mut self) {
         loop {
             let events = match self.wait().await {
-                Woke::Shutdown => break,
+                Wakeup::Shutdown => break,
                 wakeup => self.handle_wakeup(wakeup),
             };
             for event in events {
@@ -169,10 +169,10 @@ impl Prober {
         };
         tokio::select! {
             biased;
-            command = self.commands.recv() => command.map_or(Woke::Shutdown, Wakeup::Command),
-            why = ended => Woke::ConnectionClosed(why),
+            command = self.commands.recv() => command.map_or(Wakeup::Shutdown, Wakeup::Command),
+            why = ended => Wakeup::ConnectionClosed(why),
             Some(finished) = self.finished.recv() => Wakeup::Finished(finished),
-            () = sleep_until(wake) => Woke::Timer,
+            () = sleep_until(wake) => Wakeup::Timer,
         }
     }
 
@@ -189,9 +189,9 @@ impl Prober {
         let now = Instant::now();
         let mut events = Vec::new();
         match wakeup {
-            Woke::Shutdown => {}
+            Wakeup::Shutdown => {}
             Wakeup::Command(command) => self.handle_command(command, now),
-            Woke::ConnectionClosed(why) => {
+            Wakeup::ConnectionClosed(why) => {
                 self.connection = PersistentConnection::None;
                 self.seq += 1;
                 events.push(self.event(self.seq, now, now, false, Outcome::Closed(why)));
@@ -200,7 +200,7 @@ impl Prober {
                 self.schedule.began(now);
             }
             Wakeup::Finished(finished) => self.finish(finished, now, &mut events),
-            Woke::Timer => {}
+            Wakeup::Timer => {}
         }
         for event in &events {
             self.urgents.settle(event);
@@ -289,9 +289,14 @@ impl Prober {
             PersistentConnection::Idle(session) => {
                 let inventory = self.schedule.is_inventory_due(now);
                 let (attempt, id) = (self.attempt(inventory), session.id());
-                let task = attempt.start(Over::Persistent(session), self.done.clone());
-                self.connection =
-                    PersistentConnection::Busy { seq: self.seq, id, began: now, told_silent: false, task };
+                let task = attempt.start(AttemptConnection::Persistent(session), self.done.clone());
+                self.connection = PersistentConnection::Busy {
+                    seq: self.seq,
+                    id,
+                    began: now,
+                    reported_silent: false,
+                    task,
+                };
             }
             other => self.connection = other,
         }

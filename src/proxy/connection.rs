@@ -100,7 +100,7 @@ pub async fn serve_client<C: ClientStream>(mut client: C, listener: Arc<Listener
                 handshake::finish(server).await;
             }
         }
-        Err(Refused::Disconnected) => {}
+        Err(RouteError::Disconnected) => {}
         Err(refused) => {
             listener.counts.refused.fetch_add(1, Relaxed);
             let (code, text) = error_code_and_message(&refused, &listener, &last_error);
@@ -143,7 +143,7 @@ async fn route_client(
     tokio::select! {
         biased;
         routed = find_server(listener, &proxy_header, permit, last_error) => Ok(routed),
-        () = wait_for_disconnect(client) => Err(Refused::Disconnected),
+        () = wait_for_disconnect(client) => Err(RouteError::Disconnected),
         refused = hold(listener) => Err(refused),
     }
 }
@@ -154,7 +154,7 @@ async fn hold(listener: &Listener) -> RouteError {
     sleep(HOLD_AFTER.min(listener.terms.hold)).await;
     let Some(_slot) = listener.hold() else { return RouteError::TooMany };
     sleep(listener.terms.hold.saturating_sub(HOLD_AFTER)).await;
-    Refused::TimedOut
+    RouteError::TimedOut
 }
 
 /// Returns when the client disconnects. Data that it sends before the server's greeting stays in the socket.

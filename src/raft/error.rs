@@ -114,7 +114,7 @@ pub enum OpenError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// Not proposed: this node is not the leader, or not in the expected term.
-    #[error("this node is not the leader{}", said(.leader))]
+    #[error("this node is not the leader{}", leader_suffix(.leader))]
     NotLeader {
         /// The current leader, if known.
         leader: Option<u64>,
@@ -217,7 +217,7 @@ pub enum InitError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
     /// Only the leader can change the membership.
-    #[error("this node is not the leader{}", said(.leader))]
+    #[error("this node is not the leader{}", leader_suffix(.leader))]
     NotLeader {
         /// The current leader, if known.
         leader: Option<u64>,

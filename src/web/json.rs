@@ -87,7 +87,7 @@ fn insert_field(
     match (field.kind(), inner) {
         (Kind::Message(message), Some(inner)) if !field.is_list() && !field.is_map() => {
             match into.entry(name).or_insert_with(|| Value::Object(Map::new())) {
-                Value::Object(fields) => put(fields, &message, inner, text),
+                Value::Object(fields) => insert_field(fields, &message, inner, text),
                 _ => Err("is given twice".to_owned()),
             }
         }

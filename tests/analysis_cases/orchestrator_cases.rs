@@ -73,7 +73,7 @@ fn every_case_matches_orchestrator_or_differs_intentionally() {
     let files: Vec<PathBuf> = files.map(|entry| entry.expect("an entry").path()).collect();
     let judged = files.iter().map(|file| (file, compare_case(file)));
     let wrong: Vec<String> = judged
-        .filter(|(_, judged)| !matches!(judged, Comparison::Pass | Judged::IntendedDifference(_)))
+        .filter(|(_, judged)| !matches!(judged, Comparison::Pass | Comparison::IntendedDifference(_)))
         .map(|(file, judged)| format!("{}: {}", file.display(), judged.text()))
         .collect();
     assert!(
@@ -114,7 +114,7 @@ fn compare_case(file: &PathBuf) -> Comparison {
         (Some("analysis"), _) => compare_analysis(&case),
         (_, Some("get-candidate-replica")) => compare_output(&case, candidate(&case)),
         (_, Some("internal-suggest-promoted-replacement")) => compare_output(&case, replacement(&case)),
-        (_, command) => Judged::Unsupported(command.unwrap_or("the case names no command").to_owned()),
+        (_, command) => Comparison::Unsupported(command.unwrap_or("the case names no command").to_owned()),
     }
 }
 
@@ -153,7 +153,7 @@ fn compare_analysis(case: &Value) -> Comparison {
         ours.iter().chain(&theirs).filter(|entry| reason(entry).is_none()).collect();
     match (unexplained.is_empty(), reasons.is_empty()) {
         (true, true) => Comparison::Pass,
-        (true, false) => Judged::IntendedDifference(reasons),
+        (true, false) => Comparison::IntendedDifference(reasons),
         _ => Comparison::Differs(format!(
             "only Quorate reports {ours:?}; only orchestrator reports {theirs:?}"
         )),

@@ -189,8 +189,8 @@ impl Connection {
         self.sent += 1;
         match self.script.fault.clone() {
             Some(fault) if index == self.script.fault_at => self.misbehave(fault, payload).await,
-            Some(What::Corrupt(corruptions)) if index > self.script.fault_at && index.is_multiple_of(3) => {
-                self.misbehave(What::Corrupt(corruptions), payload).await
+            Some(Fault::Corrupt(corruptions)) if index > self.script.fault_at && index.is_multiple_of(3) => {
+                self.misbehave(Fault::Corrupt(corruptions), payload).await
             }
             _ => self.packet(&payload).await,
         }
@@ -199,7 +199,7 @@ impl Connection {
     async fn misbehave(&mut self, fault: Fault, mut payload: Vec<u8>) -> IoResult {
         let close = || std::io::Error::other("closed by the script");
         match fault {
-            What::Corrupt(corruptions) => {
+            Fault::Corrupt(corruptions) => {
                 corruptions.iter().for_each(|corruption| corruption.apply(&mut payload));
                 self.packet(&payload).await
             }

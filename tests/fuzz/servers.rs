@@ -103,7 +103,7 @@ fn fault() -> impl Strategy<Value = Fault> {
         .prop_map(|(plugin, data)| [&[0xfe], plugin.as_bytes(), &[0], &data[..]].concat());
     let login = prop_oneof![switch, payload(), Just(vec![1, 4]), Just(vec![1, 3])];
     prop_oneof![
-        8 => prop::collection::vec(corruption(), 1..4).prop_map(What::Corrupt),
+        8 => prop::collection::vec(corruption(), 1..4).prop_map(Fault::Corrupt),
         4 => payload().prop_map(Fault::Payload),
         4 => prop::collection::vec(login, 1..4).prop_map(Fault::Payloads),
         1 => prop::collection::vec(any::<u8>(), 0..200).prop_map(Fault::Raw),

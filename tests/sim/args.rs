@@ -108,7 +108,7 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Mode, String> {
         return Ok(Mode::Hunt(Hunt { sort, seeds, all, jobs: jobs.unwrap_or(1) }));
     }
     Ok(match (seed, seeds) {
-        (Some(seed), _) if is_child => Wish::Child { sort, seed, keep: verbose },
+        (Some(seed), _) if is_child => Mode::Child { sort, seed, keep: verbose },
         (Some(seed), _) => Mode::One { sort, seed, verbose },
         (None, Some(seeds)) => {
             Mode::Batches(vec![Batch { sort, seeds, jobs: jobs.unwrap_or(1), bound: None }])

@@ -368,7 +368,7 @@ impl World {
     pub fn operator_starts_receiver(&mut self, no: ServerNo) {
         let busy = self.group.state.clusters.values().any(|cluster| cluster.slot.is_some());
         if busy {
-            self.after(OPERATOR_POLL_MS, move |world| world.person_starts_receiver(no));
+            self.after(OPERATOR_POLL_MS, move |world| world.operator_starts_receiver(no));
         } else if self.serves(no) && Some(no) != self.primary() {
             self.fleet.start_threads(no, Thread::Receiver, self.now);
         }

@@ -97,7 +97,7 @@ impl World {
         let (server, account, from) = (line.server, line.account, line.from);
         match self.connect_server(server, account, from) {
             // The request waits in the listen backlog until the server thaws.
-            ConnectResult::Silent => self.after(GREETING_MS, move |world| world.knock(no)),
+            ConnectResult::Silent => self.after(GREETING_MS, move |world| world.on_connect_request(no)),
             end => {
                 if let ConnectResult::Greeted(session) = end {
                     self.lines.lines.get_mut(&no).expect("looked at above").session = Some(session);

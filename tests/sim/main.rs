@@ -54,7 +54,7 @@ fn main() -> ExitCode {
     match args::parse(std::env::args().skip(1)) {
         Ok(args::Mode::Batches(batches)) => batch::all(batches),
         Ok(args::Mode::One { sort, seed, verbose }) => batch::one(sort, seed, verbose),
-        Ok(args::Wish::Child { sort, seed, keep }) => subprocess::child_main(sort, seed, keep),
+        Ok(args::Mode::Child { sort, seed, keep }) => subprocess::child_main(sort, seed, keep),
         Ok(args::Mode::Hunt(hunt)) => hunt::run(&hunt),
         Ok(args::Mode::Mistakes) => hunt::list(),
         Ok(args::Mode::Nothing) => ExitCode::SUCCESS,

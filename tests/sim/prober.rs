@@ -292,7 +292,7 @@ impl World {
         let inventory = prober.pace.is_inventory_due(now);
         prober.seq += 1;
         let seq = prober.seq;
-        prober.held = Held::Busy { seq, began: now, told_silent: false, line };
+        prober.held = Held::Busy { seq, began: now, reported_silent: false, line };
         self.query(line, vec![Statement::ReadFacts(inventory)], move |world, answer| {
             world.held_answered(id, seq, inventory, answer);
         });

@@ -82,7 +82,7 @@ pub fn random_tree(stage: &mut TestEnv<'_>) -> Vec<(usize, usize)> {
 pub fn format_tree(stage: &TestEnv<'_>, edges: &[(usize, usize)], source: usize, depth: usize) -> String {
     let mut text = format!("{}{}\n", "  ".repeat(depth), stage.topology.server(source).address());
     for (server, _) in edges.iter().filter(|(_, of)| *of == source) {
-        text.push_str(&written(stage, edges, *server, depth + 1));
+        text.push_str(&format_tree(stage, edges, *server, depth + 1));
     }
     text
 }
@@ -206,7 +206,7 @@ fn collect_replicating(members: &[Value], found: &mut Vec<String>) {
     for member in members {
         if matches!(member["status"].as_str(), Some("ok" | "lag")) {
             found.extend(member["address"].as_str().map(str::to_owned));
-            replicating(member["replicas"].as_array().map_or(&[], Vec::as_slice), found);
+            collect_replicating(member["replicas"].as_array().map_or(&[], Vec::as_slice), found);
         }
     }
 }
@@ -292,6 +292,6 @@ fn collect_errant(members: &[Value], found: &mut Vec<String>) {
         if let Some(ahead) = member["live"]["gtid_ahead"].as_str() {
             found.push(format!("{} has transactions that the primary lacks: {ahead}", member["address"]));
         }
-        errant(member["replicas"].as_array().map_or(&[], Vec::as_slice), found);
+        collect_errant(member["replicas"].as_array().map_or(&[], Vec::as_slice), found);
     }
 }

@@ -180,7 +180,7 @@ pub enum ArrangeCommand {
         /// Replica to delay.
         server: String,
         /// Delay, such as 1h; 0s removes it.
-        #[arg(value_name = "TIME", value_parser = span_or_none)]
+        #[arg(value_name = "TIME", value_parser = parse_duration_or_zero)]
         late: DurationArg,
         #[command(flatten)]
         way: RunFlags,
@@ -264,7 +264,7 @@ pub enum Switch {
 #[group(skip)]
 pub struct DrainArgs {
     /// How long the servers stay in downtime and cannot be promoted, such as 30m or 2h.
-    #[arg(long = "for", value_name = "TIME", value_parser = span)]
+    #[arg(long = "for", value_name = "TIME", value_parser = parse_duration)]
     pub for_: DurationArg,
     /// Reason, recorded in the audit log.
     #[arg(long)]

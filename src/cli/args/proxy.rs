@@ -30,7 +30,7 @@ pub struct ProxyArgs {
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// How long a new connection waits for a server before it gets an error.
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = span)]
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_duration)]
     pub hold: DurationArg,
     /// Maximum number of connections that wait for a server.
     #[arg(long, value_name = "N", default_value_t = 10_000)]

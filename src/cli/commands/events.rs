@@ -70,8 +70,8 @@ async fn follow(
     let mut failed: Vec<String> = Vec::new();
     loop {
         match stream(session, out, &filter, &mut next).await? {
-            Ended::Interrupted => failed.clear(),
-            Ended::FailedToOpen(why) => failed.push(why),
+            StreamEnd::Interrupted => failed.clear(),
+            StreamEnd::FailedToOpen(why) => failed.push(why),
         }
         if failed.len() >= session.endpoint_count() && next == 0 {
             return Err(none_reachable(&failed));
@@ -99,7 +99,7 @@ async fn stream(
         pb::WatchEventsRequest { from_index: *next, only_new: *next == 0, filter: Some(filter.clone()) };
     let failed = |status: &tonic::Status| match session.stream_error(status) {
         Some(error) => Err(error),
-        None => Ok(Ended::FailedToOpen(format!("{name}: {}", transport_text(status)))),
+        None => Ok(StreamEnd::FailedToOpen(format!("{name}: {}", transport_text(status)))),
     };
     let mut batches = match events(channel).watch_events(session.request(request)).await {
         Ok(response) => response.into_inner(),
@@ -114,7 +114,7 @@ async fn stream(
                 *next = batch.next_index;
             }
             Ok(Err(status)) if !has_received || !is_transport(&status) => return failed(&status),
-            Ok(Ok(None) | Err(_)) | Err(_) => return Ok(Ended::Interrupted),
+            Ok(Ok(None) | Err(_)) | Err(_) => return Ok(StreamEnd::Interrupted),
         }
     }
 }

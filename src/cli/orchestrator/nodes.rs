@@ -38,11 +38,11 @@ struct ReadRequest(Vec<u8>);
 struct WriteRequest(Vec<u8>);
 
 impl ApiRequest for ReadRequest {
-    const FATE: RetrySafety = Fate::Read;
+    const FATE: RetrySafety = RetrySafety::Read;
 }
 
 impl ApiRequest for WriteRequest {
-    const FATE: RetrySafety = Fate::NonIdempotentWrite;
+    const FATE: RetrySafety = RetrySafety::NonIdempotentWrite;
 }
 
 fn internal(error: impl ToString) -> ApiError {

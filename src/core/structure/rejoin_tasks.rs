@@ -106,7 +106,7 @@ pub struct RejoinTask {
     pub stage: RejoinTaskStage,
     /// The log time at which the task was created.
     pub since_ms: u64,
-    #[serde(default, skip_serializing_if = "Cause::is_replaced")]
+    #[serde(default, skip_serializing_if = "RejoinCause::is_replaced")]
     pub cause: RejoinCause,
 }
 

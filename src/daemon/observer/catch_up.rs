@@ -77,7 +77,7 @@ impl ServerRun {
         current.known_since_ms.get_or_insert(at_ms);
         current.has_passed_goal |= match role {
             Role::Primary => current.is_start_unambiguous,
-            Part::Receiving => {
+            Role::Receiving => {
                 current.goal.as_ref().is_some_and(|goal| facts.executed_or_received().contains(goal))
             }
             Role::Other => false,

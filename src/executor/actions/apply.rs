@@ -205,7 +205,7 @@ pub(super) async fn detach(run: &mut StepRun<'_>, name: &str, until: &GtidSet) -
     match run.change(&[syntax.control("STOP", "", name), syntax.reset_all(name)]).await {
         Ok(after) if channel(&after, name).is_none() => Ok(done(after)),
         Ok(_) => Err(run.unknown("the replication channel still exists after it was reset".to_owned())),
-        Err(Stopped::Statement(_, error))
+        Err(BatchError::Statement(_, error))
             if error.code().is_some_and(|code| POSTPONE_REMOVAL_ERRORS.contains(&code)) =>
         {
             let facts = run.facts().await?;

@@ -79,7 +79,7 @@ async fn alter_each(
         let batch: Vec<String> = pairs.chain([RESET_CHARACTER_SET.to_owned()]).collect();
         match run.change(&batch).await {
             Ok(_) => break,
-            Err(Stopped::Statement(at, error)) => {
+            Err(BatchError::Statement(at, error)) => {
                 run.query(RESET_CHARACTER_SET).await?;
                 from += at / 2;
                 refused.extend(events.get(from).map(|event| ((*event).clone(), error.to_string())));
@@ -295,7 +295,7 @@ async fn set_status(
 async fn start_scheduler(run: &mut StepRun<'_>) -> Result<(), StepEnd> {
     match run.change(&["SET GLOBAL event_scheduler=ON".to_owned()]).await {
         Ok(_) => run.note("started the event scheduler"),
-        Err(Stopped::Statement(_, error)) => {
+        Err(BatchError::Statement(_, error)) => {
             run.note(format!(
                 "the event scheduler is OFF and could not be started ({error}). Run SET GLOBAL \
                  event_scheduler=ON"

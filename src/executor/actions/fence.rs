@@ -96,7 +96,7 @@ pub(super) async fn make_read_only(run: &mut StepRun<'_>, lock_wait_s: u64) -> R
         Ok(_) => {
             Err(run.unknown("read-only was set, but the server still reports that it is writable".to_owned()))
         }
-        Err(Stopped::Statement(1, error)) if error.code() == Some(LOCK_WAIT_TIMEOUT) => {
+        Err(BatchError::Statement(1, error)) if error.code() == Some(LOCK_WAIT_TIMEOUT) => {
             let facts = run.facts().await?;
             match is_fenced(&facts) || facts.read_only {
                 true => Err(run.unknown(format!("the server is only partly read-only: {error}"))),
@@ -169,11 +169,11 @@ pub(super) async fn fence(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
                 run.unknown("read-only was set, but the server still reports that it is writable".to_owned())
             );
         }
-        Err(Stopped::Statement(0, error)) if error.code() == Some(GUARD_ERROR) => {
+        Err(BatchError::Statement(0, error)) if error.code() == Some(GUARD_ERROR) => {
             run.note("commits were waiting for a semi-sync acknowledgement");
             true
         }
-        Err(Stopped::Statement(_, error)) if error.code() == Some(LOCK_WAIT_TIMEOUT) => {
+        Err(BatchError::Statement(_, error)) if error.code() == Some(LOCK_WAIT_TIMEOUT) => {
             run.note(format!("{FENCE_WAS_BLOCKED}: {error}"));
             false
         }
@@ -227,7 +227,7 @@ async fn force_fence_mysql(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
                     "read-only was set, but the server still reports that it is writable".to_owned(),
                 ));
             }
-            Err(Stopped::Statement(_, error))
+            Err(BatchError::Statement(_, error))
                 if error.code() == Some(LOCK_WAIT_TIMEOUT) && !run.time_left().is_zero() => {}
             Err(stopped) => return Err(run.fail(stopped)),
         }
@@ -254,7 +254,7 @@ async fn force_fence_mariadb(run: &mut StepRun<'_>, mut kill_all: bool) -> Resul
                     "read-only was set, but the server still reports that it is writable".to_owned(),
                 ));
             }
-            Err(Stopped::Statement(_, error))
+            Err(BatchError::Statement(_, error))
                 if error.code() == Some(LOCK_WAIT_TIMEOUT) && !run.time_left().is_zero() =>
             {
                 kill_all = true;

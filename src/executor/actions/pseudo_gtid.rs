@@ -73,7 +73,7 @@ impl Scan {
             (self.last, self.writer) = (Some((marker.clone(), 0)), event.server_id);
         }
         self.end = event.end;
-        Step::Continue
+        ScanResult::Continue
     }
 }
 
@@ -237,20 +237,20 @@ mod tests {
     #[test]
     fn position_is_unknown_after_a_third_servers_write() {
         let mut scan = scan_on(3);
-        log().iter().for_each(|event| assert!(matches!(scan.visit(event, None), Step::Continue)));
+        log().iter().for_each(|event| assert!(matches!(scan.visit(event, None), ScanResult::Continue)));
         assert_eq!(scan.last, None);
     }
 
     #[test]
     fn local_writes_are_not_counted() {
         let mut scan = scan_on(2);
-        log().iter().for_each(|event| assert!(matches!(scan.visit(event, None), Step::Continue)));
+        log().iter().for_each(|event| assert!(matches!(scan.visit(event, None), ScanResult::Continue)));
         assert_eq!((scan.last.clone(), scan.end), (Some(("mark_7".into(), 2)), Some(150)));
         let at = |offset| {
             let (mut scan, wanted) = (scan_on(2), ("mark_7".to_owned(), offset));
             log().iter().find_map(|event| match scan.visit(event, Some(&wanted)) {
                 ScanResult::Found(position) => Some(position),
-                Step::Continue => None,
+                ScanResult::Continue => None,
             })
         };
         assert_eq!(

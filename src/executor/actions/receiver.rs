@@ -82,7 +82,7 @@ pub(super) fn channel<'a>(facts: &'a ServerFacts, name: &str) -> Option<&'a Chan
 
 /// Returns whether the error says that the channel does not exist.
 pub(super) fn is_no_channel(stopped: &BatchError) -> bool {
-    let Stopped::Statement(_, error) = stopped else { return false };
+    let BatchError::Statement(_, error) = stopped else { return false };
     error.code().is_some_and(|code| code == NO_SUCH_CHANNEL || NO_CONNECTION.contains(&code))
 }
 

@@ -109,13 +109,13 @@ pub(super) async fn disable(run: &mut StepRun<'_>, waiting: WaitingCommits) -> R
         return Ok(done(run.facts().await?));
     };
     let off = format!("SET GLOBAL {}_enabled=OFF", names.source());
-    if waiting == Waiting::Release {
+    if waiting == WaitingCommits::Release {
         return Ok(done(run.change_all(&[off]).await?));
     }
     let statements = [guard_against_waiting(run, names), off];
     match run.change(&statements).await {
         Ok(after) => Ok(done(after)),
-        Err(Stopped::Statement(0, error)) if error.code() == Some(GUARD_ERROR) => Err(run.refuse(
+        Err(BatchError::Statement(0, error)) if error.code() == Some(GUARD_ERROR) => Err(run.refuse(
             "commits are waiting for an acknowledgement, and disabling semi-sync would confirm \
                  them without one",
         )),
@@ -177,7 +177,7 @@ pub(super) async fn disable_on_replica(run: &mut StepRun<'_>) -> Result<StepEnd,
     let guard = "SELECT ~0 + IF(@@read_only=1,0,1) AS quorate_writable".to_owned();
     match run.change(&[guard, format!("SET GLOBAL {}_enabled=OFF", names.source())]).await {
         Ok(after) => Ok(done(after)),
-        Err(Stopped::Statement(0, error)) if error.code() == Some(GUARD_ERROR) => {
+        Err(BatchError::Statement(0, error)) if error.code() == Some(GUARD_ERROR) => {
             Err(run.refuse("it is writable, so clients' commits may be waiting for an acknowledgement"))
         }
         Err(stopped) => Err(run.fail(stopped)),
@@ -198,7 +198,7 @@ pub(super) async fn release_applier(run: &mut StepRun<'_>) -> Result<(), StepEnd
             "disabled the source side of semi-sync, because the SQL thread was waiting for an \
              acknowledgement",
         ),
-        Err(Stopped::Statement(0, error)) if error.code() == Some(GUARD_ERROR) => {}
+        Err(BatchError::Statement(0, error)) if error.code() == Some(GUARD_ERROR) => {}
         Err(stopped) => return Err(run.fail(stopped)),
     }
     Ok(())
@@ -234,7 +234,7 @@ async fn release_mariadb_commits(run: &mut StepRun<'_>, held: &GtidSet) -> Resul
         for id in waiting {
             match run.change(&[format!("KILL QUERY ID {id}")]).await {
                 Ok(_) => {}
-                Err(Stopped::Statement(_, error)) if error.code() == Some(NO_SUCH_QUERY) => {}
+                Err(BatchError::Statement(_, error)) if error.code() == Some(NO_SUCH_QUERY) => {}
                 Err(stopped) => return Err(run.fail(stopped)),
             }
         }

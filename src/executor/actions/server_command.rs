@@ -35,7 +35,9 @@ pub(super) async fn run_command(run: &mut StepRun<'_>, command: &ServerCommand) 
             start(run, channel).await
         }
         ServerCommand::Acknowledge { channel, on } => acknowledge::set(run, channel, *on).await,
-        ServerCommand::WaitForAcks { acks: 0 } => semi_sync::disable(run, semi_sync::Waiting::Release).await,
+        ServerCommand::WaitForAcks { acks: 0 } => {
+            semi_sync::disable(run, semi_sync::WaitingCommits::Release).await
+        }
         ServerCommand::WaitForAcks { acks } => semi_sync::enable(run, *acks).await,
         ServerCommand::WaitForAcksBestEffort { acks, timeout_ms } => {
             semi_sync::enable_best_effort(run, *acks, *timeout_ms).await

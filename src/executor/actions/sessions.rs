@@ -201,11 +201,11 @@ pub(super) async fn kill(run: &mut StepRun<'_>, ids: &[u64]) -> Result<Killed, S
         let batch: Vec<String> = ids[from..until].iter().map(|id| kill_connection(*id)).collect();
         let done = match run.change(&batch).await {
             Ok(_) => batch.len(),
-            Err(Stopped::Statement(done, error)) if error.code() == Some(NO_SUCH_THREAD) => {
+            Err(BatchError::Statement(done, error)) if error.code() == Some(NO_SUCH_THREAD) => {
                 from += 1;
                 done
             }
-            Err(Stopped::Statement(done, error)) if error.code() == Some(NOT_OWNER) => {
+            Err(BatchError::Statement(done, error)) if error.code() == Some(NOT_OWNER) => {
                 killed.not_allowed.push(ids[from + done]);
                 from += 1;
                 done
@@ -458,7 +458,7 @@ impl OtherNodeSessions {
         let kills: Vec<String> = ids.iter().map(|id| kill_connection(*id)).collect();
         match self.list_after(run, &kills).await {
             Ok(sessions) => Ok(sessions),
-            Err(Stopped::Statement(..)) => {
+            Err(BatchError::Statement(..)) => {
                 kill(run, ids).await?;
                 self.list(run).await
             }

@@ -116,7 +116,7 @@ async fn commit_empty_batch(run: &mut StepRun<'_>, gtids: &[String]) -> Result<S
     match run.change(&statements).await {
         Ok(facts) => Ok(facts),
         Err(stopped) => {
-            if matches!(stopped, Stopped::Statement(..)) {
+            if matches!(stopped, BatchError::Statement(..)) {
                 // Otherwise this session's next commit would use that GTID.
                 run.query("ROLLBACK; SET SESSION gtid_next='AUTOMATIC'").await?;
             }

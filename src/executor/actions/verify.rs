@@ -34,8 +34,8 @@ pub(super) async fn write(run: &mut StepRun<'_>, recovery: &str, epoch: u64) -> 
         literal(recovery)
     );
     let code = |stopped: &BatchError| match stopped {
-        Stopped::Statement(_, error) => error.code(),
-        Stopped::StepEnded(_) => None,
+        BatchError::Statement(_, error) => error.code(),
+        BatchError::StepEnded(_) => None,
     };
     let written = match run.change(std::slice::from_ref(&insert)).await {
         Err(stopped) if code(&stopped) == Some(NOT_ALLOWED) => {

@@ -81,7 +81,7 @@ pub struct PreHook {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub clusters: Vec<String>,
     /// The time after which it is killed.
-    #[serde(default = "half_a_minute")]
+    #[serde(default = "default_timeout_ms")]
     pub timeout_ms: u64,
     /// The action if it times out, is killed or cannot be started.
     #[serde(default = "refuse")]

@@ -115,7 +115,7 @@ impl LogCache {
         let inner = self.lock();
         let from = from.max(inner.log_start);
         if truncations != inner.truncations {
-            return Place::Truncated;
+            return Lookup::Truncated;
         }
         if from < to && from < inner.first {
             return Lookup::Database(from, to.min(inner.first));
@@ -127,7 +127,7 @@ impl LogCache {
             bytes += size;
             more
         });
-        Place::Cached(wanted.map(|(entry, _)| entry.clone()).collect())
+        Lookup::Cached(wanted.map(|(entry, _)| entry.clone()).collect())
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -159,8 +159,8 @@ impl Store {
             let (mut read, mut next): (Vec<Entry>, u64) = (Vec::new(), from);
             loop {
                 let (begin, end) = match self.cache.lookup(truncations, next, to, bytes_max) {
-                    Place::Truncated => continue 'retry,
-                    Place::Cached(rest) => {
+                    Lookup::Truncated => continue 'retry,
+                    Lookup::Cached(rest) => {
                         if follows(&read, &rest) {
                             read.extend(rest);
                             return Ok(read);

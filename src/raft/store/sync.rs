@@ -143,7 +143,7 @@ impl Flusher {
     ) {
         let work = Some(Work::Append(entries, last, truncations));
         if let Err(Waiter::Append { done, .. }) =
-            self.push(work, Waiter::Append { last, cuts: truncations, done }).await
+            self.push(work, Waiter::Append { last, truncations: truncations, done }).await
         {
             done.io_completed(Err(stopped()));
         }
@@ -156,12 +156,12 @@ impl Flusher {
 
     /// Waits until `work` and all earlier writes are durable.
     pub async fn flush(&self, work: Option<Work>) -> io::Result<()> {
-        self.wait(work, |done| Wait::Other { done }).await
+        self.wait(work, |done| Waiter::Other { done }).await
     }
 
     /// Queues a change without waiting for it to be written or synced.
     pub async fn write(&self, work: Work) -> io::Result<()> {
-        self.push(Some(work), Wait::Detached).await.map_err(|_| stopped())
+        self.push(Some(work), Waiter::Detached).await.map_err(|_| stopped())
     }
 
     pub fn stats(&self) -> SyncStats {
@@ -221,7 +221,7 @@ impl Worker {
     /// Writes the jobs, syncs once if any has a waiter, and completes them.
     pub fn work(&mut self, mut batch: Vec<Job>) {
         self.write(&mut batch);
-        if batch.iter().any(|job| !matches!(job.wait, Wait::Detached)) {
+        if batch.iter().any(|job| !matches!(job.wait, Waiter::Detached)) {
             self.make_durable(&batch);
         }
         for job in batch {
@@ -296,7 +296,7 @@ impl Worker {
                     mark.last = Some(HighWater::log_fields(last));
                 }
                 Waiter::Vote { vote, .. } => mark.vote = Some(HighWater::vote_fields(vote)),
-                Waiter::Append { .. } | Wait::Other { .. } | Wait::Detached => {}
+                Waiter::Append { .. } | Waiter::Other { .. } | Waiter::Detached => {}
             }
         }
         if mark != self.mark.get() { self.mark.set(mark) } else { Ok(()) }
@@ -317,10 +317,10 @@ impl Worker {
                 // The waiter may have been dropped, which does not affect durability.
                 let _ = done.send(result);
             }
-            Wait::Other { done } => {
+            Waiter::Other { done } => {
                 let _ = done.send(result);
             }
-            Wait::Detached => {}
+            Waiter::Detached => {}
         }
     }
 }

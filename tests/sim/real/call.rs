@@ -148,9 +148,9 @@ impl World {
         // A short body travels in one packet, and a stream in one packet per frame.
         let (together, apart) = if rest.len() == 1 { (rest, Vec::new()) } else { (Vec::new(), rest) };
         let together: Vec<Piece> = first.into_iter().chain(together).collect();
-        self.send_over(conn, Way::Request, move |world| world.handle(no, head, together));
+        self.send_over(conn, Direction::Request, move |world| world.handle(no, head, together));
         for piece in apart {
-            self.send_over(conn, Way::Request, move |world| world.pass_on(no, piece));
+            self.send_over(conn, Direction::Request, move |world| world.pass_on(no, piece));
         }
         no
     }
@@ -167,7 +167,7 @@ impl World {
         let (handler, gone) = oneshot::channel();
         call.body = Some(body_sender);
         call.handler = Some(handler);
-        let Some((node, _)) = self.receiver(conn, Way::Request) else { return };
+        let Some((node, _)) = self.receiver(conn, Direction::Request) else { return };
         let Some(process) = self.process(node) else { return };
         let Some(member) = &process.member else { return };
         let (mut service, its_process) = (member.service.clone(), member.process.clone());
@@ -204,7 +204,7 @@ impl World {
     }
 
     fn answer(&mut self, no: u64, conn: ConnNo, head: Head, pieces: Vec<Piece>) {
-        self.send_over(conn, Way::Response, move |world| {
+        self.send_over(conn, Direction::Response, move |world| {
             if let Some(call) = world.calls.calls.remove(&no) {
                 let _ = call.reply.send(Ok((head, pieces)));
             }
@@ -216,7 +216,7 @@ impl World {
         if let Some(call) = self.calls.calls.remove(&no)
             && let Some(handler) = call.handler
         {
-            self.send_over(call.conn, Way::Request, move |_| {
+            self.send_over(call.conn, Direction::Request, move |_| {
                 let _ = handler.send(());
             });
         }

@@ -57,16 +57,16 @@ pub struct Wires {
 impl Conn {
     fn lane(&mut self, direction: Direction) -> &mut Lane {
         match direction {
-            Way::Request => &mut self.there,
-            Way::Response => &mut self.back,
+            Direction::Request => &mut self.there,
+            Direction::Response => &mut self.back,
         }
     }
 
     /// Returns the sender and the receiver, each as (node, boot).
     fn ends(&self, direction: Direction) -> ((u64, u64), (u64, u64)) {
         match direction {
-            Way::Request => (self.from, self.to),
-            Way::Response => (self.to, self.from),
+            Direction::Request => (self.from, self.to),
+            Direction::Response => (self.to, self.from),
         }
     }
 }
@@ -102,7 +102,9 @@ impl World {
         match self.net.delay_with_retries(from, to, &mut self.rng) {
             Some(delay) => self.after(delay, packet),
             None if tries < 20 => {
-                self.after(retransmit_ms(tries), move |world| world.insist(from, to, tries + 1, packet));
+                self.after(retransmit_ms(tries), move |world| {
+                    world.send_with_retries(from, to, tries + 1, packet)
+                });
             }
             None => {}
         }
@@ -152,7 +154,7 @@ impl World {
                 self.net.delay_with_retries(Endpoint::Node(from.0), Endpoint::Node(to.0), &mut self.rng)
             else {
                 conn.lane(direction).stuck = true;
-                self.after(retransmit_ms(tries), move |world| world.push_on(no, direction, tries + 1));
+                self.after(retransmit_ms(tries), move |world| world.flush_lane(no, direction, tries + 1));
                 return self.start_keep_alive_timeout(no);
             };
             let lane = conn.lane(direction);

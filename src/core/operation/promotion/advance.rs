@@ -88,7 +88,7 @@ impl PromotionMachine {
             return Vec::new();
         };
         match running.purpose {
-            Purpose::UnfenceOldPrimary => {
+            StepPurpose::UnfenceOldPrimary => {
                 return self.on_unfence_step_ended(&running.step, end, began_ms, context);
             }
             StepPurpose::Undo => return self.on_undo_step_ended(&running.step, &end, began_ms, context),
@@ -130,10 +130,10 @@ impl PromotionMachine {
             StepPurpose::Detach => self.on_detach_ended(end, context),
             StepPurpose::Writable => self.on_writable_ended(end, context),
             StepPurpose::Verify => self.on_verify_ended(end, context),
-            Purpose::MakeCandidateReadOnly => self.on_candidate_read_only(end, context),
-            Purpose::RemoveOldChannel => self.on_old_channel_removal_ended(&end, context),
+            StepPurpose::MakeCandidateReadOnly => self.on_candidate_read_only(end, context),
+            StepPurpose::RemoveOldChannel => self.on_old_channel_removal_ended(&end, context),
             StepPurpose::Repoint => self.on_repoint_step_ended(&server, &running.step.action, end, context),
-            StepPurpose::Undo | Purpose::UnfenceOldPrimary => {
+            StepPurpose::Undo | StepPurpose::UnfenceOldPrimary => {
                 unreachable!("rollback steps are handled above")
             }
         };

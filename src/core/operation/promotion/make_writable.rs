@@ -207,7 +207,12 @@ impl PromotionMachine {
 
     fn read_only_step(&mut self) -> Effect {
         let action = Action::MakeReadOnly { lock_wait_s: READ_ONLY_LOCK_WAIT_S };
-        self.run(Purpose::MakeCandidateReadOnly, self.current_decision().candidate, action, SHORT_TIMEOUT_MS)
+        self.run(
+            StepPurpose::MakeCandidateReadOnly,
+            self.current_decision().candidate,
+            action,
+            SHORT_TIMEOUT_MS,
+        )
     }
 
     /// Retries the current step if its retry is due.

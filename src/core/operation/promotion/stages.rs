@@ -414,7 +414,12 @@ impl PromotionMachine {
         if !self.repoint.old_channel_removed {
             let action =
                 Action::Detach { channel: decision.channel.clone(), until: decision.must_hold.clone() };
-            effects.push(self.run(Purpose::RemoveOldChannel, decision.candidate, action, SHORT_TIMEOUT_MS));
+            effects.push(self.run(
+                StepPurpose::RemoveOldChannel,
+                decision.candidate,
+                action,
+                SHORT_TIMEOUT_MS,
+            ));
         }
         if effects.is_empty() {
             return self.finish_succeeded(context);
@@ -459,7 +464,7 @@ impl PromotionMachine {
     }
 
     fn maybe_finish_repoint(&mut self, context: &Context<'_>) -> Vec<Effect> {
-        match self.is_running(StepPurpose::Repoint) || self.is_running(Purpose::RemoveOldChannel) {
+        match self.is_running(StepPurpose::Repoint) || self.is_running(StepPurpose::RemoveOldChannel) {
             true => Vec::new(),
             false => self.finish_succeeded(context),
         }

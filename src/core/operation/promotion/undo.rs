@@ -107,7 +107,7 @@ impl PromotionMachine {
             return None;
         }
         let old = self.recovery.old_primary.clone();
-        Some(self.run(Purpose::UnfenceOldPrimary, old, Action::KillPredecessors, UNFENCE_STEP_TIMEOUT_MS))
+        Some(self.run(StepPurpose::UnfenceOldPrimary, old, Action::KillPredecessors, UNFENCE_STEP_TIMEOUT_MS))
     }
 
     pub(super) fn on_unfence_step_ended(
@@ -140,7 +140,7 @@ impl PromotionMachine {
             let must_hold = self.written_by_old_primary(context);
             let action = Action::Unfence { semi_sync_acks, must_hold };
             return vec![self.run(
-                Purpose::UnfenceOldPrimary,
+                StepPurpose::UnfenceOldPrimary,
                 step.target.clone(),
                 action,
                 UNFENCE_STEP_TIMEOUT_MS,
@@ -284,7 +284,8 @@ impl PromotionMachine {
         let waits_for_replicas = (self.is_running(StepPurpose::Undo) && !over_time) || will_retry;
         // Nothing may be sent to the old primary after the recovery has ended (P1), so a running attempt must
         // end first.
-        let waits_for_primary = self.fences.may_take_effect() || self.is_running(Purpose::UnfenceOldPrimary);
+        let waits_for_primary =
+            self.fences.may_take_effect() || self.is_running(StepPurpose::UnfenceOldPrimary);
         if waits_for_replicas || waits_for_primary || !self.undo.committed {
             return effects;
         }

@@ -71,8 +71,8 @@ enum Phase {
 
 impl Sequence for PositionMove {
     fn next(&mut self, last: ActionResult, context: &SequenceContext<'_>) -> Result<NextAction, String> {
-        let phase = mem::replace(&mut self.phase, At::Start);
-        let may_be_stopped = !matches!(phase, At::NewSourceRead(_) | Phase::Resumed(_));
+        let phase = mem::replace(&mut self.phase, Phase::Start);
+        let may_be_stopped = !matches!(phase, Phase::NewSourceRead(_) | Phase::Resumed(_));
         let (phase, action) = match self.advance(phase, last, context) {
             Err(why) if may_be_stopped => self.resume(Some(why)),
             next => next?,
@@ -86,7 +86,7 @@ impl PositionMove {
     pub fn new(spec: MoveSpec, found: &Channel, state: &State) -> Self {
         let members = state.cluster_of(&spec.server.server).into_iter().flat_map(|c| c.members.values());
         let old_source = members.map(|member| member.target()).find(|member| receives_from(found, member));
-        let phase = if found.source == spec.source.address { At::AlreadyMoved } else { At::Start };
+        let phase = if found.source == spec.source.address { Phase::AlreadyMoved } else { Phase::Start };
         Self { spec, old_source: old_source.filter(|_| found.delay_s == 0), phase }
     }
 
@@ -98,16 +98,16 @@ impl PositionMove {
     ) -> Result<(Phase, NextAction), String> {
         let MoveSpec { server, channel, source, .. } = &self.spec;
         Ok(match phase {
-            At::AlreadyMoved => self.resume(None),
-            At::Start => match &self.old_source {
-                Some(old) => (At::NewSourceRead(old.clone()), NextAction::read(source)),
+            Phase::AlreadyMoved => self.resume(None),
+            Phase::Start => match &self.old_source {
+                Some(old) => (Phase::NewSourceRead(old.clone()), NextAction::read(source)),
                 None => self.stop(None),
             },
-            At::NewSourceRead(old) => match as_reference(source, &facts(last)?, &old) {
-                None => (At::OldSourceRead(old.clone()), NextAction::read(&old)),
+            Phase::NewSourceRead(old) => match as_reference(source, &facts(last)?, &old) {
+                None => (Phase::OldSourceRead(old.clone()), NextAction::read(&old)),
                 guide => self.stop(guide),
             },
-            At::OldSourceRead(old) => {
+            Phase::OldSourceRead(old) => {
                 self.stop(facts(last).ok().and_then(|reading| as_reference(&old, &reading, source)))
             }
             Phase::Stopped(Some(guide)) => {
@@ -116,8 +116,8 @@ impl PositionMove {
                     reading.channel(channel).ok_or("the server did not report its replication position")?;
                 self.search(Search::ByReference(guide, found.executed_position.clone()))
             }
-            Phase::Stopped(None) => last.map(|_| (At::OwnMarkerRead, find_marker(server, None)))?,
-            At::OwnMarkerRead => {
+            Phase::Stopped(None) => last.map(|_| (Phase::OwnMarkerRead, find_marker(server, None)))?,
+            Phase::OwnMarkerRead => {
                 let marker = last?.place.ok_or(
                     "its binlogs do not end with a Pseudo-GTID marker followed only by writes from \
                      the same server. Wait for the next marker (policy binlog_marks_ms), or switch it \
@@ -126,7 +126,7 @@ impl PositionMove {
                 self.search(Search::ByMarker(marker.mark, marker.behind))
             }
             Phase::Waited(search) => self.search(search),
-            At::Searched(search) => match self.on_search_result(&search, last, context)? {
+            Phase::Searched(search) => match self.on_search_result(&search, last, context)? {
                 Some(next) => next,
                 None if context.ms < self.spec.until_ms => {
                     (Phase::Waited(search), NextAction::Pause(POLL_INTERVAL_MS))
@@ -170,7 +170,7 @@ impl PositionMove {
                 NextAction::run(&guide.server, Action::Tend(read_position), POINT_TIMEOUT_MS)
             }
         };
-        (At::Searched(search), action)
+        (Phase::Searched(search), action)
     }
 
     /// Handles the result of a search. Returns `None` while the queried server has not reached the replica's

@@ -15,7 +15,7 @@ const RESTART_TIMEOUT_MS: u64 = 10_000;
 
 /// Returns the sequence that the leader runs right after committing its choice of a canary.
 pub fn restart(cluster: ClusterId, witness: CanaryCheck) -> impl Sequence {
-    Restart { cluster, witness, phase: At::Start }
+    Restart { cluster, witness, phase: Phase::Start }
 }
 
 /// Returns the sequence for a restart whose result is unknown. It kills earlier leaders' sessions, which
@@ -49,7 +49,7 @@ impl Sequence for Restart {
     fn next(&mut self, last: ActionResult, _: &SequenceContext<'_>) -> Result<NextAction, String> {
         let Self { cluster, witness, phase } = self;
         let message = match (&phase, last) {
-            (At::Start, _) => {
+            (Phase::Start, _) => {
                 *phase = Phase::Restarted;
                 let restart = Action::RestartReceiver { channel: witness.channel.clone() };
                 return Ok(NextAction::run(&witness.target, restart, RESTART_TIMEOUT_MS));

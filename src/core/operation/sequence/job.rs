@@ -41,7 +41,7 @@ pub fn sequence_for(
         JobKind::Follow { channel, to, .. } => {
             let source = target(state, to).ok_or("the new source is no longer a member of the cluster")?;
             let spec = MoveSpec { server, channel: channel.clone(), source, until_ms };
-            Box::new(MoveReplica { spec, is_rollback, phase: At::Start })
+            Box::new(MoveReplica { spec, is_rollback, phase: Phase::Start })
         }
     })
 }
@@ -91,7 +91,7 @@ impl Sequence for MoveReplica {
     fn next(&mut self, last: ActionResult, context: &SequenceContext<'_>) -> Result<NextAction, String> {
         let MoveSpec { server, channel, source, .. } = &self.spec;
         let (phase, action) = match &mut self.phase {
-            At::Start => (Phase::Read, NextAction::read_briefly(server)),
+            Phase::Start => (Phase::Read, NextAction::read_briefly(server)),
             Phase::Read => {
                 let replica_facts = facts(last)?;
                 if self.is_rollback

@@ -46,18 +46,19 @@ impl Sequence for Rejoin {
     fn next(&mut self, last: ActionResult, context: &SequenceContext<'_>) -> Result<NextAction, String> {
         let server = &self.order.target;
         let (phase, action) = match mem::replace(&mut self.phase, Phase::Recorded) {
-            At::Start => (At::FirstRead, NextAction::read(server)),
-            At::FirstRead => match rejoin::reason_to_wait(&self.order, &facts(last)?) {
+            Phase::Start => (Phase::FirstRead, NextAction::read(server)),
+            Phase::FirstRead => match rejoin::reason_to_wait(&self.order, &facts(last)?) {
                 Some(why) => return Err(why),
                 // An earlier leader's session could still send a statement.
-                None => {
-                    (At::SessionsKilled, NextAction::run(server, Action::KillPredecessors, STEP_TIMEOUT_MS))
-                }
+                None => (
+                    Phase::SessionsKilled,
+                    NextAction::run(server, Action::KillPredecessors, STEP_TIMEOUT_MS),
+                ),
             },
-            At::SessionsKilled => last.map(|_| (Phase::Read, NextAction::read(server)))?,
+            Phase::SessionsKilled => last.map(|_| (Phase::Read, NextAction::read(server)))?,
             Phase::Read => self.stop_receiving(facts(last)?)?,
-            Phase::Stopped => last.map(|_| (At::ReadAfterStop, NextAction::read(server)))?,
-            At::ReadAfterStop => (Phase::Compared(facts(last)?), NextAction::read(&self.primary)),
+            Phase::Stopped => last.map(|_| (Phase::ReadAfterStop, NextAction::read(server)))?,
+            Phase::ReadAfterStop => (Phase::Compared(facts(last)?), NextAction::read(&self.primary)),
             Phase::Compared(returned) => self.decide(context.state, &returned, &facts(last)?),
             Phase::Joining(actions) => match last {
                 Err(failure) if actions.is_empty() => {
@@ -67,11 +68,11 @@ impl Sequence for Rejoin {
             },
             Phase::NotPointed(why) => match facts(last).ok().as_ref().and_then(rejoin::permanent_refusal) {
                 Some(why) => self.quarantine(String::new(), why),
-                None => (At::Aborted(why), self.advance(RejoinTaskStage::Waiting)),
+                None => (Phase::Aborted(why), self.advance(RejoinTaskStage::Waiting)),
             },
             // The commit's result does not matter: a refusal means that the task was already reset or is
             // gone.
-            At::Aborted(why) => return Err(why),
+            Phase::Aborted(why) => return Err(why),
             Phase::Recorded => last.map(|_| (Phase::Recorded, NextAction::Done(String::new())))?,
         };
         self.phase = phase;
@@ -82,7 +83,7 @@ impl Sequence for Rejoin {
 impl Rejoin {
     /// Creates an attempt for the server that `order` names.
     pub fn new(order: RejoinTask, primary: Target) -> Self {
-        Self { order, primary, phase: At::Start }
+        Self { order, primary, phase: Phase::Start }
     }
 
     /// Returns whether the server is a replica that was merely found writable. It keeps its current source.

@@ -62,10 +62,11 @@ pub fn plan(
         let siblings = siblings
             .filter(|entry| !dead.contains(&entry.member.server))
             .map(|entry| (Relation::Sibling, entry));
-        let top =
-            ancestor.and_then(|ancestor| topology.entry(ancestor).ok()).map(|entry| (Kin::Ancestor, entry));
+        let top = ancestor
+            .and_then(|ancestor| topology.entry(ancestor).ok())
+            .map(|entry| (Relation::Ancestor, entry));
         let home = datacenter_of(&orphan.member.address);
-        let own = placed_outside.iter().map(|entry| (Kin::OtherOrphan, *entry));
+        let own = placed_outside.iter().map(|entry| (Relation::OtherOrphan, *entry));
         let mut candidates: Vec<(Relation, &TopologyEntry<'_>)> = siblings.chain(top).chain(own).collect();
         if let Some(ancestor) = ancestor.filter(|ancestor| topology.in_downtime.contains(ancestor)) {
             let further = downtime::ancestors(topology, ancestor).filter(|server| !dead.contains(server));
@@ -92,7 +93,7 @@ pub fn plan(
             });
         match chosen {
             Some((relation, entry)) => {
-                placed_outside.extend((relation != Kin::OtherOrphan).then_some(orphan));
+                placed_outside.extend((relation != Relation::OtherOrphan).then_some(orphan));
                 *load.entry(&entry.member.server).or_default() += 1;
                 moves.edges.insert(orphan.member.server.clone(), entry.member.server.clone());
             }

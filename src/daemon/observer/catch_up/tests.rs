@@ -26,7 +26,7 @@ struct Tracker(Option<ServerRun>);
 
 impl Tracker {
     fn read(&mut self, facts: &ServerFacts, at_ms: u64) -> Option<u64> {
-        ServerRun::update(&mut self.0, facts, Part::Receiving, at_ms);
+        ServerRun::update(&mut self.0, facts, Role::Receiving, at_ms);
         self.0.as_ref()?.caught_up_since()
     }
 
@@ -95,7 +95,7 @@ fn a_replica_that_caught_up_just_after_its_start_counts_unless_its_connection_br
 
 #[test]
 fn only_the_primary_and_receiving_replicas_can_be_caught_up() {
-    for (role, caught_up) in [(Role::Other, None), (Part::Receiving, Some(100)), (Role::Primary, Some(100))] {
+    for (role, caught_up) in [(Role::Other, None), (Role::Receiving, Some(100)), (Role::Primary, Some(100))] {
         let mut run = None;
         ServerRun::update(&mut run, &replica(100, 10), Role::Other, 1_000);
         assert!(run.as_mut().unwrap().set_goal(&upto(10), 1_100));
@@ -129,9 +129,9 @@ fn on_mariadb_the_goal_is_the_primarys_gtid_position() {
     facts.executed = maria("0-2-100");
     facts.channels[0].received = maria("0-2-100");
     let mut run = None;
-    ServerRun::update(&mut run, &facts, Part::Receiving, 1_000);
+    ServerRun::update(&mut run, &facts, Role::Receiving, 1_000);
     assert!(run.as_mut().unwrap().set_goal(&maria("0-1-50,0-2-100"), 1_100));
-    ServerRun::update(&mut run, &facts, Part::Receiving, 1_200);
+    ServerRun::update(&mut run, &facts, Role::Receiving, 1_200);
     assert!(run.unwrap().caught_up_since().is_some());
 }
 
