@@ -9,7 +9,8 @@ use protox::prost_reflect::prost_types::{FileDescriptorSet, method_options::Idem
 
 /// The package that clients use.
 const PUBLIC_PACKAGE: &str = "quorate.v1";
-/// Methods that were added to a released service. Programs that implement its server trait must compile without them.
+/// Methods that were added to a released service. Programs that implement its server trait must compile
+/// without them.
 const ADDED_METHODS: &[(&str, &str)] = &[
     ("quorate.node.v1", "hold_clients"),
     (PUBLIC_PACKAGE, "confirm_hold"),
@@ -42,7 +43,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     box_stream(&out.join(format!("{PUBLIC_PACKAGE}.rs")), "WatchHolds", "Hold")
 }
 
-/// Replaces the associated stream type of an added streaming method by a boxed stream, because an associated type cannot have a default.
+/// Replaces the associated stream type of an added streaming method by a boxed stream, because an associated
+/// type cannot have a default.
 fn box_stream(file: &Path, method: &str, item: &str) -> Result<(), Box<dyn std::error::Error>> {
     let mut code = fs::read_to_string(file)?;
     let start = code

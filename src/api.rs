@@ -94,3 +94,11 @@ fn mount_services(dispatcher: Dispatcher) -> Routes {
     );
     routes.routes()
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{
+    AuthenticationRequired as NameNeeded, ExtraServer as Beside, RESPONSE_BYTES_MAX as ANSWER_BYTES_MAX,
+    log_bound_address as tell_where,
+};

@@ -33,8 +33,8 @@ impl Role {
         }
     }
 
-    /// Returns the role that the method at `/PACKAGE.SERVICE/METHOD` requires, or `None` for health checks, which are open to all.
-    /// A method is a write unless its proto option says that it reads.
+    /// Returns the role that the method at `/PACKAGE.SERVICE/METHOD` requires, or `None` for health checks,
+    /// which are open to all. A method is a write unless its proto option says that it reads.
     pub fn needed(path: &str) -> Option<Self> {
         let (service, method) = path.rsplit_once('/').unwrap_or_default();
         match (service, method) {
@@ -240,3 +240,8 @@ fn matches_pattern(pattern: &str, name: &str) -> bool {
 
 #[cfg(test)]
 mod tests;
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{ClusterNames as Named, Principal as Name};

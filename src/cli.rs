@@ -132,3 +132,8 @@ pub fn report(error: &CliError, json: bool) -> ExitCode {
     eprintln!("{}", sanitize(&text, json));
     ExitCode::from(error.exit)
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{Command as Verb, NodesCommand as NodesVerb, channels as ways};

@@ -66,8 +66,8 @@ pub struct Config {
     /// arguments. Must be the same on all nodes. Default none.
     #[serde(default)]
     pub commands: BTreeMap<String, Vec<String>>,
-    /// Whether commands inherit the node's working directory and its whole environment, except for `password_env` variables.
-    /// Default false.
+    /// Whether commands inherit the node's working directory and its whole environment, except for
+    /// `password_env` variables. Default false.
     #[serde(default)]
     pub commands_inherit: bool,
     /// Webhooks that policy can refer to by name (docs/publishing.md). Must be the same on all nodes. Default

@@ -383,3 +383,10 @@ async fn stop_signal() -> String {
 
 #[cfg(test)]
 mod tests;
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{
+    context as tools, disaster_recovery as rescue, log_writer as journal, observe_mode as observing,
+};

@@ -180,3 +180,8 @@ impl ExecutorOptions {
         SessionLocks::new(&self.group)
     }
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{ChannelConfig as Channels, StallDetector as Pulse};

@@ -79,3 +79,8 @@ fn server(host: &str, port: &str) -> Option<String> {
     let port: u16 = port.parse().ok()?;
     crate::model::address::Address::from_reported(host, port).map(|address| address.to_string())
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::Migration as Fate;

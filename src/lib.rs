@@ -4,6 +4,7 @@
 pub mod api;
 pub mod authorization;
 pub mod cli;
+mod compat;
 pub mod config;
 pub mod core;
 #[cfg(test)]
@@ -43,7 +44,8 @@ pub mod proto {
     }
 
     impl Effect {
-        /// Returns the effect of the method at `/PACKAGE.SERVICE/METHOD`, or `None` if `quorate.v1` has no such method.
+        /// Returns the effect of the method at `/PACKAGE.SERVICE/METHOD`, or `None` if `quorate.v1` has no
+        /// such method.
         pub fn of(path: &str) -> Option<Self> {
             EFFECTS.iter().find(|(known, _)| *known == path).map(|(_, effect)| *effect)
         }
@@ -85,3 +87,8 @@ pub mod proto {
         POOL.get_service_by_name(service)?.methods().find(|m| m.name() == method)
     }
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{authorization as rights, daemon as server, mutant as mistake};

@@ -25,3 +25,11 @@ pub mod sinks;
 pub mod site;
 pub mod suggest;
 pub mod text;
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{
+    binlog_transaction as written, datetime as civil, inventory as routine, ownership as claim,
+    suggest as near, text as words,
+};

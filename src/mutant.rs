@@ -236,6 +236,11 @@ table! {
         "a server that has reached its connection limit counts as dead";
 }
 
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{UnknownMutant as UnknownMistake, is_injected as planted};
+
 #[cfg(test)]
 mod tests {
     use std::{

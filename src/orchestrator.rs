@@ -82,3 +82,11 @@ async fn dispatch(group: &dyn Group, request: &ApiRequest) -> Option<response::A
     }
     unsupported::answer(request)
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{
+    ApiError as Failed, ApiRequest as Asked, ApiResponse as Answer, RawCodec as Raw,
+    is_no_op_or_unsupported as is_word, is_read_only as reads,
+};

@@ -111,3 +111,8 @@ pub async fn read_once(
     session.close().await;
     reading
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::ProbeSchedule as Pace;

@@ -88,7 +88,8 @@ pub async fn run(
     run_with(options, || Ok(Nodes { ways: endpoints()?, login: None, timeout: DEFAULT_TIMEOUT })).await
 }
 
-/// Runs the proxy until SIGTERM or SIGINT. `nodes` is called again on SIGHUP, because certificates and passwords may have changed.
+/// Runs the proxy until SIGTERM or SIGINT. `nodes` is called again on SIGHUP, because certificates and
+/// passwords may have changed.
 pub async fn run_with(options: Options, nodes: impl Fn() -> anyhow::Result<Nodes>) -> anyhow::Result<()> {
     let specs = spec::load(&options.listen, options.config.as_deref())?;
     anyhow::ensure!(
@@ -134,3 +135,8 @@ pub async fn run_with(options: Options, nodes: impl Fn() -> anyhow::Result<Nodes
     listeners.close();
     Ok(())
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::Endpoint as Way;

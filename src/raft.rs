@@ -38,3 +38,11 @@ pub use self::types::{COMMAND_BYTES_MAX, NodeInfo};
 
 #[cfg(doc)]
 use crate::core::replicated::{Command, State};
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{
+    DisasterRecoveryError as RescueError, IdentifiedNode as Identified, IdentityInterceptor as Stamp,
+    RebuiltGroup as Rebuilt, SnapshotImage as Image,
+};

@@ -36,3 +36,11 @@ pub(crate) use self::{
     grants::lacks_privilege,
     rows::{identity_condition, literal},
 };
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{
+    BatchResult as Answer, REDIAL_INTERVAL as DIAL_AGAIN, REDIAL_INTERVAL_FAST as DIAL_AGAIN_SOON,
+    TransportHandle as LineEnd,
+};

@@ -13,3 +13,8 @@ pub use self::{
     accept::{ReloadableTls, TlsIncoming},
     certificates::{CertificateFiles, Pems},
 };
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{CertificateFiles as Files, ReloadableTls as Current, TlsIncoming as Secured};

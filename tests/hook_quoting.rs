@@ -1,4 +1,5 @@
-//! Runs scripts with placeholders in real shells: a value must arrive as text, whatever quoting surrounds its placeholder.
+//! Runs scripts with placeholders in real shells: a value must arrive as text, whatever quoting surrounds its
+//! placeholder.
 #![allow(clippy::unwrap_used)] // a panic is how a test fails
 
 use std::process::Command;

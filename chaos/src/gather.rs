@@ -70,7 +70,8 @@ fn write(ack: &Ack) -> Write {
     Write { id: ack.id, server: ack.server, sent_ms: wall::unix_ms(ack.sent), at_ms: wall::unix_ms(ack.at) }
 }
 
-/// Returns the rows on each server that answers. The primary must answer: if it is dead or frozen, it is brought back.
+/// Returns the rows on each server that answers. The primary must answer: if it is dead or frozen, it is
+/// brought back.
 async fn held(stage: &TestEnv<'_>) -> Result<BTreeMap<usize, BTreeSet<i64>>> {
     revive(&stage.primary(), stage).await.context("bringing the primary back to read its rows")?;
     let mut held = BTreeMap::new();

@@ -158,7 +158,8 @@ impl Group {
         self.json(&["nodes", "status"]).await?["term"].as_u64().context("`nodes status` names no term")
     }
 
-    /// Adopts the topology through one of its servers and waits until the group sees all of it, without problems.
+    /// Adopts the topology through one of its servers and waits until the group sees all of it, without
+    /// problems.
     pub async fn discover(&self, topology: &Topology, through: &str) -> Result<()> {
         self.json(&["discover", through]).await?;
         self.wait_settled(&topology.server(1).address(), topology.servers.len()).await

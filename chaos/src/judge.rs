@@ -46,8 +46,9 @@ pub async fn judge(stage: &mut TestEnv<'_>) -> Result<Judgement> {
     Ok(Judgement { evidence, findings })
 }
 
-/// Returns the server on which the acknowledged writes must be after a scenario gave up, perhaps in the middle of a recovery.
-/// That is the group's primary, or, if that one is dead, the server that acknowledged the last write.
+/// Returns the server on which the acknowledged writes must be after a scenario gave up, perhaps in the
+/// middle of a recovery. That is the group's primary, or, if that one is dead, the server that acknowledged
+/// the last write.
 async fn primary_after_failure(stage: &TestEnv<'_>, acks: &[Ack]) -> usize {
     let clusters = stage.group.json(&["--stale", "clusters"]).await.unwrap_or_default();
     let recorded = stage.topology.servers.iter().find(|server| clusters[0]["primary"] == server.address());
@@ -57,7 +58,8 @@ async fn primary_after_failure(stage: &TestEnv<'_>, acks: &[Ack]) -> usize {
     }
 }
 
-/// Records a violation for each operation that does not end, so that a run which waited for one is not taken for a slow run.
+/// Records a violation for each operation that does not end, so that a run which waited for one is not taken
+/// for a slow run.
 pub async fn report_open_operations(stage: &mut TestEnv<'_>) {
     let mut open = Vec::new();
     let ended = wait::every(Duration::from_millis(200), "operations to end", GRACE, async || {

@@ -66,7 +66,8 @@ const BRIDGE: &str = "qbr0";
 impl Net {
     /// Returns a network in which everything runs on 127.0.0.1.
     pub fn loopback() -> Net {
-        // Below the kernel's ephemeral range, so that no outgoing connection takes the port of a server that is down.
+        // Below the kernel's ephemeral range, so that no outgoing connection takes the port of a server that
+        // is down.
         let first = rand::rng().random_range(10_000..28_000);
         Net { namespaces: false, next_host: AtomicU8::new(0), next_port: AtomicU16::new(first) }
     }

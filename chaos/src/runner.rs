@@ -179,7 +179,8 @@ impl Record {
         }
     }
 
-    /// Returns the line from which `scripts/retry` learns how the run failed; `None` if it passed or was skipped.
+    /// Returns the line from which `scripts/retry` learns how the run failed; `None` if it passed or was
+    /// skipped.
     ///
     /// The run counts as a missed deadline only if every check ran and found nothing.
     fn failure(&self, demand: &[Outcome]) -> Option<String> {

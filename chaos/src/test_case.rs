@@ -53,7 +53,8 @@ impl TestCase {
         }
     }
 
-    /// Returns how long a scenario of variable length runs, given the value of `--seconds`; zero for all others.
+    /// Returns how long a scenario of variable length runs, given the value of `--seconds`; zero for all
+    /// others.
     pub fn duration(self, asked: Option<Duration>) -> Duration {
         match self {
             TestCase::Scenario(scenario) if !scenario.duration.is_zero() => {

@@ -252,7 +252,8 @@ impl<'a> TestEnv<'a> {
                     Some("cancelled") => Outcome::Cancelled,
                     _ => Outcome::Failed,
                 };
-                // A recovery that failed or was cancelled was not merely slow. One that never ends is a violation later.
+                // A recovery that failed or was cancelled was not merely slow. One that never ends is a
+                // violation later.
                 self.record.deadline_missed = error.is::<wait::DeadlineMissed>()
                     && newest.as_ref().is_none_or(|r| r.state == "succeeded" || r.state == "running");
                 let status = newest.map_or_else(

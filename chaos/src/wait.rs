@@ -18,7 +18,8 @@ impl fmt::Display for DeadlineMissed {
 
 impl std::error::Error for DeadlineMissed {}
 
-/// Fails with [`DeadlineMissed`] unless something happened in time. Only for checks that an overloaded machine can fail.
+/// Fails with [`DeadlineMissed`] unless something happened in time. Only for checks that an overloaded
+/// machine can fail.
 pub fn ensure_in_time(in_time: bool, otherwise: impl Into<String>) -> Result<()> {
     if in_time { Ok(()) } else { Err(DeadlineMissed(otherwise.into()).into()) }
 }

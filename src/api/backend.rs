@@ -282,7 +282,8 @@ pub trait Backend: Send + Sync + 'static {
     /// block.
     fn look(&self, see: &mut dyn FnMut(&State));
 
-    /// Returns the current log time, if this node knows it. The state's own log time advances only with log entries.
+    /// Returns the current log time, if this node knows it. The state's own log time advances only with log
+    /// entries.
     fn log_now_ms(&self) -> Option<u64> {
         None
     }
@@ -409,3 +410,12 @@ pub fn read_state<T>(backend: &dyn Backend, read: impl FnOnce(&State) -> T) -> T
     });
     result.expect("`Backend::look` calls its closure before it returns")
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{
+    AddIdentity as Stamp, CheckFinding as Found, CheckReport as Checked, DiscoveryRequest as DiscoverWish,
+    DiscoveryResult as Discovered, GroupErrorKind as GroupTrouble, IdentityInterceptor as Stamped,
+    ServerErrorKind as ServerTrouble, read_state as look,
+};

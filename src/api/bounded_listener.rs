@@ -1,10 +1,10 @@
 //! Limits the number of connections to a port, and closes connections that are idle or too slow.
 //!
-//! A connection must send a request within [`FIRST_REQUEST_TIMEOUT`] of being accepted, including the TLS and HTTP/2
-//! handshakes. It is also closed if writes to it block for [`WRITE_TIMEOUT`]. When the port is full, a new
-//! connection evicts the oldest connection that has sent no request, provided that one is older than
-//! [`EVICTION_GRACE`]. Otherwise the new connection is closed at once. Event streams may use only a part of the
-//! connections ([`Connections::open_stream`]).
+//! A connection must send a request within [`FIRST_REQUEST_TIMEOUT`] of being accepted, including the TLS and
+//! HTTP/2 handshakes. It is also closed if writes to it block for [`WRITE_TIMEOUT`]. When the port is full, a
+//! new connection evicts the oldest connection that has sent no request, provided that one is older than
+//! [`EVICTION_GRACE`]. Otherwise the new connection is closed at once. Event streams may use only a part of
+//! the connections ([`Connections::open_stream`]).
 
 mod streams;
 

@@ -39,7 +39,8 @@ pub trait Input: Rpc {
             _ if Self::PATH == pb::InitRequest::PATH => Route::Here,
             _ if Self::PATH == pb::BackupRequest::PATH => Route::Leader,
             (Effect::Read, Some(false)) if Self::PATH == pb::StatusRequest::PATH => Route::Preferred,
-            // Checks and waits have no field `stale`. They need no leader, and a change of the leader does not end a wait.
+            // Checks and waits have no field `stale`. They need no leader, and a change of the leader does
+            // not end a wait.
             (Effect::Read, Some(true) | None) => Route::Here,
             _ => Route::Leader,
         }
@@ -50,7 +51,8 @@ pub trait Input: Rpc {
         Self::EFFECT != Effect::Write
     }
 
-    /// Returns the request as bytes that do not depend on the caller or the attempt, or `None` if it has no request id.
+    /// Returns the request as bytes that do not depend on the caller or the attempt, or `None` if it has no
+    /// request id.
     fn asked(&self) -> Option<Vec<u8>> {
         if Self::EFFECT != Effect::IdempotentWrite {
             return None;
@@ -138,8 +140,9 @@ impl Caller {
         Self { port, name, admitted, timeout: grpc_timeout(request.metadata()) }
     }
 
-    /// Checks that the caller may act on the clusters that the request names. For an operator of some clusters only, it replaces
-    /// the names in the request by ids, so that the handler acts on exactly what was authorized.
+    /// Checks that the caller may act on the clusters that the request names. For an operator of some
+    /// clusters only, it replaces the names in the request by ids, so that the handler acts on exactly what
+    /// was authorized.
     pub fn authorize(&self, request: &mut impl Rpc, state: &State) -> Result<(), Status> {
         match &self.admitted {
             Some(admitted) => cluster_scope::resolve_and_authorize(&admitted.grant, request, state),

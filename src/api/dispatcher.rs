@@ -232,7 +232,8 @@ impl Dispatcher {
         read_state(self.backend.as_ref(), read)
     }
 
-    /// Reads the state together with the current log time, from which countdowns and running times are computed.
+    /// Reads the state together with the current log time, from which countdowns and running times are
+    /// computed.
     pub fn read_with_time<T>(&self, read: impl FnOnce(&State, u64) -> T) -> T {
         let now_ms = self.backend.log_now_ms().unwrap_or(0);
         self.read_state(|state| read(state, now_ms.max(state.log_time_ms)))

@@ -1,8 +1,13 @@
 //! Drains servers for maintenance and returns them to service.
 //!
-//! Both are sequences of changes that are each replicated on their own: downtimes, promotion rules, a switchover and an operation that moves replicas. The leader runs the sequence in a background task ([`tasks`]), so it finishes or is rolled back whether or not the client is still there. The client follows it by repeating its request.
+//! Both are sequences of changes that are each replicated on their own: downtimes, promotion rules, a
+//! switchover and an operation that moves replicas. The leader runs the sequence in a background task
+//! ([`tasks`]), so it finishes or is rolled back whether or not the client is still there. The client follows
+//! it by repeating its request.
 //!
-//! The task itself is not replicated. If the leader changes, the switchover or operation in progress continues under the new leader, but the remaining steps wait until the request is sent again. Until then the servers stay in downtime, which expires on its own. [`steps`] explains how a repeated request resumes.
+//! The task itself is not replicated. If the leader changes, the switchover or operation in progress
+//! continues under the new leader, but the remaining steps wait until the request is sent again. Until then
+//! the servers stay in downtime, which expires on its own. [`steps`] explains how a repeated request resumes.
 
 mod steps;
 mod tasks;
@@ -120,7 +125,8 @@ async fn start_or_follow(
     tasks::follow(id, start).await
 }
 
-/// Handles the clusters one after the other. A cluster that fails does not stop the others. An error means that this node has lost its leadership or its quorum.
+/// Handles the clusters one after the other. A cluster that fails does not stop the others. An error means
+/// that this node has lost its leadership or its quorum.
 async fn run(
     dispatcher: Dispatcher,
     request: Request,

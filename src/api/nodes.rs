@@ -83,7 +83,8 @@ async fn init(dispatcher: Dispatcher, input: pb::InitRequest) -> Result<pb::Init
     Ok(pb::InitResponse { group: made.group, nodes: input.nodes })
 }
 
-/// Records the creation of the group as soon as it has a leader. The group exists in any case, so a failure is only logged.
+/// Records the creation of the group as soon as it has a leader. The group exists in any case, so a failure
+/// is only logged.
 async fn audit_init(dispatcher: &Dispatcher, members: &[String], by: &str) {
     let text = format!("the group was created with the nodes {}", members.join(", "));
     let note = Change::Note { kind: EventKind::Group, cluster: None, server: None, text };

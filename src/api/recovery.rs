@@ -162,7 +162,8 @@ pub async fn switchover(
     start_or_plan(dispatcher, request, Mutation { request_id: &request_id, validate_only, by: &by }).await
 }
 
-/// Converts the waivers of a request. A switchover takes the waiver for prepared XA transactions, and a failover all others.
+/// Converts the waivers of a request. A switchover takes the waiver for prepared XA transactions, and a
+/// failover all others.
 pub fn waivers(kind: RecoveryKind, numbers: &[i32]) -> Result<Vec<Waiver>, Status> {
     if numbers.len() > WAIVERS_MAX {
         return Err(bad_field("waive", format!("at most {WAIVERS_MAX} rules")));

@@ -17,8 +17,8 @@ const HUMAN_UIDS: std::ops::RangeInclusive<u32> = 1_000..=60_513;
 pub struct Account {
     /// The login name, or the user id if it has none.
     pub name: String,
-    /// Whether the account belongs to a service, which may be relaying the requests of others. Root and the account that runs this
-    /// process do not count: both can read the node's keys.
+    /// Whether the account belongs to a service, which may be relaying the requests of others. Root and the
+    /// account that runs this process do not count: both can read the node's keys.
     pub is_system: bool,
 }
 
@@ -83,6 +83,11 @@ fn account(passwd: &str, uid: u32, own: Option<u32>) -> Account {
         is_system: !is_person && uid != 0 && Some(uid) != own,
     }
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::login_name as behind;
 
 #[cfg(test)]
 mod tests {

@@ -29,7 +29,8 @@ impl SharedRules {
         Self(Arc::new(RwLock::new(ActiveRules::new(rules))))
     }
 
-    /// Puts other rules in force for all later requests, also on open connections. Streams that are already open continue.
+    /// Puts other rules in force for all later requests, also on open connections. Streams that are already
+    /// open continue.
     pub fn replace(&self, rules: Rules) {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = ActiveRules::new(rules);
     }

@@ -456,3 +456,12 @@ pub struct SuspensionArgs {
     #[arg(long, conflicts_with_all = ["for_", "why"])]
     pub end: bool,
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{
+    ArrangeCommand as ArrangeVerb, Command as Verb, DrainArgs as WorkArgs, ImportCommand as ImportVerb,
+    NodesCommand as NodesVerb, PolicyCommand as PolicyVerb, RecoveryMode as OnOff, ReplicaAction as Threads,
+    RunFlags as Way, SuspensionArgs as PauseArgs,
+};

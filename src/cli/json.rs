@@ -1,8 +1,9 @@
 //! Converts responses to the JSON of `--json`.
 //!
-//! The JSON is derived from the protobuf descriptors, so a field that is added to a message appears without a change here. A key
-//! is the field's name, an enum value is its lower-case name without the prefix, and an unset field or an empty string is null.
-//! Keys are stable, so the tables below list the released exceptions to these rules.
+//! The JSON is derived from the protobuf descriptors, so a field that is added to a message appears without a
+//! change here. A key is the field's name, an enum value is its lower-case name without the prefix, and an
+//! unset field or an empty string is null. Keys are stable, so the tables below list the released exceptions
+//! to these rules.
 
 use std::collections::BTreeMap;
 
@@ -221,7 +222,8 @@ pub fn observations(list: &[pb::Observation]) -> Value {
     json!({"observations": list.iter().map(convert).collect::<Value>()})
 }
 
-/// Converts the policy. `settings` and `defaults` are objects by key, and their values are JSON rather than strings of JSON.
+/// Converts the policy. `settings` and `defaults` are objects by key, and their values are JSON rather than
+/// strings of JSON.
 pub fn policy(document: &pb::PolicyDocument) -> Value {
     let by_key = |text_of: fn(&pb::Setting) -> &str| {
         let parse = |text: &str| serde_json::from_str(text).unwrap_or_else(|_| Value::from(text));

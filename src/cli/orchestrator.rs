@@ -131,3 +131,8 @@ async fn cluster_name(nodes: &Nodes, hint: &str) -> Result<serde_json::Value, Ap
     let request = ApiRequest::parse(&format!("cluster-info/{}", commands::percent_encode(hint)), Vec::new())?;
     Ok(orchestrator::respond(nodes, &request).await?.body["ClusterName"].take())
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::is_invoked_as_orchestrator as is_called;

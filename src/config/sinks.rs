@@ -110,7 +110,8 @@ pub fn files<'a>(
     webhooks.chain(stores).filter_map(|(key, path)| Some((key, path.as_mut()?)))
 }
 
-/// Validates webhooks and stores, and refuses every setting or part of a URL that would have no effect. No error quotes a URL.
+/// Validates webhooks and stores, and refuses every setting or part of a URL that would have no effect. No
+/// error quotes a URL.
 pub fn check(config: &Config, source: &ConfigSource<'_>) -> Result<(), ConfigError> {
     for (name, hook) in &config.webhooks {
         let wrong = |key: &str, what: String| source.invalid(&format!("webhooks.{name}.{key}"), what);
@@ -129,7 +130,8 @@ pub fn check(config: &Config, source: &ConfigSource<'_>) -> Result<(), ConfigErr
     Ok(())
 }
 
-/// Validates the contents of the files that webhooks and stores name, so that a mistake does not first show in a failover.
+/// Validates the contents of the files that webhooks and stores name, so that a mistake does not first show
+/// in a failover.
 pub fn check_files(config: &Config, source: &ConfigSource<'_>) -> Result<(), ConfigError> {
     let check_login = |key: String, file: &Option<PathBuf>| {
         let Some(file) = file else { return Ok(()) };

@@ -96,7 +96,8 @@ pub fn agree(question: &VoteContext<'_>, dated_verdicts: &[DatedVerdict]) -> Res
             nodes: stalled,
         });
     }
-    // A node that sees stalled commits reaches the primary, so it does not help those that call the primary dead.
+    // A node that sees stalled commits reaches the primary, so it does not help those that call the primary
+    // dead.
     for node in stalled {
         counted.remove(&node);
         missing.insert(node, "sees stalled commits".to_owned());
@@ -295,3 +296,11 @@ fn most_reported_code(nodes: &[u64], counted: &BTreeMap<u64, (&Verdict, Class, C
 
 #[cfg(test)]
 mod tests;
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{
+    AgreedFailure as Agreed, VoteContext as Question, agree_on_canary_check as agree_on_witness,
+    is_healthy_again as is_over,
+};

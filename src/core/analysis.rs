@@ -194,3 +194,11 @@ impl Verdict {
         }
     }
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{
+    PrimaryEvidence as PrimarySign, ReplicaEvidence as ReplicaSign, repairable as ailing,
+    replica_evidence as replica_sign,
+};

@@ -5,3 +5,8 @@ pub mod authorization;
 pub mod promotion;
 pub mod sequence;
 pub mod stages;
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::authorization as warrant;

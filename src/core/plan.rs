@@ -19,3 +19,11 @@ pub mod second_step;
 pub mod starved;
 pub mod watermarks;
 pub mod write_probe;
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{
+    canary as witness, external_change as outside, next_candidate as next, placement as place,
+    repair as mend, watermarks as marks,
+};

@@ -182,9 +182,9 @@ pub fn recipients(state: &State, sink: &Sink, entry: &AuditEntry) -> Vec<Recipie
 
 /// Returns whether a newer primary makes it wrong to deliver an event.
 ///
-/// After a failed attempt, that holds for every event of an earlier recovery. Before the first attempt, it holds only for an
-/// event that announces a primary, and only if the recipient will hear of a newer one. A hook that is not retried is never
-/// superseded: it may have to undo something on each former primary.
+/// After a failed attempt, that holds for every event of an earlier recovery. Before the first attempt, it
+/// holds only for an event that announces a primary, and only if the recipient will hear of a newer one. A
+/// hook that is not retried is never superseded: it may have to undo something on each former primary.
 pub fn is_superseded(state: &State, recipient: &Recipient, event: EventId, has_failed: bool) -> bool {
     let Some(entry) = state.event(event) else { return false };
     let Some(recovery) = entry.recovery.and_then(|id| state.recoveries.get(&id)) else { return false };
@@ -227,3 +227,8 @@ pub fn primary(cluster: &Cluster) -> Option<Primary> {
 
 #[cfg(test)]
 mod tests;
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{Notification as Next, RecoverySummary as Change, pre_failover_input as question};

@@ -1,5 +1,5 @@
-//! The reconciler's decisions: compares the desired state and the group's records with what the leader observes, and
-//! returns what should be done about each difference.
+//! The reconciler's decisions: compares the desired state and the group's records with what the leader
+//! observes, and returns what should be done about each difference.
 //!
 //! The rules are listed in [`rules`]. [`Memory`] decides when a rule that applies may act: its condition must
 //! have persisted, no task for the same subject may be running, and the backoff after the last attempt must

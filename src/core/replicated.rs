@@ -1,5 +1,5 @@
-//! The replicated state: what the group has agreed on, and the commands that change it. `State::apply` is a pure,
-//! total function; every node that applied the same entries holds the same state.
+//! The replicated state: what the group has agreed on, and the commands that change it. `State::apply` is a
+//! pure, total function; every node that applied the same entries holds the same state.
 
 pub mod apply;
 pub mod audit;
@@ -17,3 +17,8 @@ pub use self::{
     recovery::{Decision, Ending, Phase, Recovery, RecoveryKind, StepRecord},
     state::State,
 };
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{JobKind as Deed, OperationStatus as Course, RecoveryKind as Kind};

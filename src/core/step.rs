@@ -348,3 +348,8 @@ impl fmt::Display for StepEnd {
         }
     }
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{CoordinatePair as Stand, MarkerPosition as Place, ServerCommand as Chore};

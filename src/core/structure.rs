@@ -89,8 +89,8 @@ pub enum Durability {
 const UNKNOWN_ACKER: &str = "unknown semi-sync replica ";
 
 impl Durability {
-    /// Returns the placeholder for the `n`th semi-sync replica that the primary counts and that is not a known member. A failover
-    /// treats it like an acker that cannot be reached.
+    /// Returns the placeholder for the `n`th semi-sync replica that the primary counts and that is not a
+    /// known member. A failover treats it like an acker that cannot be reached.
     pub fn unknown_acker(n: usize) -> ServerId {
         ServerId(format!("{UNKNOWN_ACKER}{n}"))
     }
@@ -332,3 +332,8 @@ impl Cluster {
         self.members.values().find(|m| &m.address == address)
     }
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{CanaryCheck as Witness, Suspension as Pause, ownership as care, rejoin_tasks as orders};

@@ -85,3 +85,8 @@ impl NodeContext {
         self.ports.start(work)
     }
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::NodeContext as Tools;

@@ -109,3 +109,8 @@ fn suspend_automation(state: &mut State, origin: &str) {
         recovery.ended_ms = Some(at_ms);
     }
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::RecoveredGroup as Rescued;

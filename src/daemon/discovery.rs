@@ -422,3 +422,8 @@ pub fn is_listed(listed: &ListedReplica, facts: &ServerFacts) -> bool {
 fn preferred_channel(facts: &ServerFacts) -> Option<&Channel> {
     facts.channels.iter().min_by_key(|channel| !channel.name.is_empty())
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{DiscoveredTopology as Found, NotAdoptable as Unfit, externally_reachable as as_others_dial};

@@ -10,3 +10,8 @@ pub use self::{
     promotion::{RecoveryHandle, drive},
     sequence::{Driver, StepError},
 };
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{RecoveryHandle as Driven, StepError as Hindered};

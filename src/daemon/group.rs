@@ -146,3 +146,8 @@ impl Group {
         (clock.term == term).then(|| clock.base_ms + elapsed_ms())
     }
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::SYSTEM_USER as SELF;

@@ -350,3 +350,12 @@ impl Leader {
         }));
     }
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{ProposalTime as Proposed, StartReply as Asked, ownership as care, verdicts as gather};
+
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use crate::core::structure::ownership::replication_group_reason as left_to;

@@ -600,3 +600,10 @@ fn outcome(outcome: Outcome, fresh: bool) -> (ProbeResult, Option<Box<ServerFact
     };
     (end, None)
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{
+    ObserverEvent as Sighting, ProbeSnapshot as Seen, PublishedSnapshot as Shown, Snapshots as Views,
+};

@@ -154,3 +154,8 @@ fn check_delegation(state: &State, delegation: &Delegation) -> Result<(), String
         false => Err("only the fence of the old primary can be delegated".into()),
     }
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::PeerHandler as Answers;

@@ -168,7 +168,8 @@ pub trait Peers: Send + Sync + 'static {
         by: String,
         request_id: Option<String>,
     ) -> BoxFuture<'static, Result<(u64, Outcome), String>>;
-    /// Asks a node to make its proxies hold the clients of a cluster's primary, and returns whether all of them confirmed.
+    /// Asks a node to make its proxies hold the clients of a cluster's primary, and returns whether all of
+    /// them confirmed.
     fn hold_clients(
         &self,
         _node: u64,
@@ -235,7 +236,8 @@ pub trait Servers: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<Vec<Option<String>>, String>> {
         Box::pin(std::future::ready(Err("running queries is not supported".to_owned())))
     }
-    /// Remembers which GTIDs a MariaDB server holds although its own GTID state may not name them, as after a restore from a backup.
+    /// Remembers which GTIDs a MariaDB server holds although its own GTID state may not name them, as after a
+    /// restore from a backup.
     fn set_inherited(&self, _target: &Target, _inherited: GtidSet) {}
     /// Adds the inherited GTIDs to the result of a probe. [`Self::read`] and [`Self::run`] add them
     /// automatically.
@@ -349,3 +351,8 @@ impl Ports {
         tokio::spawn(self.task(work))
     }
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{HookResult as Said, LeaderTimestamp as Stamp, VerdictTime as Judged};

@@ -21,7 +21,8 @@ use crate::{
 
 /// Runs the pre-hooks of a change that is about to be proposed, in order, and returns the first veto.
 ///
-/// No hook runs for a change that the state would refuse: a hook that fences must not stop a primary which then is not replaced.
+/// No hook runs for a change that the state would refuse: a hook that fences must not stop a primary which
+/// then is not replaced.
 pub async fn run_all(context: &NodeContext, term: u64, change: &Change) -> Result<(), Refusal> {
     let Some((id, occasion)) = HookTrigger::from_change(change) else { return Ok(()) };
     let Some(cluster) = context.read(|state| state.clusters.get(id).cloned()) else { return Ok(()) };

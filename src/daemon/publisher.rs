@@ -154,3 +154,8 @@ impl SinkSender {
         }
     }
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{SinkEndpoints as Outlets, SinkTransport as Tell};

@@ -1,5 +1,5 @@
-//! Runs `core::reconcile` while this node leads. It schedules the passes, carries out the intents and feeds every outcome
-//! back. It makes no decision itself.
+//! Runs `core::reconcile` while this node leads. It schedules the passes, carries out the intents and feeds
+//! every outcome back. It makes no decision itself.
 
 mod tasks;
 
@@ -72,7 +72,8 @@ struct Reconciler {
     running: JoinSet<()>,
 }
 
-/// Reconciles until the task is aborted, which the leader does when its term ends. Running intents are aborted with it.
+/// Reconciles until the task is aborted, which the leader does when its term ends. Running intents are
+/// aborted with it.
 pub(super) async fn run(context: NodeContext, observer: ObserverHandle, leader: LeaderHandle, term: u64) {
     let mut applied = context.ports.log.applied();
     let (outcomes, mut ended) = mpsc::unbounded_channel();
@@ -105,7 +106,8 @@ pub(super) async fn run(context: NodeContext, observer: ObserverHandle, leader: 
 }
 
 impl Reconciler {
-    /// Schedules the clusters that new log entries changed. A cluster in a recovery is left alone until that ends.
+    /// Schedules the clusters that new log entries changed. A cluster in a recovery is left alone until that
+    /// ends.
     fn schedule_changed(&mut self) {
         let (context, seen_index) = (&self.worker.context, self.seen_index);
         let (changed, newest): (BTreeSet<ClusterId>, u64) = context.read(|state| {
@@ -183,7 +185,8 @@ impl Reconciler {
 
     fn finish(&mut self, key: Key, outcome: Outcome) {
         let now_ms = self.worker.context.now_ms();
-        // A rule continues with its response at once. Any other change is seen with its log entry or at the next pass.
+        // A rule continues with its response at once. Any other change is seen with its log entry or at the
+        // next pass.
         if matches!(outcome, Outcome::Answered(_)) {
             self.schedule.add(key.cluster.clone(), now_ms);
         }

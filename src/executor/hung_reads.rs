@@ -13,8 +13,8 @@ const HUNG: &str = "SELECT ID FROM information_schema.PROCESSLIST WHERE USER=SUB
     AND COMMAND IN ('Query','Killed') AND TIME>=2 AND INFO LIKE 'SHOW %' LIMIT 1";
 
 impl Executor {
-    /// Returns whether a `SHOW` statement of this account hangs on the server. Another one would most likely hang as well, and
-    /// stay there after its client has given up.
+    /// Returns whether a `SHOW` statement of this account hangs on the server. Another one would most likely
+    /// hang as well, and stay there after its client has given up.
     pub async fn has_hung_reads(&self, address: &Address, within: Duration) -> bool {
         let options = self.options();
         let session_options = SessionOptions::new(Purpose::Probe, options.node);

@@ -23,7 +23,8 @@ use crate::{
     session::{Purpose, Session, SessionError, SessionOptions, identity_condition},
 };
 
-/// The user-level lock that a session holds while its probe write runs. At most one can hang on a server, whichever node sent it.
+/// The user-level lock that a session holds while its probe write runs. At most one can hang on a server,
+/// whichever node sent it.
 pub(super) const LOCK: &str = "quorate/write_probe";
 
 /// How long after the server's previous response the write may start, by the server's clock. A frozen server
@@ -31,19 +32,22 @@ pub(super) const LOCK: &str = "quorate/write_probe";
 const DEADLINE_S: f64 = 0.5;
 /// A session that was not used for this long is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
-/// The server closes a session after this many idle seconds, which releases the lock if this node was cut off while it held it.
+/// The server closes a session after this many idle seconds, which releases the lock if this node was cut off
+/// while it held it.
 const WAIT_TIMEOUT_S: u64 = 60;
-/// Bytes of padding in the row. A full file system still accepts writes into the last 4 KiB page of the binlog. The binlog gets
-/// the row before and after the change, so every probe write needs a new page.
+/// Bytes of padding in the row. A full file system still accepts writes into the last 4 KiB page of the
+/// binlog. The binlog gets the row before and after the change, so every probe write needs a new page.
 const PADDING: usize = 1_950;
 
-/// Creates the table. It normally comes with the ownership marker, because later DDL would stop a replica that a backup has locked.
+/// Creates the table. It normally comes with the ownership marker, because later DDL would stop a replica
+/// that a backup has locked.
 pub(super) const CREATE_TABLE: &str = "CREATE TABLE IF NOT EXISTS quorate.write_probe \
     (id TINYINT NOT NULL PRIMARY KEY, at DATETIME(6) NOT NULL, padding VARBINARY(2000) NOT NULL) ENGINE=InnoDB";
 
 /// Unknown database, and unknown table.
 const NO_TABLE: [u16; 2] = [1049, 1146];
-/// Errors that only postpone the write: the guard's, a lock wait timeout (a backup), and a server that was made read-only.
+/// Errors that only postpone the write: the guard's, a lock wait timeout (a backup), and a server that was
+/// made read-only.
 const POSTPONED: [u16; 3] = [GUARD_ERROR, 1205, 1290];
 
 /// Idle sessions by server, each with the time of its last use.

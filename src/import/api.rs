@@ -119,8 +119,8 @@ fn parse_json(path: &str, response: HttpResponse) -> Result<Value, String> {
     serde_json::from_slice(&body).map_err(|error| format!("the response of /api/{path} is not JSON: {error}"))
 }
 
-/// Returns whether orchestrator refused a request for lack of permission. It usually reports that as status 500 with the
-/// message `Unauthorized`.
+/// Returns whether orchestrator refused a request for lack of permission. It usually reports that as status
+/// 500 with the message `Unauthorized`.
 fn is_unauthorized(response: &HttpResponse) -> bool {
     let status = response.status;
     status == StatusCode::UNAUTHORIZED

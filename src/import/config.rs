@@ -44,7 +44,8 @@ pub struct Config {
     pub asked_first: Option<String>,
     /// The servers from which discovery starts.
     pub seeds: Vec<String>,
-    /// The filters for clusters that orchestrator failed over. `None` means that the key is missing, which selects no cluster.
+    /// The filters for clusters that orchestrator failed over. `None` means that the key is missing, which
+    /// selects no cluster.
     pub recovers: Option<Vec<String>>,
     /// Servers that are never promoted.
     never_promoted: Vec<Filter>,

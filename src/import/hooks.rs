@@ -1,4 +1,5 @@
-//! Translates orchestrator's hook lists into commands for the nodes' files and into the policy keys that run them.
+//! Translates orchestrator's hook lists into commands for the nodes' files and into the policy keys that run
+//! them.
 
 use std::collections::BTreeMap;
 
@@ -22,8 +23,8 @@ enum Timing {
     After(&'static [&'static str], Option<&'static str>),
 }
 
-/// The lists, in the order in which orchestrator runs them, with the kinds of change that each is for. orchestrator treats a
-/// graceful takeover as a failover, so the failover lists run for it too.
+/// The lists, in the order in which orchestrator runs them, with the kinds of change that each is for.
+/// orchestrator treats a graceful takeover as a failover, so the failover lists run for it too.
 const LISTS: [(&str, Timing, &[&str]); 8] = [
     ("PreGracefulTakeoverProcesses", Timing::Before, &["switchover"]),
     ("OnFailureDetectionProcesses", Timing::Before, &["detection", "switchover"]),

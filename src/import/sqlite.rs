@@ -51,15 +51,16 @@ impl Database {
         if fs::metadata(&wal).is_ok_and(|wal| wal.len() > 0) {
             return Err(SqliteError::PendingWal);
         }
-        // Even a read-only connection creates `-wal` and `-shm` files for a database in WAL mode, as orchestrator's is.
-        // `immutable` prevents that, but also ignores the WAL, which is why it must be empty.
+        // Even a read-only connection creates `-wal` and `-shm` files for a database in WAL mode, as
+        // orchestrator's is. `immutable` prevents that, but also ignores the WAL, which is why it must be
+        // empty.
         let path: String = file.as_os_str().as_bytes().iter().map(|byte| percent_encode(*byte)).collect();
         let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_URI;
         Ok(Self(Connection::open_with_flags(format!("file://{path}?immutable=1"), flags)?))
     }
 
-    /// Returns the given columns of every row as text. The schema differs between orchestrator's versions, so a missing
-    /// table has no rows, and a missing column is empty, like NULL.
+    /// Returns the given columns of every row as text. The schema differs between orchestrator's versions, so
+    /// a missing table has no rows, and a missing column is empty, like NULL.
     pub fn table(&self, name: &str, columns: &[&str]) -> Result<Vec<Vec<String>>, SqliteError> {
         if !self
             .0

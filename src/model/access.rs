@@ -110,7 +110,8 @@ impl Access {
         self.setting(&format!("{PERSISTED}{name}"))
     }
 
-    /// Returns whether MariaDB reports that `read_only=ON` comes from its configuration. It can tell only until the variable is set.
+    /// Returns whether MariaDB reports that `read_only=ON` comes from its configuration. It can tell only
+    /// until the variable is set.
     pub fn is_configured_read_only(&self) -> bool {
         self.setting(CONFIGURED_READ_ONLY) == Some("ON")
     }
@@ -120,3 +121,8 @@ impl Access {
         self.settings.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{ChannelConnection as Follows, ExternalFailover as Mover};

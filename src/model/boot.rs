@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::facts::{ServerFacts, is_same_start};
 
-/// The first reading that a node took of one run of a server. The lower `uptime_s` is, the more likely it is that the
-/// settings are those of the server's own configuration.
+/// The first reading that a node took of one run of a server. The lower `uptime_s` is, the more likely it is
+/// that the settings are those of the server's own configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BootObservation {
     /// When the server started, Unix seconds by its own clock.
@@ -21,8 +21,8 @@ pub struct BootObservation {
 }
 
 impl BootObservation {
-    /// Returns `known` while `facts` come from the same run of the server, and otherwise the observation that `facts`
-    /// give. `previous` is the reading before `facts`.
+    /// Returns `known` while `facts` come from the same run of the server, and otherwise the observation that
+    /// `facts` give. `previous` is the reading before `facts`.
     pub fn update(known: Option<Self>, previous: Option<&ServerFacts>, facts: &ServerFacts) -> Option<Self> {
         let (Some(started_at_s), Some(uptime_s)) = (facts.started_at_s, facts.uptime_s) else { return known };
         let uptime_fell = previous.and_then(|previous| previous.uptime_s).is_some_and(|was| uptime_s < was);

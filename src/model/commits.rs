@@ -5,7 +5,8 @@
 pub struct CommitQueue {
     /// Sessions that are committing, or that wait for disk space.
     pub sessions: Vec<CommittingSession>,
-    /// Whether a commit waits for a semi-sync acknowledgement or for a backup's binlog lock. The other commits queue behind it.
+    /// Whether a commit waits for a semi-sync acknowledgement or for a backup's binlog lock. The other
+    /// commits queue behind it.
     pub is_held_back: bool,
 }
 
@@ -16,7 +17,8 @@ pub struct CommittingSession {
     pub id: u64,
     /// How long the current statement has run, in whole seconds.
     pub statement_s: u64,
-    /// Whether the session waits for disk space. A query that fills the temporary directory shows the same state.
+    /// Whether the session waits for disk space. A query that fills the temporary directory shows the same
+    /// state.
     pub waits_for_space: bool,
     /// The size of the session's transaction, if this sample read it.
     pub transaction: Option<TransactionSize>,

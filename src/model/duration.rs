@@ -1,7 +1,7 @@
 //! Parses the durations that users type, such as `250ms`, `90s`, `2h`, `4w` or `1h30m`.
 //!
-//! The syntax is jiff's "friendly" format. A day is always 24 hours and a week 7 days. Months and years are refused because
-//! their length varies. Every result is a whole number of milliseconds.
+//! The syntax is jiff's "friendly" format. A day is always 24 hours and a week 7 days. Months and years are
+//! refused because their length varies. Every result is a whole number of milliseconds.
 
 use std::time::Duration;
 
@@ -50,8 +50,8 @@ fn parse_ms(text: &str, default_unit: Option<&str>) -> Result<u128, DurationErro
     let (digits, unit) = unsigned.split_at(unsigned.bytes().take_while(u8::is_ascii_digit).count());
     let out_of_range = || DurationError::OutOfRange(text.to_owned());
     let nanos = if !digits.is_empty() && unit.chars().all(char::is_alphabetic) {
-        // A single number is multiplied here, because jiff's spans end at 20,000 years and `9999999d` is a common way to
-        // write "forever".
+        // A single number is multiplied here, because jiff's spans end at 20,000 years and `9999999d` is a
+        // common way to write "forever".
         let unit = if unit.is_empty() { default_unit } else { Some(unit) };
         let unit = unit.ok_or_else(|| DurationError::MissingUnit(text.to_owned()))?;
         let unit_nanos =

@@ -235,3 +235,8 @@ pub struct DumpClient {
     /// Host the client connects from, without its ephemeral port.
     pub host: String,
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::RESTART_DETECTABLE_UPTIME_S as DATED_FROM_S;

@@ -86,8 +86,8 @@ impl PartialEq for Filter {
 impl Eq for Filter {}
 
 impl Filter {
-    /// Returns whether the filter selects a server. An IP address must be the whole host; a regular expression may match
-    /// anywhere in `HOST` or `HOST:PORT`.
+    /// Returns whether the filter selects a server. An IP address must be the whole host; a regular
+    /// expression may match anywhere in `HOST` or `HOST:PORT`.
     pub fn matches_server(&self, address: &Address) -> bool {
         match &self.matcher {
             Matcher::Everything => true,

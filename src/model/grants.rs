@@ -47,8 +47,8 @@ impl Grants {
         listed_in(&self.schemas) || holds(&self.global, &privilege) && !listed_in(&self.revoked)
     }
 
-    /// Returns whether the account may run `SET PERSIST_ONLY` on MySQL. `SUPER` replaces neither of the two privileges. A failover
-    /// does not need this.
+    /// Returns whether the account may run `SET PERSIST_ONLY` on MySQL. `SUPER` replaces neither of the two
+    /// privileges. A failover does not need this.
     pub fn may_persist(&self) -> bool {
         self.has("SYSTEM_VARIABLES_ADMIN") && self.has("PERSIST_RO_VARIABLES_ADMIN")
     }

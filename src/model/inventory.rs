@@ -15,10 +15,12 @@ pub struct FiltersAndEvents {
     /// The server's clock when the events were read, in Unix seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub read_at_s: Option<u64>,
-    /// The time of the first inventory in an unbroken series that found the server writable. `None` on a read-only server.
+    /// The time of the first inventory in an unbroken series that found the server writable. `None` on a
+    /// read-only server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub writable_since_s: Option<u64>,
-    /// The position after which the binlogs of a restored MariaDB server begin, as long as its first binlog exists.
+    /// The position after which the binlogs of a restored MariaDB server begin, as long as its first binlog
+    /// exists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub binlogs_begin_after: Option<GtidSet>,
 }
@@ -46,9 +48,11 @@ pub enum EventStatus {
     SchedulerOff,
     /// Disabled by a user, or finished.
     Disabled,
-    /// Replica-side disabled by a statement on this very server. A fence does that to running events on MariaDB.
+    /// Replica-side disabled by a statement on this very server. A fence does that to running events on
+    /// MariaDB.
     StoppedHere,
-    /// Replica-side disabled because its last change arrived by replication. Enabled and disabled events both arrive like this.
+    /// Replica-side disabled because its last change arrived by replication. Enabled and disabled events both
+    /// arrive like this.
     Replicated,
 }
 
@@ -70,7 +74,8 @@ pub struct ScheduledEvent {
     pub altered_at_s: u64,
     /// Whether it is a one-time event whose time has come.
     pub is_due: bool,
-    /// The server's clock when the event was read, if it could still change afterwards. `None` means that the status is final.
+    /// The server's clock when the event was read, if it could still change afterwards. `None` means that the
+    /// status is final.
     pub read_at_s: Option<u64>,
 }
 
@@ -86,3 +91,8 @@ impl std::fmt::Display for ScheduledEvent {
         write!(f, "{}.{}", self.database, self.name)
     }
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::FiltersAndEvents as Routine;

@@ -99,6 +99,11 @@ impl LagBy {
     }
 }
 
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::LagReading as Beats;
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -371,29 +371,35 @@ pub struct Policy {
     /// 0: no limit. Default 0.
     #[serde(skip_serializing_if = "is_default")]
     pub failover_lag_max_s: u64,
-    /// Interval of the probe write on an idle primary, which shows whether it can commit; 0: no probe writes. Default 1000.
+    /// Interval of the probe write on an idle primary, which shows whether it can commit; 0: no probe writes.
+    /// Default 1000.
     #[serde(skip_serializing_if = "is_default_write_probe_interval")]
     pub write_probe_interval_ms: u64,
-    /// Fail over when the primary's commits have been stalled for this long; 0: only raise the problem. A group that is upgraded
-    /// from a release without this key starts with 0. Default 15000.
+    /// Fail over when the primary's commits have been stalled for this long; 0: only raise the problem. A
+    /// group that is upgraded from a release without this key starts with 0. Default 15000.
     #[serde(skip_serializing_if = "is_default_stalled_commits_delay")]
     pub failover_stalled_commits_ms: u64,
-    /// Make a primary writable again that restarted read-only, if it lost nothing and no other server is writable. Default true.
+    /// Make a primary writable again that restarted read-only, if it lost nothing and no other server is
+    /// writable. Default true.
     #[serde(skip_serializing_if = "is_true")]
     pub reopen_restarted_primary: bool,
-    /// Commands that [run in order before](publishing.md#hooks-before-a-change) a failover, a switchover or a repair. Default empty.
+    /// Commands that [run in order before](publishing.md#hooks-before-a-change) a failover, a switchover or a
+    /// repair. Default empty.
     #[serde(skip_serializing_if = "is_default")]
     pub pre_hooks: Vec<PreHook>,
-    /// [Filters](coming-from.md#filters) for servers that are never promoted, whatever their promotion rule. Default empty.
+    /// [Filters](coming-from.md#filters) for servers that are never promoted, whatever their promotion rule.
+    /// Default empty.
     #[serde(skip_serializing_if = "is_default")]
     pub never_promote: Vec<Filter>,
-    /// Filters for primaries and intermediate sources whose failure is not repaired automatically. Default empty.
+    /// Filters for primaries and intermediate sources whose failure is not repaired automatically. Default
+    /// empty.
     #[serde(skip_serializing_if = "is_default")]
     pub never_recover: Vec<Filter>,
     /// Filters for the clusters that are failed over automatically. Default `["*"]`.
     #[serde(skip_serializing_if = "filters::is_everything")]
     pub failover_clusters: Vec<Filter>,
-    /// Filters for the clusters in which the replicas of a dead intermediate source are moved automatically. Default `["*"]`.
+    /// Filters for the clusters in which the replicas of a dead intermediate source are moved automatically.
+    /// Default `["*"]`.
     #[serde(skip_serializing_if = "filters::is_everything")]
     pub source_repair_clusters: Vec<Filter>,
     /// A `SELECT` that returns a cluster's alias. It runs on the primary of each cluster that has none.

@@ -192,6 +192,14 @@ impl fmt::Display for Version {
     }
 }
 
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{
+    ReplicationGroup as Alliance, ReplicationGroupKind as AllianceKind,
+    is_binlog_server_version as names_a_binlog_server,
+};
+
 #[cfg(test)]
 mod tests {
     use super::*;

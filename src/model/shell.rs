@@ -1,5 +1,5 @@
-//! Placeholders in shell scripts. A placeholder becomes a reference to an environment variable that is quoted for its place in
-//! the script, so the shell never parses a value.
+//! Placeholders in shell scripts. A placeholder becomes a reference to an environment variable that is quoted
+//! for its place in the script, so the shell never parses a value.
 
 #[cfg(test)]
 mod tests;
@@ -20,7 +20,8 @@ pub struct BoundScript {
     pub variables: Vec<(String, String)>,
 }
 
-/// Returns the index of the script in a command line such as `/bin/bash -ec SCRIPT` or `/usr/bin/sudo sh -c SCRIPT`.
+/// Returns the index of the script in a command line such as `/bin/bash -ec SCRIPT` or `/usr/bin/sudo sh -c
+/// SCRIPT`.
 pub fn script_index(words: &[String]) -> Option<usize> {
     (0..words.len()).filter(|at| is_shell(&words[*at])).find_map(|shell| {
         let is_option = |at: &usize| {
@@ -33,7 +34,8 @@ pub fn script_index(words: &[String]) -> Option<usize> {
     })
 }
 
-/// Returns whether a command line has another shell parse its arguments, as `ssh HOST COMMAND` and `su -c COMMAND` do.
+/// Returns whether a command line has another shell parse its arguments, as `ssh HOST COMMAND` and `su -c
+/// COMMAND` do.
 pub fn forwards_to_shell(words: &[String]) -> bool {
     let before_script = &words[..script_index(words).unwrap_or(words.len())];
     before_script.iter().any(|word| EVALUATORS.contains(&base_name(word)))
@@ -45,7 +47,8 @@ pub fn sanitize(value: &str) -> String {
 }
 
 impl BoundScript {
-    /// Returns a script that sets its variables itself, for a shell behind a program that clears the environment, such as `sudo`.
+    /// Returns a script that sets its variables itself, for a shell behind a program that clears the
+    /// environment, such as `sudo`.
     pub fn self_contained(&self) -> String {
         let assign =
             |(name, value): &(String, String)| format!("{name}='{}'; ", value.replace('\'', "'\\''"));
@@ -67,7 +70,8 @@ fn is_command_flag(word: &str) -> bool {
         .is_some_and(|flags| flags.contains('c') && flags.chars().all(|c| c.is_ascii_alphabetic()))
 }
 
-/// Returns whether the script passes text to another shell, as `ssh`, `eval` and `sh -c` do. No quoting protects a value there.
+/// Returns whether the script passes text to another shell, as `ssh`, `eval` and `sh -c` do. No quoting
+/// protects a value there.
 pub fn evaluates_again(script: &str) -> bool {
     let commands = script.split([';', '&', '|', '(', ')', '`', '\n']);
     commands.into_iter().any(|command| {
@@ -82,7 +86,8 @@ pub fn evaluates_again(script: &str) -> bool {
 
 /// Replaces each `{name}` for which `value_of` has a value. The shell's own `${name}` is left alone.
 ///
-/// If the script [passes text to another shell](evaluates_again), characters of a value that mean something to a shell become `_`.
+/// If the script [passes text to another shell](evaluates_again), characters of a value that mean something
+/// to a shell become `_`.
 pub fn bind(script: &str, value_of: impl Fn(&str) -> Option<String>) -> BoundScript {
     let mut binder = Binder {
         rest: script,
@@ -230,7 +235,8 @@ impl Binder<'_> {
         found
     }
 
-    /// Consumes `<<WORD`. A quoted delimiter loses its quotes, because a literal body could not refer to a variable.
+    /// Consumes `<<WORD`. A quoted delimiter loses its quotes, because a literal body could not refer to a
+    /// variable.
     fn here_document_start(&mut self) -> bool {
         if !(self.accept("<<-") || self.accept("<<")) {
             return false;
@@ -270,7 +276,8 @@ impl Binder<'_> {
         true
     }
 
-    /// Consumes one placeholder or character of a literal here-document, and escapes what the shell would now expand.
+    /// Consumes one placeholder or character of a literal here-document, and escapes what the shell would now
+    /// expand.
     fn literal_step(&mut self) {
         if self.placeholder(Context::HereDocument) {
             return;

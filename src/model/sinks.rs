@@ -207,8 +207,8 @@ pub struct DeliveryFailure {
 /// The delivery state of a sink that its cursor alone cannot express.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SinkProgress {
-    /// The last handled event of each cluster that is ahead of the cursor, by cluster id. The empty id stands for events of
-    /// the whole group.
+    /// The last handled event of each cluster that is ahead of the cursor, by cluster id. The empty id stands
+    /// for events of the whole group.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub ahead: BTreeMap<String, EventId>,
     /// The event of the whole group whose failed delivery is shown as a problem of every cluster.
@@ -256,6 +256,11 @@ pub fn check(sinks: &BTreeMap<String, Sink>) -> Result<(), String> {
     }
     Ok(())
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::DeliveryFailure as Untold;
 
 #[cfg(test)]
 mod tests {

@@ -58,6 +58,11 @@ pub fn matches_wildcard(text: &str, pattern: &str) -> bool {
     })
 }
 
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{is_printable as is_plain, matches_wildcard as is_like, sanitize_text as tame};
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,4 +1,5 @@
-//! Endpoints for maintenance, which is a lock on one server with an owner. It is independent of the server's downtime.
+//! Endpoints for maintenance, which is a lock on one server with an owner. It is independent of the server's
+//! downtime.
 
 use serde_json::json;
 

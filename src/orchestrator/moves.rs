@@ -262,7 +262,8 @@ async fn take_siblings(group: &dyn Group, server: &Server) -> ApiResult {
     ApiResponse::done(format!("Took {count} siblings of {address}"), current_instance(group, address).await?)
 }
 
-/// Returns the replica that a regrouping puts above the others: the target of its moves, or else the only replica.
+/// Returns the replica that a regrouping puts above the others: the target of its moves, or else the only
+/// replica.
 fn regrouped_below(server: &Server, operation: &pb::Operation) -> Result<String, ApiError> {
     let mut targets = operation.jobs.iter().map(|job| &job.to);
     let above = targets.find(|to| !to.is_empty() && *to != server.address());

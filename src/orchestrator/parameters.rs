@@ -1,4 +1,5 @@
-//! The query parameters of each endpoint. Any other parameter is refused, because the caller expects it to have an effect.
+//! The query parameters of each endpoint. Any other parameter is refused, because the caller expects it to
+//! have an effect.
 
 use super::{group::ApiError, request::ApiRequest};
 

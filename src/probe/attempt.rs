@@ -133,7 +133,8 @@ impl Attempt {
     }
 }
 
-/// Ends an attempt whose probe would hang like the earlier ones, with the same result and at the same pace as if it had.
+/// Ends an attempt whose probe would hang like the earlier ones, with the same result and at the same pace as
+/// if it had.
 async fn withhold(session: Session) -> ReadError {
     session.close().await;
     tokio::time::sleep(NEW_CONNECTION_TIMEOUT).await;

@@ -1,7 +1,8 @@
 //! Keeps probes that hang from piling up on a server.
 //!
-//! A statement that waits for one of the server's mutexes stays there after its client has given up, and `KILL` does not end
-//! it. With a full binlog disk the inventory hangs like this. With a full relay log disk on MariaDB every probe does.
+//! A statement that waits for one of the server's mutexes stays there after its client has given up, and
+//! `KILL` does not end it. With a full binlog disk the inventory hangs like this. With a full relay log disk
+//! on MariaDB every probe does.
 
 use std::time::Duration;
 
@@ -33,8 +34,8 @@ impl HungProbes {
         self.0.retain(|id| !ended.contains(id));
     }
 
-    /// Returns the ids whose statements have ended, and forgets them. Queries the server only if the answer changes what
-    /// [`Self::allow`] returns.
+    /// Returns the ids whose statements have ended, and forgets them. Queries the server only if the answer
+    /// changes what [`Self::allow`] returns.
     pub(super) async fn refresh(
         &mut self,
         session: &mut Session,

@@ -1,7 +1,7 @@
 //! Decides when a probe also samples the server's commit queue.
 //!
-//! Scanning the process list is too expensive for every probe of a busy primary. It is also needless there: a GTID position
-//! that moves proves that commits complete.
+//! Scanning the process list is too expensive for every probe of a busy primary. It is also needless there: a
+//! GTID position that moves proves that commits complete.
 
 use crate::{
     model::gtid::GtidSet,
@@ -11,7 +11,8 @@ use crate::{
 /// The number of probes that sample after the position stopped advancing. The second one covers MariaDB,
 /// whose position moves once more when a commit begins to hang.
 const SAMPLES: u8 = 2;
-/// Probes between two readings of the transactions' sizes. InnoDB only refreshes that list after 100 ms without a reader.
+/// Probes between two readings of the transactions' sizes. InnoDB only refreshes that list after 100 ms
+/// without a reader.
 const SIZES_EVERY: u8 = 4;
 
 /// What the previous probes of one server showed.

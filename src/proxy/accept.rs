@@ -120,7 +120,8 @@ fn remove_file(address: &ListenAddress) {
     }
 }
 
-/// Accepts clients. While the proxy is at its limit of open files, further clients wait in the kernel's backlog.
+/// Accepts clients. While the proxy is at its limit of open files, further clients wait in the kernel's
+/// backlog.
 async fn accept(socket: Arc<Socket>, listener: Arc<Listener>, workers: Arc<Workers>) {
     let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
     let is_unix = socket_domain(&*socket) == Ok(AddressFamily::UNIX);

@@ -36,7 +36,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// How long to wait for a replica's greeting before trying another replica.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a connection to the candidate is kept ready. A server closes it after `connect_timeout`, which is at least 2 s.
+/// How long a connection to the candidate is kept ready. A server closes it after `connect_timeout`, which is
+/// at least 2 s.
 const STANDBY_MAX: Duration = Duration::from_millis(1_500);
 
 /// A client's connection.
@@ -246,7 +247,8 @@ async fn wait_until_unrouted(route: &mut watch::Receiver<Route>, server: &Addres
     }
 }
 
-/// Waits for the server's greeting. A primary's refusal is passed on to the client, and a replica's is an error.
+/// Waits for the server's greeting. A primary's refusal is passed on to the client, and a replica's is an
+/// error.
 async fn wait_for_greeting(listener: &Listener, server: &Address, dial: Dial) -> io::Result<TcpStream> {
     if listener.wish.to == Target::Primary {
         return Ok(dial.finish().await?.stream);

@@ -58,7 +58,8 @@ pub struct ServerConnection {
     pub refusal: Option<String>,
 }
 
-/// A connection attempt for one client. If it is dropped unfinished, its handshake is finished in the background.
+/// A connection attempt for one client. If it is dropped unfinished, its handshake is finished in the
+/// background.
 pub struct Dial {
     task: Option<JoinHandle<io::Result<ServerConnection>>>,
     terms: Arc<SharedResources>,

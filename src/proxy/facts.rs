@@ -178,7 +178,8 @@ impl ClusterView {
             PrimaryEvent::Settled => self.settle(index),
             PrimaryEvent::Holding => self.held = self.held.max(index),
             PrimaryEvent::HoldExpired => self.released = self.released.max(index),
-            // The old primary is read-only, so it can serve reads, and writes if an operator makes it writable again.
+            // The old primary is read-only, so it can serve reads, and writes if an operator makes it
+            // writable again.
             PrimaryEvent::SwitchoverAbandoned if self.settled < index => {
                 self.settled = self.promoting.max(self.settled)
             }

@@ -1,4 +1,5 @@
-//! Keeps the proxy within its limit of open files. A client is served only once both of its sockets are sure to be available.
+//! Keeps the proxy within its limit of open files. A client is served only once both of its sockets are sure
+//! to be available.
 
 use std::{fs, sync::Arc};
 
@@ -22,7 +23,8 @@ impl FileBudget {
         let limit = getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit).ok());
         let limit = limit.unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
         let open = fs::read_dir("/proc/self/fd").map_or(RESERVE, Iterator::count);
-        // A listener also holds the client that waits for a permit, and a reload connects to each node a second time.
+        // A listener also holds the client that waits for a permit, and a reload connects to each node a
+        // second time.
         let reserved = open + RESERVE + limit / 100 + 2 * (listeners + nodes);
         let clients = (limit.saturating_sub(reserved) / 2).max(1);
         tracing::info!(limit, clients, "maximum number of clients, derived from the limit of open files");

@@ -20,7 +20,8 @@ use super::connection_table::Traffic;
 
 /// The maximum size of one read.
 const BUFFER_SIZE: usize = 64 << 10;
-/// The time within which a server starts to run a request. Setting `read_only` waits for statements that are running.
+/// The time within which a server starts to run a request. Setting `read_only` waits for statements that are
+/// running.
 pub const REQUEST_STARTS_WITHIN: Duration = Duration::from_millis(100);
 
 thread_local! {
@@ -51,10 +52,12 @@ pub enum End {
 /// Forwards until an I/O error occurs or the server closes. If the client closes first, the server may still
 /// respond.
 ///
-/// If the client leaves without having sent anything, the server's connection stays open for the caller to finish the handshake.
+/// If the client leaves without having sent anything, the server's connection stays open for the caller to
+/// finish the handshake.
 ///
-/// A draining connection forwards no new request, and ends once the last request is answered. It is not just paused, because
-/// the locks of its open transaction could block another client's statement, for which the fence would then wait.
+/// A draining connection forwards no new request, and ends once the last request is answered. It is not just
+/// paused, because the locks of its open transaction could block another client's statement, for which the
+/// fence would then wait.
 pub async fn forward<C, S>(client: &mut C, server: &mut S, traffic: &Traffic) -> io::Result<End>
 where
     C: AsyncRead + AsyncWrite + Unpin,

@@ -1,7 +1,8 @@
 //! Finishes the handshake of a server connection that no client will use.
 //!
-//! A server counts each connection that is closed during the handshake against `max_connect_errors`, and then blocks the
-//! proxy's host for all applications. A denied login is not counted, so the proxy tries to log in as an unknown user.
+//! A server counts each connection that is closed during the handshake against `max_connect_errors`, and then
+//! blocks the proxy's host for all applications. A denied login is not counted, so the proxy tries to log in
+//! as an unknown user.
 
 use std::{io, time::Duration};
 

@@ -1,7 +1,7 @@
 //! Probes the replicas that failed to greet a client or that do not answer a node.
 //!
-//! A replica that fails is tried last until it greets a probe. Its connections are closed only if both a node and the proxy
-//! cannot reach it, so a node that is cut off cannot close healthy connections.
+//! A replica that fails is tried last until it greets a probe. Its connections are closed only if both a node
+//! and the proxy cannot reach it, so a node that is cut off cannot close healthy connections.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -83,7 +83,8 @@ async fn probe(server: Address, state: Arc<ProxyState>, shared: Arc<SharedResour
             Err(_) => {
                 shared.failing.insert(&server);
                 state.set_unreachable(&server, true);
-                // A frozen server would count every abandoned attempt against `max_connect_errors` when it thaws.
+                // A frozen server would count every abandoned attempt against `max_connect_errors` when it
+                // thaws.
                 attempt.await
             }
         };

@@ -1,4 +1,5 @@
-//! Holds the clients of a primary before a switchover makes it read-only, and confirms that to the node that asked.
+//! Holds the clients of a primary before a switchover makes it read-only, and confirms that to the node that
+//! asked.
 
 use std::{sync::Arc, time::Duration};
 

@@ -50,7 +50,8 @@ async fn metrics(State(board): State<Arc<ProxyState>>) -> ([(&'static str, &'sta
     ([("content-type", CONTENT_TYPE)], scrape(&board).into_text())
 }
 
-/// The metrics of the listeners at one address. After a reload, the old listener lives on for as long as it has connections.
+/// The metrics of the listeners at one address. After a reload, the old listener lives on for as long as it
+/// has connections.
 #[derive(Default)]
 struct Totals {
     routed: u64,

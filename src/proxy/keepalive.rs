@@ -1,4 +1,5 @@
-//! TCP keep-alive for client and server connections. The kernel's defaults take over two hours to notice a lost host.
+//! TCP keep-alive for client and server connections. The kernel's defaults take over two hours to notice a
+//! lost host.
 
 use std::{io, os::fd::AsFd, time::Duration};
 

@@ -183,7 +183,8 @@ impl ProxyState {
         inner.clusters.get(name).map(|known| (known.index, known.cluster.clone())).unwrap_or_default()
     }
 
-    /// Applies a node's snapshot of the named cluster. Returns whether it was accepted; see [`ClusterView::apply_snapshot`].
+    /// Applies a node's snapshot of the named cluster. Returns whether it was accepted; see
+    /// [`ClusterView::apply_snapshot`].
     pub fn apply_snapshot(
         &self,
         name: &str,

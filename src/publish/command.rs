@@ -214,6 +214,11 @@ fn spawn_and_wait(
     child.wait().map_err(run_error)
 }
 
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::run_for_status as ask;
+
 #[cfg(test)]
 mod tests {
     use std::time::Instant;

@@ -84,8 +84,9 @@ struct Endpoint {
     session: Mutex<Option<etcd::Session>>,
 }
 
-/// Moves the preference to the next endpoint when it is dropped, unless the attempt has succeeded. An attempt that the caller's
-/// own timeout cancels counts as failed too, so the next one does not wait for the same frozen endpoint.
+/// Moves the preference to the next endpoint when it is dropped, unless the attempt has succeeded. An attempt
+/// that the caller's own timeout cancels counts as failed too, so the next one does not wait for the same
+/// frozen endpoint.
 struct Attempt<'a> {
     client: &'a StoreClient,
     index: usize,

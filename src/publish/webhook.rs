@@ -37,7 +37,8 @@ pub async fn post(message: Message) -> Result<(), String> {
 }
 
 impl WebhookClient {
-    /// Returns a client. `headers_file` has lines of `Name: value`, and `login_file` has `NAME:PASSWORD` for basic authentication.
+    /// Returns a client. `headers_file` has lines of `Name: value`, and `login_file` has `NAME:PASSWORD` for
+    /// basic authentication.
     pub fn new(
         headers: Vec<(String, String)>,
         headers_file: Option<PathBuf>,
@@ -87,7 +88,8 @@ impl WebhookClient {
     }
 }
 
-/// Returns whether the receiver would reject the same request again. A redirect gets here only if it is not followed.
+/// Returns whether the receiver would reject the same request again. A redirect gets here only if it is not
+/// followed.
 fn is_permanent(status: StatusCode) -> bool {
     let is_transient =
         matches!(status, StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_EARLY | StatusCode::TOO_MANY_REQUESTS);

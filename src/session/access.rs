@@ -405,3 +405,8 @@ impl AccessCache {
         channels.find(|channel| channel.source == *source || channel.source == *server)?.tls.clone()
     }
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{AccessCache as Accesses, accepts_replication_login as lets_in, check_access as look};

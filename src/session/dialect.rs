@@ -294,7 +294,8 @@ impl Profile {
 
     /// Returns the process list table to use on this server.
     pub(crate) fn process_list(&self) -> &'static str {
-        // The table came with 8.0.22 (MySQL 8.0 manual, 29.12.21.7) and is empty while performance_schema is off.
+        // The table came with 8.0.22 (MySQL 8.0 manual, 29.12.21.7) and is empty while performance_schema is
+        // off.
         let has =
             self.flavor == Flavor::MySql && self.version.at_least((8, 0, 22)) && self.performance_schema;
         match has {

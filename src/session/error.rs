@@ -113,7 +113,8 @@ impl SessionError {
     pub(super) fn from_server(code: u16, state: &str, message: &str) -> Self {
         let message = sanitize_text(&redact_passwords(message.trim()), MESSAGE_MAX);
         match code {
-            // Wrong password or account, host not allowed or blocked, locked or expired account; 1698 and 4151: MariaDB.
+            // Wrong password or account, host not allowed or blocked, locked or expired account; 1698 and
+            // 4151: MariaDB.
             1044 | 1045 | 1129 | 1130 | 1698 | 1820 | 1862 | 3118 | 4151 => {
                 Self::AccessDenied { code, message }
             }

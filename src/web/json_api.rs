@@ -78,8 +78,8 @@ pub fn refuse_body(body: &Body) -> Result<(), HttpError> {
     }
 }
 
-/// Calls a method with the JSON in `body`. The body is read only when the API asks for the message, which is after the caller was
-/// authorized and the request was counted against the limits.
+/// Calls a method with the JSON in `body`. The body is read only when the API asks for the message, which is
+/// after the caller was authorized and the request was counted against the limits.
 async fn post(
     api: &Routes,
     method: &MethodDescriptor,

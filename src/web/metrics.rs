@@ -231,3 +231,8 @@ fn write_problem_metrics(text: &mut Scrape, cluster: &str, problems: &[ProblemVi
         text.gauge("quorate_cluster_problems", help, &labels, f64::from(count));
     }
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::ScrapeCache as Last;

@@ -185,6 +185,11 @@ impl<'a> CertificateFields<'a> {
     }
 }
 
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{CertificateFiles as Files, earliest_expiry as first_end};
+
 #[cfg(test)]
 mod tests {
     use std::time::{Duration, UNIX_EPOCH};

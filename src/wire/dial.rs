@@ -92,3 +92,8 @@ pub async fn connect(to: &Uri, timeouts: ConnectTimeouts) -> io::Result<TcpStrea
     }
     Err(last_error)
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{ConnectTimeouts as Bounds, lazy_channel as lazily};

@@ -28,7 +28,8 @@ use super::{
 
 /// Default limit of a response body, in bytes.
 pub const RESPONSE_BYTES_MAX: usize = 1 << 20;
-/// The timeout of the name lookup, the connection and the TLS handshake together. The caller limits the whole request.
+/// The timeout of the name lookup, the connection and the TLS handshake together. The caller limits the whole
+/// request.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of characters of an error response that are quoted in a message.
 const LINE_MAX: usize = 200;
@@ -127,8 +128,8 @@ impl HttpClient {
         Self { is_external: true, ..Self::direct(None) }
     }
 
-    /// Sends a request. A user name and password in the URL become basic authentication, and a later header replaces an
-    /// earlier one of the same name.
+    /// Sends a request. A user name and password in the URL become basic authentication, and a later header
+    /// replaces an earlier one of the same name.
     pub async fn send(&self, request: HttpRequest) -> Result<Response, String> {
         let url = Url::parse(&request.url).map_err(|error| format!("the URL is invalid: {error}"))?;
         let host = url.host_str().ok_or("the URL has no host")?;
@@ -223,7 +224,8 @@ fn build_client(material: &TlsMaterial, is_external: bool) -> Result<Client, Str
     builder.build().map_err(|error| root_cause(&error))
 }
 
-/// Follows only 307 and 308: the other redirects turn a POST into a GET, whose success would hide that nothing was delivered.
+/// Follows only 307 and 308: the other redirects turn a POST into a GET, whose success would hide that
+/// nothing was delivered.
 fn redirects_that_keep_the_body() -> Policy {
     Policy::custom(|attempt| {
         let keeps_body =
@@ -272,6 +274,13 @@ fn parse_retry_after(value: &str, now: SystemTime) -> Option<Duration> {
     let date = || Some(httpdate::parse_http_date(value).ok()?.duration_since(now).unwrap_or_default());
     value.trim().parse().ok().map(Duration::from_secs).or_else(date)
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{
+    HttpRequest as Ask, HttpResponse as Answer, RESPONSE_BYTES_MAX as ANSWER_MAX, send_once as ask,
+};
 
 #[cfg(test)]
 mod tests {

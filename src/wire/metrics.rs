@@ -1,4 +1,5 @@
-//! The metrics of one scrape, encoded by `prometheus-client`. The node and the proxy read their values when they are scraped.
+//! The metrics of one scrape, encoded by `prometheus-client`. The node and the proxy read their values when
+//! they are scraped.
 
 use std::{collections::BTreeMap, fmt};
 

@@ -57,6 +57,11 @@ fn restore_line_breaks(text: &str) -> String {
     lines
 }
 
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::normalize as plain;
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,4 +1,5 @@
-//! Tests that the leader finishes or rolls back a drain without its client, and that a repeated request resumes it.
+//! Tests that the leader finishes or rolls back a drain without its client, and that a repeated request
+//! resumes it.
 
 use std::time::Duration;
 

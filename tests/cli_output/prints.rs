@@ -139,7 +139,8 @@ async fn switchover_waits_and_exits_1_unless_it_succeeds() {
         });
         let output = run(node, &["switchover", "orders"]).await;
         assert_eq!(output.code, code);
-        // This line is printed only if the switchover is still running when the first response arrives, which is a race.
+        // This line is printed only if the switchover is still running when the first response arrives, which
+        // is a race.
         let err = output.err.replace("switchover 12 is running ...\n", "");
         check(&format!("switchover-{ending:?}.txt").to_lowercase(), &format!("{}---\n{err}", output.out));
     }

@@ -1,6 +1,6 @@
-//! Checks that the data of earlier releases opens without loss, and that the subcommands still print the same JSON for it.
-//! `tests/released` has a folder for each release, with the data directories of three nodes, a backup, and the output of the
-//! read-only subcommands at the time.
+//! Checks that the data of earlier releases opens without loss, and that the subcommands still print the same
+//! JSON for it. `tests/released` has a folder for each release, with the data directories of three nodes, a
+//! backup, and the output of the read-only subcommands at the time.
 
 use std::{
     fs,

@@ -145,8 +145,9 @@ impl LiveServers {
 
 /// Resets a server between scripts.
 ///
-/// MySQL has been seen to drop the connection while semi-sync was switched off right after its dump threads were
-/// killed. The reset is not what the scripts compare, so such a server is restarted once and its log is shown.
+/// MySQL has been seen to drop the connection while semi-sync was switched off right after its dump threads
+/// were killed. The reset is not what the scripts compare, so such a server is restarted once and its log is
+/// shown.
 async fn reset_or_restart(server: &mut Server, statements: &[&str]) {
     let mut result = reset(server, statements).await;
     if let Err((statement, error @ Error::Io(_))) = &result {

@@ -212,8 +212,9 @@ async fn passwords_in_statements(env: &TestEnv, flavor: Flavor) {
     if flavor == Flavor::MySql {
         replica.sql("SET GLOBAL super_read_only=OFF").await;
     }
-    // On MariaDB each statement has a GTID domain of its own. An errant transaction in the primary's domain would
-    // stop the applier with error 1950 at the next probe write, before the statement under test arrives.
+    // On MariaDB each statement has a GTID domain of its own. An errant transaction in the primary's domain
+    // would stop the applier with error 1950 at the next probe write, before the statement under test
+    // arrives.
     let create_user = |domain: u32| {
         let set_domain = match flavor {
             Flavor::MariaDb => format!("SET gtid_domain_id={domain}; "),

@@ -1,6 +1,7 @@
-//! What makes two worlds the same: everything their future depends on, and nothing else. Values of the product are taken in
-//! by their `Debug` text, with three things made alike on the way: instants become ages, the names of running steps
-//! become their order, and sentences for people are left out, but for those that P7 looks into.
+//! What makes two worlds the same: everything their future depends on, and nothing else. Values of the
+//! product are taken in by their `Debug` text, with three things made alike on the way: instants become ages,
+//! the names of running steps become their order, and sentences for people are left out, but for those that
+//! P7 looks into.
 
 use std::{
     fmt::{self, Debug, Write as _},

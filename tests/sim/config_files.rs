@@ -1,5 +1,6 @@
-//! What the servers' configuration files say about semi-sync. A restart resets the runtime settings to the file's, so the
-//! reconciler must restore them. The files have a random generator of their own, which keeps the rest of a seed unchanged.
+//! What the servers' configuration files say about semi-sync. A restart resets the runtime settings to the
+//! file's, so the reconciler must restore them. The files have a random generator of their own, which keeps
+//! the rest of a seed unchanged.
 
 use super::{
     fleet::{Config, SemiSyncSource},
@@ -15,7 +16,8 @@ pub const TIMEOUT_MAX_MS: u64 = 4_294_967_295;
 /// The semi-sync lines of one server's configuration file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SemiSyncLines {
-    /// The side that the server has when the run begins: the source side on the first primary, the replica side elsewhere.
+    /// The side that the server has when the run begins: the source side on the first primary, the replica
+    /// side elsewhere.
     FirstRole,
     /// None: semi-sync was enabled at runtime only.
     Absent,

@@ -516,8 +516,9 @@ impl World {
         });
     }
 
-    /// Returns whether a server restarted with a configuration file that voids the guarantee, and the reconciler has not yet
-    /// restored its semi-sync. A server that boots read-only is no such case unless an operator had to make it writable.
+    /// Returns whether a server restarted with a configuration file that voids the guarantee, and the
+    /// reconciler has not yet restored its semi-sync. A server that boots read-only is no such case unless an
+    /// operator had to make it writable.
     pub fn forgot_semi_sync(&self, no: ServerNo) -> bool {
         let server = self.fleet.server(no);
         let waits = server.semi.source_enabled && server.semi.source.timeout_ms == TIMEOUT_MAX_MS;

@@ -231,7 +231,8 @@ impl World {
         true
     }
 
-    /// The node loses its data directory: it comes back with an empty one, of another incarnation, under its old id.
+    /// The node loses its data directory: it comes back with an empty one, of another incarnation, under its
+    /// old id.
     pub fn wipe_node(&mut self, node: u64) -> bool {
         // Losing a second node meanwhile could lose the quorum, which needs a manual `quorate nodes rescue`.
         if self.replacing.is_some() || !self.kill_node(node) {

@@ -319,8 +319,8 @@ impl World {
         }
     }
 
-    /// Enables semi-sync on replicas at whose address another server has answered. Quorate sends nothing to such a member until
-    /// an operator confirms it, so the reconciler cannot repair it.
+    /// Enables semi-sync on replicas at whose address another server has answered. Quorate sends nothing to
+    /// such a member until an operator confirms it, so the reconciler cannot repair it.
     fn let_set_aside_replicas_acknowledge(&mut self) {
         let at_rest = self.group.state.clusters.values().filter(|cluster| cluster.slot.is_none());
         let members = at_rest.flat_map(|cluster| cluster.members.values());
@@ -359,8 +359,9 @@ impl World {
         }
     }
 
-    /// Makes a primary writable that restarted read-only and that the reconciler must leave alone: the primary may have lost
-    /// transactions, or another server answered at its address. Every other effect of a restart is the reconciler's to repair.
+    /// Makes a primary writable that restarted read-only and that the reconciler must leave alone: the
+    /// primary may have lost transactions, or another server answered at its address. Every other effect of a
+    /// restart is the reconciler's to repair.
     fn make_doubtful_primary_writable(&mut self) {
         let state = &self.group.state;
         let at_rest = state.clusters.values().next().filter(|cluster| cluster.slot.is_none());

@@ -1,4 +1,5 @@
-//! Invariants that relate the state before a log entry to the state after it. Each is one method of [`Transition`].
+//! Invariants that relate the state before a log entry to the state after it. Each is one method of
+//! [`Transition`].
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Authorization by cluster, replaced roles, the limits that protect the ports, and requests that come through a reverse proxy.
+//! Authorization by cluster, replaced roles, the limits that protect the ports, and requests that come
+//! through a reverse proxy.
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -158,7 +159,8 @@ async fn event_streams_leave_connections_for_health_checks() {
     HealthClient::new(connect(grpc).await).check(HealthCheckRequest::default()).await.unwrap();
 }
 
-/// With default settings nginx replaces `Host` by the node's address, adds no header of its own, and buffers responses.
+/// With default settings nginx replaces `Host` by the node's address, adds no header of its own, and buffers
+/// responses.
 #[tokio::test]
 async fn the_web_ui_works_through_a_reverse_proxy_with_default_settings() {
     let rules = SharedRules::new(Rules::default());

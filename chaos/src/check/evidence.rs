@@ -25,8 +25,8 @@ pub struct Commit {
     pub server: usize,
     /// Row id.
     pub id: i64,
-    /// MySQL: when it was committed, to the microsecond. MariaDB, whose binlog has whole seconds: when the server wrote the
-    /// row, to the millisecond.
+    /// MySQL: when it was committed, to the microsecond. MariaDB, whose binlog has whole seconds: when the
+    /// server wrote the row, to the millisecond.
     pub at_ms: f64,
 }
 

@@ -59,7 +59,7 @@ pub const WAYS: &[Way] = &[
     way(
         "permit-outlives-pause",
         &[
-            lib("executor::pulse::tests::a_pause_is_seen_before_and_after_the_beat_that_notices_it"),
+            lib("executor::stall_detector::tests::stall_is_detected_before_and_after_the_next_heartbeat"),
             live_executor("bounds::mysql::a_permit_from_before_a_pause_sends_nothing"),
         ],
     ),
@@ -69,18 +69,18 @@ pub const WAYS: &[Way] = &[
     ),
     way(
         "session-not-confirmed",
-        &[lib("server::tests::a_session_that_is_opened_for_a_step_is_confirmed_anew")],
+        &[lib("daemon::tests::leadership_is_confirmed_again_after_opening_a_session")],
     ),
     way(
         "foreign-driver-goes-on",
-        &[lib("server::tests::what_the_log_gives_to_another_is_left_alone_at_once")],
+        &[lib("daemon::tests::a_driver_stops_as_soon_as_another_node_owns_the_recovery")],
     ),
     way(
         "delegation-not-checked",
         &[
-            lib("server::tests::delegations::who_does_not_own_the_recovery_has_nothing_fenced"),
-            lib("server::tests::delegations::what_was_given_up_or_has_ended_has_nothing_fenced"),
-            lib("server::tests::delegations::what_is_given_up_meanwhile_has_nothing_fenced"),
+            lib("daemon::tests::delegations::a_fence_is_refused_if_the_requester_does_not_own_the_recovery"),
+            lib("daemon::tests::delegations::a_fence_is_refused_for_an_aborted_or_finished_recovery"),
+            lib("daemon::tests::delegations::a_fence_is_refused_if_the_recovery_is_aborted_meanwhile"),
         ],
     ),
     way("quorum-counts-reporters", &[By::Sim]),
@@ -90,7 +90,7 @@ pub const WAYS: &[Way] = &[
     ),
     way(
         "replicas-not-heard",
-        &[By::Test { target: "analysis_cases", name: "scenarios::each_table_gives_what_it_says" }],
+        &[By::Test { target: "analysis_cases", name: "scenarios::every_scenario_table_matches" }],
     ),
     way("switchover-holds-no-slot", &[By::Sim]),
     way("block-too-short", &[By::Sim]),
@@ -107,17 +107,17 @@ pub const WAYS: &[Way] = &[
     way("late-start-executed", &[By::Sim]),
     way(
         "foreign-recovery-begun",
-        &[lib("server::tests::a_request_sent_again_starts_nothing_that_was_not_taken_over")],
+        &[lib("daemon::tests::a_retried_request_does_not_resume_a_recovery_before_its_takeover")],
     ),
     way(
         "decided-anew-by-successor",
-        &[lib("core::operation::promotion::tests::a_successor_promotes_whom_its_predecessor_had_decided_on")],
+        &[lib("core::operation::promotion::tests::next_leader_promotes_the_committed_candidate")],
     ),
     way("end-not-audited", &[By::Sim]),
     way(
         "unknown-taken-for-no",
         &[lib(
-            "core::operation::promotion::tests::fences::a_recovery_whose_fence_may_still_land_stays_open_until_the_primary_was_seen_open",
+            "core::operation::promotion::tests::fences::rollback_lasts_until_the_old_primary_is_read_as_writable",
         )],
     ),
     way(
@@ -139,11 +139,11 @@ pub const WAYS: &[Way] = &[
     ),
     way(
         "candidate-by-executed-set",
-        &[lib("core::operation::promotion::tests::the_one_that_received_most_is_promoted")],
+        &[lib("core::operation::promotion::tests::replica_that_received_most_is_promoted")],
     ),
     way(
         "first-slow-stop-wins",
-        &[lib("core::operation::promotion::tests::of_slow_stops_the_first_to_end_is_not_preferred")],
+        &[lib("core::operation::promotion::tests::first_slow_stop_to_end_is_not_preferred")],
     ),
     way(
         "one-acker-too-few-revoked",
@@ -156,18 +156,20 @@ pub const WAYS: &[Way] = &[
     way(
         "restarted-acker-trusted",
         &[lib(
-            "core::plan::choose::tests::an_acker_that_was_started_anew_counts_as_unreached_until_it_was_seen_caught_up",
+            "core::plan::choose::tests::a_restarted_acker_counts_as_unreachable_until_it_was_seen_caught_up",
         )],
     ),
     way(
         "rejoining-acker-not-listed",
         &[lib(
-            "core::replicated::apply::orders::tests::who_is_rejoined_is_on_record_as_an_acker_before_it_is_pointed",
+            "core::replicated::apply::rejoin_tasks::tests::a_rejoining_server_is_recorded_as_an_acker_first",
         )],
     ),
     way(
         "shortened-primary-opened",
-        &[lib("core::plan::marks::tests::an_old_primary_that_lost_its_own_is_not_opened_again")],
+        &[lib(
+            "core::plan::watermarks::tests::an_old_primary_that_lost_its_own_transactions_stays_read_only",
+        )],
     ),
     way(
         "shortened-candidate-promoted",
@@ -179,7 +181,9 @@ pub const WAYS: &[Way] = &[
     ),
     way(
         "loss-not-named",
-        &[lib("core::operation::promotion::tests::what_nobody_received_is_recorded_as_lost")],
+        &[lib(
+            "core::operation::promotion::tests::transactions_that_no_replica_received_are_recorded_as_lost",
+        )],
     ),
     way(
         "semi-sync-timeout-ignored",
@@ -196,21 +200,21 @@ pub const WAYS: &[Way] = &[
     way(
         "undo-forgets-unknown-stops",
         &[lib(
-            "core::operation::promotion::tests::enough_unreached_ackers_stop_a_semi_sync_failover_and_undo_it",
+            "core::operation::promotion::tests::semi_sync_failover_is_rolled_back_if_too_many_ackers_are_unreachable",
         )],
     ),
     way("returned-primary-left-writable", &[By::Sim]),
     way(
         "vote-not-flushed",
-        &[lib("raft::node::promises::every_answered_append_and_vote_survives_a_power_cut")],
+        &[lib("raft::node::durability_tests::every_answered_append_and_vote_survives_a_power_cut")],
     ),
     way(
         "applied-index-ahead-of-state",
-        &[lib("raft::node::oddities::a_node_stops_before_a_command_it_does_not_understand")],
+        &[lib("raft::node::edge_case_tests::a_node_stops_before_a_command_it_does_not_understand")],
     ),
     way(
         "incarnation-not-checked",
-        &[lib("raft::node::oddities::a_vote_is_given_only_to_whom_the_membership_names_so")],
+        &[lib("raft::node::edge_case_tests::calls_with_a_mismatched_identity_are_rejected")],
     ),
     way(
         "request-id-not-deduplicated",
@@ -232,10 +236,10 @@ pub const WAYS: &[Way] = &[
     way("timeout-is-death", &[By::Sim]),
     way(
         "urgent-round-not-awaited",
-        &[lib("core::agreement::tests::soft_evidence_needs_a_finished_urgent_round_of_each")],
+        &[lib("core::agreement::tests::soft_evidence_needs_a_finished_urgent_round_on_each_node")],
     ),
     way(
         "saturated-is-dead",
-        &[By::Test { target: "analysis_cases", name: "scenarios::each_table_gives_what_it_says" }],
+        &[By::Test { target: "analysis_cases", name: "scenarios::every_scenario_table_matches" }],
     ),
 ];

@@ -139,7 +139,8 @@ fn lock_blocks_writes(stage: &TestEnv<'_>) -> bool {
 /// Takes the backup's lock and returns the session that holds it.
 async fn lock(stage: &mut TestEnv<'_>, server: &Server) -> Result<Db> {
     let mut db = server.root(TIMEOUT);
-    // The group creates its tables just after the discovery. That DDL would stop the applier of a server under a backup's lock.
+    // The group creates its tables just after the discovery. That DDL would stop the applier of a server
+    // under a backup's lock.
     let marker = "SELECT COUNT(*)>0 FROM information_schema.TABLES WHERE TABLE_SCHEMA='quorate' AND TABLE_NAME LIKE 'in_care_of_%'";
     wait::every(Duration::from_millis(50), "the ownership marker", TIMEOUT, async || {
         (db.value(marker).await.ok()?.as_deref() == Some("1")).then_some(())

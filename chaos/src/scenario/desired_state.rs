@@ -99,7 +99,8 @@ pub async fn make_primary_writable(stage: &mut TestEnv<'_>) -> Result<()> {
     stage.primary().admin(&["SET GLOBAL read_only=OFF"]).await
 }
 
-/// Runs `quorate semi-sync on` and waits until a failover can rely on it. From then on no acknowledged write may be lost.
+/// Runs `quorate semi-sync on` and waits until a failover can rely on it. From then on no acknowledged write
+/// may be lost.
 pub async fn turn_semi_sync_on(stage: &mut TestEnv<'_>) -> Result<()> {
     wait_operations_supported(stage).await?;
     let primary = stage.primary().address();
@@ -246,7 +247,8 @@ async fn unrecorded_acker(stage: &mut TestEnv<'_>) -> Result<()> {
     })
     .await?;
 
-    // These rows overflow the socket buffers of the frozen replica, so that it does not receive the writes after them.
+    // These rows overflow the socket buffers of the frozen replica, so that it does not receive the writes
+    // after them.
     primary.admin(&["CREATE TABLE app.big (v LONGBLOB)"]).await?;
     survivor.signal(Signal::STOP)?;
     primary.admin(&["INSERT INTO app.big VALUES (REPEAT('x', 8000000))"; 3]).await?;

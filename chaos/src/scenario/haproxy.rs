@@ -104,7 +104,8 @@ async fn start_writing(stage: &TestEnv<'_>) -> Result<(Haproxy, Writer)> {
     Ok((haproxy, writer))
 }
 
-/// The application has no timeout and gets no notification, so HAProxy must close its connections to the old primary.
+/// The application has no timeout and gets no notification, so HAProxy must close its connections to the old
+/// primary.
 async fn haproxy_follows(stage: &mut TestEnv<'_>) -> Result<()> {
     let (haproxy, writer) = start_writing(stage).await?;
     match stage.record.variant.as_str() {

@@ -22,7 +22,8 @@ pub const ALL: &[Scenario] = &[Scenario::new(
 .with_duration(Duration::from_secs(300))
 .with_outcomes(&[Outcome::Recovered, Outcome::Cancelled, Outcome::Nothing])
 .losing_nothing()
-// A rebuilt server has its donor's binlogs, whose times are those of the applier. Acknowledgements still may not overlap.
+// A rebuilt server has its donor's binlogs, whose times are those of the applier. Acknowledgements still may
+// not overlap.
 .with_two_writers()
 .with_topology(configure_as_recommended)
 .before_discovery(|stage| Box::pin(make_primary_writable(stage)))];
@@ -149,7 +150,8 @@ impl<'a, 's> Operator<'a, 's> {
     async fn work(&mut self) -> Result<()> {
         let end = Instant::now() + self.stage.duration;
         while Instant::now() < end {
-            // Drawn whether they are needed or not, so that a seed gives the same sequence whatever the cluster does.
+            // Drawn whether they are needed or not, so that a seed gives the same sequence whatever the
+            // cluster does.
             let action = *ACTIONS.choose(&mut self.rng).context("no action")?;
             let (server, other) = (self.any_server(), self.any_server());
             let (actions_until_undone, pause_ms) =
@@ -228,7 +230,8 @@ impl<'a, 's> Operator<'a, 's> {
         Ok(())
     }
 
-    /// Rebuilds former primaries that hold unacknowledged transactions; otherwise the cluster would run out of servers.
+    /// Rebuilds former primaries that hold unacknowledged transactions; otherwise the cluster would run out
+    /// of servers.
     async fn rebuild_quarantined(&mut self) -> Result<()> {
         let topology = self.stage.group.json(&["topology", self.cluster]).await.unwrap_or_default();
         let problems = topology["problems"].as_array().into_iter().flatten();
@@ -241,8 +244,8 @@ impl<'a, 's> Operator<'a, 's> {
         Ok(())
     }
 
-    /// Replaces a server's data by a cold copy of a healthy replica's. Does nothing unless the primary takes writes and there
-    /// is such a replica: destroying the last copy of a write is not maintenance.
+    /// Replaces a server's data by a cold copy of a healthy replica's. Does nothing unless the primary takes
+    /// writes and there is such a replica: destroying the last copy of a write is not maintenance.
     async fn rebuild(&mut self, server: &Server) -> Result<()> {
         let Some((primary, donor)) = self.primary_and_donor(server).await else { return Ok(()) };
         self.note(format!("rebuild server {} from server {}", server.number, donor.number));

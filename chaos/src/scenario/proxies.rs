@@ -62,7 +62,8 @@ async fn switchovers(stage: &mut TestEnv<'_>) -> Result<()> {
         app.wait_writes(stage.primary().server_id(), since).await?;
         stage.record.notes.push(app.summary(since));
     }
-    // On an overloaded machine the proxy may miss its deadline, and the leader then logs that the promise does not hold.
+    // On an overloaded machine the proxy may miss its deadline, and the leader then logs that the promise
+    // does not hold.
     let was_late = stage.group.nodes.iter().any(|node| {
         std::fs::read_to_string(node.log()).is_ok_and(|log| log.contains("did not confirm the hold in time"))
     });

@@ -1,4 +1,5 @@
-//! Servers as they are found in production: restored from backups, with scheduled events, in master-master pairs.
+//! Servers as they are found in production: restored from backups, with scheduled events, in master-master
+//! pairs.
 
 use super::{Scenario, planned, primary_faults};
 use crate::{flavor::Flavor, record::Outcome, server::Server, test_env::TestEnv, wait};

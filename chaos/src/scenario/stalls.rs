@@ -85,7 +85,8 @@ impl LogDisk {
         }
     }
 
-    /// Copies the binlogs to the data directory, where the checks read them, after those that are there already.
+    /// Copies the binlogs to the data directory, where the checks read them, after those that are there
+    /// already.
     fn save_binlogs(&self, server: &Server) -> Result<()> {
         for entry in std::fs::read_dir(&self.0)? {
             let path = entry?.path();

@@ -43,7 +43,8 @@ pub struct Settings {
 
 const NO_DEFAULTS: &str = "--no-defaults";
 
-/// Changes a command line so that MySQL loads its persisted settings, and still reads no option file of this machine.
+/// Changes a command line so that MySQL loads its persisted settings, and still reads no option file of this
+/// machine.
 pub fn load_persisted(flavor: Flavor, args: &mut [OsString]) {
     if let Some(option) = args.iter_mut().find(|option| flavor == Flavor::Mysql && **option == NO_DEFAULTS) {
         *option = "--defaults-file=/dev/null".into();

@@ -31,7 +31,8 @@ impl Server {
         self.wait_answer().await
     }
 
-    /// Replaces this server's data by a cold copy of `donor`'s, including its replication settings. Both must be stopped.
+    /// Replaces this server's data by a cold copy of `donor`'s, including its replication settings. Both must
+    /// be stopped.
     ///
     /// The server keeps its own general log, which the checks read, and gets a new `server_uuid`.
     pub fn restore_from(&self, donor: &Server) -> Result<()> {

@@ -1,5 +1,6 @@
-//! Keeps a part of a port's connections free of event streams. A stream holds its connection for as long as its client likes, and
-//! load balancers take a database out of service when their health checks cannot connect.
+//! Keeps a part of a port's connections free of event streams. A stream holds its connection for as long as
+//! its client likes, and load balancers take a database out of service when their health checks cannot
+//! connect.
 
 use std::sync::atomic::Ordering;
 
@@ -18,8 +19,9 @@ pub struct StreamPermit {
 }
 
 impl Connections {
-    /// Registers an event stream on the connection of a request, or refuses it with `OVERLOADED`. A client may keep the connection
-    /// of a refused stream open, so that connection is closed as soon as a new one needs the room.
+    /// Registers an event stream on the connection of a request, or refuses it with `OVERLOADED`. A client
+    /// may keep the connection of a refused stream open, so that connection is closed as soon as a new one
+    /// needs the room.
     pub fn open_stream(&self, request: &Extensions) -> Result<Option<StreamPermit>, Status> {
         let mut table = self.lock();
         let Some(connection) = remote(request).and_then(|from| table.connections.get(&from).cloned()) else {

@@ -46,8 +46,8 @@ fn content_of(field: &str) -> Option<Content> {
     }
 }
 
-/// Refuses a request that names a cluster outside the grant, no cluster at all, or something unknown. Requests of callers whose
-/// role covers all clusters are left as they are.
+/// Refuses a request that names a cluster outside the grant, no cluster at all, or something unknown.
+/// Requests of callers whose role covers all clusters are left as they are.
 pub fn resolve_and_authorize<R: Rpc>(grant: &Grant, request: &mut R, state: &State) -> Result<(), Status> {
     if grant.role >= Role::needed(R::PATH) {
         return Ok(());
@@ -64,7 +64,8 @@ pub fn resolve_and_authorize<R: Rpc>(grant: &Grant, request: &mut R, state: &Sta
     Ok(())
 }
 
-/// Limits a request for a whole datacenter to the clusters that the caller may change, unless the caller has set a limit itself. The limit is then authorized like any other list of clusters.
+/// Limits a request for a whole datacenter to the clusters that the caller may change, unless the caller has
+/// set a limit itself. The limit is then authorized like any other list of clusters.
 fn limit_datacenter(message: &mut DynamicMessage, grant: &Grant, state: &State) {
     if message.has_field_by_name("datacenter") && !message.has_field_by_name(ALLOWED_CLUSTERS) {
         let allowed = state.clusters.values().filter(|cluster| grant.may_act_on(&[named(cluster)]).is_ok());

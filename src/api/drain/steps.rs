@@ -1,6 +1,9 @@
 //! The steps that drain or return the servers of one cluster.
 //!
-//! Every step is committed under a request id that is derived from the client's, so the log records how far a request has got. When the request is repeated, on this leader or a later one, the steps that the log already holds are not done again. A failure ends an *attempt*: it is rolled back, and a repeated request starts the next attempt with new ids.
+//! Every step is committed under a request id that is derived from the client's, so the log records how far a
+//! request has got. When the request is repeated, on this leader or a later one, the steps that the log
+//! already holds are not done again. A failure ends an *attempt*: it is rolled back, and a repeated request
+//! starts the next attempt with new ids.
 
 use std::time::Duration;
 
@@ -35,7 +38,8 @@ const WAIT_MS: u32 = 2_000;
 /// How long a request waits for the switchover or operation of an interrupted predecessor.
 const PREDECESSOR_WAIT_MS: u32 = 30_000;
 
-/// Returns whether an error leaves the outcome of a step open, so that the step must be resumed and not rolled back.
+/// Returns whether an error leaves the outcome of a step open, so that the step must be resumed and not
+/// rolled back.
 pub fn is_interruption(error: &Status) -> bool {
     has_reason(error, &["NOT_LEADER", "NO_LEADER", "NO_QUORUM", "FATE_UNKNOWN"])
 }
@@ -150,7 +154,8 @@ impl Attempt<'_> {
         matches!(self.outcome(step), Some(Outcome::Done { .. }))
     }
 
-    /// Returns whether the log holds this attempt's first step. A drain begins with `start`, and a return with `move`.
+    /// Returns whether the log holds this attempt's first step. A drain begins with `start`, and a return
+    /// with `move`.
     fn has_started(&self) -> bool {
         self.outcome("start").is_some() || self.outcome("move").is_some()
     }
@@ -192,7 +197,8 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    /// Refuses to drain a primary if too few semi-sync replicas would remain. Without this check, the drain would be refused only after the switchover.
+    /// Refuses to drain a primary if too few semi-sync replicas would remain. Without this check, the drain
+    /// would be refused only after the switchover.
     async fn check_semi_sync(&self) -> Result<(), Status> {
         match self.request_move(true).await {
             Err(error) if has_reason(&error, &["TOO_FEW_ACKERS"]) => Err(error),
@@ -201,7 +207,8 @@ impl Attempt<'_> {
         }
     }
 
-    /// Waits for a switchover or an operation of these servers that is still running, as happens when a command is repeated after a change of leader.
+    /// Waits for a switchover or an operation of these servers that is still running, as happens when a
+    /// command is repeated after a change of leader.
     async fn await_predecessor(&self) -> Result<(), Status> {
         let Target { cluster, servers, .. } = self.run.target;
         let is_idle = |state: &State| {
@@ -243,7 +250,8 @@ impl Attempt<'_> {
         self.note("finish", "done".into()).await
     }
 
-    /// Ends the downtimes and promotion rules of a failed drain. A failed switchover or operation rolls itself back, and a switchover that has succeeded is not reversed.
+    /// Ends the downtimes and promotion rules of a failed drain. A failed switchover or operation rolls
+    /// itself back, and a switchover that has succeeded is not reversed.
     async fn roll_back(&self) -> Result<(), Status> {
         if matches!(self.run.request.action, Action::Return) || self.is_done("rolled back") {
             return Ok(());
@@ -282,7 +290,8 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    /// Puts a server in downtime and bars it from promotion for the same time. An existing promotion rule is kept.
+    /// Puts a server in downtime and bars it from promotion for the same time. An existing promotion rule is
+    /// kept.
     async fn begin_downtime(&self, server: &ServerId, options: &DrainOptions) -> Result<(), Status> {
         let for_ms = Some(options.for_ms);
         let downtime = Change::SetDowntime { server: server.clone(), for_ms, why: options.why.clone() };
@@ -294,7 +303,8 @@ impl Attempt<'_> {
         self.commit(&format!("rule {}", server.0), rule).await
     }
 
-    /// Ends a server's downtime, and removes its promotion rule if that is an expiring `must_not`, as a drain sets it.
+    /// Ends a server's downtime, and removes its promotion rule if that is an expiring `must_not`, as a drain
+    /// sets it.
     async fn end_downtime(&self, server: &ServerId) -> Result<(), Status> {
         let downtime = Change::SetDowntime { server: server.clone(), for_ms: None, why: String::new() };
         self.commit(&format!("end downtime {}", server.0), downtime).await?;

@@ -1,6 +1,8 @@
-//! The background tasks of drains and returns, and the locks that let only one of them work on a cluster at a time.
+//! The background tasks of drains and returns, and the locks that let only one of them work on a cluster at a
+//! time.
 //!
-//! The tables are static because the client port and the node port have separate dispatchers, and a request may arrive on either.
+//! The tables are static because the client port and the node port have separate dispatchers, and a request
+//! may arrive on either.
 
 use std::{
     collections::BTreeMap,
@@ -65,7 +67,8 @@ impl Progress {
 
 /// Waits briefly for a task to end, and returns its status. If the task does not exist, `start` creates it.
 ///
-/// A task is forgotten once its result has been returned, so that a request that failed is evaluated again when it is repeated.
+/// A task is forgotten once its result has been returned, so that a request that failed is evaluated again
+/// when it is repeated.
 pub async fn follow<F>(
     id: TaskId,
     start: impl FnOnce() -> Result<(Progress, F), Status>,
@@ -132,7 +135,8 @@ fn forget(id: &TaskId, progress: &Progress) {
     }
 }
 
-/// Waits until no other task works on the cluster. Otherwise a repeated command would be refused because of the first one, and its rollback would end the downtime on which the first one relies.
+/// Waits until no other task works on the cluster. Otherwise a repeated command would be refused because of
+/// the first one, and its rollback would end the downtime on which the first one relies.
 pub async fn lock_cluster(cluster: &ClusterId) -> Result<OwnedMutexGuard<()>, Status> {
     let mutex = {
         let mut locks = lock(&CLUSTER_LOCKS);

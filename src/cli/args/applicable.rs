@@ -18,8 +18,8 @@ const CONNECTION_FLAGS: [(&str, &str); 10] = [
     ("request_id", "--request-id"),
 ];
 
-/// Returns an error that names a flag which was typed and would have no effect. Environment variables are shared by all commands,
-/// so they are not checked.
+/// Returns an error that names a flag which was typed and would have no effect. Environment variables are
+/// shared by all commands, so they are not checked.
 pub fn check_applicable(cli: &Cli, matches: &ArgMatches) -> Result<(), String> {
     let mut command = matches;
     while let Some((_, subcommand)) = command.subcommand() {

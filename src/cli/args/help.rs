@@ -19,7 +19,8 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Run Quorate", &["serve", "proxy", "nodes", "completions"]),
 ];
 
-/// Example command lines, without the leading `quorate`. The help of a subcommand shows those that start with its name.
+/// Example command lines, without the leading `quorate`. The help of a subcommand shows those that start with
+/// its name.
 const EXAMPLES: &[&str] = &[
     "ack 4711 --comment 'disk replaced'",
     "ack --cluster orders --comment 'reviewed, ticket T-1234'",
@@ -130,8 +131,8 @@ pub fn parser() -> clap::Command {
         "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{}Global options:\n{{options}}{{after-help}}",
         grouped_subcommands(&root)
     );
-    // clap copies a global option into every subcommand that does not define it. Defining hidden copies keeps these
-    // options from burying a subcommand's own options and examples.
+    // clap copies a global option into every subcommand that does not define it. Defining hidden copies keeps
+    // these options from burying a subcommand's own options and examples.
     let globals: Vec<Arg> =
         root.get_arguments().filter(|arg| arg.is_global_set()).map(|arg| arg.clone().hide(true)).collect();
     root.help_template(template).mut_subcommands(|command| with_examples(command, "").args(&globals))
@@ -151,7 +152,8 @@ fn grouped_subcommands(root: &clap::Command) -> String {
     text
 }
 
-/// Appends the examples to the help of a subcommand and of those below it. `parent` is empty or ends with a space.
+/// Appends the examples to the help of a subcommand and of those below it. `parent` is empty or ends with a
+/// space.
 fn with_examples(command: clap::Command, parent: &str) -> clap::Command {
     let path = format!("{parent}{} ", command.get_name());
     let notes = command.get_after_help().map(|notes| format!("{notes}\n\n")).unwrap_or_default();

@@ -113,8 +113,8 @@ pub async fn run(session: &mut Session, out: &Printer, verb: Command) -> Result<
     out.print(|| json::derive(&changed), |_| show::changed(&changed))
 }
 
-/// Returns whether `name` is a server's address or host name. The API accepts these for a cluster, but a user who types
-/// `quorate forget db3` is unlikely to mean the whole cluster.
+/// Returns whether `name` is a server's address or host name. The API accepts these for a cluster, but a user
+/// who types `quorate forget db3` is unlikely to mean the whole cluster.
 async fn names_a_server(session: &mut Session, name: &str) -> Result<bool, CliError> {
     if name.contains(':') {
         return Ok(true);
@@ -244,7 +244,8 @@ async fn cluster_policy_command(
     out.print(|| json::cluster_policy(&document), |paint| show::lists::cluster_policy(&document, paint))
 }
 
-/// Keeps the settings that are named in `keys` (all, if it is empty) and that `keep` accepts. An unknown key is an error.
+/// Keeps the settings that are named in `keys` (all, if it is empty) and that `keep` accepts. An unknown key
+/// is an error.
 fn select(
     document: &mut pb::PolicyDocument,
     keys: &[String],

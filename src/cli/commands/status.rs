@@ -13,7 +13,8 @@ use crate::{
     proto::v1 as pb,
 };
 
-/// Prints the status of one cluster or of all. Without a leader it prints what the node knows, and then fails with exit code 4.
+/// Prints the status of one cluster or of all. Without a leader it prints what the node knows, and then fails
+/// with exit code 4.
 pub async fn run(session: &mut Session, out: &Printer, cluster: Option<String>) -> Result<(), CliError> {
     let group = ask!(session, nodes::nodes, status, pb::StatusRequest { stale: session.stale })?;
     if !group.initialised || !group.wiped.is_empty() {

@@ -104,8 +104,8 @@ fn lay_out_block(block: &[Line], max_width: Option<usize>, text: &mut String) {
             max_width.is_none_or(|max| width(&row(&line.cells[..kept.min(line.cells.len())])) <= max)
         })
     };
-    // Columns that do not fit are printed below each row: the last one on a line of its own, and the others labelled
-    // with their headings. Without headings, only the last column can move.
+    // Columns that do not fit are printed below each row: the last one on a line of its own, and the others
+    // labelled with their headings. Without headings, only the last column can move.
     let header = block.first().filter(|line| line.is_header);
     let kept_min = if header.is_some() { 1 } else { (columns - 1).max(1) };
     let kept = (kept_min..=columns).rev().find(|kept| fits(*kept)).unwrap_or(kept_min);

@@ -36,8 +36,8 @@ pub fn text(status: &Status<'_>, paint: Style) -> String {
     sections.join("\n")
 }
 
-/// Returns whether a failure of the primary would be recovered automatically now: `on`, or the reason why not (`running`,
-/// `observe`, `off`, `maintenance`, `downtime`, `cooldown`, `backoff` or `rate-limited`).
+/// Returns whether a failure of the primary would be recovered automatically now: `on`, or the reason why not
+/// (`running`, `observe`, `off`, `maintenance`, `downtime`, `cooldown`, `backoff` or `rate-limited`).
 pub fn recovery_mode(cluster: &pb::Cluster, settings: &pb::Settings) -> &'static str {
     match cluster.paused.first().map(|refusal| refusal.reason.as_str()) {
         _ if cluster.recovery.is_some() => "running",

@@ -144,7 +144,8 @@ pub fn would_fail(access: &Access, becomes_primary: bool) -> Vec<String> {
     found.map(|(what, fix)| format!("{what}: {fix}")).collect()
 }
 
-/// Finds a replica that cannot be promoted until an operator has confirmed it. `lost` returns what it held before and lacks now.
+/// Finds a replica that cannot be promoted until an operator has confirmed it. `lost` returns what it held
+/// before and lacks now.
 pub fn unconfirmed(
     server: &ServerView<'_>,
     lost: impl Fn(&ServerFacts) -> Option<String>,
@@ -168,8 +169,14 @@ pub fn run_all(server: &ServerView<'_>) -> Vec<Finding> {
     Check::ALL.into_iter().flat_map(|check| check.run(server)).collect()
 }
 
-/// Returns the limits of a failover that apply to a server. `check` shows them as warnings, which do not change its exit code.
+/// Returns the limits of a failover that apply to a server. `check` shows them as warnings, which do not
+/// change its exit code.
 pub fn limits(server: &ServerView<'_>) -> Vec<Finding> {
     let found = limits::stalled_commits(server).into_iter().chain(limits::stalled_acker(server));
     found.map(|(what, mend)| Finding { check: Check::Durability, what, mend }).collect()
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::run_all as of_server;

@@ -1,6 +1,7 @@
 //! Detects a primary that responds to queries while its commits do not complete.
 //!
-//! The evidence is a session that stays in its commit from probe to probe while the server's GTID position stands still.
+//! The evidence is a session that stays in its commit from probe to probe while the server's GTID position
+//! stands still.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,8 @@ const STALLED_AFTER_MS: u64 = 2_000;
 const ROWS_PER_MS: u64 = 20;
 /// The longest that a single row takes to be copied, however large it is, milliseconds.
 const ROW_MAX_MS: u64 = 1_000;
-/// The most extra time that a large transaction gets, milliseconds. That very transaction may have filled the disk.
+/// The most extra time that a large transaction gets, milliseconds. That very transaction may have filled the
+/// disk.
 const ALLOWANCE_MAX_MS: u64 = 120_000;
 
 /// The commits that were under way at the last probe of a server, since its GTID position last moved.
@@ -79,7 +81,8 @@ impl PendingCommits {
 
 impl PendingCommit {
     fn from_session(session: &CommittingSession, before: Option<&Self>, at_ms: u64) -> Self {
-        // A session that commits without a binlog is often caught committing, but each time in another statement.
+        // A session that commits without a binlog is often caught committing, but each time in another
+        // statement.
         let statement_ms = session.statement_s.saturating_add(1).saturating_mul(1_000);
         let before = before.filter(|before| at_ms.saturating_sub(before.since_ms) <= statement_ms);
         let since_ms = before.map_or(at_ms, |before| before.since_ms);

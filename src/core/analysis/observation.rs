@@ -80,7 +80,8 @@ pub struct Observation {
     pub last_advance: Option<Advance>,
     /// The commits that were under way at the last probe.
     pub pending_commits: PendingCommits,
-    /// Since when every probe has found a commit waiting for a semi-sync acknowledgement, at the same GTID position.
+    /// Since when every probe has found a commit waiting for a semi-sync acknowledgement, at the same GTID
+    /// position.
     pub ack_wait_since_ms: Option<u64>,
     /// The period in which the running IO thread has received nothing.
     pub receiver_idle: Option<ReceiverIdle>,
@@ -94,3 +95,8 @@ pub struct Advance {
     /// The transactions that were added. On MariaDB, the last one of each domain.
     pub added: GtidSet,
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::ProbeResult as AttemptEnd;

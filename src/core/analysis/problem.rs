@@ -174,3 +174,8 @@ fn unseen_text(view: &View<'_>, derived: &PrimaryView<'_>) -> String {
         .collect();
     format!("no recent probe result for {}", names.join(", "))
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{NO_SERVERS as NOBODY, primary_problems as of_primary};

@@ -1,7 +1,7 @@
 //! Detects an IO thread (receiver) that reports a working connection and receives nothing.
 //!
-//! Either of two things proves it: heartbeats that are overdue, or transactions upstream that do not arrive. The second does not
-//! depend on the channel's heartbeat period.
+//! Either of two things proves it: heartbeats that are overdue, or transactions upstream that do not arrive.
+//! The second does not depend on the channel's heartbeat period.
 
 use std::{collections::BTreeMap, iter};
 

@@ -88,3 +88,8 @@ pub fn is_unreachable(end: &ProbeResult) -> bool {
             | ProbeResult::Failed { .. }
     )
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{RepairableProblems as Ailing, find as seen, makes_primary_writable as opens};

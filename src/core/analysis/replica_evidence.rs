@@ -193,3 +193,8 @@ fn evaluate_disconnected(observation: &Observation, channel: &Channel, life: Opt
 pub fn is_connection_error(number: u32) -> bool {
     matches!(number, 2002 | 2003 | 2005 | 2006 | 2012 | 2013 | 2055 | 1053 | 1158..=1161)
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::ReplicaView as Replica;

@@ -278,6 +278,11 @@ fn paused(d: &PrimaryView<'_>) -> bool {
     short_silence || (d.reach == Reachability::Answering && was_paused(d))
 }
 
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{CodeInfo as Meaning, all_code_info as meanings, code_info as meaning};
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -300,8 +305,8 @@ mod tests {
         }
     }
 
-    /// A verdict goes into the log, and nodes of the first release must be able to read it. The observer withholds
-    /// `PrimaryCannotCommit` below the feature level that added it.
+    /// A verdict goes into the log, and nodes of the first release must be able to read it. The observer
+    /// withholds `PrimaryCannotCommit` below the feature level that added it.
     #[test]
     fn verdicts_name_the_codes_of_the_first_release_only() {
         let known = &Code::ALL[..15];

@@ -353,3 +353,8 @@ impl PromotionMachine {
 
 #[cfg(test)]
 mod tests;
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::PromotionMachine as Machine;

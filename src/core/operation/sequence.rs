@@ -113,3 +113,11 @@ impl Sequence for FixedSequence {
         Ok(self.actions.next().unwrap_or(NextAction::Done(report.note)))
     }
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{
+    ActionFailure as NotDone, ActionResult as Ended, NextAction as Turn, SequenceContext as Now,
+    canary as witness,
+};

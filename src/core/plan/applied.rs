@@ -47,8 +47,8 @@ pub fn stop_would_strand(facts: &ServerFacts, channel: &Channel) -> Option<Strin
     })
 }
 
-/// Returns whether a delayed MariaDB replica has relay log that is not due yet. Changing or restarting its channel deletes that,
-/// and waiting for it would take as long as the delay.
+/// Returns whether a delayed MariaDB replica has relay log that is not due yet. Changing or restarting its
+/// channel deletes that, and waiting for it would take as long as the delay.
 pub fn has_delayed_relay_log(facts: &ServerFacts, channel: &Channel) -> bool {
     facts.identity.flavor == Flavor::MariaDb
         && channel.by_gtid
@@ -71,14 +71,15 @@ pub fn can_resend(source: &ServerFacts, facts: &ServerFacts, channel: &Channel) 
         .map_or(Ok(()), |purged| Err(format!("has purged {purged} from its binlogs")))
 }
 
-/// Returns the position from which a MariaDB replica at `position` can replicate from a source that has `purged` its binlogs, if
-/// the replica lacks nothing of them but `errant` transactions.
+/// Returns the position from which a MariaDB replica at `position` can replicate from a source that has
+/// `purged` its binlogs, if the replica lacks nothing of them but `errant` transactions.
 pub fn position_after_errant(position: &GtidSet, purged: &GtidSet, errant: &GtidSet) -> Option<GtidSet> {
     let lacks = purged.subtract(&purged.at_or_before(position));
     let (GtidSet::MariaDb(skipped), GtidSet::MariaDb(beyond)) = (&lacks, position.subtract(purged)) else {
         return None;
     };
-    // In a domain where the replica is past the purged binlogs, moving its position would fetch transactions twice.
+    // In a domain where the replica is past the purged binlogs, moving its position would fetch transactions
+    // twice.
     let skipped = GtidSet::MariaDb(skipped.subtract(&skipped.ahead_of(&beyond)));
     let mut after = position.clone();
     after.merge(&skipped);

@@ -45,14 +45,16 @@ pub fn observed<'a>(
     Some(why.map_or(Durability::SemiSync { acks, ackers }, |why| Durability::Unprotected { why }))
 }
 
-/// Returns whether a replica may acknowledge. Switching the replica side off takes effect only when its receiver reconnects.
+/// Returns whether a replica may acknowledge. Switching the replica side off takes effect only when its
+/// receiver reconnects.
 pub fn has_replica_side(facts: &ServerFacts) -> bool {
     let is_receiving = facts.channels.iter().any(|channel| channel.receiver == Receiver::Running);
     facts.semi_sync.replica_enabled == Some(true)
         || is_receiving && facts.semi_sync.replica_status == Some(true)
 }
 
-/// Returns the durability of a cluster whose primary has the source side off, and that has this many semi-sync replicas.
+/// Returns the durability of a cluster whose primary has the source side off, and that has this many
+/// semi-sync replicas.
 pub fn without_source_side(ackers: usize) -> Durability {
     match ackers {
         0 => Durability::Async,
@@ -128,6 +130,11 @@ pub fn all_caught_up(primary: &ServerFacts, ackers: &[ServerFacts]) -> bool {
     let executed = primary.executed.position();
     ackers.iter().all(|acker| acker.executed_or_received().contains(&executed))
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::all_caught_up as hold_all;
 
 #[cfg(test)]
 mod tests {

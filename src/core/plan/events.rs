@@ -1,8 +1,9 @@
 //! Plans moving scheduled events to a new primary.
 //!
-//! Replication does not carry an event's status: enabled, disabled and finished events are all replica-side disabled on a replica.
-//! The status is therefore taken from the old primary. After a switchover the old primary is read again, which is exact. After a
-//! failover only its last inventory is left, and that is used only if no event has changed since.
+//! Replication does not carry an event's status: enabled, disabled and finished events are all replica-side
+//! disabled on a replica. The status is therefore taken from the old primary. After a switchover the old
+//! primary is read again, which is exact. After a failover only its last inventory is left, and that is used
+//! only if no event has changed since.
 
 use crate::{
     core::{
@@ -33,7 +34,8 @@ pub struct EventMove {
     pub recovery: u64,
     /// The events as they were last seen on the old primary.
     pub events: Vec<ScheduledEvent>,
-    /// The old primary of a switchover. The caller reads it and passes the result to [`Self::use_final_reading`].
+    /// The old primary of a switchover. The caller reads it and passes the result to
+    /// [`Self::use_final_reading`].
     pub read_first: Option<Target>,
 }
 
@@ -94,8 +96,8 @@ pub fn to_move<'a>(
     })
 }
 
-/// Returns the events with the status that they had before a fence stopped them. Only MariaDB's fence does that, and the server is
-/// read-only afterwards. In all other cases a user ran `DISABLE ON SLAVE`.
+/// Returns the events with the status that they had before a fence stopped them. Only MariaDB's fence does
+/// that, and the server is read-only afterwards. In all other cases a user ran `DISABLE ON SLAVE`.
 fn before_fence(flavor: Flavor, routine: &FiltersAndEvents) -> Vec<ScheduledEvent> {
     let is_fenced = flavor == Flavor::MariaDb && routine.writable_since_s.is_none();
     let mut events = routine.events.clone();
@@ -110,7 +112,8 @@ fn before_fence(flavor: Flavor, routine: &FiltersAndEvents) -> Vec<ScheduledEven
 pub struct StatusChanges {
     /// Events to enable, as the new primary has them.
     pub enable: Vec<ScheduledEvent>,
-    /// Events to disable, as the new primary has them. An event that is left replica-side disabled counts as undecided.
+    /// Events to disable, as the new primary has them. An event that is left replica-side disabled counts as
+    /// undecided.
     pub disable: Vec<ScheduledEvent>,
     /// Whether one of the enabled events was running, so that the scheduler must be on.
     pub needs_scheduler: bool,
@@ -119,8 +122,8 @@ pub struct StatusChanges {
 /// Decides the status of every event that is replica-side disabled on the new primary.
 ///
 /// # Errors
-/// Names the events whose status on the old primary is not known, with the reason. No event may be enabled then, because events can
-/// depend on each other.
+/// Names the events whose status on the old primary is not known, with the reason. No event may be enabled
+/// then, because events can depend on each other.
 pub fn status_changes(
     on_old: &[ScheduledEvent],
     on_new: &[ScheduledEvent],
@@ -161,8 +164,9 @@ fn last_status(old: Option<&ScheduledEvent>, new: &ScheduledEvent) -> Result<Eve
     Ok(old.status)
 }
 
-/// Returns whether a primary's events should be read again now, ahead of the regular inventory: it has events, or was last read as
-/// a replica. This keeps short the time in which a change would be unknown to a failover.
+/// Returns whether a primary's events should be read again now, ahead of the regular inventory: it has
+/// events, or was last read as a replica. This keeps short the time in which a change would be unknown to a
+/// failover.
 pub fn needs_inventory(primary: &ServerFacts) -> bool {
     let Some(routine) = &primary.routine else { return false };
     let now_s = primary.started_at_s.zip(primary.uptime_s).map(|(started_s, up_s)| started_s + up_s);
@@ -183,6 +187,11 @@ fn last_change<'a>(state: &'a State, cluster: &Cluster) -> Option<&'a Recovery> 
         last.decision.as_ref().map(|decision| &decision.candidate.server) == cluster.primary.as_ref();
     (last.ending == Some(Ending::Succeeded) && promoted_current).then_some(last)
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::EventMove as Move;
 
 #[cfg(test)]
 mod tests {

@@ -133,3 +133,8 @@ fn follows(
 
 #[cfg(test)]
 mod tests;
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{ExternalChange as Outside, detect as changed_by_others};

@@ -86,6 +86,11 @@ pub fn reported_lost(state: &State) -> BTreeSet<String> {
     lost
 }
 
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{back_alert as back, lost_alert as lost, reported_lost as told, unreachable_text as silent};
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -133,6 +133,11 @@ pub fn left_behind(state: &State) -> Vec<Change> {
     orders
 }
 
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{WritableReplica as Beside, writable_replica as beside};
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -185,3 +185,8 @@ pub fn stages(
     }
     stages
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::PreviewRequest as Previewed;

@@ -192,6 +192,15 @@ fn errant_origin(order: &RejoinTask, left_behind: bool, returned: &ServerFacts) 
     }
 }
 
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{
+    Comparison as Return, FATAL_SOURCE_ERRORS as SOURCE_REFUSES,
+    channel_from_other_source as follows_another, permanent_refusal as refused_for_good,
+    reason_to_wait as not_yet,
+};
+
 #[cfg(test)]
 mod tests {
     use super::*;

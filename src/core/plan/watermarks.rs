@@ -95,3 +95,11 @@ pub fn possible_loss(watermark: Option<&Watermark>, now: &ServerFacts, implied: 
             .into()
     })
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{
+    Watermark as Remembered, Watermarks as Marks, lost_transactions as shrunk, merge as raise,
+    possible_loss as doubt, unsafe_to_make_writable as unfit_to_open,
+};

@@ -5,10 +5,11 @@ use crate::{
     model::facts::{Receiver, ServerFacts},
 };
 
-/// Returns whether a probe write is needed and safe now. The reconciler spaces the writes by `write_probe_interval_ms`.
+/// Returns whether a probe write is needed and safe now. The reconciler spaces the writes by
+/// `write_probe_interval_ms`.
 ///
-/// A write that no replica receives would be an errant transaction after a failover, and a write that too few replicas
-/// acknowledge would hang. So the primary is only probed while its replicas are seen to receive.
+/// A write that no replica receives would be an errant transaction after a failover, and a write that too few
+/// replicas acknowledge would hang. So the primary is only probed while its replicas are seen to receive.
 pub fn is_wanted(view: &View<'_>) -> bool {
     let interval_ms = view.policy.write_probe_interval_ms;
     let Some(member) = view.cluster.primary_member().filter(|_| interval_ms > 0) else { return false };
@@ -35,7 +36,8 @@ pub fn is_wanted(view: &View<'_>) -> bool {
         && has_enough_receivers(view, &primary, facts)
 }
 
-/// The write tests `@@read_only`. With `binlog_format=STATEMENT` the server would log a warning about that each time.
+/// The write tests `@@read_only`. With `binlog_format=STATEMENT` the server would log a warning about that
+/// each time.
 fn takes_probe_writes(facts: &ServerFacts) -> bool {
     let by_statement =
         facts.binlog_format.as_deref().is_some_and(|format| format.eq_ignore_ascii_case("STATEMENT"));

@@ -246,7 +246,8 @@ impl HookVariables {
         })
     }
 
-    /// Returns the value of a placeholder, which is empty if this event has none. Returns `None` for an unknown name.
+    /// Returns the value of a placeholder, which is empty if this event has none. Returns `None` for an
+    /// unknown name.
     pub fn value(&self, name: &str) -> Option<&str> {
         let value = self.0.iter().find(|(known, _)| *known == name).map_or("", |(_, value)| value);
         NAMES.iter().any(|(known, _)| *known == name).then_some(value)
@@ -285,3 +286,8 @@ fn command(kind: ChangeKind) -> &'static str {
         ChangeKind::Failover | ChangeKind::IntermediateSource | ChangeKind::Detection => "",
     }
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::HookVariables as Names;

@@ -10,7 +10,8 @@ use crate::{
     },
 };
 
-/// Validates the selections of the sinks. It runs before a policy is proposed, because a later release may know more events.
+/// Validates the selections of the sinks. It runs before a policy is proposed, because a later release may
+/// know more events.
 pub fn check(sinks: &BTreeMap<String, Sink>) -> Result<(), String> {
     for (name, sink) in sinks {
         let kinds = sink.events.iter().map(|event| event_kind(name, event));

@@ -33,7 +33,8 @@ fn possible_ackers(cx: &Context<'_>) -> BTreeSet<ServerId> {
         else {
             return false;
         };
-        // Old facts may be from before the server was moved away, so they count only together with the recorded source.
+        // Old facts may be from before the server was moved away, so they count only together with the
+        // recorded source.
         let has_channel = cx.fresh.contains_key(&member.server)
             && facts.channel_from(&primary.identity, &primary.address, "").is_some();
         let is_direct = has_channel || member.source.as_ref() == Some(&primary.server);
@@ -101,7 +102,8 @@ pub(super) fn record(cx: &Context<'_>) -> Vec<Finding> {
     vec![Finding::new(Task::Propose(change)).version(version)]
 }
 
-/// Returns whether a recorded acker may be one of the semi-sync clients that the primary counts. A frozen one stays connected.
+/// Returns whether a recorded acker may be one of the semi-sync clients that the primary counts. A frozen one
+/// stays connected.
 fn may_be_connected(cx: &Context<'_>, primary: &Member, server: &ServerId) -> bool {
     match (cx.fresh.get(server), cx.observation(server)) {
         (Some(facts), _) => durability::acknowledges(facts, primary),
@@ -120,8 +122,9 @@ fn unexplained_clients(
     (facts.semi_sync.source_clients.unwrap_or(0) as usize).saturating_sub(connected)
 }
 
-/// Finds an unknown semi-sync replica that [`record`] misses, because a recorded acker is stopped or down and the totals match.
-/// The rule must wait before it acts: the primary counts a replica for a moment after that has disconnected.
+/// Finds an unknown semi-sync replica that [`record`] misses, because a recorded acker is stopped or down and
+/// the totals match. The rule must wait before it acts: the primary counts a replica for a moment after that
+/// has disconnected.
 pub(super) fn record_hidden(cx: &Context<'_>) -> Vec<Finding> {
     let (recorded, Some(primary)) = (&cx.cluster.durability, cx.primary()) else { return Vec::new() };
     let unknown = unexplained_clients(cx, primary, recorded.ackers());
@@ -133,8 +136,8 @@ pub(super) fn record_hidden(cx: &Context<'_>) -> Vec<Finding> {
     vec![Finding::new(Task::Propose(change)).version((unknown, cx.cluster.epoch))]
 }
 
-/// Finds that the primary counts more semi-sync clients than are seen connected. An inventory lists them, so that an unknown
-/// one can be adopted.
+/// Finds that the primary counts more semi-sync clients than are seen connected. An inventory lists them, so
+/// that an unknown one can be adopted.
 pub(super) fn search(cx: &Context<'_>) -> Vec<Finding> {
     let (ackers, Some((primary, facts))) = (cx.cluster.durability.ackers(), cx.primary()) else {
         return Vec::new();
@@ -190,8 +193,8 @@ fn retirement(cx: &Context<'_>) -> Option<Retirement> {
     is_due.then_some(Retirement { acks: *acks, leaving, staying })
 }
 
-/// Finds recorded ackers that no longer acknowledge, or that commits wait for more ackers than recorded. The leaving ackers are
-/// read first, then the primary, then the ackers that stay.
+/// Finds recorded ackers that no longer acknowledge, or that commits wait for more ackers than recorded. The
+/// leaving ackers are read first, then the primary, then the ackers that stay.
 pub(super) fn retire(cx: &Context<'_>) -> Vec<Finding> {
     let (Some(found), Some(primary)) = (retirement(cx), cx.cluster.primary_member()) else {
         return Vec::new();

@@ -44,7 +44,8 @@ fn alias_by_filter(cx: &Context<'_>) -> Option<Task> {
     set_alias(cx, alias)
 }
 
-/// Finds a cluster that has no alias. An existing alias is never replaced, because roles and stores refer to it.
+/// Finds a cluster that has no alias. An existing alias is never replaced, because roles and stores refer to
+/// it.
 pub(super) fn unnamed_cluster(cx: &Context<'_>) -> Vec<Finding> {
     let Some(primary) = cx.cluster.primary_member().filter(|_| cx.cluster.alias.is_none()) else {
         return Vec::new();

@@ -159,8 +159,8 @@ impl<'a> Context<'a> {
             && !self.state.maintenance.contains_key(&self.cluster.id)
     }
 
-    /// Returns the desired state if it can be compared with the facts: the group has one, no running operation is about
-    /// to change it, and the facts show the result of the last one.
+    /// Returns the desired state if it can be compared with the facts: the group has one, no running
+    /// operation is about to change it, and the facts show the result of the last one.
     pub fn desired(&self) -> Option<&'a Desired> {
         let changes_settings = |job: &Job| {
             let JobKind::Tend { chore, .. } = &job.deed else { return false };

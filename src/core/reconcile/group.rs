@@ -37,7 +37,8 @@ pub(super) fn raise_level(cx: &GroupContext<'_>, _subject: &str, response: Respo
     })
 }
 
-/// Finds a group that adopted its clusters before it could have an id. An empty change of a cluster gives it one.
+/// Finds a group that adopted its clusters before it could have an id. An empty change of a cluster gives it
+/// one.
 pub(super) fn no_id(cx: &GroupContext<'_>) -> Vec<Finding> {
     if cx.state.group_id.is_some() || cx.state.feature_level < OWNERSHIP_MARKER_LEVEL {
         return Vec::new();
@@ -97,7 +98,8 @@ pub(super) fn datacenters(cx: &GroupContext<'_>) -> Vec<Finding> {
     all.into_iter().filter_map(finding).collect()
 }
 
-/// Reports a datacenter as lost if a majority of the voters reaches none of its servers, and none of its nodes answers.
+/// Reports a datacenter as lost if a majority of the voters reaches none of its servers, and none of its
+/// nodes answers.
 pub(super) fn confirm_outage(cx: &GroupContext<'_>, name: &str, response: Response) -> Option<Task> {
     let Response::Problems(others) = response else { return None };
     let is_away = |member: &Member| {

@@ -39,7 +39,8 @@ pub(super) fn stale_sessions(cx: &Context<'_>) -> Vec<Finding> {
         .collect()
 }
 
-/// Finds that the scheduled events have not followed the last change of the primary yet. The recovery's record gets the outcome.
+/// Finds that the scheduled events have not followed the last change of the primary yet. The recovery's
+/// record gets the outcome.
 pub(super) fn events(cx: &Context<'_>) -> Vec<Finding> {
     let finding =
         events::to_move(cx.state, cx.cluster, |server| cx.observation(server)).and_then(|planned| {
@@ -77,8 +78,8 @@ fn enable_events(
     })
 }
 
-/// Finds a primary that still has the channel from its predecessor, because a backup's lock or a missing grant kept its
-/// promotion from removing it. After a restart it would replicate from there again.
+/// Finds a primary that still has the channel from its predecessor, because a backup's lock or a missing
+/// grant kept its promotion from removing it. After a restart it would replicate from there again.
 pub(super) fn leftover_channel(cx: &Context<'_>) -> Vec<Finding> {
     let found = cx.primary().filter(|(_, facts)| !facts.channels.is_empty()).and_then(|(primary, facts)| {
         let promotion = cx.state.recoveries.values().rev().find(|recovery| {
@@ -123,7 +124,8 @@ fn ownership<'a>(cx: &'a Context<'_>) -> Option<(&'a Member, &'a ServerFacts, Ow
 /// Finds a primary that lacks this group's ownership marker and can commit it now.
 pub(super) fn unmarked(cx: &Context<'_>) -> Vec<Finding> {
     let Some((primary, facts, own, Ownership::Unmarked)) = ownership(cx) else { return Vec::new() };
-    // A commit that no replica can acknowledge would hang with its locks, and a replication group manages its own members.
+    // A commit that no replica can acknowledge would hang with its locks, and a replication group manages its
+    // own members.
     let semi = &facts.semi_sync;
     let would_hang =
         semi.source_status == Some(true) && semi.source_clients < semi.source_wait_for.or(Some(1));
@@ -148,7 +150,8 @@ pub(super) fn foreign_marker(cx: &Context<'_>) -> Vec<Finding> {
     }
 }
 
-/// Disables recoveries if the other group's marker is still there: two groups that both fail over would make two primaries.
+/// Disables recoveries if the other group's marker is still there: two groups that both fail over would make
+/// two primaries.
 pub(super) fn yield_cluster(cx: &Context<'_>, _subject: &str, response: Response) -> Option<Task> {
     let (primary, _, own, Ownership::Anothers(other)) = ownership(cx)? else { return None };
     let facts = response
@@ -174,7 +177,8 @@ pub(super) fn yield_cluster(cx: &Context<'_>, _subject: &str, response: Response
     Some(Task::Propose(Change::SetRecoveries { cluster: Some(cx.cluster.id.clone()), enabled: false, why }))
 }
 
-/// Finds a primary that belongs to Group Replication or Galera. That group elects its own primary, so recoveries are disabled.
+/// Finds a primary that belongs to Group Replication or Galera. That group elects its own primary, so
+/// recoveries are disabled.
 pub(super) fn replication_group(cx: &Context<'_>) -> Vec<Finding> {
     let found = cx.primary().filter(|_| cx.cluster.recoveries.enabled).and_then(|(primary, facts)| {
         let why = ownership::replication_group_reason(facts.alliance.as_ref()?, primary);

@@ -1,4 +1,5 @@
-//! Keeps the record of a cluster's members current: their sources, versions, identities, addresses and datacenters.
+//! Keeps the record of a cluster's members current: their sources, versions, identities, addresses and
+//! datacenters.
 
 use std::collections::BTreeMap;
 
@@ -197,7 +198,8 @@ fn is_long_unreachable(cx: &Context<'_>, member: &Member) -> bool {
     })
 }
 
-/// Finds listed replicas that are new, or that are members at a new address. Each is read before the list is trusted.
+/// Finds listed replicas that are new, or that are members at a new address. Each is read before the list is
+/// trusted.
 pub(super) fn listed(cx: &Context<'_>) -> Vec<Finding> {
     let addresses: std::collections::BTreeSet<Address> =
         all_listed(cx).map(|listed| listed.address).collect();
@@ -207,7 +209,8 @@ pub(super) fn listed(cx: &Context<'_>) -> Vec<Finding> {
         .collect()
 }
 
-/// Records the server that answered at a listed address, if it is the listed one and replicates from the member that lists it.
+/// Records the server that answered at a listed address, if it is the listed one and replicates from the
+/// member that lists it.
 pub(super) fn adopt(cx: &Context<'_>, subject: &str, response: Response) -> Option<Task> {
     let listed = all_listed(cx).find(|listed| listed.address.to_string() == subject)?;
     let Response::Facts { read, unique } = response else { return None };
@@ -268,7 +271,8 @@ fn adopt_new_replica(
     Ok(update(cx, vec![member], format!("new replica {address}")))
 }
 
-/// Finds that policy has a query for the servers' datacenters. It runs for a new member at once, and then with each inventory.
+/// Finds that policy has a query for the servers' datacenters. It runs for a new member at once, and then
+/// with each inventory.
 pub(super) fn datacenters(cx: &Context<'_>) -> Vec<Finding> {
     let Some(sql) = cx.policy.datacenter_query.clone() else { return Vec::new() };
     // A binlog server answers any query with the query's text.

@@ -18,7 +18,8 @@ use crate::{
 
 /// The delay before a postponed task is tried again.
 const POSTPONE_MS: u64 = 200;
-/// The attempts for a subject are forgotten when the rule has not applied to it for this long after its backoff ended.
+/// The attempts for a subject are forgotten when the rule has not applied to it for this long after its
+/// backoff ended.
 const FORGET_AFTER_MS: u64 = 5_000;
 /// The most causes that are reported for one subject, in case the text of a failure keeps changing.
 const CAUSES_MAX: usize = 5;
@@ -45,14 +46,15 @@ impl Memory {
         (history, attempts)
     }
 
-    /// Returns the servers that this node cannot reach and the attempts of the group's rules. Forgets clusters that are gone.
+    /// Returns the servers that this node cannot reach and the attempts of the group's rules. Forgets
+    /// clusters that are gone.
     pub(super) fn of_group(&mut self, state: &State) -> (BTreeSet<&ServerId>, &mut Attempts) {
         self.clusters.retain(|id, _| state.clusters.contains_key(id));
         (self.clusters.values().flat_map(|(history, _)| &history.unreachable).collect(), &mut self.group)
     }
 
-    /// Records how an intent ended. Returns the failure if it is the first one for this subject, or if the situation has changed and
-    /// the failure has a cause that was not reported yet.
+    /// Records how an intent ended. Returns the failure if it is the first one for this subject, or if the
+    /// situation has changed and the failure has a cause that was not reported yet.
     pub fn finish(&mut self, key: &Key, outcome: Outcome, now_ms: u64) -> Option<Failure> {
         let attempts = match &key.cluster {
             Some(id) => &mut self.clusters.get_mut(id)?.1,
@@ -117,7 +119,8 @@ impl Attempt {
 }
 
 impl Attempts {
-    /// Returns the subjects of one rule whose tasks should start now. `resume` continues a subject whose reading has arrived.
+    /// Returns the subjects of one rule whose tasks should start now. `resume` continues a subject whose
+    /// reading has arrived.
     pub(super) fn due(
         &mut self,
         pacing: &Pacing,

@@ -166,7 +166,8 @@ fn restarted_read_only(cx: &Context<'_>) -> bool {
         && cx.cluster.primary_run().is_some_and(|run| run.mode == WriteMode::RestartedReadOnly)
 }
 
-/// Returns why a primary that restarted read-only must stay so; `None` if it has lost nothing and no other server is writable.
+/// Returns why a primary that restarted read-only must stay so; `None` if it has lost nothing and no other
+/// server is writable.
 fn obstacle(cx: &Context<'_>, primary: &Member, facts: &ServerFacts) -> Option<String> {
     let name = &primary.address;
     let mut recoveries =

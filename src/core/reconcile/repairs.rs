@@ -158,7 +158,8 @@ pub(super) fn pair(cx: &Context<'_>) -> Vec<Finding> {
     vec![Finding::new(task).version((cx.situation(), cx.cluster.generation))]
 }
 
-/// Finds replicas that their binlog server has stopped feeding. They keep their source, so no majority is needed.
+/// Finds replicas that their binlog server has stopped feeding. They keep their source, so no majority is
+/// needed.
 pub(super) fn starved(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |(server, source): &(ServerId, ServerId)| {
         let topology = cx.topology();

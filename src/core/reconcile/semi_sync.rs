@@ -31,8 +31,8 @@ fn started_with_source_side(cx: &Context<'_>, server: &ServerId) -> bool {
     cx.observation(server).and_then(|observation| observation.boot).is_some_and(|boot| boot.semi_sync_source)
 }
 
-/// Finds settings that were made by hand and that add protection, or that the cluster was discovered with. They become the
-/// desired state. Anything that weakens protection is left to the rules that repair it.
+/// Finds settings that were made by hand and that add protection, or that the cluster was discovered with.
+/// They become the desired state. Anything that weakens protection is left to the rules that repair it.
 pub(super) fn adopt(cx: &Context<'_>) -> Vec<Finding> {
     let (Some(before), Some((primary, facts))) = (cx.desired(), cx.primary()) else { return Vec::new() };
     let (mut after, mut why) = (before.clone(), Vec::new());
@@ -118,8 +118,8 @@ pub(super) fn source_side(cx: &Context<'_>) -> Vec<Finding> {
         }
         SemiSyncGoal::Off | SemiSyncGoal::Unset => return Vec::new(),
     };
-    // A protected primary that restarted read-only gets its settings back before it accepts a write. Otherwise the settings
-    // return only when that makes no commit hang.
+    // A protected primary that restarted read-only gets its settings back before it accepts a write.
+    // Otherwise the settings return only when that makes no commit hang.
     let is_still_protected =
         !facts.writable() && matches!(cx.cluster.durability, Durability::SemiSync { .. });
     let topology = cx.topology();
@@ -137,8 +137,8 @@ pub(super) fn source_side(cx: &Context<'_>) -> Vec<Finding> {
     ]
 }
 
-/// Finds replicas that should acknowledge and do not, or the reverse. The number of ackers that a primary lacks because of a
-/// failure is repaired by another rule, with the agreement of a majority.
+/// Finds replicas that should acknowledge and do not, or the reverse. The number of ackers that a primary
+/// lacks because of a failure is repaired by another rule, with the agreement of a majority.
 pub(super) fn replica_side(cx: &Context<'_>) -> Vec<Finding> {
     let (Some(desired), Some((_, primary_facts))) = (cx.desired(), cx.primary()) else { return Vec::new() };
     let Some(acks) = desired.semi_sync.acks() else { return Vec::new() };
@@ -210,7 +210,8 @@ pub(super) fn source_side_on_replica(cx: &Context<'_>) -> Vec<Finding> {
     cx.members().filter(applies).map(finding).collect()
 }
 
-/// Returns a source's semi-sync facts without its unreachable replicas. A frozen replica stays connected, and acknowledges nothing.
+/// Returns a source's semi-sync facts without its unreachable replicas. A frozen replica stays connected, and
+/// acknowledges nothing.
 fn without_unreachable_ackers(cx: &Context<'_>, source: &Member, facts: &ServerFacts) -> SemiSync {
     let is_unreachable = |member: &&Member| {
         member.source.as_ref() == Some(&source.server) && cx.history.unreachable.contains(&member.server)
@@ -220,8 +221,8 @@ fn without_unreachable_ackers(cx: &Context<'_>, source: &Member, facts: &ServerF
     SemiSync { source_clients, ..facts.semi_sync.clone() }
 }
 
-/// Finds commits that wait although enough replicas acknowledge. A replica that received them before it began to acknowledge
-/// never confirms them, and they would wait until the application commits again.
+/// Finds commits that wait although enough replicas acknowledge. A replica that received them before it began
+/// to acknowledge never confirms them, and they would wait until the application commits again.
 pub(super) fn waiting_commits(cx: &Context<'_>) -> Vec<Finding> {
     let Some((primary, facts)) = cx.primary().filter(|_| cx.state.feature_level >= DESIRED_STATE_LEVEL)
     else {

@@ -23,7 +23,8 @@ use crate::{
     },
 };
 
-/// A first reading within this many seconds of a start shows the server's own configuration, even if the leader missed the outage.
+/// A first reading within this many seconds of a start shows the server's own configuration, even if the
+/// leader missed the outage.
 const EARLY_READING_S: u64 = 5;
 
 /// Finds members that restarted, or whose persisted settings changed.
@@ -68,7 +69,8 @@ fn observed(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Option<Se
     Some(start)
 }
 
-/// Returns whether a server that has just restarted came up read-only; `None` if the first reading does not prove it.
+/// Returns whether a server that has just restarted came up read-only; `None` if the first reading does not
+/// prove it.
 fn started_read_only(
     cx: &Context<'_>,
     member: &Member,
@@ -96,8 +98,8 @@ fn started_read_only(
     (!may_be_fenced).then_some(true)
 }
 
-/// Finds MySQL servers of a semi-sync cluster that would not start read-only and with the right semi-sync settings.
-/// Operators opt in by granting `PERSIST_RO_VARIABLES_ADMIN`.
+/// Finds MySQL servers of a semi-sync cluster that would not start read-only and with the right semi-sync
+/// settings. Operators opt in by granting `PERSIST_RO_VARIABLES_ADMIN`.
 pub(super) fn persist(cx: &Context<'_>) -> Vec<Finding> {
     let Some(desired) = cx.desired().filter(|_| cx.cluster.flavor == Flavor::MySql) else {
         return Vec::new();

@@ -404,3 +404,8 @@ impl fmt::Display for Command {
         write!(f, "{} by {} via node {}", self.change.name(), self.by, self.node)
     }
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{DeliveryStatus as Told, REPAIR_LEVEL as MENDING_LEVEL, StartCanaryCheck as CallWitness};

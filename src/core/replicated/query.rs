@@ -103,7 +103,8 @@ impl State {
         recovery.left_behind.iter().any(|(listed, _)| listed == server).then_some(recovery.id)
     }
 
-    /// Finds a cluster by id, by alias, or by the address or host name of a member. The refusal suggests similar names.
+    /// Finds a cluster by id, by alias, or by the address or host name of a member. The refusal suggests
+    /// similar names.
     pub fn find_cluster(&self, name: &str) -> Result<&Cluster, Refusal> {
         let by_address =
             || name.parse().ok().and_then(|address| self.member_by_short_address(&address)).map(|(c, _)| c);
@@ -127,7 +128,8 @@ impl State {
         }
     }
 
-    /// Finds a member by server id, by address, or by a host name that only one member has. The refusal suggests similar names.
+    /// Finds a member by server id, by address, or by a host name that only one member has. The refusal
+    /// suggests similar names.
     pub fn find_server(&self, name: &str) -> Result<(&Cluster, &Member), Refusal> {
         let id = ServerId(name.to_owned());
         let by_id = self.clusters.values().find_map(|c| c.members.get(&id).map(|m| (c, m)));
@@ -135,7 +137,8 @@ impl State {
         if let Some(found) = by_id.or_else(by_address) {
             return Ok(found);
         }
-        // Some commands take a server or a cluster. A host must not hide the cluster of the same name from them.
+        // Some commands take a server or a cluster. A host must not hide the cluster of the same name from
+        // them.
         let on_host =
             if self.cluster_named(name).is_some() { Vec::new() } else { self.members_on_host(name) };
         match on_host[..] {
@@ -153,7 +156,8 @@ impl State {
         self.clusters.values().find(|c| c.id.0 == name || c.alias.as_deref() == Some(name))
     }
 
-    /// Returns the members on a host that is given without a port. If there is no exact match, the name may be abbreviated.
+    /// Returns the members on a host that is given without a port. If there is no exact match, the name may
+    /// be abbreviated.
     fn members_on_host(&self, name: &str) -> Vec<(&Cluster, &Member)> {
         let matching = |is_match: fn(&Address, &Address) -> bool| -> Vec<_> {
             let members =
@@ -197,7 +201,8 @@ impl State {
         self.recoveries_switch.enabled && cluster.recoveries.enabled && self.filter_refusal(cluster).is_none()
     }
 
-    /// Returns whether the switches and the policy allow moving the replicas of a cluster's dead intermediate sources.
+    /// Returns whether the switches and the policy allow moving the replicas of a cluster's dead intermediate
+    /// sources.
     pub fn repairs_sources(&self, cluster: &Cluster) -> bool {
         self.recoveries_switch.enabled
             && cluster.recoveries.enabled

@@ -319,6 +319,11 @@ impl Recovery {
     }
 }
 
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::RecoveryKind as Kind;
+
 #[cfg(test)]
 mod tests {
     use super::*;

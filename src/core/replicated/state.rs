@@ -49,7 +49,8 @@ pub const OBSERVE_LEVEL: u32 = 5;
 /// From this level on servers can be queried for their datacenter and region.
 pub const SITES_LEVEL: u32 = 6;
 
-/// From this level on clusters have a desired state and policy overrides, and stalled commits can start a failover.
+/// From this level on clusters have a desired state and policy overrides, and stalled commits can start a
+/// failover.
 pub const DESIRED_STATE_LEVEL: u32 = 8;
 
 /// Tag names with their values. A tag without a value has an empty string.
@@ -149,7 +150,8 @@ pub struct State {
     /// The policy of each cluster that overrides keys of the group's. Read it through [`State::policy_of`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub cluster_policies: BTreeMap<ClusterId, ClusterPolicy>,
-    /// Log index of the last `quorate confirm` of each member. Observers then forget how they recognised the server before.
+    /// Log index of the last `quorate confirm` of each member. Observers then forget how they recognised the
+    /// server before.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub confirmed: BTreeMap<ServerId, u64>,
     /// The delivery state of each sink beyond its cursor, by the sink's name in policy.
@@ -199,20 +201,22 @@ impl Default for State {
 impl State {
     /// Returns a hash that is equal on all nodes that applied the same entries.
     ///
-    /// The hash leaves out the sentences that `apply` writes. Their wording depends on the version that applied each entry, and
-    /// nodes are upgraded at different log indexes, so the sentences can differ long after an upgrade.
+    /// The hash leaves out the sentences that `apply` writes. Their wording depends on the version that
+    /// applied each entry, and nodes are upgraded at different log indexes, so the sentences can differ long
+    /// after an upgrade.
     pub fn hash(&self) -> String {
         let bytes = serde_json::to_vec(&self.without_sentences()).expect("the state is serializable");
         Sha256::digest(bytes).iter().take(16).map(|b| format!("{b:02x}")).collect()
     }
 
-    /// Returns whether [`Self::hash`] can be compared with the hashes of the other nodes. Below feature level 8 the group may
-    /// contain older nodes, whose hash includes the sentences.
+    /// Returns whether [`Self::hash`] can be compared with the hashes of the other nodes. Below feature level
+    /// 8 the group may contain older nodes, whose hash includes the sentences.
     pub fn has_comparable_hash(&self) -> bool {
         self.feature_level >= DESIRED_STATE_LEVEL
     }
 
-    /// Returns a copy without the text that `apply` may have worded. Stored refusals are reduced to their stable reason.
+    /// Returns a copy without the text that `apply` may have worded. Stored refusals are reduced to their
+    /// stable reason.
     fn without_sentences(&self) -> Self {
         let mut state = self.clone();
         state.audit.iter_mut().for_each(|entry| entry.text.clear());
@@ -251,6 +255,11 @@ impl State {
         self.voters = voters;
     }
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{Cooldown as Block, OWNERSHIP_MARKER_LEVEL as MARKS_LEVEL};
 
 #[cfg(test)]
 mod tests {

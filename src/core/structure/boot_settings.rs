@@ -12,7 +12,8 @@ pub struct BootSettings {
     pub source: Option<bool>,
     /// Whether the replica side of semi-sync is enabled.
     pub replica: Option<bool>,
-    /// The number of acknowledgements that a commit waits for, without a time limit and before it becomes visible.
+    /// The number of acknowledgements that a commit waits for, without a time limit and before it becomes
+    /// visible.
     pub acks: Option<u32>,
 }
 

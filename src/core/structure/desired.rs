@@ -1,6 +1,7 @@
 //! The desired state of a cluster: what operators asked for, or what the cluster was adopted with.
 //!
-//! Commands change it. A restart of a server changes nothing in it; the reconciler (`core::reconcile`) repairs the difference.
+//! Commands change it. A restart of a server changes nothing in it; the reconciler (`core::reconcile`)
+//! repairs the difference.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -9,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use super::Durability;
 use crate::model::{facts::SemiSync, server::ServerId};
 
-/// A semi-sync timeout of at least this length never expires in practice. MySQL's maximum is 4294967295 ms (about 50 days).
+/// A semi-sync timeout of at least this length never expires in practice. MySQL's maximum is 4294967295 ms
+/// (about 50 days).
 pub const FOREVER_MS: u64 = 4_000_000_000;
 
 /// The desired state of one cluster. That its primary is writable and every other member read-only is implied.
@@ -18,8 +20,9 @@ pub const FOREVER_MS: u64 = 4_000_000_000;
 pub struct Desired {
     /// The source side of semi-sync on the primary.
     pub semi_sync: SemiSyncGoal,
-    /// Whether a member acknowledges while it replicates directly from the primary. `false` means that an operator switched
-    /// it off. A member that is not listed is switched on only when there are too few others.
+    /// Whether a member acknowledges while it replicates directly from the primary. `false` means that an
+    /// operator switched it off. A member that is not listed is switched on only when there are too few
+    /// others.
     pub ackers: BTreeMap<ServerId, bool>,
     /// The primary epoch in which an operator ran `quorate read-only on` for the primary.
     pub read_only_in_epoch: Option<u64>,
@@ -41,7 +44,8 @@ pub enum SemiSyncGoal {
         /// The number of acknowledgements that a commit waits for.
         acks: u32,
     },
-    /// Commits wait, but the primary may fall back to asynchronous replication. The cluster was adopted with these settings.
+    /// Commits wait, but the primary may fall back to asynchronous replication. The cluster was adopted with
+    /// these settings.
     BestEffort {
         /// The number of acknowledgements that a commit waits for.
         acks: u32,
@@ -63,7 +67,8 @@ impl SemiSyncGoal {
         }
     }
 
-    /// Returns the number of acknowledgements that a commit should wait for, or `None` if semi-sync is not wanted.
+    /// Returns the number of acknowledgements that a commit should wait for, or `None` if semi-sync is not
+    /// wanted.
     pub fn acks(self) -> Option<u32> {
         match self {
             Self::Unset | Self::Off => None,
@@ -71,7 +76,8 @@ impl SemiSyncGoal {
         }
     }
 
-    /// Returns whether a primary with these settings meets the goal. The tuning of a best-effort cluster is left to operators.
+    /// Returns whether a primary with these settings meets the goal. The tuning of a best-effort cluster is
+    /// left to operators.
     pub fn is_met_by(self, semi: &SemiSync) -> bool {
         match self {
             Self::Unset => true,

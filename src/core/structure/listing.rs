@@ -30,7 +30,8 @@ pub fn externally_reachable(reported: &Address, by: &Address) -> Address {
     }
 }
 
-/// Returns whether `facts` come from the replica that a source lists. One that reports itself as `localhost` may be anywhere.
+/// Returns whether `facts` come from the replica that a source lists. One that reports itself as `localhost`
+/// may be anywhere.
 pub fn is_listed(listed: &ListedReplica, facts: &ServerFacts) -> bool {
     let uuid = listed.server_uuid.as_ref().zip(facts.identity.server_uuid.as_ref());
     uuid.map_or(listed.server_id == facts.identity.server_id, |(listed, own)| listed == own)
@@ -43,7 +44,8 @@ pub fn member_of(
     datacenter: Option<String>,
     unique: impl Fn() -> String,
 ) -> Member {
-    // P11: a MySQL server brings its own id. A MariaDB server is given one, which the log binds to its identity.
+    // P11: a MySQL server brings its own id. A MariaDB server is given one, which the log binds to its
+    // identity.
     let server = match &facts.identity.server_uuid {
         Some(uuid) => ServerId(uuid.clone()),
         None => ServerId(format!("mdb-{}", unique())),

@@ -44,6 +44,11 @@ pub fn replication_group_reason(alliance: &ReplicationGroup, primary: &Member) -
     )
 }
 
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{Ownership as Care, foreign_claims as others, from_markers as of};
+
 #[cfg(test)]
 mod tests {
     use super::*;

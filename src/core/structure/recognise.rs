@@ -4,10 +4,10 @@
 //! card and the port. It changes when a container is recreated, and another server on the same machine can
 //! have the same one.
 //!
-//! The data is better evidence. It contains the cluster's ownership marker ([`OwnershipMarker`]), which an unrelated or
-//! empty server lacks. A backup or a clone has the marker too, but not with the same `server_id` at the same
-//! address. Before the cluster has a marker, a node that has probed the member recognizes it by the
-//! transactions that it wrote.
+//! The data is better evidence. It contains the cluster's ownership marker ([`OwnershipMarker`]), which an
+//! unrelated or empty server lacks. A backup or a clone has the marker too, but not with the same `server_id`
+//! at the same address. Before the cluster has a marker, a node that has probed the member recognizes it by
+//! the transactions that it wrote.
 
 use crate::model::{
     facts::{ServerFacts, is_same_start},
@@ -109,6 +109,11 @@ fn compare_identity(
         (_, false) => IdentityMatch::Moved,
     }
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{IdentityHistory as Known, IdentityMatch as Answerer, identify_by_marker as of_cluster};
 
 #[cfg(test)]
 mod tests {

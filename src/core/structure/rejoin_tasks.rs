@@ -79,7 +79,8 @@ pub fn quarantine_text(errant: &str, why: &str) -> String {
     format!("has {count} that the primary lacks ({errant}); {why}")
 }
 
-/// Returns a phrase such as `8 transactions`. MariaDB's GTIDs are positions, not ranges, so they give no number.
+/// Returns a phrase such as `8 transactions`. MariaDB's GTIDs are positions, not ranges, so they give no
+/// number.
 pub(crate) fn count_transactions(set: &GtidSet) -> String {
     match (set.flavor(), GtidSet::empty(set.flavor()).count_missing(set)) {
         (Flavor::MariaDb, _) => "transactions".to_owned(),
@@ -116,3 +117,8 @@ impl RejoinTask {
         (self.recovery != 0).then_some(self.recovery)
     }
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{RejoinCause as Cause, RejoinTask as StandingOrder, RejoinTaskStage as OrderStage};

@@ -1,7 +1,7 @@
 //! What the group has recorded about how the servers of a cluster start.
 //!
-//! A former primary that restarts writable can acknowledge writes before any node reaches it. Acknowledged writes are
-//! therefore fully protected only if every server starts read-only.
+//! A former primary that restarts writable can acknowledge writes before any node reaches it. Acknowledged
+//! writes are therefore fully protected only if every server starts read-only.
 
 use std::collections::BTreeMap;
 

@@ -149,7 +149,8 @@ impl NodeBackend {
         findings
     }
 
-    /// Returns this node's observations. Just after a discovery it first waits for the servers' settings, which only an inventory reads.
+    /// Returns this node's observations. Just after a discovery it first waits for the servers' settings,
+    /// which only an inventory reads.
     async fn observe_with_settings(&self, cluster: &Cluster, selected: &[&Member]) -> ProbeSnapshot {
         let deadline = Instant::now() + INVENTORY_TIMEOUT;
         loop {

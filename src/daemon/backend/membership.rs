@@ -12,13 +12,15 @@ use crate::{
     raft::ChangeError,
 };
 
-/// How long a change of the group waits for its audit entry. The change may be what the group needs in order to commit again.
+/// How long a change of the group waits for its audit entry. The change may be what the group needs in order
+/// to commit again.
 const AUDIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long `nodes init` waits for the first leader to raise the feature level.
 const FEATURE_LEVEL_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl NodeBackend {
-    /// Waits until a new group has agreed on its feature level. Until then it refuses most commands as too new for its voters.
+    /// Waits until a new group has agreed on its feature level. Until then it refuses most commands as too
+    /// new for its voters.
     pub(super) async fn await_feature_level(&self) {
         let mut applied = self.raft.applied();
         let raised = async {
@@ -34,8 +36,8 @@ impl NodeBackend {
         }
     }
 
-    /// Records the request, makes the change, and records a failure. The request is recorded first because a leader that hands over
-    /// or removes itself cannot commit afterwards.
+    /// Records the request, makes the change, and records a failure. The request is recorded first because a
+    /// leader that hands over or removes itself cannot commit afterwards.
     pub(super) async fn change_group_audited(
         &self,
         change: GroupChange,

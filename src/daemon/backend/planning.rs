@@ -156,8 +156,8 @@ impl NodeBackend {
         why.map(|why| Refusal::Invalid(format!("{}: {why}", member.address))).collect()
     }
 
-    /// Returns a refusal if a failover to `candidate` would fail for lack of a grant. The grants are read again first, because an
-    /// operator may just have given them.
+    /// Returns a refusal if a failover to `candidate` would fail for lack of a grant. The grants are read
+    /// again first, because an operator may just have given them.
     async fn lacks_essential_grant(&self, candidate: &Target, snapshot: &ProbeSnapshot) -> Option<Refusal> {
         checks::grants::fails_promotion(snapshot.observations.get(&candidate.server)?.access.as_ref()?)?;
         let access = self.tools.ports.servers.inspect(&candidate.address).await.ok()??;

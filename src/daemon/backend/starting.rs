@@ -43,7 +43,8 @@ impl NodeBackend {
         self.start_once(request, epoch, by, request_id).await
     }
 
-    /// Runs the pre-hooks of a change that is possible now. Returns the primary epoch that they ran for, if there are any.
+    /// Runs the pre-hooks of a change that is possible now. Returns the primary epoch that they ran for, if
+    /// there are any.
     async fn run_pre_hooks(&self, request: &RoleChange) -> Result<Option<u64>, Failure> {
         if self.raft.read(|state| selected(state, &request.cluster, request.kind.into()).is_empty()) {
             return Ok(None);
@@ -104,7 +105,8 @@ impl NodeBackend {
     ) -> Result<u64, Failure> {
         let (start, _) = self.plan_start(request).await?;
         if let Some(then) = epoch.filter(|epoch| *epoch != start.epoch) {
-            // The primary was replaced while the hooks ran, and the operator did not ask to replace the new one.
+            // The primary was replaced while the hooks ran, and the operator did not ask to replace the new
+            // one.
             return Err(Refusal::Outdated { what: "primary epoch".into(), then, now: start.epoch }.into());
         }
         let (reply, response) = oneshot::channel();

@@ -1,4 +1,5 @@
-//! Finds out, from the other members of its cluster, which GTIDs a restored MariaDB server has inherited (see [`history`]).
+//! Finds out, from the other members of its cluster, which GTIDs a restored MariaDB server has inherited (see
+//! [`history`]).
 
 use std::collections::BTreeMap;
 
@@ -41,7 +42,8 @@ pub fn add_inherited_gtids(
     }
 }
 
-/// Returns `None` while the primary has not been probed. `facts` include what was inherited before, and `reported` does not.
+/// Returns `None` while the primary has not been probed. `facts` include what was inherited before, and
+/// `reported` does not.
 fn inherited(
     cluster: &Cluster,
     observations: &Observations,

@@ -150,8 +150,8 @@ impl DiscoveredTopology {
     }
 }
 
-/// Returns whether a server looks like a primary that still has a channel from its time as a replica: it is writable, has replicas,
-/// and receives nothing.
+/// Returns whether a server looks like a primary that still has a channel from its time as a replica: it is
+/// writable, has replicas, and receives nothing.
 pub(super) fn has_leftover_channel(facts: &ServerFacts) -> bool {
     let has_replicas = facts.replicas.iter().flatten().next().is_some()
         || facts.dump_clients.iter().flatten().next().is_some();
@@ -185,7 +185,8 @@ fn primary_with_a_channel(members: &[Member], read: &[ServerReading]) -> Option<
     (has_replicas && is_only_channel_stopped(facts) && !is_behind).then_some(at)
 }
 
-/// Removes the edge of a stopped channel, which does not make the primary a replica. Returns what the operator should know.
+/// Removes the edge of a stopped channel, which does not make the primary a replica. Returns what the
+/// operator should know.
 fn adopt_as_primary(member: &mut Member, facts: &ServerFacts) -> Vec<String> {
     let Some(channel) = facts.channels.first() else { return Vec::new() };
     let (address, source) = (&member.address, &channel.source);

@@ -1,7 +1,7 @@
 //! Asks `quorate proxy` processes to hold their clients before a switchover makes the primary read-only.
 //!
-//! The hold only spares clients the read-only error. The fence remains the guarantee, so a switchover continues without a proxy or
-//! node that stays silent, and a failover does not ask at all.
+//! The hold only spares clients the read-only error. The fence remains the guarantee, so a switchover
+//! continues without a proxy or node that stays silent, and a failover does not ask at all.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -81,7 +81,8 @@ impl Proxies {
         }
     }
 
-    /// Sends the request to each proxy that knows the cluster by one of these names, and returns the confirmations.
+    /// Sends the request to each proxy that knows the cluster by one of these names, and returns the
+    /// confirmations.
     fn request(
         &self,
         hold: &Hold,

@@ -1,6 +1,7 @@
 //! Schedules the detection hooks and the pre-hooks of an automatic failover, one at a time for each cluster.
 //!
-//! Each pre-hook starts only while a majority still agrees on the failure and nothing else refuses the failover.
+//! Each pre-hook starts only while a majority still agrees on the failure and nothing else refuses the
+//! failover.
 
 use std::collections::{BTreeMap, VecDeque};
 

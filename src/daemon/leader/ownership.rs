@@ -48,3 +48,8 @@ pub async fn write_marker(
         false => Err(format!("{step}: {end}")),
     }
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::write_marker as mark;

@@ -105,8 +105,8 @@ impl Leader {
         self.propose_start((start, proposed), SYSTEM_USER.into(), None, None);
     }
 
-    /// Returns whether the latest verdicts of a majority call the primary healthy. Their age is ignored, because
-    /// healthy verdicts are repeated too rarely to be fresh at the same time under every policy.
+    /// Returns whether the latest verdicts of a majority call the primary healthy. Their age is ignored,
+    /// because healthy verdicts are repeated too rarely to be fresh at the same time under every policy.
     fn primary_is_back(&self, id: &ClusterId, dated_verdicts: &[DatedVerdict]) -> bool {
         self.context.read(|state| {
             let Some(cluster) = state.clusters.get(id) else { return false };
@@ -283,3 +283,8 @@ pub fn semi_sync(cluster: &Cluster) -> Option<(u32, Vec<crate::model::server::Se
         _ => None,
     }
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::start_command as start_of;

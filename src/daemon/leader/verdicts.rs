@@ -116,6 +116,11 @@ fn is_equivalent(one: &Verdict, other: &Verdict) -> bool {
         && counts(one) == counts(other)
 }
 
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{LoggedSequences as Remembered, VerdictTable as Gathered};
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,9 +6,9 @@
 //! `core::plan::watermarks`).
 //!
 //! A run of the server is identified by its start time, but two starts within a few seconds can have the same
-//! one. Until the server has been up for [`RESTART_DETECTABLE_UPTIME_S`], only an unbroken probe connection proves that it
-//! has not restarted. Evidence from that period is kept while the connection lasts, and counts once the start
-//! time is unambiguous, even if the primary has died by then.
+//! one. Until the server has been up for [`RESTART_DETECTABLE_UPTIME_S`], only an unbroken probe connection
+//! proves that it has not restarted. Evidence from that period is kept while the connection lasts, and counts
+//! once the start time is unambiguous, even if the primary has died by then.
 
 #[cfg(test)]
 mod tests;
@@ -85,7 +85,8 @@ impl ServerRun {
         *run = Some(current);
     }
 
-    /// Handles a probe that failed or used a new connection. A server that has only just started may have restarted unnoticed.
+    /// Handles a probe that failed or used a new connection. A server that has only just started may have
+    /// restarted unnoticed.
     pub fn interrupt(&mut self) {
         if !self.is_start_unambiguous {
             (self.known_since_ms, self.goal, self.has_passed_goal) = (None, None, false);

@@ -101,8 +101,8 @@ pub struct ProbeSnapshot {
 }
 
 impl ProbeSnapshot {
-    /// Returns whether a recovery or an operation has ended in the log that the observer had not noticed yet. `shape_since_ms` is
-    /// then too early, and facts from before that end would pass for current.
+    /// Returns whether a recovery or an operation has ended in the log that the observer had not noticed yet.
+    /// `shape_since_ms` is then too early, and facts from before that end would pass for current.
     pub fn is_behind(&self, state: &State, cluster: &Cluster) -> bool {
         let is_in_operation = |server| {
             state.active_operations(&cluster.id).any(|open| open.changed_servers().any(|held| held == server))

@@ -100,8 +100,9 @@ impl Watch {
         observation.recent_pause_ms = None;
     }
 
-    /// Handles an operator's `confirm` of this server, which may have been restored from a backup since it was last recognised. If
-    /// it holds less than before, it is not trusted as an acker until it has caught up with the primary again.
+    /// Handles an operator's `confirm` of this server, which may have been restored from a backup since it
+    /// was last recognised. If it holds less than before, it is not trusted as an acker until it has caught
+    /// up with the primary again.
     pub fn note_confirmation(&mut self, confirmed: Option<u64>, facts: &ServerFacts) {
         if std::mem::replace(&mut self.confirmed, confirmed) == confirmed {
             return;
@@ -321,6 +322,11 @@ pub fn fill_from_last_inventory(observation: &Observation, mut facts: ServerFact
     }
     facts
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::fill_from_last_inventory as complete;
 
 #[cfg(test)]
 mod tests {

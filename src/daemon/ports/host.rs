@@ -123,3 +123,8 @@ fn watch_stalls(began: Instant, stall_detector: Arc<StallDetector>) -> watch::Re
     });
     rx
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::SystemHost as Machine;

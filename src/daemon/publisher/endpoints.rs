@@ -30,7 +30,8 @@ use crate::{
 #[derive(Default)]
 pub struct SinkEndpoints(RwLock<Arc<Endpoints>>);
 
-/// The result of one reading of the file. An attempt that is running keeps the definitions that it started with.
+/// The result of one reading of the file. An attempt that is running keeps the definitions that it started
+/// with.
 #[derive(Default)]
 struct Endpoints {
     commands: BTreeMap<String, Vec<String>>,
@@ -128,7 +129,8 @@ impl Endpoints {
             if is_forwarded {
                 arguments.push(names.fill(argument, shell::sanitize));
             } else if script == Some(index) {
-                // A shell would execute a value that is pasted into its script, so the script refers to variables instead.
+                // A shell would execute a value that is pasted into its script, so the script refers to
+                // variables instead.
                 let bound = shell::bind(argument, |name| names.value(name).map(str::to_owned));
                 arguments.push(if shell::is_shell(path) {
                     bound.script.clone()

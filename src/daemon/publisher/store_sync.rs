@@ -1,7 +1,8 @@
 //! Keeps the primaries in a store current.
 //!
-//! Each change is written by a task of its own, so it waits neither for another cluster nor for the periodic sweep that
-//! corrects what other programs changed. The store's epoch key keeps a late write from undoing a newer one.
+//! Each change is written by a task of its own, so it waits neither for another cluster nor for the periodic
+//! sweep that corrects what other programs changed. The store's epoch key keeps a late write from undoing a
+//! newer one.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -87,7 +88,8 @@ async fn write(sender: SinkSender, id: ClusterId) {
     }
 }
 
-/// Checks every cluster periodically. A failure is a problem if it is the second in a row, or if the attempt took long.
+/// Checks every cluster periodically. A failure is a problem if it is the second in a row, or if the attempt
+/// took long.
 async fn sweep(sender: SinkSender) {
     let mut failed: BTreeSet<ClusterId> = BTreeSet::new();
     loop {

@@ -117,7 +117,8 @@ pub(super) async fn start_applier(
     }
 }
 
-/// Releases an applier that waits for a semi-sync acknowledgement, which nothing else does while a recovery runs.
+/// Releases an applier that waits for a semi-sync acknowledgement, which nothing else does while a recovery
+/// runs.
 pub(super) async fn release_if_waiting(run: &mut StepRun<'_>, facts: &ServerFacts) -> Result<(), StepEnd> {
     match facts.semi_sync.source_waiting > Some(0) {
         true => semi_sync::release_applier(run).await,

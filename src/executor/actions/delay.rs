@@ -1,8 +1,9 @@
 //! Applies a delayed replica's relay log ahead of time, and gives the replica its delay back.
 //!
-//! Both flavours delete the relay log when the delay of a stopped channel is changed, and MariaDB also when a GTID channel is
-//! started with both threads stopped. They keep it if the statement names the applier's position in the relay log, which is only
-//! allowed for a channel that replicates by binlog coordinates. The channel goes back to GTID once the relay log is applied.
+//! Both flavours delete the relay log when the delay of a stopped channel is changed, and MariaDB also when a
+//! GTID channel is started with both threads stopped. They keep it if the statement names the applier's
+//! position in the relay log, which is only allowed for a channel that replicates by binlog coordinates. The
+//! channel goes back to GTID once the relay log is applied.
 
 use std::time::Duration;
 
@@ -136,8 +137,8 @@ async fn stop_and_keep_relay_log(run: &mut StepRun<'_>, name: &str, seconds: u64
     change_statement(run, name, &format!("{delay}, {gtid}, RELAY_LOG_FILE={file}, RELAY_LOG_POS={position}"))
 }
 
-/// Refuses a parallel MariaDB applier with several domains. It stops at another position in each domain, and without GTID it
-/// would apply some transactions twice.
+/// Refuses a parallel MariaDB applier with several domains. It stops at another position in each domain, and
+/// without GTID it would apply some transactions twice.
 async fn check_one_relay_log_position(run: &mut StepRun<'_>, facts: &ServerFacts) -> Result<(), StepEnd> {
     if !facts.executed_or_received().position().to_string().contains(',') {
         return Ok(());

@@ -1,4 +1,5 @@
-//! Lets a replica skip errant transactions that its new source has purged from its binlogs. The source would otherwise refuse it.
+//! Lets a replica skip errant transactions that its new source has purged from its binlogs. The source would
+//! otherwise refuse it.
 
 use super::{apply, receiver::channel, sessions, skip, source};
 use crate::{

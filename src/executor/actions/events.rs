@@ -58,7 +58,8 @@ fn can_see_all_events(run: &StepRun<'_>) -> Option<bool> {
     access.grants.as_ref().map(|grants| grants.has("EVENT"))
 }
 
-/// Runs one `ALTER EVENT` for each event, in as few round trips as errors allow. Returns the events that were refused, with the reason.
+/// Runs one `ALTER EVENT` for each event, in as few round trips as errors allow. Returns the events that were
+/// refused, with the reason.
 ///
 /// `ALTER EVENT` overwrites the event's character set and collation with the session's, so the session takes on the event's first.
 /// The SQL mode and the time zone are overwritten only together with the body or the schedule.
@@ -238,8 +239,8 @@ pub(super) async fn reenable(run: &mut StepRun<'_>, stopped: &ResultSet) -> Resu
 
 // ---- On the new primary.
 
-/// Gives each event that arrived by replication the status that it had on the old primary, whose events are `on_old`. Changes nothing
-/// if the status of any of them is not known.
+/// Gives each event that arrived by replication the status that it had on the old primary, whose events are
+/// `on_old`. Changes nothing if the status of any of them is not known.
 pub(super) async fn enable(run: &mut StepRun<'_>, on_old: &[ScheduledEvent]) -> Result<StepEnd, StepEnd> {
     let result = run.query(scheduled_events::EVENTS).await?.pop().unwrap_or_default();
     let on_new = listed(&result);

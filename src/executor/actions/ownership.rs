@@ -30,8 +30,8 @@ pub(super) async fn write_markers(
     Ok(done(run.change_all(&statements).await?))
 }
 
-/// Returns whether the server receives from a source that is not its own replica. A primary may have a stopped channel, or a
-/// co-primary.
+/// Returns whether the server receives from a source that is not its own replica. A primary may have a
+/// stopped channel, or a co-primary.
 async fn is_replica(run: &mut StepRun<'_>, facts: &ServerFacts) -> Result<bool, StepEnd> {
     let receiving: Vec<&Channel> =
         facts.channels.iter().filter(|c| c.receiver != Receiver::Stopped).collect();

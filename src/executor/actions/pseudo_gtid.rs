@@ -163,7 +163,8 @@ struct Page {
 }
 
 impl Page {
-    /// Returns the page that continues after `last`. If the end of that event is not known, the page starts with the event again.
+    /// Returns the page that continues after `last`. If the end of that event is not known, the page starts
+    /// with the event again.
     fn after(last: &Event) -> Self {
         Self { from: last.end.unwrap_or(last.position), repeats_first: last.end.is_none() }
     }

@@ -7,8 +7,8 @@ use crate::{
     session::literal,
 };
 
-/// Deletes the binlogs before the file `before`, unless they contain a transaction that a delayed replica has not executed.
-/// `delayed` lists the address and the executed set of each.
+/// Deletes the binlogs before the file `before`, unless they contain a transaction that a delayed replica has
+/// not executed. `delayed` lists the address and the executed set of each.
 pub(super) async fn purge(
     run: &mut StepRun<'_>,
     before: &str,
@@ -29,7 +29,8 @@ pub(super) async fn purge(
     Ok(done(run.change_all(&[format!("PURGE BINARY LOGS TO {}", literal(before))]).await?))
 }
 
-/// Returns the transactions that precede a binlog. Its second event lists them, or its third if binlogs are encrypted.
+/// Returns the transactions that precede a binlog. Its second event lists them, or its third if binlogs are
+/// encrypted.
 async fn written_before(run: &mut StepRun<'_>, file: &str) -> Result<GtidSet, StepEnd> {
     let sets = run.query(&format!("SHOW BINLOG EVENTS IN {} LIMIT 3", literal(file))).await?;
     let mut events = sets.iter().flat_map(|set| set.rows());

@@ -153,7 +153,8 @@ pub(super) async fn restore(run: &mut StepRun<'_>, before: &SemiSync) -> Result<
     Ok(done(run.change_all(&statements).await?))
 }
 
-/// Enables the source side with a finite timeout. The other settings stay as the server's configuration has them.
+/// Enables the source side with a finite timeout. The other settings stay as the server's configuration has
+/// them.
 pub(super) async fn enable_best_effort(
     run: &mut StepRun<'_>,
     acks: u32,
@@ -170,7 +171,8 @@ pub(super) async fn enable_best_effort(
     Ok(done(run.change_all(&statements).await?))
 }
 
-/// Disables the source side on a replica. It must be read-only, so that only the applier's commits can be waiting.
+/// Disables the source side on a replica. It must be read-only, so that only the applier's commits can be
+/// waiting.
 pub(super) async fn disable_on_replica(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
     let profile = profile_with_source_plugin(run).await?;
     let names = source_names(run, &profile)?;
@@ -184,8 +186,9 @@ pub(super) async fn disable_on_replica(run: &mut StepRun<'_>) -> Result<StepEnd,
     }
 }
 
-/// Disables the source side if the applier, and no client, waits for an acknowledgement. That happens on a replica whose own
-/// configuration enables the source side. The waiting applier also holds a lock that blocks `read_only`.
+/// Disables the source side if the applier, and no client, waits for an acknowledgement. That happens on a
+/// replica whose own configuration enables the source side. The waiting applier also holds a lock that blocks
+/// `read_only`.
 pub(super) async fn release_applier(run: &mut StepRun<'_>) -> Result<(), StepEnd> {
     let profile = run.profile()?;
     let Some(names) = profile.semi_source else { return Ok(()) };
@@ -204,10 +207,12 @@ pub(super) async fn release_applier(run: &mut StepRun<'_>) -> Result<(), StepEnd
     Ok(())
 }
 
-/// Releases commits that replicas received before they began to acknowledge. `held` is what enough of them have received.
+/// Releases commits that replicas received before they began to acknowledge. `held` is what enough of them
+/// have received.
 pub(super) async fn release_commits(run: &mut StepRun<'_>, held: &GtidSet) -> Result<StepEnd, StepEnd> {
     match run.flavor() {
-        // The acknowledgement of any later transaction covers the earlier ones. This statement is logged and changes nothing.
+        // The acknowledgement of any later transaction covers the earlier ones. This statement is logged and
+        // changes nothing.
         Flavor::MySql => {
             Ok(done(run.change_all(&["DROP VIEW IF EXISTS quorate.release_commits".to_owned()]).await?))
         }
@@ -215,8 +220,9 @@ pub(super) async fn release_commits(run: &mut StepRun<'_>, held: &GtidSet) -> Re
     }
 }
 
-/// On MariaDB a second waiting commit keeps every later one out of the binlog, so a new transaction would not help.
-/// `KILL QUERY` ends the wait and reports success to the client, which is right only if the replicas hold the commit.
+/// On MariaDB a second waiting commit keeps every later one out of the binlog, so a new transaction would not
+/// help. `KILL QUERY` ends the wait and reports success to the client, which is right only if the replicas
+/// hold the commit.
 async fn release_mariadb_commits(run: &mut StepRun<'_>, held: &GtidSet) -> Result<StepEnd, StepEnd> {
     let query = format!("SELECT QUERY_ID AS id FROM information_schema.PROCESSLIST WHERE {WAITS_FOR_ACK}");
     loop {

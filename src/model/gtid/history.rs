@@ -1,17 +1,18 @@
 //! Transactions that a MariaDB server holds although its GTID state does not name them.
 //!
 //! `gtid_binlog_state` has the last sequence number of every server that ever wrote in a domain. A server that was restored from a
-//! backup starts with new binlogs and one position per domain, so it has no entry for earlier primaries. Compared entry by entry, it
-//! would seem to lack their transactions for ever. The functions here work out which entries it has *inherited*.
+//! backup starts with new binlogs and one position per domain, so it has no entry for earlier primaries.
+//! Compared entry by entry, it would seem to lack their transactions for ever. The functions here work out
+//! which entries it has *inherited*.
 //!
-//! Only missing entries are inherited. An entry with a lower sequence number is a real gap and stays visible. MySQL sets are always
-//! complete, and nothing is inherited there.
+//! Only missing entries are inherited. An entry with a lower sequence number is a real gap and stays visible.
+//! MySQL sets are always complete, and nothing is inherited there.
 
 use super::GtidSet;
 use crate::model::server::Identity;
 
-/// Returns the entries of the primary that a replica has passed. Only positions that the primary has passed too count, so a replica
-/// with a diverged history inherits nothing from beyond the point of divergence.
+/// Returns the entries of the primary that a replica has passed. Only positions that the primary has passed
+/// too count, so a replica with a diverged history inherits nothing from beyond the point of divergence.
 pub fn passed_by_replica(replica: &GtidSet, primary: &GtidSet) -> GtidSet {
     let mut common = replica.intersection(primary);
     common.merge(&primary.at_or_before(&common));
@@ -42,8 +43,8 @@ pub fn predating_primary(
 
 /// Adds to `executed` the entries of `inherited` that it lacks and has passed.
 ///
-/// The position is checked again here because the server may have been restored to an earlier point since `inherited` was worked
-/// out. Its own writes prove no position, unless `inherited` has them.
+/// The position is checked again here because the server may have been restored to an earlier point since
+/// `inherited` was worked out. Its own writes prove no position, unless `inherited` has them.
 pub fn add_inherited(executed: &mut GtidSet, identity: &Identity, inherited: &GtidSet) {
     let missing = missing_entries(inherited, executed);
     if missing.is_empty() {
@@ -94,7 +95,8 @@ mod tests {
             (2, "0-2-150", "0-1-100,0-2-150"),
             // A lower number is a gap.
             (3, "0-1-90,0-4-200", "0-1-90,0-2-150,0-4-200"),
-            // Neither an errant write nor the lost tail of an old primary is a position in the primary's history.
+            // Neither an errant write nor the lost tail of an old primary is a position in the primary's
+            // history.
             (3, "0-1-100,0-3-500", "0-1-100,0-3-500"),
             (3, "0-1-300", "0-1-300"),
             (3, "", ""),

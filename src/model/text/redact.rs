@@ -1,7 +1,8 @@
 //! Removes passwords from SQL statements and from server messages that quote them.
 //!
-//! Such texts are often truncated, and a statement quoted in a message is not escaped, so the end of a literal cannot be found
-//! reliably. Everything from the first value that may be a password to the end of the text is therefore dropped.
+//! Such texts are often truncated, and a statement quoted in a message is not escaped, so the end of a
+//! literal cannot be found reliably. Everything from the first value that may be a password to the end of the
+//! text is therefore dropped.
 
 /// The text that replaces what was dropped.
 const REDACTED: &str = "<redacted>";
@@ -28,10 +29,12 @@ const AUTHENTICATION_PLUGINS: [&str; 5] = [
     "mysql_old_password",
 ];
 
-/// Phrases with which a server quotes a piece of a statement before it names the keyword (errors 1064 and 1470).
+/// Phrases with which a server quotes a piece of a statement before it names the keyword (errors 1064 and
+/// 1470).
 const ECHOES: [&str; 2] = ["near '", "string '"];
 
-/// Returns `text` up to the first value that may be a password, followed by `<redacted>`. Other texts are returned unchanged.
+/// Returns `text` up to the first value that may be a password, followed by `<redacted>`. Other texts are
+/// returned unchanged.
 pub fn redact_passwords(text: &str) -> String {
     // Only ASCII letters change, so offsets are the same in both texts.
     let lower = text.to_ascii_lowercase();
@@ -66,7 +69,8 @@ fn keyword_end(text: &str) -> Option<usize> {
     None
 }
 
-/// Returns the offset after `://` in the first URL that has a user or a query, or that may have been cut off before them.
+/// Returns the offset after `://` in the first URL that has a user or a query, or that may have been cut off
+/// before them.
 fn url_secret_start(text: &str) -> Option<usize> {
     text.match_indices("://").map(|(at, separator)| at + separator.len()).find(|start| {
         let rest = &text[*start..];

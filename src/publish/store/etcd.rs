@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use super::{Endpoint, Fault, Pairs, StoreClient, StoredKeys};
 use crate::{publish::read_login, wire::http::HttpResponse};
 
-/// A token and the login that it was issued for. It is reused, because each login costs etcd a bcrypt hash and a Raft entry.
+/// A token and the login that it was issued for. It is reused, because each login costs etcd a bcrypt hash
+/// and a Raft entry.
 pub struct Session {
     login: (String, String),
     token: String,

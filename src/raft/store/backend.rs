@@ -35,9 +35,9 @@ pub type Pairs<'a> = Box<dyn DoubleEndedIterator<Item = io::Result<Pair>> + Send
 
 /// A key-value database.
 ///
-/// A write is visible to reads at once, and durable after the next [`StorageBackend::sync`]. A crash keeps everything
-/// durable plus a prefix of the later batches, in the order in which they were written across all trees. No
-/// batch is partly kept.
+/// A write is visible to reads at once, and durable after the next [`StorageBackend::sync`]. A crash keeps
+/// everything durable plus a prefix of the later batches, in the order in which they were written across all
+/// trees. No batch is partly kept.
 pub trait StorageBackend: Send + Sync {
     fn get(&self, tree: Tree, key: &[u8]) -> io::Result<Option<Vec<u8>>>;
     /// Applies a batch atomically.

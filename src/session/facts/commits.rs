@@ -1,7 +1,7 @@
 //! Reads which sessions are committing. The states were measured on MySQL 9.7 and MariaDB 10.11.
 //!
-//! Sessions behind `FLUSH TABLES WITH READ LOCK`, `BACKUP STAGE` or `LOCK INSTANCE` wait for a metadata lock before their
-//! commit begins. They have other states, and are not selected.
+//! Sessions behind `FLUSH TABLES WITH READ LOCK`, `BACKUP STAGE` or `LOCK INSTANCE` wait for a metadata lock
+//! before their commit begins. They have other states, and are not selected.
 
 use super::parse::PartResults;
 use crate::{

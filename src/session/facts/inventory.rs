@@ -13,8 +13,9 @@ use crate::{
 /// The longest list of filtered databases that is kept.
 const FILTER_MAX: usize = 255;
 
-/// The query for [`Part::Events`]. An account sees the events of databases in which it has the privilege EVENT. The join yields one
-/// row about the server even if there is no event. `EXECUTE_AT` is shown in the event's own time zone.
+/// The query for [`Part::Events`]. An account sees the events of databases in which it has the privilege
+/// EVENT. The join yields one row about the server even if there is no event. `EXECUTE_AT` is shown in the
+/// event's own time zone.
 pub(crate) const EVENTS: &str = "SELECT UNIX_TIMESTAMP() AS now_s, @@read_only AS read_only, \
     @@event_scheduler AS scheduler, EVENT_SCHEMA AS db, EVENT_NAME AS name, DEFINER AS definer, STATUS AS status, \
     ORIGINATOR=@@server_id AS is_own, CHARACTER_SET_CLIENT AS character_set, COLLATION_CONNECTION AS collation_name, \
@@ -74,8 +75,8 @@ fn event(row: &Row<'_>) -> Option<ScheduledEvent> {
     })
 }
 
-/// Returns the position before the first transaction that a MariaDB server ever logged. In a domain in which it has logged nothing,
-/// that is its `gtid_slave_pos`.
+/// Returns the position before the first transaction that a MariaDB server ever logged. In a domain in which
+/// it has logged nothing, that is its `gtid_slave_pos`.
 fn binlogs_begin_after(results: &PartResults<'_>) -> Option<GtidSet> {
     let first_events = results.get(Part::Purged)?;
     let variables = results.get(Part::Variables)?.first()?;
@@ -87,7 +88,8 @@ fn binlogs_begin_after(results: &PartResults<'_>) -> Option<GtidSet> {
     results.gtids(&position.join(",")).ok().filter(|position| !position.is_empty())
 }
 
-/// Returns the GTID before the first one of a binlog that has no predecessor. The event's text is like `BEGIN GTID 0-2-151 cid=7`.
+/// Returns the GTID before the first one of a binlog that has no predecessor. The event's text is like `BEGIN
+/// GTID 0-2-151 cid=7`.
 fn before_first_gtid(events: &ResultSet) -> Option<String> {
     let info = |kind: &str| events.rows().find(|row| row.get("event_type") == Some(kind))?.get("info");
     info("Gtid_list").filter(|list| *list == "[]")?;

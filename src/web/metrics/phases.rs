@@ -36,7 +36,8 @@ pub struct Phases {
     clusters: BTreeMap<String, ClusterCounts>,
 }
 
-/// The series of one cluster. All exist from zero, because `increase()` does not see the first value of a series.
+/// The series of one cluster. All exist from zero, because `increase()` does not see the first value of a
+/// series.
 struct ClusterCounts {
     /// In the order of `PHASES`.
     durations: [Histogram; PHASES.len()],

@@ -111,8 +111,9 @@ fn lost_its_tail(world: &World, primary: ServerNo) -> bool {
     server.spec.sync_binlog == 0 && world.fleet.servers().iter().any(more)
 }
 
-/// Returns whether the primary waits for more acknowledgements than its replicas in service can give, which only an operator
-/// can fix. Returns `false` if a replica in service replicates from another server and was not set up that way.
+/// Returns whether the primary waits for more acknowledgements than its replicas in service can give, which
+/// only an operator can fix. Returns `false` if a replica in service replicates from another server and was
+/// not set up that way.
 fn has_too_few_ackers(world: &World, primary: ServerNo) -> bool {
     let (state, server) = (&world.group.state, world.fleet.server(primary));
     let Some(cluster) = state.clusters.values().next() else { return false };
@@ -139,7 +140,8 @@ fn has_too_few_ackers(world: &World, primary: ServerNo) -> bool {
     };
     let is_primary = |member: &Member| cluster.primary.as_ref() == Some(&member.server);
     let mut others = cluster.members.values().filter(in_service);
-    // A quarantined server that is still connected stays on record as an acker, although Quorate may not make it acknowledge.
+    // A quarantined server that is still connected stays on record as an acker, although Quorate may not make
+    // it acknowledge.
     let is_direct = |member: &&Member| in_service(member) && member.source == cluster.primary;
     let direct = cluster.members.values().filter(is_direct).count();
     let too_few = unprotected || direct < server.semi.source.wait_for as usize;
@@ -204,8 +206,9 @@ fn others_are_read_only(world: &World, primary: ServerNo) -> Result<(), String> 
     Ok(())
 }
 
-/// Returns whether an operation waits for a server that applies more slowly than clients write. A move waits a minute for such a
-/// source or moved MariaDB server, and each new leader waits again, which is longer than a run lasts.
+/// Returns whether an operation waits for a server that applies more slowly than clients write. A move waits
+/// a minute for such a source or moved MariaDB server, and each new leader waits again, which is longer than
+/// a run lasts.
 fn waits_for_a_slow_server(world: &World, operation: &Operation) -> bool {
     let is_slow = |member: &&Member| {
         let server = world.server_at(&member.address).map(|no| world.fleet.server(no));

@@ -1,5 +1,6 @@
-//! Once all faults are over, the reconciler has undone what restarts did to semi-sync: the primary waits for as many
-//! acknowledgements as before and without a time limit, and no replica waits for acknowledgements that never come.
+//! Once all faults are over, the reconciler has undone what restarts did to semi-sync: the primary waits for
+//! as many acknowledgements as before and without a time limit, and no replica waits for acknowledgements
+//! that never come.
 
 use quorate::core::structure::{Member, MemberState};
 
@@ -44,8 +45,9 @@ pub fn restored(world: &World) -> Result<(), String> {
     let members =
         cluster.members.values().filter(in_service).filter_map(|member| world.server_at(&member.address));
     let replicas: Vec<ServerNo> = members.filter(|no| *no != primary).collect();
-    // A former primary without a channel is left alone on purpose: an operator may be making it a primary by hand.
-    // A replica does not hang, and keeps its setting, if its own replicas acknowledge or its timeout has expired.
+    // A former primary without a channel is left alone on purpose: an operator may be making it a primary by
+    // hand. A replica does not hang, and keeps its setting, if its own replicas acknowledge or its timeout
+    // has expired.
     let would_hang = |server: &SimServer| {
         server.semi.source_enabled
             && server.semi.source_on

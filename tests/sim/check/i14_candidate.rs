@@ -152,7 +152,8 @@ impl Candidate {
             // the candidate writable.
             return None;
         }
-        // The candidate counts with what it will fetch from a donor; P5 checks that it has that before it is writable.
+        // The candidate counts with what it will fetch from a donor; P5 checks that it has that before it is
+        // writable.
         let mut held = executed_or_received(world, candidate);
         decision.catch_up().into_iter().for_each(|catch_up| held.merge(&catch_up.missing));
         self.others(world, (record, proposed), decision, |_, theirs| {

@@ -59,8 +59,9 @@ impl Check for Permitted {
     }
 }
 
-/// Returns whether the statements are among the few that the reconciler may send under the cluster's record alone: they release
-/// waiting commits, or disable the source side of semi-sync on a server that is seen to be read-only.
+/// Returns whether the statements are among the few that the reconciler may send under the cluster's record
+/// alone: they release waiting commits, or disable the source side of semi-sync on a server that is seen to
+/// be read-only.
 fn is_reconciling(statements: &[Statement]) -> bool {
     statements.iter().filter(|statement| changes(statement)).all(|statement| match statement {
         Statement::EmptyCommit | Statement::KillAckWait(..) => true,

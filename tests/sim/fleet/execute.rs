@@ -157,7 +157,8 @@ impl SimServer {
     /// Interrupts a waiting statement after KILL, KILL QUERY or its time limit.
     fn interrupt(&mut self, id: u64, statement: &Statement, wait: Wait, why: u16, now_ms: u64) -> Progress {
         match (wait, self.flavor()) {
-            // Measured on MariaDB 10.11: KILL QUERY acknowledges the unreplicated write; KILL CONNECTION releases it.
+            // Measured on MariaDB 10.11: KILL QUERY acknowledges the unreplicated write; KILL CONNECTION
+            // releases it.
             (Wait::Ack(..), Flavor::MariaDb) => ok(),
             // Measured on MySQL 9.7: neither releases it. And nothing interrupts a hung disk.
             (wait @ (Wait::Ack(..) | Wait::Disk), _) => self.execute(id, statement, Some(wait), now_ms),

@@ -7,8 +7,8 @@
 //!
 //! `tests/live_fleet` compares the model with real servers of both flavors. It does not cover what cannot be
 //! produced there on demand: a hanging disk, a power failure, one-way partitions, delays between servers,
-//! clean shutdowns, delayed and slow
-//! appliers, purged binlogs, `relay_log_recovery`, servers without semi-sync plug-ins, `log_bin` off. Simplifications:
+//! clean shutdowns, delayed and slow appliers, purged binlogs, `relay_log_recovery`, servers without
+//! semi-sync plug-ins, `log_bin` off. Simplifications:
 //! - *Data.* Rows are numbers in one table: no conflicting updates, no row locks between clients, no failing DDL.
 //! - *Transactions larger than a packet.* One is received whole or not at all.
 //! - *Channels.* There may be several, but multi-source replication is not tested. No GTID domains other than 0, no

@@ -195,7 +195,8 @@ impl<W: Wire> Run<'_, W> {
             // Simulated servers have no events.
             Action::EnableEvents { .. } => Err(StepEnd::Refused { why: "not simulated".into() }),
             Action::ApplyRelayLog { channel, until } => self.apply_relay_log(channel, until).await,
-            // No statement changes a simulated channel's delay, and simulated servers purge no errant transactions.
+            // No statement changes a simulated channel's delay, and simulated servers purge no errant
+            // transactions.
             Action::RestoreDelay { .. } | Action::SkipPurged { .. } => Ok(done(self.facts().await?)),
             Action::Tend(chore) => self.run_server_command(chore).await,
             Action::ListBlockers { older_than_ms } => self.list_blockers(*older_than_ms).await,

@@ -138,7 +138,8 @@ fn explain_old_version(status: Status) -> Status {
     }
 }
 
-/// Repeats the request until the leader has finished it. After a change of leader, the repetition also makes the new leader resume it.
+/// Repeats the request until the leader has finished it. After a change of leader, the repetition also makes
+/// the new leader resume it.
 async fn follow(
     session: &mut Session,
     out: &Printer,
@@ -171,7 +172,8 @@ async fn follow(
     }
 }
 
-/// Prints the progress lines that are new. `printed` identifies each line by its switchover or operation, and its position there.
+/// Prints the progress lines that are new. `printed` identifies each line by its switchover or operation, and
+/// its position there.
 fn print_progress(cluster: &pb::ClusterDrain, printed: &mut BTreeSet<(u64, usize)>) {
     if let Some(switchover) = &cluster.switchover
         && printed.insert((switchover.id, 0))

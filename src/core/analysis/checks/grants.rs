@@ -77,7 +77,8 @@ pub fn missing_for_promotion(access: &Access) -> Option<String> {
     lacking_among(access, &PROMOTION_PRIVILEGES)
 }
 
-/// Returns the missing grants that would make a failover to this server fail, with the statement that grants them.
+/// Returns the missing grants that would make a failover to this server fail, with the statement that grants
+/// them.
 pub fn fails_promotion(access: &Access) -> Option<String> {
     lacking_among(access, &ESSENTIAL)
 }
@@ -90,8 +91,8 @@ fn lacking_among(access: &Access, privileges: &[&str]) -> Option<String> {
     (!lacking.is_empty()).then(|| format!("{account} lacks {names} on it: GRANT {names} ON *.* TO {account}"))
 }
 
-/// Returns whether SUPER stands in for `privilege` on this server. MariaDB took READ_ONLY ADMIN out of SUPER in 10.11, and all other
-/// privileges that have a name of their own in 11.0.1.
+/// Returns whether SUPER stands in for `privilege` on this server. MariaDB took READ_ONLY ADMIN out of SUPER
+/// in 10.11, and all other privileges that have a name of their own in 11.0.1.
 fn super_includes(access: &Access, privilege: &str) -> bool {
     let removed_in = if privilege == "READ_ONLY ADMIN" { (10, 11, 0) } else { (11, 0, 1) };
     access.flavor == Flavor::MySql || !access.version.at_least(removed_in)
@@ -206,6 +207,11 @@ fn to_run_events(access: &Access, grants: &Grants, definers: &[&str]) -> Issues 
     }
     found
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::missing_for_promotion as hinder;
 
 #[cfg(test)]
 mod tests {

@@ -1,5 +1,5 @@
-//! The limits of a failover that the servers impose and that apply to this cluster. They are warnings: nothing is misconfigured, but
-//! an operator should know of them before a failure.
+//! The limits of a failover that the servers impose and that apply to this cluster. They are warnings:
+//! nothing is misconfigured, but an operator should know of them before a failure.
 
 use crate::{
     core::analysis::{checks::Issues, members::server::ServerView},

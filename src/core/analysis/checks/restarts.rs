@@ -8,7 +8,8 @@ use crate::{
     model::server::Flavor,
 };
 
-/// Finds a server that is not known to start read-only. As a former primary it could acknowledge writes that are then lost.
+/// Finds a server that is not known to start read-only. As a former primary it could acknowledge writes that
+/// are then lost.
 pub(super) fn starts_writable(server: &ServerView<'_>) -> Issues {
     let (cluster, id) = (server.cluster, &server.member.server);
     let SemiSyncGoal::On { acks } = cluster.desired.semi_sync else { return Vec::new() };

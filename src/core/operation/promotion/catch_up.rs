@@ -1,4 +1,5 @@
-//! The catch-up, a part of the stage `Drain`: the candidate has applied its own relay log and fetches the rest from a donor.
+//! The catch-up, a part of the stage `Drain`: the candidate has applied its own relay log and fetches the
+//! rest from a donor.
 //!
 //! ```text
 //! donor applies its relay log ─► [donor gets its delay back] ─► [candidate skips the donor's errant transactions]
@@ -220,7 +221,8 @@ impl PromotionMachine {
         })
     }
 
-    /// Stops the candidate's receiver. The donor will replicate from the candidate, and the two must not form a loop.
+    /// Stops the candidate's receiver. The donor will replicate from the candidate, and the two must not form
+    /// a loop.
     fn stop_fetching(&mut self, failure: Option<Failure>) -> Vec<Effect> {
         self.drain.catch_up = Progress::Stopping { failure };
         let decision = self.current_decision();

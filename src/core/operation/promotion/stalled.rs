@@ -26,8 +26,8 @@ pub(super) fn commits_were_stalled(recovery: &Recovery) -> bool {
 }
 
 impl PromotionMachine {
-    /// Stops the receivers once a fence has disconnected the clients. Rolls an automatic failover back if the commits completed
-    /// before that, because the replicas may not have received them yet.
+    /// Stops the receivers once a fence has disconnected the clients. Rolls an automatic failover back if the
+    /// commits completed before that, because the replicas may not have received them yet.
     pub(super) fn stop_receivers_after_disconnect(&mut self, context: &Context<'_>) -> Vec<Effect> {
         let ends = || self.fence_results.values();
         let clients_disconnected =

@@ -95,7 +95,8 @@ pub fn start(
         _ => &[],
     };
     if topology.cluster.primary.as_ref().is_some_and(|primary| drained.contains(primary)) {
-        // The primary itself cannot be drained. The client asks anyway, to learn before its switchover whether enough ackers stay.
+        // The primary itself cannot be drained. The client asks anyway, to learn before its switchover
+        // whether enough ackers stay.
         enough::check(state, &topology, &mut Plan::default(), drained)?;
     }
     let (mut plan, description) = planned(state, &topology, request)?;
@@ -131,6 +132,11 @@ fn planned(
         }
     })
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{ChangeRequest as Wish, ClusterReading as Reading};
 
 #[cfg(test)]
 mod tests {

@@ -14,7 +14,8 @@ pub(super) enum DowntimeExposure {
     Itself,
 }
 
-/// Returns how `server` is affected. Sources for which `is_bypassed` holds do not count, because they lose their replicas.
+/// Returns how `server` is affected. Sources for which `is_bypassed` holds do not count, because they lose
+/// their replicas.
 pub(super) fn exposure(
     topology: &ClusterTopology<'_>,
     server: &ServerId,

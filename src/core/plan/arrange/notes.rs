@@ -113,3 +113,8 @@ fn fewer_ackers(topology: &ClusterTopology<'_>, plan: &Plan) -> Option<String> {
         format!("{} of {now} semi-sync replicas remain, and each commit needs {acks} of them", now - gone)
     })
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::for_plan as of;

@@ -340,3 +340,11 @@ fn errant_obstacle(
         )
     })
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{
+    check_back_in_service as is_back, check_detach as may_leave, check_move as may_follow,
+    required_on_source as must_hold,
+};

@@ -136,3 +136,8 @@ impl<'a> ClusterTopology<'a> {
         facts.is_some_and(|facts| facts.semi_sync.replica_enabled == Some(true))
     }
 }
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{ClusterTopology as Fleet, TopologyEntry as Seat};

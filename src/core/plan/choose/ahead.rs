@@ -9,7 +9,8 @@ use crate::{
     model::{facts::ServerFacts, gtid::GtidSet},
 };
 
-/// Returns the transactions by which a replica is ahead of the candidate. A binlog server holds no data, and is never ahead.
+/// Returns the transactions by which a replica is ahead of the candidate. A binlog server holds no data, and
+/// is never ahead.
 pub fn transactions(old_primary: &Target, decision: &Decision, facts: &ServerFacts) -> Option<GtidSet> {
     let Decision { candidate, must_hold, lost, .. } = decision;
     let in_hand = facts.executed_or_received();

@@ -1,5 +1,6 @@
-//! Finds, for each candidate that lacks transactions, the replica from which it can fetch them (the donor). A candidate with a
-//! donor counts as holding what it will fetch, so a server that should not be promoted need not be in order to save its data.
+//! Finds, for each candidate that lacks transactions, the replica from which it can fetch them (the donor). A
+//! candidate with a donor counts as holding what it will fetch, so a server that should not be promoted need
+//! not be in order to save its data.
 
 use super::{Candidate, DecisionInputs, errant, implied_by_position, second_tier, union};
 use crate::{
@@ -95,8 +96,8 @@ pub(super) fn assign(
     }
 }
 
-/// Returns the donors of earlier attempts to replace this primary whose delay is still suspended. Such a channel replicates by
-/// binlog coordinates. A donor that was not read may be in that state, too.
+/// Returns the donors of earlier attempts to replace this primary whose delay is still suspended. Such a
+/// channel replicates by binlog coordinates. A donor that was not read may be in that state, too.
 pub(super) fn suspended_delays(
     state: &State,
     recovery: &Recovery,
@@ -139,8 +140,8 @@ fn donor<'a>(
     Some(Donor { member, facts, channel, holds: holds.subtract(&errant), errant })
 }
 
-/// Returns what `candidate` can fetch from `donor`, or `None` if the donor holds nothing more. The error completes the sentence
-/// "it cannot catch up from DONOR, ...".
+/// Returns what `candidate` can fetch from `donor`, or `None` if the donor holds nothing more. The error
+/// completes the sentence "it cannot catch up from DONOR, ...".
 fn offer(
     recovery: &Recovery,
     inputs: &DecisionInputs,
@@ -191,7 +192,8 @@ fn offer(
     }))
 }
 
-/// Checks that the donor's binlog contains everything that it receives, and that it has not failed as a donor before.
+/// Checks that the donor's binlog contains everything that it receives, and that it has not failed as a donor
+/// before.
 fn check_can_serve(recovery: &Recovery, inputs: &DecisionInputs, donor: &Donor<'_>) -> Result<(), String> {
     let (server, facts) = (&donor.member.server, donor.facts);
     let mut earlier = recovery.decision.iter().flat_map(|decision| &decision.special.catch_ups);

@@ -1,4 +1,5 @@
-//! A cluster for the tests of the rules: the MySQL primary 1, whose commits wait for one of the replicas 2 and 3.
+//! A cluster for the tests of the rules: the MySQL primary 1, whose commits wait for one of the replicas 2
+//! and 3.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

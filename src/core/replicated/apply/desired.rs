@@ -20,11 +20,13 @@ use crate::{
     model::server::{ClusterId, ServerId},
 };
 
-/// A new group raises its feature level within moments. One whose first event is older than this was created by a release.
+/// A new group raises its feature level within moments. One whose first event is older than this was created
+/// by a release.
 const NEW_GROUP_FOR_MS: u64 = 60_000;
 
 impl State {
-    /// Raises the feature level. A group that reaches [`DESIRED_STATE_LEVEL`] takes its desired state from its records.
+    /// Raises the feature level. A group that reaches [`DESIRED_STATE_LEVEL`] takes its desired state from
+    /// its records.
     pub(super) fn raise_feature_level(&mut self, context: &mut Context<'_>, level: u32) {
         let before = self.feature_level;
         self.feature_level = before.max(level);
@@ -32,7 +34,8 @@ impl State {
             return;
         }
         if !self.clusters.is_empty() {
-            // A group from the first release has no id. Otherwise it would take a change of a cluster to give it one.
+            // A group from the first release has no id. Otherwise it would take a change of a cluster to give
+            // it one.
             self.assign_group_id(context.index, context.command.wall_ms);
         }
         let ids: Vec<ClusterId> = self.clusters.keys().cloned().collect();
@@ -48,7 +51,8 @@ impl State {
         }
     }
 
-    /// Replays the operators' commands that are still on record, and lets the last recorded durability override them.
+    /// Replays the operators' commands that are still on record, and lets the last recorded durability
+    /// override them.
     fn desired_from_records(&self, cluster: &Cluster) -> Desired {
         let mut desired = Desired::default();
         let done = self
@@ -94,7 +98,8 @@ impl State {
         }
     }
 
-    /// Records that the server which a recovery has published is writable, in case it crashes before the reconciler sees that.
+    /// Records that the server which a recovery has published is writable, in case it crashes before the
+    /// reconciler sees that.
     pub(super) fn record_promotion(&mut self, recovery: u64) {
         let Some(cluster) =
             self.recoveries.get(&recovery).and_then(|recovery| self.clusters.get_mut(&recovery.cluster))
@@ -156,7 +161,8 @@ impl State {
     }
 }
 
-/// Returns the run of a primary that was just promoted. If its start is not on record yet, the next one that is seen counts as a restart.
+/// Returns the run of a primary that was just promoted. If its start is not on record yet, the next one that
+/// is seen counts as a restart.
 fn promoted_run(cluster: &Cluster) -> PrimaryRun {
     let start = cluster.primary.as_ref().and_then(|primary| cluster.starts.servers.get(primary));
     let started_at_s = start.map_or(0, |start| start.started_at_s);

@@ -58,8 +58,8 @@ impl State {
         Some(Refusal::Held { server: member.address.to_string(), by })
     }
 
-    /// Refuses an operation that moves a locked server, or moves a replica below one. The repair of a failure that a majority of
-    /// the nodes has seen ignores locks.
+    /// Refuses an operation that moves a locked server, or moves a replica below one. The repair of a failure
+    /// that a majority of the nodes has seen ignores locks.
     pub(super) fn check_locks(&self, cluster: &Cluster, operation: &Operation) -> Result<(), Refusal> {
         if !operation.agreed.is_empty() {
             return Ok(());

@@ -314,7 +314,8 @@ impl State {
         if let Some(cluster) =
             self.clusters.get_mut(&cluster).filter(|_| self.feature_level >= DESIRED_STATE_LEVEL)
         {
-            // A replica on which a switchover enables semi-sync acknowledges the old primary's commits after a rollback.
+            // A replica on which a switchover enables semi-sync acknowledges the old primary's commits after
+            // a rollback.
             let ackers = decision.ackers.iter().map(|acker| acker.target.server.clone());
             cluster.durability = cluster.durability.clone().with_ackers(ackers);
         }

@@ -155,7 +155,8 @@ impl State {
         }
     }
 
-    /// Returns the servers that are being pointed at the primary. A list of ackers that was computed earlier must not drop them.
+    /// Returns the servers that are being pointed at the primary. A list of ackers that was computed earlier
+    /// must not drop them.
     pub(super) fn rejoining(&self, cluster: &ClusterId) -> Vec<ServerId> {
         let orders = self.orders.values().filter(|_| self.feature_level >= DESIRED_STATE_LEVEL);
         let rejoining =

@@ -15,14 +15,15 @@ use crate::{
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SpecialCases {
-    /// Every catch-up that this recovery has decided on, oldest first. Earlier ones stay listed because their servers may have
-    /// been changed.
+    /// Every catch-up that this recovery has decided on, oldest first. Earlier ones stay listed because their
+    /// servers may have been changed.
     pub catch_ups: Vec<CatchUp>,
     /// Donors of cancelled recoveries that have not got their delay back, each with that delay in seconds.
     pub suspended_delays: Vec<(ServerId, u64)>,
     /// Replicas that hold transactions which the new primary will lack. They are not re-pointed.
     pub ahead: Vec<ServerId>,
-    /// Errant transactions of the candidate that its binlogs may no longer contain. Its replicas skip those that are purged.
+    /// Errant transactions of the candidate that its binlogs may no longer contain. Its replicas skip those
+    /// that are purged.
     pub purged_errant: Option<GtidSet>,
     /// Whether the candidate was in downtime. The promotion ends the downtime, so only this field remembers it.
     pub candidate_in_downtime: bool,
@@ -39,11 +40,11 @@ pub struct CatchUp {
     pub recipient: ServerId,
     /// The transactions that the candidate fetches.
     pub missing: GtidSet,
-    /// Errant transactions of the donor (MySQL). The candidate commits empty transactions under these GTIDs, so that the
-    /// donor does not send them.
+    /// Errant transactions of the donor (MySQL). The candidate commits empty transactions under these GTIDs,
+    /// so that the donor does not send them.
     pub skipped: GtidSet,
-    /// The delay, in seconds, that the donor's channel gets back after it was changed to apply its relay log. `None` if the
-    /// channel need not be changed.
+    /// The delay, in seconds, that the donor's channel gets back after it was changed to apply its relay log.
+    /// `None` if the channel need not be changed.
     pub restore_delay_s: Option<u64>,
     /// The reason why the catch-up was abandoned. Its donor is not tried again.
     pub abandoned: Option<String>,
@@ -79,7 +80,8 @@ impl Decision {
         }
     }
 
-    /// Returns the actions that `server` needs before it is pointed at the candidate, in order. Usually there are none.
+    /// Returns the actions that `server` needs before it is pointed at the candidate, in order. Usually there
+    /// are none.
     pub fn preparations(&self, server: &ServerId, channel: &str) -> Vec<Action> {
         let restore = self.special.delay_to_restore(server);
         let restore = restore.map(|seconds| Action::RestoreDelay { channel: channel.to_owned(), seconds });

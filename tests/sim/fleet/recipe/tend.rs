@@ -34,9 +34,11 @@ impl<W: Wire> Run<'_, W> {
                 self.change_all(&[Statement::GuardReadOnly, Statement::SemiSyncSource(false)]).await?,
             )),
             ServerCommand::ReleaseCommits { held } => self.release_commits(held).await,
-            // The real write has a session of its own, and only serves to show a commit queue, which is not simulated.
+            // The real write has a session of its own, and only serves to show a commit queue, which is not
+            // simulated.
             ServerCommand::WriteProbe => Ok(StepEnd::Done(StepReport::default())),
-            // The remaining commands need binlog coordinates, accounts, persisted settings or a pair of primaries, which are not simulated.
+            // The remaining commands need binlog coordinates, accounts, persisted settings or a pair of
+            // primaries, which are not simulated.
             _ => Err(StepEnd::Refused { why: "not simulated".into() }),
         }
     }
@@ -84,7 +86,8 @@ impl<W: Wire> Run<'_, W> {
         Ok(done(self.change_all(&statements).await?))
     }
 
-    /// Switches the replica side of semi-sync, and restarts a running receiver so that the setting takes effect.
+    /// Switches the replica side of semi-sync, and restarts a running receiver so that the setting takes
+    /// effect.
     async fn acknowledge(&mut self, name: &str, on: bool) -> Result<StepEnd, StepEnd> {
         if !self.has_semi_sync().await? {
             if on {
@@ -122,7 +125,8 @@ impl<W: Wire> Run<'_, W> {
         Ok(done(self.change_all(&statements).await?))
     }
 
-    /// Releases waiting commits that enough replicas hold: by a further commit on MySQL, and by `KILL QUERY` on MariaDB.
+    /// Releases waiting commits that enough replicas hold: by a further commit on MySQL, and by `KILL QUERY`
+    /// on MariaDB.
     async fn release_commits(&mut self, held: &GtidSet) -> Result<StepEnd, StepEnd> {
         if self.flavor() == Flavor::MySql {
             return Ok(done(self.change_all(&[Statement::EmptyCommit]).await?));

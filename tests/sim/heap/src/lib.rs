@@ -114,7 +114,8 @@ unsafe impl GlobalAlloc for Heap {
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // SAFETY: the caller promises that `size`, rounded up to the alignment, is no more than a layout may have.
+        // SAFETY: the caller promises that `size`, rounded up to the alignment, is no more than a layout may
+        // have.
         let wanted = unsafe { Layout::from_size_align_unchecked(size, layout.align()) };
         match (class(layout), class(wanted)) {
             (Some(before), Some(after)) if before == after => return block,

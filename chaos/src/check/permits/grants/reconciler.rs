@@ -1,4 +1,5 @@
-//! What the reconciler may send without an operation: a few known statements, each only to a server in the right role.
+//! What the reconciler may send without an operation: a few known statements, each only to a server in the
+//! right role.
 
 use super::{Event, Evidence, Grant};
 use crate::gather::general_log::is_changing;
@@ -34,7 +35,8 @@ pub fn grants(evidence: &Evidence, events: &[Event]) -> Vec<Grant> {
     grants
 }
 
-/// Returns whether every part of `sql` that changes a server passes `test`, which is given the part in upper case.
+/// Returns whether every part of `sql` that changes a server passes `test`, which is given the part in upper
+/// case.
 fn all_changes(sql: &str, test: impl Fn(&str) -> bool) -> bool {
     sql.split(';').filter(|part| is_changing(part)).all(|part| test(&part.trim().to_uppercase()))
 }
@@ -48,7 +50,8 @@ pub fn is_probe_write(sql: &str) -> bool {
     })
 }
 
-/// Returns whether `sql` only persists read-only or semi-sync for the next start, and leaves the running server as it is.
+/// Returns whether `sql` only persists read-only or semi-sync for the next start, and leaves the running
+/// server as it is.
 pub fn is_persisting(sql: &str) -> bool {
     all_changes(sql, |part| {
         part.strip_prefix("SET PERSIST_ONLY ").is_some_and(|setting| {

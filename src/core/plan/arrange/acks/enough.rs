@@ -1,4 +1,5 @@
-//! Makes sure that no plan leaves a semi-sync primary with fewer acknowledging replicas than its commits wait for.
+//! Makes sure that no plan leaves a semi-sync primary with fewer acknowledging replicas than its commits wait
+//! for.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +18,8 @@ use crate::{
     },
 };
 
-/// A replica that has more transactions than this still to receive would keep commits waiting while it catches up.
+/// A replica that has more transactions than this still to receive would keep commits waiting while it
+/// catches up.
 const RECEIVE_BACKLOG_MAX: u64 = 10_000;
 
 /// Returns whether the replica side is enabled and in effect. It takes effect when the receiver connects.
@@ -65,7 +67,8 @@ impl<'a, 'b> ConnectedReplicas<'a, 'b> {
     }
 }
 
-/// Returns whether commits can count on a connected replica: it is not in downtime, and not far behind in receiving.
+/// Returns whether commits can count on a connected replica: it is not in downtime, and not far behind in
+/// receiving.
 pub fn is_dependable(state: &State, topology: &ClusterTopology<'_>, replica: &TopologyEntry<'_>) -> bool {
     let backlog = replica
         .facts
@@ -112,7 +115,8 @@ fn stops_acknowledging(job: &Job, plan: &Plan) -> bool {
     }
 }
 
-/// Returns the fewest dependable ackers that remain after any step that takes an acker away; `None` if no step does.
+/// Returns the fewest dependable ackers that remain after any step that takes an acker away; `None` if no
+/// step does.
 fn fewest_left(
     state: &State,
     topology: &ClusterTopology<'_>,
@@ -143,8 +147,8 @@ fn fewest_left(
     counts.into_iter().min()
 }
 
-/// Checks a plan. If it would leave too few ackers, other replicas are switched on first where policy allows that.
-/// Otherwise the plan is refused. `drained` are the servers that the operator takes out of service.
+/// Checks a plan. If it would leave too few ackers, other replicas are switched on first where policy allows
+/// that. Otherwise the plan is refused. `drained` are the servers that the operator takes out of service.
 pub fn check(
     state: &State,
     topology: &ClusterTopology<'_>,
@@ -196,8 +200,8 @@ pub fn check(
     })
 }
 
-/// Checks a plan that makes commits wait for `acks` replicas. If that is more than now, as many must be ready to acknowledge, and
-/// no other operation may take them away meanwhile.
+/// Checks a plan that makes commits wait for `acks` replicas. If that is more than now, as many must be ready
+/// to acknowledge, and no other operation may take them away meanwhile.
 pub fn check_raise(
     state: &State,
     topology: &ClusterTopology<'_>,
@@ -236,7 +240,8 @@ pub fn check_raise(
     Ok(())
 }
 
-/// Adds the jobs that let returning servers acknowledge again, so that the next server can be drained right away.
+/// Adds the jobs that let returning servers acknowledge again, so that the next server can be drained right
+/// away.
 pub fn restore(state: &State, topology: &ClusterTopology<'_>, plan: &mut Plan, returning: &[ServerId]) {
     let desired = &topology.cluster.desired;
     let is_exact = state.policy_of(&topology.cluster.id).semi_sync_ackers == Ackers::Exact;
@@ -273,7 +278,8 @@ mod tests {
 
     type Facts = BTreeMap<ServerId, ServerFacts>;
 
-    /// Plans on a cluster whose commits wait for two of the three replicas 2, 3 and 4. Returns the first stage or the refusal.
+    /// Plans on a cluster whose commits wait for two of the three replicas 2, 3 and 4. Returns the first
+    /// stage or the refusal.
     fn planned(request: &ChangeRequest, change: fn(&mut State, &mut Facts)) -> String {
         let mut cluster = samples::cluster(Flavor::MySql, 4);
         cluster.desired.semi_sync = SemiSyncGoal::On { acks: 2 };

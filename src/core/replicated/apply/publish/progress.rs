@@ -1,4 +1,5 @@
-//! Records deliveries from feature level 8 on. Each cluster advances on its own, and every failure is a problem.
+//! Records deliveries from feature level 8 on. Each cluster advances on its own, and every failure is a
+//! problem.
 
 use super::{Context, ERROR_CHARS_MAX};
 use crate::{
@@ -53,7 +54,8 @@ impl State {
         self.sink_progress.retain(|_, progress| *progress != SinkProgress::default());
     }
 
-    /// Sets or clears the problem of a store for one cluster. An outage raises one alert, however many clusters it affects.
+    /// Sets or clears the problem of a store for one cluster. An outage raises one alert, however many
+    /// clusters it affects.
     fn record_store_health(
         &mut self,
         context: &mut Context<'_>,
@@ -119,8 +121,8 @@ impl State {
         }
     }
 
-    /// Clears the failure of this event, or of an earlier event of the same kind. Another kind may run other hooks, so its
-    /// success proves nothing.
+    /// Clears the failure of this event, or of an earlier event of the same kind. Another kind may run other
+    /// hooks, so its success proves nothing.
     fn clear_resolved_failure(&mut self, name: &str, event: EventId, id: Option<&ClusterId>) {
         let failed = match id {
             Some(id) => {

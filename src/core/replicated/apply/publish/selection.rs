@@ -19,7 +19,8 @@ impl From<RecoveryKind> for ChangeKind {
 }
 
 impl State {
-    /// Returns the operation that an event belongs to. Stored events name it only in their text: `operation ID ...`.
+    /// Returns the operation that an event belongs to. Stored events name it only in their text: `operation
+    /// ID ...`.
     pub fn operation_of(&self, entry: &AuditEntry) -> Option<&Operation> {
         use EventKind::{OperationEnded, OperationStarted, OperationUndoing};
         if !matches!(entry.kind, OperationStarted | OperationUndoing | OperationEnded) {
