@@ -9,7 +9,7 @@ use crate::{
     core::{
         agreement::{DatedVerdict, VoteContext},
         analysis::{
-            Class, Verdict,
+            Class, Code, Verdict,
             checks::{Check, Finding},
             derive::PrimaryView,
             lag::Lags,
@@ -288,7 +288,7 @@ impl GtidSet {
     }
 
     #[deprecated = "renamed to `missing_own_writes`"]
-    pub fn lost_of_its_own(&self, identity: &super::server::Identity, source: &Self) -> Self {
+    pub fn lost_of_its_own(&self, identity: &Identity, source: &Self) -> Self {
         self.missing_own_writes(identity, source)
     }
 

@@ -174,7 +174,7 @@ table! {
         "the relay log counts as applied whenever the applier is running";
     OthersLeftAtStop "others-left-at-stop" "P5" ["executor/actions/sessions.rs"]
         "a receiver counts as stopped although an earlier leader's session may still start it";
-    CandidateByExecutedSet "candidate-by-executed-set" "P6" ["core/plan/choose.rs"]
+    CandidateByExecutedSet "candidate-by-executed-set" "P6" ["core/plan/choose/eligibility.rs"]
         "candidates are compared by what they have executed, not by what they have received";
     FirstSlowStopWins "first-slow-stop-wins" "P6" ["core/operation/promotion/stages.rs"]
         "if all receivers stop slowly, the first to stop is promoted, whatever the others received";
@@ -218,11 +218,11 @@ table! {
         "a follower forwards a request without its id";
     LogTimeFromWallClock "log-time-from-wall-clock" "P10" ["daemon/group.rs"]
         "a leader stamps entries with its wall clock";
-    ChangedServerPromoted "changed-server-promoted" "P11" ["core/plan/choose.rs", "core/replicated/apply/decisions.rs"]
+    ChangedServerPromoted "changed-server-promoted" "P11" ["core/plan/choose/eligibility.rs", "core/replicated/apply/decisions.rs"]
         "a server whose identity changed, or that is quarantined, can be a candidate";
     IdentityNotChecked "identity-not-checked" "P11" ["executor/batch.rs"]
         "statements are sent to whichever server is at the address";
-    StrangerBelieved "stranger-believed" "P11" ["daemon/observer.rs"]
+    StrangerBelieved "stranger-believed" "P11" ["daemon/observer/probes.rs"]
         "any server at a member's address is treated as that member";
     ErrantServerPromoted "errant-server-promoted" "P11" ["core/plan/choose.rs"]
         "a server with errant transactions is a candidate like any other";

@@ -49,7 +49,7 @@ impl ProbeHandle {
     /// event also goes to the prober's event channel.
     pub fn urgent(&self, timeout: Duration) -> oneshot::Receiver<ProbeEvent> {
         let (reply, receiver) = oneshot::channel();
-        self.send(Command::Urgent { timeout: timeout, reply: reply });
+        self.send(Command::Urgent { timeout, reply });
         receiver
     }
 

@@ -32,6 +32,7 @@ mod catch_up;
 mod drain;
 mod fences;
 mod make_writable;
+mod repoint;
 mod stages;
 mod stalled;
 mod undo;

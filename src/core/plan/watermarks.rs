@@ -68,7 +68,7 @@ pub fn lost_transactions(
 /// A server whose `read_only` is off is not checked. Either it is reusing them already, or an operator made
 /// it writable, or commits are waiting on it and appear in its set only once they finish (MySQL's
 /// `offline_mode` keeps out both clients and acknowledgements).
-pub fn unsafe_to_make_writable(now: &ServerFacts, must_hold: &GtidSet) -> Option<String> {
+pub fn reason_to_stay_read_only(now: &ServerFacts, must_hold: &GtidSet) -> Option<String> {
     let lost = now.executed.missing_own_writes(&now.identity, must_hold);
     let is_fit = !now.read_only || lost.is_empty();
     (!is_fit && !is_injected(Mutant::ShortenedPrimaryOpened)).then(|| {
@@ -101,5 +101,5 @@ pub fn possible_loss(watermark: Option<&Watermark>, now: &ServerFacts, implied: 
 #[deprecated = "renamed"]
 pub use self::{
     Watermark as Remembered, Watermarks as Marks, lost_transactions as shrunk, merge as raise,
-    possible_loss as doubt, unsafe_to_make_writable as unfit_to_open,
+    possible_loss as doubt, reason_to_stay_read_only as unfit_to_open,
 };

@@ -21,6 +21,7 @@ mod recoveries;
 mod rejoin_tasks;
 mod rollback;
 mod sites;
+mod start_checks;
 mod tags;
 
 use super::{

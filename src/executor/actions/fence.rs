@@ -297,7 +297,7 @@ pub(super) async fn unfence(
     acks: Option<u32>,
     must_hold: &GtidSet,
 ) -> Result<StepEnd, StepEnd> {
-    if let Some(why) = watermarks::unsafe_to_make_writable(&run.facts().await?, must_hold) {
+    if let Some(why) = watermarks::reason_to_stay_read_only(&run.facts().await?, must_hold) {
         return Err(StepEnd::Refused { why });
     }
     let mut statements = Vec::new();

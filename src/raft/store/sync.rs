@@ -143,7 +143,7 @@ impl Flusher {
     ) {
         let work = Some(Work::Append(entries, last, truncations));
         if let Err(Waiter::Append { done, .. }) =
-            self.push(work, Waiter::Append { last, truncations: truncations, done }).await
+            self.push(work, Waiter::Append { last, truncations, done }).await
         {
             done.io_completed(Err(stopped()));
         }

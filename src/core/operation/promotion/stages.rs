@@ -1,11 +1,11 @@
-//! The stages `Clear`, `Revoke`, `Fence`, `Decide`, `Repoint` and `Finish`.
+//! The stages `Clear`, `Revoke`, `Fence`, `Decide` and `Finish`.
 
 use std::collections::BTreeSet;
 
 use crate::{
     core::{
         operation::promotion::{Context, Effect, PromotionMachine, Stage, StepPurpose, stalled},
-        plan::choose::{self, ahead, second_tier},
+        plan::choose::{self, second_tier},
         replicated::{
             Change,
             recovery::{Decision, Ending, RecoveryKind, Revoked, Waiver},
@@ -59,7 +59,7 @@ pub(super) struct SwitchoverState {
 #[derive(Debug, Clone, Default)]
 pub(super) struct RepointState {
     /// Replicas that now replicate from the new primary.
-    repointed: BTreeSet<ServerId>,
+    pub(super) repointed: BTreeSet<ServerId>,
     /// The new primary has no channel left. If `Commit` could not remove it, this stage tries again.
     pub(super) old_channel_removed: bool,
 }
@@ -389,143 +389,7 @@ impl PromotionMachine {
         }
     }
 
-    // ---- Repoint.
-
-    pub(super) fn start_repoint(&mut self, context: &Context<'_>) -> Vec<Effect> {
-        self.enter(Stage::Repoint, context.now_ms);
-        let decision = self.current_decision();
-        let done: BTreeSet<ServerId> = self.repoint.repointed.clone();
-        let mut effects = Vec::new();
-        for sibling in decision.siblings.iter().filter(|s| !done.contains(&s.target.server)) {
-            // A replica that this node has not read may be ahead of the new primary.
-            let is_unread = !self.is_switchover()
-                && context.state.feature_level >= DESIRED_STATE_LEVEL
-                && !self.inputs.facts.contains_key(&sibling.target.server);
-            match is_unread {
-                true => effects.push(self.run(
-                    StepPurpose::Repoint,
-                    sibling.target.clone(),
-                    Action::ReadFacts,
-                    SHORT_TIMEOUT_MS,
-                )),
-                false => effects.extend(self.repoint_unless_ahead(&decision, sibling)),
-            }
-        }
-        if !self.repoint.old_channel_removed {
-            let action =
-                Action::Detach { channel: decision.channel.clone(), until: decision.must_hold.clone() };
-            effects.push(self.run(
-                StepPurpose::RemoveOldChannel,
-                decision.candidate,
-                action,
-                SHORT_TIMEOUT_MS,
-            ));
-        }
-        if effects.is_empty() {
-            return self.finish_succeeded(context);
-        }
-        effects
-    }
-
-    /// Starts to point a replica at the new primary. A replica that is ahead of it is left behind instead,
-    /// and gets a rejoin task that compares it with the primary and quarantines it.
-    fn repoint_unless_ahead(&mut self, decision: &Decision, sibling: &Revoked) -> Option<Effect> {
-        let server = &sibling.target.server;
-        let facts = self.inputs.facts.get(server).filter(|_| !self.is_switchover());
-        if let Some(ahead) =
-            facts.and_then(|facts| ahead::transactions(&self.recovery.old_primary, decision, facts))
-        {
-            self.left_behind
-                .insert(server.clone(), format!("it has transactions that the new primary lacks ({ahead})"));
-            let seconds = decision.special.delay_to_restore(server)?;
-            let restore = Action::RestoreDelay { channel: sibling.channel.clone(), seconds };
-            return Some(self.run(StepPurpose::Repoint, sibling.target.clone(), restore, SHORT_TIMEOUT_MS));
-        }
-        Some(match self.recovery.semi_sync.is_some() && self.was_source(server) {
-            true => self.run(
-                StepPurpose::Repoint,
-                sibling.target.clone(),
-                Action::DisableSemiSyncSource,
-                SHORT_TIMEOUT_MS,
-            ),
-            false => self.repoint_step(decision, sibling),
-        })
-    }
-
-    /// Handles the second attempt to remove the new primary's stopped channel from the old primary. A
-    /// backup's lock can block the first attempt, in `Commit`.
-    pub(super) fn on_old_channel_removal_ended(
-        &mut self,
-        end: &StepEnd,
-        context: &Context<'_>,
-    ) -> Vec<Effect> {
-        self.repoint.old_channel_removed = end.facts().is_some_and(|facts| facts.channels.is_empty());
-        self.maybe_finish_repoint(context)
-    }
-
-    fn maybe_finish_repoint(&mut self, context: &Context<'_>) -> Vec<Effect> {
-        match self.is_running(StepPurpose::Repoint) || self.is_running(StepPurpose::RemoveOldChannel) {
-            true => Vec::new(),
-            false => self.finish_succeeded(context),
-        }
-    }
-
-    /// Returns whether `server` is the old primary or a rejected candidate. Either may be enabled as a
-    /// semi-sync source, which must be disabled before it is repointed.
-    fn was_source(&self, server: &ServerId) -> bool {
-        server == &self.recovery.old_primary.server
-            || self.recovery.passed_over.iter().any(|passed| &passed.server == server)
-    }
-
-    fn repoint_step(&mut self, decision: &Decision, sibling: &Revoked) -> Effect {
-        let old = sibling.target.server == self.recovery.old_primary.server;
-        let acker = decision.semi_sync_acks.is_some();
-        // A former MariaDB primary has no `gtid_slave_pos`, or a stale one, so it resumes from the end of its
-        // own binlog.
-        let position = old.then(|| decision.must_hold.position().to_string());
-        let channel = if old { String::new() } else { sibling.channel.clone() };
-        let action = self.point_at(&decision.candidate, &channel, acker.then_some(true), position);
-        let actions = decision.preparations(&sibling.target.server, &channel).into_iter().chain([action]);
-        self.run_in_order(
-            StepPurpose::Repoint,
-            sibling.target.clone(),
-            actions.map(|action| (action, POINT_TIMEOUT_MS)).collect(),
-        )
-    }
-
-    pub(super) fn on_repoint_step_ended(
-        &mut self,
-        server: &ServerId,
-        action: &Action,
-        end: StepEnd,
-        context: &Context<'_>,
-    ) -> Vec<Effect> {
-        let mut effects = Vec::new();
-        let decision = self.current_decision();
-        let sibling = decision.siblings.iter().find(|s| &s.target.server == server);
-        match (action, end) {
-            (Action::DisableSemiSyncSource, _) => {
-                effects.extend(sibling.map(|sibling| self.repoint_step(&decision, sibling)));
-            }
-            (Action::ReadFacts, StepEnd::Done(report)) => {
-                self.inputs.facts.extend(report.facts.map(|facts| (server.clone(), *facts)));
-                effects.extend(sibling.and_then(|sibling| self.repoint_unless_ahead(&decision, sibling)));
-            }
-            // This is the last step only for a replica that is ahead, which stays left behind.
-            (Action::RestoreDelay { .. }, StepEnd::Done(_)) => {}
-            (_, StepEnd::Done(_)) => {
-                self.repoint.repointed.insert(server.clone());
-                self.left_behind.remove(server);
-            }
-            (_, end) => {
-                self.left_behind.insert(server.clone(), end.to_string());
-            }
-        }
-        effects.extend(self.maybe_finish_repoint(context));
-        effects
-    }
-
-    fn finish_succeeded(&mut self, context: &Context<'_>) -> Vec<Effect> {
+    pub(super) fn finish_succeeded(&mut self, context: &Context<'_>) -> Vec<Effect> {
         let decision = self.current_decision();
         let mut reason = format!("{} is the primary", decision.candidate.address);
         if !decision.lost.is_empty() {

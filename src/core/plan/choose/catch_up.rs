@@ -2,7 +2,7 @@
 //! candidate with a donor counts as holding what it will fetch, so a server that should not be promoted need
 //! not be in order to save its data.
 
-use super::{Candidate, DecisionInputs, errant, implied_by_position, second_tier, union};
+use super::{Candidate, DecisionInputs, eligibility::implied_by_position, errant, second_tier, union};
 use crate::{
     core::{
         plan::applied::start_would_lose,

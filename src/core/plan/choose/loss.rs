@@ -1,7 +1,7 @@
 //! Refuses a failover that would or might lose data. An operator can override each refusal with the `loss`
 //! waiver.
 
-use super::{Candidate, DecisionInputs, implied_by_position};
+use super::{Candidate, DecisionInputs, eligibility::implied_by_position};
 use crate::{
     core::{
         plan::watermarks,

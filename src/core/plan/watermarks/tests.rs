@@ -64,11 +64,11 @@ fn an_old_primary_that_lost_its_own_transactions_stays_read_only() {
         identity: identity.clone(),
         ..holds(to, Some(1_000))
     };
-    let why = unsafe_to_make_writable(&now(9, true), &upto(10)).expect("it would reuse GTID 10");
+    let why = reason_to_stay_read_only(&now(9, true), &upto(10)).expect("it would reuse GTID 10");
     assert!(why.contains("missing: 00000000-0000-0000-0000-000000000001:10"), "{why}");
-    assert_eq!(unsafe_to_make_writable(&now(10, true), &upto(10)), None);
-    assert_eq!(unsafe_to_make_writable(&now(11, true), &upto(10)), None);
-    assert_eq!(unsafe_to_make_writable(&now(9, false), &upto(10)), None, "an operator made it writable");
+    assert_eq!(reason_to_stay_read_only(&now(10, true), &upto(10)), None);
+    assert_eq!(reason_to_stay_read_only(&now(11, true), &upto(10)), None);
+    assert_eq!(reason_to_stay_read_only(&now(9, false), &upto(10)), None, "an operator made it writable");
 }
 
 /// A MariaDB server that has no record of a domain (restored from a backup without binlogs) is not assumed to
@@ -77,8 +77,8 @@ fn an_old_primary_that_lost_its_own_transactions_stays_read_only() {
 fn an_unknown_mariadb_domain_does_not_count_as_lost() {
     let of = |text: &str| GtidSet::parse(Flavor::MariaDb, text).unwrap();
     let now = ServerFacts { read_only: true, executed: of("0-1-5"), ..samples::facts(Flavor::MariaDb, 1) };
-    assert_eq!(unsafe_to_make_writable(&now, &of("0-1-5,7-1-9")), None);
-    assert!(unsafe_to_make_writable(&now, &of("0-1-6,7-1-9")).is_some());
+    assert_eq!(reason_to_stay_read_only(&now, &of("0-1-5,7-1-9")), None);
+    assert!(reason_to_stay_read_only(&now, &of("0-1-6,7-1-9")).is_some());
 }
 
 /// Regression test for simulation seed 9065165. A primary lost everything that it had written since its
@@ -87,7 +87,7 @@ fn an_unknown_mariadb_domain_does_not_count_as_lost() {
 fn a_primary_that_lost_all_its_own_transactions_stays_read_only() {
     let of = |text: &str| GtidSet::parse(Flavor::MariaDb, text).unwrap();
     let now = ServerFacts { read_only: true, executed: of("0-2-65"), ..samples::facts(Flavor::MariaDb, 1) };
-    let why = unsafe_to_make_writable(&now, &of("0-2-65,0-1-71")).expect("it would reuse GTIDs 66 to 71");
+    let why = reason_to_stay_read_only(&now, &of("0-2-65,0-1-71")).expect("it would reuse GTIDs 66 to 71");
     assert!(why.contains("missing: 0-1-71"), "{why}");
-    assert_eq!(unsafe_to_make_writable(&now, &of("0-2-65,0-1-60")), None, "restored to a later position");
+    assert_eq!(reason_to_stay_read_only(&now, &of("0-2-65,0-1-60")), None, "restored to a later position");
 }

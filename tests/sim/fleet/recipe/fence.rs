@@ -182,7 +182,7 @@ impl<W: Wire> Run<'_, W> {
         must_hold: &GtidSet,
     ) -> Result<StepEnd, StepEnd> {
         let before = self.facts().await?;
-        if let Some(why) = watermarks::unsafe_to_make_writable(&before, must_hold) {
+        if let Some(why) = watermarks::reason_to_stay_read_only(&before, must_hold) {
             return Err(StepEnd::Refused { why });
         }
         let mut statements = Vec::new();

@@ -253,7 +253,7 @@ impl World {
         }
         let mut facts = self.facts[server].clone();
         if let Action::Unfence { must_hold, .. } = &step.action
-            && let Some(why) = watermarks::unsafe_to_make_writable(&facts, must_hold)
+            && let Some(why) = watermarks::reason_to_stay_read_only(&facts, must_hold)
         {
             return StepEnd::Refused { why };
         }
