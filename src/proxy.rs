@@ -72,7 +72,7 @@ pub type Endpoint = (String, Channel);
 /// The nodes to watch, and how to call them.
 #[derive(Clone)]
 pub struct Nodes {
-    /// The name and the channel of each node.
+    /// The endpoints: the name and the gRPC channel of each node.
     pub ways: Vec<Endpoint>,
     /// The value of the `authorization` header, if the nodes require a password.
     pub login: Option<MetadataValue<Ascii>>,

@@ -66,8 +66,8 @@ impl Drop for BoundListener {
 }
 
 impl ListenerSet {
-    pub fn new(board: Arc<ProxyState>, workers: Workers, terms: Arc<SharedResources>) -> Self {
-        Self { state: board, workers: Arc::new(workers), shared: terms, open: Vec::new() }
+    pub fn new(state: Arc<ProxyState>, workers: Workers, shared: Arc<SharedResources>) -> Self {
+        Self { state: state, workers: Arc::new(workers), shared: shared, open: Vec::new() }
     }
 
     /// Starts the given listeners and closes all others. If any socket cannot be bound, nothing changes.
@@ -104,8 +104,8 @@ impl ListenerSet {
         tracing::info!(at = %spec.at, cluster = spec.cluster, to = %spec.to, "listening");
         let listener = Arc::new(Listener::new(spec.clone(), self.shared.clone()));
         self.state.register(&listener);
-        let accepting = tokio::spawn(accept(socket.clone(), listener, self.workers.clone()));
-        BoundListener { spec, socket, accept_task: accepting }
+        let accept_task = tokio::spawn(accept(socket.clone(), listener, self.workers.clone()));
+        BoundListener { spec, socket, accept_task: accept_task }
     }
 
     /// Closes all listeners and removes their Unix socket files.

@@ -89,14 +89,14 @@ enum RouteError {
 pub async fn serve_client<C: ClientStream>(mut client: C, listener: Arc<Listener>, permit: FilePermit) {
     let (mut last_error, permit) = (String::new(), Arc::new(permit));
     match route_client(&client, &listener, &permit, &mut last_error).await {
-        Ok(Routed { mut server, guard: entered, registration }) => {
+        Ok(Routed { mut server, guard: guard, registration }) => {
             listener.counts.led.fetch_add(1, Relaxed);
-            let forwarding = forward(&mut client, &mut server, &entered.traffic);
+            let forwarding = forward(&mut client, &mut server, &guard.traffic);
             if matches!(Abortable::new(forwarding, registration).await, Err(_) | Ok(Ok(End::Drained))) {
                 listener.counts.ended.fetch_add(1, Relaxed);
             }
-            let (bytes_from_client, _) = entered.traffic.read();
-            drop((client, entered));
+            let (bytes_from_client, _) = guard.traffic.read();
+            drop((client, guard));
             if bytes_from_client == 0 {
                 handshake::finish(server).await;
             }
@@ -218,15 +218,15 @@ async fn find_server(
 
 /// Registers the connection, unless the route has changed since the server was chosen.
 fn register(listener: &Arc<Listener>, server: Address, stream: TcpStream) -> Option<Routed> {
-    let Some((entered, registration)) = listener.register(server) else {
+    let Some((guard, registration)) = listener.register(server) else {
         tokio::spawn(handshake::finish(stream));
         return None;
     };
-    Some(Routed { server: stream, guard: entered, registration })
+    Some(Routed { server: stream, guard: guard, registration })
 }
 
-/// Keeps a connection to the candidate ready, and returns it once the candidate is the primary. Until then,
-/// nothing is sent to the client.
+/// Keeps a connection to the promotion candidate ready, and returns it once the candidate is the primary.
+/// Until then, nothing is sent to the client.
 async fn stand_by(route: &mut watch::Receiver<Route>, candidate: &Address, dial: Dial) -> Option<TcpStream> {
     let resolved =
         async { route.wait_for(|route| route.candidate.as_ref() != Some(candidate)).await.is_ok() };

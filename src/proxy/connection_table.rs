@@ -43,7 +43,8 @@ impl Drain {
         self.requested.load(SeqCst)
     }
 
-    /// Reports that the fence need not wait for this connection.
+    /// Reports that no request is in flight, so the switchover need not wait for this connection before it
+    /// makes the primary read-only.
     pub fn set_quiet(&self) {
         self.quiet.store(true, SeqCst);
     }
@@ -89,12 +90,12 @@ impl ConnectionTable {
     }
 
     /// Adds a connection and returns its id.
-    pub fn insert(&self, server: Address, end: AbortHandle, traffic: Arc<Traffic>) -> u64 {
+    pub fn insert(&self, server: Address, abort: AbortHandle, traffic: Arc<Traffic>) -> u64 {
         let mut inner = self.lock();
         inner.last_id += 1;
         let id = inner.last_id;
         *inner.servers.entry(server.clone()).or_default() += 1;
-        inner.open.insert(id, Connection { server, abort: end, traffic });
+        inner.open.insert(id, Connection { server, abort: abort, traffic });
         id
     }
 
@@ -115,12 +116,12 @@ impl ConnectionTable {
     }
 
     /// Closes the connections to all servers for which `stays` returns false.
-    pub fn retain_servers(&self, stays: impl Fn(&Address) -> bool) {
+    pub fn retain_servers(&self, keep: impl Fn(&Address) -> bool) {
         let inner = self.lock();
         inner
             .open
             .values()
-            .filter(|connection| !stays(&connection.server))
+            .filter(|connection| !keep(&connection.server))
             .for_each(|connection| connection.abort.abort());
     }
 

@@ -69,14 +69,15 @@ pub struct Dial {
 impl Dial {
     /// Starts to connect. `permit` is the client's permit for open files.
     pub fn start(
-        terms: &Arc<SharedResources>,
+        resources: &Arc<SharedResources>,
         server: &Address,
         proxy_header: &str,
         permit: &Arc<FilePermit>,
     ) -> Self {
-        let (shared, server, proxy_header) = (terms.clone(), server.clone(), proxy_header.to_owned());
-        let task = tokio::spawn(async move { connect(&shared.names, &server, &proxy_header).await });
-        Self { task: Some(task), terms: terms.clone(), permit: permit.clone() }
+        let (task_shared, server, proxy_header) =
+            (resources.clone(), server.clone(), proxy_header.to_owned());
+        let task = tokio::spawn(async move { connect(&task_shared.names, &server, &proxy_header).await });
+        Self { task: Some(task), terms: resources.clone(), permit: permit.clone() }
     }
 
     /// Waits for the server's first packet.
@@ -90,11 +91,11 @@ impl Dial {
 impl Drop for Dial {
     fn drop(&mut self) {
         let Some(mut task) = self.task.take() else { return };
-        let (terms, permit) = (self.terms.clone(), self.permit.clone());
+        let (shared, permit) = (self.terms.clone(), self.permit.clone());
         tokio::spawn(async move {
             // If the client has disconnected, its permit is reused. If it is trying another server, a new
             // permit is needed.
-            if let Some(_permit) = Arc::into_inner(permit).or_else(|| terms.files.try_acquire())
+            if let Some(_permit) = Arc::into_inner(permit).or_else(|| shared.files.try_acquire())
                 && let Ok(Ok(Ok(greeted))) = timeout(handshake::FINISH_TIMEOUT, &mut task).await
             {
                 handshake::finish(greeted.stream).await;
@@ -105,9 +106,13 @@ impl Drop for Dial {
 }
 
 /// Connects, sends `proxy_header` unless it is empty, and waits for the server's first packet.
-pub async fn connect(names: &DnsCache, server: &Address, proxy_header: &str) -> io::Result<ServerConnection> {
+pub async fn connect(
+    dns_cache: &DnsCache,
+    server: &Address,
+    proxy_header: &str,
+) -> io::Result<ServerConnection> {
     let mut last_error = io::Error::new(io::ErrorKind::NotFound, "the host name resolves to no address");
-    for address in names.resolve(server).await? {
+    for address in dns_cache.resolve(server).await? {
         match connect_to(address, proxy_header).await {
             Ok(greeted) => return Ok(greeted),
             Err(error) => last_error = error,

@@ -20,8 +20,8 @@ pub struct ClusterSnapshot {
     pub primary: Option<Address>,
     /// No recovery or switchover is running.
     pub idle: bool,
-    /// The node can reach the primary. Otherwise its replication state and lag of the replicas are
-    /// meaningless.
+    /// The node can reach the primary. Otherwise the replication state and lag that it reports for the
+    /// replicas are meaningless.
     pub hears_primary: bool,
     /// All members other than the primary.
     pub replicas: Vec<Replica>,
@@ -125,6 +125,7 @@ impl ClusterView {
         !replica.answers && self.unreachable.contains(&replica.address)
     }
 
+    /// Records that every promotion and hold up to this log index is over.
     fn settle(&mut self, index: u64) {
         self.settled = self.settled.max(index);
         self.released = self.released.max(index);

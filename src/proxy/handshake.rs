@@ -21,7 +21,7 @@ pub const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 const PACKETS_MAX: usize = 6;
 /// `CLIENT_LONG_PASSWORD`, `CLIENT_PROTOCOL_41`, `CLIENT_SECURE_CONNECTION` and `CLIENT_PLUGIN_AUTH`.
 const CAPABILITIES: u32 = 0x1 | 0x200 | 0x8000 | 0x8_0000;
-const UTF8MB4: u8 = 45;
+const UTF8MB4: u8 = 45; // the collation id of utf8mb4_general_ci
 const COM_QUIT: u8 = 1;
 
 /// Attempts a login and closes the connection. The server's greeting may or may not have been read already.
