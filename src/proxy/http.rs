@@ -19,14 +19,14 @@ use crate::{
 };
 
 /// Binds the port and serves it until the returned task is aborted.
-pub async fn serve(address: &Address, board: Arc<ProxyState>) -> anyhow::Result<JoinHandle<()>> {
+pub async fn serve(address: &Address, state: Arc<ProxyState>) -> anyhow::Result<JoinHandle<()>> {
     let socket = TcpListener::bind((address.host.as_str(), address.port)).await;
     let socket = socket.with_context(|| format!("cannot listen on {address}"))?;
     let router = Router::new()
         .route("/health/live", get(|| async { "alive\n" }))
         .route("/health/ready", get(ready))
         .route("/metrics", get(metrics))
-        .with_state(board);
+        .with_state(state);
     Ok(tokio::spawn(async move {
         if let Err(error) = axum::serve(socket, router).await {
             tracing::error!("the HTTP server stopped: {error}");
@@ -35,9 +35,9 @@ pub async fn serve(address: &Address, board: Arc<ProxyState>) -> anyhow::Result<
 }
 
 /// Reports ready if every listener currently has a server to route to.
-async fn ready(State(board): State<Arc<ProxyState>>) -> (StatusCode, String) {
+async fn ready(State(state): State<Arc<ProxyState>>) -> (StatusCode, String) {
     let unavailable =
-        board.listeners().into_iter().filter(|listener| listener.route().borrow().groups.is_empty());
+        state.listeners().into_iter().filter(|listener| listener.route().borrow().groups.is_empty());
     let unavailable: Vec<String> =
         unavailable.map(|listener| format!("{} has no server available\n", listener.wish.at)).collect();
     match unavailable.is_empty() {
@@ -46,8 +46,8 @@ async fn ready(State(board): State<Arc<ProxyState>>) -> (StatusCode, String) {
     }
 }
 
-async fn metrics(State(board): State<Arc<ProxyState>>) -> ([(&'static str, &'static str); 1], String) {
-    ([("content-type", CONTENT_TYPE)], scrape(&board).into_text())
+async fn metrics(State(state): State<Arc<ProxyState>>) -> ([(&'static str, &'static str); 1], String) {
+    ([("content-type", CONTENT_TYPE)], scrape(&state).into_text())
 }
 
 /// The metrics of the listeners at one address. After a reload, the old listener lives on for as long as it
@@ -78,9 +78,9 @@ impl Totals {
     }
 }
 
-fn scrape(board: &ProxyState) -> Scrape {
+fn scrape(state: &ProxyState) -> Scrape {
     let mut listeners: BTreeMap<(String, String), Totals> = BTreeMap::new();
-    for listener in board.listeners() {
+    for listener in state.listeners() {
         let key = (listener.wish.at.to_string(), listener.wish.cluster.clone());
         listeners.entry(key).or_default().add(&listener);
     }
@@ -106,11 +106,11 @@ fn scrape(board: &ProxyState) -> Scrape {
             scrape.gauge("quorate_proxy_connections", "Open connections, by server.", &labels, *count as f64);
         }
     }
-    for (cluster, epoch) in board.epochs() {
+    for (cluster, epoch) in state.epochs() {
         let help = "Primary epoch of the cluster; increases with each change of primary.";
         scrape.gauge("quorate_proxy_primary_epoch", help, &[("cluster", &cluster)], epoch as f64);
     }
-    for (node, health) in board.nodes() {
+    for (node, health) in state.nodes() {
         let (help, is_connected) =
             ("Whether the proxy is connected to the node.", u8::from(health != NodeHealth::Lost));
         scrape.gauge("quorate_proxy_node_heard", help, &[("node", &node)], is_connected.into());

@@ -79,9 +79,16 @@ pub struct Listener {
 
 impl Listener {
     /// Creates a listener with an empty route.
-    pub fn new(wish: ListenerSpec, terms: Arc<SharedResources>) -> Self {
-        let (live, counts) = (ConnectionTable::default(), Counts::default());
-        Self { wish, terms, live, counts, route: watch::Sender::default(), waiting: AtomicUsize::new(0) }
+    pub fn new(spec: ListenerSpec, shared: Arc<SharedResources>) -> Self {
+        let (connections, counts) = (ConnectionTable::default(), Counts::default());
+        Self {
+            wish: spec,
+            terms: shared,
+            live: connections,
+            counts,
+            route: watch::Sender::default(),
+            waiting: AtomicUsize::new(0),
+        }
     }
 
     /// Sets the route for new connections, and closes existing connections to servers that it no longer
@@ -121,11 +128,11 @@ impl Listener {
         let (abort, registration) = AbortHandle::new_pair();
         let traffic = Arc::new(Traffic::default());
         let id = self.live.insert(server.clone(), abort, traffic.clone());
-        let entered = ConnectionGuard { listener: self.clone(), id, traffic };
+        let guard = ConnectionGuard { listener: self.clone(), id, traffic };
         // The route is checked after registering, so a concurrent `set_route` either closes this connection
         // or is seen here.
         let route = self.route.borrow();
-        (route.keeps_connections_to(&server) && !route.draining).then_some((entered, registration))
+        (route.keeps_connections_to(&server) && !route.draining).then_some((guard, registration))
     }
 
     /// Returns the number of waiting clients.

@@ -22,11 +22,11 @@ pub struct Route {
 
 impl Route {
     /// Computes the route to a target from the current view of its cluster.
-    pub fn compute(known: &ClusterView, to: &Target) -> Self {
-        match to {
-            Target::Primary => to_primary(known),
+    pub fn compute(view: &ClusterView, target: &Target) -> Self {
+        match target {
+            Target::Primary => to_primary(view),
             Target::Replicas { max_lag_s, datacenter, or_primary } => {
-                to_replicas(known, *max_lag_s, datacenter.as_deref(), *or_primary)
+                to_replicas(view, *max_lag_s, datacenter.as_deref(), *or_primary)
             }
         }
     }
@@ -38,7 +38,7 @@ impl Route {
 
     /// Returns whether existing connections to this server stay open.
     pub fn keeps_connections_to(&self, server: &Address) -> bool {
-        self.keep_open.as_ref().is_none_or(|stay| stay.contains(server))
+        self.keep_open.as_ref().is_none_or(|servers| servers.contains(server))
     }
 
     /// Returns the server with the fewest connections in the first group that has a server not in `failed`.
@@ -49,23 +49,23 @@ impl Route {
     }
 }
 
-fn to_primary(known: &ClusterView) -> Route {
-    if known.is_promoting() {
+fn to_primary(view: &ClusterView) -> Route {
+    if view.is_promoting() {
         return Route {
             keep_open: Some(Vec::new()),
-            candidate: known.candidate().cloned(),
+            candidate: view.candidate().cloned(),
             ..Route::default()
         };
     }
     // No single primary is known, so existing connections stay open and new ones wait.
-    let Some(primary) = &known.primary else { return Route::default() };
-    let draining = known.is_held();
+    let Some(primary) = &view.primary else { return Route::default() };
+    let draining = view.is_held();
     let groups = if draining { Vec::new() } else { vec![vec![primary.clone()]] };
     Route { groups, keep_open: Some(vec![primary.clone()]), candidate: None, draining }
 }
 
 fn to_replicas(
-    known: &ClusterView,
+    view: &ClusterView,
     max_lag_s: Option<u64>,
     datacenter: Option<&str>,
     or_primary: bool,
@@ -74,7 +74,7 @@ fn to_replicas(
         Some(limit) => replica.lag_s.is_some_and(|lag| lag <= limit),
         None => replica.in_time,
     };
-    let in_service = || known.replicas.iter().filter(|server| server.in_service && !known.is_dead(server));
+    let in_service = || view.replicas.iter().filter(|server| server.in_service && !view.is_dead(server));
     let (full, eligible): (Vec<&Replica>, Vec<&Replica>) =
         in_service().filter(|server| server.replicates && in_time(server)).partition(|server| server.full);
     let (local, remote): (Vec<&Replica>, Vec<&Replica>) = eligible
@@ -83,13 +83,13 @@ fn to_replicas(
     let addresses = |replicas: Vec<&Replica>| {
         replicas.into_iter().map(|server| server.address.clone()).collect::<Vec<_>>()
     };
-    let fallback = known.primary.iter().filter(|_| or_primary && !known.is_promoting()).cloned().collect();
+    let fallback = view.primary.iter().filter(|_| or_primary && !view.is_promoting()).cloned().collect();
     // A replica at `max_connections` may have room again by now, so it is the last resort.
     let groups = [addresses(local), addresses(remote), fallback, addresses(full)];
-    let stay = in_service().map(|server| &server.address).chain(&known.primary).cloned().collect();
+    let kept = in_service().map(|server| &server.address).chain(&view.primary).cloned().collect();
     Route {
         groups: groups.into_iter().filter(|group| !group.is_empty()).collect(),
-        keep_open: (!known.cluster.is_empty()).then_some(stay),
+        keep_open: (!view.cluster.is_empty()).then_some(kept),
         ..Route::default()
     }
 }

@@ -17,6 +17,7 @@ pub fn from_cluster(cluster: &pb::Cluster) -> ClusterSnapshot {
     }
 }
 
+/// Returns whether the member responded to the node's recent probes.
 fn answers(member: &pb::Member) -> bool {
     member.live.as_ref().is_some_and(|live| live.fresh)
 }

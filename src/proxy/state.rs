@@ -61,7 +61,7 @@ impl ProxyState {
 
     /// Returns the primary epoch of each cluster.
     pub fn epochs(&self) -> Vec<(String, u64)> {
-        self.lock().clusters.iter().map(|(name, known)| (name.clone(), known.epoch)).collect()
+        self.lock().clusters.iter().map(|(name, view)| (name.clone(), view.epoch)).collect()
     }
 
     /// Replaces the set of watched nodes. Each counts as unreachable until it responds.
@@ -75,7 +75,7 @@ impl ProxyState {
         (before == NodeHealth::Lost) != (health == NodeHealth::Lost)
     }
 
-    /// Prefers the other nodes to one that is slow to respond.
+    /// Marks a node that is slow to respond as degraded, so that the other nodes are preferred.
     pub fn demote(&self, node: &str) {
         if let Some(health) = self.lock().nodes.get_mut(node) {
             *health = NodeHealth::Dimly.max(*health);
@@ -113,7 +113,7 @@ impl ProxyState {
             .iter()
             .filter(|listener| listener.wish.to == Target::Primary)
             .map(|listener| &listener.wish.cluster);
-        let ids = names.clone().filter_map(|name| inner.clusters.get(name)).map(|known| &known.cluster);
+        let ids = names.clone().filter_map(|name| inner.clusters.get(name)).map(|view| &view.cluster);
         let all: BTreeSet<&String> = names.chain(ids).filter(|name| !name.is_empty()).collect();
         all.into_iter().cloned().collect()
     }
@@ -122,19 +122,20 @@ impl ProxyState {
     pub fn is_drained(&self, cluster: &str) -> bool {
         let inner = self.lock();
         let is_of_cluster =
-            |name: &String| inner.clusters.get(name).is_some_and(|known| known.cluster == cluster);
-        let of_primary = inner.listeners.iter().filter(|listener| listener.wish.to == Target::Primary);
-        of_primary
+            |name: &String| inner.clusters.get(name).is_some_and(|view| view.cluster == cluster);
+        let primary_listeners = inner.listeners.iter().filter(|listener| listener.wish.to == Target::Primary);
+        primary_listeners
             .filter(|listener| is_of_cluster(&listener.wish.cluster))
             .all(|listener| listener.live.is_drained())
     }
 
-    /// Returns the replicas that readers may be routed to, and whether each answers the nodes.
+    /// Returns the replicas that readers may be routed to, each with whether it responds to the nodes'
+    /// probes.
     pub fn replicas(&self) -> BTreeMap<Address, bool> {
         let names = self.cluster_names(true);
         let inner = self.lock();
         let replicas =
-            names.iter().filter_map(|name| inner.clusters.get(name)).flat_map(|known| &known.replicas);
+            names.iter().filter_map(|name| inner.clusters.get(name)).flat_map(|view| &view.replicas);
         replicas
             .filter(|replica| replica.in_service)
             .map(|replica| (replica.address.clone(), replica.answers))
@@ -144,28 +145,28 @@ impl ProxyState {
     /// Records whether the proxy's own probe can reach a replica.
     pub fn set_unreachable(&self, server: &Address, unreachable: bool) {
         if unreachable {
-            let has_replica = |_: &str, known: &ClusterView| {
-                known.replicas.iter().any(|replica| replica.address == *server)
-            };
-            self.change(has_replica, |known| {
-                if known.unreachable.insert(server.clone()) {
+            let has_replica =
+                |_: &str, view: &ClusterView| view.replicas.iter().any(|replica| replica.address == *server);
+            self.change(has_replica, |view| {
+                if view.unreachable.insert(server.clone()) {
                     tracing::warn!(%server, "the proxy cannot reach this replica");
                 }
             });
         } else {
             self.change(
-                |_, known| known.unreachable.contains(server),
-                |known| {
-                    known.unreachable.remove(server);
+                |_, view| view.unreachable.contains(server),
+                |view| {
+                    view.unreachable.remove(server);
                 },
             );
         }
     }
 
-    /// Replaces the replicas that a snapshot's node could not reach with what other nodes reported.
+    /// Fills in the snapshot's entries for replicas that its node could not reach, using their last known
+    /// state, which other nodes may have reported.
     pub fn fill_gaps(&self, name: &str, snapshot: &mut ClusterSnapshot) {
-        if let Some(known) = self.lock().clusters.get(name) {
-            known.fill_gaps(snapshot);
+        if let Some(view) = self.lock().clusters.get(name) {
+            view.fill_gaps(snapshot);
         }
     }
 
@@ -173,14 +174,14 @@ impl ProxyState {
     pub fn names_of(&self, cluster: &str) -> Vec<String> {
         let inner = self.lock();
         let matching =
-            inner.clusters.iter().filter(|(_, known)| known.cluster.is_empty() || known.cluster == cluster);
+            inner.clusters.iter().filter(|(_, view)| view.cluster.is_empty() || view.cluster == cluster);
         matching.map(|(name, _)| name.clone()).collect()
     }
 
     /// Returns the highest known log index and the id of the named cluster.
     pub fn index_and_id(&self, name: &str) -> (u64, String) {
         let inner = self.lock();
-        inner.clusters.get(name).map(|known| (known.index, known.cluster.clone())).unwrap_or_default()
+        inner.clusters.get(name).map(|view| (view.index, view.cluster.clone())).unwrap_or_default()
     }
 
     /// Applies a node's snapshot of the named cluster. Returns whether it was accepted; see
@@ -193,29 +194,31 @@ impl ProxyState {
     ) -> bool {
         let mut accepted = false;
         self.change(
-            |known_as, _| known_as == name,
-            |known| accepted = known.apply_snapshot(snapshot.clone(), linearizable_after),
+            |configured_name, _| configured_name == name,
+            |view| accepted = view.apply_snapshot(snapshot.clone(), linearizable_after),
         );
         accepted
     }
 
     /// Applies an event to the cluster with this id.
     pub fn apply_event(&self, cluster: &str, index: u64, event: &PrimaryEvent) {
-        self.change(|_, known| known.cluster == cluster, |known| known.apply_event(index, event.clone()));
+        self.change(|_, view| view.cluster == cluster, |view| view.apply_event(index, event.clone()));
     }
 
+    /// Applies `update` to each cluster that `selects` accepts, given its configured name and its view, and
+    /// recomputes the routes of its listeners.
     fn change(&self, selects: impl Fn(&str, &ClusterView) -> bool, mut update: impl FnMut(&mut ClusterView)) {
         let mut inner = self.lock();
         let Inner { clusters, listeners, .. } = &mut *inner;
-        for (name, known) in clusters.iter_mut().filter(|(name, known)| selects(name, known)) {
-            let before = (known.epoch, known.primary.clone());
-            update(known);
-            if before != (known.epoch, known.primary.clone()) {
-                let primary = known.primary.as_ref().map_or_else(|| "none".to_owned(), ToString::to_string);
-                tracing::info!(cluster = name, epoch = known.epoch, %primary, "primary changed");
+        for (name, view) in clusters.iter_mut().filter(|(name, view)| selects(name, view)) {
+            let before = (view.epoch, view.primary.clone());
+            update(view);
+            if before != (view.epoch, view.primary.clone()) {
+                let primary = view.primary.as_ref().map_or_else(|| "none".to_owned(), ToString::to_string);
+                tracing::info!(cluster = name, epoch = view.epoch, %primary, "primary changed");
             }
-            for listener in listeners.iter().filter(|one| one.wish.cluster == *name) {
-                listener.set_route(Route::compute(known, &listener.wish.to));
+            for listener in listeners.iter().filter(|listener| listener.wish.cluster == *name) {
+                listener.set_route(Route::compute(view, &listener.wish.to));
             }
         }
     }

@@ -59,11 +59,11 @@ struct Watcher {
 }
 
 /// Starts one watcher per node. Dropping the returned set stops them.
-pub fn start(board: &Arc<ProxyState>, nodes: Nodes) -> JoinSet<()> {
+pub fn start(state: &Arc<ProxyState>, nodes: Nodes) -> JoinSet<()> {
     let Nodes { ways, login, timeout } = nodes;
-    board.set_nodes(ways.iter().map(|(name, _)| name.clone()));
+    state.set_nodes(ways.iter().map(|(name, _)| name.clone()));
     let nodes = ways.into_iter().map(|(name, channel)| Node { name, channel, login: login.clone(), timeout });
-    nodes.map(|node| Watcher { node, state: board.clone() }.watch()).collect()
+    nodes.map(|node| Watcher { node, state: state.clone() }.watch()).collect()
 }
 
 impl Watcher {
