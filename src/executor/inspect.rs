@@ -28,11 +28,12 @@ pub type TlsPolicyLookup = Arc<dyn Fn(&ServerId) -> Option<ReplicationTls> + Sen
 pub struct ChannelConfig {
     /// The results of inspecting each server.
     pub known: AccessCache,
-    /// The TLS mode from this node's configuration file, used for clusters whose policy sets none.
+    /// The default TLS mode, from this node's configuration file. It applies to clusters whose policy sets
+    /// none.
     pub wish: ReplicationTls,
     /// The TLS options from this node's configuration file. Paths refer to files on the servers.
     pub options: TlsOptions,
-    /// Returns why a server cannot be promoted, given its inspection result.
+    /// A function that returns the obstacle to promoting a server, if any, given its inspection result.
     pub hinder: Option<fn(&Access) -> Option<String>>,
     /// The per-cluster override of the TLS mode.
     pub by_policy: Option<TlsPolicyLookup>,
@@ -49,7 +50,7 @@ impl fmt::Debug for ChannelConfig {
 impl ChannelConfig {
     /// Returns a known reason why the server at `address` cannot be promoted.
     pub(super) fn promotion_obstacle(&self, address: &Address) -> Option<String> {
-        self.hinder.zip(self.known.get(address)).and_then(|(hinder, access)| hinder(&access))
+        self.hinder.zip(self.known.get(address)).and_then(|(find_obstacle, access)| find_obstacle(&access))
     }
 
     /// Returns the TLS mode for the server's channel.

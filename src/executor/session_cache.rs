@@ -133,8 +133,8 @@ impl SessionCache {
 
     /// Drops the connection, even if it is in use.
     pub(super) fn disconnect(&self) {
-        if let Some(line) = self.connection.lock().expect(NOT_POISONED).take() {
-            line.abort();
+        if let Some(transport) = self.connection.lock().expect(NOT_POISONED).take() {
+            transport.abort();
         }
     }
 
@@ -240,8 +240,8 @@ impl SessionCache {
         Ok(())
     }
 
-    /// Makes sure by `until` that a session is open and holds this node's session lock. Returns since when it
-    /// has.
+    /// Ensures, before the deadline `until`, that a session is open and holds this node's session lock.
+    /// Returns the time since which it has held the lock.
     pub(super) async fn ready(
         &self,
         options: &ExecutorOptions,
@@ -257,6 +257,7 @@ impl SessionCache {
         Ok(opened.since)
     }
 
+    /// Waits until no step or keepalive uses the session, and locks it.
     async fn wait(&self, until: Instant) -> Result<MutexGuard<'_, CacheState>, String> {
         let waited = timeout_at(until, self.inner.lock()).await;
         waited.map_err(|_| format!("another step is still running on {}", self.address))

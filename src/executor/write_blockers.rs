@@ -1,13 +1,15 @@
 //! Checks, without writing, whether writes would block if a read-only server were made writable now. This
 //! reveals a lock held by a backup, a long ALTER or an operator before a promotion depends on the server.
 //!
-//! A locking read of the test write's table takes the same locks as the write, but no row. An error about
-//! `read_only` comes only after those locks were granted. In its last stage a MariaDB backup blocks only
-//! commits, so there an empty XA transaction is also prepared, which waits for the same lock, and rolled
-//! back.
+//! After a promotion, Quorate verifies the new primary with a test write to `quorate.verified_write`. A
+//! `SELECT ... LIMIT 0 FOR UPDATE` on that table takes the same table and global locks as the write, but
+//! locks no row. An error about `read_only` comes only after those locks were granted. In its last stage a
+//! MariaDB backup blocks only commits, so on MariaDB the check also prepares an empty XA transaction, which
+//! waits for the same lock, and rolls it back.
 //!
-//! The check is appended to the query for the facts. It needs no extra round trip, and its error loses
-//! nothing that was read. (Measured on MySQL 9.7 and MariaDB 10.11. Neither writes anything to the binlog.)
+//! The check is appended to the query for the facts, so it needs no extra round trip. If it fails, the facts
+//! that were already read are kept. (Measured on MySQL 9.7 and MariaDB 10.11. Neither writes anything to the
+//! binlog.)
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -24,7 +26,7 @@ const FIRST_COLUMN: &str = "quorate_opening";
 /// Lock wait timeout exceeded; maximum execution time exceeded (MySQL, MariaDB).
 const LOCK_ERRORS: [u16; 3] = [1205, 3024, 1969];
 
-/// The message for those errors.
+/// The reason that is reported for any of `LOCK_ERRORS`.
 const LOCKED: &str =
     "writes would wait for a lock (a backup, FLUSH TABLES WITH READ LOCK, LOCK TABLES or a running ALTER)";
 
@@ -80,6 +82,8 @@ mod tests {
         ResultSet::new(vec![column.to_owned()], vec![vec![Some(value.to_owned())]])
     }
 
+    /// Returns the response to a batch with `sets` result sets of facts, followed by the check's first result
+    /// set if `with_check`, and by the given error code.
     fn answer(sets: usize, with_check: bool, error: Option<u16>) -> BatchResult {
         let mut sets: Vec<ResultSet> = (0..sets).map(|_| set("facts", "1")).collect();
         sets.extend(with_check.then(|| set(FIRST_COLUMN, "0")));
@@ -90,12 +94,14 @@ mod tests {
 
     #[test]
     fn only_lock_errors_count_as_blocking_writes() {
-        for (error, held) in [(None, false), (Some(1290), false), (Some(1146), false), (Some(1142), false)]
-            .into_iter()
-            .chain(LOCK_ERRORS.map(|code| (Some(code), true)))
+        // 1290: the server is read-only. 1146: the table does not exist. 1142: a grant is missing.
+        for (error, is_blocked) in
+            [(None, false), (Some(1290), false), (Some(1146), false), (Some(1142), false)]
+                .into_iter()
+                .chain(LOCK_ERRORS.map(|code| (Some(code), true)))
         {
             let mut answer = answer(2, true, error);
-            assert_eq!(take_result(&mut answer).is_some(), held, "{error:?}");
+            assert_eq!(take_result(&mut answer).is_some(), is_blocked, "{error:?}");
             assert_eq!((answer.sets.len(), answer.error), (2, None), "{error:?}");
         }
     }
