@@ -48,7 +48,7 @@ pub struct DiscoveredTopology {
     pub members: Vec<Member>,
     /// The only member without a source, or the writable side of a master-master pair.
     pub primary: Option<ServerId>,
-    /// The replication group (Group Replication, Galera) that the primary belongs to.
+    /// The replication group (Group Replication, Galera) that the primary belongs to, if any.
     pub alliance: Option<ReplicationGroup>,
     /// The semi-sync protection observed on the primary and its replicas. Asynchronous if there is no
     /// primary.
@@ -224,9 +224,9 @@ impl Discovery {
             crawl.visit(address, via, facts, known_cluster)?;
         }
         let group = self.ports.log.read(|state| state.group_id.clone()).unwrap_or_default();
-        let Crawl { read, unread, remarks, seed_cluster: home, .. } = crawl;
+        let Crawl { read, unread, remarks, seed_cluster: seed_cluster, .. } = crawl;
         let mut claims = foreign_markers(&group, &read);
-        if home.is_none() && !take_over {
+        if seed_cluster.is_none() && !take_over {
             if let Some((address, claim)) = claims.iter().find(|(_, claim)| claim.is_table()) {
                 let OwnershipMarker { group, cluster, says } = claim.clone();
                 return Err(NotAdoptable::Claimed { address: address.clone(), says, group, cluster }.into());
@@ -236,12 +236,12 @@ impl Discovery {
             }
         }
         claims.retain(|(_, claim)| claim.is_table());
-        let mut found = topology::build_topology(&seed, read, unread, &|| self.ports.host.unique())?;
-        let remarks = [remarks, std::mem::take(&mut found.remarks)].concat();
+        let mut discovered = topology::build_topology(&seed, read, unread, &|| self.ports.host.unique())?;
+        let remarks = [remarks, std::mem::take(&mut discovered.remarks)].concat();
         Ok(DiscoveredTopology {
             remarks,
             claims: claims.into_iter().map(|(_, claim)| claim).collect(),
-            ..found
+            ..discovered
         })
     }
 
@@ -253,8 +253,8 @@ impl Discovery {
     ) -> Option<(Address, String)> {
         let (address, _) = claims.iter().find(|(_, claim)| !claim.is_table())?;
         self.ports.host.sleep(SESSION_CLOSE_DELAY).await;
-        let still = self.read(address).await.ok()?.claims?.into_iter().find(|claim| !claim.is_table())?;
-        Some((address.clone(), still.says))
+        let remaining = self.read(address).await.ok()?.claims?.into_iter().find(|claim| !claim.is_table())?;
+        Some((address.clone(), remaining.says))
     }
 
     /// Returns an address of the seed that refers to the same server on every node.
@@ -307,14 +307,14 @@ struct Crawl {
 }
 
 impl Crawl {
-    fn new(seed: Address, home: Option<ClusterId>) -> Self {
+    fn new(seed: Address, seed_cluster: Option<ClusterId>) -> Self {
         Self {
             visited: BTreeSet::from([seed.clone()]),
             queue: VecDeque::from([(seed, Via::Source { replica: None })]),
             read: Vec::new(),
             unread: Vec::new(),
             remarks: Vec::new(),
-            seed_cluster: home,
+            seed_cluster: seed_cluster,
         }
     }
 

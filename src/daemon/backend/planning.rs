@@ -42,7 +42,7 @@ impl NodeBackend {
         let old_primary = cluster.primary.clone().ok_or_else(|| no_primary(&cluster))?;
         let snapshot = self.views.get(&request.cluster).unwrap_or_default();
         // These run concurrently because a switchover waits for all of them.
-        let (mut inputs, lock_checks, found) = tokio::join!(
+        let (mut inputs, lock_checks, all_blockers) = tokio::join!(
             self.read_decision_inputs(&cluster, &snapshot.seen),
             self.check_replica_locks(&cluster, request.kind),
             self.blockers(&cluster, request)
@@ -70,7 +70,7 @@ impl NodeBackend {
         }
         let mut warnings = Vec::new();
         let (not_stopped_by_fence, blockers): (Vec<Blocker>, Vec<Blocker>) =
-            found.into_iter().partition(|b| b.kind == PREPARED_XA || b.kind == UNSEEN_EVENTS);
+            all_blockers.into_iter().partition(|b| b.kind == PREPARED_XA || b.kind == UNSEEN_EVENTS);
         let refuses_xa =
             request.kind == RecoveryKind::Switchover && !request.waived.contains(&Waiver::PreparedXa);
         for Blocker { kind, statement, .. } in not_stopped_by_fence {
@@ -110,9 +110,9 @@ impl NodeBackend {
     async fn read_decision_inputs(&self, cluster: &Cluster, snapshot: &ProbeSnapshot) -> DecisionInputs {
         let mut inputs = DecisionInputs { facts: BTreeMap::new(), ..snapshot.sets.clone() };
         let read_primary = async { self.read_now(cluster.primary_member()?).await };
-        let (primary, others) =
+        let (primary, peer_watermarks) =
             tokio::join!(read_primary, watermarks::fetch_from_peers(&self.tools, &cluster.id));
-        others.into_iter().for_each(|of_node| inputs.merge_watermarks(of_node));
+        peer_watermarks.into_iter().for_each(|node_watermarks| inputs.merge_watermarks(node_watermarks));
         let replicas = cluster.members.values().filter(|m| cluster.primary.as_ref() != Some(&m.server));
         let read = replicas.map(async |member| Some((member.server.clone(), self.read_now(member).await?)));
         for (server, mut facts) in futures::future::join_all(read).await.into_iter().flatten() {
@@ -215,6 +215,7 @@ impl NodeBackend {
                 self.raft.read(|state| state.policy_of(&cluster.id).switchover_long_statement_ms),
                 LIST_BLOCKERS_TIMEOUT,
             ),
+            // No statement counts as long-running, so only the writers that a fence does not stop are listed.
             false => (i64::MAX as u64, READ_TIMEOUT),
         };
         let step = Step::new(primary.target(), Action::ListBlockers { older_than_ms });
@@ -326,26 +327,26 @@ mod tests {
     #[test]
     fn only_transactions_written_after_the_primary_was_read_are_removed() {
         let (one, two) = (samples::id(1).0, samples::id(2).0);
-        let held = |text: &str| samples::set(text);
+        let gtids = |text: &str| samples::set(text);
         let primary =
-            ServerFacts { executed: held(&format!("{one}:1-10")), ..samples::facts(Flavor::MySql, 1) };
+            ServerFacts { executed: gtids(&format!("{one}:1-10")), ..samples::facts(Flavor::MySql, 1) };
         let mut facts = samples::facts(Flavor::MySql, 2);
-        facts.executed = held(&format!("{one}:1-9:12,{two}:1-3"));
-        facts.channels[0].received = held(&format!("{one}:1-14"));
+        facts.executed = gtids(&format!("{one}:1-9:12,{two}:1-3"));
+        facts.channels[0].received = gtids(&format!("{one}:1-14"));
         truncate_to_primary_reading(&primary, &mut facts);
-        assert_eq!(facts.executed, held(&format!("{one}:1-9,{two}:1-3")));
-        assert_eq!(facts.channels[0].received, held(&format!("{one}:1-10")));
+        assert_eq!(facts.executed, gtids(&format!("{one}:1-9,{two}:1-3")));
+        assert_eq!(facts.channels[0].received, gtids(&format!("{one}:1-10")));
     }
 
     /// Returns whether a server with a lock held for `held_for` counts as blocked, and how long the check
     /// took.
     async fn check_lock(kind: RecoveryKind, held_for: Duration) -> (bool, Duration) {
         let began = Instant::now();
-        let ask = || async move {
+        let read_facts = || async move {
             let held_off = (began.elapsed() < held_for).then(|| "a lock".to_owned());
             StepEnd::Done(StepReport { held_off, ..StepReport::default() })
         };
-        let StepEnd::Done(report) = wait_for_lock_release(kind, ask).await else {
+        let StepEnd::Done(report) = wait_for_lock_release(kind, read_facts).await else {
             panic!("the step should succeed")
         };
         (report.held_off.is_some(), began.elapsed())

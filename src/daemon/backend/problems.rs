@@ -38,29 +38,30 @@ const PEER_TIMEOUT: Duration = Duration::from_millis(300);
 const PEER_SILENCE_LIMIT: Duration = Duration::from_secs(2);
 
 impl NodeBackend {
-    /// Returns the problems that this node sees. They are computed on demand from the latest probe results.
+    /// Returns the problems that this node sees. They are computed on demand from the observer's last
+    /// published view of the cluster, whose field `seen` holds the latest probe results.
     pub(super) fn local_problems(&self, id: &ClusterId) -> Vec<ProblemView> {
-        let snapshot = self.views.get(id).unwrap_or_default();
+        let published = self.views.get(id).unwrap_or_default();
         let me = self.raft.node_id();
         self.raft.read(|state| {
             let Some(cluster) = state.clusters.get(id) else { return Vec::new() };
-            let nobody = no_candidate_refusal(state, cluster, &snapshot.seen);
+            let failover_refusal = no_candidate_refusal(state, cluster, &published.seen);
             let view = View {
                 cluster,
-                observations: &snapshot.seen.observations,
+                observations: &published.seen.observations,
                 policy: state.policy_of(id),
                 downtimes: &state.downtimes,
                 orders: &state.orders,
-                now_ms: snapshot.seen.now_ms,
+                now_ms: published.seen.now_ms,
                 urgent_round_done_ms: None,
-                recoveries_running: cluster.slot.is_some() || snapshot.seen.settles,
-                moving: &snapshot.seen.moving,
+                recoveries_running: cluster.slot.is_some() || published.seen.settles,
+                moving: &published.seen.moving,
             };
-            let of_members = members::problems(&view, nobody.as_ref());
-            snapshot
+            let member_problems = members::problems(&view, failover_refusal.as_ref());
+            published
                 .problems
                 .iter()
-                .chain(&of_members)
+                .chain(&member_problems)
                 .map(|problem| problem_view(me, state.policy_of(id), problem))
                 .collect()
         })

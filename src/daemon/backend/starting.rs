@@ -43,8 +43,8 @@ impl NodeBackend {
         self.start_once(request, epoch, by, request_id).await
     }
 
-    /// Runs the pre-hooks of a change that is possible now. Returns the primary epoch that they ran for, if
-    /// there are any.
+    /// Runs the pre-hooks of a change, unless the change would be refused. Returns the primary epoch that
+    /// they ran for, or `None` if the policy has no such hooks.
     async fn run_pre_hooks(&self, request: &RoleChange) -> Result<Option<u64>, Failure> {
         if self.raft.read(|state| selected(state, &request.cluster, request.kind.into()).is_empty()) {
             return Ok(None);
@@ -75,7 +75,7 @@ impl NodeBackend {
         };
         let mut waived = request.waived.clone();
         if self.raft.read(|state| state.feature_level) < DESIRED_STATE_LEVEL {
-            // Nodes of the previous release could not read it.
+            // Nodes of the previous release cannot decode this waiver.
             waived.retain(|waiver| *waiver != Waiver::PreparedXa);
         }
         let start = StartRecovery {

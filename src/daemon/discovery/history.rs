@@ -42,8 +42,8 @@ pub fn add_inherited_gtids(
     }
 }
 
-/// Returns `None` while the primary has not been probed. `facts` include what was inherited before, and
-/// `reported` does not.
+/// Returns the GTIDs that `server` has inherited, or `None` while the primary has not been probed. `facts`
+/// include what was inherited before, and `reported` does not.
 fn inherited(
     cluster: &Cluster,
     observations: &Observations,
@@ -58,7 +58,7 @@ fn inherited(
     }
     // The primary's own writes may be lost in a failover, so they are not remembered.
     let mut inherited = facts.executed.subtract(&reported.written_by(&facts.identity));
-    // Only an inventory reads where the binlogs begin.
+    // Only an inventory (the occasional full reading of a server) includes where the binlogs begin.
     let inventory = [Some(facts), last_facts(server)].into_iter().flatten().find(|f| f.routine.is_some());
     let restored_at = inventory.and_then(|facts| facts.routine.as_ref()?.binlogs_begin_after.as_ref());
     let purged = inventory.and_then(|facts| facts.purged.as_ref());
