@@ -45,20 +45,24 @@ pub struct PeerHandler {
 impl PeerHandler {
     /// Accepts a verdict if this node is the leader, and returns a timestamp with which the sender dates its
     /// next verdict.
-    pub async fn report(&self, verdict: Verdict, judged: Option<VerdictTime>) -> Option<LeaderTimestamp> {
+    pub async fn report(
+        &self,
+        verdict: Verdict,
+        verdict_time: Option<VerdictTime>,
+    ) -> Option<LeaderTimestamp> {
         let leadership = self.tools.leadership();
         if !leadership.is_leader {
             return None;
         }
         let now = LeaderTimestamp { term: leadership.term, at_ms: self.tools.boottime_ms() };
-        self.leader.verdict(verdict, judged.and_then(|judged| judged.at_ms(now))).await;
+        self.leader.verdict(verdict, verdict_time.and_then(|verdict_time| verdict_time.at_ms(now))).await;
         Some(now)
     }
 
-    /// Runs this node's part of an urgent probe round. Returns `None` if this node does not watch the
-    /// cluster.
-    pub async fn urgent(&self, cluster: ClusterId, bound_ms: u64) -> Option<Verdict> {
-        self.observer.urgent(cluster, bound_ms.min(URGENT_MAX_MS)).await
+    /// Probes the cluster's primary at once for the leader's urgent probe round, within the timeout
+    /// `bound_ms`, and returns this node's verdict. Returns `None` if this node does not watch the cluster.
+    pub async fn urgent(&self, cluster: ClusterId, timeout_ms: u64) -> Option<Verdict> {
+        self.observer.urgent(cluster, timeout_ms.min(URGENT_MAX_MS)).await
     }
 
     /// Runs a delegated step if the log authorizes it. The step's timeout starts with this call.

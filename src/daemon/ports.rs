@@ -142,9 +142,10 @@ pub trait Peers: Send + Sync + 'static {
         &self,
         node: u64,
         verdict: Verdict,
-        judged: Option<VerdictTime>,
+        verdict_time: Option<VerdictTime>,
     ) -> BoxFuture<'static, Result<Option<LeaderTimestamp>, String>>;
-    /// Asks a node to run its part of an urgent probe round, and returns its verdict.
+    /// Asks a node to probe a cluster's primary at once, within the timeout `bound_ms`, and returns its
+    /// verdict.
     fn urgent(
         &self,
         node: u64,
@@ -188,7 +189,7 @@ pub trait Probe: Send + Sync + 'static {
     fn urgent(&self, bound: Duration) -> oneshot::Receiver<ProbeEvent>;
     /// Probes now instead of at the next scheduled time.
     fn reprobe(&self);
-    /// Probes now and reads a full inventory.
+    /// Probes now and reads an inventory: the full set of facts, which regular probes read only occasionally.
     fn inventory_now(&self);
     /// Like [`Self::inventory_now`], but does not inspect grants and logins.
     fn inventory_without_inspection(&self) {
@@ -199,7 +200,7 @@ pub trait Probe: Send + Sync + 'static {
     /// Discards the probes in progress.
     fn discard(&self);
     /// Sets the heartbeat table or query from which lag is measured. `None` stops the measurement.
-    fn measure(&mut self, _by: Option<&LagSource>) {}
+    fn measure(&mut self, _source: Option<&LagSource>) {}
 }
 
 /// Access to the database servers, for probing and for running steps.
@@ -287,6 +288,8 @@ pub trait Host: Send + Sync + 'static {
     fn wall_ms(&self) -> u64;
     /// Returns a unique id (a random UUID).
     fn unique(&self) -> String;
+    /// Reports stalls, which are periods in which this process was not scheduled.
+    ///
     /// Returns a channel with the total milliseconds for which this process has stalled while its monotonic
     /// clock ran. It is updated shortly after each stall. Very short stalls are not counted.
     fn pauses(&self) -> watch::Receiver<u64>;
@@ -297,10 +300,10 @@ pub trait Host: Send + Sync + 'static {
     /// Returns whether the process has run without a stall since `since`. A permit from before a stall is
     /// invalid.
     fn ran_since(&self, since: Instant) -> bool;
-    /// Returns a future that completes `pause` after this call, or at once if `pause` is zero.
-    fn sleep(&self, pause: Duration) -> BoxFuture<'static, ()>;
+    /// Returns a future that completes `duration` after this call, or at once if `duration` is zero.
+    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()>;
     /// Runs the command that this node's configuration file defines under the name `program`, as a hook.
-    fn ask(&self, program: &str, _question: Notification) -> BoxFuture<'static, HookResult> {
+    fn ask(&self, program: &str, _input: Notification) -> BoxFuture<'static, HookResult> {
         Box::pin(future::ready(HookResult::Nothing(format!("command `{program}` is not defined"))))
     }
     /// Returns whether this node's file defines a command, webhook or store.

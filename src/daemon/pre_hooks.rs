@@ -24,32 +24,35 @@ use crate::{
 /// No hook runs for a change that the state would refuse: a hook that fences must not stop a primary which
 /// then is not replaced.
 pub async fn run_all(context: &NodeContext, term: u64, change: &Change) -> Result<(), Refusal> {
-    let Some((id, occasion)) = HookTrigger::from_change(change) else { return Ok(()) };
+    let Some((id, trigger)) = HookTrigger::from_change(change) else { return Ok(()) };
     let Some(cluster) = context.read(|state| state.clusters.get(id).cloned()) else { return Ok(()) };
     if context.ports.servers.only_observed() {
         return Ok(());
     }
-    let repairs = (occasion.kind == ChangeKind::IntermediateSource).then(|| occasion.detection());
-    if let Some(note) = repairs.as_ref().and_then(|detection| detection_event(context, &cluster, detection)) {
+    let source_detection = (trigger.kind == ChangeKind::IntermediateSource).then(|| trigger.detection());
+    if let Some(note) =
+        source_detection.as_ref().and_then(|detection| detection_event(context, &cluster, detection))
+    {
         commit(context, term, note).await;
     }
     let mut hooks = Vec::new();
-    for occasion in repairs.iter().chain([&occasion]) {
-        let selected = context.read(|state| pre_hooks::selected(state, id, occasion.kind));
-        hooks.extend(selected.into_iter().map(|hook| (hook, occasion)));
+    for trigger in source_detection.iter().chain([&trigger]) {
+        let selected = context.read(|state| pre_hooks::selected(state, id, trigger.kind));
+        hooks.extend(selected.into_iter().map(|hook| (hook, trigger)));
     }
     if !hooks.is_empty() {
         context.read(|state| dry_run(state, change, context.node_id(), term))?;
     }
-    for (hook, occasion) in hooks {
-        let result = run(context, &hook, &cluster, occasion).await;
-        if let Some(alert) = evaluate(&hook, occasion.kind, id, result)? {
+    for (hook, trigger) in hooks {
+        let result = run(context, &hook, &cluster, trigger).await;
+        if let Some(alert) = evaluate(&hook, trigger.kind, id, result)? {
             commit(context, term, alert).await;
         }
     }
     Ok(())
 }
 
+/// Applies the change to a copy of the state, and returns the refusal if there is one.
 fn dry_run(state: &State, change: &Change, node: u64, term: u64) -> Result<(), Refusal> {
     let (at_ms, by, change) = (state.log_time_ms, SYSTEM_USER.to_owned(), change.clone());
     let command = Command { at_ms, wall_ms: 0, node, term, by, request_id: None, change };
@@ -85,10 +88,10 @@ pub fn run(
     context: &NodeContext,
     hook: &PreHook,
     cluster: &Cluster,
-    occasion: &HookTrigger,
+    trigger: &HookTrigger,
 ) -> BoxFuture<'static, HookResult> {
     let host = &context.ports.host;
-    let input = context.read(|state| occasion.input(state, cluster, host.wall_ms()));
+    let input = context.read(|state| trigger.input(state, cluster, host.wall_ms()));
     tracing::info!(cluster = %cluster.id, command = hook.command, event = input.event.kind, "running a pre-hook");
     let (context, running, timeout_ms) = (context.clone(), host.ask(&hook.command, input), hook.timeout_ms);
     async move {

@@ -32,10 +32,14 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The transport that delivers events to sinks. Dropping a returned future cancels the delivery.
 pub trait SinkTransport: Send + Sync + 'static {
     /// Makes one attempt to deliver an event to a sink. The error is a human-readable message.
-    fn tell(&self, sink: &Sink, next: Notification) -> BoxFuture<'static, Result<(), String>>;
+    fn tell(&self, sink: &Sink, notification: Notification) -> BoxFuture<'static, Result<(), String>>;
     /// Delivers an event once, like `tell`. An error also says whether and when a retry can succeed.
-    fn deliver(&self, sink: &Sink, next: Notification) -> BoxFuture<'static, Result<(), DeliveryError>> {
-        self.tell(sink, next).map(|result| result.map_err(DeliveryError::from)).boxed()
+    fn deliver(
+        &self,
+        sink: &Sink,
+        notification: Notification,
+    ) -> BoxFuture<'static, Result<(), DeliveryError>> {
+        self.tell(sink, notification).map(|result| result.map_err(DeliveryError::from)).boxed()
     }
     /// Corrects a store's entries for these primaries, even if another program changed them.
     fn keep(&self, _sink: &Sink, _primaries: Vec<Primary>) -> BoxFuture<'static, Result<(), String>> {

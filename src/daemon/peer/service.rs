@@ -1,5 +1,5 @@
 //! The gRPC peer service of the node port: decodes and validates requests, and passes them to `PeerHandler`.
-//! The gate has already rejected callers that are not members of the group.
+//! Callers that are not members of the group are rejected before they reach this service.
 
 use std::time::Duration;
 
@@ -69,18 +69,18 @@ impl PeerService for PeerApi {
                 )));
             }
             let verdict: Verdict = decode(&report.verdict_bytes).map_err(Status::invalid_argument)?;
-            let own = peer
+            let is_senders_own = peer
                 .as_ref()
                 .is_some_and(|p| p.node_id == verdict.node && p.incarnation == verdict.incarnation);
-            if !own {
+            if !is_senders_own {
                 return Err(Status::permission_denied("a node may report its own verdicts only"));
             }
             if !self.raft.read(|state| state.clusters.contains_key(&verdict.cluster)) {
                 return Err(Status::not_found("this node knows no cluster with that id"));
             }
             let since_ms = report.since_ms;
-            let judged = report.stamp.map(|stamp| VerdictTime { stamp: stamp.into(), since_ms });
-            stamp = self.answers.report(verdict, judged).await;
+            let verdict_time = report.stamp.map(|stamp| VerdictTime { stamp: stamp.into(), since_ms });
+            stamp = self.answers.report(verdict, verdict_time).await;
         }
         Ok(Response::new(ReportResponse { stamp: stamp.map(Into::into) }))
     }
@@ -105,8 +105,8 @@ impl PeerService for PeerApi {
 
     async fn marks(&self, request: Request<MarksRequest>) -> Result<Response<MarksResponse>, Status> {
         let cluster = ClusterId(request.into_inner().cluster);
-        let marks = self.answers.watermarks(cluster).await.ok_or_else(not_watched)?;
-        Ok(Response::new(MarksResponse { marks_bytes: encode(&marks) }))
+        let watermarks = self.answers.watermarks(cluster).await.ok_or_else(not_watched)?;
+        Ok(Response::new(MarksResponse { marks_bytes: encode(&watermarks) }))
     }
 
     async fn dead_sources(
@@ -114,9 +114,9 @@ impl PeerService for PeerApi {
         request: Request<DeadSourcesRequest>,
     ) -> Result<Response<DeadSourcesResponse>, Status> {
         let cluster = ClusterId(request.into_inner().cluster);
-        let ailing = self.answers.repairable_problems(cluster).await.ok_or_else(not_watched)?;
+        let problems = self.answers.repairable_problems(cluster).await.ok_or_else(not_watched)?;
         let mut response = DeadSourcesResponse::default();
-        for (code, ServerId(server)) in ailing {
+        for (code, ServerId(server)) in problems {
             match code {
                 Code::DeadIntermediateSource => response.servers.push(server),
                 code => response.others.push(v1::Ailing { code: code.to_string(), server }),

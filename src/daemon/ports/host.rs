@@ -71,12 +71,12 @@ impl Host for SystemHost {
         self.stall_detector.ran_since(since)
     }
 
-    fn sleep(&self, pause: Duration) -> BoxFuture<'static, ()> {
-        Box::pin(tokio::time::sleep(pause))
+    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+        Box::pin(tokio::time::sleep(duration))
     }
 
-    fn ask(&self, program: &str, question: Notification) -> BoxFuture<'static, HookResult> {
-        self.sink_endpoints.run_hook(program, question)
+    fn ask(&self, program: &str, input: Notification) -> BoxFuture<'static, HookResult> {
+        self.sink_endpoints.run_hook(program, input)
     }
 
     fn defines(&self, destination: &Destination) -> bool {

@@ -41,9 +41,9 @@ impl Peers for GrpcPeers {
         &self,
         node: u64,
         verdict: Verdict,
-        judged: Option<VerdictTime>,
+        verdict_time: Option<VerdictTime>,
     ) -> BoxFuture<'static, Result<Option<LeaderTimestamp>, String>> {
-        let (stamp, since_ms) = judged.map_or((None, 0), |j| (Some(j.stamp.into()), j.since_ms));
+        let (stamp, since_ms) = verdict_time.map_or((None, 0), |j| (Some(j.stamp.into()), j.since_ms));
         let report = Report { verdict_bytes: encode(&verdict), stamp, since_ms };
         let request = ReportRequest { reports: vec![report], applied: *self.raft.applied().borrow() };
         let client = self.client(node);
@@ -51,6 +51,8 @@ impl Peers for GrpcPeers {
             .boxed()
     }
 
+    /// Asks `node` to probe the cluster's primary at once, within the timeout `bound_ms`, and returns its
+    /// verdict.
     fn urgent(
         &self,
         node: u64,
@@ -66,9 +68,12 @@ impl Peers for GrpcPeers {
         let within_ms = delegation.within.as_millis() as u64;
         let request = DelegateRequest {
             recovery: delegation.recovery,
+            // Only steps of recoveries are delegated, so there is no id of a pending fence or rejoin task.
             order: 0,
+            // A recovery's id is the log index of the entry that started it.
             log_index: delegation.recovery,
             term: delegation.term,
+            // The receiver ignores the primary epoch and checks the recovery's term instead.
             epoch: 0,
             step_bytes: encode(&delegation.step),
             expires_in_ms: within_ms,
@@ -78,12 +83,14 @@ impl Peers for GrpcPeers {
         async move { decode(&into_message(client?.delegate(request).await)?.end_bytes) }.boxed()
     }
 
+    /// Returns the GTID watermarks of `node`: the highest GTID set that it has seen on each member.
     fn marks(&self, node: u64, cluster: ClusterId) -> BoxFuture<'static, Result<Watermarks, String>> {
         let request = MarksRequest { cluster: cluster.0 };
         let client = self.client(node);
         async move { decode(&into_message(client?.marks(request).await)?.marks_bytes) }.boxed()
     }
 
+    /// Returns the automatically repairable problems that `node` sees, other than a failed primary.
     fn ailing(
         &self,
         node: u64,
@@ -105,6 +112,7 @@ impl Peers for GrpcPeers {
         .boxed()
     }
 
+    /// Returns the highest feature level (version of the log's format) that `node` supports.
     fn level(&self, node: u64) -> BoxFuture<'static, Result<u32, String>> {
         let request = HelloRequest {
             node_id: self.raft.node_id(),

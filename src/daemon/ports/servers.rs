@@ -99,6 +99,7 @@ impl Servers for SqlServers {
         .boxed()
     }
 
+    /// Reads the transactions of `wanted` from the server's binlogs.
     fn trail(
         &self,
         address: &Address,
@@ -186,8 +187,8 @@ struct ServerProbe {
 }
 
 impl Probe for ServerProbe {
-    fn urgent(&self, bound: Duration) -> oneshot::Receiver<ProbeEvent> {
-        self.probe.urgent(bound)
+    fn urgent(&self, timeout: Duration) -> oneshot::Receiver<ProbeEvent> {
+        self.probe.urgent(timeout)
     }
 
     fn reprobe(&self) {
@@ -212,8 +213,8 @@ impl Probe for ServerProbe {
         self.probe.discard();
     }
 
-    fn measure(&mut self, by: Option<&LagSource>) {
-        self.heartbeats = by.map(|source| {
+    fn measure(&mut self, lag_source: Option<&LagSource>) {
+        self.heartbeats = lag_source.map(|source| {
             let (account, target) = (self.account.clone(), self.target.clone());
             HeartbeatReader::start(account, self.node, target, source.clone(), self.events.clone())
         });
