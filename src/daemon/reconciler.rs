@@ -1,5 +1,6 @@
-//! Runs `core::reconcile` while this node leads. It schedules the passes, carries out the intents and feeds
-//! every outcome back. It makes no decision itself.
+//! Runs `core::reconcile` while this node is the leader. It schedules the passes (one evaluation of all rules
+//! for a cluster or the group), runs the tasks that they request, and feeds every outcome back. It makes no
+//! decision itself.
 
 mod tasks;
 

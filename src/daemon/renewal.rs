@@ -62,8 +62,8 @@ pub fn watch_files(
     tokio::spawn(warn_before_expiry(client, move || config::certificate_ends(client_cert.as_deref()?)));
 }
 
-/// Probes every server with the new passwords at once. Logins to a server that rejected the old ones would
-/// otherwise keep backing off.
+/// Requests an inventory (an immediate probe that reads all facts) of every server, so that the new passwords
+/// are tried at once. Logins to a server that rejected the old ones would otherwise keep backing off.
 async fn retry_logins(actors: Actors) {
     let servers = actors.tools.read(|state| {
         let members = state.clusters.values().flat_map(|cluster| cluster.members.keys());
@@ -102,6 +102,7 @@ async fn poll_for_changes<F: Future<Output = ()>>(
     }
 }
 
+/// Reads the passwords again, and returns whether either has changed.
 fn renew_passwords(config: &Config, known: &Passwords) -> Result<bool, String> {
     let (servers, replication) = config.reload_passwords().map_err(|error| error.to_string())?;
     let servers = known.servers.replace(servers.reveal());

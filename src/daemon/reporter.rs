@@ -60,8 +60,8 @@ impl LeaderClock {
     }
 
     fn verdict_time(&self, judged_ms: u64) -> Option<VerdictTime> {
-        let (stamp, heard_ms) = (*self.0.lock().unwrap_or_else(PoisonError::into_inner))?;
-        let since_ms = i64::try_from(judged_ms).ok()? - i64::try_from(heard_ms).ok()?;
+        let (stamp, received_ms) = (*self.0.lock().unwrap_or_else(PoisonError::into_inner))?;
+        let since_ms = i64::try_from(judged_ms).ok()? - i64::try_from(received_ms).ok()?;
         Some(VerdictTime { stamp, since_ms })
     }
 }

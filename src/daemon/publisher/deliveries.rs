@@ -276,13 +276,13 @@ impl SinkSender {
     async fn attempt(
         &self,
         Recipient { sink, .. }: &Recipient,
-        next: Notification,
+        notification: Notification,
     ) -> Result<(), DeliveryError> {
-        let attempt = self.transport.deliver(sink, next);
-        let late = || {
+        let attempt = self.transport.deliver(sink, notification);
+        let timed_out = || {
             Err(format!("{} did not finish within {} ms and was cancelled", sink.to, sink.timeout_ms).into())
         };
-        self.context.within(Duration::from_millis(sink.timeout_ms), attempt).await.unwrap_or_else(late)
+        self.context.within(Duration::from_millis(sink.timeout_ms), attempt).await.unwrap_or_else(timed_out)
     }
 
     /// Schedules the next attempt and reports a persistent failure. Returns false if the time for retries is

@@ -111,16 +111,16 @@ impl Endpoints {
     }
 
     /// Runs a command. The outer error means that it has no exit status.
-    async fn run(&self, name: &str, next: Notification) -> Result<Result<(), String>, String> {
-        command::run_for_status_inheriting(self.program(name, next)?, self.inheritance.clone()).await
+    async fn run(&self, name: &str, notification: Notification) -> Result<Result<(), String>, String> {
+        command::run_for_status_inheriting(self.program(name, notification)?, self.inheritance.clone()).await
     }
 
-    fn program(&self, name: &str, mut next: Notification) -> Result<Program, String> {
+    fn program(&self, name: &str, mut notification: Notification) -> Result<Program, String> {
         let Some(argv @ [path, ..]) = self.commands.get(name).map(Vec::as_slice) else {
             return Err(self.undefined_error("commands", name));
         };
-        next.names.set_node_host(&self.host);
-        let Notification { event, names, .. } = &next;
+        notification.names.set_node_host(&self.host);
+        let Notification { event, names, .. } = &notification;
         let mut environment: Vec<(String, String)> =
             names.environment().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
         let (script, is_forwarded) = (shell::script_index(argv), shell::forwards_to_shell(argv));
@@ -146,15 +146,15 @@ impl Endpoints {
         Ok(Program { path: path.into(), arguments, environment, input })
     }
 
-    async fn post(&self, name: &str, mut next: Notification) -> Result<(), DeliveryError> {
+    async fn post(&self, name: &str, mut notification: Notification) -> Result<(), DeliveryError> {
         let (hook, client) = self.webhooks.get(name).ok_or_else(|| self.undefined_error("webhooks", name))?;
-        next.names.set_node_host(&self.host);
+        notification.names.set_node_host(&self.host);
         let body = match &hook.body {
-            Some(body) => next.names.fill(body, escape_json).into_bytes(),
-            None => serde_json::to_vec(&next.event).map_err(|error| error.to_string())?,
+            Some(body) => notification.names.fill(body, escape_json).into_bytes(),
+            None => serde_json::to_vec(&notification.event).map_err(|error| error.to_string())?,
         };
         let (url, secret, ca) = (hook.url.clone(), hook.secret_file.clone(), hook.ca.clone());
-        client.post(Message { url, key: next.event.key, body, secret, ca }).await
+        client.post(Message { url, key: notification.event.key, body, secret, ca }).await
     }
 
     async fn publish(&self, name: &str, primaries: Vec<Primary>) -> Result<(), String> {
@@ -185,18 +185,23 @@ fn escape_json(value: &str) -> String {
 }
 
 impl SinkTransport for SinkEndpoints {
-    fn tell(&self, sink: &Sink, next: Notification) -> BoxFuture<'static, Result<(), String>> {
-        self.deliver(sink, next).map(|result| result.map_err(|error| error.why)).boxed()
+    /// Makes one attempt to deliver an event, and reduces an error to its message.
+    fn tell(&self, sink: &Sink, notification: Notification) -> BoxFuture<'static, Result<(), String>> {
+        self.deliver(sink, notification).map(|result| result.map_err(|error| error.why)).boxed()
     }
 
-    fn deliver(&self, sink: &Sink, next: Notification) -> BoxFuture<'static, Result<(), DeliveryError>> {
+    fn deliver(
+        &self,
+        sink: &Sink,
+        notification: Notification,
+    ) -> BoxFuture<'static, Result<(), DeliveryError>> {
         let (endpoints, to) = (self.current(), sink.to.clone());
         async move {
             match &to {
-                Destination::Command(name) => Ok(endpoints.run(name, next).await??),
-                Destination::Webhook(name) => endpoints.post(name, next).await,
+                Destination::Command(name) => Ok(endpoints.run(name, notification).await??),
+                Destination::Webhook(name) => endpoints.post(name, notification).await,
                 Destination::Store(name) => {
-                    Ok(endpoints.publish(name, next.primary.into_iter().collect()).await?)
+                    Ok(endpoints.publish(name, notification.primary.into_iter().collect()).await?)
                 }
                 Destination::Hooks(_) => {
                     Err("a hook list is delivered one command at a time".to_owned().into())
@@ -206,6 +211,7 @@ impl SinkTransport for SinkEndpoints {
         .boxed()
     }
 
+    /// Writes these primaries to a store, unless its entries are already correct.
     fn keep(&self, sink: &Sink, primaries: Vec<Primary>) -> BoxFuture<'static, Result<(), String>> {
         let (endpoints, name) = (self.current(), sink.to.name().to_owned());
         async move { endpoints.publish(&name, primaries).await }.boxed()

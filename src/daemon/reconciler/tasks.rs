@@ -34,7 +34,7 @@ const PEER_TIMEOUT: Duration = Duration::from_millis(500);
 /// The timeout of a request for a node's feature level. It is longer because the nodes of a new group may
 /// still be connecting.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(1);
-/// If pre-hooks take longer than this, the reason for the repair is checked again, milliseconds.
+/// If pre-hooks take longer than this, the reason for the repair is checked again.
 const SLOW_HOOKS_MS: u64 = 500;
 /// How many servers run an operator's query at a time.
 const MAX_CONCURRENT_QUERIES: usize = 16;
@@ -166,13 +166,14 @@ impl Worker {
     async fn run(
         &self,
         cluster: Option<&ClusterId>,
-        warrant: Authorization,
+        authorization: Authorization,
         step: Step,
         timeout: Duration,
-        then: AfterStep,
+        after_step: AfterStep,
     ) -> Outcome {
         let began_ms = self.context.now_ms();
-        let end = match Driver::new(&self.context, self.term, warrant).step(step.clone(), timeout).await {
+        let end = match Driver::new(&self.context, self.term, authorization).step(step.clone(), timeout).await
+        {
             Ok(end) => end,
             Err(error) => return error.into(),
         };
@@ -183,7 +184,7 @@ impl Worker {
             Action::Tend(command) => tracing::info!(server = %step.target.address, %end, "{command}"),
             _ => tracing::info!(%step, %end, "a step of the reconciler finished"),
         }
-        match then {
+        match after_step {
             AfterStep::Nothing => {}
             AfterStep::Refresh => self.refresh(cluster, vec![step.target.server.clone()]).await,
             // The record has the outcome for the operator, so a step that failed is not tried again.
