@@ -56,10 +56,11 @@ pub fn has_delayed_relay_log(facts: &ServerFacts, channel: &Channel) -> bool {
         && !is_applied(facts, channel)
 }
 
-/// Checks that `source` can send everything that a replica has received and not applied. The error completes
-/// a sentence whose subject is the source.
+/// Checks that `source` can send everything that a replica has received and not applied. `facts` and
+/// `channel` are the replica's. The error completes a sentence whose subject is the source.
 pub fn can_resend(source: &ServerFacts, facts: &ServerFacts, channel: &Channel) -> Result<(), String> {
     let lacks = channel.received.subtract(&facts.executed).subtract(&source.executed);
+    // On MariaDB, a transaction is also not missing if the source has replicated a later one in its domain.
     let lacks = lacks.subtract(
         &lacks.at_or_before(&source.executed.subtract(&source.executed.written_by(&source.identity))),
     );
@@ -71,8 +72,9 @@ pub fn can_resend(source: &ServerFacts, facts: &ServerFacts, channel: &Channel) 
         .map_or(Ok(()), |purged| Err(format!("has purged {purged} from its binlogs")))
 }
 
-/// Returns the position from which a MariaDB replica at `position` can replicate from a source that has
-/// `purged` its binlogs, if the replica lacks nothing of them but `errant` transactions.
+/// Returns the GTID position to which a MariaDB replica at `position` can advance to skip the transactions
+/// that its source has `purged`. Returns `None` unless the replica lacks some of them and all of those are
+/// `errant`.
 pub fn position_after_errant(position: &GtidSet, purged: &GtidSet, errant: &GtidSet) -> Option<GtidSet> {
     let lacks = purged.subtract(&purged.at_or_before(position));
     let (GtidSet::MariaDb(skipped), GtidSet::MariaDb(beyond)) = (&lacks, position.subtract(purged)) else {

@@ -4,6 +4,10 @@
 //! No intermediate topology contains a replication loop (see `move_order`). Each of its edges belongs to
 //! either the current or the requested topology, so only the requested edges need to be checked, which
 //! [`rules`] does.
+//!
+//! A job's field `deed` is its kind: `Follow` repoints a replica, `Leave` detaches it, and `Tend` runs the
+//! server command `chore`, which the command `back` rolls back. An acker is a replica that sends semi-sync
+//! acknowledgements to the primary.
 
 pub mod acks;
 pub mod change_request;

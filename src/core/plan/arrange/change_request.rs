@@ -122,7 +122,9 @@ fn planned(
             let (edges, description) = move_request::edges(state, topology, moves)?;
             (plan(topology, &edges)?, description)
         }
-        ChangeRequest::Tend(server, want) => server_request::plan(state, topology, server, want)?,
+        ChangeRequest::Tend(server, server_command) => {
+            server_request::plan(state, topology, server, server_command)?
+        }
         ChangeRequest::Detach(servers) => {
             (detach::plan(topology, servers)?, format!("detach {}", move_request::names(topology, servers)))
         }

@@ -14,8 +14,8 @@ pub(super) enum DowntimeExposure {
     Itself,
 }
 
-/// Returns how `server` is affected. Sources for which `is_bypassed` holds do not count, because they lose
-/// their replicas.
+/// Returns how `server` is affected by downtime. An upstream server for which `is_bypassed` holds does not
+/// count, because the plan moves its replicas away.
 pub(super) fn exposure(
     topology: &ClusterTopology<'_>,
     server: &ServerId,
@@ -83,7 +83,8 @@ mod tests {
         model::server::Flavor,
     };
 
-    /// Plans in a cluster in which server `n` replicates from `sources[n - 2]`, and returns the new sources.
+    /// Plans in a cluster in which server `n` replicates from `sources[n - 2]` and the servers `downtimes`
+    /// are in downtime. Returns the numbers of the new sources.
     fn new_sources(
         sources: &[u32],
         downtimes: &[u32],
@@ -96,8 +97,8 @@ mod tests {
             let replica = facts.entry(id(n)).or_insert(samples::facts(Flavor::MySql, n));
             replica.channels = vec![samples::channel(Flavor::MySql, *source)];
         }
-        let pause = Suspension { by: String::new(), why: String::new(), until_ms: u64::MAX };
-        let downtimes = downtimes.iter().map(|n| (id(*n), pause.clone())).collect();
+        let suspension = Suspension { by: String::new(), why: String::new(), until_ms: u64::MAX };
+        let downtimes = downtimes.iter().map(|n| (id(*n), suspension.clone())).collect();
         let state = State { downtimes, ..State::default() };
         let topology = ClusterTopology::new(&cluster, &facts).with_state(&state);
         let edges = edges(&state, &topology);
@@ -115,7 +116,7 @@ mod tests {
         assert_eq!(relocated(&[1, 1, 3], &[]), [2]);
         assert_eq!(relocated(&[1, 1, 3], &[2]), [1], "not the sibling");
         assert_eq!(relocated(&[1, 2, 3, 2], &[2]), [1], "neither the server above nor its other replica");
-        assert_eq!(relocated(&[1, 1, 3], &[1, 2, 3]), [2], "no other server will do");
+        assert_eq!(relocated(&[1, 1, 3], &[1, 2, 3]), [2], "no other server will do"); // no eligible server outside downtime
     }
 
     #[test]
@@ -130,6 +131,7 @@ mod tests {
         assert_eq!(sources_after(&[1, 2, 3], &[2, 3], drain()), [1]);
         assert_eq!(sources_after(&[1, 1, 3], &[1, 3], drain()), [2]);
         assert_eq!(sources_after(&[1, 2, 3], &[1, 2, 3], drain()), [2], "no other server will do");
+        // In the last case, no eligible server is outside downtime.
         assert_eq!(sources_after(&[1, 1], &[], MoveRequest::Regroup { of: id(1) }), [2]);
         assert_eq!(sources_after(&[1, 1], &[2], MoveRequest::Regroup { of: id(1) }), [3]);
     }

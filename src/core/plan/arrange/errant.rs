@@ -21,8 +21,8 @@ use crate::{
 /// The maximum number of empty transactions that one request commits.
 const ADOPTED_MAX: u64 = 1_000;
 
-/// Plans committing empty transactions with the errant GTIDs on the primary, so that they are no longer
-/// errant.
+/// Plans committing empty transactions with the errant GTIDs on the primary, so that these GTIDs are no
+/// longer errant.
 pub fn plan_adopt(topology: &ClusterTopology<'_>, entry: &TopologyEntry<'_>) -> Result<Vec<Job>, Refusal> {
     let (primary, set) = primary_and_errant(topology, entry)?;
     match GtidSet::empty(Flavor::MySql).count_missing(&set) {
@@ -40,6 +40,7 @@ pub fn plan_adopt(topology: &ClusterTopology<'_>, entry: &TopologyEntry<'_>) -> 
 }
 
 /// Plans resetting the server's executed GTID set to one without the errant GTIDs. This deletes its binlogs.
+/// "Rebuild" here refers to the GTID set only; no backup is restored and no data changes.
 pub fn plan_rebuild(
     topology: &ClusterTopology<'_>,
     entry: &TopologyEntry<'_>,
@@ -51,6 +52,8 @@ pub fn plan_rebuild(
         return Ok(Vec::new());
     }
     let source = entry.source.and_then(|source| topology.entry(source).ok()?.facts);
+    // Each entry is a condition that forbids the reset, with its reason. In the reasons, "it" is the server,
+    // and "they" and "them" are its errant transactions.
     let checks = [
         (
             topology.primary().is_some_and(|primary| !primary.channels.is_empty()),
@@ -73,7 +76,7 @@ pub fn plan_rebuild(
             "its source may have them too, and would send them again; move it below the primary",
         ),
     ];
-    if let Some((_, why)) = checks.iter().find(|(wrong, _)| *wrong) {
+    if let Some((_, why)) = checks.iter().find(|(is_forbidden, _)| *is_forbidden) {
         return Err(Refusal::Invalid(format!("cannot remove {set} from {address}: {why}")));
     }
     // There is no rollback: a server whose GTID set was only partly restored must not be started.

@@ -24,19 +24,19 @@ impl<'a> MoveOrder<'a> {
     /// Assigns each move to a stage. A server moves after all servers that are upstream of it in the
     /// requested topology. It may instead move together with them in the first stage, if no order of those
     /// moves can create a replication loop.
-    pub fn new(fleet: &'a ClusterTopology<'a>, requested: &'a Edges) -> Self {
-        let moves = requested.iter().filter(|(server, to)| fleet.source_of(server) != Some(to)).collect();
-        let mut order = Self { fleet, moves, stages: BTreeMap::new(), passed: BTreeSet::new() };
+    pub fn new(current: &'a ClusterTopology<'a>, requested: &'a Edges) -> Self {
+        let moves = requested.iter().filter(|(server, to)| current.source_of(server) != Some(to)).collect();
+        let mut order = Self { fleet: current, moves, stages: BTreeMap::new(), passed: BTreeSet::new() };
         let mut by_depth: Vec<_> =
             order.moves.keys().map(|server| (order.ancestors(server).count(), *server)).collect();
-        by_depth.retain(|(depth, _)| *depth < fleet.len());
+        by_depth.retain(|(depth, _)| *depth < current.len());
         by_depth.sort_unstable();
-        let flows = by_depth.len() > 1 && order.all_replicate_by_gtid();
+        let may_move_together = by_depth.len() > 1 && order.all_replicate_by_gtid();
         for (_, server) in by_depth {
-            let after = order.ancestors(server).find_map(|source| order.stage_of(source));
-            let stage = match after {
-                Some(0) if flows && order.try_join_first_stage(server) => 0,
-                after => after.map_or(0, |stage| stage + 1),
+            let upstream_stage = order.ancestors(server).find_map(|source| order.stage_of(source));
+            let stage = match upstream_stage {
+                Some(0) if may_move_together && order.try_join_first_stage(server) => 0,
+                upstream_stage => upstream_stage.map_or(0, |stage| stage + 1),
             };
             order.stages.insert(server, stage);
         }
@@ -46,12 +46,13 @@ impl<'a> MoveOrder<'a> {
     /// Returns whether every replica replicates by GTID without a delay. Then each new source receives
     /// transactions even before its own move, and no move depends on another server's coordinates.
     fn all_replicate_by_gtid(&self) -> bool {
-        let flows = |channel: &Channel| channel.by_gtid && channel.replicates() && channel.delay_s == 0;
+        let is_streaming =
+            |channel: &Channel| channel.by_gtid && channel.replicates() && channel.delay_s == 0;
         let mut entries =
             self.fleet.cluster.members.keys().filter_map(|server| self.fleet.entry(server).ok());
         entries.all(|entry| {
             self.fleet.cluster.primary.as_ref() == Some(&entry.member.server)
-                || entry.cluster_channel().is_some_and(flows)
+                || entry.cluster_channel().is_some_and(is_streaming)
         })
     }
 

@@ -53,22 +53,22 @@ fn moved_away<'a>(
     server: &'a ServerId,
 ) -> impl Iterator<Item = &'a ServerId> {
     let mut newest = state.operations.values().rev();
-    let drained = newest
+    let last_drain = newest
         .find(|operation| operation.drained.contains(server) && operation.course == OperationStatus::Done);
-    let jobs = drained.into_iter().flat_map(|operation| operation.stages.iter().flatten());
-    let since = drained.map_or(u64::MAX, |operation| operation.id);
+    let jobs = last_drain.into_iter().flat_map(|operation| operation.stages.iter().flatten());
+    let drain_id = last_drain.map_or(u64::MAX, |operation| operation.id);
     let moved_since = move |replica: &ServerId| {
-        let later = state.operations.range(since.saturating_add(1)..).map(|(_, operation)| operation);
+        let later = state.operations.range(drain_id.saturating_add(1)..).map(|(_, operation)| operation);
         later
             .flat_map(|o| o.stages.iter().flatten())
             .any(|job| job.server == *replica && job.source().is_some())
     };
-    let stays = move |job: &&Job| {
+    let is_still_moved = move |job: &&Job| {
         job.involves_source(server)
             && topology.source_of(&job.server) == job.source()
             && !moved_since(&job.server)
     };
-    jobs.filter(stays).map(|job| &job.server)
+    jobs.filter(is_still_moved).map(|job| &job.server)
 }
 
 /// Returns the source that `server` had when it was last detached.
@@ -78,12 +78,12 @@ fn source_before_detach<'a>(
     server: &ServerId,
 ) -> Result<&'a ServerId, Refusal> {
     let done = state.operations.values().rev().filter(|operation| operation.course == OperationStatus::Done);
-    let mut left =
+    let mut former_sources =
         done.flat_map(|operation| operation.stages.iter().flatten()).filter_map(|job| match &job.deed {
             JobKind::Leave { from, .. } if job.server == *server => Some(from),
             _ => None,
         });
-    left.next().filter(|from| topology.entry(from).is_ok()).ok_or_else(|| {
+    former_sources.next().filter(|from| topology.entry(from).is_ok()).ok_or_else(|| {
         let name = topology.name(server);
         Refusal::Invalid(format!(
             "the former source of {name} is not on record; name one with `quorate move {name} \
@@ -152,8 +152,8 @@ pub fn edges(
         MoveRequest::Return { servers } => {
             let mut edges = Edges::new();
             for server in servers {
-                let back = rules::check_back_in_service(topology, topology.entry(server)?);
-                back.map_err(|why| Refusal::CannotFollow { each: vec![why] })?;
+                let in_service = rules::check_back_in_service(topology, topology.entry(server)?);
+                in_service.map_err(|why| Refusal::CannotFollow { each: vec![why] })?;
                 edges.extend(
                     moved_away(state, topology, server).map(|replica| (replica.clone(), server.clone())),
                 );
@@ -164,8 +164,8 @@ pub fn edges(
             let each: Result<Edges, Refusal> = servers
                 .iter()
                 .map(|server| {
-                    let now = topology.source_of(server);
-                    let to = now.map_or_else(|| source_before_detach(state, topology, server), Ok)?;
+                    let current = topology.source_of(server);
+                    let to = current.map_or_else(|| source_before_detach(state, topology, server), Ok)?;
                     Ok((server.clone(), to.clone()))
                 })
                 .collect();
@@ -224,12 +224,13 @@ fn replicas(
     };
     let servers: Vec<ServerId> =
         topology.replicas_of(of).filter(wanted).map(|entry| entry.member.server.clone()).collect();
-    let (of, like) = (topology.name(of), matching.map(|m| format!(" matching `{m}`")).unwrap_or_default());
+    let (of, pattern_text) =
+        (topology.name(of), matching.map(|m| format!(" matching `{m}`")).unwrap_or_default());
     if servers.is_empty() {
-        return Err(Refusal::Invalid(format!("{of} has no other replicas{like}")));
+        return Err(Refusal::Invalid(format!("{of} has no other replicas{pattern_text}")));
     }
     let description =
-        format!("move {} replicas of {of}{like} below {}", servers.len(), topology.name(target));
+        format!("move {} replicas of {of}{pattern_text} below {}", servers.len(), topology.name(target));
     Ok((all_below(&servers, target), description))
 }
 

@@ -1,5 +1,5 @@
-//! Makes sure that no plan leaves a semi-sync primary with fewer acknowledging replicas than its commits wait
-//! for.
+//! Makes sure that no plan leaves a semi-sync primary with fewer acknowledging replicas (ackers) than its
+//! commits wait for.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,8 @@ use crate::{
 /// catches up.
 const RECEIVE_BACKLOG_MAX: u64 = 10_000;
 
-/// Returns whether the replica side is enabled and in effect. It takes effect when the receiver connects.
+/// Returns whether the replica side of semi-sync is enabled and in effect. It takes effect when the IO thread
+/// connects.
 pub fn is_in_effect(semi: &SemiSync) -> bool {
     semi.replica_enabled == Some(true) && semi.replica_status != Some(false)
 }
@@ -166,7 +167,8 @@ pub fn check(
         return Ok(());
     }
     let jobs = || plan.stages.iter().flatten();
-    // A rebuild is recognised by being the first job of its operation.
+    // No job may be inserted before a `RebuildWithout` job (a GTID reset), because such an operation is
+    // recognised by its first job.
     let may_enlist = state.policy_of(&topology.cluster.id).semi_sync_ackers != Ackers::AsTheyAre
         && !jobs()
             .any(|job| matches!(job.deed, JobKind::Tend { chore: ServerCommand::RebuildWithout { .. }, .. }));
@@ -200,8 +202,9 @@ pub fn check(
     })
 }
 
-/// Checks a plan that makes commits wait for `acks` replicas. If that is more than now, as many must be ready
-/// to acknowledge, and no other operation may take them away meanwhile.
+/// Checks a plan that makes commits wait for `acks` replicas. If that is more than now, at least `acks`
+/// replicas must be ready to acknowledge. They are added to `plan.through`, so that no other operation takes
+/// them away meanwhile.
 pub fn check_raise(
     state: &State,
     topology: &ClusterTopology<'_>,
@@ -211,8 +214,9 @@ pub fn check_raise(
     let Some((primary, facts)) = topology.cluster.primary_member().zip(topology.primary()) else {
         return Ok(());
     };
-    let now = if let SemiSyncGoal::On { acks } = SemiSyncGoal::observed(&facts.semi_sync) { acks } else { 0 };
-    if acks <= now {
+    let current_acks =
+        if let SemiSyncGoal::On { acks } = SemiSyncGoal::observed(&facts.semi_sync) { acks } else { 0 };
+    if acks <= current_acks {
         return Ok(());
     }
     let is_ready = |replica: &&TopologyEntry<'_>| {
@@ -240,8 +244,8 @@ pub fn check_raise(
     Ok(())
 }
 
-/// Adds the jobs that let returning servers acknowledge again, so that the next server can be drained right
-/// away.
+/// Adds the jobs that let servers which return from a drain acknowledge again, so that the next server can be
+/// drained right away.
 pub fn restore(state: &State, topology: &ClusterTopology<'_>, plan: &mut Plan, returning: &[ServerId]) {
     let desired = &topology.cluster.desired;
     let is_exact = state.policy_of(&topology.cluster.id).semi_sync_ackers == Ackers::Exact;
@@ -279,7 +283,7 @@ mod tests {
     type Facts = BTreeMap<ServerId, ServerFacts>;
 
     /// Plans on a cluster whose commits wait for two of the three replicas 2, 3 and 4. Returns the first
-    /// stage or the refusal.
+    /// stage or the refusal, as text.
     fn planned(request: &ChangeRequest, change: fn(&mut State, &mut Facts)) -> String {
         let mut cluster = samples::cluster(Flavor::MySql, 4);
         cluster.desired.semi_sync = SemiSyncGoal::On { acks: 2 };
