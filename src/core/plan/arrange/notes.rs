@@ -49,10 +49,10 @@ fn catch_up_note(topology: &ClusterTopology<'_>, server: &ServerId, to: &ServerI
 fn for_command(
     topology: &ClusterTopology<'_>,
     server: &ServerId,
-    chore: &ServerCommand,
+    command: &ServerCommand,
 ) -> Option<&'static str> {
     let is_primary = topology.cluster.primary.as_ref() == Some(server);
-    Some(match chore {
+    Some(match command {
         ServerCommand::ReadOnly { on: true } if is_primary => {
             "it is the primary, so clients cannot write anywhere until it is made writable again"
         }
@@ -99,18 +99,22 @@ fn after_restarts(topology: &ClusterTopology<'_>, plan: &Plan) -> Option<String>
     })
 }
 
+/// Returns a warning if the plan moves semi-sync replicas away from the primary.
 fn fewer_ackers(topology: &ClusterTopology<'_>, plan: &Plan) -> Option<String> {
     let Durability::SemiSync { acks, ackers } = &topology.cluster.durability else { return None };
     let primary = topology.cluster.primary.as_ref()?;
-    let now = ackers.iter().filter(|server| topology.source_of(server) == Some(primary)).count();
+    let current_count = ackers.iter().filter(|server| topology.source_of(server) == Some(primary)).count();
     let leaves_primary = |job: &&Job| {
         ackers.contains(&job.server)
             && topology.source_of(&job.server) == Some(primary)
             && matches!(&job.deed, JobKind::Follow { to, .. } if to != primary)
     };
-    let gone = plan.stages.iter().flatten().filter(leaves_primary).count();
-    (gone > 0).then(|| {
-        format!("{} of {now} semi-sync replicas remain, and each commit needs {acks} of them", now - gone)
+    let leaving_count = plan.stages.iter().flatten().filter(leaves_primary).count();
+    (leaving_count > 0).then(|| {
+        format!(
+            "{} of {current_count} semi-sync replicas remain, and each commit needs {acks} of them",
+            current_count - leaving_count
+        )
     })
 }
 

@@ -45,15 +45,16 @@ pub fn plan(
     datacenter_of: impl Fn(&Address) -> Option<String>,
 ) -> OrphanMoves {
     let mut moves = OrphanMoves::default();
-    let mut load: BTreeMap<&ServerId, usize> = BTreeMap::new();
+    let mut added_replicas: BTreeMap<&ServerId, usize> = BTreeMap::new();
     let orphans =
         dead.iter().flat_map(|source| topology.replicas_of(source).map(move |entry| (source, entry)));
     let mut orphans: Vec<_> =
         orphans.filter(|(_, entry)| !dead.contains(&entry.member.server) && entry.facts.is_some()).collect();
-    let nothing = GtidSet::empty(topology.cluster.flavor);
+    let empty_set = GtidSet::empty(topology.cluster.flavor);
     orphans.sort_by_cached_key(|(_, entry)| {
-        Reverse(entry.facts.map(|facts| nothing.count_missing(&facts.executed_or_received())))
+        Reverse(entry.facts.map(|facts| empty_set.count_missing(&facts.executed_or_received())))
     });
+    // The orphans whose new source is not another orphan. Later orphans may replicate from them.
     let mut placed_outside: Vec<&TopologyEntry<'_>> = Vec::new();
     for (source, orphan) in orphans {
         // If the servers upstream are dead or unknown too, fall back to the primary.
@@ -65,9 +66,10 @@ pub fn plan(
         let top = ancestor
             .and_then(|ancestor| topology.entry(ancestor).ok())
             .map(|entry| (Relation::Ancestor, entry));
-        let home = datacenter_of(&orphan.member.address);
-        let own = placed_outside.iter().map(|entry| (Relation::OtherOrphan, *entry));
-        let mut candidates: Vec<(Relation, &TopologyEntry<'_>)> = siblings.chain(top).chain(own).collect();
+        let orphan_datacenter = datacenter_of(&orphan.member.address);
+        let placed_orphans = placed_outside.iter().map(|entry| (Relation::OtherOrphan, *entry));
+        let mut candidates: Vec<(Relation, &TopologyEntry<'_>)> =
+            siblings.chain(top).chain(placed_orphans).collect();
         if let Some(ancestor) = ancestor.filter(|ancestor| topology.in_downtime.contains(ancestor)) {
             let further = downtime::ancestors(topology, ancestor).filter(|server| !dead.contains(server));
             let distant = further
@@ -77,9 +79,16 @@ pub fn plan(
         }
         candidates.sort_by_cached_key(|(rank, entry)| {
             let server = &entry.member.server;
-            let taken = topology.replicas_of(server).count() + load.get(server).copied().unwrap_or(0);
+            let replica_count =
+                topology.replicas_of(server).count() + added_replicas.get(server).copied().unwrap_or(0);
             let exposure = downtime::exposure(topology, server, |source| dead.contains(source));
-            (exposure, datacenter_of(&entry.member.address) != home, *rank, taken, server.clone())
+            (
+                exposure,
+                datacenter_of(&entry.member.address) != orphan_datacenter,
+                *rank,
+                replica_count,
+                server.clone(),
+            )
         });
         let mut why = format!("no server upstream of {} is alive", topology.name(source));
         let order = MoveOrder::new(topology, &moves.edges);
@@ -94,7 +103,7 @@ pub fn plan(
         match chosen {
             Some((relation, entry)) => {
                 placed_outside.extend((relation != Relation::OtherOrphan).then_some(orphan));
-                *load.entry(&entry.member.server).or_default() += 1;
+                *added_replicas.entry(&entry.member.server).or_default() += 1;
                 moves.edges.insert(orphan.member.server.clone(), entry.member.server.clone());
             }
             None => moves.left.push(why),

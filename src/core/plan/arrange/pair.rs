@@ -17,7 +17,8 @@ use crate::{
     },
 };
 
-/// Plans pairing the primary with `server` (`on`), or ending that pairing.
+/// Plans pairing the primary with `server` (`on`), or ending that pairing. Returns the plan and its
+/// description.
 pub fn plan(
     state: &State,
     topology: &ClusterTopology<'_>,
@@ -50,7 +51,8 @@ pub fn plan(
             let chore = ServerCommand::Unpair { channel: found.name.clone() };
             (chore, None, format!("unpair {} and {name}", primary.address))
         }
-        // The pair is only desired, for example while the co-primary is down.
+        // The pair exists only in the desired state and has no channel, for example while the co-primary is
+        // down.
         (false, None)
             if topology.cluster.desired.partner_of(&primary.server) == Some(server)
                 && facts.channels.is_empty() =>
@@ -67,14 +69,14 @@ pub fn plan(
     Ok((Plan { stages: vec![vec![job]], ..Plan::default() }, description))
 }
 
-/// Returns why the primary may not replicate from the given server.
+/// Returns why the primary may not replicate from `partner`.
 fn obstacle(partner: &TopologyEntry<'_>, primary: &ServerId, primary_facts: &ServerFacts) -> Option<String> {
     let Some(facts) = partner.facts else { return Some("it is unreachable".into()) };
     let channel = partner.cluster_channel();
     let errant = || {
-        let more = facts.executed_or_received().subtract(&primary_facts.executed_or_received());
-        let more = more.subtract(&more.written_by(&primary_facts.identity));
-        (!more.is_empty()).then(|| format!("it has errant transactions ({more}), which would spread"))
+        let extra = facts.executed_or_received().subtract(&primary_facts.executed_or_received());
+        let extra = extra.subtract(&extra.written_by(&primary_facts.identity));
+        (!extra.is_empty()).then(|| format!("it has errant transactions ({extra}), which would spread"))
     };
     let checks = [
         (partner.member.is_binlog_server(), "it is a binlog server, which can never become the primary"),
@@ -91,6 +93,7 @@ fn obstacle(partner: &TopologyEntry<'_>, primary: &ServerId, primary_facts: &Ser
         ),
         (facts.writable(), "it is writable"),
     ];
-    let wrong = checks.into_iter().find(|(wrong, _)| *wrong).map(|(_, why)| why.to_owned());
-    wrong.or_else(errant)
+    let obstacle_found =
+        checks.into_iter().find(|(obstacle_found, _)| *obstacle_found).map(|(_, why)| why.to_owned());
+    obstacle_found.or_else(errant)
 }

@@ -15,13 +15,13 @@ pub fn reference_server<'a>(
     // A delayed replica would need its whole delay to reach the reference server's position.
     replica.cluster_channel().filter(|channel| !channel.by_gtid && channel.delay_s == 0)?;
     let (old, new) = (replica.source?, &source.member.server);
-    let can_translate = |(guide, above): &(&ServerId, &ServerId)| {
-        let probed = order.fleet.entry(guide).ok().and_then(|seat| seat.facts);
+    let can_translate = |(reference, its_source): &(&ServerId, &ServerId)| {
+        let probed = order.fleet.entry(reference).ok().and_then(|entry| entry.facts);
         probed.is_some_and(
             |probed| matches!(&probed.channels[..], [only] if !only.by_gtid && only.replicates()),
-        ) && order.source_meanwhile(guide, &replica.member.server) == Some(*above)
+        ) && order.source_meanwhile(reference, &replica.member.server) == Some(*its_source)
     };
-    [(new, old), (old, new)].into_iter().find(can_translate).map(|(guide, _)| guide)
+    [(new, old), (old, new)].into_iter().find(can_translate).map(|(reference, _)| reference)
 }
 
 /// Returns why the replica's position cannot be found on the new source, and how to fix that.
@@ -36,11 +36,11 @@ pub fn obstacle<'a>(
              to GTID first (CHANGE MASTER TO MASTER_USE_GTID=slave_pos)";
         return Some(why.to_owned());
     }
-    let logs = facts.log_bin && facts.log_replica_updates;
-    if order.fleet.marked && logs || reference_server(order, replica, source).is_some() {
+    let logs_replicated = facts.log_bin && facts.log_replica_updates;
+    if order.fleet.marked && logs_replicated || reference_server(order, replica, source).is_some() {
         return None;
     }
-    let advice = match logs {
+    let advice = match logs_replicated {
         true => "enable Pseudo-GTID (`quorate policy set binlog_marks_ms=5000`)",
         false => "enable log_replica_updates on it and Pseudo-GTID in the policy (binlog_marks_ms)",
     };

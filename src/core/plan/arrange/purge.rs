@@ -60,6 +60,7 @@ pub fn delayed_replicas(topology: &ClusterTopology<'_>, entry: &TopologyEntry<'_
     delayed.filter_map(executed).collect()
 }
 
+/// Returns the oldest binlog file of its source that the replica still needs, if that is known.
 fn oldest_needed<'a>(replica: &'a TopologyEntry<'_>) -> Option<&'a str> {
     let (facts, channel) = replica.facts.zip(replica.cluster_channel())?;
     let (read, executed) = (channel.read_position.0.as_str(), channel.executed_position.0.as_str());

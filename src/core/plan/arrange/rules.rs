@@ -224,8 +224,8 @@ fn binlog_author<'a>(topology: &ClusterTopology<'a>, source: &TopologyEntry<'a>)
 
 /// Returns why the two servers are incompatible in version, GTID mode, binlog format or replication filters.
 fn incompatibility(replica_facts: &ServerFacts, upstream: &ServerFacts) -> Option<String> {
-    let series = |facts: &ServerFacts| (facts.version.number.0, facts.version.number.1);
-    if series(replica_facts) < series(upstream) && !replica_facts.version.is_binlog_server() {
+    let major_version = |facts: &ServerFacts| (facts.version.number.0, facts.version.number.1);
+    if major_version(replica_facts) < major_version(upstream) && !replica_facts.version.is_binlog_server() {
         return Some(format!(
             "it runs {}, an older major version than the new source's {}",
             replica_facts.version, upstream.version
@@ -235,13 +235,16 @@ fn incompatibility(replica_facts: &ServerFacts, upstream: &ServerFacts) -> Optio
     if replica_facts.gtid_on != upstream.gtid_on || by_gtid && !upstream.gtid_on {
         return Some("GTID is off on one of the two servers (gtid_mode)".into());
     }
-    let width = |facts: &ServerFacts| {
+    // A server can log replicated events only if its format is at least as far right in this list as its
+    // source's.
+    let format_rank = |facts: &ServerFacts| {
         let format = facts.binlog_format.as_deref()?;
         ["STATEMENT", "MIXED", "ROW"].iter().position(|name| name.eq_ignore_ascii_case(format))
     };
-    let logs = replica_facts.log_bin && replica_facts.log_replica_updates;
-    if let (true, Some(narrow), Some(wide)) = (logs, width(replica_facts), width(upstream))
-        && narrow < wide
+    let logs_replicated = replica_facts.log_bin && replica_facts.log_replica_updates;
+    if let (true, Some(replica_rank), Some(source_rank)) =
+        (logs_replicated, format_rank(replica_facts), format_rank(upstream))
+        && replica_rank < source_rank
     {
         let format = |facts: &ServerFacts| facts.binlog_format.clone().unwrap_or_default();
         return Some(format!(
@@ -268,10 +271,10 @@ fn lag_obstacle(
     upstream: &ServerFacts,
 ) -> Option<String> {
     let channel = source.cluster_channel()?;
-    let own = replica.cluster_channel().map_or(0, |channel| channel.delay_s);
-    if channel.delay_s > own {
+    let replica_delay_s = replica.cluster_channel().map_or(0, |channel| channel.delay_s);
+    if channel.delay_s > replica_delay_s {
         return Some(format!(
-            "the new source is delayed by {} s, and the replica only by {own} s",
+            "the new source is delayed by {} s, and the replica only by {replica_delay_s} s",
             channel.delay_s
         ));
     }
@@ -286,6 +289,7 @@ fn lag_obstacle(
     })
 }
 
+/// Returns the obstacle if the new source has purged transactions that the replica still needs.
 fn purge_obstacle(replica_facts: &ServerFacts, upstream: &ServerFacts) -> Option<String> {
     let receives_again =
         replica_facts.channels.iter().any(|channel| has_delayed_relay_log(replica_facts, channel));
@@ -297,8 +301,8 @@ fn purge_obstacle(replica_facts: &ServerFacts, upstream: &ServerFacts) -> Option
     Some(format!("it needs {gone}, which the new source has purged from its binlogs"))
 }
 
-/// Returns the obstacle if only one of the two servers has some errant transactions. The new source would
-/// never receive the replica's, and its own would spread to the replica.
+/// Returns the obstacle if one of the two servers has errant transactions that the other lacks. The new
+/// source would never receive the replica's, and the source's would spread to the replica.
 fn errant_obstacle(
     topology: &ClusterTopology<'_>,
     replica: &TopologyEntry<'_>,
@@ -318,24 +322,24 @@ fn errant_obstacle(
     } else {
         required_on_source(topology.cluster, replica_facts, upstream)
     };
-    let own = errant(required, upstream);
-    if !own.is_empty() {
+    let replica_errant = errant(required, upstream);
+    if !replica_errant.is_empty() {
         let address = &replica.member.address;
         return Some(format!(
-            "{address} has errant transactions {own}, which the primary lacks (see `quorate errant \
+            "{address} has errant transactions {replica_errant}, which the primary lacks (see `quorate errant \
              {address}`)"
         ));
     }
     let is_primary = topology.cluster.primary.as_ref() == Some(&source.member.server);
     // MariaDB's received set is only a position, which does not show what precedes it.
-    let theirs = match upstream.identity.flavor {
+    let source_errant = match upstream.identity.flavor {
         Flavor::MySql => errant(upstream.executed_or_received(), replica_facts),
         Flavor::MariaDb => errant(upstream.executed.clone(), replica_facts),
     };
-    let spreads = !is_primary && !theirs.is_empty();
+    let spreads = !is_primary && !source_errant.is_empty();
     spreads.then(|| {
         format!(
-            "{} has errant transactions {theirs}, which the primary lacks; they would spread to the replica",
+            "{} has errant transactions {source_errant}, which the primary lacks; they would spread to the replica",
             source.member.address
         )
     })

@@ -166,7 +166,7 @@ fn only_channel(entry: &TopologyEntry<'_>) -> Result<String, Refusal> {
 }
 
 /// Refuses to make a replica writable if policy would make it read-only again at once. Writes on it would be
-/// errant.
+/// errant. `on` is the requested value of `read_only`.
 fn check_may_be_writable(
     state: &State,
     topology: &ClusterTopology<'_>,
