@@ -1,4 +1,4 @@
-//! The messages for the primary's problems.
+//! The messages for the primary's problems. Each function is the `says` (message) of one row in `rows`.
 
 use super::{
     ReplicaEvidence,
@@ -119,21 +119,21 @@ pub(super) fn paused(d: &PrimaryView<'_>) -> String {
 }
 
 pub(super) fn read_only(d: &PrimaryView<'_>) -> String {
-    let on = |name: &'static str, value: bool| value.then_some(name);
-    let switches: Vec<&str> = d
+    let name_if_on = |name: &'static str, value: bool| value.then_some(name);
+    let variables: Vec<&str> = d
         .facts
         .map(|f| {
             [
-                on("read_only", f.read_only),
-                on("super_read_only", f.super_read_only == Some(true)),
-                on("offline_mode", f.offline_mode == Some(true)),
+                name_if_on("read_only", f.read_only),
+                name_if_on("super_read_only", f.super_read_only == Some(true)),
+                name_if_on("offline_mode", f.offline_mode == Some(true)),
             ]
         })
         .into_iter()
         .flatten()
         .flatten()
         .collect();
-    format!("primary {} rejects writes: {} is ON", d.primary.address, switches.join(", "))
+    format!("primary {} rejects writes: {} is ON", d.primary.address, variables.join(", "))
 }
 
 pub(super) fn without_replicas(d: &PrimaryView<'_>) -> String {
@@ -193,7 +193,9 @@ fn replica_evidence(d: &PrimaryView<'_>) -> String {
     ];
     let counted: Vec<(usize, &str)> = phrases
         .into_iter()
-        .map(|(sign, singular, plural)| (d.count(sign), if d.count(sign) == 1 { singular } else { plural }))
+        .map(|(evidence, singular, plural)| {
+            (d.count(evidence), if d.count(evidence) == 1 { singular } else { plural })
+        })
         .filter(|(count, _)| *count > 0)
         .collect();
     let summary = match counted[..] {

@@ -30,9 +30,9 @@ pub struct ReplicaSummary {
 pub const UNMAPPED_NAMES: [(&str, &str); 1] = [("NoProblem", "healthy servers are not listed")];
 
 /// Returns orchestrator's name for a problem, if it has one.
-pub fn name(code: Code, below: &ReplicaSummary) -> Option<&'static str> {
-    let single = below.all == 1;
-    let all_answer = below.answer == below.all;
+pub fn name(code: Code, summary: &ReplicaSummary) -> Option<&'static str> {
+    let single = summary.all == 1;
+    let all_answer = summary.answer == summary.all;
     Some(match code {
         Code::DeadPrimary => "DeadMaster",
         Code::DeadPrimaryAndSomeReplicas => "DeadMasterAndSomeReplicas",
@@ -53,7 +53,7 @@ pub fn name(code: Code, below: &ReplicaSummary) -> Option<&'static str> {
         Code::PrimaryWithTooManyAckers => "MasterWithTooManySemiSyncReplicas",
         Code::SemiSyncFellBack => "NotEnoughValidSemiSyncReplicasStructureWarning",
         Code::DeadIntermediateSource => match (single, all_answer) {
-            (true, _) if below.cannot_connect == 1 => {
+            (true, _) if summary.cannot_connect == 1 => {
                 "DeadIntermediateMasterWithSingleReplicaFailingToConnect"
             }
             (true, _) => "DeadIntermediateMasterWithSingleReplica",
@@ -61,25 +61,25 @@ pub fn name(code: Code, below: &ReplicaSummary) -> Option<&'static str> {
             (false, false) => "DeadIntermediateMasterAndSomeReplicas",
         },
         Code::DeadIntermediateSourceAndReplicas => "DeadIntermediateMasterAndReplicas",
-        Code::UnreachableIntermediateSource if below.lag == below.all => {
+        Code::UnreachableIntermediateSource if summary.lag == summary.all => {
             "UnreachableIntermediateMasterWithLaggingReplicas"
         }
         Code::UnreachableIntermediateSource => "UnreachableIntermediateMaster",
-        Code::UnfollowedSource if below.co_primary => "AllCoMasterReplicasNotReplicating",
-        Code::UnfollowedSource if !single && below.cannot_connect == below.answer => {
+        Code::UnfollowedSource if summary.co_primary => "AllCoMasterReplicasNotReplicating",
+        Code::UnfollowedSource if !single && summary.cannot_connect == summary.answer => {
             "AllIntermediateMasterReplicasFailingToConnectOrDead"
         }
         Code::UnfollowedSource => "AllIntermediateMasterReplicasNotReplicating",
         Code::DeadCoPrimary if all_answer => "DeadCoMaster",
         Code::DeadCoPrimary => "DeadCoMasterAndSomeReplicas",
         Code::UnreachableCoPrimary => "UnreachableCoMaster",
-        Code::BrokenReplica if below.binlog_server_lost => "BinlogServerFailingToConnectToMaster",
-        Code::BrokenReplica if below.lost_primary => "FirstTierReplicaFailingToConnectToMaster",
+        Code::BrokenReplica if summary.binlog_server_lost => "BinlogServerFailingToConnectToMaster",
+        Code::BrokenReplica if summary.lost_primary => "FirstTierReplicaFailingToConnectToMaster",
         Code::MemberOfServerGroup => "DeadReplicationGroupMemberWithReplicas",
         Code::ErrantReplica => "ErrantGTIDStructureWarning",
         Code::NoLoggingReplicas => "NoLoggingReplicasStructureWarning",
         Code::NoReplicaByGtid => "NoFailoverSupportStructureWarning",
-        Code::DifferentBinlogFormats => match below.formats {
+        Code::DifferentBinlogFormats => match summary.formats {
             [true, true, _] => "StatementAndMixedLoggingReplicasStructureWarning",
             [true, ..] => "StatementAndRowLoggingReplicasStructureWarning",
             _ => "MixedAndRowLoggingReplicasStructureWarning",

@@ -32,10 +32,11 @@ pub struct View<'a> {
     pub orders: &'a BTreeMap<u64, RejoinTask>,
     /// This node's monotonic milliseconds, the clock of the observations.
     pub now_ms: u64,
-    /// When this node's last urgent probe round ended without a response from the primary. A handshake counts
-    /// as a response.
+    /// When this node's last urgent probe round (a probe of all members at once, when the primary is
+    /// suspected) ended without a response from the primary. A handshake counts as a response.
     pub urgent_round_done_ms: Option<u64>,
-    /// Whether a failover or switchover is running in this cluster.
+    /// Whether a failover or switchover is running in this cluster, or the probe results are still settling
+    /// after one.
     pub recoveries_running: bool,
     /// The members that an operation is changing. Their stopped replication is not reported as a problem.
     pub moving: &'a BTreeSet<ServerId>,
@@ -60,7 +61,7 @@ pub struct Problem {
     pub text: String,
     /// The evidence, if the problem concerns a primary that does not respond normally.
     pub evidence: Option<Evidence>,
-    /// Whether only a canary check can show if the primary is dead.
+    /// Whether only a canary check (restarting one replica's IO thread) can show if the primary is dead.
     pub needs_witness: bool,
 }
 
@@ -82,7 +83,8 @@ pub fn primary_problems(view: &View<'_>) -> Vec<Problem> {
 }
 
 /// Returns this node's finding on the primary. It reports a failure that needs a repair only if the node has
-/// a recent probe result for every member; a failed probe counts as a result.
+/// a recent probe result for every member; a failed probe counts as a result. Otherwise the finding is
+/// `Blind`: this node has no verdict.
 pub fn finding(view: &View<'_>) -> Finding {
     if derive::answers_and_commits(view) {
         return Finding::Healthy;

@@ -51,27 +51,29 @@ pub fn misses_transactions(
     observations: &BTreeMap<ServerId, Observation>,
     replica: &Member,
 ) -> bool {
-    let Some(own) = observations.get(&replica.server).and_then(|seen| seen.facts.as_deref()) else {
+    let Some(replica_facts) =
+        observations.get(&replica.server).and_then(|observation| observation.facts.as_deref())
+    else {
         return false;
     };
-    if cluster.channel_of(replica, own).is_none_or(|channel| !channel.by_gtid || channel.filtered) {
+    if cluster.channel_of(replica, replica_facts).is_none_or(|channel| !channel.by_gtid || channel.filtered) {
         return false;
     }
     let source_of = |member: &&Member| cluster.members.get(member.source.as_ref()?);
     for source in iter::successors(source_of(&replica), source_of).take(cluster.members.len()) {
-        let Some(seen) = observations.get(&source.server) else { return false };
-        let Some(facts) = &seen.facts else { return false };
+        let Some(observation) = observations.get(&source.server) else { return false };
+        let Some(facts) = &observation.facts else { return false };
         let is_primary = cluster.primary.as_ref() == Some(&source.server);
         let passes_all_on = facts.log_replica_updates
             && facts.channels.iter().all(|channel| !channel.filtered && channel.delay_s == 0);
         if !is_primary && !passes_all_on {
             return false;
         }
-        if matches!(seen.last_attempt, Some((_, ProbeResult::Answered))) {
-            return seen
+        if matches!(observation.last_attempt, Some((_, ProbeResult::Answered))) {
+            return observation
                 .last_advance
                 .as_ref()
-                .is_some_and(|advance| !own.executed_or_received().contains(&advance.added));
+                .is_some_and(|advance| !replica_facts.executed_or_received().contains(&advance.added));
         }
     }
     false

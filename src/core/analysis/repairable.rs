@@ -1,5 +1,6 @@
 //! The problems other than a dead primary that are repaired automatically, as one node sees them. The leader
-//! starts a repair once a majority reports the same problem.
+//! starts a repair once a majority reports the same problem. The set also lists unreachable members, which
+//! are not repaired but used to report the outage of a datacenter.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +36,8 @@ pub fn repairs_sources(policy: &Policy, cluster: &Cluster) -> bool {
         && policy.source_repair_clusters.iter().any(|filter| filter.matches_cluster(primary, alias))
 }
 
-/// Returns the problems that this node sees and that policy allows to be repaired.
+/// Returns the problems that this node sees and that policy allows to be repaired. Also adds an
+/// `UnreachableReplica` entry for each unreachable member, which only serves to report datacenter outages.
 pub fn find(view: &View<'_>) -> RepairableProblems {
     let mut problems = RepairableProblems::new();
     if repairs_sources(view.policy, view.cluster) {
@@ -71,16 +73,17 @@ fn unreachable_members<'a>(view: &'a View<'_>) -> impl Iterator<Item = ServerId>
     let has_datacenter =
         move |member: &&Member| member.datacenter.is_some() || view.policy.knows_datacenters();
     let is_down = move |member: &&Member| {
-        let last = view.observations.get(&member.server).and_then(|seen| seen.last_attempt.as_ref());
-        last.is_some_and(|(_, end)| is_unreachable(end))
+        let last =
+            view.observations.get(&member.server).and_then(|observation| observation.last_attempt.as_ref());
+        last.is_some_and(|(_, result)| is_unreachable(result))
     };
     view.cluster.members.values().filter(has_datacenter).filter(is_down).map(|member| member.server.clone())
 }
 
-/// Returns whether a probe that ended like this did not reach the server.
-pub fn is_unreachable(end: &ProbeResult) -> bool {
+/// Returns whether the result means that the probe did not reach the server.
+pub fn is_unreachable(result: &ProbeResult) -> bool {
     matches!(
-        end,
+        result,
         ProbeResult::Refused
             | ProbeResult::ShuttingDown
             | ProbeResult::Silent { .. }

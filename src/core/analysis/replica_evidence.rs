@@ -132,33 +132,40 @@ fn evaluate_connected(
     at: u64,
     last_alive_ms: Option<u64>,
 ) -> ReplicaEvidence {
-    let dated = channel.heartbeat_age_ms.map(|age| at.saturating_sub(age));
+    let last_heartbeat_ms = channel.heartbeat_age_ms.map(|age| at.saturating_sub(age));
     // A source sends no heartbeats under load, so the later of the last event and the last heartbeat counts.
-    let quiet = observation.source_heard_ms.max(dated).map(|heard| at.saturating_sub(heard));
+    let quiet_ms =
+        observation.source_heard_ms.max(last_heartbeat_ms).map(|received_ms| at.saturating_sub(received_ms));
     let noticed = observation
         .source_noticed_ms
         .or(observation.source_heard_ms)
-        .max(dated)
+        .max(last_heartbeat_ms)
         .or(observation.watched_since_ms);
     let unchanged_ms = noticed.map(|noticed| at.saturating_sub(noticed));
     if let (Some(period), Some(unchanged_ms)) = (short_heartbeat(channel), unchanged_ms) {
-        // The probes prove that nothing arrived for more than one period, and the estimate says more than
-        // two.
+        // The probes prove that nothing arrived for more than one heartbeat period, and the estimated time of
+        // the last arrival is more than two periods ago.
         let missed_one = unchanged_ms > period + LOST_MARGIN_MS;
-        let missed_two = quiet.unwrap_or(unchanged_ms) > LOST_PERIODS * period + LOST_MARGIN_MS;
+        let missed_two = quiet_ms.unwrap_or(unchanged_ms) > LOST_PERIODS * period + LOST_MARGIN_MS;
         if missed_one && missed_two {
             return ReplicaEvidence::Lost;
         }
     }
-    let (Some(heard), Some(quiet)) = (observation.source_heard_ms.max(dated), quiet) else {
+    let (Some(received_ms), Some(quiet_ms)) = (observation.source_heard_ms.max(last_heartbeat_ms), quiet_ms)
+    else {
         return ReplicaEvidence::Unproven;
     };
     let limit = short_heartbeat(channel).map(|period| LOST_PERIODS * period + LOST_MARGIN_MS);
     let margin = view.policy.primary_probe_interval_ms + HEARD_MARGIN_MS;
-    let after = last_alive_ms.is_none_or(|last_alive_ms| heard > last_alive_ms.saturating_add(margin));
+    let received_since_primary_silent =
+        last_alive_ms.is_none_or(|last_alive_ms| received_ms > last_alive_ms.saturating_add(margin));
     // With a long heartbeat period the evidence expires, because the source may have died since.
-    let recent = quiet <= limit.unwrap_or_else(|| fresh_for_ms(view.policy.replica_probe_interval_ms));
-    if after && recent { ReplicaEvidence::Connected } else { ReplicaEvidence::Unproven }
+    let recent = quiet_ms <= limit.unwrap_or_else(|| fresh_for_ms(view.policy.replica_probe_interval_ms));
+    if received_since_primary_silent && recent {
+        ReplicaEvidence::Connected
+    } else {
+        ReplicaEvidence::Unproven
+    }
 }
 
 /// Returns whether the IO thread may still be connecting to a live source: it was just restarted, as a canary
@@ -171,7 +178,11 @@ fn is_first_try(observation: &Observation, channel: &Channel, at: u64, reach: &R
 }
 
 /// Evaluates an IO thread that is not connected.
-fn evaluate_disconnected(observation: &Observation, channel: &Channel, life: Option<u64>) -> ReplicaEvidence {
+fn evaluate_disconnected(
+    observation: &Observation,
+    channel: &Channel,
+    last_alive_ms: Option<u64>,
+) -> ReplicaEvidence {
     let lost = match (&channel.receiver_error, channel.receiver) {
         (Some((number, _)), _) => is_connection_error(*number),
         // The first connection attempt has not ended yet. The thread was either connected before or just
@@ -179,8 +190,8 @@ fn evaluate_disconnected(observation: &Observation, channel: &Channel, life: Opt
         (None, Receiver::Connecting) => true,
         (None, _) => false,
     };
-    let long_ago = match (observation.source_lost_ms, life) {
-        (Some(lost), Some(life)) => lost.saturating_add(LOST_BEFORE_MS) < life,
+    let long_ago = match (observation.source_lost_ms, last_alive_ms) {
+        (Some(lost), Some(last_alive_ms)) => lost.saturating_add(LOST_BEFORE_MS) < last_alive_ms,
         _ => false,
     };
     if lost && !long_ago { ReplicaEvidence::Lost } else { ReplicaEvidence::Stopped }

@@ -56,6 +56,7 @@ pub struct ServerView<'a> {
     pub cluster: &'a Cluster,
     /// Whether the server is the recorded primary.
     pub is_primary: bool,
+    /// Whether this node can reach the server.
     pub presence: ServerReachability,
     /// The server's facts, if it responds.
     pub facts: Option<&'a ServerFacts>,
@@ -82,7 +83,7 @@ pub struct ServerView<'a> {
     /// How long a commit had waited for a semi-sync acknowledgement at the last probe, with no change of the
     /// GTID position.
     pub ack_wait_ms: Option<u64>,
-    /// The number of direct replicas that are in downtime.
+    /// The number of direct replicas that are in downtime ("resting").
     pub resting: usize,
     /// The server's downtime. It is appended to each of its problems.
     pub downtime: Option<&'a Suspension>,
@@ -90,15 +91,16 @@ pub struct ServerView<'a> {
     pub order: Option<&'a RejoinTask>,
     /// The reason why a failover would be refused now, if that was evaluated.
     pub nobody: Option<&'a Refusal>,
-    /// Whether a recovery is running in the cluster or an operation is changing this server. Their changes
-    /// are not reported as problems.
+    /// Whether a recovery is running in the cluster, the probe results are still settling after one, or an
+    /// operation is changing this server. The changes that these make are not reported as problems.
     pub recovery_runs: bool,
     pub policy: &'a Policy,
 }
 
 impl<'a> ServerView<'a> {
-    /// Derives the facts for a member. `nobody` is the reason why a failover would be refused now, if any.
-    pub fn new(view: &View<'a>, nobody: Option<&'a Refusal>, member: &'a Member) -> Self {
+    /// Derives the facts for a member. `failover_refusal` is the reason why a failover would be refused now,
+    /// if any.
+    pub fn new(view: &View<'a>, failover_refusal: Option<&'a Refusal>, member: &'a Member) -> Self {
         let cluster = view.cluster;
         let facts = current_facts(view, member);
         let source = member.source.as_ref().and_then(|source| cluster.members.get(source));
@@ -123,8 +125,8 @@ impl<'a> ServerView<'a> {
                 .count(),
             receiver_silent_ms: receiver_silent_ms(view, member),
             ack_wait_ms: facts.and_then(|_| {
-                let seen = view.observations.get(&member.server)?;
-                Some(seen.answered_ms?.saturating_sub(seen.ack_wait_since_ms?))
+                let observation = view.observations.get(&member.server)?;
+                Some(observation.answered_ms?.saturating_sub(observation.ack_wait_since_ms?))
             }),
             resting: cluster
                 .replicas_of(&member.server)
@@ -132,7 +134,7 @@ impl<'a> ServerView<'a> {
                 .count(),
             downtime: view.downtimes.get(&member.server),
             order: view.orders.values().find(|order| order.target.server == member.server),
-            nobody,
+            nobody: failover_refusal,
             recovery_runs: view.recoveries_running || view.moving.contains(&member.server),
             policy: view.policy,
         }
@@ -210,8 +212,8 @@ fn access<'a>(view: &View<'a>, member: &Member) -> Option<&'a Access> {
 
 /// Returns a server's facts if it currently responds.
 fn current_facts<'a>(view: &View<'a>, member: &Member) -> Option<&'a ServerFacts> {
-    let seen = view.observations.get(&member.server)?;
-    seen.facts.as_deref().filter(|_| presence(view, member) == ServerReachability::Answers)
+    let observation = view.observations.get(&member.server)?;
+    observation.facts.as_deref().filter(|_| presence(view, member) == ServerReachability::Answers)
 }
 
 fn presence(view: &View<'_>, member: &Member) -> ServerReachability {
@@ -253,13 +255,14 @@ fn presence(view: &View<'_>, member: &Member) -> ServerReachability {
 }
 
 /// Returns the failure of the last probe, unless a response has arrived since.
-fn last_failure(seen: &Observation) -> Option<&ProbeResult> {
-    let (at, end) = seen.last_attempt.as_ref()?;
-    let later = seen.answered_ms.is_none_or(|answered| *at >= answered);
-    (later && *end != ProbeResult::Answered).then_some(end)
+fn last_failure(observation: &Observation) -> Option<&ProbeResult> {
+    let (at, result) = observation.last_attempt.as_ref()?;
+    let is_latest = observation.answered_ms.is_none_or(|answered| *at >= answered);
+    (is_latest && *result != ProbeResult::Answered).then_some(result)
 }
 
-/// Formats a duration in its largest unit: `900 ms`, `4 s`, `12 min`, `3 h`.
+/// Formats a duration, rounded down: in milliseconds below 1 s, in seconds below 2 min, in minutes below 2 h,
+/// and in hours from then on.
 pub fn format_duration(ms: u64) -> String {
     match ms {
         0..1_000 => format!("{ms} ms"),

@@ -16,6 +16,7 @@ pub(super) const ROWS: &[MemberRow] = &[MemberRow {
     applies: |s| s.is_primary && !s.cluster.untold.is_empty(),
     says: |s| {
         let each = s.cluster.untold.iter().map(|(sink, failure)| {
+            // Such a failure carries the id that follows all events of a log entry.
             // A store's failure concerns the current primary, not one event.
             match failure.event == EventId::after(failure.event.index) {
                 true => format!("sink `{sink}` cannot publish the primary: {}", failure.why),
