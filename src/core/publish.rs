@@ -36,7 +36,7 @@ pub struct Event {
     pub alias: Option<String>,
     /// The address of the affected server.
     pub server: Option<String>,
-    /// The operator who caused the event, or `quorate`.
+    /// The operator who caused the event, or `quorate` if it was automatic.
     pub by: String,
     /// A description that starts with the cluster's name, if the event belongs to a cluster.
     pub text: String,
@@ -129,7 +129,8 @@ pub struct Notification {
     pub names: orchestrator::HookVariables,
 }
 
-/// Returns a sink's next notification after both its cursor and `seen`.
+/// Returns the next notification for the sink `name`: the first selected event after both its recorded cursor
+/// and `seen`, the last event that the caller has handled.
 pub fn next(state: &State, name: &str, seen: EventId) -> Option<Notification> {
     let (sink, cursor) = (state.policy.sinks.get(name)?, state.cursors.get(name)?);
     Some(Notification::from_entry(state, state.next_event(sink, seen.max(*cursor))?))
@@ -183,7 +184,7 @@ pub fn recipients(state: &State, sink: &Sink, entry: &AuditEntry) -> Vec<Recipie
 /// Returns whether a newer primary makes it wrong to deliver an event.
 ///
 /// After a failed attempt, that holds for every event of an earlier recovery. Before the first attempt, it
-/// holds only for an event that announces a primary, and only if the recipient will hear of a newer one. A
+/// holds only for an event that announces a primary, and only if the recipient will be notified of a newer one. A
 /// hook that is not retried is never superseded: it may have to undo something on each former primary.
 pub fn is_superseded(state: &State, recipient: &Recipient, event: EventId, has_failed: bool) -> bool {
     let Some(entry) = state.event(event) else { return false };

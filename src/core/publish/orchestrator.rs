@@ -61,29 +61,29 @@ pub struct HookVariables(Vec<(&'static str, String)>);
 impl HookVariables {
     /// Returns the values for an audit entry.
     pub fn from_entry(state: &State, entry: &AuditEntry) -> Self {
-        let mut names = Self::default();
-        names.set("event", entry.kind.name());
-        names.set("key", entry.id());
-        names.set("failureDescription", &entry.text);
+        let mut variables = Self::default();
+        variables.set("event", entry.kind.name());
+        variables.set("key", entry.id());
+        variables.set("failureDescription", &entry.text);
         let recovery = entry.recovery.and_then(|id| state.recoveries.get(&id));
         let cluster = entry.cluster.as_ref().and_then(|id| state.clusters.get(id));
-        names.set("text", with_cluster_name(cluster, &entry.text));
+        variables.set("text", with_cluster_name(cluster, &entry.text));
         if let Some(server) = &entry.server {
-            names.set_address("failedHost", "failedPort", server);
+            variables.set_address("failedHost", "failedPort", server);
         }
         if let Some(cluster) = cluster {
-            names.set_cluster(state, cluster);
+            variables.set_cluster(state, cluster);
             if let Some(operation) = state.operation_of(entry) {
                 let has_succeeded = state.change_outcome(entry) == Some(ChangeOutcome::Succeeded);
-                names.set_source_repair(state, cluster, operation, has_succeeded);
+                variables.set_source_repair(state, cluster, operation, has_succeeded);
             } else if entry.kind == EventKind::FailureDetected {
-                names.set_detection(cluster, entry);
+                variables.set_detection(cluster, entry);
             }
         }
         if let Some(recovery) = recovery {
-            names.set_recovery(state, cluster, recovery);
+            variables.set_recovery(state, cluster, recovery);
         }
-        names
+        variables
     }
 
     /// Returns the values for the hooks that run before an automatic failover.
@@ -92,22 +92,22 @@ impl HookVariables {
     }
 
     /// Returns the values for pre-hooks.
-    pub fn for_pre_hook(state: &State, cluster: &Cluster, occasion: &HookTrigger, event: &Event) -> Self {
-        let mut names = Self::default();
-        names.set("event", &event.kind);
-        names.set("key", &event.key);
-        names.set("text", &event.text);
-        names.set("failureDescription", occasion.text(cluster));
-        names.set_cluster(state, cluster);
+    pub fn for_pre_hook(state: &State, cluster: &Cluster, trigger: &HookTrigger, event: &Event) -> Self {
+        let mut variables = Self::default();
+        variables.set("event", &event.kind);
+        variables.set("key", &event.key);
+        variables.set("text", &event.text);
+        variables.set("failureDescription", trigger.text(cluster));
+        variables.set_cluster(state, cluster);
         let member = |server: &Option<ServerId>| cluster.members.get(server.as_ref()?);
-        if let Some(failed) = member(&occasion.server) {
-            names.set_failure(cluster, failed, occasion.code);
+        if let Some(failed) = member(&trigger.server) {
+            variables.set_failure(cluster, failed, trigger.code);
         }
-        names.set("command", command(occasion.kind));
-        if let Some(successor) = member(&occasion.successor) {
-            names.set_successor(state, &successor.server, &successor.address.to_string());
+        variables.set("command", command(trigger.kind));
+        if let Some(successor) = member(&trigger.successor) {
+            variables.set_successor(state, &successor.server, &successor.address.to_string());
         }
-        names
+        variables
     }
 
     /// Sets the values that are known about a failed server before anything is done.
@@ -198,20 +198,20 @@ impl HookVariables {
 
     fn set_recovery(&mut self, state: &State, cluster: Option<&Cluster>, recovery: &Recovery) {
         let old = &recovery.old_primary;
-        let serves = super::has_promoted(recovery);
+        let is_promoted = super::has_promoted(recovery);
         self.set_role(recovery.code);
         self.set("command", command(recovery.kind.into()));
         self.set_address("failedHost", "failedPort", &old.address.to_string());
         self.set("failureCluster", &old.address);
         self.set("recoveryUID", recovery.id);
-        self.set("isSuccessful", serves);
+        self.set("isSuccessful", is_promoted);
         let address = |server| cluster.and_then(|c| c.members.get(server)).map(|m| m.address.to_string());
         let lost: Vec<String> =
             recovery.left_behind.iter().filter_map(|(server, _)| address(server)).collect();
         // These are the old primary's replicas at the start of the recovery, whatever their source is now.
         let replicas: Vec<String> = recovery.revoked.iter().map(|r| r.target.address.to_string()).collect();
         self.set_replicas(&replicas, &lost);
-        if let Some(decision) = recovery.decision.as_ref().filter(|_| serves) {
+        if let Some(decision) = recovery.decision.as_ref().filter(|_| is_promoted) {
             self.set_successor(state, &decision.candidate.server, &decision.candidate.address.to_string());
             // Quorate does not track binlog coordinates, so this is the GTID set that the new primary started
             // with.

@@ -37,7 +37,7 @@ impl HookTrigger {
         }
     }
 
-    /// Returns the cluster and the occasion of a proposal, if pre-hooks can be selected for it.
+    /// Returns the cluster and the trigger of a proposed change, if pre-hooks can be selected for it.
     pub fn from_change(change: &Change) -> Option<(&ClusterId, Self)> {
         match change {
             Change::StartRecovery(start) => {

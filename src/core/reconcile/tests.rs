@@ -1,4 +1,5 @@
-//! Table tests of the rules. Each case changes a healthy cluster, and says what one rule must then do.
+//! Table tests of the reconcile rules. Each case changes a healthy cluster, and states which task one rule
+//! must then produce.
 
 mod aliases;
 mod pacing;

@@ -6,8 +6,9 @@ use crate::core::{
     refusal::Refusal,
 };
 
-/// Runs a pass every 100 ms for `for_ms` and ends each intent of `rule` with `outcome`. Returns when the
-/// intents came, and how many failures were reported.
+/// Runs a reconcile pass every 100 ms for `for_ms` and finishes each intent of `rule` with `outcome`; with
+/// `None`, the intent stays running. Returns the times at which the intents were issued, and how many
+/// failures were reported.
 fn attempts(world: &mut World, rule: &str, for_ms: u64, outcome: Option<Outcome>) -> (Vec<u64>, usize) {
     let (mut memory, mut times, mut reports) = (Memory::default(), Vec::new(), 0);
     for elapsed_ms in (0..for_ms).step_by(100) {

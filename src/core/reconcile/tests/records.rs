@@ -12,7 +12,7 @@ use crate::{
     model::{facts::ListedReplica, server::Flavor},
 };
 
-/// The primary lists server `n` at the address of server 4.
+/// Makes the primary's `SHOW REPLICAS` list server `n` at the address of server 4.
 fn list(w: &mut World, n: u32) {
     let entry =
         ListedReplica { server_id: n, address: Some(samples::address(4)), server_uuid: Some(id(n).0) };
@@ -24,7 +24,7 @@ fn report_other_identity(w: &mut World, seen: String) {
     w.observation(2).last_attempt = Some((NOW_MS, ProbeResult::WrongIdentity { seen }));
 }
 
-/// An operator promoted server 2 by hand.
+/// Simulates that an operator promoted server 2 by hand.
 fn promoted_by_hand(w: &mut World) {
     w.set_read_only(1, true);
     w.set_read_only(2, false);
@@ -33,7 +33,7 @@ fn promoted_by_hand(w: &mut World) {
     w.facts(3).channels = vec![samples::channel(Flavor::MySql, 2)];
 }
 
-/// Servers 2 and 3 are the datacenter `east`, and both are down.
+/// Puts servers 2 and 3 into the datacenter `east`, and takes both down.
 fn lost_datacenter(w: &mut World) {
     for n in [2, 3] {
         w.member(n).datacenter = Some("east".into());

@@ -16,7 +16,7 @@ use crate::{
     },
 };
 
-/// Server 2 is dead, and its replica 3 has lost it.
+/// Kills server 2, the intermediate source of replica 3. All nodes see that.
 fn dead_source(w: &mut World) {
     w.follow(3, 2);
     w.kill(2);
@@ -24,10 +24,12 @@ fn dead_source(w: &mut World) {
     w.others_see.insert((Code::DeadIntermediateSource, id(2)));
 }
 
+/// Records servers 1 and 2 as the desired co-primary pair.
 fn paired(w: &mut World) {
     w.cluster().desired.pair = Some([id(2), id(1)]);
 }
 
+/// Gives the primary the ownership marker of another Quorate group.
 fn foreign_marker(w: &mut World) {
     w.facts(1).claims = Some(vec![OwnershipMarker {
         group: "0b".into(),
@@ -36,12 +38,14 @@ fn foreign_marker(w: &mut World) {
     }]);
 }
 
+/// Records a finished failover that did not promote server 2, which has the promotion rule `prefer`.
 fn preferred(w: &mut World) {
     w.after_failover().revoked =
         vec![Revoked { target: samples::member(Flavor::MySql, 2).target(), channel: String::new() }];
     w.state.rules.insert(id(2), Rule { rule: PromotionRule::Prefer, by: "t".into(), until_ms: None });
 }
 
+/// Leaves the new primary with its replication channel from before the failover.
 fn old_channel(w: &mut World) {
     w.after_failover();
     w.facts(1).channels = vec![samples::channel(Flavor::MySql, 3)];

@@ -22,25 +22,27 @@ use crate::{
 
 const MAY_PERSIST: &str = "SYSTEM_VARIABLES_ADMIN, PERSIST_RO_VARIABLES_ADMIN";
 
-/// Server 3 was moved below server 2, and the primary no longer counts it.
+/// Moves server 3 below server 2, so that the primary no longer counts it as a semi-sync client.
 fn moved_away(w: &mut World) {
     w.follow(3, 2);
     w.semi(1).source_clients = Some(1);
 }
 
+/// Records an unknown acker: a semi-sync client that the primary counts and that is not a known member.
 fn with_unknown_acker(w: &mut World) {
     w.cluster().durability = w.cluster().durability.clone().with_ackers([Durability::unknown_acker(1)]);
 }
 
-/// Server 3's IO thread is stopped. The primary still counts two semi-sync clients.
+/// Stops server 3's IO thread. The primary still counts two semi-sync clients.
 fn stopped_but_counted(w: &mut World) {
     w.facts(3).channels[0].receiver = Receiver::Stopped;
 }
 
-/// The primary crashed and came back read-only, with semi-sync. All nodes see that.
+/// Simulates that the primary crashed and came back read-only, with semi-sync. All nodes see that.
 fn crashed(w: &mut World) {
     w.set_read_only(1, true);
     w.restart(1);
+    // `sync_binlog` and `innodb_flush_log_at_trx_commit`.
     w.facts(1).durability = Some((1, 1));
     w.cluster().starts.primary =
         Some(PrimaryRun { epoch: 1, started_at_s: 500, mode: WriteMode::RestartedReadOnly });

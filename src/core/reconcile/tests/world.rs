@@ -1,5 +1,5 @@
 //! A cluster for the tests of the rules: the MySQL primary 1, whose commits wait for one of the replicas 2
-//! and 3.
+//! and 3. Three Quorate nodes watch it, and node 1 is their leader. A parameter `n` is a server's number.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -51,6 +51,7 @@ pub struct World {
     pub outsiders: BTreeMap<Address, ServerFacts>,
     /// The feature levels that nodes 2 and 3 report.
     pub levels: BTreeMap<u64, u32>,
+    /// The members that an operation is changing.
     pub moving: BTreeSet<ServerId>,
 }
 
@@ -144,12 +145,14 @@ impl World {
         &mut self.facts(n).semi_sync
     }
 
+    /// Makes the server refuse connections.
     pub fn kill(&mut self, n: u32) {
         (self.observation(n).answered_ms, self.observation(n).last_attempt) =
             (Some(0), Some((NOW_MS, ProbeResult::Refused)));
         self.history.unreachable.insert(id(n));
     }
 
+    /// Puts the server into a downtime that expires at [`NOW_MS`].
     pub fn downtime(&mut self, n: u32) {
         self.state.downtimes.insert(id(n), Suspension { by: "t".into(), why: "t".into(), until_ms: NOW_MS });
     }
@@ -158,6 +161,7 @@ impl World {
         (self.facts(n).read_only, self.facts(n).super_read_only) = (on, Some(on));
     }
 
+    /// Switches the source side of semi-sync on or off.
     pub fn source_side(&mut self, n: u32, on: bool) {
         (self.semi(n).source_enabled, self.semi(n).source_status) = (Some(on), Some(on));
     }
@@ -168,18 +172,20 @@ impl World {
         self.semi(1).source_clients = self.semi(1).source_clients.map(|clients| clients - 1);
     }
 
-    /// Makes the server's current facts the first reading of a new run.
+    /// Simulates a restart of mysqld: the server's current facts become the first reading after the start.
     pub fn restart(&mut self, n: u32) {
         (self.facts(n).started_at_s, self.facts(n).uptime_s) = (Some(500), Some(1));
         self.observation(n).boot = BootObservation::update(None, None, self.facts(n));
     }
 
+    /// Makes server `n` replicate from `source`, both in its facts and in the recorded topology.
     pub fn follow(&mut self, n: u32, source: u32) {
         self.facts(n).channels = vec![samples::channel(Flavor::MySql, source)];
         self.member(n).source = Some(id(source));
     }
 
-    /// Gives a server the result of an inspection.
+    /// Gives a server the result of an access check, with Quorate's global `grants` and the server's
+    /// `settings`.
     pub fn inspect(&mut self, n: u32, grants: &str, settings: &[(&str, &str)]) {
         let access = Access {
             flavor: Flavor::MySql,
@@ -266,7 +272,8 @@ impl World {
         })
     }
 
-    /// Returns the task that a rule ends with for its first finding, after its readings were answered.
+    /// Runs the named rule and returns the task of its first finding. If that task only reads, answers it and
+    /// returns the task that the rule produces from the response.
     pub fn task_of(&self, name: &str) -> Option<Task> {
         if let Some(rule) = CLUSTER_RULES.iter().find(|rule| rule.pacing.name == name) {
             let view = self.view(NOW_MS);
