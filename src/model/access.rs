@@ -10,7 +10,7 @@ use super::{
 
 /// The name prefix of MySQL's persisted variables in [`Access::settings`].
 pub const PERSISTED: &str = "persisted_value_of_";
-/// The name in [`Access::settings`] of the `read_only` value that comes from MariaDB's configuration.
+/// The name in [`Access::settings`] of the `read_only` value that comes from MariaDB's configuration files.
 pub const CONFIGURED_READ_ONLY: &str = "configured_read_only";
 
 /// The findings of one node's access check on one server. They contain no secrets.
@@ -56,7 +56,7 @@ pub struct ChannelConnection {
 pub struct ExternalFailover {
     /// A human-readable description of the mechanism.
     pub what: String,
-    /// How to disable the mechanism: an SQL statement or an instruction.
+    /// The fix that disables the mechanism: an SQL statement or an instruction.
     pub mend: String,
 }
 
@@ -110,8 +110,8 @@ impl Access {
         self.setting(&format!("{PERSISTED}{name}"))
     }
 
-    /// Returns whether MariaDB reports that `read_only=ON` comes from its configuration. It can tell only
-    /// until the variable is set.
+    /// Returns whether MariaDB reports that `read_only=ON` comes from its configuration. MariaDB reports that
+    /// only until the variable is changed with `SET GLOBAL`.
     pub fn is_configured_read_only(&self) -> bool {
         self.setting(CONFIGURED_READ_ONLY) == Some("ON")
     }

@@ -23,8 +23,8 @@ pub fn is_same_start(one: u64, other: u64) -> bool {
 /// reading the clock and the uptime.
 pub const RESTART_DETECTABLE_UPTIME_S: u64 = 5;
 
-/// The result of one completed probe of a server. Fields marked "inventory only" are read by a full
-/// inventory, not by every probe.
+/// The result of one completed probe of a server. Fields marked "inventory only" are read by a full inventory
+/// (a more thorough probe, once per `inventory_interval_ms`), not by every probe.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ServerFacts {
     pub identity: Identity,
@@ -121,7 +121,7 @@ impl Channel {
     /// or server id.
     pub fn is_from(&self, source: &Identity, address: &Address) -> bool {
         match (&self.source_uuid, &source.server_uuid) {
-            (Some(seen), Some(bound)) if !seen.is_empty() => seen == bound,
+            (Some(observed), Some(expected)) if !observed.is_empty() => observed == expected,
             _ => &self.source == address || self.source_server_id == Some(source.server_id),
         }
     }

@@ -131,7 +131,7 @@ impl Token {
 /// Splits a line into words, quoted names and punctuation. A quoted name may contain anything, including
 /// keywords.
 fn tokenize(line: &str) -> Vec<Token> {
-    let mut pieces = Vec::new();
+    let mut tokens = Vec::new();
     let mut rest = line.chars().peekable();
     while let Some(c) = rest.next() {
         match c {
@@ -146,10 +146,10 @@ fn tokenize(line: &str) -> Vec<Token> {
                         break;
                     }
                 }
-                pieces.push(Token::Quoted(name));
+                tokens.push(Token::Quoted(name));
             }
             c if c.is_whitespace() => {}
-            ',' | '.' | '(' | ')' | '@' => pieces.push(Token::Punctuation(c)),
+            ',' | '.' | '(' | ')' | '@' => tokens.push(Token::Punctuation(c)),
             c => {
                 let mut word = String::from(c);
                 while let Some(next) = rest.next_if(|next| {
@@ -157,11 +157,11 @@ fn tokenize(line: &str) -> Vec<Token> {
                 }) {
                     word.push(next);
                 }
-                pieces.push(Token::Bare(word));
+                tokens.push(Token::Bare(word));
             }
         }
     }
-    pieces
+    tokens
 }
 
 /// Matches a schema name against a grant's `LIKE` pattern, in which `%` and `_` are wildcards unless escaped

@@ -70,8 +70,8 @@ fn an_event_names_the_old_and_the_new_primary() {
 #[test]
 fn hooks_get_orchestrators_variables_and_placeholders() {
     let (state, entry) = published();
-    let names = HookVariables::from_entry(&state, &entry);
-    let environment: BTreeMap<&str, &str> = names.environment().collect();
+    let variables = HookVariables::from_entry(&state, &entry);
+    let environment: BTreeMap<&str, &str> = variables.environment().collect();
     for (name, value) in [
         ("ORC_FAILURE_TYPE", "DeadMasterAndSomeReplicas"),
         ("ORC_FAILED_HOST", "db1"),
@@ -89,10 +89,10 @@ fn hooks_get_orchestrators_variables_and_placeholders() {
         assert_eq!(environment.get(name), Some(&value), "{name}");
     }
     let plain = |value: &str| value.to_owned();
-    assert_eq!(names.fill("{failedHost}->{successorHost} {x} {", plain), "db1->db2 {x} {");
+    assert_eq!(variables.fill("{failedHost}->{successorHost} {x} {", plain), "db1->db2 {x} {");
     // Braces that do not enclose a known name, such as those of JSON, are kept.
     let quoted = |value: &str| format!("<{value}>");
-    assert_eq!(names.fill(r#"{"a": "{slaveHosts}"}"#, quoted), r#"{"a": "<db2:3306,db3:3306>"}"#);
+    assert_eq!(variables.fill(r#"{"a": "{slaveHosts}"}"#, quoted), r#"{"a": "<db2:3306,db3:3306>"}"#);
 }
 
 #[test]
@@ -146,14 +146,19 @@ fn a_newer_primary_supersedes_what_is_retried() {
     let retried =
         Recipient { sink: sink(serde_json::json!({"to": {"command": "x"}})), on_failure: OnFailure::Retry };
     let once = Recipient { on_failure: OnFailure::Continue, ..retried.clone() };
+    // Returns whether the event is superseded for: [a retried sink before its first attempt, a retried sink
+    // after a failed attempt, a hook that is never retried].
     let superseded = |state: &State| {
         [(&retried, false), (&retried, true), (&once, false)]
             .map(|(recipient, has_failed)| is_superseded(state, recipient, entry.id(), has_failed))
     };
+    // The event's own failover started epoch 2, so the event is current.
     state.clusters.values_mut().for_each(|cluster| cluster.epoch = 2);
     assert_eq!(superseded(&state), [false, false, false]);
+    // A later failover started epoch 3. Only a delivery that has already failed is dropped.
     state.clusters.values_mut().for_each(|cluster| cluster.epoch = 3);
     assert_eq!(superseded(&state), [false, true, false]);
+    // The later failover has its own event, which also replaces the first attempt.
     state.audit.push_back(AuditEntry { index: 50, recovery: Some(48), ..entry.clone() });
     assert_eq!(superseded(&state), [true, true, false]);
 }

@@ -16,22 +16,22 @@ pub fn check(sinks: &BTreeMap<String, Sink>) -> Result<(), String> {
     for (name, sink) in sinks {
         let kinds = sink.events.iter().map(|event| event_kind(name, event));
         let events: Vec<EventKind> = kinds.collect::<Result<_, _>>()?;
-        let wrong = |why: String| format!("policy key `sinks`, entry `{name}`: {why}");
+        let error_text = |why: String| format!("policy key `sinks`, entry `{name}`: {why}");
         if matches!(sink.to, Destination::Store(_)) && sink.uses_hook_selection() {
-            return Err(wrong(
+            return Err(error_text(
                 "a store always holds the current primary, so it takes no `kinds` or `outcome`".into(),
             ));
         }
-        check_selection(&events, &sink.kinds, sink.outcome).map_err(wrong)?;
+        check_selection(&events, &sink.kinds, sink.outcome).map_err(error_text)?;
         for hook in sink.hooks() {
-            let wrong = |why: String| wrong(format!("hook `{}`: {why}", hook.command));
+            let error_text = |why: String| error_text(format!("hook `{}`: {why}", hook.command));
             if let Some(event) = hook.events.iter().find(|event| !sink.events.contains(event)) {
-                return Err(wrong(format!("event `{event}` is not among the sink's `events`")));
+                return Err(error_text(format!("event `{event}` is not among the sink's `events`")));
             }
             let is_selected =
                 |event: &EventKind| hook.events.is_empty() || hook.events.contains(&event.name());
             let events: Vec<EventKind> = events.iter().copied().filter(is_selected).collect();
-            check_selection(&events, &hook.kinds, hook.outcome).map_err(wrong)?;
+            check_selection(&events, &hook.kinds, hook.outcome).map_err(error_text)?;
         }
     }
     Ok(())
@@ -39,9 +39,12 @@ pub fn check(sinks: &BTreeMap<String, Sink>) -> Result<(), String> {
 
 fn event_kind(sink: &str, event: &str) -> Result<EventKind, String> {
     EventKind::all().find(|kind| kind.name() == event).ok_or_else(|| {
-        let near = similar_names(event, EventKind::all().map(EventKind::name));
-        let hint =
-            if near.is_empty() { String::new() } else { format!("; did you mean {}?", near.join(", ")) };
+        let suggestions = similar_names(event, EventKind::all().map(EventKind::name));
+        let hint = if suggestions.is_empty() {
+            String::new()
+        } else {
+            format!("; did you mean {}?", suggestions.join(", "))
+        };
         format!("policy key `sinks`: unknown event kind `{event}` for sink `{sink}`{hint}")
     })
 }
