@@ -48,11 +48,11 @@ pub enum EventStatus {
     SchedulerOff,
     /// Disabled by a user, or finished.
     Disabled,
-    /// Replica-side disabled by a statement on this very server. A fence does that to running events on
-    /// MariaDB.
+    /// `SLAVESIDE_DISABLED` (`REPLICA_SIDE_DISABLED`) by a statement that ran on this server itself. A fence
+    /// does that to running events on MariaDB.
     StoppedHere,
-    /// Replica-side disabled because its last change arrived by replication. Enabled and disabled events both
-    /// arrive like this.
+    /// `SLAVESIDE_DISABLED` because the event's last change arrived by replication. Enabled and disabled
+    /// events both arrive like this.
     Replicated,
 }
 

@@ -15,7 +15,8 @@ pub struct OwnershipMarker {
     /// The id of the group of nodes, in hexadecimal digits.
     pub group: String,
     pub cluster: ClusterId,
-    /// A human-readable description of the group and cluster. Empty if only the table names were read.
+    /// The table's comment: a human-readable description of the group and cluster. Empty if only the table
+    /// names were read.
     pub says: String,
 }
 
@@ -78,12 +79,12 @@ mod tests {
 
     #[test]
     fn a_marker_is_parsed_from_its_table_name() {
-        let claim = |group: &str, cluster: &str| OwnershipMarker {
+        let marker = |group: &str, cluster: &str| OwnershipMarker {
             group: group.into(),
             cluster: ClusterId(cluster.into()),
             says: String::new(),
         };
-        let ours = claim("0123456789abcdef", "c-1a2b3c4d");
+        let ours = marker("0123456789abcdef", "c-1a2b3c4d");
         let table = ours.table().expect("the ids give a valid table name");
         assert_eq!(table, "in_care_of_0123456789abcdef_c-1a2b3c4d");
         assert_eq!(OwnershipMarker::from_table(&table, ""), Some(ours.clone()));
@@ -95,7 +96,7 @@ mod tests {
         }
         for (group, cluster) in [("", "c"), ("0f", ""), ("0f", "C-1"), ("0f", "a b"), ("0f", &"c".repeat(60))]
         {
-            assert_eq!(claim(group, cluster).table(), None, "{group} {cluster}");
+            assert_eq!(marker(group, cluster).table(), None, "{group} {cluster}");
         }
     }
 }

@@ -186,9 +186,10 @@ fn is_true(value: &bool) -> bool {
     *value
 }
 
-/// The keys added after feature level 1, each with its default in JSON and its level. Older nodes reject a
-/// policy that has unknown keys. So these keys are serialized only if they differ from their default, and
-/// setting one requires its feature level.
+/// The keys added after feature level 1, each with its default in JSON and its level. (The feature level is
+/// the version of the replicated data format that all voters support.) Older nodes reject a policy that has
+/// unknown keys. So these keys are serialized only if they differ from their default, and setting one
+/// requires its feature level.
 const ADDED_KEYS: &[(&str, &str, u32)] = &[
     ("semi_sync_ackers", r#""enough""#, 4),
     ("on_read_only_primary", r#""tell""#, 4),
@@ -503,6 +504,7 @@ impl Policy {
     pub fn level(&self) -> u32 {
         let written = serde_json::to_value(self).unwrap_or_default();
         let added = ADDED_KEYS.iter().filter(|(key, ..)| written.get(key).is_some());
+        // Hook lists and the selection by kind or outcome were added to `sinks` at feature level 8.
         let sinks_level = self.sinks.values().any(Sink::uses_hook_selection).then_some(8);
         added.map(|(.., level)| *level).chain(sinks_level).max().unwrap_or(1)
     }

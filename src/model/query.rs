@@ -1,5 +1,6 @@
 //! Validation of the user-defined SQL queries in the policy.
 
+/// The longest query, in bytes. The error message calls them characters, which is exact for ASCII.
 const QUERY_MAX: usize = 1_000;
 
 /// Checks that `sql` is one short `SELECT`. The error completes a sentence whose subject is the query.

@@ -218,14 +218,14 @@ mod tests {
 
     #[test]
     fn a_missing_identifier_is_not_a_mismatch() {
-        let bound = Identity {
+        let recorded = Identity {
             flavor: Flavor::MariaDb,
             server_uuid: None,
             server_id: 7,
             server_uid: Some("a".into()),
         };
-        assert!(bound.matches(&Identity { server_uid: None, ..bound.clone() }));
-        assert!(!bound.matches(&Identity { server_uid: Some("b".into()), ..bound.clone() }));
-        assert!(!bound.matches(&Identity { server_id: 8, ..bound.clone() }));
+        assert!(recorded.matches(&Identity { server_uid: None, ..recorded.clone() }));
+        assert!(!recorded.matches(&Identity { server_uid: Some("b".into()), ..recorded.clone() }));
+        assert!(!recorded.matches(&Identity { server_id: 8, ..recorded.clone() }));
     }
 }
