@@ -63,7 +63,6 @@ pub fn plan(topology: &ClusterTopology<'_>, acks: u32) -> Result<Plan, Refusal> 
 }
 
 fn may_acknowledge(replica: &TopologyEntry<'_>) -> bool {
-    // (placeholder)
     replica.member.state == MemberState::Normal
         && replica.cluster_channel().is_some()
         && !replica.member.is_binlog_server()

@@ -116,7 +116,8 @@ mod tests {
         assert_eq!(relocated(&[1, 1, 3], &[]), [2]);
         assert_eq!(relocated(&[1, 1, 3], &[2]), [1], "not the sibling");
         assert_eq!(relocated(&[1, 2, 3, 2], &[2]), [1], "neither the server above nor its other replica");
-        assert_eq!(relocated(&[1, 1, 3], &[1, 2, 3]), [2], "no other server will do"); // no eligible server outside downtime
+        // No eligible server is outside downtime, so one in downtime is used.
+        assert_eq!(relocated(&[1, 1, 3], &[1, 2, 3]), [2], "no other server will do");
     }
 
     #[test]
@@ -130,8 +131,8 @@ mod tests {
         assert_eq!(sources_after(&[1, 2, 3], &[3], drain()), [2]);
         assert_eq!(sources_after(&[1, 2, 3], &[2, 3], drain()), [1]);
         assert_eq!(sources_after(&[1, 1, 3], &[1, 3], drain()), [2]);
+        // No eligible server is outside downtime, so one in downtime is used.
         assert_eq!(sources_after(&[1, 2, 3], &[1, 2, 3], drain()), [2], "no other server will do");
-        // In the last case, no eligible server is outside downtime.
         assert_eq!(sources_after(&[1, 1], &[], MoveRequest::Regroup { of: id(1) }), [2]);
         assert_eq!(sources_after(&[1, 1], &[2], MoveRequest::Regroup { of: id(1) }), [3]);
     }
