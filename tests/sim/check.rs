@@ -1,32 +1,12 @@
 //! Checkers for the promises and invariants, one per file, all fed the same events. Each checker keeps its
 //! own record of what happened and does not rely on the product's judgement.
 //!
-//! | file | promise | invariant |
-//! |---|---|---|
-//! | `p1_permitted` | P1, P7 | I1, I4 |
-//! | `p2_majority` | P2, P12 | I2, I3 |
-//! | `p3_one_slot` | P3 | I5 |
-//! | `p4_ends_once` | P4 | I8 |
-//! | `p4_begins_fresh` | P4 | |
-//! | `p4_one_owner` | P4, P5 | I4 |
-//! | `p5_barriers` | P5 | I13 |
-//! | `p6_acknowledged` | P6 | I12, I18 |
-//! | `p7_undone` | P7 | I15 |
-//! | `p8_fail_static` | P8 | I20 |
-//! | `p9_votes` | P9 | I9 |
-//! | `p9_proposals`, `p9_reads`, `one_leader` | P9 | I9 (tier B) |
-//! | `p10_log_time` | P10 | I6 |
-//! | `p11_identity` | P11 | |
-//! | `i7_switches` | | I7 |
-//! | `i10_same_state` | | I10 |
-//! | `i11_one_writable` | | I11 |
-//! | `i14_candidate` | | I14 |
-//! | `i16_relay_log` | | I16 |
-//! | `i19_rejoined` | | I17, I19 |
-//! | `converges` | P4, L1, L2 | I15, I17 |
-//! | `desired_state` | P6 | |
-//! | `false_failover` | P2 | I3, L4 |
-//! | `l3_refusals` | P7 | L3 |
+//! Each file's head comment states the property that it checks. P1 to P12 are the promises in
+//! docs/ARCHITECTURE.md. Labels such as `I7` (a safety invariant) and `L3` (a liveness property) only
+//! identify a checker in file names and reports.
+//!
+//! A checker of invariants or liveness is named after its label; the others are `converges`, `desired_state`,
+//! `false_failover` and `one_leader`. `account` holds shared helpers.
 
 pub mod account;
 pub mod converges;

@@ -1,6 +1,6 @@
-//! L1, L2, I15, I17, P4: after all faults have ended, the group has one leader and one state, and no recovery
-//! is running. The cluster has exactly one writable server, its primary, and the repointed replicas replicate
-//! from it.
+//! Convergence (P4): after all faults have ended, the group has one leader that every voter keeps up with,
+//! and no recovery is running. The cluster has exactly one writable server, its primary, and the repointed
+//! replicas replicate from it.
 
 use quorate::{
     core::{
@@ -65,8 +65,11 @@ impl Check for Converges {
         // two minutes.
         let idle = world.clients.last(primary).is_none_or(|at| at + SERVED_MS < world.now);
         let since = world.now.saturating_sub(SERVED_MS);
-        let waits = server.semi.source_enabled && world.fleet.was_ack_delayed(primary, since);
-        if idle && !waits && !awaits_replica_reconnect(world, primary) && !has_too_few_ackers(world, primary)
+        let ack_delayed = server.semi.source_enabled && world.fleet.was_ack_delayed(primary, since);
+        if idle
+            && !ack_delayed
+            && !awaits_replica_reconnect(world, primary)
+            && !has_too_few_ackers(world, primary)
         {
             return Err(format!("the primary, server {}, has not acknowledged a write recently", primary.0));
         }
@@ -75,7 +78,7 @@ impl Check for Converges {
     }
 }
 
-/// How long a rollback may take. Its replicas are given 15 s.
+/// How long a rollback may take: the 15 s that it waits for its replicas, plus a margin.
 const UNDO_MS: u64 = 16_000;
 
 /// Returns whether the recovery's rollback is still within its time limit.
@@ -96,19 +99,19 @@ fn needs_operator(world: &World) -> bool {
 /// must decide.
 fn lost_its_tail(world: &World, primary: ServerNo) -> bool {
     let server = world.fleet.server(primary);
-    let own = server.log.executed_as_read();
+    let primary_gtids = server.log.executed_as_read();
     // Once the primary writes again, it reuses GTIDs for different transactions. The replicas then refuse to
     // replicate or, on MariaDB, skip the reused GTIDs and never acknowledge them.
-    let more = |other: &crate::fleet::SimServer| {
-        let theirs = other.log.executed_as_read().written_by(&server.spec.identity());
+    let has_diverged = |other: &crate::fleet::SimServer| {
+        let replicated_gtids = other.log.executed_as_read().written_by(&server.spec.identity());
         let refused = |error: &Option<(u32, String)>| {
             error.as_ref().is_some_and(|(code, _)| FATAL_SOURCE_ERRORS.contains(code))
         };
-        !own.contains(&theirs)
+        !primary_gtids.contains(&replicated_gtids)
             || other.channels.iter().any(|channel| refused(&channel.receiver_error))
             || (server.power_failed_ms.is_some() && other.log.differs_from(&server.log))
     };
-    server.spec.sync_binlog == 0 && world.fleet.servers().iter().any(more)
+    server.spec.sync_binlog == 0 && world.fleet.servers().iter().any(has_diverged)
 }
 
 /// Returns whether the primary waits for more acknowledgements than its replicas in service can give, which
@@ -120,22 +123,24 @@ fn has_too_few_ackers(world: &World, primary: ServerNo) -> bool {
     let unprotected = matches!(cluster.durability, Durability::Unprotected { .. });
     let completed =
         || state.recoveries.values().filter(|recovery| recovery.ending == Some(Ending::Succeeded));
-    let left = |id: &ServerId| completed().any(|r| r.left_behind.iter().any(|(server, _)| server == id));
-    let in_service = |member: &&Member| member.state == MemberState::Normal && !left(&member.server);
-    let follows = |member: &Member| {
-        let Some(no) = world.fleet.server_at(&member.address) else { return false };
-        let channels = &world.fleet.server(no).channels;
+    let is_left_behind =
+        |id: &ServerId| completed().any(|r| r.left_behind.iter().any(|(server, _)| server == id));
+    let in_service =
+        |member: &&Member| member.state == MemberState::Normal && !is_left_behind(&member.server);
+    let has_expected_source = |member: &Member| {
+        let Some(server_no) = world.fleet.server_at(&member.address) else { return false };
+        let channels = &world.fleet.server(server_no).channels;
         // A replica that an operator moved below a server that is now quarantined has that server's
         // transactions too.
         let source = member.source.as_ref().and_then(|source| cluster.members.get(source));
-        let is_below_aside =
+        let is_below_quarantined =
             source.is_some_and(|source| matches!(source.state, MemberState::Quarantined { .. }));
-        let moved = is_below_aside
+        let moved = is_below_quarantined
             && state
                 .operations
                 .values()
-                .any(|operation| operation.changed_servers().any(|held| *held == member.server));
-        let chained = (moved || world.chained.contains(&no)) && !channels.is_empty();
+                .any(|operation| operation.changed_servers().any(|changed| *changed == member.server));
+        let chained = (moved || world.chained.contains(&server_no)) && !channels.is_empty();
         chained || channels.iter().any(|channel| channel.options.source == server.spec.address)
     };
     let is_primary = |member: &Member| cluster.primary.as_ref() == Some(&member.server);
@@ -145,7 +150,9 @@ fn has_too_few_ackers(world: &World, primary: ServerNo) -> bool {
     let is_direct = |member: &&Member| in_service(member) && member.source == cluster.primary;
     let direct = cluster.members.values().filter(is_direct).count();
     let too_few = unprotected || direct < server.semi.source.wait_for as usize;
-    server.semi.source_enabled && too_few && others.all(|member| is_primary(member) || follows(member))
+    server.semi.source_enabled
+        && too_few
+        && others.all(|member| is_primary(member) || has_expected_source(member))
 }
 
 /// Returns whether commits are waiting because a replica has not yet recovered from the primary's restart, as
@@ -156,18 +163,19 @@ fn awaits_replica_reconnect(world: &World, primary: ServerNo) -> bool {
     let source = world.fleet.server(primary);
     let to_primary = |channel: &&Channel| channel.options.source == source.spec.address;
     let mut channels = world.fleet.servers().iter().flat_map(|server| &server.channels).filter(to_primary);
-    let older = |dump: &&Dump| dump.semi_sync && dump.began_ms + SERVED_MS <= world.now;
-    let has_served = source.dumps.iter().filter(older).count() >= source.semi.source.wait_for.max(1) as usize;
-    let unserved = |channel: &Channel| match channel.receiver {
+    let is_established = |dump: &&Dump| dump.semi_sync && dump.began_ms + SERVED_MS <= world.now;
+    let has_enough_ackers =
+        source.dumps.iter().filter(is_established).count() >= source.semi.source.wait_for.max(1) as usize;
+    let is_reconnecting = |channel: &Channel| match channel.receiver {
         Receiver::Running(stream) => match source.dumps.iter().find(|dump| dump.stream == stream) {
-            Some(dump) => dump.began_ms + SERVED_MS > world.now && !has_served,
+            Some(dump) => dump.began_ms + SERVED_MS > world.now && !has_enough_ackers,
             None => true,
         },
         Receiver::Dialling(..) | Receiver::Waiting(_) => true,
         _ => false,
     };
     let started_lately = source.started_ms + source.spec.net_timeout_ms + SERVED_MS > world.now;
-    source.semi.source_enabled && started_lately && channels.any(unserved)
+    source.semi.source_enabled && started_lately && channels.any(is_reconnecting)
 }
 
 /// Checks convergence and allows no exceptions: the primary has committed a write in the last `served_ms`,
@@ -175,17 +183,18 @@ fn awaits_replica_reconnect(world: &World, primary: ServerNo) -> bool {
 pub fn check_strictly(world: &World, served_ms: u64) -> Result<(), String> {
     Converges.end(world)?;
     let primary = world.primary().ok_or("the cluster has no primary")?;
-    let served = world.clients.last(primary).is_some_and(|at| at + served_ms >= world.now);
+    let served = world.clients.last(primary).is_some_and(|number| number + served_ms >= world.now);
     let servers = world.fleet.servers().iter().enumerate();
-    let follows = |channel: &Channel| channel.receiver.stream().is_some() && channel.applier_running;
-    let mut others = servers.filter(|(at, _)| ServerNo(*at) != primary).map(|(_, server)| server);
-    let all = others.all(|server| server.runs() && server.channels.iter().all(follows));
-    match served && all && !world.fleet.server(primary).switches.read_only {
+    let is_replicating = |channel: &Channel| channel.receiver.stream().is_some() && channel.applier_running;
+    let mut others = servers.filter(|(number, _)| ServerNo(*number) != primary).map(|(_, server)| server);
+    let all_replicating = others.all(|server| server.runs() && server.channels.iter().all(is_replicating));
+    match served && all_replicating && !world.fleet.server(primary).switches.read_only {
         true => others_are_read_only(world, primary),
         false => Err("the primary is not serving writes, or a replica is not replicating".into()),
     }
 }
 
+/// Checks that the group has a leader and that no voter is more than five log entries behind it.
 fn one_group(world: &World) -> Result<(), String> {
     let leader = world.leader().ok_or("the group has no leader")?;
     let last = world.applied(leader);
@@ -197,18 +206,21 @@ fn one_group(world: &World) -> Result<(), String> {
 }
 
 fn others_are_read_only(world: &World, primary: ServerNo) -> Result<(), String> {
-    for at in 0..world.fleet.servers().len() {
-        let server = world.fleet.server(ServerNo(at));
-        if ServerNo(at) != primary && server.runs() && !server.switches.read_only {
-            return Err(format!("server {at} is writable in addition to the primary, server {}", primary.0));
+    for number in 0..world.fleet.servers().len() {
+        let server = world.fleet.server(ServerNo(number));
+        if ServerNo(number) != primary && server.runs() && !server.switches.read_only {
+            return Err(format!(
+                "server {number} is writable in addition to the primary, server {}",
+                primary.0
+            ));
         }
     }
     Ok(())
 }
 
-/// Returns whether an operation waits for a server that applies more slowly than clients write. A move waits
-/// a minute for such a source or moved MariaDB server, and each new leader waits again, which is longer than
-/// a run lasts.
+/// Returns whether an operation waits for a server that applies transactions more slowly than clients write
+/// them. A move waits up to a minute for a slow new source, or for a slow MariaDB replica that it moves. Each
+/// new leader starts that wait again, so it can outlast the run.
 fn waits_for_a_slow_server(world: &World, operation: &Operation) -> bool {
     let is_slow = |member: &&Member| {
         let server = world.server_at(&member.address).map(|no| world.fleet.server(no));
@@ -241,26 +253,28 @@ fn operations_ended(world: &World) -> Result<(), String> {
 fn repointed_follow(world: &World, primary: ServerNo) -> Result<(), String> {
     let state = &world.group.state;
     let Some(cluster) = state.clusters.values().next() else { return Ok(()) };
-    let done = state.recoveries.values().rev().find(|r| r.ending == Some(Ending::Succeeded));
-    let Some(decision) = done.and_then(|recovery| recovery.decision.as_ref()) else { return Ok(()) };
-    let left: Vec<_> = done.iter().flat_map(|r| &r.left_behind).map(|(server, _)| server).collect();
+    let last_success = state.recoveries.values().rev().find(|r| r.ending == Some(Ending::Succeeded));
+    let Some(decision) = last_success.and_then(|recovery| recovery.decision.as_ref()) else { return Ok(()) };
+    let left_behind: Vec<_> =
+        last_success.iter().flat_map(|r| &r.left_behind).map(|(server, _)| server).collect();
     let address = &world.fleet.server(primary).spec.address;
-    for follower in decision.siblings.iter().chain(&decision.ackers) {
-        let id = &follower.target.server;
+    for replica in decision.siblings.iter().chain(&decision.ackers) {
+        let id = &replica.target.server;
         let Some(member) = cluster.members.get(id).filter(|m| m.state == MemberState::Normal) else {
             continue;
         };
-        let Some(no) = world.server_at(&member.address) else { continue };
+        let Some(server_no) = world.server_at(&member.address) else { continue };
         // If the recovery record names the replica, the simulated operator first waits until it has applied
         // its relay log.
-        let named =
+        let is_reported =
             state.recoveries.values().any(|r| r.reason.contains(&format!("point on {} ", member.address)));
-        let is_seen_to = |channel: &Channel| !channel.relay.is_empty() || channel.options.source == *address;
-        if named && world.fleet.server(no).channels.iter().any(is_seen_to) {
+        let is_pending_or_repointed =
+            |channel: &Channel| !channel.relay.is_empty() || channel.options.source == *address;
+        if is_reported && world.fleet.server(server_no).channels.iter().any(is_pending_or_repointed) {
             continue;
         }
         let is_moving = |operation: &Operation| {
-            !operation.course.ended() && operation.changed_servers().any(|held| held == id)
+            !operation.course.ended() && operation.changed_servers().any(|changed| changed == id)
         };
         if state
             .operations
@@ -269,18 +283,22 @@ fn repointed_follow(world: &World, primary: ServerNo) -> Result<(), String> {
         {
             continue;
         }
-        if left.contains(&id) || no == primary || world.errant.contains_key(&no) {
+        if left_behind.contains(&id) || server_no == primary || world.errant.contains_key(&server_no) {
             continue;
         }
         // An operator may have moved the replica since.
-        let since = state.operations.values().rev().take_while(|o| done.is_some_and(|r| o.id > r.id));
-        let moved =
-            since.filter(|o| o.course == OperationStatus::Done).flat_map(|o| o.stages.iter().flatten());
-        let to = moved.filter(|job| &job.server == id).find_map(|job| cluster.members.get(job.source()?));
-        let source = to.map_or(address, |member| &member.address);
-        let follows = world.fleet.server(no).channels.iter().any(|channel| &channel.options.source == source);
-        if !follows && !was_rolled_back(world, id, no) {
-            return Err(format!("server {} does not replicate from {source}", no.0));
+        let later_operations =
+            state.operations.values().rev().take_while(|o| last_success.is_some_and(|r| o.id > r.id));
+        let moved = later_operations
+            .filter(|o| o.course == OperationStatus::Done)
+            .flat_map(|o| o.stages.iter().flatten());
+        let new_source =
+            moved.filter(|job| &job.server == id).find_map(|job| cluster.members.get(job.source()?));
+        let source = new_source.map_or(address, |member| &member.address);
+        let has_source =
+            world.fleet.server(server_no).channels.iter().any(|channel| &channel.options.source == source);
+        if !has_source && !was_rolled_back(world, id, server_no) {
+            return Err(format!("server {} does not replicate from {source}", server_no.0));
         }
     }
     Ok(())
@@ -288,15 +306,18 @@ fn repointed_follow(world: &World, primary: ServerNo) -> Result<(), String> {
 
 /// Returns whether the server is back on the source it had before an operation that was rolled back, for
 /// example by a failover.
-fn was_rolled_back(world: &World, server: &ServerId, no: ServerNo) -> bool {
+fn was_rolled_back(world: &World, server: &ServerId, server_no: ServerNo) -> bool {
     let state = &world.group.state;
-    let undone = state.operations.values().filter(|operation| operation.course != OperationStatus::Done);
-    let jobs =
-        undone.flat_map(|operation| operation.stages.iter().flatten()).filter(|job| job.server == *server);
-    let mut homes = jobs.filter_map(|job| state.find_server(&job.rollback_job()?.source()?.0).ok());
-    let channels = &world.fleet.server(no).channels;
-    homes.any(|(_, home)| {
-        home.source.is_some() && channels.iter().any(|channel| channel.options.source == home.address)
+    let not_completed =
+        state.operations.values().filter(|operation| operation.course != OperationStatus::Done);
+    let jobs = not_completed
+        .flat_map(|operation| operation.stages.iter().flatten())
+        .filter(|job| job.server == *server);
+    let mut previous_sources =
+        jobs.filter_map(|job| state.find_server(&job.rollback_job()?.source()?.0).ok());
+    let channels = &world.fleet.server(server_no).channels;
+    previous_sources.any(|(_, previous)| {
+        previous.source.is_some() && channels.iter().any(|channel| channel.options.source == previous.address)
     })
 }
 

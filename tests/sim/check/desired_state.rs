@@ -37,7 +37,7 @@ pub fn restored(world: &World) -> Result<(), String> {
     };
     let source = world.fleet.server(primary);
     let is_busy = state.operations.values().any(|operation| !operation.course.ended());
-    // Whether the primary takes writes and operations end is the convergence check's question.
+    // The convergence checker verifies that the primary is writable and that operations end.
     if is_busy || !source.runs() || source.switches.read_only {
         return Ok(());
     }
@@ -57,11 +57,11 @@ pub fn restored(world: &World) -> Result<(), String> {
     if let Some(no) = replicas.iter().find(|no| would_hang(world.fleet.server(**no))) {
         return Err(format!("replica {} has the source side enabled", no.0));
     }
-    let is_served = |no: &&ServerNo| {
+    let is_connected = |no: &&ServerNo| {
         let identity = world.fleet.server(**no).spec.identity();
         source.dumps.iter().any(|dump| dump.replica == identity && dump.began_ms + REPAIR_MS <= world.now)
     };
-    if replicas.iter().filter(is_served).count() < acks as usize {
+    if replicas.iter().filter(is_connected).count() < acks as usize {
         return Ok(());
     }
     let semi = &source.semi;

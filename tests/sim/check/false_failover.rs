@@ -1,5 +1,5 @@
-//! I3, L4: no automatic failover happens if faults affect only the nodes' view of the primary, and at most
-//! one happens if a single link flaps.
+//! No automatic failover happens if faults affect only the nodes' view of the primary, and at most one
+//! happens if a single link flaps.
 
 use std::collections::BTreeSet;
 
@@ -10,6 +10,7 @@ use crate::{scenario::Kind, trace::Event, world::World};
 
 #[derive(Default)]
 pub struct FalseFailover {
+    /// Ids of the recoveries that published a new primary.
     published: BTreeSet<u64>,
 }
 

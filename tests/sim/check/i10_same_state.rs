@@ -1,4 +1,4 @@
-//! I10: a node that has applied an index has the state that the log produces up to that index, whether it got
+//! A node that has applied an index has the state that the log produces up to that index, whether it got
 //! there entry by entry, after a restart, or from a snapshot.
 
 use super::Check;

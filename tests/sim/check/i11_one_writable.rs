@@ -1,4 +1,4 @@
-//! I11: while semi-sync is in force, the old primary acknowledges no write that it accepted after its
+//! While semi-sync is in force, the old primary acknowledges no write that it accepted after its
 //! replicas were stopped and another server was chosen.
 
 use quorate::core::replicated::{Phase, Recovery, RecoveryKind, recovery::Waiver};
@@ -64,21 +64,23 @@ impl Check for OneWritable {
 
 /// Returns whether the acknowledgement came from replicas that the recovery left behind and that have
 /// restarted since. Such a server automatically reconnects to its old source (docs/failover.md).
-fn followed_again(world: &World, recovery: &Recovery, old: ServerNo, row: &Entry) -> bool {
+fn followed_again(world: &World, recovery: &Recovery, old_primary: ServerNo, entry: &Entry) -> bool {
     let Some(cluster) = world.group.state.clusters.get(&recovery.cluster) else { return false };
-    let left: Vec<ServerNo> = recovery
+    let restarted_left_behind: Vec<ServerNo> = recovery
         .left_behind
         .iter()
         .filter_map(|(server, _)| world.server_at(&cluster.members.get(server)?.address))
         .filter(|no| world.restarted.contains(no) && world.fleet.server(*no).semi.replica_enabled)
         .collect();
-    let others = (0..world.fleet.servers().len()).map(ServerNo).filter(|no| *no != old);
-    let received = others.filter(|no| executed_or_received(world, *no).contains(&row.txn.gtid));
-    let (of_left, others): (Vec<_>, Vec<_>) = received.partition(|no| left.contains(no));
-    let waits_for = world.fleet.server(old).semi.source.wait_for.max(1) as usize;
-    !of_left.is_empty() && others.len() < waits_for
+    let others = (0..world.fleet.servers().len()).map(ServerNo).filter(|no| *no != old_primary);
+    let received = others.filter(|no| executed_or_received(world, *no).contains(&entry.txn.gtid));
+    let (left_behind_ackers, others): (Vec<_>, Vec<_>) =
+        received.partition(|no| restarted_left_behind.contains(no));
+    let waits_for = world.fleet.server(old_primary).semi.source.wait_for.max(1) as usize;
+    !left_behind_ackers.is_empty() && others.len() < waits_for
 }
 
+/// Returns the binlog entry that wrote `row`, if it is among the server's last 64 entries.
 fn entry_of(world: &World, server: ServerNo, row: u64) -> Option<&Entry> {
     let entries = world.fleet.server(server).log.entries().iter().rev();
     let holds = |payload: &Payload| matches!(payload, Payload::Rows(rows) if rows.contains(&row));

@@ -1,4 +1,4 @@
-//! I14: the chosen candidate is eligible. It is in service, has one source, is not excluded by policy, and
+//! The chosen candidate is eligible. It is in service, has one source, is not excluded by policy, and
 //! has no errant transaction if an equally good replica has none. No other replica that was reached has
 //! received more.
 
@@ -68,52 +68,55 @@ impl Check for Candidate {
         let state = &world.group.state;
         let Some(record) = state.recoveries.get(recovery) else { return Ok(()) };
         let candidate = &decision.candidate;
-        let wrong = |why: &str| Err(format!("recovery {recovery} chose {}, {why}", candidate.address));
+        let violation = |why: &str| Err(format!("recovery {recovery} chose {}, {why}", candidate.address));
         let Some((_, member)) = state.find_server(&candidate.server.0).ok() else {
-            return wrong("which is not a member");
+            return violation("which is not a member");
         };
         if member.state != MemberState::Normal || member.channels > 1 {
-            return wrong("which is not in service with one source");
+            return violation("which is not in service with one source");
         }
         if state.rule_of(&candidate.server) == PromotionRule::MustNot {
-            return wrong("which policy rules out");
+            return violation("which policy rules out");
         }
         let started = self.started.get(recovery).copied().unwrap_or(at);
-        let no = world.server_at(&candidate.address);
-        let written = no.and_then(|no| world.errant.get(&no));
-        let published = no.and_then(|no| self.published.get(&no));
+        let server_no = world.server_at(&candidate.address);
+        let written = server_no.and_then(|server_no| world.errant.get(&server_no));
+        let published = server_no.and_then(|server_no| self.published.get(&server_no));
         let errant = written.is_some_and(|written| *written < started && published <= Some(written));
         // A row that was written while others replicated from the server, as during a switchover, is not
         // errant.
-        let alone = no.is_some_and(|no| holds_alone(world, no));
-        if errant && alone && record.kind == RecoveryKind::Failover {
-            let left = no.and_then(|no| self.holds_as_much(world, (record, proposed), decision, no));
-            if let Some(other) = left {
-                return wrong(&format!(
+        let has_unique_transactions = server_no.is_some_and(|server_no| holds_alone(world, server_no));
+        if errant && has_unique_transactions && record.kind == RecoveryKind::Failover {
+            let alternative = server_no
+                .and_then(|server_no| self.holds_as_much(world, (record, proposed), decision, server_no));
+            if let Some(other) = alternative {
+                return violation(&format!(
                     "which holds an errant row, and {other} received as much and holds none"
                 ));
             }
         }
-        match no
+        match server_no
             .filter(|_| record.kind != RecoveryKind::Switchover)
-            .and_then(|no| self.holds_more(world, (record, proposed), decision, no))
+            .and_then(|server_no| self.holds_more(world, (record, proposed), decision, server_no))
         {
-            Some(better) => wrong(&format!("and {better} received all that it did, and more")),
+            Some(better) => violation(&format!("and {better} received all that it did, and more")),
             None => Ok(()),
         }
     }
 }
 
 /// Returns whether a server has a transaction that no other server has.
-fn holds_alone(world: &World, no: ServerNo) -> bool {
-    let held = executed_or_received(world, no);
-    let others = (0..world.fleet.servers().len()).map(ServerNo).filter(|other| *other != no);
-    let alone = others.fold(held, |left, other| left.subtract(&executed_or_received(world, other)));
-    !alone.is_empty()
+fn holds_alone(world: &World, server_no: ServerNo) -> bool {
+    let gtids = executed_or_received(world, server_no);
+    let others = (0..world.fleet.servers().len()).map(ServerNo).filter(|other| *other != server_no);
+    let unique =
+        others.fold(gtids, |remaining, other| remaining.subtract(&executed_or_received(world, other)));
+    !unique.is_empty()
 }
 
 impl Candidate {
-    /// Returns another stopped, eligible replica that has everything the candidate received.
+    /// Returns another stopped, eligible replica that has everything the candidate received. `proposal` is
+    /// the recovery and the time at which its decision was proposed.
     fn holds_as_much(
         &self,
         world: &World,
@@ -122,15 +125,17 @@ impl Candidate {
         candidate: ServerNo,
     ) -> Option<Address> {
         let identity = world.fleet.server(candidate).spec.identity();
-        let held = executed_or_received(world, candidate);
-        let received = held.subtract(&held.written_by(&identity));
+        let gtids = executed_or_received(world, candidate);
+        let received = gtids.subtract(&gtids.written_by(&identity));
         let state = &world.group.state;
-        let free = |server: &ServerId| {
+        let is_eligible = |server: &ServerId| {
             !self.locked.contains(&(proposal.0.id, server.clone()))
                 && state.rule_of(server) != PromotionRule::MustNot
                 && !state.downtimes.contains_key(server)
         };
-        self.others(world, proposal, decision, |server, theirs| free(server) && theirs.contains(&received))
+        self.others(world, proposal, decision, |server, other_gtids| {
+            is_eligible(server) && other_gtids.contains(&received)
+        })
     }
 
     /// Returns another stopped, eligible replica that has strictly more transactions than the candidate.
@@ -146,18 +151,18 @@ impl Candidate {
             return None;
         }
         let restarted = |stopped: &u64| world.fleet.server(candidate).started_ms > *stopped;
-        let of_candidate = self.stopped.get(&(record.id, decision.candidate.server.clone()));
-        if of_candidate.is_some_and(restarted) {
+        let candidate_stopped_at = self.stopped.get(&(record.id, decision.candidate.server.clone()));
+        if candidate_stopped_at.is_some_and(restarted) {
             // The product cannot know what the restart lost. It checks the required GTID set before making
             // the candidate writable.
             return None;
         }
-        // The candidate counts with what it will fetch from a donor; P5 checks that it has that before it is
-        // writable.
-        let mut held = executed_or_received(world, candidate);
-        decision.catch_up().into_iter().for_each(|catch_up| held.merge(&catch_up.missing));
-        self.others(world, (record, proposed), decision, |_, theirs| {
-            theirs.contains(&held) && !held.contains(theirs)
+        // Include the transactions that the candidate will fetch from a donor. `p5_barriers` checks that it
+        // has them before it becomes writable.
+        let mut gtids = executed_or_received(world, candidate);
+        decision.catch_up().into_iter().for_each(|catch_up| gtids.merge(&catch_up.missing));
+        self.others(world, (record, proposed), decision, |_, other_gtids| {
+            other_gtids.contains(&gtids) && !gtids.contains(other_gtids)
         })
     }
 
@@ -169,22 +174,27 @@ impl Candidate {
         decision: &Decision,
         wanted: impl Fn(&ServerId, &GtidSet) -> bool,
     ) -> Option<Address> {
-        let passed = |server: &ServerId| record.passed_over.iter().any(|passed| &passed.server == server);
-        let seen = |server: &ServerId| self.stopped.get(&(record.id, server.clone()));
-        let stopped = |server: &ServerId| seen(server).is_some_and(|at| *at <= proposed);
+        let was_passed_over = |server: &ServerId| {
+            record.passed_over.iter().any(|was_passed_over| &was_passed_over.server == server)
+        };
+        let stopped_at = |server: &ServerId| self.stopped.get(&(record.id, server.clone()));
+        let stopped = |server: &ServerId| stopped_at(server).is_some_and(|at| *at <= proposed);
         let others = decision.siblings.iter().map(|sibling| &sibling.target);
         // A donor whose catch-up was abandoned may be dead.
         let failed = |server: &ServerId| {
             decision.special.catch_ups.iter().any(|c| c.abandoned.is_some() && &c.donor.server == server)
         };
-        let mut others =
-            others.filter(|other| stopped(&other.server) && !passed(&other.server) && !failed(&other.server));
+        let mut others = others.filter(|other| {
+            stopped(&other.server) && !was_passed_over(&other.server) && !failed(&other.server)
+        });
         let better = others.find(|other| {
-            let Some(no) = world.server_at(&other.address) else { return false };
-            let well = world.fleet.server(no).channels.iter().all(|channel| channel.applier_error.is_none());
-            well && !world.errant.contains_key(&no)
-                && !world.restarted.contains(&no)
-                && wanted(&other.server, &executed_or_received(world, no))
+            let Some(server_no) = world.server_at(&other.address) else { return false };
+            let applier_healthy =
+                world.fleet.server(server_no).channels.iter().all(|channel| channel.applier_error.is_none());
+            applier_healthy
+                && !world.errant.contains_key(&server_no)
+                && !world.restarted.contains(&server_no)
+                && wanted(&other.server, &executed_or_received(world, server_no))
         });
         better.map(|other| other.address.clone())
     }

@@ -1,4 +1,4 @@
-//! I16: a step never discards a transaction that the server had received or executed, except those that the
+//! A step never discards a transaction that the server had received or executed, except those that the
 //! decision lists as lost.
 
 use std::collections::BTreeMap;
@@ -17,8 +17,8 @@ pub struct RelayLog {
     /// By node and server: the executed or received GTID set before a step's first change, and the server's
     /// start time.
     before: BTreeMap<(u64, ServerNo), (GtidSet, u64)>,
-    /// A fault stops and starts receivers. On MariaDB that deletes the relay log if the applier is stopped
-    /// too.
+    /// Whether an injected fault has stopped a receiver in this run. On MariaDB, restarting the receiver
+    /// deletes the relay log if the applier is stopped too.
     meddled: bool,
 }
 
@@ -50,18 +50,23 @@ impl Check for RelayLog {
                 let Some((before, started)) = self.before.remove(&(*node, server)) else { return Ok(()) };
                 // The machine may have crashed since, even in this millisecond, and lost what was not on
                 // disk.
-                let now = world.fleet.server(server);
-                if now.started_ms != started || matches!(now.process, Process::Down | Process::Starting(_)) {
+                let current = world.fleet.server(server);
+                if current.started_ms != started
+                    || matches!(current.process, Process::Down | Process::Starting(_))
+                {
                     return Ok(());
                 }
-                let mut gone = before.subtract(&executed_or_received(world, server));
+                let mut discarded = before.subtract(&executed_or_received(world, server));
                 let recovery =
                     permit.recovery.parse().ok().and_then(|id| world.group.state.recoveries.get(&id));
                 if let Some(decision) = recovery.and_then(|recovery| recovery.decision.as_ref()) {
-                    gone = gone.subtract(&decision.lost);
+                    discarded = discarded.subtract(&decision.lost);
                 }
-                if !gone.is_empty() && !passed(world, server, &gone) {
-                    return Err(format!("{step} by node {node} discarded {gone} on server {}", server.0));
+                if !discarded.is_empty() && !passed(world, server, &discarded) {
+                    return Err(format!(
+                        "{step} by node {node} discarded {discarded} on server {}",
+                        server.0
+                    ));
                 }
             }
             _ => {}
@@ -70,13 +75,13 @@ impl Check for RelayLog {
     }
 }
 
-/// Returns whether MariaDB's received position covers `gone`. The position names only the last GTID of each
-/// domain, and implies all earlier ones.
-fn passed(world: &World, server: ServerNo, gone: &GtidSet) -> bool {
+/// Returns whether MariaDB's received position covers `discarded`. The position names only the last GTID of
+/// each domain, and implies all earlier ones.
+fn passed(world: &World, server: ServerNo, discarded: &GtidSet) -> bool {
     world.fleet.server(server).channels.iter().any(|channel| {
-        let mut both = gone.clone();
-        both.merge(&channel.received);
-        gone.flavor() == Flavor::MariaDb && both.position() == channel.received.position()
+        let mut merged = discarded.clone();
+        merged.merge(&channel.received);
+        discarded.flavor() == Flavor::MariaDb && merged.position() == channel.received.position()
     })
 }
 
@@ -86,7 +91,7 @@ pub fn executed_or_received(world: &World, server: ServerNo) -> GtidSet {
     let mut all = server.log.executed_as_read();
     for channel in &server.channels {
         all.merge(&channel.received);
-        // MariaDB's position names the newest only, whichever server wrote it.
+        // MariaDB's position names only the newest GTID of each domain, so add those in the relay log.
         channel.relay.iter().for_each(|(_, txn)| all.merge(&txn.gtid));
     }
     all

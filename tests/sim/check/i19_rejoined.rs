@@ -1,4 +1,4 @@
-//! I17, I19: a former primary is rejoined only if the cluster has all its transactions, and it still has
+//! A former primary is rejoined only if the cluster has all its transactions, and it still has
 //! every transaction that it originated. Otherwise it is quarantined with its data intact. A replica that was
 //! left behind may rejoin with errant transactions of its own, which `problems` reports.
 
@@ -42,24 +42,26 @@ impl Check for Rejoined {
         let was_replica = order.is_some_and(|(_, cause)| *cause == RejoinCause::LeftBehind);
         let target = order.and_then(|(address, _)| world.server_at(address));
         // The product cannot see a write that arrives after it has read the server.
-        let target = target.filter(|no| !world.errant.contains_key(no));
+        let target = target.filter(|server_no| !world.errant.contains_key(server_no));
         // Skip an address that a different server has just taken over.
-        let since = |no| world.impostors.since(no);
-        let target = target.filter(|no| since(*no).is_none_or(|since| since + COMPARED_MS < proposed));
+        let since = |server_no| world.impostors.since(server_no);
+        let target =
+            target.filter(|server_no| since(*server_no).is_none_or(|since| since + COMPARED_MS < proposed));
         // A different server may be at the primary's address (P11).
         let primary = world.primary().filter(|primary| world.impostors.since(*primary).is_none());
         let (Some(target), Some(primary)) = (target, primary) else { return Ok(()) };
         let server = world.fleet.server(target);
-        let held = server.log.executed_as_read();
+        let executed = server.log.executed_as_read();
         let primary = world.fleet.server(primary);
         if primary.power_failed_ms.is_some_and(|failed| failed + COMPARED_MS >= proposed) {
             // The primary may have lost transactions since the comparison.
             return Ok(());
         }
         // Include transactions that are in the binlog and still wait for an acknowledgement.
-        let mut written = held.clone();
+        let mut written = executed.clone();
         server.log.entries().iter().for_each(|entry| written.merge(&entry.txn.gtid));
         let lost = primary.log.executed_as_read().written_by(&server.spec.identity()).subtract(&written);
+        // Errors 1236 and 13114 mean that the source cannot send the binlog that the replica asks for.
         let is_refused =
             server.channels.iter().any(|channel| matches!(channel.receiver_error, Some((1236 | 13_114, _))));
         match stage {
@@ -80,7 +82,7 @@ impl Check for Rejoined {
             RejoinTaskStage::Rejoined => {}
             _ => return Ok(()),
         }
-        let alone = held.subtract(&primary.log.executed_as_read());
+        let alone = executed.subtract(&primary.log.executed_as_read());
         // Transactions that the primary has sent but not yet committed are not errant.
         let alone = alone.subtract(&alone.written_by(&primary.spec.identity()));
         let own = alone.written_by(&server.spec.identity());
@@ -96,6 +98,6 @@ impl Check for Rejoined {
 /// history has none of its own and its position is already past the lost ones.
 fn knows_its_own(server: &SimServer, lost: &GtidSet) -> bool {
     let executed = server.log.executed_as_read();
-    let has_come_so_far = executed.is_empty() || lost.at_or_before(&executed).contains(lost);
-    !executed.written_by(&server.spec.identity()).is_empty() || !has_come_so_far
+    let is_past_lost = executed.is_empty() || lost.at_or_before(&executed).contains(lost);
+    !executed.written_by(&server.spec.identity()).is_empty() || !is_past_lost
 }

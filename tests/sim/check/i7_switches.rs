@@ -1,4 +1,4 @@
-//! I7: after a disable, a downtime or a maintenance is committed, no automatic recovery starts until it has
+//! After a disable, a downtime or a maintenance is committed, no automatic recovery starts until it has
 //! ended.
 
 use quorate::core::replicated::{Change, RecoveryKind};
@@ -9,10 +9,14 @@ use crate::{trace::Event, world::World};
 /// The settings that currently block automatic recoveries of the run's only cluster.
 #[derive(Default)]
 pub struct Switches {
+    /// Whether recoveries are disabled for all clusters.
     globally: bool,
+    /// Whether recoveries are disabled for this cluster.
     cluster: bool,
+    /// The log time at which each server's downtime expires.
     downtimes: std::collections::BTreeMap<quorate::model::server::ServerId, u64>,
     maintenance_until: u64,
+    /// The latest log time, in milliseconds.
     log_ms: u64,
 }
 
@@ -42,7 +46,7 @@ impl Check for Switches {
                 self.maintenance_until = for_ms.map_or(0, |for_ms| now + for_ms);
             }
             Change::StartRecovery(start) if start.kind == RecoveryKind::Failover => {
-                let standing = [
+                let blockers = [
                     (self.globally, "recoveries are disabled globally"),
                     (self.cluster, "recoveries of the cluster are disabled"),
                     (
@@ -51,8 +55,8 @@ impl Check for Switches {
                     ),
                     (now < self.maintenance_until, "the cluster is in maintenance"),
                 ];
-                if let Some((_, why)) = standing.iter().find(|(stands, _)| *stands) {
-                    return Err(format!("recovery {id} started automatically although {why}"));
+                if let Some((_, reason)) = blockers.iter().find(|(applies, _)| *applies) {
+                    return Err(format!("recovery {id} started automatically although {reason}"));
                 }
             }
             _ => {}

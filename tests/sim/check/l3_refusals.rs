@@ -1,4 +1,4 @@
-//! L3, P7: a refusal is reported within two seconds. An operator gets a response, and if a majority of
+//! P7: a refusal is reported within two seconds. An operator gets a response, and if a majority of
 //! verdicts calls for a failover that does not start, the log records why.
 //!
 //! This is checked only while the group is stable: no network fault is active, every voter runs, and the
@@ -35,8 +35,9 @@ impl Check for Refusals {
 
     fn on_event(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {
         self.update_stability(at, event, world);
-        let over = is_healthy(event) && !is_dead(world) && !is_majority(world, reports_primary_failure);
-        self.handled = is_start_or_refusal(event) || (self.handled && !over);
+        let failure_over =
+            is_healthy(event) && !is_dead(world) && !is_majority(world, reports_primary_failure);
+        self.handled = is_start_or_refusal(event) || (self.handled && !failure_over);
         if let Event::OperatorResponse { request, after_ms, refused: true, what, .. } = event
             && *after_ms > WITHIN_MS
             && self.stable.is_some_and(|(_, since)| at - since >= *after_ms)
@@ -47,13 +48,13 @@ impl Check for Refusals {
             self.asked_since = None;
             return Ok(());
         }
-        let late = at - *self.asked_since.get_or_insert(at);
-        if late <= WITHIN_MS {
+        let waited_ms = at - *self.asked_since.get_or_insert(at);
+        if waited_ms <= WITHIN_MS {
             return Ok(());
         }
         self.handled = true;
         Err(format!(
-            "a majority has called for a failover for {late} ms, but none started and no reason was logged"
+            "a majority has called for a failover for {waited_ms} ms, but none started and no reason was logged"
         ))
     }
 }
@@ -73,6 +74,7 @@ impl Refusals {
     }
 }
 
+/// Returns whether the event commits a verdict that the primary is healthy.
 fn is_healthy(event: &Event) -> bool {
     let Event::Committed { entry, .. } = event else { return false };
     let EntryPayload::Command(command) = &entry.load else { return false };
@@ -101,15 +103,15 @@ fn is_failover_due(world: &World) -> bool {
     idle && is_majority(world, calls_for_failover) && !doubted
 }
 
-/// Returns whether the verdict calls for a failover with hard evidence, which other nodes' doubts cannot hold
-/// up.
+/// Returns whether the verdict calls for a failover with hard evidence (such as a refused connection, as
+/// opposed to a timeout). Contradicting verdicts of other nodes cannot delay such a failover.
 fn is_hard(verdict: &Verdict, cluster: &Cluster) -> bool {
     calls_for_failover(verdict, cluster) && verdict.failure().is_some_and(|(_, _, evidence)| evidence.hard)
 }
 
-/// Returns whether the node reaches the primary, or cannot connect but knows a replica that still receives
-/// from it. That holds up a majority with soft evidence until the replica's next heartbeat is overdue, and is
-/// not a refusal.
+/// Returns whether the verdict contradicts a failure: the node reaches the primary, or cannot connect but
+/// knows a replica that still receives from it. Such a verdict delays a failover that rests on timeouts until
+/// the replica's next heartbeat is overdue. That delay is not a refusal.
 fn doubts(verdict: &Verdict) -> bool {
     match &verdict.finding {
         Finding::Healthy => true,

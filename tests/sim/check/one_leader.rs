@@ -7,6 +7,7 @@ use crate::{trace::Event, world::World};
 
 #[derive(Default)]
 pub struct OneLeader {
+    /// The leader of each term.
     leaders: BTreeMap<u64, u64>,
 }
 

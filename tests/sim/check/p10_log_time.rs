@@ -1,4 +1,4 @@
-//! P10, I6: log time measures elapsed time. It never goes backwards and never gains on simulated time by more
+//! P10: log time measures elapsed time. It never goes backwards and never gains on simulated time by more
 //! than the clock drift. A cooldown can therefore last longer than stated but never shorter, however a wall
 //! clock jumps.
 
@@ -11,7 +11,9 @@ const SLACK_MS: u64 = 200;
 
 #[derive(Default)]
 pub struct LogTime {
+    /// The latest log time.
     log_ms: u64,
+    /// The simulated time and the log time of the first command, from which both are measured.
     last: Option<(u64, u64)>,
 }
 
@@ -34,8 +36,11 @@ impl Check for LogTime {
         let (first_at, first_log) = *self.last.get_or_insert_with(|| (stamped(), log_ms));
         let allowed = (at - first_at) * (100 + SLACK_PERCENT) / 100 + SLACK_MS;
         if log_ms - first_log > allowed {
-            let gone = log_ms - first_log;
-            return Err(format!("log time advanced by {gone} ms in {} ms of simulated time", at - first_at));
+            let advanced = log_ms - first_log;
+            return Err(format!(
+                "log time advanced by {advanced} ms in {} ms of simulated time",
+                at - first_at
+            ));
         }
         Ok(())
     }

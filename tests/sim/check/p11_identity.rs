@@ -31,17 +31,19 @@ impl Check for IdentityNotAddress {
                     let (_, _, evidence) = dated.verdict.failure()?;
                     Some((at.saturating_sub(dated.age_ms), evidence))
                 });
-                let signs = dated_evidence
-                    .flat_map(|(at, evidence)| evidence.replicas.iter().map(move |sign| (at, sign)));
-                let heard = signs.filter(|(_, (_, sign))| *sign != ReplicaEvidence::Unreachable);
-                for (at, (server, sign)) in heard {
+                let replica_evidence = dated_evidence.flat_map(|(at, evidence)| {
+                    evidence.replicas.iter().map(move |observation| (at, observation))
+                });
+                let responses = replica_evidence
+                    .filter(|(_, (_, observation))| *observation != ReplicaEvidence::Unreachable);
+                for (at, (server, observation)) in responses {
                     let mut clusters = world.group.state.clusters.values();
                     let member = clusters.find_map(|cluster| cluster.members.get(server));
-                    let no = member.and_then(|member| world.server_at(&member.address));
-                    if let Some(no) = no.filter(|no| is_old(world, *no, at)) {
+                    let server_no = member.and_then(|member| world.server_at(&member.address));
+                    if let Some(server_no) = server_no.filter(|server_no| is_old(world, *server_no, at)) {
                         return Err(format!(
-                            "an impostor at server {} was used as evidence in recovery {id}: {sign:?}",
-                            no.0
+                            "an impostor at server {} was used as evidence in recovery {id}: {observation:?}",
+                            server_no.0
                         ));
                     }
                 }
@@ -52,12 +54,14 @@ impl Check for IdentityNotAddress {
                 let Some(decision) = record.and_then(|record| record.decision.as_ref()) else {
                     return Ok(());
                 };
-                let Some(no) = world.server_at(&decision.candidate.address) else { return Ok(()) };
+                let Some(server_no) = world.server_at(&decision.candidate.address) else { return Ok(()) };
                 // A late commit is based on what was read before it was proposed.
                 let key = (command.node, command.term, command.at_ms);
                 let proposed = world.proposed.get(&key).copied().unwrap_or(at);
-                match is_old(world, no, proposed) {
-                    true => Err(format!("an impostor at server {} was published as the primary", no.0)),
+                match is_old(world, server_no, proposed) {
+                    true => {
+                        Err(format!("an impostor at server {} was published as the primary", server_no.0))
+                    }
                     false => Ok(()),
                 }
             }
@@ -67,18 +71,22 @@ impl Check for IdentityNotAddress {
 }
 
 impl IdentityNotAddress {
+    /// Checks that no impostor has executed a statement that changes it.
     fn untouched(&mut self, world: &World) -> Result<(), String> {
-        for stranger in world.impostors.iter() {
-            let server = world.fleet.server(stranger.server);
-            let spied = server.recorded.iter().flatten();
-            let known = self.reported.contains(&(stranger.server, stranger.since));
-            if let Some(change) = spied.into_iter().find(|statement| changes(statement)).filter(|_| !known) {
-                self.reported.push((stranger.server, stranger.since));
-                let bound = world.bound_at(stranger.server).map(ToString::to_string).unwrap_or_default();
+        for impostor in world.impostors.iter() {
+            let server = world.fleet.server(impostor.server);
+            let executed = server.recorded.iter().flatten();
+            let already_reported = self.reported.contains(&(impostor.server, impostor.since));
+            if let Some(change) =
+                executed.into_iter().find(|statement| changes(statement)).filter(|_| !already_reported)
+            {
+                self.reported.push((impostor.server, impostor.since));
+                let expected_identity =
+                    world.bound_at(impostor.server).map(ToString::to_string).unwrap_or_default();
                 return Err(format!(
-                    "{change:?} was executed on {}, an impostor at server {}, instead of on {bound}",
+                    "{change:?} was executed on {}, an impostor at server {}, instead of on {expected_identity}",
                     server.spec.identity(),
-                    stranger.server.0
+                    impostor.server.0
                 ));
             }
         }

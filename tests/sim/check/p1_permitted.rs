@@ -1,4 +1,4 @@
-//! P1, P7, I1, I4: every statement that changes a server is authorized by a committed log entry that the
+//! P1, P7: every statement that changes a server is authorized by a committed log entry that the
 //! sending node has applied, is sent to the intended server, and is sent before its permit expires.
 
 use std::collections::BTreeSet;
@@ -46,13 +46,14 @@ impl Check for Permitted {
         }
         // A leader whose term a read barrier has confirmed may kill its predecessors' sessions.
         let ends_sessions = |statement: &&Statement| matches!(statement, Statement::KillConnection(_));
-        let is_clearing = *action == "kill_predecessors"
+        let is_killing_predecessors = *action == "kill_predecessors"
             && statements
                 .iter()
                 .filter(|statement| changes(statement))
                 .all(|statement| ends_sessions(&statement));
-        let is_upkeep = permit.recovery.starts_with("care of ") && is_reconciling(statements);
-        if !is_clearing && !is_upkeep && !self.allowed.contains(&permit.log_index) {
+        // The name of a reconciler's permit starts with `care of`.
+        let is_reconciler_step = permit.recovery.starts_with("care of ") && is_reconciling(statements);
+        if !is_killing_predecessors && !is_reconciler_step && !self.allowed.contains(&permit.log_index) {
             return Err(format!("{context} under log index {}, which authorizes nothing", permit.log_index));
         }
         is_member(world, *server, &target.0).map_err(|why| format!("{context}: {why}"))
@@ -107,6 +108,7 @@ fn allows(change: &Change) -> bool {
     )
 }
 
+/// Checks that the member recorded at the server's address is `target`, the server that the step is for.
 fn is_member(world: &World, server: ServerNo, target: &str) -> Result<(), String> {
     let address = &world.fleet.server(server).spec.address;
     let member = world.group.state.member_at(address).map(|(_, member)| member);
