@@ -1,4 +1,4 @@
-//! P2, P12, I2, I3: an automatic recovery starts only on verdicts from a majority of the voters. Each verdict
+//! P2, P12: an automatic recovery starts only on verdicts from a majority of the voters. Each verdict
 //! comes from the voting incarnation and is about this primary and epoch. Each of those nodes really failed
 //! to reach the primary: it was refused or disconnected, or got no response for the time set in the policy
 //! and in an urgent probe round.
@@ -36,23 +36,23 @@ impl Check for Majority {
         let mut nodes = BTreeSet::new();
         for dated in &start.evidence {
             let verdict = &dated.verdict;
-            let votes = state.voters.get(&verdict.node) == Some(&verdict.incarnation);
-            let about = verdict.epoch == start.epoch && verdict.subject == start.subject;
+            let is_voter = state.voters.get(&verdict.node) == Some(&verdict.incarnation);
+            let is_about_primary = verdict.epoch == start.epoch && verdict.subject == start.subject;
             let fresh = dated.age_ms <= state.policy.verdict_fresh_for_ms;
             // Silence counts only if it lasted through an urgent round.
-            let fails = verdict.failure().is_some_and(|(class, _, evidence)| {
+            let reports_failure = verdict.failure().is_some_and(|(class, _, evidence)| {
                 class == start.class && (evidence.hard || evidence.urgent_round_done)
             });
-            if votes && about && fresh && fails {
+            if is_voter && is_about_primary && fresh && reports_failure {
                 nodes.insert(verdict.node);
                 check_observed(world, proposed, dated)?;
             }
         }
-        let need = state.voters.len() / 2 + 1;
-        match nodes.len() >= need {
+        let quorum = state.voters.len() / 2 + 1;
+        match nodes.len() >= quorum {
             true => Ok(()),
             false => Err(format!(
-                "recovery {id} started on the verdicts of {nodes:?}, but {need} voters are needed"
+                "recovery {id} started on the verdicts of {nodes:?}, but {quorum} voters are needed"
             )),
         }
     }
@@ -63,29 +63,33 @@ fn check_observed(world: &World, at: u64, dated: &DatedVerdict) -> Result<(), St
     let verdict = &dated.verdict;
     let Some((_, member)) = world.group.state.find_server(&verdict.subject.0).ok() else { return Ok(()) };
     let Some(ServerNo(server)) = world.server_at(&member.address) else { return Ok(()) };
-    let seen = world.probers.seen.get(&(verdict.node, server)).copied().unwrap_or_default();
+    let observed = world.probers.seen.get(&(verdict.node, server)).copied().unwrap_or_default();
     let hard = verdict.failure().is_some_and(|(_, _, evidence)| evidence.hard);
     let since = at.saturating_sub(dated.age_ms + LATE_MS);
+    // Allow 10 % for the drift of the node's clock.
     let silence = world.group.state.policy.silence_ms * 9 / 10;
     // An impostor has been responding at the address, so the real primary has been gone for long enough.
     if world.impostors.since(ServerNo(server)).is_some_and(|since| at >= since + silence) {
         return Ok(());
     }
-    let LastSeen { answered, gone, gaps, silent_round } = seen;
+    let LastSeen { answered, gone, gaps, silent_round } = observed;
     // An impostor's response does not count as the primary's.
     let answered = answered.filter(|answered| !world.impostors.was_present(ServerNo(server), *answered));
-    let heard_nothing = answered.is_none_or(|answered| at >= answered + silence)
+    let was_silent = answered.is_none_or(|answered| at >= answered + silence)
         || gaps.iter().flatten().any(|(ended, ms)| *ended >= since && *ms >= silence);
-    let turned_away = gone.is_some_and(|gone| gone >= since);
+    let was_refused = gone.is_some_and(|gone| gone >= since);
     // A silent round stays valid until the next response. A response after the proposal ends the silence, but
     // does not invalidate the proposal.
-    let within =
+    let is_in_silent_gap =
         |round: u64| gaps.iter().flatten().any(|(ended, ms)| *ended >= since && round + ms >= *ended);
-    let unanswered =
-        |round: u64| round >= since || answered.is_none_or(|answered| round > answered) || within(round);
-    let asked_urgently = silent_round.is_some_and(unanswered);
-    match turned_away || (!hard && heard_nothing && asked_urgently) {
+    let unanswered = |round: u64| {
+        round >= since || answered.is_none_or(|answered| round > answered) || is_in_silent_gap(round)
+    };
+    let urgent_round_failed = silent_round.is_some_and(unanswered);
+    match was_refused || (!hard && was_silent && urgent_round_failed) {
         true => Ok(()),
-        false => Err(format!("node {} reported {}, but observed {seen:?}", verdict.node, verdict.label())),
+        false => {
+            Err(format!("node {} reported {}, but observed {observed:?}", verdict.node, verdict.label()))
+        }
     }
 }

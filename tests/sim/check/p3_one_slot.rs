@@ -1,4 +1,4 @@
-//! P3, I5: a cluster has at most one recovery at a time, which can be superseded only after it was aborted.
+//! P3: a cluster has at most one recovery at a time, which can be superseded only after it was aborted.
 //! After a successful automatic failover, no other starts until the cooldown has expired or been
 //! acknowledged.
 
@@ -14,8 +14,11 @@ use crate::{trace::Event, world::World};
 
 #[derive(Default)]
 struct ClusterRecord {
+    /// The id of the recovery that holds the recovery lock, and whether it has been aborted.
     running: Option<(u64, bool)>,
+    /// The kind of the latest recovery.
     kind: Option<RecoveryKind>,
+    /// The log time at which the cooldown expires.
     blocked_until: u64,
 }
 
@@ -40,8 +43,8 @@ impl Check for OneSlot {
             Change::StartRecovery(start) if id == index => {
                 self.cluster_of.insert(id, start.cluster.clone());
                 let account = self.clusters.entry(start.cluster.clone()).or_default();
-                if let Some((holder, given_up)) = account.running
-                    && (!given_up || start.kind == RecoveryKind::Switchover)
+                if let Some((holder, aborted)) = account.running
+                    && (!aborted || start.kind == RecoveryKind::Switchover)
                 {
                     return Err(format!("recovery {id} started while {holder} holds the recovery lock"));
                 }
@@ -56,10 +59,10 @@ impl Check for OneSlot {
             }
             Change::BeginUndo { recovery, .. } => {
                 let account = self.account(*recovery)?;
-                if let Some((holder, given_up)) = &mut account.running
+                if let Some((holder, aborted)) = &mut account.running
                     && holder == recovery
                 {
-                    *given_up = true;
+                    *aborted = true;
                 }
             }
             Change::FinishRecovery { recovery, ending, .. } => {
@@ -100,9 +103,9 @@ impl OneSlot {
             AckScope::Cluster(cluster) => Some(cluster.clone()),
             AckScope::Recovery(id) => self.cluster_of.get(id).cloned(),
         };
-        for (cluster, account) in &mut self.clusters {
+        for (cluster, record) in &mut self.clusters {
             if only.as_ref().is_none_or(|only| only == cluster) {
-                account.blocked_until = 0;
+                record.blocked_until = 0;
             }
         }
     }

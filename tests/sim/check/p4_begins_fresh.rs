@@ -17,7 +17,8 @@ struct StartedRecovery {
     proposer: u64,
     /// Time from proposal to commit, in simulated milliseconds.
     late: u64,
-    /// A takeover supplied fresh verdicts, or a side effect is in the log.
+    /// Whether the check no longer applies: a takeover supplied fresh verdicts, a side effect is in the log,
+    /// or the recovery supersedes another.
     proven: bool,
 }
 

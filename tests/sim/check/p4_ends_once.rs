@@ -1,4 +1,4 @@
-//! P4, I8: every recovery that started ends exactly once, and the audit log records its end exactly once.
+//! P4: every recovery that started ends exactly once, and the audit log records its end exactly once.
 //! `converges` checks that none is left running.
 
 use std::collections::BTreeMap;
@@ -10,6 +10,7 @@ use crate::{trace::Event, world::World};
 
 #[derive(Default)]
 pub struct EndsOnce {
+    /// Whether each recovery that started has ended, by id.
     ended: BTreeMap<u64, bool>,
 }
 

@@ -58,6 +58,7 @@ fn recovery(permit: &PermitInfo) -> Option<u64> {
     permit.recovery.parse().ok()
 }
 
+/// Checks that the node has taken over the permit's recovery from any owner of an older term.
 fn owned(world: &World, node: u64, permit: &PermitInfo) -> Result<(), String> {
     let Some(id) = recovery(permit) else { return Ok(()) };
     let owner = world.reads(node, |state| state.recoveries.get(&id).map(|recovery| recovery.owner));

@@ -1,4 +1,4 @@
-//! P5, I13: the phases of a recovery happen in order. Receivers are stopped and the fence is attempted before
+//! P5: the phases of a recovery happen in order. Receivers are stopped and the fence is attempted before
 //! the decision. The candidate catches up before the point of no return, and has its semi-sync replicas
 //! before it becomes writable. A test write precedes the publication, which precedes repointing the other
 //! replicas. In a switchover the old primary is read-only before the decision.
@@ -52,8 +52,8 @@ impl Check for Barriers {
                 let recovery = permit.recovery.parse().ok();
                 if let Some(recovery) = recovery.and_then(|id| world.group.state.recoveries.get(&id)) {
                     let sent = self.sent(world, recovery, *server, (*action, target), statements);
-                    let who = || format!("node {node}, recovery {}, server {}", recovery.id, server.0);
-                    return sent.map_err(|why| format!("{}: {why}", who()));
+                    let context = || format!("node {node}, recovery {}, server {}", recovery.id, server.0);
+                    return sent.map_err(|why| format!("{}: {why}", context()));
                 }
             }
             _ => {}
@@ -98,8 +98,8 @@ impl Barriers {
     /// Returns whether the step started on the server, or connecting to the server was attempted and failed.
     fn tried(&self, recovery: u64, step: &'static str, server: &ServerId) -> bool {
         let since = self.started.get(&recovery).copied().unwrap_or(0);
-        let in_vain = self.wanted.iter().any(|((_, to), at)| to == server && *at >= since);
-        in_vain || self.begun.contains(&(recovery, step, server.clone()))
+        let connect_failed = self.wanted.iter().any(|((_, target), at)| target == server && *at >= since);
+        connect_failed || self.begun.contains(&(recovery, step, server.clone()))
     }
 
     fn ended(&mut self, step: &Step, permit: &PermitInfo) {
@@ -110,6 +110,7 @@ impl Barriers {
         }
     }
 
+    /// Checks the steps that must precede the decision.
     fn decided(&self, recovery: &Recovery) -> Result<(), String> {
         let (id, old) = (recovery.id, &recovery.old_primary);
         if recovery.kind == RecoveryKind::Switchover {
@@ -134,6 +135,7 @@ impl Barriers {
         }
     }
 
+    /// Checks that `step` was completed on the candidate.
     fn on_candidate(&self, recovery: &Recovery, step: &'static str) -> Result<(), String> {
         let Some(decision) = &recovery.decision else { return Err("there is no decision".into()) };
         let candidate = &decision.candidate;
@@ -143,6 +145,7 @@ impl Barriers {
         }
     }
 
+    /// Checks that statements which make a server writable or repoint it are not sent too early.
     fn sent(
         &self,
         world: &World,
@@ -158,18 +161,19 @@ impl Barriers {
             }
             "point" if statements.iter().any(|s| matches!(s, Statement::ChangeSource(..))) => {
                 let cluster = world.group.state.clusters.get(&recovery.cluster);
-                let between = cluster.and_then(|c| {
+                let intermediate = cluster.and_then(|c| {
                     c.intermediate_source(&recovery.old_primary.server, c.members.get(target)?)
                 });
-                let home = between.map_or(&recovery.old_primary.address, |source| &source.address);
-                let back = |s: &Statement| match s {
+                let previous_source =
+                    intermediate.map_or(&recovery.old_primary.address, |source| &source.address);
+                let points_back = |s: &Statement| match s {
                     Statement::ChangeSource(_, change) => {
-                        [home, &recovery.old_primary.address].contains(&&change.source)
+                        [previous_source, &recovery.old_primary.address].contains(&&change.source)
                     }
                     _ => false,
                 };
                 // A rollback may point the replica back to its previous source.
-                if statements.iter().any(back) { Ok(()) } else { pointed(recovery, target) }
+                if statements.iter().any(points_back) { Ok(()) } else { pointed(recovery, target) }
             }
             _ => Ok(()),
         }
@@ -193,6 +197,8 @@ impl Barriers {
     }
 }
 
+/// Checks that only the candidate is made writable, after the point of no return and with all required
+/// transactions.
 fn writable(world: &World, recovery: &Recovery, server: ServerNo, target: &ServerId) -> Result<(), String> {
     if !world.fleet.server(server).runs() || world.impostors.since(server).is_some() {
         // The statement reaches either no server (which may have lost data by now) or an impostor, which
@@ -206,23 +212,25 @@ fn writable(world: &World, recovery: &Recovery, server: ServerNo, target: &Serve
     if recovery.phase < Phase::Intent {
         return Err(format!("writable in phase {:?}", recovery.phase));
     }
-    let has = world.fleet.server(server).log.executed_as_read();
-    match has.contains(&decision.must_hold) {
+    let executed = world.fleet.server(server).log.executed_as_read();
+    match executed.contains(&decision.must_hold) {
         true => Ok(()),
-        false => Err(format!("writable with {has}, and must hold {}", decision.must_hold)),
+        false => Err(format!("writable with {executed}, and must hold {}", decision.must_hold)),
     }
 }
 
+/// Checks that a replica is repointed only after the publication or in a rollback. Semi-sync replicas and the
+/// recipients of a catch-up may be repointed as soon as the candidate is chosen.
 fn pointed(recovery: &Recovery, target: &ServerId) -> Result<(), String> {
     let acker = recovery
         .decision
         .as_ref()
         .is_some_and(|decision| decision.ackers.iter().any(|acker| &acker.target.server == target));
     let published = recovery.phase >= Phase::Published;
-    let back = recovery.undo.is_some();
+    let is_rolling_back = recovery.undo.is_some();
     let mut catch_ups = recovery.decision.iter().flat_map(|decision| &decision.special.catch_ups);
     let catches_up = catch_ups.any(|catch_up| &catch_up.recipient == target);
-    match published || back || ((acker || catches_up) && recovery.phase >= Phase::Decided) {
+    match published || is_rolling_back || ((acker || catches_up) && recovery.phase >= Phase::Decided) {
         true => Ok(()),
         false => Err(format!("re-pointed in phase {:?}", recovery.phase)),
     }

@@ -1,4 +1,4 @@
-//! P6, I12, I18: while semi-sync is in force, the published primary has every write that was acknowledged to
+//! P6: while semi-sync is in force, the published primary has every write that was acknowledged to
 //! a client, unless an operator explicitly accepted the loss. A switchover loses nothing that the old primary
 //! has, whatever the durability. If an old primary lost acknowledged writes in a power failure, a recovery
 //! that saw them on a replica does not make it writable again. Quorate is not responsible if such a server
@@ -120,10 +120,12 @@ impl Acknowledged {
         let holders = self.read.iter().filter(|(id, _)| *id == recovery.id);
         let holders: Vec<&Log> = holders.map(|(_, no)| &world.fleet.server(*no).log).collect();
         // If the server came back writable and reused the GTID, the loss is not visible in GTID sets.
-        let shows = |row: u64, holder: &&Log| holder.holds(row) && !stands_for_another(row, holder, log);
-        let lost = |row: &&u64| !log.holds(**row) && holders.iter().any(|holder| shows(**row, holder));
-        let what = || format!("server {} was made writable by recovery {}", old.0, recovery.id);
-        self.check_none_lost(old, lost, what)
+        let is_visible_loss =
+            |row: u64, holder: &&Log| holder.holds(row) && !stands_for_another(row, holder, log);
+        let lost =
+            |row: &&u64| !log.holds(**row) && holders.iter().any(|holder| is_visible_loss(**row, holder));
+        let describe = || format!("server {} was made writable by recovery {}", old.0, recovery.id);
+        self.check_none_lost(old, lost, describe)
     }
 
     /// Fails if any row that `old` acknowledged is `lost`.
@@ -131,16 +133,21 @@ impl Acknowledged {
         &self,
         old: ServerNo,
         lost: impl Fn(&&u64) -> bool,
-        what: impl FnOnce() -> String,
+        describe: impl FnOnce() -> String,
     ) -> Result<(), String> {
         let lost: Vec<u64> = self.rows.get(&old).into_iter().flatten().filter(lost).copied().collect();
         let (number, first) = (lost.len(), &lost[..lost.len().min(5)]);
         match number {
             0 => Ok(()),
-            _ => Err(format!("{} without {number} acknowledged rows of server {}: {first:?}", what(), old.0)),
+            _ => Err(format!(
+                "{} without {number} acknowledged rows of server {}: {first:?}",
+                describe(),
+                old.0
+            )),
         }
     }
 
+    /// Checks that the published primary has the rows that the old primary acknowledged.
     fn published(&self, recovery: &Recovery, world: &World) -> Result<(), String> {
         let Some(decision) = &recovery.decision else { return Ok(()) };
         let switchover = recovery.kind == RecoveryKind::Switchover;
@@ -162,27 +169,28 @@ impl Acknowledged {
             // describes.
             return Ok(());
         }
-        let (here, there) = (&world.fleet.server(old).log, &world.fleet.server(new).log);
-        let stands_for_another =
-            |row: u64| self.written.get(&row).is_some_and(|txn| there.executed_as_read().contains(&txn.gtid));
-        let excused = |row| self.renumbered && stands_for_another(row);
-        let asked = |row| !switchover || here.holds(row);
-        let lost = |row: &&u64| !there.holds(**row) && asked(**row) && !excused(**row);
+        let (old_log, new_log) = (&world.fleet.server(old).log, &world.fleet.server(new).log);
+        let is_gtid_taken = |row: u64| {
+            self.written.get(&row).is_some_and(|txn| new_log.executed_as_read().contains(&txn.gtid))
+        };
+        let excused = |row| self.renumbered && is_gtid_taken(row);
+        let is_required = |row| !switchover || old_log.holds(row);
+        let lost = |row: &&u64| !new_log.holds(**row) && is_required(**row) && !excused(**row);
         self.check_none_lost(old, lost, || format!("server {} is published", new.0))
     }
 }
 
-/// Returns whether the GTID of the row in `here` is already used in `there`, by a transaction that is
+/// Returns whether the GTID that the row has in `origin` is already used in `other`, by a transaction that is
 /// committed or waits for its acknowledgement.
-fn stands_for_another(row: u64, here: &Log, there: &Log) -> bool {
-    written_in(row, here).is_some_and(|txn| {
-        let given = there.entries().iter().rev().any(|entry| entry.txn.gtid == txn.gtid);
-        given || there.executed_as_read().contains(&txn.gtid)
+fn stands_for_another(row: u64, origin: &Log, other: &Log) -> bool {
+    written_in(row, origin).is_some_and(|txn| {
+        let in_binlog = other.entries().iter().rev().any(|entry| entry.txn.gtid == txn.gtid);
+        in_binlog || other.executed_as_read().contains(&txn.gtid)
     })
 }
 
 /// Returns the transaction in this log that wrote the row.
 fn written_in(row: u64, log: &Log) -> Option<&Arc<Txn>> {
-    let is_it = |payload: &Payload| matches!(payload, Payload::Rows(rows) if rows.contains(&row));
-    log.entries().iter().rev().map(|entry| &entry.txn).find(|txn| is_it(&txn.payload))
+    let has_row = |payload: &Payload| matches!(payload, Payload::Rows(rows) if rows.contains(&row));
+    log.entries().iter().rev().map(|entry| &entry.txn).find(|txn| has_row(&txn.payload))
 }

@@ -18,7 +18,7 @@ use crate::{
 
 #[derive(Default)]
 pub struct Undone {
-    /// A fault stops a receiver manually in this run.
+    /// Whether an injected fault stops a receiver in this run, as an operator might.
     by_hand: bool,
 }
 
@@ -37,32 +37,33 @@ impl Check for Undone {
         let Some(cluster) = state.clusters.values().next().filter(|_| !self.by_hand) else { return Ok(()) };
         // Consider only recoveries after the last successful one, which repointed every replica.
         let ended = state.recoveries.values().rev();
-        let since: Vec<&Recovery> =
+        let later_recoveries: Vec<&Recovery> =
             ended.take_while(|recovery| recovery.ending != Some(Ending::Succeeded)).collect();
-        if since.iter().any(|recovery| recovery.ending == Some(Ending::Failed)) {
+        if later_recoveries.iter().any(|recovery| recovery.ending == Some(Ending::Failed)) {
             // Nothing is rolled back after the point of no return; the operator is notified instead.
             return Ok(());
         }
-        let reported = |address: &str| since.iter().any(|recovery| recovery.reason.contains(address));
+        let reported =
+            |address: &str| later_recoveries.iter().any(|recovery| recovery.reason.contains(address));
         // A recovery or a move may list the server as left to the operator, for example when a stop with an
         // unknown outcome took effect late.
-        let left = |server: &ServerId| {
+        let is_left_to_operator = |server: &ServerId| {
             state.recoveries.values().any(|r| r.left_behind.iter().any(|(id, _)| id == server))
                 || state.operations.values().any(|operation| is_left_by(&operation.course, server))
         };
-        let revoked = since.iter().flat_map(|recovery| &recovery.revoked);
+        let revoked = later_recoveries.iter().flat_map(|recovery| &recovery.revoked);
         for target in revoked.map(|revoked| &revoked.target) {
-            let Some(no) = world.server_at(&target.address) else { continue };
-            let reported = reported(&target.address.to_string()) || left(&target.server);
+            let Some(server_no) = world.server_at(&target.address) else { continue };
+            let reported = reported(&target.address.to_string()) || is_left_to_operator(&target.server);
             // `converges` checks that operations end.
             let mut open = state.operations.values().filter(|operation| !operation.course.ended());
             let is_moving =
-                open.any(|operation| operation.changed_servers().any(|held| *held == target.server));
-            let ours = follows(cluster, &target.server) && !reported && !is_moving;
-            if ours && is_receiver_stopped(world, no) {
+                open.any(|operation| operation.changed_servers().any(|changed| *changed == target.server));
+            let must_be_running = follows(cluster, &target.server) && !reported && !is_moving;
+            if must_be_running && is_receiver_stopped(world, server_no) {
                 return Err(format!(
                     "the receiver of server {} was stopped by a recovery and never restarted",
-                    no.0
+                    server_no.0
                 ));
             }
         }

@@ -1,5 +1,6 @@
-//! P8, I20: the recorded primary is fenced only by a running recovery, never by a node that comes back or by
-//! a pending fence from another epoch.
+//! P8: the recorded primary is fenced only on behalf of a recovery, never by a node that comes back or by a
+//! pending fence from another epoch. That recovery must be running, have failed after its point of no return,
+//! or have been superseded by a recovery that is running.
 
 use quorate::core::replicated::{Ending, Recovery};
 
@@ -25,19 +26,19 @@ impl Check for FailStatic {
         if *action != "fence" || !statements.iter().any(fences) || world.primary() != Some(*server) {
             return Ok(());
         }
-        let running = permit.recovery.parse().ok().and_then(|id| world.group.state.recoveries.get(&id));
+        let recovery = permit.recovery.parse().ok().and_then(|id| world.group.state.recoveries.get(&id));
         // A recovery that failed after its point of no return reports that a fence already under way may
         // still take effect. If a fence had an unknown outcome, a failover may supersede its recovery.
         // Statements sent to a frozen server then continue when it thaws, while the failover replaces that
         // server.
-        let replaced = |recovery: &Recovery| {
+        let is_superseded = |recovery: &Recovery| {
             let mut running = world.group.state.recoveries.values().filter(|other| other.running());
             running.any(|other| other.supersedes == Some(recovery.id))
         };
-        let may = |recovery: &Recovery| {
-            recovery.running() || recovery.ending == Some(Ending::Failed) || replaced(recovery)
+        let may_fence = |recovery: &Recovery| {
+            recovery.running() || recovery.ending == Some(Ending::Failed) || is_superseded(recovery)
         };
-        match running.is_some_and(may) {
+        match recovery.is_some_and(may_fence) {
             true => Ok(()),
             false => Err(format!(
                 "node {node} fenced the primary, server {}, for {}, which is not a running recovery",

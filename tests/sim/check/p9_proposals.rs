@@ -1,5 +1,6 @@
-//! P9: an acknowledged proposal is in the log at the reported index and term, and stays there. Tier A's model
-//! log guarantees this by construction.
+//! P9: an acknowledged proposal is in the log at the reported index and term, and stays there. The
+//! simulator's model of Raft guarantees this by construction, so the check matters for runs with the real
+//! Raft implementation.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -10,6 +11,7 @@ use crate::{raft::EntryPayload, trace::Event, world::World};
 
 #[derive(Default)]
 pub struct Proposals {
+    /// The term and command of each acknowledged proposal, by log index.
     acknowledged: BTreeMap<u64, (u64, Arc<Command>)>,
 }
 

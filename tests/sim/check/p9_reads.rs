@@ -1,4 +1,4 @@
-//! P9, I7: after a read barrier, the reader sees everything that had been acknowledged when the barrier
+//! P9: after a read barrier, the reader sees everything that had been acknowledged when the barrier
 //! began.
 
 use super::Check;

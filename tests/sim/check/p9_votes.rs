@@ -1,6 +1,7 @@
-//! P9, I9: a node votes once per term and remembers its vote across restarts, and a change acknowledged to an
-//! operator stays in the log. The model log should guarantee the first two by construction, which this
-//! verifies. In tier B, votes are taken from nodes' responses and from leaders' elections.
+//! P9: a node votes once per term and remembers its vote across restarts, and a change acknowledged to an
+//! operator stays in the log. The simulator's model of Raft should guarantee the first two by construction,
+//! which this verifies. With the real Raft implementation, votes are inferred from nodes' responses and from
+//! leaders' elections.
 
 use std::collections::BTreeMap;
 
@@ -9,6 +10,7 @@ use crate::{raft::EntryPayload, trace::Event, world::World};
 
 #[derive(Default)]
 pub struct Votes {
+    /// The node that received each vote, by voter and term.
     votes: BTreeMap<(u64, u64), u64>,
     /// The latest term in which each incarnation (data directory) has voted.
     newest: BTreeMap<std::sync::Arc<str>, u64>,
@@ -37,11 +39,12 @@ impl Check for Votes {
             }
             Event::NodeOpened(node) => {
                 let voter = &world.nodes[node];
-                let (given, known) = (self.newest.get(&voter.incarnation), voter.home.term_on_disk());
-                match given {
-                    Some(given) if *given > known => {
-                        Err(format!("node {node} has voted in term {given} and remembers term {known}"))
-                    }
+                let (voted_term, stored_term) =
+                    (self.newest.get(&voter.incarnation), voter.home.term_on_disk());
+                match voted_term {
+                    Some(voted_term) if *voted_term > stored_term => Err(format!(
+                        "node {node} has voted in term {voted_term} and remembers term {stored_term}"
+                    )),
                     _ => Ok(()),
                 }
             }
