@@ -55,13 +55,20 @@ pub struct Recovery {
 
 impl Group {
     /// Starts the nodes, without forming a group yet.
-    pub async fn start(run: &RunDir, net: &Net, kit: NodeSpec, count: u64, name: &str) -> Result<Group> {
+    pub async fn start(
+        run_dir: &RunDir,
+        net: &Net,
+        node_spec: NodeSpec,
+        count: u64,
+        name: &str,
+    ) -> Result<Group> {
         let mut nodes = Vec::new();
         for id in 1..=count {
-            nodes.push(Arc::new(Node::start(run, net, &kit, id, name).await?));
+            nodes.push(Arc::new(Node::start(run_dir, net, &node_spec, id, name).await?));
         }
-        let identity = kit.tls.then(|| certificates::issue(run.path(), "command-line", &["the-rig".into()]));
-        Ok(Group { nodes, kit, name: name.to_owned(), identity: identity.transpose()? })
+        let identity =
+            node_spec.tls.then(|| certificates::issue(run_dir.path(), "command-line", &["the-rig".into()]));
+        Ok(Group { nodes, kit: node_spec, name: name.to_owned(), identity: identity.transpose()? })
     }
 
     /// Starts another node, adds it to the group and makes it a voter.
@@ -70,13 +77,13 @@ impl Group {
         let node = Arc::new(Node::start(run, net, &self.kit, id, &self.name).await?);
         let (member, number) = (node.member(), id.to_string());
         // The node may not be listening or caught up yet. Such refusals change nothing, so retry.
-        for words in [["nodes", "add", &member], ["nodes", "make-voter", &number]] {
-            let mut last = String::new();
-            let what = format!("`{}` to be accepted", words.join(" "));
+        for args in [["nodes", "add", &member], ["nodes", "make-voter", &number]] {
+            let mut last_error = String::new();
+            let what = format!("`{}` to be accepted", args.join(" "));
             let accepted = wait::every(Duration::from_millis(100), &what, READY_WITHIN, async || {
-                self.json(&words).await.inspect_err(|e| last = format!("{e:#}")).ok().map(drop)
+                self.json(&args).await.inspect_err(|e| last_error = format!("{e:#}")).ok().map(drop)
             });
-            accepted.await.with_context(|| last)?;
+            accepted.await.with_context(|| last_error)?;
         }
         self.nodes.push(node.clone());
         Ok(node)
@@ -95,13 +102,13 @@ impl Group {
     /// Forms the group and waits for a leader that every node follows.
     pub async fn init(&self) -> Result<()> {
         let members: Vec<String> = self.nodes.iter().map(|n| n.member()).collect();
-        let words: Vec<&str> =
+        let args: Vec<&str> =
             ["nodes", "init"].into_iter().chain(members.iter().map(String::as_str)).collect();
         let first = [self.nodes[0].endpoint()];
         // The first node may not be listening yet (exit code 3), nor the others that it contacts. Such
         // refusals change nothing, so retry. Earlier releases word the second refusal differently.
         wait::every(Duration::from_millis(50), "`nodes init` to be accepted", READY_WITHIN, async || {
-            match self.run(&first, &words, 10).await {
+            match self.run(&first, &args, 10).await {
                 Ok((0, _)) => Some(Ok(())),
                 Ok((3, _)) if self.nodes[0].is_running() => None,
                 Ok((1, output))
@@ -241,8 +248,8 @@ impl Group {
     }
 
     async fn events_with(&self, flags: &[&str]) -> Result<Vec<Value>> {
-        let words = [flags, &["--json", "events", "--from", "0", "--limit", EVENT_LIMIT]].concat();
-        let (code, text) = self.run(&self.endpoints(), &words, 30).await?;
+        let args = [flags, &["--json", "events", "--from", "0", "--limit", EVENT_LIMIT]].concat();
+        let (code, text) = self.run(&self.endpoints(), &args, 30).await?;
         if code != 0 {
             bail!("events: exit code {code}: {text}");
         }
@@ -250,34 +257,34 @@ impl Group {
     }
 
     /// Runs a subcommand and parses its JSON output.
-    pub async fn json(&self, words: &[&str]) -> Result<Value> {
-        Self::parse_output(words, self.run_json(words).await?)
+    pub async fn json(&self, args: &[&str]) -> Result<Value> {
+        Self::parse_output(args, self.run_json(args).await?)
     }
 
     /// Like `json`, but retries while there is no quorum. Nodes that share two cores with starting servers
     /// may hold several elections.
-    pub async fn change(&self, words: &[&str]) -> Result<Value> {
+    pub async fn change(&self, args: &[&str]) -> Result<Value> {
         let until = Instant::now() + ELECTED_WITHIN;
         loop {
-            match self.run_json(words).await? {
+            match self.run_json(args).await? {
                 (NO_MAJORITY, _) if Instant::now() < until => {
                     tokio::time::sleep(Duration::from_millis(200)).await;
                 }
-                result => return Self::parse_output(words, result),
+                result => return Self::parse_output(args, result),
             }
         }
     }
 
-    fn parse_output(words: &[&str], (code, text): (i32, String)) -> Result<Value> {
+    fn parse_output(args: &[&str], (code, text): (i32, String)) -> Result<Value> {
         if code != 0 {
-            bail!("quorate {}: exit code {code}: {}", words.join(" "), text.trim());
+            bail!("quorate {}: exit code {code}: {}", args.join(" "), text.trim());
         }
-        serde_json::from_str(&text).with_context(|| format!("quorate --json {}: {text}", words.join(" ")))
+        serde_json::from_str(&text).with_context(|| format!("quorate --json {}: {text}", args.join(" ")))
     }
 
     /// Runs a subcommand with `--json` and returns its exit code and output.
-    pub async fn run_json(&self, words: &[&str]) -> Result<(i32, String)> {
-        let all: Vec<&str> = ["--json"].into_iter().chain(words.iter().copied()).collect();
+    pub async fn run_json(&self, args: &[&str]) -> Result<(i32, String)> {
+        let all: Vec<&str> = ["--json"].into_iter().chain(args.iter().copied()).collect();
         self.run(&self.endpoints(), &all, 90).await
     }
 
@@ -293,11 +300,11 @@ impl Group {
 
     /// Runs the CLI against these nodes with a timeout in seconds. If it fails, the returned output starts
     /// with its standard error.
-    pub async fn run(&self, endpoints: &[String], words: &[&str], seconds: u32) -> Result<(i32, String)> {
+    pub async fn run(&self, endpoints: &[String], args: &[&str], seconds: u32) -> Result<(i32, String)> {
         // Use `timeout`, so that a hanging CLI cannot hang the harness.
         let mut command = std::process::Command::new("timeout");
         command.args(["-k", "1", &seconds.to_string()]).arg(&self.kit.product.program);
-        command.args(self.connection_flags(endpoints)).args(words).stdin(std::process::Stdio::null());
+        command.args(self.connection_flags(endpoints)).args(args).stdin(std::process::Stdio::null());
         let output = tokio::task::spawn_blocking(move || command.output()).await?.context("run quorate")?;
         let code = output.status.code().unwrap_or(-1);
         let printed = if code == 0 { output.stdout } else { [output.stderr, output.stdout].concat() };
@@ -310,13 +317,13 @@ impl Group {
     }
 
     fn connection_flags(&self, endpoints: &[String]) -> Vec<OsString> {
-        let mut words: Vec<OsString> =
+        let mut flags: Vec<OsString> =
             endpoints.iter().flat_map(|endpoint| ["--endpoint".into(), endpoint.into()]).collect();
         if let Some(CertFiles { ca, cert, key }) = &self.identity {
             let files = [("--tls-ca", ca), ("--tls-cert", cert), ("--tls-key", key)];
-            words.extend(files.into_iter().flat_map(|(name, file)| [name.into(), file.into()]));
+            flags.extend(files.into_iter().flat_map(|(name, file)| [name.into(), file.into()]));
         }
-        words
+        flags
     }
 
     /// Returns the last lines of every node's log, for a failing run.

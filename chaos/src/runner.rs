@@ -58,23 +58,25 @@ pub struct Plan<'a> {
 const RUN_WITHIN: Duration = Duration::from_secs(300);
 
 /// Runs a scenario `runs` times per flavor. The exit code is 0 only if every run had an expected outcome.
-pub async fn run(run_dir: &RunDir, ask: &RunOptions, act: TestCase, runs: u64) -> Result<u8> {
+pub async fn run(run_dir: &RunDir, options: &RunOptions, test_case: TestCase, runs: u64) -> Result<u8> {
     let mut records = Vec::new();
-    let flavors: Vec<Flavor> = ask.flavors.iter().copied().filter(|flavor| act.runs_on(*flavor)).collect();
+    let flavors: Vec<Flavor> =
+        options.flavors.iter().copied().filter(|flavor| test_case.runs_on(*flavor)).collect();
     if flavors.is_empty() {
-        return Err(harness_failure(format!("{} does not run on {}", act.name(), ask.flavors[0])));
+        return Err(harness_failure(format!("{} does not run on {}", test_case.name(), options.flavors[0])));
     }
     for flavor in &flavors {
         for number in 1..=runs {
             let record =
-                run_once(run_dir, &Plan { options: ask, test_case: act, flavor: *flavor, number }).await?;
+                run_once(run_dir, &Plan { options: options, test_case: test_case, flavor: *flavor, number })
+                    .await?;
             println!("{}", record.line());
-            if let Some(failure) = record.failure(act.expected_outcomes()) {
+            if let Some(failure) = record.failure(test_case.expected_outcomes()) {
                 println!("{failure}");
             }
             records.push(record);
             // Write after each run, so that an interrupted batch keeps its results.
-            write(ask.json.as_deref(), &records)?;
+            write(options.json.as_deref(), &records)?;
         }
     }
     if runs > 1 {
@@ -82,7 +84,7 @@ pub async fn run(run_dir: &RunDir, ask: &RunOptions, act: TestCase, runs: u64) -
             println!("{}", summary(&records.iter().filter(|r| r.flavor == *flavor).collect::<Vec<_>>()));
         }
     }
-    Ok(exit_code(records.iter().map(|record| (act, record))))
+    Ok(exit_code(records.iter().map(|record| (test_case, record))))
 }
 
 /// Reads one of a record's times.
@@ -143,7 +145,8 @@ pub fn write(file: Option<&Path>, records: &[Record]) -> Result<()> {
 
 /// Returns 0 if every run passed, 1 if a run failed, and otherwise 2 if the harness failed or skipped a run.
 pub fn exit_code<'a>(records: impl Iterator<Item = (TestCase, &'a Record)>) -> u8 {
-    let worst = records.map(|(act, record)| match record.verdict(act.expected_outcomes()) {
+    // Rank the verdicts by severity. The match below converts the worst rank to the exit code.
+    let worst = records.map(|(test_case, record)| match record.verdict(test_case.expected_outcomes()) {
         Verdict::Passed => 0,
         // A violation takes precedence over a skip.
         Verdict::NoResult => 1,
@@ -169,12 +172,12 @@ pub enum Verdict {
 
 impl Record {
     /// Judges the run, given the outcomes that are expected.
-    pub fn verdict(&self, demand: &[Outcome]) -> Verdict {
+    pub fn verdict(&self, expected: &[Outcome]) -> Verdict {
         match self.outcome {
             _ if !self.violations.is_empty() => Verdict::Broken,
             Outcome::RigFailed | Outcome::Skipped => Verdict::NoResult,
             _ if !self.unchecked.is_empty() => Verdict::Broken,
-            outcome if demand.contains(&outcome) => Verdict::Passed,
+            outcome if expected.contains(&outcome) => Verdict::Passed,
             _ => Verdict::Broken,
         }
     }
@@ -183,9 +186,9 @@ impl Record {
     /// skipped.
     ///
     /// The run counts as a missed deadline only if every check ran and found nothing.
-    fn failure(&self, demand: &[Outcome]) -> Option<String> {
+    fn failure(&self, expected: &[Outcome]) -> Option<String> {
         let is_clean = self.violations.is_empty() && self.unchecked.is_empty();
-        if self.verdict(demand) == Verdict::Passed || (self.outcome == Outcome::Skipped && is_clean) {
+        if self.verdict(expected) == Verdict::Passed || (self.outcome == Outcome::Skipped && is_clean) {
             return None;
         }
         let marker = if self.deadline_missed && is_clean { "DEADLINE MISSED" } else { "RUN FAILED" };
@@ -193,32 +196,33 @@ impl Record {
     }
 }
 
+/// Creates the record of a run that is about to start.
 fn begin(plan: &Plan<'_>) -> Record {
-    let Plan { options: ask, test_case: act, flavor, number } = plan;
-    let seed = ask.seed.wrapping_add(number - 1);
-    let mut record = Record::begin(&act.name(), *flavor, ask.nodes, *number, seed);
-    record.variant = act.variant(ask.seed, *number);
-    record.evidence = ask.depth;
-    record.tls = ask.tls;
+    let Plan { options: options, test_case: test_case, flavor, number } = plan;
+    let seed = options.seed.wrapping_add(number - 1);
+    let mut record = Record::begin(&test_case.name(), *flavor, options.nodes, *number, seed);
+    record.variant = test_case.variant(options.seed, *number);
+    record.evidence = options.depth;
+    record.tls = options.tls;
     record
 }
 
 /// Executes one run.
 pub async fn run_once(run_dir: &RunDir, plan: &Plan<'_>) -> Result<Record> {
-    let act = plan.test_case;
+    let test_case = plan.test_case;
     let mut record = begin(plan);
     let product = plan.options.build.found()?;
     record.commit = product.commit.clone();
     record.profile = product.profile.to_string();
     let variant: String = record.variant.chars().map(|c| if c.is_alphanumeric() { c } else { '-' }).collect();
-    let name = format!("{}-{}-{}{variant}", act.name(), plan.flavor, plan.number);
-    let played = play(run_dir, plan, &product, &name, &mut record);
-    let within = RUN_WITHIN + act.duration(plan.options.duration);
-    let played = match tokio::time::timeout(within, played).await {
-        Ok(played) => played,
-        Err(_) => Err(anyhow::anyhow!("the run did not finish within {within:?}")),
+    let name = format!("{}-{}-{}{variant}", test_case.name(), plan.flavor, plan.number);
+    let result = play(run_dir, plan, &product, &name, &mut record);
+    let time_limit = RUN_WITHIN + test_case.duration(plan.options.duration);
+    let result = match tokio::time::timeout(time_limit, result).await {
+        Ok(result) => result,
+        Err(_) => Err(anyhow::anyhow!("the run did not finish within {time_limit:?}")),
     };
-    match played {
+    match result {
         Ok(()) if !record.fault_installed => {
             record.outcome = Outcome::RigFailed;
             record.reason = format!("the fault did not take effect; {}", record.reason);
@@ -239,6 +243,7 @@ pub async fn run_once(run_dir: &RunDir, plan: &Plan<'_>) -> Result<Record> {
     Ok(record)
 }
 
+/// Sets up the test environment, runs the test case and checks the evidence.
 async fn play(
     run_dir: &RunDir,
     plan: &Plan<'_>,
@@ -246,13 +251,13 @@ async fn play(
     name: &str,
     record: &mut Record,
 ) -> Result<()> {
-    let (ask, act) = (plan.options, plan.test_case);
+    let (options, test_case) = (plan.options, plan.test_case);
     let install = install::ensure(plan.flavor)?;
     let net = if reexec::is_inside() { Net::namespaces()? } else { Net::loopback() };
-    if act.needs_maxscale() && crate::scenario::maxscale().is_none() {
+    if test_case.needs_maxscale() && crate::scenario::maxscale().is_none() {
         return Err(HarnessError::Skipped("QUORATE_MAXSCALE is not set to a MaxScale program".into()).into());
     }
-    let previous = match act.needs_previous() {
+    let previous = match test_case.needs_previous() {
         true => Some(product::previous().ok_or_else(|| {
             HarnessError::Skipped(
                 "QUORATE_CHAOS_PREVIOUS is not set to the binary of an earlier release".into(),
@@ -260,19 +265,19 @@ async fn play(
         })?),
         false => None,
     };
-    let mut env = Vec::new();
+    let mut variables = Vec::new();
     let mut pause_dir = None;
-    if act.needs_pause_points() {
+    if test_case.needs_pause_points() {
         let dir = run_dir.path().join(format!("{name}-pause"));
         std::fs::create_dir_all(&dir)?;
-        env.push(("QUORATE_PAUSE".to_string(), act.pause_point(&record.variant)));
-        env.push(("QUORATE_PAUSE_DIR".to_string(), dir.display().to_string()));
+        variables.push(("QUORATE_PAUSE".to_string(), test_case.pause_point(&record.variant)));
+        variables.push(("QUORATE_PAUSE_DIR".to_string(), dir.display().to_string()));
         pause_dir = Some(dir);
     }
-    if act.needs_preload() {
-        env.push((preload::PRELOAD.to_string(), preload::library().display().to_string()));
+    if test_case.needs_preload() {
+        variables.push((preload::PRELOAD.to_string(), preload::library().display().to_string()));
     }
-    let shape = act.shape(&ask.shape, &record.variant);
+    let shape = test_case.shape(&options.shape, &record.variant);
     let setup = Setup {
         run_dir,
         install: &install,
@@ -280,23 +285,23 @@ async fn play(
         kit: NodeSpec {
             product: product.clone(),
             previous,
-            tls: ask.tls,
+            tls: options.tls,
             servers_tls: shape.settings.tls == Tls::Used,
-            http: act.needs_http(),
-            env,
+            http: test_case.needs_http(),
+            env: variables,
         },
         shape,
-        nodes: ask.nodes,
+        nodes: options.nodes,
         name: name.to_string(),
         seed: record.seed,
         pause_dir,
-        depth: ask.depth,
-        act: Some(act),
+        depth: options.depth,
+        act: Some(test_case),
     };
     let mut stage = TestEnv::start(setup, record).await?;
-    stage.duration = act.duration(ask.duration);
-    let played = act.play(&mut stage).await;
-    if played.is_err() || stage.record.deadline_missed {
+    stage.duration = test_case.duration(options.duration);
+    let result = test_case.play(&mut stage).await;
+    if result.is_err() || stage.record.deadline_missed {
         report_open_operations(&mut stage).await;
     }
     let judged = judge(&mut stage).await;
@@ -307,27 +312,27 @@ async fn play(
     if let Ok(judgement) = &judged {
         trace::write(&run_dir.path().join(format!("{name}-{}", trace::FILE)), &stage, judgement)?;
     }
-    played.and(judged.map(drop))
+    result.and(judged.map(drop))
 }
 
 /// Saves a run's artefacts next to the `--json` file, and under `target/chaos/failed` if the run did not
 /// pass.
 fn keep(run_dir: &RunDir, plan: &Plan<'_>, name: &str, record: &mut Record) {
     let passed = record.verdict(plan.test_case.expected_outcomes()) == Verdict::Passed;
-    let beside = plan.options.json.as_deref().filter(|file| *file != Path::new("-"));
-    let mut places = Vec::new();
-    if let Some(file) = beside {
+    let json_file = plan.options.json.as_deref().filter(|file| *file != Path::new("-"));
+    let mut destinations = Vec::new();
+    if let Some(file) = json_file {
         let dir = trace::artefact_dir(file).join(name);
         let last = dir.iter().rev().take(2).collect::<Vec<_>>();
         record.artefacts = Some(last.iter().rev().collect::<PathBuf>().display().to_string());
-        places.push(dir);
+        destinations.push(dir);
     }
     if !passed {
-        places.push(crate::paths::runs().join("failed").join(name));
+        destinations.push(crate::paths::runs().join("failed").join(name));
     }
-    for to in places {
-        match copy(run_dir, name, &to, record) {
-            Ok(()) if !passed => eprintln!("chaos: logs of {name} are in {}", to.display()),
+    for destination in destinations {
+        match copy(run_dir, name, &destination, record) {
+            Ok(()) if !passed => eprintln!("chaos: logs of {name} are in {}", destination.display()),
             Ok(()) => {}
             Err(e) => eprintln!("chaos: logs of {name} could not be kept: {e:#}"),
         }

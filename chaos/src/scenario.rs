@@ -120,7 +120,9 @@ pub struct Scenario {
     /// How long a scenario of variable length runs unless `--seconds` is given; zero for the others.
     pub duration: Duration,
     variants: &'static [&'static str],
+    /// Adjusts the topology given on the command line.
     shape: fn(&mut TopologySpec),
+    /// Runs before the group discovers the servers.
     before: Option<ScenarioFn>,
     body: ScenarioFn,
 }
@@ -147,8 +149,8 @@ pub struct Needs {
 }
 
 impl Scenario {
-    /// Creates a scenario with the defaults. Pass its body as `|stage| Box::pin(function(stage))`.
-    pub const fn new(name: &'static str, about: &'static str, play: ScenarioFn) -> Scenario {
+    /// Creates a scenario with the defaults. Pass its body as `|env| Box::pin(function(env))`.
+    pub const fn new(name: &'static str, about: &'static str, body: ScenarioFn) -> Scenario {
         Scenario {
             name,
             about,
@@ -167,13 +169,13 @@ impl Scenario {
             variants: &[],
             shape: |_| (),
             before: None,
-            body: play,
+            body: body,
         }
     }
 
     /// Sets the accepted outcomes.
-    pub const fn with_outcomes(mut self, ends: &'static [Outcome]) -> Scenario {
-        self.ends = ends;
+    pub const fn with_outcomes(mut self, outcomes: &'static [Outcome]) -> Scenario {
+        self.ends = outcomes;
         self
     }
 
@@ -240,7 +242,7 @@ impl Scenario {
         self
     }
 
-    /// Makes the scenario run for `stage.duration`, which is `default` unless `--seconds` is given.
+    /// Makes the scenario run for `env.duration`, which is `default` unless `--seconds` is given.
     pub const fn with_duration(mut self, default: Duration) -> Scenario {
         self.duration = default;
         self

@@ -55,10 +55,10 @@ impl TestCase {
 
     /// Returns how long a scenario of variable length runs, given the value of `--seconds`; zero for all
     /// others.
-    pub fn duration(self, asked: Option<Duration>) -> Duration {
+    pub fn duration(self, requested: Option<Duration>) -> Duration {
         match self {
             TestCase::Scenario(scenario) if !scenario.duration.is_zero() => {
-                asked.unwrap_or(scenario.duration)
+                requested.unwrap_or(scenario.duration)
             }
             _ => Duration::ZERO,
         }
@@ -117,10 +117,10 @@ impl TestCase {
     }
 
     /// Returns the topology for this case, starting from the one requested on the command line.
-    pub fn shape(self, asked: &TopologySpec, variant: &str) -> TopologySpec {
+    pub fn shape(self, requested: &TopologySpec, variant: &str) -> TopologySpec {
         match self {
-            TestCase::Scenario(scenario) => scenario.shape(asked, variant),
-            TestCase::Kill(case) => case.shape(asked),
+            TestCase::Scenario(scenario) => scenario.shape(requested, variant),
+            TestCase::Kill(case) => case.shape(requested),
         }
     }
 

@@ -85,7 +85,7 @@ pub struct TestEnv<'a> {
     pub fault: Option<Instant>,
     /// Whether semi-sync is enabled, in which case no acknowledged write may be lost.
     pub semi_sync: bool,
-    /// Number of the server the clients should be on at the end.
+    /// Number (from 1) of the server that clients should be writing to at the end.
     pub primary: usize,
     /// Directory through which paused nodes and the harness signal each other.
     pub pause_dir: Option<PathBuf>,
@@ -114,13 +114,25 @@ const MARKER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 impl<'a> TestEnv<'a> {
     /// Starts servers and nodes, lets the group adopt the topology, and begins the load.
     pub async fn start(setup: Setup<'a>, record: &mut Record) -> Result<TestEnv<'a>> {
-        let Setup { run_dir, install, net, kit, shape, nodes, name, seed, pause_dir, depth, act } = setup;
+        let Setup {
+            run_dir,
+            install,
+            net,
+            kit: node_spec,
+            shape,
+            nodes,
+            name,
+            seed,
+            pause_dir,
+            depth: evidence_level,
+            act: test_case,
+        } = setup;
         let flavor: Flavor = install.flavor;
         record.server_options = options::named(flavor, &shape.settings);
         let topology = Topology::start(run_dir, install, net, &shape, &name)
             .await
             .context(HarnessError::Failed(format!("the {flavor} topology did not start")))?;
-        let group = Group::start(run_dir, net, kit, nodes, &name).await?;
+        let group = Group::start(run_dir, net, node_spec, nodes, &name).await?;
         let meter = Meter::start(&group);
         let mut stage = TestEnv {
             run_dir,
@@ -136,26 +148,27 @@ impl<'a> TestEnv<'a> {
             semi_sync: shape.settings.semi_sync.is_some(),
             primary: 1,
             pause_dir,
-            depth,
-            terms: act.map(TestCase::guarantees).unwrap_or_default(),
+            depth: evidence_level,
+            terms: test_case.map(TestCase::guarantees).unwrap_or_default(),
             meter,
             cut_off: Vec::new(),
             thawed: Vec::new(),
             actions: Vec::new(),
             duration: Duration::ZERO,
         };
-        stage.get_ready(act).await?;
+        stage.get_ready(test_case).await?;
         Ok(stage)
     }
 
-    async fn get_ready(&mut self, act: Option<TestCase>) -> Result<()> {
+    async fn get_ready(&mut self, test_case: Option<TestCase>) -> Result<()> {
         self.group.init().await.context("the group did not form")?;
-        if let Some(act) = act {
-            act.prepare(self).await.context("preparing the servers before discovery")?;
+        if let Some(test_case) = test_case {
+            test_case.prepare(self).await.context("preparing the servers before discovery")?;
         }
         // Discover through a random server. Starting at a replica shows that discovery goes both up and down.
-        let through = self.topology.servers[self.rng.random_range(0..self.topology.servers.len())].address();
-        self.group.discover(&self.topology, &through).await.context("the topology was not adopted")?;
+        let seed_address =
+            self.topology.servers[self.rng.random_range(0..self.topology.servers.len())].address();
+        self.group.discover(&self.topology, &seed_address).await.context("the topology was not adopted")?;
         if self.semi_sync {
             // Until the group knows about semi-sync, a recovery would follow the rules for asynchronous
             // replication.
@@ -179,12 +192,12 @@ impl<'a> TestEnv<'a> {
     /// Waits until the primary has the group's ownership marker, so that timings are not measured right after
     /// adoption. An earlier release creates no marker, and the wait then times out harmlessly.
     async fn wait_for_ownership_marker(&self) {
-        const MARKS: &str = "SELECT COUNT(*)>0 FROM information_schema.TABLES WHERE TABLE_SCHEMA='quorate' \
+        const MARKER_EXISTS: &str = "SELECT COUNT(*)>0 FROM information_schema.TABLES WHERE TABLE_SCHEMA='quorate' \
             AND TABLE_NAME LIKE 'in_care_of_%'";
         let mut primary = self.primary().root(Duration::from_secs(5));
         let marked =
             wait::every(MARKER_POLL_INTERVAL, "the ownership marker", MARKER_POLL_INTERVAL * 5, async || {
-                (primary.value(MARKS).await.ok()?.as_deref() == Some("1")).then_some(())
+                (primary.value(MARKER_EXISTS).await.ok()?.as_deref() == Some("1")).then_some(())
             });
         let _ = marked.await;
     }
@@ -209,8 +222,9 @@ impl<'a> TestEnv<'a> {
         self.fault_was(Instant::now())
     }
 
-    /// Dates a fault that takes time to inject and was begun at `begun`. Its time is that of the server's
-    /// last acknowledged write, which precedes it by about 5 ms at most.
+    /// Sets the time of a fault that takes a while to inject, starting at `begun`. The time is that of the
+    /// server's last acknowledged write, which precedes the fault by about 5 ms at most, or `begun` if that
+    /// is later.
     pub fn date_fault(&mut self, server: usize, begun: Instant) -> Instant {
         let acks = self.client().acks();
         let last = acks.into_iter().filter(|ack| ack.server == server).map(|ack| ack.at).max();
@@ -239,8 +253,9 @@ impl<'a> TestEnv<'a> {
     }
 
     /// Waits for the recovery of a primary that failed at `since`: the client writes to another server, the
-    /// surviving replicas replicate from it, and the group reports success. The first call fills in the
-    /// record's times.
+    /// surviving replicas replicate from it, and the group reports success. `gone` lists the numbers of the
+    /// servers that are not expected to replicate. The result is stored in the record, and the first call
+    /// also fills in the record's times.
     pub async fn await_recovery(&mut self, gone: &[usize], since: Instant) -> Result<()> {
         let before = self.primary;
         let recovered = self.see_recovery(gone, since).await;
@@ -269,9 +284,9 @@ impl<'a> TestEnv<'a> {
 
     async fn see_recovery(&mut self, gone: &[usize], since: Instant) -> Result<()> {
         let deadline = Instant::now() + RECOVER_WITHIN;
-        let left = || deadline.saturating_duration_since(Instant::now());
+        let remaining = || deadline.saturating_duration_since(Instant::now());
         let old = self.primary;
-        let write = wait::until("a client write on another server", left(), async || {
+        let write = wait::until("a client write on another server", remaining(), async || {
             self.client().first_elsewhere(old, since)
         })
         .await;
@@ -292,18 +307,20 @@ impl<'a> TestEnv<'a> {
         for replica in
             self.topology.servers.iter().filter(|s| s.number != new.number && !gone.contains(&s.number))
         {
-            // A second-tier replica may stay under its source, unless that source is gone.
-            let own = self.topology.first_source(replica.number);
-            let stays = ![1, old].contains(&own.number) && !gone.contains(&own.number);
+            // A second-tier replica may stay under its source, unless that source is gone or is a former
+            // primary (server 1 is the first primary).
+            let original_source = self.topology.first_source(replica.number);
+            let stays =
+                ![1, old].contains(&original_source.number) && !gone.contains(&original_source.number);
             let sources: Vec<String> =
-                [new.address()].into_iter().chain(stays.then(|| own.address())).collect();
-            self.topology.wait_follows_one_of(replica, &sources, left()).await?;
+                [new.address()].into_iter().chain(stays.then(|| original_source.address())).collect();
+            self.topology.wait_follows_one_of(replica, &sources, remaining()).await?;
         }
         if is_first {
             self.record.repointed_ms = self.since_fault(Instant::now());
         }
         let address = new.address();
-        wait::every(Duration::from_millis(50), "the group to end its recovery", left(), async || {
+        wait::every(Duration::from_millis(50), "the group to end its recovery", remaining(), async || {
             let recoveries = self.group.recoveries().await.ok()?;
             let is_done = |r: &Recovery| r.state == "succeeded" && r.new_primary.as_deref() == Some(&address);
             (recoveries.iter().all(|r| r.state != "running") && recoveries.iter().any(is_done)).then_some(())
@@ -311,8 +328,8 @@ impl<'a> TestEnv<'a> {
         .await
     }
 
-    /// Watches for `during` in a scenario in which nothing may happen, and fails the run if another server
-    /// becomes writable. Recoveries are checked when the run is judged.
+    /// Watches for `during` in a scenario in which no failover may happen, and fails the run if another
+    /// server becomes writable. Recoveries are checked when the run is judged.
     pub async fn await_nothing(&mut self, during: Duration) -> Result<()> {
         let since = self.fault.unwrap_or_else(Instant::now);
         let end = Instant::now() + during;
@@ -338,11 +355,11 @@ impl<'a> TestEnv<'a> {
     ) -> Result<()> {
         // A client that missed the failover keeps trying it.
         self.client().pin(old);
-        let back = Instant::now();
-        let back = action(self).await?.unwrap_or(back);
+        let returned_at = Instant::now();
+        let returned_at = action(self).await?.unwrap_or(returned_at);
         let new = self.primary().address();
         let server = self.topology.server(old);
-        let mut last = String::new();
+        let mut last_status = String::new();
         let settled = wait::every(
             Duration::from_millis(20),
             &format!("{server} to be fenced and rejoined or quarantined"),
@@ -350,24 +367,29 @@ impl<'a> TestEnv<'a> {
             async || {
                 let fenced = server.is_read_only().await;
                 let status = server.replica_status().await;
-                last = format!("read only {fenced:?}, replication {status:?}");
+                last_status = format!("read only {fenced:?}, replication {status:?}");
                 let rejoined = status.is_some_and(|s| s.source == new && s.is_running());
                 (fenced? && (rejoined || self.is_quarantined(&server).await)).then_some(())
             },
         )
         .await;
-        let greeted = self.watch().responding_since(old, back).unwrap_or(back);
-        let last_ack =
-            self.client().acks().into_iter().filter(|a| a.server == old && a.at > back).map(|a| a.at).max();
+        let responding_at = self.watch().responding_since(old, returned_at).unwrap_or(returned_at);
+        let last_ack = self
+            .client()
+            .acks()
+            .into_iter()
+            .filter(|a| a.server == old && a.at > returned_at)
+            .map(|a| a.at)
+            .max();
         self.record.returned_acks_ms =
-            Some(last_ack.map_or(0.0, |at| millis(at.saturating_duration_since(greeted))));
+            Some(last_ack.map_or(0.0, |at| millis(at.saturating_duration_since(responding_at))));
         if self.semi_sync && last_ack.is_some() {
             self.record
                 .violations
                 .push("the old primary acknowledged writes in semi-sync mode after it came back".into());
         }
         if let Err(error) = settled {
-            self.record.violations.push(format!("{error:#}; {last}"));
+            self.record.violations.push(format!("{error:#}; {last_status}"));
         }
         Ok(())
     }
