@@ -38,11 +38,13 @@ type Check = fn(&Evidence) -> Verdict;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verdict {
     violations: Vec<String>,
+    /// Why the check could not run, or ran only in part.
     unread: Option<String>,
     notes: Vec<String>,
 }
 
 impl Verdict {
+    /// Returns the result of a check that could not run.
     fn unread(why: impl Into<String>) -> Verdict {
         Verdict { unread: Some(why.into()), ..Verdict::default() }
     }

@@ -62,6 +62,7 @@ pub enum After {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Case {
     step: &'static str,
+    /// Whether the leader is stopped before the step rather than after it.
     before: bool,
     fate: LeaderFault,
     after: After,
@@ -82,7 +83,9 @@ impl Case {
     fn all() -> Vec<Case> {
         let sides = STEPS.iter().flat_map(|step| [(step, true), (step, false)]);
         sides
-            .flat_map(|(step, before)| COLUMNS.map(|(fate, after)| Case { step, before, fate, after }))
+            .flat_map(|(step, before)| {
+                COLUMNS.map(|(leader_fault, after)| Case { step, before, fate: leader_fault, after })
+            })
             .collect()
     }
 
@@ -92,7 +95,7 @@ impl Case {
     }
 
     fn column(&self) -> String {
-        let fate = match self.fate {
+        let leader_fault = match self.fate {
             LeaderFault::Killed => "killed",
             LeaderFault::Frozen => "frozen",
         };
@@ -101,7 +104,7 @@ impl Case {
             After::Others => "others",
             After::CutOff => "cut-off",
         };
-        format!("{fate} {after}")
+        format!("{leader_fault} {after}")
     }
 
     /// Returns whether the case drops packets.
@@ -110,8 +113,8 @@ impl Case {
     }
 
     /// Returns the topology for this case.
-    pub fn shape(&self, asked: &TopologySpec) -> TopologySpec {
-        let mut shape = asked.clone();
+    pub fn shape(&self, requested: &TopologySpec) -> TopologySpec {
+        let mut shape = requested.clone();
         let needed = needs_semi_sync(&self.point()).then_some(1);
         shape.settings.semi_sync = shape.settings.semi_sync.or(needed);
         shape
@@ -127,7 +130,7 @@ impl fmt::Display for Case {
 /// Runs the cases one after another and prints the table.
 pub fn command(args: &KillMatrixArgs) -> Result<u8> {
     let wanted = |case: &Case| {
-        args.only.is_empty() || args.only.iter().any(|word| case.to_string().contains(word.as_str()))
+        args.only.is_empty() || args.only.iter().any(|pattern| case.to_string().contains(pattern.as_str()))
     };
     let cases: Vec<Case> = Case::all().into_iter().filter(wanted).collect();
     ensure!(!cases.is_empty(), "no case matches {:?}; --list shows the names", args.only);
@@ -135,31 +138,31 @@ pub fn command(args: &KillMatrixArgs) -> Result<u8> {
         cases.iter().for_each(|case| println!("{case}"));
         return Ok(0);
     }
-    let ask = args.play.options();
-    let skip = ready(&ask, true, cases.iter().any(Case::needs_namespaces))?;
+    let options = args.play.options();
+    let skip = ready(&options, true, cases.iter().any(Case::needs_namespaces))?;
     let run_dir = RunDir::create(args.play.keep)?;
     crate::cli::run_interruptible(&run_dir, async {
         let mut records = Vec::new();
-        let mut played = Vec::new();
-        for flavor in &ask.flavors {
+        let mut finished = Vec::new();
+        for flavor in &options.flavors {
             for (number, case) in (1..).zip(&cases) {
-                let act = TestCase::Kill(*case);
-                let plan = Plan { options: &ask, test_case: act, flavor: *flavor, number };
+                let test_case = TestCase::Kill(*case);
+                let plan = Plan { options: &options, test_case: test_case, flavor: *flavor, number };
                 let record = match &skip {
                     Some(why) if case.needs_namespaces() => runner::skipped(&plan, &why.to_string()),
                     _ => runner::run_once(&run_dir, &plan).await?,
                 };
                 println!("{}", record.line());
                 records.push(record);
-                played.push(*case);
-                runner::write(ask.json.as_deref(), &records)?;
+                finished.push(*case);
+                runner::write(options.json.as_deref(), &records)?;
             }
         }
-        for flavor in &ask.flavors {
-            let of_flavor = played.iter().zip(&records).filter(|(_, record)| record.flavor == *flavor);
+        for flavor in &options.flavors {
+            let of_flavor = finished.iter().zip(&records).filter(|(_, record)| record.flavor == *flavor);
             println!("\nkill matrix, {flavor}\n{}", table::table(of_flavor));
         }
-        let pairs = played.iter().map(|case| TestCase::Kill(*case)).zip(&records);
+        let pairs = finished.iter().map(|case| TestCase::Kill(*case)).zip(&records);
         Ok(runner::exit_code(pairs))
     })
 }

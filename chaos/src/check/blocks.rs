@@ -16,13 +16,14 @@ pub fn check(evidence: &Evidence) -> Verdict {
     };
     let mut violations = Vec::new();
     // A run has one cluster and repairs one class of failure, so there is at most one block at a time.
+    // Holds the id of the recovery that set the block, and the log time at which the block expires.
     let mut block: Option<(u64, u64)> = None;
     for event in events {
         match event.kind.as_str() {
             "recovery_started" if is_automatic(event) => {
-                if let Some((of, until)) = block.filter(|(_, until)| event.log_ms < *until) {
+                if let Some((blocking_recovery, until)) = block.filter(|(_, until)| event.log_ms < *until) {
                     violations.push(format!(
-                        "recovery {} started {} ms before the block from recovery {of} expired",
+                        "recovery {} started {} ms before the block from recovery {blocking_recovery} expired",
                         event.recovery.unwrap_or_default(),
                         until - event.log_ms
                     ));

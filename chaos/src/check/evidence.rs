@@ -85,7 +85,7 @@ pub struct Usage {
     pub disk_kib: u64,
 }
 
-/// The moment at which a frozen node was resumed. Its earlier permissions are void unless it still owns the
+/// The moment at which a frozen node was resumed. Its earlier permits are void unless it still owns the
 /// recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Thawed {
@@ -202,14 +202,14 @@ pub mod samples {
         /// Returns a run with one automatic failover from A to B: recovery 10, by node 1, from 1000 ms to
         /// 1200 ms.
         pub fn failover() -> Evidence {
-            let witness = |node: u64| {
+            let verdict = |node: u64| {
                 json!({"node": node, "voter": true, "finding": "DeadPrimary", "class": "primary", "age_ms": 20,
                        "primary_epoch": 1})
             };
             let recovery = json!({
                 "id": 10, "kind": "failover", "class": "primary", "state": "succeeded", "old_primary": A,
                 "new_primary": B, "primary_epoch": 1, "owner_node": 1, "waived": [],
-                "evidence": [witness(1), witness(2)],
+                "evidence": [verdict(1), verdict(2)],
             });
             Evidence {
                 primary: 2,

@@ -43,18 +43,18 @@ pub fn check(evidence: &Evidence) -> Verdict {
             format_ids(&lost)
         ));
     }
-    for (server, there) in &evidence.held {
+    for (server, rows) in &evidence.held {
         // The first primary, and the servers partitioned with it, may have writes that reached no other
         // server.
         if *server == primary || *server == 1 || evidence.cut_off.contains(server) {
             continue;
         }
-        let more: Vec<&Write> = lost.iter().copied().filter(|ack| there.contains(&ack.id)).collect();
-        if !more.is_empty() {
+        let surviving: Vec<&Write> = lost.iter().copied().filter(|ack| rows.contains(&ack.id)).collect();
+        if !surviving.is_empty() {
             violations.push(format!(
                 "server {server} had received {} acknowledged writes that server {primary} lacks, ids {}",
-                more.len(),
-                format_ids(&more)
+                surviving.len(),
+                format_ids(&surviving)
             ));
         }
     }

@@ -17,10 +17,10 @@ const BURST_GAP_MS: f64 = 250.0;
 fn overlap_ms(moments: impl Iterator<Item = (usize, f64)>) -> f64 {
     let moments: Vec<(usize, f64)> = moments.collect();
     let servers: BTreeSet<usize> = moments.iter().map(|(server, _)| *server).collect();
-    let runs: Vec<(usize, f64, f64)> = servers.into_iter().flat_map(|s| runs(&moments, s)).collect();
+    let bursts: Vec<(usize, f64, f64)> = servers.into_iter().flat_map(|s| runs(&moments, s)).collect();
     let mut total = 0.0;
-    for (at, (a, from_a, to_a)) in runs.iter().enumerate() {
-        for (b, from_b, to_b) in &runs[at..] {
+    for (at, (a, from_a, to_a)) in bursts.iter().enumerate() {
+        for (b, from_b, to_b) in &bursts[at..] {
             let (from, to) = (from_a.max(*from_b), to_a.min(*to_b));
             if a != b && from <= to {
                 total += (to - from).max(1.0);
@@ -34,14 +34,14 @@ fn overlap_ms(moments: impl Iterator<Item = (usize, f64)>) -> f64 {
 fn runs(moments: &[(usize, f64)], server: usize) -> Vec<(usize, f64, f64)> {
     let mut times: Vec<f64> = moments.iter().filter(|(s, _)| *s == server).map(|(_, at)| *at).collect();
     times.sort_by(f64::total_cmp);
-    let mut runs: Vec<(usize, f64, f64)> = Vec::new();
+    let mut bursts: Vec<(usize, f64, f64)> = Vec::new();
     for at in times {
-        match runs.last_mut() {
+        match bursts.last_mut() {
             Some((_, _, last)) if at - *last <= BURST_GAP_MS => *last = at,
-            _ => runs.push((server, at, at)),
+            _ => bursts.push((server, at, at)),
         }
     }
-    runs
+    bursts
 }
 
 /// Returns the overlap according to the acknowledgements that clients received.

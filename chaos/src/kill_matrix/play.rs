@@ -83,8 +83,8 @@ impl Case {
                 leader.process().context("no process")?.wait_stopped().await?;
             }
         }
-        let how = if self.fate == LeaderFault::Killed { "killed" } else { "frozen" };
-        stage.log_action(format!("node {} is {how}", leader.id));
+        let fault = if self.fate == LeaderFault::Killed { "killed" } else { "frozen" };
+        stage.log_action(format!("node {} is {fault}", leader.id));
         pause::release_pause(stage)
     }
 }
@@ -119,6 +119,7 @@ async fn cut_off(stage: &mut TestEnv<'_>, leader: &Node, preferred: &str) -> Res
     Ok(cuts)
 }
 
+/// Removes the partitions, if there are any, once `after` has elapsed.
 async fn heal(stage: &mut TestEnv<'_>, cuts: Vec<Cut>, after: Duration) -> Result<()> {
     if cuts.is_empty() {
         return Ok(());
@@ -135,14 +136,14 @@ async fn heal(stage: &mut TestEnv<'_>, cuts: Vec<Cut>, after: Duration) -> Resul
 /// from it, except those recorded as left behind. This may take several recoveries, with different
 /// candidates.
 async fn settle(stage: &mut TestEnv<'_>) -> Result<()> {
-    let mut last = String::new();
+    let mut last_reason = String::new();
     let settled = wait::every(
         Duration::from_millis(50),
         "a new primary with no recovery running",
         RECOVER_WITHIN,
         async || {
-            let end = settled_primary(stage).await;
-            end.map_err(|why| last = why).ok()
+            let result = settled_primary(stage).await;
+            result.map_err(|why| last_reason = why).ok()
         },
     )
     .await;
@@ -158,7 +159,7 @@ async fn settle(stage: &mut TestEnv<'_>) -> Result<()> {
                 Some("cancelled") => Outcome::Cancelled,
                 _ => Outcome::Failed,
             };
-            stage.record.reason = format!("{}; {error:#}; {last}", stage.record.reason);
+            stage.record.reason = format!("{}; {error:#}; {last_reason}", stage.record.reason);
         }
     }
     Ok(())
@@ -181,9 +182,10 @@ async fn settled_primary(stage: &TestEnv<'_>) -> Result<usize, String> {
     if !stage.client().acks().iter().any(|ack| ack.server == primary.number && ack.sent > since) {
         return Err(format!("no client writes to {primary}"));
     }
-    let left = |server: &Server| newest.left_behind.contains(&server.address());
-    let bound = |s: &&Arc<Server>| s.number != primary.number && s.number != 1 && !left(s);
-    for replica in servers.iter().filter(bound) {
+    let is_left_behind = |server: &Server| newest.left_behind.contains(&server.address());
+    // Server 1 is the primary that was killed.
+    let must_replicate = |s: &&Arc<Server>| s.number != primary.number && s.number != 1 && !is_left_behind(s);
+    for replica in servers.iter().filter(must_replicate) {
         let status = replica.replica_status().await;
         if !status.as_ref().is_some_and(|s| s.source == address && s.is_running()) {
             return Err(format!("{replica} does not replicate from {address}: {status:?}"));
@@ -196,6 +198,7 @@ async fn settled_primary(stage: &TestEnv<'_>) -> Result<usize, String> {
 fn times(stage: &mut TestEnv<'_>) {
     let Some(fault) = stage.fault else { return };
     let ms = |at: Instant| crate::test_env::millis(at.saturating_duration_since(fault));
+    // Server 1 is the primary that was killed.
     let write = stage.client().first_elsewhere(1, fault).map(|ack| ms(ack.at));
     let writable = stage.watch().first_writable_elsewhere(1, fault).map(|change| ms(change.at));
     let record = &mut stage.record;

@@ -9,24 +9,26 @@ use std::collections::BTreeMap;
 
 /// Returns a Markdown table with each case's result or, if it passed, the time until the first write on the
 /// new primary.
-pub fn table<'a>(played: impl Iterator<Item = (&'a Case, &'a Record)>) -> String {
-    let mut order = Vec::new();
+pub fn table<'a>(results: impl Iterator<Item = (&'a Case, &'a Record)>) -> String {
+    let mut points = Vec::new();
     let mut cells: BTreeMap<(String, String), String> = BTreeMap::new();
-    for (case, record) in played {
-        if !order.contains(&case.point()) {
-            order.push(case.point());
+    for (case, record) in results {
+        if !points.contains(&case.point()) {
+            points.push(case.point());
         }
         cells.insert((case.point(), case.column()), cell(record));
     }
     let columns: Vec<String> = COLUMNS
         .iter()
-        .map(|(fate, after)| Case { step: "", before: true, fate: *fate, after: *after }.column())
+        .map(|(leader_fault, after)| {
+            Case { step: "", before: true, fate: *leader_fault, after: *after }.column()
+        })
         .collect();
     let mut text = format!("| moment | {} |\n|---|{}\n", columns.join(" | "), "---|".repeat(columns.len()));
-    for point in order {
-        let of_row = columns.iter().map(|column| cells.get(&(point.clone(), column.clone())));
-        let of_row: Vec<&str> = of_row.map(|cell| cell.map_or("-", String::as_str)).collect();
-        text += &format!("| {point} | {} |\n", of_row.join(" | "));
+    for point in points {
+        let row = columns.iter().map(|column| cells.get(&(point.clone(), column.clone())));
+        let row: Vec<&str> = row.map(|cell| cell.map_or("-", String::as_str)).collect();
+        text += &format!("| {point} | {} |\n", row.join(" | "));
     }
     text
 }
@@ -53,14 +55,14 @@ mod tests {
             let record = Record::begin("kill-matrix", Flavor::Mysql, 3, 1, 1);
             Record { outcome, violations, first_write_ms: Some(1234.0), ..record }
         };
-        let case = |fate, after| Case { step: "intent", before: true, fate, after };
-        let played = [
+        let case = |leader_fault, after| Case { step: "intent", before: true, fate: leader_fault, after };
+        let results = [
             (case(LeaderFault::Killed, After::Back), record(Outcome::Recovered, vec![])),
             (case(LeaderFault::Killed, After::Others), record(Outcome::Recovered, vec!["lost".into()])),
             (case(LeaderFault::Killed, After::CutOff), record(Outcome::Skipped, vec![])),
             (case(LeaderFault::Frozen, After::Back), record(Outcome::Failed, vec![])),
         ];
-        let text = table(played.iter().map(|(case, record)| (case, record)));
+        let text = table(results.iter().map(|(case, record)| (case, record)));
         let row = text.lines().nth(2).unwrap();
         assert_eq!(row, "| intent:before | 1.2 s | **violation** | skipped | **failed** | - | - |");
     }

@@ -1,4 +1,5 @@
-//! Commits and replicas that stall while the servers still answer.
+//! Scenarios in which commits or replicas stall while the servers still respond. Servers are numbered from 1,
+//! and server 1 is the initial primary.
 
 use super::{Scenario, repairs::REPAIR_TIMEOUT};
 use crate::{
@@ -170,13 +171,13 @@ async fn full_binlog_disk(stage: &mut TestEnv<'_>) -> Result<()> {
     stage.log_action(format!("the problem was raised after {} ms", millis(since.elapsed())));
     stage.client().rest(false);
     // This client would wait for its commit for as long as it takes.
-    let mut patient = primary.app(2 * REPAIR_TIMEOUT);
-    let waiting = patient.exec("INSERT INTO app.writes (id, at_ms) VALUES (-1, 0)");
-    let (answer, recovered) =
+    let mut blocked_client = primary.app(2 * REPAIR_TIMEOUT);
+    let waiting = blocked_client.exec("INSERT INTO app.writes (id, at_ms) VALUES (-1, 0)");
+    let (commit_result, recovered) =
         tokio::join!(async { (waiting.await, Instant::now()) }, stage.await_recovery(&[1], since));
     recovered?;
     let first_elsewhere = stage.client().first_elsewhere(1, since);
-    if answer.0.is_ok() || first_elsewhere.is_some_and(|write| write.at < answer.1) {
+    if commit_result.0.is_ok() || first_elsewhere.is_some_and(|write| write.at < commit_result.1) {
         stage.record.violations.push("a waiting client was not disconnected before the promotion".into());
     }
     disk.save_binlogs(&primary)?;
