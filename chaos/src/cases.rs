@@ -17,8 +17,8 @@ pub struct CaseArgs {
 /// Prints one line per case: `pass`, `differs on purpose: WHY`, or the difference. Returns 1 if a case
 /// differs unexpectedly.
 pub fn run(args: &CaseArgs) -> Result<u8> {
-    let whole = args.files.iter().map(std::path::absolute).collect::<Result<Vec<PathBuf>, _>>()?;
-    let files = std::env::join_paths(&whole).map_err(|error| harness_failure(error.to_string()))?;
+    let absolute = args.files.iter().map(std::path::absolute).collect::<Result<Vec<PathBuf>, _>>()?;
+    let files = std::env::join_paths(&absolute).map_err(|error| harness_failure(error.to_string()))?;
     let program = sim::build("analysis_cases", true)?;
     let mut command = Command::new(program);
     command.args(["--exact", "orchestrator_cases::named_cases", "--nocapture"]).env("QUORATE_CASES", files);
@@ -26,7 +26,7 @@ pub fn run(args: &CaseArgs) -> Result<u8> {
     let text = String::from_utf8_lossy(&output.stdout);
     let root = format!("{}/", std::env::current_dir()?.display());
     for line in
-        text.lines().filter(|line| whole.iter().any(|file| line.starts_with(&*file.to_string_lossy())))
+        text.lines().filter(|line| absolute.iter().any(|file| line.starts_with(&*file.to_string_lossy())))
     {
         println!("{}", line.strip_prefix(&root).unwrap_or(line));
     }

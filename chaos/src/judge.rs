@@ -74,6 +74,7 @@ pub async fn report_open_operations(stage: &mut TestEnv<'_>) {
     stage.record.violations.extend(open.iter().map(|o| format!("operation {} did not finish: {o}", o["id"])));
 }
 
+/// Stores the timings and the write counts in the run's record.
 fn fill(stage: &mut TestEnv<'_>, evidence: &Evidence) {
     stage.read_event_times(evidence.events.as_deref().unwrap_or_default());
     let record = &mut stage.record;
@@ -85,6 +86,7 @@ fn fill(stage: &mut TestEnv<'_>, evidence: &Evidence) {
     record.node_rss_mib = evidence.usage.values().map(|usage| usage.rss_kib / 1024).max().unwrap_or(0);
 }
 
+/// Rounds milliseconds to whole microseconds.
 fn round(ms: f64) -> f64 {
     (ms * 1000.0).round() / 1000.0
 }

@@ -62,7 +62,7 @@ pub struct Node {
     kit: NodeSpec,
     /// Whether the node runs the earlier release.
     runs_previous: AtomicBool,
-    /// Controls for the node's clocks and syncs, if the scenario uses them.
+    /// Injects faults into the node's clocks and fsync calls, if the scenario needs that.
     dials: Option<FaultControls>,
     process: Mutex<Option<Arc<Proc>>>,
     has_left: AtomicBool,
@@ -70,30 +70,30 @@ pub struct Node {
 
 impl Node {
     /// Writes the node's configuration file and starts it.
-    pub async fn start(run: &RunDir, net: &Net, kit: &NodeSpec, id: u64, name: &str) -> Result<Node> {
-        let place = net.place(run).await?;
+    pub async fn start(run: &RunDir, net: &Net, spec: &NodeSpec, id: u64, name: &str) -> Result<Node> {
+        let host = net.place(run).await?;
         let (node_port, client_port, http_port) = (net.port(7101)?, net.port(7201)?, net.port(7301)?);
         let dir = run.path().join(format!("{name}-node{id}"));
         std::fs::create_dir_all(&dir)?;
         for (file, account) in [("servers.password", QUORATE), ("replication.password", REPL)] {
             std::fs::write(dir.join(file), account.password)?;
         }
-        let mut kit = kit.clone();
-        let own = kit.env.iter().any(|(name, _)| name == preload::PRELOAD);
-        let dials = own.then(|| FaultControls::create(&dir.join("dials"))).transpose()?;
-        if own {
-            kit.env.push((preload::FILE.to_string(), dir.join("dials").display().to_string()));
+        let mut spec = spec.clone();
+        let uses_preload = spec.env.iter().any(|(name, _)| name == preload::PRELOAD);
+        let fault_controls = uses_preload.then(|| FaultControls::create(&dir.join("dials"))).transpose()?;
+        if uses_preload {
+            spec.env.push((preload::FILE.to_string(), dir.join("dials").display().to_string()));
         }
         let node = Node {
             id,
-            place,
+            place: host,
             node_port,
             client_port,
             http_port,
             dir,
-            runs_previous: AtomicBool::new(kit.previous.is_some()),
-            kit,
-            dials,
+            runs_previous: AtomicBool::new(spec.previous.is_some()),
+            kit: spec,
+            dials: fault_controls,
             process: Mutex::new(None),
             has_left: AtomicBool::new(false),
         };
@@ -201,7 +201,7 @@ impl Node {
         format!("{}:{}", self.place.ip, self.node_port)
     }
 
-    /// Returns the controls for the node's clocks and syncs.
+    /// Returns the controls for the node's clocks and fsync calls.
     pub fn fault_controls(&self) -> Result<&FaultControls> {
         self.dials
             .as_ref()

@@ -40,11 +40,16 @@ pub struct Watch {
 
 impl Watch {
     /// Starts polling.
-    pub fn start(topology: &Topology, depth: EvidenceLevel) -> Watch {
+    pub fn start(topology: &Topology, evidence_level: EvidenceLevel) -> Watch {
         let changes = Arc::new(Mutex::new(Vec::new()));
         let mut tasks = JoinSet::new();
         for server in &topology.servers {
-            tasks.spawn(poll_server(server.clone(), changes.clone(), depth, topology.paced(POLL_INTERVAL)));
+            tasks.spawn(poll_server(
+                server.clone(),
+                changes.clone(),
+                evidence_level,
+                topology.paced(POLL_INTERVAL),
+            ));
         }
         Watch { changes, _tasks: tasks }
     }
@@ -54,11 +59,11 @@ impl Watch {
         self.changes.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Returns the first change after `since` that made a server other than `not` writable.
-    pub fn first_writable_elsewhere(&self, not: usize, since: Instant) -> Option<Change> {
+    /// Returns the first change after `since` that made a server other than `excluded` writable.
+    pub fn first_writable_elsewhere(&self, excluded: usize, since: Instant) -> Option<Change> {
         self.changes()
             .into_iter()
-            .find(|c| c.server != not && c.seen == ServerState::Writable && c.at >= since)
+            .find(|c| c.server != excluded && c.seen == ServerState::Writable && c.at >= since)
     }
 
     /// Returns the first time at or after `since` at which the server responded.
@@ -72,10 +77,10 @@ impl Watch {
     }
 
     /// Returns when the server first changed to this state after `since`.
-    pub fn first(&self, server: usize, seen: ServerState, since: Instant) -> Option<Instant> {
+    pub fn first(&self, server: usize, state: ServerState, since: Instant) -> Option<Instant> {
         self.changes()
             .into_iter()
-            .find(|c| c.server == server && c.seen == seen && c.at >= since)
+            .find(|c| c.server == server && c.seen == state && c.at >= since)
             .map(|c| c.at)
     }
 }
@@ -83,29 +88,30 @@ impl Watch {
 async fn poll_server(
     server: Arc<Server>,
     changes: Arc<Mutex<Vec<Change>>>,
-    depth: EvidenceLevel,
-    every: Duration,
+    evidence_level: EvidenceLevel,
+    period: Duration,
 ) {
     let query = server.flavor().is_read_only();
     let mut db = server.root(Duration::from_millis(250));
-    let mut ticks = interval(every);
+    let mut ticks = interval(period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let mut last = None;
     loop {
         ticks.tick().await;
-        // In the general log, these polls date the statements between them.
-        let dated = match depth {
+        // Each poll carries its send time, from which the times of neighboring statements in the general log
+        // are derived.
+        let sql = match evidence_level {
             EvidenceLevel::Full => stamped(query, wall::now()),
             EvidenceLevel::Light => query.to_owned(),
         };
-        let seen = match db.value(&dated).await {
+        let state = match db.value(&sql).await {
             Ok(Some(value)) if value == "0" => ServerState::Writable,
             Ok(_) => ServerState::ReadOnly,
             Err(_) => ServerState::Silent,
         };
-        if last != Some(seen) {
-            last = Some(seen);
-            let change = Change { server: server.number, seen, at: Instant::now() };
+        if last != Some(state) {
+            last = Some(state);
+            let change = Change { server: server.number, seen: state, at: Instant::now() };
             changes.lock().unwrap_or_else(PoisonError::into_inner).push(change);
         }
     }
