@@ -117,6 +117,7 @@ enum ChaosCommand {
 }
 
 #[derive(Args)]
+// The doc comments of the fields are help text.
 pub struct StageArgs {
     /// Use only this flavor [default: both; MySQL for `up`, `demo`, `cost` and `load`]
     #[arg(long)]
@@ -155,6 +156,7 @@ impl StageArgs {
             net_timeout: self.net_timeout,
             ..Settings::default()
         };
+        // Servers accept a heartbeat period of 0.001 to 4294967 seconds.
         let heartbeat = Duration::from_secs_f64(self.heartbeat.clamp(0.001, 4_294_967.0));
         let (replicas, below_first) = (self.replicas, self.below_first);
         TopologySpec { replicas, below_first, heartbeat, settings, ..TopologySpec::default() }
@@ -195,20 +197,20 @@ fn dispatch(verb: ChaosCommand) -> Result<u8> {
         ChaosCommand::Suite(args) => suite::command(&args),
         ChaosCommand::Report(args) => report::command(&args),
         ChaosCommand::Up(args) => {
-            let (show, run) = show(&args)?;
-            run_interruptible(&run, show.up(&run)).map(|()| 0)
+            let (demo, run) = show(&args)?;
+            run_interruptible(&run, demo.up(&run)).map(|()| 0)
         }
-        ChaosCommand::Demo { stage, keep } => {
-            let (show, run) = show(&stage)?;
-            run_interruptible(&run, show.demo(&run, keep)).map(|()| 0)
+        ChaosCommand::Demo { stage: env_args, keep } => {
+            let (demo, run) = show(&env_args)?;
+            run_interruptible(&run, demo.demo(&run, keep)).map(|()| 0)
         }
-        ChaosCommand::Cost { stage, clusters, seconds } => {
-            let (Demo { flavor, nodes, shape, product }, run) = show(&stage)?;
+        ChaosCommand::Cost { stage: env_args, clusters, seconds } => {
+            let (Demo { flavor, nodes, shape, product }, run) = show(&env_args)?;
             let cost = Cost { flavor, nodes, clusters, shape, seconds, product };
             run_interruptible(&run, cost.measure(&run)).map(|()| 0)
         }
-        ChaosCommand::Load { stage, watchers, seconds } => {
-            let (Demo { flavor, nodes, shape, product }, run) = show(&stage)?;
+        ChaosCommand::Load { stage: env_args, watchers, seconds } => {
+            let (Demo { flavor, nodes, shape, product }, run) = show(&env_args)?;
             let during = Duration::from_secs(seconds);
             let load = Load { flavor, nodes, shape, watchers, during, product };
             run_interruptible(&run, load.play(&run))
@@ -221,6 +223,7 @@ fn dispatch(verb: ChaosCommand) -> Result<u8> {
     }
 }
 
+/// Builds the binary and installs the servers for `up`, `demo`, `cost` and `load`.
 fn show(args: &StageArgs) -> Result<(Demo, RunDir)> {
     let product = args.build().make()?;
     let flavor = args.flavor.unwrap_or(Flavor::Mysql);

@@ -2,12 +2,10 @@
 //! acknowledgement is recorded.
 //!
 //! - The main client writes every 5 ms to the server that acknowledged last. It has one task per server; when
-//!   a
-//!   write fails, every task tries its own server until one succeeds.
+//!   a write fails, every task tries its own server until one succeeds.
 //! - With full evidence, two roaming clients each move to the next server whenever a write fails.
 //! - With full evidence, each server also has a fixed client that never moves, like an application that
-//!   missed the
-//!   failover. `pin` makes the main client do the same for one server, at its higher rate.
+//!   missed the failover. `pin` makes the main client do the same for one server, at its higher rate.
 //!
 //! A write without a response has an unknown outcome and never counts as acknowledged.
 
@@ -62,7 +60,7 @@ struct Shared {
 
 impl Client {
     /// Starts writing.
-    pub fn start(topology: &Topology, depth: EvidenceLevel) -> Client {
+    pub fn start(topology: &Topology, evidence_level: EvidenceLevel) -> Client {
         let shared = Arc::new(Shared {
             next_id: AtomicI64::new(1),
             current: AtomicUsize::new(1),
@@ -72,7 +70,7 @@ impl Client {
         for server in &topology.servers {
             tasks.spawn(run_main_client(shared.clone(), server.clone(), topology.paced(MAIN_INTERVAL)));
         }
-        if depth == EvidenceLevel::Full {
+        if evidence_level == EvidenceLevel::Full {
             for roamer in 0..ROAMERS {
                 tasks.spawn(run_roaming_client(
                     shared.clone(),
@@ -103,9 +101,9 @@ impl Client {
         self.shared.current.load(Ordering::Relaxed) == 0
     }
 
-    /// Returns the first write sent after `since` that a server other than `not` acknowledged.
-    pub fn first_elsewhere(&self, not: usize, since: Instant) -> Option<Ack> {
-        self.shared.acks().iter().find(|a| a.server != not && a.sent >= since).copied()
+    /// Returns the first write sent after `since` that a server other than `excluded` acknowledged.
+    pub fn first_elsewhere(&self, excluded: usize, since: Instant) -> Option<Ack> {
+        self.shared.acks().iter().find(|a| a.server != excluded && a.sent >= since).copied()
     }
 
     /// Keeps writing to this server whatever happens.
@@ -114,8 +112,8 @@ impl Client {
     }
 
     /// Suspends or resumes writing.
-    pub fn rest(&self, resting: bool) {
-        self.shared.resting.store(resting, Ordering::Relaxed);
+    pub fn rest(&self, paused: bool) {
+        self.shared.resting.store(paused, Ordering::Relaxed);
     }
 
     /// Stops, waits for writes in flight, and returns all acknowledgements.
@@ -171,12 +169,13 @@ async fn run_main_client(shared: Arc<Shared>, server: Arc<Server>, every: Durati
 
 async fn run_roaming_client(shared: Arc<Shared>, servers: Vec<Arc<Server>>, start: usize, every: Duration) {
     let mut sessions: Vec<_> = servers.iter().map(|server| server.app(WRITE_TIMEOUT)).collect();
-    let mut at = start % servers.len();
+    let mut current = start % servers.len();
     let mut ticks = ticks(every);
     while !shared.is(&shared.stop) {
         ticks.tick().await;
-        if !shared.is(&shared.resting) && !shared.write(servers[at].number, &mut sessions[at]).await {
-            at = (at + 1) % servers.len();
+        if !shared.is(&shared.resting) && !shared.write(servers[current].number, &mut sessions[current]).await
+        {
+            current = (current + 1) % servers.len();
         }
     }
 }

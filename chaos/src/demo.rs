@@ -107,16 +107,16 @@ impl Demo {
         println!("  new primary accepts writes    {}", at(record.writable_ms));
         println!("  first client write succeeds   {}", at(record.first_write_ms));
         println!("  all replicas repointed        {}", at(record.repointed_ms));
-        let now = stage.primary().address();
+        let new_primary = stage.primary().address();
         app.wait_writes(stage.primary().server_id(), since).await?;
-        println!("The proxy now routes to {now}. Its client saw {}.", app.summary(since));
+        println!("The proxy now routes to {new_primary}. Its client saw {}.", app.summary(since));
         self.wait_for_no_problems(&stage).await;
-        self.print(&stage, &["topology", &now])?;
+        self.print(&stage, &["topology", &new_primary])?;
 
         print_heading("A cooldown now blocks further automatic failovers of this cluster.");
         self.print(&stage, &["clusters"])?;
         print_heading("Acknowledging the failover, which ends the cooldown.");
-        self.print(&stage, &["ack", "--cluster", &now, "--comment", "demo"])?;
+        self.print(&stage, &["ack", "--cluster", &new_primary, "--comment", "demo"])?;
 
         print_heading("Restarting the old primary. It comes back writable, as it would in production.");
         stage
@@ -127,7 +127,8 @@ impl Demo {
             })
             .await?;
         let acked = stage.record.returned_acks_ms.unwrap_or(0.0);
-        let quarantined = stage.topology.server(1).replica_status().await.is_none_or(|s| s.source != now);
+        let quarantined =
+            stage.topology.server(1).replica_status().await.is_none_or(|s| s.source != new_primary);
         let result = if quarantined {
             "quarantined, because it has writes that no replica received"
         } else {
@@ -135,7 +136,7 @@ impl Demo {
         };
         println!("  It accepted writes for {acked:.0} ms, was fenced, and has been {result}.");
         self.wait_for_no_problems(&stage).await;
-        self.print(&stage, &["topology", &now])?;
+        self.print(&stage, &["topology", &new_primary])?;
         for violation in &stage.record.violations {
             println!("  VIOLATION: {violation}");
         }
@@ -173,14 +174,14 @@ impl Demo {
         let primary = stage.primary();
         print_heading("Everything is running. Try these commands in another shell:");
         println!("  export QUORATE_ENDPOINTS={}", stage.group.endpoints().join(","));
-        for verb in [
+        for subcommand in [
             "nodes status",
             "clusters",
             &format!("topology {}", primary.address()),
             "recoveries",
             "events --follow",
         ] {
-            println!("  {program} {verb}");
+            println!("  {program} {subcommand}");
         }
         println!("  {program} switchover {}", primary.address());
         if let Some(node) = stage.group.nodes.first() {
@@ -204,19 +205,19 @@ impl Demo {
         std::future::pending().await
     }
 
-    fn command(&self, stage: &TestEnv<'_>, words: &[&str]) -> Command {
+    fn command(&self, stage: &TestEnv<'_>, args: &[&str]) -> Command {
         let mut command = Command::new(&self.product.program);
         for endpoint in stage.group.endpoints() {
             command.args(["--endpoint", &endpoint]);
         }
-        command.args(words);
+        command.args(args);
         command
     }
 
-    fn print(&self, stage: &TestEnv<'_>, words: &[&str]) -> Result<()> {
-        println!("$ quorate {}", words.join(" "));
-        let status = self.command(stage, words).stdin(Stdio::null()).status().context("run quorate")?;
-        anyhow::ensure!(status.success(), "quorate {}: {status}", words.join(" "));
+    fn print(&self, stage: &TestEnv<'_>, args: &[&str]) -> Result<()> {
+        println!("$ quorate {}", args.join(" "));
+        let status = self.command(stage, args).stdin(Stdio::null()).status().context("run quorate")?;
+        anyhow::ensure!(status.success(), "quorate {}: {status}", args.join(" "));
         Ok(())
     }
 }

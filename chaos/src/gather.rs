@@ -128,18 +128,18 @@ async fn policy(group: &Group) -> Value {
     query_any_node(group, &["policy", "get"]).await.unwrap_or_default()
 }
 
-async fn list(group: &Group, words: &[&str]) -> Option<Vec<Value>> {
-    query_any_node(group, words).await?.as_array().cloned()
+async fn list(group: &Group, args: &[&str]) -> Option<Vec<Value>> {
+    query_any_node(group, args).await?.as_array().cloned()
 }
 
 /// Queries the leader or, if that fails, any node's local copy of the state.
-async fn query_any_node(group: &Group, words: &[&str]) -> Option<Value> {
+async fn query_any_node(group: &Group, args: &[&str]) -> Option<Value> {
     if group.has_majority()
-        && let Ok(value) = group.json(words).await
+        && let Ok(value) = group.json(args).await
     {
         return Some(value);
     }
-    group.json(&[&["--stale"], words].concat()).await.ok()
+    group.json(&[&["--stale"], args].concat()).await.ok()
 }
 
 /// Returns all events, or `None` if no node responds.

@@ -45,10 +45,10 @@ pub struct CommonRunArgs {
 impl CommonRunArgs {
     /// Returns the run options that these arguments select.
     pub fn options(&self) -> RunOptions {
-        let depth = if self.stage.release { EvidenceLevel::Light } else { EvidenceLevel::Full };
-        let depth = self.evidence.unwrap_or(depth);
+        let evidence_level = if self.stage.release { EvidenceLevel::Light } else { EvidenceLevel::Full };
+        let evidence_level = self.evidence.unwrap_or(evidence_level);
         let mut shape = self.stage.shape();
-        shape.settings.general_log = depth == EvidenceLevel::Full;
+        shape.settings.general_log = evidence_level == EvidenceLevel::Full;
         RunOptions {
             flavors: flavors(self.stage.flavor),
             nodes: self.stage.nodes,
@@ -56,7 +56,7 @@ impl CommonRunArgs {
             json: self.json.clone(),
             shape,
             build: self.stage.build(),
-            depth,
+            depth: evidence_level,
             tls: !self.plaintext,
             duration: self.seconds.map(Duration::from_secs),
         }
@@ -82,28 +82,28 @@ fn scenario(name: &str) -> Result<&'static Scenario, String> {
 
 /// Runs a scenario.
 pub fn run(args: &RunArgs) -> Result<u8> {
-    let (ask, act) = (args.play.options(), TestCase::Scenario(args.scenario));
-    if let Some(why) = ready(&ask, act.needs_pause_points(), act.needs_namespaces())? {
-        return skipped(&ask, act, &why);
+    let (options, test_case) = (args.play.options(), TestCase::Scenario(args.scenario));
+    if let Some(why) = ready(&options, test_case.needs_pause_points(), test_case.needs_namespaces())? {
+        return skipped(&options, test_case, &why);
     }
     let run_dir = RunDir::create(args.play.keep)?;
-    super::run_interruptible(&run_dir, runner::run(&run_dir, &ask, act, args.runs))
+    super::run_interruptible(&run_dir, runner::run(&run_dir, &options, test_case, args.runs))
 }
 
 /// Builds and installs everything while the network is available. If `partitions` is set, it then re-executes
 /// the command in a new namespace and does not return; if that is impossible, it returns the reason.
-pub fn ready(ask: &RunOptions, pause_points: bool, partitions: bool) -> Result<Option<HarnessError>> {
+pub fn ready(options: &RunOptions, pause_points: bool, partitions: bool) -> Result<Option<HarnessError>> {
     if reexec::is_inside() {
         return Ok(None);
     }
-    if pause_points && ask.build.release {
+    if pause_points && options.build.release {
         return Err(harness_failure(
             "a release build has no pause points: run this scenario without --release",
         ));
     }
-    ask.build.make()?;
+    options.build.make()?;
     preload::make()?;
-    prepare(&ask.flavors, partitions)?;
+    prepare(&options.flavors, partitions)?;
     if partitions { enter_namespace().map(Some) } else { Ok(None) }
 }
 
@@ -128,11 +128,11 @@ pub fn enter_namespace() -> Result<HarnessError> {
     }
 }
 
-fn skipped(ask: &RunOptions, act: TestCase, why: &HarnessError) -> Result<u8> {
-    let plan = |flavor| Plan { options: ask, test_case: act, flavor, number: 1 };
+fn skipped(options: &RunOptions, test_case: TestCase, why: &HarnessError) -> Result<u8> {
+    let plan = |flavor| Plan { options: options, test_case: test_case, flavor, number: 1 };
     let records: Vec<_> =
-        ask.flavors.iter().map(|flavor| runner::skipped(&plan(*flavor), &why.to_string())).collect();
+        options.flavors.iter().map(|flavor| runner::skipped(&plan(*flavor), &why.to_string())).collect();
     records.iter().for_each(|record| println!("{}", record.line()));
-    runner::write(ask.json.as_deref(), &records)?;
-    Ok(runner::exit_code(records.iter().map(|record| (act, record))))
+    runner::write(options.json.as_deref(), &records)?;
+    Ok(runner::exit_code(records.iter().map(|record| (test_case, record))))
 }

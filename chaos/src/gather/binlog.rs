@@ -25,28 +25,30 @@ const COMMIT_TIME: usize = 1 + 16 + 8 + 1 + 8 + 8;
 /// Returns the rows that originated on the server with `server_id`, labelled with its `number`.
 pub fn commits(file: &[u8], server_id: u32, number: usize) -> Vec<Commit> {
     let Some(mut rest) = file.strip_prefix(&MAGIC) else { return Vec::new() };
-    let mut reading =
+    let mut parser =
         BinlogParser { number, checksum: 0, tables: BTreeMap::new(), commit_ms: None, found: Vec::new() };
+    // The event header has the type at offset 4, the originating server id at 5 and the event size at 9.
     while let Some(size) = number_at(rest, 9, 4).map(|size| size as usize).filter(|size| *size >= HEADER) {
         let Some(event) = rest.get(..size) else { break };
         rest = &rest[size..];
-        let (kind, from) = (event[4], number_at(event, 5, 4));
+        let (kind, origin_server_id) = (event[4], number_at(event, 5, 4));
         if kind == FORMAT_DESCRIPTION {
             // The event's last five bytes are the checksum algorithm and its own checksum.
-            reading.checksum = if event[size - 1 - CHECKSUM] == 1 { CHECKSUM } else { 0 };
+            parser.checksum = if event[size - 1 - CHECKSUM] == 1 { CHECKSUM } else { 0 };
             continue;
         }
-        let body = &event[HEADER..(size - reading.checksum).max(HEADER)];
+        let body = &event[HEADER..(size - parser.checksum).max(HEADER)];
         // A malformed event is ignored.
-        if from == Some(u64::from(server_id)) {
-            let _ = reading.take(kind, body);
+        if origin_server_id == Some(u64::from(server_id)) {
+            let _ = parser.take(kind, body);
         }
     }
-    reading.found
+    parser.found
 }
 
 struct BinlogParser {
     number: usize,
+    /// Length of each event's checksum, or 0 if checksums are off.
     checksum: usize,
     /// By table id: whether it is the clients' table.
     tables: BTreeMap<u64, bool>,

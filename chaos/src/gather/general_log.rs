@@ -45,19 +45,19 @@ pub fn stamped(query: &str, wall_ms: f64) -> String {
 
 /// Returns the changing statements of Quorate's account, in the order in which `server` logged them.
 pub fn changing(log: &str, server: usize) -> Vec<Statement> {
-    let mut reading = GeneralLogParser { server, ..GeneralLogParser::default() };
+    let mut parser = GeneralLogParser { server, ..GeneralLogParser::default() };
     for (number, line) in log.lines().enumerate() {
         if is_start(line) {
             // Connection ids restart, so the id of a Quorate session may now belong to the replication
             // applier.
-            reading.ours.clear();
-            reading.last_polls.clear();
+            parser.ours.clear();
+            parser.last_polls.clear();
         }
         if let Some(entry) = Entry::read(line) {
-            reading.take(number, &entry);
+            parser.take(number, &entry);
         }
     }
-    reading.found.into_iter().map(|(_, statement)| statement).collect()
+    parser.found.into_iter().map(|(_, statement)| statement).collect()
 }
 
 /// Returns whether this is the first line that a server logs at startup (`PROGRAM, Version: ... started
@@ -179,8 +179,8 @@ impl GeneralLogParser {
 
 /// Returns the node that acquires its session lock with this statement.
 fn session_lock_node(sql: &str) -> Option<u64> {
-    let (_, mark) = sql.split_once("GET_LOCK('quorate/exec/")?;
-    let (name, _) = mark.split_once('\'')?;
+    let (_, lock_name) = sql.split_once("GET_LOCK('quorate/exec/")?;
+    let (name, _) = lock_name.split_once('\'')?;
     name.rsplit('/').next()?.parse().ok()
 }
 
