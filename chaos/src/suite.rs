@@ -52,30 +52,30 @@ pub struct Line {
 
 /// Runs scenarios until the time is up.
 pub fn command(args: &SuiteArgs) -> Result<u8> {
-    let ask = args.play.options();
+    let options = args.play.options();
     let end = Instant::now() + Duration::from_secs_f64(args.minutes.max(0.0) * 60.0);
-    let skip = ready(&ask, true, true)?;
+    let skip = ready(&options, true, true)?;
     let skip = skip.map(|why| why.to_string());
-    println!("suite: {} minutes, seed {}", args.minutes, ask.seed);
+    println!("suite: {} minutes, seed {}", args.minutes, options.seed);
     let run_dir = RunDir::create(args.play.keep)?;
     crate::cli::run_interruptible(&run_dir, async {
         let mut suite = Suite {
-            ask: &ask,
-            rng: StdRng::seed_from_u64(ask.seed),
+            ask: &options,
+            rng: StdRng::seed_from_u64(options.seed),
             took: BTreeMap::new(),
             played: Vec::new(),
         };
-        while let Some((act, flavor)) = suite.next(end) {
+        while let Some((test_case, flavor)) = suite.next(end) {
             let began = Instant::now();
-            let played = suite.play(&run_dir, act, flavor, skip.as_deref());
-            let Ok(record) = tokio::time::timeout_at(end.into(), played).await else {
-                println!("suite: {} on {flavor} was cancelled because the time is up", act.name());
+            let run = suite.play(&run_dir, test_case, flavor, skip.as_deref());
+            let Ok(record) = tokio::time::timeout_at(end.into(), run).await else {
+                println!("suite: {} on {flavor} was cancelled because the time is up", test_case.name());
                 break;
             };
             let record = record?;
             println!("{}", record.line());
-            suite.took.insert(act.name(), began.elapsed());
-            suite.played.push((act, record));
+            suite.took.insert(test_case.name(), began.elapsed());
+            suite.played.push((test_case, record));
             suite.write()?;
         }
         let lines = summary(&suite.played);
@@ -84,10 +84,10 @@ pub fn command(args: &SuiteArgs) -> Result<u8> {
         let broken = suite
             .played
             .iter()
-            .filter(|(act, r)| r.verdict(act.expected_outcomes()) == Verdict::Broken)
+            .filter(|(test_case, r)| r.verdict(test_case.expected_outcomes()) == Verdict::Broken)
             .count();
-        println!("suite: {runs} runs, {broken} broken, seed {}", ask.seed);
-        Ok(runner::exit_code(suite.played.iter().map(|(act, record)| (*act, record))))
+        println!("suite: {runs} runs, {broken} broken, seed {}", options.seed);
+        Ok(runner::exit_code(suite.played.iter().map(|(test_case, record)| (*test_case, record))))
     })
 }
 
@@ -103,13 +103,13 @@ impl Suite<'_> {
     /// Chooses the next scenario and flavor; `None` if it would not finish in time.
     fn next(&mut self, end: Instant) -> Option<(TestCase, Flavor)> {
         let scenario = Scenario::all().choose(&mut self.rng)?;
-        let act = TestCase::Scenario(scenario);
-        let flavors = self.ask.flavors.iter().filter(|flavor| act.runs_on(**flavor));
+        let test_case = TestCase::Scenario(scenario);
+        let flavors = self.ask.flavors.iter().filter(|flavor| test_case.runs_on(**flavor));
         let Some(flavor) = flavors.choose(&mut self.rng).copied() else { return self.next(end) };
-        let duration = act.duration(self.ask.duration);
-        let expected = self.took.get(&act.name()).copied().unwrap_or(EXPECTED + duration);
+        let duration = test_case.duration(self.ask.duration);
+        let expected = self.took.get(&test_case.name()).copied().unwrap_or(EXPECTED + duration);
         match Instant::now() + expected <= end {
-            true => Some((act, flavor)),
+            true => Some((test_case, flavor)),
             // A long scenario that no longer fits leaves time for shorter ones.
             false if !duration.is_zero() => self.next(end),
             false => None,
@@ -119,19 +119,19 @@ impl Suite<'_> {
     async fn play(
         &mut self,
         run_dir: &RunDir,
-        act: TestCase,
+        test_case: TestCase,
         flavor: Flavor,
         skip: Option<&str>,
     ) -> Result<Record> {
-        let mut ask = self.ask.clone();
-        ask.seed = self.rng.random_range(0..1_000_000);
+        let mut options = self.ask.clone();
+        options.seed = self.rng.random_range(0..1_000_000);
         if self.rng.random_ratio(1, FIVE_NODES) {
-            ask.nodes = 5;
+            options.nodes = 5;
         }
         // Runs are numbered per scenario, because the number selects the variant.
-        let number = 1 + self.played.iter().filter(|(played, _)| *played == act).count() as u64;
-        let plan = Plan { options: &ask, test_case: act, flavor, number };
-        match skip.filter(|_| act.needs_namespaces()) {
+        let number = 1 + self.played.iter().filter(|(earlier, _)| *earlier == test_case).count() as u64;
+        let plan = Plan { options: &options, test_case: test_case, flavor, number };
+        match skip.filter(|_| test_case.needs_namespaces()) {
             Some(why) => Ok(runner::skipped(&plan, why)),
             None => runner::run_once(run_dir, &plan).await,
         }
@@ -151,15 +151,15 @@ impl Suite<'_> {
 }
 
 /// Summarizes the runs by scenario and flavor.
-fn summary(played: &[(TestCase, Record)]) -> Vec<Line> {
+fn summary(results: &[(TestCase, Record)]) -> Vec<Line> {
     let mut lines: BTreeMap<(String, String), Line> = BTreeMap::new();
-    for (act, record) in played {
+    for (test_case, record) in results {
         let key = (record.scenario.clone(), record.flavor.to_string());
         let line = lines.entry(key.clone()).or_default();
         (line.scenario, line.flavor) = key;
         line.runs += 1;
         *line.outcomes.entry(record.outcome_name()).or_default() += 1;
-        line.passed += usize::from(record.verdict(act.expected_outcomes()) == Verdict::Passed);
+        line.passed += usize::from(record.verdict(test_case.expected_outcomes()) == Verdict::Passed);
         line.violations += record.violations.len();
     }
     lines.into_values().collect()
@@ -186,15 +186,15 @@ mod tests {
 
     #[test]
     fn runs_are_counted_by_scenario_and_flavour() {
-        let played = |name, outcome, violations: Vec<String>| {
+        let result = |name, outcome, violations: Vec<String>| {
             let record = Record::begin(name, Flavor::Mysql, 3, 1, 1);
             (TestCase::Scenario(Scenario::named(name).unwrap()), Record { outcome, violations, ..record })
         };
         let lines = summary(&[
-            played("kill-primary", Outcome::Recovered, vec![]),
-            played("kill-primary", Outcome::Skipped, vec![]),
-            played("kill-primary", Outcome::Recovered, vec!["lost".into()]),
-            played("flap", Outcome::Refused, vec![]),
+            result("kill-primary", Outcome::Recovered, vec![]),
+            result("kill-primary", Outcome::Skipped, vec![]),
+            result("kill-primary", Outcome::Recovered, vec!["lost".into()]),
+            result("flap", Outcome::Refused, vec![]),
         ]);
         let text = table(&lines);
         let rows: Vec<&str> = text.lines().skip(2).collect();

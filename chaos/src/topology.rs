@@ -86,7 +86,7 @@ impl Topology {
         let count = shape.count();
         let mut servers = Vec::new();
         for number in 1..=count {
-            let place = net.place(run).await?;
+            let host = net.place(run).await?;
             let port = net.port(3306)?;
             let data = run.path().join(format!("{name}-s{number}"));
             template::copy(&template, &data)?;
@@ -95,7 +95,7 @@ impl Topology {
                 install,
                 shape.settings.clone(),
                 number,
-                place,
+                host,
                 port,
                 data,
             )?));

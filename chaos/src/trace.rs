@@ -29,12 +29,12 @@ pub fn artefact_dir(file: &Path) -> PathBuf {
     file.with_file_name(name)
 }
 
-/// Writes the trace. `seal` adds the record once that is complete.
+/// Writes the trace. [`seal`] adds the record once that is complete.
 pub fn write(file: &Path, stage: &TestEnv<'_>, judgement: &Judgement) -> Result<()> {
     let Judgement { evidence, findings } = judgement;
     let origin = stage.fault.map_or_else(wall::now, wall::unix_ms);
     let since = |at: f64| rounded(at - origin);
-    let story = json!({
+    let trace = json!({
         "record": null,
         "origin_unix_ms": rounded(origin),
         "servers": evidence.servers,
@@ -54,22 +54,22 @@ pub fn write(file: &Path, stage: &TestEnv<'_>, judgement: &Judgement) -> Result<
         "usage": evidence.usage.iter().map(|(node, usage)| json!({"node": node, "usage": usage})).collect::<Vec<_>>(),
         "findings": findings,
     });
-    std::fs::write(file, serde_json::to_string(&story)?).with_context(|| file.display().to_string())
+    std::fs::write(file, serde_json::to_string(&trace)?).with_context(|| file.display().to_string())
 }
 
 /// Copies a trace and inserts the completed record.
 pub fn seal(from: &Path, to: &Path, record: &Record) -> Result<()> {
-    let mut story: Value = serde_json::from_str(&std::fs::read_to_string(from)?)?;
-    story["record"] = serde_json::to_value(record)?;
-    std::fs::write(to, serde_json::to_string(&story)?).with_context(|| to.display().to_string())
+    let mut trace: Value = serde_json::from_str(&std::fs::read_to_string(from)?)?;
+    trace["record"] = serde_json::to_value(record)?;
+    std::fs::write(to, serde_json::to_string(&trace)?).with_context(|| to.display().to_string())
 }
 
 fn rounded(ms: f64) -> f64 {
     (ms * 100.0).round() / 100.0
 }
 
-fn seen(seen: ServerState) -> &'static str {
-    match seen {
+fn seen(state: ServerState) -> &'static str {
+    match state {
         ServerState::Writable => "writable",
         ServerState::ReadOnly => "read-only",
         ServerState::Silent => "silent",
@@ -92,13 +92,13 @@ fn summarize_acks(acks: &[Write], origin: f64) -> Vec<Value> {
 }
 
 fn with_relative_times(recovery: &Value, origin: f64) -> Value {
-    let mut told = recovery.clone();
+    let mut relative = recovery.clone();
     for key in ["started_ms", "ended_ms"] {
         if let Some(at) = recovery[key].as_f64() {
-            told[key] = json!(rounded(at - origin));
+            relative[key] = json!(rounded(at - origin));
         }
     }
-    told
+    relative
 }
 
 fn statements(evidence: &Evidence, origin: f64) -> Vec<Value> {

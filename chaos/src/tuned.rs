@@ -38,10 +38,10 @@ fn measure(profile: &Path) -> Result<()> {
     // Discard the profiles of build scripts and macros.
     std::fs::remove_dir_all(&raw).with_context(|| format!("{} holds no profile", raw.display()))?;
     for (tier, seeds) in MEASURED {
-        let played = Command::new(&program).args(["--tier", tier, "--seeds", seeds]).status()?;
-        if !played.success() {
+        let status = Command::new(&program).args(["--tier", tier, "--seeds", seeds]).status()?;
+        if !status.success() {
             return Err(harness_failure(format!(
-                "tier {tier}, seeds {seeds}: {played}; a profile needs passing seeds"
+                "tier {tier}, seeds {seeds}: {status}; a profile needs passing seeds"
             )));
         }
     }

@@ -24,24 +24,24 @@ pub fn ensure_in_time(in_time: bool, otherwise: impl Into<String>) -> Result<()>
     if in_time { Ok(()) } else { Err(DeadlineMissed(otherwise.into()).into()) }
 }
 
-/// Polls until `fact` returns a value. On timeout, the error names `what` was awaited.
-pub async fn until<T>(what: &str, within: Duration, fact: impl AsyncFnMut() -> Option<T>) -> Result<T> {
-    every(POLL_INTERVAL, what, within, fact).await
+/// Polls until `condition` returns a value. On timeout, the error names `what` was awaited.
+pub async fn until<T>(what: &str, within: Duration, condition: impl AsyncFnMut() -> Option<T>) -> Result<T> {
+    every(POLL_INTERVAL, what, within, condition).await
 }
 
 /// Like `until`, with a custom interval for conditions that are expensive to poll.
 pub async fn every<T>(
-    step: Duration,
+    interval: Duration,
     what: &str,
     within: Duration,
-    mut fact: impl AsyncFnMut() -> Option<T>,
+    mut condition: impl AsyncFnMut() -> Option<T>,
 ) -> Result<T> {
     let deadline = Instant::now() + within;
     loop {
-        if let Some(found) = fact().await {
+        if let Some(found) = condition().await {
             return Ok(found);
         }
         ensure_in_time(Instant::now() < deadline, format!("timed out after {within:?} waiting for {what}"))?;
-        tokio::time::sleep(step).await;
+        tokio::time::sleep(interval).await;
     }
 }

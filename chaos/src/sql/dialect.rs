@@ -1,4 +1,5 @@
-//! The statements of the harness that differ between the two flavors.
+//! The statements of the harness that differ between the two flavors. Each method returns SQL text and
+//! executes nothing.
 
 use super::{NamedRow, REPL};
 use crate::flavor::Flavor;
