@@ -63,37 +63,38 @@ impl MutantResult {
 
 /// Builds the programs, tests each mutant, prints the results and returns the exit code.
 pub fn run(args: &MutantsArgs) -> Result<u8> {
-    let only = |way: &&Way| args.only.is_empty() || args.only.iter().any(|name| name == way.mistake);
-    let ways: Vec<&Way> = WAYS.iter().filter(only).collect();
-    let programs = Programs::build(args.dev, ways.iter().flat_map(|way| way.by).filter_map(By::target))?;
-    let planted = programs.planted()?;
+    let only = |entry: &&Way| args.only.is_empty() || args.only.iter().any(|name| name == entry.mistake);
+    let entries: Vec<&Way> = WAYS.iter().filter(only).collect();
+    let programs =
+        Programs::build(args.dev, entries.iter().flat_map(|entry| entry.by).filter_map(By::target))?;
+    let mutants = programs.planted()?;
     for name in &args.only {
-        if !planted.contains_key(name) {
+        if !mutants.contains_key(name) {
             return Err(harness_failure(programs.refusal_of(name)?));
         }
     }
-    check_lists_match(&planted)?;
+    check_lists_match(&mutants)?;
     let began = Instant::now();
-    for flavor in ways.iter().flat_map(|way| way.by).flat_map(|by| by.servers()) {
+    for flavor in entries.iter().flat_map(|entry| entry.by).flat_map(|detector| detector.servers()) {
         install::ensure(*flavor)?;
     }
-    if !baseline_passes(&programs, &ways, args)? {
+    if !baseline_passes(&programs, &entries, args)? {
         println!("mutants: the checks fail even without a mutant");
         return Ok(1);
     }
     println!("baseline without a mutant passed in {} s", began.elapsed().as_secs());
-    let mut tried = Vec::new();
-    for way in ways {
-        let one = attempt(&programs, way, &planted[way.mistake], args)?;
-        println!("{}", table::line(&one));
-        tried.push(one);
+    let mut results = Vec::new();
+    for entry in entries {
+        let result = attempt(&programs, entry, &mutants[entry.mistake], args)?;
+        println!("{}", table::line(&result));
+        results.push(result);
     }
     let checks = programs.checks()?;
-    let file = table::write(&tried, &checks, args.all_checks)?;
+    let file = table::write(&results, &checks, args.all_checks)?;
     let missed: Vec<&str> =
-        tried.iter().filter(|one| !one.caught()).map(|one| one.planted.name.as_str()).collect();
+        results.iter().filter(|result| !result.caught()).map(|result| result.planted.name.as_str()).collect();
     println!("the table is in {}", file.display());
-    let (caught, all, took) = (tried.len() - missed.len(), tried.len(), began.elapsed().as_secs());
+    let (caught, all, took) = (results.len() - missed.len(), results.len(), began.elapsed().as_secs());
     println!("mutants: {caught} of {all} were caught in {took} s, excluding the build");
     if !missed.is_empty() {
         println!("NOT CAUGHT: {}", missed.join(", "));
@@ -102,32 +103,33 @@ pub fn run(args: &MutantsArgs) -> Result<u8> {
 }
 
 /// Verifies that the mutants in the build and those in [`WAYS`] are the same.
-fn check_lists_match(planted: &BTreeMap<String, Mutant>) -> Result<()> {
-    let known = |name: &str| WAYS.iter().any(|way| way.mistake == name);
-    let nameless: Vec<&str> = planted.keys().map(String::as_str).filter(|name| !known(name)).collect();
-    let gone: Vec<&str> =
-        WAYS.iter().map(|way| way.mistake).filter(|name| !planted.contains_key(*name)).collect();
-    match nameless.is_empty() && gone.is_empty() {
+fn check_lists_match(mutants: &BTreeMap<String, Mutant>) -> Result<()> {
+    let known = |name: &str| WAYS.iter().any(|entry| entry.mistake == name);
+    let without_detector: Vec<&str> =
+        mutants.keys().map(String::as_str).filter(|name| !known(name)).collect();
+    let unknown: Vec<&str> =
+        WAYS.iter().map(|entry| entry.mistake).filter(|name| !mutants.contains_key(*name)).collect();
+    match without_detector.is_empty() && unknown.is_empty() {
         true => Ok(()),
         false => Err(harness_failure(format!(
             "the mutant lists in chaos/src/mutants and src/mutant.rs differ: no detector for \
-             {nameless:?}, no such mutant {gone:?}"
+             {without_detector:?}, no such mutant {unknown:?}"
         ))),
     }
 }
 
 /// Returns whether every detector passes on the same build when no mutant is enabled.
-fn baseline_passes(programs: &Programs, ways: &[&Way], args: &MutantsArgs) -> Result<bool> {
-    let mut all: Vec<&By> = ways.iter().flat_map(|way| way.by).collect();
+fn baseline_passes(programs: &Programs, entries: &[&Way], args: &MutantsArgs) -> Result<bool> {
+    let mut all: Vec<&By> = entries.iter().flat_map(|entry| entry.by).collect();
     all.sort();
     all.dedup();
-    let mut green = true;
-    for by in all {
-        let failed = match by {
+    let mut all_passed = true;
+    for detector in all {
+        let failed = match detector {
             By::Sim => {
-                let hunted = programs.hunt(None, args.seeds, args.jobs, true)?;
-                println!("baseline: {} seeds, {} simulated minutes", hunted.seeds, hunted.minutes);
-                hunted.broken.into_iter().map(|broken| broken.check).collect()
+                let result = programs.hunt(None, args.seeds, args.jobs, true)?;
+                println!("baseline: {} seeds, {} simulated minutes", result.seeds, result.minutes);
+                result.broken.into_iter().map(|broken| broken.check).collect()
             }
             By::Test { target, name, .. } => match programs.test(None, target, name)? {
                 true => Vec::new(),
@@ -135,36 +137,39 @@ fn baseline_passes(programs: &Programs, ways: &[&Way], args: &MutantsArgs) -> Re
             },
         };
         failed.iter().for_each(|what| println!("baseline FAILED: {what}"));
-        green &= failed.is_empty();
+        all_passed &= failed.is_empty();
     }
-    Ok(green)
+    Ok(all_passed)
 }
 
-fn attempt(programs: &Programs, way: &Way, planted: &Mutant, args: &MutantsArgs) -> Result<MutantResult> {
-    let mut tried = MutantResult { planted: planted.clone(), ends: Vec::new(), checks: BTreeMap::new() };
-    for by in way.by {
-        let end = match by {
+fn attempt(programs: &Programs, entry: &Way, mutant: &Mutant, args: &MutantsArgs) -> Result<MutantResult> {
+    let mut result = MutantResult { planted: mutant.clone(), ends: Vec::new(), checks: BTreeMap::new() };
+    for detector in entry.by {
+        let detection = match detector {
             By::Sim => {
-                let hunted = programs.hunt(Some(way.mistake), args.seeds, args.jobs, args.all_checks)?;
-                tried.checks.extend(hunted.broken.iter().map(|one| (one.check.clone(), one.seeds)));
-                first(&hunted)
+                let sim_result =
+                    programs.hunt(Some(entry.mistake), args.seeds, args.jobs, args.all_checks)?;
+                result
+                    .checks
+                    .extend(sim_result.broken.iter().map(|failed| (failed.check.clone(), failed.seeds)));
+                first(&sim_result)
             }
-            By::Test { target, name, .. } => match programs.test(Some(way.mistake), target, name)? {
+            By::Test { target, name, .. } => match programs.test(Some(entry.mistake), target, name)? {
                 true => Err(format!("`{name}` of {target} passes")),
                 false => Ok(Catch { by: format!("`{name}` ({target})"), after: None }),
             },
         };
-        tried.ends.push(end);
+        result.ends.push(detection);
     }
-    Ok(tried)
+    Ok(result)
 }
 
 /// Returns the checks that failed in the earliest failing seed.
-fn first(hunted: &SimResult) -> Result<Catch, String> {
-    let Some(least) = hunted.broken.iter().min_by_key(|one| one.seeds) else {
-        return Err(format!("no check failed in {} seeds", hunted.seeds));
+fn first(result: &SimResult) -> Result<Catch, String> {
+    let Some(earliest) = result.broken.iter().min_by_key(|failed| failed.seeds) else {
+        return Err(format!("no check failed in {} seeds", result.seeds));
     };
-    let same = hunted.broken.iter().filter(|one| one.seeds == least.seeds);
-    let by: Vec<&str> = same.map(|one| one.check.as_str()).collect();
-    Ok(Catch { by: by.join(", "), after: Some((least.seeds, least.minutes)) })
+    let same = result.broken.iter().filter(|failed| failed.seeds == earliest.seeds);
+    let checks: Vec<&str> = same.map(|failed| failed.check.as_str()).collect();
+    Ok(Catch { by: checks.join(", "), after: Some((earliest.seeds, earliest.minutes)) })
 }

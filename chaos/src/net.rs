@@ -27,7 +27,7 @@ use std::time::Duration;
 pub struct NetHost {
     /// Servers and nodes listen here.
     pub ip: IpAddr,
-    /// A process that holds the namespace open.
+    /// The pid of the process that holds the network namespace open.
     pub namespace: Option<i32>,
     _holder: Option<Arc<Proc>>,
 }
@@ -40,14 +40,13 @@ impl NetHost {
         let inside = format!("--net=/proc/{holder}/ns/net");
         let ip = install::tool("ip")?.display().to_string();
         let [a, b, c, d]: [u8; 4] = rand::random();
-        let card = format!("02:00:{a:02x}:{b:02x}:{c:02x}:{d:02x}");
+        let mac = format!("02:00:{a:02x}:{b:02x}:{c:02x}:{d:02x}");
         // Announce the new address by ARP when the link comes up, as a real card would.
         process::run("nsenter", &[&inside, "sh", "-c", "echo 1 > /proc/sys/net/ipv4/conf/eth0/arp_notify"])?;
-        for words in [["down", "", ""], ["address", &card, ""], ["up", "", ""]].map(|w| w.map(str::to_owned))
-        {
-            let words = words.iter().map(String::as_str).filter(|word| !word.is_empty());
+        for args in [["down", "", ""], ["address", &mac, ""], ["up", "", ""]].map(|w| w.map(str::to_owned)) {
+            let args = args.iter().map(String::as_str).filter(|arg| !arg.is_empty());
             let all: Vec<&str> =
-                [&inside, ip.as_str(), "link", "set", "eth0"].into_iter().chain(words).collect();
+                [&inside, ip.as_str(), "link", "set", "eth0"].into_iter().chain(args).collect();
             process::run("nsenter", &all)?;
         }
         Ok(())
@@ -108,22 +107,22 @@ impl Net {
         })
         .await?;
         let ip = install::tool("ip")?;
-        let (outer, pid_word) = (format!("qv{host}"), pid.to_string());
+        let (outer, pid_text) = (format!("qv{host}"), pid.to_string());
         let _ = process::run(&ip, &["link", "del", &outer]);
         process::run(
             &ip,
-            &["link", "add", &outer, "type", "veth", "peer", "name", "eth0", "netns", &pid_word],
+            &["link", "add", &outer, "type", "veth", "peer", "name", "eth0", "netns", &pid_text],
         )?;
         process::run(&ip, &["link", "set", &outer, "master", BRIDGE, "up"])?;
         let inside = format!("--net=/proc/{pid}/ns/net");
-        let ip_word = ip.display().to_string();
-        for words in [
+        let ip_program = ip.display().to_string();
+        for args in [
             vec!["addr", "add", &format!("10.77.0.{host}/24"), "dev", "eth0"],
             vec!["link", "set", "eth0", "up"],
             vec!["link", "set", "lo", "up"],
         ] {
-            let mut all = vec![inside.as_str(), ip_word.as_str()];
-            all.extend(words);
+            let mut all = vec![inside.as_str(), ip_program.as_str()];
+            all.extend(args);
             process::run("nsenter", &all)?;
         }
         let address = IpAddr::V4(Ipv4Addr::new(10, 77, 0, host));

@@ -1,4 +1,4 @@
-//! Controls one node's clocks and syncs through a file that the preloaded library (chaos/preload) reads.
+//! Controls one node's clocks and fsync calls through a file that the preloaded library (chaos/preload) reads.
 //! Stopping a process and holding its monotonic clock back by the same time simulates a suspended machine.
 
 use crate::{harness_error::harness_failure, paths};
@@ -15,6 +15,7 @@ pub const FILE: &str = "QUORATE_CHAOS_DIALS";
 pub const PRELOAD: &str = "LD_PRELOAD";
 
 const SECOND: i64 = 1_000_000_000;
+// Byte offsets of the control file's fields, each a little-endian i64. Times are in nanoseconds.
 const WALL: u64 = 0;
 const MONOTONIC: u64 = 8;
 const SYNC_TAKES: u64 = 16;

@@ -37,28 +37,28 @@ pub struct Proc {
 
 impl Proc {
     /// Starts a process in its own process group. It is killed when the harness exits.
-    pub fn start(run: &RunDir, start: ProcessSpec) -> Result<Proc> {
+    pub fn start(run: &RunDir, spec: ProcessSpec) -> Result<Proc> {
         let log = File::options()
             .create(true)
             .append(true)
-            .open(&start.log)
-            .with_context(|| start.log.display().to_string())?;
+            .open(&spec.log)
+            .with_context(|| spec.log.display().to_string())?;
         // PR_SET_PDEATHSIG survives exec, so the program itself is killed when the spawner thread exits with
         // the harness.
         let mut args: Vec<OsString> = vec!["--pdeathsig".into(), "KILL".into()];
-        if let Some(holder) = start.namespace {
+        if let Some(holder) = spec.namespace {
             args.extend(["nsenter".into(), format!("--net=/proc/{holder}/ns/net").into()]);
         }
-        args.push(start.program.clone().into_os_string());
-        args.extend(start.args);
+        args.push(spec.program.clone().into_os_string());
+        args.extend(spec.args);
         let mut command = Command::new("setpriv");
-        command.args(args).envs(start.env).process_group(0);
+        command.args(args).envs(spec.env).process_group(0);
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        let child = spawn(command).with_context(|| format!("start {}", start.name))?;
+        let child = spawn(command).with_context(|| format!("start {}", spec.name))?;
         let pid = Pid::from_child(&child);
         live().insert(pid.as_raw_nonzero().get());
         run.register(pid.as_raw_nonzero().get());
-        Ok(Proc { name: start.name, pid, child: Mutex::new(child) })
+        Ok(Proc { name: spec.name, pid, child: Mutex::new(child) })
     }
 
     /// Returns the pid of the program itself, because every wrapper calls exec.
@@ -172,8 +172,8 @@ type Spawned = (Command, mpsc::Sender<io::Result<Child>>);
 static SPAWNER: LazyLock<Mutex<mpsc::Sender<Spawned>>> = LazyLock::new(|| {
     let (sender, receiver) = mpsc::channel::<Spawned>();
     std::thread::spawn(move || {
-        for (mut command, answer) in receiver {
-            let _ = answer.send(command.spawn());
+        for (mut command, reply) in receiver {
+            let _ = reply.send(command.spawn());
         }
     });
     Mutex::new(sender)

@@ -158,9 +158,9 @@ async fn write(shared: Arc<Shared>, mut connections: Vec<Db>) {
     while !shared.stop.load(Ordering::Relaxed) {
         ticks.tick().await;
         match write_row(&shared, &mut connections[0], server).await {
-            Ok(by) => {
-                server = Some(by);
-                lock(&shared.acks).push(AppWrite { server: by, at: Instant::now() });
+            Ok(server_id) => {
+                server = Some(server_id);
+                lock(&shared.acks).push(AppWrite { server: server_id, at: Instant::now() });
             }
             Err(error) => {
                 server = None;

@@ -49,8 +49,8 @@ const fn live_executor(name: &'static str) -> By {
     By::Test { target: "live_executor", name }
 }
 
-const fn way(mistake: &'static str, by: &'static [By]) -> Way {
-    Way { mistake, by }
+const fn way(mutant: &'static str, detectors: &'static [By]) -> Way {
+    Way { mistake: mutant, by: detectors }
 }
 
 /// All mutants, in the order of `src/mutant.rs`.

@@ -118,17 +118,16 @@ impl Programs {
         let mut report = report
             .ok_or_else(|| harness_failure(format!("the simulation aborted: {}", last_lines(&output))))?;
         // A panic or a crashed process does not count as a failed check.
-        let nameless: Vec<String> =
+        let crashes: Vec<String> =
             report.broken.keys().filter(|name| !report.checks.contains(name)).cloned().collect();
-        let nameless: Vec<SimFailure> =
-            nameless.iter().filter_map(|name| report.broken.remove(name)).collect();
-        if let (Some(first), true) = (nameless.first(), report.broken.is_empty()) {
+        let crashes: Vec<SimFailure> = crashes.iter().filter_map(|name| report.broken.remove(name)).collect();
+        if let (Some(first), true) = (crashes.first(), report.broken.is_empty()) {
             let what = format!("seed {} aborts without failing a check: {}", first.seed, first.what);
             return Err(harness_failure(format!("{}: {what}", mutant.unwrap_or("baseline"))));
         }
-        let broken = report.broken.into_iter().map(|(check, one)| {
-            println!("    {check}: seed {}: {}", one.seed, one.what);
-            FailedCheck { check, seeds: one.seeds, minutes: one.minutes }
+        let broken = report.broken.into_iter().map(|(check, failure)| {
+            println!("    {check}: seed {}: {}", failure.seed, failure.what);
+            FailedCheck { check, seeds: failure.seeds, minutes: failure.minutes }
         });
         let broken = broken.collect();
         Ok(SimResult { seeds: report.seeds, minutes: report.minutes, broken, checks: report.checks })
@@ -150,10 +149,10 @@ impl Programs {
         }
     }
 
-    fn command(&self, target: &str, mistake: Option<&str>) -> Command {
+    fn command(&self, target: &str, mutant: Option<&str>) -> Command {
         let mut command = Command::new(&self.0[target]);
         command.current_dir(paths::root()).stdin(Stdio::null()).env_remove(VARIABLE);
-        command.envs(mistake.map(|name| (VARIABLE, name)));
+        command.envs(mutant.map(|name| (VARIABLE, name)));
         command
     }
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 /// Timeout for a filter to drop a packet. Any link in use constantly carries probes, heartbeats or writes.
 const HIT_WITHIN: Duration = Duration::from_secs(10);
 
-/// An installed filter; `heal` removes it.
+/// A packet filter that cuts a network link. `heal` removes it.
 pub struct Cut {
     namespace: i32,
     table: String,
@@ -24,43 +24,43 @@ static TABLES: AtomicU64 = AtomicU64::new(1);
 
 impl Cut {
     /// Drops all incoming and outgoing packets, except on loopback.
-    pub fn off(place: &NetHost) -> Result<Cut> {
-        Cut::install(place, "iif != \"lo\" counter drop", "oif != \"lo\" counter drop")
+    pub fn off(host: &NetHost) -> Result<Cut> {
+        Cut::install(host, "iif != \"lo\" counter drop", "oif != \"lo\" counter drop")
     }
 
     /// Drops packets between this host and the given addresses.
-    pub fn between(place: &NetHost, others: &[IpAddr]) -> Result<Cut> {
+    pub fn between(host: &NetHost, others: &[IpAddr]) -> Result<Cut> {
         let set = set(others);
-        Cut::install(place, &format!("ip saddr {set} counter drop"), &format!("ip daddr {set} counter drop"))
+        Cut::install(host, &format!("ip saddr {set} counter drop"), &format!("ip daddr {set} counter drop"))
     }
 
     /// Drops packets from this host to the given addresses, but not the other way.
-    pub fn to(place: &NetHost, others: &[IpAddr]) -> Result<Cut> {
-        Cut::install(place, "", &format!("ip daddr {} counter drop", set(others)))
+    pub fn to(host: &NetHost, others: &[IpAddr]) -> Result<Cut> {
+        Cut::install(host, "", &format!("ip daddr {} counter drop", set(others)))
     }
 
     /// Drops packets from the given addresses to this host, but not the other way.
-    pub fn from(place: &NetHost, others: &[IpAddr]) -> Result<Cut> {
-        Cut::install(place, &format!("ip saddr {} counter drop", set(others)), "")
+    pub fn from(host: &NetHost, others: &[IpAddr]) -> Result<Cut> {
+        Cut::install(host, &format!("ip saddr {} counter drop", set(others)), "")
     }
 
     /// Drops a random `percent` of incoming packets.
-    pub fn lossy(place: &NetHost, percent: u32) -> Result<Cut> {
-        Cut::install(place, &format!("iif != \"lo\" numgen random mod 100 < {percent} counter drop"), "")
+    pub fn lossy(host: &NetHost, percent: u32) -> Result<Cut> {
+        Cut::install(host, &format!("iif != \"lo\" numgen random mod 100 < {percent} counter drop"), "")
     }
 
     /// Drops packets longer than `bytes` between this host and the given addresses, like an MTU black hole.
-    pub fn longer_than(place: &NetHost, others: &[IpAddr], bytes: u32) -> Result<Cut> {
+    pub fn longer_than(host: &NetHost, others: &[IpAddr], bytes: u32) -> Result<Cut> {
         let set = set(others);
         Cut::install(
-            place,
+            host,
             &format!("ip saddr {set} meta length > {bytes} counter drop"),
             &format!("ip daddr {set} meta length > {bytes} counter drop"),
         )
     }
 
-    fn install(place: &NetHost, input: &str, output: &str) -> Result<Cut> {
-        let namespace = place.namespace.ok_or_else(|| harness_failure("a partition needs namespaces"))?;
+    fn install(host: &NetHost, input: &str, output: &str) -> Result<Cut> {
+        let namespace = host.namespace.ok_or_else(|| harness_failure("a partition needs namespaces"))?;
         let table = format!("chaos{}", TABLES.fetch_add(1, Ordering::Relaxed));
         nft(
             namespace,
