@@ -15,7 +15,7 @@ use super::packet::{ERROR, frame};
 
 /// The user name that appears in the server's log.
 const USER: &str = "quorate-proxy-unused-connection";
-/// How long the server gets to deny the login.
+/// The time within which the server must deny the login.
 pub const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of packets to read before the server denies the login.
 const PACKETS_MAX: usize = 6;
