@@ -30,6 +30,7 @@ pub(super) struct StepRun<'a> {
     stall_detector: &'a StallDetector,
     target: &'a Target,
     action: &'a Action,
+    /// Whether readings use the short form of the facts query (see [`Step::brief`]).
     brief: bool,
     /// The step's deadline.
     pub(super) until: Instant,
@@ -59,7 +60,8 @@ impl From<StepEnd> for BatchError {
 /// The error that guard statements raise on purpose: BIGINT UNSIGNED value is out of range.
 pub(super) const GUARD_ERROR: u16 = 1690;
 const SYNTAX_ERROR: u16 = 1064;
-/// Unknown system variable. In the identity guard it means that the server has another flavor.
+/// Unknown system variable. In the identity guard it means that the server is MariaDB where MySQL was
+/// expected, or the reverse.
 const UNKNOWN_VARIABLE: u16 = 1193;
 
 impl<'a> StepRun<'a> {
@@ -164,7 +166,7 @@ impl<'a> StepRun<'a> {
         seen.is_some_and(|seen| seen.contains(set))
     }
 
-    /// Returns *refused*, or *unknown* if the step has already changed something.
+    /// Returns `StepEnd::Refused`, or `StepEnd::Unknown` if the step has already changed something.
     pub(super) fn refuse(&self, why: impl Into<String>) -> StepEnd {
         match self.changed {
             false => StepEnd::Refused { why: why.into() },
@@ -218,11 +220,11 @@ impl<'a> StepRun<'a> {
         let all: Vec<String> = statements.iter().cloned().chain(extra).collect();
         match self.change_and_read(&all).await {
             Ok((facts, mut sets)) => Ok((facts, sets.split_off(statements.len().min(sets.len())))),
-            Err(BatchError::Statement(at, error)) if at >= statements.len() => {
+            Err(BatchError::Statement(index, error)) if index >= statements.len() => {
                 tracing::debug!(%error, "a follow-up query failed after a change");
                 Ok((self.facts().await?, Vec::new()))
             }
-            Err(stopped) => Err(stopped),
+            Err(batch_error) => Err(batch_error),
         }
     }
 
@@ -245,7 +247,7 @@ impl<'a> StepRun<'a> {
     /// Runs read-only `statements` under the identity guard, and returns the facts read after them.
     pub(super) async fn read_after(&mut self, statements: &[String]) -> Result<ServerFacts, StepEnd> {
         let result = self.guarded(statements).await;
-        result.map(|(facts, _)| facts).map_err(|stopped| self.fail(stopped))
+        result.map(|(facts, _)| facts).map_err(|error| self.fail(error))
     }
 
     /// Sends one guarded batch. Returns the facts and the result of each statement.
@@ -290,12 +292,12 @@ impl<'a> StepRun<'a> {
 
     /// Like [`Self::change`], but any failed statement ends the step.
     pub(super) async fn change_all(&mut self, statements: &[String]) -> Result<ServerFacts, StepEnd> {
-        self.change(statements).await.map_err(|stopped| self.fail(stopped))
+        self.change(statements).await.map_err(|error| self.fail(error))
     }
 
     /// Converts a batch error into the step's result, for errors that need no special handling.
-    pub(super) fn fail(&self, stopped: BatchError) -> StepEnd {
-        match stopped {
+    pub(super) fn fail(&self, batch_error: BatchError) -> StepEnd {
+        match batch_error {
             BatchError::StepEnded(end) => end,
             BatchError::Statement(_, error) => self.refuse(describe_error(&error)),
         }
