@@ -91,22 +91,22 @@ impl Executor {
     /// Opens a session to the server in the background, and keeps it alive by pinging and reconnecting. If
     /// the server's address has changed, the session is replaced.
     pub fn prepare(&self, target: &Target) {
-        let slot = self.session_cache(target);
-        slot.start_keepalive(self.options());
+        let cache = self.session_cache(target);
+        cache.start_keepalive(self.options());
     }
 
     /// Closes the session to a server and stops reconnecting.
     pub fn forget(&self, server: &ServerId) {
-        if let Some(slot) = self.sessions.lock().expect(NOT_POISONED).remove(server) {
-            slot.close();
+        if let Some(cache) = self.sessions.lock().expect(NOT_POISONED).remove(server) {
+            cache.close();
         }
     }
 
     /// Drops every session after this node has stalled, because the permits of earlier statements are no
     /// longer valid. Running steps end as *unknown*. The sessions are reopened in the background.
     pub fn drop_all(&self) {
-        for slot in self.sessions.lock().expect(NOT_POISONED).values() {
-            slot.disconnect();
+        for cache in self.sessions.lock().expect(NOT_POISONED).values() {
+            cache.disconnect();
         }
     }
 
@@ -114,8 +114,8 @@ impl Executor {
     /// leader, because permits from an earlier term are not valid. Idle sessions are kept, as they will be
     /// needed soon.
     pub fn drop_busy(&self) {
-        for slot in self.sessions.lock().expect(NOT_POISONED).values().filter(|slot| slot.is_busy()) {
-            slot.disconnect();
+        for cache in self.sessions.lock().expect(NOT_POISONED).values().filter(|cache| cache.is_busy()) {
+            cache.disconnect();
         }
     }
 
@@ -148,8 +148,8 @@ impl Executor {
             };
             return self.write_probes.run(probe).await;
         }
-        let slot = self.session_cache(&step.target);
-        let session = match slot.lend(permit, &self.stall_detector, until).await {
+        let cache = self.session_cache(&step.target);
+        let session = match cache.lend(permit, &self.stall_detector, until).await {
             Ok(session) => session,
             Err(end) => return end,
         };
@@ -163,15 +163,15 @@ impl Executor {
     }
 
     fn session_cache(&self, target: &Target) -> Arc<SessionCache> {
-        let mut slots = self.sessions.lock().expect(NOT_POISONED);
-        let slot = slots
+        let mut caches = self.sessions.lock().expect(NOT_POISONED);
+        let cache = caches
             .entry(target.server.clone())
             .or_insert_with(|| Arc::new(SessionCache::new(target.address.clone())));
-        if slot.address() != &target.address {
-            slot.close();
-            *slot = Arc::new(SessionCache::new(target.address.clone()));
+        if cache.address() != &target.address {
+            cache.close();
+            *cache = Arc::new(SessionCache::new(target.address.clone()));
         }
-        slot.clone()
+        cache.clone()
     }
 }
 
