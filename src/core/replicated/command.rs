@@ -37,7 +37,7 @@ use crate::{
     },
 };
 
-/// The feature level that introduced [`Change::TakeBack`].
+/// The feature level that introduced [`Change::TakeBack`], the rollback from the point of no return.
 pub const TAKE_BACK_LEVEL: u32 = 2;
 
 /// The feature level that introduced [`Change::StartOperation`].
@@ -125,6 +125,7 @@ pub enum Change {
     /// Starts a canary check. It is used only if no other evidence shows whether an unresponsive primary is
     /// alive.
     CallWitness(Box<StartCanaryCheck>),
+    // "Witness" is the log's name for a canary check, and "order" its name for a rejoin task.
     /// Records that the canary replica's IO thread is running again.
     SettleWitness {
         cluster: ClusterId,

@@ -1,5 +1,6 @@
 //! Applies the commands of a recovery: its start checks, its decision, the new primary, its end and the
-//! cooldown.
+//! cooldown. Stored fields keep their released names: `slot` is a cluster's recovery lock, `orders` are the
+//! rejoin tasks, `blocks` the cooldowns, and `witness` is the canary check.
 
 use super::{Applied, Context, members::unknown};
 use crate::{
@@ -51,9 +52,9 @@ impl State {
         if verdict.finding == Finding::Healthy
             && let Some(cluster) = self.clusters.get_mut(&verdict.cluster)
             && verdict.epoch == cluster.epoch
-            && let Some(witness) = &mut cluster.witness
+            && let Some(canary_check) = &mut cluster.witness
         {
-            witness.answered = true;
+            canary_check.answered = true;
         }
         if changed {
             let node = verdict.node;
@@ -322,7 +323,7 @@ impl State {
             member.state = MemberState::Replaced;
         }
         if kind != RecoveryKind::Switchover {
-            let order = RejoinTask {
+            let task = RejoinTask {
                 id: context.index,
                 cluster: cluster_id.clone(),
                 target: old,
@@ -333,7 +334,7 @@ impl State {
                 since_ms: self.log_time_ms,
                 cause: RejoinCause::Replaced,
             };
-            self.orders.insert(context.index, order);
+            self.orders.insert(context.index, task);
         }
         let address = new.address.to_string();
         let text = format!("{address} is the primary and accepts writes; {loss}");
@@ -366,11 +367,11 @@ impl State {
     ) -> Result<Applied, Refusal> {
         let now = self.log_time_ms;
         let recovery = self.owned_mut(context, id)?;
-        let past = matches!(recovery.phase, Phase::Intent | Phase::Published);
+        let is_past_no_return = matches!(recovery.phase, Phase::Intent | Phase::Published);
         if ending == Ending::Succeeded && recovery.phase != Phase::Published {
             return Err(wrong_phase(recovery, "published"));
         }
-        if ending == Ending::Cancelled && past {
+        if ending == Ending::Cancelled && is_past_no_return {
             return Err(wrong_phase(recovery, "before its point of no return"));
         }
         recovery.phase = Phase::Ended;
@@ -407,7 +408,7 @@ impl State {
         let Some(candidate) = ended.decision.as_ref().map(|decision| decision.candidate.clone()) else {
             return;
         };
-        let order = RejoinTask {
+        let task = RejoinTask {
             id: context.index,
             cluster: ended.cluster.clone(),
             target: candidate.clone(),
@@ -425,7 +426,7 @@ impl State {
         if let Some(member) = cluster.members.get_mut(&candidate.server) {
             member.state = MemberState::Replaced;
             cluster.generation += 1;
-            self.orders.insert(order.id, order);
+            self.orders.insert(task.id, task);
         }
     }
 
@@ -467,14 +468,14 @@ impl State {
         if for_ms == 0 {
             return;
         }
-        let block = Cooldown {
+        let cooldown = Cooldown {
             recovery: ended.id,
             cluster: ended.cluster.clone(),
             class: ended.class,
             until_ms: self.block_until_ms(for_ms),
             lifted: None,
         };
-        self.blocks.insert(ended.id, block);
+        self.blocks.insert(ended.id, cooldown);
         let text = format!(
             "cooldown started: further failovers are blocked for {}, or until recovery {} is acknowledged",
             format_seconds(for_ms / 1_000),
@@ -507,9 +508,9 @@ impl State {
     /// Returns a running recovery if the command comes from the node and term that own it. A stale leader's
     /// command is refused.
     pub(super) fn owned_mut(&mut self, context: &Context<'_>, id: u64) -> Result<&mut Recovery, Refusal> {
-        let by = (context.command.node, context.command.term);
+        let proposer = (context.command.node, context.command.term);
         let recovery = self.running_mut(id)?;
-        match recovery.owner == by {
+        match recovery.owner == proposer {
             true => Ok(recovery),
             false => Err(wrong_phase(recovery, "owned by the node and term of this command")),
         }
@@ -548,6 +549,7 @@ fn durability_of(recovery: &Recovery, decision: &Decision) -> Option<Durability>
     };
     let ackers = decision.ackers.iter().map(|acker| acker.target.server.clone());
     // A switchover points the old primary at the new one.
-    let returns = (recovery.kind == RecoveryKind::Switchover).then(|| recovery.old_primary.server.clone());
-    Some(Durability::SemiSync { acks, ackers: Vec::new() }.with_ackers(ackers.chain(returns)))
+    let old_primary =
+        (recovery.kind == RecoveryKind::Switchover).then(|| recovery.old_primary.server.clone());
+    Some(Durability::SemiSync { acks, ackers: Vec::new() }.with_ackers(ackers.chain(old_primary)))
 }

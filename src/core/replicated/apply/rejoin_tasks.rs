@@ -1,5 +1,5 @@
 //! Applies the commands that create a rejoin task and advance it: fenced, rejoining, and finally rejoined or
-//! quarantined.
+//! quarantined. The log calls a rejoin task an order, and stores the tasks in `State::orders`.
 
 use super::{Applied, Context, members::unknown};
 use crate::{
@@ -34,8 +34,8 @@ impl State {
         why: &str,
     ) -> Result<Applied, Refusal> {
         let cluster = self.clusters.get(id).ok_or_else(|| unknown("cluster", &id.0))?;
-        if let Some(slot) = cluster.slot {
-            return Err(Refusal::SlotHeld { what: "recovery".into(), id: slot });
+        if let Some(recovery_id) = cluster.slot {
+            return Err(Refusal::SlotHeld { what: "recovery".into(), id: recovery_id });
         }
         if cluster.epoch != epoch {
             return Err(Refusal::Outdated { what: "primary epoch".into(), then: epoch, now: cluster.epoch });
@@ -51,15 +51,15 @@ impl State {
         if cluster.primary.as_ref() == Some(server) {
             return Err(Refusal::Invalid(format!("{} is the primary", member.address)));
         }
-        if let Some(known) = self.rejoin_task_of(server) {
-            return Ok(Applied { id: Some(known.id), ..Applied::default() });
+        if let Some(existing) = self.rejoin_task_of(server) {
+            return Ok(Applied { id: Some(existing.id), ..Applied::default() });
         }
         let may_be_fenced =
             cause == RejoinCause::Writable && matches!(member.state, MemberState::Changed { .. });
         if member.state != MemberState::Normal && !may_be_fenced {
             return Err(Refusal::Invalid(format!("{} is not in service", member.address)));
         }
-        let order = RejoinTask {
+        let task = RejoinTask {
             id: context.index,
             cluster: id.clone(),
             target: member.target(),
@@ -73,8 +73,8 @@ impl State {
             since_ms: self.log_time_ms,
             cause,
         };
-        let (address, recovery) = (order.target.address.to_string(), order.recovery_id());
-        self.orders.insert(order.id, order);
+        let (address, recovery) = (task.target.address.to_string(), task.recovery_id());
+        self.orders.insert(task.id, task);
         self.audit(context, EventKind::Ordered, Some(id), Some(address), recovery, why.to_owned());
         Ok(Applied { id: Some(context.index), ..Applied::default() })
     }
@@ -85,11 +85,11 @@ impl State {
         id: u64,
         stage: &RejoinTaskStage,
     ) -> Result<Applied, Refusal> {
-        let Some(order) = self.orders.get_mut(&id) else {
+        let Some(task) = self.orders.get_mut(&id) else {
             return Err(unknown("standing order", &id.to_string()));
         };
         let legal = matches!(
-            (&order.stage, stage),
+            (&task.stage, stage),
             (RejoinTaskStage::Waiting | RejoinTaskStage::Fenced, RejoinTaskStage::Fenced | RejoinTaskStage::Rejoining)
                 | (
                     RejoinTaskStage::Waiting | RejoinTaskStage::Fenced | RejoinTaskStage::Rejoining,
@@ -101,31 +101,33 @@ impl State {
         );
         // A writable replica kept replicating, so making it read-only is all that it needs.
         let legal = legal
-            || order.cause == RejoinCause::Writable
-                && (&order.stage, stage) == (&RejoinTaskStage::Fenced, &RejoinTaskStage::Rejoined);
+            || task.cause == RejoinCause::Writable
+                && (&task.stage, stage) == (&RejoinTaskStage::Fenced, &RejoinTaskStage::Rejoined);
         if !legal {
             return Err(Refusal::Invalid(format!(
                 "a rejoin task cannot go from {:?} to {stage:?}",
-                order.stage
+                task.stage
             )));
         }
-        if &order.stage == stage {
+        if &task.stage == stage {
             return Ok(Applied { id: Some(id), ..Applied::default() });
         }
         // No server is pointed at the primary while a recovery may replace that primary.
-        let slot = self.clusters.get(&order.cluster).and_then(|cluster| cluster.slot);
-        if let (Some(slot), RejoinTaskStage::Rejoining | RejoinTaskStage::Rejoined) = (slot, stage) {
-            return Err(Refusal::SlotHeld { what: "recovery".into(), id: slot });
+        let active_recovery = self.clusters.get(&task.cluster).and_then(|cluster| cluster.slot);
+        if let (Some(active_recovery), RejoinTaskStage::Rejoining | RejoinTaskStage::Rejoined) =
+            (active_recovery, stage)
+        {
+            return Err(Refusal::SlotHeld { what: "recovery".into(), id: active_recovery });
         }
-        order.stage = stage.clone();
-        let order = order.clone();
-        let (kind, text) = stage_event(order.cause, stage);
-        self.update_member_for_stage(&order, stage);
+        task.stage = stage.clone();
+        let task = task.clone();
+        let (kind, text) = stage_event(task.cause, stage);
+        self.update_member_for_stage(&task, stage);
         if *stage == RejoinTaskStage::Rejoining && !is_injected(Mutant::RejoiningAckerNotListed) {
-            self.record_acker(context, &order);
+            self.record_acker(context, &task);
         }
-        let address = order.target.address.to_string();
-        self.audit(context, kind, Some(&order.cluster), Some(address), order.recovery_id(), text);
+        let address = task.target.address.to_string();
+        self.audit(context, kind, Some(&task.cluster), Some(address), task.recovery_id(), text);
         Ok(Applied { id: Some(id), ..Applied::default() })
     }
 
@@ -136,10 +138,10 @@ impl State {
         if self.feature_level < DOWNTIME_ENDS_LEVEL {
             return;
         }
-        if let Some(pause) = self.downtimes.remove(&primary.server) {
+        if let Some(downtime) = self.downtimes.remove(&primary.server) {
             let text = format!(
                 "the downtime (set by {}: {}) ended because the server is now the primary",
-                pause.by, pause.why
+                downtime.by, downtime.why
             );
             let address = primary.address.to_string();
             self.audit(context, EventKind::Maintenance, Some(cluster), Some(address), None, text);
@@ -149,45 +151,45 @@ impl State {
     /// Resets the tasks of servers that were being pointed at the previous primary, so that they are compared
     /// with the new one.
     pub(super) fn restart_rejoins(&mut self, cluster: &ClusterId) {
-        let tasks = self.orders.values_mut().filter(|order| order.cluster == *cluster);
-        for order in tasks.filter(|order| order.stage == RejoinTaskStage::Rejoining) {
-            order.stage = RejoinTaskStage::Fenced;
+        let tasks = self.orders.values_mut().filter(|task| task.cluster == *cluster);
+        for task in tasks.filter(|task| task.stage == RejoinTaskStage::Rejoining) {
+            task.stage = RejoinTaskStage::Fenced;
         }
     }
 
     /// Returns the servers that are being pointed at the primary. A list of ackers that was computed earlier
     /// must not drop them.
     pub(super) fn rejoining(&self, cluster: &ClusterId) -> Vec<ServerId> {
-        let orders = self.orders.values().filter(|_| self.feature_level >= DESIRED_STATE_LEVEL);
+        let tasks = self.orders.values().filter(|_| self.feature_level >= DESIRED_STATE_LEVEL);
         let rejoining =
-            orders.filter(|order| order.cluster == *cluster && order.stage == RejoinTaskStage::Rejoining);
-        rejoining.map(|order| order.target.server.clone()).collect()
+            tasks.filter(|task| task.cluster == *cluster && task.stage == RejoinTaskStage::Rejoining);
+        rejoining.map(|task| task.target.server.clone()).collect()
     }
 
     /// Records the server as a semi-sync replica before it is pointed at the primary and can acknowledge
     /// (P6).
-    fn record_acker(&mut self, context: &mut Context<'_>, order: &RejoinTask) {
-        let Some(cluster) = self.clusters.get(&order.cluster) else { return };
-        let durability = cluster.durability.clone().with_ackers([order.target.server.clone()]);
-        let id = order.cluster.clone();
+    fn record_acker(&mut self, context: &mut Context<'_>, task: &RejoinTask) {
+        let Some(cluster) = self.clusters.get(&task.cluster) else { return };
+        let durability = cluster.durability.clone().with_ackers([task.target.server.clone()]);
+        let id = task.cluster.clone();
         let _ = self.set_durability(context, &id, &durability);
     }
 
-    fn update_member_for_stage(&mut self, order: &RejoinTask, stage: &RejoinTaskStage) {
+    fn update_member_for_stage(&mut self, task: &RejoinTask, stage: &RejoinTaskStage) {
         if *stage == RejoinTaskStage::Rejoined {
-            self.orders.remove(&order.id);
-            if let Some(recovery) = self.recoveries.get_mut(&order.recovery) {
+            self.orders.remove(&task.id);
+            if let Some(recovery) = self.recoveries.get_mut(&task.recovery) {
                 // A server that has rejoined is no longer listed as left behind.
-                let was_left = |(server, _): &(ServerId, String)| *server == order.target.server;
-                recovery.left_behind.retain(|left| order.cause != RejoinCause::LeftBehind || !was_left(left));
+                let was_left = |(server, _): &(ServerId, String)| *server == task.target.server;
+                recovery.left_behind.retain(|left| task.cause != RejoinCause::LeftBehind || !was_left(left));
             }
-            if order.cause == RejoinCause::Writable {
+            if task.cause == RejoinCause::Writable {
                 return;
             }
         }
-        let Some(cluster) = self.clusters.get_mut(&order.cluster) else { return };
+        let Some(cluster) = self.clusters.get_mut(&task.cluster) else { return };
         let primary = cluster.primary.clone();
-        let Some(member) = cluster.members.get_mut(&order.target.server) else { return };
+        let Some(member) = cluster.members.get_mut(&task.target.server) else { return };
         match stage {
             RejoinTaskStage::Rejoined => {
                 member.state = MemberState::Normal;
@@ -254,15 +256,15 @@ mod tests {
         state.clusters.into_values().next().expect("one cluster").durability
     }
 
-    fn advanced(before: Durability, stage: RejoinTaskStage, slot: Option<u64>) -> State {
+    fn advanced(before: Durability, stage: RejoinTaskStage, active_recovery: Option<u64>) -> State {
         let mut cluster = samples::cluster(Flavor::MySql, 3);
         cluster.primary = Some(samples::id(2));
         cluster.durability = before;
-        cluster.slot = slot;
+        cluster.slot = active_recovery;
         let id = cluster.id.clone();
         let mut state = State::default();
         state.clusters.insert(id.clone(), cluster);
-        let order = RejoinTask {
+        let task = RejoinTask {
             id: 7,
             cluster: id.clone(),
             target: samples::member(Flavor::MySql, 1).target(),
@@ -273,7 +275,7 @@ mod tests {
             since_ms: 0,
             cause: RejoinCause::Replaced,
         };
-        state.orders.insert(7, order);
+        state.orders.insert(7, task);
         advance(&mut state, 9, stage);
         state
     }
@@ -290,15 +292,19 @@ mod tests {
     /// not start a failover.
     #[test]
     fn a_promotion_ends_the_downtime_from_level_2_on() {
-        for (level, left) in [(1, 1), (2, 0)] {
+        for (level, downtimes_left) in [(1, 1), (2, 0)] {
             let mut state = State { feature_level: level, ..State::default() };
-            let pause = Suspension { by: "anna".into(), why: "new disks".into(), until_ms: u64::MAX };
-            state.downtimes.insert(samples::id(2), pause);
+            let downtime = Suspension { by: "anna".into(), why: "new disks".into(), until_ms: u64::MAX };
+            state.downtimes.insert(samples::id(2), downtime);
             let tick = command(Change::Tick);
             let mut context = Context { index: 9, command: &tick, part: 0 };
             let primary = samples::member(Flavor::MySql, 2).target();
             state.end_downtime(&mut context, &samples::cluster(Flavor::MySql, 2).id, &primary);
-            assert_eq!((state.downtimes.len(), state.audit.len()), (left, 1 - left), "level {level}");
+            assert_eq!(
+                (state.downtimes.len(), state.audit.len()),
+                (downtimes_left, 1 - downtimes_left),
+                "level {level}"
+            );
         }
     }
 
@@ -308,22 +314,24 @@ mod tests {
     #[test]
     fn a_late_fence_does_not_move_a_rejoining_task_back() {
         let mut state = advanced(Durability::Async, RejoinTaskStage::Rejoining, None);
-        for (index, stage, then) in [
+        for (index, stage, expected) in [
             (10, RejoinTaskStage::Fenced, RejoinTaskStage::Rejoining),
             (11, RejoinTaskStage::Waiting, RejoinTaskStage::Waiting),
             (12, RejoinTaskStage::Fenced, RejoinTaskStage::Fenced),
         ] {
             advance(&mut state, index, stage);
-            assert_eq!(state.orders[&7].stage, then, "{index}");
+            assert_eq!(state.orders[&7].stage, expected, "{index}");
         }
     }
 
     /// The recovery may replace the primary at any time.
     #[test]
     fn no_server_rejoins_during_a_recovery() {
-        for (slot, then) in [(None, RejoinTaskStage::Rejoining), (Some(5), RejoinTaskStage::Fenced)] {
-            let state = advanced(Durability::Async, RejoinTaskStage::Rejoining, slot);
-            assert_eq!(state.orders[&7].stage, then, "{slot:?}");
+        for (active_recovery, expected) in
+            [(None, RejoinTaskStage::Rejoining), (Some(5), RejoinTaskStage::Fenced)]
+        {
+            let state = advanced(Durability::Async, RejoinTaskStage::Rejoining, active_recovery);
+            assert_eq!(state.orders[&7].stage, expected, "{active_recovery:?}");
         }
     }
 

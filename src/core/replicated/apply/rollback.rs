@@ -58,12 +58,12 @@ impl State {
         Ok(Applied { id: Some(id), ..Applied::default() })
     }
 
-    /// Ends the recovery that holds the lock, as part of starting recovery `by`. The new recovery takes over
-    /// the unfinished rollback.
-    pub(super) fn supersede(&mut self, context: &mut Context<'_>, holder: u64, by: u64) {
+    /// Ends the recovery `holder`, which holds the recovery lock, as part of starting recovery `successor`.
+    /// The new recovery takes over the unfinished rollback.
+    pub(super) fn supersede(&mut self, context: &mut Context<'_>, holder: u64, successor: u64) {
         let (now, wall) = (self.log_time_ms, context.command.wall_ms);
         let Some(recovery) = self.recoveries.get_mut(&holder).filter(|r| r.is_rolling_back()) else { return };
-        let reason = superseded_reason(recovery, by);
+        let reason = superseded_reason(recovery, successor);
         recovery.phase = Phase::Ended;
         recovery.ending = Some(Ending::Cancelled);
         recovery.reason = reason.clone();

@@ -14,6 +14,7 @@ use crate::core::{
 };
 
 impl State {
+    /// Checks that the start is for the current primary and epoch, and is consistent in itself.
     pub(super) fn check_subject(&self, cluster: &Cluster, start: &StartRecovery) -> Result<(), Refusal> {
         if cluster.epoch != start.epoch {
             return Err(Refusal::Outdated {
@@ -60,8 +61,8 @@ impl State {
     }
 
     pub(super) fn check_evidence(&self, start: &StartRecovery) -> Result<Code, Refusal> {
-        let question = self.vote_context(&start.cluster, start.epoch, &start.subject);
-        let agreed = agreement::agree(&question, &start.evidence)?;
+        let vote_context = self.vote_context(&start.cluster, start.epoch, &start.subject);
+        let agreed = agreement::agree(&vote_context, &start.evidence)?;
         let stalled_for_ms = self.policy_of(&start.cluster).failover_stalled_commits_ms;
         if start.kind == RecoveryKind::Failover
             && !agreement::is_failover_due(&agreed, self.voters.len(), &start.evidence, stalled_for_ms)
