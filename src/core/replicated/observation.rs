@@ -111,16 +111,16 @@ mod tests {
             }
             (samples::id(n), facts)
         };
-        let judge =
+        let find_successor =
             |facts: Vec<(ServerId, ServerFacts)>| successor(&cluster, &facts.into_iter().collect()).cloned();
         let follower = || read(3, false, Some(2));
-        assert_eq!(judge(vec![read(2, true, None), follower()]), Some(samples::id(2)));
-        assert_eq!(judge(vec![read(2, true, None)]), Some(samples::id(2)));
+        assert_eq!(find_successor(vec![read(2, true, None), follower()]), Some(samples::id(2)));
+        assert_eq!(find_successor(vec![read(2, true, None)]), Some(samples::id(2)));
         // No successor: it is still read-only, it has no replica yet, two servers are writable, or the
         // recorded primary is alive.
-        assert_eq!(judge(vec![read(2, false, None), follower()]), None);
-        assert_eq!(judge(vec![read(2, true, None), read(3, false, Some(1))]), None);
-        assert_eq!(judge(vec![read(2, true, None), read(3, true, None)]), None);
-        assert_eq!(judge(vec![read(1, true, None), read(2, true, None), follower()]), None);
+        assert_eq!(find_successor(vec![read(2, false, None), follower()]), None);
+        assert_eq!(find_successor(vec![read(2, true, None), read(3, false, Some(1))]), None);
+        assert_eq!(find_successor(vec![read(2, true, None), read(3, true, None)]), None);
+        assert_eq!(find_successor(vec![read(1, true, None), read(2, true, None), follower()]), None);
     }
 }

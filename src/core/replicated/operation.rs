@@ -41,6 +41,7 @@ pub enum JobKind {
     },
     /// Runs a command that does not move the server in the topology.
     Tend {
+        /// The server command to run.
         chore: ServerCommand,
         /// The command that rolls this one back, if there is one.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -52,13 +53,14 @@ pub enum JobKind {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Job {
     pub server: ServerId,
+    /// The kind of change, with its parameters.
     pub deed: JobKind,
 }
 
 impl Job {
     /// Returns the job that rolls this one back, if there is one.
     pub fn rollback_job(&self) -> Option<Self> {
-        let deed = match &self.deed {
+        let kind = match &self.deed {
             JobKind::Follow { channel, from: Some(from), to } => {
                 JobKind::Follow { channel: channel.clone(), from: Some(to.clone()), to: from.clone() }
             }
@@ -72,7 +74,7 @@ impl Job {
                 JobKind::Tend { chore: back.clone()?, back: Some(chore.clone()) }
             }
         };
-        Some(Self { server: self.server.clone(), deed })
+        Some(Self { server: self.server.clone(), deed: kind })
     }
 
     /// Returns the new source, if the job points the server at one.
@@ -157,6 +159,7 @@ impl OperationStatus {
     }
 }
 
+/// The record of an operation.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Operation {
     /// The index of the log entry that started the operation.
@@ -180,6 +183,7 @@ pub struct Operation {
     pub agreed: Vec<Agreement>,
     /// The number of finished stages.
     pub stage: usize,
+    /// The operation's status.
     pub course: OperationStatus,
     /// The requester.
     pub by: String,
@@ -214,7 +218,7 @@ impl Operation {
         let theirs: BTreeSet<&ServerId> = other.changed_servers().chain(&other.through).collect();
         let ours = self.changed_servers().find(|server| theirs.contains(server));
         ours.or_else(|| {
-            self.through.iter().find(|server| other.changed_servers().any(|held| held == *server))
+            self.through.iter().find(|server| other.changed_servers().any(|changed| changed == *server))
         })
     }
 

@@ -272,20 +272,20 @@ impl State {
         if let Some(refusal) = self.filter_refusal(cluster) {
             return Some(refusal);
         }
-        let left = |until: u64| until.saturating_sub(self.log_time_ms) / 1_000;
-        if let Some(pause) = self.maintenance.get(&cluster.id) {
+        let seconds_left = |until: u64| until.saturating_sub(self.log_time_ms) / 1_000;
+        if let Some(suspension) = self.maintenance.get(&cluster.id) {
             return Some(Refusal::Maintenance {
-                by: pause.by.clone(),
-                why: pause.why.clone(),
-                left_s: left(pause.until_ms),
+                by: suspension.by.clone(),
+                why: suspension.why.clone(),
+                left_s: seconds_left(suspension.until_ms),
             });
         }
         let primary = cluster.primary.as_ref()?;
-        self.downtimes.get(primary).map(|pause| Refusal::Downtime {
+        self.downtimes.get(primary).map(|suspension| Refusal::Downtime {
             server: primary.clone(),
-            by: pause.by.clone(),
-            why: pause.why.clone(),
-            left_s: left(pause.until_ms),
+            by: suspension.by.clone(),
+            why: suspension.why.clone(),
+            left_s: seconds_left(suspension.until_ms),
         })
     }
 
@@ -378,16 +378,19 @@ impl State {
     /// circuit breaker are included: log time advances only with commands, so in an idle group they would
     /// otherwise never expire.
     pub fn next_expiry(&self) -> Option<u64> {
-        let blocks = self.blocks.values().filter(|b| b.lifted.is_none()).map(|b| b.until_ms);
-        let pauses = self.downtimes.values().chain(self.maintenance.values()).map(|p| p.until_ms);
-        let pauses = pauses.chain(self.locks.values().map(|lock| lock.pause.until_ms));
+        let cooldowns = self.blocks.values().filter(|b| b.lifted.is_none()).map(|b| b.until_ms);
+        let suspensions = self.downtimes.values().chain(self.maintenance.values()).map(|p| p.until_ms);
+        let suspensions = suspensions.chain(self.locks.values().map(|lock| lock.pause.until_ms));
         let rules = self.rules.values().filter_map(|r| r.until_ms);
-        let back_offs =
+        let backoffs =
             self.clusters.values().map(|c| c.retry_not_before_ms).filter(|at| *at > self.log_time_ms);
-        let full = self.starts.len() as u64 >= u64::from(self.policy.breaker_recoveries);
-        let breaker =
-            self.starts.front().filter(|_| full).map(|at| at.saturating_add(self.policy.breaker_window_ms));
-        blocks.chain(pauses).chain(rules).chain(back_offs).chain(breaker).min()
+        let is_breaker_open = self.starts.len() as u64 >= u64::from(self.policy.breaker_recoveries);
+        let breaker = self
+            .starts
+            .front()
+            .filter(|_| is_breaker_open)
+            .map(|at| at.saturating_add(self.policy.breaker_window_ms));
+        cooldowns.chain(suspensions).chain(rules).chain(backoffs).chain(breaker).min()
     }
 }
 

@@ -214,10 +214,11 @@ pub struct Recovery {
     pub semi_sync: Option<(u32, Vec<ServerId>)>,
     /// The node and term of the leader that started the recovery or last took it over.
     pub owner: (u64, u64),
-    /// Whether a side effect is recorded. Until then only the proposer may run the recovery, within
-    /// `start_within`.
+    /// Whether a side effect is recorded. Until then only the proposer may run the recovery, and only within
+    /// the policy's `start_within_ms`.
     pub side_effects: bool,
     pub phase: Phase,
+    /// The choice of the candidate; `None` until the phase is `Decided`.
     pub decision: Option<Decision>,
     /// The finished steps, in the order in which they were recorded.
     pub steps: Vec<StepRecord>,
