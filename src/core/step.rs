@@ -54,7 +54,8 @@ impl SourceOptions {
 pub type Coordinates = (String, u64);
 
 /// An action on one server. Actions are idempotent: a repeated one finds its work done and succeeds. For the
-/// exception see [`ServerCommand::names_an_end`].
+/// exception see [`ServerCommand::is_idempotent`]. The receiver is a replica's IO thread, and the applier its
+/// SQL thread.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
@@ -297,7 +298,7 @@ pub struct StepReport {
     /// The result of `FindPlace`, if the position was found.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub place: Option<MarkerPosition>,
-    /// The coordinates read by [`ServerCommand::CoordinatePair`].
+    /// The coordinates read by [`ServerCommand::Stand`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stand: Option<CoordinatePair>,
 }

@@ -37,6 +37,7 @@ pub struct Target {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Switch {
     pub enabled: bool,
+    /// The operator who last set the switch.
     pub by: String,
     pub why: String,
     /// The log time of the last change.
@@ -55,6 +56,7 @@ impl Default for Switch {
 /// A downtime, a maintenance window or a lock, with its owner, reason and expiry.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Suspension {
+    /// The operator who owns the suspension.
     pub by: String,
     pub why: String,
     /// The log time of the expiry.

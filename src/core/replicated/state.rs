@@ -26,7 +26,8 @@ use crate::{
     },
 };
 
-/// The highest feature level that this build supports.
+/// The highest feature level that this build supports. A feature level is a version of the log's format: a
+/// command may be proposed only once every voter supports the level that introduced it.
 pub const FEATURE_LEVEL: u32 = 8;
 
 /// The initial level of every group. It must not depend on the build, because the same log must produce the

@@ -18,14 +18,14 @@ pub fn is_loopback(address: &Address) -> bool {
         || ip()
 }
 
-/// Returns the address at which other machines reach the server that the server at `by` reports as
+/// Returns the address at which other machines reach the server that the server at `reporter` reports as
 /// `reported`.
-pub fn externally_reachable(reported: &Address, by: &Address) -> Address {
+pub fn externally_reachable(reported: &Address, reporter: &Address) -> Address {
     // Servers on this very machine may each have their own loopback address and the same port.
-    let is_here =
-        is_loopback(by) && [reported, by].iter().all(|address| address.host.parse::<IpAddr>().is_ok());
-    match is_loopback(reported) && !is_here {
-        true => Address::new(by.host.clone(), reported.port),
+    let is_same_machine = is_loopback(reporter)
+        && [reported, reporter].iter().all(|address| address.host.parse::<IpAddr>().is_ok());
+    match is_loopback(reported) && !is_same_machine {
+        true => Address::new(reporter.host.clone(), reported.port),
         false => reported.clone(),
     }
 }

@@ -17,28 +17,29 @@ pub enum Ownership {
     Anothers(OwnershipMarker),
 }
 
-/// Returns the ownership that `claims` show for a cluster of `group`.
-pub fn from_markers(group: &str, cluster: &ClusterId, claims: &[OwnershipMarker]) -> Ownership {
-    if claims.iter().any(|claim| claim.group == group && claim.cluster == *cluster) {
+/// Returns the ownership that `markers` show for a cluster of `group`.
+pub fn from_markers(group: &str, cluster: &ClusterId, markers: &[OwnershipMarker]) -> Ownership {
+    if markers.iter().any(|marker| marker.group == group && marker.cluster == *cluster) {
         return Ownership::Own;
     }
-    foreign_claims(group, claims)
-        .find(|claim| claim.is_table())
+    foreign_claims(group, markers)
+        .find(|marker| marker.is_table())
         .map_or(Ownership::Unmarked, |other| Ownership::Anothers(other.clone()))
 }
 
-/// Returns the claims that are not from `group`: other groups' markers, and claims derived from sessions.
+/// Returns the markers that are not from `group`: other groups' marker tables, and the markers that stand for
+/// sessions of a first-release group, which writes no tables.
 pub fn foreign_claims<'a>(
     group: &'a str,
-    claims: &'a [OwnershipMarker],
+    markers: &'a [OwnershipMarker],
 ) -> impl Iterator<Item = &'a OwnershipMarker> {
-    claims.iter().filter(move |claim| claim.group != group)
+    markers.iter().filter(move |marker| marker.group != group)
 }
 
 /// Returns why recoveries are disabled for a cluster whose primary belongs to Group Replication or Galera.
-pub fn replication_group_reason(alliance: &ReplicationGroup, primary: &Member) -> String {
+pub fn replication_group_reason(replication_group: &ReplicationGroup, primary: &Member) -> String {
     format!(
-        "{} is a member of {alliance}, which elects its own primary, so Quorate does not promote its \
+        "{} is a member of {replication_group}, which elects its own primary, so Quorate does not promote its \
          replicas. If that member fails, point the replicas at another member",
         primary.address
     )
@@ -60,15 +61,15 @@ mod tests {
     #[test]
     fn a_cluster_belongs_to_another_group_only_if_our_marker_is_missing() {
         let (ours, theirs) = (mark("aa", "c-1"), mark("bb", "c-9"));
-        let care = |claims: &[OwnershipMarker]| from_markers("aa", &ours.cluster, claims);
-        assert_eq!(care(&[]), Ownership::Unmarked);
+        let ownership = |markers: &[OwnershipMarker]| from_markers("aa", &ours.cluster, markers);
+        assert_eq!(ownership(&[]), Ownership::Unmarked);
         assert_eq!(
-            care(&[ours.clone(), theirs.clone()]),
+            ownership(&[ours.clone(), theirs.clone()]),
             Ownership::Own,
             "it replicates from another group's cluster"
         );
-        assert_eq!(care(std::slice::from_ref(&theirs)), Ownership::Anothers(theirs.clone()));
+        assert_eq!(ownership(std::slice::from_ref(&theirs)), Ownership::Anothers(theirs.clone()));
         // This group's marker for another cluster id: the cluster was forgotten and discovered again.
-        assert_eq!(care(&[mark("aa", "c-0")]), Ownership::Unmarked);
+        assert_eq!(ownership(&[mark("aa", "c-0")]), Ownership::Unmarked);
     }
 }

@@ -54,57 +54,61 @@ impl IdentityHistory {
         self.started_at_s = facts.started_at_s.or(self.started_at_s);
     }
 
-    /// Compares the responding server with the member whose recorded identity is `bound`.
-    pub fn identify(&self, bound: &Identity, seen: &ServerFacts) -> IdentityMatch {
-        let held = |claim: &OwnershipMarker| self.claims.iter().any(|known| known.has_same_owner(claim));
+    /// Compares the responding server with the member whose recorded identity is `recorded`.
+    pub fn identify(&self, recorded: &Identity, facts: &ServerFacts) -> IdentityMatch {
+        let is_known_marker =
+            |marker: &OwnershipMarker| self.claims.iter().any(|known| known.has_same_owner(marker));
         let same_process =
-            self.started_at_s.zip(seen.started_at_s).is_some_and(|(one, other)| is_same_start(one, other));
+            self.started_at_s.zip(facts.started_at_s).is_some_and(|(one, other)| is_same_start(one, other));
         // Dropping the markers on a running server does not make it a different server.
-        let lost = !self.claims.is_empty() && !same_process;
-        match compare_identity(bound, seen, held, lost) {
-            IdentityMatch::Another if self.claims.is_empty() && self.has_same_transactions(bound, seen) => {
+        let marker_required = !self.claims.is_empty() && !same_process;
+        match compare_identity(recorded, facts, is_known_marker, marker_required) {
+            IdentityMatch::Another
+                if self.claims.is_empty() && self.has_same_transactions(recorded, facts) =>
+            {
                 IdentityMatch::Moved
             }
-            answerer => answerer,
+            result => result,
         }
     }
 
-    /// Returns whether `seen` has everything that the member had, including transactions that the member
+    /// Returns whether `facts` show everything that the member had, including transactions that the member
     /// wrote itself, and little more.
-    fn has_same_transactions(&self, bound: &Identity, seen: &ServerFacts) -> bool {
-        let Some(executed) = self.executed.as_ref().filter(|_| bound.matches_ignoring_uid(&seen.identity))
+    fn has_same_transactions(&self, recorded: &Identity, facts: &ServerFacts) -> bool {
+        let Some(executed) =
+            self.executed.as_ref().filter(|_| recorded.matches_ignoring_uid(&facts.identity))
         else {
             return false;
         };
-        !executed.written_by(bound).is_empty()
-            && seen.executed.contains(executed)
-            && executed.count_missing(&seen.executed) <= UNSEEN_MAX
+        !executed.written_by(recorded).is_empty()
+            && facts.executed.contains(executed)
+            && executed.count_missing(&facts.executed) <= UNSEEN_MAX
     }
 }
 
 /// Identifies the responding server by the cluster's ownership marker alone, for a node that has never probed
 /// the member.
-pub fn identify_by_marker(cluster: &ClusterId, bound: &Identity, seen: &ServerFacts) -> IdentityMatch {
-    compare_identity(bound, seen, |claim| claim.cluster == *cluster, false)
+pub fn identify_by_marker(cluster: &ClusterId, recorded: &Identity, facts: &ServerFacts) -> IdentityMatch {
+    compare_identity(recorded, facts, |marker| marker.cluster == *cluster, false)
 }
 
 fn compare_identity(
-    bound: &Identity,
-    seen: &ServerFacts,
+    recorded: &Identity,
+    facts: &ServerFacts,
     is_own: impl Fn(&OwnershipMarker) -> bool,
     marker_required: bool,
 ) -> IdentityMatch {
-    let reported = &seen.identity;
-    if bound.flavor != Flavor::MariaDb || !bound.matches_ignoring_uid(reported) {
-        return if bound.matches(reported) { IdentityMatch::Itself } else { IdentityMatch::Another };
+    let reported = &facts.identity;
+    if recorded.flavor != Flavor::MariaDb || !recorded.matches_ignoring_uid(reported) {
+        return if recorded.matches(reported) { IdentityMatch::Itself } else { IdentityMatch::Another };
     }
-    let same_uid = bound.server_uid == reported.server_uid;
-    let has_marker = seen.claims.as_ref().map(|claims| claims.iter().any(is_own));
+    let same_uid = recorded.server_uid == reported.server_uid;
+    let has_marker = facts.claims.as_ref().map(|claims| claims.iter().any(is_own));
     match (has_marker, same_uid) {
         (Some(true), true) => IdentityMatch::Itself,
         (Some(true), false) => IdentityMatch::Moved,
         (Some(false), _) if marker_required => IdentityMatch::Another,
-        _ if !bound.matches(reported) => IdentityMatch::Another,
+        _ if !recorded.matches(reported) => IdentityMatch::Another,
         (_, true) => IdentityMatch::Itself,
         (_, false) => IdentityMatch::Moved,
     }
@@ -136,8 +140,8 @@ mod tests {
     #[test]
     fn a_member_with_a_new_uid_is_recognized_by_its_marker() {
         let member = server(Some("a"), 10, &["c-1"]);
-        let (bound, mut known) = (member.identity.clone(), IdentityHistory::default());
-        known.learn(&member);
+        let (recorded, mut history) = (member.identity.clone(), IdentityHistory::default());
+        history.learn(&member);
         for (uid, marks, expected) in [
             (Some("a"), &["c-1"][..], IdentityMatch::Itself),
             (Some("b"), &["c-1"], IdentityMatch::Moved),
@@ -148,13 +152,13 @@ mod tests {
             (Some("b"), &[], IdentityMatch::Another),
             (None, &[], IdentityMatch::Another),
         ] {
-            let seen = server(uid, 500, marks);
-            assert_eq!(known.identify(&bound, &seen), expected, "{uid:?} {marks:?}");
+            let facts = server(uid, 500, marks);
+            assert_eq!(history.identify(&recorded, &facts), expected, "{uid:?} {marks:?}");
         }
         let mut other = server(Some("a"), 500, &["c-1"]);
         other.identity.server_id = 9;
         assert_eq!(
-            known.identify(&bound, &other),
+            history.identify(&recorded, &other),
             IdentityMatch::Another,
             "a clone has a different server_id"
         );
@@ -168,21 +172,21 @@ mod tests {
             ..server(Some(uid), 10, &[])
         };
         let member = with("a", "0-1-4711,0-2-40");
-        let mut known = IdentityHistory::default();
-        known.learn(&member);
-        let answers = |seen: ServerFacts| known.identify(&member.identity, &seen);
-        assert_eq!(answers(with("b", "0-1-4711,0-2-40")), IdentityMatch::Moved);
+        let mut history = IdentityHistory::default();
+        history.learn(&member);
+        let identify = |facts: ServerFacts| history.identify(&member.identity, &facts);
+        assert_eq!(identify(with("b", "0-1-4711,0-2-40")), IdentityMatch::Moved);
         assert_eq!(
-            answers(with("b", "0-1-5000,0-2-40")),
+            identify(with("b", "0-1-5000,0-2-40")),
             IdentityMatch::Moved,
             "the member kept writing until it was fenced"
         );
-        for stranger in ["", "0-1-12", "0-1-9000000,0-2-40", "0-2-4711", "0-1-4711"] {
-            assert_eq!(answers(with("b", stranger)), IdentityMatch::Another, "{stranger}");
+        for unrelated in ["", "0-1-12", "0-1-9000000,0-2-40", "0-2-4711", "0-1-4711"] {
+            assert_eq!(identify(with("b", unrelated)), IdentityMatch::Another, "{unrelated}");
         }
         let mut marked = with("b", "0-1-4711,0-2-40");
         marked.identity.server_id = 2;
-        assert_eq!(answers(marked), IdentityMatch::Another);
+        assert_eq!(identify(marked), IdentityMatch::Another);
         // A replica has written nothing itself, so it cannot be told from a copy.
         let mut replica = IdentityHistory::default();
         replica.learn(&with("a", "0-2-40"));
@@ -192,22 +196,25 @@ mod tests {
     #[test]
     fn a_running_server_is_recognized_after_its_markers_are_dropped() {
         let member = server(Some("a"), 10, &["c-1"]);
-        let mut known = IdentityHistory::default();
-        known.learn(&member);
-        assert_eq!(known.identify(&member.identity, &server(Some("a"), 11, &[])), IdentityMatch::Itself);
+        let mut history = IdentityHistory::default();
+        history.learn(&member);
+        assert_eq!(history.identify(&member.identity, &server(Some("a"), 11, &[])), IdentityMatch::Itself);
     }
 
     #[test]
     fn a_node_without_history_uses_the_cluster_marker() {
-        let bound = server(Some("a"), 10, &[]).identity;
-        let of = |uid, marks: &[&str]| {
-            identify_by_marker(&ClusterId("c-1".into()), &bound, &server(uid, 500, marks))
+        let recorded = server(Some("a"), 10, &[]).identity;
+        let identify = |uid, marks: &[&str]| {
+            identify_by_marker(&ClusterId("c-1".into()), &recorded, &server(uid, 500, marks))
         };
-        assert_eq!(of(Some("b"), &["c-1"]), IdentityMatch::Moved);
-        assert_eq!(of(Some("b"), &["c-2"]), IdentityMatch::Another);
-        assert_eq!(of(Some("b"), &[]), IdentityMatch::Another);
+        assert_eq!(identify(Some("b"), &["c-1"]), IdentityMatch::Moved);
+        assert_eq!(identify(Some("b"), &["c-2"]), IdentityMatch::Another);
+        assert_eq!(identify(Some("b"), &[]), IdentityMatch::Another);
         // Without markers, only the uid can be compared.
-        assert_eq!((of(Some("a"), &[]), of(None, &[])), (IdentityMatch::Itself, IdentityMatch::Moved));
+        assert_eq!(
+            (identify(Some("a"), &[]), identify(None, &[])),
+            (IdentityMatch::Itself, IdentityMatch::Moved)
+        );
     }
 
     #[test]
