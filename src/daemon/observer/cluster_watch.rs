@@ -75,9 +75,13 @@ impl Assignment {
 pub(super) struct UrgentRound {
     /// When the last urgent probe ended without a response.
     pub silent_ms: Option<u64>,
+    /// The requesters that wait for the verdict after the running urgent probe.
     pub waiting: Vec<oneshot::Sender<Option<Verdict>>>,
+    /// Whether an urgent probe is running.
     pub running: bool,
+    /// Since when the primary has been suspected, if it is.
     pub suspected_since_ms: Option<u64>,
+    /// When the replicas were last probed because of the suspicion.
     pub reprobed_ms: u64,
 }
 
@@ -101,10 +105,10 @@ impl TopologyVersion {
             && self.moving.is_superset(&before.moving)
     }
 
-    /// `open` are the unfinished operations of all clusters, and `rebuilds` the finished ones that rebuilt a
-    /// GTID set.
-    pub fn new(cluster: &Cluster, open: &[&Operation], rebuilds: &[&Operation]) -> Self {
-        let of_cluster = open.iter().filter(|operation| operation.cluster == cluster.id);
+    /// Returns the version of a cluster. `unfinished` are the unfinished operations of all clusters, and
+    /// `rebuilds` the finished ones that rebuilt a GTID set.
+    pub fn new(cluster: &Cluster, unfinished: &[&Operation], rebuilds: &[&Operation]) -> Self {
+        let of_cluster = unfinished.iter().filter(|operation| operation.cluster == cluster.id);
         let moving = of_cluster.flat_map(|operation| operation.changed_servers()).cloned().collect();
         let of_cluster = rebuilds.iter().filter(|operation| operation.cluster == cluster.id);
         let rebuilt = of_cluster
@@ -157,6 +161,7 @@ pub(super) struct ClusterWatch {
     pub topology_since_ms: u64,
     /// The key of the last verdict that this node reported, and when it did.
     pub last_report: Option<(VerdictKey, u64)>,
+    /// When a snapshot was last published. `None` makes the next one due at once.
     pub published_ms: Option<u64>,
     /// Replication lag, measured as the policy's `lag_by` specifies.
     pub lags: Lags,
@@ -203,7 +208,7 @@ impl ClusterWatch {
     pub fn adjust(&mut self, assignment: Assignment, now_ms: u64) {
         let server = assignment.target.server.clone();
         let as_primary = self.primary.as_ref() == Some(&server);
-        let (Some(watched), Some(last_seen)) =
+        let (Some(watched), Some(observation)) =
             (self.servers.get_mut(&server), self.observations.get_mut(&server))
         else {
             return;
@@ -219,7 +224,7 @@ impl ClusterWatch {
             watched.probe.reprobe();
         }
         if as_primary != assignment.is_primary {
-            watched.watch.reset_interval(last_seen, now_ms);
+            watched.watch.reset_interval(observation, now_ms);
             self.round = UrgentRound::default();
             self.set_primary(&server, assignment.is_primary);
         }
@@ -281,7 +286,7 @@ impl ClusterWatch {
 
     /// Records whether a replica that has just answered lacks transactions that it should have received.
     pub fn compare_with_upstream(&mut self, cluster: &Cluster, server: &ServerId, at_ms: u64) {
-        let idle = self.observations.get(server).and_then(|last_seen| last_seen.receiver_idle);
+        let idle = self.observations.get(server).and_then(|observation| observation.receiver_idle);
         // A receiver that has just got something needs no comparison.
         let (Some(mut idle), Some(member)) =
             (idle.filter(|idle| idle.since_ms < at_ms), cluster.members.get(server))
@@ -290,7 +295,9 @@ impl ClusterWatch {
         };
         let is_missing = receiver::misses_transactions(cluster, &self.observations, member);
         idle.missing_since_ms = is_missing.then(|| idle.missing_since_ms.unwrap_or(at_ms));
-        self.observations.entry(server.clone()).and_modify(|last_seen| last_seen.receiver_idle = Some(idle));
+        self.observations
+            .entry(server.clone())
+            .and_modify(|observation| observation.receiver_idle = Some(idle));
     }
 
     /// Returns the primary's observation.
@@ -316,8 +323,8 @@ impl ClusterWatch {
     /// Discards the observations and running probes after a stall of this node, and probes all servers again.
     pub fn discard(&mut self, now_ms: u64) {
         for (server, watched) in &mut self.servers {
-            if let Some(last_seen) = self.observations.get_mut(server) {
-                watched.watch.discard(last_seen, now_ms);
+            if let Some(observation) = self.observations.get_mut(server) {
+                watched.watch.discard(observation, now_ms);
             }
             watched.probe.discard();
             watched.probe.reprobe();
@@ -327,7 +334,7 @@ impl ClusterWatch {
 
     /// Returns whether the primary refused or closed the last probe's connection, or is shutting down.
     pub fn primary_gone(&self) -> bool {
-        let last = self.primary_observation().and_then(|last_seen| last_seen.last_attempt.as_ref());
+        let last = self.primary_observation().and_then(|observation| observation.last_attempt.as_ref());
         matches!(last, Some((_, ProbeResult::Refused | ProbeResult::ShuttingDown | ProbeResult::Closed)))
     }
 
@@ -349,26 +356,26 @@ impl ClusterWatch {
             now_ms,
             urgent_round_done_ms: self.round.silent_ms,
             recoveries_running: cluster.slot.is_some() || self.is_settling(now_ms),
-            moving: self.topology.as_ref().map_or(&NO_SERVERS, |shape| &shape.moving),
+            moving: self.topology.as_ref().map_or(&NO_SERVERS, |topology| &topology.moving),
         }
     }
 
     /// Returns the servers, other than the primary, that responded recently but failed their last probe.
     pub fn recently_failed(&self, now_ms: u64) -> impl Iterator<Item = (&ServerId, &WatchedServer)> {
-        let gone = self.observations.iter().filter(move |(server, last_seen)| {
-            !matches!(last_seen.last_attempt, Some((_, ProbeResult::Answered)))
-                && last_seen.answered_ms.is_some_and(|at| now_ms.saturating_sub(at) < SETTLED_MS)
+        let failed = self.observations.iter().filter(move |(server, observation)| {
+            !matches!(observation.last_attempt, Some((_, ProbeResult::Answered)))
+                && observation.answered_ms.is_some_and(|at| now_ms.saturating_sub(at) < SETTLED_MS)
                 && self.primary.as_ref() != Some(*server)
         });
-        gone.filter_map(|(server, _)| Some((server, self.servers.get(server)?)))
+        failed.filter_map(|(server, _)| Some((server, self.servers.get(server)?)))
     }
 
     /// Returns the responses to probes that began at `since_ms` or later.
     pub fn responses_since(&self, since_ms: u64) -> ProbeResponses {
         let mut responses = ProbeResponses { is_whole: true, ..ProbeResponses::default() };
-        for (server, last_seen) in &self.observations {
+        for (server, observation) in &self.observations {
             let asked_ms = self.servers.get(server).and_then(|watched| watched.watch.asked_ms);
-            match (&last_seen.last_attempt, &last_seen.facts) {
+            match (&observation.last_attempt, &observation.facts) {
                 (Some((_, ProbeResult::Answered)), Some(facts)) if asked_ms >= Some(since_ms) => {
                     responses.facts.insert(server.clone(), facts.clone());
                 }
@@ -381,12 +388,12 @@ impl ClusterWatch {
 
     /// Returns a snapshot of all observations at `now_ms`.
     pub fn snapshot(&self, now_ms: u64) -> ProbeSnapshot {
-        let marks =
+        let watermarks =
             self.servers.iter().filter_map(|(server, w)| Some((server.clone(), w.watch.watermark()?)));
-        let of_primary = self.primary_observation().and_then(|observation| observation.facts.as_ref());
+        let primary_facts = self.primary_observation().and_then(|observation| observation.facts.as_ref());
         let unlogged = self.observations.iter().filter_map(|(server, observation)| {
-            let routine = observation.facts.as_ref()?.routine.as_ref()?;
-            (!routine.unlogged.is_empty()).then(|| (server.clone(), routine.unlogged.clone()))
+            let inventory = observation.facts.as_ref()?.routine.as_ref()?;
+            (!inventory.unlogged.is_empty()).then(|| (server.clone(), inventory.unlogged.clone()))
         });
         let lags = self.observations.iter().filter_map(|(server, observation)| {
             let mut channels = observation.facts.as_ref()?.channels.iter();
@@ -403,14 +410,14 @@ impl ClusterWatch {
             now_ms,
             shape_since_ms: self.topology_since_ms,
             settles: self.is_settling(now_ms),
-            epoch: self.topology.as_ref().map_or(0, |shape| shape.epoch),
-            is_recovering: self.topology.as_ref().is_some_and(|shape| shape.is_recovering),
-            moving: self.topology.as_ref().map(|shape| shape.moving.clone()).unwrap_or_default(),
+            epoch: self.topology.as_ref().map_or(0, |topology| topology.epoch),
+            is_recovering: self.topology.as_ref().is_some_and(|topology| topology.is_recovering),
+            moving: self.topology.as_ref().map(|topology| topology.moving.clone()).unwrap_or_default(),
             sets: DecisionInputs {
                 held_off: BTreeMap::new(),
                 facts: BTreeMap::new(),
-                old_primary: of_primary.map(|facts| facts.executed.clone()),
-                marks: marks.collect(),
+                old_primary: primary_facts.map(|facts| facts.executed.clone()),
+                marks: watermarks.collect(),
                 unlogged: unlogged.collect(),
                 lags: lags.collect(),
                 passing_all: passing_all.map(|(server, _)| server.clone()).collect(),
@@ -434,13 +441,13 @@ pub(super) enum MemberStatus {
 
 impl MemberStatus {
     fn of(member: &Member, state: &State) -> Self {
-        let waits = |order: &RejoinTask| order.stage == RejoinTaskStage::Waiting;
+        let waits = |task: &RejoinTask| task.stage == RejoinTaskStage::Waiting;
         match member.state {
             MemberState::Normal | MemberState::Changed { .. } => state
                 .rejoin_task_of(&member.server)
-                .map_or(Self::InService, |order| Self::FenceRequested(!waits(order))),
+                .map_or(Self::InService, |task| Self::FenceRequested(!waits(task))),
             MemberState::Replaced => {
-                match state.rejoin_task_of(&member.server).is_some_and(|order| !waits(order)) {
+                match state.rejoin_task_of(&member.server).is_some_and(|task| !waits(task)) {
                     true => Self::Fenced,
                     false => Self::Replaced,
                 }
@@ -469,8 +476,8 @@ fn settings(member: &Member, is_primary: bool, policy: &Policy) -> ProbeSettings
 
 /// Returns whether any response is from a probe that began before the topology changed, and newer ones are
 /// still expected.
-fn is_settling(now_ms: u64, shape_since_ms: u64, mut asked_ms: impl Iterator<Item = u64>) -> bool {
-    now_ms.saturating_sub(shape_since_ms) < SETTLED_MS && asked_ms.any(|at| at < shape_since_ms)
+fn is_settling(now_ms: u64, changed_ms: u64, mut probe_starts_ms: impl Iterator<Item = u64>) -> bool {
+    now_ms.saturating_sub(changed_ms) < SETTLED_MS && probe_starts_ms.any(|at| at < changed_ms)
 }
 
 #[cfg(test)]
@@ -485,7 +492,7 @@ mod tests {
         let mut member = samples::member(Flavor::MySql, 1);
         let mut state = State::default();
         let mut statuses = vec![MemberStatus::of(&member, &state)];
-        let order = RejoinTask {
+        let task = RejoinTask {
             id: 7,
             cluster: ClusterId("c".into()),
             target: member.target(),
@@ -496,7 +503,7 @@ mod tests {
             since_ms: 0,
             cause: Default::default(),
         };
-        state.orders.insert(7, order);
+        state.orders.insert(7, task);
         member.state = MemberState::Replaced;
         statuses.push(MemberStatus::of(&member, &state));
         state.orders.get_mut(&7).expect("the order").stage = RejoinTaskStage::Fenced;

@@ -36,7 +36,7 @@ impl Observer {
             self.watches.entry(cluster).or_default().set_policy(policy);
         }
         changes.assignments.into_iter().for_each(|assignment| self.watch(assignment));
-        changes.shapes.into_iter().for_each(|(cluster, shape)| self.reshape(cluster, shape));
+        changes.shapes.into_iter().for_each(|(cluster, topology)| self.reshape(cluster, topology));
         for (cluster, server) in changes.removed_servers {
             self.stop_watching(&cluster, &server);
         }
@@ -50,7 +50,7 @@ impl Observer {
 
     fn diff_state(&self, state: &State) -> StateChanges {
         let mut changes = StateChanges::default();
-        let open: Vec<&Operation> = state.operations.values().filter(|o| !o.course.ended()).collect();
+        let unfinished: Vec<&Operation> = state.operations.values().filter(|o| !o.course.ended()).collect();
         let rebuilds: Vec<&Operation> =
             state.operations.values().filter(|o| o.course.ended() && o.rebuilt_server().is_some()).collect();
         for (id, cluster) in &state.clusters {
@@ -59,19 +59,19 @@ impl Observer {
             if cluster_watch.is_none_or(|cluster_watch| cluster_watch.policy != *policy) {
                 changes.policies.push((id.clone(), policy.clone()));
             }
-            let suits = |member| {
+            let is_up_to_date = |member| {
                 cluster_watch
                     .is_some_and(|cluster_watch| cluster_watch.is_watched_correctly(cluster, member, state))
             };
-            let changed = cluster.members.values().filter(|member| !suits(member));
+            let changed = cluster.members.values().filter(|member| !is_up_to_date(member));
             changes.assignments.extend(changed.map(|member| Assignment::new(cluster, member, state)));
-            let shape = TopologyVersion::new(cluster, &open, &rebuilds);
-            if cluster_watch.and_then(|cluster_watch| cluster_watch.topology.as_ref()) != Some(&shape) {
-                changes.shapes.push((id.clone(), shape));
+            let topology = TopologyVersion::new(cluster, &unfinished, &rebuilds);
+            if cluster_watch.and_then(|cluster_watch| cluster_watch.topology.as_ref()) != Some(&topology) {
+                changes.shapes.push((id.clone(), topology));
             }
             let watched = cluster_watch.into_iter().flat_map(|cluster_watch| cluster_watch.servers.keys());
-            let left = watched.filter(|server| !cluster.members.contains_key(*server));
-            changes.removed_servers.extend(left.map(|server| (id.clone(), server.clone())));
+            let removed = watched.filter(|server| !cluster.members.contains_key(*server));
+            changes.removed_servers.extend(removed.map(|server| (id.clone(), server.clone())));
         }
         let gone = self.watches.keys().filter(|id| !state.clusters.contains_key(*id));
         changes.removed_clusters.extend(gone.cloned());
@@ -118,20 +118,20 @@ impl Observer {
 
     /// Handles a new primary or the end of a recovery or operation. The topology has just changed and earlier
     /// readings are outdated, so all servers are probed at once.
-    fn reshape(&mut self, cluster: ClusterId, shape: TopologyVersion) {
+    fn reshape(&mut self, cluster: ClusterId, topology: TopologyVersion) {
         let cluster_watch = self.watches.entry(cluster).or_default();
-        if cluster_watch.topology.as_ref().is_some_and(|before| shape.only_began_operations(before)) {
-            return cluster_watch.topology = Some(shape);
+        if cluster_watch.topology.as_ref().is_some_and(|before| topology.only_began_operations(before)) {
+            return cluster_watch.topology = Some(topology);
         }
         // Treat a server whose GTID set was rebuilt like a restarted one: transactions that it has lost count
         // against it until it has caught up with the primary (P6).
         for (_, server) in
-            cluster_watch.topology.iter().flat_map(|before| shape.rebuilt.difference(&before.rebuilt))
+            cluster_watch.topology.iter().flat_map(|before| topology.rebuilt.difference(&before.rebuilt))
         {
             cluster_watch.servers.get_mut(server).into_iter().for_each(|watched| watched.watch.life = None);
         }
         cluster_watch.reprobe();
-        (cluster_watch.topology, cluster_watch.topology_since_ms) = (Some(shape), self.context.now_ms());
+        (cluster_watch.topology, cluster_watch.topology_since_ms) = (Some(topology), self.context.now_ms());
     }
 
     /// Stops watching a server, unless it has moved to another cluster.

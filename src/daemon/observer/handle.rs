@@ -105,7 +105,9 @@ impl ProbeSnapshot {
     /// `shape_since_ms` is then too early, and facts from before that end would pass for current.
     pub fn is_behind(&self, state: &State, cluster: &Cluster) -> bool {
         let is_in_operation = |server| {
-            state.active_operations(&cluster.id).any(|open| open.changed_servers().any(|held| held == server))
+            state
+                .active_operations(&cluster.id)
+                .any(|operation| operation.changed_servers().any(|changed| changed == server))
         };
         self.epoch != cluster.epoch
             || self.is_recovering && cluster.slot.is_none()
@@ -178,9 +180,9 @@ pub struct ObserverHandle {
 
 impl ObserverHandle {
     /// Runs this node's part of an urgent probe round and returns its verdict.
-    pub async fn urgent(&self, cluster: ClusterId, bound_ms: u64) -> Option<Verdict> {
+    pub async fn urgent(&self, cluster: ClusterId, timeout_ms: u64) -> Option<Verdict> {
         let (reply, response) = oneshot::channel();
-        self.inputs.send(Input::Urgent { cluster, bound_ms, reply }).await.ok()?;
+        self.inputs.send(Input::Urgent { cluster, bound_ms: timeout_ms, reply }).await.ok()?;
         response.await.ok().flatten()
     }
 
@@ -247,7 +249,7 @@ mod tests {
     fn a_view_is_behind_until_the_observer_has_noticed_the_end_of_a_change() {
         let cluster = samples::cluster(Flavor::MySql, 2);
         let current = ProbeSnapshot { epoch: cluster.epoch, ..ProbeSnapshot::default() };
-        let is_behind = |seen: ProbeSnapshot| seen.is_behind(&State::default(), &cluster);
+        let is_behind = |snapshot: ProbeSnapshot| snapshot.is_behind(&State::default(), &cluster);
         assert!(is_behind(ProbeSnapshot { epoch: cluster.epoch - 1, ..current.clone() }));
         assert!(is_behind(ProbeSnapshot { is_recovering: true, ..current.clone() }));
         assert!(is_behind(ProbeSnapshot { moving: [samples::id(2)].into(), ..current.clone() }));

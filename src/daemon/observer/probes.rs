@@ -151,12 +151,12 @@ impl Observer {
     /// the primary.
     fn notify_fencer(&self, cluster_watch: &ClusterWatch, server: &ServerId) {
         let Some(observation) = cluster_watch.observations.get(server) else { return };
-        let ordered =
+        let may_need_fence =
             cluster_watch.servers.get(server).is_some_and(|watched| watched.status.may_need_fence());
         let is_primary = cluster_watch.primary.as_ref() == Some(server);
         let answered = matches!(observation.last_attempt, Some((_, ProbeResult::Answered)));
         if let (true, Some(facts)) = (answered, &observation.facts)
-            && (ordered || facts.writable() && !is_primary)
+            && (may_need_fence || facts.writable() && !is_primary)
         {
             let event = ObserverEvent::Answered { server: server.clone(), facts: facts.clone() };
             let _ = self.reporter.try_send(event);

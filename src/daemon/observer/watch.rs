@@ -78,6 +78,7 @@ pub struct Watch {
     last_progress: Option<ChannelProgress>,
     /// When the last successful probe began.
     pub asked_ms: Option<u64>,
+    /// When the server's last stall (a long gap between two responses) was observed.
     pause_seen_ms: Option<u64>,
     /// When the probe interval last changed.
     interval_since_ms: u64,
@@ -108,8 +109,8 @@ impl Watch {
             return;
         }
         self.known = IdentityHistory::default();
-        let in_hand = facts.executed_or_received();
-        if self.high_water.as_ref().is_some_and(|held| !in_hand.contains(held)) {
+        let executed_or_received = facts.executed_or_received();
+        if self.high_water.as_ref().is_some_and(|watermark| !executed_or_received.contains(watermark)) {
             self.life = None;
         }
     }
@@ -126,7 +127,7 @@ impl Watch {
         channel: Option<&Channel>,
     ) {
         if let Some(expected) = expected
-            && self.expected_identity.as_ref().is_none_or(|bound| !bound.matches_ignoring_uid(expected))
+            && self.expected_identity.as_ref().is_none_or(|previous| !previous.matches_ignoring_uid(expected))
         {
             // A different server was confirmed as this member, so the previous server's history does not
             // apply.
@@ -184,8 +185,8 @@ impl Watch {
     /// Tracks when the receiver last showed that its source is alive, and when it lost the connection.
     fn track_source(&mut self, observation: &mut Observation, at_ms: u64, channel: Option<&Channel>) {
         let same_source = match (channel, &self.last_progress) {
-            (Some(channel), Some(heard)) => heard.is_of(channel),
-            (channel, heard) => channel.is_none() && heard.is_none(),
+            (Some(channel), Some(previous)) => previous.is_of(channel),
+            (channel, previous) => channel.is_none() && previous.is_none(),
         };
         if !same_source {
             // The source changed, so the evidence about the previous one does not apply.
@@ -196,7 +197,7 @@ impl Watch {
             self.last_progress = None;
         }
         let Some(channel) = channel else { return };
-        let moved = self.last_progress.as_ref().is_some_and(|heard| heard.moved(channel));
+        let moved = self.last_progress.as_ref().is_some_and(|previous| previous.moved(channel));
         let idle = observation.receiver_idle.filter(|_| !moved);
         let idle = idle.unwrap_or(ReceiverIdle { since_ms: at_ms, missing_since_ms: None });
         observation.receiver_idle = (channel.receiver == Receiver::Running).then_some(idle);
@@ -210,8 +211,8 @@ impl Watch {
                 observation.source_heard_ms = observation.source_heard_ms.max(Some(since));
             }
             if let Some(age) = channel.heartbeat_age_ms {
-                let heard = at_ms.saturating_sub(age);
-                observation.source_heard_ms = observation.source_heard_ms.max(Some(heard));
+                let previous = at_ms.saturating_sub(age);
+                observation.source_heard_ms = observation.source_heard_ms.max(Some(previous));
             }
         } else {
             let by_connection = channel.receiver == Receiver::Connecting
@@ -301,7 +302,8 @@ impl Watch {
 /// Fills in the facts that only an inventory reads from the previous observation.
 pub fn fill_from_last_inventory(observation: &Observation, mut facts: ServerFacts) -> ServerFacts {
     if let Some(before) = &observation.facts {
-        // An inventory without a replication group means that the server has left it.
+        // Only an inventory reads `durability`. An inventory without a replication group (`alliance`) means
+        // that the server has left the group, so the old value is kept only after a regular probe.
         if facts.durability.is_none() {
             facts.alliance = facts.alliance.or_else(|| before.alliance.clone());
         }
