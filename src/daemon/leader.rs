@@ -276,8 +276,8 @@ impl Leader {
         }
         tracing::info!(term = now.term, leader = ?now.leader, is_leader = now.is_leader, "Raft leadership changed");
         // Abort all work of the old term, including running statements. A new term starts without verdicts.
-        for (_, driven) in std::mem::take(&mut self.running_recoveries) {
-            driven.task.abort();
+        for (_, recovery) in std::mem::take(&mut self.running_recoveries) {
+            recovery.task.abort();
         }
         self.work.abort_all();
         self.verdicts = VerdictTable::default();

@@ -1,8 +1,8 @@
-//! The canary test, the last resort when nothing shows whether a silent primary is alive: one replica's
-//! receiver is restarted to see whether it can reconnect (ADR 0005). The log and the API call that replica a
-//! witness.
+//! The canary check, the last resort when nothing shows whether a silent primary is alive: one replica's
+//! receiver (IO thread) is restarted to see whether it can reconnect (ADR 0005). The log and the API call
+//! that replica a witness.
 //!
-//! Only the leader that committed the test restarts the receiver. A later leader only makes sure that the
+//! Only the leader that committed the check restarts the receiver. A later leader only makes sure that the
 //! receiver is running again.
 
 use std::{collections::BTreeMap, time::Duration};
@@ -29,7 +29,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_FACTS_AGE_MS: u64 = 5_000;
 
 impl Leader {
-    /// Starts a canary test if a majority of the current verdicts asks for one.
+    /// Starts a canary check if a majority of the current verdicts asks for one.
     pub(super) fn start_canary_if_agreed(&mut self, id: &ClusterId) {
         if self.canary_tasks.contains(id) || self.verdicts.starting.contains(id) {
             return;
@@ -46,7 +46,7 @@ impl Leader {
             state.canary_refusal(cluster, log_now_ms).is_none().then(|| cluster.clone())
         });
         let Some(cluster) = cluster else { return };
-        let call = CanaryTest {
+        let check = CanaryTest {
             context: self.context.clone(),
             observer: self.observer.clone(),
             term: self.leadership.term,
@@ -55,30 +55,30 @@ impl Leader {
             proposed,
         };
         self.spawn_canary_task(id.clone(), async move {
-            if let Err(refusal) = call.run().await {
-                tracing::info!(cluster = %call.cluster.id, reason = refusal.reason(), %refusal, "the canary replica test was refused");
-                call.context.sleep(RETRY_DELAY).await;
+            if let Err(refusal) = check.run().await {
+                tracing::info!(cluster = %check.cluster.id, reason = refusal.reason(), %refusal, "the canary replica test was refused");
+                check.context.sleep(RETRY_DELAY).await;
             }
         });
     }
 
-    /// Makes sure that canary replicas from earlier tests, by this or a previous leader, have their receiver
+    /// Makes sure that canary replicas from earlier checks, by this or a previous leader, have their receiver
     /// running again.
     pub(super) fn reconcile_canaries(&mut self) {
-        let open: Vec<(ClusterId, CanaryCheck)> = self.context.read(|state| {
-            let free =
+        let unsettled: Vec<(ClusterId, CanaryCheck)> = self.context.read(|state| {
+            let idle =
                 state.clusters.values().filter(|c| c.slot.is_none() && !self.canary_tasks.contains(&c.id));
-            free.filter_map(|c| Some((c.id.clone(), c.witness.clone().filter(|w| !w.settled)?))).collect()
+            idle.filter_map(|c| Some((c.id.clone(), c.witness.clone().filter(|w| !w.settled)?))).collect()
         });
-        for (cluster, witness) in open {
+        for (cluster, check) in unsettled {
             let context = self.context.clone();
             let driver = Driver::new(
                 &context,
                 self.leadership.term,
-                Authorization::Witness(cluster.clone(), witness.id),
+                Authorization::Witness(cluster.clone(), check.id),
             );
             self.spawn_canary_task(cluster.clone(), async move {
-                if let Err(why) = driver.run(&mut sequence::canary::settle(cluster.clone(), witness)).await {
+                if let Err(why) = driver.run(&mut sequence::canary::settle(cluster.clone(), check)).await {
                     tracing::warn!(%cluster, %why, "could not confirm that the canary replica's IO thread is running again; will retry");
                     context.sleep(RETRY_DELAY).await;
                 }
@@ -96,15 +96,16 @@ impl Leader {
     }
 }
 
-/// Returns whether a verdict says that only a canary test can decide.
+/// Returns whether a verdict says that only a canary check can decide.
 pub(super) fn requests_canary(dated: &DatedVerdict) -> bool {
     dated.verdict.failure().is_some_and(|(_, _, evidence)| evidence.needs_witness)
 }
 
+/// Returns whether a majority of the verdicts asks for a canary check.
 fn agreed(state: &State, cluster: &Cluster, evidence: &[DatedVerdict]) -> bool {
     let Some(subject) = &cluster.primary else { return false };
-    let question = state.vote_context(&cluster.id, cluster.epoch, subject);
-    agreement::agree_on_canary_check(&question, evidence).is_ok()
+    let vote_context = state.vote_context(&cluster.id, cluster.epoch, subject);
+    agreement::agree_on_canary_check(&vote_context, evidence).is_ok()
 }
 
 struct CanaryTest {
@@ -171,20 +172,19 @@ impl CanaryTest {
 
     /// Restarts the canary's receiver, unless the commit was late: by then the situation may have changed.
     async fn restart(&self) {
-        let (witness, within_ms) = self.context.read(|state| {
-            let witness = state.clusters.get(&self.cluster.id).and_then(|c| c.witness.clone());
-            (witness, state.policy.start_within_ms)
+        let (check, within_ms) = self.context.read(|state| {
+            let check = state.clusters.get(&self.cluster.id).and_then(|c| c.witness.clone());
+            (check, state.policy.start_within_ms)
         });
-        let Some(witness) = witness.filter(|w| w.owner == (self.context.node_id(), self.term)) else {
+        let Some(check) = check.filter(|w| w.owner == (self.context.node_id(), self.term)) else {
             return;
         };
         let cluster = &self.cluster.id;
         if self.proposed.elapsed_ms(&self.context) > within_ms {
             return tracing::warn!(%cluster, "skipping the canary replica test because its commit took too long");
         }
-        let driver =
-            Driver::new(&self.context, self.term, Authorization::Witness(cluster.clone(), witness.id));
-        if let Err(why) = driver.run(&mut sequence::canary::restart(cluster.clone(), witness)).await {
+        let driver = Driver::new(&self.context, self.term, Authorization::Witness(cluster.clone(), check.id));
+        if let Err(why) = driver.run(&mut sequence::canary::restart(cluster.clone(), check)).await {
             tracing::warn!(%cluster, %why, "could not confirm the restart of the canary replica's IO thread");
         }
     }

@@ -51,12 +51,12 @@ impl HookRuns {
 }
 
 impl Leader {
-    /// Reports a failure that a majority agrees on, once, even if `gate` refuses the failover.
+    /// Reports a failure that a majority agrees on, once, even if `refusal` prevents the failover.
     ///
     /// Nothing is reported during a downtime or maintenance, where the failure is expected, or for an
     /// observed cluster, where another tool runs the hooks.
-    pub(super) fn on_failure_agreed(&mut self, cluster: &Cluster, code: Code, gate: Option<&Refusal>) {
-        let is_expected = gate.is_some()
+    pub(super) fn on_failure_agreed(&mut self, cluster: &Cluster, code: Code, refusal: Option<&Refusal>) {
+        let is_expected = refusal.is_some()
             && self.context.read(|state| {
                 state.is_observed(cluster)
                     || state.maintenance.contains_key(&cluster.id)
@@ -124,9 +124,9 @@ impl Leader {
         }
     }
 
-    fn start_hook(&mut self, cluster: &Cluster, hook: PreHook, occasion: &HookTrigger) {
-        let running = pre_hooks::run(&self.context, &hook, cluster, occasion);
-        self.hook_runs.for_cluster(cluster).running = Some((hook, occasion.kind));
+    fn start_hook(&mut self, cluster: &Cluster, hook: PreHook, trigger: &HookTrigger) {
+        let running = pre_hooks::run(&self.context, &hook, cluster, trigger);
+        self.hook_runs.for_cluster(cluster).running = Some((hook, trigger.kind));
         let (inbox, id, epoch) = (self.inbox.clone(), cluster.id.clone(), cluster.epoch);
         self.work.spawn(self.context.task(async move {
             let hook_result = running.await;

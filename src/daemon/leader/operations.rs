@@ -42,14 +42,14 @@ impl Leader {
     /// an operation.
     pub(super) fn stop_operations(&mut self) {
         self.operations.retain(|_, task| !task.is_finished());
-        let over: Vec<u64> = self.context.read(|state| {
+        let revoked: Vec<u64> = self.context.read(|state| {
             self.operations
                 .keys()
                 .copied()
                 .filter(|id| !Authorization::Operation(*id).is_valid(state))
                 .collect()
         });
-        for id in over {
+        for id in revoked {
             if let Some(task) = self.operations.remove(&id) {
                 task.abort();
             }
@@ -59,8 +59,8 @@ impl Leader {
     /// Starts a worker for each operation that has work left and no worker yet.
     pub(super) fn start_operation_workers(&mut self) {
         let due: Vec<u64> = self.context.read(|state| {
-            let open = state.operations.values().filter(|operation| !operation.course.ended());
-            let without_worker = open.filter(|operation| !self.operations.contains_key(&operation.id));
+            let unfinished = state.operations.values().filter(|operation| !operation.course.ended());
+            let without_worker = unfinished.filter(|operation| !self.operations.contains_key(&operation.id));
             let due = without_worker.filter(|operation| stages::next(state, operation) != NextWork::Over);
             due.map(|operation| operation.id).collect()
         });
@@ -243,9 +243,9 @@ impl Worker {
         self.observer.reprobe(operation.cluster.clone()).await;
         let until = Instant::now() + VERIFY_TIMEOUT;
         while !missing.is_empty() && Instant::now() < until {
-            let Some(seen) = self.observer.snapshot(operation.cluster.clone()).await else { break };
+            let Some(snapshot) = self.observer.snapshot(operation.cluster.clone()).await else { break };
             missing.retain(|(server, source)| {
-                let facts = seen.observations.get(server).and_then(|seen| seen.facts.as_ref());
+                let facts = snapshot.observations.get(server).and_then(|snapshot| snapshot.facts.as_ref());
                 facts.is_some_and(|facts| facts.channels.iter().all(|c| c.source != source.address))
             });
             if !missing.is_empty() {

@@ -58,6 +58,8 @@ impl Leader {
         }
     }
 
+    /// Starts the task that executes a recovery. `resumed` says that the recovery was taken over, and
+    /// `cancel` is the reason to abort it at once, if there is one.
     fn drive(&mut self, recovery: Recovery, proposed: Instant, resumed: bool, cancel: Option<String>) {
         let (context, observer, term) = (self.context.clone(), self.observer.clone(), self.leadership.term);
         let id = recovery.id;
@@ -69,23 +71,23 @@ impl Leader {
         // of this one.
         let superseded = self.take_ended();
         let task = self.context.start(async move {
-            for driven in superseded {
-                drop(driven.events);
-                let _ = driven.task.await;
+            for handle in superseded {
+                drop(handle.events);
+                let _ = handle.task.await;
             }
             let snapshot = observer.snapshot(recovery.cluster.clone()).await;
-            let known = snapshot.map(|s| s.sets).unwrap_or_default();
-            let mut driven = driver::drive(context, recovery, (term, proposed), known, resumed);
-            let _abort = AbortOnDrop(driven.task.abort_handle());
+            let inputs = snapshot.map(|s| s.sets).unwrap_or_default();
+            let mut handle = driver::drive(context, recovery, (term, proposed), inputs, resumed);
+            let _abort = AbortOnDrop(handle.task.abort_handle());
             loop {
                 tokio::select! {
                     biased;
-                    _ = &mut driven.task => return,
+                    _ = &mut handle.task => return,
                     event = inbox.recv() => match event {
-                        Some(event) => { let _ = driven.events.send(event).await; }
+                        Some(event) => { let _ = handle.events.send(event).await; }
                         None => {
-                            driven.task.abort();
-                            let _ = (&mut driven.task).await;
+                            handle.task.abort();
+                            let _ = (&mut handle.task).await;
                             return;
                         }
                     }
@@ -106,7 +108,7 @@ impl Leader {
 
     /// Ensures that this leader executes every running recovery.
     pub(super) fn reconcile_recoveries(&mut self) {
-        self.running_recoveries.retain(|_, driven| !driven.task.is_finished());
+        self.running_recoveries.retain(|_, handle| !handle.task.is_finished());
         let running: Vec<Recovery> = self.context.read(|state| {
             state
                 .clusters
@@ -175,16 +177,17 @@ impl Leader {
     }
 
     fn still_agreed(&self, recovery: &Recovery, dated_verdicts: &[DatedVerdict]) -> bool {
-        self.with_question(recovery, |question| {
-            agreement::agree(question, dated_verdicts).is_ok_and(|agreed| agreed.class == recovery.class)
+        self.with_question(recovery, |vote_context| {
+            agreement::agree(vote_context, dated_verdicts).is_ok_and(|agreed| agreed.class == recovery.class)
         })
     }
 
-    /// Calls `judge` with the question that verdicts must answer for a running recovery.
-    fn with_question<T>(&self, recovery: &Recovery, judge: impl FnOnce(&VoteContext<'_>) -> T) -> T {
+    /// Calls `evaluate` with the context in which verdicts are counted for a running recovery.
+    fn with_question<T>(&self, recovery: &Recovery, evaluate: impl FnOnce(&VoteContext<'_>) -> T) -> T {
         self.context.read(|state| {
-            let about = state.vote_context(&recovery.cluster, recovery.epoch, &recovery.old_primary.server);
-            judge(&VoteContext { newest: None, ..about })
+            let vote_context =
+                state.vote_context(&recovery.cluster, recovery.epoch, &recovery.old_primary.server);
+            evaluate(&VoteContext { newest: None, ..vote_context })
         })
     }
 
@@ -242,8 +245,9 @@ impl Leader {
         let Some(recovery) = self.active_recovery(cluster).filter(undoable) else { return };
         let for_ms = self.context.read(|state| state.policy_of(cluster).silence_ms);
         let dated_verdicts = self.verdicts.persisted_for(cluster, self.context.boottime_ms(), for_ms);
-        let is_over =
-            self.with_question(&recovery, |question| agreement::is_healthy_again(question, &dated_verdicts));
+        let is_over = self.with_question(&recovery, |vote_context| {
+            agreement::is_healthy_again(vote_context, &dated_verdicts)
+        });
         if is_over {
             self.notify_primary_reachable(&recovery, "a majority of the voters report it as healthy");
         }
@@ -252,14 +256,14 @@ impl Leader {
     /// Returns the cluster's active recovery.
     fn active_recovery(&self, cluster: &ClusterId) -> Option<Recovery> {
         self.context.read(|state| {
-            let slot = state.clusters.get(cluster).and_then(|c| c.slot)?;
-            state.recoveries.get(&slot).cloned()
+            let recovery_id = state.clusters.get(cluster).and_then(|c| c.slot)?;
+            state.recoveries.get(&recovery_id).cloned()
         })
     }
 
     fn notify_primary_reachable(&self, recovery: &Recovery, evidence: &str) {
-        if let Some(driven) = self.running_recoveries.get(&recovery.id) {
-            let _ = driven.events.try_send(Event::PrimaryAnswers { how: evidence.to_owned() });
+        if let Some(handle) = self.running_recoveries.get(&recovery.id) {
+            let _ = handle.events.try_send(Event::PrimaryAnswers { how: evidence.to_owned() });
         }
     }
 }

@@ -58,16 +58,17 @@ impl Worker {
         is_rollback: bool,
         until_ms: u64,
     ) -> Result<String, StepError> {
-        let once = matches!(&job.deed, JobKind::Tend { chore: command, .. } if !command.is_idempotent());
-        let mut left = if once { 1 } else { MAX_ATTEMPTS };
+        let is_single_attempt =
+            matches!(&job.deed, JobKind::Tend { chore: command, .. } if !command.is_idempotent());
+        let mut attempts_left = if is_single_attempt { 1 } else { MAX_ATTEMPTS };
         loop {
             let mut sequence = self
                 .context
                 .read(|state| job::sequence_for(state, job, is_rollback, until_ms))
                 .map_err(StepError::There)?;
-            left -= 1;
+            attempts_left -= 1;
             match self.driver.run(&mut *sequence).await {
-                Err(StepError::There(_)) if left > 0 => self.context.sleep(RETRY_DELAY).await,
+                Err(StepError::There(_)) if attempts_left > 0 => self.context.sleep(RETRY_DELAY).await,
                 ended => return ended,
             }
         }
