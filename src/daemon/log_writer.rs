@@ -110,20 +110,20 @@ mod tests {
 
     #[test]
     fn blocked_output_does_not_block_logging_and_dropped_lines_are_reported() {
-        let reader = BlockedWriter::default();
-        let mut journal = LogWriter::start(reader.clone()).unwrap();
+        let output = BlockedWriter::default();
+        let mut writer = LogWriter::start(output.clone()).unwrap();
         for _ in 0..QUEUE_CAPACITY + 100 {
-            journal.write_all(b"a line\n").unwrap();
+            writer.write_all(b"a line\n").unwrap();
         }
-        reader.0.0.lock().unwrap().0 = true;
-        reader.0.1.notify_all();
+        output.0.0.lock().unwrap().0 = true;
+        output.0.1.notify_all();
         // Wait until the queue has drained, so that there is room for another line.
-        while reader.0.0.lock().unwrap().1.len() < QUEUE_CAPACITY * b"a line\n".len() {
+        while output.0.0.lock().unwrap().1.len() < QUEUE_CAPACITY * b"a line\n".len() {
             std::thread::yield_now();
         }
-        journal.write_all(b"the last\n").unwrap();
-        journal.finish();
-        let text = String::from_utf8(reader.0.0.lock().unwrap().1.clone()).unwrap();
+        writer.write_all(b"the last\n").unwrap();
+        writer.finish();
+        let text = String::from_utf8(output.0.0.lock().unwrap().1.clone()).unwrap();
         assert!(text.contains("lines are missing here"), "{}", &text[..200]);
         assert!(text.ends_with("the last\n"));
     }

@@ -56,7 +56,10 @@ pub async fn observe(node: Arc<dyn Backend>, always: bool) {
 /// verdict.
 fn clusters_to_observe(state: &State, always: bool) -> Vec<Cluster> {
     let failing = |id: &ClusterId| {
-        state.verdicts.get(id).is_some_and(|of| of.values().any(|verdict| verdict.failure().is_some()))
+        state
+            .verdicts
+            .get(id)
+            .is_some_and(|by_node| by_node.values().any(|verdict| verdict.failure().is_some()))
     };
     let wanted = |cluster: &&Cluster| {
         let open = state.open_observation(&cluster.id).is_some();
@@ -99,8 +102,8 @@ async fn record(node: &dyn Backend, cluster: &Cluster) -> Result<Option<Change>,
 async fn agreed_failure(node: &dyn Backend, cluster: &Cluster) -> Option<Code> {
     let verdicts = node.dated_verdicts(&cluster.id).await;
     read_state(node, |state| {
-        let question = state.vote_context(&cluster.id, cluster.epoch, cluster.primary.as_ref()?);
-        let agreed = agreement::agree(&question, &verdicts).ok()?;
+        let vote_context = state.vote_context(&cluster.id, cluster.epoch, cluster.primary.as_ref()?);
+        let agreed = agreement::agree(&vote_context, &verdicts).ok()?;
         let stalled_for_ms = state.policy_of(&cluster.id).failover_stalled_commits_ms;
         agreement::is_failover_due(&agreed, state.voters.len(), &verdicts, stalled_for_ms)
             .then_some(agreed.code)
@@ -135,9 +138,9 @@ async fn detect_outcome(node: &dyn Backend, cluster: &Cluster, observation: u64)
         let (cluster, generation) = (cluster.id.clone(), cluster.generation);
         return Some(Change::FollowPrimary { cluster, generation, primary: primary.clone(), why });
     }
-    let back =
+    let is_writable_again =
         cluster.primary.as_ref().and_then(|primary| facts.get(primary)).is_some_and(ServerFacts::writable);
-    let healthy = back && agreed_failure(node, cluster).await.is_none();
+    let healthy = is_writable_again && agreed_failure(node, cluster).await.is_none();
     let what = || format!("the primary of {} is responding again and was not replaced", cluster.name());
     healthy.then(|| Change::EndObservation { observation, primary: None, what: what() })
 }

@@ -167,7 +167,13 @@ impl Observer {
     fn first_sequence(&self) -> u64 {
         let me = self.context.node_id();
         let newest = |state: &State| {
-            state.verdicts.values().filter_map(|of| of.get(&me)).map(|v| v.sequence).max().unwrap_or(0)
+            state
+                .verdicts
+                .values()
+                .filter_map(|by_node| by_node.get(&me))
+                .map(|v| v.sequence)
+                .max()
+                .unwrap_or(0)
         };
         self.context.read(newest).saturating_add(RESTART_GAP)
     }

@@ -51,13 +51,18 @@ impl Leader {
     fn log_verdict(&mut self, verdict: &Verdict) {
         let key = (verdict.cluster.clone(), verdict.node);
         let label = verdict.label();
-        let known = self.context.read(|state| {
-            state.verdicts.get(&verdict.cluster).and_then(|of| of.get(&verdict.node)).map(Verdict::label)
+        let logged_label = self.context.read(|state| {
+            state
+                .verdicts
+                .get(&verdict.cluster)
+                .and_then(|by_node| by_node.get(&verdict.node))
+                .map(Verdict::label)
         });
         let now = self.context.now_ms();
+        // The same verdict is not proposed again while an earlier proposal may still be committed.
         let pending =
             self.logged.get(&key).is_some_and(|(l, at)| *l == label && now.saturating_sub(*at) < 5_000);
-        let has_changed = known.as_ref() != Some(&label) && !pending;
+        let has_changed = logged_label.as_ref() != Some(&label) && !pending;
         if has_changed || self.log_is_behind(verdict) {
             self.logged_sequences.note_logged(verdict.node, verdict.sequence);
             self.logged.insert(key, (label, now));
@@ -69,7 +74,13 @@ impl Leader {
     fn log_is_behind(&mut self, verdict: &Verdict) -> bool {
         let (context, node) = (&self.context, verdict.node);
         let newest = |state: &State| {
-            state.verdicts.values().filter_map(|of| of.get(&node)).map(|v| v.sequence).max().unwrap_or(0)
+            state
+                .verdicts
+                .values()
+                .filter_map(|by_node| by_node.get(&node))
+                .map(|v| v.sequence)
+                .max()
+                .unwrap_or(0)
         };
         self.logged_sequences.is_behind(node, verdict.sequence, || context.read(newest))
     }
@@ -81,7 +92,7 @@ impl Leader {
         }
         let proposed = ProposalTime::now(&self.context);
         let dated_verdicts = self.verdicts.dated_verdicts(id, proposed.boottime_ms);
-        let Some((cluster, agreed, gate)) = self.agreed(id, &dated_verdicts) else {
+        let Some((cluster, agreed, blocking_refusal)) = self.agreed(id, &dated_verdicts) else {
             if self.primary_is_back(id, &dated_verdicts) {
                 self.refusals.forget(id);
                 self.on_failure_over(id);
@@ -93,8 +104,8 @@ impl Leader {
         if rows::repair(agreed.code) == Repair::Nothing || self.context.read(is_locked) {
             return;
         }
-        self.on_failure_agreed(&cluster, agreed.code, gate.as_ref());
-        if let Some(refusal) = gate {
+        self.on_failure_agreed(&cluster, agreed.code, blocking_refusal.as_ref());
+        if let Some(refusal) = blocking_refusal {
             self.report_refusal(id, &refusal);
             return;
         }
@@ -111,15 +122,17 @@ impl Leader {
         self.context.read(|state| {
             let Some(cluster) = state.clusters.get(id) else { return false };
             cluster.primary.as_ref().is_some_and(|primary| {
-                let question = state.vote_context(id, cluster.epoch, primary);
+                let vote_context = state.vote_context(id, cluster.epoch, primary);
                 agreement::is_healthy_again(
-                    &VoteContext { fresh_for_ms: u64::MAX, newest: None, ..question },
+                    &VoteContext { fresh_for_ms: u64::MAX, newest: None, ..vote_context },
                     dated_verdicts,
                 )
             })
         })
     }
 
+    /// Returns the cluster, the failure on which a majority agrees if a failover is due for it, and the
+    /// suspension or rate limit that refuses the failover, if any.
     fn agreed(
         &self,
         id: &ClusterId,
@@ -127,16 +140,16 @@ impl Leader {
     ) -> Option<(Cluster, AgreedFailure, Option<Refusal>)> {
         self.context.read(|state| {
             let cluster = state.clusters.get(id)?;
-            let question = state.vote_context(id, cluster.epoch, cluster.primary.as_ref()?);
-            let agreed = agreement::agree(&question, dated_verdicts).ok()?;
+            let vote_context = state.vote_context(id, cluster.epoch, cluster.primary.as_ref()?);
+            let agreed = agreement::agree(&vote_context, dated_verdicts).ok()?;
             let stalled_for_ms = state.policy_of(id).failover_stalled_commits_ms;
             if !agreement::is_failover_due(&agreed, state.voters.len(), dated_verdicts, stalled_for_ms) {
                 return None;
             }
-            let gate = state
+            let refusal = state
                 .suspension_refusal(cluster)
                 .or_else(|| state.automatic_rate_refusal(cluster, agreed.class));
-            Some((cluster.clone(), agreed, gate))
+            Some((cluster.clone(), agreed, refusal))
         })
     }
 
@@ -235,6 +248,7 @@ async fn request_urgent_verdict(
     if node == context.node_id() {
         return observer.urgent(cluster.clone(), timeout_ms).await;
     }
+    // Allow 500 ms beyond the probe's timeout for the round trip.
     let limit = Duration::from_millis(timeout_ms + 500);
     let response =
         context.within(limit, context.ports.peers.urgent(node, cluster.clone(), timeout_ms)).await?;

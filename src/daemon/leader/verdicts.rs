@@ -140,56 +140,55 @@ mod tests {
 
     #[test]
     fn a_restarted_node_is_accepted_after_a_long_run_of_equal_verdicts() {
-        let (mut gathered, mut remembered) = (VerdictTable::default(), LoggedSequences::default());
+        let (mut table, mut sequences) = (VerdictTable::default(), LoggedSequences::default());
         let mut logged = 1_000;
         for sequence in 1_001..20_000 {
-            gathered.insert(verdict(sequence), Some(0));
-            if remembered.is_behind(2, sequence, || logged) {
-                remembered.note_logged(2, sequence);
+            table.insert(verdict(sequence), Some(0));
+            if sequences.is_behind(2, sequence, || logged) {
+                sequences.note_logged(2, sequence);
                 logged = sequence;
             }
         }
-        gathered.insert(verdict(logged + RESTART_GAP), Some(70_000));
-        let held = gathered.dated_verdicts(&ClusterId("c".into()), 70_000);
-        assert_eq!((held[0].verdict.sequence, held[0].age_ms), (logged + RESTART_GAP, 0));
+        table.insert(verdict(logged + RESTART_GAP), Some(70_000));
+        let verdicts = table.dated_verdicts(&ClusterId("c".into()), 70_000);
+        assert_eq!((verdicts[0].verdict.sequence, verdicts[0].age_ms), (logged + RESTART_GAP, 0));
         assert!(logged > 19_000, "the highest logged sequence number is only {logged}");
     }
 
     #[test]
     fn an_older_verdict_does_not_replace_a_newer_one() {
-        let mut gathered = VerdictTable::default();
-        gathered.insert(verdict(7), Some(100));
-        gathered.insert(verdict(6), Some(200));
-        assert_eq!(gathered.dated_verdicts(&ClusterId("c".into()), 200)[0].age_ms, 100);
+        let mut table = VerdictTable::default();
+        table.insert(verdict(7), Some(100));
+        table.insert(verdict(6), Some(200));
+        assert_eq!(table.dated_verdicts(&ClusterId("c".into()), 200)[0].age_ms, 100);
     }
 
     #[test]
     fn a_verdict_of_unknown_age_is_not_counted_and_invalidates_the_previous_one() {
-        let mut gathered = VerdictTable::default();
-        gathered.insert(verdict(7), Some(100));
-        gathered.insert(Verdict { finding: Finding::Blind { why: "paused".into() }, ..verdict(8) }, None);
-        assert_eq!(gathered.dated_verdicts(&ClusterId("c".into()), 200), []);
+        let mut table = VerdictTable::default();
+        table.insert(verdict(7), Some(100));
+        table.insert(Verdict { finding: Finding::Blind { why: "paused".into() }, ..verdict(8) }, None);
+        assert_eq!(table.dated_verdicts(&ClusterId("c".into()), 200), []);
     }
 
     #[test]
     fn a_verdict_persists_only_if_reported_without_a_break() {
-        let mut gathered = VerdictTable::default();
+        let mut table = VerdictTable::default();
         let cluster = ClusterId("c".into());
-        gathered.insert(verdict(7), Some(100));
-        gathered.insert(verdict(8), Some(600));
-        assert_eq!(gathered.persisted_for(&cluster, 1_000, 901), []);
-        assert_eq!(gathered.persisted_for(&cluster, 1_000, 900)[0].age_ms, 400);
-        gathered
-            .insert(Verdict { finding: Finding::Blind { why: "paused".into() }, ..verdict(9) }, Some(700));
-        gathered.insert(verdict(10), Some(800));
+        table.insert(verdict(7), Some(100));
+        table.insert(verdict(8), Some(600));
+        assert_eq!(table.persisted_for(&cluster, 1_000, 901), []);
+        assert_eq!(table.persisted_for(&cluster, 1_000, 900)[0].age_ms, 400);
+        table.insert(Verdict { finding: Finding::Blind { why: "paused".into() }, ..verdict(9) }, Some(700));
+        table.insert(verdict(10), Some(800));
         assert_eq!(
-            gathered.persisted_for(&cluster, 1_000, 900),
+            table.persisted_for(&cluster, 1_000, 900),
             [],
             "the node reported a different verdict in between"
         );
-        gathered.insert(verdict(11), Some(5_900));
+        table.insert(verdict(11), Some(5_900));
         assert_eq!(
-            gathered.persisted_for(&cluster, 6_000, 900),
+            table.persisted_for(&cluster, 6_000, 900),
             [],
             "the node was silent for too long in between"
         );
@@ -199,10 +198,10 @@ mod tests {
     /// the node had a leader timestamp.
     #[test]
     fn an_equivalent_verdict_of_unknown_age_keeps_the_previous_one() {
-        let mut gathered = VerdictTable::default();
-        gathered.insert(verdict(7), Some(100));
-        gathered.insert(verdict(8), None);
-        let held = gathered.dated_verdicts(&ClusterId("c".into()), 200);
-        assert_eq!((held[0].verdict.sequence, held[0].age_ms), (7, 100));
+        let mut table = VerdictTable::default();
+        table.insert(verdict(7), Some(100));
+        table.insert(verdict(8), None);
+        let verdicts = table.dated_verdicts(&ClusterId("c".into()), 200);
+        assert_eq!((verdicts[0].verdict.sequence, verdicts[0].age_ms), (7, 100));
     }
 }
