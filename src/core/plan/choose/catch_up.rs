@@ -1,6 +1,6 @@
 //! Finds, for each candidate that lacks transactions, the replica from which it can fetch them (the donor). A
-//! candidate with a donor counts as holding what it will fetch, so a server that should not be promoted need
-//! not be in order to save its data.
+//! candidate with a donor counts as having what it will fetch. So an unsuitable server does not have to be
+//! promoted just to save its transactions.
 
 use super::{Candidate, DecisionInputs, eligibility::implied_by_position, errant, second_tier, union};
 use crate::{
@@ -30,7 +30,8 @@ struct Donor<'a> {
     errant: GtidSet,
 }
 
-/// Sets `catch_up` and `unusable_donors` of each candidate that lacks a part of `held`.
+/// Sets `catch_up` and `unusable_donors` of each candidate that lacks a part of `held`, the transactions that
+/// the replicas have between them.
 pub(super) fn assign(
     state: &State,
     cluster: &Cluster,
@@ -118,6 +119,8 @@ pub(super) fn suspended_delays(
     catch_ups.filter(is_suspended).filter_map(delay).collect()
 }
 
+/// Returns the member as a donor, or `None` if it was not read with its IO thread stopped or may not serve as
+/// one.
 fn donor<'a>(
     state: &State,
     cluster: &Cluster,

@@ -51,7 +51,8 @@ pub(super) fn eligible<'a>(
     if rule == PromotionRule::MustNot {
         return Err("its promotion rule is must_not".into());
     }
-    // A recovery does not read these two kinds of server, so missing facts do not mean that they are down.
+    // A recovery does not read multi-source servers or most indirect replicas, so for these, missing facts do
+    // not mean that they are down.
     let facts = inputs.facts.get(&member.server);
     let sources = facts.map_or(0, |facts| facts.channels.len()).max(member.channels as usize);
     if sources > 1 {
@@ -114,34 +115,34 @@ pub(super) fn eligible<'a>(
     {
         return Err(downtime);
     }
-    let in_hand = match is_injected(Mutant::CandidateByExecutedSet) {
+    let reported = match is_injected(Mutant::CandidateByExecutedSet) {
         true => facts.executed.clone(),
         false => facts.executed_or_received(),
     };
     let implied = implied_by_position(recovery, facts, inputs);
-    if let Some(shrunk) = watermarks::lost_transactions(inputs.marks.get(&member.server), facts, &implied) {
-        return Err(format!("it has lost transactions that it had before ({shrunk})"));
+    if let Some(lost) = watermarks::lost_transactions(inputs.marks.get(&member.server), facts, &implied) {
+        return Err(format!("it has lost transactions that it had before ({lost})"));
     }
-    let mut held = in_hand.clone();
+    let mut held = reported.clone();
     held.merge(&implied);
-    let older = older_follower(cluster, recovery, member, facts, inputs);
+    let older_replica = older_follower(cluster, recovery, member, facts, inputs);
     let purged_errant = errant::purged(state, recovery, inputs, facts);
     let stranded = stranded(cluster, recovery, member, facts, purged_errant.as_ref(), inputs);
-    let behind = second_tier::source(cluster, recovery, member);
-    let against = Drawbacks::default();
+    let intermediate_source = second_tier::source(cluster, recovery, member);
+    let drawbacks = Drawbacks::default();
     let lag_s = inputs.lags.get(&member.server).copied().or(channel.lag_s);
     Ok(Candidate {
         member,
         facts,
         channel,
         lag_s,
-        reported: in_hand,
+        reported: reported,
         held,
         rule,
-        older_replica: older,
+        older_replica: older_replica,
         stranded,
-        intermediate_source: behind,
-        drawbacks: against,
+        intermediate_source: intermediate_source,
+        drawbacks: drawbacks,
         purged_errant,
         catch_up: None,
         unusable_donors: Vec::new(),
@@ -160,10 +161,10 @@ pub(super) fn implied_by_position(
     inputs: &DecisionInputs,
 ) -> GtidSet {
     let Target { identity, address, .. } = &recovery.old_primary;
-    let nothing = GtidSet::empty(identity.flavor);
-    let (Some(executed), [channel]) = (&inputs.old_primary, &facts.channels[..]) else { return nothing };
+    let empty_set = GtidSet::empty(identity.flavor);
+    let (Some(executed), [channel]) = (&inputs.old_primary, &facts.channels[..]) else { return empty_set };
     if !channel.is_from(identity, address) {
-        return nothing;
+        return empty_set;
     }
     // If the server logs everything that it applies, its executed set is complete, so only the unapplied part
     // of the position implies anything.
@@ -172,8 +173,8 @@ pub(super) fn implied_by_position(
         true => channel.received.position().subtract(&facts.executed),
         false => channel.received.position(),
     };
-    let beyond = position.subtract(executed);
-    let elsewhere = beyond.subtract(&beyond.written_by(identity));
-    let implied = executed.at_or_before(&position.subtract(&elsewhere));
+    let unknown_to_primary = position.subtract(executed);
+    let diverged = unknown_to_primary.subtract(&unknown_to_primary.written_by(identity));
+    let implied = executed.at_or_before(&position.subtract(&diverged));
     implied.subtract(&implied.written_by(&facts.identity))
 }

@@ -36,8 +36,8 @@ pub(super) fn written_locally(
     decisions.fold(errant, |errant, decision| errant.subtract(&decision.must_hold))
 }
 
-/// Returns whether a set is small enough to be skipped. MariaDB's sets do not tell how many transactions a
-/// server wrote.
+/// Returns whether a set is small enough to be skipped. A MariaDB set always passes, because it does not show
+/// how many transactions a server wrote.
 pub(super) fn are_few(set: &GtidSet) -> bool {
     matches!(set, GtidSet::MariaDb(_)) || GtidSet::empty(set.flavor()).count_missing(set) <= SKIPPED_MAX
 }

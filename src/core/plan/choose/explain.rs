@@ -30,12 +30,15 @@ pub(super) fn explain(
     };
     let to_apply = chosen.facts.executed.count_missing(&chosen.reported);
     let catch_up = chosen.catch_up.as_ref().map(|catch_up| format!("; {catch_up}")).unwrap_or_default();
-    let against = chosen.reservations();
+    let reservations_text = chosen.reservations();
     considered.push(Considered {
         server: chosen.member.server.clone(),
         address: chosen.member.address.to_string(),
         chosen: true,
-        why: format!("{holds}, {to_apply} still to apply, promotion rule {}{catch_up}{against}", chosen.rule),
+        why: format!(
+            "{holds}, {to_apply} still to apply, promotion rule {}{catch_up}{reservations_text}",
+            chosen.rule
+        ),
     });
     for other in others {
         considered.push(not_chosen(other.member, why_ranked_lower(kind, chosen, other, held)));
@@ -60,16 +63,16 @@ fn why_ranked_lower(
     } else if !lacks.is_empty() && !held.subtract(&chosen.will_hold()).contains(&lacks) {
         return format!("it lacks {lacks}");
     }
-    if let Some(against) =
+    if let Some(reason) =
         other.drawbacks.text().filter(|_| other.drawbacks.weight() > chosen.drawbacks.weight())
     {
-        return against;
+        return reason;
     }
-    if let Some(strands) = other.purge_warning().filter(|_| other.stranded.len() > chosen.stranded.len()) {
-        return strands;
+    if let Some(warning) = other.purge_warning().filter(|_| other.stranded.len() > chosen.stranded.len()) {
+        return warning;
     }
-    if let (None, Some(against)) = (&chosen.older_replica, other.version_warning()) {
-        return against;
+    if let (None, Some(reason)) = (&chosen.older_replica, other.version_warning()) {
+        return reason;
     }
     if let (None, Some(catch_up)) = (&chosen.catch_up, &other.catch_up) {
         return format!("it lacks {}", catch_up.missing);

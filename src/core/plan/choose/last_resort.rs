@@ -74,7 +74,10 @@ impl Drawbacks {
 
 /// Returns the sentence about a server's downtime, if it is in one.
 pub(super) fn downtime(state: &State, server: &ServerId) -> Option<String> {
-    state.downtimes.get(server).map(|pause| format!("it is in downtime (by {}: {})", pause.by, pause.why))
+    state
+        .downtimes
+        .get(server)
+        .map(|suspension| format!("it is in downtime (by {}: {})", suspension.by, suspension.why))
 }
 
 /// Determines the drawbacks of each candidate.
@@ -96,7 +99,7 @@ pub(super) fn hold_back(
     candidates: &mut Vec<Candidate<'_>>,
     considered: &mut Vec<Considered>,
 ) {
-    let free: BTreeMap<ServerId, GtidSet> = candidates
+    let without_drawbacks: BTreeMap<ServerId, GtidSet> = candidates
         .iter()
         .filter(|c| c.drawbacks.weight() == 0)
         .map(|c| (c.member.server.clone(), c.will_hold()))
@@ -106,8 +109,9 @@ pub(super) fn hold_back(
             Some(own) => candidate.will_hold().subtract(own),
             None => candidate.will_hold(),
         };
-        let as_much = |held: &GtidSet| recovery.kind == RecoveryKind::Switchover || held.contains(&shared);
-        !free.values().any(as_much)
+        let has_as_much =
+            |held: &GtidSet| recovery.kind == RecoveryKind::Switchover || held.contains(&shared);
+        !without_drawbacks.values().any(has_as_much)
     };
     let (kept, held_back): (Vec<_>, Vec<_>) =
         std::mem::take(candidates).into_iter().partition(|c| c.drawbacks.weight() == 0 || is_needed(c));

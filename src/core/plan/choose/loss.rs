@@ -16,9 +16,9 @@ use crate::{
     mutant::{Mutant, is_injected},
 };
 
-/// Checks that no acknowledged write can be missing (P6). Each write was acknowledged by k ackers. If k or
-/// more ackers are unreachable, may have lost transactions, or have transactions outside `held`, a write may
-/// exist on those alone.
+/// Checks that no acknowledged write can be missing (promise P6). Each write was acknowledged by k semi-sync
+/// replicas (ackers). If k or more ackers are unreachable, may have lost transactions, or have transactions
+/// outside `held` (what the usable replicas have between them), a write may exist on those alone.
 pub(super) fn check_semi_sync(
     cluster: &Cluster,
     recovery: &Recovery,
@@ -62,10 +62,11 @@ pub(super) fn check_semi_sync(
 /// back.
 fn not_counted(acker: &Member, facts: &ServerFacts, held: &GtidSet) -> Option<String> {
     let MemberState::Changed { .. } = acker.state else { return None };
-    let in_hand = facts.executed_or_received();
-    let received = in_hand.subtract(&in_hand.written_by(&facts.identity));
-    let alone = received.subtract(held);
-    (!alone.is_empty()).then(|| format!("only it has {alone}, and its identity changed; confirm it first"))
+    let present = facts.executed_or_received();
+    let received = present.subtract(&present.written_by(&facts.identity));
+    let only_here = received.subtract(held);
+    (!only_here.is_empty())
+        .then(|| format!("only it has {only_here}, and its identity changed; confirm it first"))
 }
 
 fn address(cluster: &Cluster, server: &ServerId) -> String {
@@ -73,6 +74,8 @@ fn address(cluster: &Cluster, server: &ServerId) -> String {
     member.map_or_else(|| server.to_string(), |member| member.address.to_string())
 }
 
+/// Refuses an asynchronous failover that is known to lose the transactions `lost`, unless policy or a waiver
+/// allows that.
 pub(super) fn check_loss(state: &State, recovery: &Recovery, lost: &GtidSet) -> Result<(), Refusal> {
     let accepted =
         state.policy_of(&recovery.cluster).allow_known_loss || recovery.waived.contains(&Waiver::Loss);

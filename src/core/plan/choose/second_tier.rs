@@ -24,7 +24,7 @@ pub fn is_behind_binlog_server(cluster: &Cluster, recovery: &Recovery, member: &
     source(cluster, recovery, member).is_some_and(Member::is_binlog_server)
 }
 
-/// Returns the reason for a member that is not a candidate because of its place in the topology.
+/// Returns the text which explains that a member is not a candidate because it is not a direct replica.
 pub(super) fn not_direct_text(cluster: &Cluster, member: &Member) -> String {
     let source = member.source.as_ref().and_then(|source| cluster.members.get(source));
     let through = source.map(|source| format!(" (it replicates from {})", source.address));

@@ -50,14 +50,14 @@ impl Case {
             channels: vec![channel.clone()],
             ..samples::facts(Flavor::MySql, n)
         };
-        let sets = DecisionInputs {
+        let inputs = DecisionInputs {
             held_off: BTreeMap::new(),
             facts: (2..=4).map(|n| (id(n), facts(n))).collect(),
             old_primary: Some(all.clone()),
             marks: samples::caught_up(2..=4),
             ..DecisionInputs::default()
         };
-        Self { state, recovery: Recovery { kind, ..samples::recovery(Flavor::MySql) }, inputs: sets }
+        Self { state, recovery: Recovery { kind, ..samples::recovery(Flavor::MySql) }, inputs: inputs }
     }
 
     /// Builds a MariaDB case from each server's number, executed set and received position.
@@ -90,7 +90,7 @@ impl Case {
         &mut self.facts(n).channels[0]
     }
 
-    /// Server `n` has received and applied 1-`to`.
+    /// Makes server `n` have received and applied the primary's transactions 1 to `to`.
     fn holds(&mut self, n: u32, to: u32) {
         let held = set(&format!("{PRIMARY}:1-{to}"));
         self.channel(n).received = held.clone();
@@ -107,8 +107,8 @@ impl Case {
     }
 
     fn downtime(&mut self, n: u32) {
-        let pause = Suspension { by: "anna".into(), why: "new disks".into(), until_ms: u64::MAX };
-        self.state.downtimes.insert(id(n), pause);
+        let suspension = Suspension { by: "anna".into(), why: "new disks".into(), until_ms: u64::MAX };
+        self.state.downtimes.insert(id(n), suspension);
     }
 
     /// Gives server `n` this many errant transactions, as local `FLUSH` statements would.
@@ -339,8 +339,8 @@ fn a_server_blocked_by_a_lock_is_a_last_resort() {
     }
 }
 
-/// The damage would go unnoticed: its replicas would report no error, and lack all writes to the filtered
-/// databases.
+/// If such a server were promoted, the damage would go unnoticed: its replicas would report no error, and
+/// lack all writes to the filtered databases.
 #[test]
 fn a_server_with_additional_binlog_filters_is_a_last_resort() {
     let leaves_out = |case: &mut Case, n, what: &str| drop(case.inputs.unlogged.insert(id(n), what.into()));
@@ -360,7 +360,8 @@ fn a_server_with_additional_binlog_filters_is_a_last_resort() {
     assert_eq!(case.chosen(), id(2), "it logs what the old primary logged");
 }
 
-/// Excluding it would lose the transactions that only it received or, under semi-sync, prevent the failover.
+/// Excluding such a server would lose the transactions that only it received or, under semi-sync, prevent the
+/// failover.
 #[test]
 fn a_server_in_downtime_is_promoted_if_it_is_the_most_up_to_date() {
     let mut case = Case::new();

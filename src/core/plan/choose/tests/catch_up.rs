@@ -15,6 +15,7 @@ fn db3_ahead() -> Case {
     case
 }
 
+/// Makes db3 a delayed replica that has applied only transactions 1 to 4.
 fn delayed(case: &mut Case) {
     case.channel(3).delay_s = 3_600;
     case.facts(3).executed = of_primary("1-4");
