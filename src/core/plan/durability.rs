@@ -1,5 +1,6 @@
-//! Determines from probed facts whether a cluster's semi-sync setup protects acknowledged writes, as P6
-//! requires.
+//! Determines from probed facts whether a cluster's semi-sync setup guarantees that a failover loses no
+//! acknowledged write (promise P6). An acker is a replica that sends semi-sync acknowledgements to the
+//! primary.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -38,10 +39,10 @@ pub fn observed<'a>(
     }
     let acks = semi.source_wait_for.unwrap_or(1);
     let unknown = (semi.source_clients.unwrap_or(0) as usize).saturating_sub(ackers.len());
-    let relay = members.iter().copied().find(|member| member.is_binlog_server() && unknown > 0);
+    let binlog_server = members.iter().copied().find(|member| member.is_binlog_server() && unknown > 0);
     let why = weakness(semi)
         .or_else(|| (ackers.len() < acks as usize).then(|| too_few(acks, ackers.len())))
-        .or_else(|| relay.map(binlog_server_may_acknowledge));
+        .or_else(|| binlog_server.map(binlog_server_may_acknowledge));
     Some(why.map_or(Durability::SemiSync { acks, ackers }, |why| Durability::Unprotected { why }))
 }
 
@@ -96,11 +97,11 @@ pub fn too_few(acks: u32, ackers: usize) -> String {
 
 /// Returns the reason for an unknown acker that may be this binlog server. Later releases of MaxScale can
 /// acknowledge without reporting it.
-pub fn binlog_server_may_acknowledge(relay: &Member) -> String {
+pub fn binlog_server_may_acknowledge(binlog_server: &Member) -> String {
     format!(
         "an unknown replica acknowledges commits, perhaps binlog server {}; switch its \
          rpl_semi_sync_slave_enabled off",
-        relay.address
+        binlog_server.address
     )
 }
 
@@ -160,8 +161,8 @@ mod tests {
         observed(&samples::id(1), cluster.members.values(), &facts)
     }
 
-    fn why(judged: Option<Durability>) -> String {
-        match judged {
+    fn why(durability: Option<Durability>) -> String {
+        match durability {
             Some(Durability::Unprotected { why }) => why,
             other => panic!("{other:?}"),
         }

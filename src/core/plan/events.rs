@@ -44,9 +44,9 @@ impl EventMove {
     pub fn use_final_reading(&mut self, facts: &ServerFacts) {
         let is_old_primary =
             self.read_first.as_ref().is_some_and(|old| old.identity.matches(&facts.identity));
-        let routine = facts.routine.as_ref().filter(|routine| routine.read_at_s.is_some());
-        let Some(routine) = routine.filter(|_| is_old_primary && facts.read_only) else { return };
-        let mut events = before_fence(facts.identity.flavor, routine);
+        let inventory = facts.routine.as_ref().filter(|inventory| inventory.read_at_s.is_some());
+        let Some(inventory) = inventory.filter(|_| is_old_primary && facts.read_only) else { return };
+        let mut events = before_fence(facts.identity.flavor, inventory);
         for event in &mut events {
             event.read_at_s = None;
             // No fence stopped an event that was disabled before and has not been altered since.
@@ -81,8 +81,8 @@ pub fn to_move<'a>(
     }
     let (old, new) =
         (observation_of(&last.old_primary.server), cluster.primary.as_ref().and_then(&observation_of));
-    let routine = old.and_then(|old| old.facts.as_ref()?.routine.as_ref());
-    let events = routine.map(|routine| before_fence(cluster.flavor, routine)).unwrap_or_default();
+    let inventory = old.and_then(|old| old.facts.as_ref()?.routine.as_ref());
+    let events = inventory.map(|inventory| before_fence(cluster.flavor, inventory)).unwrap_or_default();
     // An old primary that this node never saw is assumed to be configured like the new one.
     let scheduler = old.and_then(scheduler_runs).or_else(|| scheduler_runs(new?));
     // The first event may have been created, and the scheduler started, since the last inventory.
@@ -98,9 +98,9 @@ pub fn to_move<'a>(
 
 /// Returns the events with the status that they had before a fence stopped them. Only MariaDB's fence does
 /// that, and the server is read-only afterwards. In all other cases a user ran `DISABLE ON SLAVE`.
-fn before_fence(flavor: Flavor, routine: &FiltersAndEvents) -> Vec<ScheduledEvent> {
-    let is_fenced = flavor == Flavor::MariaDb && routine.writable_since_s.is_none();
-    let mut events = routine.events.clone();
+fn before_fence(flavor: Flavor, inventory: &FiltersAndEvents) -> Vec<ScheduledEvent> {
+    let is_fenced = flavor == Flavor::MariaDb && inventory.writable_since_s.is_none();
+    let mut events = inventory.events.clone();
     for event in events.iter_mut().filter(|event| event.status == EventStatus::StoppedHere) {
         event.status = if is_fenced { EventStatus::Running } else { EventStatus::Disabled };
     }
@@ -168,10 +168,10 @@ fn last_status(old: Option<&ScheduledEvent>, new: &ScheduledEvent) -> Result<Eve
 /// events, or was last read as a replica. This keeps short the time in which a change would be unknown to a
 /// failover.
 pub fn needs_inventory(primary: &ServerFacts) -> bool {
-    let Some(routine) = &primary.routine else { return false };
+    let Some(inventory) = &primary.routine else { return false };
     let now_s = primary.started_at_s.zip(primary.uptime_s).map(|(started_s, up_s)| started_s + up_s);
-    let age_s = now_s.zip(routine.read_at_s).map(|(now_s, read_at_s)| now_s.abs_diff(read_at_s));
-    let matters = !routine.events.is_empty() || routine.writable_since_s.is_none();
+    let age_s = now_s.zip(inventory.read_at_s).map(|(now_s, read_at_s)| now_s.abs_diff(read_at_s));
+    let matters = !inventory.events.is_empty() || inventory.writable_since_s.is_none();
     matters && primary.writable() && age_s.is_some_and(|age_s| age_s >= INVENTORY_INTERVAL_S)
 }
 

@@ -121,8 +121,9 @@ fn follows(
     for _ in 0..cluster.members.len() {
         // Channels from outside the cluster are ignored.
         let channels = facts.get(&at.server).into_iter().flat_map(|probed| &probed.channels);
-        let ours: Vec<_> = channels.filter_map(|c| Some((c.receiver, cluster.source_of(c)?))).collect();
-        let [(Receiver::Running, source)] = ours[..] else { return false };
+        let cluster_channels: Vec<_> =
+            channels.filter_map(|c| Some((c.receiver, cluster.source_of(c)?))).collect();
+        let [(Receiver::Running, source)] = cluster_channels[..] else { return false };
         if source.server == root.server {
             return true;
         }

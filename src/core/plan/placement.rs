@@ -1,6 +1,6 @@
 //! Finds servers that are not in their recorded role: a server that is writable in addition to the primary,
-//! and a replica that a change of the primary left behind. Each gets a standing order (a pending fence and
-//! rejoin task) that corrects this.
+//! and a replica that a change of the primary left behind. Each gets a rejoin task, which fences and repoints
+//! it. The log calls such a task an order (`Change::IssueOrder`).
 
 use crate::{
     core::{
@@ -30,7 +30,7 @@ pub struct WritableReplica {
     pub detached: bool,
 }
 
-/// Returns whether the server is writable and should be made read-only. Returns `None` if it is the primary,
+/// Returns a finding if the server is writable and should be made read-only. Returns `None` if it is the primary,
 /// the primary is unknown, or policy only reports writable replicas. Downtime and maintenance make no
 /// exception: operators use them to announce a reboot, after which a server's configuration may leave it
 /// writable.
@@ -80,9 +80,9 @@ fn was_moved(state: &State, server: &ServerId, since: u64) -> bool {
 }
 
 impl WritableReplica {
-    /// Returns the order that fences the server, if the primary is writable too. The primary must have been
-    /// read *after* the server: an operator who changes roles manually makes the old primary read-only before
-    /// making the new one writable.
+    /// Returns the change that creates a rejoin task to fence the server, if the primary is writable too. The
+    /// primary must have been read *after* the server: an operator who changes roles manually makes the old
+    /// primary read-only before making the new one writable.
     pub fn order(&self, server: &ServerId, primary: &ServerFacts) -> Option<Change> {
         let both = primary.writable() && self.primary.identity.matches(&primary.identity);
         both.then(|| Change::IssueOrder {
@@ -99,26 +99,26 @@ impl WritableReplica {
     }
 }
 
-/// Returns rejoin orders for the replicas that the last change of the primary left behind, and whose recorded
-/// source is still the old primary.
+/// Returns the changes that create rejoin tasks for the replicas that the last change of the primary left
+/// behind, and whose recorded source is still the old primary.
 pub fn left_behind(state: &State) -> Vec<Change> {
-    let of_last = |cluster: &Cluster, epoch: u64| cluster.slot.is_none() && epoch + 1 == cluster.epoch;
-    let mut orders = Vec::new();
+    let is_last_change = |cluster: &Cluster, epoch: u64| cluster.slot.is_none() && epoch + 1 == cluster.epoch;
+    let mut changes = Vec::new();
     for recovery in state.recoveries.values().filter(|r| !r.left_behind.is_empty()) {
-        let cluster = state.clusters.get(&recovery.cluster).filter(|c| of_last(c, recovery.epoch));
+        let cluster = state.clusters.get(&recovery.cluster).filter(|c| is_last_change(c, recovery.epoch));
         let Some(cluster) = cluster.filter(|cluster| state.policy_of(&cluster.id).rejoin) else { continue };
         for (server, why) in &recovery.left_behind {
             let Some(member) = cluster.members.get(server) else { continue };
-            let is_ours = member.state == MemberState::Normal
+            let is_eligible = member.state == MemberState::Normal
                 && member.channels <= 1
                 && cluster.primary.as_ref() != Some(server)
                 && member.source.as_ref().is_none_or(|source| *source == recovery.old_primary.server);
-            if is_ours
+            if is_eligible
                 && !was_moved(state, server, recovery.id)
                 && state.rejoin_task_of(server).is_none()
                 && state.left_behind_by(&cluster.id, cluster.epoch, server).is_some()
             {
-                orders.push(Change::IssueOrder {
+                changes.push(Change::IssueOrder {
                     cluster: cluster.id.clone(),
                     epoch: cluster.epoch,
                     server: server.clone(),
@@ -130,7 +130,7 @@ pub fn left_behind(state: &State) -> Vec<Change> {
             }
         }
     }
-    orders
+    changes
 }
 
 // Released names, kept for compatibility.
@@ -185,8 +185,8 @@ mod tests {
         assert_eq!(writable_replica(&state, &samples::id(3), &rebooted()), None, "an order already exists");
         assert!(matches!(apply(&mut state, 10, order), Outcome::Done { id: 9, .. }), "one order per server");
         // The old primary was made read-only first, so an operator is changing roles.
-        let closed = ServerFacts { read_only: true, super_read_only: Some(true), ..primary };
-        assert_eq!(found.order(&samples::id(3), &closed), None);
+        let read_only_primary = ServerFacts { read_only: true, super_read_only: Some(true), ..primary };
+        assert_eq!(found.order(&samples::id(3), &read_only_primary), None);
     }
 
     #[test]
@@ -203,7 +203,7 @@ mod tests {
 
     #[test]
     fn only_the_listed_exceptions_prevent_a_fence() {
-        let pause = || Suspension { by: "anna".into(), why: "reboot".into(), until_ms: u64::MAX };
+        let suspension = || Suspension { by: "anna".into(), why: "reboot".into(), until_ms: u64::MAX };
         let id = samples::id(3);
         type Case = (&'static str, fn(&mut State, &mut ServerFacts));
         let cases: [Case; 5] = [
@@ -219,8 +219,8 @@ mod tests {
             assert_eq!(writable_replica(&state, &id, &facts), None, "{name}");
         }
         let mut rebooting = state();
-        rebooting.downtimes.insert(id.clone(), pause());
-        rebooting.maintenance.insert(ClusterId("c".into()), pause());
+        rebooting.downtimes.insert(id.clone(), suspension());
+        rebooting.maintenance.insert(ClusterId("c".into()), suspension());
         assert!(
             writable_replica(&rebooting, &id, &rebooted()).is_some(),
             "downtime and maintenance make no exception"
@@ -245,7 +245,8 @@ mod tests {
         state.clusters.values_mut().next().expect("one")
     }
 
-    /// Server 1 was replaced by server 2; server 3 was locked.
+    /// Returns a state in which server 2 has replaced server 1, and server 3 was left behind because of a
+    /// lock.
     fn replaced() -> State {
         let mut state = state();
         let recovery = Recovery {

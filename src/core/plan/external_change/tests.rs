@@ -31,8 +31,8 @@ fn facts(n: u32, text: &str) -> ServerFacts {
 }
 
 /// Parses a topology such as `1:w 2:r>1`. Members that are not listed are unreachable.
-fn parse_topology(picture: &str) -> BTreeMap<ServerId, Arc<ServerFacts>> {
-    picture
+fn parse_topology(topology: &str) -> BTreeMap<ServerId, Arc<ServerFacts>> {
+    topology
         .split_whitespace()
         .map(|member| {
             let (n, text) = member.split_once(':').unwrap();
@@ -54,11 +54,11 @@ fn a_change_is_accepted_only_if_all_reachable_members_agree() {
         ("1:r>2 2:w 3:r>1 4:r>2", "one follows through the old primary"),
         ("1:r>2 2:w 3:r>2>9 4:r>2", "one has a second source, which is no member"),
     ];
-    for (picture, name) in moved {
-        let judged = detect(&cluster(), &parse_topology(picture));
-        let is = matches!(&judged, ExternalChange::Moved { primary, why }
+    for (topology, name) in moved {
+        let change = detect(&cluster(), &parse_topology(topology));
+        let is_expected = matches!(&change, ExternalChange::Moved { primary, why }
             if primary == &id(2) && why.starts_with("changed outside Quorate"));
-        assert!(is, "{name}: {judged:?}");
+        assert!(is_expected, "{name}: {change:?}");
     }
     let unclear = [
         ("1:w 2:w 3:r>2 4:r>1", "is writable too", "two primaries"),
@@ -70,10 +70,10 @@ fn a_change_is_accepted_only_if_all_reachable_members_agree() {
         ("1:r>2 2:w 3:r>2>1 4:r>2", "db3:3306 is not seen", "one has two sources"),
         ("1:r>2 2:w 3:r 4:r>2", "db3:3306 is not seen", "one follows nobody"),
     ];
-    for (picture, text, name) in unclear {
-        let judged = detect(&cluster(), &parse_topology(picture));
-        let is = matches!(&judged, ExternalChange::Unclear { why } if why.contains(text));
-        assert!(is, "{name}: {judged:?}");
+    for (topology, text, name) in unclear {
+        let change = detect(&cluster(), &parse_topology(topology));
+        let is_expected = matches!(&change, ExternalChange::Unclear { why } if why.contains(text));
+        assert!(is_expected, "{name}: {change:?}");
     }
     let same = [
         ("1:w 2:r>1 3:r>1 4:r>1", "as recorded"),
@@ -83,25 +83,25 @@ fn a_change_is_accepted_only_if_all_reachable_members_agree() {
         ("1:w 2:w>1 3:r>1 4:r>1", "a writable replica"),
         ("", "all members are unreachable"),
     ];
-    for (picture, name) in same {
-        assert_eq!(detect(&cluster(), &parse_topology(picture)), ExternalChange::Same, "{name}");
+    for (topology, name) in same {
+        assert_eq!(detect(&cluster(), &parse_topology(topology)), ExternalChange::Same, "{name}");
     }
 }
 
 #[test]
 fn a_quarantined_server_is_not_accepted_as_primary_and_is_otherwise_ignored() {
     let quarantined = MemberState::Quarantined { errant: "0-1-9".into(), why: String::new() };
-    let mut with = cluster();
-    with.members.get_mut(&id(2)).unwrap().state = quarantined.clone();
-    let judged = detect(&with, &parse_topology("1:r>2 2:w 3:r>2 4:r>2"));
+    let mut modified = cluster();
+    modified.members.get_mut(&id(2)).unwrap().state = quarantined.clone();
+    let change = detect(&modified, &parse_topology("1:r>2 2:w 3:r>2 4:r>2"));
     assert!(
-        matches!(&judged, ExternalChange::Unclear { why } if why.contains("out of service")),
-        "{judged:?}"
+        matches!(&change, ExternalChange::Unclear { why } if why.contains("out of service")),
+        "{change:?}"
     );
-    let mut with = cluster();
-    with.members.get_mut(&id(4)).unwrap().state = quarantined;
-    let judged = detect(&with, &parse_topology("1:r>2 2:w 3:r>2 4:r"));
-    assert!(matches!(judged, ExternalChange::Moved { .. }), "{judged:?}");
+    let mut modified = cluster();
+    modified.members.get_mut(&id(4)).unwrap().state = quarantined;
+    let change = detect(&modified, &parse_topology("1:r>2 2:w 3:r>2 4:r"));
+    assert!(matches!(change, ExternalChange::Moved { .. }), "{change:?}");
 }
 
 #[test]
