@@ -139,8 +139,9 @@ pub struct Evidence {
     /// Whether this node's urgent probe round ended without a response from the primary. Soft evidence counts
     /// only then.
     pub urgent_round_done: bool,
-    /// Whether only a canary check can show if the primary is alive: it does not respond, and every replica
-    /// that reports a connection has a heartbeat period too long to confirm that.
+    /// Whether only a canary check (restarting one replica's IO thread) can show if the primary is alive: it
+    /// does not respond, and every replica that reports a connection has a heartbeat period too long to
+    /// confirm that.
     #[serde(default)]
     pub needs_witness: bool,
     /// A human-readable summary.

@@ -124,9 +124,10 @@ pub fn stages(
         let skip = Action::Tend(ServerCommand::CommitEmpty { set: catch_up.skipped.clone() });
         let options = SourceOptions::for_address(&donor.address, policy);
         let point = Action::Point { channel: channel.clone(), options, semi_sync_replica: None, wait: true };
-        let own = Action::Drain { channel: channel.clone(), until: decision.held_without_catch_up() };
+        let apply_own_relay_log =
+            Action::Drain { channel: channel.clone(), until: decision.held_without_catch_up() };
         let steps = [
-            Some(step(candidate, own)),
+            Some(step(candidate, apply_own_relay_log)),
             Some(step(donor, apply(&catch_up.donor_channel))),
             catch_up.restore_delay_s.map(|seconds| step(donor, restore(seconds))),
             (!catch_up.skipped.is_empty()).then(|| step(candidate, skip)),
@@ -140,15 +141,16 @@ pub fn stages(
         "drain".into(),
         vec![step(candidate, Action::Drain { channel: channel.clone(), until: until.clone() })],
     ));
+    // `acker` switches the replica side of semi-sync; `None` leaves it unchanged.
     let point = |acker: Option<bool>, replica: &Revoked| {
-        let returns = replica.target.server == old.server;
+        let is_old_primary = replica.target.server == old.server;
         Action::Point {
-            channel: if returns { String::new() } else { replica.channel.clone() },
+            channel: if is_old_primary { String::new() } else { replica.channel.clone() },
             options: SourceOptions {
                 source: candidate.address.clone(),
                 heartbeat_ms: policy.heartbeat_ms,
                 connect_retry_s: policy.connect_retry_s,
-                gtid_slave_pos: returns.then(|| decision.must_hold.position().to_string()),
+                gtid_slave_pos: is_old_primary.then(|| decision.must_hold.position().to_string()),
             },
             semi_sync_replica: acker,
             wait: true,

@@ -54,17 +54,17 @@ const REBUILD_ADVICE: &str =
 /// know the replica's position. MySQL 8 and later report 13114 instead of 1236.
 pub const FATAL_SOURCE_ERRORS: [u32; 2] = [1236, 13_114];
 
-/// Compares the returned server, which was read while it was read-only, with the current primary.
-/// `left_behind` says that the recovery failed to repoint a replica, which may therefore have replicated from
-/// the returned server again.
+/// Compares the returned server, which was read while it was read-only, with the current primary. `task` is
+/// the server's rejoin task. `left_behind` says that the recovery failed to repoint a replica, which may
+/// therefore have replicated from the returned server again.
 pub fn compare(
-    order: &RejoinTask,
+    task: &RejoinTask,
     left_behind: bool,
     returned: &ServerFacts,
     primary: &ServerFacts,
 ) -> Comparison {
     let mut errant = errant(returned, primary);
-    if order.cause == RejoinCause::LeftBehind && !returned.channels.is_empty() {
+    if task.cause == RejoinCause::LeftBehind && !returned.channels.is_empty() {
         // A replica's own transactions come from `FLUSH` or `ANALYZE`, and would not have prevented the
         // normal repointing either. On a switchover's old primary, which has no channel, they are client
         // writes.
@@ -74,7 +74,7 @@ pub fn compare(
     if errant.is_empty() && !lost.is_empty() {
         return Comparison::Lost { why: lost_own_text(returned, &lost) };
     }
-    if let Some(why) = purged(order, returned, primary).filter(|_| errant.is_empty()) {
+    if let Some(why) = purged(task, returned, primary).filter(|_| errant.is_empty()) {
         return Comparison::Purged { why };
     }
     if errant.is_empty() || is_injected(Mutant::ReturnedPrimaryNotCompared) {
@@ -82,7 +82,7 @@ pub fn compare(
             .then(|| returned.executed.position().to_string());
         return Comparison::Contained { gtid_slave_pos: position };
     }
-    Comparison::Errant { errant, why: errant_origin(order, left_behind, returned).into() }
+    Comparison::Errant { errant, why: errant_origin(task, left_behind, returned).into() }
 }
 
 /// Returns whether a recovery failed, even temporarily, to repoint some replica away from the `old` primary.
@@ -94,9 +94,9 @@ pub fn missed_a_replica(recovery: &Recovery, old: &Target) -> bool {
 
 /// Returns the reason for a quarantine if the server needs transactions that the primary has purged. This
 /// does not apply to a writable replica, which keeps its source.
-fn purged(order: &RejoinTask, returned: &ServerFacts, primary: &ServerFacts) -> Option<String> {
+fn purged(task: &RejoinTask, returned: &ServerFacts, primary: &ServerFacts) -> Option<String> {
     let gone = primary.has_purged_for(&returned.executed_or_received())?;
-    let is_needed = order.cause != RejoinCause::Writable;
+    let is_needed = task.cause != RejoinCause::Writable;
     is_needed.then(|| {
         format!(
             "cannot rejoin, but none of its data is lost: it needs {gone}, which the primary has purged \
@@ -118,11 +118,11 @@ pub fn permanent_refusal(pointed: &ServerFacts) -> Option<String> {
 
 /// Returns why a replica that was left behind cannot be repointed yet. MariaDB deletes the unapplied relay
 /// log when the source changes. A delayed replica is not waited for; it fetches those transactions again.
-pub fn reason_to_wait(order: &RejoinTask, returned: &ServerFacts) -> Option<String> {
+pub fn reason_to_wait(task: &RejoinTask, returned: &ServerFacts) -> Option<String> {
     let [channel] = &returned.channels[..] else { return None };
-    let keeps = returned.identity.flavor == Flavor::MySql && channel.by_gtid
+    let can_repoint_now = returned.identity.flavor == Flavor::MySql && channel.by_gtid
         || has_delayed_relay_log(returned, channel);
-    let waits = order.cause == RejoinCause::LeftBehind && !keeps && !is_applied(returned, channel);
+    let waits = task.cause == RejoinCause::LeftBehind && !can_repoint_now && !is_applied(returned, channel);
     waits.then(|| "it has not applied its whole relay log yet".to_owned())
 }
 
@@ -159,8 +159,8 @@ fn errant(returned: &ServerFacts, primary: &ServerFacts) -> GtidSet {
 /// Says whether clients may have seen the errant transactions commit, and where they came from. A restarted
 /// server takes writes according to its configuration until it is fenced; if that leaves semi-sync off, such
 /// writes were acknowledged to clients.
-fn errant_origin(order: &RejoinTask, left_behind: bool, returned: &ServerFacts) -> &'static str {
-    match order.cause {
+fn errant_origin(task: &RejoinTask, left_behind: bool, returned: &ServerFacts) -> &'static str {
+    match task.cause {
         RejoinCause::Replaced => {}
         RejoinCause::Writable => {
             return "client writes may be lost: they were written directly on this replica, by clients \
@@ -173,7 +173,7 @@ fn errant_origin(order: &RejoinTask, left_behind: bool, returned: &ServerFacts) 
             return "client writes may be lost: it received them from the old primary, and the new primary did not";
         }
     }
-    match (order.semi_sync, returned.semi_sync.source_enabled) {
+    match (task.semi_sync, returned.semi_sync.source_enabled) {
         (true, _) if left_behind => {
             "client writes may be lost: they may have been acknowledged by a replica that the \
              failover could not repoint"

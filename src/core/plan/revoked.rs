@@ -13,21 +13,25 @@ use crate::{
     model::server::ServerId,
 };
 
-/// Returns the direct replicas in service, and the replicas of those that are binlog servers or `gone`.
+/// Returns the direct replicas in service, and the replicas of those that are binlog servers or `gone`
+/// (unreachable). The result type is called `Revoked` because a failover stops their IO threads, which cuts
+/// them off from the old primary.
 ///
 /// Multi-source replicas are excluded. They are never candidates, the cluster cannot lose what they have from
 /// another source, and they are repointed with the others once there is a new primary.
 pub fn select(cluster: &Cluster, gone: impl Fn(&ServerId) -> bool) -> Vec<Revoked> {
     let Some(primary) = &cluster.primary else { return Vec::new() };
     let in_service = |m: &Member| !matches!(m.state, MemberState::Quarantined { .. } | MemberState::Replaced);
-    let stands_in = |member: &Member| {
+    let is_second_tier_candidate = |member: &Member| {
         let source =
             cluster.intermediate_source(primary, member).filter(|source| source.state == MemberState::Normal);
         member.state == MemberState::Normal
             && source.is_some_and(|source| source.is_binlog_server() || gone(&source.server))
     };
     let is_read = |m: &&Member| {
-        m.channels <= 1 && in_service(m) && (m.source.as_ref() == Some(primary) || stands_in(m))
+        m.channels <= 1
+            && in_service(m)
+            && (m.source.as_ref() == Some(primary) || is_second_tier_candidate(m))
     };
     cluster
         .members
@@ -43,8 +47,11 @@ pub fn by_verdicts(cluster: &Cluster, verdicts: &[DatedVerdict]) -> Vec<Revoked>
     let current =
         verdicts.iter().map(|dated| &dated.verdict).filter(|verdict| verdict.epoch == cluster.epoch);
     let unreached = current.filter_map(|verdict| verdict.failure()).map(|(_, _, evidence)| {
-        let away = evidence.replicas.iter().filter(|(_, sign)| *sign == ReplicaEvidence::Unreachable);
-        away.map(|(server, _)| server).collect::<BTreeSet<_>>()
+        let unreachable = evidence
+            .replicas
+            .iter()
+            .filter(|(_, replica_evidence)| *replica_evidence == ReplicaEvidence::Unreachable);
+        unreachable.map(|(server, _)| server).collect::<BTreeSet<_>>()
     });
     let gone = unreached.reduce(|all, more| &all & &more).unwrap_or_default();
     select(cluster, |server| gone.contains(server))

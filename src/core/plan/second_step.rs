@@ -20,33 +20,39 @@ use crate::{
 /// surprise operators.
 const WINDOW_MS: u64 = 10 * 60_000;
 
-/// The maximum number of attempts. A brief stall of a node is enough to roll one back.
+/// The maximum number of switchover attempts. A brief stall of a node is enough to roll one back.
 const ATTEMPTS: usize = 3;
 /// The interval between attempts, in milliseconds of log time.
 const RETRY_INTERVAL_MS: u64 = 10_000;
 
 /// Returns a sort key, lowest for the most preferred primary: the promotion rule, then whether the server is
-/// outside the old primary's region, then outside its datacenter.
-pub fn rank(state: &State, home: &Address, member: &Member) -> (PromotionRule, bool, bool) {
-    let (of_home, of_member) = (state.datacenter_of(home), state.datacenter_of(&member.address));
+/// outside the old primary's region, then outside its datacenter. `old_primary` is that server's address.
+pub fn rank(state: &State, old_primary: &Address, member: &Member) -> (PromotionRule, bool, bool) {
+    let (old_datacenter, member_datacenter) =
+        (state.datacenter_of(old_primary), state.datacenter_of(&member.address));
     let region = |datacenter: &Option<String>| datacenter.as_ref().and_then(|dc| state.region_of(dc));
-    let elsewhere = region(&of_home).is_some() && region(&of_home) != region(&of_member);
-    (state.rule_of(&member.server), elsewhere, of_home.is_some() && of_home != of_member)
+    let in_other_region =
+        region(&old_datacenter).is_some() && region(&old_datacenter) != region(&member_datacenter);
+    (
+        state.rule_of(&member.server),
+        in_other_region,
+        old_datacenter.is_some() && old_datacenter != member_datacenter,
+    )
 }
 
-/// Returns a direct replica that is preferred to the current primary and could take over now. `home` is the
-/// old primary's address, and `among` contains the servers that the failover could have promoted. Any replica
-/// is preferred to a primary that was promoted while in downtime.
+/// Returns a direct replica that is preferred to the current primary and could take over now. `candidates`
+/// contains the servers that the failover could have promoted. Any replica is preferred to a primary that was
+/// promoted while in downtime.
 pub fn preferred_replica<'a>(
     state: &State,
     cluster: &'a Cluster,
-    home: &Address,
-    among: &BTreeSet<&ServerId>,
+    old_primary: &Address,
+    candidates: &BTreeSet<&ServerId>,
     facts: &BTreeMap<ServerId, ServerFacts>,
 ) -> Option<&'a Member> {
     let primary = cluster.primary_member()?;
-    let could = |member: &&Member| {
-        let is_free = among.contains(&member.server)
+    let can_take_over = |member: &&Member| {
+        let is_free = candidates.contains(&member.server)
             && member.state == MemberState::Normal
             && member.channels == 1
             && state.rejoin_task_of(&member.server).is_none()
@@ -54,9 +60,9 @@ pub fn preferred_replica<'a>(
             && !state.downtimes.contains_key(&member.server);
         is_free && facts.get(&member.server).is_some_and(|facts| is_ready(member, facts))
     };
-    let replicas = cluster.replicas_of(&primary.server).filter(could);
-    let best = replicas.min_by_key(|member| (rank(state, home, member), member.address.clone()))?;
-    let is_better = rank(state, home, best) < rank(state, home, primary);
+    let replicas = cluster.replicas_of(&primary.server).filter(can_take_over);
+    let best = replicas.min_by_key(|member| (rank(state, old_primary, member), member.address.clone()))?;
+    let is_better = rank(state, old_primary, best) < rank(state, old_primary, primary);
     (is_better || was_promoted_in_downtime(state, cluster)).then_some(best)
 }
 
@@ -80,23 +86,23 @@ fn is_ready(member: &Member, facts: &ServerFacts) -> bool {
     keeps_up && facts.log_bin && facts.log_replica_updates
 }
 
-/// Returns the failover that promoted the current primary, if a second step may follow it now. `own` is the
-/// name under which Quorate requests such switchovers.
-pub fn preceding_failover<'a>(state: &'a State, cluster: &Cluster, own: &str) -> Option<&'a Recovery> {
+/// Returns the failover that promoted the current primary, if a second step may follow it now. `own_name` is
+/// the name under which Quorate requests such switchovers.
+pub fn preceding_failover<'a>(state: &'a State, cluster: &Cluster, own_name: &str) -> Option<&'a Recovery> {
     if state.policy_of(&cluster.id).second_step == SecondStep::Leave || cluster.slot.is_some() {
         return None;
     }
-    let ours = |recovery: &&Recovery| {
-        recovery.ending == Some(Ending::Cancelled) && recovery.requested_by.as_deref() == Some(own)
+    let is_cancelled_attempt = |recovery: &&Recovery| {
+        recovery.ending == Some(Ending::Cancelled) && recovery.requested_by.as_deref() == Some(own_name)
     };
     let of_cluster = || state.recoveries.values().rev().filter(|recovery| recovery.cluster == cluster.id);
-    let tried: Vec<&Recovery> = of_cluster().take_while(ours).collect();
-    let lately = |recovery: &&Recovery| {
+    let tried: Vec<&Recovery> = of_cluster().take_while(is_cancelled_attempt).collect();
+    let ended_recently = |recovery: &&Recovery| {
         recovery
             .ended_ms
             .is_none_or(|ended_ms| state.log_time_ms.saturating_sub(ended_ms) < RETRY_INTERVAL_MS)
     };
-    if tried.len() >= ATTEMPTS || tried.first().is_some_and(lately) {
+    if tried.len() >= ATTEMPTS || tried.first().is_some_and(ended_recently) {
         return None;
     }
     // Any later recovery, especially an operator's switchover, overrides the second step.

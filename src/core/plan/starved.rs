@@ -32,13 +32,12 @@ impl StarvationTracker {
     ) -> Vec<(ServerId, ServerId)> {
         let (before, mut starved) = (std::mem::take(&mut self.0), Vec::new());
         for source in cluster.members.values().filter(|member| member.is_binlog_server()) {
-            let Some(kept) = facts.get(&source.server).map(|facts| &facts.executed) else { continue };
+            let Some(available) = facts.get(&source.server).map(|facts| &facts.executed) else { continue };
             for member in cluster.replicas_of(&source.server) {
-                let Some(own) = facts.get(&member.server) else { continue };
-                let is_connected =
-                    matches!(&own.channels[..], [one] if one.replicates() && one.source == source.address);
-                let held = own.executed_or_received();
-                if !is_connected || held.contains(kept) {
+                let Some(replica_facts) = facts.get(&member.server) else { continue };
+                let is_connected = matches!(&replica_facts.channels[..], [one] if one.replicates() && one.source == source.address);
+                let held = replica_facts.executed_or_received();
+                if !is_connected || held.contains(available) {
                     continue;
                 }
                 let unchanged = before.get(&member.server).filter(|(then, _)| *then == held);
@@ -69,7 +68,7 @@ mod tests {
 
     /// Returns whether `db3` counts as starved after each probe. A probe is its time, the position of `db2`
     /// and the position of `db3`.
-    fn starved_after(is_binlog_server: bool, looks: &[(u64, u32, u32)]) -> Vec<bool> {
+    fn starved_after(is_binlog_server: bool, probes: &[(u64, u32, u32)]) -> Vec<bool> {
         let mut cluster = samples::cluster(Flavor::MariaDb, 3);
         cluster.members.get_mut(&id(3)).unwrap().source = Some(id(2));
         cluster.members.get_mut(&id(2)).unwrap().version +=
@@ -79,17 +78,20 @@ mod tests {
             let channel = Channel { received: executed.clone(), ..samples::channel(Flavor::MariaDb, n - 1) };
             (id(n), ServerFacts { executed, channels: vec![channel], ..samples::facts(Flavor::MariaDb, n) })
         };
-        let mut waiting = StarvationTracker::default();
-        let look =
-            |&(ms, kept, held)| !waiting.starved(&cluster, &[at(2, kept), at(3, held)].into(), ms).is_empty();
-        looks.iter().map(look).collect()
+        let mut tracker = StarvationTracker::default();
+        let is_starved = |&(ms, source_position, replica_position)| {
+            !tracker
+                .starved(&cluster, &[at(2, source_position), at(3, replica_position)].into(), ms)
+                .is_empty()
+        };
+        probes.iter().map(is_starved).collect()
     }
 
     #[test]
     fn only_a_stalled_replica_of_a_binlog_server_is_starved() {
-        let stands = [(0, 9, 5), (2_000, 12, 5), (3_000, 12, 5), (3_200, 12, 5)];
-        assert_eq!(starved_after(true, &stands), [false, false, true, false]);
-        assert_eq!(starved_after(false, &stands), [false; 4]);
+        let stalled = [(0, 9, 5), (2_000, 12, 5), (3_000, 12, 5), (3_200, 12, 5)];
+        assert_eq!(starved_after(true, &stalled), [false, false, true, false]);
+        assert_eq!(starved_after(false, &stalled), [false; 4]);
         assert_eq!(
             starved_after(true, &[(0, 9, 5), (2_000, 12, 6), (4_000, 15, 7)]),
             [false; 3],

@@ -52,13 +52,13 @@ pub fn merge(watermarks: &mut Watermarks, others: Watermarks) {
 /// a MariaDB replica's received position.
 pub fn lost_transactions(
     watermark: Option<&Watermark>,
-    now: &ServerFacts,
+    facts: &ServerFacts,
     implied: &GtidSet,
 ) -> Option<GtidSet> {
-    let mut has = now.executed_or_received();
-    has.merge(implied);
+    let mut present = facts.executed_or_received();
+    present.merge(implied);
     let held = &watermark?.held;
-    (!has.contains(held) && !is_injected(Mutant::ShrunkSetAccepted)).then(|| held.subtract(&has))
+    (!present.contains(held) && !is_injected(Mutant::ShrunkSetAccepted)).then(|| held.subtract(&present))
 }
 
 /// Returns why a read-only old primary must not be made writable again: it lacks some of its own transactions
@@ -68,9 +68,9 @@ pub fn lost_transactions(
 /// A server whose `read_only` is off is not checked. Either it is reusing them already, or an operator made
 /// it writable, or commits are waiting on it and appear in its set only once they finish (MySQL's
 /// `offline_mode` keeps out both clients and acknowledgements).
-pub fn reason_to_stay_read_only(now: &ServerFacts, must_hold: &GtidSet) -> Option<String> {
-    let lost = now.executed.missing_own_writes(&now.identity, must_hold);
-    let is_fit = !now.read_only || lost.is_empty();
+pub fn reason_to_stay_read_only(facts: &ServerFacts, must_hold: &GtidSet) -> Option<String> {
+    let lost = facts.executed.missing_own_writes(&facts.identity, must_hold);
+    let is_fit = !facts.read_only || lost.is_empty();
     (!is_fit && !is_injected(Mutant::ShortenedPrimaryOpened)).then(|| {
         format!(
             "it has lost transactions that it committed (missing: {lost}), and would reuse their \
@@ -82,14 +82,18 @@ pub fn reason_to_stay_read_only(now: &ServerFacts, must_hold: &GtidSet) -> Optio
 
 /// Returns why an acker may have lost transactions that it acknowledged, or `None` if it cannot have. See
 /// [`lost_transactions`] for `implied`.
-pub fn possible_loss(watermark: Option<&Watermark>, now: &ServerFacts, implied: &GtidSet) -> Option<String> {
-    if let Some(shrunk) = lost_transactions(watermark, now, implied) {
-        return Some(format!("it has lost transactions that it had before ({shrunk})"));
+pub fn possible_loss(
+    watermark: Option<&Watermark>,
+    facts: &ServerFacts,
+    implied: &GtidSet,
+) -> Option<String> {
+    if let Some(lost) = lost_transactions(watermark, facts, implied) {
+        return Some(format!("it has lost transactions that it had before ({lost})"));
     }
-    let since_start = watermark.zip(now.started_at_s).is_some_and(|(watermark, started)| {
+    let caught_up_since_start = watermark.zip(facts.started_at_s).is_some_and(|(watermark, started)| {
         watermark.caught_up.iter().any(|caught_up| is_same_start(*caught_up, started))
     });
-    (!since_start && !is_injected(Mutant::RestartedAckerTrusted)).then(|| {
+    (!caught_up_since_start && !is_injected(Mutant::RestartedAckerTrusted)).then(|| {
         "it has not been seen caught up with the primary since it was started, so it may have lost \
          transactions that it received earlier"
             .into()

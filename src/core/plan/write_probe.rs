@@ -1,4 +1,5 @@
-//! Decides whether the leader may commit a probe write on a primary.
+//! Decides whether the leader may commit a probe write on a primary. On an idle primary, only such a write
+//! shows whether commits still complete.
 
 use crate::{
     core::analysis::{members::server::ServerView, problem::View, receiver},
@@ -36,8 +37,8 @@ pub fn is_wanted(view: &View<'_>) -> bool {
         && has_enough_receivers(view, &primary, facts)
 }
 
-/// The write tests `@@read_only`. With `binlog_format=STATEMENT` the server would log a warning about that
-/// each time.
+/// Returns whether the server's settings allow probe writes. The write tests `@@read_only`, and with
+/// `binlog_format=STATEMENT` the server would log a warning about that each time.
 fn takes_probe_writes(facts: &ServerFacts) -> bool {
     let by_statement =
         facts.binlog_format.as_deref().is_some_and(|format| format.eq_ignore_ascii_case("STATEMENT"));
