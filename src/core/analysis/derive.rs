@@ -56,6 +56,7 @@ pub enum Reachability {
 #[derive(Debug)]
 pub struct PrimaryView<'a> {
     pub primary: &'a Member,
+    /// Whether this node can reach the primary.
     pub reach: Reachability,
     /// Milliseconds since the primary's last sign of life, or since this node started to watch it.
     pub silent_ms: Option<u64>,
@@ -77,7 +78,8 @@ pub struct PrimaryView<'a> {
     pub unseen: Vec<&'a ServerId>,
     /// Whether an urgent probe round has ended without a response since the primary's last sign of life.
     pub urgent_round_done: bool,
-    /// Whether a failover or switchover is running. The changes that it makes are not reported as problems.
+    /// Whether a failover or switchover is running, or the probe results are still settling after one. The
+    /// changes that it makes are not reported as problems.
     pub recovery_runs: bool,
     pub policy: &'a Policy,
 }
@@ -131,8 +133,8 @@ impl<'a> PrimaryView<'a> {
     }
 
     /// Returns the number of replicas with this evidence.
-    pub fn count(&self, sign: ReplicaEvidence) -> usize {
-        self.replicas.iter().filter(|r| r.sign == sign).count()
+    pub fn count(&self, evidence: ReplicaEvidence) -> usize {
+        self.replicas.iter().filter(|r| r.sign == evidence).count()
     }
 
     /// Returns the number of replicas that this node reaches.
@@ -196,8 +198,9 @@ impl<'a> PrimaryView<'a> {
             && confirmed
     }
 
-    /// Returns whether only a canary check can decide. The primary does not respond, no replica has lost it,
-    /// and the replicas that report a connection have a heartbeat period too long to confirm that.
+    /// Returns whether only a canary check (restarting one replica's IO thread) can decide. The primary does
+    /// not respond, no replica has lost it, and the replicas that report a connection have a heartbeat period
+    /// too long to confirm that.
     pub fn needs_canary(&self) -> bool {
         let mut unproven = self.replicas.iter().filter(|r| r.sign == ReplicaEvidence::Unproven).peekable();
         self.is_unreachable()
@@ -234,16 +237,16 @@ fn second_tier<'a>(
     view: &View<'a>,
     reach: &Reachability,
     last_alive_ms: Option<u64>,
-    first: &[ReplicaView<'a>],
+    direct_replicas: &[ReplicaView<'a>],
 ) -> Vec<ReplicaView<'a>> {
     let mut all = Vec::new();
-    for source in first.iter().map(|replica| replica.member) {
-        let behind = view
+    for source in direct_replicas.iter().map(|replica| replica.member) {
+        let replicas = view
             .cluster
             .replicas_of(&source.server)
             .filter(|m| view.cluster.primary.as_ref() != Some(&m.server));
         all.extend(
-            behind.map(|member| replica_evidence::evaluate(view, source, reach, last_alive_ms, member)),
+            replicas.map(|member| replica_evidence::evaluate(view, source, reach, last_alive_ms, member)),
         );
     }
     let receives = all
@@ -290,13 +293,13 @@ impl<'a> PrimaryProbeState<'a> {
 /// Returns the time of the server's last sign of life. An error that the server itself sends counts as one.
 pub(super) fn last_sign_of_life_ms(observation: &Observation) -> Option<u64> {
     let by_attempt =
-        observation.last_attempt.as_ref().filter(|(_, end)| sign_of_life(end)).map(|(at, _)| *at);
+        observation.last_attempt.as_ref().filter(|(_, result)| sign_of_life(result)).map(|(at, _)| *at);
     observation.answered_ms.max(by_attempt)
 }
 
-fn sign_of_life(end: &ProbeResult) -> bool {
+fn sign_of_life(result: &ProbeResult) -> bool {
     matches!(
-        end,
+        result,
         ProbeResult::Answered
             | ProbeResult::TooManyConnections
             | ProbeResult::LoginFailed { .. }
@@ -315,10 +318,11 @@ fn reach(
     }
     // Ignore an attempt that ended before the last response.
     let after = |at: u64| observation.answered_ms.is_none_or(|answered| at >= answered);
-    let end = observation.last_attempt.as_ref().filter(|(at, _)| after(*at)).map(|(_, end)| end);
+    let last_result =
+        observation.last_attempt.as_ref().filter(|(at, _)| after(*at)).map(|(_, last_result)| last_result);
     let silent_long = silent_ms.is_some_and(|ms| ms >= view.policy.silence_ms)
-        && was_probed_in_vain(observation, view, end);
-    match end {
+        && was_probed_in_vain(observation, view, last_result);
+    match last_result {
         Some(ProbeResult::Refused) => Reachability::Gone { how: "connection refused".into() },
         Some(ProbeResult::ShuttingDown) => Reachability::Gone { how: "server shutting down".into() },
         Some(ProbeResult::Silent { .. }) if is_injected(Mutant::TimeoutIsDeath) => {
@@ -351,8 +355,8 @@ fn reach(
 
 /// Returns whether a probe was actually sent and got no response. Otherwise the silence says nothing about
 /// the server.
-fn was_probed_in_vain(observation: &Observation, view: &View<'_>, end: Option<&ProbeResult>) -> bool {
-    let unanswered = end.is_some_and(|end| !sign_of_life(end));
+fn was_probed_in_vain(observation: &Observation, view: &View<'_>, last_result: Option<&ProbeResult>) -> bool {
+    let unanswered = last_result.is_some_and(|last_result| !sign_of_life(last_result));
     let waited = observation.waiting_since_ms.map(|since| view.now_ms.saturating_sub(since));
     unanswered || waited.is_some_and(|ms| ms >= view.policy.silence_ms / 2)
 }
@@ -370,10 +374,12 @@ fn stale(observation: &Observation, now_ms: u64, interval_ms: u64) -> Option<Str
     (age > fresh_for_ms(interval_ms)).then(|| format!("the last probe result is {age} ms old"))
 }
 
+/// Returns how long a probe result stays valid for a server that is probed at this interval.
 pub(super) fn fresh_for_ms(interval_ms: u64) -> u64 {
     FRESH_INTERVALS * interval_ms + 1_000
 }
 
+/// Returns whether this node has a recent probe result for the server, successful or not.
 fn has_result(view: &View<'_>, server: &ServerId, primary: &ServerId) -> bool {
     let interval = match server == primary {
         true => view.policy.primary_probe_interval_ms,

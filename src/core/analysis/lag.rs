@@ -66,11 +66,14 @@ impl Lags {
     }
 
     fn behind(&self, rows: &BTreeMap<u32, i64>, now_ms: u64) -> Measured {
-        let beats = |newest: &&NewestHeartbeat| {
+        let is_advancing = |newest: &&NewestHeartbeat| {
             newest.moved_ms.is_some_and(|at| now_ms.saturating_sub(at) <= STALE_AFTER_MS)
         };
-        let newest =
-            self.newest.as_ref().filter(beats).ok_or("the heartbeat on the primary is not advancing")?;
+        let newest = self
+            .newest
+            .as_ref()
+            .filter(is_advancing)
+            .ok_or("the heartbeat on the primary is not advancing")?;
         let own_us = rows.get(&newest.server_id).ok_or_else(|| {
             format!("no heartbeat from server_id {} has reached this replica", newest.server_id)
         })?;

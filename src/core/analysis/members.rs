@@ -2,6 +2,10 @@
 //! server is reported. These problems are never verdicts on the primary, so they start no failover; see
 //! `rows` for those.
 //!
+//! In a row, `applies` is the condition and `says` builds the message. Their parameter `s` is the
+//! [`ServerView`] of one server, in which `followers` are the direct replicas that respond, and `presence` is
+//! the server's reachability.
+//!
 //! To add a problem, add its code to `code.rs`, its row to the topic's file, its section to
 //! `src/model/guide/problems.md`, and `tests/scenarios/analysis/CODE.txt`.
 

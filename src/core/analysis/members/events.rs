@@ -28,14 +28,14 @@ fn undecided<'a>(server: &ServerView<'a>) -> Vec<&'a ScheduledEvent> {
     let is_managed = server.is_primary
         && !server.recovery_runs
         && server.policy.scheduled_events != ScheduledEvents::Leave;
-    let Some(routine) = server.facts.and_then(|facts| facts.routine.as_ref()).filter(|_| is_managed) else {
+    let Some(inventory) = server.facts.and_then(|facts| facts.routine.as_ref()).filter(|_| is_managed) else {
         return Vec::new();
     };
-    let times = routine.writable_since_s.zip(routine.read_at_s);
+    let times = inventory.writable_since_s.zip(inventory.read_at_s);
     if times.is_none_or(|(since_s, read_at_s)| read_at_s.saturating_sub(since_s) < GRACE_S) {
         return Vec::new();
     }
-    routine.events.iter().filter(|event| event.status == EventStatus::Replicated).collect()
+    inventory.events.iter().filter(|event| event.status == EventStatus::Replicated).collect()
 }
 
 fn message(server: &ServerView<'_>) -> String {

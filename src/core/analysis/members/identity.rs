@@ -27,9 +27,9 @@ pub(super) const ROWS: &[MemberRow] = &[
         describes: "another Quorate group manages this cluster, so this group no longer recovers it",
         applies: |s| foreign_marker(s).is_some(),
         says: |s| {
-            let (title, claim) = (s.title(), foreign_marker(s));
+            let (title, marker) = (s.title(), foreign_marker(s));
             let owner =
-                claim.map(|claim| format!("{} (group {})", claim.says, claim.group)).unwrap_or_default();
+                marker.map(|marker| format!("{} (group {})", marker.says, marker.group)).unwrap_or_default();
             format!(
                 "{title} is managed by another Quorate group: {owner}. Run `quorate forget {}` to \
                  leave it to that group, or `quorate take-over {}` to take it back",
@@ -67,7 +67,7 @@ fn changed(s: &ServerView<'_>) -> String {
 
 /// Returns another group's ownership marker on the primary, if this group's marker is missing.
 fn foreign_marker<'a>(s: &ServerView<'a>) -> Option<&'a OwnershipMarker> {
-    let claims = s.facts.filter(|_| s.is_primary)?.claims.as_ref()?;
-    let own = claims.iter().any(|claim| claim.cluster == s.cluster.id);
-    claims.iter().find(|claim| claim.is_table()).filter(|_| !own)
+    let markers = s.facts.filter(|_| s.is_primary)?.claims.as_ref()?;
+    let has_own_marker = markers.iter().any(|marker| marker.cluster == s.cluster.id);
+    markers.iter().find(|marker| marker.is_table()).filter(|_| !has_own_marker)
 }

@@ -34,6 +34,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         severity: Severity::Critical,
         repair: Repair::Nothing,
         describes: "no replica could be promoted if the primary failed now",
+        // `nobody` is the reason why a failover would be refused now.
         applies: |s| s.is_primary && s.replicas > 0 && !s.recovery_runs && s.nobody.is_some(),
         says: no_candidate_message,
     },

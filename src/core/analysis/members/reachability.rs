@@ -71,6 +71,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         describes: "an intermediate source responds, but none of its replicas replicates from it",
         applies: |s| {
             let answers = !s.is_primary && !s.recovery_runs && s.presence == ServerReachability::Answers;
+            // `resting` counts the replicas in downtime.
             answers && !s.followers.is_empty() && s.resting < s.replicas && s.replicating() == 0
         },
         says: |s| {
@@ -137,7 +138,8 @@ pub(super) const ROWS: &[MemberRow] = &[
     },
 ];
 
-/// A replaced primary is reported as `ReplacedPrimary` instead.
+/// Returns whether the server is a former primary. It is reported as `ReplacedPrimary` instead of by these
+/// rows.
 fn is_replaced(s: &ServerView<'_>) -> bool {
     s.member.state == MemberState::Replaced
 }

@@ -13,7 +13,8 @@ use crate::{
 };
 
 const TOO_MANY_CONNECTIONS: u32 = 1040;
-/// A shorter silence of the IO thread can be caused by a busy source or network.
+/// How long the IO thread must have received nothing. A shorter silence can be caused by a busy source or
+/// network.
 const STALLED_AFTER_MS: u64 = 5_000;
 
 pub(super) const ROWS: &[MemberRow] = &[

@@ -151,7 +151,7 @@ pub(super) const ROWS: &[MemberRow] = &[
 /// Commits that have waited this long, while none completed, are a problem even if enough ackers are connected.
 const UNANSWERED_AFTER_MS: u64 = 1_500;
 
-/// Returns whether a connected, direct replica should acknowledge, if it does the opposite.
+/// Returns the desired setting (`true`: acknowledge) of a connected, direct replica that does the opposite.
 fn replica_drift(s: &ServerView<'_>) -> Option<bool> {
     let desired = &s.cluster.desired;
     let wanted = *desired.semi_sync.acks().and(desired.ackers.get(&s.member.server))?;
@@ -176,6 +176,7 @@ fn in_effect<'a>(s: &ServerView<'a>) -> Option<&'a SemiSync> {
     primary_settings(s).filter(on)
 }
 
+/// Returns the primary's semi-sync status if fewer semi-sync replicas are connected than a commit waits for.
 fn too_few<'a>(s: &ServerView<'a>) -> Option<&'a SemiSync> {
     in_effect(s).filter(|semi| semi.source_clients.is_some() && semi.source_clients < semi.source_wait_for)
 }
