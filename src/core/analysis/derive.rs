@@ -93,12 +93,12 @@ impl<'a> PrimaryView<'a> {
     /// Derives the facts. Returns `None` if the cluster has no recorded primary.
     pub fn new(view: &View<'a>) -> Option<Self> {
         let primary = view.cluster.primary_member()?;
-        let PrimaryProbeState { observation: seen, last_alive_ms: life, silent_ms, urgent_round_done, reach } =
+        let PrimaryProbeState { observation, last_alive_ms, silent_ms, urgent_round_done, reach } =
             PrimaryProbeState::new(view, primary);
         let all: Vec<ReplicaView<'a>> = view
             .cluster
             .replicas_of(&primary.server)
-            .map(|member| replica_evidence::evaluate(view, primary, &reach, life, member))
+            .map(|member| replica_evidence::evaluate(view, primary, &reach, last_alive_ms, member))
             .collect();
         let heard_by_any = all.iter().any(|r| r.sign == ReplicaEvidence::Connected);
         let unseen =
@@ -112,14 +112,14 @@ impl<'a> PrimaryView<'a> {
         }
         if reach != Reachability::Answering && replicas.iter().all(|r| r.sign == ReplicaEvidence::Unreachable)
         {
-            replicas.extend(second_tier(view, &reach, life, &replicas));
+            replicas.extend(second_tier(view, &reach, last_alive_ms, &replicas));
         }
         Some(Self {
             primary,
             silent_ms,
-            recent_pause_ms: seen.and_then(|o| o.recent_pause_ms).unwrap_or(0),
-            facts: seen.filter(|_| reach == Reachability::Answering).and_then(|o| o.facts.as_deref()),
-            commit_stall: seen
+            recent_pause_ms: observation.and_then(|o| o.recent_pause_ms).unwrap_or(0),
+            facts: observation.filter(|_| reach == Reachability::Answering).and_then(|o| o.facts.as_deref()),
+            commit_stall: observation
                 .filter(|_| reach == Reachability::Answering)
                 .and_then(|o| o.pending_commits.stall()),
             replicas,
@@ -261,8 +261,9 @@ fn second_tier<'a>(
 pub(super) fn answers_and_commits(view: &View<'_>) -> bool {
     let primary = view.cluster.primary_member();
     primary.is_some_and(|primary| {
-        let PrimaryProbeState { observation: seen, reach, .. } = PrimaryProbeState::new(view, primary);
-        reach == Reachability::Answering && seen.is_none_or(|seen| seen.pending_commits.stall().is_none())
+        let PrimaryProbeState { observation, reach, .. } = PrimaryProbeState::new(view, primary);
+        reach == Reachability::Answering
+            && observation.is_none_or(|observation| observation.pending_commits.stall().is_none())
     })
 }
 
@@ -277,16 +278,18 @@ struct PrimaryProbeState<'a> {
 
 impl<'a> PrimaryProbeState<'a> {
     fn new(view: &View<'a>, primary: &Member) -> Self {
-        let seen = view.observations.get(&primary.server);
-        let life = seen.and_then(last_sign_of_life_ms);
-        let silent_ms =
-            seen.and_then(|o| life.or(o.watched_since_ms)).map(|since| view.now_ms.saturating_sub(since));
-        let urgent_round_done = view.urgent_round_done_ms.is_some_and(|done| life.is_none_or(|l| done > l));
-        let reach = match seen {
+        let observation = view.observations.get(&primary.server);
+        let last_alive_ms = observation.and_then(last_sign_of_life_ms);
+        let silent_ms = observation
+            .and_then(|o| last_alive_ms.or(o.watched_since_ms))
+            .map(|since| view.now_ms.saturating_sub(since));
+        let urgent_round_done =
+            view.urgent_round_done_ms.is_some_and(|done| last_alive_ms.is_none_or(|l| done > l));
+        let reach = match observation {
             Some(o) => reach(o, view, silent_ms, urgent_round_done),
             None => Reachability::Unknown { why: "this node has not probed the primary yet".into() },
         };
-        Self { observation: seen, last_alive_ms: life, silent_ms, urgent_round_done, reach }
+        Self { observation, last_alive_ms, silent_ms, urgent_round_done, reach }
     }
 }
 
