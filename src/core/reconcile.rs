@@ -40,7 +40,7 @@ pub fn reconcile(state: &State, view: &ClusterView<'_>, memory: &mut Memory) -> 
     let context = Context::new(state, view, history);
     let mut intents = Vec::new();
     for rule in rules::CLUSTER_RULES {
-        // No rule acts on a cluster while a recovery runs there.
+        // No rule acts on a cluster while a recovery runs there (`slot` is the active recovery).
         let is_allowed = view.cluster.slot.is_none() && (rule.gate == Gate::Always || context.may_repair());
         let findings = if is_allowed { (rule.find)(&context) } else { Vec::new() };
         let resume =
@@ -77,6 +77,7 @@ pub fn interval_ms(view: &ClusterView<'_>) -> u64 {
     let is_below_primary = |source| cluster.primary.as_ref() != Some(source);
     let has_intermediates =
         cluster.members.values().any(|member| member.source.as_ref().is_some_and(is_below_primary));
+    // Rules about semi-sync and intermediate sources repair outages, so such clusters are checked more often.
     match has_intermediates
         || cluster.desired.semi_sync.acks().is_some()
         || !cluster.durability.ackers().is_empty()

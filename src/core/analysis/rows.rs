@@ -1,6 +1,7 @@
 //! The problem table for the primary, with one row per code. The first row of `ROWS` that applies is the
-//! failure, and every row of `STRUCTURE_ROWS` that applies is added to it. The predicates have no side
-//! effects.
+//! failure, and every row of `STRUCTURE_ROWS` that applies is added to it. In a row, `applies` is the
+//! condition and `says` builds the message; neither has side effects. The parameter `d` is the derived
+//! [`PrimaryView`].
 
 use super::{
     Class, Code, Repair, ReplicaEvidence, Severity, commit_stall,
@@ -269,10 +270,12 @@ fn saturated(d: &PrimaryView<'_>) -> bool {
     d.reach == Reachability::Saturated || full || late
 }
 
+/// Returns whether the primary was recently unresponsive for two probe intervals or more.
 fn was_paused(d: &PrimaryView<'_>) -> bool {
     d.recent_pause_ms >= 2 * d.policy.primary_probe_interval_ms
 }
 
+/// Returns whether the primary is or recently was unresponsive. Longer failures have matched an earlier row.
 fn paused(d: &PrimaryView<'_>) -> bool {
     let short_silence = d.reach == Reachability::Pausing || d.is_unreachable();
     short_silence || (d.reach == Reachability::Answering && was_paused(d))

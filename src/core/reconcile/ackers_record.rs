@@ -1,4 +1,5 @@
-//! Keeps the record of the replicas that may have acknowledged a commit (P6).
+//! Keeps the record of the ackers: the semi-sync replicas that may have acknowledged a commit. A failover
+//! relies on it to lose no acknowledged write (promise P6).
 //!
 //! The record may contain too many replicas, but never too few. A replica is added on any evidence that it
 //! may acknowledge, whatever is unknown about the others. It is removed only when enough of the others have
@@ -75,12 +76,12 @@ fn observed(cx: &Context<'_>) -> Durability {
     }
     ackers.extend(recorded.ackers().iter().filter(|server| !Durability::is_unknown_acker(server)).cloned());
     let unknown = (semi.source_clients.unwrap_or(0) as usize).saturating_sub(ackers.len());
-    let relay = cx.cluster.replicas_of(&primary.server).find(|member| member.is_binlog_server());
+    let binlog_server = cx.cluster.replicas_of(&primary.server).find(|member| member.is_binlog_server());
     let why = weakness
         .or_else(|| {
             (!was_protected && ackers.len() < acks as usize).then(|| durability::too_few(acks, ackers.len()))
         })
-        .or_else(|| relay.filter(|_| unknown > 0).map(durability::binlog_server_may_acknowledge));
+        .or_else(|| binlog_server.filter(|_| unknown > 0).map(durability::binlog_server_may_acknowledge));
     match why {
         Some(why) => Durability::Unprotected { why },
         None => Durability::SemiSync { acks, ackers: recorded.ackers().to_vec() }
@@ -95,8 +96,8 @@ pub(super) fn record(cx: &Context<'_>) -> Vec<Finding> {
     if durability == cx.cluster.durability {
         return Vec::new();
     }
-    // While an operation changes semi-sync, the log records less than is proposed, so retry as soon as the
-    // operation ends.
+    // While an operation changes semi-sync, the state machine accepts only part of this change. The number of
+    // operations is therefore part of the version, so that the rule retries as soon as one ends.
     let version = (durability.clone(), cx.state.active_operations(&cx.cluster.id).count());
     let change = Change::SetDurability { cluster: cx.cluster.id.clone(), durability };
     vec![Finding::new(Task::Propose(change)).version(version)]
@@ -123,8 +124,8 @@ fn unexplained_clients(
 }
 
 /// Finds an unknown semi-sync replica that [`record`] misses, because a recorded acker is stopped or down and
-/// the totals match. The rule must wait before it acts: the primary counts a replica for a moment after that
-/// has disconnected.
+/// the totals match. The rule must wait before it acts: the primary still counts a replica for a moment after
+/// the replica has disconnected.
 pub(super) fn record_hidden(cx: &Context<'_>) -> Vec<Finding> {
     let (recorded, Some(primary)) = (&cx.cluster.durability, cx.primary()) else { return Vec::new() };
     let unknown = unexplained_clients(cx, primary, recorded.ackers());
@@ -156,11 +157,14 @@ pub(super) fn search(cx: &Context<'_>) -> Vec<Finding> {
 
 /// The recorded ackers, divided by whether they still acknowledge.
 struct Retirement {
+    /// The recorded number of acknowledgements that a commit waits for.
     acks: u32,
     leaving: Vec<ServerId>,
     staying: Vec<ServerId>,
 }
 
+/// Returns the ackers that could leave the record and those that stay, or `None` if the record need not or
+/// cannot change now.
 fn retirement(cx: &Context<'_>) -> Option<Retirement> {
     let Durability::SemiSync { acks, ackers } = &cx.cluster.durability else { return None };
     let (primary, facts) = cx.primary()?;
@@ -174,7 +178,7 @@ fn retirement(cx: &Context<'_>) -> Option<Retirement> {
         // Placeholders and forgotten servers are not members.
         let Some(member) = cx.cluster.members.get(server) else { return false };
         let is_rejoining =
-            cx.state.rejoin_task_of(server).is_some_and(|order| order.stage == RejoinTaskStage::Rejoining);
+            cx.state.rejoin_task_of(server).is_some_and(|task| task.stage == RejoinTaskStage::Rejoining);
         let is_changing = cx
             .state
             .active_operations(&cx.cluster.id)
@@ -187,9 +191,10 @@ fn retirement(cx: &Context<'_>) -> Option<Retirement> {
             || is_restored(member)
     };
     let (staying, leaving): (Vec<ServerId>, Vec<ServerId>) = ackers.iter().cloned().partition(stays);
-    let is_counted = unexplained_clients(cx, (primary, facts), &staying) == 0;
+    let all_clients_explained = unexplained_clients(cx, (primary, facts), &staying) == 0;
     let is_raised = facts.semi_sync.source_wait_for > Some(*acks);
-    let is_due = (!leaving.is_empty() || is_raised) && is_counted && staying.len() >= *acks as usize;
+    let is_due =
+        (!leaving.is_empty() || is_raised) && all_clients_explained && staying.len() >= *acks as usize;
     is_due.then_some(Retirement { acks: *acks, leaving, staying })
 }
 

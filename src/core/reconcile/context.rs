@@ -174,10 +174,10 @@ impl<'a> Context<'a> {
                     | ServerCommand::Unpair { .. }
             )
         };
-        let open = self.state.active_operations(&self.cluster.id);
+        let running = self.state.active_operations(&self.cluster.id);
         let is_comparable = self.state.feature_level >= DESIRED_STATE_LEVEL
             && self.view.is_settled()
-            && !open.flat_map(|operation| operation.stages.iter().flatten()).any(changes_settings);
+            && !running.flat_map(|operation| operation.stages.iter().flatten()).any(changes_settings);
         is_comparable.then_some(&self.cluster.desired)
     }
 
@@ -281,8 +281,8 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Returns a finding version that changes when the primary changes, or when a member becomes reachable or
-    /// unreachable or restarts. A failed repair is then retried at once.
+    /// Returns a value for `Finding::version` that changes when the primary changes, or when a member becomes
+    /// reachable or unreachable or restarts. A failed repair is then retried at once.
     pub fn situation(&self) -> String {
         let run = |observation: &Observation| observation.boot.map(|boot| boot.started_at_s);
         let runs: Vec<_> =

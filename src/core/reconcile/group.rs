@@ -37,8 +37,8 @@ pub(super) fn raise_level(cx: &GroupContext<'_>, _subject: &str, response: Respo
     })
 }
 
-/// Finds a group that adopted its clusters before it could have an id. An empty change of a cluster gives it
-/// one.
+/// Finds that the group has no id, because it adopted its clusters at a feature level without group ids.
+/// Applying an empty `UpdateMembers` change assigns one.
 pub(super) fn no_id(cx: &GroupContext<'_>) -> Vec<Finding> {
     if cx.state.group_id.is_some() || cx.state.feature_level < OWNERSHIP_MARKER_LEVEL {
         return Vec::new();
@@ -102,10 +102,10 @@ pub(super) fn datacenters(cx: &GroupContext<'_>) -> Vec<Finding> {
 /// nodes answers.
 pub(super) fn confirm_outage(cx: &GroupContext<'_>, name: &str, response: Response) -> Option<Task> {
     let Response::Problems(others) = response else { return None };
-    let is_away = |member: &Member| {
+    let is_unreachable = |member: &Member| {
         let problem = (Code::UnreachableReplica, member.server.clone());
         let agrees = |node: &&u64| {
-            **node == cx.view.node || others.get(node).is_some_and(|seen| seen.contains(&problem))
+            **node == cx.view.node || others.get(node).is_some_and(|problems| problems.contains(&problem))
         };
         cx.view.voters.iter().filter(agrees).count() >= majority(cx.view.voters.len())
     };
@@ -114,7 +114,7 @@ pub(super) fn confirm_outage(cx: &GroupContext<'_>, name: &str, response: Respon
         servers: by_datacenter(cx)
             .get(name)?
             .iter()
-            .map(|(_, member)| (member.address.to_string(), !is_away(member)))
+            .map(|(_, member)| (member.address.to_string(), !is_unreachable(member)))
             .collect(),
         nodes: nodes.map(|(node, _)| (*node, *node == cx.view.node || others.contains_key(node))).collect(),
     };

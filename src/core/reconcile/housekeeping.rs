@@ -22,7 +22,7 @@ use crate::{
     },
 };
 
-/// Finds members on which earlier leaders may still have sessions. Before a step touches a receiver, those
+/// Finds members on which earlier leaders may still have sessions. Before a step changes an IO thread, those
 /// sessions must have been confirmed gone, once per term. Doing that now keeps it off the failover path.
 pub(super) fn stale_sessions(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |member: &Member| {
@@ -90,7 +90,7 @@ pub(super) fn leftover_channel(cx: &Context<'_>) -> Vec<Finding> {
         let decision =
             promotion.decision.as_ref().filter(|decision| decision.candidate.server == primary.server)?;
         let old = &promotion.old_primary;
-        let left = facts.channels.iter().find(|channel| {
+        let leftover = facts.channels.iter().find(|channel| {
             channel.name.eq_ignore_ascii_case(&decision.channel)
                 && channel.receiver == Receiver::Stopped
                 && channel.is_from(&old.identity, &old.address)
@@ -99,7 +99,7 @@ pub(super) fn leftover_channel(cx: &Context<'_>) -> Vec<Finding> {
         (!cx.view.moving.contains(&primary.server)).then_some(())?;
         let step = Step::new(
             primary.target(),
-            Action::Detach { channel: left.name.clone(), until: decision.must_hold.clone() },
+            Action::Detach { channel: leftover.name.clone(), until: decision.must_hold.clone() },
         );
         let task = Task::Run {
             warrant: Authorization::Promoted(promotion.id),
@@ -117,8 +117,8 @@ pub(super) fn leftover_channel(cx: &Context<'_>) -> Vec<Finding> {
 fn ownership<'a>(cx: &'a Context<'_>) -> Option<(&'a Member, &'a ServerFacts, OwnershipMarker, Ownership)> {
     let (primary, facts) = cx.primary()?;
     let own = cx.state.ownership_marker(&cx.cluster.id)?;
-    let care = ownership::from_markers(&own.group, &cx.cluster.id, facts.claims.as_ref()?);
-    Some((primary, facts, own, care))
+    let owner = ownership::from_markers(&own.group, &cx.cluster.id, facts.claims.as_ref()?);
+    Some((primary, facts, own, owner))
 }
 
 /// Finds a primary that lacks this group's ownership marker and can commit it now.
@@ -159,8 +159,8 @@ pub(super) fn yield_cluster(cx: &Context<'_>, _subject: &str, response: Response
         .as_ref()
         .ok()
         .filter(|facts| primary.identity.matches(&facts.identity));
-    let mut claims = facts.into_iter().flat_map(|facts| facts.claims.iter().flatten());
-    let Some(other) = claims.find(|claim| claim.has_same_owner(&other)) else {
+    let mut markers = facts.into_iter().flat_map(|facts| facts.claims.iter().flatten());
+    let Some(other) = markers.find(|marker| marker.has_same_owner(&other)) else {
         return Some(Task::Refresh(vec![primary.server.clone()]));
     };
     let why = format!(
@@ -197,7 +197,7 @@ pub(super) fn pseudo_gtid(cx: &Context<'_>) -> Vec<Finding> {
     if facts.flat_map(|facts| &facts.channels).all(|channel| channel.by_gtid) {
         return Vec::new();
     }
-    // Only one leader has this term, and its clock does not go back.
+    // The name is unique: only one leader has this term, and its clock does not go back.
     let group = cx.state.group_id.as_deref().unwrap_or_default();
     let name = format!("{group}_{:x}_{:x}", cx.view.term, cx.view.now_ms);
     vec![

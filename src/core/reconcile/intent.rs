@@ -1,4 +1,5 @@
-//! What the reconciler asks the runner to do, and what the runner reports back.
+//! The tasks that the reconciler hands to its runner (`daemon::reconciler`), and the outcomes that the runner
+//! reports back.
 
 use std::collections::BTreeMap;
 
@@ -46,7 +47,7 @@ pub enum Task {
     Switchover(Box<StartRecovery>),
     /// Run one step on a server.
     Run {
-        /// The log entry that authorizes the step.
+        /// The authorization that must stay valid while the step runs.
         warrant: Authorization,
         /// The server and the action.
         step: Step,
@@ -61,7 +62,7 @@ pub enum Task {
         order: RejoinTask,
         primary: Target,
     },
-    /// Probe all servers of the cluster now, and read a full inventory of these.
+    /// Probe all servers of the cluster now, and read a full inventory of the listed ones.
     Refresh(Vec<ServerId>),
     /// Read servers over new connections: the batches one after another, the servers of a batch in parallel.
     Read(Vec<Vec<Address>>),
