@@ -30,7 +30,8 @@ use crate::{
 
 /// A member that has not answered for this long is looked for at other addresses.
 const MOVED_AFTER_MS: u64 = 10_000;
-/// The most listed addresses that are considered. A server's list of replicas may be arbitrarily long.
+/// The maximum number of listed addresses that are considered. A server's list of replicas may be arbitrarily
+/// long.
 const LISTED_MAX: usize = 1_000;
 /// The longest error text of a server that is kept.
 const ERROR_MAX: usize = 200;
@@ -52,6 +53,8 @@ fn other_identity_seen<'a>(cx: &Context<'a>, member: &Member) -> Option<&'a Stri
     }
 }
 
+/// Returns the member in the state `Changed`, which records that the server `seen` now runs at its address.
+/// Returns `None` for the primary and for a member that is already out of service.
 fn mark_changed(cx: &Context<'_>, member: &Member, seen: &str) -> Option<Member> {
     let state = MemberState::Changed { what: format!("bound to {}, now {seen}", member.identity) };
     (member.state == MemberState::Normal && !cx.is_primary(&member.server))
@@ -62,13 +65,13 @@ fn mark_changed(cx: &Context<'_>, member: &Member, seen: &str) -> Option<Member>
 pub(super) fn changed(cx: &Context<'_>) -> Vec<Finding> {
     let cluster = cx.cluster;
     let differs = |member: &Member| {
-        let now = match (cx.fresh.get(&member.server), other_identity_seen(cx, member)) {
+        let observed = match (cx.fresh.get(&member.server), other_identity_seen(cx, member)) {
             (Some(facts), _) => as_observed(cx, member, facts),
             // A MariaDB server is read first: it may be the same server with another network card.
             (None, Some(seen)) if cluster.flavor == Flavor::MySql => mark_changed(cx, member, seen)?,
             (None, _) => return None,
         };
-        (now != *member).then(|| (describe(cluster, member, &now), now))
+        (observed != *member).then(|| (describe(cluster, member, &observed), observed))
     };
     let (why, members): (Vec<String>, Vec<Member>) = cluster.members.values().filter_map(differs).unzip();
     if members.is_empty() {
@@ -77,6 +80,7 @@ pub(super) fn changed(cx: &Context<'_>) -> Vec<Finding> {
     vec![Finding::new(update(cx, members, why.join("; "))).version(cluster.generation)]
 }
 
+/// Returns the member's record, updated from its facts.
 fn as_observed(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Member {
     // A stopped channel that was not removed yet does not make the primary a replica.
     let channel = cx.cluster.channel_of(member, facts);
@@ -131,7 +135,7 @@ pub(super) fn other_identity(cx: &Context<'_>) -> Vec<Finding> {
     cx.cluster.members.values().filter(|_| cx.cluster.flavor == Flavor::MariaDb).filter_map(finding).collect()
 }
 
-/// Binds the member to its new identity if its data shows that it is the same server. Otherwise marks it as
+/// Records the member's new identity if its data shows that it is the same server. Otherwise marks it as
 /// changed.
 pub(super) fn recognise(cx: &Context<'_>, subject: &str, response: Response) -> Option<Task> {
     let member = cx.cluster.members.get(&ServerId(subject.to_owned()))?;
@@ -139,17 +143,17 @@ pub(super) fn recognise(cx: &Context<'_>, subject: &str, response: Response) -> 
     let is_same = |facts: &&ServerFacts| {
         recognise::identify_by_marker(&cx.cluster.id, &member.identity, facts) == IdentityMatch::Moved
     };
-    let now = match facts.filter(is_same) {
+    let updated = match facts.filter(is_same) {
         Some(facts) => Some(Member { identity: facts.identity.clone(), ..member.clone() }),
         None => mark_changed(cx, member, other_identity_seen(cx, member)?),
     };
-    match now {
-        Some(now) => Some(update(cx, vec![now.clone()], describe(cx.cluster, member, &now))),
+    match updated {
+        Some(updated) => Some(update(cx, vec![updated.clone()], describe(cx.cluster, member, &updated))),
         None => facts.map(|_| Task::Fail(format!("a different server now runs at {}", member.address))),
     }
 }
 
-/// A replica that a member lists at an address that is not on record.
+/// A replica that a member lists in `SHOW REPLICAS` at an address that is not on record.
 struct Listed<'a> {
     entry: &'a ListedReplica,
     address: Address,
@@ -251,14 +255,14 @@ fn adopt_new_replica(
             facts.identity, entry.server_id
         ));
     }
-    // A marker that came by replication says nothing about the replica.
+    // An ownership marker that came by replication says nothing about who manages the replica.
     let replicated = source_facts.claims.as_deref().unwrap_or_default();
     let own_group = cx.state.group_id.as_deref().unwrap_or_default();
     let mut foreign = ownership::foreign_claims(own_group, facts.claims.as_deref().unwrap_or_default());
-    if let Some(claim) =
-        foreign.find(|claim| claim.is_table() && !replicated.iter().any(|known| known.has_same_owner(claim)))
+    if let Some(marker) = foreign
+        .find(|marker| marker.is_table() && !replicated.iter().any(|known| known.has_same_owner(marker)))
     {
-        return Err(format!("another group of nodes manages it: {} (group {})", claim.says, claim.group));
+        return Err(format!("another group of nodes manages it: {} (group {})", marker.says, marker.group));
     }
     let Some(channel) = facts.channel_from(&source_facts.identity, &source.address, "") else {
         return Err(format!("it does not replicate from {}, which lists it", source.address));

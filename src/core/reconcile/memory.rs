@@ -21,7 +21,8 @@ const POSTPONE_MS: u64 = 200;
 /// The attempts for a subject are forgotten when the rule has not applied to it for this long after its
 /// backoff ended.
 const FORGET_AFTER_MS: u64 = 5_000;
-/// The most causes that are reported for one subject, in case the text of a failure keeps changing.
+/// The maximum number of causes that are reported for one subject, in case the text of a failure keeps
+/// changing.
 const CAUSES_MAX: usize = 5;
 
 /// The reconciler's memory.
@@ -98,9 +99,12 @@ struct Attempt {
     version: String,
     /// Since when the rule has applied without interruption.
     since_ms: Option<u64>,
+    /// The interval of a periodic task.
     period_ms: Option<u64>,
     is_running: bool,
+    /// The result of a read task, until the rule continues with it.
     response: Option<Response>,
+    /// The number of attempts so far, which determines the backoff.
     count: u32,
     not_before_ms: u64,
     /// Whether an attempt for this version has failed.
@@ -119,8 +123,8 @@ impl Attempt {
 }
 
 impl Attempts {
-    /// Returns the subjects of one rule whose tasks should start now. `resume` continues a subject whose
-    /// reading has arrived.
+    /// Returns the subjects of one rule whose tasks should start now. `resume` returns the next task for a
+    /// subject whose read task has been answered.
     pub(super) fn due(
         &mut self,
         pacing: &Pacing,
@@ -183,7 +187,7 @@ pub(super) struct History {
     pub seen_down: BTreeSet<ServerId>,
     /// The members that were already down when the primary was last seen writable.
     pub down_before_primary: BTreeSet<ServerId>,
-    /// The replicas that a binlog server has stopped feeding, each with that server.
+    /// The replicas that no longer receive transactions from their binlog server, each with that server.
     pub starved: Vec<(ServerId, ServerId)>,
     feeding: StarvationTracker,
 }

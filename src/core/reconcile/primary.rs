@@ -74,7 +74,7 @@ pub(super) fn unclear(cx: &Context<'_>) -> Vec<Finding> {
     vec![Finding::new(Task::Propose(note)).version((why, cx.cluster.generation))]
 }
 
-/// Returns whether the primary has restarted since its run was recorded.
+/// Returns whether the primary has restarted since `run` (one run of its mysqld process) was recorded.
 fn has_restarted(run: PrimaryRun, facts: &ServerFacts) -> bool {
     facts.started_at_s.is_some_and(|started_at_s| !is_same_start(run.started_at_s, started_at_s))
 }
@@ -195,6 +195,7 @@ fn obstacle(cx: &Context<'_>, primary: &Member, facts: &ServerFacts) -> Option<S
     }
     // Without durable commits, the primary may have lost a write that now exists only on an acker which went
     // down with it.
+    // `(sync_binlog, innodb_flush_log_at_trx_commit)`.
     let is_durable = facts.durability == Some((1, 1));
     let may_hold_more = |server: &&ServerId| {
         !cx.fresh.contains_key(*server) && !cx.history.down_before_primary.contains(*server)

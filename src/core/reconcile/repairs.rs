@@ -45,15 +45,15 @@ pub(super) fn left_behind(cx: &Context<'_>) -> Vec<Finding> {
 /// quarantined.
 pub(super) fn rejoin(cx: &Context<'_>) -> Vec<Finding> {
     let Some(primary) = cx.cluster.primary_member() else { return Vec::new() };
-    let is_due = |order: &&RejoinTask| {
-        order.cluster == cx.cluster.id
-            && matches!(order.stage, RejoinTaskStage::Fenced | RejoinTaskStage::Rejoining)
-            && (cx.policy.rejoin || order.cause == RejoinCause::Writable)
-            && order.target.server != primary.server
+    let is_due = |rejoin_task: &&RejoinTask| {
+        rejoin_task.cluster == cx.cluster.id
+            && matches!(rejoin_task.stage, RejoinTaskStage::Fenced | RejoinTaskStage::Rejoining)
+            && (cx.policy.rejoin || rejoin_task.cause == RejoinCause::Writable)
+            && rejoin_task.target.server != primary.server
     };
-    let finding = |order: &RejoinTask| {
-        let task = Task::Rejoin { order: order.clone(), primary: primary.target() };
-        Finding::new(task).about(&order.target.address).version((order.id, cx.situation()))
+    let finding = |rejoin_task: &RejoinTask| {
+        let task = Task::Rejoin { order: rejoin_task.clone(), primary: primary.target() };
+        Finding::new(task).about(&rejoin_task.target.address).version((rejoin_task.id, cx.situation()))
     };
     cx.state.orders.values().filter(is_due).map(finding).collect()
 }
@@ -158,8 +158,8 @@ pub(super) fn pair(cx: &Context<'_>) -> Vec<Finding> {
     vec![Finding::new(task).version((cx.situation(), cx.cluster.generation))]
 }
 
-/// Finds replicas that their binlog server has stopped feeding. They keep their source, so no majority is
-/// needed.
+/// Finds replicas that no longer receive transactions from their binlog server. They keep their source, so no
+/// majority is needed.
 pub(super) fn starved(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |(server, source): &(ServerId, ServerId)| {
         let topology = cx.topology();
@@ -180,13 +180,13 @@ pub(super) fn second_step(cx: &Context<'_>) -> Vec<Finding> {
     let start = second_step::preceding_failover(state, cluster, cx.view.own_name)
         .filter(|_| is_free)
         .and_then(|failover| {
-            let among: BTreeSet<&ServerId> =
+            let candidates: BTreeSet<&ServerId> =
                 failover.revoked.iter().map(|revoked| &revoked.target.server).collect();
-            let better = second_step::preferred_replica(
+            let preferred = second_step::preferred_replica(
                 state,
                 cluster,
                 &failover.old_primary.address,
-                &among,
+                &candidates,
                 cx.answering(),
             )?;
             Some(StartRecovery {
@@ -204,7 +204,7 @@ pub(super) fn second_step(cx: &Context<'_>) -> Vec<Finding> {
                     _ => None,
                 },
                 waived: Vec::new(),
-                to: Some(better.server.clone()),
+                to: Some(preferred.server.clone()),
                 kill_writers: false,
             })
         });

@@ -25,14 +25,17 @@ impl Finding {
         Self { subject: String::new(), version: String::new(), period_ms: None, task }
     }
 
+    /// Sets the subject.
     pub fn about(self, subject: impl ToString) -> Self {
         Self { subject: subject.to_string(), ..self }
     }
 
+    /// Sets the version to the `Debug` text of the values that the task depends on.
     pub fn version(self, version: impl std::fmt::Debug) -> Self {
         Self { version: format!("{version:?}"), ..self }
     }
 
+    /// Makes the task periodic.
     pub fn every(self, period_ms: u64) -> Self {
         Self { period_ms: Some(period_ms), ..self }
     }
@@ -58,7 +61,7 @@ pub(super) struct Pacing {
     pub debounce_ms: u64,
     /// The delay after the first attempt, which doubles with each further one, and the longest delay.
     pub backoff_ms: (u64, u64),
-    /// The delay after a reading which showed that there is nothing to do yet.
+    /// The delay after a read task whose result showed that there is nothing to do yet.
     pub recheck_ms: u64,
     /// How many subjects of one cluster are worked on at a time.
     pub max_concurrent: usize,
@@ -83,14 +86,16 @@ impl Pacing {
         Self { backoff_ms: (2_000, 60_000), recheck_ms: 100, report: Report::Alert, ..Self::record(name) }
     }
 
-    const fn after(self, lasts_ms: u64) -> Self {
-        Self { debounce_ms: lasts_ms, ..self }
+    /// Makes the rule act only after its condition has persisted for this long.
+    const fn after(self, persisted_ms: u64) -> Self {
+        Self { debounce_ms: persisted_ms, ..self }
     }
 
     const fn backoff(self, first_ms: u64, longest_ms: u64) -> Self {
         Self { backoff_ms: (first_ms, longest_ms), ..self }
     }
 
+    /// Makes the rule act only once for each version of a finding.
     const fn once(self) -> Self {
         self.backoff(u64::MAX, u64::MAX)
     }
@@ -111,6 +116,7 @@ type GroupResume = fn(&GroupContext<'_>, &str, Response) -> Option<Task>;
 pub(super) struct Rule {
     pub pacing: Pacing,
     pub gate: Gate,
+    /// Returns the places where the rule applies now.
     pub find: fn(&Context<'_>) -> Vec<Finding>,
     /// Continues with the response to a task that read servers or asked the other nodes for their agreement.
     pub resume: Option<Resume>,
@@ -125,6 +131,7 @@ impl Rule {
         Self { gate: Gate::Repairs, ..Self::always(pacing, find) }
     }
 
+    /// Sets the function that continues with the response to a read task.
     const fn then(self, resume: Resume) -> Self {
         Self { resume: Some(resume), ..self }
     }
@@ -239,7 +246,7 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
         Pacing::record("write the ownership marker").backoff(30_000, 30_000),
         housekeeping::unmarked,
     ),
-    // This group's own marker may still be on its way.
+    // The rule waits, because the write of this group's own marker may not be visible yet.
     Rule::always(Pacing::record("yield to another group").after(5_000), housekeeping::foreign_marker)
         .then(housekeeping::yield_cluster),
     Rule::always(

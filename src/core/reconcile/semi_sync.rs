@@ -26,7 +26,8 @@ use crate::{
     },
 };
 
-/// Returns whether the source side was already enabled when the leader first read the server's current run.
+/// Returns whether the source side of semi-sync was already enabled when the leader first read the server
+/// after its last start.
 fn started_with_source_side(cx: &Context<'_>, server: &ServerId) -> bool {
     cx.observation(server).and_then(|observation| observation.boot).is_some_and(|boot| boot.semi_sync_source)
 }
@@ -78,11 +79,12 @@ pub(super) fn adopt(cx: &Context<'_>) -> Vec<Finding> {
     vec![Finding::new(Task::Propose(change)).version(version)]
 }
 
+/// Updates the desired replica-side settings from what the members have enabled.
 fn adopt_ackers(cx: &Context<'_>, desired: &mut Desired) {
     let policy = cx.policy.semi_sync_ackers;
     for (member, facts) in cx.members() {
         let (server, is_enabled) = (&member.server, facts.semi_sync.replica_enabled == Some(true));
-        // The primary acknowledges once it has become a replica.
+        // The primary is listed too, so that it acknowledges if it becomes a replica.
         if is_enabled || cx.is_primary(server) && policy == Ackers::Enough {
             desired.ackers.entry(server.clone()).or_insert(true);
         }
@@ -101,7 +103,7 @@ fn adopt_ackers(cx: &Context<'_>, desired: &mut Desired) {
     }
 }
 
-/// Finds a primary whose source side differs from the desired state.
+/// Finds a primary whose source side of semi-sync differs from the desired state.
 pub(super) fn source_side(cx: &Context<'_>) -> Vec<Finding> {
     let (Some(desired), Some((primary, facts))) = (cx.desired(), cx.primary()) else { return Vec::new() };
     let goal = desired.semi_sync;
@@ -157,10 +159,10 @@ pub(super) fn replica_side(cx: &Context<'_>) -> Vec<Finding> {
                 Ackers::Exact => false,
             }
     };
-    let (mut on, spare): (Vec<&TopologyEntry<'_>>, Vec<&TopologyEntry<'_>>) =
+    let (mut to_enable, spare): (Vec<&TopologyEntry<'_>>, Vec<&TopologyEntry<'_>>) =
         silent.into_iter().partition(is_restored);
     let is_dependable = |replica: &&&TopologyEntry<'_>| enough::is_dependable(cx.state, &topology, replica);
-    let dependable = acknowledging.iter().chain(&on).filter(is_dependable).count();
+    let dependable = acknowledging.iter().chain(&to_enable).filter(is_dependable).count();
     let has_downtime =
         acknowledging.iter().any(|replica| cx.state.downtimes.contains_key(&replica.member.server));
     if policy != Ackers::AsTheyAre && (has_downtime || !desired.semi_sync.is_met_by(&primary_facts.semi_sync))
@@ -169,22 +171,24 @@ pub(super) fn replica_side(cx: &Context<'_>) -> Vec<Finding> {
             .iter()
             .filter(is_dependable)
             .filter(|replica| replica.member.channels <= 1 && wanted(replica) != Some(false));
-        on.extend(spare.take((acks as usize).saturating_sub(dependable)));
+        to_enable.extend(spare.take((acks as usize).saturating_sub(dependable)));
     }
-    let (off, kept): (Vec<&TopologyEntry<'_>>, Vec<&TopologyEntry<'_>>) =
+    let (to_disable, kept): (Vec<&TopologyEntry<'_>>, Vec<&TopologyEntry<'_>>) =
         acknowledging.iter().partition(|replica| wanted(replica) == Some(false));
-    let (replicas, switch) = match on.is_empty() {
-        false => (on, true),
-        true if !off.is_empty() && kept.iter().filter(is_dependable).count() >= acks as usize => (off, false),
+    let (replicas, enable) = match to_enable.is_empty() {
+        false => (to_enable, true),
+        true if !to_disable.is_empty() && kept.iter().filter(is_dependable).count() >= acks as usize => {
+            (to_disable, false)
+        }
         true => return Vec::new(),
     };
     let names: Vec<String> = replicas.iter().map(|replica| replica.member.address.to_string()).collect();
-    let verb = if switch { "enable" } else { "disable" };
+    let verb = if enable { "enable" } else { "disable" };
     let description =
         format!("{verb} the replica side of semi-sync on {} to match the desired state", names.join(", "));
-    let jobs: Vec<Job> = replicas.into_iter().map(|replica| enough::acknowledge(replica, switch)).collect();
+    let jobs: Vec<Job> = replicas.into_iter().map(|replica| enough::acknowledge(replica, enable)).collect();
     let mut task = cx.repair_with(jobs, description, Vec::new());
-    if let (false, Task::Propose(Change::StartOperation(start))) = (switch, &mut task) {
+    if let (false, Task::Propose(Change::StartOperation(start))) = (enable, &mut task) {
         // No other operation may take the remaining ackers away at the same time.
         start.through = kept.iter().map(|replica| replica.member.server.clone()).collect();
     }

@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// A first reading within this many seconds of a start shows the server's own configuration, even if the
-/// leader missed the outage.
+/// leader did not see the server down.
 const EARLY_READING_S: u64 = 5;
 
 /// Finds members that restarted, or whose persisted settings changed.
@@ -50,6 +50,7 @@ pub(super) fn record(cx: &Context<'_>) -> Vec<Finding> {
     ]
 }
 
+/// Returns the record of how the member starts, updated from its latest observation.
 fn observed(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Option<ServerStart> {
     let observation = cx.observation(&member.server)?;
     let boot = observation.boot?;
@@ -83,7 +84,8 @@ fn started_read_only(
     if !boot.read_only {
         return Some(false);
     }
-    // Another node may have fenced the server before the leader first read it.
+    // Another node may have fenced the server before the leader first read it, so the audit log since the
+    // server's start is searched. The two extra seconds cover the rounding of the uptime.
     let (address, uptime_ms) =
         (member.address.to_string(), facts.uptime_s.unwrap_or(0).saturating_add(2) * 1_000);
     let recent = cx
@@ -117,6 +119,8 @@ pub(super) fn persist(cx: &Context<'_>) -> Vec<Finding> {
     cx.members().filter_map(finding).collect()
 }
 
+/// Returns the settings that the member should have at its next start, or `None` if nothing is to be
+/// persisted.
 fn wanted(
     cx: &Context<'_>,
     goal: SemiSyncGoal,
