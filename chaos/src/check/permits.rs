@@ -3,17 +3,15 @@
 //!
 //! Statements are authorized by:
 //! - A running recovery. Its owner may send anything, and every voter may fence the old primary. After a
-//!   takeover,
-//!   the previous owner's permission on a server ends with the new owner's first statement there, which kills the
-//!   old sessions. Until then a step that began under a permit may still be running.
+//!   takeover, the previous owner's permission on a server ends with the new owner's first statement there,
+//!   which kills the old sessions. Until then a step that began under a permit may still be running.
 //! - A rejoin task for a server. Any node may act, from the publication or failure that created the task
-//!   until the
-//!   server has rejoined or becomes a candidate.
+//!   until the server has rejoined or becomes a candidate.
+//! - A topology operation, such as moving a replica, from its start to its end.
 //! - The restart of a canary replica, by a single node.
 //! - The adoption of the cluster, for the reconciler's own statements (`grants/reconciler.rs`).
 //! - A step whose recorded outcome is *unknown*. Its statement may arrive late, after a partition or on a
-//!   server
-//!   that was frozen. This is reported as a note.
+//!   server that was frozen. This is reported as a note.
 //!
 //! A node that was frozen loses its permissions when it is resumed, unless it still owns the recovery.
 //!
@@ -59,12 +57,12 @@ pub fn check(evidence: &Evidence) -> Verdict {
 /// Returns a note if the statement is allowed only because the outcome of its step is unknown.
 fn late_arrival_note(statement: &Statement, grants: &[Grant]) -> Option<String> {
     let mut allowing = grants.iter().filter(|grant| grant.allows(statement));
-    let doubt = allowing.next().filter(|grant| grant.late)?;
+    let late_grant = allowing.next().filter(|grant| grant.late)?;
     allowing.all(|grant| grant.late).then(|| {
         let Statement { server, sql, .. } = statement;
         format!(
             "a statement arrived late on server {server}, from {} ({}): {sql}",
-            doubt.name,
+            late_grant.name,
             time_of_day(statement)
         )
     })
@@ -81,9 +79,9 @@ fn find_violation(statement: &Statement, grants: &[Grant]) -> Option<String> {
             "server {server} received a statement from a session without a session lock: {sql}"
         ));
     };
-    let near = grants.iter().filter(|grant| grant.covers(statement)).map(|grant| grant.name.clone());
-    let near: Vec<String> = near.collect();
-    Some(match near.is_empty() {
+    let active = grants.iter().filter(|grant| grant.covers(statement)).map(|grant| grant.name.clone());
+    let active: Vec<String> = active.collect();
+    Some(match active.is_empty() {
         true => {
             format!(
                 "node {node} sent an unauthorized statement to server {server} ({}): {sql}",
@@ -94,7 +92,7 @@ fn find_violation(statement: &Statement, grants: &[Grant]) -> Option<String> {
             "node {node} sent server {server} a statement that the active grants do not allow it to \
              send ({}, {}): {sql}",
             time_of_day(statement),
-            near.join(", ")
+            active.join(", ")
         ),
     })
 }
@@ -112,11 +110,12 @@ fn time_of_day(statement: &Statement) -> String {
 /// the previous owner's period.
 fn multiple_senders(grants: &[Grant], statements: &[Statement]) -> Vec<String> {
     let unnamed = grants.iter().filter_map(|grant| Some((grant, grant.single_sender?)));
-    let senders = unnamed.filter_map(|(grant, sole)| {
-        let elsewhere =
+    let senders = unnamed.filter_map(|(grant, is_exclusive)| {
+        let allowed_otherwise =
             |s: &&Statement| grants.iter().any(|other| other.single_sender.is_none() && other.allows(s));
-        let own = |s: &&Statement| grant.allows(s) && sole(&s.sql) && !elsewhere(s);
-        let mut nodes: Vec<u64> = statements.iter().filter(own).filter_map(|s| s.node).collect();
+        let is_under_grant =
+            |s: &&Statement| grant.allows(s) && is_exclusive(&s.sql) && !allowed_otherwise(s);
+        let mut nodes: Vec<u64> = statements.iter().filter(is_under_grant).filter_map(|s| s.node).collect();
         nodes.sort_unstable();
         nodes.dedup();
         (nodes.len() > 1).then(|| format!("nodes {nodes:?} all sent statements of {}", grant.name))
@@ -248,12 +247,12 @@ mod tests {
             let restart = |node: &u64| statement(3, *node, 2010.0, "STOP REPLICA; START REPLICA");
             let mut evidence =
                 Evidence { statements: Some(nodes.iter().map(restart).collect()), ..Evidence::quiet() };
-            let witness = event(7, 2000.0, "witness", Some("10.0.0.3:3306"), None);
-            let settled = Event {
+            let started = event(7, 2000.0, "witness", Some("10.0.0.3:3306"), None);
+            let finished = Event {
                 text: "its receiver was restarted".into(),
                 ..event(8, 2100.0, "witness", Some("10.0.0.3:3306"), None)
             };
-            evidence.events = Some(vec![witness, settled]);
+            evidence.events = Some(vec![started, finished]);
             count(&evidence)
         };
         assert_eq!((call(&[1]), call(&[1, 2])), (0, 1));

@@ -32,10 +32,10 @@ pub struct Grant {
 impl Grant {
     /// Returns whether the statement's server and time fall within this grant.
     pub fn covers(&self, statement: &Statement) -> bool {
-        let over = self.revoked_at.get(&statement.server).copied().unwrap_or(f64::INFINITY);
+        let revoked_ms = self.revoked_at.get(&statement.server).copied().unwrap_or(f64::INFINITY);
         self.server.is_none_or(|server| server == statement.server)
             && statement.to_ms >= self.from_ms
-            && statement.from_ms <= self.to_ms.min(over) + ROUNDED_MS
+            && statement.from_ms <= self.to_ms.min(revoked_ms) + ROUNDED_MS
     }
 
     /// Returns whether this grant authorizes the statement.
@@ -109,10 +109,10 @@ fn follow_up_grant(evidence: &Evidence, recovery: &Value, events: &[Event]) -> O
 /// Returns whether every change in `sql` stops or removes a whole channel. Stopping only the IO thread does
 /// not count.
 fn is_channel_removal(sql: &str) -> bool {
-    const FORGETTING: [&str; 4] = ["STOP REPLICA", "STOP SLAVE", "RESET REPLICA ALL", "RESET SLAVE"];
+    const REMOVING: [&str; 4] = ["STOP REPLICA", "STOP SLAVE", "RESET REPLICA ALL", "RESET SLAVE"];
     let is_part = |part: &str| {
         let part = part.trim().to_uppercase();
-        FORGETTING.iter().any(|words| part.starts_with(words)) && !part.contains("IO_THREAD")
+        REMOVING.iter().any(|prefix| part.starts_with(prefix)) && !part.contains("IO_THREAD")
     };
     sql.split(';').filter(|part| crate::gather::general_log::is_changing(part)).all(is_part)
 }
@@ -142,15 +142,15 @@ fn ownership_grant(events: &[Event]) -> Option<Grant> {
 /// Returns the grant that lets a node make a primary read-only while both are partitioned from the rest.
 /// Policy enables this; the node cannot commit a log entry for it.
 fn isolation(events: &[Event]) -> Option<Grant> {
-    let asked = events.iter().find(|e| e.kind == "policy" && e.text.contains("demote_isolated_ms"))?;
+    let enabled = events.iter().find(|e| e.kind == "policy" && e.text.contains("demote_isolated_ms"))?;
     let name = "the demotion of isolated primaries".to_owned();
-    Some(Grant { only: Some(is_fence), ..Grant::any(name, asked.time_ms, f64::INFINITY) })
+    Some(Grant { only: Some(is_fence), ..Grant::any(name, enabled.time_ms, f64::INFINITY) })
 }
 
 /// Returns whether every change in `sql` creates the `quorate` schema or its tables, creates or drops a
 /// marker there, or kills one of Quorate's own sessions.
 pub fn is_housekeeping(sql: &str) -> bool {
-    const MARKING: [&str; 6] = [
+    const HOUSEKEEPING: [&str; 6] = [
         "CREATE TABLE IF NOT EXISTS QUORATE.WRITE_PROBE ",
         "DROP VIEW IF EXISTS QUORATE.`MARK_",
         "CREATE DATABASE IF NOT EXISTS QUORATE",
@@ -160,7 +160,7 @@ pub fn is_housekeeping(sql: &str) -> bool {
     ];
     let is_part = |part: &str| {
         let part = part.trim();
-        part.ends_with(OWN) || MARKING.iter().any(|mark| part.to_uppercase().starts_with(mark))
+        part.ends_with(OWN) || HOUSEKEEPING.iter().any(|prefix| part.to_uppercase().starts_with(prefix))
     };
     sql.split(';').filter(|part| crate::gather::general_log::is_changing(part)).all(is_part)
 }
@@ -172,23 +172,28 @@ fn recovery_grants(
     statements: &[Statement],
 ) -> Vec<Grant> {
     let Some(id) = recovery["id"].as_u64() else { return Vec::new() };
-    let of_it = |kind: &str| {
-        let mine = move |e: &&Event| e.recovery == Some(id);
+    let events_of_kind = |kind: &str| {
+        let of_this_recovery = move |e: &&Event| e.recovery == Some(id);
         let kind = kind.to_owned();
-        events.iter().filter(mine).filter(move |e| e.kind == kind)
+        events.iter().filter(of_this_recovery).filter(move |e| e.kind == kind)
     };
-    let Some(started) = of_it("recovery_started").next().map(|e| e.time_ms) else { return Vec::new() };
-    let ended = of_it("recovery_ended").next().map_or(f64::INFINITY, |e| e.time_ms);
-    let old = recovery["old_primary"].as_str().and_then(|address| evidence.number(address));
-    let fence =
-        Grant { server: old, only: Some(is_fence), ..Grant::any(format!("recovery {id}"), started, ended) };
+    let Some(started) = events_of_kind("recovery_started").next().map(|e| e.time_ms) else {
+        return Vec::new();
+    };
+    let ended = events_of_kind("recovery_ended").next().map_or(f64::INFINITY, |e| e.time_ms);
+    let old_primary = recovery["old_primary"].as_str().and_then(|address| evidence.number(address));
+    let fence = Grant {
+        server: old_primary,
+        only: Some(is_fence),
+        ..Grant::any(format!("recovery {id}"), started, ended)
+    };
     // A recovery that failed before publishing leaves the old primary fenced, or about to be fenced.
     let fence = match recovery["state"] == "failed" {
         true => Grant { to_ms: f64::INFINITY, ..fence },
         false => fence,
     };
     let takeovers: Vec<(f64, Option<u64>)> =
-        of_it("taken_over").map(|e| (e.time_ms, successor(&e.text))).collect();
+        events_of_kind("taken_over").map(|e| (e.time_ms, successor(&e.text))).collect();
     let mut grants = vec![fence];
     grants.extend(unknown_steps(evidence, recovery, id, started));
     for owner in 0..=takeovers.len() {
@@ -198,7 +203,7 @@ fn recovery_grants(
             0 => None,
             _ => takeovers[owner - 1].1,
         };
-        let over = match takeovers.get(owner) {
+        let revocations = match takeovers.get(owner) {
             Some((at, Some(successor))) => {
                 revocation_times(evidence, node, *at, &cleared(*successor, *at, statements))
             }
@@ -206,7 +211,7 @@ fn recovery_grants(
         };
         grants.push(Grant {
             node,
-            revoked_at: over,
+            revoked_at: revocations,
             single_sender: (owner == 0 && node.is_none()).then_some(|sql| !is_fence(sql)),
             ..Grant::any(format!("recovery {id}"), from, ended)
         });
@@ -250,8 +255,9 @@ fn revocation_times(
     at_ms: f64,
     cleared: &BTreeMap<usize, f64>,
 ) -> BTreeMap<usize, f64> {
-    let slept = evidence.thawed.iter().filter(|t| node.is_none_or(|node| node == t.node) && t.at_ms >= at_ms);
-    let thawed = slept.map(|t| t.at_ms).fold(f64::INFINITY, f64::min);
+    let resumed =
+        evidence.thawed.iter().filter(|t| node.is_none_or(|node| node == t.node) && t.at_ms >= at_ms);
+    let thawed = resumed.map(|t| t.at_ms).fold(f64::INFINITY, f64::min);
     let servers = 1..=evidence.servers.len();
     let at = |server: usize| cleared.get(&server).copied().unwrap_or(f64::INFINITY).min(thawed);
     servers.map(|server| (server, at(server))).collect()
@@ -276,11 +282,11 @@ fn cleared(successor: u64, at_ms: f64, statements: &[Statement]) -> BTreeMap<usi
 /// for a candidate that a failed recovery may have made writable, and for a server that is writable alongside
 /// the primary or was left behind.
 fn rejoin_grants(evidence: &Evidence, recoveries: &[Value], events: &[Event]) -> Vec<Grant> {
-    let mut orders = Vec::new();
+    let mut grants = Vec::new();
     for (at, event) in events.iter().enumerate() {
         let record = recoveries.iter().find(|r| r["id"].as_u64() == event.recovery);
         let record = record.filter(|r| r["kind"] != "switchover");
-        let against = match event.kind.as_str() {
+        let target = match event.kind.as_str() {
             "ordered" => event.server.as_deref(),
             "published" => record.and_then(|r| r["old_primary"].as_str()),
             "recovery_ended" => {
@@ -288,32 +294,32 @@ fn rejoin_grants(evidence: &Evidence, recoveries: &[Value], events: &[Event]) ->
             }
             _ => None,
         };
-        let Some((address, number)) = against.and_then(|a| Some((a, evidence.number(a)?))) else { continue };
+        let Some((address, number)) = target.and_then(|a| Some((a, evidence.number(a)?))) else { continue };
         let of_server = |e: &&Event| e.server.as_deref() == Some(address);
-        let over = events[at + 1..].iter().filter(of_server);
-        let over =
-            over.filter(|e| matches!(e.kind.as_str(), "rejoined" | "decided")).map(|e| e.time_ms).next();
+        let ended = events[at + 1..].iter().filter(of_server);
+        let ended =
+            ended.filter(|e| matches!(e.kind.as_str(), "rejoined" | "decided")).map(|e| e.time_ms).next();
         let name = format!("the rejoin task for server {number}");
-        let to_ms = over.unwrap_or(f64::INFINITY);
-        orders.push(Grant { server: Some(number), ..Grant::any(name, event.time_ms, to_ms) });
+        let to_ms = ended.unwrap_or(f64::INFINITY);
+        grants.push(Grant { server: Some(number), ..Grant::any(name, event.time_ms, to_ms) });
     }
-    orders
+    grants
 }
 
 /// Returns grants for restarts of canary replicas. Events of kind `witness` mark both the start and the end
 /// of a restart, and do not name the node.
 fn canary_grants(evidence: &Evidence, events: &[Event]) -> Vec<Grant> {
-    let mut told = events.iter().filter(|e| e.kind == "witness");
+    let mut canary_events = events.iter().filter(|e| e.kind == "witness");
     let mut grants = Vec::new();
-    while let Some(call) = told.next() {
-        let settled = told.next().map_or(f64::INFINITY, |e| e.time_ms);
-        let server = call.server.as_deref().and_then(|address| evidence.number(address));
-        let name = format!("the canary restart at log index {}", call.index);
+    while let Some(start) = canary_events.next() {
+        let end_ms = canary_events.next().map_or(f64::INFINITY, |e| e.time_ms);
+        let server = start.server.as_deref().and_then(|address| evidence.number(address));
+        let name = format!("the canary restart at log index {}", start.index);
         grants.push(Grant {
             server,
             // A new leader only makes sure that the IO thread runs.
             single_sender: Some(|sql| sql.to_uppercase().contains("STOP ")),
-            ..Grant::any(name, call.time_ms, settled)
+            ..Grant::any(name, start.time_ms, end_ms)
         });
     }
     grants
