@@ -100,7 +100,8 @@ fn unpacked(flavor: Flavor, bundle: &Bundle) -> Result<Install> {
 
 fn on_host(flavor: Flavor, program: &Path) -> Option<Install> {
     let release = release_of(flavor, program)?;
-    // .../usr/sbin/mysqld -> .../usr; a wrapper of ours -> the root it runs.
+    // Go up from `.../usr/sbin/mysqld` to `.../usr`. For a bundle's wrapper script, use the bundle's
+    // `root/usr`.
     let above = program.canonicalize().ok()?.parent()?.parent()?.to_path_buf();
     let unpacked = above.join("root/usr");
     let basedir = if unpacked.exists() { unpacked } else { above };
@@ -108,7 +109,7 @@ fn on_host(flavor: Flavor, program: &Path) -> Option<Install> {
 }
 
 fn install(flavor: Flavor, release: Release, program: PathBuf, usr: PathBuf) -> Install {
-    // Debian's layout; a vendor's tarball has lib/plugin and share itself.
+    // Try Debian's layout first. A vendor's tarball uses `lib/plugin` and `share`.
     let first = |choices: &[&str]| {
         let found = choices.iter().map(|choice| usr.join(choice)).find(|path| path.exists());
         found.unwrap_or_else(|| usr.join(choices[0]))

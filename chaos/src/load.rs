@@ -66,7 +66,8 @@ struct Target {
     process: Arc<Proc>,
     meanwhile: Monitor,
     during: Duration,
-    /// Processor time at the end of the last row.
+    /// When the previous table row was printed, and the CPU seconds then used by all threads and by the
+    /// thread that serves clients.
     cpu: (Instant, (f64, f64)),
     violations: Vec<String>,
 }
@@ -93,10 +94,10 @@ impl Load {
         let mut stage = TestEnv::start(setup, &mut record).await?;
         let node = stage.group.node(stage.group.leader().await?);
         let process = node.process().context("the leader is not running")?;
-        let meanwhile = Monitor::begin(&node.endpoint(), process.clone());
+        let monitor = Monitor::begin(&node.endpoint(), process.clone());
         let cpu = (Instant::now(), cpu_s(&process)?);
         let mut target =
-            Target { node, process, meanwhile, during: self.during, cpu, violations: Vec::new() };
+            Target { node, process, meanwhile: monitor, during: self.during, cpu, violations: Vec::new() };
         let Product { profile, commit, .. } = &self.product;
         println!(
             "load {} {profile} nodes={}, {:?} each, commit {commit}",
@@ -107,8 +108,8 @@ impl Load {
              ms | memory MiB | CPU % | client thread CPU % | call results |"
         );
         println!("|---|---|---|---|---|---|---|---|---|---|");
-        let played = self.attack(&mut stage, &mut target).await;
-        if let Err(error) = played {
+        let result = self.attack(&mut stage, &mut target).await;
+        if let Err(error) = result {
             target.violations.push(format!("{error:#}"));
         }
         target.violations.append(&mut stage.record.violations);
@@ -122,22 +123,30 @@ impl Load {
     }
 
     async fn attack(&self, stage: &mut TestEnv<'_>, target: &mut Target) -> Result<()> {
-        let elsewhere = AttackRuntime::begin()?;
-        let at = elsewhere.handle();
+        let attack_runtime = AttackRuntime::begin()?;
+        let runtime = attack_runtime.handle();
         let (client, node) = (target.node.endpoint(), target.node.node_endpoint());
         target.row("none", &[]).await;
-        let watchers = at.spawn(Watchers::open(client.clone(), self.watchers)).await?;
-        let watchers = watchers.map_err(|fate| anyhow!("could not open a stream: {fate}"))?;
+        let watchers = runtime.spawn(Watchers::open(client.clone(), self.watchers)).await?;
+        let watchers = watchers.map_err(|result| anyhow!("could not open a stream: {result}"))?;
         target.row(&format!("{} streams", self.watchers), &[&watchers.fates]).await;
         self.broadcast_event(stage, &watchers, "1").await?;
         target.row("one event to every stream", &[&watchers.fates]).await;
 
-        let never = || vec![attacks::never_read(&at, &client, NEVER_READ)];
-        let oversized = || vec![attacks::oversized(&at, &client, OVERSIZED)];
-        let half =
-            || vec![attacks::half_open(&at, &client, HALF_OPEN), attacks::half_open(&at, &node, HALF_OPEN)];
-        let floods =
-            || vec![attacks::flood(&at, &client, FLOOD.0, FLOOD.1), attacks::churn(&at, &client, CHURN)];
+        let never = || vec![attacks::never_read(&runtime, &client, NEVER_READ)];
+        let oversized = || vec![attacks::oversized(&runtime, &client, OVERSIZED)];
+        let half = || {
+            vec![
+                attacks::half_open(&runtime, &client, HALF_OPEN),
+                attacks::half_open(&runtime, &node, HALF_OPEN),
+            ]
+        };
+        let floods = || {
+            vec![
+                attacks::flood(&runtime, &client, FLOOD.0, FLOOD.1),
+                attacks::churn(&runtime, &client, CHURN),
+            ]
+        };
         target.under("clients that never read", never()).await;
         target.under("oversized requests", oversized()).await;
         target.under("half-open connections", half()).await;
@@ -158,15 +167,15 @@ impl Load {
 
     /// Triggers an event and waits until every stream has received it.
     async fn broadcast_event(&self, stage: &TestEnv<'_>, watchers: &Watchers, number: &str) -> Result<()> {
-        let mark = format!("{MARK}{number}");
+        let marker = format!("{MARK}{number}");
         let begun = Instant::now();
-        stage.group.json(&["recoveries-enabled", "on", "--why", &mark]).await?;
+        stage.group.json(&["recoveries-enabled", "on", "--why", &marker]).await?;
         wait::until("every stream to receive an event", DELIVERY_TIMEOUT, async || {
-            (watchers.received_count(&mark) >= self.watchers).then_some(())
+            (watchers.received_count(&marker) >= self.watchers).then_some(())
         })
         .await
         .with_context(|| {
-            format!("{} of {} streams received it", watchers.received_count(&mark), self.watchers)
+            format!("{} of {} streams received it", watchers.received_count(&marker), self.watchers)
         })?;
         println!(
             "{} streams received the event within {:.0} ms",
@@ -202,33 +211,34 @@ impl Load {
 impl Target {
     /// Measures while the attacks run, prints a row, and stops them.
     async fn under(&mut self, name: &str, attacks: Vec<Attack>) {
-        let fates: Vec<&CallResults> = attacks.iter().map(|attack| &attack.fates).collect();
-        self.row(name, &fates).await;
-        self.check_call_results(name, &fates);
+        let results: Vec<&CallResults> = attacks.iter().map(|attack| &attack.fates).collect();
+        self.row(name, &results).await;
+        self.check_call_results(name, &results);
     }
 
-    async fn row(&mut self, name: &str, fates: &[&CallResults]) {
+    /// Measures for the configured duration, prints a table row and records any violations.
+    async fn row(&mut self, name: &str, results: &[&CallResults]) {
         tokio::time::sleep(self.during).await;
-        let seen = self.meanwhile.take();
-        let mib = seen.memory_kib / 1024.0;
+        let measured = self.meanwhile.take();
+        let mib = measured.memory_kib / 1024.0;
         let cpu = cpu_s(&self.process).unwrap_or_default();
         let (since, before) = std::mem::replace(&mut self.cpu, (Instant::now(), cpu));
         let percent = |now: f64, before: f64| 100.0 * (now - before) / since.elapsed().as_secs_f64();
         println!(
             "| {name} | {} | {} | {:.0} | {:.0} | {:.0} | {mib:.0} | {:.0} | {:.0} | {} |",
-            seen.took.len(),
-            seen.refused,
-            seen.quantile(0.5),
-            seen.quantile(0.99),
-            seen.quantile(1.0),
+            measured.took.len(),
+            measured.refused,
+            measured.quantile(0.5),
+            measured.quantile(0.99),
+            measured.quantile(1.0),
             percent(cpu.0, before.0),
             percent(cpu.1, before.1),
-            format_results(fates),
+            format_results(results),
         );
-        if seen.took.is_empty() && seen.lost.is_empty() {
+        if measured.took.is_empty() && measured.lost.is_empty() {
             self.violations.push(format!("{name}: the normal client received no response at all"));
         }
-        for lost in seen.lost {
+        for lost in measured.lost {
             self.violations.push(format!(
                 "{name}: the normal client received no response within {ANSWERED_WITHIN:?}: {lost}"
             ));
@@ -243,25 +253,25 @@ impl Target {
     }
 
     /// Checks that every call succeeded or was rejected in one of the expected ways.
-    fn check_call_results(&mut self, name: &str, fates: &[&CallResults]) {
-        for (fate, count) in fates.iter().flat_map(|fates| fates.all()) {
-            let named = [
+    fn check_call_results(&mut self, name: &str, results: &[&CallResults]) {
+        for (result, count) in results.iter().flat_map(|results| results.all()) {
+            let expected = [
                 CallResult::OK,
                 CallResult::OVERLOADED,
                 CallResult::TOO_LONG,
                 CallResult::Closed,
                 CallResult::Reset,
             ];
-            if !named.contains(&fate) {
-                self.violations.push(format!("{name}: {count} calls had the unexpected result {fate}"));
+            if !expected.contains(&result) {
+                self.violations.push(format!("{name}: {count} calls had the unexpected result {result}"));
             }
         }
     }
 }
 
-fn format_results(fates: &[&CallResults]) -> String {
-    let all = fates.iter().flat_map(|fates| fates.all());
-    all.map(|(fate, count)| format!("{fate} {count}")).collect::<Vec<_>>().join(", ")
+fn format_results(results: &[&CallResults]) -> String {
+    let all = results.iter().flat_map(|results| results.all());
+    all.map(|(result, count)| format!("{result} {count}")).collect::<Vec<_>>().join(", ")
 }
 
 /// Raises the limit on open files, because each connection needs a descriptor.

@@ -162,9 +162,9 @@ impl Bundle {
                 );
                 eprintln!("chaos: warning: {}: using the current versions instead", self.name);
                 let mirrors = mirrors?;
-                let today = self.closure(&mirrors)?;
-                fetch::all(&today, Some(&mirrors))?;
-                self.unpack(&today, "closure")
+                let current = self.closure(&mirrors)?;
+                fetch::all(&current, Some(&mirrors))?;
+                self.unpack(&current, "closure")
             }
         }
     }

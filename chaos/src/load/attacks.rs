@@ -34,8 +34,8 @@ const HUGE: usize = 4 << 20;
 pub struct CallResults(Arc<Mutex<BTreeMap<CallResult, u64>>>);
 
 impl CallResults {
-    fn count(&self, fate: CallResult) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(fate).or_default() += 1;
+    fn count(&self, result: CallResult) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(result).or_default() += 1;
     }
 
     /// Returns the counts so far.
@@ -86,10 +86,14 @@ impl AttackRuntime {
 
 impl Attack {
     /// Spawns `count` tasks, each created by `client`.
-    fn by(at: &Handle, count: usize, mut client: impl FnMut(usize, CallResults) -> BoxedClient) -> Attack {
+    fn by(
+        runtime: &Handle,
+        count: usize,
+        mut client: impl FnMut(usize, CallResults) -> BoxedClient,
+    ) -> Attack {
         let mut attack = Attack::default();
         for number in 0..count {
-            attack.tasks.spawn_on(client(number, attack.fates.clone()), at);
+            attack.tasks.spawn_on(client(number, attack.fates.clone()), runtime);
         }
         attack
     }
@@ -98,10 +102,10 @@ impl Attack {
 type BoxedClient = std::pin::Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Repeats `once` forever, and counts each error.
-async fn repeat(fates: CallResults, mut once: impl AsyncFnMut() -> Result<(), CallResult>) {
+async fn repeat(results: CallResults, mut once: impl AsyncFnMut() -> Result<(), CallResult>) {
     loop {
-        if let Err(fate) = once().await {
-            fates.count(fate);
+        if let Err(result) = once().await {
+            results.count(result);
         }
         sleep(RECONNECT_DELAY).await;
     }
@@ -109,9 +113,9 @@ async fn repeat(fates: CallResults, mut once: impl AsyncFnMut() -> Result<(), Ca
 
 /// Starts clients that request a lot and never read. Half of them advertise a zero window; the others leave
 /// the responses in the socket.
-pub fn never_read(at: &Handle, address: &str, connections: usize) -> Attack {
+pub fn never_read(runtime: &Handle, address: &str, connections: usize) -> Attack {
     let address = address.to_owned();
-    Attack::by(at, connections, move |number, fates| {
+    Attack::by(runtime, connections, move |number, results| {
         let address = address.clone();
         Box::pin(async move {
             loop {
@@ -119,7 +123,7 @@ pub fn never_read(at: &Handle, address: &str, connections: usize) -> Attack {
                     0 => no_window(&address).await,
                     _ => unread_socket(&address).await,
                 };
-                fates.count(ended.err().unwrap_or(CallResult::Closed));
+                results.count(ended.err().unwrap_or(CallResult::Closed));
                 sleep(RECONNECT_DELAY).await;
             }
         })
@@ -163,12 +167,12 @@ async fn hung_up(stream: &TcpStream) -> bool {
             .is_err_and(|e| e.kind() != std::io::ErrorKind::WouldBlock)
 }
 
-/// Starts `at_once` clients that send requests of megabytes, some of which announce gigabytes.
-pub fn oversized(at: &Handle, address: &str, at_once: usize) -> Attack {
+/// Starts `concurrency` clients that send requests of megabytes, some of which announce gigabytes.
+pub fn oversized(runtime: &Handle, address: &str, concurrency: usize) -> Attack {
     let address = address.to_owned();
-    Attack::by(at, at_once, move |number, fates| {
+    Attack::by(runtime, concurrency, move |number, results| {
         let address = address.clone();
-        Box::pin(repeat(fates.clone(), async move || {
+        Box::pin(repeat(results.clone(), async move || {
             let wire = Wire::connect(&address, MAX_WINDOW).await?;
             let mut body = BytesMut::from(&framed(&vec![b'x'; HUGE >> (number % 2)])[..]);
             if number % 4 == 0 {
@@ -176,7 +180,7 @@ pub fn oversized(at: &Handle, address: &str, at_once: usize) -> Attack {
             }
             let body = body.freeze();
             while wire.is_open() {
-                fates.count(wire.call("/quorate.v1.Topology/SetAlias", body.clone()).await);
+                results.count(wire.call("/quorate.v1.Topology/SetAlias", body.clone()).await);
             }
             Ok(())
         }))
@@ -185,14 +189,14 @@ pub fn oversized(at: &Handle, address: &str, at_once: usize) -> Attack {
 
 /// Starts connections that never complete a request. Some send nothing; others send one byte per second of a
 /// TLS, HTTP/1 or HTTP/2 opening.
-pub fn half_open(at: &Handle, address: &str, connections: usize) -> Attack {
+pub fn half_open(runtime: &Handle, address: &str, connections: usize) -> Attack {
     let address = address.to_owned();
-    Attack::by(at, connections, move |number, fates| {
+    Attack::by(runtime, connections, move |number, results| {
         let address = address.clone();
         Box::pin(async move {
             loop {
                 let _ = drip(&address, number % 5).await;
-                fates.count(CallResult::Closed);
+                results.count(CallResult::Closed);
                 sleep(RECONNECT_DELAY).await;
             }
         })
@@ -203,20 +207,20 @@ async fn drip(address: &str, kind: usize) -> std::io::Result<()> {
     let mut stream = TcpStream::connect(address).await?;
     let mut all = preface(MAX_WINDOW);
     headers(&mut all, 1, address, CALLS[0]);
-    let (at_once, slowly): (&[u8], &[u8]) = match kind {
+    let (immediately, slowly): (&[u8], &[u8]) = match kind {
         0 => (b"", b""),
         1 => (b"", &all),
         2 => all.split_at(all.len() - 8),
         3 => (b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03", &[7; 64]),
         _ => (b"GET / HTTP/1.1\r\nhost: x\r\nx-long: ", &[b'y'; 64]),
     };
-    stream.write_all(at_once).await?;
+    stream.write_all(immediately).await?;
     let mut slowly = slowly.iter();
-    let mut heard = [0; 512];
+    let mut received = [0; 512];
     loop {
-        match timeout(BYTE_EVERY, stream.read(&mut heard)).await {
+        match timeout(BYTE_EVERY, stream.read(&mut received)).await {
             Ok(Ok(0)) => return Ok(()),
-            Ok(heard) => drop(heard?),
+            Ok(received) => drop(received?),
             Err(_) => {
                 if let Some(byte) = slowly.next() {
                     stream.write_all(&[*byte]).await?;
@@ -226,21 +230,21 @@ async fn drip(address: &str, kind: usize) -> std::io::Result<()> {
     }
 }
 
-/// Sends short calls as fast as possible over `connections` connections, with `at_once` concurrent calls on
+/// Sends short calls as fast as possible over `connections` connections, with `concurrency` concurrent calls on
 /// each.
-pub fn flood(at: &Handle, address: &str, connections: usize, at_once: usize) -> Attack {
+pub fn flood(runtime: &Handle, address: &str, connections: usize, concurrency: usize) -> Attack {
     let address = address.to_owned();
-    Attack::by(at, connections, move |_, fates| {
+    Attack::by(runtime, connections, move |_, results| {
         let address = address.clone();
-        Box::pin(repeat(fates.clone(), async move || {
+        Box::pin(repeat(results.clone(), async move || {
             let wire = Arc::new(Wire::connect(&address, MAX_WINDOW).await?);
             let mut callers = JoinSet::new();
-            for number in 0..at_once {
-                let (wire, fates) = (wire.clone(), fates.clone());
+            for number in 0..concurrency {
+                let (wire, results) = (wire.clone(), results.clone());
                 callers.spawn(async move {
                     for call in CALLS.iter().cycle().skip(number) {
-                        let fate = wire.call(call, framed(&[])).await;
-                        fates.count(fate);
+                        let result = wire.call(call, framed(&[])).await;
+                        results.count(result);
                         if !wire.is_open() {
                             return;
                         }
@@ -254,14 +258,14 @@ pub fn flood(at: &Handle, address: &str, connections: usize, at_once: usize) -> 
 }
 
 /// Starts clients that reconnect for every call, and clients that cancel each call immediately.
-pub fn churn(at: &Handle, address: &str, at_once: usize) -> Attack {
+pub fn churn(runtime: &Handle, address: &str, concurrency: usize) -> Attack {
     let address = address.to_owned();
-    Attack::by(at, at_once, move |number, fates| {
+    Attack::by(runtime, concurrency, move |number, results| {
         let address = address.clone();
-        Box::pin(repeat(fates.clone(), async move || {
+        Box::pin(repeat(results.clone(), async move || {
             let wire = Wire::connect(&address, MAX_WINDOW).await?;
             if number % 2 == 0 {
-                fates.count(wire.call(CALLS[0], framed(&[])).await);
+                results.count(wire.call(CALLS[0], framed(&[])).await);
                 return Ok(());
             }
             loop {
@@ -278,6 +282,7 @@ fn preface(window: u32) -> BytesMut {
     let mut settings = BytesMut::new();
     settings.put_u16(4);
     settings.put_u32(window);
+    // A SETTINGS frame (type 4) with INITIAL_WINDOW_SIZE (4), then a WINDOW_UPDATE frame (type 8).
     http2_frame(&mut bytes, 4, 0, 0, &settings);
     http2_frame(&mut bytes, 8, 0, 0, &(MAX_WINDOW - 65_535).to_be_bytes());
     bytes
@@ -285,7 +290,7 @@ fn preface(window: u32) -> BytesMut {
 
 fn headers(bytes: &mut BytesMut, stream: u32, host: &str, path: &str) {
     let mut block = BytesMut::new();
-    // Indexed: POST, http; then literals, never indexed.
+    // HPACK: `:method: POST` and `:scheme: http` from the static table, then never-indexed literals.
     block.put_slice(&[0x83, 0x86]);
     for (name, value) in
         [(":path", path), (":authority", host), ("content-type", "application/grpc"), ("te", "trailers")]
@@ -331,21 +336,25 @@ impl Watchers {
             for _ in begin..count.min(begin + STREAMS) {
                 // Request only new events.
                 let mut stream = wire.watch("/quorate.v1.Events/WatchEvents", framed(&[0x10, 0x01])).await?;
-                let (told, fates, wire) = (watchers.received.clone(), watchers.fates.clone(), wire.clone());
+                let (received, results, wire) =
+                    (watchers.received.clone(), watchers.fates.clone(), wire.clone());
                 watchers.tasks.spawn(async move {
                     let _wire = wire;
                     while let Some(part) = stream.data().await {
                         let part: Bytes = match part {
                             Ok(part) => part,
-                            Err(error) => return fates.count(error.into()),
+                            Err(error) => return results.count(error.into()),
                         };
                         let _ = stream.flow_control().release_capacity(part.len());
-                        for mark in marks(&part) {
-                            *told.lock().unwrap_or_else(PoisonError::into_inner).entry(mark).or_default() +=
-                                1;
+                        for marker in marks(&part) {
+                            *received
+                                .lock()
+                                .unwrap_or_else(PoisonError::into_inner)
+                                .entry(marker)
+                                .or_default() += 1;
                         }
                     }
-                    fates.count(CallResult::Closed);
+                    results.count(CallResult::Closed);
                 });
             }
         }
@@ -353,8 +362,8 @@ impl Watchers {
     }
 
     /// Returns how many streams have received this marker.
-    pub fn received_count(&self, mark: &str) -> usize {
-        self.received.lock().unwrap_or_else(PoisonError::into_inner).get(mark).copied().unwrap_or(0)
+    pub fn received_count(&self, marker: &str) -> usize {
+        self.received.lock().unwrap_or_else(PoisonError::into_inner).get(marker).copied().unwrap_or(0)
     }
 }
 

@@ -53,10 +53,10 @@ impl Drop for Monitor {
 impl Monitor {
     /// Starts measuring.
     pub fn begin(address: &str, process: Arc<Proc>) -> Monitor {
-        let seen = Arc::new(Mutex::new(Measurements::default()));
-        let calls = tokio::spawn(call(address.to_owned(), seen.clone()));
-        let looks = tokio::spawn(sample_memory(process, seen.clone()));
-        Monitor { seen, tasks: [calls, looks] }
+        let measurements = Arc::new(Mutex::new(Measurements::default()));
+        let calls = tokio::spawn(call(address.to_owned(), measurements.clone()));
+        let sampler = tokio::spawn(sample_memory(process, measurements.clone()));
+        Monitor { seen: measurements, tasks: [calls, sampler] }
     }
 
     /// Returns the measurements since the previous call.
@@ -65,34 +65,35 @@ impl Monitor {
     }
 }
 
-fn lock(seen: &Mutex<Measurements>) -> std::sync::MutexGuard<'_, Measurements> {
-    seen.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(measurements: &Mutex<Measurements>) -> std::sync::MutexGuard<'_, Measurements> {
+    measurements.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-async fn sample_memory(process: Arc<Proc>, seen: Arc<Mutex<Measurements>>) {
+async fn sample_memory(process: Arc<Proc>, measurements: Arc<Mutex<Measurements>>) {
     while let Ok(kib) = memory_kib(&process) {
-        keep_largest(&seen, kib);
+        keep_largest(&measurements, kib);
         sleep(MEMORY_SAMPLE_INTERVAL).await;
     }
 }
 
-fn keep_largest(seen: &Mutex<Measurements>, kib: f64) {
-    let mut seen = lock(seen);
-    seen.memory_kib = seen.memory_kib.max(kib);
+fn keep_largest(measurements: &Mutex<Measurements>, kib: f64) {
+    let mut measurements = lock(measurements);
+    measurements.memory_kib = measurements.memory_kib.max(kib);
 }
 
-async fn call(address: String, seen: Arc<Mutex<Measurements>>) {
+async fn call(address: String, measurements: Arc<Mutex<Measurements>>) {
     let mut wire = None;
     loop {
         let begun = Instant::now();
         let mut last = CallResult::Closed;
-        let answered = timeout(ANSWERED_WITHIN, call_until_ok(&address, &mut wire, &seen, &mut last)).await;
+        let answered =
+            timeout(ANSWERED_WITHIN, call_until_ok(&address, &mut wire, &measurements, &mut last)).await;
         let took = begun.elapsed();
         match answered {
-            Ok(()) => lock(&seen).took.push(took),
+            Ok(()) => lock(&measurements).took.push(took),
             Err(_) => {
                 wire = None;
-                lock(&seen).lost.push(last.to_string());
+                lock(&measurements).lost.push(last.to_string());
             }
         }
         sleep(CALL_INTERVAL).await;
@@ -103,18 +104,18 @@ async fn call(address: String, seen: Arc<Mutex<Measurements>>) {
 async fn call_until_ok(
     address: &str,
     wire: &mut Option<Wire>,
-    seen: &Mutex<Measurements>,
+    measurements: &Mutex<Measurements>,
     last: &mut CallResult,
 ) {
     loop {
         if wire.as_ref().is_none_or(|wire| !wire.is_open()) {
-            *wire = Wire::connect(address, 1 << 20).await.inspect_err(|fate| *last = *fate).ok();
+            *wire = Wire::connect(address, 1 << 20).await.inspect_err(|result| *last = *result).ok();
         }
         if let Some(wire) = wire {
             *last = wire.call("/quorate.v1.Nodes/Status", framed(&[])).await;
             match *last {
                 CallResult::OK => return,
-                CallResult::OVERLOADED => lock(seen).refused += 1,
+                CallResult::OVERLOADED => lock(measurements).refused += 1,
                 _ => {}
             }
         }

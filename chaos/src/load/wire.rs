@@ -121,9 +121,9 @@ impl Wire {
             .header("te", "trailers")
             .body(())
             .map_err(|_| CallResult::Closed)?;
-        let (answer, mut stream) = send.send_request(request, false)?;
+        let (response, mut stream) = send.send_request(request, false)?;
         stream.send_data(body, true)?;
-        Ok(answer)
+        Ok(response)
     }
 
     /// Starts a call and cancels it immediately.
@@ -139,10 +139,10 @@ impl Wire {
 
     /// Starts a call and returns its response stream.
     pub async fn watch(&self, path: &str, body: Bytes) -> Result<RecvStream, CallResult> {
-        let answer = self.begin(path, body).await?.await?;
-        match CallResult::of(answer.headers()) {
-            Some(fate) => Err(fate),
-            None => Ok(answer.into_body()),
+        let response = self.begin(path, body).await?.await?;
+        match CallResult::of(response.headers()) {
+            Some(result) => Err(result),
+            None => Ok(response.into_body()),
         }
     }
 
@@ -150,7 +150,7 @@ impl Wire {
     pub async fn call(&self, path: &str, body: Bytes) -> CallResult {
         match self.watch(path, body).await {
             Ok(stream) => whole(stream).await,
-            Err(fate) => fate,
+            Err(result) => result,
         }
     }
 }
