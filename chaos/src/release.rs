@@ -57,7 +57,8 @@ impl Release {
     pub fn words(&self, text: &str) -> String {
         let older = |than: [u32; 3]| !self.is_mariadb && self.number < than;
         let lists = [([8, 4, 0], BEFORE_8_4), ([8, 0, 30], BEFORE_8_0_30), ([8, 0, 26], BEFORE_8_0_26)];
-        let all = lists.into_iter().filter(|(than, _)| older(*than)).flat_map(|(_, words)| words);
+        let all =
+            lists.into_iter().filter(|(than, _)| older(*than)).flat_map(|(_, replacements)| replacements);
         all.fold(text.to_owned(), |text, (new, old)| text.replace(new, old))
     }
 }

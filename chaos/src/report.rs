@@ -26,14 +26,14 @@ pub struct ReportArgs {
 
 /// Writes the page.
 pub fn command(args: &ReportArgs) -> Result<u8> {
-    let stories = if args.path.is_dir() { in_directory(&args.path)? } else { of_records(&args.path)? };
-    if stories.is_empty() {
+    let traces = if args.path.is_dir() { in_directory(&args.path)? } else { of_records(&args.path)? };
+    if traces.is_empty() {
         return Err(harness_failure(format!("no runs found in {}", args.path.display())));
     }
     let output = args.output.clone().unwrap_or_else(|| args.path.with_extension("html"));
     let title = args.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-    std::fs::write(&output, page::page(&title, &stories)).with_context(|| output.display().to_string())?;
-    println!("wrote a report of {} runs to {}", stories.len(), output.display());
+    std::fs::write(&output, page::page(&title, &traces)).with_context(|| output.display().to_string())?;
+    println!("wrote a report of {} runs to {}", traces.len(), output.display());
     Ok(0)
 }
 

@@ -51,7 +51,7 @@ impl Server {
         install: &Install,
         settings: Settings,
         number: usize,
-        place: NetHost,
+        host: NetHost,
         port: u16,
         data: PathBuf,
     ) -> Result<Server> {
@@ -59,7 +59,7 @@ impl Server {
         let log = data.with_extension("log");
         let server = Server {
             number,
-            place,
+            place: host,
             port,
             install: install.clone(),
             settings,
@@ -157,8 +157,8 @@ impl Server {
 
     /// Returns an application connection through a proxy on a local port.
     pub fn app_via_port(&self, port: u16, deadline: Duration) -> Db {
-        let way = Address::Tcp(Ipv4Addr::LOCALHOST.into(), port);
-        let db = Db::new(&way, APP, deadline, self.install.release).greeting(self.settings.greeting);
+        let address = Address::Tcp(Ipv4Addr::LOCALHOST.into(), port);
+        let db = Db::new(&address, APP, deadline, self.install.release).greeting(self.settings.greeting);
         if self.settings.tls == Tls::Used { db.over_tls() } else { db }
     }
 

@@ -11,7 +11,7 @@ const ACK_GAP_MS: f64 = 300.0;
 pub struct Line {
     /// Milliseconds from the fault.
     pub at: f64,
-    /// Category: `rig`, `verdict`, `log`, `step`, `sql`, `server` or `client`.
+    /// Category: `rig` (an action of the harness), `verdict`, `log`, `step`, `sql`, `server` or `client`.
     pub category: &'static str,
     /// The node, server or log entry that the line is about.
     pub who: String,
@@ -19,36 +19,36 @@ pub struct Line {
 }
 
 /// Returns all lines of a run's trace in time order.
-pub fn lines(story: &Value) -> Vec<Line> {
+pub fn lines(trace: &Value) -> Vec<Line> {
     let mut lines = Vec::new();
-    lines.extend(each(story, "rig").map(|rig| Line {
+    lines.extend(each(trace, "rig").map(|rig| Line {
         at: at(rig, "at"),
         category: "rig",
         who: "harness".into(),
         text: text(rig, "text"),
     }));
-    lines.extend(each(story, "events").map(event));
-    lines.extend(steps(story).into_iter().map(|step| Line {
+    lines.extend(each(trace, "events").map(event));
+    lines.extend(steps(trace).into_iter().map(|step| Line {
         at: step.from,
         category: "step",
         who: format!("node {}", step.node),
         text: format!("{} on {} took {}: {}", step.name, step.server, ms(step.to - step.from), step.outcome),
     }));
-    lines.extend(each(story, "statements").map(statement));
-    lines.extend(each(story, "changes").map(|change| Line {
+    lines.extend(each(trace, "statements").map(statement));
+    lines.extend(each(trace, "changes").map(|change| Line {
         at: at(change, "at"),
         category: "server",
         who: format!("server {}", change["server"]),
         text: format!("is {}", text(change, "seen")),
     }));
-    lines.extend(acknowledgements(story));
+    lines.extend(acknowledgements(trace));
     lines.sort_by(|a, b| a.at.total_cmp(&b.at));
     lines
 }
 
 /// Iterates over the array at `key`.
-pub fn each<'a>(story: &'a Value, key: &str) -> impl Iterator<Item = &'a Value> {
-    story[key].as_array().into_iter().flatten()
+pub fn each<'a>(trace: &'a Value, key: &str) -> impl Iterator<Item = &'a Value> {
+    trace[key].as_array().into_iter().flatten()
 }
 
 /// Returns the time at `key`, or 0 if it is missing.
@@ -108,9 +108,9 @@ pub struct Step {
 
 /// Returns the steps of all recoveries. A step's recorded time is relative to when its node started or took
 /// over the recovery.
-pub fn steps(story: &Value) -> Vec<Step> {
+pub fn steps(trace: &Value) -> Vec<Step> {
     let of_recovery = |recovery: &Value| -> Vec<Step> {
-        let takeovers: Vec<(u64, f64)> = each(story, "events")
+        let takeovers: Vec<(u64, f64)> = each(trace, "events")
             .filter(|e| e["kind"] == "taken_over" && e["recovery"] == recovery["id"])
             .filter_map(|e| {
                 Some((text(e, "text").strip_prefix("node ")?.split(' ').next()?.parse().ok()?, at(e, "at")))
@@ -131,13 +131,13 @@ pub fn steps(story: &Value) -> Vec<Step> {
         };
         each(recovery, "steps").map(to_step).collect()
     };
-    each(story, "recoveries").flat_map(of_recovery).collect()
+    each(trace, "recoveries").flat_map(of_recovery).collect()
 }
 
 /// Returns a line for the start and for the end of each period in which a server acknowledged writes.
-fn acknowledgements(story: &Value) -> Vec<Line> {
+fn acknowledgements(trace: &Value) -> Vec<Line> {
     let mut lines = Vec::new();
-    for (server, from, to, count) in ack_periods(story) {
+    for (server, from, to, count) in ack_periods(trace) {
         let line = |at, text| Line { at, category: "client", who: format!("server {server}"), text };
         lines.push(line(from, "starts acknowledging writes".to_owned()));
         lines.push(line(to, format!("stops acknowledging writes after {count} in {}", ms(to - from))));
@@ -146,17 +146,17 @@ fn acknowledgements(story: &Value) -> Vec<Line> {
 }
 
 /// Returns the periods of acknowledged writes as (server, first, last, count).
-pub fn ack_periods(story: &Value) -> Vec<(u64, f64, f64, u64)> {
-    let mut stretches: Vec<(u64, f64, f64, u64)> = Vec::new();
-    for span in each(story, "acks") {
+pub fn ack_periods(trace: &Value) -> Vec<(u64, f64, f64, u64)> {
+    let mut periods: Vec<(u64, f64, f64, u64)> = Vec::new();
+    for span in each(trace, "acks") {
         let (server, count) = (span["server"].as_u64().unwrap_or(0), span["count"].as_u64().unwrap_or(0));
         let (from, to) = (at(span, "from"), at(span, "to"));
-        match stretches.last_mut().filter(|(of, _, last, _)| *of == server && from - *last <= ACK_GAP_MS) {
+        match periods.last_mut().filter(|(of, _, last, _)| *of == server && from - *last <= ACK_GAP_MS) {
             Some((_, _, last, sum)) => (*last, *sum) = (to, *sum + count),
-            None => stretches.push((server, from, to, count)),
+            None => periods.push((server, from, to, count)),
         }
     }
-    stretches
+    periods
 }
 
 #[cfg(test)]

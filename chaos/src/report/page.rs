@@ -34,7 +34,7 @@ tr.k-server { color: #555; } tr.k-client { color: #36c; } label { margin-right: 
 ";
 
 /// Renders the whole page.
-pub fn page(title: &str, stories: &[Value]) -> String {
+pub fn page(title: &str, traces: &[Value]) -> String {
     let mut out = format!(
         "<!DOCTYPE html>\n<html lang=\"en\"><head><meta charset=\"utf-8\"><title>{0}</title><style>{STYLE}{1}</style></head><body>\n<h1>Chaos: {0}</h1>\n",
         escape(title),
@@ -47,25 +47,25 @@ pub fn page(title: &str, stories: &[Value]) -> String {
          orange: not done). A server's band is green while it is writable, grey while it is read-only \
          and black while it does not respond. Blue bars count its acknowledged writes, and triangles \
          are Quorate's statements that changed it. Hover over any item for details.</p>\n";
-    out += &table(stories);
-    for (number, story) in stories.iter().enumerate() {
-        out += &run(number, story);
+    out += &table(traces);
+    for (number, trace) in traces.iter().enumerate() {
+        out += &run(number, trace);
     }
     out + "</body></html>\n"
 }
 
 /// Returns CSS rules that hide a category when its checkbox is cleared, so that the page needs no script.
 fn hiding() -> String {
-    let rule = |(sort, _): &(&str, &str)| {
-        format!(".b-{sort}:not(:checked) ~ table tr.k-{sort} {{ display: none; }}\n")
+    let rule = |(category, _): &(&str, &str)| {
+        format!(".b-{category}:not(:checked) ~ table tr.k-{category} {{ display: none; }}\n")
     };
     CATEGORIES.iter().map(rule).collect()
 }
 
-fn table(stories: &[Value]) -> String {
+fn table(traces: &[Value]) -> String {
     let mut out = "<table><tr><th>run</th><th>outcome</th><th>first write</th><th>acknowledged</th><th>lost</th><th>two primaries</th><th>violations</th></tr>\n".to_owned();
-    for (number, story) in stories.iter().enumerate() {
-        let record = &story["record"];
+    for (number, trace) in traces.iter().enumerate() {
+        let record = &trace["record"];
         let first = record["first_write_ms"].as_f64().map_or_else(|| "-".into(), ms);
         let _ = writeln!(
             out,
@@ -82,8 +82,8 @@ fn table(stories: &[Value]) -> String {
     out + "</table>\n"
 }
 
-fn run(number: usize, story: &Value) -> String {
-    let record = &story["record"];
+fn run(number: usize, trace: &Value) -> String {
+    let record = &trace["record"];
     let mut out =
         format!("<h2 id=\"run-{number}\" class=\"{}\">{}</h2>\n", class(record), escape(&name(record)));
     let _ = writeln!(
@@ -112,30 +112,30 @@ fn run(number: usize, story: &Value) -> String {
         );
     }
     out += "</ul>\n";
-    if story["servers"].is_null() {
+    if trace["servers"].is_null() {
         return out + "<p class=\"note\">The run's artefacts are gone, so only its record is shown.</p>\n";
     }
-    if let Some(close) = Window::close(story) {
-        let _ = writeln!(out, "<p>From the fault to the end of the recovery:</p>{}", svg(story, close));
+    if let Some(close) = Window::close(trace) {
+        let _ = writeln!(out, "<p>From the fault to the end of the recovery:</p>{}", svg(trace, close));
     }
-    let _ = writeln!(out, "<p>The whole run:</p>{}", svg(story, Window::whole(story)));
-    out + &event_table(&event_lines::lines(story), class(record) == "broken")
+    let _ = writeln!(out, "<p>The whole run:</p>{}", svg(trace, Window::whole(trace)));
+    out + &event_table(&event_lines::lines(trace), class(record) == "broken")
 }
 
 fn event_table(lines: &[Line], open: bool) -> String {
     let mut out =
         format!("<details{}><summary>All events in order</summary>\n", if open { " open" } else { "" });
-    for (sort, what) in CATEGORIES {
-        let _ = writeln!(out, "<input type=\"checkbox\" checked class=\"b-{sort}\"> {what} &nbsp;");
+    for (category, what) in CATEGORIES {
+        let _ = writeln!(out, "<input type=\"checkbox\" checked class=\"b-{category}\"> {what} &nbsp;");
     }
     out += "<table><tr><th>since the fault</th><th>source</th><th>event</th></tr>\n";
-    for Line { at, category: sort, who, text } in lines {
+    for Line { at, category: category, who, text } in lines {
         let _ = writeln!(
             out,
-            "<tr class=\"k-{sort}\"><td class=\"t\">{}</td><td class=\"who\">{}</td><td>{}</td></tr>",
+            "<tr class=\"k-{category}\"><td class=\"t\">{}</td><td class=\"who\">{}</td><td>{}</td></tr>",
             ms(*at),
             escape(who),
-            if *sort == "sql" { format!("<code>{}</code>", escape(text)) } else { escape(text) }
+            if *category == "sql" { format!("<code>{}</code>", escape(text)) } else { escape(text) }
         );
     }
     out + "</table></details>\n"
@@ -157,10 +157,10 @@ mod tests {
         }
         assert!(page.contains("class=\"broken\"") && page.contains("<details open>"));
         // Every category can be hidden by its checkbox.
-        for (sort, _) in CATEGORIES {
+        for (category, _) in CATEGORIES {
             assert!(
-                page.contains(&format!("class=\"b-{sort}\""))
-                    && page.contains(&format!("tr.k-{sort} {{ display: none; }}"))
+                page.contains(&format!("class=\"b-{category}\""))
+                    && page.contains(&format!("tr.k-{category} {{ display: none; }}"))
             );
         }
     }

@@ -26,20 +26,20 @@ pub struct Window {
 
 impl Window {
     /// Returns the range from one second before the fault to the end of the run.
-    pub fn whole(story: &Value) -> Window {
+    pub fn whole(trace: &Value) -> Window {
         let ends =
-            ["events", "changes", "rig"].into_iter().flat_map(|key| each(story, key)).map(|v| at(v, "at"));
-        let acks = each(story, "acks").map(|span| at(span, "to"));
+            ["events", "changes", "rig"].into_iter().flat_map(|key| each(trace, key)).map(|v| at(v, "at"));
+        let acks = each(trace, "acks").map(|span| at(span, "to"));
         let to = ends.chain(acks).fold(1_000.0, f64::max);
         Window { from: -1_000.0, to: to + 200.0 }
     }
 
     /// Returns the range from the fault until writes have resumed and the last recovery has ended, if that is
     /// much shorter than the run.
-    pub fn close(story: &Value) -> Option<Window> {
-        let ended = each(story, "events").filter(|e| e["kind"] == "recovery_ended").map(|e| at(e, "at"));
-        let to = ended.chain(story["record"]["first_write_ms"].as_f64()).fold(0.0, f64::max) * 1.1 + 50.0;
-        let whole = Window::whole(story);
+    pub fn close(trace: &Value) -> Option<Window> {
+        let ended = each(trace, "events").filter(|e| e["kind"] == "recovery_ended").map(|e| at(e, "at"));
+        let to = ended.chain(trace["record"]["first_write_ms"].as_f64()).fold(0.0, f64::max) * 1.1 + 50.0;
+        let whole = Window::whole(trace);
         (to > 50.0 && to < 0.7 * whole.to).then_some(Window { from: -0.08 * to, to })
     }
 
@@ -53,10 +53,10 @@ impl Window {
 }
 
 /// Draws the timeline.
-pub fn svg(story: &Value, window: Window) -> String {
-    let nodes: Vec<u64> = each(story, "nodes").filter_map(|node| node["id"].as_u64()).collect();
+pub fn svg(trace: &Value, window: Window) -> String {
+    let nodes: Vec<u64> = each(trace, "nodes").filter_map(|node| node["id"].as_u64()).collect();
     let servers: Vec<String> =
-        each(story, "servers").map(|s| s.as_str().unwrap_or_default().to_owned()).collect();
+        each(trace, "servers").map(|s| s.as_str().unwrap_or_default().to_owned()).collect();
     let log = TOP + LANE;
     let first_node = log + ROWS as f64 * ROW + 12.0;
     let first_server = first_node + nodes.len() as f64 * LANE;
@@ -66,18 +66,18 @@ pub fn svg(story: &Value, window: Window) -> String {
     );
     scale(&mut out, window, height);
     lane(&mut out, "harness", TOP);
-    rig(&mut out, story, window, TOP);
+    rig(&mut out, trace, window, TOP);
     lane(&mut out, "log", log);
-    events(&mut out, story, window, log);
+    events(&mut out, trace, window, log);
     for (number, node) in nodes.iter().enumerate() {
         let y = first_node + number as f64 * LANE;
         lane(&mut out, &format!("node {node}"), y);
-        verdicts_and_steps(&mut out, story, window, *node, y);
+        verdicts_and_steps(&mut out, trace, window, *node, y);
     }
     for (number, address) in servers.iter().enumerate() {
         let y = first_server + number as f64 * LANE;
         lane(&mut out, &format!("server {} {address}", number + 1), y);
-        server(&mut out, story, window, number as u64 + 1, y);
+        server(&mut out, trace, window, number as u64 + 1, y);
     }
     out + "</svg>\n"
 }
@@ -166,67 +166,68 @@ fn tick(out: &mut String, rows: &mut Rows, (x, top): (f64, f64), colour: &str, l
     );
 }
 
-fn rig(out: &mut String, story: &Value, window: Window, y: f64) {
+fn rig(out: &mut String, trace: &Value, window: Window, y: f64) {
     let mut rows = Rows::new(3);
-    for action in each(story, "rig").filter(|action| window.holds(at(action, "at"))) {
+    for action in each(trace, "rig").filter(|action| window.holds(at(action, "at"))) {
         let label = text(action, "text");
         let tooltip = format!("{} {label}", ms(at(action, "at")));
         tick(out, &mut rows, (window.x(at(action, "at")), y), "#c00", &label, &tooltip);
     }
 }
 
-fn events(out: &mut String, story: &Value, window: Window, y: f64) {
+fn events(out: &mut String, trace: &Value, window: Window, y: f64) {
     let mut rows = Rows::new(ROWS);
-    for event in each(story, "events").filter(|e| e["kind"] != "verdict" && window.holds(at(e, "at"))) {
+    for event in each(trace, "events").filter(|e| e["kind"] != "verdict" && window.holds(at(e, "at"))) {
         let (at, kind) = (at(event, "at"), text(event, "kind"));
-        let all = format!("{} log {} {kind}: {}", ms(at), event["index"], text(event, "text"));
-        tick(out, &mut rows, (window.x(at), y), "#046", &kind, &all);
+        let tooltip = format!("{} log {} {kind}: {}", ms(at), event["index"], text(event, "text"));
+        tick(out, &mut rows, (window.x(at), y), "#046", &kind, &tooltip);
     }
 }
 
-fn verdicts_and_steps(out: &mut String, story: &Value, window: Window, node: u64, y: f64) {
+fn verdicts_and_steps(out: &mut String, trace: &Value, window: Window, node: u64, y: f64) {
     let mut rows = Rows::new(1);
-    for event in each(story, "events").filter(|e| e["kind"] == "verdict" && window.holds(at(e, "at"))) {
+    for event in each(trace, "events").filter(|e| e["kind"] == "verdict" && window.holds(at(e, "at"))) {
         let message = text(event, "text");
         if let Some((_, verdict)) = parse_verdict(&message).filter(|(reporter, _)| *reporter == node) {
-            let word = verdict.split(':').next().unwrap_or(verdict);
-            let all = format!("{}: {verdict}", ms(at(event, "at")));
-            tick(out, &mut rows, (window.x(at(event, "at")), y), "#850", word, &all);
+            let label = verdict.split(':').next().unwrap_or(verdict);
+            let tooltip = format!("{}: {verdict}", ms(at(event, "at")));
+            tick(out, &mut rows, (window.x(at(event, "at")), y), "#850", label, &tooltip);
         }
     }
     let mut rows = Rows::new(3);
-    for step in steps(story).iter().filter(|step| step.node == node && window.holds(step.from)) {
+    for step in steps(trace).iter().filter(|step| step.node == node && window.holds(step.from)) {
         let (x, to) = (window.x(step.from), window.x(step.to.min(window.to)));
         let (row, fits) = rows.place(x, width(&step.name).max(to - x));
-        let (top, word) = (y + 17.0 + row as f64 * 9.0, if fits { step.name.as_str() } else { "" });
+        let (top, label) = (y + 17.0 + row as f64 * 9.0, if fits { step.name.as_str() } else { "" });
         let colour = if step.outcome.starts_with("done") { "#8c8" } else { "#ec8" };
-        let all = format!("{} on {}, {}: {}", step.name, step.server, ms(step.to - step.from), step.outcome);
+        let tooltip =
+            format!("{} on {}, {}: {}", step.name, step.server, ms(step.to - step.from), step.outcome);
         let _ = writeln!(
             out,
             "<g><title>{}</title><rect x=\"{x:.1}\" y=\"{top:.1}\" width=\"{:.1}\" height=\"8\" fill=\"{colour}\"/>\
              <text x=\"{:.1}\" y=\"{:.1}\" font-size=\"8\">{}</text></g>",
-            escape(&all),
+            escape(&tooltip),
             (to - x).max(2.0),
             x + 2.0,
             top + 7.0,
-            escape(word)
+            escape(label)
         );
     }
 }
 
 /// Draws a server's state as a band, with its acknowledged writes above and the statements it received below.
-fn server(out: &mut String, story: &Value, window: Window, number: u64, y: f64) {
-    let mine: Vec<(f64, String)> = each(story, "changes")
+fn server(out: &mut String, trace: &Value, window: Window, number: u64, y: f64) {
+    let states: Vec<(f64, String)> = each(trace, "changes")
         .filter(|change| change["server"].as_u64() == Some(number))
         .map(|change| (at(change, "at"), text(change, "seen")))
         .collect();
-    for (index, (from, seen)) in mine.iter().enumerate() {
-        let to = mine.get(index + 1).map_or(window.to, |(next, _)| *next).min(window.to);
+    for (index, (from, state)) in states.iter().enumerate() {
+        let to = states.get(index + 1).map_or(window.to, |(next, _)| *next).min(window.to);
         let from = from.max(window.from);
         if to <= from {
             continue;
         }
-        let colour = match seen.as_str() {
+        let colour = match state.as_str() {
             "writable" => "#9d9",
             "read-only" => "#ddd",
             _ => "#444",
@@ -236,10 +237,10 @@ fn server(out: &mut String, story: &Value, window: Window, number: u64, y: f64) 
             out,
             "<rect x=\"{x:.1}\" y=\"{:.1}\" width=\"{width:.1}\" height=\"9\" fill=\"{colour}\"><title>{}</title></rect>",
             y + 18.0,
-            escape(&format!("{seen} from {} to {}", ms(from), ms(to)))
+            escape(&format!("{state} from {} to {}", ms(from), ms(to)))
         );
     }
-    for span in each(story, "acks").filter(|span| span["server"].as_u64() == Some(number)) {
+    for span in each(trace, "acks").filter(|span| span["server"].as_u64() == Some(number)) {
         let (from, to) = (at(span, "from").max(window.from), at(span, "to").min(window.to));
         if to < from {
             continue;
@@ -253,11 +254,11 @@ fn server(out: &mut String, story: &Value, window: Window, number: u64, y: f64) 
             y + 17.0 - tall
         );
     }
-    let sent = each(story, "statements")
+    let sent = each(trace, "statements")
         .filter(|s| s["server"].as_u64() == Some(number) && window.holds(at(s, "from")));
     for statement in sent {
         let x = window.x(at(statement, "from"));
-        let all = format!(
+        let tooltip = format!(
             "{} from node {}: {}",
             ms(at(statement, "from")),
             statement["node"],
@@ -266,7 +267,7 @@ fn server(out: &mut String, story: &Value, window: Window, number: u64, y: f64) 
         let _ = writeln!(
             out,
             "<g><title>{}</title><path d=\"M{x:.1} {:.1} l4 9 l-8 0 z\" fill=\"#a0a\"/></g>",
-            escape(&all),
+            escape(&tooltip),
             y + 29.0
         );
     }
