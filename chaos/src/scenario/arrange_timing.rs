@@ -39,16 +39,16 @@ async fn compare_with_sql(stage: &mut TestEnv<'_>) -> Result<()> {
     stage.mark_fault();
     stage.fault_is_in_place();
     let numbers = stage.topology.others(stage.primary).into_iter().map(|server| server.number);
-    let first: Edges = numbers.map(|n| (n, stage.topology.first_source(n).number)).collect();
-    let other = random_tree(stage);
-    let mut took = [const { Vec::new() }; 3];
+    let initial_tree: Edges = numbers.map(|n| (n, stage.topology.first_source(n).number)).collect();
+    let random = random_tree(stage);
+    let mut durations = [const { Vec::new() }; 3];
     // Three methods alternate over two directions, so each method is timed in both directions.
-    for (turn, edges) in [&other, &first].into_iter().cycle().take(3 * ROUNDS).enumerate() {
+    for (round, edges) in [&random, &initial_tree].into_iter().cycle().take(3 * ROUNDS).enumerate() {
         // Let the nodes finish reacting to the previous change, so that it is not included in this
         // measurement.
         tokio::time::sleep(SETTLE_TIME).await;
         let began = Instant::now();
-        match turn % 3 {
+        match round % 3 {
             0 => arrange(stage, edges).await?,
             1 => move_with_sql(stage, edges).await?,
             _ => {
@@ -59,15 +59,15 @@ async fn compare_with_sql(stage: &mut TestEnv<'_>) -> Result<()> {
         }
         // Each method is timed until all replicas are verified. `arrange` verifies them before it exits, so
         // it gets no extra time.
-        let ended = (turn % 3 == 0).then(|| began.elapsed());
+        let ended = (round % 3 == 0).then(|| began.elapsed());
         for (server, source) in edges {
             let (server, source) = (stage.topology.server(*server), stage.topology.server(*source));
             let within = if ended.is_some() { Duration::ZERO } else { TIMEOUT };
             stage.topology.wait_follows(&server, &source, within).await?;
         }
-        took[turn % 3].push(ended.unwrap_or_else(|| began.elapsed()));
+        durations[round % 3].push(ended.unwrap_or_else(|| began.elapsed()));
     }
-    let [arrange_ms, parallel_ms, serial_ms] = took.map(|mut times| {
+    let [arrange_ms, parallel_ms, serial_ms] = durations.map(|mut times| {
         times.sort();
         millis(times[ROUNDS / 2])
     });

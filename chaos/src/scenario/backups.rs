@@ -89,10 +89,11 @@ pub async fn on_only_one(stage: &mut TestEnv<'_>) -> Result<()> {
     }
     stage.await_nothing(LOCK_DURATION).await?;
     unlock(stage, &mut backup).await?;
-    let free = Instant::now();
+    let unlocked_at = Instant::now();
     stage.await_recovery(&[1], since).await?;
     let write = stage.client().first_elsewhere(1, since);
-    let is_soon = write.is_some_and(|write| write.at.saturating_duration_since(free) <= FAILOVER_DEADLINE);
+    let is_soon =
+        write.is_some_and(|write| write.at.saturating_duration_since(unlocked_at) <= FAILOVER_DEADLINE);
     wait::ensure_in_time(is_soon, "the replica was not promoted promptly after the lock was released")
 }
 
@@ -160,6 +161,7 @@ async fn unlock(stage: &mut TestEnv<'_>, backup: &mut Db) -> Result<()> {
     Ok(())
 }
 
+/// Returns the statements that take this variant's lock, and the one that releases it.
 fn statements(stage: &TestEnv<'_>) -> (&'static [&'static str], &'static str) {
     match (stage.record.variant == LOCKS[0], stage.topology.flavor) {
         (true, _) => (&["FLUSH TABLES WITH READ LOCK"], "UNLOCK TABLES"),

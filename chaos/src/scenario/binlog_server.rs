@@ -41,8 +41,8 @@ pub fn maxscale() -> Option<PathBuf> {
 
 async fn with_binlog_server(stage: &mut TestEnv<'_>) -> Result<()> {
     wait_operations_supported(stage).await?;
-    let relay = BinlogServer::start(stage).await?;
-    let (address, primary) = (relay.address(), stage.primary());
+    let binlog_server = BinlogServer::start(stage).await?;
+    let (address, primary) = (binlog_server.address(), stage.primary());
     stage.group.change(&["discover", &address]).await?;
     stage.group.wait_settled(&primary.address(), 5).await?;
     let [second, third, fourth] = [2, 3, 4].map(|number| stage.topology.server(number).address());
@@ -54,7 +54,7 @@ async fn with_binlog_server(stage: &mut TestEnv<'_>) -> Result<()> {
             stage.group.change(&["swap", &second]).await?;
             stage.group.change(&["move", &third, "--up"]).await?;
         }
-        "dies" => relay.process.kill()?,
+        "dies" => binlog_server.process.kill()?,
         "switchover" => {
             stage.group.change(&["move", &second, "--up"]).await?;
             stage.group.change(&["switchover", &primary.address(), "--to", &second]).await?;
@@ -70,7 +70,8 @@ async fn with_binlog_server(stage: &mut TestEnv<'_>) -> Result<()> {
     stage.fault_is_in_place();
     match stage.record.variant.as_str() {
         "moved" | "dies" => stage.await_nothing(Duration::from_secs(1)).await?,
-        // The replicas of the binlog server stay below it.
+        // The replicas of the binlog server stay below it, so no server is required to replicate directly
+        // from the new primary.
         _ => stage.await_recovery(&[1, 2, 3, 4], since).await?,
     }
     check_all_replicate(stage, &gone).await?;
@@ -106,7 +107,7 @@ impl BinlogServer {
         DIRECTORY_SETTINGS
             .iter()
             .chain(&["binlogs"])
-            .try_for_each(|place| std::fs::create_dir_all(dir.join(place)))?;
+            .try_for_each(|name| std::fs::create_dir_all(dir.join(name)))?;
         let file = dir.join("maxscale.cnf");
         std::fs::write(&file, configuration(stage, &dir.display().to_string(), port))?;
         let start = ProcessSpec {
@@ -125,8 +126,8 @@ impl BinlogServer {
             log: dir.join("maxscale.log"),
             namespace: None,
         };
-        let relay = BinlogServer { port, process: Proc::start(stage.run_dir, start)? };
-        let mut db = relay.session(stage);
+        let binlog_server = BinlogServer { port, process: Proc::start(stage.run_dir, start)? };
+        let mut db = binlog_server.session(stage);
         wait::until("MaxScale to answer", TIMEOUT, async || db.value("SELECT 1").await.ok()).await?;
         let change = format!(
             "CHANGE MASTER TO MASTER_HOST='{}', MASTER_PORT={}, MASTER_USER='{}', MASTER_PASSWORD='{}', MASTER_USE_GTID=slave_pos",
@@ -134,7 +135,7 @@ impl BinlogServer {
         );
         db.exec(&change).await?;
         db.exec("START SLAVE").await?;
-        Ok(relay)
+        Ok(binlog_server)
     }
 
     fn address(&self) -> String {

@@ -61,9 +61,11 @@ async fn marked_rows(stage: &TestEnv<'_>, server: usize) -> Result<String> {
 async fn check_still_delayed(stage: &TestEnv<'_>, row: i64) -> Result<()> {
     let before = marked_rows(stage, 3).await?;
     stage.primary().admin(&[&format!("INSERT INTO app.writes VALUES ({row}, 0)")]).await?;
-    let seen = stage.client().count();
-    wait::until("further writes", TIMEOUT, async || (stage.client().count() > seen + 20).then_some(()))
-        .await?;
+    let acks_before = stage.client().count();
+    wait::until("further writes", TIMEOUT, async || {
+        (stage.client().count() > acks_before + 20).then_some(())
+    })
+    .await?;
     ensure!(marked_rows(stage, 3).await? == before, "the delayed replica has applied a row that is not due");
     Ok(())
 }
@@ -87,9 +89,9 @@ async fn catch_up(stage: &mut TestEnv<'_>) -> Result<()> {
         stage.group.change(&["promotion-rule", &donor, "must-not"]).await?;
     }
     candidate.admin(&[stage.topology.flavor.stop_receiver()]).await?;
-    let seen = stage.client().count();
+    let acks_before = stage.client().count();
     wait::until("writes that the candidate lacks", TIMEOUT, async || {
-        (stage.client().count() > seen + 20).then_some(())
+        (stage.client().count() > acks_before + 20).then_some(())
     })
     .await?;
     stage.client().rest(true);

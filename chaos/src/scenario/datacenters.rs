@@ -14,6 +14,6 @@ pub fn isolate(stage: &TestEnv<'_>, nodes: &[u64], servers: &[usize]) -> Result<
     let servers_of =
         stage.topology.servers.iter().map(|server| (servers.contains(&server.number), server.place.clone()));
     let all: Vec<(bool, NetHost)> = nodes_of.chain(servers_of).collect();
-    let outside: Vec<IpAddr> = all.iter().filter(|(inside, _)| !inside).map(|(_, place)| place.ip).collect();
-    all.iter().filter(|(inside, _)| *inside).map(|(_, place)| Cut::between(place, &outside)).collect()
+    let outside: Vec<IpAddr> = all.iter().filter(|(inside, _)| !inside).map(|(_, host)| host.ip).collect();
+    all.iter().filter(|(inside, _)| *inside).map(|(_, host)| Cut::between(host, &outside)).collect()
 }
