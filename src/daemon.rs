@@ -10,6 +10,9 @@
 //! - `peer` handles requests from other nodes.
 //!
 //! `backend` implements the client API on top of them.
+//!
+//! A *verdict* is one node's assessment of a cluster's primary. A *probe* is the frequent, short reading of a
+//! server, and an *inventory* the occasional full one. Fields named `tools` hold the shared `NodeContext`.
 
 pub mod actors;
 pub mod backend;

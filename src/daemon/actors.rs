@@ -44,6 +44,7 @@ pub fn start(ports: Ports) -> Actors {
     let leader = leader::lead(context.clone(), observer.clone(), discovery.clone());
     reporter::report(context.clone(), leader.clone(), Fencer::new(context.clone()), event_receiver);
     isolation::watch(context.clone(), observer.clone());
-    let answers = PeerHandler { tools: context.clone(), observer: observer.clone(), leader: leader.clone() };
-    Actors { tools: context, observer, leader, discovery, answers }
+    let peer_handler =
+        PeerHandler { tools: context.clone(), observer: observer.clone(), leader: leader.clone() };
+    Actors { tools: context, observer, leader, discovery, answers: peer_handler }
 }

@@ -128,6 +128,7 @@ impl Backend for NodeBackend {
         self.raft.node_id()
     }
 
+    /// Calls `reader` with the applied state.
     fn look(&self, reader: &mut dyn FnMut(&State)) {
         self.raft.read(|state| reader(state));
     }
@@ -148,10 +149,10 @@ impl Backend for NodeBackend {
     fn leader_channel(&self) -> Option<LeaderChannel> {
         let raft = &self.raft;
         let leader = raft.leadership().borrow().leader.filter(|l| *l != raft.node_id())?;
-        let (channel, stamp) = raft.peer_parts(leader).ok()?;
+        let (channel, interceptor) = raft.peer_parts(leader).ok()?;
         // Each call carries this node's identity, which the leader's gate checks.
-        let stamped = IdentityInterceptor(Arc::new(move |request| stamp.clone().call(request)));
-        Some(LeaderChannel::new(channel, stamped))
+        let with_identity = IdentityInterceptor(Arc::new(move |request| interceptor.clone().call(request)));
+        Some(LeaderChannel::new(channel, with_identity))
     }
 
     async fn barrier(&self) -> Result<(), Failure> {
@@ -187,13 +188,23 @@ impl Backend for NodeBackend {
     fn live(&self, cluster: &ClusterId) -> BTreeMap<ServerId, LiveServer> {
         let Some(snapshot) = self.views.get(cluster) else { return BTreeMap::new() };
         let now = self.tools.now_ms();
-        let live = |o: &crate::core::analysis::observation::Observation| LiveServer {
-            facts: o.facts.as_deref().cloned().zip(o.answered_ms.map(|at| now.saturating_sub(at))),
-            last_attempt: o.last_attempt.clone().map(|(at, end)| (end, now.saturating_sub(at))),
+        let live = |observation: &crate::core::analysis::observation::Observation| LiveServer {
+            facts: observation
+                .facts
+                .as_deref()
+                .cloned()
+                .zip(observation.answered_ms.map(|at| now.saturating_sub(at))),
+            last_attempt: observation.last_attempt.clone().map(|(at, end)| (end, now.saturating_sub(at))),
         };
-        snapshot.seen.observations.iter().map(|(server, o)| (server.clone(), live(o))).collect()
+        snapshot
+            .seen
+            .observations
+            .iter()
+            .map(|(server, observation)| (server.clone(), live(observation)))
+            .collect()
     }
 
+    /// Reads the transactions of `wanted` from the server's binlogs.
     async fn trail(
         &self,
         address: &Address,
@@ -263,9 +274,9 @@ impl Backend for NodeBackend {
         &self,
         cluster: &ClusterId,
         server: Option<&ServerId>,
-        own: bool,
+        is_local_only: bool,
     ) -> Result<CheckReport, Failure> {
-        self.check_now(cluster, server, own).await
+        self.check_now(cluster, server, is_local_only).await
     }
 
     async fn check_warnings(&self, cluster: &ClusterId, server: Option<&ServerId>) -> Vec<CheckFinding> {

@@ -80,12 +80,12 @@ impl NodeBackend {
     /// Removes this group's ownership marker before a cluster is forgotten, so that another group can adopt
     /// the cluster. The marker stays if the primary is unreachable.
     pub(super) async fn remove_ownership_marker(&self, id: &ClusterId) {
-        let (primary, own) = self.tools.read(|state| {
+        let (primary, own_marker) = self.tools.read(|state| {
             let cluster = state.clusters.get(id).filter(|cluster| cluster.slot.is_none());
             (cluster.and_then(|cluster| cluster.primary_member().cloned()), ownership::own_claim(state, id))
         });
-        if let Some((primary, own)) = primary.zip(own)
-            && let Err(why) = ownership::write_marker(&self.tools, &primary, None, vec![own]).await
+        if let Some((primary, own_marker)) = primary.zip(own_marker)
+            && let Err(why) = ownership::write_marker(&self.tools, &primary, None, vec![own_marker]).await
         {
             tracing::info!(cluster = %id, why, "could not remove this group's ownership marker from the primary");
         }

@@ -37,11 +37,13 @@ const INVENTORY_TIMEOUT: Duration = Duration::from_millis(2_500);
 const SYNC_MAX_US: u64 = 20_000;
 
 impl NodeBackend {
+    /// Runs the checks of a cluster or of one of its servers. With `is_local_only`, the other nodes are not
+    /// asked to run them too.
     pub(super) async fn check_now(
         &self,
         id: &ClusterId,
         server: Option<&ServerId>,
-        own: bool,
+        is_local_only: bool,
     ) -> Result<CheckReport, Failure> {
         // An empty id checks only the nodes' configuration files.
         let cluster = if id.0.is_empty() { None } else { Some(self.cluster(id)?) };
@@ -50,7 +52,7 @@ impl NodeBackend {
             cluster.iter().flat_map(|cluster| cluster.members.values()).filter(is_selected).collect();
         let target = server.map_or_else(|| id.0.clone(), |server| server.0.clone());
         let others = async {
-            match own {
+            match is_local_only {
                 true => Vec::new(),
                 false => self.check_on_other_nodes(&target).await,
             }
@@ -98,32 +100,34 @@ impl NodeBackend {
         let me = self.raft.node_id();
         let inspected =
             join_all(selected.iter().map(|member| self.tools.ports.servers.inspect(&member.address))).await;
-        let mut seen = self.observe_with_settings(cluster, selected).await;
+        let mut snapshot = self.observe_with_settings(cluster, selected).await;
         for (member, inspected) in selected.iter().zip(&inspected) {
-            if let (Ok(Some(access)), Some(seen)) = (inspected, seen.observations.get_mut(&member.server)) {
-                seen.access = Some(access.clone());
+            if let (Ok(Some(access)), Some(observation)) =
+                (inspected, snapshot.observations.get_mut(&member.server))
+            {
+                observation.access = Some(access.clone());
             }
         }
         let mut findings = self.raft.read(|state| {
             let view = View {
                 cluster,
-                observations: &seen.observations,
+                observations: &snapshot.observations,
                 policy: state.policy_of(&cluster.id),
                 downtimes: &state.downtimes,
                 orders: &state.orders,
-                now_ms: seen.now_ms,
+                now_ms: snapshot.now_ms,
                 urgent_round_done_ms: None,
                 recoveries_running: cluster.slot.is_some(),
-                moving: &seen.moving,
+                moving: &snapshot.moving,
             };
             let of_server = |member: &&Member| {
                 let server = ServerView::new(&view, None, member);
                 let address = member.address.to_string();
                 let unreached = unreachable_reason(&server).map(|what| {
-                    let mend = "start the server, or make its port reachable from this node".to_owned();
-                    checks::Finding { check: Check::Ports, what, mend }
+                    let fix = "start the server, or make its port reachable from this node".to_owned();
+                    checks::Finding { check: Check::Ports, what, mend: fix }
                 });
-                let watermark = seen.sets.marks.get(&member.server);
+                let watermark = snapshot.sets.marks.get(&member.server);
                 let unconfirmed = checks::unconfirmed(&server, |facts| {
                     watermarks::lost_transactions(watermark, facts, &facts.executed)
                         .map(|lost| lost.to_string())
@@ -283,8 +287,14 @@ fn merge_finding(findings: &mut Vec<CheckFinding>, found: CheckFinding) {
     }
 }
 
-fn node_finding(node: u64, check: Check, text: String, mend: String) -> CheckFinding {
-    CheckFinding { check: check.name().to_owned(), server: String::new(), text, mend, nodes: [node].into() }
+fn node_finding(node: u64, check: Check, text: String, fix: String) -> CheckFinding {
+    CheckFinding {
+        check: check.name().to_owned(),
+        server: String::new(),
+        text,
+        mend: fix,
+        nodes: [node].into(),
+    }
 }
 
 fn unreachable_reason(server: &ServerView<'_>) -> Option<String> {

@@ -81,15 +81,15 @@ impl NodeBackend {
         {
             self.tools.sleep(Duration::from_millis(100)).await;
         }
-        let (primary, own) = self.tools.read(|state| {
+        let (primary, own_marker) = self.tools.read(|state| {
             let primary = state.clusters.get(id).and_then(|cluster| cluster.primary_member().cloned());
             (primary, ownership::own_claim(state, id))
         });
         let primary = primary.ok_or("the cluster has no known primary")?;
-        let own = own.ok_or("some nodes of this group still run an older version")?;
+        let own_marker = own_marker.ok_or("some nodes of this group still run an older version")?;
         let mut tries = 1..MARKER_ATTEMPTS;
         while let Err(why) =
-            ownership::write_marker(&self.tools, &primary, Some(own.clone()), others.to_vec()).await
+            ownership::write_marker(&self.tools, &primary, Some(own_marker.clone()), others.to_vec()).await
         {
             tries.next().ok_or(why)?;
         }
@@ -236,9 +236,9 @@ fn short_id() -> String {
 
 fn discover_failure(error: DiscoverError) -> Failure {
     let why = error.to_string();
-    let (trouble, address) = match error {
+    let (kind, address) = match error {
         DiscoverError::Seed { address, why } => {
-            let trouble = match &why {
+            let kind = match &why {
                 session::ReadError::Grant(_)
                 | session::ReadError::Session(SessionError::AccessDenied { .. }) => {
                     ServerErrorKind::LoginFailed
@@ -251,7 +251,7 @@ fn discover_failure(error: DiscoverError) -> Failure {
                 session::ReadError::Grant(_) => None,
             };
             let why = std::iter::once(why.to_string()).chain(remedy.map(str::to_owned)).collect::<Vec<_>>();
-            return Failure::Server { trouble, address, why: why.join("; ") };
+            return Failure::Server { trouble: kind, address, why: why.join("; ") };
         }
         DiscoverError::Duplicate { first, .. } => (ServerErrorKind::DuplicateId, first),
         DiscoverError::Mixed(first, _) => (ServerErrorKind::NotAServer, first),
@@ -263,5 +263,5 @@ fn discover_failure(error: DiscoverError) -> Failure {
             return Failure::Refused(Refusal::Invalid(why));
         }
     };
-    Failure::Server { trouble, address, why }
+    Failure::Server { trouble: kind, address, why }
 }
