@@ -34,6 +34,7 @@ const WRITABLE_EXPIRY_MS: u64 = 5_000;
 #[derive(Clone)]
 pub struct Fencer {
     context: NodeContext,
+    /// The servers on which a fence, or the request for one, is in progress.
     busy: Arc<Mutex<BTreeSet<ServerId>>>,
     /// For each writable server that is not the primary, when it was first and last seen writable.
     seen_writable: Arc<Mutex<BTreeMap<ServerId, (u64, u64)>>>,
@@ -48,21 +49,21 @@ impl Fencer {
     /// primary.
     pub fn on_probe_response(&self, server: &ServerId, facts: &ServerFacts) {
         let writable = facts.writable();
-        let Some(order) = self.context.read(|state| state.rejoin_task_of(server).cloned()) else {
+        let Some(task) = self.context.read(|state| state.rejoin_task_of(server).cloned()) else {
             return self.on_unexpected_writer(server, facts);
         };
-        if !writable && order.stage != RejoinTaskStage::Waiting
+        if !writable && task.stage != RejoinTaskStage::Waiting
             || is_injected(Mutant::ReturnedPrimaryLeftWritable)
         {
             return;
         }
         // A read-only replica has readers, which a fence would disconnect. A server that is only in
         // `offline_mode` has none: it is halfway through a fence that may have been aborted.
-        let fence = !facts.read_only || order.cause == RejoinCause::Replaced;
+        let needs_fence = !facts.read_only || task.cause == RejoinCause::Replaced;
         self.spawn_exclusive(server, move |this| async move {
-            match fence {
-                true => this.fence(order).await,
-                false => this.record_fenced(&order).await,
+            match needs_fence {
+                true => this.fence(task).await,
+                false => this.record_fenced(&task).await,
             }
         });
     }
@@ -129,9 +130,9 @@ impl Fencer {
         }
         // Fence now: the next probe is a second away, and clients keep writing meanwhile.
         let _ = self.context.ports.log.read_barrier().await;
-        let order = self.context.read(|state| state.rejoin_task_of(server).cloned());
-        if let Some(order) = order.filter(|order| order.stage == RejoinTaskStage::Waiting) {
-            self.fence(order).await;
+        let task = self.context.read(|state| state.rejoin_task_of(server).cloned());
+        if let Some(task) = task.filter(|task| task.stage == RejoinTaskStage::Waiting) {
+            self.fence(task).await;
         }
     }
 
@@ -156,9 +157,9 @@ impl Fencer {
 
     /// Adds the fence's notes (its side effects, and writers that it cannot stop) to the record of the
     /// recovery that required it.
-    async fn record(&self, order: &RejoinTask, step: &Step, end: &StepEnd, began_ms: u64) {
-        let has_more = matches!(end, StepEnd::Done(report) if !report.note.is_empty());
-        let Some(recovery) = order.recovery_id().filter(|_| has_more) else { return };
+    async fn record(&self, task: &RejoinTask, step: &Step, end: &StepEnd, began_ms: u64) {
+        let has_notes = matches!(end, StepEnd::Done(report) if !report.note.is_empty());
+        let Some(recovery) = task.recovery_id().filter(|_| has_notes) else { return };
         let record = StepRecord {
             step: step.action.name().to_owned(),
             server: step.target.address.to_string(),

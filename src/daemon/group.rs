@@ -105,6 +105,7 @@ impl Group {
         response.map_err(SubmitError::Unknown)
     }
 
+    /// Builds the command for a change by adding the log time, the wall time, the proposer and the term.
     async fn stamp(
         &self,
         term: u64,

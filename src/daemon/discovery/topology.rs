@@ -31,17 +31,17 @@ pub(super) fn is_already_read(
         if known.identity.flavor != facts.identity.flavor {
             return Err(DiscoverError::Mixed(other.clone(), address.clone()));
         }
-        let uuid =
+        let same_uuid =
             known.identity.server_uuid.is_some() && known.identity.server_uuid == facts.identity.server_uuid;
-        if !uuid && known.identity.server_id != facts.identity.server_id {
+        if !same_uuid && known.identity.server_id != facts.identity.server_id {
             continue;
         }
         let started = known.started_at_s.zip(facts.started_at_s).is_none_or(|(a, b)| is_same_start(a, b));
         if known.reports_as == facts.reports_as && started {
             return Ok(true);
         }
-        let what = match (&facts.identity.server_uuid, uuid) {
-            (Some(uuid), true) => format!("server_uuid {uuid}"),
+        let what = match (&facts.identity.server_uuid, same_uuid) {
+            (Some(same_uuid), true) => format!("server_uuid {same_uuid}"),
             _ => format!("server_id {}", facts.identity.server_id),
         };
         return Err(DiscoverError::Duplicate { what, first: other.clone(), second: address.clone() });
@@ -49,6 +49,8 @@ pub(super) fn is_already_read(
     Ok(false)
 }
 
+/// Builds the topology from the servers that were read. `unique` generates the ids of servers that have no
+/// UUID.
 pub(super) fn build_topology(
     seed: &Address,
     read: Vec<ServerReading>,

@@ -45,12 +45,13 @@ pub struct RecoveryHandle {
 }
 
 /// Starts executing a recovery. `confirmed` is when this node proposed the entry that lets it execute the
-/// recovery in `term`.
+/// recovery in `term`. `inputs` are the GTID sets known from earlier probes, and `resumed` says that the
+/// recovery was taken over.
 pub fn drive(
     context: NodeContext,
     recovery: Recovery,
     (term, confirmed): (u64, Instant),
-    known: DecisionInputs,
+    inputs: DecisionInputs,
     resumed: bool,
 ) -> RecoveryHandle {
     let (events, inbox) = mpsc::channel(EVENT_CAPACITY);
@@ -61,7 +62,7 @@ pub fn drive(
         fencers: membership.voters,
         context,
         term,
-        known,
+        known: inputs,
         id: recovery.id,
         start_index: recovery.id,
         confirmed,
@@ -77,8 +78,11 @@ pub fn drive(
 struct RecoveryDriver {
     context: NodeContext,
     term: u64,
+    /// The GTID watermarks and other inputs for choosing a candidate that are known from earlier probes.
     known: DecisionInputs,
+    /// The nodes that try to fence the old primary: all voters.
     fencers: BTreeSet<u64>,
+    /// The recovery's id.
     id: u64,
     start_index: u64,
     /// When leadership of this term was last confirmed.
@@ -260,6 +264,8 @@ impl RecoveryDriver {
         }
     }
 
+    /// Commits a change and passes its outcome to the state machine. Returns whether the recovery continues
+    /// on this node.
     async fn propose(&mut self, change: Change) -> bool {
         let node = self.context.node_id();
         let point = proposal_name(&change);
@@ -363,6 +369,7 @@ fn pause_name(action: &Action, stage: Stage) -> &'static str {
     }
 }
 
+/// Returns the name of a proposal's pause point, which the chaos harness uses.
 fn proposal_name(change: &Change) -> &'static str {
     match change {
         Change::DecidePromotion { .. } | Change::NextCandidate { .. } => "decide",

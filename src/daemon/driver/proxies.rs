@@ -116,12 +116,12 @@ fn ticket_from(unique_id: &str) -> u64 {
 }
 
 /// Asks the proxies of all nodes to hold their clients, if the recovery is a switchover that is about to fence.
-pub(super) async fn hold_before_fence(context: &NodeContext, recovery: &Recovery, pause_ms: u64) {
+pub(super) async fn hold_before_fence(context: &NodeContext, recovery: &Recovery, write_pause_ms: u64) {
     if recovery.kind != RecoveryKind::Switchover || recovery.phase >= Phase::Intent || recovery.undo.is_some()
     {
         return;
     }
-    let expires_in_ms = pause_ms.saturating_add(HOLD_MARGIN_MS);
+    let expires_in_ms = write_pause_ms.saturating_add(HOLD_MARGIN_MS);
     let hold = Hold { cluster: recovery.cluster.clone(), recovery: recovery.id, expires_in_ms };
     let others = context.ports.log.membership().nodes.into_keys().filter(|node| *node != context.node_id());
     let others = others.map(|node| {
@@ -133,7 +133,7 @@ pub(super) async fn hold_before_fence(context: &NodeContext, recovery: &Recovery
         None => context.within(CONFIRM_TIMEOUT, all).await,
     };
     // A node that is down, or that runs the previous release, has no proxies to wait for.
-    if !responses.is_some_and(|(here, others)| here && !others.contains(&Ok(false))) {
+    if !responses.is_some_and(|(local_confirmed, others)| local_confirmed && !others.contains(&Ok(false))) {
         tracing::warn!(
             recovery = recovery.id,
             "a proxy or node did not confirm the hold in time: the switchover continues, and clients \

@@ -98,14 +98,14 @@ impl Driver {
         if let StepEnd::Done(report) = end {
             return Ok(report);
         }
-        let may_land = matches!(end, StepEnd::Unknown { .. });
+        let may_take_effect = matches!(end, StepEnd::Unknown { .. });
         let (why, is_repeatable) = match &step.action {
             // The job's record already names the command.
-            Action::Tend(command) => (end.to_string(), command.is_idempotent() || !may_land),
+            Action::Tend(command) => (end.to_string(), command.is_idempotent() || !may_take_effect),
             _ => (format!("{step}: {end}"), true),
         };
         *is_local_failure |= is_repeatable && !self.context.ports.host.ran_since(began);
-        Err(ActionFailure { why, may_land })
+        Err(ActionFailure { why, may_land: may_take_effect })
     }
 
     /// Runs one step. An error means that nothing was sent to the server.
