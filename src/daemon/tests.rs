@@ -84,7 +84,7 @@ fn start_failover(world: &std::sync::Arc<FakePorts>) -> (u64, RecoveryHandle) {
 #[tokio::test(start_paused = true)]
 async fn a_recovery_owned_by_this_node_is_executed() {
     let world = FakePorts::new();
-    let (id, _driven) = start_failover(&world);
+    let (id, _handle) = start_failover(&world);
     world.wait_for_start(&format!("drain of {id}")).await;
     assert_eq!(world.begun().1, Vec::<String>::new());
 }
@@ -95,15 +95,15 @@ async fn a_recovery_owned_by_this_node_is_executed() {
 async fn leadership_is_confirmed_again_after_opening_a_session() {
     let world = FakePorts::new();
     world.require_new_sessions();
-    let (_, mut driven) = start_failover(&world);
+    let (_, mut handle) = start_failover(&world);
     world.led_by(2, 2);
-    let ended = timeout(Duration::from_secs(30), &mut driven.task).await;
+    let ended = timeout(Duration::from_secs(30), &mut handle.task).await;
     assert!(ended.is_ok(), "the driver is still running: {:?}", world.begun());
     assert_eq!(world.ran(), Vec::<String>::new());
 
     let world = FakePorts::new();
     world.require_new_sessions();
-    let (id, _driven) = self::start_failover(&world);
+    let (id, _handle) = self::start_failover(&world);
     world.wait_for_start(&format!("drain of {id}")).await;
 }
 
@@ -112,9 +112,9 @@ async fn leadership_is_confirmed_again_after_opening_a_session() {
 #[tokio::test(start_paused = true)]
 async fn a_driver_stops_as_soon_as_another_node_owns_the_recovery() {
     let world = FakePorts::new();
-    let (id, mut driven) = start_failover(&world);
+    let (id, mut handle) = start_failover(&world);
     world.commit_after("decide_promotion", Change::TakeOver { recovery: id, evidence: vec![] });
-    let ended = timeout(Duration::from_secs(30), &mut driven.task).await;
+    let ended = timeout(Duration::from_secs(30), &mut handle.task).await;
     assert!(ended.is_ok(), "the driver is still running: {:?}", world.begun());
     let (all, foreign) = world.begun();
     assert_eq!(world.recovery(id).owner, (2, 2));

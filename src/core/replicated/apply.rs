@@ -99,7 +99,7 @@ impl State {
                 self.interrupt_operations(context, &start.cluster, context.index);
                 Ok(done)
             }
-            Change::CallWitness(call) => self.start_canary_check(context, call),
+            Change::CallWitness(start) => self.start_canary_check(context, start),
             Change::SettleWitness { cluster, witness, said } => {
                 self.finish_canary_check(context, cluster, *witness, said)
             }
@@ -222,8 +222,8 @@ impl State {
             let text = format!("the cooldown after recovery {recovery} has expired");
             self.audit(context, EventKind::Unblocked, Some(&cluster), None, Some(recovery), text);
         }
-        self.downtimes.retain(|_, pause| pause.until_ms > now);
-        self.maintenance.retain(|_, pause| pause.until_ms > now);
+        self.downtimes.retain(|_, suspension| suspension.until_ms > now);
+        self.maintenance.retain(|_, suspension| suspension.until_ms > now);
         let is_member =
             |server: &ServerId| self.clusters.values().any(|cluster| cluster.members.contains_key(server));
         self.locks.retain(|server, lock| lock.pause.until_ms > now && is_member(server));
@@ -252,6 +252,7 @@ impl State {
                 self.recoveries.remove(&id);
             }
         }
+        // Cooldowns that were lifted early are kept for 30 days.
         let horizon = self.log_time_ms.saturating_sub(86_400_000 * 30);
         self.blocks.retain(|_, b| b.lifted.as_ref().is_none_or(|(_, _, at)| *at >= horizon));
     }

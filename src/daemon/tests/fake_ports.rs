@@ -314,11 +314,11 @@ impl Log for FakePorts {
         async move {
             let name = command.change.name();
             loop {
-                let let_go = self.released.notified();
+                let released = self.released.notified();
                 if *lock(&self.held) != Some(name) {
                     break;
                 }
-                let_go.await;
+                released.await;
             }
             if self.leadership.borrow().term != term {
                 return Err(ProposeError::NotLeader { leader: None });
@@ -459,6 +459,7 @@ impl Servers for FakePorts {
     }
 }
 
+/// Returns the result of a successful `stop_receiver` step.
 fn revoked(step: &Step) -> StepEnd {
     use crate::model::facts::Receiver;
     let replica = (2..=4).find(|n| samples::id(*n) == step.target.server).expect("a replica");
@@ -508,8 +509,8 @@ impl Host for FakePorts {
         lock(&self.stall_ended_at).is_none_or(|woke| woke <= since)
     }
 
-    fn sleep(&self, pause: Duration) -> BoxFuture<'static, ()> {
-        Box::pin(tokio::time::sleep(pause))
+    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+        Box::pin(tokio::time::sleep(duration))
     }
 
     fn ask(&self, program: &str, _question: Notification) -> BoxFuture<'static, HookResult> {

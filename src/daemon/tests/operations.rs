@@ -20,13 +20,13 @@ async fn a_pause_of_this_node_takes_nothing_back() {
     let _actors = actors::start(world.ports());
     world.commit(Change::RaiseFeatureLevel { level: FEATURE_LEVEL });
     world.stall();
-    let chore = |acks| ServerCommand::WaitForAcks { acks };
-    let deed = JobKind::Tend { chore: chore(0), back: Some(chore(1)) };
+    let wait_for_acks = |acks| ServerCommand::WaitForAcks { acks };
+    let kind = JobKind::Tend { chore: wait_for_acks(0), back: Some(wait_for_acks(1)) };
     let started = world.commit(Change::StartOperation(Box::new(StartOperation {
         cluster: ClusterId("c".into()),
         epoch: samples::cluster(Flavor::MySql, 4).epoch,
         wish: "switch semi-sync off".into(),
-        stages: vec![vec![Job { server: samples::id(1), deed }]],
+        stages: vec![vec![Job { server: samples::id(1), deed: kind }]],
         through: [].into(),
         drained: [].into(),
         each: false,

@@ -18,26 +18,26 @@ impl State {
     pub(super) fn start_canary_check(
         &mut self,
         context: &mut Context<'_>,
-        call: &StartCanaryCheck,
+        start: &StartCanaryCheck,
     ) -> Result<Applied, Refusal> {
-        let cluster = self.cluster_at_generation(&call.cluster, call.generation)?;
-        if cluster.epoch != call.epoch {
+        let cluster = self.cluster_at_generation(&start.cluster, start.generation)?;
+        if cluster.epoch != start.epoch {
             return Err(Refusal::Outdated {
                 what: "primary epoch".into(),
-                then: call.epoch,
+                then: start.epoch,
                 now: cluster.epoch,
             });
         }
-        if cluster.primary.as_ref() != Some(&call.subject) {
-            return Err(unknown("primary", &call.subject.0));
+        if cluster.primary.as_ref() != Some(&start.subject) {
+            return Err(unknown("primary", &start.subject.0));
         }
         self.canary_refusal(cluster, self.log_time_ms).map_or(Ok(()), Err)?;
-        let question = self.vote_context(&call.cluster, call.epoch, &call.subject);
-        let nodes = agreement::agree_on_canary_check(&question, &call.evidence)?;
-        self.check_canary_replica(cluster, &call.replica, &call.candidate)
+        let vote_context = self.vote_context(&start.cluster, start.epoch, &start.subject);
+        let nodes = agreement::agree_on_canary_check(&vote_context, &start.evidence)?;
+        self.check_canary_replica(cluster, &start.replica, &start.candidate)
             .map_err(|why| Refusal::NoWitness { why })?;
-        let member = &cluster.members[&call.replica];
-        let witness = CanaryCheck {
+        let member = &cluster.members[&start.replica];
+        let check = CanaryCheck {
             id: context.index,
             target: member.target(),
             channel: member.channel.clone(),
@@ -47,13 +47,13 @@ impl State {
             answered: false,
         };
         let address = member.address.to_string();
-        self.cluster_mut(&call.cluster)?.witness = Some(witness);
+        self.cluster_mut(&start.cluster)?.witness = Some(check);
         let text = format!(
             "{} voters cannot tell whether the unresponsive primary is alive; restarting the IO \
              thread of {address} as a canary",
             nodes.len()
         );
-        self.audit(context, EventKind::Witness, Some(&call.cluster), Some(address), None, text);
+        self.audit(context, EventKind::Witness, Some(&start.cluster), Some(address), None, text);
         Ok(Applied { id: Some(context.index), ..Applied::default() })
     }
 
@@ -61,15 +61,15 @@ impl State {
         &mut self,
         context: &mut Context<'_>,
         id: &ClusterId,
-        call: u64,
+        check_id: u64,
         result: &str,
     ) -> Result<Applied, Refusal> {
-        let witness = self.cluster_mut(id)?.witness.as_mut().filter(|w| w.id == call);
-        let Some(witness) = witness else { return Err(unknown("witness", &call.to_string())) };
-        if std::mem::replace(&mut witness.settled, true) {
+        let check = self.cluster_mut(id)?.witness.as_mut().filter(|w| w.id == check_id);
+        let Some(check) = check else { return Err(unknown("witness", &check_id.to_string())) };
+        if std::mem::replace(&mut check.settled, true) {
             return Ok(Applied::default());
         }
-        let address = witness.target.address.to_string();
+        let address = check.target.address.to_string();
         self.audit(context, EventKind::Witness, Some(id), Some(address), None, result.to_owned());
         Ok(Applied::default())
     }
@@ -78,13 +78,15 @@ impl State {
     /// checked.
     pub fn canary_refusal(&self, cluster: &Cluster, log_now_ms: u64) -> Option<Refusal> {
         let refuse = |why: String| Some(Refusal::NoWitness { why });
-        let pause_ms = self.policy_of(&cluster.id).witness_pause_ms;
-        if pause_ms == 0 {
+        let min_interval_ms = self.policy_of(&cluster.id).witness_pause_ms;
+        if min_interval_ms == 0 {
             return refuse("policy `witness_pause_ms` is 0".into());
         }
-        let held = self.recovery_lock_refusal(cluster, RecoveryKind::Switchover);
-        let paused = held.or_else(|| self.suspension_refusal(cluster));
-        if let Some(refusal) = paused.or_else(|| self.automatic_rate_refusal(cluster, Class::Primary)) {
+        let lock_refusal = self.recovery_lock_refusal(cluster, RecoveryKind::Switchover);
+        let blocking_refusal = lock_refusal.or_else(|| self.suspension_refusal(cluster));
+        if let Some(refusal) =
+            blocking_refusal.or_else(|| self.automatic_rate_refusal(cluster, Class::Primary))
+        {
             return Some(refusal);
         }
         let last = cluster.witness.as_ref()?;
@@ -100,7 +102,7 @@ impl State {
                 last.target.address
             ));
         }
-        let left_ms = last.at_ms.saturating_add(pause_ms).saturating_sub(log_now_ms);
+        let left_ms = last.at_ms.saturating_add(min_interval_ms).saturating_sub(log_now_ms);
         (left_ms > 0).then_some(())?;
         refuse(format!(
             "{} was restarted recently; the next check is allowed in {left_ms} ms",
