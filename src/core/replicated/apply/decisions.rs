@@ -54,11 +54,11 @@ impl State {
         if recovery.side_effects || recovery.kind != RecoveryKind::Failover || evidence.is_empty() {
             return Ok(());
         }
-        let question = VoteContext {
+        let vote_context = VoteContext {
             newest: None,
             ..self.vote_context(&recovery.cluster, recovery.epoch, &recovery.old_primary.server)
         };
-        let agreed = agreement::agree(&question, evidence)?;
+        let agreed = agreement::agree(&vote_context, evidence)?;
         match agreed.class == recovery.class {
             true => Ok(()),
             false => Err(Refusal::Invalid(format!(

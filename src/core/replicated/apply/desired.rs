@@ -20,8 +20,8 @@ use crate::{
     model::server::{ClusterId, ServerId},
 };
 
-/// A new group raises its feature level within moments. One whose first event is older than this was created
-/// by a release.
+/// A new group raises its feature level within moments. A group whose first event is older than this was
+/// created by an earlier release and has been upgraded.
 const NEW_GROUP_FOR_MS: u64 = 60_000;
 
 impl State {
@@ -169,12 +169,13 @@ fn promoted_run(cluster: &Cluster) -> PrimaryRun {
     PrimaryRun { epoch: cluster.epoch, started_at_s, mode: WriteMode::Writable }
 }
 
-/// Applies to `desired` what an operation asked for. Automatic repairs (`each`) ask for nothing.
+/// Applies to `desired` what an operation requested. Automatic repairs, whose jobs are independent (`each`),
+/// request nothing.
 fn apply_operation_to_desired(desired: &mut Desired, cluster: &Cluster, operation: &Operation) {
     let jobs = || operation.stages.iter().flatten().filter(|_| !operation.each);
-    for Job { server, deed } in jobs() {
-        let JobKind::Tend { chore, .. } = deed else { continue };
-        match chore {
+    for Job { server, deed: kind } in jobs() {
+        let JobKind::Tend { chore: command, .. } = kind else { continue };
+        match command {
             ServerCommand::WaitForAcks { acks: 0 } => desired.semi_sync = SemiSyncGoal::Off,
             ServerCommand::WaitForAcks { acks } => desired.semi_sync = SemiSyncGoal::On { acks: *acks },
             ServerCommand::Acknowledge { on, .. } => drop(desired.ackers.insert(server.clone(), *on)),
@@ -225,8 +226,8 @@ mod tests {
     }
 
     /// Runs an operation of one job to its end. `is_repair` marks it as the reconciler's.
-    fn run(state: &mut State, server: u32, chore: ServerCommand, is_repair: bool) {
-        let job = Job { server: id(server), deed: JobKind::Tend { chore, back: None } };
+    fn run(state: &mut State, server: u32, command: ServerCommand, is_repair: bool) {
+        let job = Job { server: id(server), deed: JobKind::Tend { chore: command, back: None } };
         let mut start =
             Plan { stages: vec![vec![job]], ..Plan::default() }.into_operation(cluster(state), "t".into());
         start.each = is_repair;

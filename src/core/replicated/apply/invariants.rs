@@ -16,12 +16,12 @@ impl State {
 
     fn assert_cluster(&self, id: &ClusterId) {
         let Some(cluster) = self.clusters.get(id) else { return };
-        if let Some(slot) = cluster.slot {
-            let holder = self.recoveries.get(&slot);
+        if let Some(recovery_id) = cluster.slot {
+            let holder = self.recoveries.get(&recovery_id);
             let is_held = holder.is_some_and(|recovery| recovery.running() && recovery.cluster == *id);
             assert!(
                 is_held,
-                "the recovery lock of cluster {id} is held by recovery {slot}, which is not running there"
+                "the recovery lock of cluster {id} is held by recovery {recovery_id}, which is not running there"
             );
         }
         if let Some(primary) = &cluster.primary {

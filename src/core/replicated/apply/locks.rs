@@ -52,9 +52,11 @@ impl State {
 
     /// Returns the refusal that a server's lock causes, if the server is locked.
     pub fn lock_refusal(&self, cluster: &Cluster, server: &ServerId) -> Option<Refusal> {
-        let (ServerLock { id, pause }, member) = (self.locks.get(server)?, cluster.members.get(server)?);
-        let left = format_seconds(pause.until_ms.saturating_sub(self.log_time_ms) / 1_000);
-        let by = format!("maintenance lock {id} of {} ({}; expires in {left})", pause.by, pause.why);
+        let (ServerLock { id, pause: suspension }, member) =
+            (self.locks.get(server)?, cluster.members.get(server)?);
+        let left = format_seconds(suspension.until_ms.saturating_sub(self.log_time_ms) / 1_000);
+        let by =
+            format!("maintenance lock {id} of {} ({}; expires in {left})", suspension.by, suspension.why);
         Some(Refusal::Held { server: member.address.to_string(), by })
     }
 

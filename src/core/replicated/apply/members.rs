@@ -82,8 +82,8 @@ impl State {
         why: &str,
     ) -> Result<Applied, Refusal> {
         let cluster = self.cluster_at_generation(id, generation)?;
-        if let Some(slot) = cluster.slot {
-            return Err(Refusal::SlotHeld { what: "recovery".into(), id: slot });
+        if let Some(recovery_id) = cluster.slot {
+            return Err(Refusal::SlotHeld { what: "recovery".into(), id: recovery_id });
         }
         for member in members {
             check_id(&member.server)?;
@@ -113,9 +113,9 @@ impl State {
         if self.feature_level < OWNERSHIP_MARKER_LEVEL {
             return;
         }
-        for order in self.orders.values_mut() {
-            if let Some(member) = members.iter().find(|member| member.server == order.target.server) {
-                order.target = member.target();
+        for task in self.orders.values_mut() {
+            if let Some(member) = members.iter().find(|member| member.server == task.target.server) {
+                task.target = member.target();
             }
         }
     }
@@ -160,8 +160,8 @@ impl State {
         why: &str,
     ) -> Result<Applied, Refusal> {
         let cluster = self.cluster_at_generation(id, generation)?;
-        if let Some(slot) = cluster.slot {
-            return Err(Refusal::SlotHeld { what: "recovery".into(), id: slot });
+        if let Some(recovery_id) = cluster.slot {
+            return Err(Refusal::SlotHeld { what: "recovery".into(), id: recovery_id });
         }
         if cluster.primary.is_none() || cluster.primary.as_ref() == Some(primary) {
             return Err(Refusal::Invalid(
@@ -186,7 +186,7 @@ impl State {
             member.channels = 0;
         }
         // The primary must never have a rejoin task, which would fence it.
-        self.orders.retain(|_, order| &order.target.server != primary);
+        self.orders.retain(|_, task| &task.target.server != primary);
         self.audit(context, EventKind::Alert, Some(id), Some(address), None, why.to_owned());
         Ok(Applied::default())
     }
@@ -198,8 +198,8 @@ impl State {
         server: &ServerId,
     ) -> Result<Applied, Refusal> {
         let cluster = self.clusters.get(id).ok_or_else(|| unknown("cluster", &id.0))?;
-        if let Some(slot) = cluster.slot {
-            return Err(Refusal::SlotHeld { what: "recovery".into(), id: slot });
+        if let Some(recovery_id) = cluster.slot {
+            return Err(Refusal::SlotHeld { what: "recovery".into(), id: recovery_id });
         }
         if cluster.primary.as_ref() == Some(server) {
             return Err(Refusal::Invalid(
@@ -213,10 +213,10 @@ impl State {
         cluster.generation += 1;
         cluster.desired.forget(server);
         cluster.starts.servers.remove(server);
-        if cluster.witness.as_ref().is_some_and(|witness| witness.target.server == *server) {
+        if cluster.witness.as_ref().is_some_and(|check| check.target.server == *server) {
             cluster.witness = None;
         }
-        self.orders.retain(|_, order| order.target.server != *server);
+        self.orders.retain(|_, task| task.target.server != *server);
         self.downtimes.remove(server);
         self.rules.remove(server);
         self.tags.remove(server);
@@ -233,14 +233,14 @@ impl State {
         id: &ClusterId,
     ) -> Result<Applied, Refusal> {
         let cluster = self.clusters.get(id).ok_or_else(|| unknown("cluster", &id.0))?;
-        if let Some(slot) = cluster.slot {
-            return Err(Refusal::SlotHeld { what: "recovery".into(), id: slot });
+        if let Some(recovery_id) = cluster.slot {
+            return Err(Refusal::SlotHeld { what: "recovery".into(), id: recovery_id });
         }
         let text = format!("removed cluster {} and its {} members", cluster.name(), cluster.members.len());
         let servers: Vec<ServerId> = cluster.members.keys().cloned().collect();
         self.clusters.remove(id);
-        self.orders.retain(|_, order| &order.cluster != id);
-        self.blocks.retain(|_, block| &block.cluster != id);
+        self.orders.retain(|_, task| &task.cluster != id);
+        self.blocks.retain(|_, cooldown| &cooldown.cluster != id);
         self.verdicts.remove(id);
         self.maintenance.remove(id);
         self.cluster_tags.remove(id);
@@ -300,7 +300,7 @@ impl State {
         member.state = MemberState::Normal;
         let address = member.address.to_string();
         cluster.generation += 1;
-        self.orders.retain(|_, order| order.target.server != *server);
+        self.orders.retain(|_, task| task.target.server != *server);
         if self.feature_level >= DESIRED_STATE_LEVEL {
             self.confirmed.insert(server.clone(), context.index);
         }
@@ -348,10 +348,10 @@ impl State {
 
 /// Returns whether a member's recorded state takes precedence over the state from a discovery. A discovery
 /// can take a member out of service, but only an operator, a rejoin or a promotion returns it to service.
-fn keeps_recorded_state(known: &MemberState, seen: &MemberState) -> bool {
-    match known {
+fn keeps_recorded_state(recorded: &MemberState, discovered: &MemberState) -> bool {
+    match recorded {
         MemberState::Normal => false,
-        MemberState::Changed { .. } => *seen == MemberState::Normal,
+        MemberState::Changed { .. } => *discovered == MemberState::Normal,
         MemberState::Quarantined { .. } | MemberState::Replaced => true,
     }
 }
@@ -388,14 +388,14 @@ mod tests {
         let cluster = samples::cluster(Flavor::MariaDb, 2);
         let (id, mut member) = (cluster.id.clone(), samples::member(Flavor::MariaDb, 1));
         // The task is in the format of the first release, which had fewer fields.
-        let order = serde_json::json!({
+        let task = serde_json::json!({
             "id": 7, "cluster": id, "target": member.target(), "epoch": 1, "recovery": 6, "semi_sync": false,
             "stage": RejoinTaskStage::Waiting, "since_ms": 0,
         });
-        let order: RejoinTask = serde_json::from_value(order).expect("a valid rejoin task");
+        let task: RejoinTask = serde_json::from_value(task).expect("a valid rejoin task");
         let mut state = State { feature_level, ..State::default() };
         state.clusters.insert(id.clone(), cluster);
-        state.orders.insert(7, order);
+        state.orders.insert(7, task);
         member.identity.server_uid = Some("another".into());
         let change =
             Change::UpdateMembers { cluster: id, generation: 1, members: vec![member], why: "t".into() };

@@ -41,27 +41,29 @@ impl State {
     pub(super) fn record_observation(
         &mut self,
         context: &mut Context<'_>,
-        seen: &ObservedFailure,
+        failure: &ObservedFailure,
     ) -> Result<Applied, Refusal> {
-        let cluster = self.clusters.get(&seen.cluster).ok_or_else(|| unknown("cluster", &seen.cluster.0))?;
-        if cluster.epoch != seen.epoch {
+        let cluster =
+            self.clusters.get(&failure.cluster).ok_or_else(|| unknown("cluster", &failure.cluster.0))?;
+        if cluster.epoch != failure.epoch {
             let what = "primary epoch".into();
-            return Err(Refusal::Outdated { what, then: seen.epoch, now: cluster.epoch });
+            return Err(Refusal::Outdated { what, then: failure.epoch, now: cluster.epoch });
         }
-        if let Some(known) = self.open_observation(&seen.cluster) {
-            return Ok(Applied { id: Some(known.id), ..Applied::default() });
+        if let Some(existing) = self.open_observation(&failure.cluster) {
+            return Ok(Applied { id: Some(existing.id), ..Applied::default() });
         }
-        let plan = match &seen.candidate {
+        let plan = match &failure.candidate {
             Some(candidate) => format!("would have promoted {candidate}"),
-            None => format!("no server could have been promoted: {}", seen.why),
+            None => format!("no server could have been promoted: {}", failure.why),
         };
-        let text = format!("{} on {} (observe mode, no action taken); {plan}", seen.code, seen.old_primary);
-        let (id, server) = (context.index, Some(seen.old_primary.clone()));
+        let text =
+            format!("{} on {} (observe mode, no action taken); {plan}", failure.code, failure.old_primary);
+        let (id, server) = (context.index, Some(failure.old_primary.clone()));
         self.observations.insert(
             id,
             Observation {
                 id,
-                seen: seen.clone(),
+                seen: failure.clone(),
                 at_ms: self.log_time_ms,
                 wall_ms: context.command.wall_ms,
                 outcome: None,
@@ -70,7 +72,7 @@ impl State {
         while self.observations.len() as u64 > self.policy.recoveries_keep.max(1) {
             self.observations.pop_first();
         }
-        self.audit(context, EventKind::Alert, Some(&seen.cluster), server, None, text);
+        self.audit(context, EventKind::Alert, Some(&failure.cluster), server, None, text);
         Ok(Applied { id: Some(id), ..Applied::default() })
     }
 
@@ -87,10 +89,11 @@ impl State {
         };
         let primary = primary.map(address);
         let at_ms = self.log_time_ms;
-        let known = self.observations.get_mut(&id).ok_or_else(|| unknown("observation", &id.to_string()))?;
-        if known.outcome.is_none() {
-            known.outcome = Some(Outcome { primary: primary.clone(), what: what.to_owned(), at_ms });
-            let cluster = known.seen.cluster.clone();
+        let observation =
+            self.observations.get_mut(&id).ok_or_else(|| unknown("observation", &id.to_string()))?;
+        if observation.outcome.is_none() {
+            observation.outcome = Some(Outcome { primary: primary.clone(), what: what.to_owned(), at_ms });
+            let cluster = observation.seen.cluster.clone();
             self.audit(context, EventKind::Alert, Some(&cluster), primary, None, what.to_owned());
         }
         Ok(Applied { id: Some(id), ..Applied::default() })
@@ -139,7 +142,7 @@ mod tests {
             Change::IssueOrder { cluster: id.clone(), epoch, server, cause: RejoinCause::Writable, why };
         assert!(matches!(apply(&mut state, 2, order), Answer::Refused(_)));
 
-        let seen = ObservedFailure {
+        let failure = ObservedFailure {
             cluster: id.clone(),
             epoch,
             code: Code::DeadPrimary,
@@ -149,7 +152,7 @@ mod tests {
             lost: String::new(),
             considered: vec![],
         };
-        let record = || Change::RecordObservation(Box::new(seen.clone()));
+        let record = || Change::RecordObservation(Box::new(failure.clone()));
         for index in [3, 4] {
             assert_eq!(apply(&mut state, index, record()), Answer::Done { id: 3, acknowledged: vec![] });
         }
