@@ -1,4 +1,9 @@
 //! The SQL for each action. Every action has one function, and the order of its statements matters.
+//!
+//! In these modules, a parameter `name` is the name of a replication channel unless a comment says otherwise.
+//! The receiver is the IO thread and the applier is the SQL thread. An `Err(StepEnd)` ends the step early
+//! with that result. A statement of the form `SELECT ~0 + IF(condition,0,1)` is a guard: it raises an
+//! overflow error if the condition is false, so that the rest of the batch does not run.
 
 mod acknowledge;
 mod apply;

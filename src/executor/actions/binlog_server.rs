@@ -18,8 +18,8 @@ use crate::{
 
 /// Polling interval for a receiver that is connecting.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// Returns when the source sends its next event or heartbeat: within a second, or after `net_timeout` if the
-/// source is unresponsive.
+/// The statement that stops replication. It returns when the source sends its next event or heartbeat: within
+/// a second, or after `net_timeout` if the source is unresponsive.
 const STOP: &str = "STOP SLAVE";
 const START: &str = "START SLAVE";
 

@@ -61,8 +61,9 @@ fn can_see_all_events(run: &StepRun<'_>) -> Option<bool> {
 /// Runs one `ALTER EVENT` for each event, in as few round trips as errors allow. Returns the events that were
 /// refused, with the reason.
 ///
-/// `ALTER EVENT` overwrites the event's character set and collation with the session's, so the session takes on the event's first.
-/// The SQL mode and the time zone are overwritten only together with the body or the schedule.
+/// `ALTER EVENT` overwrites the event's character set and collation with the session's, so the session is
+/// first set to those of the event. The SQL mode and the time zone are overwritten only together with the
+/// body or the schedule.
 async fn alter_each(
     run: &mut StepRun<'_>,
     events: &[ScheduledEvent],
@@ -82,6 +83,7 @@ async fn alter_each(
             Ok(_) => break,
             Err(BatchError::Statement(at, error)) => {
                 run.query(RESET_CHARACTER_SET).await?;
+                // Each event has two statements in the batch.
                 from += at / 2;
                 refused.extend(events.get(from).map(|event| ((*event).clone(), error.to_string())));
                 from += 1;
@@ -145,7 +147,8 @@ pub(super) fn fence_queries(run: &StepRun<'_>) -> Vec<&'static str> {
 }
 
 /// Disables the enabled events, given the results of [`fence_queries`], and returns whether there were any.
-/// `may_log` says that the next primary will still receive what is written to this server's binlog.
+/// `may_log` says that the next primary will still receive what is written to this server's binlog, so the
+/// change may be logged.
 pub(super) async fn stop(
     run: &mut StepRun<'_>,
     results: &[ResultSet],
