@@ -57,7 +57,8 @@ fn follow_up_queries(run: &StepRun<'_>) -> Vec<&'static str> {
 }
 
 /// Reports prepared XA transactions and disables scheduled events, given the results of [`follow_up_queries`].
-/// Returns whether any event was enabled. A replica's events are left alone, because they are local to it.
+/// Returns whether there were enabled events to disable. A replica's events are left alone, because they are
+/// local to it.
 async fn handle_remaining_writers(
     run: &mut StepRun<'_>,
     facts: &ServerFacts,

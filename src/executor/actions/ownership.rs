@@ -15,18 +15,18 @@ use crate::{
     session::literal,
 };
 
-/// Creates the marker `claim` and drops those in `instead_of`. Every statement also succeeds on a replica
+/// Creates `marker` and drops the markers in `instead_of`. Every statement also succeeds on a replica
 /// that lacks the schema or already has the table.
 pub(super) async fn write_markers(
     run: &mut StepRun<'_>,
-    claim: Option<&OwnershipMarker>,
+    marker: Option<&OwnershipMarker>,
     instead_of: &[OwnershipMarker],
 ) -> Result<StepEnd, StepEnd> {
     let facts = run.facts().await?;
     if !facts.writable() || is_replica(run, &facts).await? {
         return Err(run.refuse("ownership markers can only be written on a writable primary"));
     }
-    let statements = statements(&run.options.group, claim, instead_of).map_err(|why| run.refuse(why))?;
+    let statements = statements(&run.options.group, marker, instead_of).map_err(|why| run.refuse(why))?;
     Ok(done(run.change_all(&statements).await?))
 }
 
@@ -49,23 +49,24 @@ async fn is_replica(run: &mut StepRun<'_>, facts: &ServerFacts) -> Result<bool, 
 /// between would recreate its own, and both groups would manage the cluster.
 fn statements(
     group: &str,
-    claim: Option<&OwnershipMarker>,
+    marker: Option<&OwnershipMarker>,
     instead_of: &[OwnershipMarker],
 ) -> Result<Vec<String>, String> {
     // The table for the test write is created now. Creating it during a failover could wait for a backup's
     // lock.
     let mut statements: Vec<String> = verify::CREATE.map(str::to_owned).into();
     statements.push(write_probe::CREATE_TABLE.to_owned());
-    if let Some(claim) = claim {
-        let table = claim
+    if let Some(marker) = marker {
+        let table = marker
             .table()
-            .ok_or_else(|| format!("the cluster id {} cannot be used in a table name", claim.cluster))?;
-        let comment = literal(&format!("Quorate group {group}, {}", claim.says));
+            .ok_or_else(|| format!("the cluster id {} cannot be used in a table name", marker.cluster))?;
+        let comment = literal(&format!("Quorate group {group}, {}", marker.says));
         statements.push(format!(
             "CREATE TABLE IF NOT EXISTS quorate.`{table}` (nothing TINYINT NOT NULL PRIMARY KEY) COMMENT={comment}"
         ));
     }
-    let to_drop = instead_of.iter().filter(|other| !claim.is_some_and(|claim| claim.has_same_owner(other)));
+    let to_drop =
+        instead_of.iter().filter(|other| !marker.is_some_and(|marker| marker.has_same_owner(other)));
     let to_drop = to_drop.filter_map(OwnershipMarker::table);
     statements.extend(to_drop.map(|table| format!("DROP TABLE IF EXISTS quorate.`{table}`")));
     Ok(statements)

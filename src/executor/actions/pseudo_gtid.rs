@@ -133,6 +133,7 @@ pub(super) async fn find(run: &mut StepRun<'_>, wanted: Option<&(String, u64)>) 
     let mut found = None;
     let mut newer: Vec<(String, u64)> = Vec::new();
     for file in files.iter().rev().take(FILES_MAX) {
+        // The first event of a binlog is at position 4, after the file's magic number.
         newer.insert(0, (file.clone(), 4));
         let mut scan = Scan { own: facts.identity.server_id, ..Scan::default() };
         found = scan_files(run, &newer, wanted, &mut scan).await?;
@@ -210,13 +211,13 @@ async fn scan_files(
 mod tests {
     use super::*;
 
-    fn event(position: u64, server_id: u32, begins: bool, mark: Option<&str>) -> Event {
+    fn event(position: u64, server_id: u32, starts_transaction: bool, marker: Option<&str>) -> Event {
         Event {
             position,
             end: Some(position + 10),
             server_id,
-            starts_transaction: begins,
-            marker: mark.map(str::to_owned),
+            starts_transaction: starts_transaction,
+            marker: marker.map(str::to_owned),
         }
     }
 

@@ -121,38 +121,38 @@ impl ChannelSettings {
 
     /// Returns the TLS and credential options. The password comes last, so that an error message that quotes
     /// the start of the statement cannot reveal it.
-    fn security_options(&self, flavor: Flavor, noun: &str) -> Vec<String> {
+    fn security_options(&self, flavor: Flavor, prefix: &str) -> Vec<String> {
         let account = &self.executor.replication;
         let mut parts = Vec::new();
         if let Some(on) = self.tls.on {
-            parts.push(format!("{noun}_SSL={}", u8::from(on)));
+            parts.push(format!("{prefix}_SSL={}", u8::from(on)));
         }
         for (name, value) in &self.tls.options {
             parts.push(match name.as_str() {
-                "SSL_VERIFY_SERVER_CERT" => format!("{noun}_{name}={}", u8::from(value == "1")),
-                _ => format!("{noun}_{name}={}", literal(value)),
+                "SSL_VERIFY_SERVER_CERT" => format!("{prefix}_{name}={}", u8::from(value == "1")),
+                _ => format!("{prefix}_{name}={}", literal(value)),
             });
         }
         if flavor == Flavor::MySql {
             // Without TLS `caching_sha2_password` needs the source's RSA key.
-            parts.push(format!("GET_{noun}_PUBLIC_KEY=1"));
+            parts.push(format!("GET_{prefix}_PUBLIC_KEY=1"));
         }
         if self.sets_credentials {
-            parts.push(format!("{noun}_USER={}", literal(&account.user)));
-            parts.push(format!("{noun}_PASSWORD={}", literal(&account.password.expose())));
+            parts.push(format!("{prefix}_USER={}", literal(&account.user)));
+            parts.push(format!("{prefix}_PASSWORD={}", literal(&account.password.expose())));
         }
         parts
     }
 
     /// Returns the options for the source's address, the heartbeat and reconnecting.
-    fn connection_options(&self, noun: &str) -> Vec<String> {
+    fn connection_options(&self, prefix: &str) -> Vec<String> {
         let options = &self.source;
         let seconds = options.heartbeat_ms as f64 / 1000.0;
         vec![
-            format!("{noun}_HOST={}", literal(&options.source.host)),
-            format!("{noun}_PORT={}", options.source.port),
-            format!("{noun}_HEARTBEAT_PERIOD={seconds:.3}"),
-            format!("{noun}_CONNECT_RETRY={}", options.connect_retry_s),
+            format!("{prefix}_HOST={}", literal(&options.source.host)),
+            format!("{prefix}_PORT={}", options.source.port),
+            format!("{prefix}_HEARTBEAT_PERIOD={seconds:.3}"),
+            format!("{prefix}_CONNECT_RETRY={}", options.connect_retry_s),
         ]
     }
 
@@ -163,32 +163,33 @@ impl ChannelSettings {
         name: &str,
         (file, position): (&str, u64),
     ) -> String {
-        let noun = option_prefix(profile);
-        let mut parts = self.connection_options(noun);
-        parts.extend([format!("{noun}_LOG_FILE={}", literal(file)), format!("{noun}_LOG_POS={position}")]);
+        let prefix = option_prefix(profile);
+        let mut parts = self.connection_options(prefix);
+        parts
+            .extend([format!("{prefix}_LOG_FILE={}", literal(file)), format!("{prefix}_LOG_POS={position}")]);
         parts.push(match profile.flavor {
-            Flavor::MySql => format!("{noun}_AUTO_POSITION=0"),
+            Flavor::MySql => format!("{prefix}_AUTO_POSITION=0"),
             Flavor::MariaDb => "MASTER_USE_GTID=no".to_owned(),
         });
-        parts.extend(self.security_options(profile.flavor, noun));
+        parts.extend(self.security_options(profile.flavor, prefix));
         statement(profile, name, &parts)
     }
 
     /// Returns the complete statement for replicating by GTID.
     pub(super) fn change_by_gtid(&self, profile: &Profile, name: &str, keep_applier: bool) -> String {
-        let noun = option_prefix(profile);
-        let mut parts = self.connection_options(noun);
+        let prefix = option_prefix(profile);
+        let mut parts = self.connection_options(prefix);
         match profile.flavor {
             Flavor::MySql => {
-                parts.push(format!("{noun}_RETRY_COUNT={RETRY_COUNT}"));
+                parts.push(format!("{prefix}_RETRY_COUNT={RETRY_COUNT}"));
                 if !keep_applier {
-                    parts.push(format!("{noun}_AUTO_POSITION=1"));
+                    parts.push(format!("{prefix}_AUTO_POSITION=1"));
                 }
             }
             // MariaDB uses `--master-retry-count`. CHANGE MASTER has no such option before version 12.
             Flavor::MariaDb => parts.push("MASTER_USE_GTID=slave_pos".to_owned()),
         }
-        parts.extend(self.security_options(profile.flavor, noun));
+        parts.extend(self.security_options(profile.flavor, prefix));
         statement(profile, name, &parts)
     }
 
