@@ -120,7 +120,8 @@ async fn stop_once(
             return Ok((facts, sessions));
         }
         if !channel.applier_running && !is_applied(&facts, channel) {
-            // While the receiver runs, this keeps the relay log. After the stop it would delete it.
+            // Starting the applier while the receiver runs keeps the relay log. Starting it after the
+            // receiver was stopped would delete the relay log.
             run.change_all(&[syntax.control("START", "SQL_THREAD", name)]).await?;
             run.note("started the SQL thread first, because the relay log was not applied");
         }
