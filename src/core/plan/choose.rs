@@ -1,10 +1,13 @@
 //! Chooses the replica to promote, and determines which transactions it must have and which are lost.
 //!
 //! Candidates are ranked first by how complete their received transactions are. A switchover waits for the
-//! candidate to catch up, so there only lag counts. Next come drawbacks ([`reserve`]), whether the other
+//! candidate to catch up, so there only lag counts. Next come drawbacks (`last_resort`), whether the other
 //! replicas can replicate from the candidate (purged binlogs, version), the promotion rule, the datacenter,
 //! the relay log still to apply, and finally the address. Transactions that a candidate can fetch from
 //! another replica (`catch_up`) count as received.
+//!
+//! In this module, a server *holds* the transactions that it has executed or received into its relay log. An
+//! *acker* is a replica that sent semi-sync acknowledgements to the old primary.
 //!
 //! The decision includes, for every member, a sentence that says why it was or was not chosen.
 
@@ -161,7 +164,7 @@ impl Candidate<'_> {
     /// Returns all warnings about the candidate, each preceded by a semicolon.
     fn reservations(&self) -> String {
         let last_resort = self.drawbacks.text().map(|why| format!("as a last resort: {why}"));
-        let behind = self.intermediate_source.map(|source| match source.is_binlog_server() {
+        let via_source = self.intermediate_source.map(|source| match source.is_binlog_server() {
             true => format!("it replicates through binlog server {}", source.address),
             false => format!("its source {} is unreachable too", source.address),
         });
@@ -171,7 +174,7 @@ impl Candidate<'_> {
                  purged from its binlogs"
             )
         });
-        let all = [behind, self.purge_warning(), self.version_warning(), skips, last_resort];
+        let all = [via_source, self.purge_warning(), self.version_warning(), skips, last_resort];
         all.into_iter().flatten().map(|why| format!("; {why}")).collect()
     }
 }
@@ -193,6 +196,7 @@ pub fn decide(state: &State, recovery: &Recovery, inputs: &DecisionInputs) -> Re
         }
     }
     // Transactions that only a binlog server or a second-tier replica has were never acknowledged. They are
+    // (`held` is what the candidate should have: all transactions of the replicas that count.)
     // reported as lost, but do not prevent the promotion.
     let held = union(cluster, recovery, inputs, |member| {
         let is_first_tier =
@@ -279,8 +283,9 @@ pub fn decide(state: &State, recovery: &Recovery, inputs: &DecisionInputs) -> Re
     Ok(decision)
 }
 
-/// Returns a warning if too few ackers remain for semi-sync to stay on, or a refusal if policy forbids that.
-/// The `loss` waiver overrides the policy, because what is at risk is the loss of later writes.
+/// Returns a warning if the `left` remaining ackers are too few for semi-sync to stay on, or a refusal if
+/// policy forbids that. The `loss` waiver overrides the policy, because what is at risk is the loss of later
+/// writes.
 fn too_few_ackers(
     state: &State,
     recovery: &Recovery,
@@ -348,6 +353,7 @@ fn union(
     held
 }
 
+/// Adds the old primary's executed set to `known`, the transactions of the replicas.
 fn known_transactions(mut known: GtidSet, inputs: &DecisionInputs) -> GtidSet {
     if let Some(old) = inputs.old_primary.as_ref().filter(|_| !is_injected(Mutant::LossNotNamed)) {
         known.merge(old);
@@ -355,6 +361,7 @@ fn known_transactions(mut known: GtidSet, inputs: &DecisionInputs) -> GtidSet {
     known
 }
 
+/// Sorts the candidates and returns the best one. Adds the reason for each candidate to `considered`.
 fn best<'a, 'b>(
     state: &State,
     recovery: &Recovery,
@@ -411,14 +418,14 @@ fn location_obstacle(state: &State, recovery: &Recovery, member: &Member) -> Opt
     if !policy.allow_other_datacenter && new.as_ref() != Some(&old) {
         return Some("policy forbids a primary in another datacenter".into());
     }
-    let home = state.region_of(&old)?;
+    let old_region = state.region_of(&old)?;
     let region = new.as_ref().and_then(|datacenter| state.region_of(datacenter));
-    let is_asked = recovery.to.as_ref() == Some(&member.server);
-    (region != Some(home) && !policy.allow_other_region && !is_asked).then(|| {
+    let is_requested = recovery.to.as_ref() == Some(&member.server);
+    (region != Some(old_region) && !policy.allow_other_region && !is_requested).then(|| {
         let other =
             region.map_or_else(|| "in no known region".to_owned(), |name| format!("in region {name}"));
         format!(
-            "it is {other} and the old primary is in {home}; policy (allow_other_region) forbids a \
+            "it is {other} and the old primary is in {old_region}; policy (allow_other_region) forbids a \
              primary in another region"
         )
     })
@@ -451,11 +458,12 @@ fn check_requested_candidate(
 /// - second-tier replicas that were stopped, or may have been detached as candidates.
 fn is_sibling(cluster: &Cluster, recovery: &Recovery, member: &Member) -> bool {
     let was_chosen = || recovery.passed_over.iter().any(|passed| passed.server == member.server);
-    let behind = second_tier::source(cluster, recovery, member);
+    let intermediate_source = second_tier::source(cluster, recovery, member);
     let follows = member.source.as_ref() == Some(&recovery.old_primary.server)
-        || behind.is_some_and(|source| !source.is_binlog_server() || was_chosen());
-    let returns = recovery.kind == RecoveryKind::Switchover && member.server == recovery.old_primary.server;
-    (follows || returns && member.channels <= 1) && member.state == MemberState::Normal
+        || intermediate_source.is_some_and(|source| !source.is_binlog_server() || was_chosen());
+    let is_old_primary =
+        recovery.kind == RecoveryKind::Switchover && member.server == recovery.old_primary.server;
+    (follows || is_old_primary && member.channels <= 1) && member.state == MemberState::Normal
 }
 
 fn is_acker(recovery: &Recovery, inputs: &DecisionInputs, member: &Member) -> bool {
@@ -480,6 +488,7 @@ fn is_spare_acker(state: &State, recovery: &Recovery, inputs: &DecisionInputs, m
         && inputs.facts.get(server).is_some_and(|facts| facts.semi_sync.replica_enabled.is_some())
 }
 
+/// Returns the member and its replication channel, in the form in which a recovery lists a replica.
 fn revoked(member: &Member, recovery: &Recovery) -> Revoked {
     let listed = recovery.revoked.iter().find(|r| r.target.server == member.server);
     let channel = listed.map(|r| r.channel.clone()).unwrap_or_else(|| member.channel.clone());

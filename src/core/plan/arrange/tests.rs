@@ -35,6 +35,7 @@ fn random_topology(seed: &mut u64, size: u32) -> (Cluster, BTreeMap<ServerId, Se
     (cluster, facts)
 }
 
+/// Makes server `n` replicate from `source`, both in its facts and in the record.
 fn follow(cluster: &mut Cluster, facts: &mut BTreeMap<ServerId, ServerFacts>, n: u32, source: u32) {
     let mut probed = samples::facts(Flavor::MySql, n);
     probed.channels = vec![samples::channel(Flavor::MySql, source)];
@@ -165,26 +166,32 @@ fn refusal(change: impl Fn(&mut Cluster, &mut BTreeMap<ServerId, ServerFacts>)) 
 #[test]
 fn a_refusal_names_both_servers_and_the_numbers() {
     assert_eq!(refusal(|_, _| ()), "1 stages");
-    let of = |n: u32, change: fn(&mut ServerFacts)| {
+    let refusal_after = |n: u32, change: fn(&mut ServerFacts)| {
         refusal(move |_, facts| change(facts.get_mut(&samples::id(n)).unwrap()))
     };
     for (why, expected) in [
         (
-            of(2, |f| f.log_replica_updates = false),
+            refusal_after(2, |f| f.log_replica_updates = false),
             "db2:3306 does not write replicated transactions to its binlog",
         ),
-        (of(2, |f| f.log_bin = false), "db2:3306 writes no binlog"),
-        (of(2, |f| f.version.number = (10, 0, 0)), "an older major version"),
-        (of(4, |f| f.binlog_format = Some("MIXED".into())), "MIXED cannot log the new source's ROW"),
-        (of(2, |f| f.channels[0].filtered = true), "replication filters"),
-        (of(2, |f| f.channels[0].applier_running = false), "is not replicating"),
-        (of(2, |f| f.channels[0].delay_s = 3_600), "delayed by 3600 s"),
-        (of(4, |f| f.channels[0].by_gtid = false), "binlog_marks_ms"),
+        (refusal_after(2, |f| f.log_bin = false), "db2:3306 writes no binlog"),
+        (refusal_after(2, |f| f.version.number = (10, 0, 0)), "an older major version"),
         (
-            of(2, |f| f.purged = Some(samples::set(&format!("{}:1-7", samples::id(1))))),
+            refusal_after(4, |f| f.binlog_format = Some("MIXED".into())),
+            "MIXED cannot log the new source's ROW",
+        ),
+        (refusal_after(2, |f| f.channels[0].filtered = true), "replication filters"),
+        (refusal_after(2, |f| f.channels[0].applier_running = false), "is not replicating"),
+        (refusal_after(2, |f| f.channels[0].delay_s = 3_600), "delayed by 3600 s"),
+        (refusal_after(4, |f| f.channels[0].by_gtid = false), "binlog_marks_ms"),
+        (
+            refusal_after(2, |f| f.purged = Some(samples::set(&format!("{}:1-7", samples::id(1))))),
             "needs 00000000-0000-0000-0000-000000000001:1-7",
         ),
-        (of(4, |f| f.executed = samples::set(&format!("{}:1-3", samples::id(9)))), "which the primary lacks"),
+        (
+            refusal_after(4, |f| f.executed = samples::set(&format!("{}:1-3", samples::id(9)))),
+            "which the primary lacks",
+        ),
         (refusal(|_, facts| drop(facts.remove(&samples::id(2)))), "db2:3306 is unreachable"),
         (refusal(|cluster, facts| follow(cluster, facts, 2, 4)), "which would replicate from db4:3306"),
     ] {
@@ -204,7 +211,7 @@ fn a_replica_without_gtid_moves_only_one_step() {
         planned(
             &cluster,
             &facts,
-            &edges.iter().map(|(who, to)| (samples::id(*who), samples::id(*to))).collect(),
+            &edges.iter().map(|(server, to)| (samples::id(*server), samples::id(*to))).collect(),
         )
     };
     assert!(
@@ -298,15 +305,15 @@ fn plans_rely_on_neither_a_moving_acker_nor_a_writable_replica() {
     facts.values_mut().for_each(|facts| facts.semi_sync.replica_enabled = Some(true));
     let (requested, moved, state) =
         ([(samples::id(3), samples::id(2))].into(), samples::id(4), State::default());
-    let mut fleet = ClusterTopology::new(&cluster, &facts).with_state(&state);
-    let checked = |fleet: &ClusterTopology<'_>| {
-        acks::enough::check(&state, fleet, &mut plan(fleet, &requested).unwrap(), &[])
+    let mut topology = ClusterTopology::new(&cluster, &facts).with_state(&state);
+    let checked = |topology: &ClusterTopology<'_>| {
+        acks::enough::check(&state, topology, &mut plan(topology, &requested).unwrap(), &[])
     };
-    assert!(checked(&fleet).is_ok());
-    fleet.in_work.insert(&moved);
-    assert!(checked(&fleet).unwrap_err().to_string().contains("1 servers would be left"));
-    let open = facts.get_mut(&samples::id(2)).unwrap();
-    (open.read_only, open.super_read_only) = (false, Some(false));
+    assert!(checked(&topology).is_ok());
+    topology.in_work.insert(&moved);
+    assert!(checked(&topology).unwrap_err().to_string().contains("1 servers would be left"));
+    let writable = facts.get_mut(&samples::id(2)).unwrap();
+    (writable.read_only, writable.super_read_only) = (false, Some(false));
     let refused = plan(&ClusterTopology::new(&cluster, &facts).with_state(&state), &requested).unwrap_err();
     assert!(refused.to_string().contains("db2:3306 is writable"));
 }
@@ -319,6 +326,7 @@ fn return_and_attach_restore_the_former_sources() {
     let ids = |numbers: &[u32]| numbers.iter().map(|n| samples::id(*n)).collect::<Vec<_>>();
     let mut state = State::default();
     let mut done = |stages: Vec<Vec<Job>>, drained: &[u32]| {
+        // Records a finished operation, applies its moves, and returns the resulting state and cluster.
         let id = state.operations.len() as u64 + 1;
         let operation = Operation {
             id,
@@ -345,28 +353,28 @@ fn return_and_attach_restore_the_former_sources() {
         (state.clone(), cluster.clone())
     };
     let drain = |cluster: &Cluster, state: &State| {
-        let fleet = ClusterTopology::new(cluster, &facts);
+        let topology = ClusterTopology::new(cluster, &facts);
         let (edges, _) =
-            move_request::edges(state, &fleet, &MoveRequest::Drain { servers: ids(&[2]) }).unwrap();
-        plan(&fleet, &edges).unwrap().stages
+            move_request::edges(state, &topology, &MoveRequest::Drain { servers: ids(&[2]) }).unwrap();
+        plan(&topology, &edges).unwrap().stages
     };
     let before = done(Vec::new(), &[]);
     let (state, after) = done(drain(&before.1, &before.0), &[2]);
-    let fleet = ClusterTopology::new(&after, &facts);
-    assert_eq!(fleet.replicas_of(&samples::id(2)).count(), 0);
+    let topology = ClusterTopology::new(&after, &facts);
+    assert_eq!(topology.replicas_of(&samples::id(2)).count(), 0);
     let (edges, _) =
-        move_request::edges(&state, &fleet, &MoveRequest::Return { servers: ids(&[2]) }).unwrap();
+        move_request::edges(&state, &topology, &MoveRequest::Return { servers: ids(&[2]) }).unwrap();
     assert_eq!(edges.into_keys().collect::<Vec<_>>(), ids(&[3, 4, 5]));
 
-    let apart = detach::plan(&fleet, &ids(&[4])).unwrap().stages;
-    let (state, after) = done(apart, &[]);
+    let detach_stages = detach::plan(&topology, &ids(&[4])).unwrap().stages;
+    let (state, after) = done(detach_stages, &[]);
     let mut facts = facts.clone();
     facts.get_mut(&samples::id(4)).unwrap().channels.clear();
-    let fleet = ClusterTopology::new(&after, &facts);
+    let topology = ClusterTopology::new(&after, &facts);
     let (edges, _) =
-        move_request::edges(&state, &fleet, &MoveRequest::Attach { servers: ids(&[4]) }).unwrap();
+        move_request::edges(&state, &topology, &MoveRequest::Attach { servers: ids(&[4]) }).unwrap();
     assert_eq!(edges, Edges::from([(samples::id(4), samples::id(1))]));
-    let attach = plan(&fleet, &edges).unwrap();
+    let attach = plan(&topology, &edges).unwrap();
     assert!(matches!(&attach.stages[0][0].deed, JobKind::Follow { from: None, .. }));
     // Writes that the server took while it was detached are errant.
     facts.get_mut(&samples::id(4)).unwrap().executed = samples::set(&format!("{}:1-3", samples::id(4)));
@@ -380,9 +388,9 @@ fn return_and_attach_restore_the_former_sources() {
     };
     done(follow(1, 2), &[]);
     let (state, after) = done(follow(2, 1), &[]);
-    let fleet = ClusterTopology::new(&after, &facts);
+    let topology = ClusterTopology::new(&after, &facts);
     let (edges, _) =
-        move_request::edges(&state, &fleet, &MoveRequest::Return { servers: ids(&[2]) }).unwrap();
+        move_request::edges(&state, &topology, &MoveRequest::Return { servers: ids(&[2]) }).unwrap();
     assert_eq!(edges.into_keys().collect::<Vec<_>>(), ids(&[5]));
 }
 
@@ -432,9 +440,10 @@ fn each_move_request_yields_the_expected_sources() {
     for (n, source) in [(3, 2), (4, 2), (5, 3)] {
         follow(&mut cluster, &mut facts, n, source);
     }
-    let fleet = ClusterTopology::new(&cluster, &facts);
-    let edges = |ask: MoveRequest| {
-        let edges = move_request::edges(&State::default(), &fleet, &ask).map(|(edges, _)| edges);
+    let topology = ClusterTopology::new(&cluster, &facts);
+    // The result is written as `SOURCE<REPLICA` pairs of server numbers.
+    let edges = |request: MoveRequest| {
+        let edges = move_request::edges(&State::default(), &topology, &request).map(|(edges, _)| edges);
         edges.map_err(|why| why.to_string()).map(|edges| {
             let number = |id: &ServerId| id.0.trim_start_matches(['0', '-']).to_owned();
             edges.iter().map(|(a, b)| format!("{}<{}", number(b), number(a))).collect::<Vec<_>>().join(" ")
@@ -485,33 +494,38 @@ fn orphans_move_to_a_sibling_of_the_dead_source_in_their_datacenter() {
             Some(if is_far { "far" } else { "near" }.to_owned())
         }
     };
-    let places = |fleet: &ClusterTopology<'_>, far: &'static [u32]| -> Vec<ServerId> {
-        let found = orphans::plan(fleet, &dead, datacenter(far));
+    // Returns the new sources of the orphans 5 to 8, if the servers `far` are in a second datacenter.
+    let new_sources = |topology: &ClusterTopology<'_>, far: &'static [u32]| -> Vec<ServerId> {
+        let found = orphans::plan(topology, &dead, datacenter(far));
         assert_eq!(found.left, [""; 0]);
-        assert!(plan(fleet, &found.edges).is_ok());
+        assert!(plan(topology, &found.edges).is_ok());
         found.edges.into_values().collect()
     };
-    let of = |numbers: [u32; 4]| numbers.map(samples::id).to_vec();
-    let fleet = ClusterTopology::new(&cluster, &facts);
-    assert_eq!(places(&fleet, &[]), of([3, 4, 3, 4]), "spread evenly");
-    assert_eq!(places(&fleet, &[4, 7, 8]), of([3, 3, 4, 4]), "in their datacenters");
-    assert_eq!(places(&fleet, &[6, 7, 8]), of([3, 4, 6, 6]), "only one orphan replicates across datacenters");
+    let ids = |numbers: [u32; 4]| numbers.map(samples::id).to_vec();
+    let topology = ClusterTopology::new(&cluster, &facts);
+    assert_eq!(new_sources(&topology, &[]), ids([3, 4, 3, 4]), "spread evenly");
+    assert_eq!(new_sources(&topology, &[4, 7, 8]), ids([3, 3, 4, 4]), "in their datacenters");
+    assert_eq!(
+        new_sources(&topology, &[6, 7, 8]),
+        ids([3, 4, 6, 6]),
+        "only one orphan replicates across datacenters"
+    );
     let mut purged = facts.clone();
     let first = |until: u32| samples::set(&format!("{}:1-{until}", samples::id(1)));
-    for (n, holds, lacks) in [(1, 9, true), (3, 9, true), (4, 9, true), (7, 8, false)] {
+    for (n, executed_until, has_purged) in [(1, 9, true), (3, 9, true), (4, 9, true), (7, 8, false)] {
         let probed = purged.get_mut(&samples::id(n)).unwrap();
-        (probed.executed, probed.purged) = (first(holds), lacks.then(|| first(5)));
+        (probed.executed, probed.purged) = (first(executed_until), has_purged.then(|| first(5)));
     }
     assert_eq!(
-        places(&ClusterTopology::new(&cluster, &purged), &[]),
-        of([7, 7, 3, 7]),
+        new_sources(&ClusterTopology::new(&cluster, &purged), &[]),
+        ids([7, 7, 3, 7]),
         "only server 7 has the binlogs that the others need"
     );
     let mut alone = facts.clone();
     alone.retain(|server, _| ![3, 4].map(samples::id).contains(server));
     assert_eq!(
-        places(&ClusterTopology::new(&cluster, &alone), &[]),
-        of([1, 1, 1, 1]),
+        new_sources(&ClusterTopology::new(&cluster, &alone), &[]),
+        ids([1, 1, 1, 1]),
         "the dead source's source"
     );
     // An unreachable replica is not moved, and does not hold up the others.

@@ -80,7 +80,7 @@ impl<'a> ClusterTopology<'a> {
 
     /// Adds the cluster's policy, downtimes and running operations.
     pub fn with_state(self, state: &'a State) -> Self {
-        let open = state
+        let running = state
             .operations
             .values()
             .filter(|operation| operation.cluster == self.cluster.id && !operation.course.ended());
@@ -89,7 +89,7 @@ impl<'a> ClusterTopology<'a> {
             in_downtime: state.downtimes.keys().collect(),
             marked: policy.binlog_marks_ms > 0,
             closes_replicas: policy.on_writable_replica == OnWritableReplica::Close,
-            in_work: open.flat_map(Operation::changed_servers).collect(),
+            in_work: running.flat_map(Operation::changed_servers).collect(),
             ..self
         }
     }

@@ -142,8 +142,8 @@ fn each_rule_passes_a_replica_over() {
         ),
         (
             |case, n| {
-                let pause = Suspension { by: "a".into(), why: "b".into(), until_ms: u64::MAX };
-                case.state.downtimes.insert(id(n), pause);
+                let suspension = Suspension { by: "a".into(), why: "b".into(), until_ms: u64::MAX };
+                case.state.downtimes.insert(id(n), suspension);
             },
             "it is in downtime",
         ),
@@ -166,6 +166,7 @@ fn each_rule_passes_a_replica_over() {
 #[test]
 fn a_second_canary_is_refused_until_the_first_has_finished() {
     let mut case = Case::new();
+    // `settled`: the check has finished. `answered`: the primary has responded since.
     let witness = |settled, answered| crate::core::structure::CanaryCheck {
         id: 9,
         target: member(3).target(),

@@ -13,9 +13,9 @@ use crate::{
 /// is never ahead.
 pub fn transactions(old_primary: &Target, decision: &Decision, facts: &ServerFacts) -> Option<GtidSet> {
     let Decision { candidate, must_hold, lost, .. } = decision;
-    let in_hand = facts.executed_or_received();
-    let mut ahead = in_hand.written_by(&old_primary.identity);
-    ahead.merge(&in_hand.intersection(lost));
+    let held = facts.executed_or_received();
+    let mut ahead = held.written_by(&old_primary.identity);
+    ahead.merge(&held.intersection(lost));
     ahead = ahead.subtract(must_hold).subtract(&ahead.written_by(&candidate.identity));
     // The executed set of a MariaDB candidate that was restored from a backup omits what precedes its
     // position.
