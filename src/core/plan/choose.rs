@@ -195,8 +195,8 @@ pub fn decide(state: &State, recovery: &Recovery, inputs: &DecisionInputs) -> Re
             Err(why) => considered.push(not_chosen(member, why)),
         }
     }
+    // `held` is what the candidate should have: all transactions of the replicas that count.
     // Transactions that only a binlog server or a second-tier replica has were never acknowledged. They are
-    // (`held` is what the candidate should have: all transactions of the replicas that count.)
     // reported as lost, but do not prevent the promotion.
     let held = union(cluster, recovery, inputs, |member| {
         let is_first_tier =
