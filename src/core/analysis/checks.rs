@@ -21,7 +21,7 @@ pub struct Finding {
     pub check: Check,
     /// A description that does not include the server's name.
     pub what: String,
-    /// The statement or configuration line that fixes it.
+    /// The fix: a statement or a configuration line.
     pub mend: String,
 }
 
@@ -144,8 +144,8 @@ pub fn would_fail(access: &Access, becomes_primary: bool) -> Vec<String> {
     found.map(|(what, fix)| format!("{what}: {fix}")).collect()
 }
 
-/// Finds a replica that cannot be promoted until an operator has confirmed it. `lost` returns what it held
-/// before and lacks now.
+/// Finds a replica that cannot be promoted until an operator has confirmed it. `lost` returns the
+/// transactions that the replica once had and now lacks.
 pub fn unconfirmed(
     server: &ServerView<'_>,
     lost: impl Fn(&ServerFacts) -> Option<String>,
@@ -157,11 +157,11 @@ pub fn unconfirmed(
         _ if facts.executed != facts.executed_or_received() => return None,
         _ => format!("it has lost transactions that it had before ({})", lost(facts)?),
     };
-    let mend = format!(
+    let fix = format!(
         "restore it from a backup if its data is in doubt, then run `quorate confirm {}`",
         server.member.address
     );
-    Some(Finding { check: Check::Logging, what: format!("it cannot be promoted: {why}"), mend })
+    Some(Finding { check: Check::Logging, what: format!("it cannot be promoted: {why}"), mend: fix })
 }
 
 /// Runs all checks on a server.
@@ -173,7 +173,7 @@ pub fn run_all(server: &ServerView<'_>) -> Vec<Finding> {
 /// change its exit code.
 pub fn limits(server: &ServerView<'_>) -> Vec<Finding> {
     let found = limits::stalled_commits(server).into_iter().chain(limits::stalled_acker(server));
-    found.map(|(what, mend)| Finding { check: Check::Durability, what, mend }).collect()
+    found.map(|(what, fix)| Finding { check: Check::Durability, what, mend: fix }).collect()
 }
 
 // Released names, kept for compatibility.

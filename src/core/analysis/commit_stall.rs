@@ -1,7 +1,7 @@
 //! Detects a primary that responds to queries while its commits do not complete.
 //!
 //! The evidence is a session that stays in its commit from probe to probe while the server's GTID position
-//! stands still.
+//! does not advance.
 
 use std::collections::BTreeMap;
 
@@ -18,8 +18,8 @@ const STALLED_AFTER_MS: u64 = 2_000;
 const ROWS_PER_MS: u64 = 20;
 /// The longest that a single row takes to be copied, however large it is, milliseconds.
 const ROW_MAX_MS: u64 = 1_000;
-/// The most extra time that a large transaction gets, milliseconds. That very transaction may have filled the
-/// disk.
+/// The maximum extra time that a large transaction gets, in milliseconds. It is limited because that
+/// transaction may itself have filled the disk.
 const ALLOWANCE_MAX_MS: u64 = 120_000;
 
 /// The commits that were under way at the last probe of a server, since its GTID position last moved.
@@ -81,13 +81,14 @@ impl PendingCommits {
 
 impl PendingCommit {
     fn from_session(session: &CommittingSession, before: Option<&Self>, at_ms: u64) -> Self {
-        // A session that commits without a binlog is often caught committing, but each time in another
-        // statement.
+        // A session whose commits write no binlog is often seen committing without moving the GTID position,
+        // but each time in another statement. Its earlier sample counts only if the current statement is old
+        // enough.
         let statement_ms = session.statement_s.saturating_add(1).saturating_mul(1_000);
         let before = before.filter(|before| at_ms.saturating_sub(before.since_ms) <= statement_ms);
         let since_ms = before.map_or(at_ms, |before| before.since_ms);
         let allowance_ms = session.transaction.map(|size| {
-            // Rows do not tell the size of BLOBs, but the time that it took to write them does.
+            // The row count does not show the size of BLOBs, but the time that it took to write them does.
             let built_ms = size.age_s.saturating_mul(1_000).saturating_sub(at_ms - since_ms + 1_000);
             let by_age_ms = built_ms.saturating_mul(2).min(size.rows.saturating_mul(ROW_MAX_MS));
             by_age_ms.max(size.rows / ROWS_PER_MS).min(ALLOWANCE_MAX_MS)

@@ -25,7 +25,7 @@ const fn global(privilege: &'static str, or: &'static [&'static str], step: &'st
     RequiredGrant { privilege, or, schema: None, step }
 }
 
-// Tested on MySQL 9.7, MariaDB 10.11 and MariaDB 11.8. [`super_includes`] says on which versions SUPER still
+// Tested on MySQL 9.7, MariaDB 10.11 and MariaDB 11.8. `super_includes` says on which versions SUPER still
 // counts.
 const MYSQL: &[RequiredGrant] = &[
     global("REPLICATION CLIENT", &["SUPER"], "reading the replication status"),
@@ -98,6 +98,7 @@ fn super_includes(access: &Access, privilege: &str) -> bool {
     access.flavor == Flavor::MySql || !access.version.at_least(removed_in)
 }
 
+/// Returns the required grants that the account lacks; none if its grants are unknown.
 fn lacking(access: &Access) -> Vec<&'static RequiredGrant> {
     let Some(grants) = &access.grants else { return Vec::new() };
     let needs = match access.flavor {
@@ -173,9 +174,9 @@ pub fn for_events(access: &Access) -> Issues {
 /// Returns what would keep the primary's running events from running on this replica after its promotion.
 pub fn for_events_of_primary(server: &ServerView<'_>) -> Issues {
     let is_candidate = !server.is_primary && server.policy.scheduled_events != ScheduledEvents::Leave;
-    let routine = server.primary.and_then(|primary| primary.routine.as_ref()).filter(|_| is_candidate);
+    let inventory = server.primary.and_then(|primary| primary.routine.as_ref()).filter(|_| is_candidate);
     let running =
-        routine.iter().flat_map(|routine| &routine.events).filter(|e| e.status == EventStatus::Running);
+        inventory.iter().flat_map(|inventory| &inventory.events).filter(|e| e.status == EventStatus::Running);
     let definers: Vec<&str> = running.map(|event| event.definer.as_str()).collect();
     match server.access.and_then(|access| Some((access, access.grants.as_ref()?))) {
         Some((access, grants)) if !definers.is_empty() => to_run_events(access, grants, &definers),
@@ -183,6 +184,7 @@ pub fn for_events_of_primary(server: &ServerView<'_>) -> Issues {
     }
 }
 
+/// Returns what would keep events with these definers from running on the server.
 fn to_run_events(access: &Access, grants: &Grants, definers: &[&str]) -> Issues {
     let account = &access.account;
     let mut found = Vec::new();

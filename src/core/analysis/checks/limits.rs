@@ -35,8 +35,8 @@ pub(super) fn stalled_commits(server: &ServerView<'_>) -> Issues {
     found
 }
 
-/// Finds a semi-sync replica whose IO thread may be impossible to stop. A failover cannot tell what it has
-/// acknowledged.
+/// Finds a semi-sync replica whose IO thread may be impossible to stop. A failover could then not determine
+/// what the replica has acknowledged.
 pub(super) fn stalled_acker(server: &ServerView<'_>) -> Issues {
     let is_acker = server.cluster.durability.ackers().contains(&server.member.server);
     if !is_acker || !server.source_answers || server.receiver_silent_ms.is_none() {

@@ -1,4 +1,4 @@
-//! Whether a server of a semi-sync cluster would restart safely.
+//! Checks whether a server of a semi-sync cluster would start read-only after a restart.
 
 use crate::{
     core::{

@@ -135,10 +135,10 @@ pub(super) fn logging(server: &ServerView<'_>) -> Issues {
         let what = "it does not log replicated transactions, so it cannot be a source".to_owned();
         found.push((what, in_file(&format!("{updates}=ON"))));
     }
-    if let Some(routine) = facts.routine.as_ref().filter(|routine| !routine.unlogged.is_empty()) {
+    if let Some(inventory) = facts.routine.as_ref().filter(|inventory| !inventory.unlogged.is_empty()) {
         let what = format!(
             "its binary log excludes databases ({}), which its replicas would lack",
-            routine.unlogged
+            inventory.unlogged
         );
         found.push((
             what,
@@ -155,10 +155,10 @@ pub(super) fn logging(server: &ServerView<'_>) -> Issues {
 }
 
 pub(super) fn clock(server: &ServerView<'_>) -> Issues {
-    let off =
+    let offset_ms =
         server.access.and_then(|access| access.clock_off_ms).filter(|ms| ms.unsigned_abs() > CLOCK_MAX_MS);
-    let Some(off) = off else { return Vec::new() };
-    let side = if off > 0 { "ahead of" } else { "behind" };
-    let what = format!("its clock is {:.1} s {side} this node's", off.unsigned_abs() as f64 / 1000.0);
+    let Some(offset_ms) = offset_ms else { return Vec::new() };
+    let side = if offset_ms > 0 { "ahead of" } else { "behind" };
+    let what = format!("its clock is {:.1} s {side} this node's", offset_ms.unsigned_abs() as f64 / 1000.0);
     single_issue(what, "synchronize the clocks of both machines with chrony or ntpd")
 }
