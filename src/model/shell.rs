@@ -22,22 +22,22 @@ pub struct BoundScript {
 
 /// Returns the index of the script in a command line such as `/bin/bash -ec SCRIPT` or `/usr/bin/sudo sh -c
 /// SCRIPT`.
-pub fn script_index(words: &[String]) -> Option<usize> {
-    (0..words.len()).filter(|at| is_shell(&words[*at])).find_map(|shell| {
+pub fn script_index(arguments: &[String]) -> Option<usize> {
+    (0..arguments.len()).filter(|at| is_shell(&arguments[*at])).find_map(|shell| {
         let is_option = |at: &usize| {
-            words[*at].starts_with(['-', '+'])
-                || words[at - 1].starts_with(['-', '+']) && words[at - 1].ends_with(['o', 'O'])
+            arguments[*at].starts_with(['-', '+'])
+                || arguments[at - 1].starts_with(['-', '+']) && arguments[at - 1].ends_with(['o', 'O'])
         };
         // Without `-c` the first operand is a file, and the flags after it are that file's own.
-        let operand = (shell + 1..words.len()).find(|at| !is_option(at))?;
-        words[shell + 1..operand].iter().any(|word| is_command_flag(word)).then_some(operand)
+        let operand = (shell + 1..arguments.len()).find(|at| !is_option(at))?;
+        arguments[shell + 1..operand].iter().any(|word| is_command_flag(word)).then_some(operand)
     })
 }
 
 /// Returns whether a command line has another shell parse its arguments, as `ssh HOST COMMAND` and `su -c
 /// COMMAND` do.
-pub fn forwards_to_shell(words: &[String]) -> bool {
-    let before_script = &words[..script_index(words).unwrap_or(words.len())];
+pub fn forwards_to_shell(arguments: &[String]) -> bool {
+    let before_script = &arguments[..script_index(arguments).unwrap_or(arguments.len())];
     before_script.iter().any(|word| EVALUATORS.contains(&base_name(word)))
 }
 
@@ -125,7 +125,10 @@ struct HereDocument {
     is_literal: bool,
 }
 
+/// A scanner that copies a script and replaces its placeholders. Methods that return `bool` return whether
+/// they consumed input.
 struct Binder<'a> {
+    /// The part of the script that has not been copied yet.
     rest: &'a str,
     value_of: &'a dyn Fn(&str) -> Option<String>,
     sanitize: bool,
@@ -303,7 +306,8 @@ impl Binder<'_> {
         }
         let variable = format!("QUORATE_VALUE_{name}");
         self.bound.script.push_str(&match context {
-            // An empty value without quotes is no argument, as when orchestrator pastes it.
+            // An empty value outside quotes yields no argument, as in orchestrator, which substitutes the
+            // text directly.
             Context::Commands | Context::Backticks => format!("${{{variable}:+\"${variable}\"}}"),
             Context::SingleQuotes => format!("'\"${{{variable}}}\"'"),
             Context::EscapeQuotes => format!("'\"${{{variable}}}\"$'"),

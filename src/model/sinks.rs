@@ -26,7 +26,7 @@ const GIVE_UP_AFTER_MS: RangeInclusive<u64> = 1_000..=2_592_000_000;
 #[serde(deny_unknown_fields)]
 pub struct Sink {
     pub to: Destination,
-    /// The kinds of event that it receives, as `quorate events` names them.
+    /// The kinds of event that the sink receives, as `quorate events` names them.
     #[serde(default = "default_events")]
     pub events: Vec<String>,
     /// Aliases or ids of the clusters whose events it receives. An empty list selects all clusters and the
@@ -39,16 +39,16 @@ pub struct Sink {
     /// How long a failing delivery is retried. Later events wait meanwhile.
     #[serde(default = "default_give_up_after_ms")]
     pub give_up_after_ms: u64,
-    /// The kinds of change whose events it receives. An empty list selects every event.
+    /// The kinds of change whose events the sink receives. An empty list selects every event.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kinds: Vec<ChangeKind>,
-    /// The outcome whose events it receives.
+    /// The outcome whose events the sink receives. `None` selects every outcome.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outcome: Option<ChangeOutcome>,
 }
 
 impl Sink {
-    /// Returns its hook list, which is empty for other destinations.
+    /// Returns the sink's hook list, which is empty for other destinations.
     pub fn hooks(&self) -> &[Hook] {
         match &self.to {
             Destination::Hooks(hooks) => hooks,
@@ -56,7 +56,7 @@ impl Sink {
         }
     }
 
-    /// Returns whether it has a hook list or selects by kind or outcome. Both need feature level 8.
+    /// Returns whether the sink has a hook list or selects by kind or outcome. Both need feature level 8.
     pub fn uses_hook_selection(&self) -> bool {
         matches!(self.to, Destination::Hooks(_)) || !self.kinds.is_empty() || self.outcome.is_some()
     }
@@ -80,7 +80,8 @@ pub enum Destination {
 }
 
 impl Destination {
-    /// Returns its name in the nodes' files. For a hook list, that is the first command.
+    /// Returns the destination's name in the nodes' configuration files. For a hook list, that is the first
+    /// command.
     pub fn name(&self) -> &str {
         match self {
             Self::Command(name) | Self::Webhook(name) | Self::Store(name) => name,
@@ -204,7 +205,7 @@ pub struct DeliveryFailure {
     pub why: String,
 }
 
-/// The delivery state of a sink that its cursor alone cannot express.
+/// The delivery state of a sink beyond its cursor, which is the position up to which all events are handled.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SinkProgress {
     /// The last handled event of each cluster that is ahead of the cursor, by cluster id. The empty id stands

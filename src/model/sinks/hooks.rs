@@ -39,7 +39,7 @@ pub enum ChangeOutcome {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OnFailure {
-    /// Run it again, while the later hooks wait.
+    /// Run the failed hook again, while the later hooks wait.
     #[default]
     Retry,
     /// Run the later hooks.
@@ -80,10 +80,10 @@ pub struct PreHook {
     /// Aliases or ids of the clusters that it runs for. An empty list selects all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub clusters: Vec<String>,
-    /// The time after which it is killed.
+    /// The time after which the command is killed.
     #[serde(default = "default_timeout_ms")]
     pub timeout_ms: u64,
-    /// The action if it times out, is killed or cannot be started.
+    /// The action if the command times out, is killed or cannot be started.
     #[serde(default = "refuse")]
     pub unanswered: Unanswered,
 }
