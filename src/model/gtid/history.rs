@@ -11,15 +11,17 @@
 use super::GtidSet;
 use crate::model::server::Identity;
 
-/// Returns the entries of the primary that a replica has passed. Only positions that the primary has passed
-/// too count, so a replica with a diverged history inherits nothing from beyond the point of divergence.
+/// Returns the entries of the primary's set that are at or before a replica's position. Only positions that
+/// the primary has reached too count, so a replica with a diverged history inherits nothing from beyond the
+/// point of divergence.
 pub fn passed_by_replica(replica: &GtidSet, primary: &GtidSet) -> GtidSet {
     let mut common = replica.intersection(primary);
     common.merge(&primary.at_or_before(&common));
     common
 }
 
-/// Returns the entries of a replica that a restored primary holds too, and does not name.
+/// Returns the entries of a replica that a primary which was restored from a backup has too, although its
+/// GTID state omits them.
 ///
 /// `restored_at` is the position at which the primary's binlogs begin, if that is known. Once its first binlog is purged, only
 /// `purged` is known. An entry below `purged` may also be an old errant transaction, so it counts only if the replica did not write
@@ -41,7 +43,7 @@ pub fn predating_primary(
     older
 }
 
-/// Adds to `executed` the entries of `inherited` that it lacks and has passed.
+/// Adds to `executed` the entries of `inherited` that it lacks and that are at or before its position.
 ///
 /// The position is checked again here because the server may have been restored to an earlier point since
 /// `inherited` was worked out. Its own writes prove no position, unless `inherited` has them.

@@ -13,7 +13,7 @@ use crate::model::{
 /// A MySQL GTID set. Each source's intervals are normalized: sorted, disjoint and not adjacent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MySqlGtids {
-    /// Key: lower-case uuid, or `uuid:tag`.
+    /// The inclusive intervals of each source. The key is a lower-case uuid, or `uuid:tag`.
     sources: BTreeMap<String, Vec<(u64, u64)>>,
 }
 
