@@ -57,7 +57,7 @@ impl Case {
             marks: samples::caught_up(2..=4),
             ..DecisionInputs::default()
         };
-        Self { state, recovery: Recovery { kind, ..samples::recovery(Flavor::MySql) }, inputs: inputs }
+        Self { state, recovery: Recovery { kind, ..samples::recovery(Flavor::MySql) }, inputs }
     }
 
     /// Builds a MariaDB case from each server's number, executed set and received position.
