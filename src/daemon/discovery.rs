@@ -224,7 +224,7 @@ impl Discovery {
             crawl.visit(address, via, facts, known_cluster)?;
         }
         let group = self.ports.log.read(|state| state.group_id.clone()).unwrap_or_default();
-        let Crawl { read, unread, remarks, seed_cluster: seed_cluster, .. } = crawl;
+        let Crawl { read, unread, remarks, seed_cluster, .. } = crawl;
         let mut claims = foreign_markers(&group, &read);
         if seed_cluster.is_none() && !take_over {
             if let Some((address, claim)) = claims.iter().find(|(_, claim)| claim.is_table()) {
@@ -314,7 +314,7 @@ impl Crawl {
             read: Vec::new(),
             unread: Vec::new(),
             remarks: Vec::new(),
-            seed_cluster: seed_cluster,
+            seed_cluster,
         }
     }
 

@@ -38,9 +38,9 @@ async fn request_switchover(leader: &super::leader::LeaderHandle) -> Result<u64,
 /// A refusal would tell the operator that nothing was started, which may be false.
 #[tokio::test(start_paused = true)]
 async fn a_start_with_an_unknown_outcome_is_not_reported_as_refused() {
-    let world = FakePorts::new();
-    let actors = actors::start(world.ports());
-    world.lose("start_recovery");
+    let fakes = FakePorts::new();
+    let actors = actors::start(fakes.ports());
+    fakes.lose("start_recovery");
     let response = request_switchover(&actors.leader).await;
     assert!(matches!(response, Err(StartError::NotCommitted(ProposeError::Unknown { .. }))), "{response:?}");
 }
@@ -49,75 +49,75 @@ async fn a_start_with_an_unknown_outcome_is_not_reported_as_refused() {
 /// the first request started, which belongs to the earlier term until it is taken over.
 #[tokio::test(start_paused = true)]
 async fn a_retried_request_does_not_resume_a_recovery_before_its_takeover() {
-    let world = FakePorts::new();
-    let actors = actors::start(world.ports());
+    let fakes = FakePorts::new();
+    let actors = actors::start(fakes.ports());
     let first = request_switchover(&actors.leader).await.expect("started");
-    world.wait_for_start(&format!("driver of {first} in term 1")).await;
+    fakes.wait_for_start(&format!("driver of {first} in term 1")).await;
 
-    world.hold("take_over");
-    world.leads_in(2);
+    fakes.hold("take_over");
+    fakes.leads_in(2);
     assert_eq!(request_switchover(&actors.leader).await, Ok(first));
     // Give any work that the retry triggered time to run.
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let (all, foreign) = world.begun();
+    let (all, foreign) = fakes.begun();
     assert!(foreign.is_empty(), "{foreign:?}");
     assert!(all.iter().all(|what| what.ends_with("in term 1")), "{all:?}");
 
-    world.release();
-    world.wait_for_start(&format!("driver of {first} in term 2")).await;
-    assert_eq!(world.begun().1, Vec::<String>::new());
-    assert_eq!(world.recovery(first).owner, (fake_ports::ME, 2));
+    fakes.release();
+    fakes.wait_for_start(&format!("driver of {first} in term 2")).await;
+    assert_eq!(fakes.begun().1, Vec::<String>::new());
+    assert_eq!(fakes.recovery(first).owner, (fake_ports::ME, 2));
 }
 
 /// Commits the start of a failover and starts its driver in term 1.
-fn start_failover(world: &std::sync::Arc<FakePorts>) -> (u64, RecoveryHandle) {
+fn start_failover(fakes: &std::sync::Arc<FakePorts>) -> (u64, RecoveryHandle) {
     let Outcome::Done { id, .. } =
-        world.commit(Change::StartRecovery(Box::new(start(RecoveryKind::Failover))))
+        fakes.commit(Change::StartRecovery(Box::new(start(RecoveryKind::Failover))))
     else {
         panic!("not started")
     };
-    let context = NodeContext::new(world.ports());
-    (id, driver::drive(context, world.recovery(id), (1, Instant::now()), Default::default(), false))
+    let context = NodeContext::new(fakes.ports());
+    (id, driver::drive(context, fakes.recovery(id), (1, Instant::now()), Default::default(), false))
 }
 
 /// P1. An undisturbed driver reaches the `drain` step.
 #[tokio::test(start_paused = true)]
 async fn a_recovery_owned_by_this_node_is_executed() {
-    let world = FakePorts::new();
-    let (id, _handle) = start_failover(&world);
-    world.wait_for_start(&format!("drain of {id}")).await;
-    assert_eq!(world.begun().1, Vec::<String>::new());
+    let fakes = FakePorts::new();
+    let (id, _handle) = start_failover(&fakes);
+    fakes.wait_for_start(&format!("drain of {id}")).await;
+    assert_eq!(fakes.begun().1, Vec::<String>::new());
 }
 
 /// P1. A recent confirmation of leadership covers only the sessions that were open then. After opening a new
 /// session, the driver confirms leadership again.
 #[tokio::test(start_paused = true)]
 async fn leadership_is_confirmed_again_after_opening_a_session() {
-    let world = FakePorts::new();
-    world.require_new_sessions();
-    let (_, mut handle) = start_failover(&world);
-    world.led_by(2, 2);
+    let fakes = FakePorts::new();
+    fakes.require_new_sessions();
+    let (_, mut handle) = start_failover(&fakes);
+    fakes.led_by(2, 2);
     let ended = timeout(Duration::from_secs(30), &mut handle.task).await;
-    assert!(ended.is_ok(), "the driver is still running: {:?}", world.begun());
-    assert_eq!(world.ran(), Vec::<String>::new());
+    assert!(ended.is_ok(), "the driver is still running: {:?}", fakes.begun());
+    assert_eq!(fakes.ran(), Vec::<String>::new());
 
-    let world = FakePorts::new();
-    world.require_new_sessions();
-    let (id, _handle) = self::start_failover(&world);
-    world.wait_for_start(&format!("drain of {id}")).await;
+    let fakes = FakePorts::new();
+    fakes.require_new_sessions();
+    let (id, _handle) = self::start_failover(&fakes);
+    fakes.wait_for_start(&format!("drain of {id}")).await;
 }
 
 /// P1. Another node takes the recovery over right after the decision. The driver learns that its decision was
 /// committed before it is stopped, and must not send another step.
 #[tokio::test(start_paused = true)]
 async fn a_driver_stops_as_soon_as_another_node_owns_the_recovery() {
-    let world = FakePorts::new();
-    let (id, mut handle) = start_failover(&world);
-    world.commit_after("decide_promotion", Change::TakeOver { recovery: id, evidence: vec![] });
+    let fakes = FakePorts::new();
+    let (id, mut handle) = start_failover(&fakes);
+    fakes.commit_after("decide_promotion", Change::TakeOver { recovery: id, evidence: vec![] });
     let ended = timeout(Duration::from_secs(30), &mut handle.task).await;
-    assert!(ended.is_ok(), "the driver is still running: {:?}", world.begun());
-    let (all, foreign) = world.begun();
-    assert_eq!(world.recovery(id).owner, (2, 2));
+    assert!(ended.is_ok(), "the driver is still running: {:?}", fakes.begun());
+    let (all, foreign) = fakes.begun();
+    assert_eq!(fakes.recovery(id).owner, (2, 2));
     assert!(all.iter().any(|what| what.starts_with("stop_receiver")), "{all:?}");
     assert!(foreign.is_empty(), "{foreign:?}");
 }

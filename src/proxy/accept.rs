@@ -67,7 +67,7 @@ impl Drop for BoundListener {
 
 impl ListenerSet {
     pub fn new(state: Arc<ProxyState>, workers: Workers, shared: Arc<SharedResources>) -> Self {
-        Self { state: state, workers: Arc::new(workers), shared: shared, open: Vec::new() }
+        Self { state, workers: Arc::new(workers), shared, open: Vec::new() }
     }
 
     /// Starts the given listeners and closes all others. If any socket cannot be bound, nothing changes.
@@ -105,7 +105,7 @@ impl ListenerSet {
         let listener = Arc::new(Listener::new(spec.clone(), self.shared.clone()));
         self.state.register(&listener);
         let accept_task = tokio::spawn(accept(socket.clone(), listener, self.workers.clone()));
-        BoundListener { spec, socket, accept_task: accept_task }
+        BoundListener { spec, socket, accept_task }
     }
 
     /// Closes all listeners and removes their Unix socket files.

@@ -89,7 +89,7 @@ enum RouteError {
 pub async fn serve_client<C: ClientStream>(mut client: C, listener: Arc<Listener>, permit: FilePermit) {
     let (mut last_error, permit) = (String::new(), Arc::new(permit));
     match route_client(&client, &listener, &permit, &mut last_error).await {
-        Ok(Routed { mut server, guard: guard, registration }) => {
+        Ok(Routed { mut server, guard, registration }) => {
             listener.counts.led.fetch_add(1, Relaxed);
             let forwarding = forward(&mut client, &mut server, &guard.traffic);
             if matches!(Abortable::new(forwarding, registration).await, Err(_) | Ok(Ok(End::Drained))) {
@@ -222,7 +222,7 @@ fn register(listener: &Arc<Listener>, server: Address, stream: TcpStream) -> Opt
         tokio::spawn(handshake::finish(stream));
         return None;
     };
-    Some(Routed { server: stream, guard: guard, registration })
+    Some(Routed { server: stream, guard, registration })
 }
 
 /// Keeps a connection to the promotion candidate ready, and returns it once the candidate is the primary.

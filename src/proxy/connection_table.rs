@@ -95,7 +95,7 @@ impl ConnectionTable {
         inner.last_id += 1;
         let id = inner.last_id;
         *inner.servers.entry(server.clone()).or_default() += 1;
-        inner.open.insert(id, Connection { server, abort: abort, traffic });
+        inner.open.insert(id, Connection { server, abort, traffic });
         id
     }
 

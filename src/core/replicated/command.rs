@@ -70,6 +70,9 @@ pub struct Command {
 
 /// A change of the replicated state. A `generation` field holds the structure generation that the change was
 /// planned on; the change is refused if that is outdated. A `why` field holds a human-readable reason.
+///
+/// Variants keep their stored names: `Witness` stands for a canary check, `Order` for a rejoin task, `Undo`
+/// and `TakeBack` for a rollback, and `Told` for the delivery of an event.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
@@ -125,7 +128,6 @@ pub enum Change {
     /// Starts a canary check. It is used only if no other evidence shows whether an unresponsive primary is
     /// alive.
     CallWitness(Box<StartCanaryCheck>),
-    // "Witness" is the log's name for a canary check, and "order" its name for a rejoin task.
     /// Records that the canary replica's IO thread is running again.
     SettleWitness {
         cluster: ClusterId,

@@ -17,32 +17,32 @@ use crate::{
 
 /// Returns node 1 as a follower of node 2 in term 2, and the id of a failover that node 2 has started.
 fn follower() -> (Arc<FakePorts>, PeerHandler, u64) {
-    let world = FakePorts::new();
-    world.led_by(2, 2);
-    let handler = actors::start(world.ports()).answers;
+    let fakes = FakePorts::new();
+    fakes.led_by(2, 2);
+    let handler = actors::start(fakes.ports()).answers;
     let Outcome::Done { id, .. } =
-        world.commit(Change::StartRecovery(Box::new(start(RecoveryKind::Failover))))
+        fakes.commit(Change::StartRecovery(Box::new(start(RecoveryKind::Failover))))
     else {
         panic!("not started")
     };
-    (world, handler, id)
+    (fakes, handler, id)
 }
 
 /// Returns the request of the leader of `term` to fence the recovery's old primary.
-fn fence(world: &FakePorts, recovery: u64, term: u64) -> Delegation {
-    let target = world.recovery(recovery).old_primary;
+fn fence(fakes: &FakePorts, recovery: u64, term: u64) -> Delegation {
+    let target = fakes.recovery(recovery).old_primary;
     let step = Step::new(target, Action::Fence);
     Delegation { recovery, term, step, within: Duration::from_secs(1) }
 }
 
 /// Asserts that the delegation is refused with a message containing `expected`, and that no step was started.
-async fn assert_refused(world: &FakePorts, handler: &PeerHandler, delegation: Delegation, expected: &str) {
+async fn assert_refused(fakes: &FakePorts, handler: &PeerHandler, delegation: Delegation, expected: &str) {
     let end = handler.delegate(delegation).await;
     assert!(
         matches!(&end, StepEnd::Refused { why } if why.contains(expected)),
         "{end} instead of {expected:?}"
     );
-    assert_eq!(world.begun().0, Vec::<String>::new());
+    assert_eq!(fakes.begun().0, Vec::<String>::new());
 }
 
 fn abort(recovery: u64) -> Change {
@@ -51,30 +51,30 @@ fn abort(recovery: u64) -> Change {
 
 #[tokio::test(start_paused = true)]
 async fn the_fence_of_a_running_recovery_is_sent() {
-    let (world, handler, id) = follower();
-    handler.delegate(fence(&world, id, 2)).await;
-    assert_eq!(world.begun().0, [format!("fence of {id} in term 2")]);
+    let (fakes, handler, id) = follower();
+    handler.delegate(fence(&fakes, id, 2)).await;
+    assert_eq!(fakes.begun().0, [format!("fence of {id} in term 2")]);
 }
 
 /// Requests from both an earlier and a later term than the owner's are refused.
 #[tokio::test(start_paused = true)]
 async fn a_fence_is_refused_if_the_requester_does_not_own_the_recovery() {
-    let (world, handler, id) = follower();
+    let (fakes, handler, id) = follower();
     for term in [1, 3] {
-        assert_refused(&world, &handler, fence(&world, id, term), "belongs to term 2").await;
+        assert_refused(&fakes, &handler, fence(&fakes, id, term), "belongs to term 2").await;
     }
-    world.led_by(3, 3);
-    let taken = world.commit(Change::TakeOver { recovery: id, evidence: vec![] });
+    fakes.led_by(3, 3);
+    let taken = fakes.commit(Change::TakeOver { recovery: id, evidence: vec![] });
     assert!(matches!(taken, Outcome::Done { .. }), "{taken:?}");
-    assert_refused(&world, &handler, fence(&world, id, 2), "belongs to term 3").await;
+    assert_refused(&fakes, &handler, fence(&fakes, id, 2), "belongs to term 3").await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_fence_is_refused_for_an_aborted_or_finished_recovery() {
-    let (world, handler, id) = follower();
-    let delegation = fence(&world, id, 2);
-    assert!(matches!(world.commit(abort(id)), Outcome::Done { .. }));
-    assert_refused(&world, &handler, delegation.clone(), "was aborted").await;
+    let (fakes, handler, id) = follower();
+    let delegation = fence(&fakes, id, 2);
+    assert!(matches!(fakes.commit(abort(id)), Outcome::Done { .. }));
+    assert_refused(&fakes, &handler, delegation.clone(), "was aborted").await;
     let finish = Change::FinishRecovery {
         recovery: id,
         ending: Ending::Cancelled,
@@ -83,22 +83,22 @@ async fn a_fence_is_refused_for_an_aborted_or_finished_recovery() {
         repointed: vec![],
         candidate_open: false,
     };
-    assert!(matches!(world.commit(finish), Outcome::Done { .. }));
-    assert_refused(&world, &handler, delegation, "is not running").await;
+    assert!(matches!(fakes.commit(finish), Outcome::Done { .. }));
+    assert_refused(&fakes, &handler, delegation, "is not running").await;
 }
 
 /// The recovery is aborted while this node opens its session and waits for the read barrier.
 #[tokio::test(start_paused = true)]
 async fn a_fence_is_refused_if_the_recovery_is_aborted_meanwhile() {
-    let (world, handler, id) = follower();
-    world.commit_after("read_barrier", abort(id));
-    assert_refused(&world, &handler, fence(&world, id, 2), "was aborted").await;
+    let (fakes, handler, id) = follower();
+    fakes.commit_after("read_barrier", abort(id));
+    assert_refused(&fakes, &handler, fence(&fakes, id, 2), "was aborted").await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn nothing_but_the_fence_of_the_old_primary_is_delegated() {
-    let (world, handler, id) = follower();
-    let fence = fence(&world, id, 2);
+    let (fakes, handler, id) = follower();
+    let fence = fence(&fakes, id, 2);
     let another = Step { target: samples::member(Flavor::MySql, 2).target(), ..fence.step.clone() };
     let writable = Step {
         action: Action::MakeWritable { must_hold: GtidSet::empty(Flavor::MySql) },
@@ -106,13 +106,13 @@ async fn nothing_but_the_fence_of_the_old_primary_is_delegated() {
     };
     for step in [another, writable] {
         let delegation = Delegation { step, ..fence.clone() };
-        assert_refused(&world, &handler, delegation, "only the fence of the old primary").await;
+        assert_refused(&fakes, &handler, delegation, "only the fence of the old primary").await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_fence_is_refused_until_the_recovery_is_applied_locally() {
-    let (world, handler, id) = follower();
-    let delegation = Delegation { recovery: id + 1, ..fence(&world, id, 2) };
-    assert_refused(&world, &handler, delegation, "has not applied").await;
+    let (fakes, handler, id) = follower();
+    let delegation = Delegation { recovery: id + 1, ..fence(&fakes, id, 2) };
+    assert_refused(&fakes, &handler, delegation, "has not applied").await;
 }

@@ -88,7 +88,7 @@ impl FakePorts {
         let mut state = State { voters, ..State::default() };
         let cluster = samples::cluster(Flavor::MySql, 4);
         state.clusters.insert(cluster.id.clone(), cluster);
-        let world = Self {
+        let fakes = Self {
             state: Mutex::new(state),
             leadership: watch::channel(Leadership::default()).0,
             applied: watch::channel(10).0,
@@ -108,8 +108,8 @@ impl FakePorts {
             hook_result: Mutex::new(None),
             hooks_run: Mutex::default(),
         };
-        world.leads_in(1);
-        Arc::new(world)
+        fakes.leads_in(1);
+        Arc::new(fakes)
     }
 
     pub fn ports(self: &Arc<Self>) -> Ports {

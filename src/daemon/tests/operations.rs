@@ -16,13 +16,13 @@ use crate::{
 /// A stall of this node is not a failure of the server, so the step is retried.
 #[tokio::test(start_paused = true)]
 async fn a_pause_of_this_node_takes_nothing_back() {
-    let world = FakePorts::new();
-    let _actors = actors::start(world.ports());
-    world.commit(Change::RaiseFeatureLevel { level: FEATURE_LEVEL });
-    world.stall();
+    let fakes = FakePorts::new();
+    let _actors = actors::start(fakes.ports());
+    fakes.commit(Change::RaiseFeatureLevel { level: FEATURE_LEVEL });
+    fakes.stall();
     let wait_for_acks = |acks| ServerCommand::WaitForAcks { acks };
     let kind = JobKind::Tend { chore: wait_for_acks(0), back: Some(wait_for_acks(1)) };
-    let started = world.commit(Change::StartOperation(Box::new(StartOperation {
+    let started = fakes.commit(Change::StartOperation(Box::new(StartOperation {
         cluster: ClusterId("c".into()),
         epoch: samples::cluster(Flavor::MySql, 4).epoch,
         wish: "switch semi-sync off".into(),
@@ -33,7 +33,7 @@ async fn a_pause_of_this_node_takes_nothing_back() {
         agreed: Vec::new(),
     })));
     let Outcome::Done { id, .. } = started else { panic!("not started: {started:?}") };
-    let status = world.ended(id).await;
+    let status = fakes.ended(id).await;
     assert!(matches!(status, OperationStatus::Done), "{status:?}");
-    assert_eq!(world.ran().iter().filter(|step| *step == "tend").count(), 2);
+    assert_eq!(fakes.ran().iter().filter(|step| *step == "tend").count(), 2);
 }

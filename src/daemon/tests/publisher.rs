@@ -78,39 +78,39 @@ fn policy(names: &[&str]) -> Policy {
     Policy { sinks: names.iter().map(sink).collect::<BTreeMap<String, Sink>>(), ..Policy::default() }
 }
 
-fn publish_event(world: &FakePorts) -> u64 {
+fn publish_event(fakes: &FakePorts) -> u64 {
     let cluster = Some(ClusterId("c".into()));
     let text = "db2 is the primary".to_owned();
-    world.commit(Change::Note { kind: EventKind::Published, cluster, server: None, text });
-    *crate::daemon::ports::Log::applied(world).borrow()
+    fakes.commit(Change::Note { kind: EventKind::Published, cluster, server: None, text });
+    *crate::daemon::ports::Log::applied(fakes).borrow()
 }
 
 fn start_with_commands(names: &[&str]) -> (Arc<FakePorts>, Arc<RecordingTransport>) {
-    let world = FakePorts::new();
-    world.commit(Change::RaiseFeatureLevel { level: 3 });
-    world.commit(Change::SetPolicy { version: 1, policy: Box::new(policy(names)) });
+    let fakes = FakePorts::new();
+    fakes.commit(Change::RaiseFeatureLevel { level: 3 });
+    fakes.commit(Change::SetPolicy { version: 1, policy: Box::new(policy(names)) });
     let transport = Arc::new(RecordingTransport::default());
-    publish(NodeContext::new(world.ports()), transport.clone());
-    (world, transport)
+    publish(NodeContext::new(fakes.ports()), transport.clone());
+    (fakes, transport)
 }
 
-fn failing_sinks(world: &FakePorts) -> Vec<String> {
+fn failing_sinks(fakes: &FakePorts) -> Vec<String> {
     let mut names = Vec::new();
     let reader = &mut |state: &crate::core::replicated::State| {
         names = state.clusters.values().flat_map(|cluster| cluster.untold.keys().cloned()).collect();
     };
-    crate::daemon::ports::Log::look(world, reader);
+    crate::daemon::ports::Log::look(fakes, reader);
     names
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_hanging_sink_delays_no_other_and_is_a_problem() {
-    let (world, transport) = start_with_commands(&["hangs", "fails", "hears"]);
-    let (first, second) = (publish_event(&world), publish_event(&world));
+    let (fakes, transport) = start_with_commands(&["hangs", "fails", "hears"]);
+    let (first, second) = (publish_event(&fakes), publish_event(&fakes));
     sleep(Duration::from_secs(1)).await;
     assert_eq!(transport.attempts("hears"), [first, second]);
     sleep(Duration::from_secs(40)).await;
-    assert_eq!(failing_sinks(&world), ["fails", "hangs"]);
+    assert_eq!(failing_sinks(&fakes), ["fails", "hangs"]);
     assert!(
         transport.attempts("fails").len() > 3
             && transport.attempts("fails").iter().all(|event| *event == first)
@@ -126,34 +126,34 @@ async fn a_hanging_sink_delays_no_other_and_is_a_problem() {
 
 #[tokio::test(start_paused = true)]
 async fn the_next_leader_delivers_events_whose_delivery_was_not_committed() {
-    let (world, transport) = start_with_commands(&["hears"]);
-    world.hold("record_told");
-    let event = publish_event(&world);
+    let (fakes, transport) = start_with_commands(&["hears"]);
+    fakes.hold("record_told");
+    let event = publish_event(&fakes);
     sleep(Duration::from_secs(1)).await;
     assert_eq!(transport.attempts("hears"), [event]);
     // The delivery was not committed, so it is repeated with the same event id.
-    world.led_by(2, 2);
-    let meanwhile = publish_event(&world);
-    world.release();
+    fakes.led_by(2, 2);
+    let meanwhile = publish_event(&fakes);
+    fakes.release();
     sleep(Duration::from_secs(1)).await;
     assert_eq!(transport.attempts("hears"), [event]);
-    world.led_by(ME, 3);
+    fakes.led_by(ME, 3);
     sleep(Duration::from_secs(1)).await;
     assert_eq!(transport.attempts("hears"), [event, event, meanwhile]);
     // Committed deliveries are not repeated.
-    world.leads_in(4);
+    fakes.leads_in(4);
     sleep(Duration::from_secs(1)).await;
     assert_eq!(transport.attempts("hears"), [event, event, meanwhile]);
 }
 
 fn start_with_sink(sink: serde_json::Value) -> (Arc<FakePorts>, Arc<RecordingTransport>) {
-    let world = FakePorts::new();
-    world.commit(Change::RaiseFeatureLevel { level: FEATURE_LEVEL });
+    let fakes = FakePorts::new();
+    fakes.commit(Change::RaiseFeatureLevel { level: FEATURE_LEVEL });
     let sinks = [("sink".to_owned(), serde_json::from_value(sink).unwrap())].into();
-    world.commit(Change::SetPolicy { version: 1, policy: Box::new(Policy { sinks, ..Policy::default() }) });
+    fakes.commit(Change::SetPolicy { version: 1, policy: Box::new(Policy { sinks, ..Policy::default() }) });
     let transport = Arc::new(RecordingTransport::default());
-    publish(NodeContext::new(world.ports()), transport.clone());
-    (world, transport)
+    publish(NodeContext::new(fakes.ports()), transport.clone());
+    (fakes, transport)
 }
 
 #[tokio::test(start_paused = true)]
@@ -169,82 +169,82 @@ async fn a_hook_list_runs_in_order_and_only_the_hook_that_failed_is_retried() {
             {"command": "fails", "on_failure": on_failure, "events": ["published"]},
             {"command": "last"},
         ]);
-        let (world, transport) = start_with_sink(serde_json::json!({"to": {"hooks": hooks}}));
-        publish_event(&world);
+        let (fakes, transport) = start_with_sink(serde_json::json!({"to": {"hooks": hooks}}));
+        publish_event(&fakes);
         sleep(Duration::from_secs(10)).await;
         let run: Vec<String> = transport.0.lock().unwrap().iter().map(|(name, _)| name.clone()).collect();
         assert_eq!(run, expected);
-        assert_eq!(failing_sinks(&world), ["sink"], "{on_failure}");
+        assert_eq!(failing_sinks(&fakes), ["sink"], "{on_failure}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_failing_event_of_the_group_is_a_problem_and_holds_up_no_cluster() {
-    let (world, transport) = start_with_sink(
+    let (fakes, transport) = start_with_sink(
         serde_json::json!({"to": {"command": "no-policy"}, "events": ["policy", "published"]}),
     );
-    world.commit(Change::Note {
+    fakes.commit(Change::Note {
         kind: EventKind::Policy,
         cluster: None,
         server: None,
         text: "changed".into(),
     });
     sleep(Duration::from_secs(10)).await;
-    assert_eq!(failing_sinks(&world), ["sink"]);
-    let published = publish_event(&world);
+    assert_eq!(failing_sinks(&fakes), ["sink"]);
+    let published = publish_event(&fakes);
     sleep(Duration::from_secs(1)).await;
     // The next leader retries the older event, and does not repeat the newer one.
-    world.leads_in(2);
+    fakes.leads_in(2);
     sleep(Duration::from_secs(1)).await;
     let attempts = transport.attempts("no-policy");
     assert_eq!(attempts.iter().filter(|event| **event == published).count(), 1, "{attempts:?}");
     assert_eq!(attempts.last(), attempts.first());
-    assert_eq!(failing_sinks(&world), ["sink"]);
+    assert_eq!(failing_sinks(&fakes), ["sink"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_rejected_event_is_not_retried_and_is_a_problem_for_an_hour() {
-    let (world, transport) = start_with_sink(serde_json::json!({"to": {"webhook": "rejects"}}));
-    let event = publish_event(&world);
+    let (fakes, transport) = start_with_sink(serde_json::json!({"to": {"webhook": "rejects"}}));
+    let event = publish_event(&fakes);
     sleep(Duration::from_secs(3_000)).await;
-    assert_eq!((transport.attempts("rejects"), failing_sinks(&world).len()), (vec![event], 1));
+    assert_eq!((transport.attempts("rejects"), failing_sinks(&fakes).len()), (vec![event], 1));
     sleep(Duration::from_secs(1_000)).await;
-    assert!(failing_sinks(&world).is_empty());
+    assert!(failing_sinks(&fakes).is_empty());
 }
 
 #[tokio::test(start_paused = true)]
 async fn retry_after_is_honoured() {
-    let (world, transport) = start_with_sink(serde_json::json!({"to": {"webhook": "throttles"}}));
-    publish_event(&world);
+    let (fakes, transport) = start_with_sink(serde_json::json!({"to": {"webhook": "throttles"}}));
+    publish_event(&fakes);
     sleep(Duration::from_secs(29)).await;
-    assert_eq!((transport.attempts("throttles").len(), failing_sinks(&world).len()), (1, 1));
+    assert_eq!((transport.attempts("throttles").len(), failing_sinks(&fakes).len()), (1, 1));
     sleep(Duration::from_secs(2)).await;
     assert_eq!(transport.attempts("throttles").len(), 2);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_new_primary_does_not_wait_for_a_sweep_that_hangs() {
-    let (world, transport) = start_with_sink(serde_json::json!({"to": {"store": "hangs"}}));
+    let (fakes, transport) = start_with_sink(serde_json::json!({"to": {"store": "hangs"}}));
     sleep(Duration::from_secs(1)).await;
-    publish_event(&world);
+    publish_event(&fakes);
     sleep(Duration::from_millis(1)).await;
     assert_eq!(transport.attempts("hangs").len(), 2);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_store_that_fails_only_in_the_sweep_is_a_problem() {
-    let (world, _) = start_with_sink(serde_json::json!({"to": {"store": "fails"}}));
+    let (fakes, _) = start_with_sink(serde_json::json!({"to": {"store": "fails"}}));
     sleep(Duration::from_secs(6)).await;
-    assert_eq!(failing_sinks(&world), ["sink"]);
+    assert_eq!(failing_sinks(&fakes), ["sink"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_hook_that_hangs_holds_up_only_its_own_cluster() {
-    let (world, transport) = start_with_sink(serde_json::json!({"to": {"hooks": [{"command": "hangs"}]}}));
-    let first = publish_event(&world);
-    publish_event(&world);
+    let (fakes, transport) = start_with_sink(serde_json::json!({"to": {"hooks": [{"command": "hangs"}]}}));
+    let first = publish_event(&fakes);
+    publish_event(&fakes);
     let cluster = Some(ClusterId("other".into()));
-    world.commit(Change::Note { kind: EventKind::Published, cluster, server: None, text: String::new() });
+    fakes.commit(Change::Note { kind: EventKind::Published, cluster, server: None, text: String::new() });
     sleep(Duration::from_secs(1)).await;
     assert_eq!(transport.attempts("hangs"), [first, first + 2]);
 }

@@ -27,7 +27,7 @@ impl Fixture {
 
     fn set_recoveries(&self, enabled: bool) {
         let cluster = Some(samples::cluster(Flavor::MySql, 4).id);
-        let done = self.leader.world.commit(Change::SetRecoveries { cluster, enabled, why: "a test".into() });
+        let done = self.leader.fakes.commit(Change::SetRecoveries { cluster, enabled, why: "a test".into() });
         assert!(matches!(done, Outcome::Done { .. }), "{done:?}");
     }
 
@@ -57,15 +57,15 @@ impl Fixture {
 async fn a_lost_refusal_event_is_retried_until_it_is_committed_once() {
     let mut fixture = Fixture::new();
     fixture.set_recoveries(false);
-    fixture.leader.world.lose("note");
+    fixture.leader.fakes.lose("note");
     fixture.report_dead_repeatedly().await;
-    assert_eq!(fixture.leader.world.refusals(), Vec::<String>::new());
-    fixture.leader.world.release();
+    assert_eq!(fixture.leader.fakes.refusals(), Vec::<String>::new());
+    fixture.leader.fakes.release();
     fixture.report_dead_repeatedly().await;
-    let refusals = fixture.leader.world.refusals();
+    let refusals = fixture.leader.fakes.refusals();
     assert!(matches!(&refusals[..], [one] if one.starts_with("RECOVERIES_DISABLED")), "{refusals:?}");
     fixture.report_dead_repeatedly().await;
-    assert_eq!(fixture.leader.world.refusals(), refusals);
+    assert_eq!(fixture.leader.fakes.refusals(), refusals);
 }
 
 #[tokio::test(start_paused = true)]
@@ -75,10 +75,10 @@ async fn a_refusal_is_not_repeated_after_a_period_without_probe_results() {
     fixture.report_dead_repeatedly().await;
     fixture.report_once(Finding::Blind { why: "no replica answers".into() }).await;
     fixture.report_dead_repeatedly().await;
-    assert_eq!(fixture.leader.world.refusals().len(), 1);
+    assert_eq!(fixture.leader.fakes.refusals().len(), 1);
     fixture.report_once(Finding::Healthy).await;
     fixture.report_dead_repeatedly().await;
-    assert_eq!(fixture.leader.world.refusals().len(), 2);
+    assert_eq!(fixture.leader.fakes.refusals().len(), 2);
 }
 
 #[tokio::test(start_paused = true)]
@@ -86,15 +86,15 @@ async fn the_same_refusal_is_reported_again_after_a_recovery() {
     let mut fixture = Fixture::new();
     fixture.set_recoveries(false);
     fixture.report_dead_repeatedly().await;
-    assert_eq!(fixture.leader.world.refusals().len(), 1);
+    assert_eq!(fixture.leader.fakes.refusals().len(), 1);
 
     fixture.set_recoveries(true);
     fixture.report_dead_repeatedly().await;
-    let recovery = fixture.leader.world.running().expect("a recovery runs");
+    let recovery = fixture.leader.fakes.running().expect("a recovery runs");
     let why = "its primary answers again".to_owned();
-    fixture.leader.world.commit(Change::BeginUndo { recovery, why: why.clone(), fence_unknown: false });
+    fixture.leader.fakes.commit(Change::BeginUndo { recovery, why: why.clone(), fence_unknown: false });
     fixture.set_recoveries(false);
-    let done = fixture.leader.world.commit(Change::FinishRecovery {
+    let done = fixture.leader.fakes.commit(Change::FinishRecovery {
         recovery,
         ending: Ending::Cancelled,
         reason: why,
@@ -104,7 +104,7 @@ async fn the_same_refusal_is_reported_again_after_a_recovery() {
     });
     assert!(matches!(done, Outcome::Done { .. }), "{done:?}");
     fixture.report_dead_repeatedly().await;
-    assert_eq!(fixture.leader.world.refusals().len(), 2);
+    assert_eq!(fixture.leader.fakes.refusals().len(), 2);
 }
 
 #[tokio::test(start_paused = true)]
@@ -121,12 +121,12 @@ async fn the_ask_first_hook_can_veto_and_a_timeout_follows_the_policy() {
         let ask_first = Some(serde_json::from_value(first).unwrap());
         let policy = Box::new(Policy { ask_first, ..Policy::default() });
         let version = 1;
-        let done = fixture.leader.world.commit(Change::SetPolicy { version, policy });
+        let done = fixture.leader.fakes.commit(Change::SetPolicy { version, policy });
         assert!(matches!(done, Outcome::Done { .. }), "{done:?}");
-        *fixture.leader.world.hook_result.lock().unwrap() = hook_result.clone();
+        *fixture.leader.fakes.hook_result.lock().unwrap() = hook_result.clone();
         fixture.report_dead_repeatedly().await;
-        assert_eq!(fixture.leader.world.running().is_some(), begins, "{hook_result:?} {unanswered}");
-        let refusals = fixture.leader.world.refusals();
+        assert_eq!(fixture.leader.fakes.running().is_some(), begins, "{hook_result:?} {unanswered}");
+        let refusals = fixture.leader.fakes.refusals();
         let vetoed = refusals.iter().filter(|text| text.starts_with("FAILOVER_VETOED")).count();
         assert_eq!(vetoed, usize::from(!begins), "{refusals:?}");
     }
@@ -143,13 +143,13 @@ impl Fixture {
         ]);
         let policy =
             Box::new(Policy { pre_hooks: serde_json::from_value(hooks).unwrap(), ..Policy::default() });
-        fixture.leader.world.commit(Change::SetPolicy { version: 1, policy });
-        *fixture.leader.world.hook_result.lock().unwrap() = hook_result;
+        fixture.leader.fakes.commit(Change::SetPolicy { version: 1, policy });
+        *fixture.leader.fakes.hook_result.lock().unwrap() = hook_result;
         fixture
     }
 
     fn hooks_run(&self) -> Vec<String> {
-        self.leader.world.hooks_run.lock().unwrap().clone()
+        self.leader.fakes.hooks_run.lock().unwrap().clone()
     }
 }
 
@@ -163,7 +163,7 @@ async fn pre_hooks_run_in_order_and_a_veto_or_a_running_hook_holds_the_failover(
         let mut fixture = Fixture::with_pre_hooks(hook_result);
         fixture.report_dead_repeatedly().await;
         assert_eq!(fixture.hooks_run(), run);
-        assert_eq!(fixture.leader.world.running().is_some(), begins);
+        assert_eq!(fixture.leader.fakes.running().is_some(), begins);
     }
 }
 

@@ -13,15 +13,15 @@ use crate::{
 
 /// Node 1 as the leader of a group with one cluster.
 pub struct TestLeader {
-    pub world: Arc<FakePorts>,
+    pub fakes: Arc<FakePorts>,
     leader: LeaderHandle,
 }
 
 impl TestLeader {
     pub fn new() -> Self {
-        let world = FakePorts::new();
-        let leader = actors::start(world.ports()).leader;
-        Self { world, leader }
+        let fakes = FakePorts::new();
+        let leader = actors::start(fakes.ports()).leader;
+        Self { fakes, leader }
     }
 
     /// Delivers a fresh verdict from `node` that the primary is dead.
@@ -31,7 +31,7 @@ impl TestLeader {
 
     /// Delivers a verdict that is dated now.
     pub async fn report(&self, verdict: Verdict) {
-        let judged_ms = Some(self.world.ports().host.boottime_ms());
+        let judged_ms = Some(self.fakes.ports().host.boottime_ms());
         self.leader.send(Message::Verdict { verdict, judged_ms }).await;
     }
 }

@@ -16,25 +16,25 @@ async fn report_and_wait(leader: &TestLeader, node: u64, sequence: u64) {
 async fn verdicts_age_while_the_leaders_machine_is_suspended() {
     let leader = TestLeader::new();
     report_and_wait(&leader, 2, 1).await;
-    leader.world.was_suspended(9_000);
+    leader.fakes.was_suspended(9_000);
     report_and_wait(&leader, 3, 1).await;
-    assert_eq!(leader.world.running(), None, "one of the two verdicts is nine seconds old");
+    assert_eq!(leader.fakes.running(), None, "one of the two verdicts is nine seconds old");
     report_and_wait(&leader, 2, 2).await;
-    assert!(leader.world.running().is_some(), "both verdicts are less than a second old");
+    assert!(leader.fakes.running().is_some(), "both verdicts are less than a second old");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_start_whose_commit_spans_a_suspension_is_late() {
     let leader = TestLeader::new();
-    leader.world.hold("start_recovery");
+    leader.fakes.hold("start_recovery");
     report_and_wait(&leader, 2, 1).await;
     report_and_wait(&leader, 3, 1).await;
-    assert_eq!(leader.world.running(), None, "the start is not committed yet");
-    leader.world.was_suspended(9_000);
-    leader.world.release();
+    assert_eq!(leader.fakes.running(), None, "the start is not committed yet");
+    leader.fakes.was_suspended(9_000);
+    leader.fakes.release();
     report_and_wait(&leader, 2, 2).await;
-    assert!(leader.world.running().is_some());
-    assert_eq!(leader.world.begun(), (vec![], vec![]), "one of the two verdicts is nine seconds old");
+    assert!(leader.fakes.running().is_some());
+    assert_eq!(leader.fakes.begun(), (vec![], vec![]), "one of the two verdicts is nine seconds old");
     report_and_wait(&leader, 3, 2).await;
-    assert!(!leader.world.begun().0.is_empty(), "both verdicts are less than a second old");
+    assert!(!leader.fakes.begun().0.is_empty(), "both verdicts are less than a second old");
 }

@@ -214,7 +214,7 @@ pub(super) async fn detach(run: &mut StepRun<'_>, name: &str, until: &GtidSet) -
             run.note(format!("the IO thread is stopped, but the channel could not be removed yet: {error}"));
             Ok(done(facts))
         }
-        Err(stopped) => Err(run.fail(stopped)),
+        Err(failure) => Err(run.fail(failure)),
     }
 }
 

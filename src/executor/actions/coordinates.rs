@@ -31,7 +31,7 @@ pub(super) async fn read_coordinates(run: &mut StepRun<'_>, name: &str) -> Resul
     let start = syntax.control("START", "SQL_THREAD", name);
     let queries = [profile.channels(), profile.binlog_status(), start.as_str()];
     let response = run.change_and_query_all(&[syntax.control("STOP", "SQL_THREAD", name)], &queries).await;
-    let (facts, results) = response.map_err(|stopped| run.fail(stopped))?;
+    let (facts, results) = response.map_err(|failure| run.fail(failure))?;
     let Some(pair) = parse_coordinates(&results, name) else {
         run.change_all(&[start]).await?;
         return Err(run.unknown("the server did not report its binlog coordinates".to_owned()));

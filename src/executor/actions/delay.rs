@@ -126,7 +126,7 @@ fn gtid_option(run: &StepRun<'_>, on: bool) -> Result<String, StepEnd> {
 async fn stop_and_keep_relay_log(run: &mut StepRun<'_>, name: &str, seconds: u64) -> Result<String, StepEnd> {
     let syntax = run.syntax()?;
     let stopped = run.change_and_query(&[syntax.control("STOP", "", name)], &syntax.status(name)).await;
-    let (_, status) = stopped.map_err(|stopped| run.fail(stopped))?;
+    let (_, status) = stopped.map_err(|failure| run.fail(failure))?;
     let position = status
         .first()
         .and_then(|row| Some((row.non_empty("relay_log_file")?, row.number::<u64>("relay_log_pos")?)));

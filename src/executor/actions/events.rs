@@ -88,7 +88,7 @@ async fn alter_each(
                 refused.extend(events.get(from).map(|event| ((*event).clone(), error.to_string())));
                 from += 1;
             }
-            Err(stopped) => return Err(run.fail(stopped)),
+            Err(failure) => return Err(run.fail(failure)),
         }
     }
     Ok(refused)
@@ -305,7 +305,7 @@ async fn start_scheduler(run: &mut StepRun<'_>) -> Result<(), StepEnd> {
                  event_scheduler=ON"
             ));
         }
-        Err(stopped) => return Err(run.fail(stopped)),
+        Err(failure) => return Err(run.fail(failure)),
     }
     Ok(())
 }

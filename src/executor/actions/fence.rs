@@ -109,7 +109,7 @@ pub(super) async fn make_read_only(run: &mut StepRun<'_>, lock_wait_s: u64) -> R
                 }),
             }
         }
-        Err(stopped) => Err(run.fail(stopped)),
+        Err(failure) => Err(run.fail(failure)),
     }
 }
 
@@ -145,7 +145,7 @@ async fn enable_writes(run: &mut StepRun<'_>, statements: &[String]) -> Result<S
         return run.change_all(statements).await;
     }
     let response = run.change_and_query_all(statements, &[events::DISABLED_BY_FENCE]).await;
-    let (after, results) = response.map_err(|stopped| run.fail(stopped))?;
+    let (after, results) = response.map_err(|failure| run.fail(failure))?;
     if let Some(stopped) = results.first().filter(|_| after.writable()) {
         events::reenable(run, stopped).await?;
     }
@@ -178,7 +178,7 @@ pub(super) async fn fence(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
             run.note(format!("{FENCE_WAS_BLOCKED}: {error}"));
             false
         }
-        Err(stopped) => return Err(run.fail(stopped)),
+        Err(failure) => return Err(run.fail(failure)),
     };
     match run.flavor() {
         Flavor::MySql => force_fence_mysql(run).await,
@@ -230,7 +230,7 @@ async fn force_fence_mysql(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
             }
             Err(BatchError::Statement(_, error))
                 if error.code() == Some(LOCK_WAIT_TIMEOUT) && !run.time_left().is_zero() => {}
-            Err(stopped) => return Err(run.fail(stopped)),
+            Err(failure) => return Err(run.fail(failure)),
         }
     }
 }
@@ -260,7 +260,7 @@ async fn force_fence_mariadb(run: &mut StepRun<'_>, mut kill_all: bool) -> Resul
             {
                 kill_all = true;
             }
-            Err(stopped) => return Err(run.fail(stopped)),
+            Err(failure) => return Err(run.fail(failure)),
         }
     }
 }

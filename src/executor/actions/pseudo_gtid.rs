@@ -216,7 +216,7 @@ mod tests {
             position,
             end: Some(position + 10),
             server_id,
-            starts_transaction: starts_transaction,
+            starts_transaction,
             marker: marker.map(str::to_owned),
         }
     }

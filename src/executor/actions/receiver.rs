@@ -81,8 +81,8 @@ pub(super) fn channel<'a>(facts: &'a ServerFacts, name: &str) -> Option<&'a Chan
 }
 
 /// Returns whether the error says that the channel does not exist.
-pub(super) fn is_no_channel(stopped: &BatchError) -> bool {
-    let BatchError::Statement(_, error) = stopped else { return false };
+pub(super) fn is_no_channel(failure: &BatchError) -> bool {
+    let BatchError::Statement(_, error) = failure else { return false };
     error.code().is_some_and(|code| code == NO_SUCH_CHANNEL || NO_CONNECTION.contains(&code))
 }
 
@@ -128,11 +128,11 @@ async fn stop_once(
     }
     match others.list_after(run, &[syntax.control("STOP", "IO_THREAD", name)]).await {
         Ok(after) => Ok(after),
-        Err(stopped) if is_no_channel(&stopped) => {
+        Err(failure) if is_no_channel(&failure) => {
             let (facts, sessions) = others.list(run).await?;
             Ok(nothing_received(run, facts, sessions))
         }
-        Err(stopped) => Err(run.fail(stopped)),
+        Err(failure) => Err(run.fail(failure)),
     }
 }
 

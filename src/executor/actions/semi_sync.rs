@@ -119,7 +119,7 @@ pub(super) async fn disable(run: &mut StepRun<'_>, waiting: WaitingCommits) -> R
             "commits are waiting for an acknowledgement, and disabling semi-sync would confirm \
                  them without one",
         )),
-        Err(stopped) => Err(run.fail(stopped)),
+        Err(failure) => Err(run.fail(failure)),
     }
 }
 
@@ -182,7 +182,7 @@ pub(super) async fn disable_on_replica(run: &mut StepRun<'_>) -> Result<StepEnd,
         Err(BatchError::Statement(0, error)) if error.code() == Some(GUARD_ERROR) => {
             Err(run.refuse("it is writable, so clients' commits may be waiting for an acknowledgement"))
         }
-        Err(stopped) => Err(run.fail(stopped)),
+        Err(failure) => Err(run.fail(failure)),
     }
 }
 
@@ -202,7 +202,7 @@ pub(super) async fn release_applier(run: &mut StepRun<'_>) -> Result<(), StepEnd
              acknowledgement",
         ),
         Err(BatchError::Statement(0, error)) if error.code() == Some(GUARD_ERROR) => {}
-        Err(stopped) => return Err(run.fail(stopped)),
+        Err(failure) => return Err(run.fail(failure)),
     }
     Ok(())
 }
@@ -241,7 +241,7 @@ async fn release_mariadb_commits(run: &mut StepRun<'_>, held: &GtidSet) -> Resul
             match run.change(&[format!("KILL QUERY ID {id}")]).await {
                 Ok(_) => {}
                 Err(BatchError::Statement(_, error)) if error.code() == Some(NO_SUCH_QUERY) => {}
-                Err(stopped) => return Err(run.fail(stopped)),
+                Err(failure) => return Err(run.fail(failure)),
             }
         }
         tokio::time::sleep(KILL_POLL_INTERVAL).await;

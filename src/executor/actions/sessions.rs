@@ -210,7 +210,7 @@ pub(super) async fn kill(run: &mut StepRun<'_>, ids: &[u64]) -> Result<Killed, S
                 from += 1;
                 done
             }
-            Err(stopped) => return Err(run.fail(stopped)),
+            Err(failure) => return Err(run.fail(failure)),
         };
         from += done;
         killed.count += u32::try_from(done).unwrap_or(u32::MAX);
@@ -419,7 +419,7 @@ impl OtherNodeSessions {
     /// Returns the facts and the connection ids of the other nodes' sessions.
     pub(super) async fn list(&self, run: &mut StepRun<'_>) -> Result<(ServerFacts, Vec<u64>), StepEnd> {
         let sessions = self.list_after(run, &[]).await;
-        sessions.map_err(|stopped| run.fail(stopped))
+        sessions.map_err(|failure| run.fail(failure))
     }
 
     /// Kills `sessions` and waits until they are gone. By then their statements have either run or never
@@ -462,7 +462,7 @@ impl OtherNodeSessions {
                 kill(run, ids).await?;
                 self.list(run).await
             }
-            Err(stopped) => Err(run.fail(stopped)),
+            Err(failure) => Err(run.fail(failure)),
         }
     }
 }

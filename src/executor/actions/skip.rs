@@ -115,12 +115,12 @@ async fn commit_empty_batch(run: &mut StepRun<'_>, gtids: &[String]) -> Result<S
     statements.push("SET SESSION gtid_next='AUTOMATIC'".to_owned());
     match run.change(&statements).await {
         Ok(facts) => Ok(facts),
-        Err(stopped) => {
-            if matches!(stopped, BatchError::Statement(..)) {
+        Err(failure) => {
+            if matches!(failure, BatchError::Statement(..)) {
                 // Otherwise this session's next commit would use that GTID.
                 run.query("ROLLBACK; SET SESSION gtid_next='AUTOMATIC'").await?;
             }
-            Err(run.fail(stopped))
+            Err(run.fail(failure))
         }
     }
 }

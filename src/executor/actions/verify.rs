@@ -33,26 +33,26 @@ pub(super) async fn write(run: &mut StepRun<'_>, recovery: &str, epoch: u64) -> 
          ON DUPLICATE KEY UPDATE primary_epoch={epoch}, node={node}, at=NOW(6)",
         literal(recovery)
     );
-    let code = |stopped: &BatchError| match stopped {
+    let code = |failure: &BatchError| match failure {
         BatchError::Statement(_, error) => error.code(),
         BatchError::StepEnded(_) => None,
     };
     let written = match run.change(std::slice::from_ref(&insert)).await {
-        Err(stopped) if code(&stopped) == Some(NOT_ALLOWED) => {
+        Err(failure) if code(&failure) == Some(NOT_ALLOWED) => {
             return verify_by_settings(run, "GRANT ALL ON quorate.* is missing").await;
         }
-        Err(stopped) if code(&stopped).is_some_and(|code| NO_TABLE.contains(&code)) => {
+        Err(failure) if code(&failure).is_some_and(|code| NO_TABLE.contains(&code)) => {
             match run.change(&CREATE.map(str::to_owned)).await {
                 // Clients can write rows: a lock such as FLUSH TABLES WITH READ LOCK would have blocked the
                 // first INSERT.
-                Err(stopped) if code(&stopped) == Some(LOCK_WAIT_TIMEOUT) => {
+                Err(failure) if code(&failure) == Some(LOCK_WAIT_TIMEOUT) => {
                     return verify_by_settings(
                         run,
                         "the table does not exist, and a backup's lock blocks creating it",
                     )
                     .await;
                 }
-                Err(stopped) => Err(stopped),
+                Err(failure) => Err(failure),
                 Ok(_) => {
                     run.note("created the schema `quorate`");
                     run.change(&[insert]).await
@@ -66,7 +66,7 @@ pub(super) async fn write(run: &mut StepRun<'_>, recovery: &str, epoch: u64) -> 
         Ok(_) => Err(run.unknown(
             "the test row was written, but clients cannot write because the server is read-only".to_owned(),
         )),
-        Err(stopped) => Err(run.fail(stopped)),
+        Err(failure) => Err(run.fail(failure)),
     }
 }
 
