@@ -1,6 +1,9 @@
 //! Applies the commands that start, advance, roll back and finish an operation.
 //!
 //! Every event text here must start with `operation ID`, because `State::operation_of` parses it.
+//!
+//! Stored fields keep their released names: `course` is an operation's status, `wish` its description, `deed`
+//! the kind of a job, `chore` a server command and `back` the command that rolls it back.
 
 use super::{Applied, Context, members::unknown};
 use crate::{
@@ -33,8 +36,8 @@ impl State {
     ) -> Result<Applied, Refusal> {
         let cluster =
             self.clusters.get(&start.cluster).ok_or_else(|| unknown("cluster", &start.cluster.0))?;
-        if let Some(slot) = cluster.slot {
-            return Err(Refusal::SlotHeld { what: "recovery".into(), id: slot });
+        if let Some(recovery_id) = cluster.slot {
+            return Err(Refusal::SlotHeld { what: "recovery".into(), id: recovery_id });
         }
         if cluster.epoch != start.epoch {
             let (then, now) = (start.epoch, cluster.epoch);
@@ -62,12 +65,13 @@ impl State {
         self.check_locks(cluster, &operation)?;
         let agreed = start.agreed.iter().map(|agreed| self.check_agreement(cluster, agreed));
         let agreed = agreed.collect::<Result<String, Refusal>>()?;
-        let (id, name) = (operation.id, operation.cluster.clone());
+        let (id, cluster_id) = (operation.id, operation.cluster.clone());
         let text = format!("operation {id} started: {}{agreed}", operation.wish);
         self.operations.insert(id, operation);
-        self.audit(context, EventKind::OperationStarted, Some(&name), None, None, text);
-        let durability = self.durability_during_operations(&name, self.clusters[&name].durability.clone());
-        self.set_durability(context, &name, &durability)?;
+        self.audit(context, EventKind::OperationStarted, Some(&cluster_id), None, None, text);
+        let durability =
+            self.durability_during_operations(&cluster_id, self.clusters[&cluster_id].durability.clone());
+        self.set_durability(context, &cluster_id, &durability)?;
         Ok(Applied { id: Some(id), ..Applied::default() })
     }
 
@@ -98,8 +102,8 @@ impl State {
             let others = job.source().into_iter();
             for server in others.chain([&job.server]) {
                 let member = cluster.members.get(server).ok_or_else(|| unknown("server", &server.0))?;
-                if let Some(order) = self.rejoin_task_of(server) {
-                    let (server, by) = (member.address.to_string(), format!("rejoin task {}", order.id));
+                if let Some(task) = self.rejoin_task_of(server) {
+                    let (server, by) = (member.address.to_string(), format!("rejoin task {}", task.id));
                     return Err(Refusal::Held { server, by });
                 }
             }
@@ -223,8 +227,8 @@ impl State {
         let Some(cluster) = self.clusters.get_mut(&operation.cluster) else { return };
         let mut changed = false;
         let moved = |job: &&Job| left.iter().all(|(server, _)| *server != job.server);
-        for Job { server, deed } in operation.stages.iter().flatten().filter(moved) {
-            let (channel, source) = match deed {
+        for Job { server, deed: kind } in operation.stages.iter().flatten().filter(moved) {
+            let (channel, source) = match kind {
                 JobKind::Follow { channel, to, .. } => (channel, Some(to.clone())),
                 JobKind::Leave { channel, .. } => (channel, None),
                 JobKind::Tend { .. } => continue,
@@ -239,17 +243,24 @@ impl State {
         cluster.generation += u64::from(changed);
     }
 
-    /// Aborts the cluster's operations because recovery `by` has started.
+    /// Aborts the cluster's operations because the recovery `recovery_id` has started.
     ///
     /// A server that was being moved to or from the primary may have acknowledged writes that no other server
     /// has. It is therefore added to the replicas that the recovery stops and reads (P6).
-    pub(super) fn interrupt_operations(&mut self, context: &mut Context<'_>, cluster: &ClusterId, by: u64) {
+    pub(super) fn interrupt_operations(
+        &mut self,
+        context: &mut Context<'_>,
+        cluster: &ClusterId,
+        recovery_id: u64,
+    ) {
         let (mut texts, mut revoked) = (Vec::new(), Vec::new());
-        let old_primary = self.recoveries.get(&by).map(|recovery| recovery.old_primary.server.clone());
+        let old_primary =
+            self.recoveries.get(&recovery_id).map(|recovery| recovery.old_primary.server.clone());
         for operation in self.operations.values_mut().filter(|o| &o.cluster == cluster && !o.course.ended()) {
             let (id, description) = (operation.id, operation.wish.clone());
             if operation.course == OperationStatus::Running {
-                operation.course = OperationStatus::Undoing { why: format!("interrupted by recovery {by}") };
+                operation.course =
+                    OperationStatus::Undoing { why: format!("interrupted by recovery {recovery_id}") };
             }
             texts.push(format!(
                 "operation {id} ({description}) was interrupted and will be rolled back after the recovery"
@@ -260,9 +271,10 @@ impl State {
             revoked.extend(of_primary.map(|job| job.server.clone()));
         }
         for text in texts {
-            self.audit(context, EventKind::OperationUndoing, Some(cluster), None, Some(by), text);
+            self.audit(context, EventKind::OperationUndoing, Some(cluster), None, Some(recovery_id), text);
         }
-        let (Some(cluster), Some(recovery)) = (self.clusters.get(cluster), self.recoveries.get_mut(&by))
+        let (Some(cluster), Some(recovery)) =
+            (self.clusters.get(cluster), self.recoveries.get_mut(&recovery_id))
         else {
             return;
         };
@@ -287,20 +299,20 @@ impl State {
         };
         let jobs = || self.active_operations(cluster).flat_map(|operation| operation.stages.iter().flatten());
         let acknowledges = |job: &Job| {
-            let on = |chore: &ServerCommand| matches!(chore, ServerCommand::Acknowledge { on: true, .. });
-            let JobKind::Tend { chore, back } = &job.deed else { return false };
-            self.feature_level >= REPAIR_LEVEL && (on(chore) || back.as_ref().is_some_and(on))
+            let on = |command: &ServerCommand| matches!(command, ServerCommand::Acknowledge { on: true, .. });
+            let JobKind::Tend { chore: command, back: rollback } = &job.deed else { return false };
+            self.feature_level >= REPAIR_LEVEL && (on(command) || rollback.as_ref().is_some_and(on))
         };
         let new_ackers = jobs().filter(|job| job.involves_source(primary) || acknowledges(job));
         let new_ackers = new_ackers.map(|job| job.server.clone());
-        let required_acks = |chore: &ServerCommand| match chore {
+        let required_acks = |command: &ServerCommand| match command {
             ServerCommand::WaitForAcks { acks } => Some(*acks),
             _ => None,
         };
         // A rollback can restore the previous value at any time, so both values count.
         let fewest = jobs().filter_map(|job| match &job.deed {
-            JobKind::Tend { chore, back } => {
-                required_acks(chore).into_iter().chain(back.as_ref().and_then(required_acks)).min()
+            JobKind::Tend { chore: command, back: rollback } => {
+                required_acks(command).into_iter().chain(rollback.as_ref().and_then(required_acks)).min()
             }
             _ => None,
         });

@@ -50,25 +50,25 @@ impl State {
         }
         let now = self.log_time_ms;
         let by = context.command.by.clone();
-        let wanted = |id: u64, cluster: &ClusterId| match scope {
+        let is_in_scope = |id: u64, cluster: &ClusterId| match scope {
             AckScope::Recovery(one) => *one == id,
             AckScope::Cluster(one) => one == cluster,
             AckScope::All => true,
         };
         let mut acknowledged = Vec::new();
         for recovery in self.recoveries.values_mut() {
-            let open = !recovery.running() && recovery.acknowledged.is_none();
-            if open && wanted(recovery.id, &recovery.cluster) {
+            let is_unacknowledged = !recovery.running() && recovery.acknowledged.is_none();
+            if is_unacknowledged && is_in_scope(recovery.id, &recovery.cluster) {
                 recovery.acknowledged =
                     Some(Acknowledgement { by: by.clone(), comment: comment.to_owned(), at_ms: now });
                 acknowledged.push((recovery.id, recovery.cluster.clone()));
             }
         }
         let mut lifted = Vec::new();
-        for block in self.blocks.values_mut() {
-            if block.lifted.is_none() && wanted(block.recovery, &block.cluster) {
-                block.lifted = Some((by.clone(), comment.to_owned(), now));
-                lifted.push((block.recovery, block.cluster.clone()));
+        for cooldown in self.blocks.values_mut() {
+            if cooldown.lifted.is_none() && is_in_scope(cooldown.recovery, &cooldown.cluster) {
+                cooldown.lifted = Some((by.clone(), comment.to_owned(), now));
+                lifted.push((cooldown.recovery, cooldown.cluster.clone()));
             }
         }
         for (id, cluster) in &acknowledged {
@@ -139,8 +139,8 @@ impl State {
         let (id, address) = (cluster.id.clone(), cluster.members[server].address.to_string());
         let text = match for_ms {
             Some(for_ms) => {
-                let pause = self.new_suspension(context, for_ms, why)?;
-                self.downtimes.insert(server.clone(), pause);
+                let downtime = self.new_suspension(context, for_ms, why)?;
+                self.downtimes.insert(server.clone(), downtime);
                 format!("{address} is in downtime for {}: {why}", format_seconds(for_ms / 1_000))
             }
             None => {
@@ -164,8 +164,8 @@ impl State {
         }
         let text = match for_ms {
             Some(for_ms) => {
-                let pause = self.new_suspension(context, for_ms, why)?;
-                self.maintenance.insert(id.clone(), pause);
+                let window = self.new_suspension(context, for_ms, why)?;
+                self.maintenance.insert(id.clone(), window);
                 format!("the cluster is in maintenance for {}: {why}", format_seconds(for_ms / 1_000))
             }
             None => {

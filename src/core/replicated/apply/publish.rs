@@ -1,5 +1,5 @@
 //! Tracks the delivery of events to sinks. The cursors are committed, so a new leader continues where the
-//! previous one stopped.
+//! previous one stopped. `Cluster::untold` holds a cluster's delivery failures.
 
 mod progress;
 mod selection;

@@ -1,5 +1,5 @@
-//! Records deliveries from feature level 8 on. Each cluster advances on its own, and every failure is a
-//! problem.
+//! Records deliveries from feature level 8 on. Each cluster advances on its own, and every failure is stored
+//! in `Cluster::untold`, from where it is reported as a problem.
 
 use super::{Context, ERROR_CHARS_MAX};
 use crate::{
