@@ -41,7 +41,7 @@ pub(super) fn is_already_read(
             return Ok(true);
         }
         let what = match (&facts.identity.server_uuid, same_uuid) {
-            (Some(same_uuid), true) => format!("server_uuid {same_uuid}"),
+            (Some(uuid), true) => format!("server_uuid {uuid}"),
             _ => format!("server_id {}", facts.identity.server_id),
         };
         return Err(DiscoverError::Duplicate { what, first: other.clone(), second: address.clone() });

@@ -245,7 +245,8 @@ impl Worker {
         while !missing.is_empty() && Instant::now() < until {
             let Some(snapshot) = self.observer.snapshot(operation.cluster.clone()).await else { break };
             missing.retain(|(server, source)| {
-                let facts = snapshot.observations.get(server).and_then(|snapshot| snapshot.facts.as_ref());
+                let facts =
+                    snapshot.observations.get(server).and_then(|observation| observation.facts.as_ref());
                 facts.is_some_and(|facts| facts.channels.iter().all(|c| c.source != source.address))
             });
             if !missing.is_empty() {

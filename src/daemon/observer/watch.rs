@@ -211,8 +211,8 @@ impl Watch {
                 observation.source_heard_ms = observation.source_heard_ms.max(Some(since));
             }
             if let Some(age) = channel.heartbeat_age_ms {
-                let previous = at_ms.saturating_sub(age);
-                observation.source_heard_ms = observation.source_heard_ms.max(Some(previous));
+                let heartbeat_ms = at_ms.saturating_sub(age);
+                observation.source_heard_ms = observation.source_heard_ms.max(Some(heartbeat_ms));
             }
         } else {
             let by_connection = channel.receiver == Receiver::Connecting
