@@ -10,8 +10,8 @@ use super::{
 pub const USAGE: &str = "usage: sim [--tier a|b] [--kind storm|observers|flap] --seeds A..B [--jobs N] | --seed S [--verbose]\n\
 or: sim --hunt [--tier a|b] [--kind storm|observers|flap] --seeds A..B [--all] [--jobs N] | --mistakes\n\
 without arguments: a batch of each tier, about 40 s in total";
-/// The batches that `cargo test` runs: tier, first seed and time limit. Tier B starts with a seed that is run
-/// twice to check determinism.
+/// The batches that `cargo test` runs: tier (A uses a model of Raft, B the real one), first seed and time
+/// limit. Tier B starts with a seed that is run twice to check determinism.
 const DEFAULT_BATCHES: [(Tier, u64, Duration); 2] =
     [(Tier::A, 1, Duration::from_secs(20)), (Tier::B, 23, Duration::from_secs(20))];
 /// Maximum number of threads for the default batches.
@@ -102,24 +102,25 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Mode, String> {
             other => return Err(format!("unknown argument {other}")),
         }
     }
-    let sort = ScenarioOptions { tier: tier.unwrap_or_default(), kind };
+    let options = ScenarioOptions { tier: tier.unwrap_or_default(), kind };
     if hunt {
         let seeds = seeds.ok_or("--hunt needs --seeds")?;
-        return Ok(Mode::Hunt(Hunt { sort, seeds, all, jobs: jobs.unwrap_or(1) }));
+        return Ok(Mode::Hunt(Hunt { sort: options, seeds, all, jobs: jobs.unwrap_or(1) }));
     }
     Ok(match (seed, seeds) {
-        (Some(seed), _) if is_child => Mode::Child { sort, seed, keep: verbose },
-        (Some(seed), _) => Mode::One { sort, seed, verbose },
+        (Some(seed), _) if is_child => Mode::Child { sort: options, seed, keep: verbose },
+        (Some(seed), _) => Mode::One { sort: options, seed, verbose },
         (None, Some(seeds)) => {
-            Mode::Batches(vec![Batch { sort, seeds, jobs: jobs.unwrap_or(1), bound: None }])
+            Mode::Batches(vec![Batch { sort: options, seeds, jobs: jobs.unwrap_or(1), bound: None }])
         }
         (None, None) => {
-            let wanted =
-                DEFAULT_BATCHES.into_iter().filter(|(bounded, ..)| tier.is_none_or(|tier| tier == *bounded));
+            let wanted = DEFAULT_BATCHES
+                .into_iter()
+                .filter(|(default_tier, ..)| tier.is_none_or(|tier| tier == *default_tier));
             let jobs = jobs.unwrap_or_else(|| available_parallelism().map_or(1, usize::from).min(JOBS_MAX));
-            let batch = |(tier, from, bound)| {
+            let batch = |(tier, from, time_limit)| {
                 let seeds = from..from + DEFAULT_BATCH_SEEDS;
-                Batch { sort: ScenarioOptions { tier, kind }, seeds, jobs, bound: Some(bound) }
+                Batch { sort: ScenarioOptions { tier, kind }, seeds, jobs, bound: Some(time_limit) }
             };
             Mode::Batches(wanted.map(batch).collect())
         }
@@ -127,9 +128,9 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Mode, String> {
 }
 
 fn range(text: &str) -> Result<Range<u64>, String> {
-    let wrong = || format!("{text} is not a range of seeds: write A..B");
-    let (from, to) = text.split_once("..").ok_or_else(wrong)?;
-    let number = |text: &str| text.replace('_', "").parse().map_err(|_| wrong());
+    let invalid = || format!("{text} is not a range of seeds: write A..B");
+    let (from, to) = text.split_once("..").ok_or_else(invalid)?;
+    let number = |text: &str| text.replace('_', "").parse().map_err(|_| invalid());
     let range = number(from)?..number(to)?;
-    if range.is_empty() { Err(wrong()) } else { Ok(range) }
+    if range.is_empty() { Err(invalid()) } else { Ok(range) }
 }

@@ -1,5 +1,6 @@
 //! Faults in which backups hold locks on replicas during a failover or a switchover. They use a separate
-//! random stream, so that seeds without backups are unaffected. Bare regression seeds get none.
+//! random stream, so that seeds without backups are unaffected. Regression seeds for which [`is_bare`] holds
+//! get none.
 
 use super::{
     fault::{Fault, PlannedFault, Point, ServerSelector, When},
@@ -9,7 +10,7 @@ use super::{
     scenario::{Kind, Scenario},
 };
 
-/// Percentage of storm scenarios that include backups.
+/// Percentage of storm scenarios (those that mix all kinds of fault) that include backups.
 const STORMS_PERCENT: u64 = 15;
 
 /// Returns the backup faults to add to a scenario.

@@ -34,6 +34,7 @@ pub const PANIC: &str = "no panic";
 #[derive(Default)]
 struct Totals {
     seeds: u64,
+    /// Seeds with at least `FAULTS_MIN` effective faults and a simulated minute.
     counted: u64,
     simulated_ms: u64,
     faults: usize,
@@ -44,10 +45,10 @@ struct Totals {
 }
 
 /// Runs one seed and prints its result.
-pub fn one(sort: ScenarioOptions, seed: u64, verbose: bool) -> ExitCode {
+pub fn one(options: ScenarioOptions, seed: u64, verbose: bool) -> ExitCode {
     let began = Instant::now();
-    let scenario = generate::scenario(sort, seed);
-    let report = run_seed(sort, seed, true);
+    let scenario = generate::scenario(options, seed);
+    let report = run_seed(options, seed, true);
     if verbose {
         println!("{scenario:#?}");
     }
@@ -57,7 +58,7 @@ pub fn one(sort: ScenarioOptions, seed: u64, verbose: bool) -> ExitCode {
         }
     }
     for violation in &report.violations {
-        println!("{}", format_violation(sort, seed, violation));
+        println!("{}", format_violation(options, seed, violation));
     }
     println!(
         "seed {seed}: {:?} over {} nodes, {} servers ({:?}{}): {:.1} s simulated in {} ms, {} faults, {} violations",
@@ -85,58 +86,58 @@ pub fn all(batches: Vec<Batch>) -> ExitCode {
 
 /// Runs a batch and returns whether it passed.
 fn run(batch: Batch) -> bool {
-    let Batch { sort, seeds, jobs, bound } = batch;
+    let Batch { sort: options, seeds, jobs, bound: time_limit } = batch;
     let began = Instant::now();
     // Regression seeds run first.
-    let stories = if sort.kind.is_none() { regression_seeds(sort.tier) } else { Vec::new() };
-    let (next_story, next) = (AtomicUsize::new(0), AtomicU64::new(seeds.start));
-    let sum = Mutex::new(Totals::default());
+    let regressions = if options.kind.is_none() { regression_seeds(options.tier) } else { Vec::new() };
+    let (next_regression, next) = (AtomicUsize::new(0), AtomicU64::new(seeds.start));
+    let totals = Mutex::new(Totals::default());
     std::thread::scope(|scope| {
         for _ in 0..jobs.max(1) {
             scope.spawn(|| {
-                while let Some((seed, description)) = stories.get(next_story.fetch_add(1, Relaxed)) {
-                    let report = run_seed(sort, *seed, false);
+                while let Some((seed, description)) = regressions.get(next_regression.fetch_add(1, Relaxed)) {
+                    let report = run_seed(options, *seed, false);
                     if !report.violations.is_empty() {
                         println!("regression: {description}");
                     }
-                    add_report(sort, &mut sum.lock().expect(POISON), report, true);
+                    add_report(options, &mut totals.lock().expect(POISON), report, true);
                 }
                 loop {
                     let seed = next.fetch_add(1, Relaxed);
-                    let late = bound.is_some_and(|bound| began.elapsed() >= bound);
+                    let late = time_limit.is_some_and(|time_limit| began.elapsed() >= time_limit);
                     // The first seed always runs, however slow the machine is.
                     if seed >= seeds.end || late && seed != seeds.start {
                         return;
                     }
-                    let (report, same) = maybe_twice(sort, seed);
-                    add_report(sort, &mut sum.lock().expect(POISON), report, same);
+                    let (report, deterministic) = maybe_twice(options, seed);
+                    add_report(options, &mut totals.lock().expect(POISON), report, deterministic);
                 }
             });
         }
     });
-    summary(sort, &sum.into_inner().expect(POISON), began.elapsed(), jobs)
+    summary(options, &totals.into_inner().expect(POISON), began.elapsed(), jobs)
 }
 
 /// Runs a seed, twice if it is due for the determinism check. Returns the report and whether the timelines
 /// were equal.
-fn maybe_twice(sort: ScenarioOptions, seed: u64) -> (Report, bool) {
-    let twice = seed.is_multiple_of(twice_every(sort.tier));
-    let report = run_seed(sort, seed, twice);
-    let same = !twice || run_seed(sort, seed, true).lines == report.lines;
-    (report, same)
+fn maybe_twice(options: ScenarioOptions, seed: u64) -> (Report, bool) {
+    let twice = seed.is_multiple_of(twice_every(options.tier));
+    let report = run_seed(options, seed, twice);
+    let deterministic = !twice || run_seed(options, seed, true).lines == report.lines;
+    (report, deterministic)
 }
 
-/// Runs one seed. `keep` retains the timeline in the report.
-pub fn run_seed(sort: ScenarioOptions, seed: u64, keep: bool) -> Report {
-    match sort.tier {
-        Tier::A => guarded(seed, &generate::scenario(sort, seed), keep),
-        Tier::B => subprocess::run_in_child(sort, seed, keep),
+/// Runs one seed. `keep_timeline` retains the timeline in the report.
+pub fn run_seed(options: ScenarioOptions, seed: u64, keep_timeline: bool) -> Report {
+    match options.tier {
+        Tier::A => guarded(seed, &generate::scenario(options, seed), keep_timeline),
+        Tier::B => subprocess::run_in_child(options, seed, keep_timeline),
     }
 }
 
 /// Runs a scenario and turns a panic into a violation, so that the batch continues and the seed is reported.
-pub fn guarded(seed: u64, scenario: &Scenario, keep: bool) -> Report {
-    let ran = std::panic::catch_unwind(AssertUnwindSafe(|| run::run(seed, scenario, keep)));
+pub fn guarded(seed: u64, scenario: &Scenario, keep_timeline: bool) -> Report {
+    let ran = std::panic::catch_unwind(AssertUnwindSafe(|| run::run(seed, scenario, keep_timeline)));
     ran.unwrap_or_else(|panic| {
         let what = panic.downcast_ref::<String>().cloned();
         let what = what.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
@@ -146,37 +147,37 @@ pub fn guarded(seed: u64, scenario: &Scenario, keep: bool) -> Report {
     })
 }
 
-fn add_report(sort: ScenarioOptions, sum: &mut Totals, report: Report, same: bool) {
-    sum.seeds += 1;
-    sum.counted += u64::from(report.faults >= FAULTS_MIN && report.simulated_ms >= 60_000);
-    sum.simulated_ms += report.simulated_ms;
-    sum.faults += report.faults;
-    sum.polls += report.polls;
-    sum.counts.add(&report.counts);
-    if !same {
-        sum.nondeterministic.push(report.seed);
+fn add_report(options: ScenarioOptions, totals: &mut Totals, report: Report, deterministic: bool) {
+    totals.seeds += 1;
+    totals.counted += u64::from(report.faults >= FAULTS_MIN && report.simulated_ms >= 60_000);
+    totals.simulated_ms += report.simulated_ms;
+    totals.faults += report.faults;
+    totals.polls += report.polls;
+    totals.counts.add(&report.counts);
+    if !deterministic {
+        totals.nondeterministic.push(report.seed);
     }
     if report.violations.is_empty() {
         return;
     }
-    if sum.broken.len() < SHOWN {
+    if totals.broken.len() < SHOWN {
         let about = report.lines.iter().filter(|line| !line.contains("acknowledges row"));
         about.for_each(|line| println!("{line}"));
     }
     for violation in report.violations {
-        println!("{}", format_violation(sort, report.seed, &violation));
-        sum.broken.push((report.seed, violation));
+        println!("{}", format_violation(options, report.seed, &violation));
+        totals.broken.push((report.seed, violation));
     }
 }
 
-fn format_violation(sort: ScenarioOptions, seed: u64, violation: &Violation) -> String {
+fn format_violation(options: ScenarioOptions, seed: u64, violation: &Violation) -> String {
     format!(
         "VIOLATION of \"{}\" at {:.3} s: {}\n  commit {}: sim {} --seed {seed} --verbose",
         violation.check,
         violation.at as f64 / 1_000.0,
         violation.what,
         commit(),
-        sort.args().join(" ")
+        options.args().join(" ")
     )
 }
 
@@ -188,45 +189,47 @@ fn commit() -> String {
         .map_or_else(|| "?".into(), |s| s.trim().into())
 }
 
-fn summary(sort: ScenarioOptions, sum: &Totals, took: Duration, jobs: usize) -> bool {
-    println!("interesting states, over {} seeds:", sum.seeds);
-    let states: Vec<&str> = states(sort.tier).collect();
+fn summary(options: ScenarioOptions, totals: &Totals, took: Duration, jobs: usize) -> bool {
+    println!("interesting states, over {} seeds:", totals.seeds);
+    let states: Vec<&str> = states(options.tier).collect();
     for state in &states {
-        println!("  {:>9}  {state}", sum.counts.count_of(state));
+        println!("  {:>9}  {state}", totals.counts.count_of(state));
     }
     let mut by_check: BTreeMap<&str, BTreeSet<u64>> = BTreeMap::new();
-    for (seed, violation) in &sum.broken {
+    for (seed, violation) in &totals.broken {
         by_check.entry(&violation.check).or_default().insert(*seed);
     }
     for (check, seeds) in &by_check {
         let some: Vec<String> = seeds.iter().take(8).map(u64::to_string).collect();
         println!("broken in {} seeds: {check} ({})", seeds.len(), some.join(", "));
     }
-    for seed in &sum.nondeterministic {
+    for seed in &totals.nondeterministic {
         println!("seed {seed} is not deterministic: two runs had different timelines");
     }
-    let never: Vec<&str> = states.iter().filter(|state| sum.counts.count_of(state) == 0).copied().collect();
+    let never: Vec<&str> =
+        states.iter().filter(|state| totals.counts.count_of(state) == 0).copied().collect();
     if !never.is_empty() {
         println!("never reached: {}", never.join("; "));
     }
-    let minutes = sum.simulated_ms as f64 / 60_000.0;
+    let minutes = totals.simulated_ms as f64 / 60_000.0;
     println!(
         "sim {}: {} seeds ({} with {FAULTS_MIN} faults and more), {minutes:.0} simulated minutes, {} faults, {} \
          recoveries, {} of {} states, {:.1} minutes/s on {jobs} thread(s), {} polls/minute, {} violations",
-        sort.args().join(" "),
-        sum.seeds,
-        sum.counted,
-        sum.faults,
-        sum.counts.count_of("failover succeeded") + sum.counts.count_of("switchover succeeded"),
+        options.args().join(" "),
+        totals.seeds,
+        totals.counted,
+        totals.faults,
+        totals.counts.count_of("failover succeeded") + totals.counts.count_of("switchover succeeded"),
         states.len() - never.len(),
         states.len(),
         minutes / took.as_secs_f64(),
-        sum.polls / (minutes as u64).max(1),
-        sum.broken.len()
+        totals.polls / (minutes as u64).max(1),
+        totals.broken.len()
     );
     // A single kind of scenario does not reach every state.
-    let missed = sort.kind.is_none() && sum.seeds >= seeds_for_full_coverage(sort.tier) && !never.is_empty();
-    sum.broken.is_empty() && sum.nondeterministic.is_empty() && !missed
+    let missed =
+        options.kind.is_none() && totals.seeds >= seeds_for_full_coverage(options.tier) && !never.is_empty();
+    totals.broken.is_empty() && totals.nondeterministic.is_empty() && !missed
 }
 
 /// Returns the states that a batch of this tier is expected to reach.

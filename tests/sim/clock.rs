@@ -1,9 +1,9 @@
 //! Simulated time and the tasks that wait for it.
 //!
-//! In tier A the simulation advances the clock itself. Tasks sleep only on this clock (the runtime has no
-//! timers), so the simulation can jump straight to the next event. Wakers are wrapped so that it also knows
-//! when all tasks are idle. In tier B, Raft uses tokio's timers, so everything does: tokio's paused clock
-//! advances automatically when all tasks are idle.
+//! In tier A (a model of Raft) the simulation advances the clock itself. Tasks sleep only on this clock (the
+//! runtime has no timers), so the simulation can jump straight to the next event. Wakers are wrapped so that
+//! it also knows when all tasks are idle. In tier B, the real Raft uses tokio's timers, so everything does:
+//! tokio's paused clock advances automatically when all tasks are idle.
 
 use std::{
     collections::BTreeMap,
@@ -40,6 +40,7 @@ struct Inner {
 /// Sleeping tasks, ordered by wake-up time and then by when they began to sleep.
 #[derive(Default)]
 struct Waiting {
+    /// Number of sleeps so far, which orders those with the same wake-up time.
     began: u64,
     wakers: BTreeMap<(u64, u64), Waker>,
 }
@@ -47,8 +48,8 @@ struct Waiting {
 impl Clock {
     /// Creates a clock at time zero.
     pub fn new(tier: Tier) -> Self {
-        let (now_ms, waiting, stirred) = (AtomicU64::new(0), Mutex::default(), AtomicBool::new(true));
-        Self(Arc::new(Inner { began: Instant::now(), tier, now_ms, waiting, task_woken: stirred }))
+        let (now_ms, waiting, task_woken) = (AtomicU64::new(0), Mutex::default(), AtomicBool::new(true));
+        Self(Arc::new(Inner { began: Instant::now(), tier, now_ms, waiting, task_woken: task_woken }))
     }
 
     /// Builds the tokio runtime for a tier.
@@ -178,15 +179,15 @@ impl Future for Sleep {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        let (clock, at_ms, place) = match self.get_mut() {
-            Self::Here { clock, at_ms, place } => (clock, *at_ms, place),
+        let (clock, at_ms, sequence) = match self.get_mut() {
+            Self::Here { clock, at_ms, place: sequence } => (clock, *at_ms, sequence),
             Self::ByTokio(sleep) => return sleep.as_mut().poll(context),
         };
         if clock.now_ms() >= at_ms {
             return Poll::Ready(());
         }
         let mut waiting = clock.0.waiting.lock().expect(POISON);
-        let order = *place.get_or_insert_with(|| {
+        let order = *sequence.get_or_insert_with(|| {
             waiting.began += 1;
             waiting.began
         });

@@ -1,5 +1,6 @@
 //! Fault combinations that are needed to test a promise but rarely occur by chance. They use a separate
-//! random stream, so that seeds without them are unaffected. Bare regression seeds get none.
+//! random stream, so that seeds without them are unaffected. Regression seeds for which [`is_bare`] holds get
+//! none.
 
 use super::{
     fault::{Fault, NodeSelector, PlannedFault, Point, ServerSelector, When},
@@ -10,9 +11,9 @@ use super::{
     scenario::{Kind, Scenario},
 };
 
-/// Percentage of storm scenarios that get a combination.
+/// Percentage of storm scenarios (those that mix all kinds of fault) that get a combination.
 const STORMS_PERCENT: u64 = 20;
-/// Percentage of the remaining storms in which a recovery start is overtaken.
+/// Percentage of the remaining storms that get the faults of `start_is_overtaken`.
 const OVERTAKEN_PERCENT: u64 = 4;
 /// Percentage of `observers` scenarios that get an extra partition.
 const OBSERVERS_PERCENT: u64 = 50;
@@ -38,8 +39,8 @@ pub fn faults(seed: u64, scenario: &Scenario) -> Vec<PlannedFault> {
     if scenario.kind != Kind::Storm || replicas < 2 {
         return Vec::new();
     }
-    let (many, at) = (rng.chance(STORMS_PERCENT), rng.range(8_000, 45_000));
-    if !many {
+    let (has_combination, at) = (rng.chance(STORMS_PERCENT), rng.range(8_000, 45_000));
+    if !has_combination {
         return if rng.chance(OVERTAKEN_PERCENT) { start_is_overtaken(at, rng) } else { Vec::new() };
     }
     let acks = scenario.semi_sync.map(|acks| acks as usize);
@@ -74,21 +75,21 @@ pub fn identities(seed: u64, scenario: &Scenario) -> Vec<PlannedFault> {
 
 /// A rebuilt replica replicates under the old one's address for a long time, and then the primary dies.
 fn impostor_during_failure(servers: u64, rng: &mut Rng) -> Vec<PlannedFault> {
-    let (at, who) = (rng.range(7_000, 30_000), ServerSelector::Other(rng.range(0, servers) as usize));
-    let stranger = planned(at, 40_000, Fault::Stranger(who, ImpostorKind::Restored));
-    vec![stranger, kill(at + rng.range(10_500, 18_000), ServerSelector::Primary, rng.range(8_000, 20_000))]
+    let (at, server) = (rng.range(7_000, 30_000), ServerSelector::Other(rng.range(0, servers) as usize));
+    let impostor = planned(at, 40_000, Fault::Stranger(server, ImpostorKind::Restored));
+    vec![impostor, kill(at + rng.range(10_500, 18_000), ServerSelector::Primary, rng.range(8_000, 20_000))]
 }
 
 fn identity(servers: u64, rng: &mut Rng) -> PlannedFault {
-    let one = rng.range(0, servers) as usize;
-    let guise =
+    let index = rng.range(0, servers) as usize;
+    let kind =
         *rng.pick(&[ImpostorKind::Restored, ImpostorKind::Restored, ImpostorKind::Empty, ImpostorKind::Twin]);
     let fault = match rng.range(0, 5) {
-        0 => Fault::Stranger(ServerSelector::Primary, guise),
+        0 => Fault::Stranger(ServerSelector::Primary, kind),
         // The initial primary, whatever its role is by then.
-        1 => Fault::Stranger(ServerSelector::Server(0), guise),
-        2 => Fault::SwapServers(ServerSelector::Other(one), ServerSelector::Other(one + 1)),
-        _ => Fault::Stranger(ServerSelector::Other(one), guise),
+        1 => Fault::Stranger(ServerSelector::Server(0), kind),
+        2 => Fault::SwapServers(ServerSelector::Other(index), ServerSelector::Other(index + 1)),
+        _ => Fault::Stranger(ServerSelector::Other(index), kind),
     };
     let when = match rng.range(0, 4) {
         0 => When::After(Point::Started, rng.range(0, 300)),
@@ -102,8 +103,8 @@ fn planned(at: u64, for_ms: u64, fault: Fault) -> PlannedFault {
     PlannedFault { when: When::At(at), for_ms, fault }
 }
 
-fn kill(at: u64, who: ServerSelector, for_ms: u64) -> PlannedFault {
-    planned(at, for_ms, Fault::KillServer(who, Kill::Process))
+fn kill(at: u64, server: ServerSelector, for_ms: u64) -> PlannedFault {
+    planned(at, for_ms, Fault::KillServer(server, Kill::Process))
 }
 
 /// The primary is partitioned together with one of its semi-sync replicas.
@@ -162,13 +163,14 @@ fn start_is_overtaken(at: u64, rng: &mut Rng) -> Vec<PlannedFault> {
 /// The only replicas with the latest acknowledged writes have not applied them and lose them in a power
 /// failure. Then the primary dies.
 fn ackers_lose_their_tail(at: u64, replicas: usize, acks: usize, rng: &mut Rng) -> Vec<PlannedFault> {
-    let power = at + rng.range(4_000, 6_000);
-    let (back, lost_ms) = (rng.range(200, 1_000), rng.range(200, 500));
-    let who = ServerSelector::Other;
-    let held = (0..acks).map(|no| planned(at, 4_000, Fault::HoldApplier(who(no))));
-    let cut =
-        (acks..replicas).map(|no| planned(at, 10_000, Fault::CutServers(ServerSelector::Primary, who(no))));
-    let lost = (0..acks).map(|no| planned(power, back, Fault::KillServer(who(no), Kill::Power { lost_ms })));
-    let dead = kill(power + rng.range(0, 60), ServerSelector::Primary, rng.range(8_000, 20_000));
+    let power_loss_at = at + rng.range(4_000, 6_000);
+    let (down_ms, lost_ms) = (rng.range(200, 1_000), rng.range(200, 500));
+    let replica = ServerSelector::Other;
+    let held = (0..acks).map(|no| planned(at, 4_000, Fault::HoldApplier(replica(no))));
+    let cut = (acks..replicas)
+        .map(|no| planned(at, 10_000, Fault::CutServers(ServerSelector::Primary, replica(no))));
+    let lost = (0..acks)
+        .map(|no| planned(power_loss_at, down_ms, Fault::KillServer(replica(no), Kill::Power { lost_ms })));
+    let dead = kill(power_loss_at + rng.range(0, 60), ServerSelector::Primary, rng.range(8_000, 20_000));
     held.chain(cut).chain(lost).chain([dead]).collect()
 }
