@@ -28,17 +28,17 @@ const HEALED_MS: u64 = 45_000;
 
 /// Returns the scenario of a seed. Tier B uses the same base scenario, with added Raft faults and more
 /// frequent snapshots.
-pub fn scenario(sort: ScenarioOptions, seed: u64) -> Scenario {
-    let mut scenario = base_scenario(seed, sort.kind);
+pub fn scenario(options: ScenarioOptions, seed: u64) -> Scenario {
+    let mut scenario = base_scenario(seed, options.kind);
     config_files::vary(seed, &mut scenario);
-    if sort.tier == Tier::A {
+    if options.tier == Tier::A {
         scenario.faults.extend(combinations::faults(seed, &scenario));
         scenario.faults.extend(combinations::identities(seed, &scenario));
         scenario.faults.extend(backups::faults(seed, &scenario));
         scenario.operations.extend(topology_changes::topology_changes(seed, &scenario));
     } else {
         let rng = &mut Rng::new(seed, "faults of Raft");
-        scenario.tier = sort.tier;
+        scenario.tier = options.tier;
         scenario.snapshot_every = *rng.pick(&[(8, 3), (20, 5), (50, 10), (200, 50)]);
         scenario.faults.extend((0..rng.range(2, 7)).map(|_| raft_fault(rng)));
         for node in &mut scenario.nodes {
@@ -341,15 +341,15 @@ fn random_fault(semi_sync: bool, servers: usize, datacenters: u8, rng: &mut Rng)
 
 /// Generates a fault that affects only the nodes' view, possibly in one direction.
 fn observers(rng: &mut Rng) -> PlannedFault {
-    let who = NodeSelector::Leader;
+    let leader = NodeSelector::Leader;
     let fault = match rng.range(0, 7) {
-        0 => Fault::CutNodeServer(who, ServerSelector::Primary),
-        1 => Fault::CutServerNode(ServerSelector::Primary, who),
-        2 => Fault::FlapNodeServer(who, ServerSelector::Primary, rng.range(200, 2_000)),
+        0 => Fault::CutNodeServer(leader, ServerSelector::Primary),
+        1 => Fault::CutServerNode(ServerSelector::Primary, leader),
+        2 => Fault::FlapNodeServer(leader, ServerSelector::Primary, rng.range(200, 2_000)),
         3 => Fault::IsolateNode(NodeSelector::Other(rng.range(0, 4) as usize)),
-        4 => Fault::CutNodes(who, NodeSelector::Other(rng.range(0, 4) as usize)),
+        4 => Fault::CutNodes(leader, NodeSelector::Other(rng.range(0, 4) as usize)),
         5 => Fault::Apart,
-        _ => Fault::PauseNode(who),
+        _ => Fault::PauseNode(leader),
     };
     PlannedFault {
         when: When::At(WARM_UP_MS + rng.range(0, FAULTY_MS - 10_000)),

@@ -78,14 +78,14 @@ impl Tasks {
     /// Runs an outside caller's request against this process. Returns `None` if the process is killed first,
     /// as with a lost connection. The process's memory is then not accessed again.
     pub async fn serve<T>(&self, work: impl Future<Output = T>) -> Option<T> {
-        let (lives, gone) = oneshot::channel();
+        let (alive, gone) = oneshot::channel();
         {
             let mut served = self.served.lock().expect(POISON);
             if self.state.load(Relaxed) == DEAD {
                 return None;
             }
             served.retain(|other| !other.is_closed());
-            served.push(lives);
+            served.push(alive);
         }
         tokio::select! {
             biased;
@@ -108,9 +108,9 @@ impl Tasks {
         if at == wakers.len() {
             wakers.push(None);
         }
-        let bell = self.clock.tracking_waker(waker);
-        wakers[at] = Some(bell.clone());
-        (at, bell)
+        let tracking = self.clock.tracking_waker(waker);
+        wakers[at] = Some(tracking.clone());
+        (at, tracking)
     }
 }
 
@@ -126,7 +126,7 @@ impl Future for Task {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let this = &mut *self;
-        let (_, bell) = this.waker.get_or_insert_with(|| this.tasks.register(context.waker()));
+        let (_, tracking) = this.waker.get_or_insert_with(|| this.tasks.register(context.waker()));
         match this.tasks.state.load(Relaxed) {
             PAUSED => return Poll::Pending,
             DEAD => {
@@ -137,7 +137,7 @@ impl Future for Task {
         }
         this.tasks.polls.fetch_add(1, Relaxed);
         let Some(inner) = this.inner.as_mut() else { return Poll::Ready(()) };
-        let polled = inner.as_mut().poll(&mut Context::from_waker(bell));
+        let polled = inner.as_mut().poll(&mut Context::from_waker(tracking));
         if polled.is_ready() {
             this.inner = None;
         }
@@ -203,14 +203,14 @@ pub struct SimHost {
 }
 
 impl SimHost {
-    /// Creates a host. `names` is (seed, node, boot), from which unique ids are derived.
+    /// Creates a host. `id_parts` is (seed, node, boot), from which unique ids are derived.
     pub fn new(
         tasks: Arc<Tasks>,
         clocks: Arc<Clocks>,
         pauses: Arc<Watched<u64>>,
-        names: (u64, u64, u64),
+        id_parts: (u64, u64, u64),
     ) -> Self {
-        Self { tasks, clocks, pauses, names, named: AtomicU64::new(0) }
+        Self { tasks, clocks, pauses, names: id_parts, named: AtomicU64::new(0) }
     }
 }
 

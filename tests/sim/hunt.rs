@@ -59,12 +59,12 @@ fn checks() -> Vec<&'static str> {
 /// run until then.
 fn summary(results: &[SeedResult], checks: &[&str]) -> serde_json::Value {
     let (mut simulated_ms, mut broken) = (0, BTreeMap::new());
-    for (at, one) in results.iter().enumerate() {
-        simulated_ms += one.simulated_ms;
-        for Violation { check, what, .. } in &one.violations {
+    for (at, result) in results.iter().enumerate() {
+        simulated_ms += result.simulated_ms;
+        for Violation { check, what, .. } in &result.violations {
             broken.entry(check).or_insert_with(|| {
                 serde_json::json!({
-                    "seed": one.seed, "seeds": at + 1, "minutes": simulated_ms / 60_000, "what": what,
+                    "seed": result.seed, "seeds": at + 1, "minutes": simulated_ms / 60_000, "what": what,
                 })
             });
         }

@@ -45,7 +45,7 @@ impl Impostors {
 
     /// Returns since when an impostor has been at this server's address.
     pub fn since(&self, server: ServerNo) -> Option<u64> {
-        self.current.iter().find(|stranger| stranger.server == server).map(|stranger| stranger.since)
+        self.current.iter().find(|impostor| impostor.server == server).map(|impostor| impostor.since)
     }
 
     /// Returns whether an impostor was at this server's address at time `at`.
@@ -53,7 +53,7 @@ impl Impostors {
         let gone = self
             .gone
             .iter()
-            .any(|(stranger, until)| stranger.server == server && (stranger.since..=*until).contains(&at));
+            .any(|(impostor, until)| impostor.server == server && (impostor.since..=*until).contains(&at));
         gone || self.since(server).is_some_and(|since| since <= at)
     }
 }
@@ -66,17 +66,17 @@ impl World {
     }
 
     /// Replaces a server with an impostor.
-    pub fn put_impostor(&mut self, who: ServerSelector, guise: ImpostorKind) -> Option<Undo> {
-        let no = self.select_server(who)?;
+    pub fn put_impostor(&mut self, selector: ServerSelector, kind: ImpostorKind) -> Option<Undo> {
+        let no = self.select_server(selector)?;
         let twin = self.select_server(ServerSelector::Other(no.0 + 1)).filter(|twin| *twin != no)?;
         // MariaDB replicas that connect to an impostor of their source stop until an operator intervenes.
         let mysql = self.fleet.server(no).flavor() == Flavor::MySql;
         if self.has_impostor(no) || self.has_impostor(twin) || (self.primary() == Some(no) && !mysql) {
             return None;
         }
-        let stranger = self.build_impostor(no, twin, guise);
+        let impostor = self.build_impostor(no, twin, kind);
         let now = self.now;
-        let before = self.fleet.replace_server(no, stranger, now);
+        let before = self.fleet.replace_server(no, impostor, now);
         self.impostors_arrived(&[no]);
         Some(Box::new(move |world| {
             drop(world.fleet.replace_server(no, before, world.now));
@@ -114,12 +114,12 @@ impl World {
         }
     }
 
-    fn build_impostor(&self, no: ServerNo, twin: ServerNo, guise: ImpostorKind) -> SimServer {
+    fn build_impostor(&self, no: ServerNo, twin: ServerNo, kind: ImpostorKind) -> SimServer {
         let (old, other) = (&self.fleet.server(no).spec, self.fleet.server(twin));
         let mut spec = ServerSpec { address: old.address.clone(), ..other.spec.clone() };
         let number = 90 + no.0 as u32;
         let fresh = ServerSpec::ordinary(spec.flavor, number);
-        match guise {
+        match kind {
             ImpostorKind::Restored => {
                 // A MariaDB server with the member's address, data and `server_id` counts as that member
                 // (docs/failover.md).
@@ -132,11 +132,11 @@ impl World {
         spec.config =
             Config { read_only: true, super_read_only: spec.flavor == Flavor::MySql, ..Config::default() };
         let mut server = SimServer::new(spec);
-        if guise == ImpostorKind::Empty {
+        if kind == ImpostorKind::Empty {
             return server;
         }
         server.log = other.log.restored_on(&server.spec);
-        let primary = self.primary().filter(|primary| *primary != no && guise == ImpostorKind::Restored);
+        let primary = self.primary().filter(|primary| *primary != no && kind == ImpostorKind::Restored);
         if let Some(primary) = primary {
             let source = self.fleet.server(primary).spec.address.clone();
             server.replicate_from(&ChangeSource {
@@ -167,9 +167,9 @@ impl World {
 
     fn impostors_left(&mut self, servers: &[ServerNo]) -> bool {
         let all = std::mem::take(&mut self.impostors.current).into_iter();
-        let (gone, there): (Vec<_>, Vec<_>) = all.partition(|stranger| servers.contains(&stranger.server));
+        let (gone, there): (Vec<_>, Vec<_>) = all.partition(|impostor| servers.contains(&impostor.server));
         self.impostors.current = there;
-        self.impostors.gone.extend(gone.into_iter().map(|stranger| (stranger, self.now)));
+        self.impostors.gone.extend(gone.into_iter().map(|impostor| (impostor, self.now)));
         servers.iter().for_each(|server| self.fleet.spy(*server, false));
         true
     }

@@ -1,6 +1,6 @@
-//! TCP connections from nodes and clients to database servers. Packets arrive in order and are retransmitted
-//! until they do. A statement held up by a partition is executed when the partition heals, even if its sender
-//! has died.
+//! TCP connections ("lines") from nodes and clients to database servers. Packets arrive in order and are
+//! retransmitted until they do. A statement held up by a partition is executed when the partition heals, even
+//! if its sender has died.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -32,6 +32,7 @@ type Packet = Box<dyn FnOnce(&mut World) + Send>;
 
 struct Line {
     from: Endpoint,
+    /// The (node, boot) of the process that opened the connection; `None` for a client.
     owner: Option<(u64, u64)>,
     server: ServerNo,
     account: Account,
@@ -181,8 +182,8 @@ impl World {
     }
 
     /// Forwards a server's response or disconnect to the client.
-    pub fn on_server_output(&mut self, happened: ServerOutput) {
-        match happened {
+    pub fn on_server_output(&mut self, output: ServerOutput) {
+        match output {
             ServerOutput::Answered { session, ticket, answer } => {
                 let Some(no) = self.lines.by_session.get(&session).copied() else { return };
                 let line = self.lines.lines.get_mut(&no).expect("both maps agree");

@@ -1,5 +1,8 @@
 //! The deterministic simulation: the product's core and actors run in a world that is determined by one seed.
 //! `docs/testing.md` describes it and how to run it.
+//!
+//! There are two *tiers*. Tier A replaces Raft by a fast model (`raft`), and tier B runs the product's real
+//! Raft on simulated disks (`real`). The *fleet* is the set of simulated database servers.
 
 mod args;
 mod backups;
@@ -53,8 +56,10 @@ fn main() -> ExitCode {
     }
     match args::parse(std::env::args().skip(1)) {
         Ok(args::Mode::Batches(batches)) => batch::all(batches),
-        Ok(args::Mode::One { sort, seed, verbose }) => batch::one(sort, seed, verbose),
-        Ok(args::Mode::Child { sort, seed, keep }) => subprocess::child_main(sort, seed, keep),
+        Ok(args::Mode::One { sort: options, seed, verbose }) => batch::one(options, seed, verbose),
+        Ok(args::Mode::Child { sort: options, seed, keep: keep_timeline }) => {
+            subprocess::child_main(options, seed, keep_timeline)
+        }
         Ok(args::Mode::Hunt(hunt)) => hunt::run(&hunt),
         Ok(args::Mode::Mistakes) => hunt::list(),
         Ok(args::Mode::Nothing) => ExitCode::SUCCESS,

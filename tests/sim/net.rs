@@ -94,9 +94,9 @@ impl Net {
     }
 
     /// Adds a fault rule and returns its number, for `heal`.
-    pub fn harm(&mut self, from: Select, to: Select, harm: NetFault) -> u64 {
+    pub fn harm(&mut self, from: Select, to: Select, fault: NetFault) -> u64 {
         self.next += 1;
-        self.rules.insert(self.next, Rule { from, to, harm, hits: 0 });
+        self.rules.insert(self.next, Rule { from, to, harm: fault, hits: 0 });
         self.next
     }
 
@@ -127,11 +127,11 @@ impl Net {
         }
         let mut passes = true;
         for rule in self.rules.values_mut() {
-            let meets = meets(&rule.from, from, here) && meets(&rule.to, to, there);
-            if !meets {
+            let applies = meets(&rule.from, from, here) && meets(&rule.to, to, there);
+            if !applies {
                 continue;
             }
-            let harmed = match rule.harm {
+            let affected = match rule.harm {
                 NetFault::Cut => {
                     passes = false;
                     true
@@ -146,7 +146,7 @@ impl Net {
                     true
                 }
             };
-            rule.hits += u64::from(harmed);
+            rule.hits += u64::from(affected);
         }
         passes.then_some(delay)
     }

@@ -50,7 +50,7 @@ pub struct Hold {
 
 /// The process of a node.
 pub struct Process {
-    /// The number of this start of the node.
+    /// The number of this start of the node. It distinguishes the process from earlier ones.
     pub boot: u64,
     pub tasks: Arc<Tasks>,
     pub clocks: Arc<Clocks>,
@@ -153,7 +153,7 @@ impl World {
         self.after(ms, move |world| world.as_process(node, boot, due));
     }
 
-    /// SIGSTOP.
+    /// Pauses a node's process, like SIGSTOP. Returns whether it was running.
     pub fn pause_node(&mut self, node: u64) -> bool {
         let Some(process) = self.process(node).filter(|p| p.held.is_none()) else { return false };
         process.held = Some(Vec::new());
@@ -162,9 +162,10 @@ impl World {
         true
     }
 
-    /// SIGCONT. The process detects the stall within one tick of its stall detector.
+    /// Resumes a node's process, like SIGCONT. The process detects a stall of more than 200 ms within one
+    /// tick (25 ms) of its stall detector.
     pub fn resume_node(&mut self, node: u64, slept_ms: u64, suspended: bool) -> bool {
-        let beat = self.rng.range(0, 25);
+        let tick_ms = self.rng.range(0, 25);
         let woke = self.instant;
         let Some(process) = self.process(node) else { return false };
         let Some(held) = process.held.take() else { return false };
@@ -178,7 +179,7 @@ impl World {
             due(self);
         }
         if slept_ms > 200 {
-            self.process_after(node, boot, beat, move |world| {
+            self.process_after(node, boot, tick_ms, move |world| {
                 if let Some(process) = world.process(node) {
                     // The monotonic clock stops while a machine is suspended.
                     let more_ms = if suspended { 0 } else { slept_ms };
@@ -189,18 +190,18 @@ impl World {
         true
     }
 
-    /// SIGKILL. The disk is kept.
+    /// Kills a node's process, like SIGKILL. The disk is kept.
     pub fn kill_node(&mut self, node: u64) -> bool {
         self.end_process(node, Crash::Process)
     }
 
     /// Ends a node's process by a crash or a power loss.
-    pub fn end_process(&mut self, node: u64, how: Crash) -> bool {
+    pub fn end_process(&mut self, node: u64, crash: Crash) -> bool {
         let Some(process) = self.nodes.get_mut(&node).and_then(|n| n.process.take()) else { return false };
         process.tasks.kill();
         if self.tier == Tier::B {
-            self.crash_disk(node, how);
-            self.close_wires_of(node, process.boot, how == Crash::Power);
+            self.crash_disk(node, crash);
+            self.close_wires_of(node, process.boot, crash == Crash::Power);
         }
         let polls = process.tasks.polls.load(Relaxed);
         self.polls += polls;
