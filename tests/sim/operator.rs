@@ -92,14 +92,14 @@ async fn send_request(sim: Sim, tasks: Arc<Tasks>, actors: Actors, operation: Op
     };
     let answer = tasks.serve(work).await.unwrap_or_else(|| Err("the connection was lost".into()));
     let refused = matches!(answer, Ok(Answer::Refused(_)));
-    let (index, what) = match answer {
-        Ok(Answer::Done(index, what)) => (index, what),
-        Ok(Answer::Refused(what)) => (None, format!("refused: {what}")),
-        Err(what) => (None, what),
+    let (index, description) = match answer {
+        Ok(Answer::Done(index, description)) => (index, description),
+        Ok(Answer::Refused(description)) => (None, format!("refused: {description}")),
+        Err(description) => (None, description),
     };
     sim.try_with(|world| {
-        let (what, after_ms) = (format!("{operation:?}: {what}"), world.now - sent_at);
-        world.note(Event::OperatorResponse { request, index, refused, after_ms, what });
+        let (description, after_ms) = (format!("{operation:?}: {description}"), world.now - sent_at);
+        world.note(Event::OperatorResponse { request, index, refused, after_ms, what: description });
     });
 }
 

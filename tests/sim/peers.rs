@@ -41,14 +41,14 @@ impl SimPeers {
     fn call<T: Send + 'static>(
         &self,
         to: u64,
-        give_up_ms: u64,
+        timeout_ms: u64,
         answer: impl FnOnce(PeerHandler) -> Answered<T> + Send + 'static,
     ) -> Answered<T> {
         let (node, boot) = (self.node, self.boot);
         let (tx, rx) = oneshot::channel();
         self.sim.with(|world| world.call(node, boot, to, answer, tx));
         let clock = self.sim.clock().clone();
-        let until = Instant::now() + Duration::from_millis(give_up_ms);
+        let until = Instant::now() + Duration::from_millis(timeout_ms);
         async move {
             match clock.timeout_at(until, rx).await {
                 Some(Ok(answer)) => answer,
@@ -67,15 +67,15 @@ impl Peers for SimPeers {
         verdict: Verdict,
         judged: Option<VerdictTime>,
     ) -> Answered<Option<LeaderTimestamp>> {
-        self.call(node, CALL_MS, move |answers| {
-            async move { Ok(answers.report(verdict, judged).await) }.boxed()
+        self.call(node, CALL_MS, move |handler| {
+            async move { Ok(handler.report(verdict, judged).await) }.boxed()
         })
     }
 
     fn urgent(&self, node: u64, cluster: ClusterId, bound_ms: u64) -> Answered<Verdict> {
-        self.call(node, CALL_MS + bound_ms, move |answers| {
+        self.call(node, CALL_MS + bound_ms, move |handler| {
             async move {
-                let verdict = answers.urgent(cluster, bound_ms).await;
+                let verdict = handler.urgent(cluster, bound_ms).await;
                 verdict.ok_or_else(|| "this node does not watch that cluster".into())
             }
             .boxed()
@@ -84,31 +84,31 @@ impl Peers for SimPeers {
 
     fn delegate(&self, node: u64, delegation: Delegation) -> Answered<StepEnd> {
         let limit = CALL_MS + delegation.within.as_millis() as u64;
-        self.call(node, limit, move |answers| async move { Ok(answers.delegate(delegation).await) }.boxed())
+        self.call(node, limit, move |handler| async move { Ok(handler.delegate(delegation).await) }.boxed())
     }
 
     fn marks(&self, node: u64, cluster: ClusterId) -> Answered<Watermarks> {
-        self.call(node, CALL_MS, move |answers| {
+        self.call(node, CALL_MS, move |handler| {
             async move {
-                let marks = answers.watermarks(cluster).await;
-                marks.ok_or_else(|| "this node does not watch that cluster".into())
+                let watermarks = handler.watermarks(cluster).await;
+                watermarks.ok_or_else(|| "this node does not watch that cluster".into())
             }
             .boxed()
         })
     }
 
     fn ailing(&self, node: u64, cluster: ClusterId) -> Answered<RepairableProblems> {
-        self.call(node, CALL_MS, move |answers| {
+        self.call(node, CALL_MS, move |handler| {
             async move {
-                let ailing = answers.repairable_problems(cluster).await;
-                ailing.ok_or_else(|| "this node does not watch that cluster".into())
+                let problems = handler.repairable_problems(cluster).await;
+                problems.ok_or_else(|| "this node does not watch that cluster".into())
             }
             .boxed()
         })
     }
 
     fn level(&self, node: u64) -> Answered<u32> {
-        self.call(node, CALL_MS, move |answers| ready(Ok(answers.level())).boxed())
+        self.call(node, CALL_MS, move |handler| ready(Ok(handler.level())).boxed())
     }
 
     fn submit(
@@ -118,8 +118,8 @@ impl Peers for SimPeers {
         by: String,
         request_id: Option<String>,
     ) -> Answered<(u64, Outcome)> {
-        self.call(node, 5 * CALL_MS, move |answers| {
-            async move { answers.submit(change, &by, request_id).await.map_err(|e| e.to_string()) }.boxed()
+        self.call(node, 5 * CALL_MS, move |handler| {
+            async move { handler.submit(change, &by, request_id).await.map_err(|e| e.to_string()) }.boxed()
         })
     }
 }
@@ -141,9 +141,9 @@ impl World {
             }
             let Some(entry) = world.nodes.get(&to) else { return };
             let Some(process) = &entry.process else { return };
-            let (there, Some(actors)) = (process.boot, process.actors.clone()) else { return };
+            let (receiver_boot, Some(actors)) = (process.boot, process.actors.clone()) else { return };
             let sim = world.handle.clone();
-            world.as_process(to, there, move |_| {
+            world.as_process(to, receiver_boot, move |_| {
                 let work = answer(actors.answers.clone());
                 actors.tools.start(async move {
                     let answer = work.await;

@@ -31,18 +31,14 @@ const FRESH_MS: u64 = 1_000;
 /// How long a late response is awaited on the persistent connection.
 const LINGER_MS: u64 = 60_000;
 
+/// The state of the persistent connection.
 enum Held {
-    /// The state of the persistent connection.
     None,
     Idle(LineNo),
-    Busy {
-        seq: u64,
-        began: Instant,
-        reported_silent: bool,
-        line: LineNo,
-    },
+    Busy { seq: u64, began: Instant, reported_silent: bool, line: LineNo },
 }
 
+/// A probe that runs over a new connection.
 struct Fresh {
     seq: u64,
     urgent: bool,
@@ -50,6 +46,7 @@ struct Fresh {
     line: LineNo,
 }
 
+/// An urgent probe whose result is awaited.
 struct Urgent {
     until: Instant,
     seq: u64,
@@ -117,16 +114,16 @@ impl Probe for SimProbe {
 
     fn reprobe(&self) {
         self.sim.with(|world| {
-            world.hurry(self.id, |pace, now| pace.hurry(now));
+            world.hurry(self.id, |schedule, now| schedule.hurry(now));
         });
     }
 
     fn inventory_now(&self) {
-        self.sim.with(|world| world.hurry(self.id, |pace, now| pace.hurry_inventory(now)));
+        self.sim.with(|world| world.hurry(self.id, |schedule, now| schedule.hurry_inventory(now)));
     }
 
     fn set(&self, settings: ProbeSettings) {
-        self.sim.with(|world| world.hurry(self.id, |pace, now| pace.set(settings, now)));
+        self.sim.with(|world| world.hurry(self.id, |schedule, now| schedule.set(settings, now)));
     }
 
     fn discard(&self) {
@@ -376,8 +373,8 @@ impl World {
                 self.on_closed(line, move |world, why| world.line_closed(id, line, why));
                 return self.query(line, vec![Statement::ReadFacts(false)], move |world, answer| {
                     let outcome = read(answer);
-                    let keeps = !matches!(outcome, Outcome::Closed(_));
-                    world.fresh_ended(id, seq, outcome, keeps);
+                    let usable = !matches!(outcome, Outcome::Closed(_));
+                    world.fresh_ended(id, seq, outcome, usable);
                 });
             }
             ConnectResult::Refused => Outcome::Refused,
@@ -389,7 +386,9 @@ impl World {
         self.fresh_ended(id, seq, outcome, false);
     }
 
-    fn fresh_ended(&mut self, id: u64, seq: u64, outcome: Outcome, keeps: bool) {
+    /// Handles the end of a probe over a new connection. If `usable`, that connection may become the
+    /// persistent one.
+    fn fresh_ended(&mut self, id: u64, seq: u64, outcome: Outcome, usable: bool) {
         let now = self.instant;
         let Some(prober) = self.probers.probers.get_mut(&id) else { return };
         let Some(at) = prober.fresh.iter().position(|fresh| fresh.seq == seq) else { return };
@@ -401,7 +400,7 @@ impl World {
         }
         let mut events = vec![prober.event(seq, fresh.began, now, true, outcome)];
         let mut surplus = None;
-        if keeps {
+        if usable {
             match prober.held {
                 Held::Idle(_) | Held::Busy { reported_silent: false, .. } => surplus = Some(fresh.line),
                 Held::Busy { line, .. } => {
@@ -496,11 +495,11 @@ impl Prober {
 
     /// Returns a silence event if the probe on the persistent connection has just become late.
     fn silence(&mut self, now: Instant) -> Option<ProbeEvent> {
-        let Held::Busy { seq, began, reported_silent: told_silent, .. } = &mut self.held else { return None };
-        if *told_silent || now < *began + SILENT_AFTER {
+        let Held::Busy { seq, began, reported_silent: reported, .. } = &mut self.held else { return None };
+        if *reported || now < *began + SILENT_AFTER {
             return None;
         }
-        *told_silent = true;
+        *reported = true;
         let (seq, began) = (*seq, *began);
         self.pace.hurry(now);
         let why = format!("no response within {} ms", SILENT_AFTER.as_millis());
@@ -511,12 +510,12 @@ impl Prober {
     fn settle(&mut self, event: &ProbeEvent) -> bool {
         let mut silent = false;
         for mut urgent in std::mem::take(&mut self.urgents) {
-            let spoke = event.outcome.server_responded();
-            let nothing =
+            let responded = event.outcome.server_responded();
+            let inconclusive =
                 matches!(event.outcome, Outcome::Silent(_) | Outcome::Closed(_) | Outcome::Unreachable(_));
-            if !nothing && (spoke || event.seq >= urgent.seq) {
+            if !inconclusive && (responded || event.seq >= urgent.seq) {
                 let _ = urgent.answer.send(event.clone());
-                silent |= !spoke;
+                silent |= !responded;
                 continue;
             }
             if event.seq >= urgent.seq {

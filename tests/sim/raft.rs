@@ -122,17 +122,22 @@ pub struct Live {
     commit: u64,
     applied: u64,
     applying: bool,
+    /// When the node last received a message from a leader.
     heard_ms: u64,
     election_at: u64,
     timer_armed: bool,
     votes: BTreeSet<u64>,
+    /// Whether the current election is a pre-vote.
     pre: bool,
     peers: BTreeMap<u64, Progress>,
     seq: u64,
+    /// Log index of this leader's first entry.
     led_from: u64,
     barriers: Vec<Barrier>,
+    /// Read index requests that await the leader's response, by id.
     asked: BTreeMap<u64, oneshot::Sender<Option<u64>>>,
     next_ask: u64,
+    /// Proposals that await their commit, by log index, each with its term.
     pending: BTreeMap<u64, (u64, Answer)>,
 }
 

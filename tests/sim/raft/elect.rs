@@ -15,6 +15,7 @@ pub(super) struct VoteRequest {
     /// Whether this is a pre-vote.
     pub(super) pre: bool,
     pub(super) term: u64,
+    /// The index and the term of the candidate's last entry.
     pub(super) last: (u64, u64),
 }
 
@@ -236,12 +237,12 @@ impl World {
     ) {
         let entry = &self.nodes[&from];
         let incarnation = entry.incarnation.clone();
-        let meant = entry.disk.config().voters.get(&to).cloned();
+        let expected_incarnation = entry.disk.config().voters.get(&to).cloned();
         self.travel(Endpoint::Node(from), Endpoint::Node(to), move |world| {
             let Some(entry) = world.nodes.get(&to) else { return };
             let Some(process) = &entry.process else { return };
             let admitted = match entry.disk.config().voters.get(&from) {
-                Some(bound) => *bound == incarnation,
+                Some(recorded) => *recorded == incarnation,
                 None => {
                     call == Call::Leading || entry.disk.configs.is_empty() || {
                         let ever =
@@ -250,9 +251,10 @@ impl World {
                     }
                 }
             };
-            let is_meant = meant.is_none_or(|meant| meant == entry.incarnation);
+            let is_intended_receiver = expected_incarnation
+                .is_none_or(|expected_incarnation| expected_incarnation == entry.incarnation);
             let boot = process.boot;
-            if admitted && is_meant {
+            if admitted && is_intended_receiver {
                 world.as_process(to, boot, move |world| act(world, to));
             }
         });
