@@ -20,8 +20,8 @@ static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 /// build continues.
 const DEBUG_ONLY_PANIC: [&str; 2] = ["raft_state/io_state/io_progress.rs", "expect submitted:"];
 
-/// Runs a seed in a child process and returns its report. `keep` retains the timeline.
-pub fn run_in_child(sort: ScenarioOptions, seed: u64, keep: bool) -> Report {
+/// Runs a seed in a child process and returns its report. `keep_timeline` retains the timeline.
+pub fn run_in_child(options: ScenarioOptions, seed: u64, keep_timeline: bool) -> Report {
     let failed = |what: String| Report {
         seed,
         violations: vec![Violation { at: 0, check: "the harness works".into(), what }],
@@ -29,8 +29,8 @@ pub fn run_in_child(sort: ScenarioOptions, seed: u64, keep: bool) -> Report {
     };
     let program = std::env::current_exe().expect("this program has a path");
     let mut command = Command::new(program);
-    command.arg(CHILD_FLAG).args(sort.args()).args(["--seed", &seed.to_string()]);
-    if keep {
+    command.arg(CHILD_FLAG).args(options.args()).args(["--seed", &seed.to_string()]);
+    if keep_timeline {
         command.arg("--verbose");
     }
     let output = match command.stdin(Stdio::null()).stderr(Stdio::inherit()).output() {
@@ -47,16 +47,16 @@ pub fn only_in_debug_builds() -> bool {
 }
 
 fn is_debug_only_panic(panic: &str) -> bool {
-    DEBUG_ONLY_PANIC.iter().all(|words| panic.contains(words))
+    DEBUG_ONLY_PANIC.iter().all(|part| panic.contains(part))
 }
 
 /// Runs the seed inside the child process and writes the report to standard output.
-pub fn child_main(sort: ScenarioOptions, seed: u64, keep: bool) -> ExitCode {
+pub fn child_main(options: ScenarioOptions, seed: u64, keep_timeline: bool) -> ExitCode {
     std::panic::set_hook(Box::new(|panic| PANICS.lock().expect(POISON).push(panic.to_string())));
     // Forces the crate to be linked.
     let _ = chance::drawn();
-    let scenario = generate::scenario(sort, seed);
-    let mut report = batch::guarded(seed, &scenario, keep);
+    let scenario = generate::scenario(options, seed);
+    let mut report = batch::guarded(seed, &scenario, keep_timeline);
     let panics = PANICS.lock().expect(POISON);
     let of_task =
         |what: &String| Violation { at: report.simulated_ms, check: batch::PANIC.into(), what: what.clone() };

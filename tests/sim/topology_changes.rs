@@ -1,5 +1,5 @@
 //! Topology changes that operators request while faults are active. They use a separate random stream, so
-//! that seeds without them are unaffected. Bare regression seeds get none.
+//! that seeds without them are unaffected. Regression seeds for which [`is_bare`] holds get none.
 
 use std::time::Duration;
 
@@ -77,7 +77,7 @@ pub fn topology_changes(seed: u64, scenario: &Scenario) -> Vec<(u64, Operation)>
 pub async fn planned(
     actors: &Actors,
     cluster: &ClusterId,
-    wish: TopologyChange,
+    change: TopologyChange,
 ) -> Result<Option<Change>, Refusal> {
     let cluster = actors.tools.read(|state| state.find_cluster(&cluster.0).cloned())?;
     let mut reading = ClusterReading::begin(&cluster);
@@ -90,8 +90,8 @@ pub async fn planned(
         member.identity.matches(&facts.identity).then(|| (member.server.clone(), facts))
     });
     reading.facts = join_all(read).await.into_iter().flatten().collect();
-    let wish = change_request::ChangeRequest::Edges(to_request(&cluster, wish));
-    let (start, _) = actors.tools.read(|state| change_request::start(state, &reading, &wish))?;
+    let request = change_request::ChangeRequest::Edges(to_request(&cluster, change));
+    let (start, _) = actors.tools.read(|state| change_request::start(state, &reading, &request))?;
     Ok((!start.stages.is_empty()).then(|| Change::StartOperation(Box::new(start))))
 }
 

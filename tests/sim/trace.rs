@@ -27,7 +27,7 @@ pub struct PermitInfo {
     pub term: u64,
 }
 
-/// Something that happened.
+/// An event in a run. Tier B is the mode that runs the real Raft instead of a model.
 #[derive(Debug, Clone)]
 pub enum Event {
     /// A node's process started.
@@ -231,8 +231,8 @@ impl fmt::Display for Event {
                 }
             }
             Self::Compared { node, index, equal } => {
-                let says = if *equal { "equals" } else { "DIFFERS FROM" };
-                write!(f, "node {node}'s state {says} the log's at {index}")
+                let relation = if *equal { "equals" } else { "DIFFERS FROM" };
+                write!(f, "node {node}'s state {relation} the log's at {index}")
             }
             Self::SnapshotMade { node, index } => write!(f, "node {node} makes a snapshot at {index}"),
             Self::SnapshotInstalled { node, index } => {
@@ -263,15 +263,15 @@ impl fmt::Display for Event {
     }
 }
 
-fn describe_payload(load: &EntryPayload) -> String {
-    let command = match load {
+fn describe_payload(payload: &EntryPayload) -> String {
+    let command = match payload {
         EntryPayload::Blank => return "a new leader's blank entry".into(),
         EntryPayload::Config(config) => {
             return format!("voters {:?}", config.voters.keys().collect::<Vec<_>>());
         }
         EntryPayload::Command(command) => command,
     };
-    let more = match &command.change {
+    let details = match &command.change {
         Change::StartRecovery(start) => {
             let verdicts: Vec<String> = start
                 .evidence
@@ -304,7 +304,7 @@ fn describe_payload(load: &EntryPayload) -> String {
         Change::Note { text, .. } => format!(" {text}"),
         _ => String::new(),
     };
-    format!("{} by {} (log time {}){more}", command.change.name(), command.by, command.at_ms)
+    format!("{} by {} (log time {}){details}", command.change.name(), command.by, command.at_ms)
 }
 
 fn describe_statements(statements: &[Statement]) -> String {

@@ -192,8 +192,8 @@ impl World {
     }
 
     /// Adds a network fault rule and returns its number.
-    pub fn harm(&mut self, from: Select, to: Select, harm: NetFault) -> u64 {
-        let rule = self.net.harm(from, to, harm);
+    pub fn harm(&mut self, from: Select, to: Select, fault: NetFault) -> u64 {
+        let rule = self.net.harm(from, to, fault);
         self.fleet.paths_changed(self.now);
         rule
     }
@@ -233,11 +233,11 @@ impl World {
     fn assert_time_goes_on(&self) {
         if self.calls_this_instant > CALLS_PER_INSTANT_MAX {
             let last = self.trace.last_lines(30).join("\n");
-            let words = |(id, node): (&u64, &Node)| {
+            let describe = |(id, node): (&u64, &Node)| {
                 let live = &node.process.as_ref()?.raft;
                 Some(format!("node {id}: {}", live.describe(&node.disk)))
             };
-            let nodes: Vec<String> = self.nodes.iter().filter_map(words).collect();
+            let nodes: Vec<String> = self.nodes.iter().filter_map(describe).collect();
             let nodes = nodes.join("\n");
             panic!("simulated time is stuck at {} ms; last events:\n{last}\n{nodes}", self.now);
         }
@@ -256,8 +256,8 @@ impl World {
 
     fn advance_fleet(&mut self) {
         self.fleet.advance(self.now, &mut ServerNetwork { net: &mut self.net, rng: &mut self.rng });
-        for happened in self.fleet.take_done() {
-            self.on_server_output(happened);
+        for output in self.fleet.take_done() {
+            self.on_server_output(output);
         }
     }
 }
@@ -284,9 +284,15 @@ impl Sim {
     pub fn new(seed: u64, tier: Tier) -> Self {
         let clock = Clock::new(tier);
         let instant = clock.instant(0);
-        let people = Arc::new(Tasks::new(clock.clone()));
-        let (left, wake) = (Mutex::default(), Notify::new());
-        let shared = Shared { world: Mutex::new(None), deferred: left, wake, clock, operator_tasks: people };
+        let operator_tasks = Arc::new(Tasks::new(clock.clone()));
+        let (deferred, wake) = (Mutex::default(), Notify::new());
+        let shared = Shared {
+            world: Mutex::new(None),
+            deferred: deferred,
+            wake,
+            clock,
+            operator_tasks: operator_tasks,
+        };
         let sim = Self { shared: Arc::new(shared) };
         let world = World {
             now: 0,
@@ -429,9 +435,9 @@ impl Sim {
 
     /// Runs everything that is due now, and returns when the next event is due.
     fn run_due(&self, end: u64) -> u64 {
-        let left = std::mem::take(&mut *self.shared.deferred.lock().expect(POISON));
+        let deferred = std::mem::take(&mut *self.shared.deferred.lock().expect(POISON));
         self.with(|world| {
-            left.into_iter().for_each(|due| due(world));
+            deferred.into_iter().for_each(|due| due(world));
             loop {
                 if world.fleet_due() {
                     world.advance_fleet();
