@@ -17,6 +17,7 @@ pub fn is_bare(seed: u64) -> bool {
     BARE.iter().any(|(known, _)| *known == seed)
 }
 
+/// Tier A seeds that run with all additions of `generate`.
 const FULL: &[(u64, &str)] = &[
     (23030847, "an unresponsive semi-sync replica is waited for while the old primary is seen to be back"),
     (
@@ -58,6 +59,7 @@ const FULL: &[(u64, &str)] = &[
     (21094670, "a primary and its lost source are not probed in an endless loop"),
 ];
 
+/// Tier B seeds.
 const RAFT: &[(u64, &str)] = &[
     (22000972, "a snapshot that arrives is read on the simulation's one thread"),
     (22000667, "a store whose sync has failed accepts no vote, even after its disk has recovered"),
@@ -85,6 +87,7 @@ const RAFT: &[(u64, &str)] = &[
     (45893, "a request sent twice fails when the node serving it is killed (harness bug)"),
 ];
 
+/// Tier A seeds that run without added backups, topology changes and fault combinations.
 const BARE: &[(u64, &str)] = &[
     (737, "a leader without a quorum does not propose a takeover in an endless loop"),
     (

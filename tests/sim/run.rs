@@ -49,8 +49,8 @@ pub struct Report {
     pub polls: u64,
 }
 
-/// Runs a scenario. The report includes the timeline if `keep` is set or a check failed.
-pub fn run(seed: u64, scenario: &Scenario, keep: bool) -> Report {
+/// Runs a scenario. The report includes the timeline if `keep_timeline` is set or a check failed.
+pub fn run(seed: u64, scenario: &Scenario, keep_timeline: bool) -> Report {
     let runtime = Clock::runtime(scenario.tier);
     let sim = runtime.block_on(async {
         let sim = Sim::new(seed, scenario.tier);
@@ -63,13 +63,15 @@ pub fn run(seed: u64, scenario: &Scenario, keep: bool) -> Report {
     let mut world = sim.end();
     drop(runtime);
     world.polls += world.nodes.values().map(Node::polls).sum::<u64>();
-    let mut lines: Vec<String> = match keep || !world.violations.is_empty() {
+    let mut lines: Vec<String> = match keep_timeline || !world.violations.is_empty() {
         true => world.trace.lines().collect(),
         false => Vec::new(),
     };
     if !world.violations.is_empty() {
         lines.extend(
-            describe_servers(&world).into_iter().map(|(at, said)| format!("in the end server {at}: {said}")),
+            describe_servers(&world)
+                .into_iter()
+                .map(|(at, description)| format!("in the end server {at}: {description}")),
         );
     }
     Report {
@@ -322,11 +324,11 @@ impl World {
     /// Enables semi-sync on replicas at whose address another server has answered. Quorate sends nothing to
     /// such a member until an operator confirms it, so the reconciler cannot repair it.
     fn let_set_aside_replicas_acknowledge(&mut self) {
-        let at_rest = self.group.state.clusters.values().filter(|cluster| cluster.slot.is_none());
-        let members = at_rest.flat_map(|cluster| cluster.members.values());
-        let set_aside = members.filter(|member| matches!(member.state, MemberState::Changed { .. }));
+        let idle = self.group.state.clusters.values().filter(|cluster| cluster.slot.is_none());
+        let members = idle.flat_map(|cluster| cluster.members.values());
+        let changed = members.filter(|member| matches!(member.state, MemberState::Changed { .. }));
         let servers: Vec<ServerNo> =
-            set_aside.filter_map(|member| self.fleet.server_at(&member.address)).collect();
+            changed.filter_map(|member| self.fleet.server_at(&member.address)).collect();
         let waits = self.primary().is_some_and(|no| self.fleet.server(no).semi.source_enabled);
         for no in servers {
             let server = self.fleet.server(no);
@@ -364,9 +366,8 @@ impl World {
     /// restart is the reconciler's to repair.
     fn make_doubtful_primary_writable(&mut self) {
         let state = &self.group.state;
-        let at_rest = state.clusters.values().next().filter(|cluster| cluster.slot.is_none());
-        let Some((member, no)) = at_rest.and_then(|cluster| cluster.primary_member()).zip(self.primary())
-        else {
+        let idle = state.clusters.values().next().filter(|cluster| cluster.slot.is_none());
+        let Some((member, no)) = idle.and_then(|cluster| cluster.primary_member()).zip(self.primary()) else {
             return;
         };
         let server = self.fleet.server(no);
@@ -376,8 +377,8 @@ impl World {
             MemberState::Changed { .. } => true,
             _ => false,
         };
-        let ordered = state.orders.values().any(|order| order.target.server == member.server);
-        if is_doubtful && !ordered && self.restarted.contains(&no) && server.switches.read_only {
+        let has_rejoin_task = state.orders.values().any(|order| order.target.server == member.server);
+        if is_doubtful && !has_rejoin_task && self.restarted.contains(&no) && server.switches.read_only {
             self.fleet.set_read_only(no, false, self.now);
             self.log_message(format!("an operator sets read_only=false on server {}", no.0));
         }

@@ -126,7 +126,7 @@ impl SimSession {
                 Ok(session)
             }
             ConnectResult::Refused => Err(SessionFailure::Refused),
-            how => Err(SessionFailure::TurnedAway(how)),
+            rejection => Err(SessionFailure::TurnedAway(rejection)),
         }
     }
 

@@ -31,7 +31,7 @@ pub struct Members {
 type MembershipChange = Box<dyn for<'a> Fn(&'a Raft) -> BoxFuture<'a, Result<(), ChangeError>> + Send + Sync>;
 
 impl World {
-    /// Runs the equivalent of `quorate init` on the first node as soon as all nodes are up.
+    /// Runs the equivalent of `quorate nodes init` on the first node as soon as all nodes are up.
     pub fn make_group(&mut self) {
         let sim = self.handle.clone();
         tokio::spawn(async move {

@@ -65,6 +65,8 @@ struct Inner {
     with_kernel: usize,
     /// Number of unsynced batches that the running sync covers.
     syncing: Option<usize>,
+    /// The high-water mark file: its current contents, its unsynced writes by offset, and its durable
+    /// contents.
     mark: Vec<u8>,
     mark_unsynced: Vec<(usize, Vec<u8>)>,
     mark_durable: Vec<u8>,
@@ -224,19 +226,19 @@ impl SimulatedDisk {
     }
 
     /// Simulates a crash of the process that has the disk open.
-    pub fn crash(&self, how: Crash, rng: &mut Rng) -> Lost {
+    pub fn crash(&self, crash: Crash, rng: &mut Rng) -> Lost {
         let mut inner = self.lock();
         inner.syncing = None;
         let mut lost = Lost::default();
-        let least = if how == Crash::Process { inner.with_kernel } else { 0 };
-        let kept = rng.range(least as u64, inner.unsynced.len() as u64 + 1) as usize;
+        let min_kept = if crash == Crash::Process { inner.with_kernel } else { 0 };
+        let kept = rng.range(min_kept as u64, inner.unsynced.len() as u64 + 1) as usize;
         while inner.unsynced.len() > kept {
             let written = inner.unsynced.pop_back().expect("more than are kept");
             lost.note(&written);
             inner.undo(written);
         }
         inner.with_kernel = kept;
-        if how == Crash::Power {
+        if crash == Crash::Power {
             // Whatever survived the power loss is durable.
             inner.unsynced.clear();
             inner.with_kernel = 0;

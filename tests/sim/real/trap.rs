@@ -24,14 +24,15 @@ pub enum Trigger {
 pub struct Trap {
     number: u64,
     trigger: Trigger,
+    /// The node that the trap hit.
     caught: Option<u64>,
 }
 
 impl World {
     /// Sets a trap. Reverting it restarts the node that it hit.
-    pub(super) fn lay_trap(&mut self, spring: Trigger) -> Undo {
+    pub(super) fn lay_trap(&mut self, trigger: Trigger) -> Undo {
         let number = self.traps.last().map_or(0, |trap| trap.number) + 1;
-        self.traps.push(Trap { number, trigger: spring, caught: None });
+        self.traps.push(Trap { number, trigger: trigger, caught: None });
         Box::new(move |world| {
             let at = world.traps.iter().position(|trap| trap.number == number);
             let trap = world.traps.remove(at.expect("a trap is taken away once"));
@@ -44,12 +45,12 @@ impl World {
 
     /// Handles the start of a sync that will take `took_ms`.
     pub(super) fn sync_began(&mut self, node: u64, boot: u64, vote: bool, took_ms: u64) {
-        let meets = |trap: &&mut Trap| match trap.trigger {
-            Trigger::Sync(of) | Trigger::Killed(of, _) => of == node,
+        let matches_node = |trap: &&mut Trap| match trap.trigger {
+            Trigger::Sync(target) | Trigger::Killed(target, _) => target == node,
             Trigger::Vote => vote,
             Trigger::Acknowledged(..) | Trigger::Sprung => false,
         };
-        let Some(trap) = self.traps.iter_mut().find(meets) else { return };
+        let Some(trap) = self.traps.iter_mut().find(matches_node) else { return };
         trap.caught = Some(node);
         let (number, was) = (trap.number, std::mem::replace(&mut trap.trigger, Trigger::Sprung));
         let after_ms = self.rng.range(0, took_ms + 2);
@@ -71,8 +72,9 @@ impl World {
 
     /// Handles a node's acknowledgement of an append.
     pub(super) fn append_acknowledged(&mut self, node: u64) {
-        let meets = |trap: &&mut Trap| matches!(trap.trigger, Trigger::Acknowledged(of, _) if of == node);
-        let Some(trap) = self.traps.iter_mut().find(meets) else { return };
+        let matches_node =
+            |trap: &&mut Trap| matches!(trap.trigger, Trigger::Acknowledged(target, _) if target == node);
+        let Some(trap) = self.traps.iter_mut().find(matches_node) else { return };
         let Trigger::Acknowledged(_, left) = &mut trap.trigger else { return };
         *left = left.saturating_sub(1);
         if *left == 0 {

@@ -44,6 +44,7 @@ struct Conn {
     to: (u64, u64),
     there: Lane,
     back: Lane,
+    /// Whether the keep-alive timeout is running.
     doubted: bool,
 }
 
@@ -112,8 +113,10 @@ impl World {
 
     fn open_conn(&mut self, from: (u64, u64), to: (u64, u64)) -> ConnNo {
         self.wires.next += 1;
-        let (there, back) = (Lane::default(), Lane::default());
-        self.wires.conns.insert(self.wires.next, Conn { from, to, there, back, doubted: false });
+        let (requests, responses) = (Lane::default(), Lane::default());
+        self.wires
+            .conns
+            .insert(self.wires.next, Conn { from, to, there: requests, back: responses, doubted: false });
         self.wires.next
     }
 
@@ -183,8 +186,8 @@ impl World {
         if std::mem::replace(&mut conn.doubted, true) {
             return;
         }
-        let patience = KEEP_ALIVE_MS + self.rng.range(0, KEEP_ALIVE_MS);
-        self.after(patience, move |world| {
+        let timeout_ms = KEEP_ALIVE_MS + self.rng.range(0, KEEP_ALIVE_MS);
+        self.after(timeout_ms, move |world| {
             let Some(conn) = world.wires.conns.get_mut(&no) else { return };
             conn.doubted = false;
             let to = conn.to;
