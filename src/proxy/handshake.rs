@@ -15,13 +15,13 @@ use super::packet::{ERROR, frame};
 
 /// The user name that appears in the server's log.
 const USER: &str = "quorate-proxy-unused-connection";
-/// How long the server gets to deny the login.
+/// The time within which the server must deny the login.
 pub const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of packets to read before the server denies the login.
 const PACKETS_MAX: usize = 6;
 /// `CLIENT_LONG_PASSWORD`, `CLIENT_PROTOCOL_41`, `CLIENT_SECURE_CONNECTION` and `CLIENT_PLUGIN_AUTH`.
 const CAPABILITIES: u32 = 0x1 | 0x200 | 0x8000 | 0x8_0000;
-const UTF8MB4: u8 = 45;
+const UTF8MB4: u8 = 45; // the collation id of utf8mb4_general_ci
 const COM_QUIT: u8 = 1;
 
 /// Attempts a login and closes the connection. The server's greeting may or may not have been read already.

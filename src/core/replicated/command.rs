@@ -37,7 +37,7 @@ use crate::{
     },
 };
 
-/// The feature level that introduced [`Change::TakeBack`].
+/// The feature level that introduced [`Change::TakeBack`], the rollback from the point of no return.
 pub const TAKE_BACK_LEVEL: u32 = 2;
 
 /// The feature level that introduced [`Change::StartOperation`].
@@ -70,6 +70,9 @@ pub struct Command {
 
 /// A change of the replicated state. A `generation` field holds the structure generation that the change was
 /// planned on; the change is refused if that is outdated. A `why` field holds a human-readable reason.
+///
+/// Variants keep their stored names: `Witness` stands for a canary check, `Order` for a rejoin task, `Undo`
+/// and `TakeBack` for a rollback, and `Told` for the delivery of an event.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {

@@ -88,7 +88,7 @@ impl FakePorts {
         let mut state = State { voters, ..State::default() };
         let cluster = samples::cluster(Flavor::MySql, 4);
         state.clusters.insert(cluster.id.clone(), cluster);
-        let world = Self {
+        let fakes = Self {
             state: Mutex::new(state),
             leadership: watch::channel(Leadership::default()).0,
             applied: watch::channel(10).0,
@@ -108,8 +108,8 @@ impl FakePorts {
             hook_result: Mutex::new(None),
             hooks_run: Mutex::default(),
         };
-        world.leads_in(1);
-        Arc::new(world)
+        fakes.leads_in(1);
+        Arc::new(fakes)
     }
 
     pub fn ports(self: &Arc<Self>) -> Ports {
@@ -314,11 +314,11 @@ impl Log for FakePorts {
         async move {
             let name = command.change.name();
             loop {
-                let let_go = self.released.notified();
+                let released = self.released.notified();
                 if *lock(&self.held) != Some(name) {
                     break;
                 }
-                let_go.await;
+                released.await;
             }
             if self.leadership.borrow().term != term {
                 return Err(ProposeError::NotLeader { leader: None });
@@ -459,6 +459,7 @@ impl Servers for FakePorts {
     }
 }
 
+/// Returns the result of a successful `stop_receiver` step.
 fn revoked(step: &Step) -> StepEnd {
     use crate::model::facts::Receiver;
     let replica = (2..=4).find(|n| samples::id(*n) == step.target.server).expect("a replica");
@@ -508,8 +509,8 @@ impl Host for FakePorts {
         lock(&self.stall_ended_at).is_none_or(|woke| woke <= since)
     }
 
-    fn sleep(&self, pause: Duration) -> BoxFuture<'static, ()> {
-        Box::pin(tokio::time::sleep(pause))
+    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+        Box::pin(tokio::time::sleep(duration))
     }
 
     fn ask(&self, program: &str, _question: Notification) -> BoxFuture<'static, HookResult> {
