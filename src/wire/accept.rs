@@ -69,7 +69,10 @@ pub async fn reload_on_change(
             }
             Err(why) if last_error.as_ref() == Some(&why) => {}
             Err(why) => {
-                tracing::warn!(why, "the new certificates of {port} cannot be used; keeping the old ones");
+                tracing::warn!(
+                    why,
+                    "the new certificates of {port} cannot be used; the previous ones stay in use"
+                );
                 last_error = Some(why);
             }
         }

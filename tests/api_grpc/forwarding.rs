@@ -43,10 +43,7 @@ async fn a_follower_forwards_a_change_with_its_id_and_author() {
     assert!(follower.submitted.lock().unwrap().is_empty());
     let (name, by, request_id) = leader.submitted.lock().unwrap()[0].clone();
     assert_eq!(name, "set_recoveries");
-    assert!(
-        by.starts_with("the author must be the client, not the follower: {by}"),
-        "the client, not the follower: {by}"
-    );
+    assert!(by.starts_with("client at 127.0.0.1:"), "the author must be the client, not the follower: {by}");
     assert!(request_id.is_some());
 }
 

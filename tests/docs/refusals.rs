@@ -33,7 +33,7 @@ fn the_table_of_refusals_matches_the_code() {
 fn every_rpc_has_a_comment() {
     for file in files("proto/quorate/v1", ".proto") {
         let text = read(&file);
-        assert!(text.starts_with("{file} does not start with a comment"), "{file} has no head");
+        assert!(text.starts_with("// "), "{file} does not start with a comment");
         let mut above = "";
         for line in text.lines().map(str::trim) {
             let needs = line.starts_with("rpc ");

@@ -54,7 +54,7 @@ async fn read_endpoints_return_orchestrators_formats() {
         ("raft-state", 200, "", json!("Leader")),
         ("status", 200, "/Details/IsActiveNode", json!(true)),
         ("instance/db9/3306", 500, "/Code", json!("ERROR")),
-        ("instance/db3", 500, "/Message", json!("ask for /api/instance/HOST/PORT")),
+        ("instance/db3", 500, "/Message", json!("wrong arguments; usage: /api/instance/HOST/PORT")),
         ("clster/orders", 500, "/Code", json!("ERROR")),
         ("reset-hostname-resolve-cache", 200, "/Code", json!("OK")),
         ("enable-gtid/db2/3306", 500, "/Code", json!("ERROR")),

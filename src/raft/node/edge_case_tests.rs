@@ -44,10 +44,7 @@ async fn a_node_stops_before_a_command_it_does_not_understand() {
     let reason = tokio::time::timeout(DEADLINE, env.raft.stopped()).await.expect("the node stops");
     assert_eq!(env.raft.status().stopped.as_ref(), Some(&reason));
     assert_eq!(env.raft.leadership().borrow().leader, None, "a stopped node reports no leader");
-    assert!(
-        reason.contains("the reason names the required version: {reason}"),
-        "names the version it needs: {reason}"
-    );
+    assert!(reason.contains("77.7.7"), "the reason names the required version: {reason}");
     assert_eq!(*env.raft.applied().borrow(), 0, "nothing was skipped");
 
     env.raft.shutdown().await;
