@@ -165,7 +165,13 @@ async fn forget_cluster(
     let pb::ForgetClusterRequest { cluster, request_id, validate_only, by } = input;
     let mutation = Mutation { request_id: &request_id, validate_only, by: &by };
     let effect = dispatcher.mutate(mutation, |state| {
-        Ok(Change::ForgetCluster { cluster: or_status(state.find_cluster(&cluster))?.id.clone() })
+        let found = or_status(state.find_cluster(&cluster))?;
+        // A bare host name selects a cluster elsewhere, but here the caller probably means that one server.
+        if !cluster.contains(':') && found.id.0 != cluster && found.alias.as_ref() != Some(&cluster) {
+            let why = format!("names a host; to forget its whole cluster, give `{}`", found.name());
+            return Err(bad_field("cluster", why));
+        }
+        Ok(Change::ForgetCluster { cluster: found.id.clone() })
     });
     Ok(effect.await?.changed())
 }

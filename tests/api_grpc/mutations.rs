@@ -267,3 +267,12 @@ async fn a_backup_comes_in_parts() {
     }
     assert_eq!((all.as_slice(), index), (b"one two".as_slice(), 42));
 }
+
+#[tokio::test]
+async fn a_bare_host_name_does_not_forget_its_cluster() {
+    let mut topology = TopologyClient::new(connect(Fake::leading(Log::with_orders()).serve().await).await);
+    let forget = |cluster: &str| pb::ForgetClusterRequest { cluster: cluster.into(), ..Default::default() };
+    let refusal = topology.forget_cluster(forget("db4")).await.unwrap_err();
+    assert_eq!(refusal.code(), tonic::Code::InvalidArgument, "{refusal}");
+    topology.forget_cluster(forget("orders")).await.unwrap();
+}
