@@ -17,6 +17,8 @@ pub struct Considered {
 
 /// The value of `what` in [`Refusal::Outdated`] when the recorded topology has changed.
 pub const GENERATION: &str = "structure generation";
+/// The value of `what` in [`Refusal::Outdated`] when the primary has changed.
+pub(crate) const EPOCH: &str = "primary epoch";
 
 /// The reason for a refusal. [`Refusal::reason`] returns the stable name that clients see.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, thiserror::Error)]

@@ -7,7 +7,7 @@ use crate::{
     core::{
         analysis::repairable::RepairableProblems,
         operation::authorization::Authorization,
-        refusal::{GENERATION, Refusal},
+        refusal::{EPOCH, GENERATION, Refusal},
         replicated::{Change, command::StartRecovery},
         step::Step,
         structure::{Target, rejoin_tasks::RejoinTask},
@@ -132,9 +132,7 @@ impl From<Refusal> for Outcome {
     fn from(refusal: Refusal) -> Self {
         match &refusal {
             Refusal::SlotHeld { .. } | Refusal::Held { .. } => Self::Postponed,
-            Refusal::Outdated { what, .. } if what == GENERATION || what == "primary epoch" => {
-                Self::Postponed
-            }
+            Refusal::Outdated { what, .. } if what == GENERATION || what == EPOCH => Self::Postponed,
             _ => Self::Failed(refusal.to_string()),
         }
     }

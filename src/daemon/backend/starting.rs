@@ -9,7 +9,7 @@ use crate::{
         analysis::Class,
         plan::revoked,
         publish::pre_hooks::selected,
-        refusal::{GENERATION, Refusal},
+        refusal::{EPOCH, GENERATION, Refusal},
         replicated::{
             Change, RecoveryKind, command::StartRecovery, recovery::Waiver, state::DESIRED_STATE_LEVEL,
         },
@@ -107,7 +107,7 @@ impl NodeBackend {
         if let Some(then) = epoch.filter(|epoch| *epoch != start.epoch) {
             // The primary was replaced while the hooks ran, and the operator did not ask to replace the new
             // one.
-            return Err(Refusal::Outdated { what: "primary epoch".into(), then, now: start.epoch }.into());
+            return Err(Refusal::Outdated { what: EPOCH.into(), then, now: start.epoch }.into());
         }
         let (reply, response) = oneshot::channel();
         let message = Message::Operator {

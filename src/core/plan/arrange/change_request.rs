@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     core::{
-        refusal::Refusal,
+        refusal::{EPOCH, Refusal},
         replicated::{Operation, State, command::StartOperation},
         structure::Cluster,
     },
@@ -69,11 +69,7 @@ impl ClusterReading {
     fn topology<'a>(&'a self, state: &'a State) -> Result<ClusterTopology<'a>, Refusal> {
         let cluster = state.find_cluster(&self.cluster.0)?;
         if cluster.epoch != self.epoch {
-            return Err(Refusal::Outdated {
-                what: "primary epoch".into(),
-                then: self.epoch,
-                now: cluster.epoch,
-            });
+            return Err(Refusal::Outdated { what: EPOCH.into(), then: self.epoch, now: cluster.epoch });
         }
         let mut topology = ClusterTopology::new(cluster, &self.facts).with_state(state);
         topology.in_work.extend(self.overtaken_by(state).flat_map(Operation::changed_servers));

@@ -6,7 +6,7 @@ use crate::{
     core::{
         agreement,
         analysis::Class,
-        refusal::Refusal,
+        refusal::{EPOCH, Refusal},
         replicated::{audit::EventKind, command::StartCanaryCheck, recovery::RecoveryKind, state::State},
         structure::{CanaryCheck, Cluster, MemberState},
     },
@@ -22,11 +22,7 @@ impl State {
     ) -> Result<Applied, Refusal> {
         let cluster = self.cluster_at_generation(&start.cluster, start.generation)?;
         if cluster.epoch != start.epoch {
-            return Err(Refusal::Outdated {
-                what: "primary epoch".into(),
-                then: start.epoch,
-                now: cluster.epoch,
-            });
+            return Err(Refusal::Outdated { what: EPOCH.into(), then: start.epoch, now: cluster.epoch });
         }
         if cluster.primary.as_ref() != Some(&start.subject) {
             return Err(unknown("primary", &start.subject.0));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{Applied, Context};
 use crate::{
     core::{
-        refusal::Refusal,
+        refusal::{EPOCH, Refusal},
         replicated::{
             EventKind, Job, JobKind, Operation, OperationStatus, State,
             state::{DESIRED_STATE_LEVEL, FIRST_FEATURE_LEVEL},
@@ -144,11 +144,7 @@ impl State {
     pub(super) fn record_primary_run(&mut self, id: &ClusterId, run: PrimaryRun) -> Result<Applied, Refusal> {
         let cluster = self.cluster_mut(id)?;
         if run.epoch != cluster.epoch {
-            return Err(Refusal::Outdated {
-                what: "primary epoch".into(),
-                then: run.epoch,
-                now: cluster.epoch,
-            });
+            return Err(Refusal::Outdated { what: EPOCH.into(), then: run.epoch, now: cluster.epoch });
         }
         // Before the first record, the flag can come from an old command that an upgrade has replayed.
         let was_read_only = cluster.primary_run().is_none_or(|before| before.mode == WriteMode::SetReadOnly);

@@ -3,7 +3,7 @@
 use super::{Applied, Context, members::unknown, operators::RecoveryMode};
 use crate::{
     core::{
-        refusal::Refusal,
+        refusal::{EPOCH, Refusal},
         replicated::{
             audit::EventKind,
             observation::{Observation, ObservedFailure, Outcome},
@@ -46,7 +46,7 @@ impl State {
         let cluster =
             self.clusters.get(&failure.cluster).ok_or_else(|| unknown("cluster", &failure.cluster.0))?;
         if cluster.epoch != failure.epoch {
-            let what = "primary epoch".into();
+            let what = EPOCH.into();
             return Err(Refusal::Outdated { what, then: failure.epoch, now: cluster.epoch });
         }
         if let Some(existing) = self.open_observation(&failure.cluster) {

@@ -9,7 +9,7 @@ use super::{Applied, Context, members::unknown};
 use crate::{
     core::{
         agreement::majority,
-        refusal::Refusal,
+        refusal::{EPOCH, Refusal},
         replicated::{
             audit::EventKind,
             command::{REPAIR_LEVEL, StartOperation},
@@ -41,7 +41,7 @@ impl State {
         }
         if cluster.epoch != start.epoch {
             let (then, now) = (start.epoch, cluster.epoch);
-            return Err(Refusal::Outdated { what: "primary epoch".into(), then, now });
+            return Err(Refusal::Outdated { what: EPOCH.into(), then, now });
         }
         let operation = Operation {
             id: context.index,

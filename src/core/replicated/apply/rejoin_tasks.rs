@@ -4,7 +4,7 @@
 use super::{Applied, Context, members::unknown};
 use crate::{
     core::{
-        refusal::Refusal,
+        refusal::{EPOCH, Refusal},
         replicated::{
             audit::EventKind,
             state::{DESIRED_STATE_LEVEL, State},
@@ -38,7 +38,7 @@ impl State {
             return Err(Refusal::SlotHeld { what: "recovery".into(), id: recovery_id });
         }
         if cluster.epoch != epoch {
-            return Err(Refusal::Outdated { what: "primary epoch".into(), then: epoch, now: cluster.epoch });
+            return Err(Refusal::Outdated { what: EPOCH.into(), then: epoch, now: cluster.epoch });
         }
         // In observe mode another tool may be replacing the primary, so a server that becomes writable is
         // left alone.

@@ -4,7 +4,7 @@ use super::members::unknown;
 use crate::core::{
     agreement,
     analysis::{Class, Code},
-    refusal::Refusal,
+    refusal::{EPOCH, Refusal},
     replicated::{
         command::StartRecovery,
         recovery::{RecoveryKind, Waiver},
@@ -17,11 +17,7 @@ impl State {
     /// Checks that the start is for the current primary and epoch, and is consistent in itself.
     pub(super) fn check_subject(&self, cluster: &Cluster, start: &StartRecovery) -> Result<(), Refusal> {
         if cluster.epoch != start.epoch {
-            return Err(Refusal::Outdated {
-                what: "primary epoch".into(),
-                then: start.epoch,
-                now: cluster.epoch,
-            });
+            return Err(Refusal::Outdated { what: EPOCH.into(), then: start.epoch, now: cluster.epoch });
         }
         if cluster.primary.as_ref() != Some(&start.subject) {
             return Err(unknown("primary", &start.subject.0));
