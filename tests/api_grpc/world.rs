@@ -176,7 +176,7 @@ pub fn dead() -> Finding {
         hard: true,
         urgent_round_done: true,
         needs_witness: false,
-        text: "db1:3306 refuses connections, 2 of 2 replicas lost it".into(),
+        text: "db1:3306 refuses connections, and both replicas are disconnected".into(),
     };
     Finding::Failure { class: Class::Primary, code: Code::DeadPrimary, evidence }
 }
@@ -245,7 +245,7 @@ pub fn considered() -> Vec<Considered> {
     vec![
         one(2, true, "holds the most: 100 transactions"),
         one(4, false, "lacks 3 transactions of db2:3306"),
-        one(3, false, "is no direct replica of db1:3306"),
+        one(3, false, "is not a direct replica of db1:3306"),
     ]
 }
 
@@ -279,7 +279,7 @@ pub fn problem() -> ProblemView {
         severity: Severity::Critical,
         repair: "replace_primary",
         server: Some(server(1)),
-        text: "db1:3306 refuses connections, 2 of 2 replicas lost it".into(),
+        text: "db1:3306 refuses connections, and both replicas are disconnected".into(),
         nodes: vec![1, 2, 3],
     }
 }

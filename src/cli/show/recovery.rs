@@ -25,7 +25,7 @@ fn state(record: &pb::RecoveryRecord, paint: Style) -> String {
 fn reason(record: &pb::RecoveryRecord) -> String {
     match (record.state(), record.fence_unknown) {
         (pb::RecoveryState::Running, true) => {
-            format!("rolling back, fence outcome unknown: {}", record.given_up)
+            format!("rolling back, and the primary may still be read-only: {}", record.given_up)
         }
         (pb::RecoveryState::Running, false) if !record.given_up.is_empty() => {
             format!("rolling back: {}", record.given_up)

@@ -187,7 +187,11 @@ fn replica_evidence(d: &PrimaryView<'_>) -> String {
     let phrases = [
         (ReplicaEvidence::Lost, "has lost its connection to it", "have lost their connection to it"),
         (ReplicaEvidence::Connected, "still receives from it", "still receive from it"),
-        (ReplicaEvidence::Unproven, "reports an unconfirmed connection", "report an unconfirmed connection"),
+        (
+            ReplicaEvidence::Unproven,
+            "shows as connected but has received nothing recently",
+            "show as connected but have received nothing recently",
+        ),
         (ReplicaEvidence::Stopped, "was not replicating from it", "were not replicating from it"),
         (ReplicaEvidence::Unreachable, "is unreachable", "are unreachable"),
     ];

@@ -93,7 +93,7 @@ impl Driver {
             ActionFailure { why: error.to_string(), may_land: false }
         })?;
         if step.action.changes() {
-            tracing::info!(authorization = %self.authorization, %step, %end, "step finished");
+            tracing::info!(warrant = %self.authorization, %step, %end, "step finished");
         }
         if let StepEnd::Done(report) = end {
             return Ok(report);

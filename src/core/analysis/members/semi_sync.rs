@@ -118,7 +118,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         class: Class::Settings,
         severity: Severity::Warning,
         repair: Repair::RestoreDesiredState,
-        describes: "a replica has the source side of semi-sync enabled, so its SQL thread waits for acknowledgements",
+        describes: "a replica has semi-sync enabled as a source, so its SQL thread waits for acknowledgements",
         applies: |s| {
             let is_replica =
                 !s.is_primary && s.cluster.primary.is_some() && s.channel.is_some() && !s.recovery_runs;
@@ -126,7 +126,8 @@ pub(super) const ROWS: &[MemberRow] = &[
         },
         says: |s| {
             format!(
-                "{} has the source side of semi-sync enabled, and no replica acknowledges what it applies",
+                "{} is a replica but has semi-sync enabled as a source, so its SQL thread may wait for \
+                 acknowledgements that never come",
                 s.title()
             )
         },
@@ -140,8 +141,8 @@ pub(super) const ROWS: &[MemberRow] = &[
         applies: |s| s.is_primary && s.cluster.durability.ackers().iter().any(Durability::is_unknown_acker),
         says: |s| {
             format!(
-                "{} counted more semi-sync replicas than the cluster has. An unknown replica may hold the only copy of an \
-                 acknowledged write, so a failover may be refused",
+                "{} has had a semi-sync replica that is not a member of the cluster. That replica may hold the \
+                 only copy of an acknowledged write, so a failover may be refused",
                 s.title()
             )
         },

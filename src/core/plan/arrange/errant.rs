@@ -57,7 +57,7 @@ pub fn plan_rebuild(
     let checks = [
         (
             topology.primary().is_some_and(|primary| !primary.channels.is_empty()),
-            "the primary itself replicates from a source, from which they may just have arrived",
+            "the primary itself replicates from a source, which may just have sent these transactions",
         ),
         (
             topology.replicas_of(server).next().is_some(),
@@ -73,7 +73,7 @@ pub fn plan_rebuild(
             source.is_none_or(|source_facts| {
                 !set.subtract(&source_facts.executed_or_received()).contains(&set)
             }),
-            "its source may have them too, and would send them again; move it below the primary",
+            "its source may have these transactions too, and would send them again; move it below the primary",
         ),
     ];
     if let Some((_, why)) = checks.iter().find(|(is_forbidden, _)| *is_forbidden) {
@@ -100,7 +100,7 @@ fn primary_and_errant(
     };
     if topology.cluster.flavor == Flavor::MariaDb {
         return invalid(format!(
-            "MariaDB does not track individual GTIDs, so they cannot be adopted or removed; rebuild \
+            "MariaDB does not track individual GTIDs, so errant transactions cannot be adopted or removed; rebuild \
              {address} from a backup of the primary"
         ));
     }
