@@ -60,6 +60,7 @@ struct Opened {
 #[derive(Default)]
 struct Inner {
     opened: Option<Opened>,
+    /// Number of consecutive failed logins.
     failed: u32,
 }
 
@@ -93,7 +94,7 @@ impl SimServers {
 
     fn cached_session(&self, target: &Target) -> Option<Arc<CachedSession>> {
         let server = self.sim.with(|world| world.server_at(&target.address))?;
-        let mut places = self.places.lock().expect(POISON);
+        let mut sessions = self.places.lock().expect(POISON);
         let fresh = || {
             Arc::new(CachedSession {
                 server,
@@ -103,39 +104,39 @@ impl SimServers {
                 kept: Mutex::default(),
             })
         };
-        let place = places.entry(target.server.clone()).or_insert_with(fresh);
-        if place.address != target.address {
-            place.end();
-            *place = fresh();
+        let cached = sessions.entry(target.server.clone()).or_insert_with(fresh);
+        if cached.address != target.address {
+            cached.end();
+            *cached = fresh();
         }
-        Some(place.clone())
+        Some(cached.clone())
     }
 
     fn recipe_node(&self) -> Node {
         Node { group: GROUP.into(), number: self.node, nodes: self.nodes.lock().expect(POISON).clone() }
     }
 
-    /// Keeps a session open until the sender of `kept` is dropped.
-    async fn keep(self, place: Arc<CachedSession>, mut kept: watch::Receiver<()>) {
+    /// Keeps a session open until the sender of `stop` is dropped.
+    async fn keep(self, cached: Arc<CachedSession>, mut stop: watch::Receiver<()>) {
         loop {
-            let (ended, pause) = self.ping_or_reconnect(&place).await;
+            let (ended, pause) = self.ping_or_reconnect(&cached).await;
             tokio::select! {
                 biased;
-                _ = kept.changed() => return,
+                _ = stop.changed() => return,
                 () = ended => {}
                 () = self.sim.clock().sleep(pause) => {}
             }
         }
     }
 
-    async fn ping_or_reconnect(&self, place: &CachedSession) -> (BoxFuture<'static, ()>, Duration) {
-        let mut inner = place.inner.lock().await;
+    async fn ping_or_reconnect(&self, cached: &CachedSession) -> (BoxFuture<'static, ()>, Duration) {
+        let mut inner = cached.inner.lock().await;
         if let Some(opened) = inner.opened.as_mut().filter(|opened| opened.session.is_open()) {
-            let asked = match opened.slot.predecessor {
+            let response = match opened.slot.predecessor {
                 None => opened.session.run(vec![Statement::Ping], PING_WITHIN).await,
                 Some(_) => opened.session.run(vec![take_mark(self.node)], PING_WITHIN).await,
             };
-            match asked {
+            match response {
                 Ok(answer) => {
                     if let Some(Reply::Mark(holder)) = answer.replies.first() {
                         let taken = opened.slot.predecessor.is_some() && holder.is_none();
@@ -148,14 +149,14 @@ impl SimServers {
         }
         if !inner.is_open() {
             inner.opened = None;
-            match self.open(&mut inner, place).await {
+            match self.open(&mut inner, cached).await {
                 Ok(()) => inner.failed = 0,
                 Err(_) => inner.failed = inner.failed.saturating_add(1),
             }
         }
-        let marked = inner.opened.as_ref().is_some_and(|opened| opened.slot.predecessor.is_none());
-        let again = (RETRY_INTERVAL * 2u32.pow(inner.failed.min(8))).min(RETRY_INTERVAL_MAX);
-        let pause = if marked { PING_EVERY } else { again };
+        let holds_lock = inner.opened.as_ref().is_some_and(|opened| opened.slot.predecessor.is_none());
+        let backoff = (RETRY_INTERVAL * 2u32.pow(inner.failed.min(8))).min(RETRY_INTERVAL_MAX);
+        let pause = if holds_lock { PING_EVERY } else { backoff };
         let ended = match &inner.opened {
             Some(opened) => opened.session.line().ended().boxed(),
             None => std::future::pending().boxed(),
@@ -163,23 +164,23 @@ impl SimServers {
         (ended, pause)
     }
 
-    async fn open(&self, inner: &mut Inner, place: &CachedSession) -> Result<(), SessionFailure> {
+    async fn open(&self, inner: &mut Inner, cached: &CachedSession) -> Result<(), SessionFailure> {
         let who = (self.node, self.boot);
         let mut session =
-            SimSession::open(&self.sim, who, place.server, Account::Executor, PING_WITHIN).await?;
-        *place.line.lock().expect(POISON) = Some(session.line());
+            SimSession::open(&self.sim, who, cached.server, Account::Executor, PING_WITHIN).await?;
+        *cached.line.lock().expect(POISON) = Some(session.line());
         let first = vec![Statement::LockWaitTimeout(1), take_mark(self.node), Statement::AskProfile];
         let answer = session.run(first, PING_WITHIN).await?;
         match &answer.replies[..] {
             [_, Reply::Mark(holder), Reply::Profile(profile)] => {
-                let slot = SessionState {
+                let state = SessionState {
                     profile: profile.clone(),
                     predecessor: *holder,
                     is_open: true,
                     cleared_in_term: None,
                     executed: None,
                 };
-                inner.opened = Some(Opened { session, slot, since: Instant::now() });
+                inner.opened = Some(Opened { session, slot: state, since: Instant::now() });
                 Ok(())
             }
             _ => Err(SessionFailure::Closed(format!("{answer:?} at login"))),
@@ -188,13 +189,13 @@ impl SimServers {
 
     async fn ready(
         self,
-        place: Arc<CachedSession>,
+        cached: Arc<CachedSession>,
         identity: Identity,
         until: Instant,
     ) -> Result<Instant, String> {
-        let mut inner = place.wait(self.sim.clock(), until).await?;
+        let mut inner = cached.wait(self.sim.clock(), until).await?;
         if !inner.is_open() {
-            self.open_by(&mut inner, &place, until).await?;
+            self.open_by(&mut inner, &cached, until).await?;
         }
         let opened = inner.opened.as_mut().ok_or("the session was closed")?;
         let mut wire = OwnWire { clock: self.sim.clock(), session: &mut opened.session, until };
@@ -207,23 +208,23 @@ impl SimServers {
         Ok(opened.since)
     }
 
-    async fn open_by(&self, inner: &mut Inner, place: &CachedSession, until: Instant) -> Result<(), String> {
+    async fn open_by(&self, inner: &mut Inner, cached: &CachedSession, until: Instant) -> Result<(), String> {
         inner.opened = None;
-        match self.sim.clock().timeout_at(until, self.open(inner, place)).await {
+        match self.sim.clock().timeout_at(until, self.open(inner, cached)).await {
             Some(Ok(())) => Ok(()),
-            Some(Err(error)) => Err(format!("cannot connect to {}: {error}", place.address)),
-            None => Err(format!("timed out connecting to {}", place.address)),
+            Some(Err(error)) => Err(format!("cannot connect to {}: {error}", cached.address)),
+            None => Err(format!("timed out connecting to {}", cached.address)),
         }
     }
 
     async fn lend<'a>(
         &self,
-        place: &'a CachedSession,
+        cached: &'a CachedSession,
         permit: &Permit,
         until: Instant,
     ) -> Result<MutexGuard<'a, Inner>, StepEnd> {
         let refused = |why: String| StepEnd::Refused { why };
-        let inner = place.wait(self.sim.clock(), until).await.map_err(refused)?;
+        let inner = cached.wait(self.sim.clock(), until).await.map_err(refused)?;
         if !self.permitted(permit) {
             return Err(refused("the permit is no longer valid".to_owned()));
         }
@@ -231,9 +232,9 @@ impl SimServers {
             Some(opened) if opened.since <= permit.confirmed => Ok(inner),
             Some(_) => Err(refused(format!(
                 "the session to {} was opened after the permit was confirmed",
-                place.address
+                cached.address
             ))),
-            None => Err(refused(format!("there is no open session to {}", place.address))),
+            None => Err(refused(format!("there is no open session to {}", cached.address))),
         }
     }
 
@@ -242,7 +243,7 @@ impl SimServers {
         permit.is_unexpired(Instant::now()) && self.ran_since(permit.confirmed)
     }
 
-    /// Returns whether the permit is valid, without using `Permit::holds`, which is under test.
+    /// Returns whether the permit is valid, without using `Permit::is_unexpired`, which is under test.
     fn in_time(&self, permit: &Permit) -> bool {
         Instant::now() < permit.expires && self.ran_since(permit.confirmed)
     }
@@ -253,19 +254,19 @@ impl SimServers {
 
     async fn run_step(self, permit: Permit, step: Step, deadline: Duration) -> StepEnd {
         let until = Instant::now() + deadline;
-        let Some(place) = self.cached_session(&step.target) else {
+        let Some(cached) = self.cached_session(&step.target) else {
             return StepEnd::Refused { why: format!("no route to {}", step.target.address) };
         };
         let permit_info =
             PermitInfo { recovery: permit.recovery.clone(), log_index: permit.log_index, term: permit.term };
         self.note(|node| Event::StepBegan { node, step: step.clone(), permit: permit_info.clone() });
-        let end = match self.lend(&place, &permit, until).await {
+        let end = match self.lend(&cached, &permit, until).await {
             Ok(mut inner) => {
                 let opened = inner.opened.as_mut().expect("lent with a session");
                 let mut wire = StepWire {
                     servers: &self,
                     session: &mut opened.session,
-                    server: place.server,
+                    server: cached.server,
                     permit: &permit,
                     permit_info: permit_info.clone(),
                     step: &step,
@@ -407,8 +408,8 @@ impl Servers for SimServers {
         settings: ProbeSettings,
         events: mpsc::Sender<ProbeEvent>,
     ) -> Box<dyn Probe> {
-        let who = (self.node, self.boot);
-        Box::new(self.sim.with(|world| world.start_prober(who, target, settings, events)))
+        let process = (self.node, self.boot);
+        Box::new(self.sim.with(|world| world.start_prober(process, target, settings, events)))
     }
 
     fn read(&self, address: &Address) -> BoxFuture<'_, Result<ServerFacts, ReadError>> {
@@ -422,8 +423,8 @@ impl Servers for SimServers {
             let Some(server) = server else {
                 return Err(SessionError::Unreachable("no such host".into()).into());
             };
-            let who = (self.node, self.boot);
-            let session = SimSession::open(&self.sim, who, server, Account::Probe, READ_TIMEOUT).await;
+            let process = (self.node, self.boot);
+            let session = SimSession::open(&self.sim, process, server, Account::Probe, READ_TIMEOUT).await;
             let mut session = session.map_err(failed)?;
             let answer = session.run(vec![Statement::ReadFacts(true)], READ_TIMEOUT).await.map_err(failed)?;
             match answer.replies.into_iter().next() {
@@ -435,32 +436,32 @@ impl Servers for SimServers {
     }
 
     fn prepare(&self, target: &Target) {
-        let Some(place) = self.cached_session(target) else { return };
-        let mut kept = place.kept.lock().expect(POISON);
-        if kept.is_none() {
+        let Some(cached) = self.cached_session(target) else { return };
+        let mut keep_alive = cached.kept.lock().expect(POISON);
+        if keep_alive.is_none() {
             let (tx, rx) = watch::channel(());
-            *kept = Some(tx);
-            let work = self.clone().keep(place.clone(), rx);
+            *keep_alive = Some(tx);
+            let work = self.clone().keep(cached.clone(), rx);
             tokio::spawn(self.host.task(Box::pin(work)));
         }
     }
 
     fn forget(&self, server: &ServerId) {
-        if let Some(place) = self.places.lock().expect(POISON).remove(server) {
-            place.end();
+        if let Some(cached) = self.places.lock().expect(POISON).remove(server) {
+            cached.end();
         }
     }
 
     fn drop_all(&self) {
-        for place in self.places.lock().expect(POISON).values() {
-            place.cut();
+        for cached in self.places.lock().expect(POISON).values() {
+            cached.cut();
         }
     }
 
     fn drop_busy(&self) {
-        for place in self.places.lock().expect(POISON).values() {
-            if place.inner.try_lock().is_err() {
-                place.cut();
+        for cached in self.places.lock().expect(POISON).values() {
+            if cached.inner.try_lock().is_err() {
+                cached.cut();
             }
         }
     }
@@ -473,7 +474,7 @@ impl Servers for SimServers {
         let until = Instant::now() + deadline;
         self.note(|node| Event::Opening { node, server: target.server.clone() });
         match self.cached_session(target) {
-            Some(place) => self.clone().ready(place, target.identity.clone(), until).boxed(),
+            Some(cached) => self.clone().ready(cached, target.identity.clone(), until).boxed(),
             None => std::future::ready(Err(format!("no route to {}", target.address))).boxed(),
         }
     }

@@ -177,8 +177,8 @@ impl World {
 
     /// Schedules the faults that wait for a recovery to reach `point`.
     pub fn point_reached(&mut self, point: Point) {
-        let meets = |(_, planned): &mut (usize, PlannedFault)| matches!(planned.when, When::After(at, _) if at == point);
-        let due: Vec<_> = self.faults.waiting.extract_if(.., meets).collect();
+        let waits_for_point = |(_, planned): &mut (usize, PlannedFault)| matches!(planned.when, When::After(at, _) if at == point);
+        let due: Vec<_> = self.faults.waiting.extract_if(.., waits_for_point).collect();
         for (number, planned) in due {
             let When::After(_, ms) = planned.when else { continue };
             self.after(ms, move |world| world.install(number, planned));
@@ -209,10 +209,10 @@ impl World {
     fn lift(&mut self, number: usize) -> bool {
         let Some(at) = self.faults.undo.iter().position(|(n, _)| *n == number) else { return false };
         let (_, undo) = self.faults.undo.remove(at);
-        let took = undo(self);
-        self.faults.took += usize::from(took);
-        self.note(Event::FaultOver { number, took });
-        took
+        let took_effect = undo(self);
+        self.faults.took += usize::from(took_effect);
+        self.note(Event::FaultOver { number, took: took_effect });
+        took_effect
     }
 
     /// Ends all faults, restarts every server and node that is down, and resumes those that are stopped.
@@ -240,10 +240,10 @@ impl World {
     }
 
     /// Returns the server that the selector currently refers to.
-    pub fn select_server(&self, who: ServerSelector) -> Option<ServerNo> {
+    pub fn select_server(&self, selector: ServerSelector) -> Option<ServerNo> {
         let count = self.fleet.servers().len();
         let primary = self.primary();
-        match who {
+        match selector {
             ServerSelector::Primary => primary,
             ServerSelector::Server(at) => Some(ServerNo(at % count)),
             ServerSelector::Other(at) => {
@@ -259,9 +259,9 @@ impl World {
         self.server_at(&cluster.primary_member()?.address)
     }
 
-    pub fn select_node(&self, who: NodeSelector) -> Option<u64> {
+    pub fn select_node(&self, selector: NodeSelector) -> Option<u64> {
         let leader = self.leader();
-        match who {
+        match selector {
             NodeSelector::Leader => leader,
             NodeSelector::Other(at) => {
                 let members = self.group.state.voters.keys().filter(|id| Some(**id) != leader);
@@ -274,8 +274,8 @@ impl World {
     fn inject(&mut self, fault: Fault, for_ms: u64) -> Option<Undo> {
         let now = self.now;
         match fault {
-            Fault::KillServer(who, how) => {
-                let no = self.select_server(who).filter(|no| self.serves(*no))?;
+            Fault::KillServer(selector, how) => {
+                let no = self.select_server(selector).filter(|no| self.serves(*no))?;
                 self.fleet.kill(no, how, now);
                 self.restarted.insert(no);
                 Some(Box::new(move |world| {
@@ -283,8 +283,8 @@ impl World {
                     true
                 }))
             }
-            Fault::ShutDown(who) => {
-                let no = self.select_server(who).filter(|no| self.serves(*no))?;
+            Fault::ShutDown(selector) => {
+                let no = self.select_server(selector).filter(|no| self.serves(*no))?;
                 self.fleet.shut_down(no, 500, now);
                 self.restarted.insert(no);
                 Some(Box::new(move |world| {
@@ -292,50 +292,50 @@ impl World {
                     true
                 }))
             }
-            Fault::FreezeServer(who) => {
-                let no = self.select_server(who).filter(|no| self.serves(*no))?;
+            Fault::FreezeServer(selector) => {
+                let no = self.select_server(selector).filter(|no| self.serves(*no))?;
                 self.fleet.freeze(no, now);
                 Some(Box::new(move |world| {
                     world.fleet.thaw(no, world.now);
                     true
                 }))
             }
-            Fault::StallServer(who) => {
-                let no = self.select_server(who).filter(|no| self.serves(*no))?;
+            Fault::StallServer(selector) => {
+                let no = self.select_server(selector).filter(|no| self.serves(*no))?;
                 self.fleet.stall(no, now);
                 Some(Box::new(move |world| {
                     world.fleet.unstall(no, world.now);
                     true
                 }))
             }
-            Fault::SaturateServer(who) => {
-                let no = self.select_server(who).filter(|no| self.serves(*no))?;
+            Fault::SaturateServer(selector) => {
+                let no = self.select_server(selector).filter(|no| self.serves(*no))?;
                 self.fleet.saturate(no, now);
                 Some(Box::new(move |world| {
                     world.fleet.occupy(no, 0, world.now);
                     true
                 }))
             }
-            Fault::HoldApplier(who) => {
-                let no = self.select_server(who).filter(|no| self.serves(*no))?;
+            Fault::HoldApplier(selector) => {
+                let no = self.select_server(selector).filter(|no| self.serves(*no))?;
                 self.fleet.hold_applier(no, true, now);
                 Some(Box::new(move |world| {
                     world.fleet.hold_applier(no, false, world.now);
                     true
                 }))
             }
-            Fault::Backup(who, lock) => {
-                let no = self.select_server(who).filter(|no| self.serves(*no))?;
+            Fault::Backup(selector, lock) => {
+                let no = self.select_server(selector).filter(|no| self.serves(*no))?;
                 self.fleet.lock_for_backup(no, Some(lock), now);
                 Some(Box::new(move |world| {
                     world.fleet.lock_for_backup(no, None, world.now);
                     true
                 }))
             }
-            Fault::StopReceiver(who) => {
-                let no = self.select_server(who).filter(|no| self.serves(*no))?;
-                let stands = |channel: &Channel| channel.receiver == Receiver::Stopped;
-                if self.fleet.server(no).channels.iter().all(stands) {
+            Fault::StopReceiver(selector) => {
+                let no = self.select_server(selector).filter(|no| self.serves(*no))?;
+                let is_stopped = |channel: &Channel| channel.receiver == Receiver::Stopped;
+                if self.fleet.server(no).channels.iter().all(is_stopped) {
                     return None;
                 }
                 self.fleet.stop_threads(no, Thread::Receiver, now);
@@ -344,19 +344,20 @@ impl World {
                     true
                 }))
             }
-            Fault::WriteErrant(who) => {
-                let no =
-                    self.select_server(who).filter(|no| self.serves(*no) && Some(*no) != self.primary())?;
+            Fault::WriteErrant(selector) => {
+                let no = self
+                    .select_server(selector)
+                    .filter(|no| self.serves(*no) && Some(*no) != self.primary())?;
                 self.fleet.write_errant(no, 1_000_000 + now, now);
                 self.errant.entry(no).or_insert(now);
                 Some(Box::new(|_| true))
             }
-            Fault::SemiSyncTimeout(who) => {
-                let no = self.select_server(who).filter(|no| self.serves(*no))?;
+            Fault::SemiSyncTimeout(selector) => {
+                let no = self.select_server(selector).filter(|no| self.serves(*no))?;
                 self.fleet.set_semi_sync_timeout(no, 1_000, now);
                 Some(Box::new(|_| true))
             }
-            Fault::Stranger(who, guise) => self.put_impostor(who, guise),
+            Fault::Stranger(selector, kind) => self.put_impostor(selector, kind),
             Fault::SwapServers(a, b) => self.swap_servers(a, b),
             Fault::Raft(fault) => self.inject_raft_fault(fault),
             other => self.inject_node_fault(other, for_ms),
@@ -376,30 +377,30 @@ impl World {
 
     fn inject_node_fault(&mut self, fault: Fault, for_ms: u64) -> Option<Undo> {
         match fault {
-            Fault::KillNode(who) => {
-                let node = self.select_node(who)?;
+            Fault::KillNode(selector) => {
+                let node = self.select_node(selector)?;
                 self.kill_node(node).then_some(())?;
                 Some(Box::new(move |world| {
                     world.start_node(node);
                     true
                 }))
             }
-            Fault::PauseNode(who) | Fault::SuspendNode(who) => {
+            Fault::PauseNode(selector) | Fault::SuspendNode(selector) => {
                 let suspended = matches!(fault, Fault::SuspendNode(_));
-                let node = self.select_node(who)?;
+                let node = self.select_node(selector)?;
                 self.pause_node(node).then_some(())?;
                 Some(Box::new(move |world| {
                     world.resume_node(node, for_ms, suspended);
                     true
                 }))
             }
-            Fault::SetWall(who, hours) => {
-                let node = self.select_node(who)?;
+            Fault::SetWall(selector, hours) => {
+                let node = self.select_node(selector)?;
                 self.process(node)?.clocks.set_wall(hours * 3_600_000);
                 Some(Box::new(|_| true))
             }
-            Fault::SlowDisk(who, ms) => {
-                let node = self.select_node(who)?;
+            Fault::SlowDisk(selector, ms) => {
+                let node = self.select_node(selector)?;
                 let before = std::mem::replace(&mut self.nodes.get_mut(&node)?.sync_ms, ms);
                 Some(Box::new(move |world| {
                     if let Some(entry) = world.nodes.get_mut(&node) {
@@ -408,28 +409,30 @@ impl World {
                     true
                 }))
             }
-            Fault::HoldStarts(who, ms) => {
-                let node = self.select_node(who)?;
+            Fault::HoldStarts(selector, ms) => {
+                let node = self.select_node(selector)?;
                 self.nodes.get_mut(&node)?.hold = Some(Hold { ms, met: false });
                 Some(Box::new(move |world| {
                     let hold = world.nodes.get_mut(&node).and_then(|entry| entry.hold.take());
                     hold.is_some_and(|hold| hold.met)
                 }))
             }
-            Fault::WipeNode(who) if self.tier == Tier::B => self.inject_raft_fault(RaftFault::Wipe(who)),
-            Fault::ReplaceNode(who) if self.tier == Tier::B => {
-                self.inject_raft_fault(RaftFault::Replace(who))
+            Fault::WipeNode(selector) if self.tier == Tier::B => {
+                self.inject_raft_fault(RaftFault::Wipe(selector))
             }
-            Fault::WipeNode(who) => {
-                let node = self.select_node(who)?;
+            Fault::ReplaceNode(selector) if self.tier == Tier::B => {
+                self.inject_raft_fault(RaftFault::Replace(selector))
+            }
+            Fault::WipeNode(selector) => {
+                let node = self.select_node(selector)?;
                 self.wipe_node(node).then_some(())?;
                 Some(Box::new(move |world| {
                     world.replace_node(node);
                     true
                 }))
             }
-            Fault::ReplaceNode(who) => {
-                let node = self.select_node(who)?;
+            Fault::ReplaceNode(selector) => {
+                let node = self.select_node(selector)?;
                 self.replace_node(node).then_some(())?;
                 Some(Box::new(|_| true))
             }
@@ -442,18 +445,18 @@ impl World {
         let node = |id: u64| Select::One(Endpoint::Node(id));
         let both = |a: Select, b: Select| vec![(a.clone(), b.clone()), (b, a)];
         let links = match fault {
-            Fault::IsolateNode(who) => both(node(self.select_node(who)?), Select::Nodes),
+            Fault::IsolateNode(selector) => both(node(self.select_node(selector)?), Select::Nodes),
             Fault::CutNodes(a, b) => vec![(node(self.select_node(a)?), node(self.select_node(b)?))],
             Fault::CutNodeServer(a, b) => vec![(node(self.select_node(a)?), one(self.select_server(b)?))],
             Fault::CutServerNode(a, b) => vec![(one(self.select_server(a)?), node(self.select_node(b)?))],
-            Fault::CutMajority(who) => {
-                let server = one(self.select_server(who)?);
+            Fault::CutMajority(selector) => {
+                let server = one(self.select_server(selector)?);
                 let voters: Vec<u64> = self.group.state.voters.keys().copied().collect();
                 let majority = voters.len() / 2 + 1;
                 voters.into_iter().take(majority).flat_map(|id| both(node(id), server.clone())).collect()
             }
             Fault::CutServers(a, b) => both(one(self.select_server(a)?), one(self.select_server(b)?)),
-            Fault::IsolateServer(who) => both(one(self.select_server(who)?), Select::All),
+            Fault::IsolateServer(selector) => both(one(self.select_server(selector)?), Select::All),
             Fault::Aside(a, b) => {
                 let aside = [self.select_server(a)?, self.select_server(b)?];
                 let servers = (0..self.fleet.servers().len()).map(ServerNo);
@@ -465,8 +468,8 @@ impl World {
             Fault::Apart => vec![(Select::Nodes, Select::Nodes)],
             Fault::Loss(percent) => return self.harm_all(NetFault::Loss(percent)),
             Fault::Delay(ms) => return self.harm_all(NetFault::Delay(ms)),
-            Fault::FlapServer(who, period) => {
-                let links = both(one(self.select_server(who)?), Select::All);
+            Fault::FlapServer(selector, period) => {
+                let links = both(one(self.select_server(selector)?), Select::All);
                 return Some(self.flap(links, period));
             }
             Fault::FlapNodeServer(a, b, period) => {
@@ -478,8 +481,8 @@ impl World {
         Some(self.cut(links))
     }
 
-    fn harm_all(&mut self, harm: NetFault) -> Option<Undo> {
-        let rule = self.harm(Select::All, Select::All, harm);
+    fn harm_all(&mut self, fault: NetFault) -> Option<Undo> {
+        let rule = self.harm(Select::All, Select::All, fault);
         Some(Box::new(move |world| world.heal(rule) > 0))
     }
 
@@ -499,6 +502,8 @@ impl World {
         })
     }
 
+    /// Cuts the links for one period and schedules the next cycle. `shared` holds whether the fault is still
+    /// active, and how many cuts have dropped a packet.
     fn flap_down(
         &mut self,
         links: Vec<(Select, Select)>,
@@ -510,15 +515,15 @@ impl World {
         }
         let undo = self.cut(links.clone());
         self.after(period, move |world| {
-            let met = undo(world);
-            shared.lock().expect(super::world::POISON).1 += u64::from(met);
+            let dropped_packets = undo(world);
+            shared.lock().expect(super::world::POISON).1 += u64::from(dropped_packets);
             world.after(period, move |world| world.flap_down(links, period, shared));
         });
     }
 
-    /// Returns whether a server restarted with a configuration file that voids the guarantee, and the
-    /// reconciler has not yet restored its semi-sync. A server that boots read-only is no such case unless an
-    /// operator had to make it writable.
+    /// Returns whether a server restarted with a configuration file that disables semi-sync or limits its
+    /// timeout, and the reconciler has not yet restored it. A server that boots read-only is not affected,
+    /// unless an operator had to make it writable.
     pub fn forgot_semi_sync(&self, no: ServerNo) -> bool {
         let server = self.fleet.server(no);
         let waits = server.semi.source_enabled && server.semi.source.timeout_ms == TIMEOUT_MAX_MS;
@@ -526,7 +531,7 @@ impl World {
         self.restarted.contains(&no) && !waits && (!server.spec.config.read_only || may_have_lost)
     }
 
-    /// Returns whether a server's process is up, even if it cannot respond.
+    /// Returns whether a server's process is up and not frozen.
     pub fn serves(&self, no: ServerNo) -> bool {
         self.fleet.server(no).runs()
     }

@@ -118,7 +118,7 @@ impl Heartbeats {
 
 impl Channel {
     /// Creates a stopped channel, as `CHANGE REPLICATION SOURCE` does.
-    pub fn new(name: &str, options: ChangeSource, nothing: GtidSet) -> Self {
+    pub fn new(name: &str, options: ChangeSource, empty_set: GtidSet) -> Self {
         Self {
             name: name.to_owned(),
             options,
@@ -129,7 +129,7 @@ impl Channel {
             applier_running: false,
             applier_error: None,
             relay: VecDeque::new(),
-            received: nothing,
+            received: empty_set,
             apply_at: None,
             read: 0,
             applied: 0,

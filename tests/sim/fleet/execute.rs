@@ -96,26 +96,26 @@ impl SimServer {
             true => Some(code::INTERRUPTED),
             false => session.interrupted,
         };
-        let turn = match (interrupted, wait) {
+        let progress = match (interrupted, wait) {
             (Some(code), Some(wait)) => self.interrupt(id, &statement, wait, code, now_ms),
             (_, wait) => self.execute(id, &statement, wait, now_ms),
         };
-        self.spy(id, &statement, &turn);
-        self.settle_turn(id, turn, limit, now_ms)
+        self.spy(id, &statement, &progress);
+        self.settle_turn(id, progress, limit, now_ms)
     }
 
     /// Records a statement that an executor session completed, if recording is on.
-    fn spy(&mut self, id: u64, statement: &Statement, turn: &Progress) {
+    fn spy(&mut self, id: u64, statement: &Statement, progress: &Progress) {
         let executor = self.sessions.get(&id).is_some_and(|session| session.account == Account::Executor);
-        if let (Some(spied), Progress::Done(_), true) = (&mut self.recorded, turn, executor) {
-            spied.push(statement.clone());
+        if let (Some(recorded), Progress::Done(_), true) = (&mut self.recorded, progress, executor) {
+            recorded.push(statement.clone());
         }
     }
 
-    fn settle_turn(&mut self, id: u64, turn: Progress, limit: u64, now_ms: u64) -> bool {
+    fn settle_turn(&mut self, id: u64, progress: Progress, limit: u64, now_ms: u64) -> bool {
         let Some(session) = self.sessions.get_mut(&id) else { return false };
         let Some(running) = session.running.as_mut() else { return false };
-        match turn {
+        match progress {
             Progress::Done(reply) => {
                 running.replies.push(reply);
                 session.interrupted = None;
@@ -148,8 +148,8 @@ impl SimServer {
         let Some(session) = self.sessions.get_mut(&id) else { return };
         let Some(running) = session.running.take() else { return };
         session.since_ms = now_ms;
-        let (no, heard) = (session.no, !session.killed && !session.hung_up);
-        if heard {
+        let (no, is_connected) = (session.no, !session.killed && !session.hung_up);
+        if is_connected {
             self.send_response(no, running.ticket, Answer { replies: running.replies, error });
         }
     }
@@ -205,9 +205,9 @@ impl SimServer {
             Statement::ReadFacts(inventory) => {
                 Progress::Done(Reply::Facts(self.read_facts(*inventory, now_ms)))
             }
-            Statement::TakeMark(mark) => Progress::Done(Reply::Mark(self.take_mark(id, mark))),
-            Statement::MarkHolders(marks) => {
-                let holders = marks.iter().filter_map(|mark| self.mark_holder(mark)).collect();
+            Statement::TakeMark(name) => Progress::Done(Reply::Mark(self.take_mark(id, name))),
+            Statement::MarkHolders(names) => {
+                let holders = names.iter().filter_map(|name| self.mark_holder(name)).collect();
                 Progress::Done(Reply::Holders(holders))
             }
             Statement::ListClients => Progress::Done(Reply::Clients(self.clients(id, now_ms))),
@@ -280,20 +280,20 @@ impl SimServer {
     }
 
     /// Takes a named lock. Returns the holder if another session has it.
-    fn take_mark(&mut self, id: u64, mark: &str) -> Option<u64> {
-        match self.mark_holder(mark) {
+    fn take_mark(&mut self, id: u64, name: &str) -> Option<u64> {
+        match self.mark_holder(name) {
             Some(holder) if holder != id => Some(holder),
             Some(_) => None,
             None => {
                 let session = self.sessions.get_mut(&id)?;
-                session.marks.push(mark.to_owned());
+                session.marks.push(name.to_owned());
                 None
             }
         }
     }
 
-    fn mark_holder(&self, mark: &str) -> Option<u64> {
-        let holds = |session: &&super::session::Session| session.marks.iter().any(|held| held == mark);
+    fn mark_holder(&self, name: &str) -> Option<u64> {
+        let holds = |session: &&super::session::Session| session.marks.iter().any(|held| held == name);
         self.sessions.values().find(holds).map(|session| session.id)
     }
 
@@ -378,8 +378,8 @@ impl SimServer {
             Some(Wait::Update(_)) => return self.commit(id, statement, now_ms),
             _ => {}
         }
-        if let Some(turn) = self.held_up(id, statement, wait, now_ms) {
-            return turn;
+        if let Some(progress) = self.held_up(id, statement, wait, now_ms) {
+            return progress;
         }
         match statement {
             Statement::LockTables => self.set_session(id, |session| session.table_lock = true),
