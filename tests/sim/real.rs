@@ -91,9 +91,9 @@ impl World {
     pub fn admits(&self, node: u64, other: u64, incarnation: &str) -> bool {
         match (self.tier, self.nodes.get(&node)) {
             (Tier::A, Some(entry)) => {
-                entry.disk.config().voters.get(&other).is_some_and(|bound| **bound == *incarnation)
+                entry.disk.config().voters.get(&other).is_some_and(|recorded| **recorded == *incarnation)
             }
-            _ => self.known_members(node).get(&other).is_some_and(|bound| bound == incarnation),
+            _ => self.known_members(node).get(&other).is_some_and(|recorded| recorded == incarnation),
         }
     }
 

@@ -258,7 +258,7 @@ impl World {
         self.compare(node, index);
     }
 
-    /// Occasionally compares a node's state with the log's (I10).
+    /// Occasionally compares a node's state with the state that the committed log produces.
     fn compare(&mut self, node: u64, index: u64) {
         if index + 1 != self.group.next_index() || !self.rng.chance(4) {
             return;
@@ -321,14 +321,14 @@ impl World {
     }
 
     /// Confirms leadership with a majority and then responds with a read index.
-    pub(super) fn confirm_leadership(&mut self, node: u64, asker: ReadRequester) {
+    pub(super) fn confirm_leadership(&mut self, node: u64, requester: ReadRequester) {
         let entry = self.nodes.get_mut(&node).expect("a node");
         let live = &mut entry.process.as_mut().expect("it runs").raft;
         if !live.leads() {
-            return self.answer_read(node, asker, None);
+            return self.answer_read(node, requester, None);
         }
         let index = live.commit.max(live.led_from);
-        live.barriers.push(super::Barrier { seq: live.seq + 1, index, asker });
+        live.barriers.push(super::Barrier { seq: live.seq + 1, index, asker: requester });
         self.broadcast(node);
         self.settle_barriers(node);
     }
@@ -350,8 +350,8 @@ impl World {
         }
     }
 
-    fn answer_read(&mut self, node: u64, asker: ReadRequester, index: Option<u64>) {
-        match asker {
+    fn answer_read(&mut self, node: u64, requester: ReadRequester, index: Option<u64>) {
+        match requester {
             ReadRequester::Here(reply) => {
                 let _ = reply.send(index);
             }
@@ -380,7 +380,7 @@ impl World {
 }
 
 impl World {
-    /// Proposes an entry that is not a command, as the leader.
+    /// Appends a membership change on the leader and returns its index.
     pub(super) fn append_config(&mut self, node: u64, config: Config) -> u64 {
         let now = self.now;
         let entry = self.nodes.get_mut(&node).expect("a node");

@@ -38,14 +38,14 @@ impl Disk for SimDisk {
         if free < needed {
             return Err(OpenError::DiskFull { path, free, needed });
         }
-        let (sim, node, boot, platter) = (self.sim.clone(), self.node, self.boot, self.disk.clone());
+        let (sim, node, boot, disk) = (self.sim.clone(), self.node, self.boot, self.disk.clone());
         let queue = move |worker| -> io::Result<Box<dyn Queue>> {
             let flush = Flush { worker: Some(worker), waiting: Vec::new(), busy: false };
             Ok(Box::new(SimQueue {
                 sim,
                 node,
                 boot,
-                shared: Arc::new(Shared { flush: Mutex::new(flush), disk: platter }),
+                shared: Arc::new(Shared { flush: Mutex::new(flush), disk: disk }),
             }))
         };
         let found = UnverifiedDatabase {

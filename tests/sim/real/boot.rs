@@ -144,11 +144,11 @@ impl World {
             return;
         }
         self.log_message(format!("node {node} cannot open its store: {error}"));
-        let troubled = self.nodes[&node].home.disk.fault().is_some();
+        let has_disk_fault = self.nodes[&node].home.disk.fault().is_some();
         match error {
             OpenError::DiskFull { .. } => self.counts.reach("node refused to start: disk full"),
             // The first sync failed.
-            OpenError::Unwritable { .. } | OpenError::Start { .. } if troubled => {}
+            OpenError::Unwritable { .. } | OpenError::Start { .. } if has_disk_fault => {}
             other => {
                 self.record_violation("P9 the store opens after any crash", format!("node {node}: {other}"));
                 self.kill_node(node);

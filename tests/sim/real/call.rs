@@ -132,16 +132,16 @@ impl World {
         conn: ConnNo,
         head: http::request::Parts,
         pieces: Vec<Piece>,
-        tell: oneshot::Sender<Answered>,
+        reply: oneshot::Sender<Answered>,
     ) -> u64 {
         self.calls.next += 1;
         let no = self.calls.next;
         if !self.conn_open(conn) {
             // Dropping the sender fails the call immediately.
-            drop(tell);
+            drop(reply);
             return no;
         }
-        self.calls.calls.insert(no, Call { conn, reply: tell, body: None, handler: None });
+        self.calls.calls.insert(no, Call { conn, reply: reply, body: None, handler: None });
         let mut pieces = pieces.into_iter();
         let first = pieces.next();
         let rest: Vec<Piece> = pieces.chain([Piece::End]).collect();

@@ -165,6 +165,6 @@ pub fn entry(index: u64, value: &[u8], parts: &[Vec<u8>]) -> Entry {
 /// Returns the voters, from both sets during joint consensus.
 fn config(membership: &Membership) -> Config {
     let voters = membership.configs.iter().flatten();
-    let bound = |id: &u64| (*id, membership.nodes[id].incarnation.as_str().into());
-    Config { voters: voters.map(bound).collect() }
+    let with_incarnation = |id: &u64| (*id, membership.nodes[id].incarnation.as_str().into());
+    Config { voters: voters.map(with_incarnation).collect() }
 }

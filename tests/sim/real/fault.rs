@@ -115,12 +115,12 @@ impl World {
         })
     }
 
-    fn inject_disk_fault(&mut self, who: NodeSelector, trouble: DiskFault) -> Option<Undo> {
-        let node = self.select_node(who)?;
-        let platter = self.nodes.get(&node)?.home.disk.clone();
-        platter.fault().is_none().then_some(())?;
-        platter.set_fault(Some(trouble));
-        Some(Box::new(move |_| platter.set_fault(None)))
+    fn inject_disk_fault(&mut self, selector: NodeSelector, fault: DiskFault) -> Option<Undo> {
+        let node = self.select_node(selector)?;
+        let disk = self.nodes.get(&node)?.home.disk.clone();
+        disk.fault().is_none().then_some(())?;
+        disk.set_fault(Some(fault));
+        Some(Box::new(move |_| disk.set_fault(None)))
     }
 
     fn cut_nodes(&mut self, fault: RaftFault) -> Option<Undo> {
@@ -152,6 +152,7 @@ impl World {
     }
 }
 
+/// Wraps an action as the reversal of a fault that always counts as effective.
 fn undone(undo: impl FnOnce(&mut World) + Send + 'static) -> Undo {
     Box::new(move |world| {
         undo(world);

@@ -114,9 +114,9 @@ impl World {
     }
 
     fn entry_on_disk(&self, node: u64, index: u64) -> Option<Entry> {
-        let platter = &self.nodes.get(&node)?.home.disk;
+        let disk = &self.nodes.get(&node)?.home.disk;
         let (from, to) = (index.to_be_bytes().to_vec(), (index + 1).to_be_bytes().to_vec());
-        let mut pairs = platter.range(Tree::Log, Bound::Included(from), Bound::Excluded(to)).into_iter();
+        let mut pairs = disk.range(Tree::Log, Bound::Included(from), Bound::Excluded(to)).into_iter();
         let (key, value) = pairs.next()?;
         // Parts without a header are not an entry.
         (key.len() == size_of::<u64>()).then_some(())?;
@@ -186,10 +186,10 @@ impl World {
 
     /// Discards a crashed node's unsynced writes, and checks that it keeps every acknowledged entry that it
     /// still had.
-    pub fn crash_disk(&mut self, node: u64, how: Crash) {
+    pub fn crash_disk(&mut self, node: u64, crash: Crash) {
         let promised = self.nodes[&node].home.acknowledged.filter(|last| self.holds(node, *last));
         let entry = self.nodes.get_mut(&node).expect("a node of the run");
-        let lost = entry.home.disk.crash(how, &mut self.rng);
+        let lost = entry.home.disk.crash(crash, &mut self.rng);
         if let Some((term, index)) = promised.filter(|last| !self.holds(node, *last)) {
             let what = format!(
                 "node {node} had acknowledged log index {index} of term {term}, and lost it in a crash"
@@ -212,37 +212,38 @@ impl World {
 
     /// Returns whether a node's disk has the entry, in its log or in its snapshot.
     fn holds(&self, node: u64, (term, index): (u64, u64)) -> bool {
-        let platter = &self.nodes[&node].home.disk;
-        in_snapshot(platter.get(Tree::Snap, HEAD)) >= Some(index)
+        let disk = &self.nodes[&node].home.disk;
+        in_snapshot(disk.get(Tree::Snap, HEAD)) >= Some(index)
             || self.entry_on_disk(node, index).is_some_and(|entry| entry.term == term)
     }
 
     /// Returns whether the entry would survive a power loss.
     fn holds_durably(&self, node: u64, last: (u64, u64)) -> bool {
-        let platter = &self.nodes[&node].home.disk;
+        let disk = &self.nodes[&node].home.disk;
         let key = last.1.to_be_bytes();
-        in_snapshot(platter.durable(Tree::Snap, HEAD)) >= Some(last.1)
-            || self.holds(node, last) && platter.durable(Tree::Log, &key) == platter.get(Tree::Log, &key)
+        in_snapshot(disk.durable(Tree::Snap, HEAD)) >= Some(last.1)
+            || self.holds(node, last) && disk.durable(Tree::Log, &key) == disk.get(Tree::Log, &key)
     }
 
     fn note_vote(&mut self, node: u64, term: u64, for_node: u64) {
         let Some(entry) = self.nodes.get(&node) else { return };
         let vote = entry.home.disk.durable(Tree::Meta, b"vote").map(|value| decode::vote(&value));
         // A node that follows the term's leader grants no other vote in that term.
-        let keeps = |(on_record, to, leads): (u64, Option<u64>, bool)| {
+        let covers_vote = |(on_record, to, leads): (u64, Option<u64>, bool)| {
             on_record > term || on_record == term && (leads || to == Some(for_node))
         };
-        if !vote.is_some_and(keeps) {
+        if !vote.is_some_and(covers_vote) {
             let what = format!("node {node} votes for {for_node} in term {term} before that is durable");
             self.record_violation("P9 votes and acknowledgements are durable", what);
         }
         let incarnation = self.nodes.get(&node).map(|entry| entry.incarnation.to_string());
-        let bound = self.group.members_ever.get(&node);
+        let recorded = self.group.members_ever.get(&node);
         // No incarnations are recorded before the first membership is committed.
-        if let (Some(mine), Some(bound)) = (&incarnation, bound)
-            && mine != bound
+        if let (Some(current), Some(recorded)) = (&incarnation, recorded)
+            && current != recorded
         {
-            let what = format!("node {node} was {bound}; as {mine} it votes for {for_node} in term {term}");
+            let what =
+                format!("node {node} was {recorded}; as {current} it votes for {for_node} in term {term}");
             self.record_violation("P9 a wiped node has no vote", what);
         }
         self.note(Event::Voted { node, term, for_node });
