@@ -109,7 +109,7 @@ impl Fleet {
         }
     }
 
-    /// SIGSTOP.
+    /// Freezes the process, like SIGSTOP.
     pub fn freeze(&mut self, no: ServerNo, now_ms: u64) {
         self.pass(now_ms);
         self.settle_flows();
@@ -117,7 +117,7 @@ impl Fleet {
         self.reflow = true;
     }
 
-    /// SIGCONT. Statements sent in the meantime are executed.
+    /// Resumes the process, like SIGCONT. Statements sent in the meantime are executed.
     pub fn thaw(&mut self, no: ServerNo, now_ms: u64) {
         self.pass(now_ms);
         self.servers[no.0].frozen = false;

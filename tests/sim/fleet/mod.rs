@@ -76,6 +76,7 @@ pub struct Fleet {
     /// Items to process now.
     due: VecDeque<Item>,
     is_due: BTreeSet<Item>,
+    /// Whether to recompute on which streams heartbeats get through.
     reflow: bool,
     last_stream: u64,
     last_ticket: u64,

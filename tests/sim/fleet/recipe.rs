@@ -88,17 +88,18 @@ pub async fn open(wire: &mut impl Wire, node: &Node) -> Result<SessionState, Ses
 }
 
 /// Pings an idle session, or retries taking the session lock if another session holds it.
-pub async fn ping(wire: &mut impl Wire, node: &Node, slot: &mut SessionState) -> Result<(), SessionLost> {
-    match slot.predecessor {
+pub async fn ping(wire: &mut impl Wire, node: &Node, state: &mut SessionState) -> Result<(), SessionLost> {
+    match state.predecessor {
         None => drop(wire.send(vec![Statement::Ping]).await?),
-        Some(_) => slot.predecessor = holder(wire.send(vec![take_session_lock(node)]).await?.replies.last()),
+        Some(_) => state.predecessor = holder(wire.send(vec![take_session_lock(node)]).await?.replies.last()),
     }
     Ok(())
 }
 
 /// Runs one step over an open session. Afterwards the session state shows whether it is still open.
-pub async fn run<W: Wire>(wire: &mut W, node: &Node, slot: &mut SessionState, step: &Step) -> StepEnd {
-    let mut run = Run { wire, node, slot, step, changed: false, notes: Vec::new(), writes_blocked: false };
+pub async fn run<W: Wire>(wire: &mut W, node: &Node, state: &mut SessionState, step: &Step) -> StepEnd {
+    let mut run =
+        Run { wire, node, slot: state, step, changed: false, notes: Vec::new(), writes_blocked: false };
     let end = run.perform(&step.action).await.unwrap_or_else(|end| end);
     run.finish(end)
 }
@@ -109,16 +110,16 @@ pub async fn end_predecessor(
     wire: &mut impl Wire,
     node: &Node,
     identity: &Identity,
-    slot: &mut SessionState,
+    state: &mut SessionState,
 ) -> Result<bool, SessionLost> {
-    let (before, mut killed) = (slot.predecessor, BTreeSet::new());
+    let (before, mut killed) = (state.predecessor, BTreeSet::new());
     if before.is_some() {
         let answer = wire.send(vec![Statement::CheckIdentity(identity.clone())]).await?;
         if let Some(error) = answer.error {
             return Err(SessionLost(format!("the server is not {identity}: {error}")));
         }
     }
-    while let Some(holder) = slot.predecessor {
+    while let Some(holder) = state.predecessor {
         if wire.left_ms() <= sessions::POLL_INTERVAL_MS {
             return Err(SessionLost(format!(
                 "an earlier executor session of this node (connection {holder}) is still open"
@@ -128,7 +129,7 @@ pub async fn end_predecessor(
             true => drop(wire.send(vec![Statement::KillConnection(holder)]).await?),
             false => wire.sleep(sessions::POLL_INTERVAL_MS).await,
         }
-        slot.predecessor = self::holder(wire.send(vec![take_session_lock(node)]).await?.replies.last());
+        state.predecessor = self::holder(wire.send(vec![take_session_lock(node)]).await?.replies.last());
     }
     Ok(before.is_some())
 }
@@ -257,16 +258,16 @@ impl<W: Wire> Run<'_, W> {
 
     /// Returns the guard statements that precede a step's own.
     fn guards(&self) -> Vec<Statement> {
-        let mut lead = Vec::with_capacity(8);
+        let mut statements = Vec::with_capacity(8);
         if self.flavor() == Flavor::MariaDb {
             // A statement whose sender has timed out is stopped a second later.
-            lead.push(Statement::MaxStatementTime(self.wire.left_ms() + 1_000));
+            statements.push(Statement::MaxStatementTime(self.wire.left_ms() + 1_000));
         }
         // This mutant of the real executor applies to the simulated one too.
         if !is_injected(Mutant::IdentityNotChecked) {
-            lead.push(Statement::CheckIdentity(self.step.target.identity.clone()));
+            statements.push(Statement::CheckIdentity(self.step.target.identity.clone()));
         }
-        lead
+        statements
     }
 
     /// Runs `statements` after the identity guard and then reads the facts, all in one round trip.
@@ -291,22 +292,22 @@ impl<W: Wire> Run<'_, W> {
     /// Runs guarded statements, and returns the facts and the replies that precede them.
     async fn guarded(&mut self, statements: &[Statement]) -> Result<(Arc<ServerFacts>, Vec<Reply>), Stopped> {
         let mut all = self.guards();
-        let lead = all.len();
+        let guard_count = all.len();
         all.extend_from_slice(statements);
         all.push(Statement::ReadFacts(false));
-        let asks = matches!(
+        let checks_locks = matches!(
             self.step.action,
             Action::StopReceiver { .. } | Action::ReadFacts | Action::Drain { .. }
         );
-        all.extend(asks.then_some(Statement::AskOpening));
+        all.extend(checks_locks.then_some(Statement::AskOpening));
         let Answer { mut replies, error } = self.send(all).await.map_err(Stopped::End)?;
         if let Some(Reply::HeldOff(held_off)) = replies.last() {
             self.writes_blocked = *held_off;
             replies.pop();
         }
         match error {
-            Some(error) if replies.len() < lead => Err(Stopped::End(self.mismatch(&error).await)),
-            Some(error) => Err(Stopped::At(replies.len() - lead, error)),
+            Some(error) if replies.len() < guard_count => Err(Stopped::End(self.mismatch(&error).await)),
+            Some(error) => Err(Stopped::At(replies.len() - guard_count, error)),
             None => match replies.pop() {
                 Some(Reply::Facts(facts)) => {
                     self.slot.executed = Some(facts.executed.clone());
