@@ -189,8 +189,8 @@ impl SimServer {
 
     /// Handles a connection attempt.
     pub fn dial(&mut self, no: SessionNo, account: Account, host: &str, now_ms: u64) -> ConnectResult {
-        if let Some(no) = self.login_failure(account) {
-            return no;
+        if let Some(failure) = self.login_failure(account) {
+            return failure;
         }
         let id = self.id();
         self.sessions.insert(id, Session::new(id, no, account, host, now_ms));

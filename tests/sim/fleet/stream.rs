@@ -32,6 +32,7 @@ pub struct Stream {
     receiver_open: bool,
 }
 
+/// A message from the replica to the source.
 #[derive(Debug)]
 enum Up {
     Hello(Box<Hello>),
@@ -48,6 +49,7 @@ struct Hello {
     known: GtidSet,
 }
 
+/// A message from the source to the replica.
 #[derive(Debug)]
 enum Down {
     Accepted {
@@ -209,11 +211,11 @@ impl Fleet {
         else {
             return;
         };
-        if let Some(no) = self.servers[source.0].login_failure(Account::Replication) {
-            let code = SimServer::turned_away_code(&no);
+        if let Some(failure) = self.servers[source.0].login_failure(Account::Replication) {
+            let code = SimServer::turned_away_code(&failure);
             // A hanging login is never answered.
-            if no != super::statement::ConnectResult::Silent {
-                self.send_down(id, Down::TurnedAway(code, format!("{no:?}")), net);
+            if failure != super::statement::ConnectResult::Silent {
+                self.send_down(id, Down::TurnedAway(code, format!("{failure:?}")), net);
             }
             return;
         }
@@ -439,8 +441,8 @@ impl Fleet {
         self.due(Item::Server(replica));
         if acks && let Some(stream) = self.stream_mut(id) {
             let path = net.path(stream.replica, stream.source);
-            let look = stream.up.push(Up::Ack(index + 1), now, path);
-            self.wake(look, Item::Stream(id));
+            let poll_at = stream.up.push(Up::Ack(index + 1), now, path);
+            self.wake(poll_at, Item::Stream(id));
         }
     }
 
@@ -526,14 +528,14 @@ impl Fleet {
 
     /// Closes the stream ends of a process that has exited.
     pub(super) fn end_streams_of(&mut self, server: ServerNo, net: &mut dyn Net) {
-        let dark = self.servers[server.0].machine_off;
+        let machine_off = self.servers[server.0].machine_off;
         let ends: Vec<(u64, bool, bool)> = self
             .streams
             .iter()
             .map(|s| (s.id, s.source == server && s.dump_open, s.replica == server && s.receiver_open))
             .collect();
         for (id, dump, receiver) in ends {
-            match (dump, receiver, dark) {
+            match (dump, receiver, machine_off) {
                 (true, _, false) => self.close_dump(id, net),
                 (true, _, true) => {
                     self.end_dump(id);

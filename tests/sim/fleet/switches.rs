@@ -34,10 +34,10 @@ impl SimServer {
             Statement::OfflineMode(on) if mysql => return self.switch_offline_mode(id, *on),
             _ => return fail(code::UNKNOWN_VARIABLE, "Unknown system variable"),
         }
-        let closes = (after.read_only && !self.switches.read_only)
+        let becomes_read_only = (after.read_only && !self.switches.read_only)
             || (after.super_read_only && !self.switches.super_read_only);
-        if closes && let Some(turn) = self.wait_for_writers(id, wait, now_ms) {
-            return turn;
+        if becomes_read_only && let Some(progress) = self.wait_for_writers(id, wait, now_ms) {
+            return progress;
         }
         self.switches = after;
         self.facts_stale = true;
