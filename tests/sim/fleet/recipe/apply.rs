@@ -129,6 +129,7 @@ impl<W: Wire> Run<'_, W> {
         self.wire.left_ms().saturating_sub(RESERVE_MS).min(SLICE_MS)
     }
 
+    /// Fails if the applier must not be started, or has stopped with an error after this step `started` it.
     fn cannot_apply(&self, facts: &ServerFacts, channel: &Channel, started: bool) -> Result<(), StepEnd> {
         if start_would_lose(self.flavor(), facts, channel) {
             return Err(self.refuse(

@@ -89,6 +89,7 @@ impl<W: Wire> Run<'_, W> {
         self.change_all(&[statement]).await
     }
 
+    /// Makes sure that changing the source discards no relay log, by applying it first if necessary.
     async fn settle_relay_log(
         &mut self,
         name: &str,

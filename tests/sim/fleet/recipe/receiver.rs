@@ -26,8 +26,8 @@ fn is_no_channel(stopped: &Stopped) -> bool {
 
 impl<W: Wire> Run<'_, W> {
     pub(super) async fn stop_receiver(&mut self, name: &str) -> Result<StepEnd, StepEnd> {
-        let (facts, seen) = self.stop_once(name).await?;
-        let (facts, killed) = self.end_others(facts, seen).await?;
+        let (facts, stale_sessions) = self.stop_once(name).await?;
+        let (facts, killed) = self.end_others(facts, stale_sessions).await?;
         if killed == 0 {
             return Ok(done(facts));
         }
@@ -43,14 +43,14 @@ impl<W: Wire> Run<'_, W> {
 
     async fn stop_once(&mut self, name: &str) -> Result<(Arc<ServerFacts>, Vec<u64>), StepEnd> {
         if self.flavor() == Flavor::MariaDb {
-            let (facts, seen) = self.look_for_any().await?;
+            let (facts, stale_sessions) = self.look_for_any().await?;
             let Some(found) = channel(&facts, name) else {
                 self.note("the replication channel does not exist, so nothing is received");
-                return Ok((facts, seen));
+                return Ok((facts, stale_sessions));
             };
             if found.receiver == Receiver::Stopped {
                 self.note("the receiver was stopped already");
-                return Ok((facts, seen));
+                return Ok((facts, stale_sessions));
             }
             if !found.applier_running && !is_applied(&facts, found) {
                 self.change_all(&[Statement::Start(name.to_owned(), Thread::Applier)]).await?;
@@ -60,9 +60,9 @@ impl<W: Wire> Run<'_, W> {
         match self.before_any(&[Statement::Stop(name.to_owned(), Thread::Receiver)]).await {
             Ok(after) => Ok(after),
             Err(stopped) if is_no_channel(&stopped) => {
-                let seen = self.look_for_any().await?;
+                let stale_sessions = self.look_for_any().await?;
                 self.note("the replication channel does not exist, so nothing is received");
-                Ok(seen)
+                Ok(stale_sessions)
             }
             Err(stopped) => Err(self.ended(stopped)),
         }

@@ -212,14 +212,14 @@ impl<W: Wire> Run<'_, W> {
         seen.map_err(|stopped| self.ended(stopped))
     }
 
-    /// Kills the sessions in `seen` and waits until they are gone.
+    /// Kills `sessions` and waits until they are gone.
     pub(super) async fn end_others(
         &mut self,
         facts: Arc<ServerFacts>,
-        seen: Vec<u64>,
+        sessions: Vec<u64>,
     ) -> Result<(Arc<ServerFacts>, u32), StepEnd> {
-        let killed = seen.len() as u32;
-        let (mut facts, mut left) = (facts, seen);
+        let killed = sessions.len() as u32;
+        let (mut facts, mut left) = (facts, sessions);
         while !left.is_empty() {
             let (after, now) = self.kill_others(&left).await?;
             facts = after;

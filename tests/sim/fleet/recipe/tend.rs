@@ -11,14 +11,14 @@ use quorate::{
 use super::super::statement::{Reply, Statement, Thread, code};
 use super::{Run, Stopped, Wire, channel, done};
 
-/// How long `Chore::ReadOnly` waits for running statements, in seconds.
+/// How long `ServerCommand::ReadOnly` waits for running statements, in seconds.
 const LOCK_WAIT_S: u64 = 2;
 /// Interval between two reads of threads that are starting, in milliseconds.
 const POLL_INTERVAL_MS: u64 = 20;
 
 impl<W: Wire> Run<'_, W> {
-    pub(super) async fn run_server_command(&mut self, chore: &ServerCommand) -> Result<StepEnd, StepEnd> {
-        match chore {
+    pub(super) async fn run_server_command(&mut self, command: &ServerCommand) -> Result<StepEnd, StepEnd> {
+        match command {
             ServerCommand::Replicate { channel, on: true } => self.start_replication(channel).await,
             ServerCommand::Replicate { channel, on: false } => self.stop_replication(channel).await,
             ServerCommand::ReadOnly { on: true } => self.make_read_only(LOCK_WAIT_S).await,
