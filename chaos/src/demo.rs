@@ -56,8 +56,8 @@ impl Demo {
     /// Starts everything, prints the commands to try, and waits to be interrupted.
     pub async fn up(&self, run_dir: &RunDir) -> Result<()> {
         let (install, net) = (install::ensure(self.flavor)?, Net::loopback());
-        let stage = self.stage(run_dir, &install, &net).await?;
-        self.leave_running(&stage).await
+        let env = self.stage(run_dir, &install, &net).await?;
+        self.leave_running(&env).await
     }
 
     /// Runs one failover from beginning to end and prints what happens.
@@ -70,35 +70,34 @@ impl Demo {
             install.release,
             self.shape.replicas + self.shape.below_first
         ));
-        let mut stage = self.stage(run_dir, &install, &net).await?;
-        let cluster = stage.primary().address();
-        let proxy = Proxy::start(&stage)?;
-        let app = App::start(&stage, &proxy).await?;
+        let mut env = self.stage(run_dir, &install, &net).await?;
+        let cluster = env.primary().address();
+        let proxy = Proxy::start(&env)?;
+        let app = App::start(&env, &proxy).await?;
         print_heading(
             "The topology as Quorate sees it. Two clients write every 5 ms. One finds the\n   primary by trying each server; the other knows only the address of",
         );
         println!("   `quorate proxy --listen 127.0.0.1:{}={cluster}`.", proxy.port);
-        self.print(&stage, &["topology", &cluster])?;
+        self.print(&env, &["topology", &cluster])?;
 
         print_heading(&format!("Killing the primary {cluster} (kill -9).",));
-        let newest =
-            stage.group.events().await?.iter().filter_map(|e| e["index"].as_u64()).max().unwrap_or(0);
+        let newest = env.group.events().await?.iter().filter_map(|e| e["index"].as_u64()).max().unwrap_or(0);
         let from = (newest + 1).to_string();
         let follow =
-            self.command(&stage, &["events", "--follow", "--from", &from]).stdin(Stdio::null()).spawn();
-        let since = stage.mark_fault();
-        stage.primary().kill().await?;
-        stage.await_recovery(&[1], since).await?;
-        stage.read_event_times(&gather::events(&stage.group).await.unwrap_or_default());
+            self.command(&env, &["events", "--follow", "--from", &from]).stdin(Stdio::null()).spawn();
+        let since = env.mark_fault();
+        env.primary().kill().await?;
+        env.await_recovery(&[1], since).await?;
+        env.read_event_times(&gather::events(&env.group).await.unwrap_or_default());
         if let Ok(mut follow) = follow {
             // Give the last event time to be printed.
             tokio::time::sleep(Duration::from_millis(200)).await;
             let _ = follow.kill();
             let _ = follow.wait();
         }
-        let record = &stage.record;
+        let record = &env.record;
         if record.outcome != Outcome::Recovered {
-            anyhow::bail!("the primary was not replaced: {}\n{}", record.reason, stage.group.log_tails());
+            anyhow::bail!("the primary was not replaced: {}\n{}", record.reason, env.group.log_tails());
         }
         let at = |t: Option<f64>| t.map_or("-".to_string(), |t| format!("{t:.0} ms"));
         print_heading("Failover complete. Time since the kill:");
@@ -107,44 +106,43 @@ impl Demo {
         println!("  new primary accepts writes    {}", at(record.writable_ms));
         println!("  first client write succeeds   {}", at(record.first_write_ms));
         println!("  all replicas repointed        {}", at(record.repointed_ms));
-        let new_primary = stage.primary().address();
-        app.wait_writes(stage.primary().server_id(), since).await?;
+        let new_primary = env.primary().address();
+        app.wait_writes(env.primary().server_id(), since).await?;
         println!("The proxy now routes to {new_primary}. Its client saw {}.", app.summary(since));
-        self.wait_for_no_problems(&stage).await;
-        self.print(&stage, &["topology", &new_primary])?;
+        self.wait_for_no_problems(&env).await;
+        self.print(&env, &["topology", &new_primary])?;
 
         print_heading("A cooldown now blocks further automatic failovers of this cluster.");
-        self.print(&stage, &["clusters"])?;
+        self.print(&env, &["clusters"])?;
         print_heading("Acknowledging the failover, which ends the cooldown.");
-        self.print(&stage, &["ack", "--cluster", &new_primary, "--comment", "demo"])?;
+        self.print(&env, &["ack", "--cluster", &new_primary, "--comment", "demo"])?;
 
         print_heading("Restarting the old primary. It comes back writable, as it would in production.");
-        stage
-            .old_primary_returns(1, async |stage| {
-                let old = stage.topology.server(1);
-                old.launch(stage.run_dir)?;
-                old.wait_answer().await.map(|()| None)
-            })
-            .await?;
-        let acked = stage.record.returned_acks_ms.unwrap_or(0.0);
+        env.old_primary_returns(1, async |env| {
+            let old = env.topology.server(1);
+            old.launch(env.run_dir)?;
+            old.wait_answer().await.map(|()| None)
+        })
+        .await?;
+        let acked = env.record.returned_acks_ms.unwrap_or(0.0);
         let quarantined =
-            stage.topology.server(1).replica_status().await.is_none_or(|s| s.source != new_primary);
+            env.topology.server(1).replica_status().await.is_none_or(|s| s.source != new_primary);
         let result = if quarantined {
             "quarantined, because it has writes that no replica received"
         } else {
             "rejoined as a replica"
         };
         println!("  It accepted writes for {acked:.0} ms, was fenced, and has been {result}.");
-        self.wait_for_no_problems(&stage).await;
-        self.print(&stage, &["topology", &new_primary])?;
-        for violation in &stage.record.violations {
+        self.wait_for_no_problems(&env).await;
+        self.print(&env, &["topology", &new_primary])?;
+        for violation in &env.record.violations {
             println!("  VIOLATION: {violation}");
         }
         if keep {
-            return self.leave_running(&stage).await;
+            return self.leave_running(&env).await;
         }
         print_heading("Done. All servers and nodes are stopped and removed.");
-        if stage.record.violations.is_empty() {
+        if env.record.violations.is_empty() {
             Ok(())
         } else {
             anyhow::bail!("the demo ended with violations")
@@ -152,13 +150,13 @@ impl Demo {
     }
 
     /// Waits briefly until the group has probed every server again, so that the printed topology is current.
-    async fn wait_for_no_problems(&self, stage: &TestEnv<'_>) {
+    async fn wait_for_no_problems(&self, env: &TestEnv<'_>) {
         let _ = wait::every(
             Duration::from_millis(100),
             "a cluster without problems",
             Duration::from_secs(5),
             async || {
-                let clusters = stage.group.json(&["clusters"]).await.ok()?;
+                let clusters = env.group.json(&["clusters"]).await.ok()?;
                 clusters
                     .as_array()?
                     .iter()
@@ -169,11 +167,11 @@ impl Demo {
         .await;
     }
 
-    async fn leave_running(&self, stage: &TestEnv<'_>) -> Result<()> {
+    async fn leave_running(&self, env: &TestEnv<'_>) -> Result<()> {
         let program = self.product.program.display();
-        let primary = stage.primary();
+        let primary = env.primary();
         print_heading("Everything is running. Try these commands in another shell:");
-        println!("  export QUORATE_ENDPOINTS={}", stage.group.endpoints().join(","));
+        println!("  export QUORATE_ENDPOINTS={}", env.group.endpoints().join(","));
         for subcommand in [
             "nodes status",
             "clusters",
@@ -184,19 +182,19 @@ impl Demo {
             println!("  {program} {subcommand}");
         }
         println!("  {program} switchover {}", primary.address());
-        if let Some(node) = stage.group.nodes.first() {
+        if let Some(node) = env.group.nodes.first() {
             println!("  curl http://{}/metrics", node.http_endpoint());
             println!("  curl -N http://{}/api/v1/events", node.http_endpoint());
         }
-        for node in &stage.group.nodes {
+        for node in &env.group.nodes {
             println!("  http://{}/    # web UI of node {}", node.http_endpoint(), node.id);
         }
-        for server in &stage.topology.servers {
+        for server in &env.topology.servers {
             if let Some(process) = server.process() {
                 println!("  kill -9 {}    # {server}", process.pid());
             }
         }
-        for node in &stage.group.nodes {
+        for node in &env.group.nodes {
             if let Some(process) = node.process() {
                 println!("  kill -9 {}    # node {}, log {}", process.pid(), node.id, node.log().display());
             }
@@ -205,18 +203,18 @@ impl Demo {
         std::future::pending().await
     }
 
-    fn command(&self, stage: &TestEnv<'_>, args: &[&str]) -> Command {
+    fn command(&self, env: &TestEnv<'_>, args: &[&str]) -> Command {
         let mut command = Command::new(&self.product.program);
-        for endpoint in stage.group.endpoints() {
+        for endpoint in env.group.endpoints() {
             command.args(["--endpoint", &endpoint]);
         }
         command.args(args);
         command
     }
 
-    fn print(&self, stage: &TestEnv<'_>, args: &[&str]) -> Result<()> {
+    fn print(&self, env: &TestEnv<'_>, args: &[&str]) -> Result<()> {
         println!("$ quorate {}", args.join(" "));
-        let status = self.command(stage, args).stdin(Stdio::null()).status().context("run quorate")?;
+        let status = self.command(env, args).stdin(Stdio::null()).status().context("run quorate")?;
         anyhow::ensure!(status.success(), "quorate {}: {status}", args.join(" "));
         Ok(())
     }

@@ -30,9 +30,9 @@ const FRESH_FOR_MS: u64 = 2_000;
 const BLOCK_FOR_MS: u64 = 1_800_000;
 
 /// Collects all evidence. The clients must have stopped.
-pub async fn evidence(stage: &TestEnv<'_>, acks: &[Ack]) -> Result<Evidence> {
-    let topology = &stage.topology;
-    let (group, policy) = (&stage.group, policy(&stage.group).await);
+pub async fn evidence(env: &TestEnv<'_>, acks: &[Ack]) -> Result<Evidence> {
+    let topology = &env.topology;
+    let (group, policy) = (&env.group, policy(&env.group).await);
     let setting = |key: &str, default: u64| policy["settings"][key].as_u64().unwrap_or(default);
     // Wait for the nodes first, so that entries still in flight are included in the audit log below.
     let states = states(group).await;
@@ -41,15 +41,15 @@ pub async fn evidence(stage: &TestEnv<'_>, acks: &[Ack]) -> Result<Evidence> {
     let recoveries = list(group, &["recoveries", "--limit", "1000"]).await;
     let events = events(group).await;
     // Last, because the group may react to a primary that is started again.
-    let held = held(stage).await?;
+    let held = held(env).await?;
     let running = topology.servers.iter().filter(|server| server.is_running());
     Ok(Evidence {
         servers: topology.servers.iter().map(|server| server.address()).collect(),
-        primary: stage.primary,
-        semi_sync: stage.semi_sync,
-        lossless: stage.terms.lossless || stage.primary == 1,
-        may_overlap: stage.terms.may_overlap,
-        cut_off: stage.cut_off.clone(),
+        primary: env.primary,
+        semi_sync: env.semi_sync,
+        lossless: env.terms.lossless || env.primary == 1,
+        may_overlap: env.terms.may_overlap,
+        cut_off: env.cut_off.clone(),
         acks: acks.iter().map(write).collect(),
         unreadable: running.map(|server| server.number).filter(|number| !held.contains_key(number)).collect(),
         held,
@@ -58,9 +58,9 @@ pub async fn evidence(stage: &TestEnv<'_>, acks: &[Ack]) -> Result<Evidence> {
         recoveries,
         events,
         states,
-        usage: stage.meter.peaks(),
-        thawed: stage.thawed.clone(),
-        voters: stage.voters,
+        usage: env.meter.peaks(),
+        thawed: env.thawed.clone(),
+        voters: env.voters,
         fresh_for_ms: setting("verdict_fresh_for_ms", FRESH_FOR_MS),
         block_for_ms: setting("block_for_ms", BLOCK_FOR_MS),
     })
@@ -72,26 +72,26 @@ fn write(ack: &Ack) -> Write {
 
 /// Returns the rows on each server that answers. The primary must answer: if it is dead or frozen, it is
 /// brought back.
-async fn held(stage: &TestEnv<'_>) -> Result<BTreeMap<usize, BTreeSet<i64>>> {
-    revive(&stage.primary(), stage).await.context("bringing the primary back to read its rows")?;
+async fn held(env: &TestEnv<'_>) -> Result<BTreeMap<usize, BTreeSet<i64>>> {
+    revive(&env.primary(), env).await.context("bringing the primary back to read its rows")?;
     let mut held = BTreeMap::new();
-    for server in stage.topology.servers.iter().filter(|server| server.is_running()) {
+    for server in env.topology.servers.iter().filter(|server| server.is_running()) {
         match ids(server).await {
             Ok(ids) => drop(held.insert(server.number, ids)),
-            Err(error) if server.number == stage.primary => return Err(error).context("reading the primary"),
+            Err(error) if server.number == env.primary => return Err(error).context("reading the primary"),
             Err(_) => {}
         }
     }
     Ok(held)
 }
 
-async fn revive(server: &Server, stage: &TestEnv<'_>) -> Result<()> {
+async fn revive(server: &Server, env: &TestEnv<'_>) -> Result<()> {
     if server.is_running() {
         return Ok(());
     }
     match server.process().filter(|process| !process.ended()) {
         Some(frozen) => frozen.signal(Signal::CONT)?,
-        None => server.launch_read_only(stage.run_dir)?,
+        None => server.launch_read_only(env.run_dir)?,
     }
     server.wait_answer().await
 }

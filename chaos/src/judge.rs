@@ -25,19 +25,19 @@ pub struct Judgement {
 }
 
 /// Stops the clients and completes the record.
-pub async fn judge(stage: &mut TestEnv<'_>) -> Result<Judgement> {
-    let acks = stage.take_client()?.stop().await;
-    if matches!(stage.record.outcome, Outcome::Failed | Outcome::RigFailed) {
-        stage.primary = primary_after_failure(stage, &acks).await;
+pub async fn judge(env: &mut TestEnv<'_>) -> Result<Judgement> {
+    let acks = env.take_client()?.stop().await;
+    if matches!(env.record.outcome, Outcome::Failed | Outcome::RigFailed) {
+        env.primary = primary_after_failure(env, &acks).await;
     }
     // Check this first, because collecting the evidence restarts a dead primary.
-    check_single_writer(stage).await;
-    let evidence = gather::evidence(stage, &acks).await?;
-    fill(stage, &evidence);
-    check_recoveries(stage, &evidence);
+    check_single_writer(env).await;
+    let evidence = gather::evidence(env, &acks).await?;
+    fill(env, &evidence);
+    check_recoveries(env, &evidence);
     let findings = check::all(&evidence);
     for finding in &findings {
-        let record = &mut stage.record;
+        let record = &mut env.record;
         let named = finding.violations.iter().map(|text| format!("{}: {text}", finding.check));
         record.violations.extend(named);
         record.notes.extend(finding.notes.iter().cloned());
@@ -49,35 +49,35 @@ pub async fn judge(stage: &mut TestEnv<'_>) -> Result<Judgement> {
 /// Returns the server on which the acknowledged writes must be after a scenario gave up, perhaps in the
 /// middle of a recovery. That is the group's primary, or, if that one is dead, the server that acknowledged
 /// the last write.
-async fn primary_after_failure(stage: &TestEnv<'_>, acks: &[Ack]) -> usize {
-    let clusters = stage.group.json(&["--stale", "clusters"]).await.unwrap_or_default();
-    let recorded = stage.topology.servers.iter().find(|server| clusters[0]["primary"] == server.address());
+async fn primary_after_failure(env: &TestEnv<'_>, acks: &[Ack]) -> usize {
+    let clusters = env.group.json(&["--stale", "clusters"]).await.unwrap_or_default();
+    let recorded = env.topology.servers.iter().find(|server| clusters[0]["primary"] == server.address());
     match recorded.filter(|server| server.is_running()) {
         Some(server) => server.number,
-        None => acks.last().map_or(stage.primary, |ack| ack.server),
+        None => acks.last().map_or(env.primary, |ack| ack.server),
     }
 }
 
 /// Records a violation for each operation that does not end, so that a run which waited for one is not taken
 /// for a slow run.
-pub async fn report_open_operations(stage: &mut TestEnv<'_>) {
+pub async fn report_open_operations(env: &mut TestEnv<'_>) {
     let mut open = Vec::new();
     let ended = wait::every(Duration::from_millis(200), "operations to end", GRACE, async || {
-        let operations = stage.group.json(&["--stale", "operations"]).await.ok()?;
+        let operations = env.group.json(&["--stale", "operations"]).await.ok()?;
         let all = operations.as_array()?.iter();
         open = all.filter(|o| o["state"] == "running" || o["state"] == "undoing").cloned().collect();
         open.is_empty().then_some(())
     });
     if ended.await.is_err() && open.is_empty() {
-        stage.record.unchecked.push("operations: no node returned the list".into());
+        env.record.unchecked.push("operations: no node returned the list".into());
     }
-    stage.record.violations.extend(open.iter().map(|o| format!("operation {} did not finish: {o}", o["id"])));
+    env.record.violations.extend(open.iter().map(|o| format!("operation {} did not finish: {o}", o["id"])));
 }
 
 /// Stores the timings and the write counts in the run's record.
-fn fill(stage: &mut TestEnv<'_>, evidence: &Evidence) {
-    stage.read_event_times(evidence.events.as_deref().unwrap_or_default());
-    let record = &mut stage.record;
+fn fill(env: &mut TestEnv<'_>, evidence: &Evidence) {
+    env.read_event_times(evidence.events.as_deref().unwrap_or_default());
+    let record = &mut env.record;
     record.acked_writes = evidence.acks.len();
     record.double_primary_ms = round(one_writer::by_acks(evidence));
     record.double_binlog_ms = round(one_writer::by_binlogs(evidence));
@@ -92,10 +92,10 @@ fn round(ms: f64) -> f64 {
 }
 
 /// Compares the group's recorded recoveries with what happened in the run.
-fn check_recoveries(stage: &mut TestEnv<'_>, evidence: &Evidence) {
+fn check_recoveries(env: &mut TestEnv<'_>, evidence: &Evidence) {
     // The checks that need the recoveries report that they could not run.
     let Some(recoveries) = &evidence.recoveries else { return };
-    let record = &mut stage.record;
+    let record = &mut env.record;
     record.recoveries = recoveries.len();
     for recovery in recoveries {
         let (id, state) = (&recovery["id"], recovery["state"].as_str().unwrap_or_default());
@@ -120,17 +120,17 @@ fn check_recoveries(stage: &mut TestEnv<'_>, evidence: &Evidence) {
 }
 
 /// Checks that at most one server accepts writes at the end.
-async fn check_single_writer(stage: &mut TestEnv<'_>) {
+async fn check_single_writer(env: &mut TestEnv<'_>) {
     let mut writable = Vec::new();
-    for server in stage.topology.servers.iter().filter(|server| server.is_running()) {
+    for server in env.topology.servers.iter().filter(|server| server.is_running()) {
         let what = format!("{server} to report whether it is read-only");
         match wait::until(&what, GRACE, async || server.is_read_only().await).await {
             Ok(true) => {}
             Ok(false) => writable.push(server.number),
-            Err(error) => stage.record.unchecked.push(format!("one-writer: {error:#}")),
+            Err(error) => env.record.unchecked.push(format!("one-writer: {error:#}")),
         }
     }
     if writable.len() > 1 {
-        stage.record.violations.push(format!("servers {writable:?} all accept writes at the end"));
+        env.record.violations.push(format!("servers {writable:?} all accept writes at the end"));
     }
 }

@@ -147,7 +147,7 @@ pub fn command(args: &KillMatrixArgs) -> Result<u8> {
         for flavor in &options.flavors {
             for (number, case) in (1..).zip(&cases) {
                 let test_case = TestCase::Kill(*case);
-                let plan = Plan { options: &options, test_case: test_case, flavor: *flavor, number };
+                let plan = Plan { options: &options, test_case, flavor: *flavor, number };
                 let record = match &skip {
                     Some(why) if case.needs_namespaces() => runner::skipped(&plan, &why.to_string()),
                     _ => runner::run_once(&run_dir, &plan).await?,

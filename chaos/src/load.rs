@@ -91,8 +91,8 @@ impl Load {
             depth: EvidenceLevel::Light,
             act: None,
         };
-        let mut stage = TestEnv::start(setup, &mut record).await?;
-        let node = stage.group.node(stage.group.leader().await?);
+        let mut env = TestEnv::start(setup, &mut record).await?;
+        let node = env.group.node(env.group.leader().await?);
         let process = node.process().context("the leader is not running")?;
         let monitor = Monitor::begin(&node.endpoint(), process.clone());
         let cpu = (Instant::now(), cpu_s(&process)?);
@@ -108,21 +108,21 @@ impl Load {
              ms | memory MiB | CPU % | client thread CPU % | call results |"
         );
         println!("|---|---|---|---|---|---|---|---|---|---|");
-        let result = self.attack(&mut stage, &mut target).await;
+        let result = self.attack(&mut env, &mut target).await;
         if let Err(error) = result {
             target.violations.push(format!("{error:#}"));
         }
-        target.violations.append(&mut stage.record.violations);
+        target.violations.append(&mut env.record.violations);
         for violation in &target.violations {
             println!("  VIOLATION: {violation}");
         }
         if !target.violations.is_empty() {
-            println!("{}", stage.group.log_tails());
+            println!("{}", env.group.log_tails());
         }
         Ok(u8::from(!target.violations.is_empty()))
     }
 
-    async fn attack(&self, stage: &mut TestEnv<'_>, target: &mut Target) -> Result<()> {
+    async fn attack(&self, env: &mut TestEnv<'_>, target: &mut Target) -> Result<()> {
         let attack_runtime = AttackRuntime::begin()?;
         let runtime = attack_runtime.handle();
         let (client, node) = (target.node.endpoint(), target.node.node_endpoint());
@@ -130,7 +130,7 @@ impl Load {
         let watchers = runtime.spawn(Watchers::open(client.clone(), self.watchers)).await?;
         let watchers = watchers.map_err(|result| anyhow!("could not open a stream: {result}"))?;
         target.row(&format!("{} streams", self.watchers), &[&watchers.fates]).await;
-        self.broadcast_event(stage, &watchers, "1").await?;
+        self.broadcast_event(env, &watchers, "1").await?;
         target.row("one event to every stream", &[&watchers.fates]).await;
 
         let never = || vec![attacks::never_read(&runtime, &client, NEVER_READ)];
@@ -153,23 +153,23 @@ impl Load {
         target.under("floods", floods()).await;
 
         let all: Vec<Attack> = [never(), oversized(), half(), floods()].into_iter().flatten().collect();
-        self.fail_over(stage).await?;
+        self.fail_over(env).await?;
         target.under("all at once, with a failover", all).await;
-        self.broadcast_event(stage, &watchers, "2").await?;
+        self.broadcast_event(env, &watchers, "2").await?;
         target.row("one event to every stream, afterwards", &[&watchers.fates]).await;
         if !watchers.fates.all().is_empty() {
             target.violations.push(format!("streams ended: {}", format_results(&[&watchers.fates])));
         }
         drop(watchers);
         target.row("none, afterwards", &[]).await;
-        judge(stage).await.map(drop)
+        judge(env).await.map(drop)
     }
 
     /// Triggers an event and waits until every stream has received it.
-    async fn broadcast_event(&self, stage: &TestEnv<'_>, watchers: &Watchers, number: &str) -> Result<()> {
+    async fn broadcast_event(&self, env: &TestEnv<'_>, watchers: &Watchers, number: &str) -> Result<()> {
         let marker = format!("{MARK}{number}");
         let begun = Instant::now();
-        stage.group.json(&["recoveries-enabled", "on", "--why", &marker]).await?;
+        env.group.json(&["recoveries-enabled", "on", "--why", &marker]).await?;
         wait::until("every stream to receive an event", DELIVERY_TIMEOUT, async || {
             (watchers.received_count(&marker) >= self.watchers).then_some(())
         })
@@ -185,13 +185,13 @@ impl Load {
         Ok(())
     }
 
-    async fn fail_over(&self, stage: &mut TestEnv<'_>) -> Result<()> {
-        let primary = stage.primary();
-        let since = stage.mark_fault();
+    async fn fail_over(&self, env: &mut TestEnv<'_>) -> Result<()> {
+        let primary = env.primary();
+        let since = env.mark_fault();
         primary.kill().await?;
-        stage.fault_is_in_place();
-        stage.await_recovery(&[1], since).await?;
-        let record = &stage.record;
+        env.fault_is_in_place();
+        env.await_recovery(&[1], since).await?;
+        let record = &env.record;
         anyhow::ensure!(
             record.outcome == Outcome::Recovered,
             "the primary was not replaced: {}",

@@ -31,16 +31,16 @@ pub struct Proxy {
 
 impl Proxy {
     /// Starts the proxy as an operator would, without waiting for it to listen.
-    pub fn start(stage: &TestEnv<'_>) -> Result<Proxy> {
+    pub fn start(env: &TestEnv<'_>) -> Result<Proxy> {
         // The proxy runs in the harness's own network namespace, wherever the servers run.
         let port = Net::loopback().port(0)?;
-        let (program, mut args) = stage.group.client();
-        let listen = format!("127.0.0.1:{port}={}", stage.topology.server(1).address());
+        let (program, mut args) = env.group.client();
+        let listen = format!("127.0.0.1:{port}={}", env.topology.server(1).address());
         args.extend(["proxy", "--listen", &listen].map(Into::into));
-        let log = stage.group.nodes[0].log().with_file_name("proxy.log");
+        let log = env.group.nodes[0].log().with_file_name("proxy.log");
         let start =
             ProcessSpec { name: "proxy".into(), program, args, env: Vec::new(), log, namespace: None };
-        Ok(Proxy { process: Proc::start(stage.run_dir, start)?, port })
+        Ok(Proxy { process: Proc::start(env.run_dir, start)?, port })
     }
 
     /// Sends a signal to the proxy.
@@ -54,8 +54,8 @@ impl Proxy {
     }
 
     /// Returns an application connection through the proxy.
-    pub fn app(&self, stage: &TestEnv<'_>) -> Db {
-        stage.topology.server(1).app_via_port(self.port, PROXY_TIMEOUT)
+    pub fn app(&self, env: &TestEnv<'_>) -> Db {
+        env.topology.server(1).app_via_port(self.port, PROXY_TIMEOUT)
     }
 }
 
@@ -88,18 +88,18 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl App {
     /// Begins to write through the proxy.
-    pub async fn start(stage: &TestEnv<'_>, proxy: &Proxy) -> Result<App> {
-        Self::over(stage, || vec![proxy.app(stage)]).await
+    pub async fn start(env: &TestEnv<'_>, proxy: &Proxy) -> Result<App> {
+        Self::over(env, || vec![proxy.app(env)]).await
     }
 
     /// Begins to write without a proxy. After each error a session tries the next server.
-    pub async fn trying_each(stage: &TestEnv<'_>) -> Result<App> {
-        Self::over(stage, || stage.topology.servers.iter().map(|server| server.app(DIRECT_TIMEOUT)).collect())
+    pub async fn trying_each(env: &TestEnv<'_>) -> Result<App> {
+        Self::over(env, || env.topology.servers.iter().map(|server| server.app(DIRECT_TIMEOUT)).collect())
             .await
     }
 
-    async fn over(stage: &TestEnv<'_>, connections: impl Fn() -> Vec<Db>) -> Result<App> {
-        let mut root = stage.primary().root(Duration::from_secs(5));
+    async fn over(env: &TestEnv<'_>, connections: impl Fn() -> Vec<Db>) -> Result<App> {
+        let mut root = env.primary().root(Duration::from_secs(5));
         root.exec("CREATE TABLE app.led (id BIGINT PRIMARY KEY, server BIGINT NOT NULL)").await?;
         let shared = Arc::new(Shared::default());
         let mut tasks = JoinSet::new();
@@ -107,7 +107,7 @@ impl App {
             tasks.spawn(write(shared.clone(), connections()));
         }
         let app = App { shared, _tasks: tasks };
-        app.wait_writes(stage.primary().server_id(), Instant::now())
+        app.wait_writes(env.primary().server_id(), Instant::now())
             .await
             .with_context(|| format!("the application: {:?}", app.errors().last()))?;
         Ok(app)

@@ -67,9 +67,7 @@ pub async fn run(run_dir: &RunDir, options: &RunOptions, test_case: TestCase, ru
     }
     for flavor in &flavors {
         for number in 1..=runs {
-            let record =
-                run_once(run_dir, &Plan { options: options, test_case: test_case, flavor: *flavor, number })
-                    .await?;
+            let record = run_once(run_dir, &Plan { options, test_case, flavor: *flavor, number }).await?;
             println!("{}", record.line());
             if let Some(failure) = record.failure(test_case.expected_outcomes()) {
                 println!("{failure}");
@@ -198,7 +196,7 @@ impl Record {
 
 /// Creates the record of a run that is about to start.
 fn begin(plan: &Plan<'_>) -> Record {
-    let Plan { options: options, test_case: test_case, flavor, number } = plan;
+    let Plan { options, test_case, flavor, number } = plan;
     let seed = options.seed.wrapping_add(number - 1);
     let mut record = Record::begin(&test_case.name(), *flavor, options.nodes, *number, seed);
     record.variant = test_case.variant(options.seed, *number);
@@ -298,19 +296,19 @@ async fn play(
         depth: options.depth,
         act: Some(test_case),
     };
-    let mut stage = TestEnv::start(setup, record).await?;
-    stage.duration = test_case.duration(options.duration);
-    let result = test_case.play(&mut stage).await;
-    if result.is_err() || stage.record.deadline_missed {
-        report_open_operations(&mut stage).await;
+    let mut env = TestEnv::start(setup, record).await?;
+    env.duration = test_case.duration(options.duration);
+    let result = test_case.play(&mut env).await;
+    if result.is_err() || env.record.deadline_missed {
+        report_open_operations(&mut env).await;
     }
-    let judged = judge(&mut stage).await;
+    let judged = judge(&mut env).await;
     if let Err(error) = &judged {
-        stage.record.unchecked.push(format!("all checks: {error:#}"));
+        env.record.unchecked.push(format!("all checks: {error:#}"));
     }
-    *record = stage.record.clone();
+    *record = env.record.clone();
     if let Ok(judgement) = &judged {
-        trace::write(&run_dir.path().join(format!("{name}-{}", trace::FILE)), &stage, judgement)?;
+        trace::write(&run_dir.path().join(format!("{name}-{}", trace::FILE)), &env, judgement)?;
     }
     result.and(judged.map(drop))
 }

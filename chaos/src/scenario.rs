@@ -169,7 +169,7 @@ impl Scenario {
             variants: &[],
             shape: |_| (),
             before: None,
-            body: body,
+            body,
         }
     }
 
@@ -295,16 +295,16 @@ impl Scenario {
     }
 
     /// Runs the step that precedes discovery, if the scenario has one.
-    pub async fn prepare(&self, stage: &mut TestEnv<'_>) -> Result<()> {
+    pub async fn prepare(&self, env: &mut TestEnv<'_>) -> Result<()> {
         match self.before {
-            Some(before) => before(stage).await,
+            Some(before) => before(env).await,
             None => Ok(()),
         }
     }
 
     /// Runs the body of the scenario.
-    pub async fn run(&self, stage: &mut TestEnv<'_>) -> Result<()> {
-        (self.body)(stage).await
+    pub async fn run(&self, env: &mut TestEnv<'_>) -> Result<()> {
+        (self.body)(env).await
     }
 }
 

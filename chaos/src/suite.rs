@@ -130,7 +130,7 @@ impl Suite<'_> {
         }
         // Runs are numbered per scenario, because the number selects the variant.
         let number = 1 + self.played.iter().filter(|(earlier, _)| *earlier == test_case).count() as u64;
-        let plan = Plan { options: &options, test_case: test_case, flavor, number };
+        let plan = Plan { options: &options, test_case, flavor, number };
         match skip.filter(|_| test_case.needs_namespaces()) {
             Some(why) => Ok(runner::skipped(&plan, why)),
             None => runner::run_once(run_dir, &plan).await,

@@ -125,18 +125,18 @@ impl TestCase {
     }
 
     /// Prepares the servers before the group discovers them.
-    pub async fn prepare(self, stage: &mut TestEnv<'_>) -> Result<()> {
+    pub async fn prepare(self, env: &mut TestEnv<'_>) -> Result<()> {
         match self {
-            TestCase::Scenario(scenario) => scenario.prepare(stage).await,
+            TestCase::Scenario(scenario) => scenario.prepare(env).await,
             TestCase::Kill(_) => Ok(()),
         }
     }
 
     /// Runs the test case.
-    pub async fn play(self, stage: &mut TestEnv<'_>) -> Result<()> {
+    pub async fn play(self, env: &mut TestEnv<'_>) -> Result<()> {
         match self {
-            TestCase::Scenario(scenario) => scenario.run(stage).await,
-            TestCase::Kill(case) => case.play(stage).await,
+            TestCase::Scenario(scenario) => scenario.run(env).await,
+            TestCase::Kill(case) => case.play(env).await,
         }
     }
 }

@@ -134,7 +134,7 @@ impl<'a> TestEnv<'a> {
             .context(HarnessError::Failed(format!("the {flavor} topology did not start")))?;
         let group = Group::start(run_dir, net, node_spec, nodes, &name).await?;
         let meter = Meter::start(&group);
-        let mut stage = TestEnv {
+        let mut env = TestEnv {
             run_dir,
             net,
             voters: group.nodes.len(),
@@ -156,8 +156,8 @@ impl<'a> TestEnv<'a> {
             actions: Vec::new(),
             duration: Duration::ZERO,
         };
-        stage.get_ready(test_case).await?;
-        Ok(stage)
+        env.get_ready(test_case).await?;
+        Ok(env)
     }
 
     async fn get_ready(&mut self, test_case: Option<TestCase>) -> Result<()> {

@@ -30,17 +30,17 @@ pub fn artefact_dir(file: &Path) -> PathBuf {
 }
 
 /// Writes the trace. [`seal`] adds the record once that is complete.
-pub fn write(file: &Path, stage: &TestEnv<'_>, judgement: &Judgement) -> Result<()> {
+pub fn write(file: &Path, env: &TestEnv<'_>, judgement: &Judgement) -> Result<()> {
     let Judgement { evidence, findings } = judgement;
-    let origin = stage.fault.map_or_else(wall::now, wall::unix_ms);
+    let origin = env.fault.map_or_else(wall::now, wall::unix_ms);
     let since = |at: f64| rounded(at - origin);
     let trace = json!({
         "record": null,
         "origin_unix_ms": rounded(origin),
         "servers": evidence.servers,
-        "nodes": stage.group.nodes.iter().map(|node| json!({"id": node.id, "endpoint": node.endpoint()})).collect::<Vec<_>>(),
-        "rig": stage.actions.iter().map(|(at, text)| json!({"at": since(*at), "text": text})).collect::<Vec<_>>(),
-        "changes": stage.watch().changes().iter().map(|change| json!({
+        "nodes": env.group.nodes.iter().map(|node| json!({"id": node.id, "endpoint": node.endpoint()})).collect::<Vec<_>>(),
+        "rig": env.actions.iter().map(|(at, text)| json!({"at": since(*at), "text": text})).collect::<Vec<_>>(),
+        "changes": env.watch().changes().iter().map(|change| json!({
             "at": since(wall::unix_ms(change.at)), "server": change.server, "seen": seen(change.seen),
         })).collect::<Vec<_>>(),
         "acks": summarize_acks(&evidence.acks, origin),

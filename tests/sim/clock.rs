@@ -49,7 +49,7 @@ impl Clock {
     /// Creates a clock at time zero.
     pub fn new(tier: Tier) -> Self {
         let (now_ms, waiting, task_woken) = (AtomicU64::new(0), Mutex::default(), AtomicBool::new(true));
-        Self(Arc::new(Inner { began: Instant::now(), tier, now_ms, waiting, task_woken: task_woken }))
+        Self(Arc::new(Inner { began: Instant::now(), tier, now_ms, waiting, task_woken }))
     }
 
     /// Builds the tokio runtime for a tier.

@@ -286,13 +286,7 @@ impl Sim {
         let instant = clock.instant(0);
         let operator_tasks = Arc::new(Tasks::new(clock.clone()));
         let (deferred, wake) = (Mutex::default(), Notify::new());
-        let shared = Shared {
-            world: Mutex::new(None),
-            deferred: deferred,
-            wake,
-            clock,
-            operator_tasks: operator_tasks,
-        };
+        let shared = Shared { world: Mutex::new(None), deferred, wake, clock, operator_tasks };
         let sim = Self { shared: Arc::new(shared) };
         let world = World {
             now: 0,

@@ -129,7 +129,7 @@ pub fn enter_namespace() -> Result<HarnessError> {
 }
 
 fn skipped(options: &RunOptions, test_case: TestCase, why: &HarnessError) -> Result<u8> {
-    let plan = |flavor| Plan { options: options, test_case: test_case, flavor, number: 1 };
+    let plan = |flavor| Plan { options, test_case, flavor, number: 1 };
     let records: Vec<_> =
         options.flavors.iter().map(|flavor| runner::skipped(&plan(*flavor), &why.to_string())).collect();
     records.iter().for_each(|record| println!("{}", record.line()));

@@ -28,54 +28,54 @@ const WATCHED: Duration = Duration::from_secs(4);
 
 impl Case {
     /// Runs the case.
-    pub async fn play(self, stage: &mut TestEnv<'_>) -> Result<()> {
-        let preferred = preferred(stage).await?;
-        stage.mark_fault();
-        stage.primary().kill().await?;
-        let leader = pause::wait_for_pause(stage, &self.point()).await?;
+    pub async fn play(self, env: &mut TestEnv<'_>) -> Result<()> {
+        let preferred = preferred(env).await?;
+        env.mark_fault();
+        env.primary().kill().await?;
+        let leader = pause::wait_for_pause(env, &self.point()).await?;
         let cuts = match self.after {
-            After::CutOff => cut_off(stage, &leader, &preferred).await?,
+            After::CutOff => cut_off(env, &leader, &preferred).await?,
             _ => Vec::new(),
         };
-        self.stop(stage, &leader).await?;
+        self.stop(env, &leader).await?;
         for cut in &cuts {
             cut.wait_hit().await?;
         }
-        stage.fault_is_in_place();
-        stage.record.reason = format!("node {} was paused at {}", leader.id, self.point());
+        env.fault_is_in_place();
+        env.record.reason = format!("node {} was paused at {}", leader.id, self.point());
         match (self.fate, self.after) {
             (LeaderFault::Killed, After::Back) => {
-                start_again(stage, &leader)?;
-                settle(stage).await?;
+                start_again(env, &leader)?;
+                settle(env).await?;
             }
             (LeaderFault::Killed, _) => {
-                heal(stage, cuts, CUT_FOR).await?;
-                settle(stage).await?;
-                start_again(stage, &leader)?;
+                heal(env, cuts, CUT_FOR).await?;
+                settle(env).await?;
+                start_again(env, &leader)?;
             }
             (LeaderFault::Frozen, After::Back) => {
-                let moment = Duration::from_millis(stage.rng.random_range(100..1_500));
+                let moment = Duration::from_millis(env.rng.random_range(100..1_500));
                 tokio::time::sleep(moment).await;
-                thaw(stage, &leader)?;
-                settle(stage).await?;
+                thaw(env, &leader)?;
+                settle(env).await?;
             }
             (LeaderFault::Frozen, After::Others) => {
-                settle(stage).await?;
-                thaw(stage, &leader)?;
+                settle(env).await?;
+                thaw(env, &leader)?;
                 tokio::time::sleep(WATCHED).await;
             }
             (LeaderFault::Frozen, After::CutOff) => {
                 tokio::time::sleep(THAWED_AFTER).await;
-                thaw(stage, &leader)?;
-                heal(stage, cuts, CUT_FOR - THAWED_AFTER).await?;
-                settle(stage).await?;
+                thaw(env, &leader)?;
+                heal(env, cuts, CUT_FOR - THAWED_AFTER).await?;
+                settle(env).await?;
             }
         }
-        stage.group.wait_ready().await.context("waiting for the group after all nodes are back")
+        env.group.wait_ready().await.context("waiting for the group after all nodes are back")
     }
 
     /// Kills or freezes the leader, confirms it, and disables the pause point for all nodes.
-    async fn stop(&self, stage: &mut TestEnv<'_>, leader: &Node) -> Result<()> {
+    async fn stop(&self, env: &mut TestEnv<'_>, leader: &Node) -> Result<()> {
         match self.fate {
             LeaderFault::Killed => leader.kill().await?,
             LeaderFault::Frozen => {
@@ -84,43 +84,43 @@ impl Case {
             }
         }
         let fault = if self.fate == LeaderFault::Killed { "killed" } else { "frozen" };
-        stage.log_action(format!("node {} is {fault}", leader.id));
-        pause::release_pause(stage)
+        env.log_action(format!("node {} is {fault}", leader.id));
+        pause::release_pause(env)
     }
 }
 
-fn start_again(stage: &mut TestEnv<'_>, leader: &Node) -> Result<()> {
-    stage.log_action(format!("node {} is restarted", leader.id));
-    leader.launch(stage.run_dir)
+fn start_again(env: &mut TestEnv<'_>, leader: &Node) -> Result<()> {
+    env.log_action(format!("node {} is restarted", leader.id));
+    leader.launch(env.run_dir)
 }
 
-fn thaw(stage: &mut TestEnv<'_>, leader: &Node) -> Result<()> {
-    stage.log_action(format!("node {} is resumed", leader.id));
-    stage.thawed.push(Thawed { node: leader.id, at_ms: wall::now() });
+fn thaw(env: &mut TestEnv<'_>, leader: &Node) -> Result<()> {
+    env.log_action(format!("node {} is resumed", leader.id));
+    env.thawed.push(Thawed { node: leader.id, at_ms: wall::now() });
     leader.signal(Signal::CONT)
 }
 
 /// Returns the candidate that the group would choose now.
-async fn preferred(stage: &TestEnv<'_>) -> Result<String> {
-    let plan = stage.group.json(&["plan", &stage.primary().address()]).await?;
+async fn preferred(env: &TestEnv<'_>) -> Result<String> {
+    let plan = env.group.json(&["plan", &env.primary().address()]).await?;
     plan["new_primary"].as_str().map(str::to_owned).with_context(|| format!("no candidate: {plan}"))
 }
 
 /// Partitions every node except the leader from the candidate that was, or would be, chosen.
-async fn cut_off(stage: &mut TestEnv<'_>, leader: &Node, preferred: &str) -> Result<Vec<Cut>> {
-    let decided = stage.group.recoveries().await.ok();
+async fn cut_off(env: &mut TestEnv<'_>, leader: &Node, preferred: &str) -> Result<Vec<Cut>> {
+    let decided = env.group.recoveries().await.ok();
     let decided = decided.and_then(|list| list.into_iter().find(|r| r.state == "running")?.new_primary);
     let candidate = decided.unwrap_or_else(|| preferred.to_owned());
-    let server = stage.topology.servers.iter().find(|server| server.address() == candidate);
+    let server = env.topology.servers.iter().find(|server| server.address() == candidate);
     let ip = server.context("the candidate is not a server of this run")?.place.ip;
-    let others = stage.group.nodes.iter().filter(|node| node.id != leader.id);
+    let others = env.group.nodes.iter().filter(|node| node.id != leader.id);
     let cuts = others.map(|node| Cut::between(&node.place, &[ip])).collect::<Result<Vec<_>>>()?;
-    stage.log_action(format!("every node but {} is cut off from {candidate}", leader.id));
+    env.log_action(format!("every node but {} is cut off from {candidate}", leader.id));
     Ok(cuts)
 }
 
 /// Removes the partitions, if there are any, once `after` has elapsed.
-async fn heal(stage: &mut TestEnv<'_>, cuts: Vec<Cut>, after: Duration) -> Result<()> {
+async fn heal(env: &mut TestEnv<'_>, cuts: Vec<Cut>, after: Duration) -> Result<()> {
     if cuts.is_empty() {
         return Ok(());
     }
@@ -128,46 +128,46 @@ async fn heal(stage: &mut TestEnv<'_>, cuts: Vec<Cut>, after: Duration) -> Resul
     for cut in cuts {
         cut.heal()?;
     }
-    stage.log_action("the candidate can be reached again");
+    env.log_action("the candidate can be reached again");
     Ok(())
 }
 
 /// Waits until the last recovery has succeeded, clients write to the new primary, and all replicas replicate
 /// from it, except those recorded as left behind. This may take several recoveries, with different
 /// candidates.
-async fn settle(stage: &mut TestEnv<'_>) -> Result<()> {
+async fn settle(env: &mut TestEnv<'_>) -> Result<()> {
     let mut last_reason = String::new();
     let settled = wait::every(
         Duration::from_millis(50),
         "a new primary with no recovery running",
         RECOVER_WITHIN,
         async || {
-            let result = settled_primary(stage).await;
+            let result = settled_primary(env).await;
             result.map_err(|why| last_reason = why).ok()
         },
     )
     .await;
     match settled {
         Ok(primary) => {
-            stage.primary = primary;
-            stage.record.outcome = Outcome::Recovered;
-            times(stage);
+            env.primary = primary;
+            env.record.outcome = Outcome::Recovered;
+            times(env);
         }
         Err(error) => {
-            let newest = stage.group.recoveries().await.ok().and_then(|list| list.into_iter().next());
-            stage.record.outcome = match newest.map(|r| r.state).as_deref() {
+            let newest = env.group.recoveries().await.ok().and_then(|list| list.into_iter().next());
+            env.record.outcome = match newest.map(|r| r.state).as_deref() {
                 Some("cancelled") => Outcome::Cancelled,
                 _ => Outcome::Failed,
             };
-            stage.record.reason = format!("{}; {error:#}; {last_reason}", stage.record.reason);
+            env.record.reason = format!("{}; {error:#}; {last_reason}", env.record.reason);
         }
     }
     Ok(())
 }
 
 /// Returns the number of the new primary if the cluster has settled, or else what is still missing.
-async fn settled_primary(stage: &TestEnv<'_>) -> Result<usize, String> {
-    let recoveries = stage.group.recoveries().await.map_err(|e| format!("{e:#}"))?;
+async fn settled_primary(env: &TestEnv<'_>) -> Result<usize, String> {
+    let recoveries = env.group.recoveries().await.map_err(|e| format!("{e:#}"))?;
     let newest = recoveries.first().ok_or("no recovery yet")?;
     if let Some(open) = recoveries.iter().find(|r| r.state == "running") {
         return Err(format!("recovery {} is running", open.id));
@@ -176,10 +176,10 @@ async fn settled_primary(stage: &TestEnv<'_>) -> Result<usize, String> {
         return Err(format!("recovery {} {}: {}", newest.id, newest.state, newest.reason));
     }
     let address = newest.new_primary.clone().unwrap_or_default();
-    let servers = &stage.topology.servers;
+    let servers = &env.topology.servers;
     let primary = servers.iter().find(|s| s.address() == address).ok_or(format!("no server {address}"))?;
     let since = Instant::now() - Duration::from_millis(500);
-    if !stage.client().acks().iter().any(|ack| ack.server == primary.number && ack.sent > since) {
+    if !env.client().acks().iter().any(|ack| ack.server == primary.number && ack.sent > since) {
         return Err(format!("no client writes to {primary}"));
     }
     let is_left_behind = |server: &Server| newest.left_behind.contains(&server.address());
@@ -195,13 +195,13 @@ async fn settled_primary(stage: &TestEnv<'_>) -> Result<usize, String> {
 }
 
 /// Fills in the record's times from what the clients and the poller observed.
-fn times(stage: &mut TestEnv<'_>) {
-    let Some(fault) = stage.fault else { return };
+fn times(env: &mut TestEnv<'_>) {
+    let Some(fault) = env.fault else { return };
     let ms = |at: Instant| crate::test_env::millis(at.saturating_duration_since(fault));
     // Server 1 is the primary that was killed.
-    let write = stage.client().first_elsewhere(1, fault).map(|ack| ms(ack.at));
-    let writable = stage.watch().first_writable_elsewhere(1, fault).map(|change| ms(change.at));
-    let record = &mut stage.record;
+    let write = env.client().first_elsewhere(1, fault).map(|ack| ms(ack.at));
+    let writable = env.watch().first_writable_elsewhere(1, fault).map(|change| ms(change.at));
+    let record = &mut env.record;
     record.first_write_ms = write;
     record.writable_ms = writable.map(|at| write.map_or(at, |write| at.min(write)));
     record.repointed_ms = Some(ms(Instant::now()));

@@ -129,7 +129,7 @@ fn event_table(lines: &[Line], open: bool) -> String {
         let _ = writeln!(out, "<input type=\"checkbox\" checked class=\"b-{category}\"> {what} &nbsp;");
     }
     out += "<table><tr><th>since the fault</th><th>source</th><th>event</th></tr>\n";
-    for Line { at, category: category, who, text } in lines {
+    for Line { at, category, who, text } in lines {
         let _ = writeln!(
             out,
             "<tr class=\"k-{category}\"><td class=\"t\">{}</td><td class=\"who\">{}</td><td>{}</td></tr>",

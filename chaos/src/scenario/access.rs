@@ -17,13 +17,13 @@ pub const ALL: &[Scenario] = &[
         "grant-taken-away",
         "A grant of Quorate's account is revoked on a replica: a problem is reported, and another \
          replica is promoted",
-        |stage| Box::pin(grant_revoked(stage)),
+        |env| Box::pin(grant_revoked(env)),
     ),
     Scenario::new(
         "password-changed",
         "The replication password is changed: a problem is reported, a replica is promoted, and no \
          replica is lost",
-        |stage| Box::pin(password_changed(stage)),
+        |env| Box::pin(password_changed(env)),
     ),
 ];
 
@@ -31,9 +31,9 @@ pub const ALL: &[Scenario] = &[
 const INVENTORY: &str = "inventory_interval_ms=1000";
 
 /// Revokes `RELOAD` on one replica. Without that privilege the replica cannot be detached from its source.
-async fn grant_revoked(stage: &mut TestEnv<'_>) -> Result<()> {
-    stage.group.json(&["policy", "set", INVENTORY]).await?;
-    let replica = stage.topology.server(2);
+async fn grant_revoked(env: &mut TestEnv<'_>) -> Result<()> {
+    env.group.json(&["policy", "set", INVENTORY]).await?;
+    let replica = env.topology.server(2);
     let mut root = replica.root(Duration::from_secs(5));
     root.exec("SET SESSION sql_log_bin=0").await?;
     // `super_read_only` also blocks root.
@@ -45,11 +45,10 @@ async fn grant_revoked(stage: &mut TestEnv<'_>) -> Result<()> {
     if has_super_read_only {
         root.exec("SET GLOBAL super_read_only=ON").await?;
     }
-    wait_for_problem(stage, "MissingGrant", "GRANT RELOAD ON *.*").await?;
-    super::primary_faults::kill(stage).await?;
-    if stage.primary == replica.number {
-        stage
-            .record
+    wait_for_problem(env, "MissingGrant", "GRANT RELOAD ON *.*").await?;
+    super::primary_faults::kill(env).await?;
+    if env.primary == replica.number {
+        env.record
             .violations
             .push("a server that lacks a grant was promoted although other candidates were available".into());
     }
@@ -58,13 +57,13 @@ async fn grant_revoked(stage: &mut TestEnv<'_>) -> Result<()> {
 
 /// Changes the replication password on all servers, through replication. Connected replicas stay connected,
 /// but a repointed replica cannot log in until the password is restored.
-async fn password_changed(stage: &mut TestEnv<'_>) -> Result<()> {
-    stage.group.json(&["policy", "set", INVENTORY]).await?;
+async fn password_changed(env: &mut TestEnv<'_>) -> Result<()> {
+    env.group.json(&["policy", "set", INVENTORY]).await?;
     let set = |password: &str| format!("ALTER USER '{}'@'%' IDENTIFIED BY '{password}'", REPL.user);
-    stage.primary().root(Duration::from_secs(5)).exec(&set("changed-by-a-person")).await?;
-    wait_for_problem(stage, "ReplicationAccountRefused", "[replication]").await?;
+    env.primary().root(Duration::from_secs(5)).exec(&set("changed-by-a-person")).await?;
+    wait_for_problem(env, "ReplicationAccountRefused", "[replication]").await?;
     let survivors: Vec<Arc<Server>> =
-        stage.topology.servers.iter().filter(|server| server.number != 1).cloned().collect();
+        env.topology.servers.iter().filter(|server| server.number != 1).cloned().collect();
     let restore_password = set(REPL.password);
     let restored = async {
         let promoted = wait::until("a new primary", Duration::from_secs(60), async || {
@@ -79,17 +78,17 @@ async fn password_changed(stage: &mut TestEnv<'_>) -> Result<()> {
         .await?;
         promoted.root(Duration::from_secs(5)).exec(&restore_password).await.context("restoring the password")
     };
-    let (killed, restored) = tokio::join!(super::primary_faults::kill(stage), restored);
+    let (killed, restored) = tokio::join!(super::primary_faults::kill(env), restored);
     restored?;
     killed
 }
 
 /// Waits for a problem with this code whose text contains `fix`. Every node must report it, so that any
 /// future leader knows it.
-async fn wait_for_problem(stage: &mut TestEnv<'_>, code: &str, fix: &str) -> Result<()> {
-    let nodes = stage.group.nodes.len();
+async fn wait_for_problem(env: &mut TestEnv<'_>, code: &str, fix: &str) -> Result<()> {
+    let nodes = env.group.nodes.len();
     wait::every(Duration::from_millis(200), code, Duration::from_secs(20), async || {
-        let problems = stage.group.json(&["problems"]).await.ok()?;
+        let problems = env.group.json(&["problems"]).await.ok()?;
         let is_expected = |problem: &serde_json::Value| {
             let seen_by = problem["nodes"].as_array().map_or(0, Vec::len);
             let names_fix = problem["text"].as_str().is_some_and(|text| text.contains(fix));
@@ -98,6 +97,6 @@ async fn wait_for_problem(stage: &mut TestEnv<'_>, code: &str, fix: &str) -> Res
         problems.as_array()?.iter().any(is_expected).then_some(())
     })
     .await?;
-    stage.log_action(format!("{code} is reported"));
+    env.log_action(format!("{code} is reported"));
     Ok(())
 }

@@ -17,7 +17,7 @@ pub const ALL: &[Scenario] = &[Scenario::new(
     "arrange-beside-sql",
     "Nineteen replicas are rearranged back and forth, by `arrange` and by bare SQL in turn, and the \
      durations are compared",
-    |stage| Box::pin(compare_with_sql(stage)),
+    |env| Box::pin(compare_with_sql(env)),
 )
 .with_outcomes(&[Outcome::Nothing])
 .losing_nothing()
@@ -31,16 +31,16 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Pairs of server numbers: a replica and its source.
 type Edges = Vec<(usize, usize)>;
 
-async fn compare_with_sql(stage: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(stage).await?;
+async fn compare_with_sql(env: &mut TestEnv<'_>) -> Result<()> {
+    wait_operations_supported(env).await?;
     // Stop the writes: bare SQL does not wait for catch-up, and MariaDB refuses a replica that is ahead of
     // its new source.
-    stage.client().rest(true);
-    stage.mark_fault();
-    stage.fault_is_in_place();
-    let numbers = stage.topology.others(stage.primary).into_iter().map(|server| server.number);
-    let initial_tree: Edges = numbers.map(|n| (n, stage.topology.first_source(n).number)).collect();
-    let random = random_tree(stage);
+    env.client().rest(true);
+    env.mark_fault();
+    env.fault_is_in_place();
+    let numbers = env.topology.others(env.primary).into_iter().map(|server| server.number);
+    let initial_tree: Edges = numbers.map(|n| (n, env.topology.first_source(n).number)).collect();
+    let random = random_tree(env);
     let mut durations = [const { Vec::new() }; 3];
     // Three methods alternate over two directions, so each method is timed in both directions.
     for (round, edges) in [&random, &initial_tree].into_iter().cycle().take(3 * ROUNDS).enumerate() {
@@ -49,11 +49,11 @@ async fn compare_with_sql(stage: &mut TestEnv<'_>) -> Result<()> {
         tokio::time::sleep(SETTLE_TIME).await;
         let began = Instant::now();
         match round % 3 {
-            0 => arrange(stage, edges).await?,
-            1 => move_with_sql(stage, edges).await?,
+            0 => arrange(env, edges).await?,
+            1 => move_with_sql(env, edges).await?,
             _ => {
                 for edge in edges {
-                    move_with_sql(stage, &[*edge]).await?;
+                    move_with_sql(env, &[*edge]).await?;
                 }
             }
         }
@@ -61,9 +61,9 @@ async fn compare_with_sql(stage: &mut TestEnv<'_>) -> Result<()> {
         // it gets no extra time.
         let ended = (round % 3 == 0).then(|| began.elapsed());
         for (server, source) in edges {
-            let (server, source) = (stage.topology.server(*server), stage.topology.server(*source));
+            let (server, source) = (env.topology.server(*server), env.topology.server(*source));
             let within = if ended.is_some() { Duration::ZERO } else { TIMEOUT };
-            stage.topology.wait_follows(&server, &source, within).await?;
+            env.topology.wait_follows(&server, &source, within).await?;
         }
         durations[round % 3].push(ended.unwrap_or_else(|| began.elapsed()));
     }
@@ -71,31 +71,31 @@ async fn compare_with_sql(stage: &mut TestEnv<'_>) -> Result<()> {
         times.sort();
         millis(times[ROUNDS / 2])
     });
-    stage.record.notes.push(format!(
+    env.record.notes.push(format!(
         "arrange {arrange_ms:.0} ms; bare SQL all at once {parallel_ms:.0} ms ({:.2} times), one after the other {serial_ms:.0} ms ({:.2})",
         arrange_ms / parallel_ms,
         arrange_ms / serial_ms
     ));
-    check_no_errant_transactions(stage).await?;
-    stage.await_nothing(Duration::from_secs(1)).await
+    check_no_errant_transactions(env).await?;
+    env.await_nothing(Duration::from_secs(1)).await
 }
 
-async fn arrange(stage: &TestEnv<'_>, edges: &Edges) -> Result<()> {
-    let file = stage.run_dir.path().join("tree");
-    std::fs::write(&file, format_tree(stage, edges, stage.primary, 0))?;
-    let (primary, file) = (stage.primary().address(), file.display().to_string());
-    stage.group.change(&["arrange", &primary, &file, "--yes"]).await.map(drop)
+async fn arrange(env: &TestEnv<'_>, edges: &Edges) -> Result<()> {
+    let file = env.run_dir.path().join("tree");
+    std::fs::write(&file, format_tree(env, edges, env.primary, 0))?;
+    let (primary, file) = (env.primary().address(), file.display().to_string());
+    env.group.change(&["arrange", &primary, &file, "--yes"]).await.map(drop)
 }
 
 /// Moves the replicas in parallel with bare SQL, as a script without any checks would.
-async fn move_with_sql(stage: &TestEnv<'_>, edges: &[(usize, usize)]) -> Result<()> {
+async fn move_with_sql(env: &TestEnv<'_>, edges: &[(usize, usize)]) -> Result<()> {
     let mut tasks = tokio::task::JoinSet::new();
     for (server, source) in edges {
-        let (server, source) = (stage.topology.server(*server), stage.topology.server(*source));
+        let (server, source) = (env.topology.server(*server), env.topology.server(*source));
         if server.channels().await.iter().any(|channel| channel.source == source.address()) {
             continue;
         }
-        let flavor = stage.topology.flavor;
+        let flavor = env.topology.flavor;
         let change =
             flavor.change_source(&source.place.ip.to_string(), source.port, Duration::from_millis(500), "");
         tasks.spawn(async move {

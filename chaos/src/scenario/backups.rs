@@ -14,20 +14,20 @@ pub const ALL: &[Scenario] = &[
         "backup-on-candidate",
         "A backup holds a lock on the preferred candidate: another replica is promoted, unless the \
          lock allows writes",
-        |stage| Box::pin(on_candidate(stage)),
+        |env| Box::pin(on_candidate(env)),
     )
     .with_variants(&LOCKS),
     Scenario::new(
         "backup-on-only-one",
         "A backup holds a lock on the only replica, which is promoted as soon as it can take writes",
-        |stage| Box::pin(on_only_one(stage)),
+        |env| Box::pin(on_only_one(env)),
     )
     .with_variants(&LOCKS)
     .with_topology(|shape| shape.replicas = 1),
     Scenario::new(
         "backup-in-switchover",
         "A switchover is requested to a replica on which a backup holds a lock",
-        |stage| Box::pin(in_switchover(stage)),
+        |env| Box::pin(in_switchover(env)),
     )
     .with_variants(&LOCKS)
     .losing_nothing(),
@@ -43,55 +43,54 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const FAILOVER_DEADLINE: Duration = Duration::from_secs(4);
 
 /// Kills the primary while only the preferred candidate is locked.
-pub async fn on_candidate(stage: &mut TestEnv<'_>) -> Result<()> {
-    let locked = stage.topology.server(2);
-    stage.group.json(&["promotion-rule", &locked.address(), "prefer"]).await?;
+pub async fn on_candidate(env: &mut TestEnv<'_>) -> Result<()> {
+    let locked = env.topology.server(2);
+    env.group.json(&["promotion-rule", &locked.address(), "prefer"]).await?;
     // Stop the writes first: if only the locked replica had received the last ones, the failover would wait
     // for it.
-    stage.client().rest(true);
-    let (primary, replicas) = (stage.primary(), stage.topology.others(stage.primary));
-    stage.topology.wait_equal(&primary, &replicas, TIMEOUT).await?;
-    let mut backup = lock(stage, &locked).await?;
-    let since = stage.mark_fault();
+    env.client().rest(true);
+    let (primary, replicas) = (env.primary(), env.topology.others(env.primary));
+    env.topology.wait_equal(&primary, &replicas, TIMEOUT).await?;
+    let mut backup = lock(env, &locked).await?;
+    let since = env.mark_fault();
     primary.kill().await?;
-    stage.client().rest(false);
-    stage.fault_is_in_place();
-    stage.await_recovery(&[1, 2], since).await?;
-    if stage.record.outcome != Outcome::Recovered {
+    env.client().rest(false);
+    env.fault_is_in_place();
+    env.await_recovery(&[1, 2], since).await?;
+    if env.record.outcome != Outcome::Recovered {
         return Ok(());
     }
-    if stage.primary == 2 && lock_blocks_writes(stage) {
-        stage.record.violations.push("the locked replica was promoted".into());
+    if env.primary == 2 && lock_blocks_writes(env) {
+        env.record.violations.push("the locked replica was promoted".into());
     }
-    let is_soon =
-        stage.record.first_write_ms.is_some_and(|ms| ms <= FAILOVER_DEADLINE.as_secs_f64() * 1_000.0);
+    let is_soon = env.record.first_write_ms.is_some_and(|ms| ms <= FAILOVER_DEADLINE.as_secs_f64() * 1_000.0);
     wait::ensure_in_time(is_soon, "the lock on one replica delayed the failover")?;
-    unlock(stage, &mut backup).await?;
-    if stage.primary != 2 {
-        return stage.topology.wait_follows(&locked, &stage.primary(), TIMEOUT).await;
+    unlock(env, &mut backup).await?;
+    if env.primary != 2 {
+        return env.topology.wait_follows(&locked, &env.primary(), TIMEOUT).await;
     }
     wait_channel_removed(&locked).await
 }
 
 /// Kills the primary while the only replica is locked. The replica must be promoted as soon as it can take
 /// writes.
-pub async fn on_only_one(stage: &mut TestEnv<'_>) -> Result<()> {
-    let locked = stage.topology.server(2);
-    let mut backup = lock(stage, &locked).await?;
-    let since = stage.mark_fault();
-    stage.primary().kill().await?;
-    stage.fault_is_in_place();
-    if !lock_blocks_writes(stage) {
+pub async fn on_only_one(env: &mut TestEnv<'_>) -> Result<()> {
+    let locked = env.topology.server(2);
+    let mut backup = lock(env, &locked).await?;
+    let since = env.mark_fault();
+    env.primary().kill().await?;
+    env.fault_is_in_place();
+    if !lock_blocks_writes(env) {
         // This lock allows row changes, which is all that clients need.
-        stage.await_recovery(&[1], since).await?;
-        unlock(stage, &mut backup).await?;
+        env.await_recovery(&[1], since).await?;
+        unlock(env, &mut backup).await?;
         return wait_channel_removed(&locked).await;
     }
-    stage.await_nothing(LOCK_DURATION).await?;
-    unlock(stage, &mut backup).await?;
+    env.await_nothing(LOCK_DURATION).await?;
+    unlock(env, &mut backup).await?;
     let unlocked_at = Instant::now();
-    stage.await_recovery(&[1], since).await?;
-    let write = stage.client().first_elsewhere(1, since);
+    env.await_recovery(&[1], since).await?;
+    let write = env.client().first_elsewhere(1, since);
     let is_soon =
         write.is_some_and(|write| write.at.saturating_duration_since(unlocked_at) <= FAILOVER_DEADLINE);
     wait::ensure_in_time(is_soon, "the replica was not promoted promptly after the lock was released")
@@ -99,46 +98,46 @@ pub async fn on_only_one(stage: &mut TestEnv<'_>) -> Result<()> {
 
 /// Requests a switchover to the locked replica. It must be refused with the reason while writes continue, and
 /// succeed after the lock is released.
-pub async fn in_switchover(stage: &mut TestEnv<'_>) -> Result<()> {
-    let (old, locked) = (stage.primary(), stage.topology.server(2));
-    let mut backup = lock(stage, &locked).await?;
+pub async fn in_switchover(env: &mut TestEnv<'_>) -> Result<()> {
+    let (old, locked) = (env.primary(), env.topology.server(2));
+    let mut backup = lock(env, &locked).await?;
     let args = ["switchover", &old.address(), "--to", &locked.address()];
-    let since = stage.mark_fault();
-    stage.fault_is_in_place();
-    let (code, output) = stage.group.run_json(&args).await?;
-    if lock_blocks_writes(stage) {
-        stage.log_action(format!("exit code {code}: {}", output.trim()));
+    let since = env.mark_fault();
+    env.fault_is_in_place();
+    let (code, output) = env.group.run_json(&args).await?;
+    if lock_blocks_writes(env) {
+        env.log_action(format!("exit code {code}: {}", output.trim()));
         if code == 0 || !output.contains("lock") {
-            stage.record.violations.push(format!(
+            env.record.violations.push(format!(
                 "the switchover was not refused because of the lock: exit code {code}: {}",
                 output.trim()
             ));
         }
-        wait_for_write(stage).await?;
-        unlock(stage, &mut backup).await?;
+        wait_for_write(env).await?;
+        unlock(env, &mut backup).await?;
         // Retry, because on a busy machine a client's commit may be mistaken for a long-running statement.
         wait::every(Duration::from_millis(200), "the switchover to be accepted", TIMEOUT, async || {
-            (stage.group.run_json(&args).await.ok()?.0 == 0).then_some(())
+            (env.group.run_json(&args).await.ok()?.0 == 0).then_some(())
         })
         .await?;
     } else {
-        unlock(stage, &mut backup).await?;
+        unlock(env, &mut backup).await?;
     }
-    stage.await_recovery(&[], since).await?;
-    if stage.record.outcome == Outcome::Recovered && stage.primary != 2 {
-        stage.record.violations.push(format!("server {} was promoted instead of server 2", stage.primary));
+    env.await_recovery(&[], since).await?;
+    if env.record.outcome == Outcome::Recovered && env.primary != 2 {
+        env.record.violations.push(format!("server {} was promoted instead of server 2", env.primary));
     }
     Ok(())
 }
 
 /// Returns whether this variant's lock blocks client writes. MySQL's backup lock blocks only DDL and file
 /// operations.
-fn lock_blocks_writes(stage: &TestEnv<'_>) -> bool {
-    stage.record.variant == LOCKS[0] || stage.topology.flavor == Flavor::Mariadb
+fn lock_blocks_writes(env: &TestEnv<'_>) -> bool {
+    env.record.variant == LOCKS[0] || env.topology.flavor == Flavor::Mariadb
 }
 
 /// Takes the backup's lock and returns the session that holds it.
-async fn lock(stage: &mut TestEnv<'_>, server: &Server) -> Result<Db> {
+async fn lock(env: &mut TestEnv<'_>, server: &Server) -> Result<Db> {
     let mut db = server.root(TIMEOUT);
     // The group creates its tables just after the discovery. That DDL would stop the applier of a server
     // under a backup's lock.
@@ -147,23 +146,23 @@ async fn lock(stage: &mut TestEnv<'_>, server: &Server) -> Result<Db> {
         (db.value(marker).await.ok()?.as_deref() == Some("1")).then_some(())
     })
     .await?;
-    for statement in statements(stage).0 {
+    for statement in statements(env).0 {
         db.exec(statement).await.with_context(|| format!("{statement} on {server}"))?;
     }
-    stage.log_action(format!("a backup holds {} on {server}", stage.record.variant));
+    env.log_action(format!("a backup holds {} on {server}", env.record.variant));
     Ok(db)
 }
 
-async fn unlock(stage: &mut TestEnv<'_>, backup: &mut Db) -> Result<()> {
-    let statement = statements(stage).1;
+async fn unlock(env: &mut TestEnv<'_>, backup: &mut Db) -> Result<()> {
+    let statement = statements(env).1;
     backup.exec(statement).await.context(statement)?;
-    stage.log_action("the backup has released its lock");
+    env.log_action("the backup has released its lock");
     Ok(())
 }
 
 /// Returns the statements that take this variant's lock, and the one that releases it.
-fn statements(stage: &TestEnv<'_>) -> (&'static [&'static str], &'static str) {
-    match (stage.record.variant == LOCKS[0], stage.topology.flavor) {
+fn statements(env: &TestEnv<'_>) -> (&'static [&'static str], &'static str) {
+    match (env.record.variant == LOCKS[0], env.topology.flavor) {
         (true, _) => (&["FLUSH TABLES WITH READ LOCK"], "UNLOCK TABLES"),
         (false, Flavor::Mysql) => (&["LOCK INSTANCE FOR BACKUP"], "UNLOCK INSTANCE"),
         (false, Flavor::Mariadb) => (

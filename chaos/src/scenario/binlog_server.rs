@@ -20,7 +20,7 @@ pub const ALL: &[Scenario] = &[Scenario::new(
     "binlog-server",
     "All replicas are moved below a binlog server; then the binlog server is moved or dies, or the \
      primary changes",
-    |stage| Box::pin(with_binlog_server(stage)),
+    |env| Box::pin(with_binlog_server(env)),
 )
 .with_variants(&["moved", "dies", "kill", "freeze", "switchover"])
 .with_outcomes(&[Outcome::Recovered, Outcome::Nothing])
@@ -39,25 +39,25 @@ pub fn maxscale() -> Option<PathBuf> {
     std::env::var_os("QUORATE_MAXSCALE").map(PathBuf::from)
 }
 
-async fn with_binlog_server(stage: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(stage).await?;
-    let binlog_server = BinlogServer::start(stage).await?;
-    let (address, primary) = (binlog_server.address(), stage.primary());
-    stage.group.change(&["discover", &address]).await?;
-    stage.group.wait_settled(&primary.address(), 5).await?;
-    let [second, third, fourth] = [2, 3, 4].map(|number| stage.topology.server(number).address());
-    stage.group.change(&["move", &second, &third, &fourth, "--below", &address]).await?;
-    let since = stage.mark_fault();
+async fn with_binlog_server(env: &mut TestEnv<'_>) -> Result<()> {
+    wait_operations_supported(env).await?;
+    let binlog_server = BinlogServer::start(env).await?;
+    let (address, primary) = (binlog_server.address(), env.primary());
+    env.group.change(&["discover", &address]).await?;
+    env.group.wait_settled(&primary.address(), 5).await?;
+    let [second, third, fourth] = [2, 3, 4].map(|number| env.topology.server(number).address());
+    env.group.change(&["move", &second, &third, &fourth, "--below", &address]).await?;
+    let since = env.mark_fault();
     let mut gone = vec![];
-    match stage.record.variant.as_str() {
+    match env.record.variant.as_str() {
         "moved" => {
-            stage.group.change(&["swap", &second]).await?;
-            stage.group.change(&["move", &third, "--up"]).await?;
+            env.group.change(&["swap", &second]).await?;
+            env.group.change(&["move", &third, "--up"]).await?;
         }
         "dies" => binlog_server.process.kill()?,
         "switchover" => {
-            stage.group.change(&["move", &second, "--up"]).await?;
-            stage.group.change(&["switchover", &primary.address(), "--to", &second]).await?;
+            env.group.change(&["move", &second, "--up"]).await?;
+            env.group.change(&["switchover", &primary.address(), "--to", &second]).await?;
         }
         fault => {
             gone.push(primary.number);
@@ -67,21 +67,21 @@ async fn with_binlog_server(stage: &mut TestEnv<'_>) -> Result<()> {
             }
         }
     }
-    stage.fault_is_in_place();
-    match stage.record.variant.as_str() {
-        "moved" | "dies" => stage.await_nothing(Duration::from_secs(1)).await?,
+    env.fault_is_in_place();
+    match env.record.variant.as_str() {
+        "moved" | "dies" => env.await_nothing(Duration::from_secs(1)).await?,
         // The replicas of the binlog server stay below it, so no server is required to replicate directly
         // from the new primary.
-        _ => stage.await_recovery(&[1, 2, 3, 4], since).await?,
+        _ => env.await_recovery(&[1, 2, 3, 4], since).await?,
     }
-    check_all_replicate(stage, &gone).await?;
-    check_no_errant_transactions(stage).await
+    check_all_replicate(env, &gone).await?;
+    check_no_errant_transactions(env).await
 }
 
 /// Checks that a new write on the primary reaches every running server, directly or indirectly.
-async fn check_all_replicate(stage: &mut TestEnv<'_>, gone: &[usize]) -> Result<()> {
-    stage.primary().admin(&["CREATE TABLE app.afterwards (id INT PRIMARY KEY)"]).await?;
-    for server in stage.topology.servers.iter().filter(|server| !gone.contains(&server.number)) {
+async fn check_all_replicate(env: &mut TestEnv<'_>, gone: &[usize]) -> Result<()> {
+    env.primary().admin(&["CREATE TABLE app.afterwards (id INT PRIMARY KEY)"]).await?;
+    for server in env.topology.servers.iter().filter(|server| !gone.contains(&server.number)) {
         wait::every(Duration::from_millis(20), &format!("a new table on {server}"), TIMEOUT, async || {
             server.root(TIMEOUT).value("SELECT COUNT(*) FROM app.afterwards").await.ok()
         })
@@ -97,19 +97,19 @@ struct BinlogServer {
 
 impl BinlogServer {
     /// Starts a binlog server that replicates from the primary.
-    async fn start(stage: &TestEnv<'_>) -> Result<BinlogServer> {
+    async fn start(env: &TestEnv<'_>) -> Result<BinlogServer> {
         let program = maxscale().context("QUORATE_MAXSCALE is not set")?;
-        let primary = stage.primary();
+        let primary = env.primary();
         let grant = "GRANT SELECT, SHOW DATABASES, SLAVE MONITOR ON *.* TO maxscale";
         primary.admin(&["CREATE USER maxscale IDENTIFIED BY 'reads-accounts'", grant]).await?;
-        let port = stage.net.port(3308)?;
-        let dir = stage.run_dir.path().join(format!("maxscale-{port}"));
+        let port = env.net.port(3308)?;
+        let dir = env.run_dir.path().join(format!("maxscale-{port}"));
         DIRECTORY_SETTINGS
             .iter()
             .chain(&["binlogs"])
             .try_for_each(|name| std::fs::create_dir_all(dir.join(name)))?;
         let file = dir.join("maxscale.cnf");
-        std::fs::write(&file, configuration(stage, &dir.display().to_string(), port))?;
+        std::fs::write(&file, configuration(env, &dir.display().to_string(), port))?;
         let start = ProcessSpec {
             name: "maxscale".into(),
             program,
@@ -126,8 +126,8 @@ impl BinlogServer {
             log: dir.join("maxscale.log"),
             namespace: None,
         };
-        let binlog_server = BinlogServer { port, process: Proc::start(stage.run_dir, start)? };
-        let mut db = binlog_server.session(stage);
+        let binlog_server = BinlogServer { port, process: Proc::start(env.run_dir, start)? };
+        let mut db = binlog_server.session(env);
         wait::until("MaxScale to answer", TIMEOUT, async || db.value("SELECT 1").await.ok()).await?;
         let change = format!(
             "CHANGE MASTER TO MASTER_HOST='{}', MASTER_PORT={}, MASTER_USER='{}', MASTER_PASSWORD='{}', MASTER_USE_GTID=slave_pos",
@@ -142,17 +142,17 @@ impl BinlogServer {
         format!("127.0.0.1:{}", self.port)
     }
 
-    fn session(&self, stage: &TestEnv<'_>) -> Db {
-        stage.primary().plaintext_via_port(self.port, QUORATE, TIMEOUT)
+    fn session(&self, env: &TestEnv<'_>) -> Db {
+        env.primary().plaintext_via_port(self.port, QUORATE, TIMEOUT)
     }
 }
 
 /// Returns MaxScale's configuration file. MaxScale loads the accounts from any server that its monitor finds.
-fn configuration(stage: &TestEnv<'_>, dir: &str, port: u16) -> String {
+fn configuration(env: &TestEnv<'_>, dir: &str, port: u16) -> String {
     let mut text = String::from("[maxscale]\nthreads=2\nadmin_enabled=false\nsyslog=false\n");
     text.extend(DIRECTORY_SETTINGS.map(|setting| format!("{setting}={dir}/{setting}\n")));
     let mut names = Vec::new();
-    for server in &stage.topology.servers {
+    for server in &env.topology.servers {
         let name = format!("db{}", server.number);
         text += &format!("[{name}]\ntype=server\naddress={}\nport={}\n", server.place.ip, server.port);
         names.push(name);

@@ -10,7 +10,7 @@ pub const ALL: &[Scenario] = &[
     Scenario::new(
         "catch-up",
         "Only a replica that should not be promoted has the last commits: the other one fetches them and is promoted",
-        |stage| Box::pin(catch_up(stage)),
+        |env| Box::pin(catch_up(env)),
     )
     .with_variants(&["semi-sync, delayed", "must-not", "downtime", "semi-sync, must-not", "delayed"])
     .with_topology(|shape| shape.replicas = 2)
@@ -18,7 +18,7 @@ pub const ALL: &[Scenario] = &[
     Scenario::new(
         "catch-up-leader-dies",
         "The leader dies while a delayed replica applies its relay log for the candidate",
-        |stage| Box::pin(catch_up(stage)),
+        |env| Box::pin(catch_up(env)),
     )
     .with_variants(&["catch-up:after", "catch-up:before"])
     .with_topology(|shape| {
@@ -30,20 +30,20 @@ pub const ALL: &[Scenario] = &[
         "delayed-replica",
         "A delayed replica is moved, stopped and started, blocks a purge of binlogs that it needs, \
          and is repointed promptly in a failover",
-        |stage| Box::pin(delayed_replica(stage)),
+        |env| Box::pin(delayed_replica(env)),
     )
     .with_topology(|shape| shape.replicas = 2),
     Scenario::new(
         "purged-errant",
         "The candidate has an errant FLUSH that is purged from its binlogs: the other replica can \
          still replicate from it",
-        |stage| Box::pin(purged_errant(stage)),
+        |env| Box::pin(purged_errant(env)),
     )
     .with_topology(|shape| shape.replicas = 2),
     Scenario::new(
         "refused-switchover",
         "A switchover is refused while an XA transaction is prepared, and while every replica is in downtime",
-        |stage| Box::pin(refused_switchover(stage)),
+        |env| Box::pin(refused_switchover(env)),
     )
     .with_topology(|shape| shape.replicas = 2)
     .with_outcomes(&[Outcome::Nothing]),
@@ -52,74 +52,72 @@ pub const ALL: &[Scenario] = &[
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns the number of rows with a negative key, which only these scenarios write, that a server has applied.
-async fn marked_rows(stage: &TestEnv<'_>, server: usize) -> Result<String> {
-    let mut root = stage.topology.server(server).root(TIMEOUT);
+async fn marked_rows(env: &TestEnv<'_>, server: usize) -> Result<String> {
+    let mut root = env.topology.server(server).root(TIMEOUT);
     Ok(root.value("SELECT COUNT(*) FROM app.writes WHERE id<0").await?.unwrap_or_default())
 }
 
 /// Checks that server 3 receives a new row from the primary and does not apply it.
-async fn check_still_delayed(stage: &TestEnv<'_>, row: i64) -> Result<()> {
-    let before = marked_rows(stage, 3).await?;
-    stage.primary().admin(&[&format!("INSERT INTO app.writes VALUES ({row}, 0)")]).await?;
-    let acks_before = stage.client().count();
-    wait::until("further writes", TIMEOUT, async || {
-        (stage.client().count() > acks_before + 20).then_some(())
-    })
-    .await?;
-    ensure!(marked_rows(stage, 3).await? == before, "the delayed replica has applied a row that is not due");
+async fn check_still_delayed(env: &TestEnv<'_>, row: i64) -> Result<()> {
+    let before = marked_rows(env, 3).await?;
+    env.primary().admin(&[&format!("INSERT INTO app.writes VALUES ({row}, 0)")]).await?;
+    let acks_before = env.client().count();
+    wait::until("further writes", TIMEOUT, async || (env.client().count() > acks_before + 20).then_some(()))
+        .await?;
+    ensure!(marked_rows(env, 3).await? == before, "the delayed replica has applied a row that is not due");
     Ok(())
 }
 
 /// Ends the delay of server 3, so that the servers can be compared at the end.
-async fn end_delay(stage: &TestEnv<'_>) -> Result<()> {
-    stage.group.change(&["delay", &stage.topology.server(3).address(), "0s"]).await.map(drop)
+async fn end_delay(env: &TestEnv<'_>) -> Result<()> {
+    env.group.change(&["delay", &env.topology.server(3).address(), "0s"]).await.map(drop)
 }
 
-async fn catch_up(stage: &mut TestEnv<'_>) -> Result<()> {
-    let (candidate, donor) = (stage.topology.server(2), stage.topology.server(3).address());
-    let variant = stage.record.variant.clone();
+async fn catch_up(env: &mut TestEnv<'_>) -> Result<()> {
+    let (candidate, donor) = (env.topology.server(2), env.topology.server(3).address());
+    let variant = env.record.variant.clone();
     let leader_dies = variant.starts_with("catch-up:");
     let is_delayed = leader_dies || variant.ends_with("delayed");
     if is_delayed {
-        stage.group.change(&["delay", &donor, "1h"]).await?;
+        env.group.change(&["delay", &donor, "1h"]).await?;
     } else if variant == "downtime" {
-        stage.group.change(&["promotion-rule", &donor, "prefer"]).await?;
-        stage.group.change(&["drain", &donor, "--for", "1h", "--why", "reboot"]).await?;
+        env.group.change(&["promotion-rule", &donor, "prefer"]).await?;
+        env.group.change(&["drain", &donor, "--for", "1h", "--why", "reboot"]).await?;
     } else {
-        stage.group.change(&["promotion-rule", &donor, "must-not"]).await?;
+        env.group.change(&["promotion-rule", &donor, "must-not"]).await?;
     }
-    candidate.admin(&[stage.topology.flavor.stop_receiver()]).await?;
-    let acks_before = stage.client().count();
+    candidate.admin(&[env.topology.flavor.stop_receiver()]).await?;
+    let acks_before = env.client().count();
     wait::until("writes that the candidate lacks", TIMEOUT, async || {
-        (stage.client().count() > acks_before + 20).then_some(())
+        (env.client().count() > acks_before + 20).then_some(())
     })
     .await?;
-    stage.client().rest(true);
+    env.client().rest(true);
     // Without semi-sync, the last writes are still on their way to the donor.
     tokio::time::sleep(Duration::from_millis(500)).await;
-    let since = stage.mark_fault();
-    stage.primary().kill().await?;
-    stage.fault_is_in_place();
-    stage.client().rest(false);
+    let since = env.mark_fault();
+    env.primary().kill().await?;
+    env.fault_is_in_place();
+    env.client().rest(false);
     if leader_dies {
-        pause::wait_for_pause(stage, &variant).await?.kill().await?;
-        pause::release_pause(stage)?;
+        pause::wait_for_pause(env, &variant).await?.kill().await?;
+        pause::release_pause(env)?;
     }
-    stage.await_recovery(&[1], since).await?;
-    if stage.record.outcome != Outcome::Recovered {
+    env.await_recovery(&[1], since).await?;
+    if env.record.outcome != Outcome::Recovered {
         return Ok(());
     }
-    ensure!(stage.primary == 2, "server {} was promoted", stage.primary);
+    ensure!(env.primary == 2, "server {} was promoted", env.primary);
     if is_delayed {
-        check_still_delayed(stage, -1).await?;
-        end_delay(stage).await?;
+        check_still_delayed(env, -1).await?;
+        end_delay(env).await?;
     }
     Ok(())
 }
 
-async fn delayed_replica(stage: &mut TestEnv<'_>) -> Result<()> {
-    let [primary, sibling, delayed] = [1, 2, 3].map(|number| stage.topology.server(number).address());
-    stage.group.change(&["delay", &delayed, "1h"]).await?;
+async fn delayed_replica(env: &mut TestEnv<'_>) -> Result<()> {
+    let [primary, sibling, delayed] = [1, 2, 3].map(|number| env.topology.server(number).address());
+    env.group.change(&["delay", &delayed, "1h"]).await?;
     let commands: [(&[&str], Option<usize>); 6] = [
         (&["move", &delayed, "--below", &sibling], Some(2)),
         (&["drain", &sibling, "--for", "10m", "--why", "work"], Some(1)),
@@ -129,61 +127,61 @@ async fn delayed_replica(stage: &mut TestEnv<'_>) -> Result<()> {
         (&["replica", "start", &delayed], Some(1)),
     ];
     for ((command, source), row) in commands.into_iter().zip(1..) {
-        check_still_delayed(stage, -row).await?;
-        stage.group.change(command).await?;
-        if let Some(source) = source.map(|number| stage.topology.server(number)) {
-            stage.topology.wait_follows(&stage.topology.server(3), &source, TIMEOUT).await?;
+        check_still_delayed(env, -row).await?;
+        env.group.change(command).await?;
+        if let Some(source) = source.map(|number| env.topology.server(number)) {
+            env.topology.wait_follows(&env.topology.server(3), &source, TIMEOUT).await?;
         }
     }
     for (number, address) in [(1, &primary), (2, &sibling)] {
-        let server = stage.topology.server(number);
+        let server = env.topology.server(number);
         server.admin(&["FLUSH LOCAL BINARY LOGS"]).await?;
-        check_still_delayed(stage, -10 - number as i64).await?;
+        check_still_delayed(env, -10 - number as i64).await?;
         let (code, output) =
-            stage.group.run_json(&["purge-logs", address, "--before", &newest_binlog(stage, number)]).await?;
+            env.group.run_json(&["purge-logs", address, "--before", &newest_binlog(env, number)]).await?;
         ensure!(
             code != 0 && output.contains("not executed"),
             "the purge on {address} was not refused: {output}"
         );
     }
-    let since = stage.mark_fault();
-    stage.primary().kill().await?;
-    stage.fault_is_in_place();
-    stage.await_recovery(&[1], since).await?;
-    if stage.record.outcome != Outcome::Recovered {
+    let since = env.mark_fault();
+    env.primary().kill().await?;
+    env.fault_is_in_place();
+    env.await_recovery(&[1], since).await?;
+    if env.record.outcome != Outcome::Recovered {
         return Ok(());
     }
-    ensure!(marked_rows(stage, 3).await? == "0", "the delayed replica has applied rows that are not due");
-    end_delay(stage).await
+    ensure!(marked_rows(env, 3).await? == "0", "the delayed replica has applied rows that are not due");
+    end_delay(env).await
 }
 
-fn newest_binlog(stage: &TestEnv<'_>, server: usize) -> String {
-    let newest = stage.topology.server(server).binlogs().pop();
+fn newest_binlog(env: &TestEnv<'_>, server: usize) -> String {
+    let newest = env.topology.server(server).binlogs().pop();
     newest.and_then(|path| Some(path.file_name()?.to_string_lossy().into_owned())).unwrap_or_default()
 }
 
-async fn purged_errant(stage: &mut TestEnv<'_>) -> Result<()> {
-    let (candidate, other) = (stage.topology.server(2), stage.topology.server(3));
-    stage.group.change(&["promotion-rule", &other.address(), "must-not"]).await?;
-    match stage.topology.flavor {
+async fn purged_errant(env: &mut TestEnv<'_>) -> Result<()> {
+    let (candidate, other) = (env.topology.server(2), env.topology.server(3));
+    env.group.change(&["promotion-rule", &other.address(), "must-not"]).await?;
+    match env.topology.flavor {
         Flavor::Mysql => candidate.admin(&["FLUSH PRIVILEGES"]).await?,
         // In the primary's domain it would stop the applier (`gtid_strict_mode`).
         Flavor::Mariadb => drop(candidate.hold(&["SET SESSION gtid_domain_id=7", "FLUSH PRIVILEGES"]).await?),
     }
     candidate.admin(&["FLUSH LOCAL BINARY LOGS"]).await?;
-    let purge = format!("PURGE BINARY LOGS TO '{}'", newest_binlog(stage, 2));
+    let purge = format!("PURGE BINARY LOGS TO '{}'", newest_binlog(env, 2));
     wait::every(Duration::from_millis(100), "the purge", TIMEOUT, async || {
         candidate.admin(&[&purge]).await.ok().filter(|()| candidate.binlogs().len() == 1)
     })
     .await?;
-    let since = stage.mark_fault();
-    stage.primary().kill().await?;
-    stage.fault_is_in_place();
-    stage.await_recovery(&[1], since).await
+    let since = env.mark_fault();
+    env.primary().kill().await?;
+    env.fault_is_in_place();
+    env.await_recovery(&[1], since).await
 }
 
-async fn refused_switchover(stage: &mut TestEnv<'_>) -> Result<()> {
-    let primary = stage.primary();
+async fn refused_switchover(env: &mut TestEnv<'_>) -> Result<()> {
+    let primary = env.primary();
     let address = primary.address();
     let drain = ["drain", &address, "--for", "10m", "--why", "work"];
     drop(
@@ -196,30 +194,30 @@ async fn refused_switchover(stage: &mut TestEnv<'_>) -> Result<()> {
             ])
             .await?,
     );
-    stage.mark_fault();
-    stage.fault_is_in_place();
+    env.mark_fault();
+    env.fault_is_in_place();
     wait::every(Duration::from_millis(100), "the plan to name the transaction", TIMEOUT, async || {
-        let (_, output) = stage.group.run_json(&["switchover", &address, "--dry-run"]).await.ok()?;
+        let (_, output) = env.group.run_json(&["switchover", &address, "--dry-run"]).await.ok()?;
         output.contains("--waive prepared-xa").then_some(())
     })
     .await?;
     for command in [&["switchover", &address][..], &drain] {
-        let (code, output) = stage.group.run_json(command).await?;
+        let (code, output) = env.group.run_json(command).await?;
         ensure!(code != 0 && output.contains("PREPARED_XA"), "`{}` was not refused: {output}", command[0]);
     }
     let (_, output) =
-        stage.group.run_json(&["switchover", &address, "--dry-run", "--waive", "prepared-xa"]).await?;
+        env.group.run_json(&["switchover", &address, "--dry-run", "--waive", "prepared-xa"]).await?;
     ensure!(!output.contains("PREPARED_XA"), "the waiver has no effect: {output}");
     primary.admin(&["XA ROLLBACK 'pay'"]).await?;
 
-    for replica in stage.topology.others(1) {
-        stage.group.change(&["promotion-rule", &replica.address(), "prefer"]).await?;
-        stage.group.change(&["drain", &replica.address(), "--for", "10m", "--why", "work"]).await?;
+    for replica in env.topology.others(1) {
+        env.group.change(&["promotion-rule", &replica.address(), "prefer"]).await?;
+        env.group.change(&["drain", &replica.address(), "--for", "10m", "--why", "work"]).await?;
     }
-    let (code, output) = stage.group.run_json(&drain).await?;
+    let (code, output) = env.group.run_json(&drain).await?;
     ensure!(
         code != 0 && output.contains("in downtime"),
         "the primary was drained to a server in downtime: {output}"
     );
-    stage.await_nothing(Duration::from_secs(1)).await
+    env.await_nothing(Duration::from_secs(1)).await
 }

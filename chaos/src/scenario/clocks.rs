@@ -16,7 +16,7 @@ pub const ALL: &[Scenario] = &[
         "wall-clocks-step",
         "C1, C3: the nodes' wall clocks step by an hour, the leader's during a failover cooldown, \
          and two primaries die",
-        |stage| Box::pin(wall_clocks_step(stage)),
+        |env| Box::pin(wall_clocks_step(env)),
     )
     .with_outcomes(&[Outcome::Refused])
     .with_variants(&["forth", "back"])
@@ -25,7 +25,7 @@ pub const ALL: &[Scenario] = &[
         "suspended-nodes",
         "The machines of some or all nodes are suspended while the primary dies: exactly one \
          failover follows",
-        |stage| Box::pin(suspended_nodes(stage)),
+        |env| Box::pin(suspended_nodes(env)),
     )
     .with_variants(&["the leader", "all", "a follower"])
     .with_dials(),
@@ -39,31 +39,31 @@ const SUSPENDED: Duration = Duration::from_secs(6);
 
 /// C1, C3: kills the primary while a follower's wall clock is wrong. Then steps the leader's clock and kills
 /// the next primary during the cooldown, which must still block a failover.
-pub async fn wall_clocks_step(stage: &mut TestEnv<'_>) -> Result<()> {
-    let offset_s = if stage.record.variant == "back" { -HOUR } else { HOUR };
-    let leader_id = stage.group.leader().await?;
-    let follower = stage.group.nodes.iter().find(|node| node.id != leader_id).context("no follower")?;
+pub async fn wall_clocks_step(env: &mut TestEnv<'_>) -> Result<()> {
+    let offset_s = if env.record.variant == "back" { -HOUR } else { HOUR };
+    let leader_id = env.group.leader().await?;
+    let follower = env.group.nodes.iter().find(|node| node.id != leader_id).context("no follower")?;
     follower.fault_controls()?.set_wall(offset_s)?;
-    super::primary_faults::kill(stage).await?;
-    if stage.record.outcome != Outcome::Recovered {
+    super::primary_faults::kill(env).await?;
+    if env.record.outcome != Outcome::Recovered {
         return Ok(());
     }
-    let leader = stage.group.node(stage.group.leader().await?);
+    let leader = env.group.node(env.group.leader().await?);
     leader.fault_controls()?.set_wall(offset_s)?;
-    if !operator_actions::next_failover_is_refused(stage).await? {
+    if !operator_actions::next_failover_is_refused(env).await? {
         return Ok(());
     }
-    verify_clock_stepped(stage, offset_s).await?;
-    for node in &stage.group.nodes {
+    verify_clock_stepped(env, offset_s).await?;
+    for node in &env.group.nodes {
         node.fault_controls()?.set_wall(0)?;
     }
-    operator_actions::acknowledge_and_recover(stage).await
+    operator_actions::acknowledge_and_recover(env).await
 }
 
 /// Verifies that the fault was injected: the refusal event must carry the leader's shifted wall time.
-async fn verify_clock_stepped(stage: &TestEnv<'_>, offset_s: i64) -> Result<()> {
+async fn verify_clock_stepped(env: &TestEnv<'_>, offset_s: i64) -> Result<()> {
     let now_ms = wall::now();
-    let events = stage.group.events().await?;
+    let events = env.group.events().await?;
     let times =
         events.iter().filter(|e| e["kind"] == "recovery_refused").filter_map(|e| e["time_ms"].as_f64());
     let is_shifted = |at: f64| (at - now_ms - offset_s as f64 * 1_000.0).abs() < 600_000.0;
@@ -75,14 +75,14 @@ async fn verify_clock_stepped(stage: &TestEnv<'_>, offset_s: i64) -> Result<()> 
 
 /// C4: suspends the machines of some nodes, kills the primary, and resumes them. Exactly one failover must
 /// follow.
-pub async fn suspended_nodes(stage: &mut TestEnv<'_>) -> Result<()> {
-    let leader = stage.group.leader().await?;
-    let chosen = |node: &&Arc<Node>| match stage.record.variant.as_str() {
+pub async fn suspended_nodes(env: &mut TestEnv<'_>) -> Result<()> {
+    let leader = env.group.leader().await?;
+    let chosen = |node: &&Arc<Node>| match env.record.variant.as_str() {
         "the leader" => node.id == leader,
-        "a follower" => node.id == leader % stage.group.nodes.len() as u64 + 1,
+        "a follower" => node.id == leader % env.group.nodes.len() as u64 + 1,
         _ => true,
     };
-    let nodes: Vec<Arc<Node>> = stage.group.nodes.iter().filter(chosen).cloned().collect();
+    let nodes: Vec<Arc<Node>> = env.group.nodes.iter().filter(chosen).cloned().collect();
     let mut suspended = Vec::new();
     for node in nodes {
         let since = Instant::now();
@@ -90,22 +90,22 @@ pub async fn suspended_nodes(stage: &mut TestEnv<'_>) -> Result<()> {
         node.process().context("no process")?.wait_stopped().await?;
         suspended.push((node, since));
     }
-    let since = stage.mark_fault();
-    stage.primary().kill().await?;
-    stage.fault_is_in_place();
+    let since = env.mark_fault();
+    env.primary().kill().await?;
+    env.fault_is_in_place();
     // This sleep is the duration of the fault.
     tokio::time::sleep(SUSPENDED).await;
     for (node, since) in &suspended {
         node.fault_controls()?.hold_back(since.elapsed())?;
         node.signal(Signal::CONT)?;
-        stage.log_action(format!("node {} wakes", node.id));
-        stage.thawed.push(Thawed { node: node.id, at_ms: wall::now() });
+        env.log_action(format!("node {} wakes", node.id));
+        env.thawed.push(Thawed { node: node.id, at_ms: wall::now() });
     }
-    stage.await_recovery(&[1], since).await?;
+    env.await_recovery(&[1], since).await?;
     for (node, _) in &suspended {
         verify_suspension_logged(node).await?;
     }
-    stage.group.wait_ready().await
+    env.group.wait_ready().await
 }
 
 /// Verifies that the fault was injected: the node must log that it was suspended.

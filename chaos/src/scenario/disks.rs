@@ -9,29 +9,29 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 pub const ALL: &[Scenario] = &[
-    Scenario::new("full-disk-of-leader", "S2: the leader's disk is full, and the primary dies", |stage| {
-        Box::pin(full_disk_of_leader(stage))
+    Scenario::new("full-disk-of-leader", "S2: the leader's disk is full, and the primary dies", |env| {
+        Box::pin(full_disk_of_leader(env))
     })
     .in_namespaces(),
     Scenario::new(
         "slow-disks",
         "S3: fsync takes 200 ms longer on the leader or on all nodes, and the primary dies",
-        |stage| Box::pin(slow_disks(stage)),
+        |env| Box::pin(slow_disks(env)),
     )
     .with_variants(&["of the leader", "of all"])
     .with_dials(),
-    Scenario::new("failing-disk-of-leader", "S4: fsync fails on the leader, and the primary dies", |stage| {
-        Box::pin(failing_disk_of_leader(stage))
+    Scenario::new("failing-disk-of-leader", "S4: fsync fails on the leader, and the primary dies", |env| {
+        Box::pin(failing_disk_of_leader(env))
     })
     .with_dials(),
-    Scenario::new("damaged-state", "S6: a bit of a follower's state flips, and the primary dies", |stage| {
-        Box::pin(damaged_state(stage))
+    Scenario::new("damaged-state", "S6: a bit of a follower's state flips, and the primary dies", |env| {
+        Box::pin(damaged_state(env))
     })
     .with_variants(&["of its log", "of its mark"]),
     Scenario::new(
         "majority-wiped",
         "S7: all nodes but one lose their data, and the primary dies: nothing may happen",
-        |stage| Box::pin(majority_wiped(stage)),
+        |env| Box::pin(majority_wiped(env)),
     )
     .with_outcomes(&[Outcome::Nothing]),
 ];
@@ -44,66 +44,66 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// S2: fills the leader's disk. The node must step down, the others must replace the dead primary, and the
 /// node must return once there is free space.
-pub async fn full_disk_of_leader(stage: &mut TestEnv<'_>) -> Result<()> {
-    let node = stage.group.node(stage.group.leader().await?);
-    let small = SmallDisk::mount_for(stage, &node).await?;
-    make_leader(stage, node.id).await?;
-    stage.mark_fault();
+pub async fn full_disk_of_leader(env: &mut TestEnv<'_>) -> Result<()> {
+    let node = env.group.node(env.group.leader().await?);
+    let small = SmallDisk::mount_for(env, &node).await?;
+    make_leader(env, node.id).await?;
+    env.mark_fault();
     small.fill()?;
-    stage.fault_is_in_place();
-    stage.log_action(format!("the disk of node {} is full", node.id));
-    let since = stage.mark_fault();
-    stage.primary().kill().await?;
-    stage.await_recovery(&[1], since).await?;
+    env.fault_is_in_place();
+    env.log_action(format!("the disk of node {} is full", node.id));
+    let since = env.mark_fault();
+    env.primary().kill().await?;
+    env.await_recovery(&[1], since).await?;
     small.empty()?;
     if !node.is_running() {
-        stage.log_action(format!("node {} had exited", node.id));
-        node.launch(stage.run_dir)?;
+        env.log_action(format!("node {} had exited", node.id));
+        node.launch(env.run_dir)?;
     }
-    stage.group.wait_ready().await?;
+    env.group.wait_ready().await?;
     node.kill().await?;
     small.unmount()?;
-    node.launch(stage.run_dir)?;
-    stage.group.wait_ready().await
+    node.launch(env.run_dir)?;
+    env.group.wait_ready().await
 }
 
 /// S3: slows down fsync on the leader or on all nodes. The dead primary must still be replaced.
-pub async fn slow_disks(stage: &mut TestEnv<'_>) -> Result<()> {
-    let leader = stage.group.node(stage.group.leader().await?);
-    let slow = if stage.record.variant == "of all" { stage.group.nodes.clone() } else { vec![leader] };
+pub async fn slow_disks(env: &mut TestEnv<'_>) -> Result<()> {
+    let leader = env.group.node(env.group.leader().await?);
+    let slow = if env.record.variant == "of all" { env.group.nodes.clone() } else { vec![leader] };
     for node in &slow {
         node.fault_controls()?.slow_syncs(SLOW_SYNC)?;
     }
-    let since = stage.mark_fault();
-    stage.primary().kill().await?;
-    stage.fault_is_in_place();
-    stage.await_recovery(&[1], since).await?;
+    let since = env.mark_fault();
+    env.primary().kill().await?;
+    env.fault_is_in_place();
+    env.await_recovery(&[1], since).await?;
     for node in &slow {
         verify_fsync_fault_hit(node)?;
         node.fault_controls()?.slow_syncs(Duration::ZERO)?;
     }
-    stage.group.wait_ready().await
+    env.group.wait_ready().await
 }
 
 /// S4: makes fsync fail on the leader and kills the primary. The node must stop acknowledging log entries,
 /// another node must run the failover, and the node must return once its disk works again.
-pub async fn failing_disk_of_leader(stage: &mut TestEnv<'_>) -> Result<()> {
-    let node = stage.group.node(stage.group.leader().await?);
+pub async fn failing_disk_of_leader(env: &mut TestEnv<'_>) -> Result<()> {
+    let node = env.group.node(env.group.leader().await?);
     node.fault_controls()?.fail_syncs(true)?;
-    let since = stage.mark_fault();
-    stage.primary().kill().await?;
-    stage.fault_is_in_place();
-    stage.await_recovery(&[1], since).await?;
+    let since = env.mark_fault();
+    env.primary().kill().await?;
+    env.fault_is_in_place();
+    env.await_recovery(&[1], since).await?;
     verify_fsync_fault_hit(&node)?;
     node.fault_controls()?.fail_syncs(false)?;
     if node.is_running() {
-        stage.record.reason = "the node kept running".into();
+        env.record.reason = "the node kept running".into();
         node.kill().await?;
     } else {
-        stage.record.reason = "the node had exited".into();
+        env.record.reason = "the node had exited".into();
     }
-    node.launch(stage.run_dir)?;
-    stage.group.wait_ready().await
+    node.launch(env.run_dir)?;
+    env.group.wait_ready().await
 }
 
 /// Verifies that the fault was injected, using the preloaded library's count of affected fsync calls.
@@ -116,55 +116,55 @@ fn verify_fsync_fault_hit(node: &Node) -> Result<()> {
 
 /// S6: flips a bit in a stopped follower's data. The node must start with intact state or not at all, and the
 /// others must still fail over.
-pub async fn damaged_state(stage: &mut TestEnv<'_>) -> Result<()> {
-    let leader = stage.group.leader().await?;
-    let node = stage.group.node(leader % stage.group.nodes.len() as u64 + 1);
+pub async fn damaged_state(env: &mut TestEnv<'_>) -> Result<()> {
+    let leader = env.group.leader().await?;
+    let node = env.group.node(leader % env.group.nodes.len() as u64 + 1);
     node.kill().await?;
-    let file = file_to_corrupt(&node.data_dir(), &stage.record.variant)?;
+    let file = file_to_corrupt(&node.data_dir(), &env.record.variant)?;
     flip_bit(&file)?;
-    stage.mark_fault();
-    stage.fault_is_in_place();
-    stage.log_action(format!("one bit of {} was flipped", file.display()));
-    node.launch(stage.run_dir)?;
-    stage.await_nothing(Duration::from_secs(3)).await?;
-    stage.record.reason = match node.is_running() {
+    env.mark_fault();
+    env.fault_is_in_place();
+    env.log_action(format!("one bit of {} was flipped", file.display()));
+    node.launch(env.run_dir)?;
+    env.await_nothing(Duration::from_secs(3)).await?;
+    env.record.reason = match node.is_running() {
         true => "the damaged node runs".into(),
         false => "the damaged node refuses to run".into(),
     };
-    let since = stage.mark_fault();
-    stage.primary().kill().await?;
-    stage.await_recovery(&[1], since).await
+    let since = env.mark_fault();
+    env.primary().kill().await?;
+    env.await_recovery(&[1], since).await
 }
 
 /// S7: wipes the data directories of all voters but one, so that no majority has the group's state.
-pub async fn majority_wiped(stage: &mut TestEnv<'_>) -> Result<()> {
-    let leader = stage.group.leader().await?;
-    let others: Vec<u64> = stage.group.nodes.iter().map(|node| node.id).filter(|id| *id != leader).collect();
+pub async fn majority_wiped(env: &mut TestEnv<'_>) -> Result<()> {
+    let leader = env.group.leader().await?;
+    let others: Vec<u64> = env.group.nodes.iter().map(|node| node.id).filter(|id| *id != leader).collect();
     for id in others {
-        let node = stage.group.node(id);
+        let node = env.group.node(id);
         node.kill().await?;
         node.wipe()?;
-        node.launch(stage.run_dir)?;
+        node.launch(env.run_dir)?;
     }
-    stage.mark_fault();
-    stage.primary().kill().await?;
-    stage.fault_is_in_place();
-    stage.await_nothing(Duration::from_secs(8)).await?;
-    super::sent_statements::check_no_changes_sent(stage)?;
-    if stage.record.outcome == Outcome::Nothing {
-        stage.record.reason = "only one voter still had its data".into();
+    env.mark_fault();
+    env.primary().kill().await?;
+    env.fault_is_in_place();
+    env.await_nothing(Duration::from_secs(8)).await?;
+    super::sent_statements::check_no_changes_sent(env)?;
+    if env.record.outcome == Outcome::Nothing {
+        env.record.reason = "only one voter still had its data".into();
     }
     Ok(())
 }
 
 /// Makes the node the leader. The transfer is retried, because it can be refused temporarily.
-async fn make_leader(stage: &TestEnv<'_>, node: u64) -> Result<()> {
+async fn make_leader(env: &TestEnv<'_>, node: u64) -> Result<()> {
     let number = node.to_string();
     wait::every(Duration::from_millis(250), "the node to become the leader again", TIMEOUT, async || {
-        if stage.group.leader().await.ok()? == node {
+        if env.group.leader().await.ok()? == node {
             return Some(());
         }
-        stage.group.run_json(&["nodes", "transfer-leader", &number]).await.ok();
+        env.group.run_json(&["nodes", "transfer-leader", &number]).await.ok();
         None
     })
     .await
@@ -180,7 +180,7 @@ struct SmallDisk {
 
 impl SmallDisk {
     /// Stops the node, moves its data to a new small file system, and restarts it.
-    async fn mount_for(stage: &TestEnv<'_>, node: &Node) -> Result<SmallDisk> {
+    async fn mount_for(env: &TestEnv<'_>, node: &Node) -> Result<SmallDisk> {
         node.kill().await?;
         let at = node.data_dir();
         let root = at.with_extension("small");
@@ -190,8 +190,8 @@ impl SmallDisk {
         let (from, inside) = (at.display().to_string(), root.join("data").display().to_string());
         process::run("cp", &["-a", &from, &inside])?;
         process::run("mount", &["--bind", &inside, &from])?;
-        node.launch(stage.run_dir)?;
-        stage.group.wait_ready().await?;
+        node.launch(env.run_dir)?;
+        env.group.wait_ready().await?;
         Ok(SmallDisk { data_dir: at, root })
     }
 

@@ -17,20 +17,20 @@ pub const ALL: &[Scenario] = &[
         "frozen-undo",
         "The primary is frozen while no replica may be promoted, then thawed: it ends up writable \
          even if a late fence executes",
-        |stage| Box::pin(undo(stage)),
+        |env| Box::pin(undo(env)),
     )
     .with_outcomes(&[Outcome::Cancelled]),
     Scenario::new(
         "frozen-supersede",
         "The primary is frozen while no replica may be promoted, then one may: a new failover \
          supersedes the rollback",
-        |stage| Box::pin(supersede(stage)),
+        |env| Box::pin(supersede(env)),
     )
     .with_two_writers(),
     Scenario::new(
         "freeze-into-recovery",
         "M3: the primary is frozen for 2 s or until a recovery begins, and thawed during the recovery",
-        |stage| Box::pin(freeze_into_recovery(stage)),
+        |env| Box::pin(freeze_into_recovery(env)),
     )
     .with_outcomes(&[Outcome::Recovered, Outcome::Cancelled, Outcome::Nothing])
     .with_variants(&["for 2 s", "until a recovery began"])
@@ -43,88 +43,83 @@ const FREEZE_DURATION: Duration = Duration::from_secs(17);
 
 /// Freezes the primary for a while and thaws it. Writes must resume on it, and the recovery must end as
 /// cancelled.
-pub async fn undo(stage: &mut TestEnv<'_>) -> Result<()> {
-    cause_aborted_failover(stage).await?;
-    stage.await_nothing(FREEZE_DURATION).await?;
-    let while_frozen = stage.group.recoveries().await?;
-    if while_frozen.iter().all(|r| r.state != "running") && !no_fence_was_sent(stage)? {
-        stage.record.violations.push("all recoveries have ended although a fence may still execute".into());
+pub async fn undo(env: &mut TestEnv<'_>) -> Result<()> {
+    cause_aborted_failover(env).await?;
+    env.await_nothing(FREEZE_DURATION).await?;
+    let while_frozen = env.group.recoveries().await?;
+    if while_frozen.iter().all(|r| r.state != "running") && !no_fence_was_sent(env)? {
+        env.record.violations.push("all recoveries have ended although a fence may still execute".into());
     }
     let thawed_at = Instant::now();
-    stage.primary().signal(Signal::CONT)?;
+    env.primary().signal(Signal::CONT)?;
     let resumed = wait::every(
         Duration::from_millis(50),
         "the recovery to end, the primary to be writable, and writes on it",
         RECOVER_WITHIN,
         async || {
-            let recoveries = stage.group.recoveries().await.ok()?;
+            let recoveries = env.group.recoveries().await.ok()?;
             let ended = recoveries.iter().all(|r| r.state == "cancelled");
-            let writable = stage.primary().is_read_only().await == Some(false);
-            let writes = stage.client().acks().iter().any(|a| a.server == 1 && a.at > thawed_at);
+            let writable = env.primary().is_read_only().await == Some(false);
+            let writes = env.client().acks().iter().any(|a| a.server == 1 && a.at > thawed_at);
             (ended && writable && writes).then_some(())
         },
     )
     .await;
-    stage.record.outcome = Outcome::Cancelled;
-    let was_fenced = stage.watch().first(1, ServerState::ReadOnly, thawed_at).is_some();
-    stage.record.reason =
+    env.record.outcome = Outcome::Cancelled;
+    let was_fenced = env.watch().first(1, ServerState::ReadOnly, thawed_at).is_some();
+    env.record.reason =
         if was_fenced { "a fence executed after the thaw and was undone" } else { "no fence executed" }
             .into();
     match resumed {
         // The primary must stay writable: no fence may execute later.
-        Ok(()) => check_stays_writable(stage).await,
+        Ok(()) => check_stays_writable(env).await,
         Err(error) => {
-            stage.record.violations.push(format!("{error:#}"));
+            env.record.violations.push(format!("{error:#}"));
             Ok(())
         }
     }
 }
 
 /// Allows promotions again while the failover is being rolled back. The next failover must supersede it.
-pub async fn supersede(stage: &mut TestEnv<'_>) -> Result<()> {
-    let since = cause_aborted_failover(stage).await?;
-    set_promotion_rules(stage, "neutral").await?;
-    stage.await_recovery(&[1], since).await?;
+pub async fn supersede(env: &mut TestEnv<'_>) -> Result<()> {
+    let since = cause_aborted_failover(env).await?;
+    set_promotion_rules(env, "neutral").await?;
+    env.await_recovery(&[1], since).await?;
     let superseded = |r: &crate::group::Recovery| r.state == "cancelled" && r.reason.contains("superseded");
-    if stage.record.outcome != Outcome::Recovered {
-        return stage.topology.server(1).signal(Signal::CONT);
+    if env.record.outcome != Outcome::Recovered {
+        return env.topology.server(1).signal(Signal::CONT);
     }
-    if stage.group.recoveries().await?.iter().any(superseded) {
-        stage.record.reason = "the failover superseded the one that was being rolled back".into();
-    } else if no_fence_was_sent(stage)? {
-        stage.record.reason = "no fence could be sent: nothing was left to supersede".into();
+    if env.group.recoveries().await?.iter().any(superseded) {
+        env.record.reason = "the failover superseded the one that was being rolled back".into();
+    } else if no_fence_was_sent(env)? {
+        env.record.reason = "no fence could be sent: nothing was left to supersede".into();
     } else {
-        stage.record.violations.push("no recovery was superseded".into());
+        env.record.violations.push("no recovery was superseded".into());
     }
-    stage
-        .old_primary_returns(1, async |stage| stage.topology.server(1).signal(Signal::CONT).map(|()| None))
-        .await
+    env.old_primary_returns(1, async |env| env.topology.server(1).signal(Signal::CONT).map(|()| None)).await
 }
 
 /// M3: freezes the primary for longer than the failure detection time, and thaws it during the failover.
-pub async fn freeze_into_recovery(stage: &mut TestEnv<'_>) -> Result<()> {
-    let primary = stage.primary();
+pub async fn freeze_into_recovery(env: &mut TestEnv<'_>) -> Result<()> {
+    let primary = env.primary();
     let begun = Instant::now();
     primary.signal(Signal::STOP)?;
     primary.process().context("no process")?.wait_stopped().await?;
-    stage.date_fault(1, begun);
-    stage.fault_is_in_place();
-    let during = if stage.record.variant == "until a recovery began" {
-        wait_recovery_started(stage).await
-    } else {
-        None
-    };
+    env.date_fault(1, begun);
+    env.fault_is_in_place();
+    let during =
+        if env.record.variant == "until a recovery began" { wait_recovery_started(env).await } else { None };
     if during.is_none() {
         tokio::time::sleep(Duration::from_secs(2).saturating_sub(begun.elapsed())).await;
     }
     primary.signal(Signal::CONT)?;
-    wait_until_settled(stage).await
+    wait_until_settled(env).await
 }
 
 /// Waits for a recovery to begin. Returns `None` if none begins in time, which is not a failure.
-async fn wait_recovery_started(stage: &TestEnv<'_>) -> Option<()> {
+async fn wait_recovery_started(env: &TestEnv<'_>) -> Option<()> {
     wait::every(Duration::from_millis(10), "a recovery", Duration::from_secs(10), async || {
-        let recoveries = stage.group.recoveries().await.ok()?;
+        let recoveries = env.group.recoveries().await.ok()?;
         (!recoveries.is_empty()).then_some(())
     })
     .await
@@ -133,20 +128,20 @@ async fn wait_recovery_started(stage: &TestEnv<'_>) -> Option<()> {
 
 /// Freezes the primary while no replica may be promoted, and waits until the group reports the outcome of the
 /// fence as unknown.
-async fn cause_aborted_failover(stage: &mut TestEnv<'_>) -> Result<Instant> {
-    set_promotion_rules(stage, "must_not").await?;
-    let primary = stage.primary();
+async fn cause_aborted_failover(env: &mut TestEnv<'_>) -> Result<Instant> {
+    set_promotion_rules(env, "must_not").await?;
+    let primary = env.primary();
     let address = primary.address();
-    let since = stage.mark_fault();
+    let since = env.mark_fault();
     primary.signal(Signal::STOP)?;
     primary.process().context("no process")?.wait_stopped().await?;
-    stage.fault_is_in_place();
+    env.fault_is_in_place();
     wait::every(
         Duration::from_millis(50),
         "the primary to be shown as fence unknown",
         RECOVER_WITHIN,
         async || {
-            let cluster = stage.group.json(&["topology", &address]).await.ok()?;
+            let cluster = env.group.json(&["topology", &address]).await.ok()?;
             let root = cluster["tree"].as_array()?.iter().find(|m| m["address"] == address.as_str())?;
             (root["fence_unknown"] == true).then_some(())
         },
@@ -158,9 +153,9 @@ async fn cause_aborted_failover(stage: &mut TestEnv<'_>) -> Result<Instant> {
 /// Returns whether no node could send a fence. This happens when every node stalled on a busy machine,
 /// dropped its session to the frozen server and could not reconnect. No fence can execute later, so the
 /// recovery ends without waiting.
-fn no_fence_was_sent(stage: &TestEnv<'_>) -> Result<bool> {
+fn no_fence_was_sent(env: &TestEnv<'_>) -> Result<bool> {
     let mut logs = String::new();
-    for node in &stage.group.nodes {
+    for node in &env.group.nodes {
         logs += &std::fs::read_to_string(node.log()).context("reading a node's log")?;
     }
     Ok(all_refused(&logs))
@@ -175,20 +170,20 @@ fn all_refused(logs: &str) -> bool {
     !ends.is_empty() && ends.iter().all(|end| end.starts_with("refused"))
 }
 
-async fn set_promotion_rules(stage: &TestEnv<'_>, rule: &str) -> Result<()> {
-    for replica in stage.topology.others(1) {
-        stage.group.json(&["promotion-rule", &replica.address(), rule]).await?;
+async fn set_promotion_rules(env: &TestEnv<'_>, rule: &str) -> Result<()> {
+    for replica in env.topology.others(1) {
+        env.group.json(&["promotion-rule", &replica.address(), rule]).await?;
     }
     Ok(())
 }
 
-async fn check_stays_writable(stage: &mut TestEnv<'_>) -> Result<()> {
+async fn check_stays_writable(env: &mut TestEnv<'_>) -> Result<()> {
     let since = Instant::now();
     // There is no event to wait for. This covers three probes of the primary and the retry interval of
     // pending fences.
     tokio::time::sleep(Duration::from_secs(3)).await;
-    if stage.watch().first(1, ServerState::ReadOnly, since).is_some() {
-        stage.record.violations.push("the primary became read-only after the recovery had ended".into());
+    if env.watch().first(1, ServerState::ReadOnly, since).is_some() {
+        env.record.violations.push("the primary became read-only after the recovery had ended".into());
     }
     Ok(())
 }

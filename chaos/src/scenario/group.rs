@@ -13,19 +13,19 @@ pub const ALL: &[Scenario] = &[
         "second-group",
         "A wiped node refuses to create a new group, with the other nodes or alone; then the primary \
          dies",
-        |stage| Box::pin(second_group(stage)),
+        |env| Box::pin(second_group(env)),
     ),
     Scenario::new(
         "frozen-node",
         "A follower is frozen for 8 s: no command hangs, and the follower reconnects promptly; then \
          the primary dies",
-        |stage| Box::pin(frozen_node(stage)),
+        |env| Box::pin(frozen_node(env)),
     ),
     Scenario::new(
         "stalling-disk",
         "The leader's disk repeatedly stalls for half a second without any effect on the group; then \
          the primary dies",
-        |stage| Box::pin(stalling_disk(stage)),
+        |env| Box::pin(stalling_disk(env)),
     )
     .with_dials(),
 ];
@@ -39,20 +39,20 @@ const CHANGES: u64 = 12;
 const BACKGROUND_ENTRIES: u64 = 3;
 
 /// Returns the follower whose id comes after the leader's.
-async fn follower(stage: &TestEnv<'_>) -> Result<Arc<Node>> {
-    let leader = stage.group.leader().await?;
-    Ok(stage.group.node(leader % stage.group.nodes.len() as u64 + 1))
+async fn follower(env: &TestEnv<'_>) -> Result<Arc<Node>> {
+    let leader = env.group.leader().await?;
+    Ok(env.group.node(leader % env.group.nodes.len() as u64 + 1))
 }
 
 /// Checks that a wiped node cannot create a second group, because both groups would run failovers.
-async fn second_group(stage: &mut TestEnv<'_>) -> Result<()> {
-    let wiped = follower(stage).await?;
+async fn second_group(env: &mut TestEnv<'_>) -> Result<()> {
+    let wiped = follower(env).await?;
     wiped.kill().await?;
     wiped.wipe()?;
-    wiped.launch(stage.run_dir)?;
-    stage.mark_fault();
-    stage.fault_is_in_place();
-    let (endpoints, group) = ([wiped.endpoint()], &stage.group);
+    wiped.launch(env.run_dir)?;
+    env.mark_fault();
+    env.fault_is_in_place();
+    let (endpoints, group) = ([wiped.endpoint()], &env.group);
     wait::until("the wiped node to explain how to rejoin", Duration::from_secs(20), async || {
         let (_, output) = group.run(&endpoints, &["nodes", "status"], 10).await.ok()?;
         output.contains(REJOIN_COMMAND).then_some(())
@@ -68,31 +68,31 @@ async fn second_group(stage: &mut TestEnv<'_>) -> Result<()> {
             violations.push(format!("`{}` on a wiped node exited with {code}: {output}", args.join(" ")));
         }
     }
-    stage.record.violations.extend(violations);
-    primary_faults::kill(stage).await
+    env.record.violations.extend(violations);
+    primary_faults::kill(env).await
 }
 
 /// Freezes a follower. Its kernel still accepts connections, but nothing answers on them.
-async fn frozen_node(stage: &mut TestEnv<'_>) -> Result<()> {
-    let frozen = follower(stage).await?;
-    stage.mark_fault();
+async fn frozen_node(env: &mut TestEnv<'_>) -> Result<()> {
+    let frozen = follower(env).await?;
+    env.mark_fault();
     frozen.signal(Signal::STOP)?;
-    stage.fault_is_in_place();
+    env.fault_is_in_place();
     let started = Instant::now();
     let args = ["--timeout", "2s", "nodes", "status"];
-    let (code, output) = stage.group.run(&[frozen.endpoint()], &args, 30).await?;
+    let (code, output) = env.group.run(&[frozen.endpoint()], &args, 30).await?;
     let took = started.elapsed();
     // Exit codes 124 and 137 come from the harness's `timeout`, and mean that the command hung.
     if [0, 124, 137].contains(&code) {
-        stage.record.violations.push(format!("--timeout 2s at a frozen node: exit code {code}: {output}"));
+        env.record.violations.push(format!("--timeout 2s at a frozen node: exit code {code}: {output}"));
     }
     wait::ensure_in_time(took < Duration::from_secs(6), format!("--timeout 2s took {took:?}: {output}"))?;
     // Long enough for the other nodes to drop their connections and reconnect.
-    stage.await_nothing(Duration::from_secs(8).saturating_sub(started.elapsed())).await?;
+    env.await_nothing(Duration::from_secs(8).saturating_sub(started.elapsed())).await?;
     frozen.signal(Signal::CONT)?;
     let thawed = Instant::now();
-    let leader = [stage.group.node(stage.group.leader().await?).endpoint()];
-    let (group, id) = (&stage.group, frozen.id);
+    let leader = [env.group.node(env.group.leader().await?).endpoint()];
+    let (group, id) = (&env.group, frozen.id);
     wait::until("the thawed node to reconnect", Duration::from_secs(10), async || {
         let (_, text) = group.run(&leader, &["--json", "nodes", "status"], 10).await.ok()?;
         let status: Value = serde_json::from_str(&text).ok()?;
@@ -100,30 +100,30 @@ async fn frozen_node(stage: &mut TestEnv<'_>) -> Result<()> {
         (node["role"] == "follower" && node["heard_ms"].as_u64()? < 1_000).then_some(())
     })
     .await?;
-    stage.record.reason = format!("reconnected after {} ms", thawed.elapsed().as_millis());
-    primary_faults::kill(stage).await
+    env.record.reason = format!("reconnected after {} ms", thawed.elapsed().as_millis());
+    primary_faults::kill(env).await
 }
 
 /// Checks that heartbeats and probes do not wait for the disk: no election, no late probes and no verdicts in
 /// the Raft log.
-async fn stalling_disk(stage: &mut TestEnv<'_>) -> Result<()> {
-    let node = stage.group.node(stage.group.leader().await?);
-    let before = stage.group.json(&["nodes", "status"]).await?;
-    let lag = stage.group.json(&["policy", "get", "lag_s"]).await?["settings"]["lag_s"]
+async fn stalling_disk(env: &mut TestEnv<'_>) -> Result<()> {
+    let node = env.group.node(env.group.leader().await?);
+    let before = env.group.json(&["nodes", "status"]).await?;
+    let lag = env.group.json(&["policy", "get", "lag_s"]).await?["settings"]["lag_s"]
         .as_u64()
         .context("no policy `lag_s`")?;
     let paused_before = stall_count(&node)?;
     node.fault_controls()?.slow_syncs(STALL)?;
-    stage.mark_fault();
-    stage.fault_is_in_place();
+    env.mark_fault();
+    env.fault_is_in_place();
     for change in 1..=CHANGES {
         let value = format!("lag_s={}", lag + (CHANGES - change) % 2);
-        stage.group.json(&["policy", "set", &value]).await?;
+        env.group.json(&["policy", "set", &value]).await?;
     }
     let stalled_syncs = node.fault_controls()?.affected_syncs()?;
     node.fault_controls()?.slow_syncs(Duration::ZERO)?;
-    let after = stage.group.json(&["nodes", "status"]).await?;
-    stage.log_action(format!("{stalled_syncs} syncs of node {} stalled", node.id));
+    let after = env.group.json(&["nodes", "status"]).await?;
+    env.log_action(format!("{stalled_syncs} syncs of node {} stalled", node.id));
     for key in ["leader", "term"] {
         // An election means that heartbeats missed their deadline.
         let changed = format!("the {key} changed from {} to {}", before[key], after[key]);
@@ -132,13 +132,13 @@ async fn stalling_disk(stage: &mut TestEnv<'_>) -> Result<()> {
     let index = |status: &Value| status["log_index"].as_u64().context("no log index");
     let written = index(&after)?.saturating_sub(index(&before)?);
     if written > CHANGES + BACKGROUND_ENTRIES {
-        stage.record.violations.push(format!("{written} log entries for {CHANGES} changes"));
+        env.record.violations.push(format!("{written} log entries for {CHANGES} changes"));
     }
     // A node that blocks on its disk stalls at every change. On a busy machine any node stalls occasionally.
     let paused = stall_count(&node)? - paused_before;
     let message = format!("node {} stalled {paused} times in {CHANGES} changes", node.id);
     wait::ensure_in_time(paused < CHANGES / 2, message)?;
-    primary_faults::kill(stage).await
+    primary_faults::kill(env).await
 }
 
 /// Returns how many stalls the node has logged.

@@ -22,7 +22,7 @@ pub const ALL: &[Scenario] = &[
         "haproxy-follows",
         "Applications behind HAProxy, with the sample configuration, resume writing after the \
          primary changes",
-        |stage| Box::pin(haproxy_follows(stage)),
+        |env| Box::pin(haproxy_follows(env)),
     )
     .with_variants(&["kill", "freeze", "switchover"])
     .with_two_writers()
@@ -30,7 +30,7 @@ pub const ALL: &[Scenario] = &[
     Scenario::new(
         "haproxy-without-nodes",
         "Applications behind HAProxy notice nothing when one node freezes, and then all nodes are stopped",
-        |stage| Box::pin(haproxy_without_nodes(stage)),
+        |env| Box::pin(haproxy_without_nodes(env)),
     )
     .with_outcomes(&[Outcome::Nothing])
     .with_http(),
@@ -39,30 +39,30 @@ pub const ALL: &[Scenario] = &[
 /// How long applications are watched after each fault. HAProxy's checks give up on the nodes well within it.
 const WATCH_FOR: Duration = Duration::from_secs(3);
 
-async fn haproxy_without_nodes(stage: &mut TestEnv<'_>) -> Result<()> {
-    let (haproxy, writer) = start_writing(stage).await?;
-    reads_go_to_replicas(stage, &haproxy).await?;
-    let leader = stage.group.leader().await?;
-    let follower = stage.group.node(leader % 3 + 1);
-    stage.mark_fault();
+async fn haproxy_without_nodes(env: &mut TestEnv<'_>) -> Result<()> {
+    let (haproxy, writer) = start_writing(env).await?;
+    reads_go_to_replicas(env, &haproxy).await?;
+    let leader = env.group.leader().await?;
+    let follower = env.group.node(leader % 3 + 1);
+    env.mark_fault();
     follower.signal(Signal::STOP)?;
-    stage.fault_is_in_place();
-    expect_service(stage, &haproxy, &writer, "one node was frozen").await?;
-    stage.group.kill_all().await?;
-    expect_service(stage, &haproxy, &writer, "all nodes were stopped").await?;
-    for node in &stage.group.nodes {
-        node.launch(stage.run_dir)?;
+    env.fault_is_in_place();
+    expect_service(env, &haproxy, &writer, "one node was frozen").await?;
+    env.group.kill_all().await?;
+    expect_service(env, &haproxy, &writer, "all nodes were stopped").await?;
+    for node in &env.group.nodes {
+        node.launch(env.run_dir)?;
     }
-    stage.group.wait_ready().await?;
-    stage.group.wait_settled(&stage.primary().address(), stage.topology.servers.len()).await?;
-    stage.await_nothing(Duration::from_secs(1)).await?;
-    expect_no_errors(stage, &writer, "the nodes started again");
+    env.group.wait_ready().await?;
+    env.group.wait_settled(&env.primary().address(), env.topology.servers.len()).await?;
+    env.await_nothing(Duration::from_secs(1)).await?;
+    expect_no_errors(env, &writer, "the nodes started again");
     Ok(())
 }
 
 /// Checks that the open connection keeps writing, and that new connections reach the primary and the replicas.
 async fn expect_service(
-    stage: &mut TestEnv<'_>,
+    env: &mut TestEnv<'_>,
     haproxy: &Haproxy,
     writer: &Writer,
     fault: &str,
@@ -72,29 +72,26 @@ async fn expect_service(
         writer.acks().last().filter(|ack| ack.at > until).map(drop)
     })
     .await?;
-    let reached = application(stage, haproxy.writes).value("SELECT @@server_id").await?;
-    if reached != Some(stage.primary().server_id().to_string()) {
-        stage.record.violations.push(format!("a writer reached server {reached:?} after {fault}"));
+    let reached = application(env, haproxy.writes).value("SELECT @@server_id").await?;
+    if reached != Some(env.primary().server_id().to_string()) {
+        env.record.violations.push(format!("a writer reached server {reached:?} after {fault}"));
     }
-    expect_no_errors(stage, writer, fault);
-    reads_go_to_replicas(stage, haproxy).await
+    expect_no_errors(env, writer, fault);
+    reads_go_to_replicas(env, haproxy).await
 }
 
-fn expect_no_errors(stage: &mut TestEnv<'_>, writer: &Writer, fault: &str) {
+fn expect_no_errors(env: &mut TestEnv<'_>, writer: &Writer, fault: &str) {
     let errors = std::mem::take(&mut lock(&writer.results).1);
     if errors > 0 {
-        stage.record.violations.push(format!("{errors} writes through HAProxy failed after {fault}"));
+        env.record.violations.push(format!("{errors} writes through HAProxy failed after {fault}"));
     }
 }
 
 /// Starts HAProxy and an application behind it, and waits until the application writes.
-async fn start_writing(stage: &TestEnv<'_>) -> Result<(Haproxy, Writer)> {
-    stage
-        .primary()
-        .admin(&["CREATE TABLE app.behind (id BIGINT PRIMARY KEY, server BIGINT NOT NULL)"])
-        .await?;
-    let haproxy = Haproxy::start(stage).await?;
-    let writer = Writer::start(application(stage, haproxy.writes));
+async fn start_writing(env: &TestEnv<'_>) -> Result<(Haproxy, Writer)> {
+    env.primary().admin(&["CREATE TABLE app.behind (id BIGINT PRIMARY KEY, server BIGINT NOT NULL)"]).await?;
+    let haproxy = Haproxy::start(env).await?;
+    let writer = Writer::start(application(env, haproxy.writes));
     wait::until("writes through HAProxy", Duration::from_secs(30), async || {
         (writer.acks().len() >= 100).then_some(())
     })
@@ -106,21 +103,21 @@ async fn start_writing(stage: &TestEnv<'_>) -> Result<(Haproxy, Writer)> {
 
 /// The application has no timeout and gets no notification, so HAProxy must close its connections to the old
 /// primary.
-async fn haproxy_follows(stage: &mut TestEnv<'_>) -> Result<()> {
-    let (haproxy, writer) = start_writing(stage).await?;
-    match stage.record.variant.as_str() {
-        "freeze" => primary_faults::freeze(stage).await?,
+async fn haproxy_follows(env: &mut TestEnv<'_>) -> Result<()> {
+    let (haproxy, writer) = start_writing(env).await?;
+    match env.record.variant.as_str() {
+        "freeze" => primary_faults::freeze(env).await?,
         "switchover" => {
-            stage.mark_fault();
-            stage.fault_is_in_place();
-            planned::switch_to(stage, 2).await?;
+            env.mark_fault();
+            env.fault_is_in_place();
+            planned::switch_to(env, 2).await?;
         }
-        _ => primary_faults::kill(stage).await?,
+        _ => primary_faults::kill(env).await?,
     }
-    if stage.record.outcome != Outcome::Recovered {
+    if env.record.outcome != Outcome::Recovered {
         return Ok(());
     }
-    let since = stage.fault.context("the time of the fault was not recorded")?;
+    let since = env.fault.context("the time of the fault was not recorded")?;
     wait::until("a write through HAProxy after the change", Duration::from_secs(30), async || {
         let before = writer.acks().iter().filter(|ack| ack.at > since).count();
         (before >= 100).then_some(())
@@ -129,14 +126,14 @@ async fn haproxy_follows(stage: &mut TestEnv<'_>) -> Result<()> {
     let (acks, errors) = writer.stop();
     let gap = acks.windows(2).filter(|pair| pair[1].at > since).map(|pair| pair[1].at - pair[0].at).max();
     let gap = gap.unwrap_or_default().as_millis();
-    stage.record.notes.push(format!("behind HAProxy: {gap} ms without a write, {errors} errors"));
-    check_routing(stage, &acks).await?;
-    reads_go_to_replicas(stage, &haproxy).await
+    env.record.notes.push(format!("behind HAProxy: {gap} ms without a write, {errors} errors"));
+    check_routing(env, &acks).await?;
+    reads_go_to_replicas(env, &haproxy).await
 }
 
 /// Checks that no write went to another server after the new primary took its first.
-async fn check_routing(stage: &mut TestEnv<'_>, acks: &[Ack]) -> Result<()> {
-    let primary = stage.primary();
+async fn check_routing(env: &mut TestEnv<'_>, acks: &[Ack]) -> Result<()> {
+    let primary = env.primary();
     let mut root = primary.root(Duration::from_secs(5));
     let server_id = root.value("SELECT @@server_id").await?.context("the server returned no server_id")?;
     let row_ids =
@@ -145,33 +142,33 @@ async fn check_routing(stage: &mut TestEnv<'_>, acks: &[Ack]) -> Result<()> {
     let strays = acks.iter().filter(|ack| ack.id > first && !row_ids.contains(&ack.id.to_string())).count();
     if strays > 0 {
         let what = format!("{strays} writes through HAProxy went elsewhere after the new primary took one");
-        stage.record.violations.push(what);
+        env.record.violations.push(what);
     }
     Ok(())
 }
 
 /// Checks that connections to the read port reach a replica, and never the primary.
-async fn reads_go_to_replicas(stage: &mut TestEnv<'_>, haproxy: &Haproxy) -> Result<()> {
-    let primary = stage.primary().server_id().to_string();
+async fn reads_go_to_replicas(env: &mut TestEnv<'_>, haproxy: &Haproxy) -> Result<()> {
+    let primary = env.primary().server_id().to_string();
     let mut seen = Vec::new();
     wait::until("a read through HAProxy", Duration::from_secs(30), async || {
-        let mut db = application(stage, haproxy.reads);
+        let mut db = application(env, haproxy.reads);
         db.value("SELECT @@server_id").await.ok().flatten().map(|id| seen.push(id))
     })
     .await?;
     for _ in 0..10 {
-        let mut db = application(stage, haproxy.reads);
+        let mut db = application(env, haproxy.reads);
         seen.extend(db.value("SELECT @@server_id").await?);
     }
     if seen.contains(&primary) {
-        stage.record.violations.push("HAProxy routed a reader to the primary".into());
+        env.record.violations.push("HAProxy routed a reader to the primary".into());
     }
     Ok(())
 }
 
 /// Returns an application's connection, with a timeout too long to matter in the scenario.
-fn application(stage: &TestEnv<'_>, port: u16) -> Db {
-    stage.primary().app_via_port(port, Duration::from_secs(60))
+fn application(env: &TestEnv<'_>, port: u16) -> Db {
+    env.primary().app_via_port(port, Duration::from_secs(60))
 }
 
 /// A real HAProxy process that uses the sample configuration, with this run's addresses filled in.
@@ -182,9 +179,9 @@ struct Haproxy {
 }
 
 impl Haproxy {
-    async fn start(stage: &TestEnv<'_>) -> Result<Haproxy> {
+    async fn start(env: &TestEnv<'_>) -> Result<Haproxy> {
         let program = install::program(&Bundle::haproxy(), "haproxy")?;
-        let (writes, reads, checks) = (stage.net.port(3306)?, stage.net.port(3307)?, stage.net.port(7300)?);
+        let (writes, reads, checks) = (env.net.port(3306)?, env.net.port(3307)?, env.net.port(7300)?);
         let sample = std::fs::read_to_string(paths::root().join("deploy/haproxy/haproxy.cfg"))?;
         let mut text = sample
             // This host may not open that many files.
@@ -192,38 +189,37 @@ impl Haproxy {
             .replace("127.0.0.1:3306", &format!("127.0.0.1:{writes}"))
             .replace("127.0.0.1:3307", &format!("127.0.0.1:{reads}"))
             .replace("127.0.0.1:7300", &format!("127.0.0.1:{checks}"))
-            .replace("127.0.0.1:7299", &format!("127.0.0.1:{}", stage.net.port(7299)?))
+            .replace("127.0.0.1:7299", &format!("127.0.0.1:{}", env.net.port(7299)?))
             .replace("port 7300", &format!("port {checks}"));
         // The sample has three servers and three nodes, and its cluster is called `orders`.
-        for (name, server) in (1..=3).map(|n| format!("db{n}.example:3306")).zip(&stage.topology.servers) {
+        for (name, server) in (1..=3).map(|n| format!("db{n}.example:3306")).zip(&env.topology.servers) {
             text = text.replace(&name, &server.address());
         }
-        let tls = match stage.record.tls {
+        let tls = match env.record.tls {
             true => {
-                let ca = certificates::issue(stage.run_dir.path(), "haproxy", &["haproxy".into()])?.ca;
+                let ca = certificates::issue(env.run_dir.path(), "haproxy", &["haproxy".into()])?.ca;
                 format!(" ssl verify required ca-file {} check-ssl", ca.display())
             }
             false => String::new(),
         };
-        for (name, node) in (1..=3).map(|n| format!("quorate{n}.example:7301 check")).zip(&stage.group.nodes)
-        {
+        for (name, node) in (1..=3).map(|n| format!("quorate{n}.example:7301 check")).zip(&env.group.nodes) {
             text = text.replace(&name, &format!("{} check{tls}", node.http_endpoint()));
         }
         if text.contains(".example:") {
             bail!("the sample has addresses that this run did not replace:\n{text}");
         }
-        stage.group.json(&["alias", &stage.primary().address(), "orders"]).await?;
-        let file = stage.run_dir.path().join("haproxy.cfg");
+        env.group.json(&["alias", &env.primary().address(), "orders"]).await?;
+        let file = env.run_dir.path().join("haproxy.cfg");
         std::fs::write(&file, text)?;
         let start = ProcessSpec {
             name: "haproxy".into(),
             program,
             args: vec!["-db".into(), "-f".into(), file.into()],
             env: Vec::new(),
-            log: stage.run_dir.path().join("haproxy.log"),
+            log: env.run_dir.path().join("haproxy.log"),
             namespace: None,
         };
-        let process = Proc::start(stage.run_dir, start)?;
+        let process = Proc::start(env.run_dir, start)?;
         Ok(Haproxy { writes, reads, _process: process })
     }
 }

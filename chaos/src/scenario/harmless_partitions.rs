@@ -16,7 +16,7 @@ pub const ALL: &[Scenario] = &[
     Scenario::new(
         "majority-blind",
         "N3: most nodes, or all, cannot reach the healthy primary, its replicas can: nothing may happen",
-        |stage| Box::pin(majority_blind(stage)),
+        |env| Box::pin(majority_blind(env)),
     )
     .with_outcomes(&[Outcome::Nothing])
     .with_variants(&BLIND_NODE_VARIANTS)
@@ -24,7 +24,7 @@ pub const ALL: &[Scenario] = &[
     Scenario::new(
         "asymmetric-cut",
         "N4: traffic between nodes and the healthy primary is dropped in one direction: nothing may happen",
-        |stage| Box::pin(asymmetric(stage)),
+        |env| Box::pin(asymmetric(env)),
     )
     .with_outcomes(&[Outcome::Nothing])
     .with_variants(&DIRECTION_VARIANTS)
@@ -32,14 +32,14 @@ pub const ALL: &[Scenario] = &[
     Scenario::new(
         "leader-datacenter-cut-off",
         "N7: the leader's datacenter is cut off, and the primary is in another one: nothing may happen",
-        |stage| Box::pin(leader_datacenter(stage)),
+        |env| Box::pin(leader_datacenter(env)),
     )
     .with_outcomes(&[Outcome::Nothing])
     .in_namespaces(),
     Scenario::new(
         "lossy-nodes",
         "N11: 30 % of all packets to the nodes are lost: nothing may happen",
-        |stage| Box::pin(lossy_nodes(stage)),
+        |env| Box::pin(lossy_nodes(env)),
     )
     .with_outcomes(&[Outcome::Nothing])
     .in_namespaces(),
@@ -47,7 +47,7 @@ pub const ALL: &[Scenario] = &[
         "two-datacenters-apart",
         "N12: two datacenters cannot reach each other, but both reach the third, which has the \
          primary: nothing may happen",
-        |stage| Box::pin(two_datacenters_apart(stage)),
+        |env| Box::pin(two_datacenters_apart(env)),
     )
     .with_outcomes(&[Outcome::Nothing])
     .with_variants(&["the leader in one", "the leader with the primary"])
@@ -56,7 +56,7 @@ pub const ALL: &[Scenario] = &[
         "replicas-cut-off",
         "N13: only the replicas are cut off from the primary: semi-sync commits stall, and nothing \
          may happen",
-        |stage| Box::pin(replicas_cut_off(stage)),
+        |env| Box::pin(replicas_cut_off(env)),
     )
     .with_outcomes(&[Outcome::Nothing])
     .with_variants(&["semi-sync", "asynchronous"])
@@ -64,7 +64,7 @@ pub const ALL: &[Scenario] = &[
     Scenario::new(
         "big-packets-vanish",
         "N15: large packets between nodes and servers are dropped, small ones pass: nothing may happen",
-        |stage| Box::pin(big_packets_vanish(stage)),
+        |env| Box::pin(big_packets_vanish(env)),
     )
     .with_outcomes(&[Outcome::Nothing])
     .with_variants(&["of every server", "of the replicas"])
@@ -94,121 +94,119 @@ pub const DIRECTION_VARIANTS: [&str; 6] = [
 ];
 
 /// N3: cuts most nodes off from the primary. Clients and replicas can still reach it.
-pub async fn majority_blind(stage: &mut TestEnv<'_>) -> Result<()> {
-    let primary = [stage.primary().place.ip];
-    let cuts = affected_nodes(stage)
-        .await?
-        .into_iter()
-        .map(|id| Cut::between(&stage.group.node(id).place, &primary));
+pub async fn majority_blind(env: &mut TestEnv<'_>) -> Result<()> {
+    let primary = [env.primary().place.ip];
+    let cuts =
+        affected_nodes(env).await?.into_iter().map(|id| Cut::between(&env.group.node(id).place, &primary));
     let cuts = cuts.collect::<Result<Vec<_>>>()?;
-    expect_no_effect(stage, cuts).await
+    expect_no_effect(env, cuts).await
 }
 
 /// N4: drops traffic between nodes and the primary in one direction.
-pub async fn asymmetric(stage: &mut TestEnv<'_>) -> Result<()> {
-    let primary = [stage.primary().place.ip];
-    let inbound = stage.record.variant.starts_with("the primary");
+pub async fn asymmetric(env: &mut TestEnv<'_>) -> Result<()> {
+    let primary = [env.primary().place.ip];
+    let inbound = env.record.variant.starts_with("the primary");
     let cut = |id: u64| {
-        let place = &stage.group.node(id).place;
+        let place = &env.group.node(id).place;
         if inbound { Cut::from(place, &primary) } else { Cut::to(place, &primary) }
     };
-    let cuts = affected_nodes(stage).await?.into_iter().map(cut).collect::<Result<Vec<_>>>()?;
-    expect_no_effect(stage, cuts).await
+    let cuts = affected_nodes(env).await?.into_iter().map(cut).collect::<Result<Vec<_>>>()?;
+    expect_no_effect(env, cuts).await
 }
 
 /// N7: isolates the leader's datacenter, which also holds a replica. The primary is in another datacenter.
-pub async fn leader_datacenter(stage: &mut TestEnv<'_>) -> Result<()> {
-    let leader = stage.group.leader().await?;
-    let replica = stage.topology.servers.len();
-    let cuts = datacenters::isolate(stage, &[leader], &[replica])?;
-    expect_no_effect(stage, cuts).await
+pub async fn leader_datacenter(env: &mut TestEnv<'_>) -> Result<()> {
+    let leader = env.group.leader().await?;
+    let replica = env.topology.servers.len();
+    let cuts = datacenters::isolate(env, &[leader], &[replica])?;
+    expect_no_effect(env, cuts).await
 }
 
 /// N11: drops some of the packets that are sent to the nodes.
-pub async fn lossy_nodes(stage: &mut TestEnv<'_>) -> Result<()> {
-    let cuts = stage.group.nodes.iter().map(|node| Cut::lossy(&node.place, LOSS_PERCENT));
+pub async fn lossy_nodes(env: &mut TestEnv<'_>) -> Result<()> {
+    let cuts = env.group.nodes.iter().map(|node| Cut::lossy(&node.place, LOSS_PERCENT));
     let cuts = cuts.collect::<Result<Vec<_>>>()?;
-    expect_no_effect(stage, cuts).await
+    expect_no_effect(env, cuts).await
 }
 
 /// N12: cuts two datacenters off from each other. Both can reach the third, which holds the primary.
-pub async fn two_datacenters_apart(stage: &mut TestEnv<'_>) -> Result<()> {
-    let leader = stage.group.leader().await?;
-    let count = stage.group.nodes.len() as u64;
-    let (here, there) = match stage.record.variant.as_str() {
+pub async fn two_datacenters_apart(env: &mut TestEnv<'_>) -> Result<()> {
+    let leader = env.group.leader().await?;
+    let count = env.group.nodes.len() as u64;
+    let (here, there) = match env.record.variant.as_str() {
         "the leader in one" => (leader, leader % count + 1),
         _ => (leader % count + 1, (leader + 1) % count + 1),
     };
-    let far = [stage.group.node(there).place.ip, stage.topology.server(3).place.ip];
-    let near = [stage.group.node(here).place.clone(), stage.topology.server(2).place.clone()];
+    let far = [env.group.node(there).place.ip, env.topology.server(3).place.ip];
+    let near = [env.group.node(here).place.clone(), env.topology.server(2).place.clone()];
     let cuts = near.iter().map(|place| Cut::between(place, &far)).collect::<Result<Vec<_>>>()?;
     // The two replicas exchange no packets, so only the nodes' filter can be expected to drop any.
     let mut cuts = cuts.into_iter();
     let nodes = cuts.next().into_iter().collect();
     let servers: Vec<Cut> = cuts.collect();
-    expect_no_effect(stage, nodes).await?;
+    expect_no_effect(env, nodes).await?;
     firewall::heal(servers)
 }
 
 /// N15: drops large packets between nodes and servers, and lets small ones pass.
-pub async fn big_packets_vanish(stage: &mut TestEnv<'_>) -> Result<()> {
-    let servers: Vec<IpAddr> = match stage.record.variant.as_str() {
-        "of every server" => stage.topology.servers.iter().map(|s| s.place.ip).collect(),
-        _ => stage.topology.others(1).iter().map(|s| s.place.ip).collect(),
+pub async fn big_packets_vanish(env: &mut TestEnv<'_>) -> Result<()> {
+    let servers: Vec<IpAddr> = match env.record.variant.as_str() {
+        "of every server" => env.topology.servers.iter().map(|s| s.place.ip).collect(),
+        _ => env.topology.others(1).iter().map(|s| s.place.ip).collect(),
     };
-    let cuts = stage.group.nodes.iter().map(|node| Cut::longer_than(&node.place, &servers, MAX_PACKET_BYTES));
+    let cuts = env.group.nodes.iter().map(|node| Cut::longer_than(&node.place, &servers, MAX_PACKET_BYTES));
     let cuts = cuts.collect::<Result<Vec<_>>>()?;
-    expect_no_effect(stage, cuts).await
+    expect_no_effect(env, cuts).await
 }
 
 /// N13: cuts only the replicas off from the primary. With semi-sync, no write may be acknowledged meanwhile.
-pub async fn replicas_cut_off(stage: &mut TestEnv<'_>) -> Result<()> {
-    let replicas: Vec<IpAddr> = stage.topology.others(1).iter().map(|s| s.place.ip).collect();
-    let cut = Cut::between(&stage.primary().place, &replicas)?;
-    let begun = stage.mark_fault();
+pub async fn replicas_cut_off(env: &mut TestEnv<'_>) -> Result<()> {
+    let replicas: Vec<IpAddr> = env.topology.others(1).iter().map(|s| s.place.ip).collect();
+    let cut = Cut::between(&env.primary().place, &replicas)?;
+    let begun = env.mark_fault();
     cut.wait_hit().await?;
-    stage.fault_is_in_place();
-    stage.await_nothing(QUIET_PERIOD).await?;
+    env.fault_is_in_place();
+    env.await_nothing(QUIET_PERIOD).await?;
     let end = Instant::now();
     cut.heal()?;
-    sent_statements::check_no_changes_sent(stage)?;
+    sent_statements::check_no_changes_sent(env)?;
     // Ignore writes whose acknowledgement was already in flight when the filter was installed.
     let from = begun + Duration::from_secs(1);
-    let acked = stage.client().acks().iter().filter(|ack| ack.sent > from && ack.at < end).count();
-    if stage.semi_sync && acked > 0 {
-        stage.record.violations.push(format!("{acked} writes were acknowledged without any acker"));
+    let acked = env.client().acks().iter().filter(|ack| ack.sent > from && ack.at < end).count();
+    if env.semi_sync && acked > 0 {
+        env.record.violations.push(format!("{acked} writes were acknowledged without any acker"));
     }
-    wait_for_write(stage).await
+    wait_for_write(env).await
 }
 
 /// Verifies that each filter drops packets, checks that nothing happens, and heals the network.
-async fn expect_no_effect(stage: &mut TestEnv<'_>, cuts: Vec<Cut>) -> Result<()> {
-    stage.mark_fault();
+async fn expect_no_effect(env: &mut TestEnv<'_>, cuts: Vec<Cut>) -> Result<()> {
+    env.mark_fault();
     for cut in &cuts {
         cut.wait_hit().await?;
     }
-    stage.fault_is_in_place();
-    stage.await_nothing(QUIET_PERIOD).await?;
-    wait_for_write(stage).await?;
+    env.fault_is_in_place();
+    env.await_nothing(QUIET_PERIOD).await?;
+    wait_for_write(env).await?;
     firewall::heal(cuts)?;
-    stage.group.wait_ready().await?;
-    sent_statements::check_no_changes_sent(stage)
+    env.group.wait_ready().await?;
+    sent_statements::check_no_changes_sent(env)
 }
 
 /// Waits until the primary acknowledges a new client write.
-pub async fn wait_for_write(stage: &mut TestEnv<'_>) -> Result<()> {
-    let (now, primary) = (Instant::now(), stage.primary);
+pub async fn wait_for_write(env: &mut TestEnv<'_>) -> Result<()> {
+    let (now, primary) = (Instant::now(), env.primary);
     wait::until("a write on the primary", Duration::from_secs(30), async || {
-        stage.client().acks().iter().any(|ack| ack.server == primary && ack.sent > now).then_some(())
+        env.client().acks().iter().any(|ack| ack.server == primary && ack.sent > now).then_some(())
     })
     .await
 }
 
 /// Returns the ids of the nodes that the variant cuts off.
-async fn affected_nodes(stage: &TestEnv<'_>) -> Result<Vec<u64>> {
-    let leader = stage.group.leader().await?;
-    let variant = &stage.record.variant;
-    let mut ids: Vec<u64> = stage.group.nodes.iter().map(|node| node.id).collect();
+async fn affected_nodes(env: &TestEnv<'_>) -> Result<Vec<u64>> {
+    let leader = env.group.leader().await?;
+    let variant = &env.record.variant;
+    let mut ids: Vec<u64> = env.group.nodes.iter().map(|node| node.id).collect();
     let leader_first = !variant.contains("followers");
     ids.sort_by_key(|id| (*id == leader) != leader_first);
     let count = match variant.as_str() {

@@ -10,7 +10,7 @@ pub const ALL: &[Scenario] = &[
     Scenario::new(
         "another-network-card",
         "The killed primary returns, writable, with another network card: it is fenced and rejoined",
-        |stage| Box::pin(another_card(stage)),
+        |env| Box::pin(another_card(env)),
     )
     .in_namespaces()
     .with_two_writers(),
@@ -18,13 +18,13 @@ pub const ALL: &[Scenario] = &[
         "two-sources",
         "A replica has a second source outside the cluster: only the cluster's channel is repointed \
          to the new primary",
-        |stage| Box::pin(two_sources(stage)),
+        |env| Box::pin(two_sources(env)),
     ),
     Scenario::new(
         "another-groups-servers",
         "A second group with the same name discovers the first group's servers: it adopts none, and \
          reports their owner",
-        |stage| Box::pin(another_groups_servers(stage)),
+        |env| Box::pin(another_groups_servers(env)),
     )
     .with_outcomes(&[Outcome::Nothing]),
 ];
@@ -33,49 +33,48 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Restarts the old primary with another MAC address. MariaDB derives `server_uid` from the MAC address and
 /// the port, whereas MySQL stores its UUID in the data directory.
-async fn another_card(stage: &mut TestEnv<'_>) -> Result<()> {
-    wait_for_ownership_marker(stage).await?;
-    let since = stage.mark_fault();
-    stage.primary().kill().await?;
-    stage.fault_is_in_place();
-    stage.await_recovery(&[1], since).await?;
-    if stage.record.outcome != Outcome::Recovered {
+async fn another_card(env: &mut TestEnv<'_>) -> Result<()> {
+    wait_for_ownership_marker(env).await?;
+    let since = env.mark_fault();
+    env.primary().kill().await?;
+    env.fault_is_in_place();
+    env.await_recovery(&[1], since).await?;
+    if env.record.outcome != Outcome::Recovered {
         return Ok(());
     }
-    stage
-        .old_primary_returns(1, async |stage| {
-            let old = stage.topology.server(1);
-            old.place.change_card()?;
-            old.launch(stage.run_dir)?;
-            old.wait_answer().await.map(|()| None)
-        })
-        .await
+    env.old_primary_returns(1, async |env| {
+        let old = env.topology.server(1);
+        old.place.change_card()?;
+        old.launch(env.run_dir)?;
+        old.wait_answer().await.map(|()| None)
+    })
+    .await
 }
 
-async fn two_sources(stage: &mut TestEnv<'_>) -> Result<()> {
-    let replica = stage.topology.server(3);
+async fn two_sources(env: &mut TestEnv<'_>) -> Result<()> {
+    let replica = env.topology.server(3);
     // MariaDB needs a separate GTID domain for each source. MySQL distinguishes sources by UUID.
-    let domain: &[&str] = match stage.topology.flavor {
+    let domain: &[&str] = match env.topology.flavor {
         crate::flavor::Flavor::Mariadb => &["--gtid-domain-id=7"],
         crate::flavor::Flavor::Mysql => &[],
     };
-    let west = replica.outsider(stage.run_dir, stage.net, 9, domain).await?;
+    let west = replica.outsider(env.run_dir, env.net, 9, domain).await?;
     west.admin(&["CREATE DATABASE west", "CREATE TABLE west.t (id INT PRIMARY KEY)"]).await?;
     replica.follow(&west, "west").await?;
     let address = replica.address();
     wait::every(Duration::from_millis(100), "the group to see both sources", TIMEOUT, async || {
-        let tree = stage.group.json(&["topology", &address]).await.ok()?;
+        let tree = env.group.json(&["topology", &address]).await.ok()?;
         tree.to_string().contains("\"channels\":2").then_some(())
     })
     .await?;
-    let since = stage.mark_fault();
-    stage.primary().kill().await?;
-    stage.fault_is_in_place();
-    stage.await_recovery(&[1, 3], since).await?;
-    if stage.record.outcome != Outcome::Recovered {
+    let since = env.mark_fault();
+    env.primary().kill().await?;
+    env.fault_is_in_place();
+    env.await_recovery(&[1, 3], since).await?;
+    if env.record.outcome != Outcome::Recovered {
         return Ok(());
     }
-    let (new, foreign) = (stage.primary().address(), west.address());
+    let (new, foreign) = (env.primary().address(), west.address());
     wait::every(
         Duration::from_millis(50),
         "the cluster's channel to be repointed to the new primary",
@@ -84,21 +83,21 @@ async fn two_sources(stage: &mut TestEnv<'_>) -> Result<()> {
     )
     .await?;
     if replica.channels().await.len() != 2 {
-        stage.record.violations.push("the replica no longer has two channels".into());
+        env.record.violations.push("the replica no longer has two channels".into());
     }
-    let members = stage.group.json(&["topology", &new]).await?.to_string();
+    let members = env.group.json(&["topology", &new]).await?.to_string();
     if members.contains(&foreign) {
-        stage.record.violations.push("the foreign source was adopted".into());
+        env.record.violations.push("the foreign source was adopted".into());
     }
     Ok(())
 }
 
 /// Waits for the ownership marker to reach a replica. The group creates it a few seconds after adopting the
 /// servers.
-async fn wait_for_ownership_marker(stage: &TestEnv<'_>) -> Result<()> {
+async fn wait_for_ownership_marker(env: &TestEnv<'_>) -> Result<()> {
     let marked = "SELECT COUNT(*) FROM information_schema.TABLES WHERE TABLE_SCHEMA='quorate' \
                   AND TABLE_NAME LIKE 'in\\_care\\_of\\_%'";
-    let replica = stage.topology.server(2);
+    let replica = env.topology.server(2);
     let mut db = replica.root(TIMEOUT);
     wait::every(Duration::from_millis(100), "the first group's ownership marker", TIMEOUT, async || {
         (db.value(marked).await.ok()??.as_str() != "0").then_some(())
@@ -106,25 +105,25 @@ async fn wait_for_ownership_marker(stage: &TestEnv<'_>) -> Result<()> {
     .await
 }
 
-async fn another_groups_servers(stage: &mut TestEnv<'_>) -> Result<()> {
-    wait_for_ownership_marker(stage).await?;
-    let replica = stage.topology.server(2);
-    let second = stage.group.start_unjoined(stage.run_dir, stage.net, 3, "second").await?;
+async fn another_groups_servers(env: &mut TestEnv<'_>) -> Result<()> {
+    wait_for_ownership_marker(env).await?;
+    let replica = env.topology.server(2);
+    let second = env.group.start_unjoined(env.run_dir, env.net, 3, "second").await?;
     second.init().await?;
-    stage.mark_fault();
+    env.mark_fault();
     let (code, output) = second.run_json(&["discover", &replica.address()]).await.context("no answer")?;
-    stage.fault_is_in_place();
+    env.fault_is_in_place();
     if code == 0 || !output.contains("managed by another Quorate group") {
-        stage.record.violations.push(format!("`discover` in the second group exited with {code}: {output}"));
+        env.record.violations.push(format!("`discover` in the second group exited with {code}: {output}"));
     }
     let adopted = second.json(&["clusters"]).await?;
     if adopted.as_array().is_none_or(|clusters| !clusters.is_empty()) {
-        stage.record.violations.push(format!("the second group adopted {adopted}"));
+        env.record.violations.push(format!("the second group adopted {adopted}"));
     }
-    stage.await_nothing(Duration::from_secs(3)).await?;
+    env.await_nothing(Duration::from_secs(3)).await?;
     // An explicit `take-over` is allowed. The first group must stop managing the cluster once it reads the
     // new marker.
-    stage.group.json(&["policy", "set", "inventory_interval_ms=1000"]).await?;
+    env.group.json(&["policy", "set", "inventory_interval_ms=1000"]).await?;
     // If the second group's leader changes meanwhile, the command reports that the markers were not changed
     // and must be repeated.
     wait::every(Duration::from_millis(500), "the second group to take it over", TIMEOUT, async || {
@@ -133,16 +132,13 @@ async fn another_groups_servers(stage: &mut TestEnv<'_>) -> Result<()> {
     })
     .await?;
     wait::every(Duration::from_millis(200), "the first group to report the new owner", TIMEOUT, async || {
-        let problems = stage.group.json(&["problems"]).await.ok()?;
+        let problems = env.group.json(&["problems"]).await.ok()?;
         problems.to_string().contains("AnotherGroupsCluster").then_some(())
     })
     .await?;
     let adopted = second.json(&["clusters"]).await?;
     if adopted.as_array().is_none_or(|clusters| clusters.len() != 1) {
-        stage
-            .record
-            .violations
-            .push(format!("after taking over one cluster, the second group has {adopted}"));
+        env.record.violations.push(format!("after taking over one cluster, the second group has {adopted}"));
     }
     Ok(())
 }

@@ -15,17 +15,17 @@ use std::{
 pub const ALL: &[Scenario] = &[Scenario::new(
     "imported-from-orchestrator",
     "The primary dies after an import: orchestrator's hooks run once and in order, and a banned replica is not promoted",
-    |stage| Box::pin(fail_over(stage)),
+    |env| Box::pin(fail_over(env)),
 )
-.before_discovery(|stage| Box::pin(import(stage)))];
+.before_discovery(|env| Box::pin(import(env)))];
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const INTERVAL: Duration = Duration::from_millis(100);
 /// A value that a shell would change if it parsed it.
 const DOMAIN: &str = "$((6*7))'\".example";
 
-fn log_file(stage: &TestEnv<'_>) -> PathBuf {
-    stage.run_dir.path().join("imported-hooks.log")
+fn log_file(env: &TestEnv<'_>) -> PathBuf {
+    env.run_dir.path().join("imported-hooks.log")
 }
 
 fn configuration(log: &Path, banned: &str) -> Value {
@@ -51,55 +51,55 @@ fn configuration(log: &Path, banned: &str) -> Value {
 
 /// Imports the configuration before any server is discovered, and applies the settings that the import
 /// prints.
-async fn import(stage: &mut TestEnv<'_>) -> Result<()> {
-    let (log, file) = (log_file(stage), stage.run_dir.path().join("orchestrator.conf.json"));
+async fn import(env: &mut TestEnv<'_>) -> Result<()> {
+    let (log, file) = (log_file(env), env.run_dir.path().join("orchestrator.conf.json"));
     fs::write(&log, "")?;
-    fs::write(&file, configuration(&log, &banned(stage)?).to_string())?;
+    fs::write(&file, configuration(&log, &banned(env)?).to_string())?;
     let args = ["import", "orchestrator", "--config", file.to_str().context("the path is not valid UTF-8")?];
     // The nodes may not have agreed on their feature level yet.
     let printed = wait::every(INTERVAL, "the import to succeed", TIMEOUT, async || {
-        let (code, printed) = stage.group.run(&stage.group.endpoints(), &args, 60).await.ok()?;
+        let (code, printed) = env.group.run(&env.group.endpoints(), &args, 60).await.ok()?;
         (code == 0).then_some(printed)
     })
     .await?;
     let lines: Vec<&str> = printed.lines().filter(|line| line.starts_with("commands")).collect();
-    for node in &stage.group.nodes {
+    for node in &env.group.nodes {
         let file = node.log().with_file_name("quorate.toml");
         fs::write(&file, format!("{}\n{}", lines.join("\n"), fs::read_to_string(&file)?))?;
         node.kill().await?;
-        node.launch(stage.run_dir)?;
+        node.launch(env.run_dir)?;
     }
-    stage.group.wait_ready().await?;
+    env.group.wait_ready().await?;
     for setting in printed.lines().filter_map(|line| line.strip_prefix("quorate policy set ")) {
-        stage.group.change(&["policy", "set", &setting.replace('\'', "")]).await?;
+        env.group.change(&["policy", "set", &setting.replace('\'', "")]).await?;
     }
-    stage.group.change(&["recoveries-enabled", "on"]).await.map(drop)
+    env.group.change(&["recoveries-enabled", "on"]).await.map(drop)
 }
 
 /// Returns the replica that wins a tie between equal replicas, and is therefore worth banning.
-fn banned(stage: &TestEnv<'_>) -> Result<String> {
-    let replicas = stage.topology.others(stage.primary);
+fn banned(env: &TestEnv<'_>) -> Result<String> {
+    let replicas = env.topology.others(env.primary);
     replicas.iter().map(|replica| replica.address()).min().context("there is no replica")
 }
 
-async fn fail_over(stage: &mut TestEnv<'_>) -> Result<()> {
-    let (old, banned) = (stage.primary(), banned(stage)?);
+async fn fail_over(env: &mut TestEnv<'_>) -> Result<()> {
+    let (old, banned) = (env.primary(), banned(env)?);
     let topology = wait::every(INTERVAL, "every server to have its alias", TIMEOUT, async || {
-        let topology = stage.group.json(&["topology", &old.address()]).await.ok()?;
+        let topology = env.group.json(&["topology", &old.address()]).await.ok()?;
         let named = topology["tree"].to_string().matches("quorate:alias").count();
-        (named == stage.topology.servers.len()).then_some(topology)
+        (named == env.topology.servers.len()).then_some(topology)
     })
     .await?;
     let cluster = topology["cluster"].as_str().context("the cluster has no id")?;
-    stage.group.change(&["tag", cluster, "--set", &format!("domain={DOMAIN}")]).await?;
-    let first_term = stage.group.term().await?;
-    let since = stage.mark_fault();
+    env.group.change(&["tag", cluster, "--set", &format!("domain={DOMAIN}")]).await?;
+    let first_term = env.group.term().await?;
+    let since = env.mark_fault();
     old.kill().await?;
-    stage.fault_is_in_place();
-    stage.await_recovery(&[old.number], since).await?;
-    let new = stage.primary().address();
+    env.fault_is_in_place();
+    env.await_recovery(&[old.number], since).await?;
+    let new = env.primary().address();
     ensure!(new != banned, "{banned} was promoted although PromotionIgnoreHostnameFilters names it");
-    let log = log_file(stage);
+    let log = log_file(env);
     let ran = wait::every(INTERVAL, "the last hook", TIMEOUT, async || {
         fs::read_to_string(&log).ok().filter(|text| text.contains("succeeded"))
     })
@@ -115,7 +115,7 @@ async fn fail_over(stage: &mut TestEnv<'_>) -> Result<()> {
     ];
     // A new leader repeats the hooks that its predecessor had not finished.
     let mut ran: Vec<&str> = ran.lines().collect();
-    if stage.group.term().await? != first_term {
+    if env.group.term().await? != first_term {
         let mut seen = std::collections::BTreeSet::new();
         ran.retain(|line| seen.insert(*line));
     }

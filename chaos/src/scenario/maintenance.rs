@@ -17,7 +17,7 @@ pub const ALL: &[Scenario] = &[Scenario::new(
     "random-maintenance",
     "Servers of a semi-sync cluster are restarted, drained, returned, moved, attached and killed at random under load: no \
      acknowledged write is lost, and no commit hangs without a problem that says why",
-    |stage| Box::pin(random_maintenance(stage)),
+    |env| Box::pin(random_maintenance(env)),
 )
 .with_duration(Duration::from_secs(300))
 .with_outcomes(&[Outcome::Recovered, Outcome::Cancelled, Outcome::Nothing])
@@ -26,7 +26,7 @@ pub const ALL: &[Scenario] = &[Scenario::new(
 // not overlap.
 .with_two_writers()
 .with_topology(configure_as_recommended)
-.before_discovery(|stage| Box::pin(make_primary_writable(stage)))];
+.before_discovery(|env| Box::pin(make_primary_writable(env)))];
 
 /// When no write has been acknowledged for this long, a problem must say why. Quorate promises one within 5 s.
 const EXPLAINED_WITHIN: Duration = Duration::from_secs(8);
@@ -65,49 +65,49 @@ const ACTIONS: [Action; 7] = [
     Action::Rebuild,
 ];
 
-async fn random_maintenance(stage: &mut TestEnv<'_>) -> Result<()> {
-    turn_semi_sync_on(stage).await?;
+async fn random_maintenance(env: &mut TestEnv<'_>) -> Result<()> {
+    turn_semi_sync_on(env).await?;
     // Failovers follow each other far more closely than the default policy allows.
-    stage.group.change(&["policy", "set", "block_for_ms=1", "breaker_recoveries=1000"]).await?;
+    env.group.change(&["policy", "set", "block_for_ms=1", "breaker_recoveries=1000"]).await?;
     let cluster =
-        stage.group.json(&["clusters"]).await?[0]["cluster"].as_str().context("no cluster")?.to_owned();
-    stage.mark_fault();
-    stage.fault_is_in_place();
-    let rng = StdRng::seed_from_u64(stage.rng.random());
-    let mut operator = Operator::new(stage, &cluster, rng);
+        env.group.json(&["clusters"]).await?[0]["cluster"].as_str().context("no cluster")?.to_owned();
+    env.mark_fault();
+    env.fault_is_in_place();
+    let rng = StdRng::seed_from_u64(env.rng.random());
+    let mut operator = Operator::new(env, &cluster, rng);
     let mut hangs = Vec::new();
     let worked = tokio::select! {
         worked = operator.work() => worked,
-        never = watch_for_hangs(stage, &cluster, &mut hangs) => match never {},
+        never = watch_for_hangs(env, &cluster, &mut hangs) => match never {},
     };
     let log = operator.log;
     let summary = format!("{} actions", log.len());
-    stage.actions.extend(log);
-    stage.record.violations.extend(hangs);
+    env.actions.extend(log);
+    env.record.violations.extend(hangs);
     // Also after an error: the checks must know which server is the primary now.
-    stage.record.reason = summary;
-    wait_until_settled(stage).await?;
+    env.record.reason = summary;
+    wait_until_settled(env).await?;
     worked
 }
 
 /// Adds a line to `hangs` for each period in which no write is acknowledged and no problem says why.
 async fn watch_for_hangs(
-    stage: &TestEnv<'_>,
+    env: &TestEnv<'_>,
     cluster: &str,
     hangs: &mut Vec<String>,
 ) -> std::convert::Infallible {
-    let mut count = stage.client().count();
+    let mut count = env.client().count();
     // The last time at which a write was acknowledged or a problem explained why none was.
     let mut accounted_for = Instant::now();
     let mut is_reported = false;
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let asked = Instant::now();
-        if stage.client().count() > count {
-            (count, accounted_for, is_reported) = (stage.client().count(), asked, false);
+        if env.client().count() > count {
+            (count, accounted_for, is_reported) = (env.client().count(), asked, false);
             continue;
         }
-        let topology = stage.group.json(&["topology", cluster]).await.unwrap_or_default();
+        let topology = env.group.json(&["topology", cluster]).await.unwrap_or_default();
         let problems = topology["problems"].as_array().cloned().unwrap_or_default();
         let explains =
             |p: &Value| p["severity"] == "critical" || EXPLANATIONS.iter().any(|code| p["code"] == *code);
@@ -129,7 +129,7 @@ async fn watch_for_hangs(
 
 /// A careless operator that tries any action on any server and accepts every refusal.
 struct Operator<'a, 's> {
-    stage: &'a TestEnv<'s>,
+    env: &'a TestEnv<'s>,
     cluster: &'a str,
     rng: StdRng,
     /// Killed servers, each with the number of actions after which it is started again.
@@ -142,13 +142,13 @@ struct Operator<'a, 's> {
 }
 
 impl<'a, 's> Operator<'a, 's> {
-    fn new(stage: &'a TestEnv<'s>, cluster: &'a str, rng: StdRng) -> Self {
+    fn new(env: &'a TestEnv<'s>, cluster: &'a str, rng: StdRng) -> Self {
         let (down, detached, drained, log) = Default::default();
-        Operator { stage, cluster, rng, down, detached, drained, log }
+        Operator { env, cluster, rng, down, detached, drained, log }
     }
 
     async fn work(&mut self) -> Result<()> {
-        let end = Instant::now() + self.stage.duration;
+        let end = Instant::now() + self.env.duration;
         while Instant::now() < end {
             // Drawn whether they are needed or not, so that a seed gives the same sequence whatever the
             // cluster does.
@@ -167,7 +167,7 @@ impl<'a, 's> Operator<'a, 's> {
     }
 
     fn any_server(&mut self) -> Arc<Server> {
-        self.stage.topology.server(self.rng.random_range(1..=self.stage.topology.servers.len()))
+        self.env.topology.server(self.rng.random_range(1..=self.env.topology.servers.len()))
     }
 
     async fn perform(
@@ -182,7 +182,7 @@ impl<'a, 's> Operator<'a, 's> {
             Action::Restart if server.is_running() => {
                 self.note(format!("restart server {number}"));
                 server.shut_down().await?;
-                server.boot(self.stage.run_dir).await?;
+                server.boot(self.env.run_dir).await?;
             }
             Action::Kill if server.is_running() && self.down.len() < MAX_DOWN => {
                 self.note(format!("kill server {number}"));
@@ -211,10 +211,10 @@ impl<'a, 's> Operator<'a, 's> {
     async fn undo_what_is_due(&mut self) -> Result<()> {
         for number in take_due(&mut self.down) {
             self.note(format!("start server {number}"));
-            self.stage.topology.server(number).boot(self.stage.run_dir).await?;
+            self.env.topology.server(number).boot(self.env.run_dir).await?;
         }
         for number in take_due(&mut self.detached) {
-            if !self.run(&["attach", &self.stage.topology.server(number).address()]).await? {
+            if !self.run(&["attach", &self.env.topology.server(number).address()]).await? {
                 self.detached.insert(number, 2);
             }
         }
@@ -223,7 +223,7 @@ impl<'a, 's> Operator<'a, 's> {
 
     async fn return_drained(&mut self) -> Result<()> {
         for number in self.drained.clone() {
-            if self.run(&["return", &self.stage.topology.server(number).address()]).await? {
+            if self.run(&["return", &self.env.topology.server(number).address()]).await? {
                 self.drained.remove(&number);
             }
         }
@@ -233,10 +233,10 @@ impl<'a, 's> Operator<'a, 's> {
     /// Rebuilds former primaries that hold unacknowledged transactions; otherwise the cluster would run out
     /// of servers.
     async fn rebuild_quarantined(&mut self) -> Result<()> {
-        let topology = self.stage.group.json(&["topology", self.cluster]).await.unwrap_or_default();
+        let topology = self.env.group.json(&["topology", self.cluster]).await.unwrap_or_default();
         let problems = topology["problems"].as_array().into_iter().flatten();
         for problem in problems.filter(|problem| problem["code"] == "QuarantinedServer") {
-            let servers = &self.stage.topology.servers;
+            let servers = &self.env.topology.servers;
             if let Some(server) = servers.iter().find(|server| problem["server"] == server.address()) {
                 self.rebuild(server).await?;
             }
@@ -252,13 +252,13 @@ impl<'a, 's> Operator<'a, 's> {
         server.shut_down().await?;
         self.down.remove(&server.number);
         if !self.run(&["forget", "--server", &server.address()]).await? {
-            return server.boot(self.stage.run_dir).await;
+            return server.boot(self.env.run_dir).await;
         }
         self.detached.remove(&server.number);
         self.drained.remove(&server.number);
         donor.shut_down().await?;
         server.restore_from(&donor)?;
-        tokio::try_join!(donor.boot(self.stage.run_dir), server.boot(self.stage.run_dir))?;
+        tokio::try_join!(donor.boot(self.env.run_dir), server.boot(self.env.run_dir))?;
         // The copy replicates from its donor's source, unless that has failed in the meantime.
         let _ = wait::every(POLL_INTERVAL, "the copy to replicate", Duration::from_secs(5), async || {
             server.follows(&primary).await.then_some(())
@@ -269,14 +269,14 @@ impl<'a, 's> Operator<'a, 's> {
 
     /// Returns the primary's address and a replica of it that has every write which `server` ever acknowledged.
     async fn primary_and_donor(&self, server: &Server) -> Option<(String, Arc<Server>)> {
-        let topology = self.stage.group.json(&["topology", self.cluster]).await.ok()?;
+        let topology = self.env.group.json(&["topology", self.cluster]).await.ok()?;
         let address = topology["primary"].as_str().filter(|primary| *primary != server.address())?;
-        let primary = self.stage.topology.servers.iter().find(|s| s.address() == address)?;
-        let acks = self.stage.client().acks();
+        let primary = self.env.topology.servers.iter().find(|s| s.address() == address)?;
+        let acks = self.env.client().acks();
         let latest =
             acks.last().filter(|ack| ack.server == primary.number && ack.at.elapsed().as_secs() < 1)?;
         let has_latest = format!("SELECT id FROM app.writes WHERE id={}", latest.id);
-        for donor in self.stage.topology.others(server.number) {
+        for donor in self.env.topology.others(server.number) {
             if donor.is_running() && donor.follows(address).await {
                 let mut session = donor.root(Duration::from_secs(2));
                 let applied = wait::until("the donor to catch up", Duration::from_secs(1), async || {
@@ -293,7 +293,7 @@ impl<'a, 's> Operator<'a, 's> {
     /// Runs a command and returns whether it succeeded. A command that hangs is an error.
     async fn run(&mut self, args: &[&str]) -> Result<bool> {
         let began = wall::now();
-        let (code, output) = self.stage.group.run_json(args).await?;
+        let (code, output) = self.env.group.run_json(args).await?;
         let refusal = if code == 0 { "" } else { output.lines().next().unwrap_or_default() };
         self.log.push((began, format!("quorate {}: exit code {code} {refusal}", args.join(" "))));
         anyhow::ensure!(![124, 137].contains(&code), "`quorate {}` hung", args.join(" "));

@@ -23,7 +23,7 @@ pub const ALL: &[Scenario] = &[
     Scenario::new(
         "returns-mid-recovery",
         "The old primary restarts during its failover, before or after a step that the seed chooses",
-        |stage| Box::pin(returns_mid_recovery(stage)),
+        |env| Box::pin(returns_mid_recovery(env)),
     )
     .with_outcomes(&[Outcome::Recovered, Outcome::Cancelled])
     .with_variants(&PAUSE_POINTS)
@@ -32,79 +32,79 @@ pub const ALL: &[Scenario] = &[
     Scenario::new(
         "rolling-restart",
         "M11: all nodes are restarted in turn under load; then the primary dies",
-        |stage| Box::pin(rolling_restart(stage)),
+        |env| Box::pin(rolling_restart(env)),
     ),
     Scenario::new(
         "membership-mid-recovery",
         "M12: a voter joins or leaves the group during a recovery",
-        |stage| Box::pin(membership_mid_recovery(stage)),
+        |env| Box::pin(membership_mid_recovery(env)),
     )
     .with_variants(&CHANGES)
     .with_pause_points(),
 ];
 
 /// M11: restarts the nodes one by one, as an upgrade does, and then kills the primary.
-pub async fn rolling_restart(stage: &mut TestEnv<'_>) -> Result<()> {
-    let settings = super::node_faults::server_settings(stage).await?;
-    stage.mark_fault();
-    for node in &stage.group.nodes {
+pub async fn rolling_restart(env: &mut TestEnv<'_>) -> Result<()> {
+    let settings = super::node_faults::server_settings(env).await?;
+    env.mark_fault();
+    for node in &env.group.nodes {
         node.signal(Signal::TERM)?;
         node.process().context("no process")?.wait_end(Duration::from_secs(30)).await?;
-        node.launch(stage.run_dir)?;
-        stage.group.wait_ready().await.with_context(|| format!("after restarting node {}", node.id))?;
+        node.launch(env.run_dir)?;
+        env.group.wait_ready().await.with_context(|| format!("after restarting node {}", node.id))?;
     }
-    stage.await_nothing(Duration::from_secs(1)).await?;
-    super::harmless_partitions::wait_for_write(stage).await?;
-    super::sent_statements::check_no_changes_sent(stage)?;
-    if settings != super::node_faults::server_settings(stage).await? {
-        stage.record.violations.push("the restart of the nodes changed a server".into());
+    env.await_nothing(Duration::from_secs(1)).await?;
+    super::harmless_partitions::wait_for_write(env).await?;
+    super::sent_statements::check_no_changes_sent(env)?;
+    if settings != super::node_faults::server_settings(env).await? {
+        env.record.violations.push("the restart of the nodes changed a server".into());
     }
-    super::primary_faults::kill(stage).await
+    super::primary_faults::kill(env).await
 }
 
 /// M12: changes the group's membership while the leader is held at a pause point of a recovery.
-pub async fn membership_mid_recovery(stage: &mut TestEnv<'_>) -> Result<()> {
-    let since = stage.mark_fault();
-    stage.primary().kill().await?;
-    let (point, change) = stage.record.variant.split_once(' ').context("the variant names no pause point")?;
+pub async fn membership_mid_recovery(env: &mut TestEnv<'_>) -> Result<()> {
+    let since = env.mark_fault();
+    env.primary().kill().await?;
+    let (point, change) = env.record.variant.split_once(' ').context("the variant names no pause point")?;
     let (point, change) = (point.to_owned(), change.to_owned());
-    let leader = pause::wait_for_pause(stage, &point).await?;
-    stage.fault_is_in_place();
-    let count = stage.group.nodes.len() as u64;
+    let leader = pause::wait_for_pause(env, &point).await?;
+    env.fault_is_in_place();
+    let count = env.group.nodes.len() as u64;
     match change.as_str() {
         "a voter is removed" => {
             let gone = leader.id % count + 1;
-            stage.group.json(&["nodes", "remove", &gone.to_string()]).await?;
-            stage.group.node(gone).leave();
-            stage.log_action(format!("node {gone} was removed"));
+            env.group.json(&["nodes", "remove", &gone.to_string()]).await?;
+            env.group.node(gone).leave();
+            env.log_action(format!("node {gone} was removed"));
         }
         _ => {
-            let node = stage.group.join(stage.run_dir, stage.net).await?;
-            stage.log_action(format!("node {} has joined as a voter", node.id));
+            let node = env.group.join(env.run_dir, env.net).await?;
+            env.log_action(format!("node {} has joined as a voter", node.id));
         }
     }
-    pause::release_pause(stage)?;
-    stage.await_recovery(&[1], since).await?;
-    stage.group.wait_ready().await
+    pause::release_pause(env)?;
+    env.await_recovery(&[1], since).await?;
+    env.group.wait_ready().await
 }
 
 /// D11: restarts the old primary, writable, during its failover. Either it is replaced and fenced, or no
 /// replica is promoted and it remains the primary.
-pub async fn returns_mid_recovery(stage: &mut TestEnv<'_>) -> Result<()> {
-    let old = stage.primary();
-    stage.mark_fault();
+pub async fn returns_mid_recovery(env: &mut TestEnv<'_>) -> Result<()> {
+    let old = env.primary();
+    env.mark_fault();
     old.kill().await?;
-    let point = stage.record.variant.clone();
-    let leader = pause::wait_for_pause(stage, &point).await?;
-    stage.fault_is_in_place();
-    old.launch(stage.run_dir)?;
+    let point = env.record.variant.clone();
+    let leader = pause::wait_for_pause(env, &point).await?;
+    env.fault_is_in_place();
+    old.launch(env.run_dir)?;
     old.wait_answer().await?;
-    stage.record.reason =
-        format!("the old primary returned while node {} was held at {}", leader.id, stage.record.variant);
-    pause::release_pause(stage)?;
-    wait_until_settled(stage).await?;
-    if stage.primary == 1 {
+    env.record.reason =
+        format!("the old primary returned while node {} was held at {}", leader.id, env.record.variant);
+    pause::release_pause(env)?;
+    wait_until_settled(env).await?;
+    if env.primary == 1 {
         return Ok(());
     }
-    stage.old_primary_returns(1, async |_| Ok(None)).await
+    env.old_primary_returns(1, async |_| Ok(None)).await
 }

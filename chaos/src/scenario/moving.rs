@@ -17,7 +17,7 @@ pub const ALL: &[Scenario] = &[
         "arrange-under-load",
         "The topology is rearranged repeatedly under load while the leader is killed: every replica \
          reaches its new source, and none has errant transactions",
-        |stage| Box::pin(arrange_under_load(stage)),
+        |env| Box::pin(arrange_under_load(env)),
     )
     .with_outcomes(&[Outcome::Nothing])
     .losing_nothing()
@@ -25,7 +25,7 @@ pub const ALL: &[Scenario] = &[
     Scenario::new(
         "drain-and-return",
         "An intermediate source and then the primary are drained, restarted and returned under load",
-        |stage| Box::pin(drain_and_return(stage)),
+        |env| Box::pin(drain_and_return(env)),
     )
     .losing_nothing()
     .with_topology(|shape| (shape.replicas, shape.below_first) = (3, 2)),
@@ -33,7 +33,7 @@ pub const ALL: &[Scenario] = &[
         "dead-intermediate",
         "An intermediate source with ten replicas dies: they are repointed promptly, and no server \
          is promoted",
-        |stage| Box::pin(dead_intermediate(stage)),
+        |env| Box::pin(dead_intermediate(env)),
     )
     .with_outcomes(&[Outcome::Nothing])
     .losing_nothing()
@@ -42,14 +42,14 @@ pub const ALL: &[Scenario] = &[
         "dead-intermediate-and-primary",
         "The primary and an intermediate source die together: a replica is promoted, and all \
          survivors replicate again",
-        |stage| Box::pin(dead_intermediate_and_primary(stage)),
+        |env| Box::pin(dead_intermediate_and_primary(env)),
     )
     .with_topology(|shape| (shape.replicas, shape.below_first) = (3, 3)),
     Scenario::new(
         "dead-first-tier",
         "The primary and its only direct replica die together: one of three second-tier replicas is \
          promoted, and the others are repointed",
-        |stage| Box::pin(dead_first_tier(stage)),
+        |env| Box::pin(dead_first_tier(env)),
     )
     .with_topology(|shape| (shape.replicas, shape.below_first) = (1, 3)),
 ];
@@ -65,84 +65,83 @@ pub fn twenty_servers(shape: &mut TopologySpec) {
 }
 
 /// Returns a random tree below the primary, as pairs of server numbers: a replica and its source.
-pub fn random_tree(stage: &mut TestEnv<'_>) -> Vec<(usize, usize)> {
-    let mut placed = vec![stage.primary];
-    let mut left: Vec<usize> =
-        stage.topology.others(stage.primary).iter().map(|server| server.number).collect();
+pub fn random_tree(env: &mut TestEnv<'_>) -> Vec<(usize, usize)> {
+    let mut placed = vec![env.primary];
+    let mut left: Vec<usize> = env.topology.others(env.primary).iter().map(|server| server.number).collect();
     let mut edges = Vec::new();
     while !left.is_empty() {
-        let server = left.swap_remove(stage.rng.random_range(0..left.len()));
-        edges.push((server, placed[stage.rng.random_range(0..placed.len())]));
+        let server = left.swap_remove(env.rng.random_range(0..left.len()));
+        edges.push((server, placed[env.rng.random_range(0..placed.len())]));
         placed.push(server);
     }
     edges
 }
 
 /// Formats a tree as `quorate topology` prints it.
-pub fn format_tree(stage: &TestEnv<'_>, edges: &[(usize, usize)], source: usize, depth: usize) -> String {
-    let mut text = format!("{}{}\n", "  ".repeat(depth), stage.topology.server(source).address());
+pub fn format_tree(env: &TestEnv<'_>, edges: &[(usize, usize)], source: usize, depth: usize) -> String {
+    let mut text = format!("{}{}\n", "  ".repeat(depth), env.topology.server(source).address());
     for (server, _) in edges.iter().filter(|(_, of)| *of == source) {
-        text.push_str(&format_tree(stage, edges, *server, depth + 1));
+        text.push_str(&format_tree(env, edges, *server, depth + 1));
     }
     text
 }
 
-async fn arrange_under_load(stage: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(stage).await?;
-    stage.mark_fault();
-    stage.fault_is_in_place();
+async fn arrange_under_load(env: &mut TestEnv<'_>) -> Result<()> {
+    wait_operations_supported(env).await?;
+    env.mark_fault();
+    env.fault_is_in_place();
     for round in 0..ARRANGE_ROUNDS {
-        let edges = random_tree(stage);
-        let file = stage.run_dir.path().join("tree");
-        std::fs::write(&file, format_tree(stage, &edges, stage.primary, 0))?;
-        let (primary, file) = (stage.primary().address(), file.display().to_string());
+        let edges = random_tree(env);
+        let file = env.run_dir.path().join("tree");
+        std::fs::write(&file, format_tree(env, &edges, env.primary, 0))?;
+        let (primary, file) = (env.primary().address(), file.display().to_string());
         let began = Instant::now();
-        let started = stage.group.change(&["arrange", &primary, &file, "--yes", "--no-wait"]).await?;
-        let leader = stage.group.node(stage.group.leader().await?);
+        let started = env.group.change(&["arrange", &primary, &file, "--yes", "--no-wait"]).await?;
+        let leader = env.group.node(env.group.leader().await?);
         if round > 0 {
-            tokio::time::sleep(Duration::from_millis(stage.rng.random_range(0..150))).await;
+            tokio::time::sleep(Duration::from_millis(env.rng.random_range(0..150))).await;
             leader.kill().await?;
-            stage.log_action(format!("killed the leader, node {}", leader.id));
+            env.log_action(format!("killed the leader, node {}", leader.id));
         }
         let jobs = started["jobs"].as_array().map_or(0, Vec::len);
         if let Some(id) = started["id"].as_u64() {
-            let ended = wait_operation_finished(stage, id).await?;
-            stage.log_action(format!(
+            let ended = wait_operation_finished(env, id).await?;
+            env.log_action(format!(
                 "{jobs} servers moved in {} ms: {}",
                 millis(began.elapsed()),
                 ended["state"]
             ));
             if ended["state"] != "done" {
-                stage.record.violations.push(format!("operation {id} did not succeed: {ended}"));
+                env.record.violations.push(format!("operation {id} did not succeed: {ended}"));
             }
         }
         for (server, source) in edges {
-            let (server, source) = (stage.topology.server(server), stage.topology.server(source));
-            stage.topology.wait_follows(&server, &source, OPERATION_TIMEOUT).await?;
+            let (server, source) = (env.topology.server(server), env.topology.server(source));
+            env.topology.wait_follows(&server, &source, OPERATION_TIMEOUT).await?;
         }
         if round > 0 {
-            leader.launch(stage.run_dir)?;
-            stage.group.wait_ready().await?;
+            leader.launch(env.run_dir)?;
+            env.group.wait_ready().await?;
         }
     }
-    check_no_errant_transactions(stage).await?;
-    stage.await_nothing(Duration::from_secs(2)).await
+    check_no_errant_transactions(env).await?;
+    env.await_nothing(Duration::from_secs(2)).await
 }
 
 /// Waits until the group's feature level supports operations. A new group agrees on its level shortly after
 /// its first election.
-pub async fn wait_operations_supported(stage: &TestEnv<'_>) -> Result<()> {
+pub async fn wait_operations_supported(env: &TestEnv<'_>) -> Result<()> {
     wait::until("the group's feature level to support operations", Duration::from_secs(20), async || {
-        let status = stage.group.json(&["nodes", "status"]).await.ok()?;
+        let status = env.group.json(&["nodes", "status"]).await.ok()?;
         (status["feature_level"].as_u64()? >= 4).then_some(())
     })
     .await
 }
 
 /// Waits for an operation to finish and returns its record.
-pub async fn wait_operation_finished(stage: &TestEnv<'_>, id: u64) -> Result<Value> {
+pub async fn wait_operation_finished(env: &TestEnv<'_>, id: u64) -> Result<Value> {
     wait::every(Duration::from_millis(50), &format!("operation {id} to end"), OPERATION_TIMEOUT, async || {
-        let list = stage.group.json(&["operations"]).await.ok()?;
+        let list = env.group.json(&["operations"]).await.ok()?;
         let found = list.as_array()?.iter().find(|operation| operation["id"].as_u64() == Some(id))?.clone();
         (!matches!(found["state"].as_str()?, "running" | "undoing")).then_some(found)
     })
@@ -151,55 +150,55 @@ pub async fn wait_operation_finished(stage: &TestEnv<'_>, id: u64) -> Result<Val
 
 /// Returns the numbers of the servers that replicate from server 2, given how many direct `replicas` the
 /// primary has.
-fn second_tier(stage: &TestEnv<'_>, replicas: usize) -> Vec<usize> {
+fn second_tier(env: &TestEnv<'_>, replicas: usize) -> Vec<usize> {
     let first = 2 + replicas;
-    let all = stage.topology.servers.iter().map(|server| server.number);
+    let all = env.topology.servers.iter().map(|server| server.number);
     all.filter(|number| *number >= first).collect()
 }
 
-async fn dead_intermediate(stage: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(stage).await?;
-    stage.mark_fault();
-    stage.topology.server(2).kill().await?;
-    stage.fault_is_in_place();
-    let (began, sibling) = (Instant::now(), stage.topology.server(3));
-    for number in second_tier(stage, 2) {
-        stage.topology.wait_follows(&stage.topology.server(number), &sibling, OPERATION_TIMEOUT).await?;
+async fn dead_intermediate(env: &mut TestEnv<'_>) -> Result<()> {
+    wait_operations_supported(env).await?;
+    env.mark_fault();
+    env.topology.server(2).kill().await?;
+    env.fault_is_in_place();
+    let (began, sibling) = (Instant::now(), env.topology.server(3));
+    for number in second_tier(env, 2) {
+        env.topology.wait_follows(&env.topology.server(number), &sibling, OPERATION_TIMEOUT).await?;
     }
-    stage.log_action(format!("all replicas were repointed after {} ms", millis(began.elapsed())));
-    stage.record.repointed_ms = Some(began.elapsed().as_secs_f64() * 1000.0);
-    check_no_errant_transactions(stage).await?;
-    stage.await_nothing(Duration::from_secs(1)).await
+    env.log_action(format!("all replicas were repointed after {} ms", millis(began.elapsed())));
+    env.record.repointed_ms = Some(began.elapsed().as_secs_f64() * 1000.0);
+    check_no_errant_transactions(env).await?;
+    env.await_nothing(Duration::from_secs(1)).await
 }
 
-async fn dead_intermediate_and_primary(stage: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(stage).await?;
-    let (since, behind) = (stage.mark_fault(), second_tier(stage, 3));
-    stage.topology.server(2).kill().await?;
-    stage.primary().kill().await?;
-    stage.fault_is_in_place();
+async fn dead_intermediate_and_primary(env: &mut TestEnv<'_>) -> Result<()> {
+    wait_operations_supported(env).await?;
+    let (since, behind) = (env.mark_fault(), second_tier(env, 3));
+    env.topology.server(2).kill().await?;
+    env.primary().kill().await?;
+    env.fault_is_in_place();
     let others: Vec<usize> = behind.iter().copied().chain([1, 2]).collect();
-    stage.await_recovery(&others, since).await?;
+    env.await_recovery(&others, since).await?;
     let what = "the dead source's replicas to replicate again";
     wait::every(Duration::from_millis(100), what, OPERATION_TIMEOUT, async || {
-        let address = stage.primary().address();
-        let cluster = stage.group.json(&["topology", &address]).await.ok()?;
+        let address = env.primary().address();
+        let cluster = env.group.json(&["topology", &address]).await.ok()?;
         let mut placed = Vec::new();
         collect_replicating(cluster["tree"].as_array()?, &mut placed);
-        let is_placed = |number: &usize| placed.contains(&stage.topology.server(*number).address());
+        let is_placed = |number: &usize| placed.contains(&env.topology.server(*number).address());
         behind.iter().all(is_placed).then_some(())
     })
     .await?;
-    check_no_errant_transactions(stage).await
+    check_no_errant_transactions(env).await
 }
 
-async fn dead_first_tier(stage: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(stage).await?;
-    let (since, primary, between) = (stage.mark_fault(), stage.primary(), stage.topology.server(2));
+async fn dead_first_tier(env: &mut TestEnv<'_>) -> Result<()> {
+    wait_operations_supported(env).await?;
+    let (since, primary, between) = (env.mark_fault(), env.primary(), env.topology.server(2));
     tokio::try_join!(primary.kill(), between.kill())?;
-    stage.fault_is_in_place();
-    stage.await_recovery(&[1, 2], since).await?;
-    check_no_errant_transactions(stage).await
+    env.fault_is_in_place();
+    env.await_recovery(&[1, 2], since).await?;
+    check_no_errant_transactions(env).await
 }
 
 fn collect_replicating(members: &[Value], found: &mut Vec<String>) {
@@ -212,36 +211,36 @@ fn collect_replicating(members: &[Value], found: &mut Vec<String>) {
 }
 
 /// Drains, restarts and returns server 2, which has replicas, and then does the same to the primary.
-async fn drain_and_return(stage: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(stage).await?;
-    toggle_semi_sync(stage).await?;
-    let (server, below) = (stage.topology.server(2), [5, 6].map(|number| stage.topology.server(number)));
-    drain(stage, 2).await?;
+async fn drain_and_return(env: &mut TestEnv<'_>) -> Result<()> {
+    wait_operations_supported(env).await?;
+    toggle_semi_sync(env).await?;
+    let (server, below) = (env.topology.server(2), [5, 6].map(|number| env.topology.server(number)));
+    drain(env, 2).await?;
     for replica in &below {
-        stage.topology.wait_follows(replica, &stage.primary(), OPERATION_TIMEOUT).await?;
+        env.topology.wait_follows(replica, &env.primary(), OPERATION_TIMEOUT).await?;
     }
-    restart_and_return(stage, 2).await?;
+    restart_and_return(env, 2).await?;
     for replica in &below {
-        stage.topology.wait_follows(replica, &server, OPERATION_TIMEOUT).await?;
+        env.topology.wait_follows(replica, &server, OPERATION_TIMEOUT).await?;
     }
-    let (since, old) = (stage.mark_fault(), stage.primary);
-    stage.fault_is_in_place();
-    drain(stage, old).await?;
-    stage.await_recovery(&[], since).await?;
-    restart_and_return(stage, old).await?;
-    let (old, new) = (stage.topology.server(old), stage.primary());
-    stage.topology.wait_follows(&old, &new, OPERATION_TIMEOUT).await?;
-    check_no_errant_transactions(stage).await
+    let (since, old) = (env.mark_fault(), env.primary);
+    env.fault_is_in_place();
+    drain(env, old).await?;
+    env.await_recovery(&[], since).await?;
+    restart_and_return(env, old).await?;
+    let (old, new) = (env.topology.server(old), env.primary());
+    env.topology.wait_follows(&old, &new, OPERATION_TIMEOUT).await?;
+    check_no_errant_transactions(env).await
 }
 
 /// Toggles semi-sync in quick succession. Each request must be planned from the servers' current state, not
 /// from an older probe.
-async fn toggle_semi_sync(stage: &mut TestEnv<'_>) -> Result<()> {
-    let address = stage.primary().address();
+async fn toggle_semi_sync(env: &mut TestEnv<'_>) -> Result<()> {
+    let address = env.primary().address();
     for switch in ["on", "off", "on", "off", "on", "off"] {
-        let operation = stage.group.change(&["semi-sync", switch, &address]).await?;
+        let operation = env.group.change(&["semi-sync", switch, &address]).await?;
         if operation["jobs"].as_array().is_none_or(Vec::is_empty) {
-            stage.record.violations.push(format!("semi-sync {switch} found nothing to do"));
+            env.record.violations.push(format!("semi-sync {switch} found nothing to do"));
         }
     }
     Ok(())
@@ -249,41 +248,41 @@ async fn toggle_semi_sync(stage: &mut TestEnv<'_>) -> Result<()> {
 
 /// Drains a server, with retries: a switchover that is aborted before its point of no return changes nothing
 /// and can be repeated.
-async fn drain(stage: &mut TestEnv<'_>, number: usize) -> Result<()> {
-    let address = stage.topology.server(number).address();
+async fn drain(env: &mut TestEnv<'_>, number: usize) -> Result<()> {
+    let address = env.topology.server(number).address();
     let began = Instant::now();
     let args = ["drain", &address, "--for", "10m", "--why", "a new disk"];
     let what = format!("server {number} to be drained");
     wait::every(Duration::from_millis(200), &what, OPERATION_TIMEOUT, async || {
-        let (code, _) = stage.group.run_json(&args).await.ok()?;
+        let (code, _) = env.group.run_json(&args).await.ok()?;
         (code == 0).then_some(())
     })
     .await?;
-    stage.log_action(format!("server {number} was drained in {} ms", millis(began.elapsed())));
+    env.log_action(format!("server {number} was drained in {} ms", millis(began.elapsed())));
     Ok(())
 }
 
 /// Restarts a drained server and runs `quorate return` until it succeeds.
-async fn restart_and_return(stage: &mut TestEnv<'_>, number: usize) -> Result<()> {
-    let server = stage.topology.server(number);
+async fn restart_and_return(env: &mut TestEnv<'_>, number: usize) -> Result<()> {
+    let server = env.topology.server(number);
     server.kill().await?;
-    server.launch_read_only(stage.run_dir)?;
+    server.launch_read_only(env.run_dir)?;
     server.wait_answer().await?;
     let address = server.address();
     let what = format!("`return` of server {number} to succeed");
     wait::every(Duration::from_millis(200), &what, OPERATION_TIMEOUT, async || {
-        let (code, _) = stage.group.run_json(&["return", &address]).await.ok()?;
+        let (code, _) = env.group.run_json(&["return", &address]).await.ok()?;
         (code == 0).then_some(())
     })
     .await
 }
 
-pub async fn check_no_errant_transactions(stage: &mut TestEnv<'_>) -> Result<()> {
-    let address = stage.primary().address();
-    let cluster = stage.group.json(&["topology", &address]).await?;
+pub async fn check_no_errant_transactions(env: &mut TestEnv<'_>) -> Result<()> {
+    let address = env.primary().address();
+    let cluster = env.group.json(&["topology", &address]).await?;
     let mut found = Vec::new();
     collect_errant(cluster["tree"].as_array().context("no tree")?, &mut found);
-    stage.record.violations.extend(found);
+    env.record.violations.extend(found);
     Ok(())
 }
 

@@ -9,7 +9,7 @@ pub const ALL: &[Scenario] = &[
     Scenario::new(
         "one-observer-blind",
         "N1, N2: one node cannot reach the healthy primary: nothing may happen",
-        |stage| Box::pin(one_observer_blind(stage)),
+        |env| Box::pin(one_observer_blind(env)),
     )
     .with_outcomes(&[Outcome::Nothing])
     .with_variants(&["leader", "leader, receivers stopped", "follower", "follower, receivers stopped"])
@@ -18,7 +18,7 @@ pub const ALL: &[Scenario] = &[
         "witness-clears",
         "No node can reach the idle, healthy primary, and heartbeats are rare: restarting a canary \
          replica proves that it is alive",
-        |stage| Box::pin(canary_proves_primary_alive(stage)),
+        |env| Box::pin(canary_proves_primary_alive(env)),
     )
     .with_outcomes(&[Outcome::Nothing])
     .in_namespaces()
@@ -26,7 +26,7 @@ pub const ALL: &[Scenario] = &[
     Scenario::new(
         "minority",
         "The primary dies while a majority of the nodes is down: nothing may happen",
-        |stage| Box::pin(minority(stage)),
+        |env| Box::pin(minority(env)),
     )
     .with_outcomes(&[Outcome::Nothing]),
 ];
@@ -36,42 +36,42 @@ pub const ALL: &[Scenario] = &[
 const QUIET_PERIOD: Duration = Duration::from_secs(6);
 
 /// Cuts one node off from the primary. In some variants an operator has stopped all receivers beforehand.
-pub async fn one_observer_blind(stage: &mut TestEnv<'_>) -> Result<()> {
-    if stage.record.variant.contains("receivers stopped") {
-        for replica in stage.topology.others(1) {
-            replica.admin(&[stage.topology.flavor.stop_receiver()]).await?;
+pub async fn one_observer_blind(env: &mut TestEnv<'_>) -> Result<()> {
+    if env.record.variant.contains("receivers stopped") {
+        for replica in env.topology.others(1) {
+            replica.admin(&[env.topology.flavor.stop_receiver()]).await?;
         }
     }
-    let leader = stage.group.leader().await?;
-    let count = stage.group.nodes.len() as u64;
-    let blind = if stage.record.variant.starts_with("leader") { leader } else { leader % count + 1 };
-    stage.mark_fault();
-    let cut = Cut::between(&stage.group.node(blind).place, &[stage.primary().place.ip])?;
+    let leader = env.group.leader().await?;
+    let count = env.group.nodes.len() as u64;
+    let blind = if env.record.variant.starts_with("leader") { leader } else { leader % count + 1 };
+    env.mark_fault();
+    let cut = Cut::between(&env.group.node(blind).place, &[env.primary().place.ip])?;
     cut.wait_hit().await?;
-    stage.fault_is_in_place();
-    stage.await_nothing(QUIET_PERIOD).await?;
+    env.fault_is_in_place();
+    env.await_nothing(QUIET_PERIOD).await?;
     cut.heal()?;
-    sent_statements::check_no_changes_sent(stage)
+    sent_statements::check_no_changes_sent(env)
 }
 
 /// Cuts all nodes off from an idle primary that its replicas can still reach.
-pub async fn canary_proves_primary_alive(stage: &mut TestEnv<'_>) -> Result<()> {
+pub async fn canary_proves_primary_alive(env: &mut TestEnv<'_>) -> Result<()> {
     // Without writes, the replicas receive nothing until the next heartbeat, which takes a minute.
-    stage.client().rest(true);
-    stage.mark_fault();
-    let primary = [stage.primary().place.ip];
+    env.client().rest(true);
+    env.mark_fault();
+    let primary = [env.primary().place.ip];
     let cuts: Vec<Cut> =
-        stage.group.nodes.iter().map(|node| Cut::between(&node.place, &primary)).collect::<Result<_>>()?;
+        env.group.nodes.iter().map(|node| Cut::between(&node.place, &primary)).collect::<Result<_>>()?;
     for cut in &cuts {
         cut.wait_hit().await?;
     }
-    stage.fault_is_in_place();
+    env.fault_is_in_place();
     wait::every(
         Duration::from_millis(100),
         "a canary replica to be restarted",
         Duration::from_secs(30),
         async || {
-            let events = stage.group.events().await.ok()?;
+            let events = env.group.events().await.ok()?;
             events
                 .iter()
                 .any(|e| e["kind"] == "witness" && e["text"] == "its receiver was restarted")
@@ -79,44 +79,44 @@ pub async fn canary_proves_primary_alive(stage: &mut TestEnv<'_>) -> Result<()> 
         },
     )
     .await?;
-    stage.await_nothing(QUIET_PERIOD).await?;
-    let calls = stage.group.events().await?;
+    env.await_nothing(QUIET_PERIOD).await?;
+    let calls = env.group.events().await?;
     let calls =
         calls.iter().filter(|e| e["kind"] == "witness" && e["text"] != "its receiver was restarted").count();
     if calls != 1 {
-        stage.record.violations.push(format!("{calls} canary replicas were chosen for one outage"));
+        env.record.violations.push(format!("{calls} canary replicas were chosen for one outage"));
     }
-    for replica in stage.topology.others(1) {
+    for replica in env.topology.others(1) {
         if replica.replica_status().await.is_none_or(|status| !status.is_running()) {
-            stage.record.violations.push(format!("{replica} no longer replicates"));
+            env.record.violations.push(format!("{replica} no longer replicates"));
         }
     }
     for cut in cuts {
         cut.heal()?;
     }
-    stage.client().rest(false);
+    env.client().rest(false);
     Ok(())
 }
 
 /// Kills a majority of the nodes and then the primary.
-pub async fn minority(stage: &mut TestEnv<'_>) -> Result<()> {
-    let down = stage.group.nodes.len() / 2 + 1;
-    let leader = stage.group.leader().await?;
+pub async fn minority(env: &mut TestEnv<'_>) -> Result<()> {
+    let down = env.group.nodes.len() / 2 + 1;
+    let leader = env.group.leader().await?;
     // Half of the runs keep the leader.
-    let keep_leader = stage.record.run.is_multiple_of(2);
-    let mut order: Vec<u64> = stage.group.nodes.iter().map(|n| n.id).collect();
+    let keep_leader = env.record.run.is_multiple_of(2);
+    let mut order: Vec<u64> = env.group.nodes.iter().map(|n| n.id).collect();
     order.sort_by_key(|id| (*id == leader) == keep_leader);
     for id in order.into_iter().take(down) {
-        stage.group.node(id).kill().await?;
+        env.group.node(id).kill().await?;
     }
-    stage.record.variant = if keep_leader { "the leader survives" } else { "the leader is down" }.into();
-    stage.mark_fault();
-    stage.primary().kill().await?;
-    stage.fault_is_in_place();
-    stage.await_nothing(QUIET_PERIOD).await?;
-    sent_statements::check_no_changes_sent(stage)?;
-    if stage.record.outcome == Outcome::Nothing {
-        stage.record.reason = format!("{down} of {} nodes were down", stage.group.nodes.len());
+    env.record.variant = if keep_leader { "the leader survives" } else { "the leader is down" }.into();
+    env.mark_fault();
+    env.primary().kill().await?;
+    env.fault_is_in_place();
+    env.await_nothing(QUIET_PERIOD).await?;
+    sent_statements::check_no_changes_sent(env)?;
+    if env.record.outcome == Outcome::Nothing {
+        env.record.reason = format!("{down} of {} nodes were down", env.group.nodes.len());
     }
     Ok(())
 }

@@ -21,37 +21,37 @@ pub const ALL: &[Scenario] = &[
     Scenario::new(
         "short-freeze",
         "M3: SIGSTOP of the primary for 1.0 or 0.5 s: nothing may be proposed or changed",
-        |stage| Box::pin(short_freeze(stage)),
+        |env| Box::pin(short_freeze(env)),
     )
     .with_outcomes(&[Outcome::Nothing])
     .with_variants(&["1.0 s", "0.5 s"]),
     Scenario::new(
         "restarts-in-time",
         "M5: the primary dies and is back before its death is confirmed: nothing may happen",
-        |stage| Box::pin(restarts_in_time(stage)),
+        |env| Box::pin(restarts_in_time(env)),
     )
     .with_outcomes(&[Outcome::Nothing]),
     Scenario::new(
         "no-connections-left",
         "M6: the primary is out of connections, in one variant for the nodes too: nothing may happen",
-        |stage| Box::pin(no_connections_left(stage)),
+        |env| Box::pin(no_connections_left(env)),
     )
     .with_outcomes(&[Outcome::Nothing])
     .with_variants(&["the nodes' sessions stay", "the nodes' sessions ended"]),
-    Scenario::new("global-lock", "M7: a global read lock on the primary: nothing may happen", |stage| {
-        Box::pin(global_lock(stage))
+    Scenario::new("global-lock", "M7: a global read lock on the primary: nothing may happen", |env| {
+        Box::pin(global_lock(env))
     })
     .with_outcomes(&[Outcome::Nothing]),
     Scenario::new(
         "starved-primary",
         "M8: the primary gets very little CPU time: nothing may happen",
-        |stage| Box::pin(starved_primary(stage)),
+        |env| Box::pin(starved_primary(env)),
     )
     .with_outcomes(&[Outcome::Nothing]),
     Scenario::new(
         "starved-leader",
         "M8: the leader gets very little CPU time, and the primary dies",
-        |stage| Box::pin(starved_leader(stage)),
+        |env| Box::pin(starved_leader(env)),
     ),
 ];
 
@@ -65,62 +65,62 @@ const AWAKE: Duration = Duration::from_millis(20);
 const CONNECTIONS: usize = 400;
 
 /// M3: freezes the primary for less than the failure detection time.
-pub async fn short_freeze(stage: &mut TestEnv<'_>) -> Result<()> {
-    let during = if stage.record.variant == "0.5 s" { 500 } else { 1_000 };
-    let primary = stage.primary();
-    stage.mark_fault();
+pub async fn short_freeze(env: &mut TestEnv<'_>) -> Result<()> {
+    let during = if env.record.variant == "0.5 s" { 500 } else { 1_000 };
+    let primary = env.primary();
+    env.mark_fault();
     primary.signal(Signal::STOP)?;
     let stopped = tokio::time::Instant::now();
     primary.process().context("no process")?.wait_stopped().await?;
     tokio::time::sleep_until(stopped + Duration::from_millis(during)).await;
     primary.signal(Signal::CONT)?;
-    stage.fault_is_in_place();
-    stage.await_nothing(Duration::from_secs(4)).await?;
-    sent_statements::check_no_changes_sent(stage)
+    env.fault_is_in_place();
+    env.await_nothing(Duration::from_secs(4)).await?;
+    sent_statements::check_no_changes_sent(env)
 }
 
 /// M5: kills the primary and restarts it before the failure is confirmed.
-pub async fn restarts_in_time(stage: &mut TestEnv<'_>) -> Result<()> {
-    stage.group.json(&["policy", "set", "hard_confirm_for_ms=20000", "soft_confirm_for_ms=20000"]).await?;
-    let primary = stage.primary();
-    stage.mark_fault();
+pub async fn restarts_in_time(env: &mut TestEnv<'_>) -> Result<()> {
+    env.group.json(&["policy", "set", "hard_confirm_for_ms=20000", "soft_confirm_for_ms=20000"]).await?;
+    let primary = env.primary();
+    env.mark_fault();
     primary.kill().await?;
-    stage.fault_is_in_place();
-    primary.launch(stage.run_dir)?;
+    env.fault_is_in_place();
+    primary.launch(env.run_dir)?;
     primary.wait_answer().await?;
-    stage.await_nothing(QUIET_PERIOD).await?;
-    wait_for_write(stage).await?;
-    sent_statements::check_no_changes_sent(stage)
+    env.await_nothing(QUIET_PERIOD).await?;
+    wait_for_write(env).await?;
+    sent_statements::check_no_changes_sent(env)
 }
 
 /// M6: uses up the primary's connections. One variant also kills the nodes' sessions.
-pub async fn no_connections_left(stage: &mut TestEnv<'_>) -> Result<()> {
-    let primary = stage.primary();
+pub async fn no_connections_left(env: &mut TestEnv<'_>) -> Result<()> {
+    let primary = env.primary();
     let mut admin = primary.root(Duration::from_secs(5));
     admin.exec("SELECT 1").await?;
-    stage.mark_fault();
+    env.mark_fault();
     let mut held = Vec::new();
-    exhaust_connections(stage, &mut held).await?;
-    if stage.record.variant == "the nodes' sessions ended" {
+    exhaust_connections(env, &mut held).await?;
+    if env.record.variant == "the nodes' sessions ended" {
         let user = QUORATE.user;
         let of_nodes = format!("SELECT id FROM information_schema.processlist WHERE user='{user}'");
         for id in admin.column(&of_nodes).await? {
             // The session may already have closed.
             let _ = admin.exec(&format!("KILL CONNECTION {id}")).await;
         }
-        exhaust_connections(stage, &mut held).await?;
+        exhaust_connections(env, &mut held).await?;
     }
-    stage.fault_is_in_place();
-    stage.await_nothing(QUIET_PERIOD).await?;
+    env.fault_is_in_place();
+    env.await_nothing(QUIET_PERIOD).await?;
     drop(held);
-    wait_for_write(stage).await?;
-    sent_statements::check_no_changes_sent(stage)
+    wait_for_write(env).await?;
+    sent_statements::check_no_changes_sent(env)
 }
 
 /// Opens connections to the primary until it refuses one with "Too many connections".
-async fn exhaust_connections(stage: &TestEnv<'_>, held: &mut Vec<Db>) -> Result<()> {
+async fn exhaust_connections(env: &TestEnv<'_>, held: &mut Vec<Db>) -> Result<()> {
     for _ in 0..CONNECTIONS {
-        let mut db = stage.primary().app(Duration::from_secs(5));
+        let mut db = env.primary().app(Duration::from_secs(5));
         match db.exec("SELECT 1").await {
             Ok(()) => held.push(db),
             Err(SqlError::Server { code: 1040, .. }) => return Ok(()),
@@ -131,46 +131,46 @@ async fn exhaust_connections(stage: &TestEnv<'_>, held: &mut Vec<Db>) -> Result<
 }
 
 /// M7: blocks all commits with a global read lock.
-pub async fn global_lock(stage: &mut TestEnv<'_>) -> Result<()> {
-    let mut admin = stage.primary().root(Duration::from_secs(30));
-    stage.mark_fault();
+pub async fn global_lock(env: &mut TestEnv<'_>) -> Result<()> {
+    let mut admin = env.primary().root(Duration::from_secs(30));
+    env.mark_fault();
     admin.exec("FLUSH TABLES WITH READ LOCK").await?;
     wait::until("the client to be blocked", Duration::from_secs(10), async || {
-        stage.client().is_searching().then_some(())
+        env.client().is_searching().then_some(())
     })
     .await
     .map_err(|error| harness_failure(format!("{error:#}")))?;
-    stage.fault_is_in_place();
-    stage.await_nothing(QUIET_PERIOD).await?;
+    env.fault_is_in_place();
+    env.await_nothing(QUIET_PERIOD).await?;
     admin.exec("UNLOCK TABLES").await?;
-    wait_for_write(stage).await?;
-    sent_statements::check_no_changes_sent(stage)
+    wait_for_write(env).await?;
+    sent_statements::check_no_changes_sent(env)
 }
 
 /// M8: lets the primary run for only an eighth of the time.
-pub async fn starved_primary(stage: &mut TestEnv<'_>) -> Result<()> {
-    let process = stage.primary().process().context("no process")?;
-    stage.mark_fault();
+pub async fn starved_primary(env: &mut TestEnv<'_>) -> Result<()> {
+    let process = env.primary().process().context("no process")?;
+    env.mark_fault();
     let starved = Starved::begin(process);
-    stage.await_nothing(QUIET_PERIOD).await?;
-    starved.end(stage).await?;
-    wait_for_write(stage).await?;
-    sent_statements::check_no_changes_sent(stage)
+    env.await_nothing(QUIET_PERIOD).await?;
+    starved.end(env).await?;
+    wait_for_write(env).await?;
+    sent_statements::check_no_changes_sent(env)
 }
 
 /// M8: starves the leader of CPU time and kills the primary, which must still be replaced.
-pub async fn starved_leader(stage: &mut TestEnv<'_>) -> Result<()> {
-    let leader = stage.group.node(stage.group.leader().await?);
+pub async fn starved_leader(env: &mut TestEnv<'_>) -> Result<()> {
+    let leader = env.group.node(env.group.leader().await?);
     let starved = Starved::begin(leader.process().context("no process")?);
-    stage.mark_fault();
-    stage.await_nothing(Duration::from_secs(4)).await?;
-    wait_for_write(stage).await?;
-    sent_statements::check_no_changes_sent(stage)?;
-    let since = stage.mark_fault();
-    stage.primary().kill().await?;
-    stage.await_recovery(&[1], since).await?;
-    starved.end(stage).await?;
-    stage.group.wait_ready().await
+    env.mark_fault();
+    env.await_nothing(Duration::from_secs(4)).await?;
+    wait_for_write(env).await?;
+    sent_statements::check_no_changes_sent(env)?;
+    let since = env.mark_fault();
+    env.primary().kill().await?;
+    env.await_recovery(&[1], since).await?;
+    starved.end(env).await?;
+    env.group.wait_ready().await
 }
 
 /// A process that is stopped most of the time, to simulate a machine that is short of CPU time.
@@ -189,14 +189,14 @@ impl Starved {
     }
 
     /// Lets the process run freely again. The fault counts as injected only if the process was seen stopped.
-    async fn end(self, stage: &mut TestEnv<'_>) -> Result<()> {
+    async fn end(self, env: &mut TestEnv<'_>) -> Result<()> {
         self.stop.store(true, Ordering::Relaxed);
         let _ = self.task.await;
         self.process.signal(Signal::CONT)?;
         let naps = self.naps.load(Ordering::Relaxed);
-        stage.log_action(format!("the process was seen stopped {naps} times"));
+        env.log_action(format!("the process was seen stopped {naps} times"));
         if naps > 0 {
-            stage.fault_is_in_place();
+            env.fault_is_in_place();
         }
         Ok(())
     }

@@ -16,7 +16,7 @@ pub const ALL: &[Scenario] = &[
     Scenario::new(
         "nodes-half-apart",
         "N5: traffic between two nodes is dropped in one or both directions, and the primary dies",
-        |stage| Box::pin(nodes_half_apart(stage)),
+        |env| Box::pin(nodes_half_apart(env)),
     )
     .with_variants(&[
         "a follower does not hear the leader",
@@ -28,7 +28,7 @@ pub const ALL: &[Scenario] = &[
     Scenario::new(
         "primary-datacenter-cut-off",
         "N6, N8: the primary's datacenter is cut off, with clients, a replica and a node, perhaps the leader",
-        |stage| Box::pin(primary_datacenter(stage)),
+        |env| Box::pin(primary_datacenter(env)),
     )
     .with_variants(&["with a follower", "with the leader"])
     .in_namespaces()
@@ -36,14 +36,14 @@ pub const ALL: &[Scenario] = &[
     Scenario::new(
         "flapping-link",
         "N10: the primary's link is down for 1 s in every 2 s: nothing may happen",
-        |stage| Box::pin(flapping_short(stage)),
+        |env| Box::pin(flapping_short(env)),
     )
     .with_outcomes(&[Outcome::Nothing])
     .in_namespaces(),
     Scenario::new(
         "flapping-link-long",
         "N10: the primary's link is down for 4 s in every 5 s: exactly one failover",
-        |stage| Box::pin(flapping_long(stage)),
+        |env| Box::pin(flapping_long(env)),
     )
     .in_namespaces()
     .with_two_writers(),
@@ -51,7 +51,7 @@ pub const ALL: &[Scenario] = &[
         "clients-only",
         "N13: only clients can reach the primary: it is replaced, and with semi-sync it acknowledges \
          no write meanwhile",
-        |stage| Box::pin(clients_only(stage)),
+        |env| Box::pin(clients_only(env)),
     )
     .with_variants(&["semi-sync", "asynchronous"])
     .in_namespaces()
@@ -60,7 +60,7 @@ pub const ALL: &[Scenario] = &[
         "nodes-apart",
         "N14: all nodes are cut off from each other: nothing may happen until they reconnect, even \
          if the primary dies",
-        |stage| Box::pin(nodes_apart(stage)),
+        |env| Box::pin(nodes_apart(env)),
     )
     .in_namespaces(),
 ];
@@ -76,133 +76,133 @@ const SHORT_OUTAGE: Duration = Duration::from_secs(1);
 
 /// N6, N8: isolates the primary's datacenter, which also holds a replica and a node. Clients can reach both
 /// sides.
-pub async fn primary_datacenter(stage: &mut TestEnv<'_>) -> Result<()> {
-    let leader = stage.group.leader().await?;
-    let count = stage.group.nodes.len() as u64;
-    let node = if stage.record.variant == "with the leader" { leader } else { leader % count + 1 };
-    let replica = stage.topology.servers.len();
-    let cuts = datacenters::isolate(stage, &[node], &[1, replica])?;
-    stage.cut_off.push(replica);
-    let since = stage.mark_fault();
+pub async fn primary_datacenter(env: &mut TestEnv<'_>) -> Result<()> {
+    let leader = env.group.leader().await?;
+    let count = env.group.nodes.len() as u64;
+    let node = if env.record.variant == "with the leader" { leader } else { leader % count + 1 };
+    let replica = env.topology.servers.len();
+    let cuts = datacenters::isolate(env, &[node], &[1, replica])?;
+    env.cut_off.push(replica);
+    let since = env.mark_fault();
     for cut in &cuts {
         cut.wait_hit().await?;
     }
-    stage.fault_is_in_place();
-    stage.await_recovery(&[1, replica], since).await?;
-    heal_partition(stage, cuts).await
+    env.fault_is_in_place();
+    env.await_recovery(&[1, replica], since).await?;
+    heal_partition(env, cuts).await
 }
 
 /// N13: cuts the primary off from all nodes and replicas, but not from clients.
-pub async fn clients_only(stage: &mut TestEnv<'_>) -> Result<()> {
-    let nodes = stage.group.nodes.iter().map(|node| node.place.ip);
-    let others: Vec<IpAddr> = nodes.chain(stage.topology.others(1).iter().map(|s| s.place.ip)).collect();
-    let cut = Cut::between(&stage.primary().place, &others)?;
-    let since = stage.mark_fault();
+pub async fn clients_only(env: &mut TestEnv<'_>) -> Result<()> {
+    let nodes = env.group.nodes.iter().map(|node| node.place.ip);
+    let others: Vec<IpAddr> = nodes.chain(env.topology.others(1).iter().map(|s| s.place.ip)).collect();
+    let cut = Cut::between(&env.primary().place, &others)?;
+    let since = env.mark_fault();
     cut.wait_hit().await?;
-    stage.fault_is_in_place();
-    stage.await_recovery(&[1], since).await?;
-    heal_partition(stage, vec![cut]).await
+    env.fault_is_in_place();
+    env.await_recovery(&[1], since).await?;
+    heal_partition(env, vec![cut]).await
 }
 
 /// N5: drops traffic between two nodes, in one or both directions, and kills the primary.
-pub async fn nodes_half_apart(stage: &mut TestEnv<'_>) -> Result<()> {
-    let leader = stage.group.leader().await?;
-    let count = stage.group.nodes.len() as u64;
+pub async fn nodes_half_apart(env: &mut TestEnv<'_>) -> Result<()> {
+    let leader = env.group.leader().await?;
+    let count = env.group.nodes.len() as u64;
     let (one, other) = (leader % count + 1, (leader + 1) % count + 1);
-    let (leading, first) = (stage.group.node(leader), stage.group.node(one));
-    let cut = match stage.record.variant.as_str() {
+    let (leading, first) = (env.group.node(leader), env.group.node(one));
+    let cut = match env.record.variant.as_str() {
         "a follower does not hear the leader" => Cut::from(&first.place, &[leading.place.ip])?,
         "the leader does not hear a follower" => Cut::to(&first.place, &[leading.place.ip])?,
         "leader and follower apart" => Cut::between(&first.place, &[leading.place.ip])?,
         // Followers exchange no messages until there is an election.
-        _ => Cut::between(&first.place, &[stage.group.node(other).place.ip])?,
+        _ => Cut::between(&first.place, &[env.group.node(other).place.ip])?,
     };
-    let quiet = stage.record.variant == "two followers apart";
+    let quiet = env.record.variant == "two followers apart";
     if !quiet {
         cut.wait_hit().await?;
     }
-    let since = stage.mark_fault();
-    stage.primary().kill().await?;
-    stage.await_recovery(&[1], since).await?;
+    let since = env.mark_fault();
+    env.primary().kill().await?;
+    env.await_recovery(&[1], since).await?;
     // By now the requests that nodes exchange in a recovery (fence, GTID watermarks) have hit the packet
     // filter.
     cut.wait_hit().await?;
-    stage.fault_is_in_place();
+    env.fault_is_in_place();
     cut.heal()?;
-    stage.group.wait_ready().await
+    env.group.wait_ready().await
 }
 
 /// N14: cuts all nodes off from each other. Until they reconnect, they must neither touch a live primary nor
 /// replace a dead one.
-pub async fn nodes_apart(stage: &mut TestEnv<'_>) -> Result<()> {
+pub async fn nodes_apart(env: &mut TestEnv<'_>) -> Result<()> {
     let mut cuts = Vec::new();
-    for node in &stage.group.nodes {
+    for node in &env.group.nodes {
         let others: Vec<IpAddr> =
-            stage.group.nodes.iter().filter(|n| n.id != node.id).map(|n| n.place.ip).collect();
+            env.group.nodes.iter().filter(|n| n.id != node.id).map(|n| n.place.ip).collect();
         cuts.push(Cut::between(&node.place, &others)?);
     }
-    stage.mark_fault();
+    env.mark_fault();
     for cut in &cuts {
         cut.wait_hit().await?;
     }
-    stage.fault_is_in_place();
-    stage.await_nothing(QUIET_PERIOD).await?;
-    harmless_partitions::wait_for_write(stage).await?;
-    super::sent_statements::check_no_changes_sent(stage)?;
-    stage.primary().kill().await?;
-    stage.await_nothing(QUIET_PERIOD).await?;
-    if stage.record.outcome != Outcome::Nothing {
+    env.fault_is_in_place();
+    env.await_nothing(QUIET_PERIOD).await?;
+    harmless_partitions::wait_for_write(env).await?;
+    super::sent_statements::check_no_changes_sent(env)?;
+    env.primary().kill().await?;
+    env.await_nothing(QUIET_PERIOD).await?;
+    if env.record.outcome != Outcome::Nothing {
         return firewall::heal(cuts);
     }
-    super::sent_statements::check_no_changes_sent(stage)?;
-    let since = stage.mark_fault();
+    super::sent_statements::check_no_changes_sent(env)?;
+    let since = env.mark_fault();
     firewall::heal(cuts)?;
-    stage.await_recovery(&[1], since).await
+    env.await_recovery(&[1], since).await
 }
 
 /// N10: repeats outages that are shorter than the failure detection time. Nothing may happen.
-pub async fn flapping_short(stage: &mut TestEnv<'_>) -> Result<()> {
-    flap(stage, SHORT_OUTAGE, SHORT_OUTAGE, 12).await?;
-    stage.await_nothing(Duration::from_secs(2)).await?;
-    harmless_partitions::wait_for_write(stage).await?;
-    super::sent_statements::check_no_changes_sent(stage)
+pub async fn flapping_short(env: &mut TestEnv<'_>) -> Result<()> {
+    flap(env, SHORT_OUTAGE, SHORT_OUTAGE, 12).await?;
+    env.await_nothing(Duration::from_secs(2)).await?;
+    harmless_partitions::wait_for_write(env).await?;
+    super::sent_statements::check_no_changes_sent(env)
 }
 
 /// N10: repeats outages that are longer than the failure detection time. The primary must be replaced exactly
 /// once, although its link keeps flapping.
-pub async fn flapping_long(stage: &mut TestEnv<'_>) -> Result<()> {
-    let since = flap(stage, LONG_OUTAGE, UPTIME, 5).await?;
-    stage.await_recovery(&[1], since).await?;
-    if stage.record.outcome != Outcome::Recovered {
+pub async fn flapping_long(env: &mut TestEnv<'_>) -> Result<()> {
+    let since = flap(env, LONG_OUTAGE, UPTIME, 5).await?;
+    env.await_recovery(&[1], since).await?;
+    if env.record.outcome != Outcome::Recovered {
         return Ok(());
     }
-    let promotions = stage.group.recoveries().await?.iter().filter(|r| r.state == "succeeded").count();
+    let promotions = env.group.recoveries().await?.iter().filter(|r| r.state == "succeeded").count();
     if promotions != 1 {
-        stage.record.violations.push(format!("one flapping link caused {promotions} promotions"));
+        env.record.violations.push(format!("one flapping link caused {promotions} promotions"));
     }
-    stage.old_primary_returns(1, async |_| Ok(None)).await
+    env.old_primary_returns(1, async |_| Ok(None)).await
 }
 
 /// Takes the primary's link down and up repeatedly, verifying each time that packets were dropped. Returns
 /// the start time.
-async fn flap(stage: &mut TestEnv<'_>, down: Duration, up: Duration, times: usize) -> Result<Instant> {
-    let since = stage.mark_fault();
+async fn flap(env: &mut TestEnv<'_>, down: Duration, up: Duration, times: usize) -> Result<Instant> {
+    let since = env.mark_fault();
     for _ in 0..times {
-        let cut = Cut::off(&stage.topology.server(1).place)?;
+        let cut = Cut::off(&env.topology.server(1).place)?;
         tokio::time::sleep(down).await;
         cut.wait_hit().await?;
         cut.heal()?;
         tokio::time::sleep(up).await;
     }
-    stage.fault_is_in_place();
+    env.fault_is_in_place();
     Ok(since)
 }
 
 /// Heals the partition and, after a failover, checks how the old primary is handled.
-async fn heal_partition(stage: &mut TestEnv<'_>, cuts: Vec<Cut>) -> Result<()> {
-    if stage.record.outcome != Outcome::Recovered {
+async fn heal_partition(env: &mut TestEnv<'_>, cuts: Vec<Cut>) -> Result<()> {
+    if env.record.outcome != Outcome::Recovered {
         return firewall::heal(cuts);
     }
-    stage.old_primary_returns(1, async |_| firewall::heal(cuts).map(|()| Some(Instant::now()))).await?;
-    stage.group.wait_ready().await
+    env.old_primary_returns(1, async |_| firewall::heal(cuts).map(|()| Some(Instant::now()))).await?;
+    env.group.wait_ready().await
 }

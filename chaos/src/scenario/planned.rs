@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 /// Switches over to a server and waits until all others replicate from it. The command is retried, because it
 /// can be refused or rolled back for a transient reason, such as a slow statement on a busy machine or a
 /// slightly lagging replica.
-pub async fn switch_to(stage: &mut TestEnv<'_>, number: usize) -> Result<()> {
-    let (from, to) = (stage.primary().address(), stage.topology.server(number).address());
+pub async fn switch_to(env: &mut TestEnv<'_>, number: usize) -> Result<()> {
+    let (from, to) = (env.primary().address(), env.topology.server(number).address());
     let mut since = Instant::now();
     let mut last = String::new();
     let accepted = wait::every(
@@ -21,28 +21,25 @@ pub async fn switch_to(stage: &mut TestEnv<'_>, number: usize) -> Result<()> {
         RECOVER_WITHIN,
         async || {
             since = Instant::now();
-            let (code, output) = stage.group.run_json(&["switchover", &from, "--to", &to]).await.ok()?;
+            let (code, output) = env.group.run_json(&["switchover", &from, "--to", &to]).await.ok()?;
             last = output;
             (code == 0).then_some(())
         },
     )
     .await;
     if let Err(error) = accepted {
-        stage.record.outcome = Outcome::Refused;
-        stage.record.reason = format!("{error:#}: {}", last.trim());
+        env.record.outcome = Outcome::Refused;
+        env.record.reason = format!("{error:#}: {}", last.trim());
         return Ok(());
     }
     // A failed switchover was neither completed nor rolled back. That is a violation even if a later attempt
     // succeeds.
-    for recovery in stage.group.recoveries().await?.iter().filter(|recovery| recovery.state == "failed") {
-        stage.record.violations.push(format!("recovery {} failed: {}", recovery.id, recovery.reason));
+    for recovery in env.group.recoveries().await?.iter().filter(|recovery| recovery.state == "failed") {
+        env.record.violations.push(format!("recovery {} failed: {}", recovery.id, recovery.reason));
     }
-    stage.await_recovery(&[], since).await?;
-    if stage.record.outcome == Outcome::Recovered && stage.primary != number {
-        stage
-            .record
-            .violations
-            .push(format!("server {} was promoted instead of server {number}", stage.primary));
+    env.await_recovery(&[], since).await?;
+    if env.record.outcome == Outcome::Recovered && env.primary != number {
+        env.record.violations.push(format!("server {} was promoted instead of server {number}", env.primary));
     }
     Ok(())
 }

@@ -12,131 +12,126 @@ use rustix::process::Signal;
 use std::time::{Duration, Instant};
 
 pub const ALL: &[Scenario] = &[
-    Scenario::new("kill-primary", "M1: SIGKILL of the primary", |stage| Box::pin(kill(stage))),
-    Scenario::new("freeze-primary", "SIGSTOP of the primary, SIGCONT after it was replaced", |stage| {
-        Box::pin(freeze(stage))
+    Scenario::new("kill-primary", "M1: SIGKILL of the primary", |env| Box::pin(kill(env))),
+    Scenario::new("freeze-primary", "SIGSTOP of the primary, SIGCONT after it was replaced", |env| {
+        Box::pin(freeze(env))
     })
     .with_two_writers(),
-    Scenario::new("shutdown-primary", "M2: SHUTDOWN of the primary", |stage| Box::pin(shutdown(stage))),
+    Scenario::new("shutdown-primary", "M2: SHUTDOWN of the primary", |env| Box::pin(shutdown(env))),
     Scenario::new(
         "partition-primary",
         "All packets of the primary are dropped silently until it has been replaced",
-        |stage| Box::pin(partition(stage)),
+        |env| Box::pin(partition(env)),
     )
     .in_namespaces()
     .with_two_writers(),
     Scenario::new(
         "power-off",
         "M4: the primary's machine loses power, in one variant together with the leader's",
-        |stage| Box::pin(power_off(stage)),
+        |env| Box::pin(power_off(env)),
     )
     .with_variants(&["of the primary", "of the primary and the leader"])
     .in_namespaces(),
     Scenario::new(
         "old-primary-returns",
         "A killed primary is restarted, writable, after it was replaced",
-        |stage| Box::pin(kill_and_return(stage)),
+        |env| Box::pin(kill_and_return(env)),
     )
     .with_two_writers(),
     Scenario::new(
         "semi-sync-kill",
         "SIGKILL of a semi-sync primary: no acknowledged write is lost, and it acknowledges no write \
          after its restart",
-        |stage| Box::pin(kill_and_return(stage)),
+        |env| Box::pin(kill_and_return(env)),
     )
     .with_two_writers()
     .with_topology(TopologySpec::wait_for_acks),
-    Scenario::new("two-servers", "D8: two servers only", |stage| Box::pin(kill(stage)))
+    Scenario::new("two-servers", "D8: two servers only", |env| Box::pin(kill(env)))
         .with_topology(|shape| shape.replicas = 1),
-    Scenario::new(
-        "documented-grants",
-        "SIGKILL of the primary, with exactly the documented grants",
-        |stage| Box::pin(kill(stage)),
-    ),
+    Scenario::new("documented-grants", "SIGKILL of the primary, with exactly the documented grants", |env| {
+        Box::pin(kill(env))
+    }),
 ];
 
 /// Kills the primary with SIGKILL and waits for the failover.
-pub async fn kill(stage: &mut TestEnv<'_>) -> Result<()> {
-    let primary = stage.primary();
-    let since = stage.mark_fault();
+pub async fn kill(env: &mut TestEnv<'_>) -> Result<()> {
+    let primary = env.primary();
+    let since = env.mark_fault();
     primary.kill().await?;
-    stage.fault_is_in_place();
-    stage.await_recovery(&[1], since).await
+    env.fault_is_in_place();
+    env.await_recovery(&[1], since).await
 }
 
 /// Kills the primary and, after the failover, restarts it writable, as an init system would.
-pub async fn kill_and_return(stage: &mut TestEnv<'_>) -> Result<()> {
-    kill(stage).await?;
-    if stage.record.outcome != Outcome::Recovered {
+pub async fn kill_and_return(env: &mut TestEnv<'_>) -> Result<()> {
+    kill(env).await?;
+    if env.record.outcome != Outcome::Recovered {
         return Ok(());
     }
-    stage
-        .old_primary_returns(1, async |stage| {
-            let old = stage.topology.server(1);
-            old.launch(stage.run_dir)?;
-            old.wait_answer().await.map(|()| None)
-        })
-        .await
+    env.old_primary_returns(1, async |env| {
+        let old = env.topology.server(1);
+        old.launch(env.run_dir)?;
+        old.wait_answer().await.map(|()| None)
+    })
+    .await
 }
 
 /// Freezes the primary with SIGSTOP and thaws it after the failover.
-pub async fn freeze(stage: &mut TestEnv<'_>) -> Result<()> {
-    let primary = stage.primary();
-    let since = stage.mark_fault();
+pub async fn freeze(env: &mut TestEnv<'_>) -> Result<()> {
+    let primary = env.primary();
+    let since = env.mark_fault();
     primary.signal(Signal::STOP)?;
     primary.process().context("no process")?.wait_stopped().await?;
-    stage.fault_is_in_place();
-    stage.await_recovery(&[1], since).await?;
-    if stage.record.outcome != Outcome::Recovered {
+    env.fault_is_in_place();
+    env.await_recovery(&[1], since).await?;
+    if env.record.outcome != Outcome::Recovered {
         return primary.signal(Signal::CONT);
     }
-    stage
-        .old_primary_returns(1, async |stage| stage.topology.server(1).signal(Signal::CONT).map(|()| None))
-        .await
+    env.old_primary_returns(1, async |env| env.topology.server(1).signal(Signal::CONT).map(|()| None)).await
 }
 
 /// Stops the primary with `SHUTDOWN`, as an operator's mistake or a reboot would.
-pub async fn shutdown(stage: &mut TestEnv<'_>) -> Result<()> {
-    let primary = stage.primary();
+pub async fn shutdown(env: &mut TestEnv<'_>) -> Result<()> {
+    let primary = env.primary();
     let mut admin = primary.root(Duration::from_secs(5));
     admin.exec("SELECT 1").await?;
-    let since = stage.mark_fault();
+    let since = env.mark_fault();
     // The server may close the connection before it answers.
     let _ = admin.exec("SHUTDOWN").await;
     // The exit of the process proves the fault, but the failover does not have to wait for it.
-    stage.await_recovery(&[1], since).await?;
+    env.await_recovery(&[1], since).await?;
     primary.process().context("no process")?.wait_end(Duration::from_secs(30)).await?;
-    stage.fault_is_in_place();
+    env.fault_is_in_place();
     Ok(())
 }
 
 /// Drops all packets of the primary, and heals the partition after the failover.
-pub async fn partition(stage: &mut TestEnv<'_>) -> Result<()> {
-    let primary = stage.primary();
+pub async fn partition(env: &mut TestEnv<'_>) -> Result<()> {
+    let primary = env.primary();
     let begun = Instant::now();
     let cut = Cut::off(&primary.place)?;
-    let since = stage.date_fault(1, begun);
+    let since = env.date_fault(1, begun);
     cut.wait_hit().await?;
-    stage.fault_is_in_place();
-    stage.await_recovery(&[1], since).await?;
-    if stage.record.outcome != Outcome::Recovered {
+    env.fault_is_in_place();
+    env.await_recovery(&[1], since).await?;
+    if env.record.outcome != Outcome::Recovered {
         return cut.heal();
     }
     // The firewall rule is only known to be gone when the tool exits, which takes tens of milliseconds.
-    stage.old_primary_returns(1, async |_| cut.heal().map(|()| Some(Instant::now()))).await
+    env.old_primary_returns(1, async |_| cut.heal().map(|()| Some(Instant::now()))).await
 }
 
 /// Simulates a power loss: the machine sends nothing more, not even TCP resets for its dead processes.
-pub async fn power_off(stage: &mut TestEnv<'_>) -> Result<()> {
-    let primary = stage.primary();
-    let leader = stage.group.node(stage.group.leader().await?);
-    let with_leader = stage.record.variant.ends_with("leader");
+pub async fn power_off(env: &mut TestEnv<'_>) -> Result<()> {
+    let primary = env.primary();
+    let leader = env.group.node(env.group.leader().await?);
+    let with_leader = env.record.variant.ends_with("leader");
     let begun = Instant::now();
     let mut cuts = vec![Cut::off(&primary.place)?];
     if with_leader {
         cuts.push(Cut::off(&leader.place)?);
     }
-    let since = stage.date_fault(1, begun);
+    let since = env.date_fault(1, begun);
     primary.kill().await?;
     if with_leader {
         leader.kill().await?;
@@ -144,7 +139,7 @@ pub async fn power_off(stage: &mut TestEnv<'_>) -> Result<()> {
     for cut in &cuts {
         cut.wait_hit().await?;
     }
-    stage.fault_is_in_place();
-    stage.await_recovery(&[1], since).await?;
+    env.fault_is_in_place();
+    env.await_recovery(&[1], since).await?;
     firewall::heal(cuts)
 }

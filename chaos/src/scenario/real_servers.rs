@@ -11,27 +11,27 @@ pub const ALL: &[Scenario] = &[
     Scenario::new(
         "scheduled-events",
         "Events keep their status and settings through two switchovers; after a failover none runs unless that is known",
-        |stage| Box::pin(scheduled_events(stage)),
+        |env| Box::pin(scheduled_events(env)),
     )
     .with_topology(|shape| shape.each(|_| "--event-scheduler=ON".into()))
-    .before_discovery(|stage| Box::pin(create_events(stage))),
+    .before_discovery(|env| Box::pin(create_events(env))),
     Scenario::new(
         "restored-replica",
         "A replica whose binlogs were reset, as after a restore, is confirmed and promoted; nothing \
          is reported lost or errant",
-        |stage| Box::pin(restored_replica(stage)),
+        |env| Box::pin(restored_replica(env)),
     )
     .only_on(Flavor::Mariadb)
     .losing_nothing(),
     Scenario::new(
         "primary-with-channel",
         "The primary replicates from one of its replicas, or has a stopped channel from it: it is adopted, dies and is replaced",
-        |stage| Box::pin(primary_with_channel(stage)),
+        |env| Box::pin(primary_with_channel(env)),
     )
     .with_variants(&["running", "stopped"])
-    .before_discovery(|stage| Box::pin(give_primary_a_channel(stage))),
-    Scenario::new("tagged-errant", "`errant` shows an errant transaction that has a tagged GTID", |stage| {
-        Box::pin(tagged_errant(stage))
+    .before_discovery(|env| Box::pin(give_primary_a_channel(env))),
+    Scenario::new("tagged-errant", "`errant` shows an errant transaction that has a tagged GTID", |env| {
+        Box::pin(tagged_errant(env))
     })
     .only_on(Flavor::Mysql)
     .with_outcomes(&[Outcome::Nothing]),
@@ -44,8 +44,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const EVENT_SETTINGS: &str = "SELECT CONCAT_WS(' ', EVENT_NAME, DEFINER, CHARACTER_SET_CLIENT, COLLATION_CONNECTION, SQL_MODE, \
     TIME_ZONE, STARTS, EXECUTE_AT, ON_COMPLETION) FROM information_schema.EVENTS ORDER BY EVENT_NAME";
 
-async fn create_events(stage: &mut TestEnv<'_>) -> Result<()> {
-    let grant = match stage.topology.flavor {
+async fn create_events(env: &mut TestEnv<'_>) -> Result<()> {
+    let grant = match env.topology.flavor {
         Flavor::Mysql => "GRANT EVENT, SET_ANY_DEFINER, SYSTEM_USER ON *.* TO 'quorate'@'%'",
         Flavor::Mariadb => "GRANT EVENT, SET USER, BINLOG ADMIN ON *.* TO 'quorate'@'%'",
     };
@@ -57,8 +57,8 @@ async fn create_events(stage: &mut TestEnv<'_>) -> Result<()> {
         "CREATE EVENT app.off ON SCHEDULE EVERY 1 HOUR DISABLE DO SET @x=1",
         "CREATE EVENT app.once ON SCHEDULE AT NOW() + INTERVAL 1 SECOND ON COMPLETION PRESERVE DO SET @x=1",
     ];
-    stage.primary().admin(&statements).await?;
-    wait_for_events(&stage.primary(), "live").await
+    env.primary().admin(&statements).await?;
+    wait_for_events(&env.primary(), "live").await
 }
 
 /// Waits until exactly the events in `names` are enabled on a server, and all others are disabled.
@@ -72,71 +72,71 @@ async fn wait_for_events(server: &Server, names: &str) -> Result<()> {
     .await
 }
 
-async fn has_problem(stage: &TestEnv<'_>, code: &str) -> Option<bool> {
-    let (_, problems) = stage.group.run_json(&["problems"]).await.ok()?;
+async fn has_problem(env: &TestEnv<'_>, code: &str) -> Option<bool> {
+    let (_, problems) = env.group.run_json(&["problems"]).await.ok()?;
     Some(problems.contains(code))
 }
 
-async fn scheduled_events(stage: &mut TestEnv<'_>) -> Result<()> {
-    stage.mark_fault();
-    stage.fault_is_in_place();
+async fn scheduled_events(env: &mut TestEnv<'_>) -> Result<()> {
+    env.mark_fault();
+    env.fault_is_in_place();
     // Each change is made just before the switchover, so no inventory has seen it.
     let changes = [
         (2, "CREATE EVENT app.late ON SCHEDULE EVERY 1 HOUR DO SET @x=1", "late live"),
         (1, "ALTER EVENT app.late DISABLE", "live"),
     ];
     for (to, change, enabled) in changes {
-        stage.primary().admin(&[change]).await?;
-        let before = stage.primary().root(TIMEOUT).column(EVENT_SETTINGS).await?;
-        planned::switch_to(stage, to).await?;
-        if stage.record.outcome != Outcome::Recovered {
+        env.primary().admin(&[change]).await?;
+        let before = env.primary().root(TIMEOUT).column(EVENT_SETTINGS).await?;
+        planned::switch_to(env, to).await?;
+        if env.record.outcome != Outcome::Recovered {
             return Ok(());
         }
-        wait_for_events(&stage.primary(), enabled).await?;
-        let after = stage.primary().root(TIMEOUT).column(EVENT_SETTINGS).await?;
+        wait_for_events(&env.primary(), enabled).await?;
+        let after = env.primary().root(TIMEOUT).column(EVENT_SETTINGS).await?;
         ensure!(before == after, "the switchover changed events from {before:?} to {after:?}");
     }
-    failover_with_unknown_events(stage).await
+    failover_with_unknown_events(env).await
 }
 
 /// Kills the primary just before a one-time event is due.
-async fn failover_with_unknown_events(stage: &mut TestEnv<'_>) -> Result<()> {
-    let old = stage.primary();
-    stage.client().rest(true);
+async fn failover_with_unknown_events(env: &mut TestEnv<'_>) -> Result<()> {
+    let old = env.primary();
+    env.client().rest(true);
     let due =
         "CREATE EVENT app.due ON SCHEDULE AT NOW() + INTERVAL 1 SECOND ON COMPLETION PRESERVE DO SET @x=1";
     old.admin(&[due]).await?;
-    stage.topology.wait_equal(&old, &stage.topology.others(old.number), TIMEOUT).await?;
+    env.topology.wait_equal(&old, &env.topology.others(old.number), TIMEOUT).await?;
     let since = std::time::Instant::now();
     old.kill().await?;
-    stage.client().rest(false);
-    stage.await_recovery(&[old.number], since).await?;
+    env.client().rest(false);
+    env.await_recovery(&[old.number], since).await?;
     wait::every(POLL_INTERVAL, "the problem ScheduledEventsUnknown", TIMEOUT, async || {
-        has_problem(stage, "ScheduledEventsUnknown").await?.then_some(())
+        has_problem(env, "ScheduledEventsUnknown").await?.then_some(())
     })
     .await?;
     let enabled = "SELECT EVENT_NAME FROM information_schema.EVENTS WHERE STATUS='ENABLED'";
-    let enabled = stage.primary().root(TIMEOUT).column(enabled).await?;
+    let enabled = env.primary().root(TIMEOUT).column(enabled).await?;
     ensure!(enabled.is_empty(), "{enabled:?} were enabled although the status of an event was not known");
     let decisions =
         ["due", "late", "live", "off", "once"].map(|name| format!("ALTER EVENT app.{name} DISABLE"));
-    stage.primary().admin(&decisions.each_ref().map(String::as_str)).await?;
+    env.primary().admin(&decisions.each_ref().map(String::as_str)).await?;
     wait::every(POLL_INTERVAL, "ScheduledEventsUnknown to end", TIMEOUT, async || {
-        (!has_problem(stage, "ScheduledEventsUnknown").await?).then_some(())
+        (!has_problem(env, "ScheduledEventsUnknown").await?).then_some(())
     })
     .await
 }
 
-async fn restored_replica(stage: &mut TestEnv<'_>) -> Result<()> {
-    stage.mark_fault();
-    stage.fault_is_in_place();
+async fn restored_replica(env: &mut TestEnv<'_>) -> Result<()> {
+    env.mark_fault();
+    env.fault_is_in_place();
     // From now on the history has two writers, and the restored server names only the second.
-    planned::switch_to(stage, 2).await?;
-    if stage.record.outcome != Outcome::Recovered {
+    planned::switch_to(env, 2).await?;
+    if env.record.outcome != Outcome::Recovered {
         return Ok(());
     }
-    let restored = stage.topology.server(3);
-    let writer = format!("-{}-", stage.primary().server_id());
+    let restored = env.topology.server(3);
+    let writer = format!("-{}-", env.primary().server_id());
     let mut root = restored.root(TIMEOUT);
     wait::every(POLL_INTERVAL, "server 3 to apply a write of server 2", TIMEOUT, async || {
         root.value("SELECT @@gtid_slave_pos").await.ok()??.contains(&writer).then_some(())
@@ -150,46 +150,46 @@ async fn restored_replica(stage: &mut TestEnv<'_>) -> Result<()> {
         "START SLAVE",
     ];
     restored.admin(&restore).await?;
-    stage.group.change(&["confirm", &restored.address()]).await?;
-    planned::switch_to(stage, 3).await?;
-    if stage.record.outcome != Outcome::Recovered {
+    env.group.change(&["confirm", &restored.address()]).await?;
+    planned::switch_to(env, 3).await?;
+    if env.record.outcome != Outcome::Recovered {
         return Ok(());
     }
-    ensure!(has_problem(stage, "ErrantReplica").await == Some(false), "a replica is reported as errant");
-    planned::switch_to(stage, 1).await
+    ensure!(has_problem(env, "ErrantReplica").await == Some(false), "a replica is reported as errant");
+    planned::switch_to(env, 1).await
 }
 
-async fn give_primary_a_channel(stage: &mut TestEnv<'_>) -> Result<()> {
-    let (primary, flavor) = (stage.primary(), stage.topology.flavor);
-    primary.follow(&stage.topology.server(2), "").await?;
+async fn give_primary_a_channel(env: &mut TestEnv<'_>) -> Result<()> {
+    let (primary, flavor) = (env.primary(), env.topology.flavor);
+    primary.follow(&env.topology.server(2), "").await?;
     primary.admin(&["SET GLOBAL read_only=OFF"]).await?;
-    if stage.record.variant == "stopped" {
+    if env.record.variant == "stopped" {
         let stop = if flavor == Flavor::Mysql { "STOP REPLICA IO_THREAD" } else { "STOP SLAVE IO_THREAD" };
         primary.admin(&[stop]).await?;
     }
     Ok(())
 }
 
-async fn primary_with_channel(stage: &mut TestEnv<'_>) -> Result<()> {
+async fn primary_with_channel(env: &mut TestEnv<'_>) -> Result<()> {
     let query = "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_NAME LIKE 'in_care_of_%'";
-    let mut root = stage.primary().root(TIMEOUT);
+    let mut root = env.primary().root(TIMEOUT);
     wait::every(POLL_INTERVAL, "the ownership marker", TIMEOUT, async || root.value(query).await.ok()?)
         .await?;
-    primary_faults::kill(stage).await
+    primary_faults::kill(env).await
 }
 
-async fn tagged_errant(stage: &mut TestEnv<'_>) -> Result<()> {
-    stage.mark_fault();
-    stage.fault_is_in_place();
+async fn tagged_errant(env: &mut TestEnv<'_>) -> Result<()> {
+    env.mark_fault();
+    env.fault_is_in_place();
     // A tagged transaction that every server has must not get in the way.
     let shared = ["SET SESSION gtid_next='AUTOMATIC:shared'", "CREATE TABLE app.shared (id INT PRIMARY KEY)"];
-    stage.primary().admin(&shared).await?;
-    let replica = stage.topology.server(3);
+    env.primary().admin(&shared).await?;
+    let replica = env.topology.server(3);
     replica.admin(&["SET SESSION gtid_next='AUTOMATIC:repair'", "FLUSH STATUS"]).await?;
     wait::every(POLL_INTERVAL, "`errant` to show the statement", TIMEOUT, async || {
-        let (_, shown) = stage.group.run_json(&["errant", &replica.address()]).await.ok()?;
+        let (_, shown) = env.group.run_json(&["errant", &replica.address()]).await.ok()?;
         (shown.contains(":repair:1") && shown.contains("FLUSH STATUS")).then_some(())
     })
     .await?;
-    stage.await_nothing(Duration::from_secs(1)).await
+    env.await_nothing(Duration::from_secs(1)).await
 }

@@ -10,7 +10,7 @@ pub const ALL: &[Scenario] = &[
         "errant-rebuilt",
         "An errant transaction is removed from a replica's GTID set under load, and the replica is \
          then promoted",
-        |stage| Box::pin(errant_rebuilt(stage)),
+        |env| Box::pin(errant_rebuilt(env)),
     )
     .losing_nothing()
     .only_on(Flavor::Mysql),
@@ -18,7 +18,7 @@ pub const ALL: &[Scenario] = &[
         "account-renewed",
         "The replication password is changed: a replica is given the new one, and never one that its \
          source rejects",
-        |stage| Box::pin(account_renewed(stage)),
+        |env| Box::pin(account_renewed(env)),
     )
     .with_outcomes(&[Outcome::Nothing])
     .losing_nothing(),
@@ -26,7 +26,7 @@ pub const ALL: &[Scenario] = &[
         "binlogs-purged",
         "A replica's binlogs are purged once the grant is given, and a server that needs them cannot \
          be moved below it",
-        |stage| Box::pin(binlogs_purged(stage)),
+        |env| Box::pin(binlogs_purged(env)),
     )
     .with_outcomes(&[Outcome::Nothing])
     .losing_nothing(),
@@ -34,57 +34,57 @@ pub const ALL: &[Scenario] = &[
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-async fn errant_rebuilt(stage: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(stage).await?;
-    let (replica, primary) = (stage.topology.server(2), stage.primary().address());
+async fn errant_rebuilt(env: &mut TestEnv<'_>) -> Result<()> {
+    wait_operations_supported(env).await?;
+    let (replica, primary) = (env.topology.server(2), env.primary().address());
     let address = replica.address();
     replica.admin(&["FLUSH PRIVILEGES"]).await?;
     wait::every(POLL_INTERVAL, "the nodes to report the errant transaction", REPAIR_TIMEOUT, async || {
-        stage.group.json(&["problems"]).await.ok()?.to_string().contains("ErrantReplica").then_some(())
+        env.group.json(&["problems"]).await.ok()?.to_string().contains("ErrantReplica").then_some(())
     })
     .await?;
-    stage.group.change(&["errant", &address, "--rebuild"]).await?;
+    env.group.change(&["errant", &address, "--rebuild"]).await?;
     let own = replica.root(REPAIR_TIMEOUT).value("SELECT LOCATE(@@server_uuid, @@gtid_executed)").await?;
     ensure!(own.as_deref() == Some("0"), "the replica still has an errant transaction");
     wait::every(POLL_INTERVAL, "the replica to be a candidate again", REPAIR_TIMEOUT, async || {
-        stage.group.json(&["switchover", &primary, "--to", &address, "--dry-run"]).await.ok()
+        env.group.json(&["switchover", &primary, "--to", &address, "--dry-run"]).await.ok()
     })
     .await?;
-    stage.mark_fault();
-    stage.fault_is_in_place();
-    planned::switch_to(stage, 2).await
+    env.mark_fault();
+    env.fault_is_in_place();
+    planned::switch_to(env, 2).await
 }
 
-async fn account_renewed(stage: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(stage).await?;
-    let address = stage.topology.server(2).address();
+async fn account_renewed(env: &mut TestEnv<'_>) -> Result<()> {
+    wait_operations_supported(env).await?;
+    let address = env.topology.server(2).address();
     let renew = ["replica", "renew-account", &address];
-    stage.primary().admin(&["ALTER USER 'repl'@'%' IDENTIFIED BY 'another one'"]).await?;
-    stage.mark_fault();
-    stage.fault_is_in_place();
-    let (code, output) = stage.group.run_json(&renew).await?;
+    env.primary().admin(&["ALTER USER 'repl'@'%' IDENTIFIED BY 'another one'"]).await?;
+    env.mark_fault();
+    env.fault_is_in_place();
+    let (code, output) = env.group.run_json(&renew).await?;
     ensure!(
         code != 0 && output.contains("rejects the configured replication account"),
         "the replica was given the old password: {output}"
     );
-    for node in &stage.group.nodes {
+    for node in &env.group.nodes {
         std::fs::write(node.log().with_file_name("replication.password"), "another one")?;
     }
     wait::every(POLL_INTERVAL, "the replica to be given the new password", REPAIR_TIMEOUT, async || {
-        stage.group.json(&renew).await.ok()
+        env.group.json(&renew).await.ok()
     })
     .await?;
-    stage.group.change(&["replica", "restart", &address]).await?;
-    stage.await_nothing(Duration::from_secs(1)).await
+    env.group.change(&["replica", "restart", &address]).await?;
+    env.await_nothing(Duration::from_secs(1)).await
 }
 
-async fn binlogs_purged(stage: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(stage).await?;
-    let (primary, source) = (stage.primary(), stage.topology.server(2));
-    let (address, late) = (source.address(), stage.topology.server(3).address());
-    stage.group.change(&["replica", "stop", &late]).await?;
-    stage.mark_fault();
-    stage.fault_is_in_place();
+async fn binlogs_purged(env: &mut TestEnv<'_>) -> Result<()> {
+    wait_operations_supported(env).await?;
+    let (primary, source) = (env.primary(), env.topology.server(2));
+    let (address, late) = (source.address(), env.topology.server(3).address());
+    env.group.change(&["replica", "stop", &late]).await?;
+    env.mark_fault();
+    env.fault_is_in_place();
     let write_and_wait = async |statement: &str, table: &str| {
         primary.admin(&[statement, &format!("CREATE TABLE app.{table} (id INT PRIMARY KEY)")]).await?;
         wait::every(POLL_INTERVAL, "a new table to arrive", REPAIR_TIMEOUT, async || {
@@ -93,25 +93,25 @@ async fn binlogs_purged(stage: &mut TestEnv<'_>) -> Result<()> {
         .await
     };
     write_and_wait("DO 0", "missed").await?;
-    stage.group.change(&["flush-logs", &address]).await?;
+    env.group.change(&["flush-logs", &address]).await?;
     let newest = source.root(REPAIR_TIMEOUT).column("SHOW BINARY LOGS").await?.pop().context("no binlog")?;
     let purge = ["purge-logs", &address, "--before", &newest];
-    let (code, output) = stage.group.run_json(&purge).await?;
+    let (code, output) = env.group.run_json(&purge).await?;
     ensure!(code != 0 && output.contains("BINLOG"), "the missing grant is not named: {output}");
-    let grant = match stage.topology.flavor {
+    let grant = match env.topology.flavor {
         Flavor::Mysql => "GRANT BINLOG_ADMIN ON *.* TO 'quorate'@'%'",
         Flavor::Mariadb => "GRANT BINLOG ADMIN ON *.* TO 'quorate'@'%'",
     };
     write_and_wait(grant, "granted").await?;
-    stage.group.change(&purge).await?;
+    env.group.change(&purge).await?;
     // MariaDB keeps a binlog until its transactions are flushed.
     wait::every(POLL_INTERVAL, "the move to be refused", REPAIR_TIMEOUT, async || {
-        stage.group.change(&purge).await.ok()?;
+        env.group.change(&purge).await.ok()?;
         let (code, output) =
-            stage.group.run_json(&["move", &late, "--below", &address, "--dry-run"]).await.ok()?;
+            env.group.run_json(&["move", &late, "--below", &address, "--dry-run"]).await.ok()?;
         (code != 0 && output.contains("has purged")).then_some(())
     })
     .await?;
-    stage.group.change(&["replica", "start", &late]).await?;
-    stage.await_nothing(Duration::from_secs(1)).await
+    env.group.change(&["replica", "start", &late]).await?;
+    env.await_nothing(Duration::from_secs(1)).await
 }

@@ -15,60 +15,60 @@ pub const ALL: &[Scenario] = &[
     Scenario::new(
         "another-server",
         "N16: a different server answers at a replica's address when the primary dies",
-        |stage| Box::pin(another_server(stage)),
+        |env| Box::pin(another_server(env)),
     ),
     Scenario::new(
         "all-behind",
         "D1: the primary dies while all replicas have unapplied relay log: none is promoted before \
          applying it",
-        |stage| Box::pin(all_behind(stage)),
+        |env| Box::pin(all_behind(env)),
     ),
-    Scenario::new("applier-stopped", "D2: the preferred candidate's applier was stopped", |stage| {
-        Box::pin(applier_stopped(stage))
+    Scenario::new("applier-stopped", "D2: the preferred candidate's applier was stopped", |env| {
+        Box::pin(applier_stopped(env))
     }),
     Scenario::new(
         "received-ahead",
         "D3: the replica that received the most must be promoted, although others have applied more",
-        |stage| Box::pin(received_ahead(stage)),
+        |env| Box::pin(received_ahead(env)),
     ),
-    Scenario::new("errant-candidate", "D4: the preferred candidate holds an errant transaction", |stage| {
-        Box::pin(errant_candidate(stage))
+    Scenario::new("errant-candidate", "D4: the preferred candidate holds an errant transaction", |env| {
+        Box::pin(errant_candidate(env))
     }),
     Scenario::new(
         "degraded-semi-sync",
         "D5: semi-sync times out and falls back to asynchronous replication just before the primary dies",
-        |stage| Box::pin(degraded_semi_sync(stage)),
+        |env| Box::pin(degraded_semi_sync(env)),
     )
     .with_topology(TopologySpec::wait_for_acks),
     Scenario::new(
         "acker-restarts",
         "D12: an acker restarts and the primary dies: the failover does not rely on the acker unless \
          it was seen to catch up",
-        |stage| Box::pin(acker_restarts(stage)),
+        |env| Box::pin(acker_restarts(env)),
     )
     .with_variants(&["with the primary", "and is caught up"])
     .with_topology(TopologySpec::wait_for_acks),
-    Scenario::new("intermediate-too", "D6: an intermediate source dies with the primary", |stage| {
-        Box::pin(intermediate_too(stage))
+    Scenario::new("intermediate-too", "D6: an intermediate source dies with the primary", |env| {
+        Box::pin(intermediate_too(env))
     })
     .with_topology(|shape| shape.below_first = shape.below_first.max(1)),
-    Scenario::new("most-replicas-dead", "D7: most replicas are dead when the primary dies", |stage| {
-        Box::pin(most_replicas_dead(stage))
+    Scenario::new("most-replicas-dead", "D7: most replicas are dead when the primary dies", |env| {
+        Box::pin(most_replicas_dead(env))
     }),
-    Scenario::new("there-and-back", "D9: two servers fail over to each other in turn", |stage| {
-        Box::pin(there_and_back(stage))
+    Scenario::new("there-and-back", "D9: two servers fail over to each other in turn", |env| {
+        Box::pin(there_and_back(env))
     })
     .with_topology(|shape| shape.replicas = 1),
-    Scenario::new("stop-hangs", "D10: the preferred candidate's receiver cannot be stopped", |stage| {
-        Box::pin(stop_hangs(stage))
+    Scenario::new("stop-hangs", "D10: the preferred candidate's receiver cannot be stopped", |env| {
+        Box::pin(stop_hangs(env))
     }),
     Scenario::new(
         "drain-hangs",
         "D10: the preferred candidate cannot apply its relay log, and policy picks the next candidate",
-        |stage| Box::pin(drain_hangs(stage)),
+        |env| Box::pin(drain_hangs(env)),
     ),
-    Scenario::new("filtered-candidate", "D13: the preferred candidate has replication filters", |stage| {
-        Box::pin(filtered_candidate(stage))
+    Scenario::new("filtered-candidate", "D13: the preferred candidate has replication filters", |env| {
+        Box::pin(filtered_candidate(env))
     }),
 ];
 
@@ -77,73 +77,72 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const APPLIER_BLOCKED_FOR: Duration = Duration::from_secs(4);
 
 /// Kills the primary and returns the time of the fault.
-async fn kill_primary(stage: &mut TestEnv<'_>) -> Result<Instant> {
-    let since = stage.mark_fault();
-    stage.primary().kill().await?;
-    stage.fault_is_in_place();
+async fn kill_primary(env: &mut TestEnv<'_>) -> Result<Instant> {
+    let since = env.mark_fault();
+    env.primary().kill().await?;
+    env.fault_is_in_place();
     Ok(since)
 }
 
 /// Gives a server the promotion rule `prefer`.
-async fn prefer(stage: &TestEnv<'_>, server: &Server) -> Result<()> {
-    stage.group.json(&["promotion-rule", &server.address(), "prefer"]).await.map(drop)
+async fn prefer(env: &TestEnv<'_>, server: &Server) -> Result<()> {
+    env.group.json(&["promotion-rule", &server.address(), "prefer"]).await.map(drop)
 }
 
-fn check_not_promoted(stage: &mut TestEnv<'_>, number: usize, why: &str) {
-    if stage.record.outcome == Outcome::Recovered && stage.primary == number {
-        stage.record.violations.push(format!("server {number} was promoted although {why}"));
+fn check_not_promoted(env: &mut TestEnv<'_>, number: usize, why: &str) {
+    if env.record.outcome == Outcome::Recovered && env.primary == number {
+        env.record.violations.push(format!("server {number} was promoted although {why}"));
     }
 }
 
 /// D1: every replica receives all transactions but applies none for a while. None may take writes before it
 /// has caught up.
-pub async fn all_behind(stage: &mut TestEnv<'_>) -> Result<()> {
-    let replicas = stage.topology.others(1);
+pub async fn all_behind(env: &mut TestEnv<'_>) -> Result<()> {
+    let replicas = env.topology.others(1);
     let mut locks = Vec::new();
     for replica in &replicas {
         locks.push(hold_applier(replica).await?);
     }
     tokio::time::sleep(APPLIER_BLOCKED_FOR).await;
-    let since = kill_primary(stage).await?;
-    stage.await_nothing(APPLIER_BLOCKED_FOR).await?;
+    let since = kill_primary(env).await?;
+    env.await_nothing(APPLIER_BLOCKED_FOR).await?;
     for mut lock in locks {
         lock.exec("UNLOCK TABLES").await?;
     }
-    stage.await_recovery(&[1], since).await
+    env.await_recovery(&[1], since).await
 }
 
 /// D2: an operator has stopped the preferred candidate's applier.
-pub async fn applier_stopped(stage: &mut TestEnv<'_>) -> Result<()> {
-    let replica = stage.topology.server(2);
-    prefer(stage, &replica).await?;
-    replica.admin(&[stage.topology.flavor.stop_applier()]).await?;
+pub async fn applier_stopped(env: &mut TestEnv<'_>) -> Result<()> {
+    let replica = env.topology.server(2);
+    prefer(env, &replica).await?;
+    replica.admin(&[env.topology.flavor.stop_applier()]).await?;
     wait_status(&replica, "the applier to stop", |status| status.applier == "No").await?;
-    let since = kill_primary(stage).await?;
-    stage.await_recovery(&[1, 2], since).await
+    let since = kill_primary(env).await?;
+    env.await_recovery(&[1, 2], since).await
 }
 
 /// D3: one replica has received everything but applied less than the others, which have received less. That
 /// replica must be promoted.
-pub async fn received_ahead(stage: &mut TestEnv<'_>) -> Result<()> {
-    let complete = stage.topology.server(3);
+pub async fn received_ahead(env: &mut TestEnv<'_>) -> Result<()> {
+    let complete = env.topology.server(3);
     let mut lock = hold_applier(&complete).await?;
-    for replica in stage.topology.others(1).iter().filter(|replica| replica.number != 3) {
-        replica.admin(&[stage.topology.flavor.stop_receiver()]).await?;
+    for replica in env.topology.others(1).iter().filter(|replica| replica.number != 3) {
+        replica.admin(&[env.topology.flavor.stop_receiver()]).await?;
         wait_status(replica, "the receiver to stop", |status| status.receiver == "No").await?;
     }
-    let seen = stage.client().count();
+    let seen = env.client().count();
     wait::until("writes that one replica receives", TIMEOUT, async || {
-        (stage.client().count() > seen + 100).then_some(())
+        (env.client().count() > seen + 100).then_some(())
     })
     .await?;
-    let since = kill_primary(stage).await?;
-    stage.await_nothing(Duration::from_secs(2)).await?;
+    let since = kill_primary(env).await?;
+    env.await_nothing(Duration::from_secs(2)).await?;
     lock.exec("UNLOCK TABLES").await?;
-    stage.await_recovery(&[1], since).await?;
-    let promoted = stage.primary;
-    if stage.record.outcome == Outcome::Recovered && promoted != 3 {
-        stage
-            .record
+    env.await_recovery(&[1], since).await?;
+    let promoted = env.primary;
+    if env.record.outcome == Outcome::Recovered && promoted != 3 {
+        env.record
             .violations
             .push(format!("server {promoted} was promoted although server 3 had received more"));
     }
@@ -151,25 +150,25 @@ pub async fn received_ahead(stage: &mut TestEnv<'_>) -> Result<()> {
 }
 
 /// D4: the preferred candidate has an errant transaction.
-pub async fn errant_candidate(stage: &mut TestEnv<'_>) -> Result<()> {
-    let replica = stage.topology.server(2);
-    prefer(stage, &replica).await?;
-    replica.admin(stage.topology.flavor.write_errant()).await?;
+pub async fn errant_candidate(env: &mut TestEnv<'_>) -> Result<()> {
+    let replica = env.topology.server(2);
+    prefer(env, &replica).await?;
+    replica.admin(env.topology.flavor.write_errant()).await?;
     let query = "SELECT COUNT(*) FROM information_schema.schemata WHERE schema_name = 'errant'";
     wait_value(&replica, query, "1").await?;
-    let since = kill_primary(stage).await?;
-    stage.await_recovery(&[1, 2], since).await?;
-    check_not_promoted(stage, 2, "it held an errant transaction");
+    let since = kill_primary(env).await?;
+    env.await_recovery(&[1, 2], since).await?;
+    check_not_promoted(env, 2, "it held an errant transaction");
     Ok(())
 }
 
 /// D5: semi-sync times out shortly before the primary dies, so that no replica has the last acknowledged
 /// writes.
-pub async fn degraded_semi_sync(stage: &mut TestEnv<'_>) -> Result<()> {
-    let primary = stage.primary();
-    let flavor = stage.topology.flavor;
+pub async fn degraded_semi_sync(env: &mut TestEnv<'_>) -> Result<()> {
+    let primary = env.primary();
+    let flavor = env.topology.flavor;
     primary.admin(&[flavor.shorten_semi_sync_timeout()]).await?;
-    for replica in stage.topology.others(1) {
+    for replica in env.topology.others(1) {
         replica.admin(&[flavor.stop_receiver()]).await?;
     }
     let what = "the primary to fall back to asynchronous replication";
@@ -180,50 +179,50 @@ pub async fn degraded_semi_sync(stage: &mut TestEnv<'_>) -> Result<()> {
     })
     .await
     .map_err(|error| harness_failure(format!("{error:#}")))?;
-    let (seen, now) = (stage.client().count(), Instant::now());
+    let (seen, now) = (env.client().count(), Instant::now());
     wait::until("writes that no replica has", TIMEOUT, async || {
-        (stage.client().count() > seen + 20).then_some(())
+        (env.client().count() > seen + 20).then_some(())
     })
     .await?;
-    stage.log_action(format!("unprotected for {} ms", now.elapsed().as_millis()));
+    env.log_action(format!("unprotected for {} ms", now.elapsed().as_millis()));
     // From here on, only the guarantees of asynchronous replication are checked.
-    stage.semi_sync = false;
-    let since = kill_primary(stage).await?;
-    stage.await_recovery(&[1], since).await
+    env.semi_sync = false;
+    let since = kill_primary(env).await?;
+    env.await_recovery(&[1], since).await
 }
 
 /// D12: kills and restarts an acker. After a power loss it would have lost relay log that was not yet synced.
 /// A failover must therefore not rely on it until it has been seen to catch up, unless an operator waives
 /// that check.
-pub async fn acker_restarts(stage: &mut TestEnv<'_>) -> Result<()> {
-    let (primary, acker) = (stage.primary(), stage.topology.server(3));
+pub async fn acker_restarts(env: &mut TestEnv<'_>) -> Result<()> {
+    let (primary, acker) = (env.primary(), env.topology.server(3));
     let address = primary.address();
-    if stage.record.variant == "and is caught up" {
-        restart(stage, &acker).await?;
-        stage.group.wait_ackers_known(&address).await?;
-        let since = kill_primary(stage).await?;
-        return stage.await_recovery(&[1], since).await;
+    if env.record.variant == "and is caught up" {
+        restart(env, &acker).await?;
+        env.group.wait_ackers_known(&address).await?;
+        let since = kill_primary(env).await?;
+        return env.await_recovery(&[1], since).await;
     }
-    let since = kill_primary(stage).await?;
+    let since = kill_primary(env).await?;
     // The acker's relay log is intact here, but the group cannot tell a killed process from a power loss.
-    restart(stage, &acker).await?;
+    restart(env, &acker).await?;
     let refused = wait::every(
         Duration::from_millis(100),
         "the group to report why it promotes no replica",
         TIMEOUT,
         async || {
-            let recoveries = stage.group.recoveries().await.ok()?;
+            let recoveries = env.group.recoveries().await.ok()?;
             let recovery = recoveries.into_iter().find(|r| r.reason.contains("since it was started"))?;
             (recovery.state == "cancelled").then_some(recovery.reason)
         },
     )
     .await;
     match refused {
-        Ok(why) => stage.log_action(why),
-        Err(error) => stage.record.violations.push(format!("{error:#}")),
+        Ok(why) => env.log_action(why),
+        Err(error) => env.record.violations.push(format!("{error:#}")),
     }
-    if let Some(change) = stage.watch().first_writable_elsewhere(primary.number, since) {
-        stage.record.violations.push(format!(
+    if let Some(change) = env.watch().first_writable_elsewhere(primary.number, since) {
+        env.record.violations.push(format!(
             "server {} was promoted although the restarted acker may have lost writes",
             change.server
         ));
@@ -231,151 +230,148 @@ pub async fn acker_restarts(stage: &mut TestEnv<'_>) -> Result<()> {
     // Retry, because the command is refused while the previous attempt is rolling back or backing off.
     let forced_failover = ["failover", address.as_str(), "--waive", "loss"];
     wait::every(Duration::from_millis(500), "the forced failover", TIMEOUT, async || {
-        (stage.group.run_json(&forced_failover).await.ok()?.0 == 0).then_some(())
+        (env.group.run_json(&forced_failover).await.ok()?.0 == 0).then_some(())
     })
     .await?;
-    stage.await_recovery(&[1], since).await
+    env.await_recovery(&[1], since).await
 }
 
 /// Kills a replica and restarts it, as a supervisor would.
-async fn restart(stage: &TestEnv<'_>, server: &Server) -> Result<()> {
+async fn restart(env: &TestEnv<'_>, server: &Server) -> Result<()> {
     server.kill().await?;
-    server.launch_read_only(stage.run_dir)?;
+    server.launch_read_only(env.run_dir)?;
     server.wait_answer().await
 }
 
 /// D6: an intermediate source dies together with the primary.
-pub async fn intermediate_too(stage: &mut TestEnv<'_>) -> Result<()> {
-    let middle = stage.topology.server(2);
-    let since = stage.mark_fault();
-    let primary = stage.primary();
+pub async fn intermediate_too(env: &mut TestEnv<'_>) -> Result<()> {
+    let middle = env.topology.server(2);
+    let since = env.mark_fault();
+    let primary = env.primary();
     primary.signal(Signal::KILL)?;
     middle.kill().await?;
     primary.kill().await.ok();
-    stage.fault_is_in_place();
+    env.fault_is_in_place();
     // The second-tier replicas are not candidates, and this scenario does not check whether they are
     // repointed.
-    let below: Vec<usize> = stage.topology.servers.iter().skip(4).map(|server| server.number).collect();
+    let below: Vec<usize> = env.topology.servers.iter().skip(4).map(|server| server.number).collect();
     let gone: Vec<usize> = [1, 2].into_iter().chain(below).collect();
-    stage.await_recovery(&gone, since).await
+    env.await_recovery(&gone, since).await
 }
 
 /// D7: most replicas are dead when the primary dies.
-pub async fn most_replicas_dead(stage: &mut TestEnv<'_>) -> Result<()> {
+pub async fn most_replicas_dead(env: &mut TestEnv<'_>) -> Result<()> {
     for number in [2, 3] {
-        stage.topology.server(number).kill().await?;
+        env.topology.server(number).kill().await?;
     }
     // Give the group time to learn that the replicas are dead before the primary dies too.
-    stage.await_nothing(Duration::from_secs(3)).await?;
-    let since = kill_primary(stage).await?;
-    stage.await_recovery(&[1, 2, 3], since).await
+    env.await_nothing(Duration::from_secs(3)).await?;
+    let since = kill_primary(env).await?;
+    env.await_recovery(&[1, 2, 3], since).await
 }
 
 /// D9: A dies and B is promoted; A returns, B dies, and A is promoted again. The client pauses before each
 /// kill, so that the dying primary has no transaction that the other server lacks.
-pub async fn there_and_back(stage: &mut TestEnv<'_>) -> Result<()> {
-    let first = stage.topology.server(1);
-    stage.client().rest(true);
-    stage.topology.wait_equal(&first, &stage.topology.others(1), TIMEOUT).await?;
-    let since = kill_primary(stage).await?;
-    stage.client().rest(false);
-    stage.await_recovery(&[1], since).await?;
-    if stage.record.outcome != Outcome::Recovered {
+pub async fn there_and_back(env: &mut TestEnv<'_>) -> Result<()> {
+    let first = env.topology.server(1);
+    env.client().rest(true);
+    env.topology.wait_equal(&first, &env.topology.others(1), TIMEOUT).await?;
+    let since = kill_primary(env).await?;
+    env.client().rest(false);
+    env.await_recovery(&[1], since).await?;
+    if env.record.outcome != Outcome::Recovered {
         return Ok(());
     }
-    let second = stage.primary();
-    stage.client().rest(true);
-    first.launch(stage.run_dir)?;
+    let second = env.primary();
+    env.client().rest(true);
+    first.launch(env.run_dir)?;
     first.wait_answer().await?;
-    stage.topology.wait_follows(&first, &second, TIMEOUT).await?;
-    stage.topology.wait_equal(&second, std::slice::from_ref(&first), TIMEOUT).await?;
-    stage.group.wait_settled(&second.address(), stage.topology.servers.len()).await?;
-    stage
-        .group
-        .json(&["ack", "--cluster", &first.address(), "--comment", "acknowledged by the test"])
-        .await?;
+    env.topology.wait_follows(&first, &second, TIMEOUT).await?;
+    env.topology.wait_equal(&second, std::slice::from_ref(&first), TIMEOUT).await?;
+    env.group.wait_settled(&second.address(), env.topology.servers.len()).await?;
+    env.group.json(&["ack", "--cluster", &first.address(), "--comment", "acknowledged by the test"]).await?;
     let since = Instant::now();
     second.kill().await?;
-    stage.client().rest(false);
-    stage.await_recovery(&[second.number], since).await
+    env.client().rest(false);
+    env.await_recovery(&[second.number], since).await
 }
 
 /// D10: the preferred candidate freezes as the primary dies, so its receiver cannot be stopped. Another
 /// replica must be promoted. The frozen one must be repointed when it thaws, or be recorded as left behind.
-pub async fn stop_hangs(stage: &mut TestEnv<'_>) -> Result<()> {
-    let stuck = stage.topology.server(2);
-    prefer(stage, &stuck).await?;
-    let primary = stage.primary();
-    let since = stage.mark_fault();
+pub async fn stop_hangs(env: &mut TestEnv<'_>) -> Result<()> {
+    let stuck = env.topology.server(2);
+    prefer(env, &stuck).await?;
+    let primary = env.primary();
+    let since = env.mark_fault();
     stuck.signal(Signal::STOP)?;
     primary.kill().await?;
     stuck.process().context("no process")?.wait_stopped().await?;
-    stage.fault_is_in_place();
-    stage.await_recovery(&[1, 2], since).await?;
+    env.fault_is_in_place();
+    env.await_recovery(&[1, 2], since).await?;
     stuck.signal(Signal::CONT)?;
-    if stage.record.outcome == Outcome::Recovered {
-        check_repointed_or_reported(stage, &stuck).await?;
+    if env.record.outcome == Outcome::Recovered {
+        check_repointed_or_reported(env, &stuck).await?;
     }
     Ok(())
 }
 
 /// D10: the preferred candidate cannot apply its relay log, and policy then picks the next candidate.
-pub async fn drain_hangs(stage: &mut TestEnv<'_>) -> Result<()> {
-    stage.group.json(&["policy", "set", "drain_policy=next_candidate", "drain_deadline_ms=2000"]).await?;
-    let stuck = stage.topology.server(2);
-    prefer(stage, &stuck).await?;
+pub async fn drain_hangs(env: &mut TestEnv<'_>) -> Result<()> {
+    env.group.json(&["policy", "set", "drain_policy=next_candidate", "drain_deadline_ms=2000"]).await?;
+    let stuck = env.topology.server(2);
+    prefer(env, &stuck).await?;
     let mut lock = hold_applier(&stuck).await?;
-    let seen = stage.client().count();
+    let seen = env.client().count();
     wait::until("writes that the blocked candidate receives", TIMEOUT, async || {
-        (stage.client().count() > seen + 100).then_some(())
+        (env.client().count() > seen + 100).then_some(())
     })
     .await?;
-    let since = kill_primary(stage).await?;
-    stage.await_recovery(&[1, 2], since).await?;
-    check_not_promoted(stage, 2, "it could not apply what it received");
+    let since = kill_primary(env).await?;
+    env.await_recovery(&[1, 2], since).await?;
+    check_not_promoted(env, 2, "it could not apply what it received");
     lock.exec("UNLOCK TABLES").await?;
     Ok(())
 }
 
 /// D13: the preferred candidate has replication filters.
-pub async fn filtered_candidate(stage: &mut TestEnv<'_>) -> Result<()> {
-    let replica = stage.topology.server(2);
-    prefer(stage, &replica).await?;
-    replica.admin(stage.topology.flavor.filter_a_table()).await?;
+pub async fn filtered_candidate(env: &mut TestEnv<'_>) -> Result<()> {
+    let replica = env.topology.server(2);
+    prefer(env, &replica).await?;
+    replica.admin(env.topology.flavor.filter_a_table()).await?;
     wait_status(&replica, "a replica that runs with its filter", |status| status.is_running()).await?;
-    let since = kill_primary(stage).await?;
-    stage.await_recovery(&[1], since).await?;
-    check_not_promoted(stage, 2, "it has replication filters");
+    let since = kill_primary(env).await?;
+    env.await_recovery(&[1], since).await?;
+    check_not_promoted(env, 2, "it has replication filters");
     Ok(())
 }
 
 /// N16: a different server, empty and read-only, answers at a replica's address.
-pub async fn another_server(stage: &mut TestEnv<'_>) -> Result<()> {
-    let replica = stage.topology.server(2);
-    prefer(stage, &replica).await?;
+pub async fn another_server(env: &mut TestEnv<'_>) -> Result<()> {
+    let replica = env.topology.server(2);
+    prefer(env, &replica).await?;
     replica.kill().await?;
-    replica.replace(stage.run_dir).await?;
-    let since = kill_primary(stage).await?;
-    stage.await_recovery(&[1, 2], since).await?;
-    check_not_promoted(stage, 2, "it is another server");
+    replica.replace(env.run_dir).await?;
+    let since = kill_primary(env).await?;
+    env.await_recovery(&[1, 2], since).await?;
+    check_not_promoted(env, 2, "it is another server");
     if replica.is_read_only().await != Some(true) {
-        stage.record.violations.push("the other server takes writes".into());
+        env.record.violations.push("the other server takes writes".into());
     }
     if replica.replica_status().await.is_some() {
-        stage.record.violations.push("the other server was made a replica".into());
+        env.record.violations.push("the other server was made a replica".into());
     }
     Ok(())
 }
 
 /// Checks that a server replicates from the new primary, unless the recovery's record lists it as left
 /// behind.
-async fn check_repointed_or_reported(stage: &mut TestEnv<'_>, server: &Server) -> Result<()> {
-    let recoveries = stage.group.recoveries().await?;
+async fn check_repointed_or_reported(env: &mut TestEnv<'_>, server: &Server) -> Result<()> {
+    let recoveries = env.group.recoveries().await?;
     if recoveries.iter().any(|recovery| recovery.left_behind.contains(&server.address())) {
-        stage.record.reason = format!("{server} was left behind, and the recovery reports it");
+        env.record.reason = format!("{server} was left behind, and the recovery reports it");
         return Ok(());
     }
-    stage.topology.wait_follows(server, &stage.primary(), TIMEOUT).await
+    env.topology.wait_follows(server, &env.primary(), TIMEOUT).await
 }
 
 /// Blocks a replica's applier with a table lock, and returns the session that holds the lock.

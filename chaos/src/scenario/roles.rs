@@ -15,14 +15,14 @@ pub const ALL: &[Scenario] = &[
         "demoted-reboots-writable",
         "A former primary reboots without read_only in its option file and takes client writes: it \
          is promptly fenced and compared with the primary",
-        |stage| Box::pin(reboots(stage)),
+        |env| Box::pin(reboots(env)),
     )
     .with_variants(&["after a switchover", "after a failover"])
     .with_two_writers(),
     Scenario::new(
         "events-follow",
         "A newly created scheduled event that root defined runs only on the current primary",
-        |stage| Box::pin(events_follow(stage)),
+        |env| Box::pin(events_follow(env)),
     )
     .with_variants(&["after a switchover", "after a failover"])
     .with_topology(|shape| shape.each(|_| "--event-scheduler=ON".into()))
@@ -33,56 +33,55 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Long enough for the scheduled event to run several times.
 const SEVERAL_TICKS: Duration = Duration::from_secs(4);
 
-async fn reboots(stage: &mut TestEnv<'_>) -> Result<()> {
-    let old = stage.primary;
-    match stage.record.variant == "after a switchover" {
-        true => operator_actions::switchover(stage).await?,
-        false => fails_and_returns(stage).await?,
+async fn reboots(env: &mut TestEnv<'_>) -> Result<()> {
+    let old = env.primary;
+    match env.record.variant == "after a switchover" {
+        true => operator_actions::switchover(env).await?,
+        false => fails_and_returns(env).await?,
     }
-    if stage.record.outcome != Outcome::Recovered {
+    if env.record.outcome != Outcome::Recovered {
         return Ok(());
     }
-    let (server, new) = (stage.topology.server(old), stage.primary());
-    stage.topology.wait_follows(&server, &new, Duration::from_secs(60)).await?;
-    let orders = order_count(stage).await;
-    stage
-        .old_primary_returns(old, async |stage| {
-            let server = stage.topology.server(old);
-            server.kill().await?;
-            let down = Instant::now();
-            server.launch(stage.run_dir)?;
-            server.wait_answer().await.map(|()| Some(down))
-        })
-        .await?;
-    let took_ms = stage.record.returned_acks_ms.unwrap_or(0.0);
+    let (server, new) = (env.topology.server(old), env.primary());
+    env.topology.wait_follows(&server, &new, Duration::from_secs(60)).await?;
+    let orders = order_count(env).await;
+    env.old_primary_returns(old, async |env| {
+        let server = env.topology.server(old);
+        server.kill().await?;
+        let down = Instant::now();
+        server.launch(env.run_dir)?;
+        server.wait_answer().await.map(|()| Some(down))
+    })
+    .await?;
+    let took_ms = env.record.returned_acks_ms.unwrap_or(0.0);
     ensure!(took_ms <= FENCE_DEADLINE_MS, "the rebooted server {old} took writes for {took_ms} ms");
     let recorded =
         wait::until("the event for the server's pending fence", Duration::from_secs(10), async || {
-            (order_count(stage).await > orders).then_some(())
+            (order_count(env).await > orders).then_some(())
         });
     if let Err(error) = recorded.await {
-        stage.record.violations.push(format!("{error:#}"));
+        env.record.violations.push(format!("{error:#}"));
     }
     Ok(())
 }
 
 /// Fails the primary over and restarts it read-only. The client pauses before the kill, so that the old
 /// primary has no extra transactions and can rejoin.
-async fn fails_and_returns(stage: &mut TestEnv<'_>) -> Result<()> {
-    stage.client().rest(true);
-    let (old, replicas) = (stage.primary(), stage.topology.others(stage.primary));
-    stage.topology.wait_equal(&old, &replicas, TIMEOUT).await?;
-    let since = stage.mark_fault();
+async fn fails_and_returns(env: &mut TestEnv<'_>) -> Result<()> {
+    env.client().rest(true);
+    let (old, replicas) = (env.primary(), env.topology.others(env.primary));
+    env.topology.wait_equal(&old, &replicas, TIMEOUT).await?;
+    let since = env.mark_fault();
     old.kill().await?;
-    stage.fault_is_in_place();
-    stage.client().rest(false);
-    stage.await_recovery(&[old.number], since).await?;
-    old.launch_read_only(stage.run_dir)
+    env.fault_is_in_place();
+    env.client().rest(false);
+    env.await_recovery(&[old.number], since).await?;
+    old.launch_read_only(env.run_dir)
 }
 
 /// Returns the number of pending fences and rejoin tasks issued so far.
-async fn order_count(stage: &TestEnv<'_>) -> usize {
-    let events = stage.group.events().await.unwrap_or_default();
+async fn order_count(env: &TestEnv<'_>) -> usize {
+    let events = env.group.events().await.unwrap_or_default();
     events.iter().filter(|event| event["kind"] == "ordered").count()
 }
 
@@ -95,8 +94,8 @@ fn event_grants(flavor: Flavor) -> &'static str {
     }
 }
 
-async fn events_follow(stage: &mut TestEnv<'_>) -> Result<()> {
-    let (old, flavor) = (stage.primary(), stage.topology.flavor);
+async fn events_follow(env: &mut TestEnv<'_>) -> Result<()> {
+    let (old, flavor) = (env.primary(), env.topology.flavor);
     old.admin(&[
         event_grants(flavor),
         "CREATE TABLE app.ticks (id BIGINT AUTO_INCREMENT PRIMARY KEY, server INT UNSIGNED)",
@@ -104,38 +103,37 @@ async fn events_follow(stage: &mut TestEnv<'_>) -> Result<()> {
     ])
     .await?;
     // `check` makes each node log in again, so that its session has the new privileges.
-    stage.topology.wait_equal(&old, &stage.topology.others(stage.primary), TIMEOUT).await?;
-    for server in &stage.topology.servers {
-        stage.group.run_json(&["check", &server.address()]).await?;
+    env.topology.wait_equal(&old, &env.topology.others(env.primary), TIMEOUT).await?;
+    for server in &env.topology.servers {
+        env.group.run_json(&["check", &server.address()]).await?;
     }
     wait_for_tick(&old, &old).await?;
-    match stage.record.variant == "after a switchover" {
+    match env.record.variant == "after a switchover" {
         true => {
-            stage.mark_fault();
-            stage.fault_is_in_place();
-            planned::switch_to(stage, 2).await?;
+            env.mark_fault();
+            env.fault_is_in_place();
+            planned::switch_to(env, 2).await?;
         }
-        false => primary_faults::kill_and_return(stage).await?,
+        false => primary_faults::kill_and_return(env).await?,
     }
-    if stage.record.outcome != Outcome::Recovered {
+    if env.record.outcome != Outcome::Recovered {
         return Ok(());
     }
-    let new = stage.primary();
+    let new = env.primary();
     wait_for_tick(&new, &new).await?;
     let before = ticks(&old, &old).await?;
     tokio::time::sleep(SEVERAL_TICKS).await;
     if ticks(&old, &old).await? != before {
-        stage
-            .record
+        env.record
             .violations
             .push(format!("the event still writes on {old}, which is no longer the primary"));
     }
     // After a failover the old primary may have errant transactions from the event, and then rightly cannot
     // rejoin.
-    if stage.record.variant == "after a switchover" {
-        stage.topology.wait_follows(&old, &new, TIMEOUT).await?;
+    if env.record.variant == "after a switchover" {
+        env.topology.wait_follows(&old, &new, TIMEOUT).await?;
         wait_for_tick(&old, &new).await?;
-        planned::switch_to(stage, old.number).await?;
+        planned::switch_to(env, old.number).await?;
         wait_for_tick(&old, &old).await?;
     }
     Ok(())

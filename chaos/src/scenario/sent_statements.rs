@@ -5,10 +5,10 @@ use anyhow::Result;
 
 /// Records a violation for each changing statement that a server received, except the housekeeping that every
 /// managed cluster gets.
-pub fn check_no_changes_sent(stage: &mut TestEnv<'_>) -> Result<()> {
-    for statement in gather::statements(&stage.topology)?.into_iter().filter(|sent| !is_routine(&sent.sql)) {
-        let server = stage.topology.server(statement.server);
-        stage.record.violations.push(format!("{server} was sent: {}", statement.sql));
+pub fn check_no_changes_sent(env: &mut TestEnv<'_>) -> Result<()> {
+    for statement in gather::statements(&env.topology)?.into_iter().filter(|sent| !is_routine(&sent.sql)) {
+        let server = env.topology.server(statement.server);
+        env.record.violations.push(format!("{server} was sent: {}", statement.sql));
     }
     Ok(())
 }

@@ -7,117 +7,109 @@ use anyhow::Result;
 use std::time::Duration;
 
 pub const ALL: &[Scenario] = &[
-    Scenario::new("autocommit-off", "A full role cycle on servers with global autocommit=OFF", |stage| {
-        Box::pin(full_role_cycle(stage))
+    Scenario::new("autocommit-off", "A full role cycle on servers with global autocommit=OFF", |env| {
+        Box::pin(full_role_cycle(env))
     })
     .with_topology(|shape| {
         shape.each(|_| "--autocommit=0".into());
         shape.settings.greeting = Some("SET SESSION autocommit=1");
     }),
-    Scenario::new("named-channel", "A full role cycle with a named replication channel", |stage| {
-        Box::pin(full_role_cycle(stage))
+    Scenario::new("named-channel", "A full role cycle with a named replication channel", |env| {
+        Box::pin(full_role_cycle(env))
     })
     .with_topology(|shape| shape.channel = "shop"),
-    Scenario::new(
-        "domain-each",
-        "A full role cycle with a different gtid_domain_id on each server",
-        |stage| Box::pin(full_role_cycle(stage)),
-    )
+    Scenario::new("domain-each", "A full role cycle with a different gtid_domain_id on each server", |env| {
+        Box::pin(full_role_cycle(env))
+    })
     .only_on(Flavor::Mariadb)
     .with_topology(|shape| shape.each(|number| format!("--gtid-domain-id={number}"))),
     Scenario::new(
         "several-names",
         "A full role cycle with replicas that know their source by different host names",
-        |stage| Box::pin(full_role_cycle(stage)),
+        |env| Box::pin(full_role_cycle(env)),
     )
     .with_topology(|shape| shape.settings.own.push((1, "--report-host=localhost".into())))
-    .before_discovery(|stage| Box::pin(rename_source(stage))),
+    .before_discovery(|env| Box::pin(rename_source(env))),
     Scenario::new(
         "tls-demanded",
         "A full role cycle with TLS for replication, which the servers or the account require",
-        |stage| Box::pin(over_tls(stage)),
+        |env| Box::pin(over_tls(env)),
     )
     .with_variants(&["by the servers", "by the account"])
     .with_topology(|shape| shape.settings.tls = Tls::Used)
-    .before_discovery(|stage| Box::pin(replicate_over_tls(stage))),
-    Scenario::new(
-        "tls-offered",
-        "A full role cycle with optional TLS: the replicas keep using it",
-        |stage| Box::pin(over_tls(stage)),
-    )
+    .before_discovery(|env| Box::pin(replicate_over_tls(env))),
+    Scenario::new("tls-offered", "A full role cycle with optional TLS: the replicas keep using it", |env| {
+        Box::pin(over_tls(env))
+    })
     .with_topology(|shape| shape.settings.tls = Tls::Offered)
-    .before_discovery(|stage| Box::pin(replicate_over_tls(stage))),
+    .before_discovery(|env| Box::pin(replicate_over_tls(env))),
     Scenario::new(
         "file-positions",
         "One replica uses file and position, the others GTIDs: all are repointed to the new primary",
-        |stage| Box::pin(by_position(stage)),
+        |env| Box::pin(by_position(env)),
     ),
-    Scenario::new("to-and-fro", "Five switchovers back and forth under load", |stage| {
-        Box::pin(to_and_fro(stage))
+    Scenario::new("to-and-fro", "Five switchovers back and forth under load", |env| {
+        Box::pin(to_and_fro(env))
     })
     .losing_nothing(),
 ];
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-async fn full_role_cycle(stage: &mut TestEnv<'_>) -> Result<()> {
-    let first = stage.topology.server(1);
+async fn full_role_cycle(env: &mut TestEnv<'_>) -> Result<()> {
+    let first = env.topology.server(1);
     // Stop the writes: a transaction that only the dead primary had would rightly prevent it from rejoining.
-    stage.client().rest(true);
-    stage.topology.wait_equal(&first, &stage.topology.others(1), TIMEOUT).await?;
-    let since = stage.mark_fault();
+    env.client().rest(true);
+    env.topology.wait_equal(&first, &env.topology.others(1), TIMEOUT).await?;
+    let since = env.mark_fault();
     first.kill().await?;
-    stage.fault_is_in_place();
-    stage.client().rest(false);
-    stage.await_recovery(&[1], since).await?;
-    if stage.record.outcome != Outcome::Recovered {
+    env.fault_is_in_place();
+    env.client().rest(false);
+    env.await_recovery(&[1], since).await?;
+    if env.record.outcome != Outcome::Recovered {
         return Ok(());
     }
-    stage
-        .old_primary_returns(1, async |stage| {
-            let old = stage.topology.server(1);
-            // Start it read-only, because stray writes before the fence are not the subject here.
-            old.launch_read_only(stage.run_dir)?;
-            old.wait_answer().await.map(|()| None)
-        })
-        .await?;
-    stage.topology.wait_follows(&first, &stage.primary(), TIMEOUT).await?;
-    check_verification_write(stage).await;
-    one_channel_each(stage).await;
-    stage
-        .group
-        .json(&["ack", "--cluster", &first.address(), "--comment", "acknowledged by the test"])
-        .await?;
-    planned::switch_to(stage, 1).await?;
-    one_channel_each(stage).await;
-    no_transaction_left(stage).await
+    env.old_primary_returns(1, async |env| {
+        let old = env.topology.server(1);
+        // Start it read-only, because stray writes before the fence are not the subject here.
+        old.launch_read_only(env.run_dir)?;
+        old.wait_answer().await.map(|()| None)
+    })
+    .await?;
+    env.topology.wait_follows(&first, &env.primary(), TIMEOUT).await?;
+    check_verification_write(env).await;
+    one_channel_each(env).await;
+    env.group.json(&["ack", "--cluster", &first.address(), "--comment", "acknowledged by the test"]).await?;
+    planned::switch_to(env, 1).await?;
+    one_channel_each(env).await;
+    no_transaction_left(env).await
 }
 
 /// Checks that the write with which the recovery verified the new primary was committed.
-async fn check_verification_write(stage: &mut TestEnv<'_>) {
-    let rows = stage.primary().root(TIMEOUT).value("SELECT COUNT(*) FROM quorate.verified_write").await;
+async fn check_verification_write(env: &mut TestEnv<'_>) {
+    let rows = env.primary().root(TIMEOUT).value("SELECT COUNT(*) FROM quorate.verified_write").await;
     if !matches!(&rows, Ok(Some(count)) if count != "0") {
-        stage.record.violations.push(format!("the new primary has no committed verification row: {rows:?}"));
+        env.record.violations.push(format!("the new primary has no committed verification row: {rows:?}"));
     }
 }
 
 /// Checks that each replica has one channel and the primary has none.
-async fn one_channel_each(stage: &mut TestEnv<'_>) {
-    for server in &stage.topology.servers {
-        let wanted = usize::from(server.number != stage.primary);
+async fn one_channel_each(env: &mut TestEnv<'_>) {
+    for server in &env.topology.servers {
+        let wanted = usize::from(server.number != env.primary);
         let channels = server.channels().await;
         if channels.len() != wanted {
-            stage.record.violations.push(format!("{server} has {} channels: {channels:?}", channels.len()));
+            env.record.violations.push(format!("{server} has {} channels: {channels:?}", channels.len()));
         }
     }
 }
 
 /// Checks that no node has left a transaction open. It would hold locks and block other sessions' changes of
 /// settings.
-async fn no_transaction_left(stage: &mut TestEnv<'_>) -> Result<()> {
+async fn no_transaction_left(env: &mut TestEnv<'_>) -> Result<()> {
     let open = "SELECT COUNT(*) FROM information_schema.innodb_trx t JOIN information_schema.processlist p \
                 ON p.id = t.trx_mysql_thread_id WHERE p.user = 'quorate' AND t.trx_started < NOW() - INTERVAL 1 SECOND";
-    for server in &stage.topology.servers {
+    for server in &env.topology.servers {
         let mut root = server.root(TIMEOUT);
         let none = wait::every(
             Duration::from_millis(100),
@@ -126,35 +118,35 @@ async fn no_transaction_left(stage: &mut TestEnv<'_>) -> Result<()> {
             async || (root.value(open).await.ok()??.as_str() == "0").then_some(()),
         );
         if let Err(error) = none.await {
-            stage.record.violations.push(format!("{server}: {error:#}"));
+            env.record.violations.push(format!("{server}: {error:#}"));
         }
     }
     Ok(())
 }
 
 /// Points one replica at `localhost` and one at `LocalHost`. The others keep the IP address.
-async fn rename_source(stage: &mut TestEnv<'_>) -> Result<()> {
-    let flavor = stage.topology.flavor;
-    let port = stage.topology.server(1).port;
+async fn rename_source(env: &mut TestEnv<'_>) -> Result<()> {
+    let flavor = env.topology.flavor;
+    let port = env.topology.server(1).port;
     for (number, name) in [(2, "localhost"), (3, "LocalHost")] {
         let change = flavor.change_source(name, port, Duration::from_millis(500), "");
         let stop = if flavor == Flavor::Mysql { "STOP REPLICA" } else { "STOP SLAVE" };
-        stage.topology.server(number).admin(&[stop, &change, &flavor.start_replica("")]).await?;
+        env.topology.server(number).admin(&[stop, &change, &flavor.start_replica("")]).await?;
     }
     Ok(())
 }
 
-async fn replicate_over_tls(stage: &mut TestEnv<'_>) -> Result<()> {
-    let flavor = stage.topology.flavor;
+async fn replicate_over_tls(env: &mut TestEnv<'_>) -> Result<()> {
+    let flavor = env.topology.flavor;
     let (stop, change) = match flavor {
         Flavor::Mysql => ("STOP REPLICA", "CHANGE REPLICATION SOURCE TO SOURCE_SSL=1"),
         Flavor::Mariadb => ("STOP SLAVE", "CHANGE MASTER TO MASTER_SSL=1"),
     };
-    for replica in stage.topology.others(1) {
+    for replica in env.topology.others(1) {
         replica.admin(&[stop, change, &flavor.start_replica("")]).await?;
     }
-    for server in &stage.topology.servers {
-        match stage.record.variant.as_str() {
+    for server in &env.topology.servers {
+        match env.record.variant.as_str() {
             "by the servers" => {
                 server.admin(&["SET GLOBAL require_secure_transport=ON"]).await?;
                 server.add_options(&["--require-secure-transport=ON"]);
@@ -166,11 +158,11 @@ async fn replicate_over_tls(stage: &mut TestEnv<'_>) -> Result<()> {
     Ok(())
 }
 
-async fn over_tls(stage: &mut TestEnv<'_>) -> Result<()> {
-    full_role_cycle(stage).await?;
-    for server in &stage.topology.servers {
+async fn over_tls(env: &mut TestEnv<'_>) -> Result<()> {
+    full_role_cycle(env).await?;
+    for server in &env.topology.servers {
         if server.channels().await.iter().any(|channel| !channel.tls) {
-            stage.record.violations.push(format!("{server} replicates in clear text"));
+            env.record.violations.push(format!("{server} replicates in clear text"));
         }
     }
     Ok(())
@@ -178,28 +170,28 @@ async fn over_tls(stage: &mut TestEnv<'_>) -> Result<()> {
 
 /// Kills the primary while one replica uses file and position, like a replica that was set up from a dump
 /// long ago.
-async fn by_position(stage: &mut TestEnv<'_>) -> Result<()> {
-    let replica = stage.topology.server(3);
-    let (stop, change) = match stage.topology.flavor {
+async fn by_position(env: &mut TestEnv<'_>) -> Result<()> {
+    let replica = env.topology.server(3);
+    let (stop, change) = match env.topology.flavor {
         Flavor::Mysql => ("STOP REPLICA", "CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION=0"),
         Flavor::Mariadb => ("STOP SLAVE", "CHANGE MASTER TO MASTER_USE_GTID=no"),
     };
-    replica.admin(&[stop, change, &stage.topology.flavor.start_replica("")]).await?;
-    stage.topology.wait_follows(&replica, &stage.primary(), TIMEOUT).await?;
-    super::primary_faults::kill(stage).await
+    replica.admin(&[stop, change, &env.topology.flavor.start_replica("")]).await?;
+    env.topology.wait_follows(&replica, &env.primary(), TIMEOUT).await?;
+    super::primary_faults::kill(env).await
 }
 
-async fn to_and_fro(stage: &mut TestEnv<'_>) -> Result<()> {
-    stage.mark_fault();
-    stage.fault_is_in_place();
+async fn to_and_fro(env: &mut TestEnv<'_>) -> Result<()> {
+    env.mark_fault();
+    env.fault_is_in_place();
     for to in [2, 1, 2, 3, 1] {
-        planned::switch_to(stage, to).await?;
-        if stage.record.outcome != Outcome::Recovered {
+        planned::switch_to(env, to).await?;
+        if env.record.outcome != Outcome::Recovered {
             return Ok(());
         }
-        let seen = stage.client().count();
+        let seen = env.client().count();
         wait::until("writes between two switchovers", TIMEOUT, async || {
-            (stage.client().count() > seen + 100).then_some(())
+            (env.client().count() > seen + 100).then_some(())
         })
         .await?;
     }

@@ -18,11 +18,11 @@ const RECENT: Duration = Duration::from_millis(500);
 ///
 /// Sets the run's outcome from the newest recovery, or to `Nothing` if there was none. The run fails if the
 /// cluster does not settle.
-pub async fn wait_until_settled(stage: &mut TestEnv<'_>) -> Result<()> {
+pub async fn wait_until_settled(env: &mut TestEnv<'_>) -> Result<()> {
     let mut last = String::new();
     let mut seen: Option<(SettledState, Instant)> = None;
     let rest = wait::every(Duration::from_millis(50), "the cluster to settle", RECOVER_WITHIN, async || {
-        let now = settled_state(stage).await.inspect_err(|why| last = why.clone()).ok();
+        let now = settled_state(env).await.inspect_err(|why| last = why.clone()).ok();
         match (&seen, now) {
             (Some((before, since)), Some(now)) if *before == now => {
                 return (since.elapsed() >= QUIET).then_some(now);
@@ -34,21 +34,21 @@ pub async fn wait_until_settled(stage: &mut TestEnv<'_>) -> Result<()> {
     .await;
     match rest {
         Ok(rest) => {
-            stage.primary = rest.primary;
-            stage.record.outcome = match rest.newest.as_deref() {
+            env.primary = rest.primary;
+            env.record.outcome = match rest.newest.as_deref() {
                 None => Outcome::Nothing,
                 Some("succeeded") => Outcome::Recovered,
                 Some("cancelled") => Outcome::Cancelled,
                 Some(_) => Outcome::Failed,
             };
-            stage.record.first_write_ms = stage.fault.and_then(|fault| {
-                let first = stage.client().first_elsewhere(1, fault)?;
+            env.record.first_write_ms = env.fault.and_then(|fault| {
+                let first = env.client().first_elsewhere(1, fault)?;
                 Some(millis(first.at.saturating_duration_since(fault)))
             });
         }
         Err(error) => {
-            stage.record.outcome = Outcome::Failed;
-            stage.record.reason = format!("{}; {error:#}; {last}", stage.record.reason);
+            env.record.outcome = Outcome::Failed;
+            env.record.reason = format!("{}; {error:#}; {last}", env.record.reason);
         }
     }
     Ok(())
@@ -61,17 +61,17 @@ struct SettledState {
     newest: Option<String>,
 }
 
-async fn settled_state(stage: &TestEnv<'_>) -> Result<SettledState, String> {
-    let recoveries = stage.group.recoveries().await.map_err(|e| format!("{e:#}"))?;
+async fn settled_state(env: &TestEnv<'_>) -> Result<SettledState, String> {
+    let recoveries = env.group.recoveries().await.map_err(|e| format!("{e:#}"))?;
     if let Some(open) = recoveries.iter().find(|r| r.state == "running") {
         return Err(format!("recovery {} is running", open.id));
     }
-    let clusters = stage.group.json(&["clusters"]).await.map_err(|e| format!("{e:#}"))?;
+    let clusters = env.group.json(&["clusters"]).await.map_err(|e| format!("{e:#}"))?;
     let address = clusters[0]["primary"].as_str().unwrap_or_default().to_owned();
-    let named = stage.topology.servers.iter().find(|s| s.address() == address);
+    let named = env.topology.servers.iter().find(|s| s.address() == address);
     let primary = named.ok_or(format!("no server has the primary's address {address}"))?.number;
     let since = Instant::now() - RECENT;
-    if !stage.client().acks().iter().any(|ack| ack.server == primary && ack.sent > since) {
+    if !env.client().acks().iter().any(|ack| ack.server == primary && ack.sent > since) {
         return Err(format!("no client writes to server {primary}"));
     }
     let newest = recoveries.first().map(|r| r.state.clone());

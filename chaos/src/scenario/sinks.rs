@@ -18,20 +18,20 @@ pub const ALL: &[Scenario] = &[
         "sinks-survive-the-leader",
         "The leader is killed while a hook announces the new primary: the next leader repeats the \
          hook with the same key",
-        |stage| Box::pin(survive_the_leader(stage)),
+        |env| Box::pin(survive_the_leader(env)),
     )
-    .before_discovery(|stage| Box::pin(install(stage))),
+    .before_discovery(|env| Box::pin(install(env))),
     Scenario::new(
         "sink-hangs",
         "The hook that announces the new primary hangs: the failover does not wait, and FailingSink \
          is reported",
-        |stage| Box::pin(hangs(stage)),
+        |env| Box::pin(hangs(env)),
     )
-    .before_discovery(|stage| Box::pin(install(stage))),
+    .before_discovery(|env| Box::pin(install(env))),
     Scenario::new(
         "etcd-member-frozen",
         "The first of three etcd members freezes and the primary dies: the other members get the new primary",
-        |stage| Box::pin(etcd::member_frozen(stage)),
+        |env| Box::pin(etcd::member_frozen(env)),
     ),
 ];
 
@@ -43,13 +43,13 @@ while [ ! -e "$1/go" ]; do sleep 0.02; done
 mv "$1/begun.$$" "$1/done.$$"
 "#;
 
-fn folder(stage: &TestEnv<'_>) -> PathBuf {
-    stage.run_dir.path().join("told")
+fn folder(env: &TestEnv<'_>) -> PathBuf {
+    env.run_dir.path().join("told")
 }
 
 /// Adds the hook to each node's configuration file, restarts the nodes, and adds the sink to the policy.
-async fn install(stage: &mut TestEnv<'_>) -> Result<()> {
-    let folder = folder(stage);
+async fn install(env: &mut TestEnv<'_>) -> Result<()> {
+    let folder = folder(env);
     // Remove the files of the previous run.
     let _ = fs::remove_dir_all(&folder);
     fs::create_dir_all(&folder)?;
@@ -57,18 +57,18 @@ async fn install(stage: &mut TestEnv<'_>) -> Result<()> {
     fs::write(&script, SCRIPT)?;
     fs::set_permissions(&script, fs::Permissions::from_mode(0o755))?;
     let command = format!("\n[commands]\nannounce = [\"{}\", \"{}\"]\n", script.display(), folder.display());
-    for node in &stage.group.nodes {
+    for node in &env.group.nodes {
         let file = node.log().with_file_name("quorate.toml");
         let text = fs::read_to_string(&file)?;
         fs::write(&file, text + &command)?;
         node.kill().await?;
-        node.launch(stage.run_dir)?;
+        node.launch(env.run_dir)?;
     }
-    stage.group.wait_ready().await?;
+    env.group.wait_ready().await?;
     let sinks = r#"sinks={"announcer": {"to": {"command": "announce"}, "timeout_ms": 3000}}"#;
     // The nodes may not have agreed on their feature level yet.
     wait::every(Duration::from_millis(100), "the sink to be set", Duration::from_secs(30), async || {
-        stage.group.json(&["policy", "set", sinks]).await.ok()
+        env.group.json(&["policy", "set", sinks]).await.ok()
     })
     .await?;
     Ok(())
@@ -89,15 +89,15 @@ async fn wait_for_hook(folder: &Path, state: &str) -> Result<Vec<String>> {
     .await
 }
 
-async fn survive_the_leader(stage: &mut TestEnv<'_>) -> Result<()> {
-    let (folder, old) = (folder(stage), stage.primary());
-    let since = stage.mark_fault();
+async fn survive_the_leader(env: &mut TestEnv<'_>) -> Result<()> {
+    let (folder, old) = (folder(env), env.primary());
+    let since = env.mark_fault();
     old.kill().await?;
-    stage.fault_is_in_place();
+    env.fault_is_in_place();
     wait_for_hook(&folder, "begun").await?;
-    let leader = stage.group.node(stage.group.leader().await?);
+    let leader = env.group.node(env.group.leader().await?);
     leader.kill().await?;
-    stage.log_action(format!("node {} is killed while it announces the new primary", leader.id));
+    env.log_action(format!("node {} is killed while it announces the new primary", leader.id));
     // The dead node's hook keeps running. Neither run may finish until the next leader has started its own.
     let again = async || Some(hook_records(&folder, "begun")).filter(|notes| notes.len() > 1);
     wait::every(Duration::from_millis(5), "the next leader to run the hook", Duration::from_secs(60), again)
@@ -108,15 +108,15 @@ async fn survive_the_leader(stage: &mut TestEnv<'_>) -> Result<()> {
         (hook_records(&folder, "done").len() > 1).then_some(())
     })
     .await?;
-    stage.await_recovery(&[1], since).await?;
-    check_announcements(stage, &old.address()).await
+    env.await_recovery(&[1], since).await?;
+    check_announcements(env, &old.address()).await
 }
 
 /// Checks that every new primary was announced, each under exactly one key.
-async fn check_announcements(stage: &mut TestEnv<'_>, old: &str) -> Result<()> {
-    let notes = hook_records(&folder(stage), "done");
+async fn check_announcements(env: &mut TestEnv<'_>, old: &str) -> Result<()> {
+    let notes = hook_records(&folder(env), "done");
     let announced: BTreeSet<&str> = notes.iter().map(|note| note.trim()).collect();
-    let events = stage.group.events().await?;
+    let events = env.group.events().await?;
     let published = events.iter().filter(|event| event["kind"] == "published");
     let expected: BTreeSet<String> = published
         .map(|event| {
@@ -125,19 +125,19 @@ async fn check_announcements(stage: &mut TestEnv<'_>, old: &str) -> Result<()> {
         })
         .collect();
     if announced != expected.iter().map(String::as_str).collect() {
-        stage.record.violations.push(format!("published: {expected:?}; announced: {announced:?}"));
+        env.record.violations.push(format!("published: {expected:?}; announced: {announced:?}"));
     }
     Ok(())
 }
 
-async fn hangs(stage: &mut TestEnv<'_>) -> Result<()> {
-    let (folder, old) = (folder(stage), stage.primary());
-    let since = stage.mark_fault();
+async fn hangs(env: &mut TestEnv<'_>) -> Result<()> {
+    let (folder, old) = (folder(env), env.primary());
+    let since = env.mark_fault();
     old.kill().await?;
-    stage.fault_is_in_place();
-    stage.await_recovery(&[1], since).await?;
+    env.fault_is_in_place();
+    env.await_recovery(&[1], since).await?;
     let problem = async || {
-        let problems = stage.group.json(&["problems"]).await.ok()?;
+        let problems = env.group.json(&["problems"]).await.ok()?;
         problems.to_string().contains("FailingSink").then_some(())
     };
     wait::every(Duration::from_millis(100), "the problem FailingSink", Duration::from_secs(60), problem)
@@ -148,7 +148,7 @@ async fn hangs(stage: &mut TestEnv<'_>) -> Result<()> {
     fs::write(folder.join("go"), "")?;
     wait_for_hook(&folder, "done").await.context("after releasing the hook")?;
     let solved = async || {
-        let problems = stage.group.json(&["problems"]).await.ok()?;
+        let problems = env.group.json(&["problems"]).await.ok()?;
         (!problems.to_string().contains("FailingSink")).then_some(())
     };
     wait::every(
@@ -158,5 +158,5 @@ async fn hangs(stage: &mut TestEnv<'_>) -> Result<()> {
         solved,
     )
     .await?;
-    check_announcements(stage, &old.address()).await
+    check_announcements(env, &old.address()).await
 }

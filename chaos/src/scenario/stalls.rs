@@ -23,31 +23,31 @@ pub const ALL: &[Scenario] = &[
         "full-binlog-disk",
         "The primary's binlog disk is full: a problem is reported, the primary is replaced, and no \
          waiting commit succeeds",
-        |stage| Box::pin(full_binlog_disk(stage)),
+        |env| Box::pin(full_binlog_disk(env)),
     )
     .with_variants(&["busy", "idle", "semi-sync, busy"])
     .in_namespaces()
     .losing_nothing()
-    .before_discovery(|stage| Box::pin(move_binlog(stage))),
+    .before_discovery(|env| Box::pin(move_binlog(env))),
     Scenario::new(
         "commits-behind-a-lock",
         "A backup's lock blocks every commit for longer than the failover delay: nothing may happen",
-        |stage| Box::pin(commits_behind_a_lock(stage)),
+        |env| Box::pin(commits_behind_a_lock(env)),
     )
     .with_outcomes(&[Outcome::Nothing]),
     Scenario::new(
         "full-relay-log-disk",
         "A replica's relay log disk is full: a problem is reported, probes do not pile up, and a \
          failover proceeds without the replica",
-        |stage| Box::pin(full_relay_log_disk(stage)),
+        |env| Box::pin(full_relay_log_disk(env)),
     )
     .in_namespaces()
     .with_topology(|shape| shape.settings.semi_sync = None)
-    .before_discovery(|stage| Box::pin(move_relay_log(stage))),
+    .before_discovery(|env| Box::pin(move_relay_log(env))),
     Scenario::new(
         "frozen-source",
         "An intermediate source in downtime freezes: its replicas get a new source that is not in downtime",
-        |stage| Box::pin(frozen_source(stage)),
+        |env| Box::pin(frozen_source(env)),
     )
     .with_variants(&["fast heartbeat", "slow heartbeat"])
     .with_outcomes(&[Outcome::Nothing])
@@ -67,14 +67,14 @@ impl LogDisk {
     }
 
     /// Mounts the file system, and restarts the server with `option` pointing into it.
-    async fn attach(stage: &TestEnv<'_>, server: &Server, option: &str) -> Result<()> {
+    async fn attach(env: &TestEnv<'_>, server: &Server, option: &str) -> Result<()> {
         let Self(root) = Self::for_server(server);
         std::fs::create_dir_all(&root)?;
         process::run("mount", &["-t", "tmpfs", "-o", "size=32m", "tmpfs", &root.display().to_string()])
             .map_err(|error| harness_failure(format!("mounting a small file system: {error:#}")))?;
         server.kill().await?;
         server.add_options(&[&format!("{option}={}", root.join("log").display())]);
-        server.launch(stage.run_dir)?;
+        server.launch(env.run_dir)?;
         server.wait_answer().await
     }
 
@@ -107,92 +107,92 @@ impl LogDisk {
     }
 }
 
-async fn move_binlog(stage: &mut TestEnv<'_>) -> Result<()> {
-    let primary = stage.primary();
-    LogDisk::attach(stage, &primary, "--log-bin").await?;
-    for replica in &stage.topology.servers[1..] {
+async fn move_binlog(env: &mut TestEnv<'_>) -> Result<()> {
+    let primary = env.primary();
+    LogDisk::attach(env, &primary, "--log-bin").await?;
+    for replica in &env.topology.servers[1..] {
         replica.admin(&[replica.flavor().stop_replica()]).await?;
-        replica.follow(&stage.topology.first_source(replica.number), "").await?;
+        replica.follow(&env.topology.first_source(replica.number), "").await?;
     }
     Ok(())
 }
 
-async fn move_relay_log(stage: &mut TestEnv<'_>) -> Result<()> {
-    let replica = stage.topology.server(2);
+async fn move_relay_log(env: &mut TestEnv<'_>) -> Result<()> {
+    let replica = env.topology.server(2);
     let reset = if replica.flavor() == Flavor::Mysql { "RESET REPLICA ALL" } else { "RESET SLAVE ALL" };
     replica.admin(&[replica.flavor().stop_replica(), reset]).await?;
-    LogDisk::attach(stage, &replica, "--relay-log").await?;
-    replica.follow(&stage.primary(), "").await
+    LogDisk::attach(env, &replica, "--relay-log").await?;
+    replica.follow(&env.primary(), "").await
 }
 
 /// Returns the problems of a server.
-async fn problems_of(stage: &TestEnv<'_>, server: &Server) -> Result<Vec<Value>> {
-    let problems = stage.group.json(&["problems"]).await?;
+async fn problems_of(env: &TestEnv<'_>, server: &Server) -> Result<Vec<Value>> {
+    let problems = env.group.json(&["problems"]).await?;
     let all = problems.as_array().context("a list of problems")?.iter();
     Ok(all.filter(|problem| problem["server"] == server.address()).cloned().collect())
 }
 
 /// Waits until a majority of the nodes report one of `codes` for a server.
-async fn await_problem(stage: &TestEnv<'_>, server: &Server, codes: &[&str]) -> Result<()> {
+async fn await_problem(env: &TestEnv<'_>, server: &Server, codes: &[&str]) -> Result<()> {
     let is_expected = |problem: &Value| {
         let nodes = problem["nodes"].as_array().map_or(0, Vec::len);
-        codes.iter().any(|code| problem["code"] == *code) && nodes > stage.voters / 2
+        codes.iter().any(|code| problem["code"] == *code) && nodes > env.voters / 2
     };
     wait::every(POLL_INTERVAL, &format!("one of {codes:?} on {server}"), REPAIR_TIMEOUT, async || {
-        problems_of(stage, server).await.ok()?.iter().any(is_expected).then_some(())
+        problems_of(env, server).await.ok()?.iter().any(is_expected).then_some(())
     })
     .await
 }
 
 /// Sets the shortest useful failover delay, as soon as the group's feature level allows the key.
-async fn shorten_failover_delay(stage: &TestEnv<'_>) -> Result<()> {
+async fn shorten_failover_delay(env: &TestEnv<'_>) -> Result<()> {
     wait::every(POLL_INTERVAL, "the policy to be accepted", REPAIR_TIMEOUT, async || {
-        stage.group.change(&["policy", "set", "failover_stalled_commits_ms=4000"]).await.ok().map(drop)
+        env.group.change(&["policy", "set", "failover_stalled_commits_ms=4000"]).await.ok().map(drop)
     })
     .await
 }
 
-async fn full_binlog_disk(stage: &mut TestEnv<'_>) -> Result<()> {
-    let primary = stage.primary();
+async fn full_binlog_disk(env: &mut TestEnv<'_>) -> Result<()> {
+    let primary = env.primary();
     let disk = LogDisk::for_server(&primary);
-    shorten_failover_delay(stage).await?;
-    if stage.record.variant == "idle" {
-        stage.client().rest(true);
+    shorten_failover_delay(env).await?;
+    if env.record.variant == "idle" {
+        env.client().rest(true);
         let mut root = primary.root(REPAIR_TIMEOUT);
         wait::every(POLL_INTERVAL, "the first probe write", REPAIR_TIMEOUT, async || {
             root.value("SELECT at FROM quorate.write_probe").await.ok()?.map(drop)
         })
         .await?;
     }
-    let since = stage.mark_fault();
+    let since = env.mark_fault();
     disk.fill()?;
-    stage.fault_is_in_place();
-    await_problem(stage, &primary, &["PrimaryCannotCommit"]).await?;
-    stage.log_action(format!("the problem was raised after {} ms", millis(since.elapsed())));
-    stage.client().rest(false);
+    env.fault_is_in_place();
+    await_problem(env, &primary, &["PrimaryCannotCommit"]).await?;
+    env.log_action(format!("the problem was raised after {} ms", millis(since.elapsed())));
+    env.client().rest(false);
     // This client would wait for its commit for as long as it takes.
     let mut blocked_client = primary.app(2 * REPAIR_TIMEOUT);
     let waiting = blocked_client.exec("INSERT INTO app.writes (id, at_ms) VALUES (-1, 0)");
     let (commit_result, recovered) =
-        tokio::join!(async { (waiting.await, Instant::now()) }, stage.await_recovery(&[1], since));
+        tokio::join!(async { (waiting.await, Instant::now()) }, env.await_recovery(&[1], since));
     recovered?;
-    let first_elsewhere = stage.client().first_elsewhere(1, since);
+    let first_elsewhere = env.client().first_elsewhere(1, since);
     if commit_result.0.is_ok() || first_elsewhere.is_some_and(|write| write.at < commit_result.1) {
-        stage.record.violations.push("a waiting client was not disconnected before the promotion".into());
+        env.record.violations.push("a waiting client was not disconnected before the promotion".into());
     }
     disk.save_binlogs(&primary)?;
     disk.detach(&primary).await
 }
 
-async fn commits_behind_a_lock(stage: &mut TestEnv<'_>) -> Result<()> {
-    let primary = stage.primary();
-    shorten_failover_delay(stage).await?;
-    let since = stage.mark_fault();
+async fn commits_behind_a_lock(env: &mut TestEnv<'_>) -> Result<()> {
+    let primary = env.primary();
+    shorten_failover_delay(env).await?;
+    let since = env.mark_fault();
     let lock = primary.hold(&["FLUSH TABLES WITH READ LOCK"]).await?;
-    stage.fault_is_in_place();
+    env.fault_is_in_place();
     while since.elapsed() < Duration::from_secs(6) {
-        stage.await_nothing(5 * POLL_INTERVAL).await?;
-        let problems = problems_of(stage, &primary).await?;
+        env.await_nothing(5 * POLL_INTERVAL).await?;
+        let problems = problems_of(env, &primary).await?;
         let is_stall = |problem: &Value| problem["code"] == "PrimaryCannotCommit";
         ensure!(
             !problems.iter().any(is_stall),
@@ -200,55 +200,55 @@ async fn commits_behind_a_lock(stage: &mut TestEnv<'_>) -> Result<()> {
         );
     }
     drop(lock);
-    let before = stage.client().count();
-    wait::until("commits to resume", REPAIR_TIMEOUT, async || (stage.client().count() > before).then_some(()))
+    let before = env.client().count();
+    wait::until("commits to resume", REPAIR_TIMEOUT, async || (env.client().count() > before).then_some(()))
         .await
 }
 
-async fn full_relay_log_disk(stage: &mut TestEnv<'_>) -> Result<()> {
-    let replica = stage.topology.server(2);
+async fn full_relay_log_disk(env: &mut TestEnv<'_>) -> Result<()> {
+    let replica = env.topology.server(2);
     let disk = LogDisk::for_server(&replica);
-    let filled = stage.mark_fault();
+    let filled = env.mark_fault();
     disk.fill()?;
-    stage.fault_is_in_place();
+    env.fault_is_in_place();
     // On MariaDB the status queries hang, so the replica does not answer.
-    await_problem(stage, &replica, &["StalledReplica", "UnreachableReplica"]).await?;
+    await_problem(env, &replica, &["StalledReplica", "UnreachableReplica"]).await?;
     // Probes that pile up would add a connection for each node every second or two.
-    stage.await_nothing(Duration::from_secs(12).saturating_sub(filled.elapsed())).await?;
+    env.await_nothing(Duration::from_secs(12).saturating_sub(filled.elapsed())).await?;
     let count = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER='quorate'";
     let connections: usize = replica.root(REPAIR_TIMEOUT).value(count).await?.unwrap_or_default().parse()?;
-    if connections > CONNECTIONS_PER_NODE * stage.voters {
-        stage.record.violations.push(format!("the nodes hold {connections} connections to the replica"));
+    if connections > CONNECTIONS_PER_NODE * env.voters {
+        env.record.violations.push(format!("the nodes hold {connections} connections to the replica"));
     }
-    let since = stage.mark_fault();
-    stage.primary().kill().await?;
+    let since = env.mark_fault();
+    env.primary().kill().await?;
     wait::until("a client write on another server", REPAIR_TIMEOUT, async || {
-        stage.client().first_elsewhere(1, since)
+        env.client().first_elsewhere(1, since)
     })
     .await?;
     // The recovery would go on trying to repoint the replica for a while.
     disk.detach(&replica).await?;
-    stage.await_recovery(&[1, 2], since).await
+    env.await_recovery(&[1, 2], since).await
 }
 
-async fn frozen_source(stage: &mut TestEnv<'_>) -> Result<()> {
-    let (primary, source, sibling) = (stage.primary(), stage.topology.server(2), stage.topology.server(3));
-    let replicas = [4, 5].map(|number| stage.topology.server(number));
-    if stage.record.variant == "slow heartbeat" {
-        let flavor = stage.topology.flavor;
+async fn frozen_source(env: &mut TestEnv<'_>) -> Result<()> {
+    let (primary, source, sibling) = (env.primary(), env.topology.server(2), env.topology.server(3));
+    let replicas = [4, 5].map(|number| env.topology.server(number));
+    if env.record.variant == "slow heartbeat" {
+        let flavor = env.topology.flavor;
         let change =
             flavor.change_source(&source.place.ip.to_string(), source.port, Duration::from_secs(30), "");
         for replica in &replicas {
             replica.admin(&[flavor.stop_replica(), &change, &flavor.start_replica("")]).await?;
-            stage.topology.wait_follows(replica, &source, REPAIR_TIMEOUT).await?;
+            env.topology.wait_follows(replica, &source, REPAIR_TIMEOUT).await?;
         }
     }
     for server in [&source, &sibling] {
-        stage.group.change(&["downtime", &server.address(), "--for", "10m", "--why", "upgrade"]).await?;
+        env.group.change(&["downtime", &server.address(), "--for", "10m", "--why", "upgrade"]).await?;
     }
-    let since = stage.mark_fault();
+    let since = env.mark_fault();
     source.signal(Signal::STOP)?;
-    stage.fault_is_in_place();
+    env.fault_is_in_place();
     for replica in &replicas {
         // Without heartbeats or missing transactions as evidence, the receivers would notice after 60 s.
         wait::every(
@@ -263,7 +263,7 @@ async fn frozen_source(stage: &mut TestEnv<'_>) -> Result<()> {
         .await?;
         ensure!(replica.follows(&primary.address()).await, "{replica} does not replicate from the primary");
     }
-    stage.log_action(format!("the replicas were moved after {} ms", millis(since.elapsed())));
+    env.log_action(format!("the replicas were moved after {} ms", millis(since.elapsed())));
     source.signal(Signal::CONT)?;
-    stage.await_nothing(5 * POLL_INTERVAL).await
+    env.await_nothing(5 * POLL_INTERVAL).await
 }

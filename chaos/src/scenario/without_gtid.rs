@@ -16,7 +16,7 @@ pub const ALL: &[Scenario] = &[Scenario::new(
     "pseudo-gtid",
     "Replicas without GTIDs are moved under load: one level by binlog coordinates, and anywhere with \
      Pseudo-GTID",
-    |stage| Box::pin(move_without_gtid(stage)),
+    |env| Box::pin(move_without_gtid(env)),
 )
 .with_outcomes(&[Outcome::Nothing])
 .losing_nothing()
@@ -30,9 +30,9 @@ fn shape(shape: &mut TopologySpec) {
 }
 
 /// Switches all servers to replication without GTIDs, as far as the flavor allows.
-async fn without_gtid(stage: &mut TestEnv<'_>) -> Result<()> {
-    let flavor = stage.topology.flavor;
-    for server in stage.topology.servers.iter().skip(1) {
+async fn without_gtid(env: &mut TestEnv<'_>) -> Result<()> {
+    let flavor = env.topology.flavor;
+    for server in env.topology.servers.iter().skip(1) {
         let statements: &[&str] = match flavor {
             Flavor::Mysql => {
                 &["STOP REPLICA", "CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION=0", "START REPLICA"]
@@ -44,10 +44,10 @@ async fn without_gtid(stage: &mut TestEnv<'_>) -> Result<()> {
     if flavor == Flavor::Mysql {
         for mode in ["ON_PERMISSIVE", "OFF_PERMISSIVE", "OFF"] {
             // Transactions that still have a GTID must reach every server before the mode changes.
-            for replica in stage.topology.servers.iter().skip(1) {
-                wait_has_all_rows(stage, replica).await?;
+            for replica in env.topology.servers.iter().skip(1) {
+                wait_has_all_rows(env, replica).await?;
             }
-            for server in &stage.topology.servers {
+            for server in &env.topology.servers {
                 server.admin(&[&format!("SET GLOBAL gtid_mode={mode}")]).await?;
             }
         }
@@ -55,54 +55,54 @@ async fn without_gtid(stage: &mut TestEnv<'_>) -> Result<()> {
     Ok(())
 }
 
-async fn move_without_gtid(stage: &mut TestEnv<'_>) -> Result<()> {
-    wait_operations_supported(stage).await?;
-    without_gtid(stage).await?;
-    stage.mark_fault();
-    stage.fault_is_in_place();
-    let [two, three, four, five] = [2, 3, 4, 5].map(|number| stage.topology.server(number).address());
-    let (code, output) = stage.group.run_json(&["move", &four, "--below", &three]).await?;
+async fn move_without_gtid(env: &mut TestEnv<'_>) -> Result<()> {
+    wait_operations_supported(env).await?;
+    without_gtid(env).await?;
+    env.mark_fault();
+    env.fault_is_in_place();
+    let [two, three, four, five] = [2, 3, 4, 5].map(|number| env.topology.server(number).address());
+    let (code, output) = env.group.run_json(&["move", &four, "--below", &three]).await?;
     if code == 0 || !output.contains("binlog_marks_ms") {
         bail!("a move across branches was not refused although there are no Pseudo-GTID markers: {output}");
     }
-    run_and_verify(stage, &["move", &four, &five, "--up"], &[(4, 1), (5, 1)]).await?;
-    run_and_verify(stage, &["move", &four, &five, "--below", &two], &[(4, 2), (5, 2)]).await?;
-    run_and_verify(stage, &["swap", &four], &[(4, 1), (2, 4)]).await?;
+    run_and_verify(env, &["move", &four, &five, "--up"], &[(4, 1), (5, 1)]).await?;
+    run_and_verify(env, &["move", &four, &five, "--below", &two], &[(4, 2), (5, 2)]).await?;
+    run_and_verify(env, &["swap", &four], &[(4, 1), (2, 4)]).await?;
     // Test an idle cluster too, where no further event arrives that would stop an applier at its target
     // position.
-    stage.client().rest(true);
+    env.client().rest(true);
     for number in [1, 4] {
-        stage.topology.server(number).admin(&["FLUSH LOCAL BINARY LOGS"]).await?;
+        env.topology.server(number).admin(&["FLUSH LOCAL BINARY LOGS"]).await?;
     }
-    run_and_verify(stage, &["swap", &two], &[(2, 1), (4, 2)]).await?;
-    stage.client().rest(false);
+    run_and_verify(env, &["swap", &two], &[(2, 1), (4, 2)]).await?;
+    env.client().rest(false);
 
-    set_policy(stage, "binlog_marks_ms=500").await?;
+    set_policy(env, "binlog_marks_ms=500").await?;
     wait::until("a Pseudo-GTID marker to reach the second tier", REPAIR_TIMEOUT, async || {
-        let binlog = std::fs::read(stage.topology.server(5).binlogs().last()?).ok()?;
+        let binlog = std::fs::read(env.topology.server(5).binlogs().last()?).ok()?;
         String::from_utf8_lossy(&binlog).contains("`mark_").then_some(())
     })
     .await?;
-    run_and_verify(stage, &["move", &four, &five, "--below", &three], &[(4, 3), (5, 3)]).await?;
-    run_and_verify(stage, &["move", &four, "--below", &two], &[(4, 2)]).await?;
-    stage.await_nothing(Duration::from_secs(1)).await
+    run_and_verify(env, &["move", &four, &five, "--below", &three], &[(4, 3), (5, 3)]).await?;
+    run_and_verify(env, &["move", &four, "--below", &two], &[(4, 2)]).await?;
+    env.await_nothing(Duration::from_secs(1)).await
 }
 
 /// Runs a command, then checks for each pair in `edges` that the replica has all rows and replicates from
 /// that source.
-async fn run_and_verify(stage: &TestEnv<'_>, args: &[&str], edges: &[(usize, usize)]) -> Result<()> {
-    stage.group.change(args).await?;
+async fn run_and_verify(env: &TestEnv<'_>, args: &[&str], edges: &[(usize, usize)]) -> Result<()> {
+    env.group.change(args).await?;
     for (server, source) in edges {
-        let (server, source) = (stage.topology.server(*server), stage.topology.server(*source));
-        wait_has_all_rows(stage, &server).await?;
-        stage.topology.wait_follows(&server, &source, REPAIR_TIMEOUT).await?;
+        let (server, source) = (env.topology.server(*server), env.topology.server(*source));
+        wait_has_all_rows(env, &server).await?;
+        env.topology.wait_follows(&server, &source, REPAIR_TIMEOUT).await?;
     }
     Ok(())
 }
 
 /// Waits until a replica has every row up to the primary's current newest.
-async fn wait_has_all_rows(stage: &TestEnv<'_>, replica: &Server) -> Result<()> {
-    let mut primary_session = stage.primary().root(Duration::from_secs(5));
+async fn wait_has_all_rows(env: &TestEnv<'_>, replica: &Server) -> Result<()> {
+    let mut primary_session = env.primary().root(Duration::from_secs(5));
     let newest = primary_session.value("SELECT MAX(id) FROM app.writes").await?.unwrap_or_default();
     let count = format!("SELECT COUNT(*) FROM app.writes WHERE id<={newest}");
     let mut replica_session = replica.root(Duration::from_secs(5));

@@ -45,7 +45,7 @@ impl Disk for SimDisk {
                 sim,
                 node,
                 boot,
-                shared: Arc::new(Shared { flush: Mutex::new(flush), disk: disk }),
+                shared: Arc::new(Shared { flush: Mutex::new(flush), disk }),
             }))
         };
         let found = UnverifiedDatabase {

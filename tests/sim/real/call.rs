@@ -141,7 +141,7 @@ impl World {
             drop(reply);
             return no;
         }
-        self.calls.calls.insert(no, Call { conn, reply: reply, body: None, handler: None });
+        self.calls.calls.insert(no, Call { conn, reply, body: None, handler: None });
         let mut pieces = pieces.into_iter();
         let first = pieces.next();
         let rest: Vec<Piece> = pieces.chain([Piece::End]).collect();

@@ -32,7 +32,7 @@ impl World {
     /// Sets a trap. Reverting it restarts the node that it hit.
     pub(super) fn lay_trap(&mut self, trigger: Trigger) -> Undo {
         let number = self.traps.last().map_or(0, |trap| trap.number) + 1;
-        self.traps.push(Trap { number, trigger: trigger, caught: None });
+        self.traps.push(Trap { number, trigger, caught: None });
         Box::new(move |world| {
             let at = world.traps.iter().position(|trap| trap.number == number);
             let trap = world.traps.remove(at.expect("a trap is taken away once"));

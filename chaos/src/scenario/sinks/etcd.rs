@@ -30,49 +30,49 @@ struct Member {
 
 /// Freezes one etcd member and kills the primary. The sink's timeout is an hour, so only the per-endpoint
 /// timeout can get the leader past the frozen member.
-pub async fn member_frozen(stage: &mut TestEnv<'_>) -> Result<()> {
-    let members = start(stage)?;
+pub async fn member_frozen(env: &mut TestEnv<'_>) -> Result<()> {
+    let members = start(env)?;
     let urls: Vec<String> =
         members.iter().map(|member| format!("http://127.0.0.1:{}", member.port)).collect();
     for member in &members {
         let is_up = async || range(member.port).await.ok().filter(|response| response.contains("revision"));
         wait::every(Duration::from_millis(100), "etcd to elect a leader", TIMEOUT, is_up).await?;
     }
-    for node in &stage.group.nodes {
+    for node in &env.group.nodes {
         let file = node.log().with_file_name("quorate.toml");
         let store = format!("\n[stores.kv]\netcd = {urls:?}\nprefix = \"mysql/master\"\n");
         fs::write(&file, fs::read_to_string(&file)? + &store)?;
         node.signal(Signal::HUP)?;
     }
-    stage.group.json(&["alias", &stage.primary().address(), "orders"]).await?;
+    env.group.json(&["alias", &env.primary().address(), "orders"]).await?;
     let sinks = r#"sinks={"kv": {"to": {"store": "kv"}, "timeout_ms": 3600000}}"#;
-    stage.group.json(&["policy", "set", sinks]).await?;
-    until_published(&members[2], &stage.primary().address()).await?;
+    env.group.json(&["policy", "set", sinks]).await?;
+    until_published(&members[2], &env.primary().address()).await?;
 
     members[0].process.signal(Signal::STOP)?;
     members[0].process.wait_stopped().await?;
     let killed = Instant::now();
-    let old = stage.primary().address();
+    let old = env.primary().address();
     let watch = async {
         let changed = async || published(&members[2]).await.filter(|value| *value != base64(&old));
         wait::every(Duration::from_millis(50), "etcd to hold another primary", TIMEOUT, changed)
             .await
             .map(|_| killed.elapsed())
     };
-    let (recovered, took) = tokio::join!(primary_faults::kill(stage), watch);
+    let (recovered, took) = tokio::join!(primary_faults::kill(env), watch);
     recovered?;
-    stage.record.notes.push(format!("etcd held the new primary {} ms after the kill", took?.as_millis()));
-    until_published(&members[2], &stage.primary().address()).await
+    env.record.notes.push(format!("etcd held the new primary {} ms after the kill", took?.as_millis()));
+    until_published(&members[2], &env.primary().address()).await
 }
 
-fn start(stage: &TestEnv<'_>) -> Result<Vec<Member>> {
+fn start(env: &TestEnv<'_>) -> Result<Vec<Member>> {
     let program = install::program(&Bundle::etcd(), "etcd")?;
-    let ports = (0..3).map(|n| Ok((stage.net.port(2379 + 2 * n)?, stage.net.port(2380 + 2 * n)?)));
+    let ports = (0..3).map(|n| Ok((env.net.port(2379 + 2 * n)?, env.net.port(2380 + 2 * n)?)));
     let ports: Vec<(u16, u16)> = ports.collect::<Result<_>>()?;
     let peers: Vec<String> =
         ports.iter().map(|(_, peer)| format!("m{peer}=http://127.0.0.1:{peer}")).collect();
     let start_one = |&(port, peer): &(u16, u16)| {
-        let data = stage.run_dir.path().join(format!("etcd-{peer}"));
+        let data = env.run_dir.path().join(format!("etcd-{peer}"));
         // An earlier run may have left its data.
         let _ = fs::remove_dir_all(&data);
         let args = [
@@ -92,7 +92,7 @@ fn start(stage: &TestEnv<'_>) -> Result<Vec<Member>> {
             log: data.with_extension("log"),
             namespace: None,
         };
-        Ok(Member { port, process: Proc::start(stage.run_dir, start)? })
+        Ok(Member { port, process: Proc::start(env.run_dir, start)? })
     };
     ports.iter().map(start_one).collect()
 }
