@@ -1,4 +1,6 @@
 //! Faults of the nodes' disks: full, slow, failing, corrupted and lost.
+//!
+//! Codes such as `S2` number the kinds of fault; see the parent module.
 
 use super::Scenario;
 use crate::{harness_error::harness_failure, node::Node, process, record::Outcome, test_env::TestEnv, wait};
@@ -182,17 +184,17 @@ impl SmallDisk {
     /// Stops the node, moves its data to a new small file system, and restarts it.
     async fn mount_for(env: &TestEnv<'_>, node: &Node) -> Result<SmallDisk> {
         node.kill().await?;
-        let at = node.data_dir();
-        let root = at.with_extension("small");
+        let data_dir = node.data_dir();
+        let root = data_dir.with_extension("small");
         std::fs::create_dir_all(&root)?;
         process::run("mount", &["-t", "tmpfs", "-o", SMALL_DISK_SIZE, "tmpfs", &root.display().to_string()])
             .map_err(|error| harness_failure(format!("mounting a small file system: {error:#}")))?;
-        let (from, inside) = (at.display().to_string(), root.join("data").display().to_string());
+        let (from, inside) = (data_dir.display().to_string(), root.join("data").display().to_string());
         process::run("cp", &["-a", &from, &inside])?;
         process::run("mount", &["--bind", &inside, &from])?;
         node.launch(env.run_dir)?;
         env.group.wait_ready().await?;
-        Ok(SmallDisk { data_dir: at, root })
+        Ok(SmallDisk { data_dir: data_dir, root })
     }
 
     /// Writes to the filler file until not even one byte fits.
@@ -221,11 +223,11 @@ impl SmallDisk {
 
     /// Moves the node's data back to the shared disk. The node must be stopped.
     fn unmount(self) -> Result<()> {
-        let (at, inside) =
+        let (data_dir, inside) =
             (self.data_dir.display().to_string(), self.root.join("data").display().to_string());
-        process::run("umount", &[&at])?;
+        process::run("umount", &[&data_dir])?;
         std::fs::remove_dir_all(&self.data_dir)?;
-        process::run("cp", &["-a", &inside, &at])?;
+        process::run("cp", &["-a", &inside, &data_dir])?;
         process::run("umount", &[&self.root.display().to_string()])?;
         Ok(())
     }

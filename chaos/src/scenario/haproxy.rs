@@ -150,17 +150,17 @@ async fn check_routing(env: &mut TestEnv<'_>, acks: &[Ack]) -> Result<()> {
 /// Checks that connections to the read port reach a replica, and never the primary.
 async fn reads_go_to_replicas(env: &mut TestEnv<'_>, haproxy: &Haproxy) -> Result<()> {
     let primary = env.primary().server_id().to_string();
-    let mut seen = Vec::new();
+    let mut reached = Vec::new();
     wait::until("a read through HAProxy", Duration::from_secs(30), async || {
         let mut db = application(env, haproxy.reads);
-        db.value("SELECT @@server_id").await.ok().flatten().map(|id| seen.push(id))
+        db.value("SELECT @@server_id").await.ok().flatten().map(|id| reached.push(id))
     })
     .await?;
     for _ in 0..10 {
         let mut db = application(env, haproxy.reads);
-        seen.extend(db.value("SELECT @@server_id").await?);
+        reached.extend(db.value("SELECT @@server_id").await?);
     }
-    if seen.contains(&primary) {
+    if reached.contains(&primary) {
         env.record.violations.push("HAProxy routed a reader to the primary".into());
     }
     Ok(())
@@ -233,25 +233,26 @@ struct Ack {
 
 /// An application that inserts one row after another through HAProxy.
 struct Writer {
+    /// The acknowledged writes and the number of errors.
     results: Arc<Mutex<(Vec<Ack>, u32)>>,
     task: AbortHandle,
 }
 
 impl Writer {
     fn start(mut db: Db) -> Writer {
-        let seen = Arc::new(Mutex::new((Vec::new(), 0)));
-        let of_task = seen.clone();
+        let results = Arc::new(Mutex::new((Vec::new(), 0)));
+        let task_results = results.clone();
         let write = async move {
             for id in 1.. {
                 let done = db.exec(&format!("INSERT INTO app.behind VALUES ({id}, @@server_id)")).await;
                 match done {
-                    Ok(()) => lock(&of_task).0.push(Ack { id, at: Instant::now() }),
-                    Err(_) => lock(&of_task).1 += 1,
+                    Ok(()) => lock(&task_results).0.push(Ack { id, at: Instant::now() }),
+                    Err(_) => lock(&task_results).1 += 1,
                 }
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        Writer { results: seen, task: tokio::spawn(write).abort_handle() }
+        Writer { results: results, task: tokio::spawn(write).abort_handle() }
     }
 
     fn acks(&self) -> Vec<Ack> {
@@ -271,6 +272,6 @@ impl Drop for Writer {
     }
 }
 
-fn lock(seen: &Mutex<(Vec<Ack>, u32)>) -> MutexGuard<'_, (Vec<Ack>, u32)> {
-    seen.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(results: &Mutex<(Vec<Ack>, u32)>) -> MutexGuard<'_, (Vec<Ack>, u32)> {
+    results.lock().unwrap_or_else(PoisonError::into_inner)
 }

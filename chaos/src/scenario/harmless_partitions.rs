@@ -1,5 +1,7 @@
 //! Network faults while the primary is healthy. No recovery may start, no server may be changed, and clients
 //! must keep writing.
+//!
+//! Codes such as `N3` number the kinds of fault; see the parent module.
 
 use super::{Scenario, datacenters, sent_statements};
 use crate::{

@@ -1,6 +1,5 @@
-//! Migration from orchestrator: its configuration is imported, the printed lines are applied, and the hooks
-//! that run are
-//! compared with those that orchestrator would run.
+//! Migration from orchestrator: its configuration is imported, the printed settings are applied, and the
+//! hooks that run are compared with those that orchestrator would run.
 
 use super::Scenario;
 use crate::{test_env::TestEnv, wait};

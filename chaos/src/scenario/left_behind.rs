@@ -42,15 +42,17 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const FAULT_DURATION: Duration = Duration::from_secs(10);
 
 async fn follows_later(env: &mut TestEnv<'_>) -> Result<()> {
-    let late = env.topology.server(3);
+    let replica = env.topology.server(3);
     let variant = env.record.variant.clone();
-    let mut report = None;
+    let mut lock_holder = None;
     match variant.as_str() {
-        "a report locks its tables" => report = Some(late.hold(&["LOCK TABLES app.writes READ"]).await?),
-        "it is down" => late.kill().await?,
-        _ => late.admin(&env.topology.flavor.delay()).await?,
+        "a report locks its tables" => {
+            lock_holder = Some(replica.hold(&["LOCK TABLES app.writes READ"]).await?)
+        }
+        "it is down" => replica.kill().await?,
+        _ => replica.admin(&env.topology.flavor.delay()).await?,
     }
-    env.log_action(format!("{late}: {variant}"));
+    env.log_action(format!("{replica}: {variant}"));
     let since = env.mark_fault();
     env.primary().kill().await?;
     env.fault_is_in_place();
@@ -63,13 +65,13 @@ async fn follows_later(env: &mut TestEnv<'_>) -> Result<()> {
         return Ok(());
     }
     tokio::time::sleep(FAULT_DURATION).await;
-    drop(report);
+    drop(lock_holder);
     if variant == "it is down" {
-        late.launch_read_only(env.run_dir)?;
-        late.wait_answer().await?;
+        replica.launch_read_only(env.run_dir)?;
+        replica.wait_answer().await?;
     }
-    env.log_action(format!("{late} can replicate again"));
-    if let Err(error) = env.topology.wait_follows(&late, &env.primary(), TIMEOUT).await {
+    env.log_action(format!("{replica} can replicate again"));
+    if let Err(error) = env.topology.wait_follows(&replica, &env.primary(), TIMEOUT).await {
         env.record.violations.push(format!("the replica was never repointed: {error:#}"));
     }
     Ok(())
@@ -126,9 +128,9 @@ async fn rebooted(env: &mut TestEnv<'_>) -> Result<()> {
         replica.admin(&[env.topology.flavor.stop_applier()]).await?;
     }
     primary.admin(&["INSERT INTO app.writes VALUES (-9, 0)"]).await?;
-    let seen = env.client().count();
+    let acks_before = env.client().count();
     wait::until("writes that the replicas receive but do not apply", TIMEOUT, async || {
-        (env.client().count() > seen + 100).then_some(())
+        (env.client().count() > acks_before + 100).then_some(())
     })
     .await?;
     env.client().rest(true);
