@@ -76,8 +76,8 @@ async fn random_maintenance(env: &mut TestEnv<'_>) -> Result<()> {
     let rng = StdRng::seed_from_u64(env.rng.random());
     let mut operator = Operator::new(env, &cluster, rng);
     let mut hangs = Vec::new();
-    let worked = tokio::select! {
-        worked = operator.work() => worked,
+    let result = tokio::select! {
+        result = operator.work() => result,
         never = watch_for_hangs(env, &cluster, &mut hangs) => match never {},
     };
     let log = operator.log;
@@ -87,7 +87,7 @@ async fn random_maintenance(env: &mut TestEnv<'_>) -> Result<()> {
     // Also after an error: the checks must know which server is the primary now.
     env.record.reason = summary;
     wait_until_settled(env).await?;
-    worked
+    result
 }
 
 /// Adds a line to `hangs` for each period in which no write is acknowledged and no problem says why.
@@ -296,6 +296,7 @@ impl<'a, 's> Operator<'a, 's> {
         let (code, output) = self.env.group.run_json(args).await?;
         let refusal = if code == 0 { "" } else { output.lines().next().unwrap_or_default() };
         self.log.push((began, format!("quorate {}: exit code {code} {refusal}", args.join(" "))));
+        // Exit codes 124 and 137 come from the harness's `timeout`.
         anyhow::ensure!(![124, 137].contains(&code), "`quorate {}` hung", args.join(" "));
         Ok(code == 0)
     }

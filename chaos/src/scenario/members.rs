@@ -1,5 +1,7 @@
 //! Changes while the group is working: a rolling restart of the nodes, membership changes during a recovery,
 //! and an old primary that returns during a recovery.
+//!
+//! Codes such as `M11` number the kinds of fault; see the parent module.
 
 use super::{Scenario, settle::wait_until_settled, steps::PAUSE_POINTS};
 use crate::{pause, record::Outcome, test_env::TestEnv};

@@ -30,22 +30,25 @@ async fn only_observed(env: &mut TestEnv<'_>) -> Result<()> {
     env.mark_fault();
     old.kill().await?;
     env.fault_is_in_place();
-    let seen = wait_for_observation(env, |_| true).await?;
+    let observation = wait_for_observation(env, |_| true).await?;
     env.await_nothing(QUIET_PERIOD).await?;
     sent_statements::check_no_changes_sent(env)?;
     check_refusal_reported_once(env, first_term).await?;
 
-    let would =
-        seen["would_promote"].as_str().context("Quorate would not have promoted any server")?.to_owned();
-    let chosen = replicas.iter().find(|server| server.address() != would).context("no other replica")?;
+    let would_promote = observation["would_promote"]
+        .as_str()
+        .context("Quorate would not have promoted any server")?
+        .to_owned();
+    let chosen =
+        replicas.iter().find(|server| server.address() != would_promote).context("no other replica")?;
     promote(chosen, &replicas).await?;
     env.primary = chosen.number;
     env.client().rest(false);
-    let ended = wait_for_observation(env, |seen| seen["ended"] == true).await?;
-    if ended["would_promote"] != would.as_str() || ended["new_primary"] != chosen.address().as_str() {
+    let ended = wait_for_observation(env, |observation| observation["ended"] == true).await?;
+    if ended["would_promote"] != would_promote.as_str() || ended["new_primary"] != chosen.address().as_str() {
         env.record
             .violations
-            .push(format!("the observation does not name both {would} and {chosen}: {ended}"));
+            .push(format!("the observation does not name both {would_promote} and {chosen}: {ended}"));
     }
     env.record.reason = ended["what"].as_str().unwrap_or_default().to_owned();
     Ok(())

@@ -57,9 +57,9 @@ pub async fn switchover(env: &mut TestEnv<'_>) -> Result<()> {
         return Ok(());
     }
     // Wait for further writes, so that the gap can be measured.
-    let seen = env.client().count();
+    let acks_before = env.client().count();
     wait::until("writes after the switchover", Duration::from_secs(30), async || {
-        (env.client().count() > seen + 50).then_some(())
+        (env.client().count() > acks_before + 50).then_some(())
     })
     .await?;
     env.record.first_write_ms = longest_gap(&env.client().acks(), since).map(millis);

@@ -1,5 +1,7 @@
 //! A primary that is slow, out of connections, locked or just restarted is not dead, so nothing may happen
 //! (P12).
+//!
+//! Codes such as `M3` number the kinds of fault; see the parent module.
 
 use super::{Scenario, harmless_partitions::wait_for_write, sent_statements};
 use crate::{
@@ -183,9 +185,10 @@ struct Starved {
 
 impl Starved {
     fn begin(process: Arc<Proc>) -> Starved {
-        let (stop, naps) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
-        let task = tokio::spawn(stop_and_resume_repeatedly(process.clone(), stop.clone(), naps.clone()));
-        Starved { process, stop, naps, task }
+        let (stop, stop_count) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+        let task =
+            tokio::spawn(stop_and_resume_repeatedly(process.clone(), stop.clone(), stop_count.clone()));
+        Starved { process, stop, naps: stop_count, task }
     }
 
     /// Lets the process run freely again. The fault counts as injected only if the process was seen stopped.
@@ -193,19 +196,19 @@ impl Starved {
         self.stop.store(true, Ordering::Relaxed);
         let _ = self.task.await;
         self.process.signal(Signal::CONT)?;
-        let naps = self.naps.load(Ordering::Relaxed);
-        env.log_action(format!("the process was seen stopped {naps} times"));
-        if naps > 0 {
+        let stop_count = self.naps.load(Ordering::Relaxed);
+        env.log_action(format!("the process was seen stopped {stop_count} times"));
+        if stop_count > 0 {
             env.fault_is_in_place();
         }
         Ok(())
     }
 }
 
-async fn stop_and_resume_repeatedly(process: Arc<Proc>, stop: Arc<AtomicBool>, naps: Arc<AtomicUsize>) {
+async fn stop_and_resume_repeatedly(process: Arc<Proc>, stop: Arc<AtomicBool>, stop_count: Arc<AtomicUsize>) {
     while !stop.load(Ordering::Relaxed) && process.signal(Signal::STOP).is_ok() {
         tokio::time::sleep(ASLEEP).await;
-        naps.fetch_add(usize::from(process.state() == Some('T')), Ordering::Relaxed);
+        stop_count.fetch_add(usize::from(process.state() == Some('T')), Ordering::Relaxed);
         if process.signal(Signal::CONT).is_err() {
             return;
         }

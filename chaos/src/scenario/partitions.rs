@@ -1,6 +1,8 @@
 //! Network partitions that separate the primary from the group, or the nodes from each other. A failover must
 //! follow if a majority cannot reach the primary for long enough, and the old primary must be fenced when it
 //! returns.
+//!
+//! Codes such as `N5` number the kinds of fault; see the parent module.
 
 use super::{Scenario, datacenters, harmless_partitions};
 use crate::{
