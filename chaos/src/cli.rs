@@ -117,7 +117,6 @@ enum ChaosCommand {
 }
 
 #[derive(Args)]
-// The doc comments of the fields are help text.
 pub struct StageArgs {
     /// Use only this flavor [default: both; MySQL for `up`, `demo`, `cost` and `load`]
     #[arg(long)]

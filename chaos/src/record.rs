@@ -9,7 +9,7 @@ use serde::Serialize;
 pub enum Outcome {
     /// A failover or switchover produced a new primary.
     Recovered,
-    /// No failover happened, and nothing else was changed.
+    /// No failover or switchover happened.
     Nothing,
     /// Quorate refused and gave a reason.
     Refused,

@@ -165,9 +165,9 @@ impl SimServers {
     }
 
     async fn open(&self, inner: &mut Inner, cached: &CachedSession) -> Result<(), SessionFailure> {
-        let who = (self.node, self.boot);
+        let owner = (self.node, self.boot);
         let mut session =
-            SimSession::open(&self.sim, who, cached.server, Account::Executor, PING_WITHIN).await?;
+            SimSession::open(&self.sim, owner, cached.server, Account::Executor, PING_WITHIN).await?;
         *cached.line.lock().expect(POISON) = Some(session.line());
         let first = vec![Statement::LockWaitTimeout(1), take_mark(self.node), Statement::AskProfile];
         let answer = session.run(first, PING_WITHIN).await?;
