@@ -194,7 +194,7 @@ impl SmallDisk {
         process::run("mount", &["--bind", &inside, &from])?;
         node.launch(env.run_dir)?;
         env.group.wait_ready().await?;
-        Ok(SmallDisk { data_dir: data_dir, root })
+        Ok(SmallDisk { data_dir, root })
     }
 
     /// Writes to the filler file until not even one byte fits.

@@ -252,7 +252,7 @@ impl Writer {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        Writer { results: results, task: tokio::spawn(write).abort_handle() }
+        Writer { results, task: tokio::spawn(write).abort_handle() }
     }
 
     fn acks(&self) -> Vec<Ack> {
