@@ -24,6 +24,7 @@ use crate::{
         refusal::Refusal,
         replicated::{Change, Outcome, State},
     },
+    model::server::Flavor,
     model::server::{ClusterId, ServerId},
     proto::v1::{
         self as pb, arrange_client::ArrangeClient, arrange_request::Wish, arrange_server,
@@ -269,9 +270,14 @@ async fn list_errant(
         return Err(refused(&Refusal::Invalid(why)));
     };
     let set = arrange::rules::errant(server_facts, primary);
+    let executed = match set.flavor() {
+        Flavor::MySql => server_facts.executed.clone(),
+        // The errant transactions start after those that the primary has too.
+        Flavor::MariaDb => server_facts.executed.intersection(&primary.executed_or_received()),
+    };
     let binlog_entries = match set.is_empty() {
         true => Ok(Vec::new()),
-        false => dispatcher.backend.trail(&member.address, server_facts.executed.clone(), set.clone()).await,
+        false => dispatcher.backend.trail(&member.address, executed, set.clone()).await,
     };
     let written_on = |server_id: u32| {
         let writer = cluster.members.values().find(|member| member.identity.server_id == server_id);

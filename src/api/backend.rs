@@ -319,7 +319,7 @@ pub trait Backend: Send + Sync + 'static {
     async fn facts(&self, cluster: &ClusterId) -> BTreeMap<ServerId, ServerFacts>;
 
     /// Reads the transactions in `wanted` from a server's binlogs. `executed` is the server's executed GTID
-    /// set.
+    /// set; on MariaDB, only its part before the wanted transactions.
     async fn trail(
         &self,
         _address: &Address,

@@ -219,8 +219,8 @@ pub trait Servers: Send + Sync + 'static {
     fn inspect(&self, _address: &Address) -> BoxFuture<'_, Result<Option<Arc<Access>>, String>> {
         Box::pin(std::future::ready(Ok(None)))
     }
-    /// Returns the transactions of `wanted` that are in the server's binlogs. `executed` is the server's
-    /// executed GTID set.
+    /// Returns the transactions of `wanted` that are in the server's binlogs. `executed` is the server's executed GTID
+    /// set; on MariaDB, only its part before the wanted transactions.
     fn trail(
         &self,
         _address: &Address,

@@ -36,7 +36,8 @@ const MARIADB_GTID: u8 = 162;
 
 impl Session {
     /// Returns the transactions of `wanted` that are in the server's binlogs. `executed` is the server's
-    /// whole GTID set; it lets a MySQL server skip all other transactions.
+    /// whole GTID set, which lets a MySQL server skip all other transactions. A MariaDB set records only where a
+    /// range ends, so there the caller should pass the part of `executed` that comes before the wanted range.
     pub async fn read_transactions(
         mut self,
         executed: &GtidSet,
@@ -44,12 +45,13 @@ impl Session {
         timeout: Duration,
     ) -> Result<Vec<BinlogTransaction>, SessionError> {
         let deadline = Instant::now() + timeout;
+        let skipped = if executed.contains(wanted) { executed.subtract(wanted) } else { executed.clone() };
         let files = self.binlog_files(timeout).await;
         let (file, files) = match self.flavor() {
             Flavor::MySql => (String::new(), files.unwrap_or_default()),
             Flavor::MariaDb => {
                 let files = files?;
-                (self.first_file(&files, wanted, timeout).await?, files)
+                (self.first_file(&files, wanted, &skipped, timeout).await?, files)
             }
         };
         let mut binlog = file.clone();
@@ -83,7 +85,7 @@ impl Session {
             };
             if let Some(gtid) = gtid {
                 let name = GtidSet::parse(self.flavor(), &gtid).ok();
-                is_wanted = name.is_some_and(|name| wanted.contains(&name));
+                is_wanted = name.is_some_and(|name| wanted.contains(&name) && !skipped.contains(&name));
                 if is_wanted && found.len() == TRANSACTIONS_MAX {
                     break;
                 }
@@ -116,11 +118,12 @@ impl Session {
         Ok(rows.iter().filter_map(|row| row.get("log_name").map(str::to_owned)).collect())
     }
 
-    /// Returns the newest binlog that starts before all transactions of `wanted`.
+    /// Returns the newest binlog that starts before all transactions that are in `wanted` but not in `skipped`.
     async fn first_file(
         &mut self,
         files: &[String],
         wanted: &GtidSet,
+        skipped: &GtidSet,
         timeout: Duration,
     ) -> Result<String, SessionError> {
         // Without this, the server treats the reader as an old replica and omits the GTIDs.
@@ -132,12 +135,17 @@ impl Session {
             let position = sets.first().and_then(|set| Some(set.first()?.get("place")?.to_owned()));
             last = file;
             let before = GtidSet::parse(Flavor::MariaDb, &position.unwrap_or_default());
-            if before.is_ok_and(|before| wanted.subtract(&before) == *wanted) {
+            if before.is_ok_and(|before| precedes_wanted(&before, wanted, skipped)) {
                 break;
             }
         }
         Ok(last)
     }
+}
+
+/// Returns whether a MariaDB binlog position lies before every transaction that is in `wanted` but not in `skipped`.
+fn precedes_wanted(position: &GtidSet, wanted: &GtidSet, skipped: &GtidSet) -> bool {
+    skipped.contains(&position.intersection(wanted))
 }
 
 /// Records the connection and statement of a query event. Its layout is: thread id, execution time, length of
@@ -202,6 +210,15 @@ fn sids(set: &GtidSet) -> Vec<Sid<'static>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_search_starts_before_the_first_wanted_transaction() {
+        let set = |text| GtidSet::parse(Flavor::MariaDb, text).unwrap();
+        let (wanted, skipped) = (set("0-101-649"), set("0-101-639"));
+        assert!(!precedes_wanted(&set("0-101-640"), &wanted, &skipped), "640 is in an earlier binlog");
+        assert!(precedes_wanted(&set("0-101-639"), &wanted, &skipped));
+        assert!(precedes_wanted(&set("0-102-700"), &wanted, &skipped));
+    }
 
     #[test]
     fn events_are_read_as_servers_write_them() {
