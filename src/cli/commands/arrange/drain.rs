@@ -236,7 +236,14 @@ fn operation_json(cluster: &pb::ClusterDrain) -> Value {
 }
 
 fn operation_text(cluster: &pb::ClusterDrain, paint: Style) -> String {
-    cluster.operation.as_ref().map(|operation| show::details(operation, paint)).unwrap_or_default()
+    match &cluster.operation {
+        // Downtimes and promotion rules change even then, so "nothing to do" would be untrue.
+        Some(operation) if operation.jobs.is_empty() => {
+            format!("{}: no replica needs to move\n", operation.wish)
+        }
+        Some(operation) => show::details(operation, paint),
+        None => String::new(),
+    }
 }
 
 /// Prints the result of each cluster in a datacenter, and fails if any cluster has failed.

@@ -126,10 +126,11 @@ impl State {
             voters: self.voters.keys().copied().collect(),
         };
         let kind = kind_name(start.kind);
+        let reporting = start.evidence.iter().filter(|dated| dated.verdict.failure().is_some()).count();
         let text = format!(
             "{kind} {id} of primary {} started{}",
             recovery.old_primary.address,
-            code.map(|c| format!(": {c}, based on {} verdicts", start.evidence.len())).unwrap_or_default()
+            code.map(|c| format!(": {c}, based on {reporting} verdicts")).unwrap_or_default()
         );
         let server = recovery.old_primary.address.to_string();
         if let Some(holder) = recovery.supersedes {
