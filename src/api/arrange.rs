@@ -24,8 +24,7 @@ use crate::{
         refusal::Refusal,
         replicated::{Change, Outcome, State},
     },
-    model::server::Flavor,
-    model::server::{ClusterId, ServerId},
+    model::server::{ClusterId, Flavor, ServerId},
     proto::v1::{
         self as pb, arrange_client::ArrangeClient, arrange_request::Wish, arrange_server,
         list_errant_response::Transaction,

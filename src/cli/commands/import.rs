@@ -152,7 +152,7 @@ impl Importer<'_> {
     fn dry_run(&mut self, state: &State, config: &Config) {
         for (name, cluster) in &state.clusters {
             let what = format!(
-                "would add cluster {} with {} servers",
+                "would add cluster {} with {} server(s)",
                 title(name, cluster, config),
                 cluster.servers.len()
             );
@@ -241,7 +241,7 @@ impl Importer<'_> {
         let id = adopted.as_ref().map(|found| found.cluster.clone()).ok();
         let known_as = adopted.as_ref().map(|found| found.alias.clone()).unwrap_or_default();
         let members = adopted.as_ref().map_or(0, |found| found.members.len());
-        self.record(format!("cluster {title}, {members} servers"), adopted.map(drop));
+        self.record(format!("cluster {title}, {members} server(s)"), adopted.map(drop));
         let Some(id) = id else { return };
         if !alias.is_empty() && known_as != alias {
             let (cluster, by) = (id.clone(), self.session.by.clone());

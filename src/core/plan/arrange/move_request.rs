@@ -230,7 +230,7 @@ fn replicas(
         return Err(Refusal::Invalid(format!("{of} has no other replicas{pattern_text}")));
     }
     let description =
-        format!("move {} replicas of {of}{pattern_text} below {}", servers.len(), topology.name(target));
+        format!("move {} replica(s) of {of}{pattern_text} below {}", servers.len(), topology.name(target));
     Ok((all_below(&servers, target), description))
 }
 
@@ -241,7 +241,7 @@ fn regroup(topology: &ClusterTopology<'_>, of: &ServerId) -> Result<(Edges, Stri
     let name = topology.name(of);
     if replicas.len() < 2 {
         return Err(Refusal::Invalid(format!(
-            "{name} has {} replicas; regrouping needs at least two",
+            "{name} has {} replica(s); regrouping needs at least two",
             replicas.len()
         )));
     }
