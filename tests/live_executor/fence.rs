@@ -146,7 +146,7 @@ async fn an_old_primary_that_lost_transactions_must_be_made_writable_manually(in
     let unfence = || Action::Unfence { semi_sync_acks: None, must_hold: must_hold.clone() };
     let end = run(&executor, &target, unfence()).await;
     assert!(
-        matches!(&end, StepEnd::Refused { why } if why.contains("has lost the required transactions")),
+        matches!(&end, StepEnd::Refused { why } if why.contains("has lost transactions that it committed")),
         "{end}"
     );
     assert!(!server.facts().await.writable());

@@ -423,9 +423,11 @@ impl ScriptRun<'_> {
                  WHERE VARIABLE_NAME='Rpl_semi_sync_master_wait_sessions'"
                     .to_owned(),
             ),
+            // A long update counts only once it sleeps, because only then does it hold its locks.
             (Condition::Busy(_), _) => Some(
                 "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE COMMAND IN ('Query','Killed') AND \
-                 USER IN ('app','admin') AND ID<>CONNECTION_ID()"
+                 USER IN ('app','admin') AND ID<>CONNECTION_ID() AND \
+                 (IFNULL(INFO,'') NOT LIKE '%SLEEP(%' OR STATE='User sleep')"
                     .to_owned(),
             ),
             _ => None,

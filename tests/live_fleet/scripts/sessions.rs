@@ -52,7 +52,7 @@ pub fn scripts() -> Vec<Script> {
                     Line::Login("long", 1, Account::App),
                     Line::Login("switch", 1, Account::Admin),
                     Line::Login("new", 1, Account::App),
-                    Line::Sends("long", vec![Statement::LongUpdate(1_500)]),
+                    Line::Sends("long", vec![Statement::LongUpdate(3_000)]),
                     Line::Until(1, Condition::Busy(1)),
                     Line::Sends("switch", vec![Statement::ReadOnly(true)]),
                     Line::Until(1, Condition::Busy(2)),
