@@ -22,6 +22,7 @@ mod recovery;
 mod status;
 mod topology;
 
+pub(crate) use self::call::authentication::Admitted;
 pub use self::{
     bounded_listener::{BoundedListener, Connections, StreamPermit},
     call::authentication::AuthenticationRequired,

@@ -4,6 +4,7 @@
 //! The port runs on the thread that serves clients. `/api/v1` calls the gRPC port's services in process, so
 //! forwarding to the leader, limits, request ids and the audit log are the same on both ports.
 
+mod caller;
 mod certificates;
 mod checks;
 mod csrf;
@@ -95,6 +96,7 @@ impl Port {
 
 fn routes(state: Arc<HttpState>) -> Router {
     let guarded = Router::new()
+        .route("/api/v1/caller", get(caller::handle))
         .route("/api/v1/events", get(events::watch))
         .route("/api/v1/{service}/{method}", any(json_api::handle))
         .layer(middleware::from_fn_with_state(state.clone(), csrf::guard));

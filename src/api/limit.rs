@@ -26,7 +26,7 @@ use tonic::{
 
 use super::{
     bounded_listener::{Connections, StreamPermit, remote},
-    call::authentication::Authenticator,
+    call::authentication::{Admitted, Authenticator},
     status::status,
 };
 use crate::proto::{Rpc as _, v1 as pb};
@@ -249,7 +249,12 @@ impl Service<http::Request<AxumBody>> for Limited {
                     Err(status) => return Ok(status.into_http()),
                 }
             }
-            let response = inner.call(request).await?;
+            let admitted = request.extensions().get::<Admitted>().cloned();
+            let mut response = inner.call(request).await?;
+            // The HTTP port, which calls the API in process, reads the caller's permissions from here.
+            if let Some(admitted) = admitted {
+                response.extensions_mut().insert(admitted);
+            }
             Ok(response
                 .map(|body| AxumBody::new(TimedBody::new(body, request_permit, kind.response_timeout()))))
         }

@@ -7,7 +7,7 @@ use tonic::Status;
 
 use super::{
     backend::{CheckFinding, CheckReport, DiscoveryRequest, DiscoveryResult},
-    convert::cluster::{cluster_details, discovered_members, summary},
+    convert::cluster::{cluster_details, cluster_figures, discovered_members, summary},
     dispatcher::{Dispatcher, Mutation, find_target, or_status},
     forward::service,
     status::bad_field,
@@ -205,13 +205,19 @@ async fn list_clusters(
     }
     let name = |c: &pb::ClusterSummary| (c.alias.is_empty(), c.alias.clone(), c.cluster.clone());
     clusters.sort_by_key(name);
-    let ids = clusters.iter().filter(|_| input.whole).map(|cluster| ClusterId(cluster.cluster.clone()));
-    let whole = ids.filter_map(|id| {
+    let (mut whole, mut figures) = (Vec::new(), Vec::new());
+    for cluster in clusters.iter().filter(|_| input.whole || input.figures) {
+        let id = ClusterId(cluster.cluster.clone());
         let problems = problems.remove(&id.0).unwrap_or_default();
-        whole_cluster(&dispatcher, &id, problems).ok()
-    });
-    let whole = whole.collect();
-    Ok(pb::ListClustersResponse { clusters, whole })
+        let Ok(details) = whole_cluster(&dispatcher, &id, problems) else { continue };
+        if input.figures {
+            figures.push(cluster_figures(&details));
+        }
+        if input.whole {
+            whole.push(details);
+        }
+    }
+    Ok(pb::ListClustersResponse { clusters, whole, figures })
 }
 
 fn whole_cluster(

@@ -12,7 +12,7 @@ const SERVER_PORT: u16 = 3306;
 
 /// Returns all clusters, sorted by their orchestrator name.
 pub async fn all(group: &dyn Group) -> Result<Vec<pb::Cluster>, ApiError> {
-    let mut clusters = rpc(group, pb::ListClustersRequest { whole: true, stale: false }).await?.whole;
+    let mut clusters = rpc(group, pb::ListClustersRequest { whole: true, ..Default::default() }).await?.whole;
     clusters.sort_by_key(name);
     Ok(clusters)
 }

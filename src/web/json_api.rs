@@ -24,7 +24,7 @@ use tonic::{
 };
 
 use super::{HttpState, csrf, error::HttpError, json};
-use crate::api::{AuthenticationRequired, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX};
+use crate::api::{Admitted, AuthenticationRequired, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX};
 
 /// Handles one API request.
 pub async fn handle(
@@ -139,6 +139,27 @@ where
         request.extensions_mut().insert(AuthenticationRequired);
     }
     Ok(client.unary(request, path, codec).await?.into_inner())
+}
+
+/// Returns the permissions with which the API admits the caller of the HTTP request `parts`. If
+/// `require_authentication` is set, anonymous callers are rejected.
+pub(super) async fn admitted(
+    api: &Routes,
+    parts: &Parts,
+    require_authentication: bool,
+) -> Result<Admitted, HttpError> {
+    // Every role may make this call, and the node answers it from memory, even without a leader.
+    let method = json::method("Policy", "GetPolicy").map_err(HttpError::unknown)?;
+    let fields = [("stale".to_owned(), "true".to_owned())];
+    let input = json::read_query(method.input(), &fields).map_err(HttpError::invalid)?;
+    let (mut client, path) = client(api, &json::path(&method)).await?;
+    let mut request = grpc_request(parts, input);
+    if require_authentication {
+        request.extensions_mut().insert(AuthenticationRequired);
+    }
+    let response = client.unary(request, path, DynamicCodec(method.output())).await?;
+    let admitted = response.extensions().get::<Admitted>().cloned();
+    admitted.ok_or_else(|| HttpError::from(Status::internal("the API did not identify the caller")))
 }
 
 /// Calls a server-streaming method in process, on behalf of the caller of the HTTP request `parts`.

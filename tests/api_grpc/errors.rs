@@ -261,7 +261,7 @@ async fn without_a_leader_a_call_is_refused_in_time_and_a_stale_read_is_answered
     assert!(started.elapsed() < Duration::from_secs(30));
     assert_eq!((error.code(), reason(&error).as_str()), (Code::Unavailable, "NO_LEADER"));
     let list = topology
-        .list_clusters(pb::ListClustersRequest { stale: true, whole: false })
+        .list_clusters(pb::ListClustersRequest { stale: true, ..Default::default() })
         .await
         .unwrap()
         .into_inner();

@@ -6,6 +6,7 @@ use quorate::{
     authorization::Rules,
     proto::v1::{self as pb, operations_client::OperationsClient, topology_client::TopologyClient},
 };
+use serde_json::{Value, json};
 use tonic::Code;
 
 use crate::{
@@ -32,6 +33,11 @@ async fn status_and_reason(http: SocketAddr, path: &str, headers: &[&str], body:
     let answer = send_request(http, if body.is_empty() { "GET" } else { "POST" }, path, headers, body).await;
     let reason = answer.json()["reason"].as_str().unwrap_or_default().to_owned();
     (answer.code, reason)
+}
+
+/// Returns the name and the role that the node gives to a caller with these headers.
+async fn caller(http: SocketAddr, headers: &[&str]) -> Value {
+    send_request(http, "GET", "/api/v1/caller", headers, "").await.json()
 }
 
 #[tokio::test]
@@ -74,6 +80,12 @@ async fn configured_roles_apply_to_http_and_grpc() {
         denied(401, "NAME_NEEDED")
     );
     assert_eq!(fake.submitted.lock().unwrap().last().unwrap().1, "anna");
+    assert_eq!(caller(http, &[ANNA]).await, json!({"name": "anna", "role": "admin", "operator_of": []}));
+    assert_eq!(
+        caller(http, &[BERT]).await,
+        json!({"name": "bert", "role": "viewer", "operator_of": ["shop*"]})
+    );
+    assert_eq!(caller(http, &[WRONG]).await["reason"], "NAME_NEEDED");
 
     let mut operations = OperationsClient::new(connect(grpc).await);
     let request = || pb::SetDowntimeRequest { server: "db3:3306".into(), ..Default::default() };
@@ -95,6 +107,9 @@ async fn without_roles_a_local_account_may_make_changes() {
     // A proxy on this host acts for a remote caller, so its local account does not count.
     let proxied = status_and_reason(http, DOWNTIME, &[JSON, "x-forwarded-for: 10.1.1.1"], END_DOWNTIME).await;
     assert_eq!(proxied, (401, "NAME_NEEDED".to_owned()));
+    assert_eq!(caller(http, &[]).await, json!({"name": by, "role": "admin", "operator_of": []}));
+    let anonymous = json!({"name": "", "role": "viewer", "operator_of": []});
+    assert_eq!(caller(http, &["x-forwarded-for: 10.1.1.1"]).await, anonymous);
 }
 
 #[tokio::test]

@@ -23,6 +23,10 @@ async fn reads_accept_get_and_use_proto_field_names() {
     assert_eq!((&orders["primary"], &orders["primary_epoch"]), (&json!("db2:3306"), &json!(2)), "{clusters}");
     // No recovery is running, so that optional field is omitted. Other fields are always written.
     assert!(orders.get("recovery").is_none() && orders["recoveries_enabled"] == json!(true), "{orders}");
+    assert_eq!(clusters["figures"], json!([]));
+    let overview = get(http, "/api/v1/Topology/ListClusters?figures=true").await.json();
+    assert_eq!(overview["figures"][0]["cluster"], orders["cluster"], "{overview}");
+    assert_eq!(overview["whole"], json!([]));
     let events =
         get(http, "/api/v1/Events/ListEvents?limit=500&filter.kinds=published&filter.kinds=decided").await;
     let kinds: Vec<_> =

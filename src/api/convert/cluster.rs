@@ -130,6 +130,25 @@ pub fn summary(state: &State, cluster: &Cluster, problems: &[ProblemView]) -> pb
     }
 }
 
+/// Condenses the full description of a cluster to the figures that an overview shows.
+pub fn cluster_figures(cluster: &pb::Cluster) -> pb::ClusterFigures {
+    let members = &cluster.members;
+    let lag_s = |member: &pb::Member| {
+        let live = member.live.as_ref().filter(|live| live.fresh && member.role() != pb::Role::Primary)?;
+        Some(live.lag_s?.saturating_sub(live.delay_s))
+    };
+    let datacenters: BTreeSet<&str> =
+        members.iter().map(|member| member.datacenter.as_str()).filter(|name| !name.is_empty()).collect();
+    let durability = cluster.durability.as_ref();
+    pb::ClusterFigures {
+        cluster: cluster.cluster.clone(),
+        worst_lag_s: members.iter().filter_map(lag_s).max(),
+        datacenters: datacenters.into_iter().map(str::to_owned).collect(),
+        unhealthy_members: members.iter().filter(|member| member.status != "ok").count() as u32,
+        conditionally_protected: durability.is_some_and(|found| !found.may_start_writable.is_empty()),
+    }
+}
+
 /// Returns the full description of a cluster.
 pub fn cluster_details(
     state: &State,
@@ -460,6 +479,23 @@ mod tests {
                 cluster_details(&State::default(), &samples::cluster(Flavor::MySql, 2), &live, &[], 1, 0);
             assert_eq!(shown.members[1].live.as_ref().unwrap().gtid_ahead, own.to_string(), "{age_ms}");
         }
+    }
+
+    #[test]
+    fn the_worst_lag_ignores_old_probes_and_configured_delays() {
+        let member = |datacenter: &str, fresh, lag_s, delay_s| pb::Member {
+            datacenter: datacenter.into(),
+            status: if fresh { "ok".into() } else { "invalid".into() },
+            live: Some(pb::Live { fresh, lag_s: Some(lag_s), delay_s, ..Default::default() }),
+            ..Default::default()
+        };
+        let members =
+            vec![member("west", true, 3, 0), member("east", true, 3_601, 3_600), member("", false, 90, 0)];
+        let found = cluster_figures(&pb::Cluster { members, ..Default::default() });
+        assert_eq!(found.worst_lag_s, Some(3));
+        assert_eq!(found.datacenters, ["east", "west"]);
+        assert_eq!(found.unhealthy_members, 1);
+        assert_eq!(cluster_figures(&pb::Cluster::default()).worst_lag_s, None);
     }
 
     #[test]

@@ -29,7 +29,10 @@ pub async fn run(session: &mut Session, out: &Printer, cluster: Option<String>) 
         Some(cluster) => {
             vec![ask!(session, topology, get_cluster, pb::GetClusterRequest { cluster, stale })?]
         }
-        None => ask!(session, topology, list_clusters, pb::ListClustersRequest { whole: true, stale })?.whole,
+        None => {
+            let request = pb::ListClustersRequest { whole: true, figures: false, stale };
+            ask!(session, topology, list_clusters, request)?.whole
+        }
     };
     let settings = ask!(session, settings::operations, get_settings, pb::GetSettingsRequest { stale })?;
     let status = show::status::Status {
