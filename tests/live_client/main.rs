@@ -1,8 +1,9 @@
-//! Runs the CLI and a Python client against a real group that manages real servers.
+//! Runs the CLI, a Python client and the examples against a real group that manages real servers.
 
 #![allow(clippy::unwrap_used)] // tests fail by panicking
 
 mod bad_input;
+mod examples;
 #[path = "../live/mod.rs"]
 mod live;
 #[path = "../cli_daemon/node.rs"]
@@ -203,6 +204,10 @@ mod mysql {
 }
 
 mod mariadb {
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_examples_watch_switch_over_and_acknowledge() {
+        super::examples::watch_switch_over_and_acknowledge(super::Flavor::MariaDb).await;
+    }
     #[tokio::test(flavor = "multi_thread")]
     async fn a_take_over_fails_until_the_marker_is_replaced() {
         super::take_over::fails_until_the_marker_is_replaced(super::Flavor::MariaDb).await;
