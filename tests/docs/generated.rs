@@ -4,6 +4,9 @@ use std::{env, fs, sync::Mutex};
 
 use crate::{read, root};
 
+/// The maximum width of generated prose.
+const COLUMNS: usize = 120;
+
 /// Serializes writes, because tests run in parallel and two of them may update the same page.
 static WRITING: Mutex<()> = Mutex::new(());
 
@@ -16,6 +19,26 @@ pub fn part(page: &str, name: &str, text: &str) {
 /// Checks or replaces the first line below a heading.
 pub fn first_line(page: &str, heading: &str, line: &str) {
     between(page, &format!("\n{heading}\n\n"), "\n", line);
+}
+
+/// Formats a paragraph or a list item in lines of at most [`COLUMNS`]. The first line starts with `prefix`, and
+/// the others are indented as far. Inline code is never split.
+pub fn wrap(prefix: &str, text: &str) -> String {
+    let mut pieces: Vec<String> = Vec::new();
+    for word in text.split_whitespace() {
+        match pieces.last_mut() {
+            Some(open_code) if open_code.matches('`').count() % 2 == 1 => *open_code += &format!(" {word}"),
+            _ => pieces.push(word.to_owned()),
+        }
+    }
+    let mut lines: Vec<String> = Vec::new();
+    for piece in pieces {
+        match lines.last_mut() {
+            Some(line) if prefix.len() + line.len() + piece.len() < COLUMNS => *line += &format!(" {piece}"),
+            _ => lines.push(piece),
+        }
+    }
+    format!("{prefix}{}\n", lines.join(&format!("\n{}", " ".repeat(prefix.len()))))
 }
 
 fn between(page: &str, begin: &str, end: &str, new: &str) {

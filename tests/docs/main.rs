@@ -1,13 +1,15 @@
 //! Checks the documentation against the program: it lists all keys, commands, refusals and problem codes,
 //! every command in it parses, and every link resolves.
 //!
-//! Reference tables are generated from the code, between `<!-- made: NAME -->` and `<!-- end -->`.
-//! `QUORATE_DOCS=write cargo test --test docs` regenerates them.
+//! The reference is generated from the code, between `<!-- made: NAME -->` and `<!-- end -->`.
+//! `QUORATE_DOCS=write cargo test --test docs` regenerates it.
 #![allow(clippy::unwrap_used)] // a panic is how a test fails
 
+mod api;
 mod cli;
 mod configuration;
 mod generated;
+mod metrics;
 mod pages;
 mod problems;
 mod refusals;

@@ -9,7 +9,7 @@ use crate::{files, read, root};
 
 fn pages() -> Vec<String> {
     let mut pages = files("docs", ".md");
-    pages.extend(["README.md".to_owned(), "CHANGELOG.md".to_owned()]);
+    pages.extend(["README.md", "CHANGELOG.md", "examples/README.md"].map(str::to_owned));
     pages
 }
 
@@ -91,7 +91,7 @@ fn every_link_resolves() {
 #[test]
 fn every_page_that_is_cited_exists() {
     let endings = [".rs", ".proto", ".toml", ".md", ".service", ".sh", ".list"];
-    let folders = ["src", "tests", "chaos", "proto", "deploy", "scripts", "docs"];
+    let folders = ["src", "tests", "chaos", "proto", "deploy", "scripts", "docs", "examples"];
     let mut missing = BTreeSet::new();
     for file in folders.iter().flat_map(|folder| endings.iter().flat_map(|ending| files(folder, ending))) {
         let text = read(&file);

@@ -1,6 +1,7 @@
-//! Checks that every refusal reason is documented, and that every RPC has a comment.
+//! Checks that every refusal reason is documented and that every RPC has a comment, and generates
+//! docs/refusals.md.
 
-use crate::{files, read};
+use crate::{files, generated, read};
 
 const PAGE: &str = "src/model/guide/refusals.md";
 /// Reasons without an underscore, which could not otherwise be told apart from other upper-case strings.
@@ -28,12 +29,22 @@ fn the_table_of_refusals_matches_the_code() {
     }
 }
 
+#[test]
+fn the_reference_of_refusals_is_current() {
+    let guide = read(PAGE);
+    let mut text = String::new();
+    for (reason, advice) in guide.lines().filter_map(|row| row.strip_prefix("| `")?.split_once("` | ")) {
+        text += &format!("\n### {reason}\n\n{}", generated::wrap("", advice.trim_end_matches(" |")));
+    }
+    generated::part("docs/refusals.md", "reasons", &text);
+}
+
 /// The comments in the proto files are the API reference.
 #[test]
 fn every_rpc_has_a_comment() {
     for file in files("proto/quorate/v1", ".proto") {
         let text = read(&file);
-        assert!(text.starts_with("{file} does not start with a comment"), "{file} has no head");
+        assert!(text.starts_with("//"), "{file} does not start with a comment");
         let mut above = "";
         for line in text.lines().map(str::trim) {
             let needs = line.starts_with("rpc ");

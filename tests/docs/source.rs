@@ -35,7 +35,8 @@ pub fn items(source: &str, name: &str) -> Vec<Item> {
         } else if let Some(item) = line.strip_suffix(',') {
             let (name, type_name) = item.trim_start_matches("pub ").split_once(": ").unwrap_or((item, ""));
             let (description, default) = split_default(&comment.join(" "));
-            let optional = whole_has_default || attributes.contains("serde(default");
+            let optional =
+                whole_has_default || attributes.contains("serde(default") || type_name.starts_with("Option<");
             if !attributes.contains("serde(skip)") {
                 found.push(Item {
                     name: name.into(),
@@ -63,16 +64,6 @@ fn split_default(comment: &str) -> (String, Option<String>) {
     }
 }
 
-/// Lowercases the first letter so that the text continues a sentence. An acronym such as `TLS` is unchanged.
-fn uncapitalize(text: &str) -> String {
-    let mut letters = text.chars();
-    let first = letters.next();
-    match letters.clone().next().is_some_and(char::is_uppercase) {
-        true => text.to_owned(),
-        false => first.into_iter().flat_map(char::to_lowercase).chain(letters).collect(),
-    }
-}
-
 /// Converts a name such as `NextCandidate` to `next_candidate`.
 fn snake_case(name: &str) -> String {
     let mut text = String::new();
@@ -85,16 +76,12 @@ fn snake_case(name: &str) -> String {
     text
 }
 
-/// Describes the variants of an enum in `source` or in `src/model`. Returns an empty string for any other
-/// type.
-pub fn values(source: &str, type_name: &str) -> String {
+/// Returns the serialized name and the description of each variant of an enum in `source` or in `src/model`.
+/// Returns nothing for any other type.
+pub fn variants(source: &str, type_name: &str) -> Vec<(String, String)> {
     let head = format!("pub enum {type_name} {{\n");
     let models = files("src/model", ".rs").into_iter().map(read);
     let defined = iter::once(source.to_owned()).chain(models).find(|text| text.contains(&head));
     let variants = defined.map(|text| items(&text, type_name)).unwrap_or_default();
-    let each: Vec<String> = variants
-        .iter()
-        .map(|v| format!("`{}`: {}", snake_case(&v.name), uncapitalize(&v.description)))
-        .collect();
-    if each.is_empty() { String::new() } else { format!(". {}", each.join("; ")) }
+    variants.into_iter().map(|variant| (snake_case(&variant.name), variant.description)).collect()
 }
