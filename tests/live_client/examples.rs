@@ -131,13 +131,11 @@ pub async fn watch_switch_over_and_acknowledge(flavor: Flavor) {
         assert_eq!(printed, format!("switched over from {old} to {new}\n"), "{name}");
 
         let failover = env.group.json(2, &["failover", "orders", "--waive", "verdict", "--waive", "loss"]);
-        assert_eq!(summary(&env)["blocked"], true, "{name}: a failover starts a cooldown");
-        let printed = example.run(&env, &["ack", "orders", "the \"disk\" was replaced"]);
-        assert!(
-            printed.contains(&format!("acknowledged recovery {}\n", failover["id"])),
-            "{name}: {printed}"
-        );
-        assert_eq!(summary(&env)["blocked"], false, "{name}: an acknowledgement ends the cooldown");
+        let (id, comment) = (failover["id"].to_string(), "the \"disk\" was replaced");
+        let printed = example.run(&env, &["ack", "orders", comment]);
+        assert!(printed.contains(&format!("acknowledged recovery {id}\n")), "{name}: {printed}");
+        let record = env.group.json(2, &["recovery", &id]);
+        assert_eq!(record["acknowledged"]["comment"], comment, "{name}: {record}");
 
         let refused = example.command(&env, &["switchover", "no-such-cluster"]).output().unwrap();
         let errors = String::from_utf8_lossy(&refused.stderr);
