@@ -1,25 +1,31 @@
-// The cluster view: problems, the latest recovery, the live replication tree and the available actions.
+// The cluster view: problems, the latest recovery, the live replication topology and the available actions.
 
 import { openDialog } from './dialog.js'
-import { Runbook } from './guide.js'
 import { EventList } from './events.js'
+import { HealthIcon } from './graph.js'
+import { Runbook } from './guide.js'
+import { ClusterLag } from './lag.js'
+import { branchesOf } from './layout.js'
 import { useLive } from './live.js'
 import { operations } from './operations.js'
-import { html, useRef, useState } from './preact.js'
+import { html, useMemo, useRef, useState } from './preact.js'
 import { useRead } from './reads.js'
 import { navigate, routeTo } from './routes.js'
-import { needsAcknowledgement, describeRecovery } from './status.js'
-import { datacenterColours, Tree } from './tree.js'
-import { formatAgo, nameOf, formatDuration } from './words.js'
+import { describeRecovery, LEVEL_LABELS, needsAcknowledgement } from './status.js'
+import { Topology } from './tree.js'
+import { formatAgo, formatDuration, nameOf, pluralize, withCode } from './words.js'
 
 /** @import { Cluster as ClusterInfo, Member, Problem, RecoveryRecord } from 'api' */
+/** @import { Branch } from './layout.js' */
+/** @import { Level } from './status.js' */
 
-const DURABILITY = { async: 'asynchronous', semi_sync: 'semi-sync', unprotected: 'semi-sync degraded' }
+const PROBLEMS_SHOWN = 2
+const EVENTS_SHOWN = 30
 
 /** @param {{ problem: Problem }} props */
-export const ProblemCard = ({ problem }) => html`<article class="card ${problem.severity === 'critical' ? 'bad' : problem.severity === 'warning' ? 'warn' : 'note'}">
-  <p><strong>${problem.text}</strong></p>
-  <p class="quiet"><code>${problem.code}</code>, detected by node ${problem.nodes.join(', ')}. ${problem.repair !== 'nothing' ? 'It is repaired automatically once a majority of nodes agrees.' : 'It needs manual repair.'}</p>
+export const ProblemCard = ({ problem }) => html`<article class="card problem-card ${problem.severity === 'critical' ? 'bad' : problem.severity === 'warning' ? 'warn' : 'note'}">
+  <p><strong>${withCode(problem.text)}</strong></p>
+  <p class="quiet"><code>${problem.code}</code>, detected by ${problem.nodes.length === 1 ? 'node' : 'nodes'} ${problem.nodes.join(', ')}. ${problem.repair !== 'nothing' ? 'It is repaired automatically once a majority of nodes agrees.' : 'It needs manual repair.'}</p>
   <${Runbook} code=${problem.code} />
 </article>`
 
@@ -29,11 +35,13 @@ function RecoveryCard({ record, info }) {
   const block = info.blocks.find(block => block.recovery === record.id)
   if (!running && !block && !needsAcknowledgement(record)) return null
   const tone = running ? 'busy' : record.state === 'RECOVERY_STATE_FAILED' ? 'bad' : 'warn'
-  return html`<article class="card ${tone}">
-    <p><strong>${describeRecovery(record)}</strong> <span class="quiet">${formatAgo(record.started_unix_ms)}</span></p>
-    ${record.lost && html`<p class="loss">Lost transactions: <code>${record.lost}</code></p>`}
-    ${record.unprotected && html`<p class="loss">${record.unprotected}</p>`}
-    ${block && html`<p>Cooldown: automatic failover is blocked for another ${formatDuration(block.left_ms)}, or until you acknowledge this recovery.</p>`}
+  return html`<article class="card recovery-card ${tone}">
+    <div>
+      <p><strong>${withCode(describeRecovery(record))}</strong> <span class="quiet">${formatAgo(record.started_unix_ms)}</span></p>
+      ${record.lost && html`<p class="loss">Lost transactions: <code>${record.lost}</code></p>`}
+      ${record.unprotected && html`<p class="loss">${withCode(record.unprotected)}</p>`}
+      ${block && html`<p>Cooldown: automatic failover is blocked for another ${formatDuration(block.left_ms)}, or until you acknowledge this recovery.</p>`}
+    </div>
     <p class="actions">
       ${!running && html`<button class="main" onClick=${() => openDialog(operations.acknowledge({ recovery: record.id }))}>Acknowledge</button>`}
       <a class="button" href=${routeTo('recovery', record.id)}>View details</a>
@@ -51,59 +59,100 @@ function SuspensionCards({ info, name }) {
     ${info.maintenance && html`<article class="card note"><p><strong>In maintenance for another ${formatDuration(info.maintenance.left_ms)}.</strong> ${info.maintenance.by}: ${info.maintenance.why}</p>
       <p class="actions"><button onClick=${() => openDialog(operations.maintenanceEnd(scope))}>End maintenance</button></p></article>`}
     ${!disabled && !info.maintenance && info.paused.filter(({ reason }) => !['CLUSTER_BLOCKED', 'SLOT_HELD'].includes(reason))
-      .map(refusal => html`<article class="card note"><p><strong>Automatic recovery is suspended:</strong> ${refusal.text}</p></article>`)}`
+      .map(refusal => html`<article class="card note"><p><strong>Automatic recovery is suspended:</strong> ${withCode(refusal.text)}</p></article>`)}`
+}
+
+/** @param {{ level: Level, text: string }} props */
+export const HealthBadge = ({ level, text }) => html`<span class="health-badge ${level}"><${HealthIcon} level=${level} />${text}</span>`
+
+/** Returns the health of the whole cluster. @param {ClusterInfo} info @param {Branch[]} branches @param {RecoveryRecord} [last] @returns {Level} */
+function clusterLevel(info, branches, last) {
+  const has = (/** @type {string} */ severity) => info.problems.some(problem => problem.severity === severity)
+  if (info.recovery !== undefined) return last?.fence_unknown ? 'bad' : 'busy'
+  if (has('critical') || (last?.state === 'RECOVERY_STATE_FAILED' && needsAcknowledgement(last))) return 'bad'
+  if (has('warning') || info.blocks.length || branches.some(({ health }) => ['bad', 'warn'].includes(health.level))) return 'warn'
+  return info.problems.length || info.paused.length ? 'note' : 'good'
+}
+
+/** @param {{ info: ClusterInfo, branches: Branch[] }} props */
+function Summary({ info, branches }) {
+  const { mode = '', acks = 0, may_start_writable = [] } = info.durability ?? {}
+  const healthy = branches.filter(({ health }) => health.level === 'good').length
+  const durability = mode === 'semi_sync' ? `Semi-sync, waits for ${pluralize(acks, 'replica')}` : mode === 'unprotected' ? 'Semi-sync degraded' : 'Asynchronous'
+  return html`<dl class="cluster-summary">
+    <div><dt>Primary</dt><dd class=${info.primary ? 'name' : 'bad'}>${info.primary || 'None'}</dd></div>
+    <div><dt>${info.flavor === 'mariadb' ? 'MariaDB' : 'MySQL'} servers</dt><dd>${healthy} of ${branches.length} healthy</dd></div>
+    <div><dt>Durability</dt><dd class=${mode === 'unprotected' ? 'warn' : ''}>${durability}${may_start_writable.length > 0 && ' (conditionally protected)'}</dd></div>
+    <div><dt>Worst lag</dt><dd><${ClusterLag} info=${info} /></dd></div>
+  </dl>`
+}
+
+/** Shows the most severe problems, and folds the others so that the topology stays in view. @param {{ problems: Problem[] }} props */
+function Problems({ problems }) {
+  const [open, setOpen] = useState(false)
+  const cards = (/** @type {Problem[]} */ some) => some.map(problem => html`<${ProblemCard} key=${problem.code + problem.server} problem=${problem} />`)
+  const more = problems.slice(PROBLEMS_SHOWN)
+  return html`${cards(problems.slice(0, PROBLEMS_SHOWN))}
+    ${more.length > 0 && html`<details open=${open} onToggle=${(/** @type {any} */ event) => setOpen(event.target.open)}>
+      <summary>${pluralize(more.length, 'more problem')}</summary>${open && cards(more)}
+    </details>`}`
+}
+
+/**
+ * Returns `current`, or the value that was rendered last while updates are held, and the function that holds them.
+ * @template T @param {T} current @returns {[T, (held: boolean) => void]}
+ */
+function useHold(current) {
+  const state = useRef({ value: current, held: false }).current
+  const [, rerender] = useState({})
+  if (!state.held) state.value = current
+  return [state.value, held => {
+    state.held = held
+    if (!held) rerender({})
+  }]
 }
 
 /** @param {{ name: string }} props */
 export function Cluster({ name: requested }) {
   const id = useRef('')
   const isRelevant = (/** @type {{ cluster: string, alias: string }} */ event) => !event.cluster || [requested, id.current].includes(event.cluster) || event.alias === requested
-  const { value: info, error } = useRead('Topology', 'GetCluster', { cluster: requested }, { every: 1000, on: isRelevant })
+  const { value, error } = useRead('Topology', 'GetCluster', { cluster: requested }, { every: 1000, on: isRelevant })
   const { value: list } = useRead('Recovery', 'ListRecoveries', { cluster: requested, limit: 5 }, { on: isRelevant })
   const { events } = useLive()
-  const [selection, select] = useState(/** @type {string[]} */ ([]))
-  if (!info) return html`<p class="quiet">${error?.message ?? 'Loading …'}</p>`
+  // A drag holds the whole view, because a card that appears above the topology would also move the drop target.
+  const [{ info, last, recentEvents }, hold] = useHold({
+    info: value, last: list?.recoveries[0], recentEvents: events.filter(event => event.cluster === value?.cluster).slice(-EVENTS_SHOWN).reverse(),
+  })
+  const running = last?.id === info?.recovery ? last : undefined
+  const branches = useMemo(() => info ? branchesOf(info, running) : [], [info, running])
+  if (!info) return html`<p class="quiet">${withCode(error?.message ?? 'Loading …')}</p>`
 
   id.current = info.cluster
   const name = nameOf(info)
   const scope = { cluster: info.cluster, name }
-  const last = list?.recoveries[0]
-  const members = info.members.filter(member => selection.includes(member.server))
-  const datacenters = [...datacenterColours(info.members)]
-  const recentEvents = events.filter(event => event.cluster === info.cluster).slice(-15).reverse()
-  const move = (/** @type {Member[]} */ moved, /** @type {Member | undefined} */ target) =>
-    openDialog(operations.move({ ...scope, servers: moved.map(member => member.address), below: target?.address }))
+  const level = clusterLevel(info, branches, last)
+  const addresses = (/** @type {Member[]} */ members) => members.map(member => member.address)
 
   return html`
-    <header class="title">
-      <h1>${name}</h1>
-      <p class="quiet">${info.flavor === 'mariadb' ? 'MariaDB' : 'MySQL'}, ${DURABILITY[/** @type {keyof typeof DURABILITY} */ (info.durability?.mode)] ?? ''}${info.durability?.may_start_writable?.length ? ' (conditionally protected)' : ''}${info.primary ? html`, primary <span class="name">${info.primary}</span>` : ', no primary'}</p>
+    <header class="subject">
+      <h1 class="unbroken">${name}</h1>
+      <${HealthBadge} level=${level} text=${LEVEL_LABELS[level]} />
       <p class="actions">
-        <button onClick=${() => openDialog(operations.switchover(scope))}>Switch over</button>
-        <button onClick=${() => openDialog(operations.failover(scope))}>Force failover</button>
+        <a class="button" href=${routeTo('plan', name)}>Failover plan</a>
         <button onClick=${() => openDialog(operations.semiSync({ ...scope, acks: info.durability?.acks || 1 }))}>Semi-sync</button>
         ${!info.maintenance && html`<button onClick=${() => openDialog(operations.maintenance(scope))}>Maintenance</button>`}
-        <a class="button" href=${routeTo('plan', name)}>Failover plan</a>
+        <button onClick=${() => openDialog(operations.switchover(scope))}>Switch over</button>
+        <button class="destructive" onClick=${() => openDialog(operations.failover(scope))}>Force failover</button>
       </p>
     </header>
+    <${Summary} info=${info} branches=${branches} />
     ${last && html`<${RecoveryCard} record=${last} info=${info} />`}
-    ${info.problems.map(problem => html`<${ProblemCard} key=${problem.code + problem.server} problem=${problem} />`)}
+    <${Problems} problems=${info.problems} />
     <${SuspensionCards} info=${info} name=${name} />
-    ${!info.problems.length && info.recovery === undefined && !info.blocks.length && html`<p class="fine">No problems detected.</p>`}
-    <section aria-label="Servers">
-      <div class="tools">
-        ${datacenters.length > 1 && datacenters.map(([dc, colour]) => html`<span class="legend"><i class="dc ${colour}"></i>${dc}</span>`)}
-        ${members.length > 0 ? html`
-          <strong>${members.length} selected</strong>
-          <button onClick=${() => move(members, undefined)}>Move below …</button>
-          <button onClick=${() => openDialog(operations.drain({ servers: members.map(member => member.address) }))}>Drain</button>
-          <button onClick=${() => select([])}>Clear selection</button>`
-        : html`<span class="quiet wide">Drag a server onto its new source. Ctrl-click or press Space to select several.</span>`}
-      </div>
-      <${Tree} members=${info.members} label=${`Servers of ${name}`} selection=${members}
-        select=${(/** @type {Member[]} */ selected) => select(selected.map(member => member.server))}
-        open=${(/** @type {Member} */ member) => navigate(routeTo('server', name, member.address))} move=${move}
-        promote=${(/** @type {Member} */ member) => openDialog(operations.switchover({ ...scope, to: member.address }))} />
-    </section>
+    <${Topology} branches=${branches} label=${`Servers of ${name}`} hold=${hold}
+      open=${(/** @type {Member} */ member) => navigate(routeTo('server', name, member.address))}
+      move=${(/** @type {Member[]} */ moved, /** @type {Member | undefined} */ target) => openDialog(operations.move({ ...scope, servers: addresses(moved), below: target?.address }))}
+      promote=${(/** @type {Member} */ member) => openDialog(operations.switchover({ ...scope, to: member.address }))}
+      drain=${(/** @type {Member[]} */ members) => openDialog(operations.drain({ servers: addresses(members) }))} />
     <section><h2>Recent events</h2><${EventList} events=${recentEvents} /></section>`
 }

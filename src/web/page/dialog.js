@@ -3,11 +3,11 @@
 
 import { change, Refused as Refusal, requestId, Unreachable } from './api.js'
 import { connectionLost } from './live.js'
-import { Jobs, PlanView, Refused } from './plan.js'
+import { Jobs, PlanView, Refused, unbroken } from './plan.js'
 import { html, useEffect, useRef, useState } from './preact.js'
 import { navigate } from './routes.js'
 import { store } from './store.js'
-import { parseSpan } from './words.js'
+import { parseSpan, withCode } from './words.js'
 
 /** @import { Field } from './fields.js' */
 /** @import { Operation, Values, RunContext } from './operations.js' */
@@ -42,13 +42,13 @@ function validate(operation, values) {
 
 /** Previews the operation without changing anything. @param {Operation} operation @param {Values} values @param {string} by */
 async function dryRun(operation, values, by) {
-  return operation.look ? operation.look(values, by) : send(operation, values, { validate_only: true, by })
+  return operation.dryRun ? operation.dryRun(values, by) : send(operation, values, { validate_only: true, by })
 }
 
 /** Executes the operation. @param {Operation} operation @param {Values} values @param {RunContext} context */
 async function execute(operation, values, context) {
   const idFields = operation.unchecked ? {} : { request_id: context.id }
-  return operation.carry ? operation.carry(values, context) : send(operation, values, { ...idFields, by: context.by })
+  return operation.execute ? operation.execute(values, context) : send(operation, values, { ...idFields, by: context.by })
 }
 
 /** @param {Operation} operation @param {Values} values @param {object} extra */
@@ -75,7 +75,7 @@ function Toast() {
     const timer = text ? setTimeout(() => toast.set(''), TOAST_MS) : undefined
     return () => clearTimeout(timer)
   }, [text])
-  return html`<div class="toast ${text ? 'open' : ''}" role="status">${text}</div>`
+  return html`<div class="toast ${text ? 'open' : ''}" role="status">${withCode(text)}</div>`
 }
 
 /** @param {{ operation: Operation }} props */
@@ -85,7 +85,7 @@ function OperationDialog({ operation }) {
   const [values, setValues] = useState(operation.values)
   const [by, setBy] = useState(userName.get)
   const [preview, setPreview] = useState(/** @type {{ answer?: any, error?: Error }} */ ({}))
-  const [progress, say] = useState('')
+  const [progress, setProgress] = useState('')
   const [refused, setRefused] = useState(/** @type {Error | undefined} */ (undefined))
   const validationError = validate(operation, values)
   const state = JSON.stringify(values)
@@ -116,10 +116,10 @@ function OperationDialog({ operation }) {
   async function confirm(event) {
     event.preventDefault()
     if (!ready && !unknown) return
-    say('Submitting …')
+    setProgress('Submitting …')
     userName.set(by)
     try {
-      const answer = await execute(operation, values, { id: id.current, by, say })
+      const answer = await execute(operation, values, { id: id.current, by, onProgress: setProgress })
       frame.current?.close()
       showToast(operation.ended ? `Started: ${operation.title}` : `Done: ${answer.effects?.join('; ') || answer.text || operation.title}`)
       operation.ended?.(answer).then(showToast, error => showToast(`The outcome is unknown: ${error.message}`))
@@ -134,18 +134,18 @@ function OperationDialog({ operation }) {
         id.current = requestId()
         setRefused(/** @type {Error} */ (error))
       }
-      say('')
+      setProgress('')
     }
   }
 
   return html`<dialog ref=${frame} aria-labelledby="question" onClose=${() => currentOperation.set(undefined)}>
     <form onSubmit=${confirm}>
-      <h2 id="question">${operation.title}</h2>
-      <p class="quiet">${operation.about}</p>
+      <h2 id="question">${unbroken(operation.title)}</h2>
+      <p class="quiet">${withCode(operation.about)}</p>
       ${operation.fields.map((field, index) => html`<${Input} field=${field} value=${values[field.name]} first=${index === 0}
         set=${(/** @type {any} */ value) => setValues(now => ({ ...now, [field.name]: value }))} />`)}
       <div class="answer" aria-live="polite">
-        ${refused && !progress && !preview.error && html`<p class="refusal"><strong>Failed:</strong> ${refused.message}</p>`}
+        ${refused && !progress && !preview.error && html`<p class="refusal"><strong>Failed:</strong> ${withCode(refused.message)}</p>`}
         ${validationError || progress ? html`<p class="quiet">${validationError || progress}</p>`
           : unknown ? html`<p class="refusal"><strong>The outcome is unknown.</strong> It is safe to retry: the change is not applied twice.</p>`
           : preview.error ? html`<${ErrorMessage} error=${preview.error} />`
@@ -155,7 +155,7 @@ function OperationDialog({ operation }) {
       <footer>
         <label class="by">Your name <input value=${by} placeholder="for the audit log" onInput=${(/** @type {any} */ event) => setBy(event.target.value)} /></label>
         <button type="button" onClick=${() => frame.current?.close()}>Cancel</button>
-        <button class=${operation.grave ? 'danger' : 'main'} disabled=${!ready && !unknown}>${unknown ? 'Retry' : operation.confirm}</button>
+        <button class=${operation.destructive ? 'danger' : 'main'} disabled=${!ready && !unknown}>${unknown ? 'Retry' : operation.confirm}</button>
       </footer>
     </form>
   </dialog>`
@@ -176,7 +176,7 @@ function Input({ field, value, set, first }) {
     </select></label>`
   }
   return html`<label>${field.label}<input autofocus=${first} value=${value} placeholder=${field.hint ?? ''} autocomplete="off" spellcheck=${false}
-    onInput=${(/** @type {any} */ event) => set(event.target.value)} /></label>`
+    onInput=${(/** @type {any} */ event) => set(event.target.value)} />${field.help && html`<small class="field-help">${withCode(field.help)}</small>`}</label>`
 }
 
 /** @param {{ error: Error }} props */
@@ -185,9 +185,9 @@ const ErrorMessage = ({ error }) => html`<${Refused} refusal=${{ reason: error i
 /** Shows the dry run of each affected cluster. @param {{ parts: import('./work.js').Part[] }} props */
 const Parts = ({ parts }) => html`
   ${!parts.length && html`<p>No matching servers.</p>`}
-  ${parts.map(({ name, told, answer, error }) => html`<section>
+  ${parts.map(({ name, notes, answer, error }) => html`<section>
     ${parts.length > 1 && html`<h3>${name}</h3>`}
-    ${told.map(text => html`<p>${text}</p>`)}
+    ${notes.map(text => html`<p>${withCode(text)}</p>`)}
     ${error ? html`<${ErrorMessage} error=${error} />` : answer && html`<${Outcome} answer=${answer} />`}
   </section>`)}`
 
@@ -201,6 +201,6 @@ function Outcome({ answer }) {
     ...answer.members ? [`${answer.members.length} servers found: ${answer.members.map((/** @type {any} */ member) => member.address).join(', ')}`] : [],
     ...answer.acknowledged ? [`Acknowledges ${answer.acknowledged.length ? `recovery ${answer.acknowledged.join(', ')}` : 'nothing: no recovery is waiting for acknowledgement'}`] : [],
   ]
-  return html`<ul class="effects">${effects.map(text => html`<li>${text}</li>`)}</ul>
-    ${answer.warnings?.length > 0 && html`<ul class="warnings">${answer.warnings.map((/** @type {string} */ text) => html`<li>${text}</li>`)}</ul>`}`
+  return html`<ul class="effects">${effects.map(text => html`<li>${withCode(text)}</li>`)}</ul>
+    ${answer.warnings?.length > 0 && html`<ul class="warnings">${answer.warnings.map((/** @type {string} */ text) => html`<li>${withCode(text)}</li>`)}</ul>`}`
 }

@@ -3,8 +3,9 @@
 import { read } from './api.js'
 
 /**
- * @typedef {{ name: string, label: string, hint?: string, required?: boolean, kind?: 'text' | 'duration' | 'check' | 'choice',
+ * @typedef {{ name: string, label: string, hint?: string, help?: string, required?: boolean, kind?: 'text' | 'duration' | 'check' | 'choice',
  *   options?: () => Promise<{ value: string, label: string }[]> }} Field
+ *   `hint` is the placeholder, and `help` is shown below the input.
  */
 
 /** @type {Field} */

@@ -3,20 +3,20 @@
 
 import { FOR, source, successor, WHY } from './fields.js'
 import { routeTo } from './routes.js'
-import { settled, work } from './work.js'
+import { waitForOperation, work } from './work.js'
 import { pluralize, parseSpan } from './words.js'
 
 /** @import { Services } from 'api' */
 /** @import { Field } from './fields.js' */
 /** @typedef {Record<string, any>} Values */
-/** @typedef {{ id: string, by: string, say: (text: string) => void }} RunContext The request id, the user's name, and a callback that shows progress. */
+/** @typedef {{ id: string, by: string, onProgress: (text: string) => void }} RunContext The request id, the user's name, and a callback that shows progress. */
 /**
- * @typedef {{ title: string, about: string, confirm: string, grave?: boolean, fields: Field[], values: Values, unchecked?: boolean,
+ * @typedef {{ title: string, about: string, confirm: string, destructive?: boolean, fields: Field[], values: Values, unchecked?: boolean,
  *   call?: [service: keyof Services, method: string], body?: (values: Values) => object,
- *   look?: (values: Values, by: string) => Promise<any>, carry?: (values: Values, way: RunContext) => Promise<any>,
+ *   dryRun?: (values: Values, by: string) => Promise<any>, execute?: (values: Values, context: RunContext) => Promise<any>,
  *   after?: (answer: any) => string, ended?: (answer: any) => Promise<string> }} Operation
- *   An operation is either one API call (`call` and `body`), or has its own dry run (`look`) and action (`carry`).
- *   `about` is the description and `confirm` the button label. `grave` styles the button as dangerous. `unchecked` means that
+ *   An operation is either one API call (`call` and `body`), or has its own dry run (`dryRun`) and action (`execute`).
+ *   `about` is the description and `confirm` the button label. `destructive` makes the button red. `unchecked` means that
  *   there is no dry run. `after` returns the route to open on success. `ended` waits for work that continues after the
  *   response, and returns a message about its outcome.
  */
@@ -25,14 +25,14 @@ import { pluralize, parseSpan } from './words.js'
 
 /** Waits for a topology operation and returns a message about its outcome. @param {TopologyOperation} started */
 async function awaitOutcome(started) {
-  const finished = await settled(started)
+  const finished = await waitForOperation(started)
   return finished.state === 'done' || !finished.id ? `Done: ${finished.wish}` : `Not completed (${finished.state}): ${finished.wish}. ${finished.why}`
 }
 
 /** Returns the API call of an operation that changes the replication topology. @param {(values: Values) => object} body @returns {Pick<Operation, 'call' | 'body' | 'ended'>} */
 const topologyChange = body => ({ call: ['Arrange', 'Arrange'], body, ended: awaitOutcome })
 
-/** @type {Record<string, (about: Values) => Operation>} */
+/** @type {Record<string, (subject: Values) => Operation>} */
 export const operations = {
   ...work,
 
@@ -55,7 +55,7 @@ export const operations = {
     title: `Force a failover of ${name}`,
     about: 'Use this if the primary is dead but the nodes cannot confirm it. To replace a healthy primary, use a switchover, which loses no data.',
     confirm: 'Fail over now',
-    grave: true,
+    destructive: true,
     fields: [
       successor(cluster),
       { name: 'WAIVER_VERDICT', label: 'Proceed even if no majority of nodes sees the primary as failed', kind: 'check' },
@@ -110,6 +110,7 @@ export const operations = {
     title: `Detach ${server}`,
     about: 'The server applies its relay log and then stops replicating until it is attached again.',
     confirm: 'Detach',
+    destructive: true,
     fields: [], values: {},
     ...topologyChange(() => ({ detach: { servers: [server] } })),
   }),
@@ -171,7 +172,7 @@ export const operations = {
     title: `${enabled ? 'Enable' : 'Disable'} automatic recovery ${cluster ? `for ${name}` : 'for all clusters'}`,
     about: enabled ? 'Failures are handled automatically again.' : 'No failure is handled automatically until recovery is enabled again. Manual operations remain available.',
     confirm: enabled ? 'Enable' : 'Disable',
-    grave: !enabled,
+    destructive: !enabled,
     fields: [{ ...WHY, required: !enabled }],
     values: { why },
     call: ['Operations', 'SetRecoveries'],
@@ -195,7 +196,7 @@ export const operations = {
     title: `Confirm ${server}`,
     about: 'The identity of this server changed, or it is quarantined with transactions that the cluster lacks. Confirming accepts it as a normal member again, with its current data.',
     confirm: 'Confirm',
-    grave: true,
+    destructive: true,
     fields: [], values: {},
     call: ['Topology', 'ConfirmMember'],
     body: () => ({ server }),
@@ -231,7 +232,7 @@ export const operations = {
     title: `Forget ${server ?? name}`,
     about: 'Quorate stops monitoring it and no longer handles its failures. Replication is not changed.',
     confirm: 'Forget',
-    grave: true,
+    destructive: true,
     fields: [], values: {},
     call: ['Topology', server ? 'ForgetServer' : 'ForgetCluster'],
     body: () => server ? { server } : { cluster },
@@ -242,7 +243,7 @@ export const operations = {
     title: `Change ${pluralize(settings.length, 'setting')} of the policy`,
     about: 'The change applies to all nodes immediately.',
     confirm: 'Save',
-    fields: settings.map((/** @type {{ key: string }} */ { key }) => ({ name: key, label: key, required: true })),
+    fields: settings.map((/** @type {{ key: string, description?: string }} */ { key, description }) => ({ name: key, label: key, help: description, required: true })),
     values: Object.fromEntries(settings.map((/** @type {{ key: string, value: string }} */ { key, value }) => [key, value])),
     call: ['Policy', 'SetPolicy'],
     body: values => ({ version, settings: Object.entries(values).map(([key, value]) => ({ key, value })) }),

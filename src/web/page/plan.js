@@ -2,19 +2,23 @@
 
 import { Advice } from './guide.js'
 import { html } from './preact.js'
+import { withCode } from './words.js'
 
 /** @import { Considered, Operation, Plan, PlannedStep, Refusal } from 'api' */
 
+/** Keeps each word of a heading on one line. Browsers would break a host name at its hyphens. @param {string} text */
+export const unbroken = text => text.split(/(\S*\w-\w\S*)/).map((part, index) => index % 2 ? html`<span class="unbroken">${part}</span>` : part)
+
 /** @param {{ refusal: { reason: string, text: string } }} props */
 export const Refused = ({ refusal }) => html`<div class="refusal">
-  <p><strong>${refusal.text}</strong> <code>${refusal.reason}</code></p>
+  <p><strong>${withCode(refusal.text)}</strong> <code>${refusal.reason}</code></p>
   <${Advice} reason=${refusal.reason} />
 </div>`
 
 /** @param {{ considered: Considered[] }} props */
 export const Candidates = ({ considered }) => html`<ul class="candidates">
   ${considered.map(one => html`<li class=${one.chosen ? 'chosen' : ''}>
-    <span class="name">${one.address}</span> <span>${one.chosen && html`<strong>chosen: </strong>`}${one.why}</span>
+    <span class="name">${one.address}</span> <span>${one.chosen && html`<strong>chosen: </strong>`}${withCode(one.why)}</span>
   </li>`)}
 </ul>`
 
@@ -23,7 +27,7 @@ export function Steps({ steps }) {
   const stages = [...Map.groupBy(steps, step => step.stage).values()]
   return html`<ol class="stages">
     ${stages.map(stage => html`<li><strong>${stage[0].stage_name}</strong>
-      <ul>${stage.map(step => html`<li><span class="name">${step.server}</span> ${step.text || step.step}</li>`)}</ul>
+      <ul>${stage.map(step => html`<li><span class="name">${step.server}</span> ${withCode(step.text || step.step)}</li>`)}</ul>
     </li>`)}
   </ol>`
 }
@@ -31,8 +35,8 @@ export function Steps({ steps }) {
 /** Lists the jobs of a topology operation. @param {{ operation: Operation }} props */
 export const Jobs = ({ operation: { jobs, notes } }) => html`
   ${!jobs.length && html`<p class="quiet">No changes are needed.</p>`}
-  <ol class="stages">${jobs.map(job => html`<li><span class="name">${job.server}</span> ${job.text}</li>`)}</ol>
-  ${notes.length > 0 && html`<ul class="warnings">${notes.map(text => html`<li>${text}</li>`)}</ul>`}`
+  <ol class="stages">${jobs.map(job => html`<li><span class="name">${job.server}</span> ${withCode(job.text)}</li>`)}</ol>
+  ${notes.length > 0 && html`<ul class="warnings">${notes.map(text => html`<li>${withCode(text)}</li>`)}</ul>`}`
 
 /** @param {{ plan: Plan }} props */
 export function PlanView({ plan }) {
@@ -43,7 +47,7 @@ export function PlanView({ plan }) {
       ? html`<p class="exchange"><span class="name">${plan.old_primary}</span> <span aria-label="is replaced by">→</span> <span class="name">${plan.new_primary}</span></p>`
       : !blocked && html`<p>No replica can be promoted.</p>`}
     <p class=${plan.lost ? 'loss' : 'quiet'}>${plan.lost ? html`<strong>Transactions that would be lost:</strong> <code>${plan.lost}</code>` : 'No data loss is expected.'}</p>
-    ${plan.warnings.length > 0 && html`<ul class="warnings">${plan.warnings.map(text => html`<li>${text}</li>`)}</ul>`}
+    ${plan.warnings.length > 0 && html`<ul class="warnings">${plan.warnings.map(text => html`<li>${withCode(text)}</li>`)}</ul>`}
     ${plan.considered.length > 0 && html`<details><summary>Candidates (${plan.considered.length} considered)</summary><${Candidates} considered=${plan.considered} /></details>`}
     ${plan.steps.length > 0 && html`<details open=${!blocked}><summary>Steps (${plan.steps.length})</summary><${Steps} steps=${plan.steps} /></details>`}
   </div>`

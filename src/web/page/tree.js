@@ -1,162 +1,169 @@
-// The live replication tree of a cluster, with selection, drag and drop, and keyboard navigation.
+// The replication topology of a cluster, as a graph or a list, with selection, drag and drop, and keyboard
+// navigation. Both forms are a tree to assistive technology.
 
 import { draggable } from './drag.js'
-import { html, useRef, useState } from './preact.js'
+import { Graph, HealthIcon, Legend, shortVersion } from './graph.js'
+import { roleLabel } from './health.js'
+import { layOut } from './layout.js'
+import { html, useMemo, useRef, useState } from './preact.js'
 import { scrollToRow, Rows } from './rows.js'
-import { formatDuration } from './words.js'
 
 /** @import { Member } from 'api' */
-/** @typedef {{ key: string, member: Member, guides: boolean[], level: number, position: number, siblings: number }} Branch */
+/** @import { Branch } from './layout.js' */
 
-/** Returns the colour class of each datacenter. Colours are assigned in name order, so that they are stable. @param {Member[]} members */
-export function datacenterColours(members) {
-  const names = [...new Set(members.map(member => member.datacenter).filter(Boolean))].sort()
-  return new Map(names.map((name, index) => [name, `dc${index % 8}`]))
+/** A cluster with more servers than this opens as a list, unless the user has chosen the graph. */
+const LARGE_CLUSTER = 60
+/** The list shows no deeper indentation than this. */
+const MAX_INDENT = 8
+const COLUMNS = ['Server', 'Health', 'Role', 'Replication', 'Lag', 'Datacenter', 'Version']
+const phone = matchMedia('(max-width: 760px)')
+
+/** Returns the view to show, and a function that changes it. Small and large clusters remember the choice separately. @param {number} servers */
+function useView(servers) {
+  const large = servers > LARGE_CLUSTER, key = large ? 'topology-view-large' : 'topology-view'
+  const [view, setView] = useState(() => localStorage.getItem(key) ?? (large || phone.matches ? 'list' : 'graph'))
+  const choose = (/** @type {string} */ chosen) => {
+    setView(chosen)
+    localStorage.setItem(key, chosen)
+  }
+  return /** @type {const} */ ([view, choose])
 }
 
-/**
- * Lays out members that are in depth-first order. `guides` says, for each level, whether its connector line continues below the row.
- * @param {Member[]} members @returns {Branch[]}
- */
-export function branches(members) {
-  const parent = (/** @type {Member} */ member) => member.depth ? member.source_server || member.source : ''
-  /** @type {Map<string, number>} */
-  const sizes = new Map(), counts = new Map()
-  for (const member of members) sizes.set(parent(member), (sizes.get(parent(member)) ?? 0) + 1)
-  /** @type {boolean[]} */
-  const open = []
-  return members.map(member => {
-    const level = member.depth, position = (counts.get(parent(member)) ?? 0) + 1, siblings = sizes.get(parent(member)) ?? 1
-    counts.set(parent(member), position)
-    open.length = level
-    open[level] = position < siblings
-    return { key: member.server, member, guides: open.slice(1), level, position, siblings }
-  })
-}
+/** Returns, for each level of a row, whether its connector line continues below the row. @param {Branch} branch @returns {boolean[]} */
+const guidesOf = branch => branch.source ? [...guidesOf(branch.source), branch.position < branch.siblings] : []
 
-/** Returns short notes on what is wrong or unusual about a server; none if it is healthy. @param {Member} member */
-export function remarks(member) {
-  // Ignore stale probe data, which says nothing about the current state.
-  const live = member.live?.fresh ? member.live : undefined, notes = []
-  if (member.state === 'MEMBER_STATE_QUARANTINED') notes.push('quarantined')
-  if (member.state === 'MEMBER_STATE_CHANGED') notes.push('identity changed')
-  if (member.state === 'MEMBER_STATE_REPLACED') notes.push('replaced')
-  if (member.fence_unknown) notes.push('fence unconfirmed')
-  else if (member.standing_order) notes.push(member.standing_order)
-  if (member.status === 'invalid') notes.push('unreachable')
-  if (member.status === 'unchecked') notes.push('never reached')
-  if (member.status === 'nonreplicating') notes.push('not replicating')
-  if (live?.gtid_ahead) notes.push('errant transactions')
-  if (member.role === 'ROLE_PRIMARY' && live && !live.writable) notes.push('read-only')
-  if (member.role !== 'ROLE_PRIMARY' && live?.writable) notes.push('writable')
-  if (member.downtime) notes.push('downtime')
-  return notes
-}
-
-/** @param {Member} member */
-export function lag(member) {
-  if (member.role === 'ROLE_PRIMARY' || !member.live) return ''
-  return member.live.lag_s === undefined ? '' : formatDuration(member.live.lag_s * 1000).replace('0 ms', '0 s')
-}
-
-/** @param {Member} member */
-const level = member =>
-  member.status === 'invalid' || member.status === 'unchecked' || member.state === 'MEMBER_STATE_QUARANTINED' || member.fence_unknown ? 'bad'
-    : member.status !== 'ok' || remarks(member).length ? 'warn' : 'good'
-
-const ROLES = { ROLE_PRIMARY: 'primary', ROLE_REPLICA: 'replica', ROLE_INTERMEDIATE: 'intermediate source', ROLE_DETACHED: 'detached', ROLE_UNSPECIFIED: '' }
-
-/** @param {{ branch: Branch, colour?: string, id: string, active: boolean, selected: boolean }} props */
-function Server({ branch, colour, id, active, selected }) {
-  const { member, guides } = branch
-  const notes = remarks(member)
-  const role = ROLES[member.role]
-  return html`<div class="row server ${level(member)} ${active ? 'active' : ''} ${member.role === 'ROLE_PRIMARY' ? 'primary' : ''}" id=${id}
-      role="treeitem" aria-level=${branch.level + 1} aria-posinset=${branch.position} aria-setsize=${branch.siblings} aria-selected=${selected}
-      data-server=${member.server} data-address=${member.address}>
-    ${guides.map((continues, at) => html`<i class="guide ${continues ? 'continues' : ''} ${at === guides.length - 1 ? 'elbow' : ''}" aria-hidden="true"></i>`)}
-    <i class="dc ${colour ?? ''}" aria-hidden="true"></i>
-    <span class="name">${member.address}</span>
-    <span class="role">${role}</span>
-    <span class="notes">${notes.join(', ')}</span>
-    <span class="lag" title="Replication lag">${lag(member)}</span>
-    <span class="datacenter">${member.datacenter}</span>
-    <span class="version">${member.version.replace(/-.*/, '')}</span>
+/** @param {{ branch: Branch, attributes: { class: string } }} props */
+function Row({ branch, attributes }) {
+  const { member, health, link } = branch
+  const guides = guidesOf(branch).slice(-MAX_INDENT)
+  const flowing = link?.state === 'ok' || link?.state === 'lagging'
+  return html`<div ...${attributes} class="server-row ${attributes.class}">
+    <span class="server-guides" aria-hidden="true">${guides.map(continues => html`<i class=${continues ? 'continues' : ''}></i>`)}</span>
+    <span class="server-cells">
+      <span class="server-name"><${HealthIcon} level=${health.level} /><span class="name">${member.address}</span></span>
+      <span class="server-health" title=${health.text}>${health.text}</span>
+      <span class="server-role">${roleLabel(member)}</span>
+      <span class="server-link link-${link?.state} ${flowing && !link.semiSync ? 'usual' : ''}">${flowing ? link.semiSync ? 'semi-sync' : 'asynchronous' : link?.text}</span>
+      <span class="server-lag link-${link?.state}">${flowing && html`<span class="sr-only">lag </span>${link.text.replace('lag ', '')}`}</span>
+      <span class="server-datacenter">${member.datacenter}</span>
+      <span class="server-version">${shortVersion(branch)}</span>
+    </span>
   </div>`
 }
 
 /**
- * @param {{ members: Member[], label: string, open: (member: Member) => void, move: (members: Member[], target: Member) => void,
- *   promote: (member: Member) => void, select: (members: Member[]) => void, selection: Member[] }} props
+ * @param {{ branches: Branch[], label: string, open: (member: Member) => void, move: (members: Member[], target?: Member) => void,
+ *   promote: (member: Member) => void, drain: (members: Member[]) => void, hold: (held: boolean) => void }} props
+ *   `hold` reports whether the user is holding a server with the pointer. Meanwhile, the caller must not change the layout.
  */
-export function Tree({ members, label, open, move, promote, select, selection }) {
+export function Topology({ branches, label, open, move, promote, drain, hold }) {
   const frame = useRef(/** @type {HTMLElement | null} */ (null))
-  const [active, setActive] = useState('')
-  const items = branches(members)
-  const colour = datacenterColours(members)
-  const at = Math.max(0, items.findIndex(item => item.key === active))
-  const list = () => /** @type {HTMLElement | null} */ (frame.current?.querySelector('.rows') ?? null)
-  const byKey = (/** @type {string | undefined} */ key) => members.find(member => member.server === key)
+  const [view, setView] = useView(branches.length)
+  const [activeKey, setActiveKey] = useState('')
+  const [selectedKeys, setSelectedKeys] = useState(/** @type {string[]} */ ([]))
+  const layout = useMemo(() => view === 'graph' ? layOut(branches) : undefined, [branches, view])
+  const byKey = (/** @type {string | null | undefined} */ key) => branches.find(branch => branch.key === key)
+  const active = byKey(activeKey) ?? branches.at(0)
+  const selection = branches.filter(({ key }) => selectedKeys.includes(key)).map(({ member }) => member)
+  const toggle = (/** @type {Branch} */ { key }) => setSelectedKeys(keys => keys.includes(key) ? keys.filter(other => other !== key) : [...keys, key])
+  /** Returns the servers that an action on a branch applies to. */
+  const withSelection = (/** @type {Branch} */ { member }) => selection.includes(member) ? selection : [member]
 
-  const moveTo = (/** @type {number} */ index) => {
-    const next = Math.max(0, Math.min(items.length - 1, index))
-    setActive(items[next].key)
-    scrollToRow(list(), next)
+  /** @param {Branch | undefined} branch */
+  function activate(branch) {
+    if (!branch) return
+    setActiveKey(branch.key)
+    // The card may not be in the DOM until the next render.
+    if (layout) requestAnimationFrame(() => frame.current?.querySelector('.server.active')?.scrollIntoView({ block: 'nearest', inline: 'nearest' }))
+    else scrollToRow(frame.current?.querySelector('.rows') ?? null, branches.indexOf(branch))
   }
-  const toggle = (/** @type {Member} */ member) =>
-    select(selection.includes(member) ? selection.filter(other => other !== member) : [...selection, member])
 
   /** @param {KeyboardEvent} event */
-  const key = event => {
-    if (event.ctrlKey || event.metaKey || event.altKey || !items.length) return
-    const level = items[at].level
+  function onKeyDown(event) {
+    if (event.ctrlKey || event.metaKey || event.altKey || !active) return
+    // In the graph, the vertical keys stay within a column.
+    const y = (/** @type {Branch} */ branch) => layout?.positions.get(branch)?.y ?? 0
+    const column = layout ? branches.filter(({ level }) => level === active.level).sort((a, b) => y(a) - y(b)) : branches
+    const step = (/** @type {number} */ by) => activate(column[Math.max(0, Math.min(column.length - 1, column.indexOf(active) + by))])
     /** @type {Record<string, () => void>} */
     const keys = {
-      ArrowDown: () => moveTo(at + 1),
-      ArrowUp: () => moveTo(at - 1),
-      Home: () => moveTo(0),
-      End: () => moveTo(items.length - 1),
-      PageDown: () => moveTo(at + 10),
-      PageUp: () => moveTo(at - 10),
-      ArrowLeft: () => moveTo(items.findLastIndex((item, index) => index < at && item.level < level)),
-      ArrowRight: () => items[at + 1]?.level > level && moveTo(at + 1),
-      Enter: () => open(items[at].member),
-      ' ': () => toggle(items[at].member),
-      Escape: () => select([]),
+      ArrowDown: () => step(1),
+      ArrowUp: () => step(-1),
+      PageDown: () => step(10),
+      PageUp: () => step(-10),
+      Home: () => step(-Infinity),
+      End: () => step(Infinity),
+      ArrowLeft: () => activate(active.source),
+      ArrowRight: () => activate(active.replicas.toSorted((a, b) => y(a) - y(b))[0]),
+      Enter: () => open(active.member),
+      ' ': () => toggle(active),
+      Escape: () => setSelectedKeys([]),
+      m: () => move(selection.length ? selection : [active.member]),
+      p: () => active.member.role !== 'ROLE_PRIMARY' && promote(active.member),
     }
-    if (!keys[event.key]) return
+    const action = keys[event.key.length === 1 ? event.key.toLowerCase() : event.key]
+    if (!action) return
     event.preventDefault()
-    keys[event.key]()
+    action()
   }
 
   /** @param {MouseEvent} event */
-  const click = event => {
-    const member = byKey(/** @type {HTMLElement} */ (event.target).closest('[data-server]')?.getAttribute('data-server') ?? undefined)
-    if (!member) return
-    setActive(member.server)
-    if (event.ctrlKey || event.metaKey || event.shiftKey || selection.length) toggle(member)
-    else open(member)
+  function onClick(event) {
+    const branch = byKey(/** @type {HTMLElement} */ (event.target).closest('[data-server]')?.getAttribute('data-server'))
+    if (!branch) return
+    setActiveKey(branch.key)
+    if (event.ctrlKey || event.metaKey || event.shiftKey || selection.length) toggle(branch)
+    else open(branch.member)
   }
 
-  const drag = draggable({
+  const onPointerDown = draggable({
+    hold,
     picked: key => {
-      const member = byKey(key)
-      if (!member) return []
-      return (selection.includes(member) ? selection : [member]).map(each => ({ key: each.server, name: each.address }))
+      const branch = byKey(key)
+      return branch ? withSelection(branch).map(member => ({ key: member.server, name: member.address, promotable: member.role !== 'ROLE_PRIMARY' })) : []
     },
     dropped: (keys, target) => {
-      const moved = keys.map(byKey).filter(member => member !== undefined)
-      const onto = byKey(target)
+      const moved = keys.flatMap(key => byKey(key)?.member ?? []), onto = byKey(target)
       if (target === 'primary') promote(moved[0])
-      else if (onto) move(moved, onto)
+      else if (onto) move(moved, onto.member)
     },
   })
 
-  return html`<div ref=${frame} class="tree" onKeyDown=${key} onClick=${click} onPointerDown=${drag}>
-    <div class="drop" data-server="primary" aria-hidden="true">Drop here to promote to primary</div>
-    <${Rows} items=${items} keep=${items[at]?.key} attributes=${{
-      role: 'tree', tabIndex: 0, 'aria-label': label, 'aria-multiselectable': 'true', 'aria-activedescendant': items.length ? `server-${items[at].key}` : undefined,
-    }} row=${(/** @type {Branch} */ branch) => html`<${Server} branch=${branch} id=${`server-${branch.key}`} colour=${colour.get(branch.member.datacenter)}
-      active=${branch.key === active} selected=${selection.includes(branch.member)} />`} />
-  </div>`
+  const attributes = {
+    role: 'tree', tabIndex: 0, 'aria-label': label, 'aria-multiselectable': 'true', 'aria-describedby': 'topology-help',
+    'aria-activedescendant': active && `server-${active.key}`, onKeyDown, onClick,
+  }
+  const itemAttributes = (/** @type {Branch} */ branch) => ({
+    class: `server ${branch.health.level} ${branch === active ? 'active' : ''} ${branch.member.role === 'ROLE_PRIMARY' ? 'primary' : ''}`,
+    id: `server-${branch.key}`, role: 'treeitem', 'aria-level': branch.level + 1, 'aria-posinset': branch.position, 'aria-setsize': branch.siblings,
+    'aria-selected': selection.includes(branch.member), 'data-server': branch.key, 'data-address': branch.member.address,
+  })
+  const longestName = Math.max(0, ...branches.map(({ member, level }) => member.address.length + 3 * Math.min(level, MAX_INDENT)))
+
+  return html`<section ref=${frame} class="topology" aria-labelledby="topology-title" onPointerDown=${onPointerDown}>
+    <div class="topology-bar">
+      <h2 id="topology-title">Topology</h2>
+      ${selection.length > 0 ? html`<div class="topology-selection">
+          <strong>${selection.length} selected</strong>
+          <button onClick=${() => move(selection)}>Move below …</button>
+          <button onClick=${() => drain(selection)}>Drain</button>
+          <button onClick=${() => setSelectedKeys([])}>Clear selection</button>
+        </div>`
+        : layout && html`<${Legend} />`}
+      <div class="topology-views" role="group" aria-label="View">
+        ${['Graph', 'List'].map(name => html`<button aria-pressed=${(name === 'Graph') === !!layout} onClick=${() => setView(name.toLowerCase())}>${name}</button>`)}
+      </div>
+      <div class="promote-target" data-server="primary" aria-hidden="true">Drop here to promote to primary</div>
+    </div>
+    ${layout
+      ? html`<${Graph} branches=${branches} layout=${layout} keep=${active?.key} attributes=${attributes} itemAttributes=${itemAttributes} />`
+      : html`<div class="server-list" style=${{ '--name-length': longestName }}>
+          <div class="server-headings server-cells" aria-hidden="true">${COLUMNS.map(name => html`<span>${name}</span>`)}</div>
+          <${Rows} items=${branches} keep=${active?.key} attributes=${attributes}
+            row=${(/** @type {Branch} */ branch) => html`<${Row} branch=${branch} attributes=${itemAttributes(branch)} />`} />
+        </div>`}
+    <p id="topology-help" class="topology-help">
+      Drag a server onto its new source. Keyboard: arrows navigate, <kbd>Enter</kbd> opens, <kbd>Space</kbd> or Ctrl-click selects, <kbd>M</kbd> moves, <kbd>P</kbd> promotes.
+    </p>
+  </section>`
 }
