@@ -34,18 +34,24 @@ macro_rules! modules {
 
 const INDEX: &str = include_str!("page/index.html");
 
-/// The JavaScript modules. A new module also needs a `modulepreload` link in `index.html`.
-const MODULES: &[File] = &modules![
-    "api.js" "audit.js" "cluster.js" "clusters.js" "commands.js" "dialog.js" "drag.js" "events.js"
-    "failover-plan.js" "fields.js" "guide.js" "live.js" "main.js" "nodes.js" "operations.js" "palette.js"
-    "plan.js" "policy.js" "preact.js" "reads.js" "recovery.js" "routes.js" "rows.js" "server.js" "status.js"
-    "store.js" "tree.js" "words.js" "work.js"
+/// The JavaScript modules of the first view. Each also needs a link in `index.html`.
+const FIRST_MODULES: &[File] = &modules![
+    "api.js" "clusters.js" "header.js" "lag.js" "lazy.js" "live.js" "main.js" "preact.js" "reads.js"
+    "routes.js" "rows.js" "status.js" "store.js" "totals.js" "words.js"
+];
+
+/// The JavaScript modules that are loaded on demand, through `views.js`.
+const LATER_MODULES: &[File] = &modules![
+    "audit.js" "cluster.js" "commands.js" "dialog.js" "drag.js" "events.js" "failover-plan.js" "fields.js"
+    "graph.js" "guide.js" "health.js" "layout.js" "nodes.js" "operations.js" "outcome.js" "palette.js"
+    "plan.js" "policy-keys.js" "policy.js" "recovery.js" "server.js" "tree.js" "views.js" "work.js"
 ];
 
 /// The other files that the first view loads.
 const SHELL: &[File] = &[
     ("/", "text/html; charset=utf-8", INDEX),
     ("/page/style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
+    ("/page/graph.css", "text/css; charset=utf-8", include_str!("page/graph.css")),
     ("/page/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
 ];
 
@@ -58,7 +64,7 @@ const DOCUMENTS: &[File] = &[
 
 /// Returns a route for each file of the web UI.
 pub fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
-    let files = SHELL.iter().chain(MODULES).chain(DOCUMENTS);
+    let files = SHELL.iter().chain(FIRST_MODULES).chain(LATER_MODULES).chain(DOCUMENTS);
     files.fold(Router::new(), |router, &(path, content_type, content)| {
         let asset = Arc::new(Asset::new(content_type, content));
         router.route(path, get(async move |headers: HeaderMap| asset.respond(&headers)))
@@ -128,22 +134,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_module_in_the_folder_is_served_and_preloaded() {
+    fn every_module_in_the_folder_is_served_and_the_first_ones_are_preloaded() {
         let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/src/web/page");
         let on_disk: BTreeSet<String> = std::fs::read_dir(folder)
             .unwrap()
             .map(|entry| format!("page/{}", entry.unwrap().file_name().display()))
             .filter(|path| path.ends_with(".js"))
             .collect();
-        let served = MODULES.iter().map(|(path, ..)| path[1..].to_owned()).collect();
-        assert_eq!(on_disk, served, "MODULES must list every module");
-        let linked = INDEX.split('"').filter(|value| value.ends_with(".js")).map(str::to_owned).collect();
-        assert_eq!(on_disk, linked, "index.html must link every module");
+        let paths = |files: &[File]| -> BTreeSet<String> {
+            files.iter().map(|(path, ..)| path[1..].to_owned()).collect()
+        };
+        let (first, later) = (paths(FIRST_MODULES), paths(LATER_MODULES));
+        assert_eq!(on_disk, &first | &later, "every module must be listed");
+        let linked: BTreeSet<String> =
+            INDEX.split('"').filter(|value| value.ends_with(".js")).map(str::to_owned).collect();
+        assert_eq!(first, linked, "index.html must link exactly the modules of the first view");
     }
 
     #[test]
     fn the_first_view_is_small() {
-        let files = SHELL.iter().chain(MODULES);
+        let files = SHELL.iter().chain(FIRST_MODULES);
         let total: usize = files.map(|(.., content)| gzip(content.as_bytes()).unwrap().len()).sum();
         assert!(total < 60_000, "{total} bytes");
     }

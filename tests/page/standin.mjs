@@ -13,6 +13,9 @@ const KINDS = { js: 'text/javascript', css: 'text/css', svg: 'image/svg+xml', ht
 /** The Content-Security-Policy that a real node sends. */
 const POLICY = readFileSync(new URL('../page.rs', folder), 'utf8').match(/const POLICY: &str = "([^;]*(?:;[^"]*))"/)?.[1].replace(/\\\n\s*/g, '') ?? ''
 
+/** Some keys of the policy, each with its value, and its default if that differs. */
+const SETTINGS = [['allow_known_loss', 'false', 'true'], ['block_for_ms', '1800000'], ['drain_policy', '"wait"'], ['silence_ms', '1200'], ['switchover_long_statement_ms', '500']]
+
 /** @param {number} number @param {object} [overrides] */
 export function member(number, overrides = {}) {
   const primary = number === 1
@@ -23,7 +26,7 @@ export function member(number, overrides = {}) {
     standing_order: '', status: 'ok', fence_unknown: false,
     live: {
       age_ms: 40, fresh: true, read_only: !primary, writable: primary, lag_s: 0, receiver: primary ? '' : 'running', receiver_error: '', applier_running: !primary, applier_error: '',
-      gtid_executed: '0c1a7a5e-0000-0000-0000-000000000001:1-481516', gtid_ahead: '', gtid_on: true, by_gtid: true, log_bin: true, log_replica_updates: true, binlog_format: 'ROW', filtered: false, dump_clients: [],
+      gtid_executed: '0c1a7a5e-0000-0000-0000-000000000001:1-481516', gtid_ahead: '', gtid_on: true, by_gtid: true, log_bin: true, log_replica_updates: true, binlog_format: 'ROW', filtered: false, delay_s: 0, dump_clients: [],
     },
     ...overrides,
   }
@@ -56,19 +59,57 @@ export function fleet({ clusters = 12, servers = 6 } = {}) {
       blocks: [], recoveries: { enabled: true, by: 'default', why: '' }, paused: [], log_index: 1,
     }
   }
-  /** @type {{ clusters: any[], members: any[], problems: any[], recoveries: any[], events: any[], methods: Record<string, (incoming: any) => any> }} */
+  /** @type {{ clusters: any[], members: any[], problems: any[], recoveries: any[], events: any[], figures: Record<string, object>, group: any, caller: object, methods: Record<string, (incoming: any) => any> }} */
   const state = {
-    clusters: all, members: members(servers), problems: [], recoveries: [],
+    clusters: all, members: members(servers), problems: [], recoveries: [], figures: {},
+    group: {
+      group: 'production', leader: 1, term: 4, log_index: 1815, answered_by: 1, initialised: true, wiped: '',
+      nodes: ['north', 'south', 'west'].map((datacenter, index) => ({
+        id: index + 1, address: `quorate${index + 1}.example:7101`, role: index ? 'NODE_ROLE_FOLLOWER' : 'NODE_ROLE_LEADER', voter: true, applied: 1815, version: '1.0.0', datacenter, heard_ms: 40,
+      })),
+    },
+    caller: { name: 'oncall', role: 'operator', operator_of: [] },
     events: Array.from({ length: 40 }, (_, index) => event(index + 1, { time_unix_ms: now - 1000 * (40 - index) })),
     methods: {
-      'Topology/ListClusters': () => ({ clusters: state.clusters }),
+      'Topology/ListClusters': () => ({
+        clusters: state.clusters,
+        figures: state.clusters.map(({ cluster }) => ({ cluster, worst_lag_s: 0, datacenters: ['north', 'south', 'west'], unhealthy_members: 0, conditionally_protected: false, ...state.figures[cluster] })),
+      }),
       'Topology/GetCluster': facts,
       'Topology/ListProblems': () => ({ problems: state.problems }),
-      'Recovery/ListRecoveries': () => ({ recoveries: state.recoveries }),
+      'Recovery/ListRecoveries': ({ cluster }) => ({ recoveries: state.recoveries.filter(record => !cluster || [record.cluster, record.alias].includes(cluster)) }),
+      'Recovery/GetRecovery': ({ recovery: id }) => {
+        const found = state.recoveries.find(record => record.id === Number(id))
+        if (!found) throw { status: 404, reason: 'NOT_FOUND', text: `no recovery \`${id}\`` }
+        return found
+      },
+      'Nodes/Status': () => state.group,
+      'Policy/GetPolicy': () => ({ version: 3, settings: SETTINGS.map(([key, value, defaultValue = value]) => ({ key, value, default_value: defaultValue })) }),
+      'caller': () => state.caller,
       'Events/ListEvents': () => ({ events: state.events, next_index: (state.events.at(-1)?.index ?? 0) + 1 }),
     },
   }
   return state
+}
+
+/** Returns the record of a failover of `orders` from db1 to db2. @param {number} id @param {object} [overrides] */
+export function recovery(id, overrides = {}) {
+  const [old, promoted, other] = [1, 2, 3].map(number => member(number).address)
+  const step = (/** @type {string} */ step, /** @type {string} */ server, /** @type {number} */ at_ms, /** @type {number} */ took_ms, outcome = 'done') => ({ step, server, node: 1, outcome, at_ms, took_ms })
+  const verdict = (/** @type {number} */ node) => ({
+    node, voter: true, finding: 'DeadPrimary', hard: true, text: `${old} refuses connections; both replicas have lost their connection to it`, age_ms: 4 * node, not_counted: '',
+    replicas: [promoted, other].map(address => ({ address, sign: 'lost' })),
+  })
+  return {
+    id, cluster: 'c1', alias: 'orders', kind: 'KIND_FAILOVER', code: 'DeadPrimary', state: 'RECOVERY_STATE_SUCCEEDED', phase: 'PHASE_ENDED', epoch: 1, old_primary: old, new_primary: promoted,
+    started_unix_ms: Date.now(), took_ms: 96, reason: `${promoted} accepts writes`, requested_by: '', waived: [], evidence: [1, 2, 3].map(verdict),
+    considered: [{ address: promoted, chosen: true, why: 'the most up to date' }, { address: other, chosen: false, why: `lacks 3 transactions of ${promoted}` }],
+    steps: [
+      step('fence', old, 2, 1, 'unknown: connection refused'), step('stop_receiver', promoted, 2, 9), step('stop_receiver', other, 2, 11), step('drain', promoted, 18, 12),
+      step('detach', promoted, 34, 14), step('point', other, 34, 30), step('make_writable', promoted, 70, 4), step('verify_write', promoted, 75, 8),
+    ],
+    lost: '', left_behind: [], semi_sync_acks: 0, given_up: '', fence_unknown: false, unprotected: '', ...overrides,
+  }
 }
 
 /** @param {number} index @param {object} [overrides] */

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { accessibilityViolations, launch, screenshot, cpuTimer, visit } from './browser.mjs'
-import { event, fleet, member, startMockNode } from './standin.mjs'
+import { event, fleet, member, recovery, startMockNode } from './standin.mjs'
 
 /** The time budget of one frame at 60 frames per second. */
 const FRAME_MS = 1000 / 60
@@ -30,11 +30,13 @@ test('HTML in names, messages and comments is shown as text', async () => {
   state.members[1] = member(2, { address: markup, datacenter: markup, state: 'MEMBER_STATE_CHANGED', state_text: markup })
   state.problems = [{ cluster: 'c1', alias: markup, code: markup, class: 'none', severity: 'critical', server: markup, text: markup, nodes: [1], repair: 'nothing' }]
   state.events.push(event(99, { text: markup, by: markup, alias: markup }))
-  state.recoveries = [{ id: 7, cluster: 'c1', alias: markup, kind: 'KIND_FAILOVER', state: 'RECOVERY_STATE_SUCCEEDED', old_primary: markup, new_primary: markup, started_unix_ms: Date.now(), took_ms: 90, acknowledged: { by: markup, comment: markup } }]
+  state.recoveries = [recovery(7, { alias: markup, old_primary: markup, new_primary: markup, acknowledged: { by: markup, comment: markup } })]
+  state.group.group = markup
+  state.caller = { name: markup, role: 'viewer', operator_of: [markup] }
   const page = await visit(browser, node.url)
-  for (const view of ['', 'cluster/c1', `server/c1/${encodeURIComponent(markup)}`, 'audit', 'recoveries']) {
+  for (const view of ['', 'cluster/c1', `server/c1/${encodeURIComponent(markup)}`, 'audit', 'recoveries', 'recovery/7']) {
     await page.goto(`${node.url}#/${view}`)
-    await page.getByText('<b>bold</b>').first().waitFor({ state: 'attached' })
+    await page.getByRole('main').getByText('<b>bold</b>').first().waitFor({ state: 'attached' })
     assert.equal(await page.locator('b, img').count(), 0, view)
   }
   assert.notEqual(await page.title(), 'owned')
@@ -121,7 +123,7 @@ test('the views have no accessibility violations', async () => {
   const page = await visit(browser, node.url)
   for (const view of ['', 'cluster/orders', 'server/orders/db2.example:3306', 'audit']) {
     await page.goto(`${node.url}#/${view}`)
-    await page.locator('.rows, .facts').first().waitFor()
+    await page.locator('.rows, .facts, .graph').first().waitFor()
     assert.deepEqual(await accessibilityViolations(page), [], view)
     // The dark theme differs only in its colours.
     await page.emulateMedia({ colorScheme: 'dark' })

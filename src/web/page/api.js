@@ -61,6 +61,9 @@ export async function read(service, method, fields = {}) {
   }
 }
 
+/** Returns the name and the role that the node gives to this browser. @returns {Promise<{ name: string, role: string, operator_of: string[] }>} */
+export const readCaller = () => request('api/v1/caller')
+
 /** Calls a method with POST. @param {Service} service @param {string} method @param {object} body @returns {Promise<any>} */
 export function change(service, method, body) {
   return request(`api/v1/${service}/${method}`, {

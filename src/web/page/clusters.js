@@ -1,50 +1,67 @@
-// The overview: all clusters, most severe first, under a headline that says whether any of them needs
-// attention.
+// The overview: a headline that says whether anything needs attention, the totals of the fleet, and all clusters,
+// most severe first.
 
-import { openDialog } from './dialog.js'
-import { operations } from './operations.js'
+import { Lag } from './lag.js'
+import { startOperation } from './lazy.js'
 import { html, useMemo, useRef, useState } from './preact.js'
-import { prefetch, useRead } from './reads.js'
+import { Pending, useRead } from './reads.js'
 import { navigate, routeTo } from './routes.js'
 import { scrollToRow, Rows } from './rows.js'
-import { LEVEL_LABELS, clusterStatuses, headline } from './status.js'
-import { pluralize } from './words.js'
+import { LEVEL_LABELS, clusterStatuses, headline, quorumStatus } from './status.js'
+import { Totals } from './totals.js'
+import { formatAgo, formatTime, pluralize, withCode } from './words.js'
 
+/** @import { ClusterFigures, GroupStatus, RecoveryRecord } from 'api' */
 /** @import { ClusterStatus } from './status.js' */
 
-/** @param {ClusterStatus} status */
-const searchText = ({ name, cluster, text }) => `${name} ${cluster.cluster} ${cluster.primary} ${cluster.problems.join(' ')} ${text}`.toLowerCase()
+/** The number of recent recoveries in which the last failover of each cluster is looked up. */
+const RECOVERIES = 200
 
-/** @param {{ status: ClusterStatus, id: string }} props */
-function Cluster({ status: { cluster, name, level, text }, id }) {
-  return html`<a class="row cluster ${level}" href=${routeTo('cluster', name)} id=${id}>
-    <span class="level">${LEVEL_LABELS[level]}</span>
-    <span class="name">${name}</span>
-    <span class="text">${text}</span>
-    <span class="who">${cluster.primary || 'no primary'}</span>
-    <span class="size">${pluralize(cluster.members, 'server')}</span>
+/** @param {ClusterStatus} status @param {ClusterFigures} [figures] */
+const searchText = ({ name, cluster, level, text }, figures) =>
+  `${name} ${cluster.cluster} ${cluster.primary} ${cluster.problems.join(' ')} ${LEVEL_LABELS[level]} ${text} ${figures?.datacenters.join(' ') ?? ''}`.toLowerCase()
+
+/** @param {{ mode: string, figures?: ClusterFigures }} props */
+function Durability({ mode, figures }) {
+  if (mode === 'async') return html`<span title="A failover loses the writes that no replica had received.">asynchronous</span>`
+  if (mode !== 'semi_sync') return html`<span class="toned warn" title="Semi-sync is configured but gives no guarantee at the moment.">unprotected</span>`
+  return html`<span>semi-sync</span> ${figures?.conditionally_protected && html`<small title="Some servers are not known to start read-only.">conditional</small>`}`
+}
+
+/** @param {{ record?: RecoveryRecord, isComplete: boolean }} props */
+function LastFailover({ record, isComplete }) {
+  if (!record) return html`<span class="quiet">${isComplete ? 'none' : 'none recently'}</span>`
+  if (record.state === 'RECOVERY_STATE_RUNNING') return html`<span class="toned busy">in progress</span>`
+  const trouble = record.state === 'RECOVERY_STATE_FAILED' ? 'failed' : record.lost && 'data lost'
+  return html`<span>${formatAgo(record.started_unix_ms)}${trouble && html`, <span class="toned bad">${trouble}</span>`}</span> <small>${formatTime(record.started_unix_ms)}</small>`
+}
+
+/** One column of a row. The label is visible on a phone, where the list has no headings. @param {{ name: string, label: string, children: unknown }} props */
+const Cell = ({ name, label, children }) => html`<span class="cell-${name}"><span class="cell-label">${label} </span>${children}</span>`
+
+/** @param {{ status: ClusterStatus, figures?: ClusterFigures, isComplete: boolean }} props */
+function Cluster({ status: { cluster, name, level, text, lastFailover }, figures, isComplete }) {
+  const datacenters = figures?.datacenters.join(', ')
+  return html`<a class="row cluster ${level}" href=${routeTo('cluster', name)} id=${`cluster-${cluster.cluster}`}>
+    <span class="cell-health"><span class="badge ${level}">${LEVEL_LABELS[level]}</span></span>
+    <span class="cell-name"><strong>${name}</strong>
+      <small class=${text && 'toned'} title=${text}>${text ? withCode(text) : `${cluster.flavor === 'mariadb' ? 'MariaDB' : 'MySQL'}, ${cluster.primary ? `primary ${cluster.primary}` : 'no primary'}`}</small></span>
+    <${Cell} name="durability" label="Durability"><${Durability} mode=${cluster.durability} figures=${figures} /><//>
+    <${Cell} name="lag" label="Worst lag"><${Lag} cluster=${cluster.cluster} seconds=${figures?.worst_lag_s} response=${cluster} /><//>
+    <${Cell} name="servers" label="Servers"><span>${cluster.members}</span> ${!!figures?.unhealthy_members && html`<small class="toned warn">${figures.unhealthy_members} unhealthy</small>`}<//>
+    <${Cell} name="datacenters" label="Datacenters"><span class=${datacenters ? '' : 'quiet'} title=${datacenters}>${datacenters || 'not set'}</span><//>
+    <${Cell} name="failover" label="Last failover"><${LastFailover} record=${lastFailover} isComplete=${isComplete} /><//>
   </a>`
 }
 
-/** Fetches the data of the overview before the first render. index.html preloads the same URLs. */
-export const prefetchClusters = () =>
-  Promise.all([prefetch('Topology', 'ListClusters'), prefetch('Topology', 'ListProblems'), prefetch('Recovery', 'ListRecoveries', { limit: 200 })])
+const COLUMNS = { health: 'Health', name: 'Cluster', durability: 'Durability', lag: 'Worst lag', servers: 'Servers', datacenters: 'Datacenters', failover: 'Last failover' }
 
-export function Clusters() {
+/** @param {{ statuses: ClusterStatus[], figures: Map<string, ClusterFigures>, isComplete: boolean }} props */
+function ClusterList({ statuses, figures, isComplete }) {
   const frame = useRef(/** @type {HTMLElement | null} */ (null))
   const [filter, setFilter] = useState('')
-  const clusters = useRead('Topology', 'ListClusters', {}, { every: 1500, on: () => true })
-  const problems = useRead('Topology', 'ListProblems', {}, { every: 1500, on: () => true })
-  const recoveries = useRead('Recovery', 'ListRecoveries', { limit: 200 }, { on: event => event.recovery !== 0 || event.kind === 'acknowledged' })
-  const all = useMemo(
-    () => clusterStatuses(clusters.value?.clusters ?? [], problems.value?.problems ?? [], recoveries.value?.recoveries ?? []),
-    [clusters.value, problems.value, recoveries.value],
-  )
-  if (!clusters.value) return html`<p class="quiet">${clusters.error?.message ?? 'Loading …'}</p>`
-
   const words = filter.toLowerCase().split(/\s+/).filter(Boolean)
-  const shown = all.filter(status => words.every(word => searchText(status).includes(word)))
-  const summary = headline(all)
+  const shown = statuses.filter(status => words.every(word => searchText(status, figures.get(status.cluster.cluster)).includes(word)))
 
   /** Moves through the list with the arrow keys, also while the filter has the focus. @param {KeyboardEvent} event */
   const key = event => {
@@ -59,19 +76,41 @@ export function Clusters() {
     requestAnimationFrame(() => document.getElementById(`cluster-${shown[next].cluster.cluster}`)?.focus({ preventScroll: true }))
   }
 
+  return html`<div ref=${frame} onKeyDown=${key}>
+    <div class="tools">
+      <input type="search" class="filter" placeholder="Filter by name, primary, datacenter or problem" aria-label="Filter the clusters" value=${filter} onInput=${(/** @type {any} */ event) => setFilter(event.target.value)} />
+      <span class="quiet grow" role="status">${filter ? `${shown.length} of ${pluralize(statuses.length, 'cluster')}` : ''}</span>
+      <button class="destructive" onClick=${() => startOperation('evacuate')}>Evacuate a datacenter</button>
+      <button class="main" onClick=${() => startOperation('discover')}>Add a cluster</button>
+    </div>
+    <nav class="sheet fleet" aria-label="Clusters">
+      <div class="fleet-headings" aria-hidden="true">${Object.entries(COLUMNS).map(([name, label]) => html`<span class="cell-${name}">${label}</span>`)}</div>
+      <${Rows} items=${shown.map(status => ({ key: status.cluster.cluster, status }))}
+        row=${(/** @type {{ key: string, status: ClusterStatus }} */ { key, status }) => html`<${Cluster} status=${status} figures=${figures.get(key)} isComplete=${isComplete} />`} />
+      ${!shown.length && html`<p class="empty">No cluster matches the filter.</p>`}
+    </nav>
+  </div>`
+}
+
+/** @param {{ group?: GroupStatus }} props */
+export function Clusters({ group }) {
+  const clusters = useRead('Topology', 'ListClusters', { figures: true }, { every: 1500, on: () => true })
+  const problems = useRead('Topology', 'ListProblems', {}, { every: 1500, on: () => true })
+  const history = useRead('Recovery', 'ListRecoveries', { limit: RECOVERIES }, { every: 30000, on: event => event.recovery !== 0 || event.kind === 'acknowledged' })
+  const recoveries = history.value?.recoveries
+  // Without its problems and recoveries, a broken cluster would look healthy.
+  const statuses = useMemo(
+    () => clusters.value && problems.value && recoveries && clusterStatuses(clusters.value.clusters, problems.value.problems, recoveries),
+    [clusters.value, problems.value, recoveries],
+  )
+  const figures = useMemo(() => new Map(clusters.value?.figures.map(one => [one.cluster, one])), [clusters.value])
+  if (!statuses || !recoveries) return html`<${Pending} error=${clusters.error ?? problems.error ?? history.error} />`
+
+  const summary = group && !group.leader ? quorumStatus(group) : headline(statuses)
+  const isComplete = recoveries.length < RECOVERIES
   return html`
-    <section class="verdict ${summary.level}" aria-live="polite"><h1>${summary.title}</h1><p>${summary.text}</p></section>
-    ${all.length === 0 ? html`<button class="main" onClick=${() => openDialog(operations.discover({}))}>Add a cluster</button>` : html`
-    <div ref=${frame} onKeyDown=${key}>
-      <div class="tools">
-        <input type="search" class="filter" placeholder="Filter by name, server or problem" aria-label="Filter the clusters" value=${filter} onInput=${(/** @type {any} */ event) => setFilter(event.target.value)} />
-        <span class="quiet" role="status">${filter ? `${shown.length} of ${all.length}` : pluralize(all.length, 'cluster')}</span>
-        <button onClick=${() => openDialog(operations.evacuate({}))}>Evacuate a datacenter</button>
-        <button onClick=${() => openDialog(operations.discover({}))}>Add a cluster</button>
-      </div>
-      <nav aria-label="Clusters">
-        <${Rows} items=${shown.map(status => ({ key: status.cluster.cluster, status }))}
-          row=${(/** @type {{ key: string, status: ClusterStatus }} */ { key, status }) => html`<${Cluster} status=${status} id=${`cluster-${key}`} />`} />
-      </nav>
-    </div>`}`
+    <section class="verdict ${summary.level}" aria-live="polite"><h1>${summary.title}</h1><p>${withCode(summary.text)}</p></section>
+    ${statuses.length === 0 ? html`<button class="main" onClick=${() => startOperation('discover')}>Add a cluster</button>` : html`
+      <${Totals} statuses=${statuses} figures=${figures} recoveries=${recoveries} isComplete=${isComplete} group=${group} />
+      <${ClusterList} statuses=${statuses} figures=${figures} isComplete=${isComplete} />`}`
 }

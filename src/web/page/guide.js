@@ -3,6 +3,8 @@
 
 import { html, useEffect, useState } from './preact.js'
 
+export { withCode } from './words.js'
+
 /** @import { VNode } from './preact.js' */
 
 /** @type {Map<string, Promise<string>>} */
@@ -22,7 +24,7 @@ function page(name) {
 function inline(text) {
   return text.replace(/\[([^\]]*)\]\([^)]*\)/g, '$1').split(/(`[^`]+`|\*\*[^*]+\*\*|\*[^*]+\*)/).map(part => {
     if (part.startsWith('`')) return html`<code>${part.slice(1, -1)}</code>`
-    if (part.startsWith('**')) return html`<strong>${part.slice(2, -2)}</strong>`
+    if (part.startsWith('**')) return html`<strong>${inline(part.slice(2, -2))}</strong>`
     if (part.length > 2 && part.startsWith('*')) return html`<em>${part.slice(1, -1)}</em>`
     return part
   })

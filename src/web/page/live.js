@@ -1,7 +1,7 @@
 // The event stream, and the state of the connection to the node.
 
 import { read } from './api.js'
-import { useEffect, useState } from './preact.js'
+import { useLayoutEffect, useState } from './preact.js'
 
 /** @import { Event as AuditEvent } from 'api' */
 
@@ -16,6 +16,10 @@ export const live = {
   since: Date.now(),
   /** Whether the latest responses came from a node that knows no leader. */
   stale: false,
+  /** Whether some data on the screen is waiting for an overdue refresh. */
+  behind: false,
+  /** @type {Error | undefined} The reason why some data on the screen could not be refreshed. */
+  failure: undefined,
   /** @type {AuditEvent[]} Oldest first. */
   events: [],
 }
@@ -44,10 +48,19 @@ function setState(state) {
   notify()
 }
 
-/** @param {boolean} stale */
-export function setStale(stale) {
-  if (live.stale === stale) return
-  live.stale = stale
+/** @typedef {'current' | 'behind' | 'leaderless' | Error} Freshness */
+
+/** The reads whose data is not current. @type {Map<object, Freshness>} */
+const outdated = new Map()
+
+/** Records how fresh the data of one read is. The web UI is live only while every read is current. @param {object} reader @param {Freshness} freshness */
+export function setFreshness(reader, freshness) {
+  if (freshness === 'current') outdated.delete(reader)
+  else outdated.set(reader, freshness)
+  const all = [...outdated.values()]
+  const next = { stale: all.includes('leaderless'), behind: all.includes('behind'), failure: all.find(one => one instanceof Error) }
+  if (next.stale === live.stale && next.behind === live.behind && next.failure === live.failure) return
+  Object.assign(live, next)
   notify()
 }
 
@@ -97,6 +110,7 @@ export function startLive() {
     if (!document.hidden) return void connect()
     source?.close()
     source = undefined
+    if (live.state === 'live') setState('connecting')
   })
   addEventListener('online', () => live.state === 'lost' && connect())
   connect()
@@ -105,6 +119,6 @@ export function startLive() {
 /** Returns the connection state and recent events, and re-renders the component when they change. */
 export function useLive() {
   const [, rerender] = useState(0)
-  useEffect(() => listen(() => rerender(count => count + 1)), [])
+  useLayoutEffect(() => listen(() => rerender(count => count + 1)), [])
   return live
 }

@@ -1,95 +1,77 @@
-// Entry point of the web UI: the navigation bar, the connection banner and the current view.
+// Entry point of the web UI: the header, the current view and the keyboard shortcut of the command palette.
 
-import { Audit } from './audit.js'
-import { Cluster } from './cluster.js'
-import { Clusters, prefetchClusters } from './clusters.js'
-import { Dialog } from './dialog.js'
+import { Clusters } from './clusters.js'
+import { Banner, Header, TABS } from './header.js'
+import { loadViews, views } from './lazy.js'
 import { startLive, useLive } from './live.js'
-import { Nodes } from './nodes.js'
-import { FailoverPlan } from './failover-plan.js'
-import { openPalette, Palette } from './palette.js'
-import { Policy } from './policy.js'
-import { html, render, useEffect, useState } from './preact.js'
-import { Recoveries, Recovery } from './recovery.js'
+import { html, render, useEffect, useLayoutEffect } from './preact.js'
+import { Pending, useRead } from './reads.js'
 import { routeTo, useRoute } from './routes.js'
-import { Server } from './server.js'
-import { formatDuration } from './words.js'
 
-/** @param {string[]} route */
-function view([name, ...rest]) {
+/** @import { GroupStatus } from 'api' */
+/** @import { Views } from './lazy.js' */
+
+/** @param {string[]} route @param {Views | undefined} loaded @param {{ value?: GroupStatus, error?: Error }} group */
+function view([name, ...rest], loaded, group) {
+  if (name === '') return html`<${Clusters} group=${group.value} />`
+  if (!loaded) return html`<${Pending} />`
   switch (name) {
-    case '': return html`<${Clusters} />`
-    case 'cluster': return html`<${Cluster} key=${rest[0]} name=${rest[0]} />`
-    case 'server': return html`<${Server} key=${rest.join()} cluster=${rest[0]} address=${rest[1]} />`
-    case 'plan': return html`<${FailoverPlan} key=${rest[0]} name=${rest[0]} />`
-    case 'recoveries': return html`<${Recoveries} />`
-    case 'recovery': return html`<${Recovery} key=${rest[0]} id=${rest[0]} />`
-    case 'audit': return html`<${Audit} key=${rest[0]} words=${rest[0]} />`
-    case 'policy': return html`<${Policy} />`
-    case 'nodes': return html`<${Nodes} />`
+    case 'cluster': return html`<${loaded.Cluster} key=${rest[0]} name=${rest[0]} />`
+    case 'server': return html`<${loaded.Server} key=${rest.join()} cluster=${rest[0]} address=${rest[1]} />`
+    case 'plan': return html`<${loaded.FailoverPlan} key=${rest[0]} name=${rest[0]} />`
+    case 'recoveries': return html`<${loaded.Recoveries} />`
+    case 'recovery': return html`<${loaded.Recovery} key=${rest[0]} id=${rest[0]} />`
+    case 'audit': return html`<${loaded.Audit} key=${rest[0]} words=${rest[0]} />`
+    case 'policy': return html`<${loaded.Policy} />`
+    case 'nodes': return html`<${loaded.Nodes} status=${group.value} error=${group.error} />`
     default: return html`<h1>Page not found</h1><p><a href=${routeTo('')}>All clusters</a></p>`
   }
 }
 
-const TABS = { '': 'Clusters', recoveries: 'Recoveries', audit: 'Audit log', policy: 'Policy', nodes: 'Nodes' }
-
 /** The navigation tab of each view that has no tab of its own. @type {Record<string, string>} */
 const TAB_OF_VIEW = { cluster: '', server: '', plan: '', recovery: 'recoveries' }
 
-/** Warns that the displayed data may be out of date. */
-function Connection() {
-  const live = useLive()
-  const [, tick] = useState(0)
-  const lost = live.state === 'lost'
-  useEffect(() => {
-    const timer = lost ? setInterval(() => tick(count => count + 1), 1000) : undefined
-    return () => clearInterval(timer)
-  }, [lost])
-  return html`<div role="alert">
-    ${lost && html`<p class="banner bad"><strong>No connection to this node for ${formatDuration(Math.max(1000, Date.now() - live.since))}.</strong> The data shown may be out of date. Reconnecting … You can also open the web UI of another node.</p>`}
-    ${!lost && live.stale && html`<p class="banner bad"><strong>The group has no leader, so automatic recovery is unavailable.</strong> Showing this node's local state. <a href=${routeTo('nodes')}>View nodes</a></p>`}
-  </div>`
+/** The text that was typed while the palette was loading. @type {string | undefined} */
+let typedAhead
+
+async function openPalette() {
+  typedAhead = ''
+  const loaded = await loadViews()
+  loaded?.openPalette(typedAhead)
+  typedAhead = undefined
+}
+
+/** @param {KeyboardEvent} event */
+function onKey(event) {
+  const typing = event.target instanceof HTMLElement && event.target.closest('input, select, textarea, dialog')
+  if (typing || event.ctrlKey || event.metaKey || event.key.length > 1) return
+  if (typedAhead !== undefined) typedAhead += event.key
+  else if (event.key === '/') openPalette()
+  else return
+  event.preventDefault()
 }
 
 function Page() {
   const route = useRoute()
-  const { state } = useLive()
+  const { state, failure } = useLive()
+  const group = useRead('Nodes', 'Status', {}, { every: 2000, on: event => event.kind === 'group' })
+  const lazy = views.use()
+  const loaded = lazy instanceof Error ? undefined : lazy
   const tab = TAB_OF_VIEW[route[0]] ?? route[0]
 
+  useLayoutEffect(() => void (route[0] && loadViews()), [route[0]])
   useEffect(() => {
-    /** @param {KeyboardEvent} event */
-    const key = event => {
-      const typing = event.target instanceof HTMLElement && event.target.closest('input, select, textarea, dialog')
-      if (event.key !== '/' || typing || event.ctrlKey || event.metaKey) return
-      event.preventDefault()
-      openPalette()
-    }
-    addEventListener('keydown', key)
-    return () => removeEventListener('keydown', key)
-  }, [])
-
-  useEffect(() => {
-    document.title = `${route[1] ?? TABS[/** @type {keyof typeof TABS} */ (tab)] ?? ''} · Quorate`
-  }, [route])
+    const subject = route[0] === 'recovery' ? `Recovery ${route[1]}` : route[2] ?? route[1] ?? TABS[tab]
+    document.title = [subject, group.value?.group, 'Quorate'].filter(Boolean).join(' · ')
+  }, [route, group.value?.group])
 
   return html`
-    <header class="top">
-      <nav aria-label="Main">${Object.entries(TABS).map(([name, label]) => html`<a href=${routeTo(name)} aria-current=${name === tab ? 'page' : undefined}>${label}</a>`)}</nav>
-      <span class="state ${state}" title="Connection to this node">${state === 'live' ? 'live' : state === 'lost' ? 'disconnected' : '…'}</span>
-      <button class="open-palette" onClick=${() => openPalette()}>Command <kbd>/</kbd></button>
-    </header>
-    <${Connection} />
-    <main class=${state === 'lost' ? 'stale' : ''}>${view(route)}</main>
-    <${Dialog} /><${Palette} />`
+    <${Header} tab=${tab} group=${group.value} openPalette=${openPalette} />
+    <${Banner} loadError=${lazy instanceof Error ? lazy : undefined} />
+    <main class=${state === 'lost' || failure ? 'stale' : ''}>${view(route, loaded, group)}</main>
+    ${loaded && html`<${loaded.Dialog} /><${loaded.Palette} />`}`
 }
 
-/** How long the first render waits for the overview's data before it shows a loading message. */
-const PREFETCH_WAIT_MS = 100
-
-function show() {
-  render(html`<${Page} />`, /** @type {HTMLElement} */ (document.getElementById('page')))
-  startLive()
-}
-
-if (/^#?\/?$/.test(location.hash)) Promise.race([prefetchClusters(), new Promise(resolve => setTimeout(resolve, PREFETCH_WAIT_MS))]).then(show)
-else show()
+addEventListener('keydown', onKey)
+render(html`<${Page} />`, /** @type {HTMLElement} */ (document.getElementById('page')))
+startLive()

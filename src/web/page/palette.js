@@ -1,8 +1,8 @@
 // The command palette, opened with `/`. It jumps to a cluster or runs a subcommand in the syntax of the CLI.
 
 import { read } from './api.js'
-import { html, useEffect, useRef, useState } from './preact.js'
-import { navigate, routeTo } from './routes.js'
+import { html, useEffect, useLayoutEffect, useRef, useState } from './preact.js'
+import { currentRoute, navigate, routeTo } from './routes.js'
 import { store } from './store.js'
 import { parse, commands } from './commands.js'
 import { nameOf } from './words.js'
@@ -15,32 +15,69 @@ const MAX_SUGGESTIONS = 12
 /** @param {string} [text] */
 export const openPalette = (text = '') => typed.set(text)
 
-/** Returns the names to complete: all clusters, and the servers of the cluster being viewed. */
-async function names() {
-  const [view, cluster] = location.hash.replace(/^#\/?/, '').split('/').map(decodeURIComponent)
-  const clusters = read('Topology', 'ListClusters').then(({ value }) => value.clusters.map(nameOf), () => [])
-  const inCluster = ['cluster', 'plan', 'server'].includes(view) && cluster
-  const servers = inCluster ? read('Topology', 'GetCluster', { cluster }).then(({ value }) => value.members.map(member => member.address), () => []) : []
-  return { clusters: await clusters, servers: await servers }
+/** @typedef {{ clusters: string[], servers: string[], current?: string }} Names All clusters, and the name and the servers of the one being viewed. */
+
+/** Returns the cluster that the URL names. */
+function clusterInRoute() {
+  const [view, name] = currentRoute()
+  return ['cluster', 'plan', 'server'].includes(view) ? name : undefined
 }
 
-/** @param {string} text @param {{ clusters: string[], servers: string[] }} known @returns {Suggestion[]} */
-export function suggestions(text, known) {
+/** Fetches the names to complete. @returns {Promise<Names>} */
+async function names() {
+  const [view, id] = currentRoute()
+  const clusters = read('Topology', 'ListClusters').then(({ value }) => value.clusters.map(nameOf), () => [])
+  const cluster = view === 'recovery' ? await read('Recovery', 'GetRecovery', { recovery: id }).then(({ value }) => value.cluster, () => '') : clusterInRoute()
+  const info = cluster ? await read('Topology', 'GetCluster', { cluster }).then(({ value }) => value, () => undefined) : undefined
+  return { clusters: await clusters, servers: info?.members.map(member => member.address) ?? [], current: info && nameOf(info) }
+}
+
+/** The subcommands that are offered first, ready to run on the cluster being viewed. */
+const SHORTCUTS = ['switchover', 'plan', 'maintenance', 'failover', 'topology']
+
+/** @param {string} text @param {Names} known @returns {Suggestion[]} */
+export function suggestions(text, { clusters, servers, current }) {
   const parsed = parse(text)
   const command = commands.find(command => command.name === parsed.command)
-  if (command && /\s/.test(text.trimStart())) {
-    const prefix = /\s$/.test(text) ? '' : parsed.words[0] ?? ''
-    const open = command.takes && parsed.words.length <= 1 && !Object.keys(parsed.options).length
-    const matching = open ? (command.takes === 'server' ? known.servers : known.clusters).filter(name => name !== prefix && name.includes(prefix)) : []
-    const asTyped = { text: text.trim(), about: `${command.about}   ${command.usage}`, run: () => command.run(parsed) }
-    const completed = matching.map(name => ({ text: `${command.name} ${name}`, about: '', run: () => command.run({ ...parsed, words: [name] }) }))
-    return (open && !prefix ? completed : [asTyped, ...completed]).slice(0, MAX_SUGGESTIONS)
-  }
+  const ordered = current ? [current, ...clusters.filter(name => name !== current)] : clusters
+  if (command && /\s/.test(text.trimStart())) return argumentSuggestions(text, command, command.takes === 'server' ? servers : ordered, current)
+
   const word = parsed.command.toLowerCase()
-  const clusters = !word ? [] : known.clusters.filter(name => name.toLowerCase().includes(word)).map(name => ({ text: name, about: 'cluster', run: () => navigate(routeTo('cluster', name)) }))
+  const matches = (/** @type {string[]} */ all) => word ? all.filter(name => name.toLowerCase().includes(word)).slice(0, 6) : []
+  const places = [
+    ...matches(ordered).map(name => ({ text: name, about: 'cluster', run: () => navigate(routeTo('cluster', name)) })),
+    ...matches(servers).map(address => ({ text: address, about: `server of ${current}`, run: () => navigate(routeTo('server', current ?? '', address)) })),
+  ]
   const matching = commands.filter(command => command.name.includes(word)).sort((a, b) => Number(b.name.startsWith(word)) - Number(a.name.startsWith(word)))
-    .map(command => ({ text: `${command.name} ${command.usage}`.trim(), about: command.about, ...command.usage && !command.usage.startsWith('[') ? { complete: `${command.name} ` } : { run: () => command.run(parsed) } }))
-  return [...clusters.slice(0, 6), ...matching].slice(0, word ? MAX_SUGGESTIONS : commands.length)
+  const shortcuts = !current ? [] : SHORTCUTS.flatMap(name => matching.filter(command => command.name === name && name.startsWith(word)))
+    .map(command => ({ text: `${command.name} ${current}`, about: command.about, run: () => command.run({ ...parsed, words: [current] }) }))
+  const generic = matching.map(command => ({
+    text: `${command.name} ${command.usage}`.trim(),
+    about: command.about,
+    ...command.usage && !command.usage.startsWith('[') ? { complete: `${command.name} ` } : { run: () => command.run(parsed) },
+  }))
+  return [...places, ...shortcuts, ...generic].slice(0, word ? MAX_SUGGESTIONS : undefined)
+}
+
+/**
+ * Completes the first argument of a subcommand. A subcommand that names no cluster applies to the one being viewed.
+ * @param {string} text @param {import('./commands.js').Command} command @param {string[]} candidates @param {string} [current]
+ * @returns {Suggestion[]}
+ */
+function argumentSuggestions(text, command, candidates, current) {
+  const parsed = parse(text)
+  const hasOptions = Object.keys(parsed.options).length > 0
+  const lacksCluster = command.name === 'semi-sync' ? parsed.words.length === 1 && ['on', 'off'].includes(parsed.words[0]) : !parsed.words.length && hasOptions && !parsed.options.server
+  if (current && command.takes === 'cluster' && lacksCluster) {
+    return [{ text: `${text.trim()} ${current}`, about: command.about, run: () => command.run({ ...parsed, words: [...parsed.words, current] }) }]
+  }
+  const asTyped = { text: text.trim(), about: `${command.about}: ${command.usage}`, run: () => command.run(parsed) }
+  const isFinished = parsed.words.length > (/\s$/.test(text) ? 0 : 1)
+  if (!command.takes || hasOptions || isFinished) return [asTyped]
+  const prefix = parsed.words[0] ?? ''
+  const completed = candidates.filter(name => name !== prefix && name.includes(prefix)).slice(0, MAX_SUGGESTIONS)
+    .map(name => ({ text: `${command.name} ${name}`, about: name === current ? 'this cluster' : '', run: () => command.run({ ...parsed, words: [name] }) }))
+  return prefix ? [asTyped, ...completed] : completed
 }
 
 export function Palette() {
@@ -51,15 +88,18 @@ export function Palette() {
 /** @param {{ text: string }} props */
 function PaletteDialog({ text }) {
   const frame = useRef(/** @type {HTMLDialogElement | null} */ (null))
-  const [known, setKnown] = useState(/** @type {{ clusters: string[], servers: string[] }} */ ({ clusters: [], servers: [] }))
+  const [known, setKnown] = useState(/** @type {Names} */ ({ clusters: [], servers: [], current: clusterInRoute() }))
   const [cursor, setCursor] = useState(0)
   const found = suggestions(text, known)
   const chosen = Math.min(cursor, found.length - 1)
 
-  useEffect(() => {
+  // A layout effect moves the focus before the next keystroke arrives.
+  useLayoutEffect(() => {
     frame.current?.showModal()
+    frame.current?.querySelector('input')?.setSelectionRange(text.length, text.length)
     names().then(setKnown)
   }, [])
+  useEffect(() => void document.getElementById(`offer-${chosen}`)?.scrollIntoView({ block: 'nearest' }), [chosen])
 
   const accept = (/** @type {Suggestion | undefined} */ suggestion) => {
     if (!suggestion) return

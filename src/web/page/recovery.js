@@ -1,81 +1,131 @@
-// The list of recoveries, and the timeline of one recovery from detection to acknowledgement.
+// The list of recoveries, and the page of one recovery: its outcome first, then its timeline from detection to
+// acknowledgement.
 
 import { openDialog } from './dialog.js'
 import { operations } from './operations.js'
+import { dataLoss, remainingTasks, writeDowntime } from './outcome.js'
 import { Candidates } from './plan.js'
 import { html } from './preact.js'
-import { useRead } from './reads.js'
+import { Pending, useRead } from './reads.js'
 import { routeTo } from './routes.js'
 import { needsAcknowledgement, describeRecovery } from './status.js'
-import { formatAgo, formatTime, nameOf, enumLabel, formatDuration } from './words.js'
+import { capitalize, enumLabel, formatAgo, formatDuration, nameOf, pluralize, Time, withCode } from './words.js'
 
 /** @import { RecoveryRecord, StepRecord, Witness } from 'api' */
+/** @import { Answer } from './outcome.js' */
 
 /** @param {RecoveryRecord} record */
-const tone = record => ({ RECOVERY_STATE_RUNNING: 'busy', RECOVERY_STATE_FAILED: 'bad', RECOVERY_STATE_CANCELLED: 'warn' })[/** @type {string} */ (record.state)] ?? 'good'
+const tone = record => ({ RECOVERY_STATE_RUNNING: 'busy', RECOVERY_STATE_FAILED: 'bad', RECOVERY_STATE_CANCELLED: 'warn' })[/** @type {string} */ (record.state)] ?? (record.lost ? 'bad' : 'good')
+
+/** @param {RecoveryRecord} record */
+const kindLabel = record => record.kind === 'KIND_FORCED' ? 'Forced failover' : capitalize(enumLabel(record.kind))
+
+/** @param {{ record: RecoveryRecord }} props */
+const RecoveryRow = ({ record }) => html`<div class="row event ${tone(record)}">
+  <${Time} ms=${record.started_unix_ms} />
+  <span class="event-cluster"><a href=${routeTo('cluster', nameOf(record))}>${nameOf(record)}</a></span>
+  <span class="text"><a href=${routeTo('recovery', record.id)}>${withCode(describeRecovery(record))}</a></span>
+  ${record.state === 'RECOVERY_STATE_SUCCEEDED' && record.lost && html`<span class="badge bad">data lost</span>`}
+  ${needsAcknowledgement(record) && html`<span class="badge warn">not acknowledged</span>`}
+  <span class="who">${kindLabel(record)}${record.requested_by && ` by ${record.requested_by}`}</span>
+</div>`
 
 export function Recoveries() {
-  const { value, error } = useRead('Recovery', 'ListRecoveries', { limit: 200 }, { on: event => event.recovery !== 0 || event.kind === 'acknowledged' })
-  if (!value) return html`<p class="quiet">${error?.message ?? 'Loading …'}</p>`
+  const { value, error } = useRead('Recovery', 'ListRecoveries', { limit: 200 }, { every: 30000, on: event => event.recovery !== 0 || event.kind === 'acknowledged' })
+  if (!value) return html`<${Pending} error=${error} />`
   const unacknowledged = value.recoveries.filter(needsAcknowledgement)
   return html`
-    <header class="title"><h1>Recoveries</h1>
+    <header class="title"><h1>Recoveries</h1><p class="quiet">Failovers and switchovers, newest first.</p>
       ${unacknowledged.length > 1 && html`<p class="actions"><button onClick=${() => openDialog(operations.acknowledge({ all: true }))}>Acknowledge all ${unacknowledged.length}</button></p>`}
     </header>
-    ${!value.recoveries.length && html`<p class="quiet">No failovers or switchovers yet.</p>`}
-    <div class="events">${value.recoveries.map(record => html`<div key=${record.id} class="row event ${tone(record)}">
-      <time datetime=${new Date(record.started_unix_ms).toISOString()}>${formatTime(record.started_unix_ms)}</time>
-      <span class="name"><a href=${routeTo('cluster', nameOf(record))}>${nameOf(record)}</a></span>
-      <span class="text"><a href=${routeTo('recovery', record.id)}>${describeRecovery(record)}</a></span>
-      <span class="who">${needsAcknowledgement(record) ? 'not acknowledged' : record.acknowledged?.by ?? record.requested_by}</span>
-    </div>`)}</div>`
+    <div class="sheet events">
+      ${value.recoveries.map(record => html`<${RecoveryRow} key=${record.id} record=${record} />`)}
+      ${!value.recoveries.length && html`<p class="empty">No failovers or switchovers yet.</p>`}
+    </div>`
+}
+
+/** Summarizes the state of the replicas' connections to the primary. Small groups are named. @param {Witness} verdict */
+const describeReplicas = verdict => [...Map.groupBy(verdict.replicas, replica => replica.sign)]
+  .map(([sign, replicas]) => `${replicas.length > 4 ? replicas.length : replicas.map(replica => replica.address).join(', ')} ${sign === 'lost' ? 'lost the connection' : sign}`).join('; ')
+
+/** The labels of steps whose names are not self-explanatory. @type {Record<string, string>} */
+const STEP_LABELS = {
+  stop_receiver: 'stop IO thread', start_receiver: 'start IO thread', restart_receiver: 'restart IO thread', read_facts: 'read state', drain: 'catch up',
+  point: 'change source', mark: 'write ownership marker', tend: 'run command', kill_predecessors: 'kill stale sessions', enable_semi_sync_source: 'enable semi-sync',
+  disable_semi_sync_source: 'disable semi-sync', restore_semi_sync_source: 'restore semi-sync',
 }
 
 /** @param {{ verdict: Witness }} props */
 export const NodeVerdict = ({ verdict }) => html`<li class=${verdict.finding === 'healthy' ? 'good' : verdict.not_counted ? 'quiet' : 'bad'}>
-  <strong>Node ${verdict.node}</strong> ${verdict.text || verdict.finding}
+  <strong>Node ${verdict.node}:</strong> ${withCode(verdict.text || (verdict.finding === 'blind' ? 'no recent probe results' : verdict.finding))}
   ${verdict.age_ms !== undefined && html`<span class="quiet">, ${formatDuration(verdict.age_ms)} old</span>`}
   ${verdict.not_counted && verdict.finding !== 'healthy' && html`<span class="quiet">, not counted: ${verdict.not_counted}</span>`}
-  ${verdict.replicas.length > 0 && html`<span class="quiet"> (${verdict.replicas.map(({ address, sign }) => `${address} ${sign}`).join(', ')})</span>`}
+  ${verdict.replicas.length > 0 && html`<small class="evidence">Replicas: ${withCode(describeReplicas(verdict))}</small>`}
 </li>`
 
 /** Shows the steps as a Gantt chart, so that parallel steps are visible. @param {{ steps: StepRecord[] }} props */
 function Steps({ steps }) {
   const total = Math.max(1, ...steps.map(step => step.at_ms + step.took_ms))
   const share = (/** @type {number} */ ms) => `${100 * ms / total}%`
-  return html`<table class="steps">
-    <thead><tr><th>Start</th><th>Step</th><th>Server</th><th>Duration</th><th class="wide">${formatDuration(total)}</th><th>Outcome</th></tr></thead>
+  return html`<div class="sheet scrolls" tabindex="0" role="region" aria-label="Steps"><table class="steps">
+    <thead><tr><th class="number">Start</th><th>Step</th><th>Server</th><th class="number">Duration</th><th class="wide">0 to ${formatDuration(total)}</th><th>Outcome</th></tr></thead>
     <tbody>${steps.map(step => {
       const [word] = step.outcome.split(':')
       return html`<tr class=${word === 'done' ? '' : word === 'unknown' ? 'warn' : 'bad'}>
-        <td class="number">${formatDuration(step.at_ms)}</td><td>${step.step.replaceAll('_', ' ')}</td><td class="name">${step.server}</td><td class="number">${formatDuration(step.took_ms)}</td>
-        <td class="wide"><i class="bar" style=${{ marginLeft: share(step.at_ms), width: share(step.took_ms) }}></i></td><td>${step.outcome}</td>
+        <td class="number">${formatDuration(step.at_ms)}</td><td class="step">${STEP_LABELS[step.step] ?? step.step.replaceAll('_', ' ')}</td><td class="name">${step.server}</td><td class="number">${formatDuration(step.took_ms)}</td>
+        <td class="wide"><i class="bar" style=${{ marginLeft: share(step.at_ms), width: share(step.took_ms) }}></i></td><td>${withCode(step.outcome)}</td>
       </tr>`
     })}</tbody>
-  </table>`
+  </table></div>`
 }
+
+/** @param {{ question: string, children?: unknown } & Answer} props */
+const AnswerCard = ({ question, level, answer, detail, children }) => html`<section class="panel outcome ${level}">
+  <h2>${question}</h2><p class="outcome-answer">${answer}</p>${detail && html`<p>${withCode(detail)}</p>`}${children}
+</section>`
+
+/** Answers the three questions. Two of the answers depend on the present state of the cluster. @param {{ record: RecoveryRecord }} props */
+function Outcome({ record }) {
+  const { value: cluster, error } = useRead('Topology', 'GetCluster', { cluster: record.cluster }, { every: 2000, on: event => event.cluster === record.cluster })
+  const tasks = remainingTasks(record, cluster)
+  const unchecked = cluster ? '' : error ? `The servers could not be checked: ${error.message}` : 'Checking the servers …'
+  /** @type {Omit<Answer, 'detail'>} */
+  const summary = tasks.length ? { level: tasks.some(task => task.level === 'bad') ? 'bad' : 'warn', answer: pluralize(tasks.length, 'task') }
+    : record.state === 'RECOVERY_STATE_RUNNING' ? { level: 'busy', answer: 'Wait for the outcome' }
+    : cluster ? { level: 'good', answer: 'Nothing' } : { level: 'note', answer: 'Unknown' }
+  return html`<div class="outcomes">
+    <${AnswerCard} question="Was anything lost?" ...${dataLoss(record, cluster)} />
+    <${AnswerCard} question="How long were writes down?" ...${writeDowntime(record)} />
+    <${AnswerCard} question="What is left to do?" ...${summary} detail=${unchecked}>
+      ${tasks.length > 0 && html`<ul>${tasks.map(({ text, server }) => html`<li>${withCode(text)} ${server && html`<a class="task-link" href=${routeTo('server', nameOf(record), server)}>View server</a>`}</li>`)}</ul>`}
+      ${needsAcknowledgement(record) && html`<button class="main" onClick=${() => openDialog(operations.acknowledge({ recovery: record.id }))}>Acknowledge</button>`}
+    <//>
+  </div>`
+}
+
+/** @param {{ record: RecoveryRecord }} props */
+const Timeline = ({ record }) => html`<ol class="timeline">
+  ${record.requested_by && html`<li><h3>Requested by ${record.requested_by}</h3>${record.waived.length > 0 && html`<p>Waived checks: ${record.waived.map(enumLabel).join(', ')}</p>`}</li>`}
+  ${record.evidence.length > 0 && html`<li><h3>Node verdicts</h3><ul>${record.evidence.map(verdict => html`<${NodeVerdict} verdict=${verdict} />`)}</ul></li>`}
+  <li><h3>${record.new_primary ? html`Chosen candidate: <span class="name">${record.new_primary}</span>` : 'No candidate has been chosen'}</h3><${Candidates} considered=${record.considered} /></li>
+  <li><h3>Steps</h3>${record.steps.length ? html`<${Steps} steps=${record.steps} />` : html`<p class="quiet">No steps have been recorded.</p>`}</li>
+  ${record.left_behind.length > 0 && html`<li><h3>Servers that were not moved to the new primary</h3>
+    <ul>${record.left_behind.map(({ address, why }) => html`<li><span class="name">${address}</span> ${withCode(why)}</li>`)}</ul></li>`}
+  ${record.state !== 'RECOVERY_STATE_RUNNING' && html`<li class=${tone(record)}><h3>${capitalize(enumLabel(record.state))} after ${formatDuration(record.took_ms)}</h3>
+    ${record.state === 'RECOVERY_STATE_SUCCEEDED' && html`<p>${withCode(record.reason)}</p>`}
+    ${record.unprotected && html`<p class="loss">${withCode(record.unprotected)}</p>`}</li>`}
+  ${record.acknowledged && html`<li><h3>Acknowledged by ${record.acknowledged.by}</h3><p>${record.acknowledged.comment}</p></li>`}
+</ol>`
 
 /** @param {{ id: string }} props */
 export function Recovery({ id }) {
-  const { value: record, error } = useRead('Recovery', 'GetRecovery', { recovery: id }, { on: event => event.recovery === Number(id) || event.kind === 'acknowledged' })
-  if (!record) return html`<p class="quiet">${error?.message ?? 'Loading …'}</p>`
+  const { value: record, error } = useRead('Recovery', 'GetRecovery', { recovery: id }, { every: 2000, on: event => event.recovery === Number(id) || event.kind === 'acknowledged' })
+  if (!record) return html`<${Pending} error=${error} />`
   const name = nameOf(record)
-  const isSwitchover = record.kind === 'KIND_SWITCHOVER'
   return html`
-    <p><a href=${routeTo('cluster', name)}>← ${name}</a></p>
-    <section class="verdict ${tone(record)}" aria-live="polite"><h1>${describeRecovery(record)}</h1>
-      <p>${isSwitchover ? 'Switchover' : record.kind === 'KIND_FORCED' ? 'Forced failover' : 'Failover'} ${record.id} of ${name}, ${formatTime(record.started_unix_ms)}, ${formatAgo(record.started_unix_ms)}</p></section>
-    ${needsAcknowledgement(record) && html`<p class="actions"><button class="main" onClick=${() => openDialog(operations.acknowledge({ recovery: record.id }))}>Acknowledge</button></p>`}
-    <ol class="timeline">
-      ${record.requested_by && html`<li><h2>Requested by ${record.requested_by}</h2>${record.waived.length > 0 && html`<p>Waived checks: ${record.waived.map(enumLabel).join(', ')}</p>`}</li>`}
-      ${record.evidence.length > 0 && html`<li><h2>Node verdicts</h2><ul>${record.evidence.map(verdict => html`<${NodeVerdict} verdict=${verdict} />`)}</ul></li>`}
-      <li><h2>${record.new_primary ? html`Chosen candidate: <span class="name">${record.new_primary}</span>` : 'No candidate was chosen'}</h2><${Candidates} considered=${record.considered} /></li>
-      <li><h2>Steps</h2>${record.steps.length ? html`<${Steps} steps=${record.steps} />` : html`<p class="quiet">No steps were recorded.</p>`}</li>
-      <li><h2>${record.lost ? 'Writes were lost' : 'No known data loss'}</h2>
-        ${record.lost && html`<p class="loss"><code>${record.lost}</code></p>`}
-        ${record.unprotected && html`<p class="loss">${record.unprotected}</p>`}
-        ${record.left_behind.length > 0 && html`<p>Servers that were not moved to the new primary:</p><ul>${record.left_behind.map(({ address, why }) => html`<li><span class="name">${address}</span> ${why}</li>`)}</ul>`}</li>
-      ${record.state !== 'RECOVERY_STATE_RUNNING' && html`<li><h2>${enumLabel(record.state)} after ${formatDuration(record.took_ms)}</h2><p>${record.reason}</p></li>`}
-      ${record.acknowledged && html`<li><h2>Acknowledged by ${record.acknowledged.by}</h2><p>${record.acknowledged.comment}</p></li>`}
-    </ol>`
+    <a class="crumb" href=${routeTo('cluster', name)}>← ${name}</a>
+    <section class="verdict ${tone(record)}"><h1 aria-live="polite">${withCode(describeRecovery(record))}</h1>
+      <p>${kindLabel(record)} ${record.id} of ${name}, started <${Time} ms=${record.started_unix_ms} /> (${formatAgo(record.started_unix_ms)})</p></section>
+    <${Outcome} record=${record} />
+    <section><h2>Timeline</h2><${Timeline} record=${record} /></section>`
 }

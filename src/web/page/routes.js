@@ -1,7 +1,7 @@
 // Routes of the views. They are in the URL fragment, so the web UI works under any path prefix of a reverse
 // proxy.
 
-import { useEffect, useState } from './preact.js'
+import { useLayoutEffect, useState } from './preact.js'
 
 /** @param {...(string | number)} parts */
 export const routeTo = (...parts) => `#/${parts.map(part => encodeURIComponent(part)).join('/')}`
@@ -9,7 +9,8 @@ export const routeTo = (...parts) => `#/${parts.map(part => encodeURIComponent(p
 /** @param {string} href */
 export const navigate = href => void (location.hash = href)
 
-const currentRoute = () => location.hash.replace(/^#\/?/, '').split('/').map(part => {
+/** Returns the segments of the route in the URL. */
+export const currentRoute = () => location.hash.replace(/^#\/?/, '').split('/').map(part => {
   try {
     return decodeURIComponent(part)
   } catch {
@@ -20,7 +21,7 @@ const currentRoute = () => location.hash.replace(/^#\/?/, '').split('/').map(par
 /** Returns the segments of the current route; the overview is `['']`. */
 export function useRoute() {
   const [parts, set] = useState(currentRoute)
-  useEffect(() => {
+  useLayoutEffect(() => {
     const changed = () => {
       set(currentRoute())
       scrollTo(0, 0)

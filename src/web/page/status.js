@@ -3,13 +3,13 @@
 
 import { pluralize, listed, nameOf, enumLabel, formatDuration } from './words.js'
 
-/** @import { ClusterSummary, Problem, RecoveryRecord } from 'api' */
+/** @import { ClusterSummary, GroupStatus, Problem, RecoveryRecord } from 'api' */
 
 /**
  * `bad`: needs an operator now. `busy`: a recovery is running. `warn`: available, but should be reviewed. `note`: informational,
  * or deliberately configured. `good`: healthy.
  * @typedef {'bad' | 'busy' | 'warn' | 'note' | 'good'} Level
- * @typedef {{ cluster: ClusterSummary, name: string, level: Level, text: string }} ClusterStatus
+ * @typedef {{ cluster: ClusterSummary, name: string, level: Level, text: string, lastFailover?: RecoveryRecord }} ClusterStatus
  */
 
 /** @type {Level[]} Worst first. */
@@ -34,6 +34,9 @@ export function describeRecovery(r) {
       return `${isSwitchover ? 'Switchover' : 'Failover'} ${enumLabel(r.state)}: ${r.reason}`
   }
 }
+
+/** Returns whether a recovery is an unplanned change of the primary, or an attempt at one. @param {RecoveryRecord} r */
+export const isFailover = r => r.kind !== 'KIND_SWITCHOVER' && r.state !== 'RECOVERY_STATE_CANCELLED'
 
 /** Returns whether a finished failover has not been acknowledged yet. @param {RecoveryRecord} r */
 export const needsAcknowledgement = r => !r.acknowledged && r.state !== 'RECOVERY_STATE_RUNNING' && r.kind !== 'KIND_SWITCHOVER'
@@ -69,10 +72,15 @@ export function clusterStatuses(clusters, problems, recoveries) {
   const problemsByCluster = Map.groupBy(problems, problem => problem.cluster)
   /** @type {Map<string, RecoveryRecord>} */
   const newest = new Map()
-  for (const recovery of recoveries) if (!newest.has(recovery.cluster)) newest.set(recovery.cluster, recovery)
+  /** @type {Map<string, RecoveryRecord>} */
+  const failovers = new Map()
+  for (const recovery of recoveries.toReversed()) {
+    newest.set(recovery.cluster, recovery)
+    if (isFailover(recovery)) failovers.set(recovery.cluster, recovery)
+  }
   const rank = (/** @type {ClusterStatus} */ status) => LEVELS.indexOf(status.level)
   return clusters
-    .map(cluster => ({ cluster, name: nameOf(cluster), ...assess(cluster, problemsByCluster.get(cluster.cluster) ?? [], newest.get(cluster.cluster)) }))
+    .map(cluster => ({ cluster, name: nameOf(cluster), lastFailover: failovers.get(cluster.cluster), ...assess(cluster, problemsByCluster.get(cluster.cluster) ?? [], newest.get(cluster.cluster)) }))
     .map(status => ({ status, rank: rank(status), sortKey: sortKey(status.name) }))
     .sort((a, b) => a.rank - b.rank || (a.sortKey < b.sortKey ? -1 : 1))
     .map(({ status }) => status)
@@ -98,6 +106,22 @@ export function headline(clusterStatuses) {
     }
   }
   if (warn.length) return { level: 'warn', title: 'No critical problems', text: `${names(warn)} ${verb(warn, 'has', 'have')} warnings.` }
-  if (!clusterStatuses.length) return { level: 'note', title: 'No clusters yet', text: '' }
+  if (!clusterStatuses.length) return { level: 'note', title: 'No clusters yet', text: 'Give Quorate the address of any one server, and it discovers the rest of the cluster.' }
   return { level: 'good', title: 'All clusters are healthy', text: `${pluralize(clusterStatuses.length, 'cluster')} monitored. No action is needed.` }
 }
+
+/** Returns the headline about the group's quorum. @param {GroupStatus} status @returns {{ level: string, title: string, text: string }} */
+export function quorumStatus(status) {
+  if (status.wiped) return { level: 'bad', title: 'This node lost its data', text: status.wiped }
+  if (!status.initialised) return { level: 'note', title: 'This node is not in a group yet', text: 'Create one with `quorate nodes init`.' }
+  const voters = status.nodes.filter(node => node.voter)
+  const quorum = Math.floor(voters.length / 2) + 1
+  const unreachable = voters.filter(node => node.role === 'NODE_ROLE_UNREACHABLE')
+  if (!status.leader) return { level: 'bad', title: 'The group has no leader', text: `Automatic recovery is unavailable until ${quorum} of ${voters.length} nodes can reach each other.` }
+  const spare = voters.length - unreachable.length - quorum
+  if (!unreachable.length) return { level: 'good', title: voters.length === 1 ? 'The only node is reachable' : `All ${voters.length} nodes are reachable`, text: spare ? `The group keeps its quorum if ${spare} of them fail${spare === 1 ? 's' : ''}.` : 'The group loses its quorum if any node fails.' }
+  return { level: spare > 0 ? 'warn' : 'bad', title: `${listed(unreachable.map(node => `Node ${node.id}`))} ${unreachable.length === 1 ? 'is' : 'are'} unreachable`, text: spare > 0 ? `Failover still works. The group can lose ${spare} more and keep its quorum.` : 'Failover still works, but the group loses its quorum if one more node fails.' }
+}
+
+/** Returns the level of one node. @param {GroupStatus['nodes'][number]} node @returns {Level} */
+export const nodeLevel = node => node.role === 'NODE_ROLE_UNREACHABLE' ? 'bad' : node.role === 'NODE_ROLE_UNKNOWN' ? 'note' : 'good'

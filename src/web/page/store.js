@@ -1,6 +1,6 @@
 // An observable value that several components share.
 
-import { useEffect, useState } from './preact.js'
+import { useLayoutEffect, useState } from './preact.js'
 
 /** @template T @param {T} value */
 export function store(value) {
@@ -16,7 +16,7 @@ export function store(value) {
     /** Returns the value, and re-renders the component when it changes. */
     use() {
       const [shown, show] = useState(value)
-      useEffect(() => {
+      useLayoutEffect(() => {
         show(() => value)
         const listener = (/** @type {T} */ next) => show(() => next)
         listeners.add(listener)

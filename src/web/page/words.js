@@ -1,5 +1,7 @@
 // Formatting and parsing of durations, times, counts and names.
 
+import { html } from './preact.js'
+
 /** Formats a duration, for example 98 ms, 1.5 s, 12 min, 3 h or 2 d. @param {number} ms */
 export function formatDuration(ms) {
   if (ms < 1000) return `${Math.round(ms)} ms`
@@ -17,20 +19,27 @@ export function formatAgo(ms) {
   return elapsed < 2000 ? 'just now' : `${formatDuration(elapsed)} ago`
 }
 
-/** Returns a formatter that is created on first use, because that is slow and the overview shows no times. @param {Intl.DateTimeFormatOptions} options */
-function format(options) {
-  /** @type {Intl.DateTimeFormat | undefined} */
-  let formatter
-  return (/** @type {Date} */ at) => (formatter ??= new Intl.DateTimeFormat('en-GB', options)).format(at)
-}
-const clock = format({ hour: '2-digit', minute: '2-digit', second: '2-digit' })
-const day = format({ weekday: 'short', day: 'numeric', month: 'short' })
+/** Created on first use, because that is slow and the first view may not need it. @type {Intl.DateTimeFormat | undefined} */
+let timeFormat
 
-/** Formats a time, with the date unless it is today. @param {number} ms Unix milliseconds. */
+/** Formats a time in the browser's zone, for example 2026-03-14 09:26:53 CET. @param {number} ms Unix milliseconds. */
 export function formatTime(ms) {
-  const at = new Date(ms)
-  return at.toDateString() === new Date().toDateString() ? clock(at) : `${day(at)} ${clock(at)}`
+  timeFormat ??= new Intl.DateTimeFormat('en-GB', { year: 'numeric', month: '2-digit', day: '2-digit', hour: '2-digit', minute: '2-digit', second: '2-digit', timeZoneName: 'short' })
+  const { year, month, day, hour, minute, second, timeZoneName } = Object.fromEntries(timeFormat.formatToParts(ms).map(part => [part.type, part.value]))
+  return `${year}-${month}-${day} ${hour}:${minute}:${second} ${timeZoneName}`
 }
+
+/** @param {{ ms: number }} props Unix milliseconds. */
+export const Time = ({ ms }) => html`<time datetime=${new Date(ms).toISOString()}>${formatTime(ms)}</time>`
+
+/** Renders a message: text between backticks becomes code, and an address is not wrapped at its hyphens. @param {string} text */
+export const withCode = text => text.split(/(`[^`]+`|(?<!\S)\w+-[\w.-]+:\d+[.,:;]?(?!\S))/).map((part, index) => {
+  if (index % 2 === 0) return part
+  return part.startsWith('`') ? html`<code>${part.slice(1, -1)}</code>` : html`<span class="unbroken">${part}</span>`
+})
+
+/** @param {string} text */
+export const capitalize = text => text.charAt(0).toUpperCase() + text.slice(1)
 
 /** Parses a duration such as 250ms, 90s, 30m, 2h or 1d, and returns milliseconds. @param {string} text */
 export function parseSpan(text) {
