@@ -69,11 +69,11 @@ enum ChaosCommand {
     /// Write an HTML report of earlier runs
     Report(ReportArgs),
     /// Start servers and Quorate nodes, print commands to try, and wait for Ctrl-C
-    Up(StageArgs),
+    Up(EnvArgs),
     /// Demonstrate one failover from beginning to end
     Demo {
         #[command(flatten)]
-        stage: StageArgs,
+        stage: EnvArgs,
         /// Leave everything running at the end, until Ctrl-C
         #[arg(long)]
         keep: bool,
@@ -81,7 +81,7 @@ enum ChaosCommand {
     /// Measure the CPU and memory use of idle nodes
     Cost {
         #[command(flatten)]
-        stage: StageArgs,
+        stage: EnvArgs,
         /// Number of clusters to monitor
         #[arg(long, default_value_t = 1)]
         clusters: usize,
@@ -92,7 +92,7 @@ enum ChaosCommand {
     /// Overload a node with streams, misbehaving clients and floods, and fail over meanwhile
     Load {
         #[command(flatten)]
-        stage: StageArgs,
+        stage: EnvArgs,
         /// Number of event streams to open
         #[arg(long, default_value_t = 10_000)]
         watchers: usize,
@@ -117,7 +117,7 @@ enum ChaosCommand {
 }
 
 #[derive(Args)]
-pub struct StageArgs {
+pub struct EnvArgs {
     /// Use only this flavor [default: both; MySQL for `up`, `demo`, `cost` and `load`]
     #[arg(long)]
     flavor: Option<Flavor>,
@@ -147,7 +147,7 @@ pub struct StageArgs {
     release: bool,
 }
 
-impl StageArgs {
+impl EnvArgs {
     fn shape(&self) -> TopologySpec {
         let settings = Settings {
             semi_sync: self.semi_sync,
@@ -158,7 +158,13 @@ impl StageArgs {
         // Servers accept a heartbeat period of 0.001 to 4294967 seconds.
         let heartbeat = Duration::from_secs_f64(self.heartbeat.clamp(0.001, 4_294_967.0));
         let (replicas, below_first) = (self.replicas, self.below_first);
-        TopologySpec { replicas, below_first, heartbeat, settings, ..TopologySpec::default() }
+        TopologySpec {
+            replicas,
+            second_tier_replicas: below_first,
+            heartbeat,
+            settings,
+            ..TopologySpec::default()
+        }
     }
 
     fn build(&self) -> Build {
@@ -179,14 +185,15 @@ pub fn main() -> ExitCode {
 
 fn dispatch(verb: ChaosCommand) -> Result<u8> {
     match verb {
-        ChaosCommand::Install { mariadb_11_8: true, .. } => install::later_mariadb().map(|()| 0),
+        ChaosCommand::Install { mariadb_11_8: true, .. } => install::install_mariadb_11_8().map(|()| 0),
         ChaosCommand::Install { flavor, write_lock, .. } => {
             install::command(&flavors(flavor), write_lock).map(|()| 0)
         }
         ChaosCommand::List => {
             for scenario in Scenario::all() {
                 let needs = if scenario.needs.namespaces { " (needs namespaces)" } else { "" };
-                let ends: Vec<String> = scenario.ends.iter().map(|end| format!("{end:?}")).collect();
+                let ends: Vec<String> =
+                    scenario.expected_outcomes.iter().map(|end| format!("{end:?}")).collect();
                 println!("{:<29} {}; expects {}{needs}", scenario.name, scenario.about, ends.join(" or "));
             }
             Ok(0)
@@ -196,23 +203,23 @@ fn dispatch(verb: ChaosCommand) -> Result<u8> {
         ChaosCommand::Suite(args) => suite::command(&args),
         ChaosCommand::Report(args) => report::command(&args),
         ChaosCommand::Up(args) => {
-            let (demo, run) = show(&args)?;
+            let (demo, run) = prepare_demo(&args)?;
             run_interruptible(&run, demo.up(&run)).map(|()| 0)
         }
         ChaosCommand::Demo { stage: env_args, keep } => {
-            let (demo, run) = show(&env_args)?;
+            let (demo, run) = prepare_demo(&env_args)?;
             run_interruptible(&run, demo.demo(&run, keep)).map(|()| 0)
         }
         ChaosCommand::Cost { stage: env_args, clusters, seconds } => {
-            let (Demo { flavor, nodes, shape, product }, run) = show(&env_args)?;
+            let (Demo { flavor, nodes, shape, product }, run) = prepare_demo(&env_args)?;
             let cost = Cost { flavor, nodes, clusters, shape, seconds, product };
             run_interruptible(&run, cost.measure(&run)).map(|()| 0)
         }
         ChaosCommand::Load { stage: env_args, watchers, seconds } => {
-            let (Demo { flavor, nodes, shape, product }, run) = show(&env_args)?;
+            let (Demo { flavor, nodes, shape, product }, run) = prepare_demo(&env_args)?;
             let during = Duration::from_secs(seconds);
             let load = Load { flavor, nodes, shape, watchers, during, product };
-            run_interruptible(&run, load.play(&run))
+            run_interruptible(&run, load.run(&run))
         }
         ChaosCommand::Sim(args) => sim::run(&args),
         ChaosCommand::Mutants(args) => mutants::run(&args),
@@ -223,7 +230,7 @@ fn dispatch(verb: ChaosCommand) -> Result<u8> {
 }
 
 /// Builds the binary and installs the servers for `up`, `demo`, `cost` and `load`.
-fn show(args: &StageArgs) -> Result<(Demo, RunDir)> {
+fn prepare_demo(args: &EnvArgs) -> Result<(Demo, RunDir)> {
     let product = args.build().make()?;
     let flavor = args.flavor.unwrap_or(Flavor::Mysql);
     prepare(&[flavor], false)?;

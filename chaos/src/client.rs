@@ -54,7 +54,7 @@ struct Shared {
     current: AtomicUsize,
     /// Number of the server that the main client also keeps writing to; 0 for none.
     pinned: AtomicUsize,
-    resting: AtomicBool,
+    paused: AtomicBool,
     stop: AtomicBool,
 }
 
@@ -68,7 +68,11 @@ impl Client {
         });
         let mut tasks = JoinSet::new();
         for server in &topology.servers {
-            tasks.spawn(run_main_client(shared.clone(), server.clone(), topology.paced(MAIN_INTERVAL)));
+            tasks.spawn(run_main_client(
+                shared.clone(),
+                server.clone(),
+                topology.scale_interval(MAIN_INTERVAL),
+            ));
         }
         if evidence_level == EvidenceLevel::Full {
             for roamer in 0..ROAMERS {
@@ -76,11 +80,15 @@ impl Client {
                     shared.clone(),
                     topology.servers.clone(),
                     roamer,
-                    topology.paced(ROAMING_INTERVAL),
+                    topology.scale_interval(ROAMING_INTERVAL),
                 ));
             }
             for server in &topology.servers {
-                tasks.spawn(run_fixed_client(shared.clone(), server.clone(), topology.paced(FIXED_INTERVAL)));
+                tasks.spawn(run_fixed_client(
+                    shared.clone(),
+                    server.clone(),
+                    topology.scale_interval(FIXED_INTERVAL),
+                ));
             }
         }
         Client { shared, tasks }
@@ -112,8 +120,8 @@ impl Client {
     }
 
     /// Suspends or resumes writing.
-    pub fn rest(&self, paused: bool) {
-        self.shared.resting.store(paused, Ordering::Relaxed);
+    pub fn pause_writes(&self, paused: bool) {
+        self.shared.paused.store(paused, Ordering::Relaxed);
     }
 
     /// Stops, waits for writes in flight, and returns all acknowledgements.
@@ -129,7 +137,7 @@ impl Shared {
         self.acks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn is(&self, flag: &AtomicBool) -> bool {
+    fn is_set(&self, flag: &AtomicBool) -> bool {
         flag.load(Ordering::Relaxed)
     }
 
@@ -155,11 +163,11 @@ async fn run_main_client(shared: Arc<Shared>, server: Arc<Server>, every: Durati
     // Log in before anything is measured, as an application's connection pool would.
     let _ = db.exec("SELECT 1").await;
     let mut ticks = ticks(every);
-    while !shared.is(&shared.stop) {
+    while !shared.is_set(&shared.stop) {
         ticks.tick().await;
         let current = shared.current.load(Ordering::Relaxed);
         let elsewhere = current != me && current != 0 && shared.pinned.load(Ordering::Relaxed) != me;
-        if elsewhere || shared.is(&shared.resting) {
+        if elsewhere || shared.is_set(&shared.paused) {
             continue;
         }
         let (from, to) = if shared.write(me, &mut db).await { (0, me) } else { (me, 0) };
@@ -171,9 +179,10 @@ async fn run_roaming_client(shared: Arc<Shared>, servers: Vec<Arc<Server>>, star
     let mut sessions: Vec<_> = servers.iter().map(|server| server.app(WRITE_TIMEOUT)).collect();
     let mut current = start % servers.len();
     let mut ticks = ticks(every);
-    while !shared.is(&shared.stop) {
+    while !shared.is_set(&shared.stop) {
         ticks.tick().await;
-        if !shared.is(&shared.resting) && !shared.write(servers[current].number, &mut sessions[current]).await
+        if !shared.is_set(&shared.paused)
+            && !shared.write(servers[current].number, &mut sessions[current]).await
         {
             current = (current + 1) % servers.len();
         }
@@ -183,9 +192,9 @@ async fn run_roaming_client(shared: Arc<Shared>, servers: Vec<Arc<Server>>, star
 async fn run_fixed_client(shared: Arc<Shared>, server: Arc<Server>, every: Duration) {
     let mut db = server.app(WRITE_TIMEOUT);
     let mut ticks = ticks(every);
-    while !shared.is(&shared.stop) {
+    while !shared.is_set(&shared.stop) {
         ticks.tick().await;
-        if !shared.is(&shared.resting) {
+        if !shared.is_set(&shared.paused) {
             shared.write(server.number, &mut db).await;
         }
     }

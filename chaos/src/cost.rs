@@ -52,7 +52,7 @@ impl Cost {
         let mut before = Vec::new();
         for node in &group.nodes {
             let process = node.process().context("a node is not running")?;
-            before.push((cpu_ticks(&process)?, switches(&process)?));
+            before.push((cpu_ticks(&process)?, context_switches(&process)?));
         }
         tokio::time::sleep(Duration::from_secs(self.seconds)).await;
         let servers: usize = topologies.iter().map(|t| t.servers.len()).sum();
@@ -60,7 +60,7 @@ impl Cost {
             let process = node.process().context("a node is not running")?;
             let seconds = began.elapsed().as_secs_f64();
             let percent = 100.0 * (cpu_ticks(&process)? - ticks_before) / ticks / seconds;
-            let wakes = (switches(&process)? - switches_before) / seconds;
+            let wakes = (context_switches(&process)? - switches_before) / seconds;
             let role = if node.id == leader { "leader" } else { "follower" };
             println!(
                 "cost {} {} servers={servers} node={} ({role}): cpu {percent:.2} % of a core, {wakes:.0} wake-ups/s, \
@@ -94,7 +94,7 @@ fn status(process: &Proc, key: &str) -> Result<f64> {
 }
 
 /// Returns the number of voluntary context switches of all threads of the process.
-fn switches(process: &Proc) -> Result<f64> {
+fn context_switches(process: &Proc) -> Result<f64> {
     let mut sum = 0.0;
     for thread in std::fs::read_dir(format!("/proc/{}/task", process.pid()))? {
         let file = thread?.path().join("status");

@@ -30,7 +30,7 @@ pub struct Demo {
 }
 
 impl Demo {
-    async fn stage<'a>(
+    async fn start_env<'a>(
         &'a self,
         run_dir: &'a RunDir,
         install: &'a install::Install,
@@ -41,14 +41,14 @@ impl Demo {
             run_dir,
             install,
             net,
-            kit: NodeSpec { http: true, ..NodeSpec::plain(&self.product) },
+            node_spec: NodeSpec { http: true, ..NodeSpec::plain(&self.product) },
             shape: self.shape.clone(),
             nodes: self.nodes,
             name: "demo".into(),
             seed: u64::from(std::process::id()),
             pause_dir: None,
-            depth: EvidenceLevel::Light,
-            act: None,
+            evidence_level: EvidenceLevel::Light,
+            test_case: None,
         };
         TestEnv::start(setup, &mut record).await
     }
@@ -56,7 +56,7 @@ impl Demo {
     /// Starts everything, prints the commands to try, and waits to be interrupted.
     pub async fn up(&self, run_dir: &RunDir) -> Result<()> {
         let (install, net) = (install::ensure(self.flavor)?, Net::loopback());
-        let env = self.stage(run_dir, &install, &net).await?;
+        let env = self.start_env(run_dir, &install, &net).await?;
         self.leave_running(&env).await
     }
 
@@ -68,9 +68,9 @@ impl Demo {
             self.nodes,
             self.flavor,
             install.release,
-            self.shape.replicas + self.shape.below_first
+            self.shape.replicas + self.shape.second_tier_replicas
         ));
-        let mut env = self.stage(run_dir, &install, &net).await?;
+        let mut env = self.start_env(run_dir, &install, &net).await?;
         let cluster = env.primary().address();
         let proxy = Proxy::start(&env)?;
         let app = App::start(&env, &proxy).await?;
@@ -121,7 +121,7 @@ impl Demo {
         env.old_primary_returns(1, async |env| {
             let old = env.topology.server(1);
             old.launch(env.run_dir)?;
-            old.wait_answer().await.map(|()| None)
+            old.wait_until_responding().await.map(|()| None)
         })
         .await?;
         let acked = env.record.returned_acks_ms.unwrap_or(0.0);

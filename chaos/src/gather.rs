@@ -41,18 +41,18 @@ pub async fn evidence(env: &TestEnv<'_>, acks: &[Ack]) -> Result<Evidence> {
     let recoveries = list(group, &["recoveries", "--limit", "1000"]).await;
     let events = events(group).await;
     // Last, because the group may react to a primary that is started again.
-    let held = held(env).await?;
+    let held = rows_by_server(env).await?;
     let running = topology.servers.iter().filter(|server| server.is_running());
     Ok(Evidence {
         servers: topology.servers.iter().map(|server| server.address()).collect(),
         primary: env.primary,
         semi_sync: env.semi_sync,
-        lossless: env.terms.lossless || env.primary == 1,
-        may_overlap: env.terms.may_overlap,
+        lossless: env.guarantees.lossless || env.primary == 1,
+        may_overlap: env.guarantees.may_overlap,
         cut_off: env.cut_off.clone(),
-        acks: acks.iter().map(write).collect(),
+        acks: acks.iter().map(to_write).collect(),
         unreadable: running.map(|server| server.number).filter(|number| !held.contains_key(number)).collect(),
-        held,
+        rows_by_server: held,
         commits,
         statements,
         recoveries,
@@ -66,13 +66,13 @@ pub async fn evidence(env: &TestEnv<'_>, acks: &[Ack]) -> Result<Evidence> {
     })
 }
 
-fn write(ack: &Ack) -> Write {
+fn to_write(ack: &Ack) -> Write {
     Write { id: ack.id, server: ack.server, sent_ms: wall::unix_ms(ack.sent), at_ms: wall::unix_ms(ack.at) }
 }
 
 /// Returns the rows on each server that answers. The primary must answer: if it is dead or frozen, it is
 /// brought back.
-async fn held(env: &TestEnv<'_>) -> Result<BTreeMap<usize, BTreeSet<i64>>> {
+async fn rows_by_server(env: &TestEnv<'_>) -> Result<BTreeMap<usize, BTreeSet<i64>>> {
     revive(&env.primary(), env).await.context("bringing the primary back to read its rows")?;
     let mut held = BTreeMap::new();
     for server in env.topology.servers.iter().filter(|server| server.is_running()) {
@@ -93,7 +93,7 @@ async fn revive(server: &Server, env: &TestEnv<'_>) -> Result<()> {
         Some(frozen) => frozen.signal(Signal::CONT)?,
         None => server.launch_read_only(env.run_dir)?,
     }
-    server.wait_answer().await
+    server.wait_until_responding().await
 }
 
 async fn ids(server: &Server) -> Result<BTreeSet<i64>> {
@@ -119,7 +119,7 @@ pub fn statements(topology: &Topology) -> Result<Vec<Statement>> {
     for server in &topology.servers {
         let path = server.general_log();
         let bytes = std::fs::read(&path).with_context(|| path.display().to_string())?;
-        all.extend(general_log::changing(&String::from_utf8_lossy(&bytes), server.number));
+        all.extend(general_log::changing_statements(&String::from_utf8_lossy(&bytes), server.number));
     }
     Ok(all)
 }

@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 pub struct Group {
     /// In order of their ids, from 1.
     pub nodes: Vec<Arc<Node>>,
-    kit: NodeSpec,
+    node_spec: NodeSpec,
     name: String,
     /// The CLI's certificate, if the nodes use TLS.
     identity: Option<CertFiles>,
@@ -68,14 +68,14 @@ impl Group {
         }
         let identity =
             node_spec.tls.then(|| certificates::issue(run_dir.path(), "command-line", &["the-rig".into()]));
-        Ok(Group { nodes, kit: node_spec, name: name.to_owned(), identity: identity.transpose()? })
+        Ok(Group { nodes, node_spec, name: name.to_owned(), identity: identity.transpose()? })
     }
 
     /// Starts another node, adds it to the group and makes it a voter.
     pub async fn join(&mut self, run: &RunDir, net: &Net) -> Result<Arc<Node>> {
         let id = self.nodes.len() as u64 + 1;
-        let node = Arc::new(Node::start(run, net, &self.kit, id, &self.name).await?);
-        let (member, number) = (node.member(), id.to_string());
+        let node = Arc::new(Node::start(run, net, &self.node_spec, id, &self.name).await?);
+        let (member, number) = (node.member_arg(), id.to_string());
         // The node may not be listening or caught up yet. Such refusals change nothing, so retry.
         for args in [["nodes", "add", &member], ["nodes", "make-voter", &number]] {
             let mut last_error = String::new();
@@ -91,7 +91,7 @@ impl Group {
 
     /// Starts further nodes that belong to no group.
     pub async fn start_unjoined(&self, run: &RunDir, net: &Net, count: u64, name: &str) -> Result<Group> {
-        Group::start(run, net, self.kit.clone(), count, &format!("{}-{name}", self.name)).await
+        Group::start(run, net, self.node_spec.clone(), count, &format!("{}-{name}", self.name)).await
     }
 
     /// Returns the node with this id.
@@ -101,7 +101,7 @@ impl Group {
 
     /// Forms the group and waits for a leader that every node follows.
     pub async fn init(&self) -> Result<()> {
-        let members: Vec<String> = self.nodes.iter().map(|n| n.member()).collect();
+        let members: Vec<String> = self.nodes.iter().map(|n| n.member_arg()).collect();
         let args: Vec<&str> =
             ["nodes", "init"].into_iter().chain(members.iter().map(String::as_str)).collect();
         let first = [self.nodes[0].endpoint()];
@@ -263,7 +263,7 @@ impl Group {
 
     /// Like `json`, but retries while there is no quorum. Nodes that share two cores with starting servers
     /// may hold several elections.
-    pub async fn change(&self, args: &[&str]) -> Result<Value> {
+    pub async fn json_with_retry(&self, args: &[&str]) -> Result<Value> {
         let until = Instant::now() + ELECTED_WITHIN;
         loop {
             match self.run_json(args).await? {
@@ -303,7 +303,7 @@ impl Group {
     pub async fn run(&self, endpoints: &[String], args: &[&str], seconds: u32) -> Result<(i32, String)> {
         // Use `timeout`, so that a hanging CLI cannot hang the harness.
         let mut command = std::process::Command::new("timeout");
-        command.args(["-k", "1", &seconds.to_string()]).arg(&self.kit.product.program);
+        command.args(["-k", "1", &seconds.to_string()]).arg(&self.node_spec.product.program);
         command.args(self.connection_flags(endpoints)).args(args).stdin(std::process::Stdio::null());
         let output = tokio::task::spawn_blocking(move || command.output()).await?.context("run quorate")?;
         let code = output.status.code().unwrap_or(-1);
@@ -313,7 +313,7 @@ impl Group {
 
     /// Returns the program and the flags that connect it to these nodes.
     pub fn client(&self) -> (PathBuf, Vec<OsString>) {
-        (self.kit.product.program.clone(), self.connection_flags(&self.endpoints()))
+        (self.node_spec.product.program.clone(), self.connection_flags(&self.endpoints()))
     }
 
     fn connection_flags(&self, endpoints: &[String]) -> Vec<OsString> {

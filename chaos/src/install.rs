@@ -156,7 +156,7 @@ pub fn command(flavors: &[Flavor], write_lock: bool) -> Result<()> {
 
 /// Implements `cargo chaos install --mariadb-11-8`. That version is used only if `QUORATE_MARIADBD` points to
 /// it.
-pub fn later_mariadb() -> Result<()> {
+pub fn install_mariadb_11_8() -> Result<()> {
     let bundle = Bundle::mariadb_11_8();
     if !bundle.is_current() {
         bundle
@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn statements_are_translated_for_each_version() {
-        let translate = |program: &str, text: &str| Release::read(program).unwrap().words(text);
+        let translate = |program: &str, text: &str| Release::read(program).unwrap().translate(text);
         for (newest, of_8_0) in [
             ("RESET BINARY LOGS AND GTIDS", "RESET MASTER"),
             (

@@ -33,7 +33,7 @@ pub async fn judge(env: &mut TestEnv<'_>) -> Result<Judgement> {
     // Check this first, because collecting the evidence restarts a dead primary.
     check_single_writer(env).await;
     let evidence = gather::evidence(env, &acks).await?;
-    fill(env, &evidence);
+    fill_record(env, &evidence);
     check_recoveries(env, &evidence);
     let findings = check::all(&evidence);
     for finding in &findings {
@@ -75,14 +75,14 @@ pub async fn report_open_operations(env: &mut TestEnv<'_>) {
 }
 
 /// Stores the timings and the write counts in the run's record.
-fn fill(env: &mut TestEnv<'_>, evidence: &Evidence) {
+fn fill_record(env: &mut TestEnv<'_>, evidence: &Evidence) {
     env.read_event_times(evidence.events.as_deref().unwrap_or_default());
     let record = &mut env.record;
     record.acked_writes = evidence.acks.len();
-    record.double_primary_ms = round(one_writer::by_acks(evidence));
-    record.double_binlog_ms = round(one_writer::by_binlogs(evidence));
+    record.double_primary_ms = round(one_writer::overlap_by_acks(evidence));
+    record.double_binlog_ms = round(one_writer::overlap_by_binlogs(evidence));
     record.lost_acked_writes = lost::lost(evidence).len();
-    record.stray_acked_writes = lost::strays(evidence);
+    record.stray_acked_writes = lost::count_stray_writes(evidence);
     record.node_rss_mib = evidence.usage.values().map(|usage| usage.rss_kib / 1024).max().unwrap_or(0);
 }
 

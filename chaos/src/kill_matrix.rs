@@ -13,7 +13,7 @@ mod play;
 mod table;
 
 use crate::{
-    cli::play::{CommonRunArgs, ready},
+    cli::play::{CommonRunArgs, prepare_runs},
     run_dir::RunDir,
     runner::{self, Plan},
     scenario::{STEPS, needs_semi_sync},
@@ -51,9 +51,9 @@ pub enum LeaderFault {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum After {
     /// The leader returns quickly.
-    Back,
+    LeaderReturns,
     /// The other nodes finish the recovery.
-    Others,
+    OthersFinish,
     /// The other nodes are partitioned from the candidate.
     CutOff,
 }
@@ -64,17 +64,17 @@ pub struct Case {
     step: &'static str,
     /// Whether the leader is stopped before the step rather than after it.
     before: bool,
-    fate: LeaderFault,
+    leader_fault: LeaderFault,
     after: After,
 }
 
 /// The columns, in the order of the table.
 const COLUMNS: [(LeaderFault, After); 6] = [
-    (LeaderFault::Killed, After::Back),
-    (LeaderFault::Killed, After::Others),
+    (LeaderFault::Killed, After::LeaderReturns),
+    (LeaderFault::Killed, After::OthersFinish),
     (LeaderFault::Killed, After::CutOff),
-    (LeaderFault::Frozen, After::Back),
-    (LeaderFault::Frozen, After::Others),
+    (LeaderFault::Frozen, After::LeaderReturns),
+    (LeaderFault::Frozen, After::OthersFinish),
     (LeaderFault::Frozen, After::CutOff),
 ];
 
@@ -84,7 +84,7 @@ impl Case {
         let sides = STEPS.iter().flat_map(|step| [(step, true), (step, false)]);
         sides
             .flat_map(|(step, before)| {
-                COLUMNS.map(|(leader_fault, after)| Case { step, before, fate: leader_fault, after })
+                COLUMNS.map(|(leader_fault, after)| Case { step, before, leader_fault, after })
             })
             .collect()
     }
@@ -95,13 +95,13 @@ impl Case {
     }
 
     fn column(&self) -> String {
-        let leader_fault = match self.fate {
+        let leader_fault = match self.leader_fault {
             LeaderFault::Killed => "killed",
             LeaderFault::Frozen => "frozen",
         };
         let after = match self.after {
-            After::Back => "back",
-            After::Others => "others",
+            After::LeaderReturns => "back",
+            After::OthersFinish => "others",
             After::CutOff => "cut-off",
         };
         format!("{leader_fault} {after}")
@@ -139,7 +139,7 @@ pub fn command(args: &KillMatrixArgs) -> Result<u8> {
         return Ok(0);
     }
     let options = args.play.options();
-    let skip = ready(&options, true, cases.iter().any(Case::needs_namespaces))?;
+    let skip = prepare_runs(&options, true, cases.iter().any(Case::needs_namespaces))?;
     let run_dir = RunDir::create(args.play.keep)?;
     crate::cli::run_interruptible(&run_dir, async {
         let mut records = Vec::new();

@@ -23,8 +23,8 @@ use crate::{
     wait,
 };
 use anyhow::{Context, Result, anyhow};
-use attacks::{Attack, AttackRuntime, CallResults, MARK, Watchers};
-use monitor::{ANSWERED_WITHIN, Monitor, cpu_s};
+use attacks::{Attack, AttackRuntime, CallResults, MARKER_PREFIX, Watchers};
+use monitor::{CALL_TIMEOUT, Monitor, cpu_s};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -64,8 +64,8 @@ pub struct Load {
 struct Target {
     node: Arc<Node>,
     process: Arc<Proc>,
-    meanwhile: Monitor,
-    during: Duration,
+    monitor: Monitor,
+    duration: Duration,
     /// When the previous table row was printed, and the CPU seconds then used by all threads and by the
     /// thread that serves clients.
     cpu: (Instant, (f64, f64)),
@@ -74,7 +74,7 @@ struct Target {
 
 impl Load {
     /// Runs all attacks and prints a table row for each. Returns exit code 0 if there was no violation.
-    pub async fn play(&self, run_dir: &RunDir) -> Result<u8> {
+    pub async fn run(&self, run_dir: &RunDir) -> Result<u8> {
         raise_file_limit()?;
         let (install, net) = (install::ensure(self.flavor)?, Net::loopback());
         let mut record = Record::begin("load", self.flavor, self.nodes, 1, 1);
@@ -82,14 +82,14 @@ impl Load {
             run_dir,
             install: &install,
             net: &net,
-            kit: NodeSpec::plain(&self.product),
+            node_spec: NodeSpec::plain(&self.product),
             shape: self.shape.clone(),
             nodes: self.nodes,
             name: "load".into(),
             seed: 1,
             pause_dir: None,
-            depth: EvidenceLevel::Light,
-            act: None,
+            evidence_level: EvidenceLevel::Light,
+            test_case: None,
         };
         let mut env = TestEnv::start(setup, &mut record).await?;
         let node = env.group.node(env.group.leader().await?);
@@ -97,7 +97,7 @@ impl Load {
         let monitor = Monitor::begin(&node.endpoint(), process.clone());
         let cpu = (Instant::now(), cpu_s(&process)?);
         let mut target =
-            Target { node, process, meanwhile: monitor, during: self.during, cpu, violations: Vec::new() };
+            Target { node, process, monitor, duration: self.during, cpu, violations: Vec::new() };
         let Product { profile, commit, .. } = &self.product;
         println!(
             "load {} {profile} nodes={}, {:?} each, commit {commit}",
@@ -126,12 +126,12 @@ impl Load {
         let attack_runtime = AttackRuntime::begin()?;
         let runtime = attack_runtime.handle();
         let (client, node) = (target.node.endpoint(), target.node.node_endpoint());
-        target.row("none", &[]).await;
+        target.measure_row("none", &[]).await;
         let watchers = runtime.spawn(Watchers::open(client.clone(), self.watchers)).await?;
         let watchers = watchers.map_err(|result| anyhow!("could not open a stream: {result}"))?;
-        target.row(&format!("{} streams", self.watchers), &[&watchers.fates]).await;
+        target.measure_row(&format!("{} streams", self.watchers), &[&watchers.results]).await;
         self.broadcast_event(env, &watchers, "1").await?;
-        target.row("one event to every stream", &[&watchers.fates]).await;
+        target.measure_row("one event to every stream", &[&watchers.results]).await;
 
         let never = || vec![attacks::never_read(&runtime, &client, NEVER_READ)];
         let oversized = || vec![attacks::oversized(&runtime, &client, OVERSIZED)];
@@ -147,27 +147,27 @@ impl Load {
                 attacks::churn(&runtime, &client, CHURN),
             ]
         };
-        target.under("clients that never read", never()).await;
-        target.under("oversized requests", oversized()).await;
-        target.under("half-open connections", half()).await;
-        target.under("floods", floods()).await;
+        target.measure_under("clients that never read", never()).await;
+        target.measure_under("oversized requests", oversized()).await;
+        target.measure_under("half-open connections", half()).await;
+        target.measure_under("floods", floods()).await;
 
         let all: Vec<Attack> = [never(), oversized(), half(), floods()].into_iter().flatten().collect();
         self.fail_over(env).await?;
-        target.under("all at once, with a failover", all).await;
+        target.measure_under("all at once, with a failover", all).await;
         self.broadcast_event(env, &watchers, "2").await?;
-        target.row("one event to every stream, afterwards", &[&watchers.fates]).await;
-        if !watchers.fates.all().is_empty() {
-            target.violations.push(format!("streams ended: {}", format_results(&[&watchers.fates])));
+        target.measure_row("one event to every stream, afterwards", &[&watchers.results]).await;
+        if !watchers.results.all().is_empty() {
+            target.violations.push(format!("streams ended: {}", format_results(&[&watchers.results])));
         }
         drop(watchers);
-        target.row("none, afterwards", &[]).await;
+        target.measure_row("none, afterwards", &[]).await;
         judge(env).await.map(drop)
     }
 
     /// Triggers an event and waits until every stream has received it.
     async fn broadcast_event(&self, env: &TestEnv<'_>, watchers: &Watchers, number: &str) -> Result<()> {
-        let marker = format!("{MARK}{number}");
+        let marker = format!("{MARKER_PREFIX}{number}");
         let begun = Instant::now();
         env.group.json(&["recoveries-enabled", "on", "--why", &marker]).await?;
         wait::until("every stream to receive an event", DELIVERY_TIMEOUT, async || {
@@ -189,7 +189,7 @@ impl Load {
         let primary = env.primary();
         let since = env.mark_fault();
         primary.kill().await?;
-        env.fault_is_in_place();
+        env.confirm_fault();
         env.await_recovery(&[1], since).await?;
         let record = &env.record;
         anyhow::ensure!(
@@ -210,23 +210,23 @@ impl Load {
 
 impl Target {
     /// Measures while the attacks run, prints a row, and stops them.
-    async fn under(&mut self, name: &str, attacks: Vec<Attack>) {
-        let results: Vec<&CallResults> = attacks.iter().map(|attack| &attack.fates).collect();
-        self.row(name, &results).await;
+    async fn measure_under(&mut self, name: &str, attacks: Vec<Attack>) {
+        let results: Vec<&CallResults> = attacks.iter().map(|attack| &attack.results).collect();
+        self.measure_row(name, &results).await;
         self.check_call_results(name, &results);
     }
 
     /// Measures for the configured duration, prints a table row and records any violations.
-    async fn row(&mut self, name: &str, results: &[&CallResults]) {
-        tokio::time::sleep(self.during).await;
-        let measured = self.meanwhile.take();
+    async fn measure_row(&mut self, name: &str, results: &[&CallResults]) {
+        tokio::time::sleep(self.duration).await;
+        let measured = self.monitor.take();
         let mib = measured.memory_kib / 1024.0;
         let cpu = cpu_s(&self.process).unwrap_or_default();
         let (since, before) = std::mem::replace(&mut self.cpu, (Instant::now(), cpu));
         let percent = |now: f64, before: f64| 100.0 * (now - before) / since.elapsed().as_secs_f64();
         println!(
             "| {name} | {} | {} | {:.0} | {:.0} | {:.0} | {mib:.0} | {:.0} | {:.0} | {} |",
-            measured.took.len(),
+            measured.latencies.len(),
             measured.refused,
             measured.quantile(0.5),
             measured.quantile(0.99),
@@ -235,12 +235,12 @@ impl Target {
             percent(cpu.1, before.1),
             format_results(results),
         );
-        if measured.took.is_empty() && measured.lost.is_empty() {
+        if measured.latencies.is_empty() && measured.timed_out.is_empty() {
             self.violations.push(format!("{name}: the normal client received no response at all"));
         }
-        for lost in measured.lost {
+        for lost in measured.timed_out {
             self.violations.push(format!(
-                "{name}: the normal client received no response within {ANSWERED_WITHIN:?}: {lost}"
+                "{name}: the normal client received no response within {CALL_TIMEOUT:?}: {lost}"
             ));
         }
         if mib > MAX_MEMORY_MIB {

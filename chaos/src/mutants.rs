@@ -12,7 +12,7 @@ use anyhow::Result;
 use clap::Args;
 
 use self::{
-    detectors::{By, WAYS, Way},
+    detectors::{Detector, MUTANTS, MutantEntry},
     programs::{Mutant, Programs, SimResult},
 };
 use crate::{harness_error::harness_failure, install};
@@ -39,43 +39,46 @@ pub struct MutantsArgs {
 
 /// One detection of a mutant.
 #[derive(Debug, Clone)]
-pub struct Catch {
+pub struct Detection {
     /// The check or the test.
-    by: String,
+    detector: String,
     /// Seeds and simulated minutes that were needed, if the simulation caught it.
-    after: Option<(u64, u64)>,
+    effort: Option<(u64, u64)>,
 }
 
 /// A mutant and its results.
 struct MutantResult {
-    planted: Mutant,
+    mutant: Mutant,
     /// For each detector, the detection or why there was none.
-    ends: Vec<Result<Catch, String>>,
+    detections: Vec<Result<Detection, String>>,
     /// The simulation's checks that failed, each with the number of seeds needed.
     checks: BTreeMap<String, u64>,
 }
 
 impl MutantResult {
     fn caught(&self) -> bool {
-        !self.ends.is_empty() && self.ends.iter().all(Result::is_ok)
+        !self.detections.is_empty() && self.detections.iter().all(Result::is_ok)
     }
 }
 
 /// Builds the programs, tests each mutant, prints the results and returns the exit code.
 pub fn run(args: &MutantsArgs) -> Result<u8> {
-    let only = |entry: &&Way| args.only.is_empty() || args.only.iter().any(|name| name == entry.mistake);
-    let entries: Vec<&Way> = WAYS.iter().filter(only).collect();
-    let programs =
-        Programs::build(args.dev, entries.iter().flat_map(|entry| entry.by).filter_map(By::target))?;
-    let mutants = programs.planted()?;
+    let only =
+        |entry: &&MutantEntry| args.only.is_empty() || args.only.iter().any(|name| name == entry.mutant);
+    let entries: Vec<&MutantEntry> = MUTANTS.iter().filter(only).collect();
+    let programs = Programs::build(
+        args.dev,
+        entries.iter().flat_map(|entry| entry.detectors).filter_map(Detector::target),
+    )?;
+    let mutants = programs.mutants()?;
     for name in &args.only {
         if !mutants.contains_key(name) {
-            return Err(harness_failure(programs.refusal_of(name)?));
+            return Err(harness_failure(programs.unknown_mutant_error(name)?));
         }
     }
     check_lists_match(&mutants)?;
     let began = Instant::now();
-    for flavor in entries.iter().flat_map(|entry| entry.by).flat_map(|detector| detector.servers()) {
+    for flavor in entries.iter().flat_map(|entry| entry.detectors).flat_map(|detector| detector.servers()) {
         install::ensure(*flavor)?;
     }
     if !baseline_passes(&programs, &entries, args)? {
@@ -85,14 +88,14 @@ pub fn run(args: &MutantsArgs) -> Result<u8> {
     println!("baseline without a mutant passed in {} s", began.elapsed().as_secs());
     let mut results = Vec::new();
     for entry in entries {
-        let result = attempt(&programs, entry, &mutants[entry.mistake], args)?;
+        let result = test_mutant(&programs, entry, &mutants[entry.mutant], args)?;
         println!("{}", table::line(&result));
         results.push(result);
     }
     let checks = programs.checks()?;
     let file = table::write(&results, &checks, args.all_checks)?;
     let missed: Vec<&str> =
-        results.iter().filter(|result| !result.caught()).map(|result| result.planted.name.as_str()).collect();
+        results.iter().filter(|result| !result.caught()).map(|result| result.mutant.name.as_str()).collect();
     println!("the table is in {}", file.display());
     let (caught, all, took) = (results.len() - missed.len(), results.len(), began.elapsed().as_secs());
     println!("mutants: {caught} of {all} were caught in {took} s, excluding the build");
@@ -102,13 +105,13 @@ pub fn run(args: &MutantsArgs) -> Result<u8> {
     Ok(u8::from(!missed.is_empty()))
 }
 
-/// Verifies that the mutants in the build and those in [`WAYS`] are the same.
+/// Verifies that the mutants in the build and those in [`MUTANTS`] are the same.
 fn check_lists_match(mutants: &BTreeMap<String, Mutant>) -> Result<()> {
-    let known = |name: &str| WAYS.iter().any(|entry| entry.mistake == name);
+    let known = |name: &str| MUTANTS.iter().any(|entry| entry.mutant == name);
     let without_detector: Vec<&str> =
         mutants.keys().map(String::as_str).filter(|name| !known(name)).collect();
     let unknown: Vec<&str> =
-        WAYS.iter().map(|entry| entry.mistake).filter(|name| !mutants.contains_key(*name)).collect();
+        MUTANTS.iter().map(|entry| entry.mutant).filter(|name| !mutants.contains_key(*name)).collect();
     match without_detector.is_empty() && unknown.is_empty() {
         true => Ok(()),
         false => Err(harness_failure(format!(
@@ -119,19 +122,19 @@ fn check_lists_match(mutants: &BTreeMap<String, Mutant>) -> Result<()> {
 }
 
 /// Returns whether every detector passes on the same build when no mutant is enabled.
-fn baseline_passes(programs: &Programs, entries: &[&Way], args: &MutantsArgs) -> Result<bool> {
-    let mut all: Vec<&By> = entries.iter().flat_map(|entry| entry.by).collect();
+fn baseline_passes(programs: &Programs, entries: &[&MutantEntry], args: &MutantsArgs) -> Result<bool> {
+    let mut all: Vec<&Detector> = entries.iter().flat_map(|entry| entry.detectors).collect();
     all.sort();
     all.dedup();
     let mut all_passed = true;
     for detector in all {
         let failed = match detector {
-            By::Sim => {
-                let result = programs.hunt(None, args.seeds, args.jobs, true)?;
+            Detector::Sim => {
+                let result = programs.run_seeds(None, args.seeds, args.jobs, true)?;
                 println!("baseline: {} seeds, {} simulated minutes", result.seeds, result.minutes);
                 result.broken.into_iter().map(|broken| broken.check).collect()
             }
-            By::Test { target, name, .. } => match programs.test(None, target, name)? {
+            Detector::Test { target, name, .. } => match programs.test(None, target, name)? {
                 true => Vec::new(),
                 false => vec![format!("{target} {name}")],
             },
@@ -142,34 +145,39 @@ fn baseline_passes(programs: &Programs, entries: &[&Way], args: &MutantsArgs) ->
     Ok(all_passed)
 }
 
-fn attempt(programs: &Programs, entry: &Way, mutant: &Mutant, args: &MutantsArgs) -> Result<MutantResult> {
-    let mut result = MutantResult { planted: mutant.clone(), ends: Vec::new(), checks: BTreeMap::new() };
-    for detector in entry.by {
+fn test_mutant(
+    programs: &Programs,
+    entry: &MutantEntry,
+    mutant: &Mutant,
+    args: &MutantsArgs,
+) -> Result<MutantResult> {
+    let mut result = MutantResult { mutant: mutant.clone(), detections: Vec::new(), checks: BTreeMap::new() };
+    for detector in entry.detectors {
         let detection = match detector {
-            By::Sim => {
+            Detector::Sim => {
                 let sim_result =
-                    programs.hunt(Some(entry.mistake), args.seeds, args.jobs, args.all_checks)?;
+                    programs.run_seeds(Some(entry.mutant), args.seeds, args.jobs, args.all_checks)?;
                 result
                     .checks
                     .extend(sim_result.broken.iter().map(|failed| (failed.check.clone(), failed.seeds)));
-                first(&sim_result)
+                earliest_detection(&sim_result)
             }
-            By::Test { target, name, .. } => match programs.test(Some(entry.mistake), target, name)? {
+            Detector::Test { target, name, .. } => match programs.test(Some(entry.mutant), target, name)? {
                 true => Err(format!("`{name}` of {target} passes")),
-                false => Ok(Catch { by: format!("`{name}` ({target})"), after: None }),
+                false => Ok(Detection { detector: format!("`{name}` ({target})"), effort: None }),
             },
         };
-        result.ends.push(detection);
+        result.detections.push(detection);
     }
     Ok(result)
 }
 
 /// Returns the checks that failed in the earliest failing seed.
-fn first(result: &SimResult) -> Result<Catch, String> {
+fn earliest_detection(result: &SimResult) -> Result<Detection, String> {
     let Some(earliest) = result.broken.iter().min_by_key(|failed| failed.seeds) else {
         return Err(format!("no check failed in {} seeds", result.seeds));
     };
     let same = result.broken.iter().filter(|failed| failed.seeds == earliest.seeds);
     let checks: Vec<&str> = same.map(|failed| failed.check.as_str()).collect();
-    Ok(Catch { by: checks.join(", "), after: Some((earliest.seeds, earliest.minutes)) })
+    Ok(Detection { detector: checks.join(", "), effort: Some((earliest.seeds, earliest.minutes)) })
 }

@@ -35,7 +35,7 @@ pub struct NetHost {
 impl NetHost {
     /// Simulates replacing the network card: the IP address stays and the MAC address changes. A server
     /// notices at its next start.
-    pub fn change_card(&self) -> Result<()> {
+    pub fn change_mac_address(&self) -> Result<()> {
         let holder = self.namespace.ok_or_else(|| harness_failure("a network card needs namespaces"))?;
         let inside = format!("--net=/proc/{holder}/ns/net");
         let ip = install::tool("ip")?.display().to_string();
@@ -85,7 +85,7 @@ impl Net {
     }
 
     /// Allocates a host for one process.
-    pub async fn place(&self, run: &RunDir) -> Result<NetHost> {
+    pub async fn allocate_host(&self, run: &RunDir) -> Result<NetHost> {
         if !self.namespaces {
             return Ok(NetHost { ip: IpAddr::V4(Ipv4Addr::LOCALHOST), namespace: None, _holder: None });
         }

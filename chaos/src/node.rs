@@ -54,16 +54,16 @@ const GROUP: &str = "chaos";
 pub struct Node {
     pub id: u64,
     /// IP address and network namespace.
-    pub place: NetHost,
+    pub host: NetHost,
     node_port: u16,
     client_port: u16,
     http_port: u16,
     dir: PathBuf,
-    kit: NodeSpec,
+    spec: NodeSpec,
     /// Whether the node runs the earlier release.
     runs_previous: AtomicBool,
     /// Injects faults into the node's clocks and fsync calls, if the scenario needs that.
-    dials: Option<FaultControls>,
+    fault_controls: Option<FaultControls>,
     process: Mutex<Option<Arc<Proc>>>,
     has_left: AtomicBool,
 }
@@ -71,7 +71,7 @@ pub struct Node {
 impl Node {
     /// Writes the node's configuration file and starts it.
     pub async fn start(run: &RunDir, net: &Net, spec: &NodeSpec, id: u64, name: &str) -> Result<Node> {
-        let host = net.place(run).await?;
+        let host = net.allocate_host(run).await?;
         let (node_port, client_port, http_port) = (net.port(7101)?, net.port(7201)?, net.port(7301)?);
         let dir = run.path().join(format!("{name}-node{id}"));
         std::fs::create_dir_all(&dir)?;
@@ -86,14 +86,14 @@ impl Node {
         }
         let node = Node {
             id,
-            place: host,
+            host,
             node_port,
             client_port,
             http_port,
             dir,
             runs_previous: AtomicBool::new(spec.previous.is_some()),
-            kit: spec,
-            dials: fault_controls,
+            spec,
+            fault_controls,
             process: Mutex::new(None),
             has_left: AtomicBool::new(false),
         };
@@ -115,18 +115,18 @@ impl Node {
             name: format!("node {}", self.id),
             program: self.program().clone(),
             args,
-            env: self.kit.env.clone(),
+            env: self.spec.env.clone(),
             log: self.log(),
-            namespace: self.place.namespace,
+            namespace: self.host.namespace,
         };
         *self.process_guard() = Some(Arc::new(Proc::start(run, start)?));
         Ok(())
     }
 
     fn program(&self) -> &PathBuf {
-        match &self.kit.previous {
+        match &self.spec.previous {
             Some(old) if self.runs_previous.load(Ordering::Relaxed) => old,
-            _ => &self.kit.product.program,
+            _ => &self.spec.product.program,
         }
     }
 
@@ -140,22 +140,22 @@ impl Node {
     }
 
     fn config(&self) -> Result<String> {
-        let tls = match self.kit.tls {
-            true => certificates::section(&self.dir, self.id, GROUP, self.place.ip)?,
+        let tls = match self.spec.tls {
+            true => certificates::section(&self.dir, self.id, GROUP, self.host.ip)?,
             false => "plaintext = true\n".to_owned(),
         };
-        let servers_tls = match self.kit.servers_tls {
+        let servers_tls = match self.spec.servers_tls {
             true => {
                 let ca = certificates::issue(&self.dir, "servers", &["a-node".into()])?.ca;
                 format!("tls = \"required\"\ntls_ca = \"{}\"\n", ca.display())
             }
             false => String::new(),
         };
-        let http = match self.kit.http {
+        let http = match self.spec.http {
             true => format!("http = \"{}\"\n", self.http_endpoint()),
             false => String::new(),
         };
-        let Node { id, place, node_port, client_port, dir, .. } = self;
+        let Node { id, host: place, node_port, client_port, dir, .. } = self;
         let (ip, dir) = (place.ip, dir.display());
         let (servers, replication) = (QUORATE.user, REPL.user);
         Ok(format!(
@@ -182,28 +182,28 @@ impl Node {
     }
 
     /// Returns the node's argument for `nodes init`.
-    pub fn member(&self) -> String {
-        format!("{}={}:{}", self.id, self.place.ip, self.node_port)
+    pub fn member_arg(&self) -> String {
+        format!("{}={}:{}", self.id, self.host.ip, self.node_port)
     }
 
     /// Returns the client address, for `--endpoint`.
     pub fn endpoint(&self) -> String {
-        format!("{}:{}", self.place.ip, self.client_port)
+        format!("{}:{}", self.host.ip, self.client_port)
     }
 
     /// Returns the HTTP address, which is served only if the run enables HTTP.
     pub fn http_endpoint(&self) -> String {
-        format!("{}:{}", self.place.ip, self.http_port)
+        format!("{}:{}", self.host.ip, self.http_port)
     }
 
     /// Returns the address for other nodes.
     pub fn node_endpoint(&self) -> String {
-        format!("{}:{}", self.place.ip, self.node_port)
+        format!("{}:{}", self.host.ip, self.node_port)
     }
 
     /// Returns the controls for the node's clocks and fsync calls.
     pub fn fault_controls(&self) -> Result<&FaultControls> {
-        self.dials
+        self.fault_controls
             .as_ref()
             .with_context(|| format!("node {} was started without the preload library", self.id))
     }

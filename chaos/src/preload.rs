@@ -14,14 +14,14 @@ pub const FILE: &str = "QUORATE_CHAOS_DIALS";
 /// Environment variable that makes the loader load the library.
 pub const PRELOAD: &str = "LD_PRELOAD";
 
-const SECOND: i64 = 1_000_000_000;
+const NANOS_PER_SECOND: i64 = 1_000_000_000;
 // Byte offsets of the control file's fields, each a little-endian i64. Times are in nanoseconds.
 const WALL: u64 = 0;
 const MONOTONIC: u64 = 8;
-const SYNC_TAKES: u64 = 16;
+const SYNC_DELAY: u64 = 16;
 const SYNC_FAILS: u64 = 24;
-const SYNCS_MET: u64 = 32;
-const BYTES: usize = 40;
+const SYNCS_AFFECTED: u64 = 32;
+const FILE_SIZE: usize = 40;
 
 /// Builds the library and copies it aside.
 pub fn make() -> Result<()> {
@@ -52,13 +52,13 @@ impl FaultControls {
     pub fn create(path: &Path) -> Result<FaultControls> {
         let file = File::options().read(true).write(true).create(true).truncate(true).open(path);
         let file = file.with_context(|| path.display().to_string())?;
-        file.write_all_at(&[0; BYTES], 0)?;
+        file.write_all_at(&[0; FILE_SIZE], 0)?;
         Ok(FaultControls(file))
     }
 
     /// Sets the offset of the wall clock in seconds.
     pub fn set_wall(&self, seconds: i64) -> Result<()> {
-        self.write(WALL, seconds * SECOND)
+        self.write(WALL, seconds * NANOS_PER_SECOND)
     }
 
     /// Moves the monotonic clock further back by `by`.
@@ -68,7 +68,7 @@ impl FaultControls {
 
     /// Delays each sync by `by`.
     pub fn slow_syncs(&self, by: Duration) -> Result<()> {
-        self.write(SYNC_TAKES, i64::try_from(by.as_nanos())?)
+        self.write(SYNC_DELAY, i64::try_from(by.as_nanos())?)
     }
 
     /// Sets whether syncs fail with EIO.
@@ -78,7 +78,7 @@ impl FaultControls {
 
     /// Returns how many syncs were delayed or failed.
     pub fn affected_syncs(&self) -> Result<i64> {
-        self.read(SYNCS_MET)
+        self.read(SYNCS_AFFECTED)
     }
 
     fn read(&self, at: u64) -> Result<i64> {

@@ -165,12 +165,12 @@ pub fn status_number(file: &str, key: &str) -> Result<f64> {
     Ok(value.trim().trim_end_matches(" kB").parse::<f64>()?)
 }
 
-type Spawned = (Command, mpsc::Sender<io::Result<Child>>);
+type SpawnRequest = (Command, mpsc::Sender<io::Result<Child>>);
 
 /// The thread that starts all children. It never exits, because the parent-death signal follows the *thread*
 /// that forked.
-static SPAWNER: LazyLock<Mutex<mpsc::Sender<Spawned>>> = LazyLock::new(|| {
-    let (sender, receiver) = mpsc::channel::<Spawned>();
+static SPAWNER: LazyLock<Mutex<mpsc::Sender<SpawnRequest>>> = LazyLock::new(|| {
+    let (sender, receiver) = mpsc::channel::<SpawnRequest>();
     std::thread::spawn(move || {
         for (mut command, reply) in receiver {
             let _ = reply.send(command.spawn());

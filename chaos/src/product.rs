@@ -38,7 +38,7 @@ impl Build {
     /// Builds the binary and copies it aside, so that a later build does not replace it while it runs.
     pub fn make(self) -> Result<Product> {
         if std::env::var_os(BINARY_VARIABLE).is_some() {
-            return self.found();
+            return self.existing();
         }
         let profile = if self.release { "release" } else { "debug" };
         let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
@@ -59,11 +59,11 @@ impl Build {
         std::fs::rename(&part, &program)?;
         // Store the commit with the binary, because the checkout may change during a long batch.
         std::fs::write(program.with_extension("commit"), commit())?;
-        self.found()
+        self.existing()
     }
 
     /// Returns the binary that `make` built, without building: cargo has no network inside a namespace.
-    pub fn found(self) -> Result<Product> {
+    pub fn existing(self) -> Result<Product> {
         if let Some(given) = std::env::var_os(BINARY_VARIABLE) {
             let program = PathBuf::from(given);
             let commit = std::fs::read_to_string(program.with_extension("commit"));

@@ -89,16 +89,18 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl App {
     /// Begins to write through the proxy.
     pub async fn start(env: &TestEnv<'_>, proxy: &Proxy) -> Result<App> {
-        Self::over(env, || vec![proxy.app(env)]).await
+        Self::start_with(env, || vec![proxy.app(env)]).await
     }
 
     /// Begins to write without a proxy. After each error a session tries the next server.
-    pub async fn trying_each(env: &TestEnv<'_>) -> Result<App> {
-        Self::over(env, || env.topology.servers.iter().map(|server| server.app(DIRECT_TIMEOUT)).collect())
-            .await
+    pub async fn start_without_proxy(env: &TestEnv<'_>) -> Result<App> {
+        Self::start_with(env, || {
+            env.topology.servers.iter().map(|server| server.app(DIRECT_TIMEOUT)).collect()
+        })
+        .await
     }
 
-    async fn over(env: &TestEnv<'_>, connections: impl Fn() -> Vec<Db>) -> Result<App> {
+    async fn start_with(env: &TestEnv<'_>, connections: impl Fn() -> Vec<Db>) -> Result<App> {
         let mut root = env.primary().root(Duration::from_secs(5));
         root.exec("CREATE TABLE app.led (id BIGINT PRIMARY KEY, server BIGINT NOT NULL)").await?;
         let shared = Arc::new(Shared::default());

@@ -54,7 +54,7 @@ impl Release {
     }
 
     /// Translates a statement or option into this version's syntax.
-    pub fn words(&self, text: &str) -> String {
+    pub fn translate(&self, text: &str) -> String {
         let older = |than: [u32; 3]| !self.is_mariadb && self.number < than;
         let lists = [([8, 4, 0], BEFORE_8_4), ([8, 0, 30], BEFORE_8_0_30), ([8, 0, 26], BEFORE_8_0_26)];
         let all =

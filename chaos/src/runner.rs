@@ -37,7 +37,7 @@ pub struct RunOptions {
     pub shape: TopologySpec,
     pub build: Build,
     /// How much evidence is collected.
-    pub depth: EvidenceLevel,
+    pub evidence_level: EvidenceLevel,
     /// TLS on both ports of the nodes.
     pub tls: bool,
     /// How long a scenario of variable length runs, instead of its default.
@@ -124,7 +124,7 @@ fn summary(records: &[&Record]) -> String {
 
 /// Returns the record of a run that this machine cannot execute.
 pub fn skipped(plan: &Plan<'_>, why: &str) -> Record {
-    let mut record = begin(plan);
+    let mut record = new_record(plan);
     record.outcome = Outcome::Skipped;
     record.reason = why.trim_start_matches("skipped: ").to_string();
     record
@@ -195,12 +195,12 @@ impl Record {
 }
 
 /// Creates the record of a run that is about to start.
-fn begin(plan: &Plan<'_>) -> Record {
+fn new_record(plan: &Plan<'_>) -> Record {
     let Plan { options, test_case, flavor, number } = plan;
     let seed = options.seed.wrapping_add(number - 1);
     let mut record = Record::begin(&test_case.name(), *flavor, options.nodes, *number, seed);
     record.variant = test_case.variant(options.seed, *number);
-    record.evidence = options.depth;
+    record.evidence = options.evidence_level;
     record.tls = options.tls;
     record
 }
@@ -208,13 +208,13 @@ fn begin(plan: &Plan<'_>) -> Record {
 /// Executes one run.
 pub async fn run_once(run_dir: &RunDir, plan: &Plan<'_>) -> Result<Record> {
     let test_case = plan.test_case;
-    let mut record = begin(plan);
-    let product = plan.options.build.found()?;
+    let mut record = new_record(plan);
+    let product = plan.options.build.existing()?;
     record.commit = product.commit.clone();
     record.profile = product.profile.to_string();
     let variant: String = record.variant.chars().map(|c| if c.is_alphanumeric() { c } else { '-' }).collect();
     let name = format!("{}-{}-{}{variant}", test_case.name(), plan.flavor, plan.number);
-    let result = play(run_dir, plan, &product, &name, &mut record);
+    let result = execute(run_dir, plan, &product, &name, &mut record);
     let time_limit = RUN_WITHIN + test_case.duration(plan.options.duration);
     let result = match tokio::time::timeout(time_limit, result).await {
         Ok(result) => result,
@@ -236,13 +236,13 @@ pub async fn run_once(run_dir: &RunDir, plan: &Plan<'_>) -> Result<Record> {
             record.reason = format!("{error:#}");
         }
     }
-    keep(run_dir, plan, &name, &mut record);
-    clear(run_dir, &name);
+    save_artefacts(run_dir, plan, &name, &mut record);
+    remove_run_data(run_dir, &name);
     Ok(record)
 }
 
 /// Sets up the test environment, runs the test case and checks the evidence.
-async fn play(
+async fn execute(
     run_dir: &RunDir,
     plan: &Plan<'_>,
     product: &Product,
@@ -280,7 +280,7 @@ async fn play(
         run_dir,
         install: &install,
         net: &net,
-        kit: NodeSpec {
+        node_spec: NodeSpec {
             product: product.clone(),
             previous,
             tls: options.tls,
@@ -293,12 +293,12 @@ async fn play(
         name: name.to_string(),
         seed: record.seed,
         pause_dir,
-        depth: options.depth,
-        act: Some(test_case),
+        evidence_level: options.evidence_level,
+        test_case: Some(test_case),
     };
     let mut env = TestEnv::start(setup, record).await?;
     env.duration = test_case.duration(options.duration);
-    let result = test_case.play(&mut env).await;
+    let result = test_case.run(&mut env).await;
     if result.is_err() || env.record.deadline_missed {
         report_open_operations(&mut env).await;
     }
@@ -315,7 +315,7 @@ async fn play(
 
 /// Saves a run's artefacts next to the `--json` file, and under `target/chaos/failed` if the run did not
 /// pass.
-fn keep(run_dir: &RunDir, plan: &Plan<'_>, name: &str, record: &mut Record) {
+fn save_artefacts(run_dir: &RunDir, plan: &Plan<'_>, name: &str, record: &mut Record) {
     let passed = record.verdict(plan.test_case.expected_outcomes()) == Verdict::Passed;
     let json_file = plan.options.json.as_deref().filter(|file| *file != Path::new("-"));
     let mut destinations = Vec::new();
@@ -329,7 +329,7 @@ fn keep(run_dir: &RunDir, plan: &Plan<'_>, name: &str, record: &mut Record) {
         destinations.push(crate::paths::runs().join("failed").join(name));
     }
     for destination in destinations {
-        match copy(run_dir, name, &destination, record) {
+        match copy_artefacts(run_dir, name, &destination, record) {
             Ok(()) if !passed => eprintln!("chaos: logs of {name} are in {}", destination.display()),
             Ok(()) => {}
             Err(e) => eprintln!("chaos: logs of {name} could not be kept: {e:#}"),
@@ -338,7 +338,7 @@ fn keep(run_dir: &RunDir, plan: &Plan<'_>, name: &str, record: &mut Record) {
 }
 
 /// Copies a run's trace and logs to a permanent directory.
-fn copy(run_dir: &RunDir, name: &str, to: &Path, record: &Record) -> Result<()> {
+fn copy_artefacts(run_dir: &RunDir, name: &str, to: &Path, record: &Record) -> Result<()> {
     let _ = std::fs::remove_dir_all(to);
     std::fs::create_dir_all(to)?;
     for entry in std::fs::read_dir(run_dir.path())?.flatten() {
@@ -349,14 +349,14 @@ fn copy(run_dir: &RunDir, name: &str, to: &Path, record: &Record) -> Result<()> 
         } else if entry.path().join("node.log").exists() {
             std::fs::copy(entry.path().join("node.log"), to.join(format!("{short}.log")))?;
         } else if short == trace::FILE {
-            trace::seal(&entry.path(), &to.join(short), record)?;
+            trace::copy_with_record(&entry.path(), &to.join(short), record)?;
         }
     }
     Ok(())
 }
 
 /// Removes a run's data, which would otherwise fill the disk during a batch.
-fn clear(run_dir: &RunDir, name: &str) {
+fn remove_run_data(run_dir: &RunDir, name: &str) {
     if run_dir.is_kept() {
         return;
     }
@@ -372,7 +372,7 @@ fn clear(run_dir: &RunDir, name: &str) {
 mod tests {
     use super::*;
 
-    const DEMAND: &[Outcome] = &[Outcome::Recovered];
+    const EXPECTED: &[Outcome] = &[Outcome::Recovered];
 
     fn ended(outcome: Outcome) -> Record {
         Record { outcome, ..Record::begin("kill-primary", Flavor::Mysql, 3, 1, 1) }
@@ -380,14 +380,14 @@ mod tests {
 
     #[test]
     fn a_check_that_could_not_run_fails_the_run() {
-        assert_eq!(ended(Outcome::Recovered).verdict(DEMAND), Verdict::Passed);
+        assert_eq!(ended(Outcome::Recovered).verdict(EXPECTED), Verdict::Passed);
         let unchecked = Record { unchecked: vec!["lost-writes".into()], ..ended(Outcome::Recovered) };
-        assert_eq!(unchecked.verdict(DEMAND), Verdict::Broken);
+        assert_eq!(unchecked.verdict(EXPECTED), Verdict::Broken);
     }
 
     #[test]
     fn only_a_late_run_that_passed_every_check_is_a_missed_deadline() {
-        let marker = |record: &Record| Some(record.failure(DEMAND)?.split_once(':')?.0.to_owned());
+        let marker = |record: &Record| Some(record.failure(EXPECTED)?.split_once(':')?.0.to_owned());
         let late = Record { deadline_missed: true, ..ended(Outcome::Failed) };
         assert_eq!(marker(&late).as_deref(), Some("DEADLINE MISSED"));
         let others = [

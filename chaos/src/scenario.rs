@@ -111,10 +111,10 @@ pub struct Scenario {
     /// A one-line description.
     pub about: &'static str,
     /// The accepted outcomes. Any other outcome fails the run.
-    pub ends: &'static [Outcome],
+    pub expected_outcomes: &'static [Outcome],
     pub needs: Needs,
     /// The guarantees to clients that are checked after the run.
-    pub terms: Guarantees,
+    pub guarantees: Guarantees,
     /// The only flavor that the scenario applies to, or `None` for both.
     pub flavor: Option<Flavor>,
     /// How long a scenario of variable length runs unless `--seconds` is given; zero for the others.
@@ -139,7 +139,7 @@ pub struct Needs {
     /// A binary that was built with pause points.
     pub pause_points: bool,
     /// Fault injection into each node's clocks and fsync calls.
-    pub dials: bool,
+    pub preload: bool,
     /// An HTTP port on each node.
     pub http: bool,
     /// The binary of an earlier release, which the nodes run first.
@@ -154,16 +154,16 @@ impl Scenario {
         Scenario {
             name,
             about,
-            ends: &[Outcome::Recovered],
+            expected_outcomes: &[Outcome::Recovered],
             needs: Needs {
                 namespaces: false,
                 pause_points: false,
-                dials: false,
+                preload: false,
                 http: false,
                 previous: false,
                 maxscale: false,
             },
-            terms: Guarantees { lossless: false, may_overlap: false },
+            guarantees: Guarantees { lossless: false, may_overlap: false },
             flavor: None,
             duration: Duration::ZERO,
             variants: &[],
@@ -175,7 +175,7 @@ impl Scenario {
 
     /// Sets the accepted outcomes.
     pub const fn with_outcomes(mut self, outcomes: &'static [Outcome]) -> Scenario {
-        self.ends = outcomes;
+        self.expected_outcomes = outcomes;
         self
     }
 
@@ -200,8 +200,8 @@ impl Scenario {
     }
 
     /// Enables fault injection into each node's clocks and fsync calls.
-    pub const fn with_dials(mut self) -> Scenario {
-        self.needs.dials = true;
+    pub const fn with_preload(mut self) -> Scenario {
+        self.needs.preload = true;
         self
     }
 
@@ -225,14 +225,14 @@ impl Scenario {
 
     /// Requires that no acknowledged write is lost, whatever the durability mode.
     pub const fn losing_nothing(mut self) -> Scenario {
-        self.terms.lossless = true;
+        self.guarantees.lossless = true;
         self
     }
 
     /// Allows two writable servers for a while, because the old primary keeps running unreachable or comes
     /// back writable.
     pub const fn with_two_writers(mut self) -> Scenario {
-        self.terms.may_overlap = true;
+        self.guarantees.may_overlap = true;
         self
     }
 
@@ -287,9 +287,9 @@ impl Scenario {
     pub fn shape(&self, requested: &TopologySpec, variant: &str) -> TopologySpec {
         let mut shape = requested.clone();
         if variant.starts_with("semi-sync") || needs_semi_sync(variant) {
-            shape.wait_for_acks();
+            shape.enable_semi_sync();
         }
-        shape.settings.general_log |= self.ends == [Outcome::Nothing];
+        shape.settings.general_log |= self.expected_outcomes == [Outcome::Nothing];
         (self.shape)(&mut shape);
         shape
     }

@@ -23,13 +23,13 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 pub async fn run(run: &RunDir, flavors: &[Flavor], partitions: bool) -> Result<()> {
     for flavor in flavors {
         let began = Instant::now();
-        one(run, *flavor, partitions).await.with_context(|| format!("selftest of {flavor}"))?;
+        test_flavor(run, *flavor, partitions).await.with_context(|| format!("selftest of {flavor}"))?;
         println!("selftest {flavor}: ok in {:.1} s", began.elapsed().as_secs_f64());
     }
     Ok(())
 }
 
-async fn one(run: &RunDir, flavor: Flavor, partitions: bool) -> Result<()> {
+async fn test_flavor(run: &RunDir, flavor: Flavor, partitions: bool) -> Result<()> {
     let install = install::ensure(flavor)?;
     let net = if partitions { Net::namespaces()? } else { Net::loopback() };
     let began = Instant::now();
@@ -55,7 +55,7 @@ async fn one(run: &RunDir, flavor: Flavor, partitions: bool) -> Result<()> {
     })
     .await?;
     primary.launch(run)?;
-    primary.wait_answer().await?;
+    primary.wait_until_responding().await?;
     ensure!(primary.is_read_only().await == Some(false), "the restarted primary should be writable");
     let restarted = Instant::now();
     wait::until("writes after the restart", TIMEOUT, async || {
@@ -98,9 +98,9 @@ async fn freeze(topology: &Topology, client: &Client) -> Result<()> {
 /// Checks that a partitioned primary acknowledges nothing, and continues after the partition heals.
 async fn cut(topology: &Topology, client: &Client) -> Result<()> {
     ensure!(reexec::is_inside(), "not in a namespace");
-    let cut = Cut::off(&topology.server(1).place)?;
+    let cut = Cut::isolate(&topology.server(1).host)?;
     let installed = Instant::now();
-    cut.wait_hit().await?;
+    cut.wait_for_drop().await?;
     let late = client.acks().iter().filter(|a| a.sent > installed).count();
     ensure!(late == 0, "a server that was cut off acknowledged {late} writes");
     cut.heal()?;

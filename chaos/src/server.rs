@@ -29,7 +29,7 @@ pub struct Server {
     /// Position in the topology; 1 is the first primary.
     pub number: usize,
     /// IP address and network namespace.
-    pub place: NetHost,
+    pub host: NetHost,
     pub port: u16,
     install: Install,
     settings: Settings,
@@ -59,7 +59,7 @@ impl Server {
         let log = data.with_extension("log");
         let server = Server {
             number,
-            place: host,
+            host,
             port,
             install: install.clone(),
             settings,
@@ -69,9 +69,9 @@ impl Server {
             process: Mutex::new(None),
             added: Mutex::default(),
         };
-        if server.settings.tls != Tls::AsItComes {
+        if server.settings.tls != Tls::ServerDefault {
             let certificates::CertFiles { ca, cert, key } =
-                certificates::issue(run.path(), &server.data_name(), &[server.place.ip.to_string()])?;
+                certificates::issue(run.path(), &server.data_name(), &[server.host.ip.to_string()])?;
             let options = [("ca", ca), ("cert", cert), ("key", key)];
             let options = options.map(|(name, path)| format!("--ssl-{name}={}", path.display()));
             server.add_options(&options.each_ref().map(String::as_str));
@@ -100,17 +100,17 @@ impl Server {
         if self.settings.loads_persisted {
             options::load_persisted(self.flavor(), &mut args);
         }
-        args.extend(options::member(&self.install, &self.settings, self.number, self.place.ip, self.port));
+        args.extend(options::member(&self.install, &self.settings, self.number, self.host.ip, self.port));
         let own = self.added().clone();
         let added = own.iter().map(String::as_str).chain(more.iter().copied());
-        args.extend(added.map(|option| self.install.release.words(option).into()));
+        args.extend(added.map(|option| self.install.release.translate(option).into()));
         let start = ProcessSpec {
             name: self.to_string(),
             program: self.install.program.clone(),
             args,
             env: Vec::new(),
             log: self.log.clone(),
-            namespace: self.place.namespace,
+            namespace: self.host.namespace,
         };
         *self.process_guard() = Some(Arc::new(Proc::start(run, start)?));
         Ok(())
@@ -122,7 +122,7 @@ impl Server {
         template::copy(&template::ensure(run, &self.install).await?, &self.data)?;
         self.add_options(&REPLACEMENT_OPTIONS);
         self.launch(run)?;
-        self.wait_answer().await
+        self.wait_until_responding().await
     }
 
     /// Adds options that take effect at the next start.
@@ -140,13 +140,13 @@ impl Server {
 
     /// Returns `HOST:PORT`, as clients and nodes use it.
     pub fn address(&self) -> String {
-        format!("{}:{}", self.place.ip, self.port)
+        format!("{}:{}", self.host.ip, self.port)
     }
 
     /// Returns a TCP connection for `account`.
     pub fn tcp(&self, account: Account, deadline: Duration) -> Db {
-        let db = Db::new(&Address::Tcp(self.place.ip, self.port), account, deadline, self.install.release)
-            .greeting(self.settings.greeting);
+        let db = Db::new(&Address::Tcp(self.host.ip, self.port), account, deadline, self.install.release)
+            .with_init_statement(self.settings.init_statement);
         if self.settings.tls == Tls::Used { db.over_tls() } else { db }
     }
 
@@ -158,7 +158,8 @@ impl Server {
     /// Returns an application connection through a proxy on a local port.
     pub fn app_via_port(&self, port: u16, deadline: Duration) -> Db {
         let address = Address::Tcp(Ipv4Addr::LOCALHOST.into(), port);
-        let db = Db::new(&address, APP, deadline, self.install.release).greeting(self.settings.greeting);
+        let db = Db::new(&address, APP, deadline, self.install.release)
+            .with_init_statement(self.settings.init_statement);
         if self.settings.tls == Tls::Used { db.over_tls() } else { db }
     }
 
@@ -170,7 +171,7 @@ impl Server {
     /// Returns the harness's root connection. It uses the Unix socket, which partitions do not affect.
     pub fn root(&self, deadline: Duration) -> Db {
         Db::new(&Address::Socket(self.socket.clone()), ROOT, deadline, self.install.release)
-            .greeting(self.settings.greeting)
+            .with_init_statement(self.settings.init_statement)
     }
 
     /// Returns the server's `server_id`.
@@ -201,7 +202,7 @@ impl Server {
     }
 
     /// Waits until the server responds to a query.
-    pub async fn wait_answer(&self) -> Result<()> {
+    pub async fn wait_until_responding(&self) -> Result<()> {
         let mut db = self.root(Duration::from_secs(2));
         let what = format!("{self} to respond");
         let answered = wait::until(&what, Duration::from_secs(60), async || {
@@ -237,7 +238,7 @@ impl Server {
 
     /// Returns whether the server refuses ordinary writes; `None` if it does not respond.
     pub async fn is_read_only(&self) -> Option<bool> {
-        let value = self.root(Duration::from_secs(2)).value(self.flavor().is_read_only()).await.ok()??;
+        let value = self.root(Duration::from_secs(2)).value(self.flavor().read_only_query()).await.ok()??;
         Some(value != "0")
     }
 
@@ -248,7 +249,7 @@ impl Server {
 
     /// Returns the status of each channel; empty if the server does not respond.
     pub async fn channels(&self) -> Vec<ReplicaStatus> {
-        let rows = self.root(Duration::from_secs(2)).named(self.flavor().replica_status()).await;
+        let rows = self.root(Duration::from_secs(2)).named_rows(self.flavor().replica_status()).await;
         rows.unwrap_or_default().iter().map(ReplicaStatus::read).collect()
     }
 

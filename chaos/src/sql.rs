@@ -99,7 +99,7 @@ impl Db {
     }
 
     /// Sets a statement to run at the start of each connection.
-    pub fn greeting(self, statement: Option<&str>) -> Db {
+    pub fn with_init_statement(self, statement: Option<&str>) -> Db {
         let setup: Vec<String> = statement.into_iter().map(str::to_owned).collect();
         Db { opts: OptsBuilder::from_opts(self.opts).setup(setup).into(), ..self }
     }
@@ -128,7 +128,7 @@ impl Db {
     }
 
     /// Returns every row, by column name.
-    pub async fn named(&mut self, sql: &str) -> Result<Vec<NamedRow>, SqlError> {
+    pub async fn named_rows(&mut self, sql: &str) -> Result<Vec<NamedRow>, SqlError> {
         let rows = self.rows(sql).await?;
         let name = |row: &Row, i: usize| row.columns_ref()[i].name_str().into_owned();
         Ok(rows
@@ -145,7 +145,7 @@ impl Db {
                 Err(_) => return Err(SqlError::Timeout),
             },
         };
-        match timeout(self.deadline, conn.query::<Row, _>(self.release.words(sql))).await {
+        match timeout(self.deadline, conn.query::<Row, _>(self.release.translate(sql))).await {
             Ok(Ok(rows)) => {
                 self.conn = Some(conn);
                 Ok(rows)

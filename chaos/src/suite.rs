@@ -5,7 +5,7 @@
 //! counted.
 
 use crate::{
-    cli::play::{CommonRunArgs, ready},
+    cli::play::{CommonRunArgs, prepare_runs},
     flavor::Flavor,
     record::Record,
     run_dir::RunDir,
@@ -22,9 +22,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// Expected duration of a scenario that has not run yet.
-const EXPECTED: Duration = Duration::from_secs(40);
+const DEFAULT_DURATION: Duration = Duration::from_secs(40);
 /// One in this many runs uses five nodes instead of the requested number.
-const FIVE_NODES: u32 = 4;
+const FIVE_NODES_ONE_IN: u32 = 4;
 
 /// Arguments of `cargo chaos suite`.
 #[derive(Args)]
@@ -54,49 +54,49 @@ pub struct Line {
 pub fn command(args: &SuiteArgs) -> Result<u8> {
     let options = args.play.options();
     let end = Instant::now() + Duration::from_secs_f64(args.minutes.max(0.0) * 60.0);
-    let skip = ready(&options, true, true)?;
+    let skip = prepare_runs(&options, true, true)?;
     let skip = skip.map(|why| why.to_string());
     println!("suite: {} minutes, seed {}", args.minutes, options.seed);
     let run_dir = RunDir::create(args.play.keep)?;
     crate::cli::run_interruptible(&run_dir, async {
         let mut suite = Suite {
-            ask: &options,
+            options: &options,
             rng: StdRng::seed_from_u64(options.seed),
-            took: BTreeMap::new(),
-            played: Vec::new(),
+            last_durations: BTreeMap::new(),
+            results: Vec::new(),
         };
         while let Some((test_case, flavor)) = suite.next(end) {
             let began = Instant::now();
-            let run = suite.play(&run_dir, test_case, flavor, skip.as_deref());
+            let run = suite.run_case(&run_dir, test_case, flavor, skip.as_deref());
             let Ok(record) = tokio::time::timeout_at(end.into(), run).await else {
                 println!("suite: {} on {flavor} was cancelled because the time is up", test_case.name());
                 break;
             };
             let record = record?;
             println!("{}", record.line());
-            suite.took.insert(test_case.name(), began.elapsed());
-            suite.played.push((test_case, record));
+            suite.last_durations.insert(test_case.name(), began.elapsed());
+            suite.results.push((test_case, record));
             suite.write()?;
         }
-        let lines = summary(&suite.played);
+        let lines = summary(&suite.results);
         println!("\n{}", table(&lines));
-        let runs = suite.played.len();
+        let runs = suite.results.len();
         let broken = suite
-            .played
+            .results
             .iter()
             .filter(|(test_case, r)| r.verdict(test_case.expected_outcomes()) == Verdict::Broken)
             .count();
         println!("suite: {runs} runs, {broken} broken, seed {}", options.seed);
-        Ok(runner::exit_code(suite.played.iter().map(|(test_case, record)| (*test_case, record))))
+        Ok(runner::exit_code(suite.results.iter().map(|(test_case, record)| (*test_case, record))))
     })
 }
 
 struct Suite<'a> {
-    ask: &'a RunOptions,
+    options: &'a RunOptions,
     rng: StdRng,
     /// Duration of each scenario's last run.
-    took: BTreeMap<String, Duration>,
-    played: Vec<(TestCase, Record)>,
+    last_durations: BTreeMap<String, Duration>,
+    results: Vec<(TestCase, Record)>,
 }
 
 impl Suite<'_> {
@@ -104,10 +104,11 @@ impl Suite<'_> {
     fn next(&mut self, end: Instant) -> Option<(TestCase, Flavor)> {
         let scenario = Scenario::all().choose(&mut self.rng)?;
         let test_case = TestCase::Scenario(scenario);
-        let flavors = self.ask.flavors.iter().filter(|flavor| test_case.runs_on(**flavor));
+        let flavors = self.options.flavors.iter().filter(|flavor| test_case.runs_on(**flavor));
         let Some(flavor) = flavors.choose(&mut self.rng).copied() else { return self.next(end) };
-        let duration = test_case.duration(self.ask.duration);
-        let expected = self.took.get(&test_case.name()).copied().unwrap_or(EXPECTED + duration);
+        let duration = test_case.duration(self.options.duration);
+        let expected =
+            self.last_durations.get(&test_case.name()).copied().unwrap_or(DEFAULT_DURATION + duration);
         match Instant::now() + expected <= end {
             true => Some((test_case, flavor)),
             // A long scenario that no longer fits leaves time for shorter ones.
@@ -116,20 +117,20 @@ impl Suite<'_> {
         }
     }
 
-    async fn play(
+    async fn run_case(
         &mut self,
         run_dir: &RunDir,
         test_case: TestCase,
         flavor: Flavor,
         skip: Option<&str>,
     ) -> Result<Record> {
-        let mut options = self.ask.clone();
+        let mut options = self.options.clone();
         options.seed = self.rng.random_range(0..1_000_000);
-        if self.rng.random_ratio(1, FIVE_NODES) {
+        if self.rng.random_ratio(1, FIVE_NODES_ONE_IN) {
             options.nodes = 5;
         }
         // Runs are numbered per scenario, because the number selects the variant.
-        let number = 1 + self.played.iter().filter(|(earlier, _)| *earlier == test_case).count() as u64;
+        let number = 1 + self.results.iter().filter(|(earlier, _)| *earlier == test_case).count() as u64;
         let plan = Plan { options: &options, test_case, flavor, number };
         match skip.filter(|_| test_case.needs_namespaces()) {
             Some(why) => Ok(runner::skipped(&plan, why)),
@@ -139,13 +140,13 @@ impl Suite<'_> {
 
     /// Writes the records so far and their summary.
     fn write(&self) -> Result<()> {
-        let records: Vec<Record> = self.played.iter().map(|(_, record)| record.clone()).collect();
-        runner::write(self.ask.json.as_deref(), &records)?;
-        let Some(file) = self.ask.json.as_deref().filter(|file| *file != Path::new("-")) else {
+        let records: Vec<Record> = self.results.iter().map(|(_, record)| record.clone()).collect();
+        runner::write(self.options.json.as_deref(), &records)?;
+        let Some(file) = self.options.json.as_deref().filter(|file| *file != Path::new("-")) else {
             return Ok(());
         };
         let file = file.with_extension("summary.json");
-        let text = serde_json::to_string_pretty(&summary(&self.played))? + "\n";
+        let text = serde_json::to_string_pretty(&summary(&self.results))? + "\n";
         std::fs::write(&file, text).with_context(|| file.display().to_string())
     }
 }

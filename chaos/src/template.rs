@@ -22,12 +22,12 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 /// Version of the template's contents. Increase it when they change.
-const RECIPE: u32 = 1;
+const TEMPLATE_VERSION: u32 = 1;
 
 /// Returns the template for this server version, and creates it if necessary.
 pub async fn ensure(run: &RunDir, install: &Install) -> Result<PathBuf> {
     let mut hasher = DefaultHasher::new();
-    (RECIPE, install.flavor.grants(), &install.program).hash(&mut hasher);
+    (TEMPLATE_VERSION, install.flavor.grants(), &install.program).hash(&mut hasher);
     let name = format!("template-{}-{}-{:08x}", install.flavor, install.release, hasher.finish() as u32);
     let dir = paths::servers().join(name);
     if dir.exists() {
@@ -110,7 +110,7 @@ fn initialise(install: &Install, dir: &Path, log: &Path) -> Result<()> {
     command.args(options::base(install, dir)).stdout(log_file.try_clone()?).stderr(log_file);
     let status = match install.flavor {
         Flavor::Mysql => command
-            .args(["--initialize-insecure", &install.release.words("--innodb-redo-log-capacity=8M")])
+            .args(["--initialize-insecure", &install.release.translate("--innodb-redo-log-capacity=8M")])
             .stdin(Stdio::null())
             .status()?,
         Flavor::Mariadb => {

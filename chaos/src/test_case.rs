@@ -40,7 +40,7 @@ impl TestCase {
     /// Returns the outcomes with which a run passes.
     pub fn expected_outcomes(self) -> &'static [Outcome] {
         match self {
-            TestCase::Scenario(scenario) => scenario.ends,
+            TestCase::Scenario(scenario) => scenario.expected_outcomes,
             TestCase::Kill(_) => &[Outcome::Recovered],
         }
     }
@@ -48,7 +48,7 @@ impl TestCase {
     /// Returns the guarantees that clients have in this run.
     pub fn guarantees(self) -> Guarantees {
         match self {
-            TestCase::Scenario(scenario) => scenario.terms,
+            TestCase::Scenario(scenario) => scenario.guarantees,
             TestCase::Kill(_) => Guarantees::default(),
         }
     }
@@ -105,7 +105,7 @@ impl TestCase {
 
     /// Returns whether the case manipulates the nodes' clocks or syncs.
     pub fn needs_preload(self) -> bool {
-        matches!(self, TestCase::Scenario(scenario) if scenario.needs.dials)
+        matches!(self, TestCase::Scenario(scenario) if scenario.needs.preload)
     }
 
     /// Returns the pause point, as the value of `QUORATE_PAUSE`.
@@ -133,10 +133,10 @@ impl TestCase {
     }
 
     /// Runs the test case.
-    pub async fn play(self, env: &mut TestEnv<'_>) -> Result<()> {
+    pub async fn run(self, env: &mut TestEnv<'_>) -> Result<()> {
         match self {
             TestCase::Scenario(scenario) => scenario.run(env).await,
-            TestCase::Kill(case) => case.play(env).await,
+            TestCase::Kill(case) => case.run(env).await,
         }
     }
 }

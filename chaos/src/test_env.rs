@@ -35,7 +35,7 @@ pub struct Setup<'a> {
     /// Loopback or namespaces.
     pub net: &'a Net,
     /// The binary and configuration of the nodes.
-    pub kit: NodeSpec,
+    pub node_spec: NodeSpec,
     /// The topology.
     pub shape: TopologySpec,
     /// Number of nodes.
@@ -47,9 +47,9 @@ pub struct Setup<'a> {
     /// Directory through which paused nodes and the harness signal each other.
     pub pause_dir: Option<PathBuf>,
     /// How much evidence is collected.
-    pub depth: EvidenceLevel,
+    pub evidence_level: EvidenceLevel,
     /// The test case; `None` for interactive use.
-    pub act: Option<TestCase>,
+    pub test_case: Option<TestCase>,
 }
 
 /// What clients are guaranteed in a run, in any durability mode.
@@ -82,7 +82,7 @@ pub struct TestEnv<'a> {
     /// The poller of the servers, once the clients have started.
     pub watch: Option<Watch>,
     /// The moment of the fault.
-    pub fault: Option<Instant>,
+    pub fault_at: Option<Instant>,
     /// Whether semi-sync is enabled, in which case no acknowledged write may be lost.
     pub semi_sync: bool,
     /// Number (from 1) of the server that clients should be writing to at the end.
@@ -90,9 +90,9 @@ pub struct TestEnv<'a> {
     /// Directory through which paused nodes and the harness signal each other.
     pub pause_dir: Option<PathBuf>,
     /// How much evidence is collected.
-    pub depth: EvidenceLevel,
+    pub evidence_level: EvidenceLevel,
     /// What clients are guaranteed in this run.
-    pub terms: Guarantees,
+    pub guarantees: Guarantees,
     /// Watches the nodes' memory and disk.
     pub meter: Meter,
     /// Servers that were cut off with the old primary.
@@ -118,17 +118,17 @@ impl<'a> TestEnv<'a> {
             run_dir,
             install,
             net,
-            kit: node_spec,
+            node_spec,
             shape,
             nodes,
             name,
             seed,
             pause_dir,
-            depth: evidence_level,
-            act: test_case,
+            evidence_level,
+            test_case,
         } = setup;
         let flavor: Flavor = install.flavor;
-        record.server_options = options::named(flavor, &shape.settings);
+        record.server_options = options::of_first_primary(flavor, &shape.settings);
         let topology = Topology::start(run_dir, install, net, &shape, &name)
             .await
             .context(HarnessError::Failed(format!("the {flavor} topology did not start")))?;
@@ -144,12 +144,12 @@ impl<'a> TestEnv<'a> {
             record: record.clone(),
             client: None,
             watch: None,
-            fault: None,
+            fault_at: None,
             semi_sync: shape.settings.semi_sync.is_some(),
             primary: 1,
             pause_dir,
-            depth: evidence_level,
-            terms: test_case.map(TestCase::guarantees).unwrap_or_default(),
+            evidence_level,
+            guarantees: test_case.map(TestCase::guarantees).unwrap_or_default(),
             meter,
             cut_off: Vec::new(),
             thawed: Vec::new(),
@@ -175,11 +175,11 @@ impl<'a> TestEnv<'a> {
             self.group.wait_durability("semi_sync").await?;
             self.group.wait_ackers_known(&self.primary().address()).await?;
         }
-        if self.depth == EvidenceLevel::Light {
+        if self.evidence_level == EvidenceLevel::Light {
             self.wait_for_ownership_marker().await;
         }
-        self.client = Some(Client::start(&self.topology, self.depth));
-        self.watch = Some(Watch::start(&self.topology, self.depth));
+        self.client = Some(Client::start(&self.topology, self.evidence_level));
+        self.watch = Some(Watch::start(&self.topology, self.evidence_level));
         wait::until("the client's first 100 writes", Duration::from_secs(30), async || {
             (self.client().count() >= 100).then_some(())
         })
@@ -219,20 +219,20 @@ impl<'a> TestEnv<'a> {
 
     /// Marks the moment of the fault: all times count from here.
     pub fn mark_fault(&mut self) -> Instant {
-        self.fault_was(Instant::now())
+        self.set_fault_time(Instant::now())
     }
 
     /// Sets the time of a fault that takes a while to inject, starting at `begun`. The time is that of the
     /// server's last acknowledged write, which precedes the fault by about 5 ms at most, or `begun` if that
     /// is later.
-    pub fn date_fault(&mut self, server: usize, begun: Instant) -> Instant {
+    pub fn mark_fault_at_last_ack(&mut self, server: usize, begun: Instant) -> Instant {
         let acks = self.client().acks();
         let last = acks.into_iter().filter(|ack| ack.server == server).map(|ack| ack.at).max();
-        self.fault_was(last.map_or(begun, |last| last.max(begun)))
+        self.set_fault_time(last.map_or(begun, |last| last.max(begun)))
     }
 
-    fn fault_was(&mut self, at: Instant) -> Instant {
-        self.fault = Some(at);
+    fn set_fault_time(&mut self, at: Instant) -> Instant {
+        self.fault_at = Some(at);
         self.actions.push((wall::unix_ms(at), "the fault".into()));
         at
     }
@@ -243,13 +243,13 @@ impl<'a> TestEnv<'a> {
     }
 
     /// Records that the fault was confirmed to be in effect.
-    pub fn fault_is_in_place(&mut self) {
+    pub fn confirm_fault(&mut self) {
         self.record.fault_installed = true;
     }
 
     /// Returns the milliseconds since the fault.
     fn since_fault(&self, at: Instant) -> Option<f64> {
-        Some(millis(at.saturating_duration_since(self.fault?)))
+        Some(millis(at.saturating_duration_since(self.fault_at?)))
     }
 
     /// Waits for the recovery of a primary that failed at `since`: the client writes to another server, the
@@ -258,7 +258,7 @@ impl<'a> TestEnv<'a> {
     /// also fills in the record's times.
     pub async fn await_recovery(&mut self, gone: &[usize], since: Instant) -> Result<()> {
         let before = self.primary;
-        let recovered = self.see_recovery(gone, since).await;
+        let recovered = self.observe_recovery(gone, since).await;
         match recovered {
             Ok(()) => self.record.outcome = Outcome::Recovered,
             Err(error) => {
@@ -282,7 +282,7 @@ impl<'a> TestEnv<'a> {
         Ok(())
     }
 
-    async fn see_recovery(&mut self, gone: &[usize], since: Instant) -> Result<()> {
+    async fn observe_recovery(&mut self, gone: &[usize], since: Instant) -> Result<()> {
         let deadline = Instant::now() + RECOVER_WITHIN;
         let remaining = || deadline.saturating_duration_since(Instant::now());
         let old = self.primary;
@@ -309,7 +309,7 @@ impl<'a> TestEnv<'a> {
         {
             // A second-tier replica may stay under its source, unless that source is gone or is a former
             // primary (server 1 is the first primary).
-            let original_source = self.topology.first_source(replica.number);
+            let original_source = self.topology.initial_source(replica.number);
             let stays =
                 ![1, old].contains(&original_source.number) && !gone.contains(&original_source.number);
             let sources: Vec<String> =
@@ -330,8 +330,8 @@ impl<'a> TestEnv<'a> {
 
     /// Watches for `during` in a scenario in which no failover may happen, and fails the run if another
     /// server becomes writable. Recoveries are checked when the run is judged.
-    pub async fn await_nothing(&mut self, during: Duration) -> Result<()> {
-        let since = self.fault.unwrap_or_else(Instant::now);
+    pub async fn assert_no_recovery_for(&mut self, during: Duration) -> Result<()> {
+        let since = self.fault_at.unwrap_or_else(Instant::now);
         let end = Instant::now() + during;
         while Instant::now() < end {
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -403,7 +403,7 @@ impl<'a> TestEnv<'a> {
     /// Records the times of the first verdict and of the first recovery start after the fault, from the
     /// group's events.
     pub fn read_event_times(&mut self, events: &[Event]) {
-        let Some(fault) = self.fault else { return };
+        let Some(fault) = self.fault_at else { return };
         // The nodes' times are whole milliseconds.
         let fault = wall::unix_ms(fault).floor();
         let first = |kind: &str| {

@@ -18,7 +18,7 @@ pub struct TopologySpec {
     /// Replicas of the primary.
     pub replicas: usize,
     /// Further replicas below the first replica.
-    pub below_first: usize,
+    pub second_tier_replicas: usize,
     /// Heartbeat period of the replicas' channels.
     pub heartbeat: Duration,
     /// Name of the replicas' channel; empty for the default channel.
@@ -31,7 +31,7 @@ impl Default for TopologySpec {
     fn default() -> TopologySpec {
         TopologySpec {
             replicas: 3,
-            below_first: 0,
+            second_tier_replicas: 0,
             heartbeat: Duration::from_millis(500),
             channel: "",
             settings: Settings::default(),
@@ -41,17 +41,17 @@ impl Default for TopologySpec {
 
 impl TopologySpec {
     /// Enables semi-sync with one acknowledgement, unless a count was already set.
-    pub fn wait_for_acks(&mut self) {
+    pub fn enable_semi_sync(&mut self) {
         self.settings.semi_sync.get_or_insert(1);
     }
 
     /// Gives each server a further option, by its number from 1.
-    pub fn each(&mut self, option: impl Fn(usize) -> String) {
-        self.settings.own.extend((1..=self.count()).map(|number| (number, option(number))));
+    pub fn add_option_per_server(&mut self, option: impl Fn(usize) -> String) {
+        self.settings.per_server_options.extend((1..=self.count()).map(|number| (number, option(number))));
     }
 
     fn count(&self) -> usize {
-        1 + self.replicas + self.below_first
+        1 + self.replicas + self.second_tier_replicas
     }
 }
 
@@ -60,7 +60,7 @@ pub struct Topology {
     /// All servers, in order of their numbers.
     pub servers: Vec<Arc<Server>>,
     pub flavor: Flavor,
-    shape: TopologySpec,
+    spec: TopologySpec,
 }
 
 /// Timeout for replication to start.
@@ -70,7 +70,7 @@ impl Topology {
     /// Scales an interval chosen for four servers to this topology. All servers apply every write on the same
     /// cores, and even idle servers cost CPU, so twenty servers at the rate meant for four would starve the
     /// nodes on a slow machine.
-    pub fn paced(&self, interval: Duration) -> Duration {
+    pub fn scale_interval(&self, interval: Duration) -> Duration {
         interval * (self.servers.len().saturating_sub(1) / 2).max(1) as u32
     }
 
@@ -86,7 +86,7 @@ impl Topology {
         let count = shape.count();
         let mut servers = Vec::new();
         for number in 1..=count {
-            let host = net.place(run).await?;
+            let host = net.allocate_host(run).await?;
             let port = net.port(3306)?;
             let data = run.path().join(format!("{name}-s{number}"));
             template::copy(&template, &data)?;
@@ -100,18 +100,18 @@ impl Topology {
                 data,
             )?));
         }
-        let topology = Topology { servers, flavor: install.flavor, shape: shape.clone() };
+        let topology = Topology { servers, flavor: install.flavor, spec: shape.clone() };
         for server in &topology.servers {
-            server.wait_answer().await?;
+            server.wait_until_responding().await?;
         }
         // In parallel: on MySQL each CHANGE + START takes tens of milliseconds.
         let mut tasks = tokio::task::JoinSet::new();
         for server in topology.servers.iter().skip(1).cloned() {
-            let source = topology.first_source(server.number);
+            let source = topology.initial_source(server.number);
             let (flavor, heartbeat, channel) = (topology.flavor, shape.heartbeat, shape.channel);
             tasks.spawn(async move {
                 let change =
-                    flavor.change_source(&source.place.ip.to_string(), source.port, heartbeat, channel);
+                    flavor.change_source(&source.host.ip.to_string(), source.port, heartbeat, channel);
                 server.admin(&[&change, &flavor.start_replica(channel), flavor.set_read_only()]).await
             });
         }
@@ -119,7 +119,7 @@ impl Topology {
             done.context("setting up a replica")??;
         }
         for server in topology.servers.iter().skip(1) {
-            let source = topology.first_source(server.number);
+            let source = topology.initial_source(server.number);
             topology.wait_follows(server, &source, READY_WITHIN).await?;
         }
         if let Some(count) = shape.settings.semi_sync {
@@ -143,8 +143,8 @@ impl Topology {
     }
 
     /// Returns the source from which a server replicates at the start.
-    pub fn first_source(&self, number: usize) -> Arc<Server> {
-        if number <= 1 + self.shape.replicas { self.server(1) } else { self.server(2) }
+    pub fn initial_source(&self, number: usize) -> Arc<Server> {
+        if number <= 1 + self.spec.replicas { self.server(1) } else { self.server(2) }
     }
 
     /// Waits until a replica replicates from that source, both threads running.
@@ -192,7 +192,7 @@ impl Topology {
     async fn wait_semi_sync(&self, primary: &Server, count: usize) -> Result<()> {
         let mut db = primary.root(Duration::from_secs(5));
         wait::until("semi-sync replicas to register", READY_WITHIN, async || {
-            let rows = db.named(self.flavor.semi_sync_clients()).await.ok()?;
+            let rows = db.named_rows(self.flavor.semi_sync_clients()).await.ok()?;
             let clients: usize = rows.first()?.get("Value")?.as_ref()?.parse().ok()?;
             (clients >= count).then_some(())
         })

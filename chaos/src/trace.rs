@@ -29,10 +29,10 @@ pub fn artefact_dir(file: &Path) -> PathBuf {
     file.with_file_name(name)
 }
 
-/// Writes the trace. [`seal`] adds the record once that is complete.
+/// Writes the trace. [`copy_with_record`] adds the record once that is complete.
 pub fn write(file: &Path, env: &TestEnv<'_>, judgement: &Judgement) -> Result<()> {
     let Judgement { evidence, findings } = judgement;
-    let origin = env.fault.map_or_else(wall::now, wall::unix_ms);
+    let origin = env.fault_at.map_or_else(wall::now, wall::unix_ms);
     let since = |at: f64| rounded(at - origin);
     let trace = json!({
         "record": null,
@@ -41,7 +41,7 @@ pub fn write(file: &Path, env: &TestEnv<'_>, judgement: &Judgement) -> Result<()
         "nodes": env.group.nodes.iter().map(|node| json!({"id": node.id, "endpoint": node.endpoint()})).collect::<Vec<_>>(),
         "rig": env.actions.iter().map(|(at, text)| json!({"at": since(*at), "text": text})).collect::<Vec<_>>(),
         "changes": env.watch().changes().iter().map(|change| json!({
-            "at": since(wall::unix_ms(change.at)), "server": change.server, "seen": seen(change.seen),
+            "at": since(wall::unix_ms(change.at)), "server": change.server, "seen": state_name(change.state),
         })).collect::<Vec<_>>(),
         "acks": summarize_acks(&evidence.acks, origin),
         "events": evidence.events.iter().flatten().map(|event| json!({
@@ -58,7 +58,7 @@ pub fn write(file: &Path, env: &TestEnv<'_>, judgement: &Judgement) -> Result<()
 }
 
 /// Copies a trace and inserts the completed record.
-pub fn seal(from: &Path, to: &Path, record: &Record) -> Result<()> {
+pub fn copy_with_record(from: &Path, to: &Path, record: &Record) -> Result<()> {
     let mut trace: Value = serde_json::from_str(&std::fs::read_to_string(from)?)?;
     trace["record"] = serde_json::to_value(record)?;
     std::fs::write(to, serde_json::to_string(&trace)?).with_context(|| to.display().to_string())
@@ -68,7 +68,7 @@ fn rounded(ms: f64) -> f64 {
     (ms * 100.0).round() / 100.0
 }
 
-fn seen(state: ServerState) -> &'static str {
+fn state_name(state: ServerState) -> &'static str {
     match state {
         ServerState::Writable => "writable",
         ServerState::ReadOnly => "read-only",

@@ -29,7 +29,7 @@ pub fn build() -> Result<PathBuf> {
 }
 
 fn measure(profile: &Path) -> Result<()> {
-    let merger = merger()?;
+    let merger = find_profdata()?;
     let raw = folder().join("raw");
     if raw.exists() {
         std::fs::remove_dir_all(&raw)?;
@@ -62,7 +62,7 @@ fn with_flags(name: &str, flags: &str) -> Result<PathBuf> {
 
 /// Finds an `llvm-profdata` that matches rustc's LLVM version, because other versions cannot read the
 /// profiles.
-fn merger() -> Result<PathBuf> {
+fn find_profdata() -> Result<PathBuf> {
     let stdout_of = |program: &str, args: &[&str]| -> Option<String> {
         let output =
             Command::new(program).args(args).output().ok().filter(|output| output.status.success())?;

@@ -27,7 +27,7 @@ pub struct Change {
     /// Server number.
     pub server: usize,
     /// The new state.
-    pub seen: ServerState,
+    pub state: ServerState,
     /// When the state was first observed.
     pub at: Instant,
 }
@@ -48,7 +48,7 @@ impl Watch {
                 server.clone(),
                 changes.clone(),
                 evidence_level,
-                topology.paced(POLL_INTERVAL),
+                topology.scale_interval(POLL_INTERVAL),
             ));
         }
         Watch { changes, _tasks: tasks }
@@ -63,24 +63,24 @@ impl Watch {
     pub fn first_writable_elsewhere(&self, excluded: usize, since: Instant) -> Option<Change> {
         self.changes()
             .into_iter()
-            .find(|c| c.server != excluded && c.seen == ServerState::Writable && c.at >= since)
+            .find(|c| c.server != excluded && c.state == ServerState::Writable && c.at >= since)
     }
 
     /// Returns the first time at or after `since` at which the server responded.
     pub fn responding_since(&self, server: usize, since: Instant) -> Option<Instant> {
         let changes: Vec<Change> = self.changes().into_iter().filter(|c| c.server == server).collect();
         let before = changes.iter().rev().find(|c| c.at < since);
-        if before.is_some_and(|c| c.seen != ServerState::Silent) {
+        if before.is_some_and(|c| c.state != ServerState::Silent) {
             return Some(since);
         }
-        changes.iter().find(|c| c.at >= since && c.seen != ServerState::Silent).map(|c| c.at)
+        changes.iter().find(|c| c.at >= since && c.state != ServerState::Silent).map(|c| c.at)
     }
 
     /// Returns when the server first changed to this state after `since`.
     pub fn first(&self, server: usize, state: ServerState, since: Instant) -> Option<Instant> {
         self.changes()
             .into_iter()
-            .find(|c| c.server == server && c.seen == state && c.at >= since)
+            .find(|c| c.server == server && c.state == state && c.at >= since)
             .map(|c| c.at)
     }
 }
@@ -91,7 +91,7 @@ async fn poll_server(
     evidence_level: EvidenceLevel,
     period: Duration,
 ) {
-    let query = server.flavor().is_read_only();
+    let query = server.flavor().read_only_query();
     let mut db = server.root(Duration::from_millis(250));
     let mut ticks = interval(period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -111,7 +111,7 @@ async fn poll_server(
         };
         if last != Some(state) {
             last = Some(state);
-            let change = Change { server: server.number, seen: state, at: Instant::now() };
+            let change = Change { server: server.number, state, at: Instant::now() };
             changes.lock().unwrap_or_else(PoisonError::into_inner).push(change);
         }
     }

@@ -244,7 +244,7 @@ impl Leader {
         let mut leadership = self.context.ports.log.leadership();
         let mut applied = self.context.ports.log.applied();
         loop {
-            let tick = self.tick();
+            let tick = self.tick_interval();
             let message = tokio::select! {
                 biased;
                 Ok(()) = leadership.changed() => None,
@@ -263,7 +263,7 @@ impl Leader {
         }
     }
 
-    fn tick(&self) -> Duration {
+    fn tick_interval(&self) -> Duration {
         let is_idle = self.running_recoveries.is_empty()
             && self.awaiting_verdicts.is_empty()
             && self.takeovers.is_empty();

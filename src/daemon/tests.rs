@@ -55,17 +55,17 @@ async fn a_retried_request_does_not_resume_a_recovery_before_its_takeover() {
     fakes.wait_for_start(&format!("driver of {first} in term 1")).await;
 
     fakes.hold("take_over");
-    fakes.leads_in(2);
+    fakes.become_leader(2);
     assert_eq!(request_switchover(&actors.leader).await, Ok(first));
     // Give any work that the retry triggered time to run.
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let (all, foreign) = fakes.begun();
+    let (all, foreign) = fakes.started_work();
     assert!(foreign.is_empty(), "{foreign:?}");
     assert!(all.iter().all(|what| what.ends_with("in term 1")), "{all:?}");
 
     fakes.release();
     fakes.wait_for_start(&format!("driver of {first} in term 2")).await;
-    assert_eq!(fakes.begun().1, Vec::<String>::new());
+    assert_eq!(fakes.started_work().1, Vec::<String>::new());
     assert_eq!(fakes.recovery(first).owner, (fake_ports::ME, 2));
 }
 
@@ -86,7 +86,7 @@ async fn a_recovery_owned_by_this_node_is_executed() {
     let fakes = FakePorts::new();
     let (id, _handle) = start_failover(&fakes);
     fakes.wait_for_start(&format!("drain of {id}")).await;
-    assert_eq!(fakes.begun().1, Vec::<String>::new());
+    assert_eq!(fakes.started_work().1, Vec::<String>::new());
 }
 
 /// P1. A recent confirmation of leadership covers only the sessions that were open then. After opening a new
@@ -96,9 +96,9 @@ async fn leadership_is_confirmed_again_after_opening_a_session() {
     let fakes = FakePorts::new();
     fakes.require_new_sessions();
     let (_, mut handle) = start_failover(&fakes);
-    fakes.led_by(2, 2);
+    fakes.set_leader(2, 2);
     let ended = timeout(Duration::from_secs(30), &mut handle.task).await;
-    assert!(ended.is_ok(), "the driver is still running: {:?}", fakes.begun());
+    assert!(ended.is_ok(), "the driver is still running: {:?}", fakes.started_work());
     assert_eq!(fakes.ran(), Vec::<String>::new());
 
     let fakes = FakePorts::new();
@@ -115,8 +115,8 @@ async fn a_driver_stops_as_soon_as_another_node_owns_the_recovery() {
     let (id, mut handle) = start_failover(&fakes);
     fakes.commit_after("decide_promotion", Change::TakeOver { recovery: id, evidence: vec![] });
     let ended = timeout(Duration::from_secs(30), &mut handle.task).await;
-    assert!(ended.is_ok(), "the driver is still running: {:?}", fakes.begun());
-    let (all, foreign) = fakes.begun();
+    assert!(ended.is_ok(), "the driver is still running: {:?}", fakes.started_work());
+    let (all, foreign) = fakes.started_work();
     assert_eq!(fakes.recovery(id).owner, (2, 2));
     assert!(all.iter().any(|what| what.starts_with("stop_receiver")), "{all:?}");
     assert!(foreign.is_empty(), "{foreign:?}");

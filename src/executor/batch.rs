@@ -232,7 +232,7 @@ impl<'a> StepRun<'a> {
         &mut self,
         statements: &[String],
     ) -> Result<(ServerFacts, Vec<ResultSet>), BatchError> {
-        let result = self.guarded(statements).await;
+        let result = self.send_guarded(statements).await;
         self.denied |= matches!(&result, Err(BatchError::Statement(_, error)) if lacks_privilege(error));
         self.changed |= match &result {
             Ok(_) => statements.iter().any(|statement| is_change(statement)),
@@ -246,12 +246,15 @@ impl<'a> StepRun<'a> {
 
     /// Runs read-only `statements` under the identity guard, and returns the facts read after them.
     pub(super) async fn read_after(&mut self, statements: &[String]) -> Result<ServerFacts, StepEnd> {
-        let result = self.guarded(statements).await;
+        let result = self.send_guarded(statements).await;
         result.map(|(facts, _)| facts).map_err(|error| self.fail(error))
     }
 
     /// Sends one guarded batch. Returns the facts and the result of each statement.
-    async fn guarded(&mut self, statements: &[String]) -> Result<(ServerFacts, Vec<ResultSet>), BatchError> {
+    async fn send_guarded(
+        &mut self,
+        statements: &[String],
+    ) -> Result<(ServerFacts, Vec<ResultSet>), BatchError> {
         let facts_sql = self.lease.inner.reader.sql(self.brief);
         let preamble = self.preamble();
         let mut sql = preamble.join("; ");

@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// Finds a hung `SHOW` in any session of this account, whichever node opened it.
-const HUNG: &str = "SELECT ID FROM information_schema.PROCESSLIST WHERE USER=SUBSTRING_INDEX(USER(),'@',1) \
+const FIND_HUNG_READ_SQL: &str = "SELECT ID FROM information_schema.PROCESSLIST WHERE USER=SUBSTRING_INDEX(USER(),'@',1) \
     AND COMMAND IN ('Query','Killed') AND TIME>=2 AND INFO LIKE 'SHOW %' LIMIT 1";
 
 impl Executor {
@@ -21,7 +21,7 @@ impl Executor {
         let Ok(mut session) = Session::open(address, &options.account, &session_options).await else {
             return false;
         };
-        let sets = session.run(HUNG, within).await.unwrap_or_default();
+        let sets = session.run(FIND_HUNG_READ_SQL, within).await.unwrap_or_default();
         session.close().await;
         sets.first().is_some_and(|set| set.first().is_some())
     }

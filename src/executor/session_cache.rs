@@ -248,9 +248,9 @@ impl SessionCache {
         identity: &Identity,
         until: Instant,
     ) -> Result<Instant, String> {
-        let mut inner = self.wait(until).await?;
+        let mut inner = self.lock_before(until).await?;
         if !inner.is_open() {
-            self.open_by(&mut inner, options, until).await?;
+            self.open_before(&mut inner, options, until).await?;
         }
         let opened = inner.current.as_mut().ok_or("the session was closed")?;
         opened.end_predecessor(options, identity, until).await?;
@@ -258,12 +258,12 @@ impl SessionCache {
     }
 
     /// Waits until no step or keepalive uses the session, and locks it.
-    async fn wait(&self, until: Instant) -> Result<MutexGuard<'_, CacheState>, String> {
+    async fn lock_before(&self, until: Instant) -> Result<MutexGuard<'_, CacheState>, String> {
         let waited = timeout_at(until, self.inner.lock()).await;
         waited.map_err(|_| format!("another step is still running on {}", self.address))
     }
 
-    async fn open_by(
+    async fn open_before(
         &self,
         inner: &mut CacheState,
         options: &ExecutorOptions,
@@ -287,7 +287,7 @@ impl SessionCache {
         until: Instant,
     ) -> Result<SessionLease<'_>, StepEnd> {
         let refused = |why: String| StepEnd::Refused { why };
-        let inner = self.wait(until).await.map_err(refused)?;
+        let inner = self.lock_before(until).await.map_err(refused)?;
         if let Some(reason) = invalid_permit_reason(permit, stall_detector) {
             return Err(refused(reason.to_owned()));
         }

@@ -74,12 +74,13 @@ impl ListenerSet {
     pub async fn configure(&mut self, specs: Vec<ListenerSpec>) -> anyhow::Result<()> {
         let mut sockets = Vec::new();
         for spec in &specs {
-            let old = self.open.iter().find(|bound| bound.spec.at == spec.at);
+            let old = self.open.iter().find(|bound| bound.spec.address == spec.address);
             sockets.push(match old {
                 Some(bound) => bound.socket.clone(),
                 None => {
-                    let socket =
-                        bind(&spec.at).await.with_context(|| format!("cannot listen on {}", spec.at))?;
+                    let socket = bind(&spec.address)
+                        .await
+                        .with_context(|| format!("cannot listen on {}", spec.address))?;
                     Arc::new(Socket::from_std(socket.into())?)
                 }
             });
@@ -93,15 +94,15 @@ impl ListenerSet {
             self.open.push(bound);
         }
         for removed in
-            previous.iter().filter(|old| self.open.iter().all(|bound| bound.spec.at != old.spec.at))
+            previous.iter().filter(|old| self.open.iter().all(|bound| bound.spec.address != old.spec.address))
         {
-            remove_file(&removed.spec.at);
+            remove_file(&removed.spec.address);
         }
         Ok(())
     }
 
     fn start_listener(&self, spec: ListenerSpec, socket: Arc<Socket>) -> BoundListener {
-        tracing::info!(at = %spec.at, cluster = spec.cluster, to = %spec.to, "listening");
+        tracing::info!(at = %spec.address, cluster = spec.cluster, to = %spec.target, "listening");
         let listener = Arc::new(Listener::new(spec.clone(), self.shared.clone()));
         self.state.register(&listener);
         let accept_task = tokio::spawn(accept(socket.clone(), listener, self.workers.clone()));
@@ -110,7 +111,7 @@ impl ListenerSet {
 
     /// Closes all listeners and removes their Unix socket files.
     pub fn close(self) {
-        self.open.iter().for_each(|bound| remove_file(&bound.spec.at));
+        self.open.iter().for_each(|bound| remove_file(&bound.spec.address));
     }
 }
 
@@ -136,13 +137,13 @@ async fn accept(socket: Arc<Socket>, listener: Arc<Listener>, workers: Arc<Worke
             // The client disconnected before it was accepted.
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => continue,
             Err(error) => {
-                tracing::warn!(at = %listener.wish.at, "cannot accept a connection: {error}");
+                tracing::warn!(at = %listener.spec.address, "cannot accept a connection: {error}");
                 sleep(ACCEPT_BACKOFF).await;
                 continue;
             }
         };
-        let until = *deadline.get_or_insert_with(|| Instant::now() + listener.terms.hold);
-        let Ok(permit) = timeout_at(until, listener.terms.files.acquire()).await else {
+        let until = *deadline.get_or_insert_with(|| Instant::now() + listener.shared.hold);
+        let Ok(permit) = timeout_at(until, listener.shared.files.acquire()).await else {
             refuse(&client, &listener);
             continue;
         };

@@ -90,7 +90,7 @@ pub async fn serve_client<C: ClientStream>(mut client: C, listener: Arc<Listener
     let (mut last_error, permit) = (String::new(), Arc::new(permit));
     match route_client(&client, &listener, &permit, &mut last_error).await {
         Ok(Routed { mut server, guard, registration }) => {
-            listener.counts.led.fetch_add(1, Relaxed);
+            listener.counts.routed.fetch_add(1, Relaxed);
             let forwarding = forward(&mut client, &mut server, &guard.traffic);
             if matches!(Abortable::new(forwarding, registration).await, Err(_) | Ok(Ok(End::Drained))) {
                 listener.counts.ended.fetch_add(1, Relaxed);
@@ -112,14 +112,14 @@ pub async fn serve_client<C: ClientStream>(mut client: C, listener: Arc<Listener
 }
 
 fn error_code_and_message(refused: &RouteError, listener: &Listener, last_error: &str) -> (u16, String) {
-    let (target, cluster) = (&listener.wish.to, &listener.wish.cluster);
+    let (target, cluster) = (&listener.spec.target, &listener.spec.cluster);
     match refused {
         RouteError::TooMany => (
             packet::ER_CON_COUNT_ERROR,
             format!("quorate proxy: too many connections are waiting for a {target} of {cluster}"),
         ),
         _ => {
-            let hold = listener.terms.hold;
+            let hold = listener.shared.hold;
             (
                 packet::ER_SERVER_SHUTDOWN,
                 format!(
@@ -137,7 +137,7 @@ async fn route_client(
     permit: &Arc<FilePermit>,
     last_error: &mut String,
 ) -> Result<Routed, RouteError> {
-    let proxy_header = match listener.wish.proxy_protocol {
+    let proxy_header = match listener.spec.proxy_protocol {
         true => client.introduction(),
         false => String::new(),
     };
@@ -152,9 +152,9 @@ async fn route_client(
 /// Returns when the client must be refused. A client that is not routed at once occupies a waiting slot until
 /// the hold time is over.
 async fn hold(listener: &Listener) -> RouteError {
-    sleep(HOLD_AFTER.min(listener.terms.hold)).await;
+    sleep(HOLD_AFTER.min(listener.shared.hold)).await;
     let Some(_slot) = listener.hold() else { return RouteError::TooMany };
-    sleep(listener.terms.hold.saturating_sub(HOLD_AFTER)).await;
+    sleep(listener.shared.hold.saturating_sub(HOLD_AFTER)).await;
     RouteError::TimedOut
 }
 
@@ -173,7 +173,7 @@ async fn find_server(
     permit: &Arc<FilePermit>,
     last_error: &mut String,
 ) -> Routed {
-    let dial = |server: &Address| Dial::start(&listener.terms, server, proxy_header, permit);
+    let dial = |server: &Address| Dial::start(&listener.shared, server, proxy_header, permit);
     let mut route = listener.route();
     let mut backoff = RETRY_INTERVAL;
     let mut last_candidate = None;
@@ -250,7 +250,7 @@ async fn wait_until_unrouted(route: &mut watch::Receiver<Route>, server: &Addres
 /// Waits for the server's greeting. A primary's refusal is passed on to the client, and a replica's is an
 /// error.
 async fn wait_for_greeting(listener: &Listener, server: &Address, dial: Dial) -> io::Result<TcpStream> {
-    if listener.wish.to == Target::Primary {
+    if listener.spec.target == Target::Primary {
         return Ok(dial.finish().await?.stream);
     }
     let error = match timeout(REPLICA_TIMEOUT, dial.finish()).await {
@@ -259,6 +259,6 @@ async fn wait_for_greeting(listener: &Listener, server: &Address, dial: Dial) ->
         Ok(Err(error)) => error,
         Err(_) => io::Error::new(io::ErrorKind::TimedOut, "timed out waiting for the server's greeting"),
     };
-    listener.terms.failing.insert(server);
+    listener.shared.failing.insert(server);
     Err(error)
 }

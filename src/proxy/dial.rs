@@ -62,7 +62,7 @@ pub struct ServerConnection {
 /// background.
 pub struct Dial {
     task: Option<JoinHandle<io::Result<ServerConnection>>>,
-    terms: Arc<SharedResources>,
+    shared: Arc<SharedResources>,
     permit: Arc<FilePermit>,
 }
 
@@ -76,8 +76,8 @@ impl Dial {
     ) -> Self {
         let (task_shared, server, proxy_header) =
             (resources.clone(), server.clone(), proxy_header.to_owned());
-        let task = tokio::spawn(async move { connect(&task_shared.names, &server, &proxy_header).await });
-        Self { task: Some(task), terms: resources.clone(), permit: permit.clone() }
+        let task = tokio::spawn(async move { connect(&task_shared.dns_cache, &server, &proxy_header).await });
+        Self { task: Some(task), shared: resources.clone(), permit: permit.clone() }
     }
 
     /// Waits for the server's first packet.
@@ -91,7 +91,7 @@ impl Dial {
 impl Drop for Dial {
     fn drop(&mut self) {
         let Some(mut task) = self.task.take() else { return };
-        let (shared, permit) = (self.terms.clone(), self.permit.clone());
+        let (shared, permit) = (self.shared.clone(), self.permit.clone());
         tokio::spawn(async move {
             // If the client has disconnected, its permit is reused. If it is trying another server, a new
             // permit is needed.

@@ -22,7 +22,7 @@ pub struct ClusterSnapshot {
     pub idle: bool,
     /// The node can reach the primary. Otherwise the replication state and lag that it reports for the
     /// replicas are meaningless.
-    pub hears_primary: bool,
+    pub reaches_primary: bool,
     /// All members other than the primary.
     pub replicas: Vec<Replica>,
 }
@@ -37,13 +37,13 @@ pub struct Replica {
     /// not changed.
     pub in_service: bool,
     /// The replica answered the node's last probes.
-    pub answers: bool,
+    pub is_reachable: bool,
     /// All of its `max_connections` are in use.
-    pub full: bool,
+    pub at_max_connections: bool,
     /// The replica and its intermediate sources answer and replicate, and the replica is not in downtime.
     pub replicates: bool,
     /// The lag is within the policy's limit.
-    pub in_time: bool,
+    pub lag_within_limit: bool,
     /// The largest lag of the replica and its intermediate sources, in seconds.
     pub lag_s: Option<u64>,
 }
@@ -53,7 +53,8 @@ impl Replica {
     /// primary is down.
     fn keep_replication_state(&mut self, before: &[Self]) {
         if let Some(before) = before.iter().find(|replica| replica.address == self.address) {
-            (self.replicates, self.in_time, self.lag_s) = (before.replicates, before.in_time, before.lag_s);
+            (self.replicates, self.lag_within_limit, self.lag_s) =
+                (before.replicates, before.lag_within_limit, before.lag_s);
         }
     }
 }
@@ -91,15 +92,15 @@ pub struct ClusterView {
     /// The log index of the newest snapshot or promotion.
     pub index: u64,
     /// The log index of the newest `Promoting` event.
-    promoting: u64,
+    promoting_index: u64,
     /// The log index of the newest report that no promotion is in progress.
-    settled: u64,
+    settled_index: u64,
     /// The server named by the newest `Promoting`.
     candidate: Option<Address>,
     /// The log index of the newest switchover for which clients were held.
-    held: u64,
+    held_index: u64,
     /// The log index up to which holds are over.
-    released: u64,
+    released_index: u64,
     /// The replicas that the proxy's own probes cannot reach.
     pub unreachable: BTreeSet<Address>,
 }
@@ -107,12 +108,12 @@ pub struct ClusterView {
 impl ClusterView {
     /// Returns whether a promotion is in progress, so that neither the old nor the new primary may be used.
     pub fn is_promoting(&self) -> bool {
-        self.promoting > self.settled
+        self.promoting_index > self.settled_index
     }
 
     /// Returns whether clients are held for a switchover.
     pub fn is_held(&self) -> bool {
-        self.held > self.released
+        self.held_index > self.released_index
     }
 
     /// Returns the server that is being promoted.
@@ -122,18 +123,18 @@ impl ClusterView {
 
     /// Returns whether neither a node nor the proxy can reach the replica.
     pub fn is_dead(&self, replica: &Replica) -> bool {
-        !replica.answers && self.unreachable.contains(&replica.address)
+        !replica.is_reachable && self.unreachable.contains(&replica.address)
     }
 
     /// Records that every promotion and hold up to this log index is over.
     fn settle(&mut self, index: u64) {
-        self.settled = self.settled.max(index);
-        self.released = self.released.max(index);
+        self.settled_index = self.settled_index.max(index);
+        self.released_index = self.released_index.max(index);
     }
 
     /// Replaces the replicas that a snapshot's node could not reach with their last known state.
     pub fn fill_gaps(&self, snapshot: &mut ClusterSnapshot) {
-        for replica in snapshot.replicas.iter_mut().filter(|replica| !replica.answers) {
+        for replica in snapshot.replicas.iter_mut().filter(|replica| !replica.is_reachable) {
             if let Some(known) = self.replicas.iter().find(|known| known.address == replica.address) {
                 *replica = Replica { in_service: replica.in_service, ..known.clone() };
             }
@@ -152,8 +153,15 @@ impl ClusterView {
             }
             *self = Self::default();
         }
-        let ClusterSnapshot { index, cluster, epoch, mut primary, idle, hears_primary, mut replicas } =
-            snapshot;
+        let ClusterSnapshot {
+            index,
+            cluster,
+            epoch,
+            mut primary,
+            idle,
+            reaches_primary: hears_primary,
+            mut replicas,
+        } = snapshot;
         let same_epoch = (&cluster, epoch) == (&self.cluster, self.epoch);
         if idle || !same_epoch {
             self.settle(index);
@@ -171,18 +179,18 @@ impl ClusterView {
     /// Applies the event at this log index.
     pub fn apply_event(&mut self, index: u64, event: PrimaryEvent) {
         match event {
-            PrimaryEvent::Promoting(candidate) if index >= self.promoting => {
-                (self.promoting, self.candidate) = (index, candidate)
+            PrimaryEvent::Promoting(candidate) if index >= self.promoting_index => {
+                (self.promoting_index, self.candidate) = (index, candidate)
             }
             PrimaryEvent::Promoting(_) => {}
-            PrimaryEvent::Undoing => self.settled = self.settled.max(index),
+            PrimaryEvent::Undoing => self.settled_index = self.settled_index.max(index),
             PrimaryEvent::Settled => self.settle(index),
-            PrimaryEvent::Holding => self.held = self.held.max(index),
-            PrimaryEvent::HoldExpired => self.released = self.released.max(index),
+            PrimaryEvent::Holding => self.held_index = self.held_index.max(index),
+            PrimaryEvent::HoldExpired => self.released_index = self.released_index.max(index),
             // The old primary is read-only, so it can serve reads, and writes if an operator makes it
             // writable again.
-            PrimaryEvent::SwitchoverAbandoned if self.settled < index => {
-                self.settled = self.promoting.max(self.settled)
+            PrimaryEvent::SwitchoverAbandoned if self.settled_index < index => {
+                self.settled_index = self.promoting_index.max(self.settled_index)
             }
             PrimaryEvent::SwitchoverAbandoned => {}
             PrimaryEvent::Promoted(primary) => {
@@ -225,11 +233,11 @@ mod tests {
     #[test]
     fn replicas_keep_their_state_while_the_primary_is_down() {
         let healthy = replica(2, "", 0);
-        let stopped = Replica { replicates: false, in_time: false, lag_s: None, ..healthy.clone() };
+        let stopped = Replica { replicates: false, lag_within_limit: false, lag_s: None, ..healthy.clone() };
         let mut view = view_with(Vec::new());
         view.apply_snapshot(ClusterSnapshot { replicas: vec![healthy.clone()], ..snapshot(11, 1, 1) }, None);
         let primary_down =
-            ClusterSnapshot { hears_primary: false, replicas: vec![stopped], ..snapshot(12, 1, 1) };
+            ClusterSnapshot { reaches_primary: false, replicas: vec![stopped], ..snapshot(12, 1, 1) };
         view.apply_snapshot(primary_down, None);
         assert_eq!(view.replicas, [healthy]);
         // With two writable servers the node reports no primary, and the last known one stays in use.

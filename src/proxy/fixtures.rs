@@ -13,10 +13,10 @@ pub fn replica(port: u16, datacenter: &str, lag_s: u64) -> Replica {
         address: db(port),
         datacenter: datacenter.to_owned(),
         in_service: true,
-        answers: true,
-        full: false,
+        is_reachable: true,
+        at_max_connections: false,
         replicates: true,
-        in_time: lag_s <= 10,
+        lag_within_limit: lag_s <= 10,
         lag_s: Some(lag_s),
     }
 }
@@ -29,7 +29,7 @@ pub fn snapshot(index: u64, epoch: u64, primary_port: u16) -> ClusterSnapshot {
         epoch,
         primary: Some(db(primary_port)),
         idle: true,
-        hears_primary: true,
+        reaches_primary: true,
         replicas: Vec::new(),
     }
 }

@@ -77,7 +77,7 @@ pub async fn supervise(state: Arc<ProxyState>, shared: Arc<SharedResources>) {
 
 async fn probe(server: Address, state: Arc<ProxyState>, shared: Arc<SharedResources>) {
     loop {
-        let mut attempt = pin!(dial::connect(&shared.names, &server, ""));
+        let mut attempt = pin!(dial::connect(&shared.dns_cache, &server, ""));
         let result = match timeout(UNREACHABLE_AFTER, &mut attempt).await {
             Ok(result) => result,
             Err(_) => {

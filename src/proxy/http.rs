@@ -39,7 +39,7 @@ async fn ready(State(state): State<Arc<ProxyState>>) -> (StatusCode, String) {
     let unavailable =
         state.listeners().into_iter().filter(|listener| listener.route().borrow().groups.is_empty());
     let unavailable: Vec<String> =
-        unavailable.map(|listener| format!("{} has no server available\n", listener.wish.at)).collect();
+        unavailable.map(|listener| format!("{} has no server available\n", listener.spec.address)).collect();
     match unavailable.is_empty() {
         true => (StatusCode::OK, "ready\n".to_owned()),
         false => (StatusCode::SERVICE_UNAVAILABLE, unavailable.concat()),
@@ -65,14 +65,14 @@ struct Totals {
 
 impl Totals {
     fn add(&mut self, listener: &Listener) {
-        self.routed += listener.counts.led.load(Relaxed);
+        self.routed += listener.counts.routed.load(Relaxed);
         self.refused += listener.counts.refused.load(Relaxed);
         self.ended += listener.counts.ended.load(Relaxed);
-        let (received, sent) = listener.live.total_bytes();
+        let (received, sent) = listener.connections.total_bytes();
         self.received += received;
         self.sent += sent;
         self.waiting += listener.waiting();
-        for (server, count) in listener.live.servers() {
+        for (server, count) in listener.connections.servers() {
             *self.open.entry(server.to_string()).or_default() += count;
         }
     }
@@ -81,7 +81,7 @@ impl Totals {
 fn scrape(state: &ProxyState) -> Scrape {
     let mut listeners: BTreeMap<(String, String), Totals> = BTreeMap::new();
     for listener in state.listeners() {
-        let key = (listener.wish.at.to_string(), listener.wish.cluster.clone());
+        let key = (listener.spec.address.to_string(), listener.spec.cluster.clone());
         listeners.entry(key).or_default().add(&listener);
     }
     let mut scrape = Scrape::default();
@@ -112,7 +112,7 @@ fn scrape(state: &ProxyState) -> Scrape {
     }
     for (node, health) in state.nodes() {
         let (help, is_connected) =
-            ("Whether the proxy is connected to the node.", u8::from(health != NodeHealth::Lost));
+            ("Whether the proxy is connected to the node.", u8::from(health != NodeHealth::Unreachable));
         scrape.gauge("quorate_proxy_node_heard", help, &[("node", &node)], is_connected.into());
     }
     scrape

@@ -29,7 +29,7 @@ pub struct SharedResources {
     held_max: usize,
     held: AtomicUsize,
     /// The DNS cache for server host names.
-    pub names: DnsCache,
+    pub dns_cache: DnsCache,
     /// The permits for open files.
     pub files: FileBudget,
     /// The replicas that are tried last.
@@ -39,7 +39,7 @@ pub struct SharedResources {
 impl SharedResources {
     pub fn new(hold: Duration, held_max: usize, files: FileBudget) -> Self {
         let (names, failing) = Default::default();
-        Self { hold, held_max, held: AtomicUsize::new(0), names, files, failing }
+        Self { hold, held_max, held: AtomicUsize::new(0), dns_cache: names, files, failing }
     }
 }
 
@@ -49,7 +49,7 @@ pub struct WaitSlot<'a>(&'a Listener);
 impl Drop for WaitSlot<'_> {
     fn drop(&mut self) {
         self.0.waiting.fetch_sub(1, Relaxed);
-        self.0.terms.held.fetch_sub(1, Relaxed);
+        self.0.shared.held.fetch_sub(1, Relaxed);
     }
 }
 
@@ -57,7 +57,7 @@ impl Drop for WaitSlot<'_> {
 #[derive(Debug, Default)]
 pub struct Counts {
     /// Connections that were routed to a server.
-    pub led: AtomicU64,
+    pub routed: AtomicU64,
     /// Connections that were refused with an error packet.
     pub refused: AtomicU64,
     /// Connections that the proxy closed because their server was replaced or is dead.
@@ -68,10 +68,10 @@ pub struct Counts {
 #[derive(Debug)]
 pub struct Listener {
     /// The listener's configuration.
-    pub wish: ListenerSpec,
-    pub terms: Arc<SharedResources>,
+    pub spec: ListenerSpec,
+    pub shared: Arc<SharedResources>,
     /// Open connections.
-    pub live: ConnectionTable,
+    pub connections: ConnectionTable,
     pub counts: Counts,
     route: watch::Sender<Route>,
     waiting: AtomicUsize,
@@ -82,9 +82,9 @@ impl Listener {
     pub fn new(spec: ListenerSpec, shared: Arc<SharedResources>) -> Self {
         let (connections, counts) = (ConnectionTable::default(), Counts::default());
         Self {
-            wish: spec,
-            terms: shared,
-            live: connections,
+            spec,
+            shared,
+            connections,
             counts,
             route: watch::Sender::default(),
             waiting: AtomicUsize::new(0),
@@ -101,8 +101,8 @@ impl Listener {
         });
         if changed {
             let route = self.route.borrow();
-            self.live.retain_servers(|server| route.keeps_connections_to(server));
-            self.live.set_draining(route.draining);
+            self.connections.retain_servers(|server| route.keeps_connections_to(server));
+            self.connections.set_draining(route.draining);
         }
     }
 
@@ -114,11 +114,11 @@ impl Listener {
     /// Returns the next server to try, excluding `failed`. Replicas that recently failed for other clients
     /// are tried last.
     pub fn choose(&self, route: &Route, failed: &[Address]) -> Option<Address> {
-        let choose = |avoided: &[Address]| route.choose(avoided, |server| self.live.count_for(server));
-        match self.wish.to {
+        let choose = |avoided: &[Address]| route.choose(avoided, |server| self.connections.count_for(server));
+        match self.spec.target {
             Target::Primary => choose(failed),
             Target::Replicas { .. } => {
-                choose(&[failed, &self.terms.failing.list()].concat()).or_else(|| choose(failed))
+                choose(&[failed, &self.shared.failing.list()].concat()).or_else(|| choose(failed))
             }
         }
     }
@@ -127,7 +127,7 @@ impl Listener {
     pub fn register(self: &Arc<Self>, server: Address) -> Option<(ConnectionGuard, AbortRegistration)> {
         let (abort, registration) = AbortHandle::new_pair();
         let traffic = Arc::new(Traffic::default());
-        let id = self.live.insert(server.clone(), abort, traffic.clone());
+        let id = self.connections.insert(server.clone(), abort, traffic.clone());
         let guard = ConnectionGuard { listener: self.clone(), id, traffic };
         // The route is checked after registering, so a concurrent `set_route` either closes this connection
         // or is seen here.
@@ -144,7 +144,7 @@ impl Listener {
     pub fn hold(&self) -> Option<WaitSlot<'_>> {
         let held = WaitSlot(self);
         self.waiting.fetch_add(1, Relaxed);
-        (self.terms.held.fetch_add(1, Relaxed) < self.terms.held_max).then_some(held)
+        (self.shared.held.fetch_add(1, Relaxed) < self.shared.held_max).then_some(held)
     }
 }
 
@@ -157,6 +157,6 @@ pub struct ConnectionGuard {
 
 impl Drop for ConnectionGuard {
     fn drop(&mut self) {
-        self.listener.live.remove(self.id);
+        self.listener.connections.remove(self.id);
     }
 }

@@ -72,11 +72,12 @@ fn to_replicas(
 ) -> Route {
     let in_time = |replica: &Replica| match max_lag_s {
         Some(limit) => replica.lag_s.is_some_and(|lag| lag <= limit),
-        None => replica.in_time,
+        None => replica.lag_within_limit,
     };
     let in_service = || view.replicas.iter().filter(|server| server.in_service && !view.is_dead(server));
-    let (full, eligible): (Vec<&Replica>, Vec<&Replica>) =
-        in_service().filter(|server| server.replicates && in_time(server)).partition(|server| server.full);
+    let (full, eligible): (Vec<&Replica>, Vec<&Replica>) = in_service()
+        .filter(|server| server.replicates && in_time(server))
+        .partition(|server| server.at_max_connections);
     let (local, remote): (Vec<&Replica>, Vec<&Replica>) = eligible
         .into_iter()
         .partition(|server| datacenter.is_none_or(|preferred| server.datacenter == preferred));

@@ -12,7 +12,7 @@ pub fn from_cluster(cluster: &pb::Cluster) -> ClusterSnapshot {
         epoch: cluster.primary_epoch,
         primary: cluster.primary.parse().ok(),
         idle: cluster.recovery.is_none(),
-        hears_primary: primary.into_iter().any(answers),
+        reaches_primary: primary.into_iter().any(answers),
         replicas: others.iter().filter_map(|member| replica(member, &others)).collect(),
     }
 }
@@ -48,10 +48,10 @@ fn replica(member: &pb::Member, non_primaries: &[&pb::Member]) -> Option<Replica
         address: member.address.parse().ok()?,
         datacenter: member.datacenter.clone(),
         in_service: member.state() == pb::MemberState::Normal,
-        answers: answers(member),
-        full: connections.is_some_and(|(open, max)| open >= max),
+        is_reachable: answers(member),
+        at_max_connections: connections.is_some_and(|(open, max)| open >= max),
         replicates: !is_loop && member.downtime.is_none() && chain.iter().all(|other| replicates(other)),
-        in_time: chain.iter().all(|other| other.status == "ok"),
+        lag_within_limit: chain.iter().all(|other| other.status == "ok"),
         lag_s: lag_s(member).and(chain.iter().filter_map(|other| lag_s(other)).max()),
     })
 }

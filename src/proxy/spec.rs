@@ -38,10 +38,10 @@ pub enum Target {
 /// The configuration of one listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListenerSpec {
-    pub at: ListenAddress,
+    pub address: ListenAddress,
     /// The cluster's id or alias, or the `HOST:PORT` of a member.
     pub cluster: String,
-    pub to: Target,
+    pub target: Target,
     /// Whether to send servers a PROXY protocol header with the client's address.
     pub proxy_protocol: bool,
 }
@@ -61,7 +61,7 @@ pub fn load(arguments: &[String], file: Option<&Path>) -> anyhow::Result<Vec<Lis
             }
         }
     }
-    let mut addresses: Vec<&ListenAddress> = specs.iter().map(|spec| &spec.at).collect();
+    let mut addresses: Vec<&ListenAddress> = specs.iter().map(|spec| &spec.address).collect();
     addresses.sort();
     if let Some(pair) = addresses.windows(2).find(|pair| pair[0] == pair[1]) {
         bail!("there are two listeners at {}", pair[0]);
@@ -117,9 +117,9 @@ impl FromStr for ListenerSpec {
             false => Target::Primary,
         };
         Ok(Self {
-            at: at.trim().parse().map_err(|reason: anyhow::Error| invalid(&reason.to_string()))?,
+            address: at.trim().parse().map_err(|reason: anyhow::Error| invalid(&reason.to_string()))?,
             cluster: cluster.to_owned(),
-            to,
+            target: to,
             proxy_protocol,
         })
     }
@@ -169,15 +169,15 @@ mod tests {
     fn parses_addresses_targets_and_options() {
         let plain = read("127.0.0.1:3306=orders");
         assert_eq!(
-            (plain.cluster.as_str(), plain.to, plain.proxy_protocol),
+            (plain.cluster.as_str(), plain.target, plain.proxy_protocol),
             ("orders", Target::Primary, false)
         );
         assert_eq!(read("/run/orders.sock=db1.example:3306").cluster, "db1.example:3306");
         assert_eq!(read("[::1]:3306=db1.example:3306:replicas").cluster, "db1.example:3306");
-        assert_eq!(read("systemd:orders=orders").at, ListenAddress::Systemd("orders".into()));
+        assert_eq!(read("systemd:orders=orders").address, ListenAddress::Systemd("orders".into()));
         let rich = read("127.0.0.1:3307=orders:replicas,max-lag=5s,datacenter=dc1,or-primary,proxy-protocol");
         let to = Target::Replicas { max_lag_s: Some(5), datacenter: Some("dc1".into()), or_primary: true };
-        assert_eq!((rich.to, rich.proxy_protocol), (to, true));
+        assert_eq!((rich.target, rich.proxy_protocol), (to, true));
     }
 
     #[test]

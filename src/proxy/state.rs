@@ -18,14 +18,14 @@ use crate::model::address::Address;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NodeHealth {
     /// The node reaches the primary and all replicas.
-    Well,
+    Healthy,
     /// The node cannot reach some replicas.
-    Partly,
+    MissingReplicas,
     /// The node responds, but is slow, cannot reach the primary, or is behind the other nodes in the Raft
     /// log.
-    Dimly,
+    Degraded,
     /// The node does not respond.
-    Lost,
+    Unreachable,
 }
 
 /// The state shared by watchers and listeners. Clusters are keyed by the name used in the listener's
@@ -48,10 +48,10 @@ impl ProxyState {
     /// Registers a listener. It receives route updates for as long as it is configured or has connections.
     pub fn register(&self, listener: &Arc<Listener>) {
         let mut inner = self.lock();
-        inner.listeners.retain(|other| Arc::strong_count(other) > 1 || !other.live.is_empty());
+        inner.listeners.retain(|other| Arc::strong_count(other) > 1 || !other.connections.is_empty());
         inner.listeners.push(listener.clone());
-        let cluster = inner.clusters.entry(listener.wish.cluster.clone()).or_default();
-        listener.set_route(Route::compute(cluster, &listener.wish.to));
+        let cluster = inner.clusters.entry(listener.spec.cluster.clone()).or_default();
+        listener.set_route(Route::compute(cluster, &listener.spec.target));
     }
 
     /// Returns all listeners, including closed ones that still have connections.
@@ -66,19 +66,19 @@ impl ProxyState {
 
     /// Replaces the set of watched nodes. Each counts as unreachable until it responds.
     pub fn set_nodes(&self, nodes: impl Iterator<Item = String>) {
-        self.lock().nodes = nodes.map(|node| (node, NodeHealth::Lost)).collect();
+        self.lock().nodes = nodes.map(|node| (node, NodeHealth::Unreachable)).collect();
     }
 
     /// Records a node's health. Returns whether the node changed between reachable and unreachable.
     pub fn set_node_health(&self, node: &str, health: NodeHealth) -> bool {
-        let before = self.lock().nodes.insert(node.to_owned(), health).unwrap_or(NodeHealth::Lost);
-        (before == NodeHealth::Lost) != (health == NodeHealth::Lost)
+        let before = self.lock().nodes.insert(node.to_owned(), health).unwrap_or(NodeHealth::Unreachable);
+        (before == NodeHealth::Unreachable) != (health == NodeHealth::Unreachable)
     }
 
     /// Marks a node that is slow to respond as degraded, so that the other nodes are preferred.
-    pub fn demote(&self, node: &str) {
+    pub fn mark_slow(&self, node: &str) {
         if let Some(health) = self.lock().nodes.get_mut(node) {
-            *health = NodeHealth::Dimly.max(*health);
+            *health = NodeHealth::Degraded.max(*health);
         }
     }
 
@@ -97,9 +97,11 @@ impl ProxyState {
     /// replicas.
     pub fn cluster_names(&self, replicas_only: bool) -> Vec<String> {
         let inner = self.lock();
-        let listeners =
-            inner.listeners.iter().filter(|listener| !replicas_only || listener.wish.to != Target::Primary);
-        let mut names: Vec<String> = listeners.map(|listener| listener.wish.cluster.clone()).collect();
+        let listeners = inner
+            .listeners
+            .iter()
+            .filter(|listener| !replicas_only || listener.spec.target != Target::Primary);
+        let mut names: Vec<String> = listeners.map(|listener| listener.spec.cluster.clone()).collect();
         names.sort();
         names.dedup();
         names
@@ -111,8 +113,8 @@ impl ProxyState {
         let names = inner
             .listeners
             .iter()
-            .filter(|listener| listener.wish.to == Target::Primary)
-            .map(|listener| &listener.wish.cluster);
+            .filter(|listener| listener.spec.target == Target::Primary)
+            .map(|listener| &listener.spec.cluster);
         let ids = names.clone().filter_map(|name| inner.clusters.get(name)).map(|view| &view.cluster);
         let all: BTreeSet<&String> = names.chain(ids).filter(|name| !name.is_empty()).collect();
         all.into_iter().cloned().collect()
@@ -123,10 +125,11 @@ impl ProxyState {
         let inner = self.lock();
         let is_of_cluster =
             |name: &String| inner.clusters.get(name).is_some_and(|view| view.cluster == cluster);
-        let primary_listeners = inner.listeners.iter().filter(|listener| listener.wish.to == Target::Primary);
+        let primary_listeners =
+            inner.listeners.iter().filter(|listener| listener.spec.target == Target::Primary);
         primary_listeners
-            .filter(|listener| is_of_cluster(&listener.wish.cluster))
-            .all(|listener| listener.live.is_drained())
+            .filter(|listener| is_of_cluster(&listener.spec.cluster))
+            .all(|listener| listener.connections.is_drained())
     }
 
     /// Returns the replicas that readers may be routed to, each with whether it responds to the nodes'
@@ -138,7 +141,7 @@ impl ProxyState {
             names.iter().filter_map(|name| inner.clusters.get(name)).flat_map(|view| &view.replicas);
         replicas
             .filter(|replica| replica.in_service)
-            .map(|replica| (replica.address.clone(), replica.answers))
+            .map(|replica| (replica.address.clone(), replica.is_reachable))
             .collect()
     }
 
@@ -147,13 +150,13 @@ impl ProxyState {
         if unreachable {
             let has_replica =
                 |_: &str, view: &ClusterView| view.replicas.iter().any(|replica| replica.address == *server);
-            self.change(has_replica, |view| {
+            self.update_clusters(has_replica, |view| {
                 if view.unreachable.insert(server.clone()) {
                     tracing::warn!(%server, "the proxy cannot reach this replica");
                 }
             });
         } else {
-            self.change(
+            self.update_clusters(
                 |_, view| view.unreachable.contains(server),
                 |view| {
                     view.unreachable.remove(server);
@@ -193,7 +196,7 @@ impl ProxyState {
         linearizable_after: Option<u64>,
     ) -> bool {
         let mut accepted = false;
-        self.change(
+        self.update_clusters(
             |configured_name, _| configured_name == name,
             |view| accepted = view.apply_snapshot(snapshot.clone(), linearizable_after),
         );
@@ -202,12 +205,19 @@ impl ProxyState {
 
     /// Applies an event to the cluster with this id.
     pub fn apply_event(&self, cluster: &str, index: u64, event: &PrimaryEvent) {
-        self.change(|_, view| view.cluster == cluster, |view| view.apply_event(index, event.clone()));
+        self.update_clusters(
+            |_, view| view.cluster == cluster,
+            |view| view.apply_event(index, event.clone()),
+        );
     }
 
     /// Applies `update` to each cluster that `selects` accepts, given its configured name and its view, and
     /// recomputes the routes of its listeners.
-    fn change(&self, selects: impl Fn(&str, &ClusterView) -> bool, mut update: impl FnMut(&mut ClusterView)) {
+    fn update_clusters(
+        &self,
+        selects: impl Fn(&str, &ClusterView) -> bool,
+        mut update: impl FnMut(&mut ClusterView),
+    ) {
         let mut inner = self.lock();
         let Inner { clusters, listeners, .. } = &mut *inner;
         for (name, view) in clusters.iter_mut().filter(|(name, view)| selects(name, view)) {
@@ -217,8 +227,8 @@ impl ProxyState {
                 let primary = view.primary.as_ref().map_or_else(|| "none".to_owned(), ToString::to_string);
                 tracing::info!(cluster = name, epoch = view.epoch, %primary, "primary changed");
             }
-            for listener in listeners.iter().filter(|listener| listener.wish.cluster == *name) {
-                listener.set_route(Route::compute(view, &listener.wish.to));
+            for listener in listeners.iter().filter(|listener| listener.spec.cluster == *name) {
+                listener.set_route(Route::compute(view, &listener.spec.target));
             }
         }
     }

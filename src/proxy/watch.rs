@@ -70,9 +70,9 @@ impl Watcher {
     async fn watch(self) {
         let mut logged = false;
         loop {
-            let Err(status) = self.follow().await;
+            let Err(status) = self.watch_until_error().await;
             // Log once per outage, not once per attempt.
-            if self.state.set_node_health(&self.node.name, NodeHealth::Lost) || !logged {
+            if self.state.set_node_health(&self.node.name, NodeHealth::Unreachable) || !logged {
                 tracing::warn!(
                     node = self.node.name,
                     "cannot reach the node: {}; routing continues with the last known state",
@@ -85,7 +85,7 @@ impl Watcher {
     }
 
     /// Streams events and polls clusters until the connection to the node fails.
-    async fn follow(&self) -> Result<Infallible, Status> {
+    async fn watch_until_error(&self) -> Result<Infallible, Status> {
         let events = self.node.watch_events(KINDS.map(str::to_owned).to_vec()).await?;
         // Polling starts after the stream is open, so no change is missed. The tasks run concurrently, so a
         // slow poll never delays an event.
@@ -133,13 +133,13 @@ impl Watcher {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut count = 0u32;
         loop {
-            let mut health = NodeHealth::Well;
+            let mut health = NodeHealth::Healthy;
             for name in &names {
                 let mut read = pin!(self.poll_cluster(name));
                 health = health.max(match timeout(SLOW_AFTER, &mut read).await {
                     Ok(read) => read?,
                     Err(_) => {
-                        self.state.demote(&self.node.name);
+                        self.state.mark_slow(&self.node.name);
                         read.await?
                     }
                 });
@@ -170,11 +170,12 @@ impl Watcher {
     /// Polls a cluster with a stale read. If the result is older than what other nodes reported, repeats it
     /// as a linearizable read.
     async fn poll_cluster(&self, name: &str) -> Result<NodeHealth, Status> {
-        let Some(mut snapshot) = self.fetch(name, true).await? else { return Ok(NodeHealth::Well) };
-        let health = match snapshot.replicas.iter().all(|replica| replica.answers || !replica.in_service) {
-            _ if !snapshot.hears_primary => NodeHealth::Dimly,
-            true => NodeHealth::Well,
-            false => NodeHealth::Partly,
+        let Some(mut snapshot) = self.fetch(name, true).await? else { return Ok(NodeHealth::Healthy) };
+        let health = match snapshot.replicas.iter().all(|replica| replica.is_reachable || !replica.in_service)
+        {
+            _ if !snapshot.reaches_primary => NodeHealth::Degraded,
+            true => NodeHealth::Healthy,
+            false => NodeHealth::MissingReplicas,
         };
         // A node that is partitioned from the replicas must not remove them from the routes.
         if !self.state.is_best(&self.node.name) {
@@ -187,7 +188,7 @@ impl Watcher {
         if let Ok(Some(snapshot)) = self.fetch(name, false).await {
             self.state.apply_snapshot(name, &snapshot, Some(newest));
         }
-        Ok(NodeHealth::Dimly)
+        Ok(NodeHealth::Degraded)
     }
 
     /// Fetches a cluster by its configured name, or else by its id, because the name may be the address of a

@@ -97,7 +97,7 @@ impl Install {
 
     /// Translates a statement or an option into the syntax of this server version.
     pub fn translate(&self, text: &str) -> String {
-        self.release.words(text)
+        self.release.translate(text)
     }
 
     fn first_existing(&self, choices: &[&str]) -> PathBuf {

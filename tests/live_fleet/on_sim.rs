@@ -87,7 +87,7 @@ impl SimRun {
     /// Processes all events that are due and delivers the responses to the clients.
     fn settle(&mut self) {
         self.fleet.advance(self.now_ms, &mut OpenNet);
-        for happened in self.fleet.take_done() {
+        for happened in self.fleet.take_outputs() {
             match happened {
                 ServerOutput::Answered { session, ticket, answer } => {
                     let client = self.clients.values_mut().find(|client| client.session == session);
@@ -246,7 +246,7 @@ impl SimRun {
         let ConnectResult::Greeted(session) = session else { panic!("no facts of server {at}: {session:?}") };
         self.fleet.send(session, vec![Statement::ReadFacts(true)], self.now_ms);
         self.fleet.advance(self.now_ms, &mut OpenNet);
-        let done = self.fleet.take_done();
+        let done = self.fleet.take_outputs();
         self.fleet.hang_up(session, self.now_ms);
         let facts = done.into_iter().find_map(|happened| match happened {
             ServerOutput::Answered { session: of, answer, .. } if of == session => {
@@ -378,7 +378,7 @@ impl Wire for DirectWire<'_> {
         loop {
             stage.fleet.advance(stage.now_ms, &mut OpenNet);
             let mut mine = None;
-            for happened in stage.fleet.take_done() {
+            for happened in stage.fleet.take_outputs() {
                 match happened {
                     ServerOutput::Answered { ticket: to, answer, .. } if to == ticket => {
                         mine = Some(Ok(answer))

@@ -41,7 +41,7 @@ fn run_until(fleet: &mut Fleet, net: &mut dyn Net, until_ms: u64) -> Vec<ServerO
         fleet.advance(at, net);
     }
     fleet.advance(until_ms, net);
-    fleet.take_done()
+    fleet.take_outputs()
 }
 
 fn facts(fleet: &mut Fleet, server: ServerNo, now_ms: u64) -> quorate::model::facts::ServerFacts {

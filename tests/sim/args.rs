@@ -28,7 +28,7 @@ pub enum Mode {
     Batches(Vec<Batch>),
     /// One seed.
     One {
-        sort: ScenarioOptions,
+        options: ScenarioOptions,
         seed: u64,
         /// Print the whole timeline.
         verbose: bool,
@@ -36,22 +36,22 @@ pub enum Mode {
     /// Seeds are run until a check fails.
     Hunt(Hunt),
     /// A list of the mutants.
-    Mistakes,
+    ListMutants,
     /// One tier B seed, whose report is written to standard output for the parent process.
     Child {
         sort: ScenarioOptions,
         seed: u64,
         /// Include the timeline in the report.
-        keep: bool,
+        keep_timeline: bool,
     },
     /// `--list`, as sent by test runners. There are no tests to list.
-    Nothing,
+    ListTests,
 }
 
 /// A search for a seed that fails a check.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Hunt {
-    pub sort: ScenarioOptions,
+    pub options: ScenarioOptions,
     pub seeds: Range<u64>,
     /// Run all seeds instead of stopping at the first failure.
     pub all: bool,
@@ -62,12 +62,12 @@ pub struct Hunt {
 /// A range of seeds to run.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Batch {
-    pub sort: ScenarioOptions,
+    pub options: ScenarioOptions,
     pub seeds: Range<u64>,
     /// Number of threads.
     pub jobs: usize,
     /// Time limit after which no further seed is started. The first seed always runs.
-    pub bound: Option<Duration>,
+    pub time_limit: Option<Duration>,
 }
 
 /// Parses the command-line arguments.
@@ -93,9 +93,9 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Mode, String> {
             "--verbose" | "--timeline" => verbose = true,
             "--hunt" => hunt = true,
             "--all" => all = true,
-            "--mistakes" => return Ok(Mode::Mistakes),
+            "--mistakes" => return Ok(Mode::ListMutants),
             CHILD_FLAG => is_child = true,
-            "--list" => return Ok(Mode::Nothing),
+            "--list" => return Ok(Mode::ListTests),
             // `cargo test` passes these to every test target.
             "--quiet" | "-q" | "--nocapture" | "--include-ignored" => {}
             other if other.starts_with("--test-threads") || other.starts_with("--format") => {}
@@ -105,13 +105,13 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Mode, String> {
     let options = ScenarioOptions { tier: tier.unwrap_or_default(), kind };
     if hunt {
         let seeds = seeds.ok_or("--hunt needs --seeds")?;
-        return Ok(Mode::Hunt(Hunt { sort: options, seeds, all, jobs: jobs.unwrap_or(1) }));
+        return Ok(Mode::Hunt(Hunt { options, seeds, all, jobs: jobs.unwrap_or(1) }));
     }
     Ok(match (seed, seeds) {
         (Some(seed), _) if is_child => Mode::Child { sort: options, seed, keep: verbose },
         (Some(seed), _) => Mode::One { sort: options, seed, verbose },
         (None, Some(seeds)) => {
-            Mode::Batches(vec![Batch { sort: options, seeds, jobs: jobs.unwrap_or(1), bound: None }])
+            Mode::Batches(vec![Batch { options, seeds, jobs: jobs.unwrap_or(1), time_limit: None }])
         }
         (None, None) => {
             let wanted = DEFAULT_BATCHES
@@ -120,7 +120,7 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Mode, String> {
             let jobs = jobs.unwrap_or_else(|| available_parallelism().map_or(1, usize::from).min(JOBS_MAX));
             let batch = |(tier, from, time_limit)| {
                 let seeds = from..from + DEFAULT_BATCH_SEEDS;
-                Batch { sort: ScenarioOptions { tier, kind }, seeds, jobs, bound: Some(time_limit) }
+                Batch { options: ScenarioOptions { tier, kind }, seeds, jobs, time_limit: Some(time_limit) }
             };
             Mode::Batches(wanted.map(batch).collect())
         }

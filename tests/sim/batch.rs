@@ -27,7 +27,7 @@ use super::{
 /// Minimum number of effective faults for a seed to be counted.
 const FAULTS_MIN: usize = 3;
 /// Number of violations that are printed with their timeline. All are counted.
-const SHOWN: usize = 3;
+const TIMELINES_SHOWN: usize = 3;
 /// The check name under which a panic is reported.
 pub const PANIC: &str = "no panic";
 
@@ -45,7 +45,7 @@ struct Totals {
 }
 
 /// Runs one seed and prints its result.
-pub fn one(options: ScenarioOptions, seed: u64, verbose: bool) -> ExitCode {
+pub fn run_one(options: ScenarioOptions, seed: u64, verbose: bool) -> ExitCode {
     let began = Instant::now();
     let scenario = generate::scenario(options, seed);
     let report = run_seed(options, seed, true);
@@ -76,7 +76,7 @@ pub fn one(options: ScenarioOptions, seed: u64, verbose: bool) -> ExitCode {
 }
 
 /// Runs the batches one after another.
-pub fn all(batches: Vec<Batch>) -> ExitCode {
+pub fn run_all(batches: Vec<Batch>) -> ExitCode {
     let mut all_passed = true;
     for batch in batches {
         all_passed &= run(batch);
@@ -86,7 +86,7 @@ pub fn all(batches: Vec<Batch>) -> ExitCode {
 
 /// Runs a batch and returns whether it passed.
 fn run(batch: Batch) -> bool {
-    let Batch { sort: options, seeds, jobs, bound: time_limit } = batch;
+    let Batch { options, seeds, jobs, time_limit } = batch;
     let began = Instant::now();
     // Regression seeds run first.
     let regressions = if options.kind.is_none() { regression_seeds(options.tier) } else { Vec::new() };
@@ -130,13 +130,13 @@ fn maybe_twice(options: ScenarioOptions, seed: u64) -> (Report, bool) {
 /// Runs one seed. `keep_timeline` retains the timeline in the report.
 pub fn run_seed(options: ScenarioOptions, seed: u64, keep_timeline: bool) -> Report {
     match options.tier {
-        Tier::A => guarded(seed, &generate::scenario(options, seed), keep_timeline),
+        Tier::A => run_catching_panics(seed, &generate::scenario(options, seed), keep_timeline),
         Tier::B => subprocess::run_in_child(options, seed, keep_timeline),
     }
 }
 
 /// Runs a scenario and turns a panic into a violation, so that the batch continues and the seed is reported.
-pub fn guarded(seed: u64, scenario: &Scenario, keep_timeline: bool) -> Report {
+pub fn run_catching_panics(seed: u64, scenario: &Scenario, keep_timeline: bool) -> Report {
     let ran = std::panic::catch_unwind(AssertUnwindSafe(|| run::run(seed, scenario, keep_timeline)));
     ran.unwrap_or_else(|panic| {
         let what = panic.downcast_ref::<String>().cloned();
@@ -160,7 +160,7 @@ fn add_report(options: ScenarioOptions, totals: &mut Totals, report: Report, det
     if report.violations.is_empty() {
         return;
     }
-    if totals.broken.len() < SHOWN {
+    if totals.broken.len() < TIMELINES_SHOWN {
         let about = report.lines.iter().filter(|line| !line.contains("acknowledges row"));
         about.for_each(|line| println!("{line}"));
     }

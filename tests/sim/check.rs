@@ -68,7 +68,7 @@ pub struct Violation {
 /// Returns all checkers.
 pub fn all() -> Vec<Box<dyn Check>> {
     vec![
-        Box::<p3_one_slot::OneSlot>::default(),
+        Box::<p3_one_slot::OneRecovery>::default(),
         Box::<p4_ends_once::EndsOnce>::default(),
         Box::<p4_begins_fresh::BeginsFresh>::default(),
         Box::<p4_one_owner::OneOwner>::default(),

@@ -16,7 +16,7 @@ const CLIENT_TIMEOUT_MS: u64 = 1_500;
 
 struct Client {
     server: usize,
-    line: Option<LineNo>,
+    connection: Option<LineNo>,
     /// Attempt counter. A response to an older attempt is recorded but has no other effect.
     attempt: u64,
     pause_ms: u64,
@@ -42,7 +42,7 @@ pub struct Clients {
 
 impl Clients {
     /// Returns when a server last acknowledged a write.
-    pub fn last(&self, server: ServerNo) -> Option<u64> {
+    pub fn last_ack_at(&self, server: ServerNo) -> Option<u64> {
         self.rows.values().rev().find(|row| row.server == server).map(|row| row.at)
     }
 }
@@ -50,9 +50,9 @@ impl Clients {
 impl World {
     /// Starts a client that tries `server` first and waits `pause_ms` between writes.
     pub fn start_client(&mut self, number: u32, server: usize, pause_ms: u64) {
-        let client = Client { server, line: None, attempt: 0, pause_ms };
+        let client = Client { server, connection: None, attempt: 0, pause_ms };
         self.clients.clients.insert(number, client);
-        self.client_turn(number, 0);
+        self.client_attempt(number, 0);
     }
 
     fn client(&mut self, number: u32, attempt: u64) -> Option<&mut Client> {
@@ -60,28 +60,28 @@ impl World {
     }
 
     /// Writes a row, connecting first if necessary.
-    fn client_turn(&mut self, number: u32, attempt: u64) {
+    fn client_attempt(&mut self, number: u32, attempt: u64) {
         let Some(client) = self.client(number, attempt) else { return };
         client.attempt += 1;
-        let (attempt, server, line) = (client.attempt, ServerNo(client.server), client.line);
+        let (attempt, server, line) = (client.attempt, ServerNo(client.server), client.connection);
         match line {
             Some(line) => self.client_writes(number, attempt, line),
             None => {
                 let from = Endpoint::Client(number);
                 let line = self.dial(from, None, server, Account::App, move |world, end| {
                     let Some(client) = world.client(number, attempt) else { return };
-                    let Some(line) = client.line else { return };
+                    let Some(line) = client.connection else { return };
                     match end {
                         ConnectResult::Greeted(_) => world.client_writes(number, attempt, line),
-                        _ => world.client_moves_on(number, attempt),
+                        _ => world.client_tries_next_server(number, attempt),
                     }
                 });
                 if let Some(client) = self.client(number, attempt) {
-                    client.line = Some(line);
+                    client.connection = Some(line);
                 }
             }
         }
-        self.after(CLIENT_TIMEOUT_MS, move |world| world.client_moves_on(number, attempt));
+        self.after(CLIENT_TIMEOUT_MS, move |world| world.client_tries_next_server(number, attempt));
     }
 
     fn client_writes(&mut self, number: u32, attempt: u64, line: LineNo) {
@@ -91,29 +91,29 @@ impl World {
         self.query(line, vec![Statement::Insert(row)], move |world, answer| match answer {
             Ok(Answer { error: None, .. }) => {
                 world.clients.rows.insert(row, Row { server, at: world.now });
-                world.note(Event::Acknowledged { client: number, server, row });
+                world.record_event(Event::Acknowledged { client: number, server, row });
                 let Some(client) = world.client(number, attempt) else { return };
                 let pause = client.pause_ms;
                 // A new attempt number cancels this attempt's timeout.
                 client.attempt += 1;
                 let attempt = client.attempt;
-                world.after(pause, move |world| world.client_turn(number, attempt));
+                world.after(pause, move |world| world.client_attempt(number, attempt));
             }
             // The server is read-only or closed the connection.
-            _ => world.client_moves_on(number, attempt),
+            _ => world.client_tries_next_server(number, attempt),
         });
     }
 
     /// Switches the client to the next server after an error or a timeout.
-    fn client_moves_on(&mut self, number: u32, attempt: u64) {
+    fn client_tries_next_server(&mut self, number: u32, attempt: u64) {
         let servers = self.fleet.servers().len();
         let Some(client) = self.client(number, attempt) else { return };
         client.attempt += 1;
         client.server = (client.server + 1) % servers;
         let (attempt, pause) = (client.attempt, client.pause_ms);
-        if let Some(line) = client.line.take() {
-            self.hang_up(line);
+        if let Some(line) = client.connection.take() {
+            self.close_connection(line);
         }
-        self.after(pause.min(100), move |world| world.client_turn(number, attempt));
+        self.after(pause.min(100), move |world| world.client_attempt(number, attempt));
     }
 }

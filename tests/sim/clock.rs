@@ -41,7 +41,7 @@ struct Inner {
 #[derive(Default)]
 struct Waiting {
     /// Number of sleeps so far, which orders those with the same wake-up time.
-    began: u64,
+    sleep_count: u64,
     wakers: BTreeMap<(u64, u64), Waker>,
 }
 
@@ -120,7 +120,7 @@ impl Clock {
         match self.is_manual() {
             true => {
                 let at_ms = (until - self.0.began).as_micros().div_ceil(1_000) as u64;
-                Sleep::Here { clock: self.clone(), at_ms, place: None }
+                Sleep::Manual { clock: self.clone(), at_ms, place: None }
             }
             false => Sleep::ByTokio(Box::pin(tokio::time::sleep_until(until))),
         }
@@ -164,12 +164,12 @@ impl Wake for TrackingWaker {
 /// A future that completes at a simulated time.
 pub enum Sleep {
     /// A sleep on the manually advanced clock.
-    Here {
+    Manual {
         clock: Clock,
         /// Wake-up time.
         at_ms: u64,
         /// Position among the sleepers, assigned at the first poll.
-        place: Option<u64>,
+        sequence: Option<u64>,
     },
     /// A sleep on tokio's timer.
     ByTokio(Pin<Box<tokio::time::Sleep>>),
@@ -180,7 +180,7 @@ impl Future for Sleep {
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let (clock, at_ms, sequence) = match self.get_mut() {
-            Self::Here { clock, at_ms, place: sequence } => (clock, *at_ms, sequence),
+            Self::Manual { clock, at_ms, sequence } => (clock, *at_ms, sequence),
             Self::ByTokio(sleep) => return sleep.as_mut().poll(context),
         };
         if clock.now_ms() >= at_ms {
@@ -188,8 +188,8 @@ impl Future for Sleep {
         }
         let mut waiting = clock.0.waiting.lock().expect(POISON);
         let order = *sequence.get_or_insert_with(|| {
-            waiting.began += 1;
-            waiting.began
+            waiting.sleep_count += 1;
+            waiting.sleep_count
         });
         waiting.wakers.insert((at_ms, order), context.waker().clone());
         Poll::Pending
@@ -198,7 +198,7 @@ impl Future for Sleep {
 
 impl Drop for Sleep {
     fn drop(&mut self) {
-        if let Self::Here { clock, at_ms, place: Some(order) } = self {
+        if let Self::Manual { clock, at_ms, sequence: Some(order) } = self {
             clock.0.waiting.lock().expect(POISON).wakers.remove(&(*at_ms, *order));
         }
     }

@@ -21,7 +21,7 @@ const OBSERVERS_PERCENT: u64 = 50;
 const IDENTITIES_PERCENT: u64 = 12;
 /// With an election timeout above this, a leader survives a partition that is long enough to make a recovery
 /// start stale.
-const SLOW_MS: u64 = 1_000;
+const SLOW_ELECTION_MS: u64 = 1_000;
 
 /// Returns the fault combination to add to a scenario.
 pub fn faults(seed: u64, scenario: &Scenario) -> Vec<PlannedFault> {
@@ -52,7 +52,7 @@ pub fn faults(seed: u64, scenario: &Scenario) -> Vec<PlannedFault> {
             vec![partition_with_acker(at, replicas, rng)]
         }
         (5, Some(acks)) => ackers_lose_their_tail(at, replicas, acks, rng),
-        _ if scenario.timing.election_max_ms > SLOW_MS => start_comes_late(at, rng),
+        _ if scenario.timing.election_max_ms > SLOW_ELECTION_MS => start_comes_late(at, rng),
         _ => received_more(at, replicas, rng),
     }
 }

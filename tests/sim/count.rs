@@ -82,7 +82,7 @@ pub struct Counts(BTreeMap<Cow<'static, str>, u64>);
 
 impl Counts {
     /// Increments a state's counter.
-    pub fn reach(&mut self, state: &'static str) {
+    pub fn record(&mut self, state: &'static str) {
         let mut all = STATES.iter().chain(MODEL_STATES).chain(RAFT_STATES);
         debug_assert!(all.any(|known| *known == state), "{state} is not a counted state");
         *self.0.entry(state.into()).or_default() += 1;
@@ -107,40 +107,44 @@ impl World {
         if let Some(point) = point(event) {
             self.point_reached(point);
         }
-        let running = self.recovery_runs();
+        let running = self.is_recovery_running();
         if let Some((change, _)) = applied_change(event) {
             self.count_change(event, change);
         }
         let reached = match event {
-            Event::Committed { entry, outcome: Some(Outcome::Refused(refusal)), .. } => match &entry.load {
-                EntryPayload::Command(command) if matches!(command.change, Change::StartRecovery(_)) => {
-                    self.counts.reach("start refused");
-                    // The leader had a majority of verdicts when it proposed, but the log has a newer
-                    // verdict.
-                    if !matches!(refusal, Refusal::NoMajority { .. } | Refusal::StillAnswers { .. }) {
-                        return;
+            Event::Committed { entry, outcome: Some(Outcome::Refused(refusal)), .. } => {
+                match &entry.payload {
+                    EntryPayload::Command(command) if matches!(command.change, Change::StartRecovery(_)) => {
+                        self.counts.record("start refused");
+                        // The leader had a majority of verdicts when it proposed, but the log has a newer
+                        // verdict.
+                        if !matches!(refusal, Refusal::NoMajority { .. } | Refusal::StillAnswers { .. }) {
+                            return;
+                        }
+                        "verdict withdrawn while a start was proposed"
                     }
-                    "verdict withdrawn while a start was proposed"
+                    _ => return,
                 }
-                _ => return,
-            },
+            }
             Event::SnapshotInstalled { .. } => {
-                self.counts.reach("snapshot installed");
+                self.counts.record("snapshot installed");
                 if !running {
                     return;
                 }
                 "snapshot installed mid-recovery"
             }
             Event::Committed { entry, index, .. }
-                if *index > 1 && matches!(entry.load, EntryPayload::Config(_)) =>
+                if *index > 1 && matches!(entry.payload, EntryPayload::Config(_)) =>
             {
-                self.counts.reach("membership changed");
+                self.counts.record("membership changed");
                 if !running {
                     return;
                 }
                 "membership changed mid-recovery"
             }
-            Event::NodeKilled(node) | Event::NodePaused(node) if running && self.owner() == Some(*node) => {
+            Event::NodeKilled(node) | Event::NodePaused(node)
+                if running && self.recovery_owner() == Some(*node) =>
+            {
                 "leader lost while a recovery ran"
             }
             Event::Committed { .. } if self.start_is_late(event) => "start committed late",
@@ -158,7 +162,7 @@ impl World {
             }
             _ => return,
         };
-        self.counts.reach(reached);
+        self.counts.record(reached);
     }
 
     /// Returns whether the event commits a recovery start more than `start_within` after it was proposed.
@@ -171,11 +175,11 @@ impl World {
             && proposed.is_some_and(|at| self.now > at + within)
     }
 
-    fn recovery_runs(&self) -> bool {
+    fn is_recovery_running(&self) -> bool {
         self.group.state.clusters.values().any(|cluster| cluster.slot.is_some())
     }
 
-    fn owner(&self) -> Option<u64> {
+    fn recovery_owner(&self) -> Option<u64> {
         let slot = self.group.state.clusters.values().find_map(|cluster| cluster.slot)?;
         self.group.state.recoveries.get(&slot).map(|recovery| recovery.owner.0)
     }
@@ -248,7 +252,7 @@ impl World {
             _ => vec![],
         };
         for state in reached {
-            self.counts.reach(state);
+            self.counts.record(state);
         }
     }
 }

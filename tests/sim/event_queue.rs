@@ -41,7 +41,7 @@ pub struct EventQueue<T> {
     from: u64,
     ring: Vec<VecDeque<T>>,
     /// One bit for each non-empty slot.
-    map: [u64; (RING_MS / WORD) as usize],
+    occupied: [u64; (RING_MS / WORD) as usize],
     /// Events that are due after the end of the wheel.
     far: BinaryHeap<Reverse<DistantEvent<T>>>,
     order: u64,
@@ -50,7 +50,7 @@ pub struct EventQueue<T> {
 impl<T> Default for EventQueue<T> {
     fn default() -> Self {
         let ring = std::iter::repeat_with(VecDeque::new).take(RING_MS as usize).collect();
-        Self { from: 0, ring, map: [0; (RING_MS / WORD) as usize], far: BinaryHeap::new(), order: 0 }
+        Self { from: 0, ring, occupied: [0; (RING_MS / WORD) as usize], far: BinaryHeap::new(), order: 0 }
     }
 }
 
@@ -68,7 +68,7 @@ impl<T> EventQueue<T> {
     fn put(&mut self, at: u64, what: T) {
         let slot = at % RING_MS;
         self.ring[slot as usize].push_back(what);
-        self.map[(slot / WORD) as usize] |= 1 << (slot % WORD);
+        self.occupied[(slot / WORD) as usize] |= 1 << (slot % WORD);
     }
 
     /// Returns when the next event is due.
@@ -85,9 +85,9 @@ impl<T> EventQueue<T> {
             let word = (begin / WORD + step) % words;
             let behind = u64::MAX << (begin % WORD);
             let bits = match step {
-                0 => self.map[word as usize] & behind,
-                _ if step == words => self.map[word as usize] & !behind,
-                _ => self.map[word as usize],
+                0 => self.occupied[word as usize] & behind,
+                _ if step == words => self.occupied[word as usize] & !behind,
+                _ => self.occupied[word as usize],
             };
             let slot = word * WORD + u64::from(bits.trailing_zeros());
             (bits != 0).then(|| self.from + (slot + RING_MS - begin) % RING_MS)
@@ -104,7 +104,7 @@ impl<T> EventQueue<T> {
         let due = &mut self.ring[slot as usize];
         let what = due.pop_front();
         if due.is_empty() {
-            self.map[(slot / WORD) as usize] &= !(1 << (slot % WORD));
+            self.occupied[(slot / WORD) as usize] &= !(1 << (slot % WORD));
         }
         what
     }

@@ -53,7 +53,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 struct Opened {
     session: SimSession,
-    slot: SessionState,
+    state: SessionState,
     since: Instant,
 }
 
@@ -69,9 +69,9 @@ struct CachedSession {
     server: ServerNo,
     address: Address,
     inner: Lock<Inner>,
-    line: Mutex<Option<SessionHandle>>,
+    handle: Mutex<Option<SessionHandle>>,
     /// Dropping this sender stops the keep-alive task.
-    kept: Mutex<Option<watch::Sender<()>>>,
+    keep_alive: Mutex<Option<watch::Sender<()>>>,
 }
 
 /// [`Servers`] of one process.
@@ -82,26 +82,26 @@ pub struct SimServers {
     boot: u64,
     host: Arc<dyn Host>,
     nodes: Arc<Mutex<Vec<u64>>>,
-    places: Arc<Mutex<BTreeMap<ServerId, Arc<CachedSession>>>>,
+    sessions: Arc<Mutex<BTreeMap<ServerId, Arc<CachedSession>>>>,
 }
 
 impl SimServers {
     /// Creates the port with no open sessions.
     pub fn new(sim: Sim, node: u64, boot: u64, host: Arc<dyn Host>, nodes: Vec<u64>) -> Self {
         let nodes = Arc::new(Mutex::new(nodes));
-        Self { sim, node, boot, host, nodes, places: Arc::default() }
+        Self { sim, node, boot, host, nodes, sessions: Arc::default() }
     }
 
     fn cached_session(&self, target: &Target) -> Option<Arc<CachedSession>> {
         let server = self.sim.with(|world| world.server_at(&target.address))?;
-        let mut sessions = self.places.lock().expect(POISON);
+        let mut sessions = self.sessions.lock().expect(POISON);
         let fresh = || {
             Arc::new(CachedSession {
                 server,
                 address: target.address.clone(),
                 inner: Lock::default(),
-                line: Mutex::default(),
-                kept: Mutex::default(),
+                handle: Mutex::default(),
+                keep_alive: Mutex::default(),
             })
         };
         let cached = sessions.entry(target.server.clone()).or_insert_with(fresh);
@@ -117,7 +117,7 @@ impl SimServers {
     }
 
     /// Keeps a session open until the sender of `stop` is dropped.
-    async fn keep(self, cached: Arc<CachedSession>, mut stop: watch::Receiver<()>) {
+    async fn keep_open(self, cached: Arc<CachedSession>, mut stop: watch::Receiver<()>) {
         loop {
             let (ended, pause) = self.ping_or_reconnect(&cached).await;
             tokio::select! {
@@ -132,16 +132,16 @@ impl SimServers {
     async fn ping_or_reconnect(&self, cached: &CachedSession) -> (BoxFuture<'static, ()>, Duration) {
         let mut inner = cached.inner.lock().await;
         if let Some(opened) = inner.opened.as_mut().filter(|opened| opened.session.is_open()) {
-            let response = match opened.slot.predecessor {
+            let response = match opened.state.predecessor {
                 None => opened.session.run(vec![Statement::Ping], PING_WITHIN).await,
-                Some(_) => opened.session.run(vec![take_mark(self.node)], PING_WITHIN).await,
+                Some(_) => opened.session.run(vec![take_session_lock(self.node)], PING_WITHIN).await,
             };
             match response {
                 Ok(answer) => {
                     if let Some(Reply::Mark(holder)) = answer.replies.first() {
-                        let taken = opened.slot.predecessor.is_some() && holder.is_none();
+                        let taken = opened.state.predecessor.is_some() && holder.is_none();
                         opened.since = if taken { Instant::now() } else { opened.since };
-                        opened.slot.predecessor = *holder;
+                        opened.state.predecessor = *holder;
                     }
                 }
                 Err(_) => inner.opened = None,
@@ -154,11 +154,11 @@ impl SimServers {
                 Err(_) => inner.failed = inner.failed.saturating_add(1),
             }
         }
-        let holds_lock = inner.opened.as_ref().is_some_and(|opened| opened.slot.predecessor.is_none());
+        let holds_lock = inner.opened.as_ref().is_some_and(|opened| opened.state.predecessor.is_none());
         let backoff = (RETRY_INTERVAL * 2u32.pow(inner.failed.min(8))).min(RETRY_INTERVAL_MAX);
         let pause = if holds_lock { PING_EVERY } else { backoff };
         let ended = match &inner.opened {
-            Some(opened) => opened.session.line().ended().boxed(),
+            Some(opened) => opened.session.handle().ended().boxed(),
             None => std::future::pending().boxed(),
         };
         (ended, pause)
@@ -168,8 +168,8 @@ impl SimServers {
         let owner = (self.node, self.boot);
         let mut session =
             SimSession::open(&self.sim, owner, cached.server, Account::Executor, PING_WITHIN).await?;
-        *cached.line.lock().expect(POISON) = Some(session.line());
-        let first = vec![Statement::LockWaitTimeout(1), take_mark(self.node), Statement::AskProfile];
+        *cached.handle.lock().expect(POISON) = Some(session.handle());
+        let first = vec![Statement::LockWaitTimeout(1), take_session_lock(self.node), Statement::AskProfile];
         let answer = session.run(first, PING_WITHIN).await?;
         match &answer.replies[..] {
             [_, Reply::Mark(holder), Reply::Profile(profile)] => {
@@ -180,7 +180,7 @@ impl SimServers {
                     cleared_in_term: None,
                     executed: None,
                 };
-                inner.opened = Some(Opened { session, slot: state, since: Instant::now() });
+                inner.opened = Some(Opened { session, state, since: Instant::now() });
                 Ok(())
             }
             _ => Err(SessionFailure::Closed(format!("{answer:?} at login"))),
@@ -195,12 +195,12 @@ impl SimServers {
     ) -> Result<Instant, String> {
         let mut inner = cached.wait(self.sim.clock(), until).await?;
         if !inner.is_open() {
-            self.open_by(&mut inner, &cached, until).await?;
+            self.open_before(&mut inner, &cached, until).await?;
         }
         let opened = inner.opened.as_mut().ok_or("the session was closed")?;
-        let mut wire = OwnWire { clock: self.sim.clock(), session: &mut opened.session, until };
+        let mut wire = UnpermittedWire { clock: self.sim.clock(), session: &mut opened.session, until };
         let node = self.recipe_node();
-        match recipe::end_predecessor(&mut wire, &node, &identity, &mut opened.slot).await {
+        match recipe::end_predecessor(&mut wire, &node, &identity, &mut opened.state).await {
             Ok(true) => opened.since = Instant::now(),
             Ok(false) => {}
             Err(SessionLost(why)) => return Err(why),
@@ -208,7 +208,12 @@ impl SimServers {
         Ok(opened.since)
     }
 
-    async fn open_by(&self, inner: &mut Inner, cached: &CachedSession, until: Instant) -> Result<(), String> {
+    async fn open_before(
+        &self,
+        inner: &mut Inner,
+        cached: &CachedSession,
+        until: Instant,
+    ) -> Result<(), String> {
         inner.opened = None;
         match self.sim.clock().timeout_at(until, self.open(inner, cached)).await {
             Some(Ok(())) => Ok(()),
@@ -272,7 +277,7 @@ impl SimServers {
                     step: &step,
                     until,
                 };
-                let end = recipe::run(&mut wire, &self.recipe_node(), &mut opened.slot, &step).await;
+                let end = recipe::run(&mut wire, &self.recipe_node(), &mut opened.state, &step).await;
                 if !opened.session.is_open() {
                     inner.opened = None;
                 }
@@ -291,11 +296,11 @@ impl SimServers {
 
     fn note(&self, event: impl FnOnce(u64) -> Event) {
         let node = self.node;
-        self.sim.with(|world| world.note(event(node)));
+        self.sim.with(|world| world.record_event(event(node)));
     }
 }
 
-fn take_mark(node: u64) -> Statement {
+fn take_session_lock(node: u64) -> Statement {
     Statement::TakeMark(recipe::session_lock_name(GROUP, node))
 }
 
@@ -311,15 +316,15 @@ impl CachedSession {
         waited.ok_or_else(|| format!("another step is still running on {}", self.address))
     }
 
-    fn cut(&self) {
-        if let Some(line) = self.line.lock().expect(POISON).take() {
-            line.cut();
+    fn close(&self) {
+        if let Some(line) = self.handle.lock().expect(POISON).take() {
+            line.close();
         }
     }
 
     fn end(&self) {
-        *self.kept.lock().expect(POISON) = None;
-        self.cut();
+        *self.keep_alive.lock().expect(POISON) = None;
+        self.close();
     }
 }
 
@@ -339,7 +344,7 @@ impl Wire for StepWire<'_> {
         let (line, in_time) = (self.session.line_no(), self.servers.in_time(self.permit));
         self.servers.sim.with(|world| {
             let session = world.session_of(line);
-            world.note(Event::Sent {
+            world.record_event(Event::Sent {
                 node: self.servers.node,
                 server: self.server,
                 session,
@@ -372,13 +377,13 @@ impl Wire for StepWire<'_> {
 }
 
 /// A session in use between steps, for statements that need no permit.
-struct OwnWire<'a> {
+struct UnpermittedWire<'a> {
     clock: &'a Clock,
     session: &'a mut SimSession,
     until: Instant,
 }
 
-impl Wire for OwnWire<'_> {
+impl Wire for UnpermittedWire<'_> {
     async fn send(&mut self, statements: Vec<Statement>) -> Result<Answer, SessionLost> {
         let left = self.until.saturating_duration_since(Instant::now());
         self.session.run(statements, left).await.map_err(|lost| SessionLost(lost.to_string()))
@@ -437,31 +442,31 @@ impl Servers for SimServers {
 
     fn prepare(&self, target: &Target) {
         let Some(cached) = self.cached_session(target) else { return };
-        let mut keep_alive = cached.kept.lock().expect(POISON);
+        let mut keep_alive = cached.keep_alive.lock().expect(POISON);
         if keep_alive.is_none() {
             let (tx, rx) = watch::channel(());
             *keep_alive = Some(tx);
-            let work = self.clone().keep(cached.clone(), rx);
+            let work = self.clone().keep_open(cached.clone(), rx);
             tokio::spawn(self.host.task(Box::pin(work)));
         }
     }
 
     fn forget(&self, server: &ServerId) {
-        if let Some(cached) = self.places.lock().expect(POISON).remove(server) {
+        if let Some(cached) = self.sessions.lock().expect(POISON).remove(server) {
             cached.end();
         }
     }
 
     fn drop_all(&self) {
-        for cached in self.places.lock().expect(POISON).values() {
-            cached.cut();
+        for cached in self.sessions.lock().expect(POISON).values() {
+            cached.close();
         }
     }
 
     fn drop_busy(&self) {
-        for cached in self.places.lock().expect(POISON).values() {
+        for cached in self.sessions.lock().expect(POISON).values() {
             if cached.inner.try_lock().is_err() {
-                cached.cut();
+                cached.close();
             }
         }
     }

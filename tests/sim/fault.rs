@@ -9,7 +9,7 @@ use super::{
     },
     impostor::ImpostorKind,
     net::{Endpoint, NetFault, Select},
-    node::Hold,
+    node::StartDelay,
     real::{Tier, fault::RaftFault},
     trace::Event,
     world::World,
@@ -158,10 +158,10 @@ pub struct Faults {
     waiting: Vec<(usize, PlannedFault)>,
     undo: Vec<(usize, Undo)>,
     /// Number of faults that had an effect.
-    pub took: usize,
+    pub effective: usize,
     /// The kinds of fault that had an effect, for the summary.
     pub kinds: std::collections::BTreeSet<String>,
-    over: bool,
+    all_ended: bool,
 }
 
 impl World {
@@ -186,19 +186,19 @@ impl World {
     }
 
     fn install(&mut self, number: usize, planned: PlannedFault) {
-        if self.faults.over {
+        if self.faults.all_ended {
             return;
         }
         let PlannedFault { fault, for_ms, .. } = planned;
-        self.note(Event::Fault { number, what: format!("{fault:?} for {for_ms} ms") });
+        self.record_event(Event::Fault { number, what: format!("{fault:?} for {for_ms} ms") });
         let kind = format!("{fault:?}");
         let kind = kind.split(['(', ' ']).next().unwrap_or_default().to_owned();
         match self.inject(fault, for_ms) {
-            None => self.note(Event::FaultOver { number, took: false }),
+            None => self.record_event(Event::FaultOver { number, took: false }),
             Some(undo) => {
                 self.faults.undo.push((number, undo));
                 self.after(for_ms, move |world| {
-                    if world.lift(number) {
+                    if world.revert(number) {
                         world.faults.kinds.insert(kind);
                     }
                 });
@@ -206,22 +206,22 @@ impl World {
         }
     }
 
-    fn lift(&mut self, number: usize) -> bool {
+    fn revert(&mut self, number: usize) -> bool {
         let Some(at) = self.faults.undo.iter().position(|(n, _)| *n == number) else { return false };
         let (_, undo) = self.faults.undo.remove(at);
         let took_effect = undo(self);
-        self.faults.took += usize::from(took_effect);
-        self.note(Event::FaultOver { number, took: took_effect });
+        self.faults.effective += usize::from(took_effect);
+        self.record_event(Event::FaultOver { number, took: took_effect });
         took_effect
     }
 
     /// Ends all faults, restarts every server and node that is down, and resumes those that are stopped.
     pub fn heal_everything(&mut self) {
-        self.faults.over = true;
+        self.faults.all_ended = true;
         self.faults.waiting.clear();
         while let Some((number, _)) = self.faults.undo.last() {
             let number = *number;
-            self.lift(number);
+            self.revert(number);
         }
         self.net.heal_all();
         self.fleet.paths_changed(self.now);
@@ -275,7 +275,7 @@ impl World {
         let now = self.now;
         match fault {
             Fault::KillServer(selector, how) => {
-                let no = self.select_server(selector).filter(|no| self.serves(*no))?;
+                let no = self.select_server(selector).filter(|no| self.is_server_running(*no))?;
                 self.fleet.kill(no, how, now);
                 self.restarted.insert(no);
                 Some(Box::new(move |world| {
@@ -284,7 +284,7 @@ impl World {
                 }))
             }
             Fault::ShutDown(selector) => {
-                let no = self.select_server(selector).filter(|no| self.serves(*no))?;
+                let no = self.select_server(selector).filter(|no| self.is_server_running(*no))?;
                 self.fleet.shut_down(no, 500, now);
                 self.restarted.insert(no);
                 Some(Box::new(move |world| {
@@ -293,7 +293,7 @@ impl World {
                 }))
             }
             Fault::FreezeServer(selector) => {
-                let no = self.select_server(selector).filter(|no| self.serves(*no))?;
+                let no = self.select_server(selector).filter(|no| self.is_server_running(*no))?;
                 self.fleet.freeze(no, now);
                 Some(Box::new(move |world| {
                     world.fleet.thaw(no, world.now);
@@ -301,7 +301,7 @@ impl World {
                 }))
             }
             Fault::StallServer(selector) => {
-                let no = self.select_server(selector).filter(|no| self.serves(*no))?;
+                let no = self.select_server(selector).filter(|no| self.is_server_running(*no))?;
                 self.fleet.stall(no, now);
                 Some(Box::new(move |world| {
                     world.fleet.unstall(no, world.now);
@@ -309,7 +309,7 @@ impl World {
                 }))
             }
             Fault::SaturateServer(selector) => {
-                let no = self.select_server(selector).filter(|no| self.serves(*no))?;
+                let no = self.select_server(selector).filter(|no| self.is_server_running(*no))?;
                 self.fleet.saturate(no, now);
                 Some(Box::new(move |world| {
                     world.fleet.occupy(no, 0, world.now);
@@ -317,7 +317,7 @@ impl World {
                 }))
             }
             Fault::HoldApplier(selector) => {
-                let no = self.select_server(selector).filter(|no| self.serves(*no))?;
+                let no = self.select_server(selector).filter(|no| self.is_server_running(*no))?;
                 self.fleet.hold_applier(no, true, now);
                 Some(Box::new(move |world| {
                     world.fleet.hold_applier(no, false, world.now);
@@ -325,7 +325,7 @@ impl World {
                 }))
             }
             Fault::Backup(selector, lock) => {
-                let no = self.select_server(selector).filter(|no| self.serves(*no))?;
+                let no = self.select_server(selector).filter(|no| self.is_server_running(*no))?;
                 self.fleet.lock_for_backup(no, Some(lock), now);
                 Some(Box::new(move |world| {
                     world.fleet.lock_for_backup(no, None, world.now);
@@ -333,7 +333,7 @@ impl World {
                 }))
             }
             Fault::StopReceiver(selector) => {
-                let no = self.select_server(selector).filter(|no| self.serves(*no))?;
+                let no = self.select_server(selector).filter(|no| self.is_server_running(*no))?;
                 let is_stopped = |channel: &Channel| channel.receiver == Receiver::Stopped;
                 if self.fleet.server(no).channels.iter().all(is_stopped) {
                     return None;
@@ -347,13 +347,13 @@ impl World {
             Fault::WriteErrant(selector) => {
                 let no = self
                     .select_server(selector)
-                    .filter(|no| self.serves(*no) && Some(*no) != self.primary())?;
+                    .filter(|no| self.is_server_running(*no) && Some(*no) != self.primary())?;
                 self.fleet.write_errant(no, 1_000_000 + now, now);
                 self.errant.entry(no).or_insert(now);
                 Some(Box::new(|_| true))
             }
             Fault::SemiSyncTimeout(selector) => {
-                let no = self.select_server(selector).filter(|no| self.serves(*no))?;
+                let no = self.select_server(selector).filter(|no| self.is_server_running(*no))?;
                 self.fleet.set_semi_sync_timeout(no, 1_000, now);
                 Some(Box::new(|_| true))
             }
@@ -370,7 +370,7 @@ impl World {
         let busy = self.group.state.clusters.values().any(|cluster| cluster.slot.is_some());
         if busy {
             self.after(OPERATOR_POLL_MS, move |world| world.operator_starts_receiver(no));
-        } else if self.serves(no) && Some(no) != self.primary() {
+        } else if self.is_server_running(no) && Some(no) != self.primary() {
             self.fleet.start_threads(no, Thread::Receiver, self.now);
         }
     }
@@ -411,10 +411,10 @@ impl World {
             }
             Fault::HoldStarts(selector, ms) => {
                 let node = self.select_node(selector)?;
-                self.nodes.get_mut(&node)?.hold = Some(Hold { ms, met: false });
+                self.nodes.get_mut(&node)?.start_delay = Some(StartDelay { ms, took_effect: false });
                 Some(Box::new(move |world| {
-                    let hold = world.nodes.get_mut(&node).and_then(|entry| entry.hold.take());
-                    hold.is_some_and(|hold| hold.met)
+                    let hold = world.nodes.get_mut(&node).and_then(|entry| entry.start_delay.take());
+                    hold.is_some_and(|hold| hold.took_effect)
                 }))
             }
             Fault::WipeNode(selector) if self.tier == Tier::B => {
@@ -466,8 +466,8 @@ impl World {
             }
             Fault::CutDatacenter(at) => both(Select::Datacenter(at), Select::OutOf(at)),
             Fault::Apart => vec![(Select::Nodes, Select::Nodes)],
-            Fault::Loss(percent) => return self.harm_all(NetFault::Loss(percent)),
-            Fault::Delay(ms) => return self.harm_all(NetFault::Delay(ms)),
+            Fault::Loss(percent) => return self.disturb_all_links(NetFault::Loss(percent)),
+            Fault::Delay(ms) => return self.disturb_all_links(NetFault::Delay(ms)),
             Fault::FlapServer(selector, period) => {
                 let links = both(one(self.select_server(selector)?), Select::All);
                 return Some(self.flap(links, period));
@@ -481,13 +481,14 @@ impl World {
         Some(self.cut(links))
     }
 
-    fn harm_all(&mut self, fault: NetFault) -> Option<Undo> {
-        let rule = self.harm(Select::All, Select::All, fault);
+    fn disturb_all_links(&mut self, fault: NetFault) -> Option<Undo> {
+        let rule = self.add_net_fault(Select::All, Select::All, fault);
         Some(Box::new(move |world| world.heal(rule) > 0))
     }
 
     pub fn cut(&mut self, links: Vec<(Select, Select)>) -> Undo {
-        let rules: Vec<u64> = links.into_iter().map(|(a, b)| self.harm(a, b, NetFault::Cut)).collect();
+        let rules: Vec<u64> =
+            links.into_iter().map(|(a, b)| self.add_net_fault(a, b, NetFault::Cut)).collect();
         Box::new(move |world| rules.into_iter().map(|rule| world.heal(rule)).sum::<u64>() > 0)
     }
 
@@ -524,7 +525,7 @@ impl World {
     /// Returns whether a server restarted with a configuration file that disables semi-sync or limits its
     /// timeout, and the reconciler has not yet restored it. A server that boots read-only is not affected,
     /// unless an operator had to make it writable.
-    pub fn forgot_semi_sync(&self, no: ServerNo) -> bool {
+    pub fn lost_semi_sync_at_restart(&self, no: ServerNo) -> bool {
         let server = self.fleet.server(no);
         let waits = server.semi.source_enabled && server.semi.source.timeout_ms == TIMEOUT_MAX_MS;
         let may_have_lost = server.power_failed_ms.is_some() && server.spec.sync_binlog != 1;
@@ -532,7 +533,7 @@ impl World {
     }
 
     /// Returns whether a server's process is up and not frozen.
-    pub fn serves(&self, no: ServerNo) -> bool {
+    pub fn is_server_running(&self, no: ServerNo) -> bool {
         self.fleet.server(no).runs()
     }
 }

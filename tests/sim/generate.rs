@@ -191,13 +191,13 @@ fn faults(kind: Kind, semi_sync: bool, servers: usize, datacenters: u8, rng: &mu
         Kind::Storm => storm(semi_sync, servers, datacenters, rng),
         Kind::Observers => {
             let count = rng.range(3, 7);
-            (0..count).map(|_| observers(rng)).collect()
+            (0..count).map(|_| observer_fault(rng)).collect()
         }
         Kind::Flap => {
             let period = *rng.pick(&[300, 1_000, 3_000]);
             let flap = Fault::FlapServer(ServerSelector::Server(0), period);
             let whole = PlannedFault { when: When::At(WARM_UP_MS), for_ms: FAULTY_MS, fault: flap };
-            let more = (0..2).map(|_| observers(rng));
+            let more = (0..2).map(|_| observer_fault(rng));
             std::iter::once(whole).chain(more).collect()
         }
     }
@@ -340,7 +340,7 @@ fn random_fault(semi_sync: bool, servers: usize, datacenters: u8, rng: &mut Rng)
 }
 
 /// Generates a fault that affects only the nodes' view, possibly in one direction.
-fn observers(rng: &mut Rng) -> PlannedFault {
+fn observer_fault(rng: &mut Rng) -> PlannedFault {
     let leader = NodeSelector::Leader;
     let fault = match rng.range(0, 7) {
         0 => Fault::CutNodeServer(leader, ServerSelector::Primary),

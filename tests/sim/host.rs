@@ -29,7 +29,7 @@ pub struct Tasks {
     state: AtomicU8,
     wakers: Mutex<Vec<Option<Waker>>>,
     /// When the last stall that invalidates permits ended.
-    woke: Mutex<Option<Instant>>,
+    last_stall_end: Mutex<Option<Instant>>,
     /// Senders that are dropped when the process is killed, which notifies outside callers.
     served: Mutex<Vec<oneshot::Sender<()>>>,
     /// How often a task was polled, for profiling.
@@ -40,7 +40,7 @@ impl Tasks {
     /// Creates the empty task set of a running process.
     pub fn new(clock: Clock) -> Self {
         let (state, wakers, polls) = (AtomicU8::new(RUNS), Mutex::default(), AtomicU64::new(0));
-        Self { clock, state, wakers, woke: Mutex::default(), served: Mutex::default(), polls }
+        Self { clock, state, wakers, last_stall_end: Mutex::default(), served: Mutex::default(), polls }
     }
 
     /// Wraps a task so that it belongs to this process. The result must be spawned immediately.
@@ -56,13 +56,13 @@ impl Tasks {
 
     /// Returns whether the process has run since `since` without a stall that invalidates permits.
     pub fn ran_since(&self, since: Instant) -> bool {
-        self.woke.lock().expect(POISON).is_none_or(|woke| woke <= since)
+        self.last_stall_end.lock().expect(POISON).is_none_or(|woke| woke <= since)
     }
 
     /// Resumes polling the tasks. If `woke` is set, permits from before that time become invalid.
     pub fn resume(&self, woke: Option<Instant>) {
         if woke.is_some() {
-            *self.woke.lock().expect(POISON) = woke;
+            *self.last_stall_end.lock().expect(POISON) = woke;
         }
         self.state.store(RUNS, Relaxed);
         self.wake();
@@ -198,8 +198,8 @@ pub struct SimHost {
     pub clocks: Arc<Clocks>,
     /// Total stall time that the process has detected, in milliseconds.
     pub pauses: Arc<Watched<u64>>,
-    names: (u64, u64, u64),
-    named: AtomicU64,
+    id_parts: (u64, u64, u64),
+    id_count: AtomicU64,
 }
 
 impl SimHost {
@@ -210,7 +210,7 @@ impl SimHost {
         pauses: Arc<Watched<u64>>,
         id_parts: (u64, u64, u64),
     ) -> Self {
-        Self { tasks, clocks, pauses, names: id_parts, named: AtomicU64::new(0) }
+        Self { tasks, clocks, pauses, id_parts, id_count: AtomicU64::new(0) }
     }
 }
 
@@ -232,8 +232,8 @@ impl Host for SimHost {
     }
 
     fn unique(&self) -> String {
-        let (seed, node, boot) = self.names;
-        let count = self.named.fetch_add(1, Relaxed);
+        let (seed, node, boot) = self.id_parts;
+        let count = self.id_count.fetch_add(1, Relaxed);
         format!("{:08x}-{node:04x}-4{boot:03x}-8000-{count:012x}", seed as u32)
     }
 

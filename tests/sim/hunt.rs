@@ -37,7 +37,7 @@ pub fn run(hunt: &Hunt) -> ExitCode {
                         return;
                     }
                     let run::Report { violations, simulated_ms, .. } =
-                        batch::run_seed(hunt.sort, seed, false);
+                        batch::run_seed(hunt.options, seed, false);
                     let named = violations.iter().any(|violation| checks.contains(&&*violation.check));
                     found.fetch_or(named, Relaxed);
                     results.lock().expect(POISON).push(SeedResult { seed, simulated_ms, violations });

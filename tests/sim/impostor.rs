@@ -60,7 +60,7 @@ impl Impostors {
 
 impl World {
     /// Returns the identity that Quorate has recorded for this server's address.
-    pub fn bound_at(&self, no: ServerNo) -> Option<&Identity> {
+    pub fn recorded_identity(&self, no: ServerNo) -> Option<&Identity> {
         let (_, member) = self.group.state.member_at(&self.fleet.server(no).spec.address)?;
         Some(&member.identity)
     }
@@ -156,12 +156,12 @@ impl World {
     fn impostors_arrived(&mut self, servers: &[ServerNo]) {
         for server in servers.iter().copied() {
             self.impostors.current.push(Impostor { server, since: self.now });
-            self.fleet.spy(server, true);
+            self.fleet.record_statements(server, true);
             self.restarted.insert(server);
         }
-        self.counts.reach("identity changed");
+        self.counts.record("identity changed");
         if self.group.state.clusters.values().any(|cluster| cluster.slot.is_some()) {
-            self.counts.reach("identity changed mid-recovery");
+            self.counts.record("identity changed mid-recovery");
         }
     }
 
@@ -170,7 +170,7 @@ impl World {
         let (gone, there): (Vec<_>, Vec<_>) = all.partition(|impostor| servers.contains(&impostor.server));
         self.impostors.current = there;
         self.impostors.gone.extend(gone.into_iter().map(|impostor| (impostor, self.now)));
-        servers.iter().for_each(|server| self.fleet.spy(*server, false));
+        servers.iter().for_each(|server| self.fleet.record_statements(*server, false));
         true
     }
 }

@@ -154,7 +154,7 @@ impl World {
     }
 
     /// Closes the client's side. Packets already sent still reach the server.
-    pub fn hang_up(&mut self, no: LineNo) {
+    pub fn close_connection(&mut self, no: LineNo) {
         let Some(line) = self.lines.lines.get_mut(&no).filter(|line| line.open) else { return };
         line.open = false;
         line.dialled = None;
@@ -177,7 +177,7 @@ impl World {
         let owned = |(no, line): (&LineNo, &Line)| (line.owner == Some((node, boot))).then_some(*no);
         let lines: Vec<LineNo> = self.lines.lines.iter().filter_map(owned).collect();
         for line in lines {
-            self.hang_up(line);
+            self.close_connection(line);
         }
     }
 
@@ -210,12 +210,12 @@ impl World {
         let Some(line) = self.lines.lines.get_mut(&no) else { return };
         line.out.push_back(Box::new(packet));
         if !line.stuck {
-            self.push_out(no, RETRANSMIT_MS, self.now);
+            self.flush_to_server(no, RETRANSMIT_MS, self.now);
         }
     }
 
     /// Sends the queued packets until the network drops one.
-    fn push_out(&mut self, no: LineNo, retransmit_ms: u64, since: u64) {
+    fn flush_to_server(&mut self, no: LineNo, retransmit_ms: u64, since: u64) {
         let Some(line) = self.lines.lines.get(&no) else { return };
         let (from, to) = (line.from, Endpoint::Server(line.server.0));
         while let Some(line) = self.lines.lines.get_mut(&no) {
@@ -231,14 +231,14 @@ impl World {
             self.at(at, packet);
         }
         if self.now >= since + TCP_TIMEOUT_MS {
-            return self.give_up(no);
+            return self.abort_connection(no);
         }
         self.lines.lines.get_mut(&no).expect("it is there").stuck = true;
         let next = (retransmit_ms * 2).min(RETRANSMIT_MAX_MS);
         self.after(retransmit_ms, move |world| world.push_out(no, next, since));
     }
 
-    fn give_up(&mut self, no: LineNo) {
+    fn abort_connection(&mut self, no: LineNo) {
         let Some(line) = self.lines.lines.remove(&no) else { return };
         if let Some(session) = line.session {
             self.lines.by_session.remove(&session);

@@ -50,19 +50,19 @@ use quorate::mutant;
 static HEAP: heap::Heap = heap::Heap;
 
 fn main() -> ExitCode {
-    if let Err(why) = mistake() {
+    if let Err(why) = check_mutant() {
         eprintln!("{why}");
         return ExitCode::from(2);
     }
     match args::parse(std::env::args().skip(1)) {
-        Ok(args::Mode::Batches(batches)) => batch::all(batches),
-        Ok(args::Mode::One { sort: options, seed, verbose }) => batch::one(options, seed, verbose),
-        Ok(args::Mode::Child { sort: options, seed, keep: keep_timeline }) => {
+        Ok(args::Mode::Batches(batches)) => batch::run_all(batches),
+        Ok(args::Mode::One { options, seed, verbose }) => batch::run_one(options, seed, verbose),
+        Ok(args::Mode::Child { sort: options, seed, keep_timeline }) => {
             subprocess::child_main(options, seed, keep_timeline)
         }
         Ok(args::Mode::Hunt(hunt)) => hunt::run(&hunt),
-        Ok(args::Mode::Mistakes) => hunt::list(),
-        Ok(args::Mode::Nothing) => ExitCode::SUCCESS,
+        Ok(args::Mode::ListMutants) => hunt::list(),
+        Ok(args::Mode::ListTests) => ExitCode::SUCCESS,
         Err(what) => {
             eprintln!("{what}\n{}", args::USAGE);
             ExitCode::from(2)
@@ -71,7 +71,7 @@ fn main() -> ExitCode {
 }
 
 /// Checks that a requested mutant exists and is compiled into this build.
-fn mistake() -> Result<(), String> {
+fn check_mutant() -> Result<(), String> {
     let requested = std::env::var_os(mutant::VARIABLE).is_some();
     match mutant::chosen() {
         Err(unknown) => Err(unknown.to_string()),

@@ -59,7 +59,7 @@ pub enum NetFault {
 struct Rule {
     from: Select,
     to: Select,
-    harm: NetFault,
+    fault: NetFault,
     hits: u64,
 }
 
@@ -67,7 +67,7 @@ struct Rule {
 #[derive(Default)]
 pub struct Net {
     /// Datacenters of nodes, servers and clients, by their numbers.
-    places: [Vec<u8>; 3],
+    datacenters: [Vec<u8>; 3],
     rules: BTreeMap<u64, Rule>,
     next: u64,
     /// One-way latency within a datacenter.
@@ -80,9 +80,9 @@ pub struct Net {
 
 impl Net {
     /// Assigns an endpoint to a datacenter.
-    pub fn place(&mut self, end: Endpoint, datacenter: u8) {
+    pub fn set_datacenter(&mut self, end: Endpoint, datacenter: u8) {
         let (kind, number) = end.numbered();
-        let places = &mut self.places[kind];
+        let places = &mut self.datacenters[kind];
         places.resize(places.len().max(number + 1), 0);
         places[number] = datacenter;
     }
@@ -90,13 +90,13 @@ impl Net {
     /// Returns an endpoint's datacenter.
     pub fn datacenter(&self, end: Endpoint) -> u8 {
         let (kind, number) = end.numbered();
-        self.places[kind].get(number).copied().unwrap_or(0)
+        self.datacenters[kind].get(number).copied().unwrap_or(0)
     }
 
     /// Adds a fault rule and returns its number, for `heal`.
-    pub fn harm(&mut self, from: Select, to: Select, fault: NetFault) -> u64 {
+    pub fn add_fault(&mut self, from: Select, to: Select, fault: NetFault) -> u64 {
         self.next += 1;
-        self.rules.insert(self.next, Rule { from, to, harm: fault, hits: 0 });
+        self.rules.insert(self.next, Rule { from, to, fault, hits: 0 });
         self.next
     }
 
@@ -127,11 +127,11 @@ impl Net {
         }
         let mut passes = true;
         for rule in self.rules.values_mut() {
-            let applies = meets(&rule.from, from, here) && meets(&rule.to, to, there);
+            let applies = selects(&rule.from, from, here) && selects(&rule.to, to, there);
             if !applies {
                 continue;
             }
-            let affected = match rule.harm {
+            let affected = match rule.fault {
                 NetFault::Cut => {
                     passes = false;
                     true
@@ -157,7 +157,7 @@ impl Net {
             if let Some(delay) = self.delay(from, to, rng) {
                 return Some(delay + retries * RESEND_MS);
             }
-            if !self.open(from, to) {
+            if !self.is_reachable(from, to) {
                 return None;
             }
         }
@@ -165,15 +165,15 @@ impl Net {
     }
 
     /// Returns whether the link is not cut. Random loss is ignored.
-    pub fn open(&self, from: Endpoint, to: Endpoint) -> bool {
+    pub fn is_reachable(&self, from: Endpoint, to: Endpoint) -> bool {
         let (here, there) = (self.datacenter(from), self.datacenter(to));
         !self.rules.values().any(|rule| {
-            rule.harm == NetFault::Cut && meets(&rule.from, from, here) && meets(&rule.to, to, there)
+            rule.fault == NetFault::Cut && selects(&rule.from, from, here) && selects(&rule.to, to, there)
         })
     }
 }
 
-fn meets(select: &Select, end: Endpoint, datacenter: u8) -> bool {
+fn selects(select: &Select, end: Endpoint, datacenter: u8) -> bool {
     match select {
         Select::One(one) => *one == end,
         Select::Datacenter(at) => *at == datacenter,

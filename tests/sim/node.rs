@@ -7,11 +7,11 @@ use super::{
     host::{Clocks, SimHost, Tasks},
     net::Endpoint,
     peers::SimPeers,
-    raft::{Disk, Live, SimLog},
+    raft::{Disk, SimLog, VolatileState},
     real::{self, Crash, Member, Storage, Tier},
     trace::Event,
     watched::Watched,
-    world::{Due, Sim, World},
+    world::{Action, Sim, World},
 };
 use quorate::daemon::{
     actors::{self, Actors},
@@ -25,7 +25,7 @@ pub struct Node {
     /// Persistent state in tier A.
     pub disk: Disk,
     /// Persistent state in tier B.
-    pub home: Storage,
+    pub storage: Storage,
     /// Number of entries between snapshots, and number kept after one.
     pub snapshot_every: (usize, usize),
     pub process: Option<Process>,
@@ -36,16 +36,16 @@ pub struct Node {
     /// Maximum time to sync an entry to disk.
     pub sync_ms: u64,
     /// A fault that delays recovery starts before they reach Raft.
-    pub hold: Option<Hold>,
+    pub start_delay: Option<StartDelay>,
     /// Parts per million by which its clock is fast.
     pub drift: i64,
 }
 
 /// A delay imposed on recovery starts.
-pub struct Hold {
+pub struct StartDelay {
     pub ms: u64,
     /// Whether a start was delayed.
-    pub met: bool,
+    pub took_effect: bool,
 }
 
 /// The process of a node.
@@ -57,9 +57,9 @@ pub struct Process {
     /// Total stall time that the process has detected, in milliseconds.
     pub pauses: Arc<Watched<u64>>,
     /// Actions queued while the process is paused. `None` if it is running.
-    pub held: Option<Vec<Due>>,
+    pub paused_actions: Option<Vec<Action>>,
     /// Raft state in tier A.
-    pub raft: Live,
+    pub raft: VolatileState,
     /// Raft state in tier B, once the store is open.
     pub member: Option<Member>,
     pub actors: Option<Actors>,
@@ -71,12 +71,12 @@ impl Node {
         Self {
             incarnation: incarnation.into(),
             disk: Disk::default(),
-            home: Storage::default(),
+            storage: Storage::default(),
             snapshot_every,
             process: None,
             boots: 0,
             apply_lag_ms: 0,
-            hold: None,
+            start_delay: None,
             sync_ms: 0,
             drift: 0,
         }
@@ -100,7 +100,7 @@ impl Starting {
         let peers = Arc::new(SimPeers { sim: sim.clone(), node, boot });
         let actors = actors::start(Ports { log, peers, servers, host });
         sim.with(|world| {
-            if world.lives(node, boot) {
+            if world.is_alive(node, boot) {
                 world.process(node).expect("it lives").actors = Some(actors);
             }
         });
@@ -121,22 +121,22 @@ impl World {
     }
 
     /// Returns whether this boot of the node is still alive, paused or not.
-    pub fn lives(&self, node: u64, boot: u64) -> bool {
+    pub fn is_alive(&self, node: u64, boot: u64) -> bool {
         self.nodes.get(&node).and_then(|n| n.process.as_ref()).is_some_and(|p| p.boot == boot)
     }
 
     /// Returns whether a node's process is alive and not paused.
     pub fn runs(&self, node: u64) -> bool {
-        self.nodes.get(&node).and_then(|n| n.process.as_ref()).is_some_and(|p| p.held.is_none())
+        self.nodes.get(&node).and_then(|n| n.process.as_ref()).is_some_and(|p| p.paused_actions.is_none())
     }
 
     /// Runs an action in a process: now, after its pause, or never if the process is gone.
     pub fn as_process(&mut self, node: u64, boot: u64, due: impl FnOnce(&mut World) + Send + 'static) {
-        if !self.lives(node, boot) {
+        if !self.is_alive(node, boot) {
             return;
         }
         let process = self.process(node).expect("it lives");
-        match &mut process.held {
+        match &mut process.paused_actions {
             Some(held) => held.push(Box::new(due)),
             None => due(self),
         }
@@ -155,10 +155,10 @@ impl World {
 
     /// Pauses a node's process, like SIGSTOP. Returns whether it was running.
     pub fn pause_node(&mut self, node: u64) -> bool {
-        let Some(process) = self.process(node).filter(|p| p.held.is_none()) else { return false };
-        process.held = Some(Vec::new());
+        let Some(process) = self.process(node).filter(|p| p.paused_actions.is_none()) else { return false };
+        process.paused_actions = Some(Vec::new());
         process.tasks.pause();
-        self.note(Event::NodePaused(node));
+        self.record_event(Event::NodePaused(node));
         true
     }
 
@@ -168,13 +168,13 @@ impl World {
         let tick_ms = self.rng.range(0, 25);
         let woke = self.instant;
         let Some(process) = self.process(node) else { return false };
-        let Some(held) = process.held.take() else { return false };
+        let Some(held) = process.paused_actions.take() else { return false };
         let boot = process.boot;
         if suspended {
             process.clocks.suspended(slept_ms);
         }
         process.tasks.resume((slept_ms > 200).then_some(woke));
-        self.note(Event::NodeResumed(node));
+        self.record_event(Event::NodeResumed(node));
         for due in held {
             due(self);
         }
@@ -207,7 +207,7 @@ impl World {
         self.polls += polls;
         self.close_sessions_of(node, process.boot);
 
-        self.note(Event::NodeKilled(node));
+        self.record_event(Event::NodeKilled(node));
         true
     }
 
@@ -249,7 +249,7 @@ impl World {
         self.kill_node(node);
         let entry = self.nodes.get_mut(&node).expect("a node of the run");
         entry.incarnation = format!("{}-wiped", entry.incarnation).into();
-        (entry.disk, entry.home) = (Disk::default(), Storage::default());
+        (entry.disk, entry.storage) = (Disk::default(), Storage::default());
         self.log_message(format!("node {node} has lost its data directory"));
         self.start_node(node);
     }
@@ -265,7 +265,7 @@ impl World {
         let snapshot_every = entry.snapshot_every;
         self.nodes.insert(new, Node::new(format!("i{new}"), snapshot_every));
         let datacenter = self.net.datacenter(Endpoint::Node(old));
-        self.net.place(Endpoint::Node(new), datacenter);
+        self.net.set_datacenter(Endpoint::Node(new), datacenter);
         self.start_node(new);
         self.replace_step(old, new, 0);
         true
@@ -300,12 +300,13 @@ impl World {
         let clocks = Arc::new(Clocks::new(self.handle.clock().clone(), entry.drift, uptime, 0));
         let tasks = Arc::new(Tasks::new(self.handle.clock().clone()));
         let pauses = Arc::new(Watched::new(0));
-        let raft = Live::restore(&entry.disk, now);
+        let raft = VolatileState::restore(&entry.disk, now);
         let names = (self.seed, node, boot);
         let host = SimHost::new(tasks.clone(), clocks.clone(), pauses.clone(), names);
         let (held, member, actors) = (None, None, None);
-        entry.process = Some(Process { boot, tasks, clocks, pauses, held, raft, member, actors });
-        self.note(Event::NodeStarted(node));
+        entry.process =
+            Some(Process { boot, tasks, clocks, pauses, paused_actions: held, raft, member, actors });
+        self.record_event(Event::NodeStarted(node));
         if self.tier == Tier::A {
             self.begin_raft(node);
         }

@@ -21,7 +21,7 @@ use tokio::{sync::oneshot, time::Instant};
 
 use super::{
     host::Tasks,
-    topology_changes::{TopologyChange, planned},
+    topology_changes::{TopologyChange, plan_change},
     trace::Event,
     world::{Sim, World},
 };
@@ -99,7 +99,7 @@ async fn send_request(sim: Sim, tasks: Arc<Tasks>, actors: Actors, operation: Op
     };
     sim.try_with(|world| {
         let (description, after_ms) = (format!("{operation:?}: {description}"), world.now - sent_at);
-        world.note(Event::OperatorResponse { request, index, refused, after_ms, what: description });
+        world.record_event(Event::OperatorResponse { request, index, refused, after_ms, what: description });
     });
 }
 
@@ -108,7 +108,7 @@ async fn change(sim: &Sim, actors: &Actors, operation: Operation, request: &str)
     let requested = match operation {
         Operation::Arrange(requested) => {
             let cluster = sim.try_with(World::cluster_id).flatten().ok_or(none)?;
-            match planned(actors, &cluster, requested).await {
+            match plan_change(actors, &cluster, requested).await {
                 Err(refusal) => return Ok(Answer::Refused(refusal.to_string())),
                 Ok(None) => return Ok(Answer::Done(None, "nothing to do".into())),
                 Ok(Some(change)) => change,

@@ -35,15 +35,15 @@ pub struct SimPeers {
     pub boot: u64,
 }
 
-type Answered<T> = BoxFuture<'static, Result<T, String>>;
+type Response<T> = BoxFuture<'static, Result<T, String>>;
 
 impl SimPeers {
     fn call<T: Send + 'static>(
         &self,
         to: u64,
         timeout_ms: u64,
-        answer: impl FnOnce(PeerHandler) -> Answered<T> + Send + 'static,
-    ) -> Answered<T> {
+        answer: impl FnOnce(PeerHandler) -> Response<T> + Send + 'static,
+    ) -> Response<T> {
         let (node, boot) = (self.node, self.boot);
         let (tx, rx) = oneshot::channel();
         self.sim.with(|world| world.call(node, boot, to, answer, tx));
@@ -66,13 +66,13 @@ impl Peers for SimPeers {
         node: u64,
         verdict: Verdict,
         judged: Option<VerdictTime>,
-    ) -> Answered<Option<LeaderTimestamp>> {
+    ) -> Response<Option<LeaderTimestamp>> {
         self.call(node, CALL_MS, move |handler| {
             async move { Ok(handler.report(verdict, judged).await) }.boxed()
         })
     }
 
-    fn urgent(&self, node: u64, cluster: ClusterId, bound_ms: u64) -> Answered<Verdict> {
+    fn urgent(&self, node: u64, cluster: ClusterId, bound_ms: u64) -> Response<Verdict> {
         self.call(node, CALL_MS + bound_ms, move |handler| {
             async move {
                 let verdict = handler.urgent(cluster, bound_ms).await;
@@ -82,12 +82,12 @@ impl Peers for SimPeers {
         })
     }
 
-    fn delegate(&self, node: u64, delegation: Delegation) -> Answered<StepEnd> {
+    fn delegate(&self, node: u64, delegation: Delegation) -> Response<StepEnd> {
         let limit = CALL_MS + delegation.within.as_millis() as u64;
         self.call(node, limit, move |handler| async move { Ok(handler.delegate(delegation).await) }.boxed())
     }
 
-    fn marks(&self, node: u64, cluster: ClusterId) -> Answered<Watermarks> {
+    fn marks(&self, node: u64, cluster: ClusterId) -> Response<Watermarks> {
         self.call(node, CALL_MS, move |handler| {
             async move {
                 let watermarks = handler.watermarks(cluster).await;
@@ -97,7 +97,7 @@ impl Peers for SimPeers {
         })
     }
 
-    fn ailing(&self, node: u64, cluster: ClusterId) -> Answered<RepairableProblems> {
+    fn ailing(&self, node: u64, cluster: ClusterId) -> Response<RepairableProblems> {
         self.call(node, CALL_MS, move |handler| {
             async move {
                 let problems = handler.repairable_problems(cluster).await;
@@ -107,7 +107,7 @@ impl Peers for SimPeers {
         })
     }
 
-    fn level(&self, node: u64) -> Answered<u32> {
+    fn level(&self, node: u64) -> Response<u32> {
         self.call(node, CALL_MS, move |handler| ready(Ok(handler.level())).boxed())
     }
 
@@ -117,7 +117,7 @@ impl Peers for SimPeers {
         change: Change,
         by: String,
         request_id: Option<String>,
-    ) -> Answered<(u64, Outcome)> {
+    ) -> Response<(u64, Outcome)> {
         self.call(node, 5 * CALL_MS, move |handler| {
             async move { handler.submit(change, &by, request_id).await.map_err(|e| e.to_string()) }.boxed()
         })
@@ -130,11 +130,11 @@ impl World {
         from: u64,
         boot: u64,
         to: u64,
-        answer: impl FnOnce(PeerHandler) -> Answered<T> + Send + 'static,
+        answer: impl FnOnce(PeerHandler) -> Response<T> + Send + 'static,
         reply: oneshot::Sender<Result<T, String>>,
     ) {
         let incarnation = self.nodes.get(&from).map(|n| n.incarnation.clone());
-        self.travel(Endpoint::Node(from), Endpoint::Node(to), move |world| {
+        self.send_packet(Endpoint::Node(from), Endpoint::Node(to), move |world| {
             // Like the product's gate, accept only members with the incarnation that the log records.
             if !incarnation.is_some_and(|incarnation| world.admits(to, from, &incarnation)) {
                 return;
@@ -148,7 +148,7 @@ impl World {
                 actors.tools.start(async move {
                     let answer = work.await;
                     sim.with(|world| {
-                        world.travel(Endpoint::Node(to), Endpoint::Node(from), move |world| {
+                        world.send_packet(Endpoint::Node(to), Endpoint::Node(from), move |world| {
                             world.as_process(from, boot, move |_| {
                                 let _ = reply.send(answer);
                             });

@@ -27,19 +27,19 @@ use super::{
 /// A probe without a response for this long is reported as silent.
 const SILENT_AFTER: Duration = Duration::from_secs(1);
 /// Timeout for a probe over a new connection.
-const FRESH_MS: u64 = 1_000;
+const NEW_CONNECTION_TIMEOUT_MS: u64 = 1_000;
 /// How long a late response is awaited on the persistent connection.
 const LINGER_MS: u64 = 60_000;
 
 /// The state of the persistent connection.
-enum Held {
+enum PersistentConnection {
     None,
     Idle(LineNo),
     Busy { seq: u64, began: Instant, reported_silent: bool, line: LineNo },
 }
 
 /// A probe that runs over a new connection.
-struct Fresh {
+struct FreshProbe {
     seq: u64,
     urgent: bool,
     began: Instant,
@@ -47,7 +47,7 @@ struct Fresh {
 }
 
 /// An urgent probe whose result is awaited.
-struct Urgent {
+struct UrgentProbe {
     until: Instant,
     seq: u64,
     last: Option<ProbeEvent>,
@@ -60,12 +60,12 @@ struct Prober {
     boot: u64,
     server: Option<ServerNo>,
     target: ProbeTarget,
-    pace: ProbeSchedule,
+    schedule: ProbeSchedule,
     events: mpsc::Sender<ProbeEvent>,
-    held: Held,
-    fresh: Vec<Fresh>,
+    persistent: PersistentConnection,
+    fresh: Vec<FreshProbe>,
     seq: u64,
-    urgents: Vec<Urgent>,
+    urgents: Vec<UrgentProbe>,
     wake_at: u64,
 }
 
@@ -114,16 +114,16 @@ impl Probe for SimProbe {
 
     fn reprobe(&self) {
         self.sim.with(|world| {
-            world.hurry(self.id, |schedule, now| schedule.hurry(now));
+            world.reschedule(self.id, |schedule, now| schedule.hurry(now));
         });
     }
 
     fn inventory_now(&self) {
-        self.sim.with(|world| world.hurry(self.id, |schedule, now| schedule.hurry_inventory(now)));
+        self.sim.with(|world| world.reschedule(self.id, |schedule, now| schedule.hurry_inventory(now)));
     }
 
     fn set(&self, settings: ProbeSettings) {
-        self.sim.with(|world| world.hurry(self.id, |schedule, now| schedule.set(settings, now)));
+        self.sim.with(|world| world.reschedule(self.id, |schedule, now| schedule.set(settings, now)));
     }
 
     fn discard(&self) {
@@ -148,9 +148,9 @@ impl World {
             boot,
             server,
             target,
-            pace: ProbeSchedule::new(settings, spread.finish(), self.instant),
+            schedule: ProbeSchedule::new(settings, spread.finish(), self.instant),
             events,
-            held: Held::None,
+            persistent: PersistentConnection::None,
             fresh: Vec::new(),
             seq: 0,
             urgents: Vec::new(),
@@ -165,12 +165,14 @@ impl World {
 
     fn end_prober(&mut self, id: u64) {
         let Some(prober) = self.probers.probers.remove(&id) else { return };
-        match prober.held {
-            Held::Idle(line) | Held::Busy { line, .. } => self.hang_up(line),
-            Held::None => {}
+        match prober.persistent {
+            PersistentConnection::Idle(line) | PersistentConnection::Busy { line, .. } => {
+                self.close_connection(line)
+            }
+            PersistentConnection::None => {}
         }
         for fresh in prober.fresh {
-            self.hang_up(fresh.line);
+            self.close_connection(fresh.line);
         }
     }
 
@@ -185,19 +187,19 @@ impl World {
             prober.settle(event);
         }
         if prober.expire(now) {
-            self.silent_round(id);
+            self.record_silent_round(id);
         }
         if !events.is_empty() {
             self.linger(id);
         }
         let Some(prober) = self.probers.probers.get_mut(&id) else { return };
-        let retry = prober.pace.take_retry(now) && prober.fresh.is_empty();
+        let retry = prober.schedule.take_retry(now) && prober.fresh.is_empty();
         let urgent = !prober.urgents.is_empty();
         if retry {
             self.start_fresh(id, urgent);
         }
         let Some(prober) = self.probers.probers.get_mut(&id) else { return };
-        if prober.pace.is_due(now) {
+        if prober.schedule.is_due(now) {
             self.probe(id, now);
         }
         self.emit_probe_events(id, &mut events);
@@ -207,12 +209,12 @@ impl World {
     fn sleep_prober(&mut self, id: u64) {
         let now = self.instant;
         let Some(prober) = self.probers.probers.get_mut(&id) else { return };
-        let late = match &prober.held {
-            Held::Busy { began, reported_silent: false, .. } => Some(*began + SILENT_AFTER),
+        let late = match &prober.persistent {
+            PersistentConnection::Busy { began, reported_silent: false, .. } => Some(*began + SILENT_AFTER),
             _ => None,
         };
         let ends = prober.urgents.iter().map(|urgent| urgent.until);
-        let next = late.into_iter().chain(ends).fold(prober.pace.next(), Instant::min);
+        let next = late.into_iter().chain(ends).fold(prober.schedule.next(), Instant::min);
         let wait = next.saturating_duration_since(now).as_micros().div_ceil(1_000) as u64;
         let at = self.now + wait;
         if prober.wake_at <= at && prober.wake_at > self.now {
@@ -232,24 +234,24 @@ impl World {
         });
     }
 
-    fn hurry(&mut self, id: u64, adjust: impl FnOnce(&mut ProbeSchedule, Instant)) {
+    fn reschedule(&mut self, id: u64, adjust: impl FnOnce(&mut ProbeSchedule, Instant)) {
         let now = self.instant;
         let Some(prober) = self.probers.probers.get_mut(&id) else { return };
-        adjust(&mut prober.pace, now);
+        adjust(&mut prober.schedule, now);
         self.wake_prober(id);
     }
 
     fn discard_probes(&mut self, id: u64) {
         let Some(prober) = self.probers.probers.get_mut(&id) else { return };
         let mut cut: Vec<LineNo> = prober.fresh.drain(..).map(|fresh| fresh.line).collect();
-        if let Held::Busy { line, .. } = prober.held {
+        if let PersistentConnection::Busy { line, .. } = prober.persistent {
             cut.push(line);
-            prober.held = Held::None;
+            prober.persistent = PersistentConnection::None;
         }
         for line in cut {
-            self.hang_up(line);
+            self.close_connection(line);
         }
-        self.hurry(id, |pace, now| pace.hurry(now));
+        self.reschedule(id, |pace, now| pace.hurry(now));
     }
 
     fn probe_urgently(&mut self, id: u64, bound: Duration, answer: oneshot::Sender<ProbeEvent>) {
@@ -260,80 +262,83 @@ impl World {
         }
         let Some(prober) = self.probers.probers.get_mut(&id) else { return };
         let seq = prober.fresh.iter().filter(|f| f.urgent).map(|f| f.seq).max().unwrap_or(prober.seq);
-        self.start_held(id, now);
+        self.start_on_persistent(id, now);
         let Some(prober) = self.probers.probers.get_mut(&id) else { return };
         let why = format!("no response within {} ms", bound.as_millis());
         let silence = Outcome::Silent(Silence { greeted: true, why });
         let silent = prober.event(seq, now, now + bound, true, silence);
-        prober.urgents.push(Urgent { until: now + bound, seq, last: None, silent, answer });
+        prober.urgents.push(UrgentProbe { until: now + bound, seq, last: None, silent, answer });
         self.sleep_prober(id);
     }
 
     /// Starts a due probe, over the persistent connection if it is idle and otherwise over a new one.
     fn probe(&mut self, id: u64, now: Instant) {
         let Some(prober) = self.probers.probers.get_mut(&id) else { return };
-        match &prober.held {
-            Held::Idle(_) => self.start_held(id, now),
-            Held::Busy { reported_silent: false, .. } => {}
-            Held::Busy { .. } | Held::None if prober.fresh.is_empty() => self.start_fresh(id, false),
+        match &prober.persistent {
+            PersistentConnection::Idle(_) => self.start_on_persistent(id, now),
+            PersistentConnection::Busy { reported_silent: false, .. } => {}
+            PersistentConnection::Busy { .. } | PersistentConnection::None if prober.fresh.is_empty() => {
+                self.start_fresh(id, false)
+            }
             _ => {}
         }
         if let Some(prober) = self.probers.probers.get_mut(&id) {
-            prober.pace.began(now);
+            prober.schedule.began(now);
         }
     }
 
-    fn start_held(&mut self, id: u64, now: Instant) {
+    fn start_on_persistent(&mut self, id: u64, now: Instant) {
         let Some(prober) = self.probers.probers.get_mut(&id) else { return };
-        let Held::Idle(line) = prober.held else { return };
-        let inventory = prober.pace.is_inventory_due(now);
+        let PersistentConnection::Idle(line) = prober.persistent else { return };
+        let inventory = prober.schedule.is_inventory_due(now);
         prober.seq += 1;
         let seq = prober.seq;
-        prober.held = Held::Busy { seq, began: now, reported_silent: false, line };
+        prober.persistent = PersistentConnection::Busy { seq, began: now, reported_silent: false, line };
         self.query(line, vec![Statement::ReadFacts(inventory)], move |world, answer| {
-            world.held_answered(id, seq, inventory, answer);
+            world.on_persistent_response(id, seq, inventory, answer);
         });
     }
 
     /// Schedules the final timeout of a late probe. This is done only once a probe is late, because few are.
     fn linger(&mut self, id: u64) {
         let Some(prober) = self.probers.probers.get(&id) else { return };
-        let Held::Busy { seq, began, line, .. } = prober.held else { return };
+        let PersistentConnection::Busy { seq, began, line, .. } = prober.persistent else { return };
         let (node, boot) = (prober.node, prober.boot);
         let until = (self.now + LINGER_MS).saturating_sub((self.instant - began).as_millis() as u64);
         self.at(until, move |world| {
             world.as_process(node, boot, move |world| {
                 let prober = world.probers.probers.get(&id);
-                let still =
-                    prober.is_some_and(|p| matches!(p.held, Held::Busy { seq: held, .. } if held == seq));
+                let still = prober.is_some_and(
+                    |p| matches!(p.persistent, PersistentConnection::Busy { seq: held, .. } if held == seq),
+                );
                 if still {
-                    world.hang_up(line);
-                    world.held_answered(id, seq, false, Err("no response within 60 s".into()));
+                    world.close_connection(line);
+                    world.on_persistent_response(id, seq, false, Err("no response within 60 s".into()));
                 }
             });
         });
     }
 
-    fn held_answered(&mut self, id: u64, seq: u64, inventory: bool, answer: Result<Answer, String>) {
+    fn on_persistent_response(&mut self, id: u64, seq: u64, inventory: bool, answer: Result<Answer, String>) {
         let now = self.instant;
         let Some(prober) = self.probers.probers.get_mut(&id) else { return };
-        let Held::Busy { seq: held, began, line, .. } = prober.held else { return };
+        let PersistentConnection::Busy { seq: held, began, line, .. } = prober.persistent else { return };
         if held != seq {
             return;
         }
         let outcome = read(answer);
         let answered = matches!(outcome, Outcome::Answered { .. });
         if answered && inventory {
-            prober.pace.inventoried(now);
+            prober.schedule.inventoried(now);
         }
-        prober.pace.not_reset();
+        prober.schedule.not_reset();
         let lost = matches!(outcome, Outcome::Closed(_) | Outcome::Silent(_));
-        prober.held = if lost { Held::None } else { Held::Idle(line) };
+        prober.persistent = if lost { PersistentConnection::None } else { PersistentConnection::Idle(line) };
         let mut events = vec![prober.event(seq, began, now, false, outcome)];
         if lost && prober.fresh.is_empty() {
             self.start_fresh(id, false);
             if let Some(prober) = self.probers.probers.get_mut(&id) {
-                prober.pace.began(now);
+                prober.schedule.began(now);
             }
         }
         self.emit_probe_events(id, &mut events);
@@ -348,23 +353,26 @@ impl World {
         let Some(server) = prober.server else { return };
         let line =
             self.dial(Endpoint::Node(node), Some((node, boot)), server, Account::Probe, move |world, end| {
-                world.fresh_dialled(id, seq, end);
+                world.on_fresh_connected(id, seq, end);
             });
         if let Some(prober) = self.probers.probers.get_mut(&id) {
-            prober.fresh.push(Fresh { seq, urgent, began, line });
+            prober.fresh.push(FreshProbe { seq, urgent, began, line });
         }
-        self.process_after(node, boot, FRESH_MS, move |world| {
+        self.process_after(node, boot, NEW_CONNECTION_TIMEOUT_MS, move |world| {
             let prober = world.probers.probers.get(&id);
             if !prober.is_some_and(|prober| prober.fresh.iter().any(|fresh| fresh.seq == seq)) {
                 return;
             }
             let greeted = world.session_of(line).is_some();
-            let why = format!("no {} within {FRESH_MS} ms", if greeted { "response" } else { "greeting" });
-            world.fresh_ended(id, seq, Outcome::Silent(Silence { greeted, why }), false);
+            let why = format!(
+                "no {} within {NEW_CONNECTION_TIMEOUT_MS} ms",
+                if greeted { "response" } else { "greeting" }
+            );
+            world.on_fresh_ended(id, seq, Outcome::Silent(Silence { greeted, why }), false);
         });
     }
 
-    fn fresh_dialled(&mut self, id: u64, seq: u64, end: ConnectResult) {
+    fn on_fresh_connected(&mut self, id: u64, seq: u64, end: ConnectResult) {
         let outcome = match end {
             ConnectResult::Greeted(_) => {
                 let Some(prober) = self.probers.probers.get(&id) else { return };
@@ -374,7 +382,7 @@ impl World {
                 return self.query(line, vec![Statement::ReadFacts(false)], move |world, answer| {
                     let outcome = read(answer);
                     let usable = !matches!(outcome, Outcome::Closed(_));
-                    world.fresh_ended(id, seq, outcome, usable);
+                    world.on_fresh_ended(id, seq, outcome, usable);
                 });
             }
             ConnectResult::Refused => Outcome::Refused,
@@ -383,40 +391,43 @@ impl World {
             ConnectResult::ShuttingDown => Outcome::ShuttingDown("the server is shutting down".into()),
             ConnectResult::OfflineMode => Outcome::OfflineMode("the server is in offline mode".into()),
         };
-        self.fresh_ended(id, seq, outcome, false);
+        self.on_fresh_ended(id, seq, outcome, false);
     }
 
     /// Handles the end of a probe over a new connection. If `usable`, that connection may become the
     /// persistent one.
-    fn fresh_ended(&mut self, id: u64, seq: u64, outcome: Outcome, usable: bool) {
+    fn on_fresh_ended(&mut self, id: u64, seq: u64, outcome: Outcome, usable: bool) {
         let now = self.instant;
         let Some(prober) = self.probers.probers.get_mut(&id) else { return };
         let Some(at) = prober.fresh.iter().position(|fresh| fresh.seq == seq) else { return };
         let fresh = prober.fresh.remove(at);
         let answered = matches!(outcome, Outcome::Answered { .. });
         match &outcome {
-            Outcome::Closed(_) => prober.pace.reset(!prober.urgents.is_empty(), now),
-            _ => prober.pace.not_reset(),
+            Outcome::Closed(_) => prober.schedule.reset(!prober.urgents.is_empty(), now),
+            _ => prober.schedule.not_reset(),
         }
         let mut events = vec![prober.event(seq, fresh.began, now, true, outcome)];
         let mut surplus = None;
         if usable {
-            match prober.held {
-                Held::Idle(_) | Held::Busy { reported_silent: false, .. } => surplus = Some(fresh.line),
-                Held::Busy { line, .. } => {
-                    surplus = Some(line);
-                    prober.held = Held::Idle(fresh.line);
+            match prober.persistent {
+                PersistentConnection::Idle(_) | PersistentConnection::Busy { reported_silent: false, .. } => {
+                    surplus = Some(fresh.line)
                 }
-                Held::None => prober.held = Held::Idle(fresh.line),
+                PersistentConnection::Busy { line, .. } => {
+                    surplus = Some(line);
+                    prober.persistent = PersistentConnection::Idle(fresh.line);
+                }
+                PersistentConnection::None => prober.persistent = PersistentConnection::Idle(fresh.line),
             }
         } else {
             surplus = Some(fresh.line);
         }
-        if !answered && prober.fresh.is_empty() && !matches!(prober.held, Held::Idle(_)) {
-            prober.pace.failed(now);
+        if !answered && prober.fresh.is_empty() && !matches!(prober.persistent, PersistentConnection::Idle(_))
+        {
+            prober.schedule.failed(now);
         }
         if let Some(line) = surplus {
-            self.hang_up(line);
+            self.close_connection(line);
         }
         self.emit_probe_events(id, &mut events);
         self.sleep_prober(id);
@@ -427,15 +438,15 @@ impl World {
     fn line_closed(&mut self, id: u64, line: LineNo, why: String) {
         let now = self.instant;
         let Some(prober) = self.probers.probers.get_mut(&id) else { return };
-        if !matches!(prober.held, Held::Idle(held) if held == line) {
+        if !matches!(prober.persistent, PersistentConnection::Idle(held) if held == line) {
             return;
         }
-        prober.held = Held::None;
+        prober.persistent = PersistentConnection::None;
         prober.seq += 1;
         let mut events = vec![prober.event(prober.seq, now, now, false, Outcome::Closed(why))];
         self.start_fresh(id, false);
         if let Some(prober) = self.probers.probers.get_mut(&id) {
-            prober.pace.began(now);
+            prober.schedule.began(now);
         }
         self.emit_probe_events(id, &mut events);
         self.sleep_prober(id);
@@ -454,11 +465,11 @@ impl World {
             let _ = prober.events.try_send(event);
         }
         if silent_round {
-            self.silent_round(id);
+            self.record_silent_round(id);
         }
     }
 
-    fn silent_round(&mut self, id: u64) {
+    fn record_silent_round(&mut self, id: u64) {
         let now = self.now;
         let prober = self.probers.probers.get(&id);
         if let Some((node, server)) = prober.and_then(|prober| prober.server.map(|no| (prober.node, no.0))) {
@@ -495,13 +506,16 @@ impl Prober {
 
     /// Returns a silence event if the probe on the persistent connection has just become late.
     fn silence(&mut self, now: Instant) -> Option<ProbeEvent> {
-        let Held::Busy { seq, began, reported_silent: reported, .. } = &mut self.held else { return None };
+        let PersistentConnection::Busy { seq, began, reported_silent: reported, .. } = &mut self.persistent
+        else {
+            return None;
+        };
         if *reported || now < *began + SILENT_AFTER {
             return None;
         }
         *reported = true;
         let (seq, began) = (*seq, *began);
-        self.pace.hurry(now);
+        self.schedule.hurry(now);
         let why = format!("no response within {} ms", SILENT_AFTER.as_millis());
         Some(self.event(seq, began, now, false, Outcome::Silent(Silence { greeted: true, why })))
     }

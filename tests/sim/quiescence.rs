@@ -17,7 +17,7 @@ use super::{
 /// s, steps are retried after 2 s, and nodes poll each other every 10 s.
 const QUIET_MS: u64 = 10_000;
 /// A client write must have been acknowledged within this time.
-const SERVED_MS: u64 = 2_000;
+const RECENT_WRITE_MS: u64 = 2_000;
 
 impl World {
     /// Records the time of any event that does not occur in a quiescent run.
@@ -33,7 +33,7 @@ impl World {
         self.now >= self.last_activity_at + QUIET_MS
             && !state.orders.values().any(|order| waits(&order.stage))
             && state.clusters.values().all(|cluster| cluster.witness.as_ref().is_none_or(|w| w.settled))
-            && converges::check_strictly(self, SERVED_MS).is_ok()
-            && desired_state::restored(self).is_ok()
+            && converges::check_strictly(self, RECENT_WRITE_MS).is_ok()
+            && desired_state::check_semi_sync_restored(self).is_ok()
     }
 }

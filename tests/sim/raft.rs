@@ -108,13 +108,13 @@ enum ReadRequester {
 struct Barrier {
     seq: u64,
     index: u64,
-    asker: ReadRequester,
+    requester: ReadRequester,
 }
 
 type Answer = oneshot::Sender<Result<Committed, ProposeError>>;
 
 /// A node's volatile Raft state.
-pub struct Live {
+pub struct VolatileState {
     /// State shared with the node's actors.
     pub replica: Arc<Replica>,
     role: Role,
@@ -123,25 +123,25 @@ pub struct Live {
     applied: u64,
     applying: bool,
     /// When the node last received a message from a leader.
-    heard_ms: u64,
+    last_contact_ms: u64,
     election_at: u64,
     timer_armed: bool,
     votes: BTreeSet<u64>,
     /// Whether the current election is a pre-vote.
-    pre: bool,
+    is_pre_vote: bool,
     peers: BTreeMap<u64, Progress>,
     seq: u64,
     /// Log index of this leader's first entry.
-    led_from: u64,
+    first_own_index: u64,
     barriers: Vec<Barrier>,
     /// Read index requests that await the leader's response, by id.
-    asked: BTreeMap<u64, oneshot::Sender<Option<u64>>>,
-    next_ask: u64,
+    read_requests: BTreeMap<u64, oneshot::Sender<Option<u64>>>,
+    last_read_id: u64,
     /// Proposals that await their commit, by log index, each with its term.
     pending: BTreeMap<u64, (u64, Answer)>,
 }
 
-impl Live {
+impl VolatileState {
     /// Restores the state after a restart from the snapshot. Later entries are not yet known to be committed.
     pub fn restore(disk: &Disk, now: u64) -> Self {
         let (state, applied) = match &disk.snapshot {
@@ -162,17 +162,17 @@ impl Live {
             commit: applied,
             applied,
             applying: false,
-            heard_ms: now,
+            last_contact_ms: now,
             election_at: 0,
             timer_armed: false,
             votes: BTreeSet::new(),
-            pre: false,
+            is_pre_vote: false,
             peers: BTreeMap::new(),
             seq: 0,
-            led_from: 0,
+            first_own_index: 0,
             barriers: Vec::new(),
-            asked: BTreeMap::new(),
-            next_ask: 0,
+            read_requests: BTreeMap::new(),
+            last_read_id: 0,
             pending: BTreeMap::new(),
         }
     }
@@ -246,16 +246,16 @@ impl World {
         assert_eq!(index, self.group.next_index(), "entries are committed in order");
         self.group.committed.push(entry.clone());
         let outcome = apply(&mut self.group.state, index, entry);
-        if let EntryPayload::Config(config) = &entry.load {
+        if let EntryPayload::Config(config) = &entry.payload {
             self.group.members_ever.extend(config.named());
         }
-        self.note(Event::Committed { index, entry: entry.clone(), outcome });
+        self.record_event(Event::Committed { index, entry: entry.clone(), outcome });
     }
 }
 
 /// Applies one entry, as the product's state machine does.
 fn apply(state: &mut State, index: u64, entry: &Entry) -> Option<Outcome> {
-    match &entry.load {
+    match &entry.payload {
         EntryPayload::Blank => None,
         EntryPayload::Command(command) => Some(state.apply(index, command)),
         EntryPayload::Config(config) => {

@@ -81,9 +81,9 @@ pub struct Member {
     /// The process in which the gRPC service runs.
     process: Option<Arc<dyn quorate::raft::ports::Process>>,
     /// The highest applied index that the inspector has processed for this process.
-    seen: Option<u64>,
+    inspected_index: Option<u64>,
     /// The latest term in which the node was seen as the leader.
-    led: u64,
+    led_term: u64,
 }
 
 impl World {
@@ -103,7 +103,7 @@ impl World {
         match (self.tier, entry.process.as_ref().and_then(|process| process.member.as_ref())) {
             (Tier::A, _) => entry.disk.config().named(),
             (Tier::B, Some(member)) => member.members(),
-            (Tier::B, None) => entry.home.known.clone(),
+            (Tier::B, None) => entry.storage.known.clone(),
         }
     }
 
@@ -118,7 +118,7 @@ impl World {
     }
 
     /// Reads the applied state of a running node.
-    pub fn reads<T>(&self, node: u64, reader: impl FnOnce(&State) -> T) -> Option<T> {
+    pub fn read_state<T>(&self, node: u64, reader: impl FnOnce(&State) -> T) -> Option<T> {
         let process = self.nodes.get(&node)?.process.as_ref()?;
         match self.tier {
             Tier::A => Some(reader(&process.raft.replica.state.lock().expect(POISON))),

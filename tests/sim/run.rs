@@ -57,7 +57,7 @@ pub fn run(seed: u64, scenario: &Scenario, keep_timeline: bool) -> Report {
         sim.with(|world| build(world, scenario));
         sim.start(adopt(sim.clone(), scenario.clone()));
         simulate(&sim, scenario).await;
-        sim.with(World::settle);
+        sim.with(World::finish);
         sim
     });
     let mut world = sim.end();
@@ -78,7 +78,7 @@ pub fn run(seed: u64, scenario: &Scenario, keep_timeline: bool) -> Report {
         seed,
         violations: std::mem::take(&mut world.violations),
         simulated_ms: world.now,
-        faults: world.faults.took,
+        faults: world.faults.effective,
         counts: std::mem::take(&mut world.counts),
         lines,
         polls: world.polls,
@@ -110,12 +110,12 @@ fn build(world: &mut World, scenario: &Scenario) {
         let mut node = Node::new(format!("i{id}"), scenario.snapshot_every);
         (node.apply_lag_ms, node.sync_ms, node.drift) = (plan.apply_lag_ms, plan.sync_ms, plan.drift);
         world.nodes.insert(id, node);
-        world.net.place(Endpoint::Node(id), plan.datacenter);
+        world.net.set_datacenter(Endpoint::Node(id), plan.datacenter);
     }
     let ids: Vec<u64> = world.nodes.keys().copied().collect();
     if world.tier == Tier::A {
         world.group.first = 1;
-        world.found_group(&ids);
+        world.bootstrap_group(&ids);
     }
     for id in ids {
         world.start_node(id);
@@ -125,7 +125,7 @@ fn build(world: &mut World, scenario: &Scenario) {
     }
     for (number, pause_ms) in scenario.clients.iter().enumerate() {
         let number = number as u32;
-        world.net.place(
+        world.net.set_datacenter(
             Endpoint::Client(number),
             scenario.nodes[number as usize % scenario.nodes.len()].datacenter,
         );
@@ -162,7 +162,7 @@ fn build_servers(world: &mut World, scenario: &Scenario) {
     world.fleet = Fleet::new(scenario.servers.iter().enumerate().map(spec));
     world.fleet.set_read_only(ServerNo(0), false, 0);
     for (at, plan) in scenario.servers.iter().enumerate() {
-        world.net.place(Endpoint::Server(at), plan.datacenter);
+        world.net.set_datacenter(Endpoint::Server(at), plan.datacenter);
         if let Some(acks) = scenario.semi_sync {
             world
                 .fleet
@@ -249,7 +249,7 @@ impl World {
         ] {
             self.operate(operation, false);
         }
-        self.let_set_aside_replicas_acknowledge();
+        self.enable_semi_sync_on_changed_members();
         self.act_on_writable_alert();
         self.make_doubtful_primary_writable();
         self.finish_rollbacks();
@@ -323,7 +323,7 @@ impl World {
 
     /// Enables semi-sync on replicas at whose address another server has answered. Quorate sends nothing to
     /// such a member until an operator confirms it, so the reconciler cannot repair it.
-    fn let_set_aside_replicas_acknowledge(&mut self) {
+    fn enable_semi_sync_on_changed_members(&mut self) {
         let idle = self.group.state.clusters.values().filter(|cluster| cluster.slot.is_none());
         let members = idle.flat_map(|cluster| cluster.members.values());
         let changed = members.filter(|member| matches!(member.state, MemberState::Changed { .. }));
@@ -334,7 +334,7 @@ impl World {
             let server = self.fleet.server(no);
             let receives = server.channels.iter().any(|channel| channel.receiver.stream().is_some());
             if waits && receives && !server.semi.replica_enabled && self.primary() != Some(no) {
-                self.fleet.let_acknowledge(no, self.now);
+                self.fleet.enable_semi_sync_replica(no, self.now);
                 self.log_message(format!("an operator makes server {} a semi-sync replica", no.0));
             }
         }
@@ -354,7 +354,7 @@ impl World {
         }
         // The alert is raised once and names the first such server; the operator looks at all of them.
         for no in (0..self.fleet.servers().len()).map(ServerNo).filter(|no| *no != primary) {
-            if self.serves(no) && !self.fleet.server(no).switches.read_only {
+            if self.is_server_running(no) && !self.fleet.server(no).switches.read_only {
                 self.fleet.set_read_only(no, true, self.now);
                 self.log_message(format!("an operator sets read_only=true on server {}", no.0));
             }
@@ -385,7 +385,7 @@ impl World {
     }
 
     /// Ends a run: compares every node's state with the log's and runs the final checks.
-    fn settle(&mut self) {
+    fn finish(&mut self) {
         let nodes: Vec<u64> = self.nodes.keys().copied().collect();
         for node in nodes {
             self.compare_now(node);

@@ -41,7 +41,7 @@ impl std::fmt::Display for SessionFailure {
 /// Why a session ended, and the tasks waiting for that. Shared by all handles to the session.
 #[derive(Default)]
 struct Ending {
-    over: Option<String>,
+    reason: Option<String>,
     waiting: Vec<oneshot::Sender<String>>,
 }
 
@@ -55,9 +55,9 @@ pub struct SessionHandle {
 
 impl SessionHandle {
     /// Closes the session. Statements already sent may still be executed.
-    pub fn cut(&self) {
+    pub fn close(&self) {
         let line = self.line;
-        self.sim.defer(move |world| world.hang_up(line));
+        self.sim.defer(move |world| world.close_connection(line));
         finish(&self.end, "closed by this node");
     }
 
@@ -65,7 +65,7 @@ impl SessionHandle {
     pub fn ended(&self) -> impl Future<Output = ()> + Send + use<> {
         let (tx, rx) = oneshot::channel();
         let mut end = self.end.lock().expect(POISON);
-        match &end.over {
+        match &end.reason {
             Some(why) => drop(tx.send(why.clone())),
             None => end.waiting.push(tx),
         }
@@ -73,14 +73,14 @@ impl SessionHandle {
     }
 
     /// Returns why the session ended, if it has.
-    pub fn over(&self) -> Option<String> {
-        self.end.lock().expect(POISON).over.clone()
+    pub fn end_reason(&self) -> Option<String> {
+        self.end.lock().expect(POISON).reason.clone()
     }
 }
 
 fn finish(end: &Mutex<Ending>, why: &str) {
     let mut end = end.lock().expect(POISON);
-    end.over.get_or_insert_with(|| why.to_owned());
+    end.reason.get_or_insert_with(|| why.to_owned());
     for waiting in end.waiting.drain(..) {
         let _ = waiting.send(why.to_owned());
     }
@@ -88,12 +88,12 @@ fn finish(end: &Mutex<Ending>, why: &str) {
 
 /// A session; ends when it is dropped.
 pub struct SimSession {
-    cut: SessionHandle,
+    handle: SessionHandle,
 }
 
 impl Drop for SimSession {
     fn drop(&mut self) {
-        self.cut.cut();
+        self.handle.close();
     }
 }
 
@@ -114,7 +114,7 @@ impl SimSession {
                 let _ = tx.send(end);
             })
         });
-        let session = Self { cut: SessionHandle { sim: sim.clone(), line, end: end.clone() } };
+        let session = Self { handle: SessionHandle { sim: sim.clone(), line, end: end.clone() } };
         let dialled = sim
             .clock()
             .timeout_at(until, rx)
@@ -137,42 +137,42 @@ impl SimSession {
         within: Duration,
     ) -> Result<Answer, SessionFailure> {
         let until = Instant::now() + within;
-        if let Some(why) = self.cut.over() {
+        if let Some(why) = self.handle.end_reason() {
             return Err(SessionFailure::Closed(why));
         }
         let (tx, rx) = oneshot::channel();
-        let line = self.cut.line;
-        self.cut.sim.with(|world| world.query(line, statements, move |_, answer| drop(tx.send(answer))));
+        let line = self.handle.line;
+        self.handle.sim.with(|world| world.query(line, statements, move |_, answer| drop(tx.send(answer))));
         let answered = async {
             tokio::select! {
                 biased;
                 answer = rx => answer.unwrap_or_else(|_| Err("the connection has ended".into())),
-                () = self.cut.ended() => Err("the connection has ended".into()),
+                () = self.handle.ended() => Err("the connection has ended".into()),
             }
         };
-        match self.cut.sim.clock().timeout_at(until, answered).await {
+        match self.handle.sim.clock().timeout_at(until, answered).await {
             Some(Ok(answer)) => Ok(answer),
             Some(Err(why)) => Err(SessionFailure::Closed(why)),
             None => {
                 // As with the real driver, a connection cannot be reused after a timeout.
-                self.cut.cut();
+                self.handle.close();
                 Err(SessionFailure::Silent("answer".into()))
             }
         }
     }
 
     /// Returns a handle that can close the session.
-    pub fn line(&self) -> SessionHandle {
-        self.cut.clone()
+    pub fn handle(&self) -> SessionHandle {
+        self.handle.clone()
     }
 
     /// Returns the number of the session's connection.
     pub fn line_no(&self) -> LineNo {
-        self.cut.line
+        self.handle.line
     }
 
     /// Returns whether the session can still be used.
     pub fn is_open(&self) -> bool {
-        self.cut.over().is_none()
+        self.handle.end_reason().is_none()
     }
 }

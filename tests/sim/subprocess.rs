@@ -56,7 +56,7 @@ pub fn child_main(options: ScenarioOptions, seed: u64, keep_timeline: bool) -> E
     // Forces the crate to be linked.
     let _ = chance::drawn();
     let scenario = generate::scenario(options, seed);
-    let mut report = batch::guarded(seed, &scenario, keep_timeline);
+    let mut report = batch::run_catching_panics(seed, &scenario, keep_timeline);
     let panics = PANICS.lock().expect(POISON);
     let of_task =
         |what: &String| Violation { at: report.simulated_ms, check: batch::PANIC.into(), what: what.clone() };

@@ -74,7 +74,7 @@ pub fn topology_changes(seed: u64, scenario: &Scenario) -> Vec<(u64, Operation)>
 }
 
 /// Plans the operation for a topology change as the API does. Returns `None` if there is nothing to do.
-pub async fn planned(
+pub async fn plan_change(
     actors: &Actors,
     cluster: &ClusterId,
     change: TopologyChange,

@@ -172,7 +172,7 @@ pub enum Event {
         /// The fault's number within the run.
         number: usize,
         /// Whether it took effect.
-        took: bool,
+        took_effect: bool,
     },
     /// A free-text line in the timeline.
     Message(String),
@@ -224,7 +224,7 @@ impl fmt::Display for Event {
                 write!(f, "node {node} has lost its quorum and steps down in term {term}")
             }
             Self::Committed { index, entry, outcome } => {
-                write!(f, "log {index} (term {}): {}", entry.term, describe_payload(&entry.load))?;
+                write!(f, "log {index} (term {}): {}", entry.term, describe_payload(&entry.payload))?;
                 match outcome {
                     Some(Outcome::Refused(refusal)) => write!(f, " REFUSED: {refusal}"),
                     _ => Ok(()),
@@ -255,7 +255,7 @@ impl fmt::Display for Event {
                 None => write!(f, "operator ({request}): {what}"),
             },
             Self::Fault { number, what } => write!(f, "FAULT {number}: {what}"),
-            Self::FaultOver { number, took } => {
+            Self::FaultOver { number, took_effect: took } => {
                 write!(f, "fault {number} is over{}", if *took { "" } else { " (it had no effect)" })
             }
             Self::Message(what) => f.write_str(what),

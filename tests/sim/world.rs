@@ -42,7 +42,7 @@ pub const POISON: &str = "one thread, and a panic ends the run";
 const CALLS_PER_INSTANT_MAX: u64 = 200_000;
 
 /// A scheduled action.
-pub type Due = Box<dyn FnOnce(&mut World) + Send>;
+pub type Action = Box<dyn FnOnce(&mut World) + Send>;
 
 /// The complete state of a run.
 pub struct World {
@@ -50,7 +50,7 @@ pub struct World {
     pub now: u64,
     /// `now` as a tokio instant.
     pub instant: Instant,
-    queue: EventQueue<Due>,
+    queue: EventQueue<Action>,
     /// When the event loop wakes up next, in tier B.
     asleep_until: u64,
     must_wake: bool,
@@ -159,7 +159,7 @@ impl World {
     }
 
     /// Sends a packet that runs `due` on arrival. Returns `false` if the network dropped it.
-    pub fn travel(
+    pub fn send_packet(
         &mut self,
         from: Endpoint,
         to: Endpoint,
@@ -176,7 +176,7 @@ impl World {
     }
 
     /// Records an event and passes it to the checkers.
-    pub fn note(&mut self, event: Event) {
+    pub fn record_event(&mut self, event: Event) {
         if let Some((Change::Publish { recovery }, _)) = applied_change(&event) {
             self.published.insert(*recovery, self.now);
         }
@@ -188,12 +188,12 @@ impl World {
 
     /// Adds a free-text line to the timeline.
     pub fn log_message(&mut self, what: impl Into<String>) {
-        self.note(Event::Message(what.into()));
+        self.record_event(Event::Message(what.into()));
     }
 
     /// Adds a network fault rule and returns its number.
-    pub fn harm(&mut self, from: Select, to: Select, fault: NetFault) -> u64 {
-        let rule = self.net.harm(from, to, fault);
+    pub fn add_net_fault(&mut self, from: Select, to: Select, fault: NetFault) -> u64 {
+        let rule = self.net.add_fault(from, to, fault);
         self.fleet.paths_changed(self.now);
         rule
     }
@@ -230,7 +230,7 @@ impl World {
         self.fleet.hang_up(session, self.now);
     }
 
-    fn assert_time_goes_on(&self) {
+    fn assert_time_advances(&self) {
         if self.calls_this_instant > CALLS_PER_INSTANT_MAX {
             let last = self.trace.last_lines(30).join("\n");
             let describe = |(id, node): (&u64, &Node)| {
@@ -256,7 +256,7 @@ impl World {
 
     fn advance_fleet(&mut self) {
         self.fleet.advance(self.now, &mut ServerNetwork { net: &mut self.net, rng: &mut self.rng });
-        for output in self.fleet.take_done() {
+        for output in self.fleet.take_outputs() {
             self.on_server_output(output);
         }
     }
@@ -271,7 +271,7 @@ pub struct Sim {
 struct Shared {
     world: Mutex<Option<World>>,
     /// Actions deferred by callers that may already hold the world's lock.
-    deferred: Mutex<Vec<Due>>,
+    deferred: Mutex<Vec<Action>>,
     /// Wakes the event loop, in tier B.
     wake: Notify,
     clock: Clock,
@@ -343,7 +343,7 @@ impl Sim {
         } else {
             (world.now, world.instant, world.calls_this_instant) = (now, self.shared.clock.instant(now), 0);
         }
-        world.assert_time_goes_on();
+        world.assert_time_advances();
         let result = act(world);
         let fleet_waits = world.fleet.next_ms().is_some_and(|at| at < world.asleep_until);
         if std::mem::take(&mut world.must_wake) || fleet_waits {
@@ -376,14 +376,14 @@ impl Sim {
     /// Runs the simulation until `end`, in simulated milliseconds.
     pub async fn run_until(&self, end: u64) {
         match self.shared.clock.is_manual() {
-            true => self.turn_clock_until(end).await,
+            true => self.run_manual_clock_until(end).await,
             false => self.sleep_until(end).await,
         }
     }
 
     /// Runs tier A's event loop: due events, then tasks until all are idle, then a jump to the next event or
     /// timer.
-    async fn turn_clock_until(&self, end: u64) {
+    async fn run_manual_clock_until(&self, end: u64) {
         let clock = &self.shared.clock;
         loop {
             self.run_due(end);
@@ -440,7 +440,7 @@ impl Sim {
                 let Some(due) = world.queue.take_due(world.now) else { break };
                 due(world);
                 world.calls_this_instant += 1;
-                world.assert_time_goes_on();
+                world.assert_time_advances();
             }
             let next = world.next(end);
             world.asleep_until = next;

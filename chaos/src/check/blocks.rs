@@ -36,12 +36,12 @@ pub fn check(evidence: &Evidence) -> Verdict {
             _ => {}
         }
     }
-    violations.extend(unblocked(recoveries, events));
+    violations.extend(missing_blocks(recoveries, events));
     violations.into()
 }
 
 /// Returns a violation for each automatic recovery that succeeded without setting a block.
-fn unblocked(recoveries: &[serde_json::Value], events: &[Event]) -> Vec<String> {
+fn missing_blocks(recoveries: &[serde_json::Value], events: &[Event]) -> Vec<String> {
     let done = recoveries.iter().filter(|r| r["kind"] == "failover" && r["state"] == "succeeded");
     let ids = done.filter_map(|r| r["id"].as_u64());
     let blocks = |id: &u64| events.iter().any(|e| e.kind == "blocked" && e.recovery == Some(*id));

@@ -113,7 +113,7 @@ pub struct Evidence {
     /// The writes that were acknowledged to clients.
     pub acks: Vec<Write>,
     /// Row ids on each server that could be queried at the end.
-    pub held: BTreeMap<usize, BTreeSet<i64>>,
+    pub rows_by_server: BTreeMap<usize, BTreeSet<i64>>,
     /// Servers that run, but whose rows could not be read.
     pub unreadable: Vec<usize>,
     /// The client transactions in the servers' binlogs.
@@ -184,7 +184,7 @@ pub mod samples {
                 may_overlap: false,
                 cut_off: Vec::new(),
                 acks: Vec::new(),
-                held: BTreeMap::from([(1, BTreeSet::new())]),
+                rows_by_server: BTreeMap::from([(1, BTreeSet::new())]),
                 unreadable: Vec::new(),
                 commits: Vec::new(),
                 statements: Some(Vec::new()),

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 /// Returns the acknowledged writes that the final primary lacks; empty if it could not be queried.
 pub fn lost(evidence: &Evidence) -> Vec<&Write> {
-    match evidence.held.get(&evidence.primary) {
+    match evidence.rows_by_server.get(&evidence.primary) {
         Some(held) => evidence.acks.iter().filter(|ack| !held.contains(&ack.id)).collect(),
         None => Vec::new(),
     }
@@ -20,7 +20,7 @@ pub fn lost(evidence: &Evidence) -> Vec<&Write> {
 
 /// Counts the lost writes that another server acknowledged after the final primary had acknowledged its
 /// first.
-pub fn strays(evidence: &Evidence) -> usize {
+pub fn count_stray_writes(evidence: &Evidence) -> usize {
     let of_primary = evidence.acks.iter().filter(|ack| ack.server == evidence.primary);
     let taken_over = of_primary.map(|ack| ack.at_ms).min_by(f64::total_cmp);
     let is_stray = |ack: &&Write| {
@@ -30,7 +30,7 @@ pub fn strays(evidence: &Evidence) -> usize {
 }
 
 pub fn check(evidence: &Evidence) -> Verdict {
-    if !evidence.held.contains_key(&evidence.primary) {
+    if !evidence.rows_by_server.contains_key(&evidence.primary) {
         return Verdict::unread("the final primary does not respond");
     }
     let lost = lost(evidence);
@@ -43,7 +43,7 @@ pub fn check(evidence: &Evidence) -> Verdict {
             format_ids(&lost)
         ));
     }
-    for (server, rows) in &evidence.held {
+    for (server, rows) in &evidence.rows_by_server {
         // The first primary, and the servers partitioned with it, may have writes that reached no other
         // server.
         if *server == primary || *server == 1 || evidence.cut_off.contains(server) {
@@ -106,7 +106,7 @@ mod tests {
     fn failover_with(received: i64) -> Evidence {
         let acks = (1..=4).map(|id| write(id, 1, id as f64 * 10.0)).chain([write(5, 2, 100.0)]).collect();
         let held: BTreeSet<i64> = (1..=received).chain([5]).collect();
-        Evidence { primary: 2, acks, held: BTreeMap::from([(2, held)]), ..Evidence::quiet() }
+        Evidence { primary: 2, acks, rows_by_server: BTreeMap::from([(2, held)]), ..Evidence::quiet() }
     }
 
     #[test]
@@ -122,20 +122,20 @@ mod tests {
     #[test]
     fn losing_a_write_that_a_survivor_has_is_a_violation() {
         let mut evidence = failover_with(3);
-        evidence.held.insert(3, BTreeSet::from([1, 2, 3, 4]));
+        evidence.rows_by_server.insert(3, BTreeSet::from([1, 2, 3, 4]));
         assert!(check(&evidence).violations[0].contains("server 3 had received 1"));
         // It is allowed if that server was unreachable.
         assert_eq!(check(&Evidence { cut_off: vec![3], ..evidence }), Verdict::default());
         // The dead primary does not count as a survivor.
         let mut evidence = failover_with(3);
-        evidence.held.insert(1, BTreeSet::from([1, 2, 3, 4]));
+        evidence.rows_by_server.insert(1, BTreeSet::from([1, 2, 3, 4]));
         assert_eq!(check(&evidence), Verdict::default());
     }
 
     #[test]
     fn a_gap_in_the_writes_is_a_violation() {
         let mut evidence = failover_with(4);
-        evidence.held.get_mut(&2).unwrap().remove(&2);
+        evidence.rows_by_server.get_mut(&2).unwrap().remove(&2);
         assert!(check(&evidence).violations[0].contains("though later ones"));
         // Two concurrent writes may have committed in either order.
         evidence.acks[1].at_ms = 41.0;
@@ -146,13 +146,13 @@ mod tests {
     fn a_write_on_the_old_primary_after_failover_is_a_stray() {
         let mut evidence = failover_with(4);
         evidence.acks.push(write(6, 1, 200.0));
-        assert_eq!((lost(&evidence).len(), strays(&evidence)), (1, 1));
-        assert_eq!(strays(&failover_with(3)), 0);
+        assert_eq!((lost(&evidence).len(), count_stray_writes(&evidence)), (1, 1));
+        assert_eq!(count_stray_writes(&failover_with(3)), 0);
     }
 
     #[test]
     fn unreadable_servers_do_not_pass() {
-        let silent = Evidence { held: BTreeMap::new(), ..failover_with(4) };
+        let silent = Evidence { rows_by_server: BTreeMap::new(), ..failover_with(4) };
         assert!(check(&silent).unread.is_some());
         assert!(check(&Evidence { unreadable: vec![3], ..failover_with(3) }).unread.is_some());
         assert_eq!(check(&Evidence { unreadable: vec![3], ..failover_with(4) }), Verdict::default());

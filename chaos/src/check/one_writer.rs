@@ -17,7 +17,7 @@ const BURST_GAP_MS: f64 = 250.0;
 fn overlap_ms(moments: impl Iterator<Item = (usize, f64)>) -> f64 {
     let moments: Vec<(usize, f64)> = moments.collect();
     let servers: BTreeSet<usize> = moments.iter().map(|(server, _)| *server).collect();
-    let bursts: Vec<(usize, f64, f64)> = servers.into_iter().flat_map(|s| runs(&moments, s)).collect();
+    let bursts: Vec<(usize, f64, f64)> = servers.into_iter().flat_map(|s| bursts_of(&moments, s)).collect();
     let mut total = 0.0;
     for (at, (a, from_a, to_a)) in bursts.iter().enumerate() {
         for (b, from_b, to_b) in &bursts[at..] {
@@ -31,7 +31,7 @@ fn overlap_ms(moments: impl Iterator<Item = (usize, f64)>) -> f64 {
 }
 
 /// Groups the writes of one server into bursts, each as (server, first, last).
-fn runs(moments: &[(usize, f64)], server: usize) -> Vec<(usize, f64, f64)> {
+fn bursts_of(moments: &[(usize, f64)], server: usize) -> Vec<(usize, f64, f64)> {
     let mut times: Vec<f64> = moments.iter().filter(|(s, _)| *s == server).map(|(_, at)| *at).collect();
     times.sort_by(f64::total_cmp);
     let mut bursts: Vec<(usize, f64, f64)> = Vec::new();
@@ -45,22 +45,22 @@ fn runs(moments: &[(usize, f64)], server: usize) -> Vec<(usize, f64, f64)> {
 }
 
 /// Returns the overlap according to the acknowledgements that clients received.
-pub fn by_acks(evidence: &Evidence) -> f64 {
+pub fn overlap_by_acks(evidence: &Evidence) -> f64 {
     overlap_ms(evidence.acks.iter().map(|ack| (ack.server, ack.at_ms)))
 }
 
 /// Returns the overlap according to the servers' binlogs.
-pub fn by_binlogs(evidence: &Evidence) -> f64 {
+pub fn overlap_by_binlogs(evidence: &Evidence) -> f64 {
     overlap_ms(evidence.commits.iter().map(|commit| (commit.server, commit.at_ms)))
 }
 
 pub fn check(evidence: &Evidence) -> Verdict {
     let mut violations = Vec::new();
-    let acks = by_acks(evidence);
+    let acks = overlap_by_acks(evidence);
     if acks > 0.0 && (evidence.semi_sync || !evidence.may_overlap) {
         violations.push(format!("two servers acknowledged writes at the same time for {acks:.0} ms"));
     }
-    let binlogs = by_binlogs(evidence);
+    let binlogs = overlap_by_binlogs(evidence);
     if binlogs > 0.0 && !evidence.may_overlap {
         violations.push(format!(
             "the binlogs show that two servers accepted writes at the same time for {binlogs:.0} ms"
@@ -100,14 +100,14 @@ mod tests {
 
     #[test]
     fn consecutive_primaries_do_not_overlap() {
-        assert_eq!(by_acks(&handover(0.0)), 0.0);
+        assert_eq!(overlap_by_acks(&handover(0.0)), 0.0);
         assert_eq!(check(&handover(0.0)), Verdict::default());
     }
 
     #[test]
     fn overlap_is_detected_from_acks_and_from_binlogs() {
         let both = handover(-60.0);
-        assert_eq!(by_acks(&both), 50.0);
+        assert_eq!(overlap_by_acks(&both), 50.0);
         assert_eq!(check(&both).violations.len(), 2);
         // If the old primary came back, the overlap is only measured.
         assert_eq!(check(&Evidence { may_overlap: true, ..both.clone() }), Verdict::default());
@@ -118,7 +118,7 @@ mod tests {
     fn an_unacknowledged_commit_counts_as_overlap() {
         let mut evidence = handover(0.0);
         evidence.commits.push(Commit { server: 1, id: 99, at_ms: 150.0 });
-        assert_eq!(by_acks(&evidence), 0.0);
+        assert_eq!(overlap_by_acks(&evidence), 0.0);
         assert_eq!(check(&evidence).violations.len(), 1);
     }
 

@@ -29,7 +29,7 @@ use grants::{
 };
 
 /// Tolerance for event times, which are whole milliseconds.
-const ROUNDED_MS: f64 = 1.0;
+const ROUNDING_MS: f64 = 1.0;
 
 /// Returns whether `sql` is sent to every managed cluster, even when nothing is wrong.
 pub fn is_routine(sql: &str) -> bool {
@@ -137,14 +137,14 @@ mod tests {
         Evidence { statements: Some(statements), ..Evidence::failover() }
     }
 
-    fn count(evidence: &Evidence) -> usize {
+    fn violation_count(evidence: &Evidence) -> usize {
         check(evidence).violations.len()
     }
 
     #[test]
     fn the_owner_may_send_from_the_entry_to_the_end() {
         let stop = "STOP REPLICA IO_THREAD FOR CHANNEL ''";
-        let of_owner = |at| count(&sent(vec![statement(2, 1, at, stop)]));
+        let of_owner = |at| violation_count(&sent(vec![statement(2, 1, at, stop)]));
         assert_eq!((of_owner(1000.0), of_owner(1100.0), of_owner(1200.5)), (0, 0, 0));
         assert_eq!((of_owner(999.0), of_owner(1202.0)), (1, 1));
     }
@@ -152,9 +152,9 @@ mod tests {
     #[test]
     fn others_may_only_fence_the_old_primary() {
         let fence = "SET GLOBAL super_read_only=ON";
-        assert_eq!(count(&sent(vec![statement(1, 2, 1010.0, fence)])), 0);
-        assert_eq!(count(&sent(vec![statement(2, 2, 1010.0, fence)])), 1);
-        assert_eq!(count(&sent(vec![statement(1, 2, 1010.0, "SET GLOBAL read_only=OFF")])), 1);
+        assert_eq!(violation_count(&sent(vec![statement(1, 2, 1010.0, fence)])), 0);
+        assert_eq!(violation_count(&sent(vec![statement(2, 2, 1010.0, fence)])), 1);
+        assert_eq!(violation_count(&sent(vec![statement(1, 2, 1010.0, "SET GLOBAL read_only=OFF")])), 1);
     }
 
     #[test]
@@ -169,12 +169,12 @@ mod tests {
         let late = |at| {
             let mut evidence = sent(vec![statement(1, 3, at, fence)]);
             evidence.events.as_mut().unwrap().push(event(20, 5000.0, "rejoined", Some(A), Some(10)));
-            count(&evidence)
+            violation_count(&evidence)
         };
         assert_eq!((late(1300.0), late(4999.0)), (0, 0));
         assert_eq!(late(5002.0), 1);
         // There is no rejoin task for another server.
-        assert_eq!(count(&sent(vec![statement(3, 3, 1300.0, fence)])), 1);
+        assert_eq!(violation_count(&sent(vec![statement(3, 3, 1300.0, fence)])), 1);
     }
 
     /// Returns the sample failover, taken over by node 2 at 1080 ms.
@@ -193,27 +193,33 @@ mod tests {
     fn the_previous_owner_may_send_until_its_sessions_are_killed() {
         let stop = "STOP REPLICA";
         let successor = statement(2, 2, 1090.0, "KILL CONNECTION 7");
-        let old = |at| count(&taken_over(vec![successor.clone(), statement(2, 1, at, stop)]));
+        let old = |at| violation_count(&taken_over(vec![successor.clone(), statement(2, 1, at, stop)]));
         assert_eq!((old(1070.0), old(1085.0)), (0, 0));
         assert_eq!(old(1095.0), 1);
         // The new owner's next statement is attributed to it, although its coarse time overlaps the first
         // one.
         let next = Statement { to_ms: 1100.0, ..statement(2, 2, 1090.0, "SET GLOBAL read_only=OFF") };
-        assert_eq!(count(&taken_over(vec![statement(2, 1, 1070.0, stop), successor.clone(), next])), 0);
+        assert_eq!(
+            violation_count(&taken_over(vec![statement(2, 1, 1070.0, stop), successor.clone(), next])),
+            0
+        );
         // The new owner may send nothing before the takeover.
-        assert_eq!(count(&taken_over(vec![statement(2, 2, 1070.0, stop), statement(2, 1, 1060.0, stop)])), 1);
+        assert_eq!(
+            violation_count(&taken_over(vec![statement(2, 2, 1070.0, stop), statement(2, 1, 1060.0, stop)])),
+            1
+        );
     }
 
     #[test]
     fn a_resumed_node_may_send_only_if_it_owns_the_recovery() {
         let sent_at = |evidence: &mut Evidence, thawed_ms| {
             evidence.thawed = vec![Thawed { node: 1, at_ms: thawed_ms }];
-            count(evidence)
+            violation_count(evidence)
         };
         // The new owner has sent nothing to that server yet, so the previous owner's steps may still run
         // there.
         let mut evidence = taken_over(vec![statement(2, 1, 1150.0, "STOP REPLICA")]);
-        assert_eq!(count(&evidence), 0);
+        assert_eq!(violation_count(&evidence), 0);
         assert_eq!(sent_at(&mut evidence, 1140.0), 1);
         // A node that is resumed before the takeover is still the owner.
         assert_eq!(sent_at(&mut evidence, 1050.0), 0);
@@ -253,7 +259,7 @@ mod tests {
                 ..event(8, 2100.0, "witness", Some("10.0.0.3:3306"), None)
             };
             evidence.events = Some(vec![started, finished]);
-            count(&evidence)
+            violation_count(&evidence)
         };
         assert_eq!((call(&[1]), call(&[1, 2])), (0, 1));
     }
@@ -265,7 +271,7 @@ mod tests {
             let events = evidence.events.as_mut().unwrap();
             events.insert(0, event(5, 100.0, "discovered", None, None));
             events.push(event(20, 1300.0, "rejoined", Some(A), Some(10)));
-            count(&evidence) == 0
+            violation_count(&evidence) == 0
         };
         // Server 1 is the primary at 500 ms, and server 2 at 5000 ms.
         let servers = |sql: &str, at_ms| [1, 2, 3].map(|server| allowed(statement(server, 3, at_ms, sql)));
@@ -300,10 +306,10 @@ mod tests {
     #[test]
     fn a_failed_candidate_may_be_fenced_by_any_node() {
         let mut evidence = sent(vec![statement(2, 3, 3000.0, "SET GLOBAL super_read_only=ON")]);
-        assert_eq!(count(&evidence), 1);
+        assert_eq!(violation_count(&evidence), 1);
         evidence.recoveries.as_mut().unwrap()[0]["state"] = json!("failed");
         evidence.events.as_mut().unwrap().retain(|e| e.kind != "published" && e.kind != "blocked");
-        assert_eq!(count(&evidence), 0);
+        assert_eq!(violation_count(&evidence), 0);
         assert_eq!(evidence.number(B), Some(2));
     }
 }

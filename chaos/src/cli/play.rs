@@ -1,6 +1,6 @@
 //! Options shared by the subcommands that execute runs, and the preparation before the first run.
 
-use super::{StageArgs, flavors};
+use super::{EnvArgs, flavors};
 use crate::{
     evidence_level::EvidenceLevel,
     harness_error::{HarnessError, harness_failure},
@@ -21,7 +21,7 @@ use std::time::Duration;
 #[derive(Args)]
 pub struct CommonRunArgs {
     #[command(flatten)]
-    pub stage: StageArgs,
+    pub stage: EnvArgs,
     /// Random seed, to repeat the choices of an earlier run
     #[arg(long)]
     pub seed: Option<u64>,
@@ -56,7 +56,7 @@ impl CommonRunArgs {
             json: self.json.clone(),
             shape,
             build: self.stage.build(),
-            depth: evidence_level,
+            evidence_level,
             tls: !self.plaintext,
             duration: self.seconds.map(Duration::from_secs),
         }
@@ -83,7 +83,7 @@ fn scenario(name: &str) -> Result<&'static Scenario, String> {
 /// Runs a scenario.
 pub fn run(args: &RunArgs) -> Result<u8> {
     let (options, test_case) = (args.play.options(), TestCase::Scenario(args.scenario));
-    if let Some(why) = ready(&options, test_case.needs_pause_points(), test_case.needs_namespaces())? {
+    if let Some(why) = prepare_runs(&options, test_case.needs_pause_points(), test_case.needs_namespaces())? {
         return skipped(&options, test_case, &why);
     }
     let run_dir = RunDir::create(args.play.keep)?;
@@ -92,7 +92,11 @@ pub fn run(args: &RunArgs) -> Result<u8> {
 
 /// Builds and installs everything while the network is available. If `partitions` is set, it then re-executes
 /// the command in a new namespace and does not return; if that is impossible, it returns the reason.
-pub fn ready(options: &RunOptions, pause_points: bool, partitions: bool) -> Result<Option<HarnessError>> {
+pub fn prepare_runs(
+    options: &RunOptions,
+    pause_points: bool,
+    partitions: bool,
+) -> Result<Option<HarnessError>> {
     if reexec::is_inside() {
         return Ok(None);
     }

@@ -40,7 +40,7 @@ pub fn commits(file: &[u8], server_id: u32, number: usize) -> Vec<Commit> {
         let body = &event[HEADER..(size - parser.checksum).max(HEADER)];
         // A malformed event is ignored.
         if origin_server_id == Some(u64::from(server_id)) {
-            let _ = parser.take(kind, body);
+            let _ = parser.parse_event(kind, body);
         }
     }
     parser.found
@@ -58,7 +58,7 @@ struct BinlogParser {
 }
 
 impl BinlogParser {
-    fn take(&mut self, kind: u8, body: &[u8]) -> Option<()> {
+    fn parse_event(&mut self, kind: u8, body: &[u8]) -> Option<()> {
         match kind {
             MYSQL_GTID => {
                 // The top bit signals that the original commit time follows.

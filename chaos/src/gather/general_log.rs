@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 /// Start of the comment in each poll of the harness: `/* rig 1763800000123.456 */`.
 const STAMP: &str = "/* rig ";
 /// The comment appended to a `KILL` of another session of Quorate's account.
-pub const OWN: &str = "/* Quorate's own */";
+pub const OWN_SESSION_COMMENT: &str = "/* Quorate's own */";
 
 /// Statements that change a server or its data.
 const CHANGING: [&str; 21] = [
@@ -44,17 +44,17 @@ pub fn stamped(query: &str, wall_ms: f64) -> String {
 }
 
 /// Returns the changing statements of Quorate's account, in the order in which `server` logged them.
-pub fn changing(log: &str, server: usize) -> Vec<Statement> {
+pub fn changing_statements(log: &str, server: usize) -> Vec<Statement> {
     let mut parser = GeneralLogParser { server, ..GeneralLogParser::default() };
     for (number, line) in log.lines().enumerate() {
         if is_start(line) {
             // Connection ids restart, so the id of a Quorate session may now belong to the replication
             // applier.
-            parser.ours.clear();
+            parser.quorate_sessions.clear();
             parser.last_polls.clear();
         }
         if let Some(entry) = Entry::read(line) {
-            parser.take(number, &entry);
+            parser.parse_entry(number, &entry);
         }
     }
     parser.found.into_iter().map(|(_, statement)| statement).collect()
@@ -104,7 +104,7 @@ impl<'a> Entry<'a> {
 struct GeneralLogParser {
     server: usize,
     /// Quorate's connections, each with the node whose session lock it holds.
-    ours: BTreeMap<u64, Option<u64>>,
+    quorate_sessions: BTreeMap<u64, Option<u64>>,
     /// For each connection of the harness, the line number of its last poll.
     last_polls: BTreeMap<u64, usize>,
     /// Lower bound for the time of all later lines.
@@ -116,25 +116,25 @@ struct GeneralLogParser {
 }
 
 impl GeneralLogParser {
-    fn take(&mut self, line: usize, entry: &Entry<'_>) {
+    fn parse_entry(&mut self, line: usize, entry: &Entry<'_>) {
         match entry.command {
             "Connect" if entry.argument.starts_with(&format!("{}@", QUORATE.user)) => {
-                self.ours.insert(entry.thread, None);
+                self.quorate_sessions.insert(entry.thread, None);
             }
             "Connect" | "Quit" => {
-                self.ours.remove(&entry.thread);
+                self.quorate_sessions.remove(&entry.thread);
                 self.last_polls.remove(&entry.thread);
             }
-            _ => match self.ours.contains_key(&entry.thread) {
-                true => self.take_ours(line, entry),
-                false => self.take_poll(line, entry),
+            _ => match self.quorate_sessions.contains_key(&entry.thread) {
+                true => self.parse_quorate_statement(line, entry),
+                false => self.parse_poll(line, entry),
             },
         }
     }
 
-    fn take_ours(&mut self, line: usize, entry: &Entry<'_>) {
+    fn parse_quorate_statement(&mut self, line: usize, entry: &Entry<'_>) {
         if let Some(node) = session_lock_node(entry.argument) {
-            self.ours.insert(entry.thread, Some(node));
+            self.quorate_sessions.insert(entry.thread, Some(node));
         }
         let parts: Vec<&str> = entry.argument.split(';').filter(|part| is_changing(part)).collect();
         if parts.is_empty() {
@@ -146,7 +146,7 @@ impl GeneralLogParser {
         let statement = Statement {
             server: self.server,
             thread: entry.thread,
-            node: self.ours.get(&entry.thread).copied().flatten(),
+            node: self.quorate_sessions.get(&entry.thread).copied().flatten(),
             from_ms: entry.at_ms.unwrap_or(self.floor_ms),
             to_ms: entry.at_ms.unwrap_or(f64::INFINITY),
             sql,
@@ -154,16 +154,16 @@ impl GeneralLogParser {
         self.found.push((line, statement));
     }
 
-    /// Returns the statement, with [`OWN`] appended if it kills a session of Quorate.
+    /// Returns the statement, with [`OWN_SESSION_COMMENT`] appended if it kills a session of Quorate.
     fn annotate_kill(&self, part: &str) -> String {
         let victim = part.strip_prefix("KILL CONNECTION ").and_then(|id| id.trim().parse().ok());
-        match victim.is_some_and(|id: u64| self.ours.contains_key(&id)) {
-            true => format!("{part} {OWN}"),
+        match victim.is_some_and(|id: u64| self.quorate_sessions.contains_key(&id)) {
+            true => format!("{part} {OWN_SESSION_COMMENT}"),
             false => part.to_owned(),
         }
     }
 
-    fn take_poll(&mut self, line: usize, entry: &Entry<'_>) {
+    fn parse_poll(&mut self, line: usize, entry: &Entry<'_>) {
         let Some(sent_ms) = stamp(entry.argument) else { return };
         self.floor_ms = self.floor_ms.max(sent_ms);
         let Some(before) = self.last_polls.insert(entry.thread, line) else { return };
@@ -222,7 +222,7 @@ mod tests {
                      2026-01-01T00:00:01.500250Z\t   12 Query\t/* q */ SET GLOBAL super_read_only=1\n\
                      2026-01-01T00:00:02.000000Z\t   12 Quit\t\n\
                      2026-01-01T00:00:02.000000Z\t   12 Query\tSTOP REPLICA\n";
-        let found = changing(mysql, 2);
+        let found = changing_statements(mysql, 2);
         assert_eq!(found.len(), 1);
         let Statement { server, thread, node, from_ms, to_ms, sql } = found[0].clone();
         assert_eq!(
@@ -246,7 +246,7 @@ mod tests {
             + &poll(8, 50.0)
             + "\t\t     7 Query\tCHANGE MASTER '' TO MASTER_HOST='h', MASTER_PASSWORD='secret'\n"
             + &poll(9, 110.0);
-        let found = changing(&log, 1);
+        let found = changing_statements(&log, 1);
         let seen: Vec<_> = found.iter().map(|s| (s.sql.as_str(), s.from_ms, s.to_ms)).collect();
         assert_eq!(seen[0], ("STOP SLAVE", 100.0, 110.0));
         assert_eq!(seen[1], ("CHANGE MASTER '' TO MASTER_HOST='h', MASTER_", 105.0, f64::INFINITY));
@@ -260,9 +260,13 @@ mod tests {
                    Tcp port: 3306  Unix socket: /s\n\
                    Time\t\t    Id Command\tArgument\n\
                    260101  0:00:09\t     7 Query\tCREATE DATABASE IF NOT EXISTS quorate\n";
-        assert_eq!(changing(log, 1).len(), 0);
+        assert_eq!(changing_statements(log, 1).len(), 0);
         let without = log.replace("started with:", "");
-        assert_eq!(changing(&without, 1).len(), 1, "only the startup line should reset the connections");
+        assert_eq!(
+            changing_statements(&without, 1).len(),
+            1,
+            "only the startup line should reset the connections"
+        );
     }
 
     #[test]

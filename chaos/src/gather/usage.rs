@@ -25,7 +25,7 @@ impl Meter {
             loop {
                 ticks.tick().await;
                 for node in &nodes {
-                    note(node, &shared);
+                    sample(node, &shared);
                 }
             }
         });
@@ -44,7 +44,7 @@ impl Drop for Meter {
     }
 }
 
-fn note(node: &Node, peaks: &Mutex<BTreeMap<u64, Usage>>) {
+fn sample(node: &Node, peaks: &Mutex<BTreeMap<u64, Usage>>) {
     let Some(process) = node.process().filter(|p| !p.ended()) else { return };
     let rss_kib = status_number(&format!("/proc/{}/status", process.pid()), "VmHWM").unwrap_or(0.0) as u64;
     let disk_kib = size(&node.data_dir()) / 1024;

@@ -83,7 +83,7 @@ pub fn closure(
         .collect();
     std::fs::write(dir.join("sources.list"), sources)?;
 
-    super::fetch::three_times("read the package lists", || {
+    super::fetch::with_retries("read the package lists", || {
         let output = apt_get(dir).args(["-qq", "update"]).output()?;
         if !output.status.success() {
             bail!("apt-get update: {}", String::from_utf8_lossy(&output.stderr).trim());

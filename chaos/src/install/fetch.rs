@@ -22,7 +22,7 @@ pub fn cached(deb: &Deb) -> PathBuf {
 pub fn all(debs: &[Deb], mirrors: Option<&Mirrors>) -> Result<()> {
     std::fs::create_dir_all(paths::cache().join("debs"))
         .with_context(|| format!("the cache {}", paths::cache().display()))?;
-    three_times("download packages", || {
+    with_retries("download packages", || {
         let missing: Vec<&Deb> = debs.iter().filter(|d| !is_good(d)).collect();
         if missing.is_empty() {
             return Ok(());
@@ -75,7 +75,7 @@ fn hash(path: &Path) -> Option<String> {
 }
 
 /// Makes up to three attempts, one second apart, so that a transient mirror error does not fail a run.
-pub fn three_times<T>(what: &str, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+pub fn with_retries<T>(what: &str, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
     let mut left = 3;
     loop {
         left -= 1;

@@ -22,14 +22,14 @@ use std::time::{Duration, Instant};
 /// attempts.
 const CUT_FOR: Duration = Duration::from_secs(6);
 /// Time into that partition at which a frozen leader is resumed.
-const THAWED_AFTER: Duration = Duration::from_millis(2_500);
+const RESUME_AFTER: Duration = Duration::from_millis(2_500);
 /// How long a resumed node is observed. Its own timeouts have expired by then.
-const WATCHED: Duration = Duration::from_secs(4);
+const OBSERVE_FOR: Duration = Duration::from_secs(4);
 
 impl Case {
     /// Runs the case.
-    pub async fn play(self, env: &mut TestEnv<'_>) -> Result<()> {
-        let preferred = preferred(env).await?;
+    pub async fn run(self, env: &mut TestEnv<'_>) -> Result<()> {
+        let preferred = preferred_candidate(env).await?;
         env.mark_fault();
         env.primary().kill().await?;
         let leader = pause::wait_for_pause(env, &self.point()).await?;
@@ -39,35 +39,35 @@ impl Case {
         };
         self.stop(env, &leader).await?;
         for cut in &cuts {
-            cut.wait_hit().await?;
+            cut.wait_for_drop().await?;
         }
-        env.fault_is_in_place();
+        env.confirm_fault();
         env.record.reason = format!("node {} was paused at {}", leader.id, self.point());
-        match (self.fate, self.after) {
-            (LeaderFault::Killed, After::Back) => {
-                start_again(env, &leader)?;
+        match (self.leader_fault, self.after) {
+            (LeaderFault::Killed, After::LeaderReturns) => {
+                restart(env, &leader)?;
                 settle(env).await?;
             }
             (LeaderFault::Killed, _) => {
                 heal(env, cuts, CUT_FOR).await?;
                 settle(env).await?;
-                start_again(env, &leader)?;
+                restart(env, &leader)?;
             }
-            (LeaderFault::Frozen, After::Back) => {
+            (LeaderFault::Frozen, After::LeaderReturns) => {
                 let moment = Duration::from_millis(env.rng.random_range(100..1_500));
                 tokio::time::sleep(moment).await;
                 thaw(env, &leader)?;
                 settle(env).await?;
             }
-            (LeaderFault::Frozen, After::Others) => {
+            (LeaderFault::Frozen, After::OthersFinish) => {
                 settle(env).await?;
                 thaw(env, &leader)?;
-                tokio::time::sleep(WATCHED).await;
+                tokio::time::sleep(OBSERVE_FOR).await;
             }
             (LeaderFault::Frozen, After::CutOff) => {
-                tokio::time::sleep(THAWED_AFTER).await;
+                tokio::time::sleep(RESUME_AFTER).await;
                 thaw(env, &leader)?;
-                heal(env, cuts, CUT_FOR - THAWED_AFTER).await?;
+                heal(env, cuts, CUT_FOR - RESUME_AFTER).await?;
                 settle(env).await?;
             }
         }
@@ -76,20 +76,20 @@ impl Case {
 
     /// Kills or freezes the leader, confirms it, and disables the pause point for all nodes.
     async fn stop(&self, env: &mut TestEnv<'_>, leader: &Node) -> Result<()> {
-        match self.fate {
+        match self.leader_fault {
             LeaderFault::Killed => leader.kill().await?,
             LeaderFault::Frozen => {
                 leader.signal(Signal::STOP)?;
                 leader.process().context("no process")?.wait_stopped().await?;
             }
         }
-        let fault = if self.fate == LeaderFault::Killed { "killed" } else { "frozen" };
+        let fault = if self.leader_fault == LeaderFault::Killed { "killed" } else { "frozen" };
         env.log_action(format!("node {} is {fault}", leader.id));
         pause::release_pause(env)
     }
 }
 
-fn start_again(env: &mut TestEnv<'_>, leader: &Node) -> Result<()> {
+fn restart(env: &mut TestEnv<'_>, leader: &Node) -> Result<()> {
     env.log_action(format!("node {} is restarted", leader.id));
     leader.launch(env.run_dir)
 }
@@ -101,7 +101,7 @@ fn thaw(env: &mut TestEnv<'_>, leader: &Node) -> Result<()> {
 }
 
 /// Returns the candidate that the group would choose now.
-async fn preferred(env: &TestEnv<'_>) -> Result<String> {
+async fn preferred_candidate(env: &TestEnv<'_>) -> Result<String> {
     let plan = env.group.json(&["plan", &env.primary().address()]).await?;
     plan["new_primary"].as_str().map(str::to_owned).with_context(|| format!("no candidate: {plan}"))
 }
@@ -112,9 +112,9 @@ async fn cut_off(env: &mut TestEnv<'_>, leader: &Node, preferred: &str) -> Resul
     let decided = decided.and_then(|list| list.into_iter().find(|r| r.state == "running")?.new_primary);
     let candidate = decided.unwrap_or_else(|| preferred.to_owned());
     let server = env.topology.servers.iter().find(|server| server.address() == candidate);
-    let ip = server.context("the candidate is not a server of this run")?.place.ip;
+    let ip = server.context("the candidate is not a server of this run")?.host.ip;
     let others = env.group.nodes.iter().filter(|node| node.id != leader.id);
-    let cuts = others.map(|node| Cut::between(&node.place, &[ip])).collect::<Result<Vec<_>>>()?;
+    let cuts = others.map(|node| Cut::between(&node.host, &[ip])).collect::<Result<Vec<_>>>()?;
     env.log_action(format!("every node but {} is cut off from {candidate}", leader.id));
     Ok(cuts)
 }
@@ -151,7 +151,7 @@ async fn settle(env: &mut TestEnv<'_>) -> Result<()> {
         Ok(primary) => {
             env.primary = primary;
             env.record.outcome = Outcome::Recovered;
-            times(env);
+            record_timings(env);
         }
         Err(error) => {
             let newest = env.group.recoveries().await.ok().and_then(|list| list.into_iter().next());
@@ -195,8 +195,8 @@ async fn settled_primary(env: &TestEnv<'_>) -> Result<usize, String> {
 }
 
 /// Fills in the record's times from what the clients and the poller observed.
-fn times(env: &mut TestEnv<'_>) {
-    let Some(fault) = env.fault else { return };
+fn record_timings(env: &mut TestEnv<'_>) {
+    let Some(fault) = env.fault_at else { return };
     let ms = |at: Instant| crate::test_env::millis(at.saturating_duration_since(fault));
     // Server 1 is the primary that was killed.
     let write = env.client().first_elsewhere(1, fault).map(|ack| ms(ack.at));

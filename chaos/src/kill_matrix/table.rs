@@ -21,7 +21,7 @@ pub fn table<'a>(results: impl Iterator<Item = (&'a Case, &'a Record)>) -> Strin
     let columns: Vec<String> = COLUMNS
         .iter()
         .map(|(leader_fault, after)| {
-            Case { step: "", before: true, fate: *leader_fault, after: *after }.column()
+            Case { step: "", before: true, leader_fault: *leader_fault, after: *after }.column()
         })
         .collect();
     let mut text = format!("| moment | {} |\n|---|{}\n", columns.join(" | "), "---|".repeat(columns.len()));
@@ -55,12 +55,12 @@ mod tests {
             let record = Record::begin("kill-matrix", Flavor::Mysql, 3, 1, 1);
             Record { outcome, violations, first_write_ms: Some(1234.0), ..record }
         };
-        let case = |leader_fault, after| Case { step: "intent", before: true, fate: leader_fault, after };
+        let case = |leader_fault, after| Case { step: "intent", before: true, leader_fault, after };
         let results = [
-            (case(LeaderFault::Killed, After::Back), record(Outcome::Recovered, vec![])),
-            (case(LeaderFault::Killed, After::Others), record(Outcome::Recovered, vec!["lost".into()])),
+            (case(LeaderFault::Killed, After::LeaderReturns), record(Outcome::Recovered, vec![])),
+            (case(LeaderFault::Killed, After::OthersFinish), record(Outcome::Recovered, vec!["lost".into()])),
             (case(LeaderFault::Killed, After::CutOff), record(Outcome::Skipped, vec![])),
-            (case(LeaderFault::Frozen, After::Back), record(Outcome::Failed, vec![])),
+            (case(LeaderFault::Frozen, After::LeaderReturns), record(Outcome::Failed, vec![])),
         ];
         let text = table(results.iter().map(|(case, record)| (case, record)));
         let row = text.lines().nth(2).unwrap();

@@ -2,7 +2,7 @@
 //! a disconnected client reconnects. They run on separate low-priority threads, because real clients would
 //! not use the node's CPU.
 
-use super::wire::{CallResult, Wire, framed};
+use super::wire::{CallResult, Connection, framed};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -48,7 +48,7 @@ impl CallResults {
 #[derive(Default)]
 pub struct Attack {
     /// The results of its calls.
-    pub fates: CallResults,
+    pub results: CallResults,
     tasks: JoinSet<()>,
 }
 
@@ -86,14 +86,14 @@ impl AttackRuntime {
 
 impl Attack {
     /// Spawns `count` tasks, each created by `client`.
-    fn by(
+    fn spawn(
         runtime: &Handle,
         count: usize,
         mut client: impl FnMut(usize, CallResults) -> BoxedClient,
     ) -> Attack {
         let mut attack = Attack::default();
         for number in 0..count {
-            attack.tasks.spawn_on(client(number, attack.fates.clone()), runtime);
+            attack.tasks.spawn_on(client(number, attack.results.clone()), runtime);
         }
         attack
     }
@@ -115,7 +115,7 @@ async fn repeat(results: CallResults, mut once: impl AsyncFnMut() -> Result<(), 
 /// the responses in the socket.
 pub fn never_read(runtime: &Handle, address: &str, connections: usize) -> Attack {
     let address = address.to_owned();
-    Attack::by(runtime, connections, move |number, results| {
+    Attack::spawn(runtime, connections, move |number, results| {
         let address = address.clone();
         Box::pin(async move {
             loop {
@@ -131,7 +131,7 @@ pub fn never_read(runtime: &Handle, address: &str, connections: usize) -> Attack
 }
 
 async fn no_window(address: &str) -> Result<(), CallResult> {
-    let mut wire = Wire::connect(address, 0).await?;
+    let mut wire = Connection::connect(address, 0).await?;
     let mut open = Vec::new();
     for number in 0..120 {
         let path = if number % 2 == 0 { "/quorate.v1.Events/WatchEvents" } else { CALLS[number / 2 % 4] };
@@ -170,10 +170,10 @@ async fn hung_up(stream: &TcpStream) -> bool {
 /// Starts `concurrency` clients that send requests of megabytes, some of which announce gigabytes.
 pub fn oversized(runtime: &Handle, address: &str, concurrency: usize) -> Attack {
     let address = address.to_owned();
-    Attack::by(runtime, concurrency, move |number, results| {
+    Attack::spawn(runtime, concurrency, move |number, results| {
         let address = address.clone();
         Box::pin(repeat(results.clone(), async move || {
-            let wire = Wire::connect(&address, MAX_WINDOW).await?;
+            let wire = Connection::connect(&address, MAX_WINDOW).await?;
             let mut body = BytesMut::from(&framed(&vec![b'x'; HUGE >> (number % 2)])[..]);
             if number % 4 == 0 {
                 body[1..5].copy_from_slice(&u32::MAX.to_be_bytes());
@@ -191,11 +191,11 @@ pub fn oversized(runtime: &Handle, address: &str, concurrency: usize) -> Attack 
 /// TLS, HTTP/1 or HTTP/2 opening.
 pub fn half_open(runtime: &Handle, address: &str, connections: usize) -> Attack {
     let address = address.to_owned();
-    Attack::by(runtime, connections, move |number, results| {
+    Attack::spawn(runtime, connections, move |number, results| {
         let address = address.clone();
         Box::pin(async move {
             loop {
-                let _ = drip(&address, number % 5).await;
+                let _ = send_slowly(&address, number % 5).await;
                 results.count(CallResult::Closed);
                 sleep(RECONNECT_DELAY).await;
             }
@@ -203,7 +203,7 @@ pub fn half_open(runtime: &Handle, address: &str, connections: usize) -> Attack 
     })
 }
 
-async fn drip(address: &str, kind: usize) -> std::io::Result<()> {
+async fn send_slowly(address: &str, kind: usize) -> std::io::Result<()> {
     let mut stream = TcpStream::connect(address).await?;
     let mut all = preface(MAX_WINDOW);
     headers(&mut all, 1, address, CALLS[0]);
@@ -234,10 +234,10 @@ async fn drip(address: &str, kind: usize) -> std::io::Result<()> {
 /// each.
 pub fn flood(runtime: &Handle, address: &str, connections: usize, concurrency: usize) -> Attack {
     let address = address.to_owned();
-    Attack::by(runtime, connections, move |_, results| {
+    Attack::spawn(runtime, connections, move |_, results| {
         let address = address.clone();
         Box::pin(repeat(results.clone(), async move || {
-            let wire = Arc::new(Wire::connect(&address, MAX_WINDOW).await?);
+            let wire = Arc::new(Connection::connect(&address, MAX_WINDOW).await?);
             let mut callers = JoinSet::new();
             for number in 0..concurrency {
                 let (wire, results) = (wire.clone(), results.clone());
@@ -260,10 +260,10 @@ pub fn flood(runtime: &Handle, address: &str, connections: usize, concurrency: u
 /// Starts clients that reconnect for every call, and clients that cancel each call immediately.
 pub fn churn(runtime: &Handle, address: &str, concurrency: usize) -> Attack {
     let address = address.to_owned();
-    Attack::by(runtime, concurrency, move |number, results| {
+    Attack::spawn(runtime, concurrency, move |number, results| {
         let address = address.clone();
         Box::pin(repeat(results.clone(), async move || {
-            let wire = Wire::connect(&address, MAX_WINDOW).await?;
+            let wire = Connection::connect(&address, MAX_WINDOW).await?;
             if number % 2 == 0 {
                 results.count(wire.call(CALLS[0], framed(&[])).await);
                 return Ok(());
@@ -317,27 +317,27 @@ pub struct Watchers {
     /// Number of streams that received each marker.
     received: Arc<Mutex<BTreeMap<String, usize>>>,
     /// The results of streams that ended unexpectedly.
-    pub fates: CallResults,
+    pub results: CallResults,
     tasks: JoinSet<()>,
 }
 
 /// Streams per connection; the node allows 128.
 const STREAMS: usize = 125;
 /// Prefix of the marker text in a test event.
-pub const MARK: &str = "load-mark-";
+pub const MARKER_PREFIX: &str = "load-mark-";
 
 impl Watchers {
     /// Opens `count` streams and waits for the response headers of each.
     pub async fn open(address: String, count: usize) -> Result<Watchers, CallResult> {
         let mut watchers =
-            Watchers { received: Arc::default(), fates: CallResults::default(), tasks: JoinSet::new() };
+            Watchers { received: Arc::default(), results: CallResults::default(), tasks: JoinSet::new() };
         for begin in (0..count).step_by(STREAMS) {
-            let wire = Arc::new(Wire::connect(&address, 65_535).await?);
+            let wire = Arc::new(Connection::connect(&address, 65_535).await?);
             for _ in begin..count.min(begin + STREAMS) {
                 // Request only new events.
                 let mut stream = wire.watch("/quorate.v1.Events/WatchEvents", framed(&[0x10, 0x01])).await?;
                 let (received, results, wire) =
-                    (watchers.received.clone(), watchers.fates.clone(), wire.clone());
+                    (watchers.received.clone(), watchers.results.clone(), wire.clone());
                 watchers.tasks.spawn(async move {
                     let _wire = wire;
                     while let Some(part) = stream.data().await {
@@ -346,7 +346,7 @@ impl Watchers {
                             Err(error) => return results.count(error.into()),
                         };
                         let _ = stream.flow_control().release_capacity(part.len());
-                        for marker in marks(&part) {
+                        for marker in markers(&part) {
                             *received
                                 .lock()
                                 .unwrap_or_else(PoisonError::into_inner)
@@ -368,9 +368,11 @@ impl Watchers {
 }
 
 /// Returns the distinct markers in a chunk of a response.
-fn marks(part: &[u8]) -> std::collections::BTreeSet<String> {
+fn markers(part: &[u8]) -> std::collections::BTreeSet<String> {
     let text = String::from_utf8_lossy(part);
-    let ends = text.split(MARK).skip(1);
-    ends.map(|end| MARK.to_owned() + &end.chars().take_while(char::is_ascii_digit).collect::<String>())
-        .collect()
+    let ends = text.split(MARKER_PREFIX).skip(1);
+    ends.map(|end| {
+        MARKER_PREFIX.to_owned() + &end.chars().take_while(char::is_ascii_digit).collect::<String>()
+    })
+    .collect()
 }

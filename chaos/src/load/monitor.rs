@@ -1,6 +1,6 @@
 //! Measurements during a load test: the latency of a normal client, and the node's memory and CPU use.
 
-use super::wire::{CallResult, Wire, framed};
+use super::wire::{CallResult, Connection, framed};
 use crate::process::Proc;
 use anyhow::{Context, Result};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,18 +12,18 @@ const CALL_INTERVAL: Duration = Duration::from_millis(20);
 /// Delay before retrying a call that failed.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// Timeout of a call, including its retries.
-pub const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
+pub const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const MEMORY_SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The measurements of one period.
 #[derive(Clone, Debug, Default)]
 pub struct Measurements {
     /// Latency of each successful call.
-    pub took: Vec<Duration>,
+    pub latencies: Vec<Duration>,
     /// Number of attempts that were refused because the node was overloaded.
     pub refused: u64,
     /// The last result of each call that timed out.
-    pub lost: Vec<String>,
+    pub timed_out: Vec<String>,
     /// Largest resident memory, KiB.
     pub memory_kib: f64,
 }
@@ -31,7 +31,7 @@ pub struct Measurements {
 impl Measurements {
     /// Returns a latency quantile in milliseconds.
     pub fn quantile(&self, share: f64) -> f64 {
-        let mut took = self.took.clone();
+        let mut took = self.latencies.clone();
         took.sort();
         let last = took.len().saturating_sub(1);
         took.get((share * last as f64) as usize).map_or(f64::NAN, |took| took.as_secs_f64() * 1_000.0)
@@ -40,7 +40,7 @@ impl Measurements {
 
 /// The normal client and the memory sampler. Dropping this stops both.
 pub struct Monitor {
-    seen: Arc<Mutex<Measurements>>,
+    measurements: Arc<Mutex<Measurements>>,
     tasks: [JoinHandle<()>; 2],
 }
 
@@ -56,12 +56,12 @@ impl Monitor {
         let measurements = Arc::new(Mutex::new(Measurements::default()));
         let calls = tokio::spawn(call(address.to_owned(), measurements.clone()));
         let sampler = tokio::spawn(sample_memory(process, measurements.clone()));
-        Monitor { seen: measurements, tasks: [calls, sampler] }
+        Monitor { measurements, tasks: [calls, sampler] }
     }
 
     /// Returns the measurements since the previous call.
     pub fn take(&self) -> Measurements {
-        std::mem::take(&mut *lock(&self.seen))
+        std::mem::take(&mut *lock(&self.measurements))
     }
 }
 
@@ -87,13 +87,13 @@ async fn call(address: String, measurements: Arc<Mutex<Measurements>>) {
         let begun = Instant::now();
         let mut last = CallResult::Closed;
         let answered =
-            timeout(ANSWERED_WITHIN, call_until_ok(&address, &mut wire, &measurements, &mut last)).await;
+            timeout(CALL_TIMEOUT, call_until_ok(&address, &mut wire, &measurements, &mut last)).await;
         let took = begun.elapsed();
         match answered {
-            Ok(()) => lock(&measurements).took.push(took),
+            Ok(()) => lock(&measurements).latencies.push(took),
             Err(_) => {
                 wire = None;
-                lock(&measurements).lost.push(last.to_string());
+                lock(&measurements).timed_out.push(last.to_string());
             }
         }
         sleep(CALL_INTERVAL).await;
@@ -103,13 +103,13 @@ async fn call(address: String, measurements: Arc<Mutex<Measurements>>) {
 /// Retries the call until it succeeds.
 async fn call_until_ok(
     address: &str,
-    wire: &mut Option<Wire>,
+    wire: &mut Option<Connection>,
     measurements: &Mutex<Measurements>,
     last: &mut CallResult,
 ) {
     loop {
         if wire.as_ref().is_none_or(|wire| !wire.is_open()) {
-            *wire = Wire::connect(address, 1 << 20).await.inspect_err(|result| *last = *result).ok();
+            *wire = Connection::connect(address, 1 << 20).await.inspect_err(|result| *last = *result).ok();
         }
         if let Some(wire) = wire {
             *last = wire.call("/quorate.v1.Nodes/Status", framed(&[])).await;

@@ -49,7 +49,7 @@ impl CallResult {
     /// The request exceeds the size limit.
     pub const TOO_LONG: Self = Self::Code(11);
 
-    fn of(headers: &HeaderMap) -> Option<Self> {
+    fn from_headers(headers: &HeaderMap) -> Option<Self> {
         headers.get("grpc-status")?.to_str().ok()?.parse().ok().map(Self::Code)
     }
 }
@@ -74,23 +74,23 @@ impl From<h2::Error> for CallResult {
 }
 
 /// A connection. Dropping it closes it.
-pub struct Wire {
+pub struct Connection {
     send: SendRequest<Bytes>,
     address: String,
-    drive: Option<JoinHandle<()>>,
+    driver: Option<JoinHandle<()>>,
 }
 
-impl Drop for Wire {
+impl Drop for Connection {
     fn drop(&mut self) {
-        if let Some(drive) = &self.drive {
+        if let Some(drive) = &self.driver {
             drive.abort();
         }
     }
 }
 
-impl Wire {
+impl Connection {
     /// Connects with a flow-control window of `window` bytes per stream.
-    pub async fn connect(address: &str, window: u32) -> Result<Wire, CallResult> {
+    pub async fn connect(address: &str, window: u32) -> Result<Connection, CallResult> {
         let stream = TcpStream::connect(address).await.map_err(|_| CallResult::Closed)?;
         let mut builder = Builder::new();
         builder.initial_window_size(window).initial_connection_window_size(window.max(65_535));
@@ -98,17 +98,17 @@ impl Wire {
         let drive = tokio::spawn(async move {
             let _ = connection.await;
         });
-        Ok(Wire { send, address: address.to_owned(), drive: Some(drive) })
+        Ok(Connection { send, address: address.to_owned(), driver: Some(drive) })
     }
 
     /// Returns whether the connection is still open.
     pub fn is_open(&self) -> bool {
-        self.drive.as_ref().is_some_and(|drive| !drive.is_finished())
+        self.driver.as_ref().is_some_and(|drive| !drive.is_finished())
     }
 
     /// Waits until the connection closes.
     pub async fn ended(&mut self) {
-        if let Some(drive) = self.drive.take() {
+        if let Some(drive) = self.driver.take() {
             let _ = drive.await;
         }
     }
@@ -140,7 +140,7 @@ impl Wire {
     /// Starts a call and returns its response stream.
     pub async fn watch(&self, path: &str, body: Bytes) -> Result<RecvStream, CallResult> {
         let response = self.begin(path, body).await?.await?;
-        match CallResult::of(response.headers()) {
+        match CallResult::from_headers(response.headers()) {
             Some(result) => Err(result),
             None => Ok(response.into_body()),
         }
@@ -149,13 +149,13 @@ impl Wire {
     /// Makes a call, and reads and discards the whole response.
     pub async fn call(&self, path: &str, body: Bytes) -> CallResult {
         match self.watch(path, body).await {
-            Ok(stream) => whole(stream).await,
+            Ok(stream) => read_to_end(stream).await,
             Err(result) => result,
         }
     }
 }
 
-async fn whole(mut stream: RecvStream) -> CallResult {
+async fn read_to_end(mut stream: RecvStream) -> CallResult {
     while let Some(part) = stream.data().await {
         match part {
             Ok(part) => {
@@ -165,7 +165,7 @@ async fn whole(mut stream: RecvStream) -> CallResult {
         }
     }
     match stream.trailers().await {
-        Ok(trailers) => trailers.as_ref().and_then(CallResult::of).unwrap_or(CallResult::Closed),
+        Ok(trailers) => trailers.as_ref().and_then(CallResult::from_headers).unwrap_or(CallResult::Closed),
         Err(error) => error.into(),
     }
 }

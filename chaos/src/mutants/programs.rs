@@ -87,7 +87,7 @@ impl Programs {
     }
 
     /// Returns the mutants that are compiled in.
-    pub fn planted(&self) -> Result<BTreeMap<String, Mutant>> {
+    pub fn mutants(&self) -> Result<BTreeMap<String, Mutant>> {
         let output = self.command(SIM, None).arg("--mistakes").output()?;
         let list: List = serde_json::from_slice(&output.stdout).context("parsing the list of mutants")?;
         match list.compiled_in {
@@ -97,18 +97,18 @@ impl Programs {
     }
 
     /// Returns the simulation's error message for an unknown mutant name.
-    pub fn refusal_of(&self, name: &str) -> Result<String> {
+    pub fn unknown_mutant_error(&self, name: &str) -> Result<String> {
         let output = self.command(SIM, Some(name)).arg("--mistakes").output()?;
         Ok(String::from_utf8_lossy(&output.stderr).trim().to_owned())
     }
 
     /// Returns the names of the simulation's checks.
     pub fn checks(&self) -> Result<Vec<String>> {
-        Ok(self.hunt(None, 1, 1, true)?.checks)
+        Ok(self.run_seeds(None, 1, 1, true)?.checks)
     }
 
     /// Runs seeds from 1 until a check fails, or all `seeds` if `all` is set.
-    pub fn hunt(&self, mutant: Option<&str>, seeds: u64, jobs: usize, all: bool) -> Result<SimResult> {
+    pub fn run_seeds(&self, mutant: Option<&str>, seeds: u64, jobs: usize, all: bool) -> Result<SimResult> {
         let mut command = self.command(SIM, mutant);
         command.args(["--hunt", "--seeds", &format!("1..{}", seeds + 1), "--jobs", &jobs.to_string()]);
         command.args(all.then_some("--all"));

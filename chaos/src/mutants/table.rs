@@ -4,23 +4,23 @@ use std::{collections::BTreeMap, fmt::Write as _, path::PathBuf};
 
 use anyhow::Result;
 
-use super::{Catch, MutantResult};
+use super::{Detection, MutantResult};
 use crate::paths;
 
 /// Returns the terminal line for one mutant.
 pub fn line(result: &MutantResult) -> String {
     let detections: Vec<String> = result
-        .ends
+        .detections
         .iter()
         .map(|detection| match detection {
-            Ok(Catch { by: detector, after: Some((seeds, minutes)) }) => {
+            Ok(Detection { detector, effort: Some((seeds, minutes)) }) => {
                 format!("caught by {detector} after {seeds} seeds ({minutes} simulated minutes)")
             }
-            Ok(Catch { by: detector, after: None }) => format!("caught by {detector}"),
+            Ok(Detection { detector, effort: None }) => format!("caught by {detector}"),
             Err(why) => format!("NOT CAUGHT: {why}"),
         })
         .collect();
-    format!("{} ({}): {}", result.planted.name, result.planted.promise, detections.join("; "))
+    format!("{} ({}): {}", result.mutant.name, result.mutant.promise, detections.join("; "))
 }
 
 /// Writes the tables and returns their path. `all_checks` adds the table of mutants per check.
@@ -29,18 +29,18 @@ pub fn write(results: &[MutantResult], checks: &[String], all_checks: bool) -> R
         "| mutant | breaks | injected bug | caught by | seeds | simulated minutes |\n|---|---|---|---|---|---|\n",
     );
     for result in results {
-        let mutant = &result.planted;
-        let row = |get: &dyn Fn(&Catch) -> String| {
+        let mutant = &result.mutant;
+        let row = |get: &dyn Fn(&Detection) -> String| {
             let cells = result
-                .ends
+                .detections
                 .iter()
                 .map(|detection| detection.as_ref().map_or_else(|why| format!("NOT: {why}"), get));
             cells.filter(|text| !text.is_empty()).collect::<Vec<_>>().join("; ")
         };
         let (detector, seeds, minutes) = (
-            row(&|found| found.by.clone()),
-            row(&|found| found.after.map(|(seeds, _)| seeds.to_string()).unwrap_or_default()),
-            row(&|found| found.after.map(|(_, minutes)| minutes.to_string()).unwrap_or_default()),
+            row(&|found| found.detector.clone()),
+            row(&|found| found.effort.map(|(seeds, _)| seeds.to_string()).unwrap_or_default()),
+            row(&|found| found.effort.map(|(_, minutes)| minutes.to_string()).unwrap_or_default()),
         );
         writeln!(
             text,
@@ -49,7 +49,7 @@ pub fn write(results: &[MutantResult], checks: &[String], all_checks: bool) -> R
         )?;
     }
     if all_checks {
-        text += &of_checks(results, checks);
+        text += &table_by_check(results, checks);
     }
     let file = paths::runs().join("mutants.md");
     std::fs::write(&file, text)?;
@@ -57,11 +57,11 @@ pub fn write(results: &[MutantResult], checks: &[String], all_checks: bool) -> R
 }
 
 /// Returns a table of the mutants that make each check fail, quickest first.
-fn of_checks(results: &[MutantResult], checks: &[String]) -> String {
+fn table_by_check(results: &[MutantResult], checks: &[String]) -> String {
     let mut failed: BTreeMap<&str, Vec<(u64, &str)>> = BTreeMap::new();
     for result in results {
         for (check, seeds) in &result.checks {
-            failed.entry(check).or_default().push((*seeds, &result.planted.name));
+            failed.entry(check).or_default().push((*seeds, &result.mutant.name));
         }
     }
     let mut text = String::from("\n| check | fails with these mutants (seeds needed) |\n|---|---|\n");

@@ -24,7 +24,7 @@ static TABLES: AtomicU64 = AtomicU64::new(1);
 
 impl Cut {
     /// Drops all incoming and outgoing packets, except on loopback.
-    pub fn off(host: &NetHost) -> Result<Cut> {
+    pub fn isolate(host: &NetHost) -> Result<Cut> {
         Cut::install(host, "iif != \"lo\" counter drop", "oif != \"lo\" counter drop")
     }
 
@@ -73,7 +73,7 @@ impl Cut {
     }
 
     /// Waits until the filter has dropped a packet, which proves that the fault is in effect.
-    pub async fn wait_hit(&self) -> Result<()> {
+    pub async fn wait_for_drop(&self) -> Result<()> {
         wait::until("the filter to drop a packet", HIT_WITHIN, async || {
             self.dropped().ok().filter(|n| *n > 0).map(|_| ())
         })

@@ -14,7 +14,7 @@ pub struct Line {
     /// Category: `rig` (an action of the harness), `verdict`, `log`, `step`, `sql`, `server` or `client`.
     pub category: &'static str,
     /// The node, server or log entry that the line is about.
-    pub who: String,
+    pub subject: String,
     pub text: String,
 }
 
@@ -24,21 +24,21 @@ pub fn lines(trace: &Value) -> Vec<Line> {
     lines.extend(each(trace, "rig").map(|rig| Line {
         at: at(rig, "at"),
         category: "rig",
-        who: "harness".into(),
+        subject: "harness".into(),
         text: text(rig, "text"),
     }));
     lines.extend(each(trace, "events").map(event));
     lines.extend(steps(trace).into_iter().map(|step| Line {
         at: step.from,
         category: "step",
-        who: format!("node {}", step.node),
+        subject: format!("node {}", step.node),
         text: format!("{} on {} took {}: {}", step.name, step.server, ms(step.to - step.from), step.outcome),
     }));
     lines.extend(each(trace, "statements").map(statement));
     lines.extend(each(trace, "changes").map(|change| Line {
         at: at(change, "at"),
         category: "server",
-        who: format!("server {}", change["server"]),
+        subject: format!("server {}", change["server"]),
         text: format!("is {}", text(change, "seen")),
     }));
     lines.extend(acknowledgements(trace));
@@ -79,7 +79,12 @@ fn event(event: &Value) -> Line {
         Some((node, verdict)) => (format!("node {node}"), format!("reports {verdict}")),
         None => (who, format!("{kind}: {message}")),
     };
-    Line { at: at(event, "at"), category: if is_verdict { "verdict" } else { "log" }, who, text: message }
+    Line {
+        at: at(event, "at"),
+        category: if is_verdict { "verdict" } else { "log" },
+        subject: who,
+        text: message,
+    }
 }
 
 fn statement(statement: &Value) -> Line {
@@ -87,7 +92,7 @@ fn statement(statement: &Value) -> Line {
     Line {
         at: at(statement, "from"),
         category: "sql",
-        who: format!("server {}", statement["server"]),
+        subject: format!("server {}", statement["server"]),
         text: format!("from {node}: {}", text(statement, "sql")),
     }
 }
@@ -138,7 +143,7 @@ pub fn steps(trace: &Value) -> Vec<Step> {
 fn acknowledgements(trace: &Value) -> Vec<Line> {
     let mut lines = Vec::new();
     for (server, from, to, count) in ack_periods(trace) {
-        let line = |at, text| Line { at, category: "client", who: format!("server {server}"), text };
+        let line = |at, text| Line { at, category: "client", subject: format!("server {server}"), text };
         lines.push(line(from, "starts acknowledging writes".to_owned()));
         lines.push(line(to, format!("stops acknowledging writes after {count} in {}", ms(to - from))));
     }
@@ -165,7 +170,7 @@ pub mod tests {
     use serde_json::json;
 
     /// Returns the trace of a small failover.
-    pub fn story() -> Value {
+    pub fn sample_trace() -> Value {
         json!({
             "record": {"scenario": "kill-primary", "flavor": "mysql", "run": 1, "outcome": "recovered", "violations": []},
             "servers": ["a:1", "b:2"], "nodes": [{"id": 1}, {"id": 2}],
@@ -195,9 +200,9 @@ pub mod tests {
 
     #[test]
     fn lines_are_in_time_order() {
-        let rendered: Vec<String> = lines(&story())
+        let rendered: Vec<String> = lines(&sample_trace())
             .iter()
-            .map(|l| format!("{} {} {}: {}", l.at, l.category, l.who, l.text))
+            .map(|l| format!("{} {} {}: {}", l.at, l.category, l.subject, l.text))
             .collect();
         assert_eq!(
             rendered,

@@ -38,7 +38,7 @@ pub fn page(title: &str, traces: &[Value]) -> String {
     let mut out = format!(
         "<!DOCTYPE html>\n<html lang=\"en\"><head><meta charset=\"utf-8\"><title>{0}</title><style>{STYLE}{1}</style></head><body>\n<h1>Chaos: {0}</h1>\n",
         escape(title),
-        hiding()
+        filter_rules()
     );
     out += "<p class=\"note\">Times are relative to the fault. A run passes if it has the outcome that \
          its scenario expects and no check finds a violation. The exit code of the command that ran \
@@ -55,7 +55,7 @@ pub fn page(title: &str, traces: &[Value]) -> String {
 }
 
 /// Returns CSS rules that hide a category when its checkbox is cleared, so that the page needs no script.
-fn hiding() -> String {
+fn filter_rules() -> String {
     let rule = |(category, _): &(&str, &str)| {
         format!(".b-{category}:not(:checked) ~ table tr.k-{category} {{ display: none; }}\n")
     };
@@ -115,7 +115,7 @@ fn run(number: usize, trace: &Value) -> String {
     if trace["servers"].is_null() {
         return out + "<p class=\"note\">The run's artefacts are gone, so only its record is shown.</p>\n";
     }
-    if let Some(close) = Window::close(trace) {
+    if let Some(close) = Window::close_up(trace) {
         let _ = writeln!(out, "<p>From the fault to the end of the recovery:</p>{}", svg(trace, close));
     }
     let _ = writeln!(out, "<p>The whole run:</p>{}", svg(trace, Window::whole(trace)));
@@ -129,7 +129,7 @@ fn event_table(lines: &[Line], open: bool) -> String {
         let _ = writeln!(out, "<input type=\"checkbox\" checked class=\"b-{category}\"> {what} &nbsp;");
     }
     out += "<table><tr><th>since the fault</th><th>source</th><th>event</th></tr>\n";
-    for Line { at, category, who, text } in lines {
+    for Line { at, category, subject: who, text } in lines {
         let _ = writeln!(
             out,
             "<tr class=\"k-{category}\"><td class=\"t\">{}</td><td class=\"who\">{}</td><td>{}</td></tr>",
@@ -143,12 +143,12 @@ fn event_table(lines: &[Line], open: bool) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::event_lines::tests::story, *};
+    use super::{super::event_lines::tests::sample_trace, *};
     use serde_json::json;
 
     #[test]
     fn the_page_is_self_contained_and_escapes_text() {
-        let mut trace = story();
+        let mut trace = sample_trace();
         trace["record"]["violations"] = json!(["lost <b>3</b>"]);
         let page = page("a & b", &[trace]);
         assert!(page.contains("lost &lt;b&gt;3&lt;/b&gt;") && page.contains("Chaos: a &amp; b"));

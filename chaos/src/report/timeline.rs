@@ -36,7 +36,7 @@ impl Window {
 
     /// Returns the range from the fault until writes have resumed and the last recovery has ended, if that is
     /// much shorter than the run.
-    pub fn close(trace: &Value) -> Option<Window> {
+    pub fn close_up(trace: &Value) -> Option<Window> {
         let ended = each(trace, "events").filter(|e| e["kind"] == "recovery_ended").map(|e| at(e, "at"));
         let to = ended.chain(trace["record"]["first_write_ms"].as_f64()).fold(0.0, f64::max) * 1.1 + 50.0;
         let whole = Window::whole(trace);
@@ -47,7 +47,7 @@ impl Window {
         LEFT + (WIDTH - LEFT) * (at - self.from) / (self.to - self.from)
     }
 
-    fn holds(&self, at: f64) -> bool {
+    fn contains(&self, at: f64) -> bool {
         (self.from..=self.to).contains(&at)
     }
 }
@@ -66,7 +66,7 @@ pub fn svg(trace: &Value, window: Window) -> String {
     );
     scale(&mut out, window, height);
     lane(&mut out, "harness", TOP);
-    rig(&mut out, trace, window, TOP);
+    harness_actions(&mut out, trace, window, TOP);
     lane(&mut out, "log", log);
     events(&mut out, trace, window, log);
     for (number, node) in nodes.iter().enumerate() {
@@ -166,9 +166,9 @@ fn tick(out: &mut String, rows: &mut Rows, (x, top): (f64, f64), colour: &str, l
     );
 }
 
-fn rig(out: &mut String, trace: &Value, window: Window, y: f64) {
+fn harness_actions(out: &mut String, trace: &Value, window: Window, y: f64) {
     let mut rows = Rows::new(3);
-    for action in each(trace, "rig").filter(|action| window.holds(at(action, "at"))) {
+    for action in each(trace, "rig").filter(|action| window.contains(at(action, "at"))) {
         let label = text(action, "text");
         let tooltip = format!("{} {label}", ms(at(action, "at")));
         tick(out, &mut rows, (window.x(at(action, "at")), y), "#c00", &label, &tooltip);
@@ -177,7 +177,7 @@ fn rig(out: &mut String, trace: &Value, window: Window, y: f64) {
 
 fn events(out: &mut String, trace: &Value, window: Window, y: f64) {
     let mut rows = Rows::new(ROWS);
-    for event in each(trace, "events").filter(|e| e["kind"] != "verdict" && window.holds(at(e, "at"))) {
+    for event in each(trace, "events").filter(|e| e["kind"] != "verdict" && window.contains(at(e, "at"))) {
         let (at, kind) = (at(event, "at"), text(event, "kind"));
         let tooltip = format!("{} log {} {kind}: {}", ms(at), event["index"], text(event, "text"));
         tick(out, &mut rows, (window.x(at), y), "#046", &kind, &tooltip);
@@ -186,7 +186,7 @@ fn events(out: &mut String, trace: &Value, window: Window, y: f64) {
 
 fn verdicts_and_steps(out: &mut String, trace: &Value, window: Window, node: u64, y: f64) {
     let mut rows = Rows::new(1);
-    for event in each(trace, "events").filter(|e| e["kind"] == "verdict" && window.holds(at(e, "at"))) {
+    for event in each(trace, "events").filter(|e| e["kind"] == "verdict" && window.contains(at(e, "at"))) {
         let message = text(event, "text");
         if let Some((_, verdict)) = parse_verdict(&message).filter(|(reporter, _)| *reporter == node) {
             let label = verdict.split(':').next().unwrap_or(verdict);
@@ -195,7 +195,7 @@ fn verdicts_and_steps(out: &mut String, trace: &Value, window: Window, node: u64
         }
     }
     let mut rows = Rows::new(3);
-    for step in steps(trace).iter().filter(|step| step.node == node && window.holds(step.from)) {
+    for step in steps(trace).iter().filter(|step| step.node == node && window.contains(step.from)) {
         let (x, to) = (window.x(step.from), window.x(step.to.min(window.to)));
         let (row, fits) = rows.place(x, width(&step.name).max(to - x));
         let (top, label) = (y + 17.0 + row as f64 * 9.0, if fits { step.name.as_str() } else { "" });
@@ -255,7 +255,7 @@ fn server(out: &mut String, trace: &Value, window: Window, number: u64, y: f64) 
         );
     }
     let sent = each(trace, "statements")
-        .filter(|s| s["server"].as_u64() == Some(number) && window.holds(at(s, "from")));
+        .filter(|s| s["server"].as_u64() == Some(number) && window.contains(at(s, "from")));
     for statement in sent {
         let x = window.x(at(statement, "from"));
         let tooltip = format!(
@@ -275,11 +275,11 @@ fn server(out: &mut String, trace: &Value, window: Window, number: u64, y: f64) 
 
 #[cfg(test)]
 mod tests {
-    use super::{super::event_lines::tests::story, *};
+    use super::{super::event_lines::tests::sample_trace, *};
 
     #[test]
     fn every_node_server_and_event_is_drawn() {
-        let drawn = svg(&story(), Window::whole(&story()));
+        let drawn = svg(&sample_trace(), Window::whole(&sample_trace()));
         for word in [
             "node 1",
             "node 2",
@@ -309,10 +309,10 @@ mod tests {
 
     #[test]
     fn the_close_window_ends_after_the_recovery() {
-        let mut trace = story();
-        assert_eq!(Window::close(&trace), None);
+        let mut trace = sample_trace();
+        assert_eq!(Window::close_up(&trace), None);
         trace["record"]["first_write_ms"] = 95.0.into();
-        let close = Window::close(&trace).unwrap();
+        let close = Window::close_up(&trace).unwrap();
         assert!(close.from < 0.0 && close.to > 95.0 && close.to < Window::whole(&trace).to);
         assert!(!svg(&trace, Window { from: 0.0, to: 4.0 }).contains("DeadPrimary"));
     }

@@ -35,11 +35,11 @@ async fn compare_with_sql(env: &mut TestEnv<'_>) -> Result<()> {
     wait_operations_supported(env).await?;
     // Stop the writes: bare SQL does not wait for catch-up, and MariaDB refuses a replica that is ahead of
     // its new source.
-    env.client().rest(true);
+    env.client().pause_writes(true);
     env.mark_fault();
-    env.fault_is_in_place();
+    env.confirm_fault();
     let numbers = env.topology.others(env.primary).into_iter().map(|server| server.number);
-    let initial_tree: Edges = numbers.map(|n| (n, env.topology.first_source(n).number)).collect();
+    let initial_tree: Edges = numbers.map(|n| (n, env.topology.initial_source(n).number)).collect();
     let random = random_tree(env);
     let mut durations = [const { Vec::new() }; 3];
     // Three methods alternate over two directions, so each method is timed in both directions.
@@ -77,14 +77,14 @@ async fn compare_with_sql(env: &mut TestEnv<'_>) -> Result<()> {
         arrange_ms / serial_ms
     ));
     check_no_errant_transactions(env).await?;
-    env.await_nothing(Duration::from_secs(1)).await
+    env.assert_no_recovery_for(Duration::from_secs(1)).await
 }
 
 async fn arrange(env: &TestEnv<'_>, edges: &Edges) -> Result<()> {
     let file = env.run_dir.path().join("tree");
     std::fs::write(&file, format_tree(env, edges, env.primary, 0))?;
     let (primary, file) = (env.primary().address(), file.display().to_string());
-    env.group.change(&["arrange", &primary, &file, "--yes"]).await.map(drop)
+    env.group.json_with_retry(&["arrange", &primary, &file, "--yes"]).await.map(drop)
 }
 
 /// Moves the replicas in parallel with bare SQL, as a script without any checks would.
@@ -97,7 +97,7 @@ async fn move_with_sql(env: &TestEnv<'_>, edges: &[(usize, usize)]) -> Result<()
         }
         let flavor = env.topology.flavor;
         let change =
-            flavor.change_source(&source.place.ip.to_string(), source.port, Duration::from_millis(500), "");
+            flavor.change_source(&source.host.ip.to_string(), source.port, Duration::from_millis(500), "");
         tasks.spawn(async move {
             server.admin(&[flavor.stop_replica(), &change, &flavor.start_replica("")]).await
         });

@@ -48,14 +48,14 @@ pub async fn on_candidate(env: &mut TestEnv<'_>) -> Result<()> {
     env.group.json(&["promotion-rule", &locked.address(), "prefer"]).await?;
     // Stop the writes first: if only the locked replica had received the last ones, the failover would wait
     // for it.
-    env.client().rest(true);
+    env.client().pause_writes(true);
     let (primary, replicas) = (env.primary(), env.topology.others(env.primary));
     env.topology.wait_equal(&primary, &replicas, TIMEOUT).await?;
     let mut backup = lock(env, &locked).await?;
     let since = env.mark_fault();
     primary.kill().await?;
-    env.client().rest(false);
-    env.fault_is_in_place();
+    env.client().pause_writes(false);
+    env.confirm_fault();
     env.await_recovery(&[1, 2], since).await?;
     if env.record.outcome != Outcome::Recovered {
         return Ok(());
@@ -79,14 +79,14 @@ pub async fn on_only_one(env: &mut TestEnv<'_>) -> Result<()> {
     let mut backup = lock(env, &locked).await?;
     let since = env.mark_fault();
     env.primary().kill().await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     if !lock_blocks_writes(env) {
         // This lock allows row changes, which is all that clients need.
         env.await_recovery(&[1], since).await?;
         unlock(env, &mut backup).await?;
         return wait_channel_removed(&locked).await;
     }
-    env.await_nothing(LOCK_DURATION).await?;
+    env.assert_no_recovery_for(LOCK_DURATION).await?;
     unlock(env, &mut backup).await?;
     let unlocked_at = Instant::now();
     env.await_recovery(&[1], since).await?;
@@ -103,7 +103,7 @@ pub async fn in_switchover(env: &mut TestEnv<'_>) -> Result<()> {
     let mut backup = lock(env, &locked).await?;
     let args = ["switchover", &old.address(), "--to", &locked.address()];
     let since = env.mark_fault();
-    env.fault_is_in_place();
+    env.confirm_fault();
     let (code, output) = env.group.run_json(&args).await?;
     if lock_blocks_writes(env) {
         env.log_action(format!("exit code {code}: {}", output.trim()));
@@ -146,7 +146,7 @@ async fn lock(env: &mut TestEnv<'_>, server: &Server) -> Result<Db> {
         (db.value(marker).await.ok()?.as_deref() == Some("1")).then_some(())
     })
     .await?;
-    for statement in statements(env).0 {
+    for statement in lock_statements(env).0 {
         db.exec(statement).await.with_context(|| format!("{statement} on {server}"))?;
     }
     env.log_action(format!("a backup holds {} on {server}", env.record.variant));
@@ -154,14 +154,14 @@ async fn lock(env: &mut TestEnv<'_>, server: &Server) -> Result<Db> {
 }
 
 async fn unlock(env: &mut TestEnv<'_>, backup: &mut Db) -> Result<()> {
-    let statement = statements(env).1;
+    let statement = lock_statements(env).1;
     backup.exec(statement).await.context(statement)?;
     env.log_action("the backup has released its lock");
     Ok(())
 }
 
 /// Returns the statements that take this variant's lock, and the one that releases it.
-fn statements(env: &TestEnv<'_>) -> (&'static [&'static str], &'static str) {
+fn lock_statements(env: &TestEnv<'_>) -> (&'static [&'static str], &'static str) {
     match (env.record.variant == LOCKS[0], env.topology.flavor) {
         (true, _) => (&["FLUSH TABLES WITH READ LOCK"], "UNLOCK TABLES"),
         (false, Flavor::Mysql) => (&["LOCK INSTANCE FOR BACKUP"], "UNLOCK INSTANCE"),

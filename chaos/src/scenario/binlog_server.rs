@@ -43,21 +43,21 @@ async fn with_binlog_server(env: &mut TestEnv<'_>) -> Result<()> {
     wait_operations_supported(env).await?;
     let binlog_server = BinlogServer::start(env).await?;
     let (address, primary) = (binlog_server.address(), env.primary());
-    env.group.change(&["discover", &address]).await?;
+    env.group.json_with_retry(&["discover", &address]).await?;
     env.group.wait_settled(&primary.address(), 5).await?;
     let [second, third, fourth] = [2, 3, 4].map(|number| env.topology.server(number).address());
-    env.group.change(&["move", &second, &third, &fourth, "--below", &address]).await?;
+    env.group.json_with_retry(&["move", &second, &third, &fourth, "--below", &address]).await?;
     let since = env.mark_fault();
     let mut gone = vec![];
     match env.record.variant.as_str() {
         "moved" => {
-            env.group.change(&["swap", &second]).await?;
-            env.group.change(&["move", &third, "--up"]).await?;
+            env.group.json_with_retry(&["swap", &second]).await?;
+            env.group.json_with_retry(&["move", &third, "--up"]).await?;
         }
         "dies" => binlog_server.process.kill()?,
         "switchover" => {
-            env.group.change(&["move", &second, "--up"]).await?;
-            env.group.change(&["switchover", &primary.address(), "--to", &second]).await?;
+            env.group.json_with_retry(&["move", &second, "--up"]).await?;
+            env.group.json_with_retry(&["switchover", &primary.address(), "--to", &second]).await?;
         }
         fault => {
             gone.push(primary.number);
@@ -67,9 +67,9 @@ async fn with_binlog_server(env: &mut TestEnv<'_>) -> Result<()> {
             }
         }
     }
-    env.fault_is_in_place();
+    env.confirm_fault();
     match env.record.variant.as_str() {
-        "moved" | "dies" => env.await_nothing(Duration::from_secs(1)).await?,
+        "moved" | "dies" => env.assert_no_recovery_for(Duration::from_secs(1)).await?,
         // The replicas of the binlog server stay below it, so no server is required to replicate directly
         // from the new primary.
         _ => env.await_recovery(&[1, 2, 3, 4], since).await?,
@@ -131,7 +131,7 @@ impl BinlogServer {
         wait::until("MaxScale to answer", TIMEOUT, async || db.value("SELECT 1").await.ok()).await?;
         let change = format!(
             "CHANGE MASTER TO MASTER_HOST='{}', MASTER_PORT={}, MASTER_USER='{}', MASTER_PASSWORD='{}', MASTER_USE_GTID=slave_pos",
-            primary.place.ip, primary.port, REPL.user, REPL.password
+            primary.host.ip, primary.port, REPL.user, REPL.password
         );
         db.exec(&change).await?;
         db.exec("START SLAVE").await?;
@@ -154,7 +154,7 @@ fn configuration(env: &TestEnv<'_>, dir: &str, port: u16) -> String {
     let mut names = Vec::new();
     for server in &env.topology.servers {
         let name = format!("db{}", server.number);
-        text += &format!("[{name}]\ntype=server\naddress={}\nport={}\n", server.place.ip, server.port);
+        text += &format!("[{name}]\ntype=server\naddress={}\nport={}\n", server.host.ip, server.port);
         names.push(name);
     }
     let shared = format!("servers={}\nuser=maxscale\npassword=reads-accounts\n", names.join(","));

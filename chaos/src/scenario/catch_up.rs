@@ -23,7 +23,7 @@ pub const ALL: &[Scenario] = &[
     .with_variants(&["catch-up:after", "catch-up:before"])
     .with_topology(|shape| {
         shape.replicas = 2;
-        shape.wait_for_acks();
+        shape.enable_semi_sync();
     })
     .with_pause_points(),
     Scenario::new(
@@ -70,7 +70,7 @@ async fn check_still_delayed(env: &TestEnv<'_>, row: i64) -> Result<()> {
 
 /// Ends the delay of server 3, so that the servers can be compared at the end.
 async fn end_delay(env: &TestEnv<'_>) -> Result<()> {
-    env.group.change(&["delay", &env.topology.server(3).address(), "0s"]).await.map(drop)
+    env.group.json_with_retry(&["delay", &env.topology.server(3).address(), "0s"]).await.map(drop)
 }
 
 async fn catch_up(env: &mut TestEnv<'_>) -> Result<()> {
@@ -79,12 +79,12 @@ async fn catch_up(env: &mut TestEnv<'_>) -> Result<()> {
     let leader_dies = variant.starts_with("catch-up:");
     let is_delayed = leader_dies || variant.ends_with("delayed");
     if is_delayed {
-        env.group.change(&["delay", &donor, "1h"]).await?;
+        env.group.json_with_retry(&["delay", &donor, "1h"]).await?;
     } else if variant == "downtime" {
-        env.group.change(&["promotion-rule", &donor, "prefer"]).await?;
-        env.group.change(&["drain", &donor, "--for", "1h", "--why", "reboot"]).await?;
+        env.group.json_with_retry(&["promotion-rule", &donor, "prefer"]).await?;
+        env.group.json_with_retry(&["drain", &donor, "--for", "1h", "--why", "reboot"]).await?;
     } else {
-        env.group.change(&["promotion-rule", &donor, "must-not"]).await?;
+        env.group.json_with_retry(&["promotion-rule", &donor, "must-not"]).await?;
     }
     candidate.admin(&[env.topology.flavor.stop_receiver()]).await?;
     let acks_before = env.client().count();
@@ -92,13 +92,13 @@ async fn catch_up(env: &mut TestEnv<'_>) -> Result<()> {
         (env.client().count() > acks_before + 20).then_some(())
     })
     .await?;
-    env.client().rest(true);
+    env.client().pause_writes(true);
     // Without semi-sync, the last writes are still on their way to the donor.
     tokio::time::sleep(Duration::from_millis(500)).await;
     let since = env.mark_fault();
     env.primary().kill().await?;
-    env.fault_is_in_place();
-    env.client().rest(false);
+    env.confirm_fault();
+    env.client().pause_writes(false);
     if leader_dies {
         pause::wait_for_pause(env, &variant).await?.kill().await?;
         pause::release_pause(env)?;
@@ -117,7 +117,7 @@ async fn catch_up(env: &mut TestEnv<'_>) -> Result<()> {
 
 async fn delayed_replica(env: &mut TestEnv<'_>) -> Result<()> {
     let [primary, sibling, delayed] = [1, 2, 3].map(|number| env.topology.server(number).address());
-    env.group.change(&["delay", &delayed, "1h"]).await?;
+    env.group.json_with_retry(&["delay", &delayed, "1h"]).await?;
     let commands: [(&[&str], Option<usize>); 6] = [
         (&["move", &delayed, "--below", &sibling], Some(2)),
         (&["drain", &sibling, "--for", "10m", "--why", "work"], Some(1)),
@@ -128,7 +128,7 @@ async fn delayed_replica(env: &mut TestEnv<'_>) -> Result<()> {
     ];
     for ((command, source), row) in commands.into_iter().zip(1..) {
         check_still_delayed(env, -row).await?;
-        env.group.change(command).await?;
+        env.group.json_with_retry(command).await?;
         if let Some(source) = source.map(|number| env.topology.server(number)) {
             env.topology.wait_follows(&env.topology.server(3), &source, TIMEOUT).await?;
         }
@@ -146,7 +146,7 @@ async fn delayed_replica(env: &mut TestEnv<'_>) -> Result<()> {
     }
     let since = env.mark_fault();
     env.primary().kill().await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     env.await_recovery(&[1], since).await?;
     if env.record.outcome != Outcome::Recovered {
         return Ok(());
@@ -162,7 +162,7 @@ fn newest_binlog(env: &TestEnv<'_>, server: usize) -> String {
 
 async fn purged_errant(env: &mut TestEnv<'_>) -> Result<()> {
     let (candidate, other) = (env.topology.server(2), env.topology.server(3));
-    env.group.change(&["promotion-rule", &other.address(), "must-not"]).await?;
+    env.group.json_with_retry(&["promotion-rule", &other.address(), "must-not"]).await?;
     match env.topology.flavor {
         Flavor::Mysql => candidate.admin(&["FLUSH PRIVILEGES"]).await?,
         // In the primary's domain it would stop the applier (`gtid_strict_mode`).
@@ -176,7 +176,7 @@ async fn purged_errant(env: &mut TestEnv<'_>) -> Result<()> {
     .await?;
     let since = env.mark_fault();
     env.primary().kill().await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     env.await_recovery(&[1], since).await
 }
 
@@ -195,7 +195,7 @@ async fn refused_switchover(env: &mut TestEnv<'_>) -> Result<()> {
             .await?,
     );
     env.mark_fault();
-    env.fault_is_in_place();
+    env.confirm_fault();
     wait::every(Duration::from_millis(100), "the plan to name the transaction", TIMEOUT, async || {
         let (_, output) = env.group.run_json(&["switchover", &address, "--dry-run"]).await.ok()?;
         output.contains("--waive prepared-xa").then_some(())
@@ -211,13 +211,13 @@ async fn refused_switchover(env: &mut TestEnv<'_>) -> Result<()> {
     primary.admin(&["XA ROLLBACK 'pay'"]).await?;
 
     for replica in env.topology.others(1) {
-        env.group.change(&["promotion-rule", &replica.address(), "prefer"]).await?;
-        env.group.change(&["drain", &replica.address(), "--for", "10m", "--why", "work"]).await?;
+        env.group.json_with_retry(&["promotion-rule", &replica.address(), "prefer"]).await?;
+        env.group.json_with_retry(&["drain", &replica.address(), "--for", "10m", "--why", "work"]).await?;
     }
     let (code, output) = env.group.run_json(&drain).await?;
     ensure!(
         code != 0 && output.contains("in downtime"),
         "the primary was drained to a server in downtime: {output}"
     );
-    env.await_nothing(Duration::from_secs(1)).await
+    env.assert_no_recovery_for(Duration::from_secs(1)).await
 }

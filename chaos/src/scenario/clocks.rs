@@ -20,7 +20,7 @@ pub const ALL: &[Scenario] = &[
     )
     .with_outcomes(&[Outcome::Refused])
     .with_variants(&["forth", "back"])
-    .with_dials(),
+    .with_preload(),
     Scenario::new(
         "suspended-nodes",
         "The machines of some or all nodes are suspended while the primary dies: exactly one \
@@ -28,7 +28,7 @@ pub const ALL: &[Scenario] = &[
         |env| Box::pin(suspended_nodes(env)),
     )
     .with_variants(&["the leader", "all", "a follower"])
-    .with_dials(),
+    .with_preload(),
 ];
 
 /// The size of the clock step, in seconds.
@@ -92,7 +92,7 @@ pub async fn suspended_nodes(env: &mut TestEnv<'_>) -> Result<()> {
     }
     let since = env.mark_fault();
     env.primary().kill().await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     // This sleep is the duration of the fault.
     tokio::time::sleep(SUSPENDED).await;
     for (node, since) in &suspended {

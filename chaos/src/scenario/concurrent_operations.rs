@@ -27,11 +27,13 @@ async fn side_by_side(env: &mut TestEnv<'_>) -> Result<()> {
     let mut lock = slow.root(TIMEOUT);
     lock.exec("FLUSH TABLES WITH READ LOCK").await?;
     wait_for_write(env).await?;
-    let first =
-        env.group.change(&["move", &waiting.address(), "--below", &slow.address(), "--no-wait"]).await?;
+    let first = env
+        .group
+        .json_with_retry(&["move", &waiting.address(), "--below", &slow.address(), "--no-wait"])
+        .await?;
     let first = first["id"].as_u64().context("no operation was started")?;
 
-    env.group.change(&["move", &other.address(), "--below", &other_source.address()]).await?;
+    env.group.json_with_retry(&["move", &other.address(), "--below", &other_source.address()]).await?;
     env.topology.wait_follows(&other, &other_source, TIMEOUT).await?;
     let (code, output) =
         env.group.run_json(&["move", &waiting.address(), "--below", &other_source.address()]).await?;
@@ -43,12 +45,12 @@ async fn side_by_side(env: &mut TestEnv<'_>) -> Result<()> {
 
     // Stop the writes: if the locked replica had received more than the others, the failover would rightly
     // wait for it.
-    env.client().rest(true);
+    env.client().pause_writes(true);
     env.topology.wait_equal(&env.primary(), std::slice::from_ref(&other_source), TIMEOUT).await?;
     let since = env.mark_fault();
     env.primary().kill().await?;
-    env.client().rest(false);
-    env.fault_is_in_place();
+    env.client().pause_writes(false);
+    env.confirm_fault();
     env.await_recovery(&[1, 2, 3, 4], since).await?;
     if env.record.outcome != Outcome::Recovered {
         return Ok(());

@@ -59,7 +59,7 @@ pub const ALL: &[Scenario] = &[
     )
     .with_outcomes(&[Outcome::Cancelled])
     .with_topology(|shape| {
-        shape.wait_for_acks();
+        shape.enable_semi_sync();
         shape.replicas = 2;
     })
     .before_discovery(|env| Box::pin(third_server_does_not_acknowledge(env))),
@@ -69,7 +69,7 @@ pub const ALL: &[Scenario] = &[
         |env| Box::pin(refused_repair(env)),
     )
     .with_outcomes(&[Outcome::Nothing])
-    .with_topology(|shape| (shape.replicas, shape.below_first) = (2, 1)),
+    .with_topology(|shape| (shape.replicas, shape.second_tier_replicas) = (2, 1)),
     Scenario::new(
         "pair-switchover",
         "The primary is switched over to its co-primary and back: the two remain a pair",
@@ -90,7 +90,7 @@ pub fn configure_as_recommended(shape: &mut TopologySpec) {
 
 fn flush_each_commit(shape: &mut TopologySpec) {
     for option in ["--sync-binlog=1", "--innodb-flush-log-at-trx-commit=1"] {
-        shape.each(|_| option.to_owned());
+        shape.add_option_per_server(|_| option.to_owned());
     }
 }
 
@@ -104,7 +104,7 @@ pub async fn make_primary_writable(env: &mut TestEnv<'_>) -> Result<()> {
 pub async fn turn_semi_sync_on(env: &mut TestEnv<'_>) -> Result<()> {
     wait_operations_supported(env).await?;
     let primary = env.primary().address();
-    env.group.change(&["semi-sync", "on", &primary]).await?;
+    env.group.json_with_retry(&["semi-sync", "on", &primary]).await?;
     env.group.wait_durability("semi_sync").await?;
     env.group.wait_ackers_known(&primary).await?;
     env.semi_sync = true;
@@ -115,7 +115,7 @@ pub async fn turn_semi_sync_on(env: &mut TestEnv<'_>) -> Result<()> {
 async fn semi_sync_status(server: &Server, sides: [&str; 2]) -> Option<bool> {
     let side = if server.flavor() == Flavor::Mysql { sides[0] } else { sides[1] };
     let query = format!("SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_{side}_status'");
-    let rows = server.root(Duration::from_secs(2)).named(&query).await.ok()?;
+    let rows = server.root(Duration::from_secs(2)).named_rows(&query).await.ok()?;
     Some(rows.first()?.get("Value")?.as_deref()? == "ON")
 }
 
@@ -130,12 +130,14 @@ async fn acknowledges(server: &Server) -> Option<bool> {
 async fn restarts(env: &mut TestEnv<'_>) -> Result<()> {
     turn_semi_sync_on(env).await?;
     // Long enough for the primary to restart before a failover begins.
-    env.group.change(&["policy", "set", "hard_confirm_for_ms=30000", "soft_confirm_for_ms=30000"]).await?;
+    env.group
+        .json_with_retry(&["policy", "set", "hard_confirm_for_ms=30000", "soft_confirm_for_ms=30000"])
+        .await?;
     let (primary, acker) = (env.primary(), env.topology.server(2));
     env.mark_fault();
     env.topology.server(3).kill().await?;
     acker.kill().await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     acker.boot(env.run_dir).await?;
     wait::every(POLL_INTERVAL, "the restarted replica to acknowledge", TIMEOUT, async || {
         acknowledges(&acker).await?.then_some(())
@@ -153,18 +155,18 @@ async fn restarts(env: &mut TestEnv<'_>) -> Result<()> {
         env.record.violations.push("the restarted primary was made writable without semi-sync".into());
     }
     wait_for_write(env).await?;
-    env.await_nothing(Duration::from_millis(500)).await
+    env.assert_no_recovery_for(Duration::from_millis(500)).await
 }
 
 async fn rolling_upgrade(env: &mut TestEnv<'_>) -> Result<()> {
     turn_semi_sync_on(env).await?;
     let since = env.mark_fault();
-    env.fault_is_in_place();
+    env.confirm_fault();
     for number in [3, 2, 1] {
         let server = env.topology.server(number);
         let address = server.address();
         // The manual's loop stops at the first drain that fails, so this one is not retried either.
-        env.group.change(&["drain", &address, "--for", "1h", "--why", "upgrade"]).await?;
+        env.group.json_with_retry(&["drain", &address, "--for", "1h", "--why", "upgrade"]).await?;
         if number == env.primary {
             env.await_recovery(&[], since).await?;
         }
@@ -193,7 +195,7 @@ async fn rolling_upgrade(env: &mut TestEnv<'_>) -> Result<()> {
 }
 
 async fn rack_power(env: &mut TestEnv<'_>) -> Result<()> {
-    env.group.change(&["policy", "set", "semi_sync_ackers=exact"]).await?;
+    env.group.json_with_retry(&["policy", "set", "semi_sync_ackers=exact"]).await?;
     turn_semi_sync_on(env).await?;
     let primary = env.primary();
     // The acker is in another rack and survives.
@@ -220,23 +222,23 @@ async fn rack_power(env: &mut TestEnv<'_>) -> Result<()> {
     env.client().pin(primary.number);
     env.mark_fault();
     tokio::try_join!(primary.kill(), neighbour.kill())?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     tokio::try_join!(neighbour.boot(env.run_dir), primary.boot(env.run_dir))?;
     wait_until_settled(env).await
 }
 
 async fn third_server_does_not_acknowledge(env: &mut TestEnv<'_>) -> Result<()> {
     let flavor = env.topology.flavor;
-    let statements = [flavor.stop_replica(), flavor.acknowledge_nothing(), &flavor.start_replica("")];
+    let statements = [flavor.stop_replica(), flavor.disable_semi_sync_replica(), &flavor.start_replica("")];
     env.topology.server(3).admin(&statements).await
 }
 
 async fn unrecorded_acker(env: &mut TestEnv<'_>) -> Result<()> {
     let (primary, survivor) = (env.primary(), env.topology.server(2));
     env.topology.server(3).kill().await?;
-    let newcomer = primary.outsider(env.run_dir, env.net, 4, &[]).await?;
+    let newcomer = primary.start_standalone(env.run_dir, env.net, 4, &[]).await?;
     newcomer.follow(&primary, "").await?;
-    env.group.change(&["discover", &newcomer.address()]).await?;
+    env.group.json_with_retry(&["discover", &newcomer.address()]).await?;
     let (cluster, address) = (primary.address(), Value::from(newcomer.address()));
     wait::every(POLL_INTERVAL, "the new replica to be recorded as an acker", TIMEOUT, async || {
         let topology = env.group.json(&["topology", &cluster]).await.ok()?;
@@ -253,7 +255,7 @@ async fn unrecorded_acker(env: &mut TestEnv<'_>) -> Result<()> {
     env.mark_fault();
     tokio::try_join!(primary.kill(), newcomer.kill())?;
     survivor.signal(Signal::CONT)?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     let outcome =
         wait::every(POLL_INTERVAL, "the failover to be aborted or published", TIMEOUT, async || {
             let events = env.group.events().await.ok()?;
@@ -264,7 +266,7 @@ async fn unrecorded_acker(env: &mut TestEnv<'_>) -> Result<()> {
         env.record.violations.push(format!("promoted without the acknowledged writes: {outcome}"));
     }
     // The rollback waits for the dead replicas, and the next attempt would follow it.
-    env.group.change(&["recoveries-enabled", "off", "--why", "the scenario is over"]).await?;
+    env.group.json_with_retry(&["recoveries-enabled", "off", "--why", "the scenario is over"]).await?;
     for server in [&newcomer, &env.topology.server(3)] {
         server.launch_read_only(env.run_dir)?;
     }
@@ -290,13 +292,13 @@ async fn refused_repair(env: &mut TestEnv<'_>) -> Result<()> {
     let before = warnings(env)?;
     env.mark_fault();
     env.topology.server(2).kill().await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     wait::every(POLL_INTERVAL, "the dead source to be a problem", TIMEOUT, async || {
         let (_, problems) = env.group.run_json(&["problems", &cluster]).await.ok()?;
         problems.contains("DeadIntermediateSource").then_some(())
     })
     .await?;
-    env.await_nothing(Duration::from_secs(6)).await?;
+    env.assert_no_recovery_for(Duration::from_secs(6)).await?;
     let logged = warnings(env)? - before;
     env.record.reason = format!("{logged} warnings");
     if logged > WARNINGS_PER_NODE * env.group.nodes.len() {
@@ -319,9 +321,9 @@ fn warnings(env: &TestEnv<'_>) -> Result<usize> {
 async fn pair_switchover(env: &mut TestEnv<'_>) -> Result<()> {
     wait_operations_supported(env).await?;
     let (first, second) = (env.topology.server(1), env.topology.server(2));
-    env.group.change(&["pair", &second.address()]).await?;
+    env.group.json_with_retry(&["pair", &second.address()]).await?;
     env.mark_fault();
-    env.fault_is_in_place();
+    env.confirm_fault();
     for number in [2, 1] {
         switch_to(env, number).await?;
         if env.record.outcome != Outcome::Recovered {

@@ -21,11 +21,11 @@ pub const ALL: &[Scenario] = &[
         |env| Box::pin(slow_disks(env)),
     )
     .with_variants(&["of the leader", "of all"])
-    .with_dials(),
+    .with_preload(),
     Scenario::new("failing-disk-of-leader", "S4: fsync fails on the leader, and the primary dies", |env| {
         Box::pin(failing_disk_of_leader(env))
     })
-    .with_dials(),
+    .with_preload(),
     Scenario::new("damaged-state", "S6: a bit of a follower's state flips, and the primary dies", |env| {
         Box::pin(damaged_state(env))
     })
@@ -52,7 +52,7 @@ pub async fn full_disk_of_leader(env: &mut TestEnv<'_>) -> Result<()> {
     make_leader(env, node.id).await?;
     env.mark_fault();
     small.fill()?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     env.log_action(format!("the disk of node {} is full", node.id));
     let since = env.mark_fault();
     env.primary().kill().await?;
@@ -78,7 +78,7 @@ pub async fn slow_disks(env: &mut TestEnv<'_>) -> Result<()> {
     }
     let since = env.mark_fault();
     env.primary().kill().await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     env.await_recovery(&[1], since).await?;
     for node in &slow {
         verify_fsync_fault_hit(node)?;
@@ -94,7 +94,7 @@ pub async fn failing_disk_of_leader(env: &mut TestEnv<'_>) -> Result<()> {
     node.fault_controls()?.fail_syncs(true)?;
     let since = env.mark_fault();
     env.primary().kill().await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     env.await_recovery(&[1], since).await?;
     verify_fsync_fault_hit(&node)?;
     node.fault_controls()?.fail_syncs(false)?;
@@ -125,10 +125,10 @@ pub async fn damaged_state(env: &mut TestEnv<'_>) -> Result<()> {
     let file = file_to_corrupt(&node.data_dir(), &env.record.variant)?;
     flip_bit(&file)?;
     env.mark_fault();
-    env.fault_is_in_place();
+    env.confirm_fault();
     env.log_action(format!("one bit of {} was flipped", file.display()));
     node.launch(env.run_dir)?;
-    env.await_nothing(Duration::from_secs(3)).await?;
+    env.assert_no_recovery_for(Duration::from_secs(3)).await?;
     env.record.reason = match node.is_running() {
         true => "the damaged node runs".into(),
         false => "the damaged node refuses to run".into(),
@@ -150,8 +150,8 @@ pub async fn majority_wiped(env: &mut TestEnv<'_>) -> Result<()> {
     }
     env.mark_fault();
     env.primary().kill().await?;
-    env.fault_is_in_place();
-    env.await_nothing(Duration::from_secs(8)).await?;
+    env.confirm_fault();
+    env.assert_no_recovery_for(Duration::from_secs(8)).await?;
     super::sent_statements::check_no_changes_sent(env)?;
     if env.record.outcome == Outcome::Nothing {
         env.record.reason = "only one voter still had its data".into();

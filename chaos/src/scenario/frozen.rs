@@ -45,7 +45,7 @@ const FREEZE_DURATION: Duration = Duration::from_secs(17);
 /// cancelled.
 pub async fn undo(env: &mut TestEnv<'_>) -> Result<()> {
     cause_aborted_failover(env).await?;
-    env.await_nothing(FREEZE_DURATION).await?;
+    env.assert_no_recovery_for(FREEZE_DURATION).await?;
     let while_frozen = env.group.recoveries().await?;
     if while_frozen.iter().all(|r| r.state != "running") && !no_fence_was_sent(env)? {
         env.record.violations.push("all recoveries have ended although a fence may still execute".into());
@@ -105,8 +105,8 @@ pub async fn freeze_into_recovery(env: &mut TestEnv<'_>) -> Result<()> {
     let begun = Instant::now();
     primary.signal(Signal::STOP)?;
     primary.process().context("no process")?.wait_stopped().await?;
-    env.date_fault(1, begun);
-    env.fault_is_in_place();
+    env.mark_fault_at_last_ack(1, begun);
+    env.confirm_fault();
     let during =
         if env.record.variant == "until a recovery began" { wait_recovery_started(env).await } else { None };
     if during.is_none() {
@@ -135,7 +135,7 @@ async fn cause_aborted_failover(env: &mut TestEnv<'_>) -> Result<Instant> {
     let since = env.mark_fault();
     primary.signal(Signal::STOP)?;
     primary.process().context("no process")?.wait_stopped().await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     wait::every(
         Duration::from_millis(50),
         "the primary to be shown as fence unknown",

@@ -27,7 +27,7 @@ pub const ALL: &[Scenario] = &[
          the primary dies",
         |env| Box::pin(stalling_disk(env)),
     )
-    .with_dials(),
+    .with_preload(),
 ];
 
 /// The command that a wiped node must recommend for rejoining its group.
@@ -51,16 +51,16 @@ async fn second_group(env: &mut TestEnv<'_>) -> Result<()> {
     wiped.wipe()?;
     wiped.launch(env.run_dir)?;
     env.mark_fault();
-    env.fault_is_in_place();
+    env.confirm_fault();
     let (endpoints, group) = ([wiped.endpoint()], &env.group);
     wait::until("the wiped node to explain how to rejoin", Duration::from_secs(20), async || {
         let (_, output) = group.run(&endpoints, &["nodes", "status"], 10).await.ok()?;
         output.contains(REJOIN_COMMAND).then_some(())
     })
     .await?;
-    let all: Vec<String> = group.nodes.iter().map(|node| node.member()).collect();
+    let all: Vec<String> = group.nodes.iter().map(|node| node.member_arg()).collect();
     let mut violations = Vec::new();
-    for members in [all, vec![wiped.member()]] {
+    for members in [all, vec![wiped.member_arg()]] {
         let args: Vec<&str> =
             ["nodes", "init"].into_iter().chain(members.iter().map(String::as_str)).collect();
         let (code, output) = group.run(&endpoints, &args, 60).await?;
@@ -77,7 +77,7 @@ async fn frozen_node(env: &mut TestEnv<'_>) -> Result<()> {
     let frozen = follower(env).await?;
     env.mark_fault();
     frozen.signal(Signal::STOP)?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     let started = Instant::now();
     let args = ["--timeout", "2s", "nodes", "status"];
     let (code, output) = env.group.run(&[frozen.endpoint()], &args, 30).await?;
@@ -88,7 +88,7 @@ async fn frozen_node(env: &mut TestEnv<'_>) -> Result<()> {
     }
     wait::ensure_in_time(took < Duration::from_secs(6), format!("--timeout 2s took {took:?}: {output}"))?;
     // Long enough for the other nodes to drop their connections and reconnect.
-    env.await_nothing(Duration::from_secs(8).saturating_sub(started.elapsed())).await?;
+    env.assert_no_recovery_for(Duration::from_secs(8).saturating_sub(started.elapsed())).await?;
     frozen.signal(Signal::CONT)?;
     let thawed = Instant::now();
     let leader = [env.group.node(env.group.leader().await?).endpoint()];
@@ -115,7 +115,7 @@ async fn stalling_disk(env: &mut TestEnv<'_>) -> Result<()> {
     let paused_before = stall_count(&node)?;
     node.fault_controls()?.slow_syncs(STALL)?;
     env.mark_fault();
-    env.fault_is_in_place();
+    env.confirm_fault();
     for change in 1..=CHANGES {
         let value = format!("lag_s={}", lag + (CHANGES - change) % 2);
         env.group.json(&["policy", "set", &value]).await?;

@@ -46,7 +46,7 @@ async fn haproxy_without_nodes(env: &mut TestEnv<'_>) -> Result<()> {
     let follower = env.group.node(leader % 3 + 1);
     env.mark_fault();
     follower.signal(Signal::STOP)?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     expect_service(env, &haproxy, &writer, "one node was frozen").await?;
     env.group.kill_all().await?;
     expect_service(env, &haproxy, &writer, "all nodes were stopped").await?;
@@ -55,7 +55,7 @@ async fn haproxy_without_nodes(env: &mut TestEnv<'_>) -> Result<()> {
     }
     env.group.wait_ready().await?;
     env.group.wait_settled(&env.primary().address(), env.topology.servers.len()).await?;
-    env.await_nothing(Duration::from_secs(1)).await?;
+    env.assert_no_recovery_for(Duration::from_secs(1)).await?;
     expect_no_errors(env, &writer, "the nodes started again");
     Ok(())
 }
@@ -109,7 +109,7 @@ async fn haproxy_follows(env: &mut TestEnv<'_>) -> Result<()> {
         "freeze" => primary_faults::freeze(env).await?,
         "switchover" => {
             env.mark_fault();
-            env.fault_is_in_place();
+            env.confirm_fault();
             planned::switch_to(env, 2).await?;
         }
         _ => primary_faults::kill(env).await?,
@@ -117,7 +117,7 @@ async fn haproxy_follows(env: &mut TestEnv<'_>) -> Result<()> {
     if env.record.outcome != Outcome::Recovered {
         return Ok(());
     }
-    let since = env.fault.context("the time of the fault was not recorded")?;
+    let since = env.fault_at.context("the time of the fault was not recorded")?;
     wait::until("a write through HAProxy after the change", Duration::from_secs(30), async || {
         let before = writer.acks().iter().filter(|ack| ack.at > since).count();
         (before >= 100).then_some(())

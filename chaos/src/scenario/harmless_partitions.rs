@@ -97,19 +97,19 @@ pub const DIRECTION_VARIANTS: [&str; 6] = [
 
 /// N3: cuts most nodes off from the primary. Clients and replicas can still reach it.
 pub async fn majority_blind(env: &mut TestEnv<'_>) -> Result<()> {
-    let primary = [env.primary().place.ip];
+    let primary = [env.primary().host.ip];
     let cuts =
-        affected_nodes(env).await?.into_iter().map(|id| Cut::between(&env.group.node(id).place, &primary));
+        affected_nodes(env).await?.into_iter().map(|id| Cut::between(&env.group.node(id).host, &primary));
     let cuts = cuts.collect::<Result<Vec<_>>>()?;
     expect_no_effect(env, cuts).await
 }
 
 /// N4: drops traffic between nodes and the primary in one direction.
 pub async fn asymmetric(env: &mut TestEnv<'_>) -> Result<()> {
-    let primary = [env.primary().place.ip];
+    let primary = [env.primary().host.ip];
     let inbound = env.record.variant.starts_with("the primary");
     let cut = |id: u64| {
-        let place = &env.group.node(id).place;
+        let place = &env.group.node(id).host;
         if inbound { Cut::from(place, &primary) } else { Cut::to(place, &primary) }
     };
     let cuts = affected_nodes(env).await?.into_iter().map(cut).collect::<Result<Vec<_>>>()?;
@@ -126,7 +126,7 @@ pub async fn leader_datacenter(env: &mut TestEnv<'_>) -> Result<()> {
 
 /// N11: drops some of the packets that are sent to the nodes.
 pub async fn lossy_nodes(env: &mut TestEnv<'_>) -> Result<()> {
-    let cuts = env.group.nodes.iter().map(|node| Cut::lossy(&node.place, LOSS_PERCENT));
+    let cuts = env.group.nodes.iter().map(|node| Cut::lossy(&node.host, LOSS_PERCENT));
     let cuts = cuts.collect::<Result<Vec<_>>>()?;
     expect_no_effect(env, cuts).await
 }
@@ -139,8 +139,8 @@ pub async fn two_datacenters_apart(env: &mut TestEnv<'_>) -> Result<()> {
         "the leader in one" => (leader, leader % count + 1),
         _ => (leader % count + 1, (leader + 1) % count + 1),
     };
-    let far = [env.group.node(there).place.ip, env.topology.server(3).place.ip];
-    let near = [env.group.node(here).place.clone(), env.topology.server(2).place.clone()];
+    let far = [env.group.node(there).host.ip, env.topology.server(3).host.ip];
+    let near = [env.group.node(here).host.clone(), env.topology.server(2).host.clone()];
     let cuts = near.iter().map(|place| Cut::between(place, &far)).collect::<Result<Vec<_>>>()?;
     // The two replicas exchange no packets, so only the nodes' filter can be expected to drop any.
     let mut cuts = cuts.into_iter();
@@ -153,22 +153,22 @@ pub async fn two_datacenters_apart(env: &mut TestEnv<'_>) -> Result<()> {
 /// N15: drops large packets between nodes and servers, and lets small ones pass.
 pub async fn big_packets_vanish(env: &mut TestEnv<'_>) -> Result<()> {
     let servers: Vec<IpAddr> = match env.record.variant.as_str() {
-        "of every server" => env.topology.servers.iter().map(|s| s.place.ip).collect(),
-        _ => env.topology.others(1).iter().map(|s| s.place.ip).collect(),
+        "of every server" => env.topology.servers.iter().map(|s| s.host.ip).collect(),
+        _ => env.topology.others(1).iter().map(|s| s.host.ip).collect(),
     };
-    let cuts = env.group.nodes.iter().map(|node| Cut::longer_than(&node.place, &servers, MAX_PACKET_BYTES));
+    let cuts = env.group.nodes.iter().map(|node| Cut::longer_than(&node.host, &servers, MAX_PACKET_BYTES));
     let cuts = cuts.collect::<Result<Vec<_>>>()?;
     expect_no_effect(env, cuts).await
 }
 
 /// N13: cuts only the replicas off from the primary. With semi-sync, no write may be acknowledged meanwhile.
 pub async fn replicas_cut_off(env: &mut TestEnv<'_>) -> Result<()> {
-    let replicas: Vec<IpAddr> = env.topology.others(1).iter().map(|s| s.place.ip).collect();
-    let cut = Cut::between(&env.primary().place, &replicas)?;
+    let replicas: Vec<IpAddr> = env.topology.others(1).iter().map(|s| s.host.ip).collect();
+    let cut = Cut::between(&env.primary().host, &replicas)?;
     let begun = env.mark_fault();
-    cut.wait_hit().await?;
-    env.fault_is_in_place();
-    env.await_nothing(QUIET_PERIOD).await?;
+    cut.wait_for_drop().await?;
+    env.confirm_fault();
+    env.assert_no_recovery_for(QUIET_PERIOD).await?;
     let end = Instant::now();
     cut.heal()?;
     sent_statements::check_no_changes_sent(env)?;
@@ -185,10 +185,10 @@ pub async fn replicas_cut_off(env: &mut TestEnv<'_>) -> Result<()> {
 async fn expect_no_effect(env: &mut TestEnv<'_>, cuts: Vec<Cut>) -> Result<()> {
     env.mark_fault();
     for cut in &cuts {
-        cut.wait_hit().await?;
+        cut.wait_for_drop().await?;
     }
-    env.fault_is_in_place();
-    env.await_nothing(QUIET_PERIOD).await?;
+    env.confirm_fault();
+    env.assert_no_recovery_for(QUIET_PERIOD).await?;
     wait_for_write(env).await?;
     firewall::heal(cuts)?;
     env.group.wait_ready().await?;

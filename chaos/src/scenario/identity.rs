@@ -37,16 +37,16 @@ async fn another_card(env: &mut TestEnv<'_>) -> Result<()> {
     wait_for_ownership_marker(env).await?;
     let since = env.mark_fault();
     env.primary().kill().await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     env.await_recovery(&[1], since).await?;
     if env.record.outcome != Outcome::Recovered {
         return Ok(());
     }
     env.old_primary_returns(1, async |env| {
         let old = env.topology.server(1);
-        old.place.change_card()?;
+        old.host.change_mac_address()?;
         old.launch(env.run_dir)?;
-        old.wait_answer().await.map(|()| None)
+        old.wait_until_responding().await.map(|()| None)
     })
     .await
 }
@@ -58,7 +58,7 @@ async fn two_sources(env: &mut TestEnv<'_>) -> Result<()> {
         crate::flavor::Flavor::Mariadb => &["--gtid-domain-id=7"],
         crate::flavor::Flavor::Mysql => &[],
     };
-    let west = replica.outsider(env.run_dir, env.net, 9, domain).await?;
+    let west = replica.start_standalone(env.run_dir, env.net, 9, domain).await?;
     west.admin(&["CREATE DATABASE west", "CREATE TABLE west.t (id INT PRIMARY KEY)"]).await?;
     replica.follow(&west, "west").await?;
     let address = replica.address();
@@ -69,7 +69,7 @@ async fn two_sources(env: &mut TestEnv<'_>) -> Result<()> {
     .await?;
     let since = env.mark_fault();
     env.primary().kill().await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     env.await_recovery(&[1, 3], since).await?;
     if env.record.outcome != Outcome::Recovered {
         return Ok(());
@@ -112,7 +112,7 @@ async fn another_groups_servers(env: &mut TestEnv<'_>) -> Result<()> {
     second.init().await?;
     env.mark_fault();
     let (code, output) = second.run_json(&["discover", &replica.address()]).await.context("no answer")?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     if code == 0 || !output.contains("managed by another Quorate group") {
         env.record.violations.push(format!("`discover` in the second group exited with {code}: {output}"));
     }
@@ -120,7 +120,7 @@ async fn another_groups_servers(env: &mut TestEnv<'_>) -> Result<()> {
     if adopted.as_array().is_none_or(|clusters| !clusters.is_empty()) {
         env.record.violations.push(format!("the second group adopted {adopted}"));
     }
-    env.await_nothing(Duration::from_secs(3)).await?;
+    env.assert_no_recovery_for(Duration::from_secs(3)).await?;
     // An explicit `take-over` is allowed. The first group must stop managing the cluster once it reads the
     // new marker.
     env.group.json(&["policy", "set", "inventory_interval_ms=1000"]).await?;

@@ -70,9 +70,9 @@ async fn import(env: &mut TestEnv<'_>) -> Result<()> {
     }
     env.group.wait_ready().await?;
     for setting in printed.lines().filter_map(|line| line.strip_prefix("quorate policy set ")) {
-        env.group.change(&["policy", "set", &setting.replace('\'', "")]).await?;
+        env.group.json_with_retry(&["policy", "set", &setting.replace('\'', "")]).await?;
     }
-    env.group.change(&["recoveries-enabled", "on"]).await.map(drop)
+    env.group.json_with_retry(&["recoveries-enabled", "on"]).await.map(drop)
 }
 
 /// Returns the replica that wins a tie between equal replicas, and is therefore worth banning.
@@ -90,11 +90,11 @@ async fn fail_over(env: &mut TestEnv<'_>) -> Result<()> {
     })
     .await?;
     let cluster = topology["cluster"].as_str().context("the cluster has no id")?;
-    env.group.change(&["tag", cluster, "--set", &format!("domain={DOMAIN}")]).await?;
+    env.group.json_with_retry(&["tag", cluster, "--set", &format!("domain={DOMAIN}")]).await?;
     let first_term = env.group.term().await?;
     let since = env.mark_fault();
     old.kill().await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     env.await_recovery(&[old.number], since).await?;
     let new = env.primary().address();
     ensure!(new != banned, "{banned} was promoted although PromotionIgnoreHostnameFilters names it");

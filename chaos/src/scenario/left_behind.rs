@@ -55,7 +55,7 @@ async fn follows_later(env: &mut TestEnv<'_>) -> Result<()> {
     env.log_action(format!("{replica}: {variant}"));
     let since = env.mark_fault();
     env.primary().kill().await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     env.await_recovery(&[1, 3], since).await?;
     if env.record.outcome != Outcome::Recovered {
         return Ok(());
@@ -68,7 +68,7 @@ async fn follows_later(env: &mut TestEnv<'_>) -> Result<()> {
     drop(lock_holder);
     if variant == "it is down" {
         replica.launch_read_only(env.run_dir)?;
-        replica.wait_answer().await?;
+        replica.wait_until_responding().await?;
     }
     env.log_action(format!("{replica} can replicate again"));
     if let Err(error) = env.topology.wait_follows(&replica, &env.primary(), TIMEOUT).await {
@@ -80,7 +80,7 @@ async fn follows_later(env: &mut TestEnv<'_>) -> Result<()> {
 /// Stops the applier of server 2 with a duplicate key error.
 async fn break_applier(env: &TestEnv<'_>) -> Result<()> {
     let replica = env.topology.server(2);
-    replica.locally(&["INSERT INTO app.writes VALUES (-77, 0)"]).await?;
+    replica.exec_unlogged(&["INSERT INTO app.writes VALUES (-77, 0)"]).await?;
     env.primary().admin(&["INSERT INTO app.writes VALUES (-77, 1)"]).await?;
     wait::every(Duration::from_millis(50), "the applier to stop with an error", TIMEOUT, async || {
         replica.replica_status().await.filter(|s| s.applier == "No" && !s.error.is_empty()).map(drop)
@@ -94,7 +94,7 @@ async fn broken_applier(env: &mut TestEnv<'_>) -> Result<()> {
     break_applier(env).await?;
     let since = env.mark_fault();
     env.primary().kill().await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     env.await_recovery(&[1, 2], since).await?;
     if env.primary == 2 {
         env.record.violations.push("the replica with the broken applier was promoted".into());
@@ -106,15 +106,15 @@ async fn only_a_broken_applier(env: &mut TestEnv<'_>) -> Result<()> {
     break_applier(env).await?;
     let since = env.mark_fault();
     env.primary().kill().await?;
-    env.fault_is_in_place();
-    env.await_nothing(Duration::from_secs(6)).await?;
+    env.confirm_fault();
+    env.assert_no_recovery_for(Duration::from_secs(6)).await?;
     let replica = env.topology.server(2);
     let (_, output) = env.group.run_json(&["plan", &replica.address()]).await?;
     if !output.contains("its SQL thread has failed") {
         env.record.violations.push(format!("the plan does not say why: {}", output.trim()));
     }
     // An operator fixes the replica.
-    replica.locally(&["DELETE FROM app.writes WHERE id=-77"]).await?;
+    replica.exec_unlogged(&["DELETE FROM app.writes WHERE id=-77"]).await?;
     replica.admin(&[&env.topology.flavor.start_replica("")]).await?;
     env.await_recovery(&[1], since).await
 }
@@ -133,7 +133,7 @@ async fn rebooted(env: &mut TestEnv<'_>) -> Result<()> {
         (env.client().count() > acks_before + 100).then_some(())
     })
     .await?;
-    env.client().rest(true);
+    env.client().pause_writes(true);
     // Let the last writes reach the replicas.
     tokio::time::sleep(Duration::from_millis(500)).await;
     let since = env.mark_fault();
@@ -141,8 +141,8 @@ async fn rebooted(env: &mut TestEnv<'_>) -> Result<()> {
     for replica in &replicas {
         replica.kill().await?;
     }
-    env.fault_is_in_place();
-    env.client().rest(false);
+    env.confirm_fault();
+    env.client().pause_writes(false);
     for replica in &replicas {
         let options: &[&str] = match (manual_start, env.topology.flavor) {
             (false, _) => &[],
@@ -151,7 +151,7 @@ async fn rebooted(env: &mut TestEnv<'_>) -> Result<()> {
         };
         replica.add_options(options);
         replica.launch_read_only(env.run_dir)?;
-        replica.wait_answer().await?;
+        replica.wait_until_responding().await?;
     }
     let promoted = wait::every(Duration::from_millis(50), "a new primary", FAULT_DURATION * 2, async || {
         env.client().first_elsewhere(1, since).map(drop)

@@ -68,11 +68,11 @@ const ACTIONS: [Action; 7] = [
 async fn random_maintenance(env: &mut TestEnv<'_>) -> Result<()> {
     turn_semi_sync_on(env).await?;
     // Failovers follow each other far more closely than the default policy allows.
-    env.group.change(&["policy", "set", "block_for_ms=1", "breaker_recoveries=1000"]).await?;
+    env.group.json_with_retry(&["policy", "set", "block_for_ms=1", "breaker_recoveries=1000"]).await?;
     let cluster =
         env.group.json(&["clusters"]).await?[0]["cluster"].as_str().context("no cluster")?.to_owned();
     env.mark_fault();
-    env.fault_is_in_place();
+    env.confirm_fault();
     let rng = StdRng::seed_from_u64(env.rng.random());
     let mut operator = Operator::new(env, &cluster, rng);
     let mut hangs = Vec::new();

@@ -55,7 +55,7 @@ pub async fn rolling_restart(env: &mut TestEnv<'_>) -> Result<()> {
         node.launch(env.run_dir)?;
         env.group.wait_ready().await.with_context(|| format!("after restarting node {}", node.id))?;
     }
-    env.await_nothing(Duration::from_secs(1)).await?;
+    env.assert_no_recovery_for(Duration::from_secs(1)).await?;
     super::harmless_partitions::wait_for_write(env).await?;
     super::sent_statements::check_no_changes_sent(env)?;
     if settings != super::node_faults::server_settings(env).await? {
@@ -71,7 +71,7 @@ pub async fn membership_mid_recovery(env: &mut TestEnv<'_>) -> Result<()> {
     let (point, change) = env.record.variant.split_once(' ').context("the variant names no pause point")?;
     let (point, change) = (point.to_owned(), change.to_owned());
     let leader = pause::wait_for_pause(env, &point).await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     let count = env.group.nodes.len() as u64;
     match change.as_str() {
         "a voter is removed" => {
@@ -98,9 +98,9 @@ pub async fn returns_mid_recovery(env: &mut TestEnv<'_>) -> Result<()> {
     old.kill().await?;
     let point = env.record.variant.clone();
     let leader = pause::wait_for_pause(env, &point).await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     old.launch(env.run_dir)?;
-    old.wait_answer().await?;
+    old.wait_until_responding().await?;
     env.record.reason =
         format!("the old primary returned while node {} was held at {}", leader.id, env.record.variant);
     pause::release_pause(env)?;

@@ -28,7 +28,7 @@ pub const ALL: &[Scenario] = &[
         |env| Box::pin(drain_and_return(env)),
     )
     .losing_nothing()
-    .with_topology(|shape| (shape.replicas, shape.below_first) = (3, 2)),
+    .with_topology(|shape| (shape.replicas, shape.second_tier_replicas) = (3, 2)),
     Scenario::new(
         "dead-intermediate",
         "An intermediate source with ten replicas dies: they are repointed promptly, and no server \
@@ -37,21 +37,21 @@ pub const ALL: &[Scenario] = &[
     )
     .with_outcomes(&[Outcome::Nothing])
     .losing_nothing()
-    .with_topology(|shape| (shape.replicas, shape.below_first) = (2, 10)),
+    .with_topology(|shape| (shape.replicas, shape.second_tier_replicas) = (2, 10)),
     Scenario::new(
         "dead-intermediate-and-primary",
         "The primary and an intermediate source die together: a replica is promoted, and all \
          survivors replicate again",
         |env| Box::pin(dead_intermediate_and_primary(env)),
     )
-    .with_topology(|shape| (shape.replicas, shape.below_first) = (3, 3)),
+    .with_topology(|shape| (shape.replicas, shape.second_tier_replicas) = (3, 3)),
     Scenario::new(
         "dead-first-tier",
         "The primary and its only direct replica die together: one of three second-tier replicas is \
          promoted, and the others are repointed",
         |env| Box::pin(dead_first_tier(env)),
     )
-    .with_topology(|shape| (shape.replicas, shape.below_first) = (1, 3)),
+    .with_topology(|shape| (shape.replicas, shape.second_tier_replicas) = (1, 3)),
 ];
 
 /// The timeout for operations. It is generous, because the scenarios check results and not durations.
@@ -61,7 +61,7 @@ const ARRANGE_ROUNDS: usize = 3;
 
 /// Configures twenty servers, including the primary.
 pub fn twenty_servers(shape: &mut TopologySpec) {
-    (shape.replicas, shape.below_first) = (12, 7);
+    (shape.replicas, shape.second_tier_replicas) = (12, 7);
 }
 
 /// Returns a random tree below the primary, as pairs of server numbers: a replica and its source.
@@ -89,14 +89,14 @@ pub fn format_tree(env: &TestEnv<'_>, edges: &[(usize, usize)], source: usize, d
 async fn arrange_under_load(env: &mut TestEnv<'_>) -> Result<()> {
     wait_operations_supported(env).await?;
     env.mark_fault();
-    env.fault_is_in_place();
+    env.confirm_fault();
     for round in 0..ARRANGE_ROUNDS {
         let edges = random_tree(env);
         let file = env.run_dir.path().join("tree");
         std::fs::write(&file, format_tree(env, &edges, env.primary, 0))?;
         let (primary, file) = (env.primary().address(), file.display().to_string());
         let began = Instant::now();
-        let started = env.group.change(&["arrange", &primary, &file, "--yes", "--no-wait"]).await?;
+        let started = env.group.json_with_retry(&["arrange", &primary, &file, "--yes", "--no-wait"]).await?;
         let leader = env.group.node(env.group.leader().await?);
         if round > 0 {
             tokio::time::sleep(Duration::from_millis(env.rng.random_range(0..150))).await;
@@ -125,7 +125,7 @@ async fn arrange_under_load(env: &mut TestEnv<'_>) -> Result<()> {
         }
     }
     check_no_errant_transactions(env).await?;
-    env.await_nothing(Duration::from_secs(2)).await
+    env.assert_no_recovery_for(Duration::from_secs(2)).await
 }
 
 /// Waits until the group's feature level supports operations. A new group agrees on its level shortly after
@@ -160,7 +160,7 @@ async fn dead_intermediate(env: &mut TestEnv<'_>) -> Result<()> {
     wait_operations_supported(env).await?;
     env.mark_fault();
     env.topology.server(2).kill().await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     let (began, sibling) = (Instant::now(), env.topology.server(3));
     for number in second_tier(env, 2) {
         env.topology.wait_follows(&env.topology.server(number), &sibling, OPERATION_TIMEOUT).await?;
@@ -168,7 +168,7 @@ async fn dead_intermediate(env: &mut TestEnv<'_>) -> Result<()> {
     env.log_action(format!("all replicas were repointed after {} ms", millis(began.elapsed())));
     env.record.repointed_ms = Some(began.elapsed().as_secs_f64() * 1000.0);
     check_no_errant_transactions(env).await?;
-    env.await_nothing(Duration::from_secs(1)).await
+    env.assert_no_recovery_for(Duration::from_secs(1)).await
 }
 
 async fn dead_intermediate_and_primary(env: &mut TestEnv<'_>) -> Result<()> {
@@ -176,7 +176,7 @@ async fn dead_intermediate_and_primary(env: &mut TestEnv<'_>) -> Result<()> {
     let (since, behind) = (env.mark_fault(), second_tier(env, 3));
     env.topology.server(2).kill().await?;
     env.primary().kill().await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     let others: Vec<usize> = behind.iter().copied().chain([1, 2]).collect();
     env.await_recovery(&others, since).await?;
     let what = "the dead source's replicas to replicate again";
@@ -196,7 +196,7 @@ async fn dead_first_tier(env: &mut TestEnv<'_>) -> Result<()> {
     wait_operations_supported(env).await?;
     let (since, primary, between) = (env.mark_fault(), env.primary(), env.topology.server(2));
     tokio::try_join!(primary.kill(), between.kill())?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     env.await_recovery(&[1, 2], since).await?;
     check_no_errant_transactions(env).await
 }
@@ -224,7 +224,7 @@ async fn drain_and_return(env: &mut TestEnv<'_>) -> Result<()> {
         env.topology.wait_follows(replica, &server, OPERATION_TIMEOUT).await?;
     }
     let (since, old) = (env.mark_fault(), env.primary);
-    env.fault_is_in_place();
+    env.confirm_fault();
     drain(env, old).await?;
     env.await_recovery(&[], since).await?;
     restart_and_return(env, old).await?;
@@ -238,7 +238,7 @@ async fn drain_and_return(env: &mut TestEnv<'_>) -> Result<()> {
 async fn toggle_semi_sync(env: &mut TestEnv<'_>) -> Result<()> {
     let address = env.primary().address();
     for switch in ["on", "off", "on", "off", "on", "off"] {
-        let operation = env.group.change(&["semi-sync", switch, &address]).await?;
+        let operation = env.group.json_with_retry(&["semi-sync", switch, &address]).await?;
         if operation["jobs"].as_array().is_none_or(Vec::is_empty) {
             env.record.violations.push(format!("semi-sync {switch} found nothing to do"));
         }
@@ -267,7 +267,7 @@ async fn restart_and_return(env: &mut TestEnv<'_>, number: usize) -> Result<()> 
     let server = env.topology.server(number);
     server.kill().await?;
     server.launch_read_only(env.run_dir)?;
-    server.wait_answer().await?;
+    server.wait_until_responding().await?;
     let address = server.address();
     let what = format!("`return` of server {number} to succeed");
     wait::every(Duration::from_millis(200), &what, OPERATION_TIMEOUT, async || {

@@ -46,10 +46,10 @@ pub async fn one_observer_blind(env: &mut TestEnv<'_>) -> Result<()> {
     let count = env.group.nodes.len() as u64;
     let blind = if env.record.variant.starts_with("leader") { leader } else { leader % count + 1 };
     env.mark_fault();
-    let cut = Cut::between(&env.group.node(blind).place, &[env.primary().place.ip])?;
-    cut.wait_hit().await?;
-    env.fault_is_in_place();
-    env.await_nothing(QUIET_PERIOD).await?;
+    let cut = Cut::between(&env.group.node(blind).host, &[env.primary().host.ip])?;
+    cut.wait_for_drop().await?;
+    env.confirm_fault();
+    env.assert_no_recovery_for(QUIET_PERIOD).await?;
     cut.heal()?;
     sent_statements::check_no_changes_sent(env)
 }
@@ -57,15 +57,15 @@ pub async fn one_observer_blind(env: &mut TestEnv<'_>) -> Result<()> {
 /// Cuts all nodes off from an idle primary that its replicas can still reach.
 pub async fn canary_proves_primary_alive(env: &mut TestEnv<'_>) -> Result<()> {
     // Without writes, the replicas receive nothing until the next heartbeat, which takes a minute.
-    env.client().rest(true);
+    env.client().pause_writes(true);
     env.mark_fault();
-    let primary = [env.primary().place.ip];
+    let primary = [env.primary().host.ip];
     let cuts: Vec<Cut> =
-        env.group.nodes.iter().map(|node| Cut::between(&node.place, &primary)).collect::<Result<_>>()?;
+        env.group.nodes.iter().map(|node| Cut::between(&node.host, &primary)).collect::<Result<_>>()?;
     for cut in &cuts {
-        cut.wait_hit().await?;
+        cut.wait_for_drop().await?;
     }
-    env.fault_is_in_place();
+    env.confirm_fault();
     wait::every(
         Duration::from_millis(100),
         "a canary replica to be restarted",
@@ -79,7 +79,7 @@ pub async fn canary_proves_primary_alive(env: &mut TestEnv<'_>) -> Result<()> {
         },
     )
     .await?;
-    env.await_nothing(QUIET_PERIOD).await?;
+    env.assert_no_recovery_for(QUIET_PERIOD).await?;
     let calls = env.group.events().await?;
     let calls =
         calls.iter().filter(|e| e["kind"] == "witness" && e["text"] != "its receiver was restarted").count();
@@ -94,7 +94,7 @@ pub async fn canary_proves_primary_alive(env: &mut TestEnv<'_>) -> Result<()> {
     for cut in cuts {
         cut.heal()?;
     }
-    env.client().rest(false);
+    env.client().pause_writes(false);
     Ok(())
 }
 
@@ -112,8 +112,8 @@ pub async fn minority(env: &mut TestEnv<'_>) -> Result<()> {
     env.record.variant = if keep_leader { "the leader survives" } else { "the leader is down" }.into();
     env.mark_fault();
     env.primary().kill().await?;
-    env.fault_is_in_place();
-    env.await_nothing(QUIET_PERIOD).await?;
+    env.confirm_fault();
+    env.assert_no_recovery_for(QUIET_PERIOD).await?;
     sent_statements::check_no_changes_sent(env)?;
     if env.record.outcome == Outcome::Nothing {
         env.record.reason = format!("{down} of {} nodes were down", env.group.nodes.len());

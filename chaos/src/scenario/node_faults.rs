@@ -36,7 +36,7 @@ pub async fn kill_leader_and_primary(env: &mut TestEnv<'_>) -> Result<()> {
     leader.signal(rustix::process::Signal::KILL)?;
     primary.kill().await?;
     leader.kill().await.ok();
-    env.fault_is_in_place();
+    env.confirm_fault();
     env.await_recovery(&[1], since).await
 }
 
@@ -49,7 +49,7 @@ pub async fn kill_leader_mid_recovery(env: &mut TestEnv<'_>) -> Result<()> {
     let node = pause::wait_for_pause(env, &point).await?;
     node.kill().await?;
     pause::release_pause(env)?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     env.record.reason = format!("node {} died at {}", node.id, env.record.variant);
     env.await_recovery(&[1], since).await
 }
@@ -91,8 +91,8 @@ pub async fn wiped(env: &mut TestEnv<'_>) -> Result<()> {
     }
     env.mark_fault();
     env.primary().kill().await?;
-    env.fault_is_in_place();
-    env.await_nothing(Duration::from_secs(8)).await?;
+    env.confirm_fault();
+    env.assert_no_recovery_for(Duration::from_secs(8)).await?;
     if env.record.outcome != Outcome::Nothing {
         return Ok(());
     }
@@ -118,7 +118,7 @@ pub async fn wiped(env: &mut TestEnv<'_>) -> Result<()> {
 pub async fn server_settings(env: &TestEnv<'_>) -> Result<Vec<String>> {
     let mut all = Vec::new();
     for server in &env.topology.servers {
-        let rows = server.root(Duration::from_secs(5)).named(env.topology.flavor.settings()).await?;
+        let rows = server.root(Duration::from_secs(5)).named_rows(env.topology.flavor.settings()).await?;
         all.push(format!("{rows:?} {:?}", server.replica_status().await));
     }
     Ok(all)

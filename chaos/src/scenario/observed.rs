@@ -23,15 +23,15 @@ async fn only_observed(env: &mut TestEnv<'_>) -> Result<()> {
     wait_operations_supported(env).await?;
     env.group.json(&["recoveries-enabled", "observe", "--why", "a month beside another tool"]).await?;
     // Stop the writes, so that all replicas are equal and the other tool may promote any of them.
-    env.client().rest(true);
+    env.client().pause_writes(true);
     let (old, replicas) = (env.primary(), env.topology.others(env.primary));
     env.topology.wait_equal(&old, &replicas, TIMEOUT).await?;
     let first_term = env.group.term().await?;
     env.mark_fault();
     old.kill().await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     let observation = wait_for_observation(env, |_| true).await?;
-    env.await_nothing(QUIET_PERIOD).await?;
+    env.assert_no_recovery_for(QUIET_PERIOD).await?;
     sent_statements::check_no_changes_sent(env)?;
     check_refusal_reported_once(env, first_term).await?;
 
@@ -43,7 +43,7 @@ async fn only_observed(env: &mut TestEnv<'_>) -> Result<()> {
         replicas.iter().find(|server| server.address() != would_promote).context("no other replica")?;
     promote(chosen, &replicas).await?;
     env.primary = chosen.number;
-    env.client().rest(false);
+    env.client().pause_writes(false);
     let ended = wait_for_observation(env, |observation| observation["ended"] == true).await?;
     if ended["would_promote"] != would_promote.as_str() || ended["new_primary"] != chosen.address().as_str() {
         env.record

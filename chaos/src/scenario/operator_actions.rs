@@ -39,7 +39,7 @@ pub async fn switchover(env: &mut TestEnv<'_>) -> Result<()> {
     let old = env.primary();
     let address = old.address();
     let mut since = env.mark_fault();
-    env.fault_is_in_place();
+    env.confirm_fault();
     for left in (0..SWITCHOVER_ATTEMPTS).rev() {
         let (code, output) = env.group.run_json(&["switchover", &address]).await?;
         if code == 0 {
@@ -133,8 +133,8 @@ pub async fn other_datacenter_forbidden(env: &mut TestEnv<'_>) -> Result<()> {
     env.group.json(&["policy", "set", &places, "allow_other_datacenter=false"]).await?;
     env.mark_fault();
     env.primary().kill().await?;
-    env.fault_is_in_place();
-    env.await_nothing(Duration::from_secs(8)).await?;
+    env.confirm_fault();
+    env.assert_no_recovery_for(Duration::from_secs(8)).await?;
     let recoveries = env.group.recoveries().await?;
     let events = env.group.events().await?;
     let refusals =

@@ -76,8 +76,8 @@ pub async fn short_freeze(env: &mut TestEnv<'_>) -> Result<()> {
     primary.process().context("no process")?.wait_stopped().await?;
     tokio::time::sleep_until(stopped + Duration::from_millis(during)).await;
     primary.signal(Signal::CONT)?;
-    env.fault_is_in_place();
-    env.await_nothing(Duration::from_secs(4)).await?;
+    env.confirm_fault();
+    env.assert_no_recovery_for(Duration::from_secs(4)).await?;
     sent_statements::check_no_changes_sent(env)
 }
 
@@ -87,10 +87,10 @@ pub async fn restarts_in_time(env: &mut TestEnv<'_>) -> Result<()> {
     let primary = env.primary();
     env.mark_fault();
     primary.kill().await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     primary.launch(env.run_dir)?;
-    primary.wait_answer().await?;
-    env.await_nothing(QUIET_PERIOD).await?;
+    primary.wait_until_responding().await?;
+    env.assert_no_recovery_for(QUIET_PERIOD).await?;
     wait_for_write(env).await?;
     sent_statements::check_no_changes_sent(env)
 }
@@ -112,8 +112,8 @@ pub async fn no_connections_left(env: &mut TestEnv<'_>) -> Result<()> {
         }
         exhaust_connections(env, &mut held).await?;
     }
-    env.fault_is_in_place();
-    env.await_nothing(QUIET_PERIOD).await?;
+    env.confirm_fault();
+    env.assert_no_recovery_for(QUIET_PERIOD).await?;
     drop(held);
     wait_for_write(env).await?;
     sent_statements::check_no_changes_sent(env)
@@ -142,8 +142,8 @@ pub async fn global_lock(env: &mut TestEnv<'_>) -> Result<()> {
     })
     .await
     .map_err(|error| harness_failure(format!("{error:#}")))?;
-    env.fault_is_in_place();
-    env.await_nothing(QUIET_PERIOD).await?;
+    env.confirm_fault();
+    env.assert_no_recovery_for(QUIET_PERIOD).await?;
     admin.exec("UNLOCK TABLES").await?;
     wait_for_write(env).await?;
     sent_statements::check_no_changes_sent(env)
@@ -154,7 +154,7 @@ pub async fn starved_primary(env: &mut TestEnv<'_>) -> Result<()> {
     let process = env.primary().process().context("no process")?;
     env.mark_fault();
     let starved = Starved::begin(process);
-    env.await_nothing(QUIET_PERIOD).await?;
+    env.assert_no_recovery_for(QUIET_PERIOD).await?;
     starved.end(env).await?;
     wait_for_write(env).await?;
     sent_statements::check_no_changes_sent(env)
@@ -165,7 +165,7 @@ pub async fn starved_leader(env: &mut TestEnv<'_>) -> Result<()> {
     let leader = env.group.node(env.group.leader().await?);
     let starved = Starved::begin(leader.process().context("no process")?);
     env.mark_fault();
-    env.await_nothing(Duration::from_secs(4)).await?;
+    env.assert_no_recovery_for(Duration::from_secs(4)).await?;
     wait_for_write(env).await?;
     sent_statements::check_no_changes_sent(env)?;
     let since = env.mark_fault();
@@ -179,7 +179,7 @@ pub async fn starved_leader(env: &mut TestEnv<'_>) -> Result<()> {
 struct Starved {
     process: Arc<Proc>,
     stop: Arc<AtomicBool>,
-    naps: Arc<AtomicUsize>,
+    stop_count: Arc<AtomicUsize>,
     task: JoinHandle<()>,
 }
 
@@ -188,7 +188,7 @@ impl Starved {
         let (stop, stop_count) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
         let task =
             tokio::spawn(stop_and_resume_repeatedly(process.clone(), stop.clone(), stop_count.clone()));
-        Starved { process, stop, naps: stop_count, task }
+        Starved { process, stop, stop_count, task }
     }
 
     /// Lets the process run freely again. The fault counts as injected only if the process was seen stopped.
@@ -196,10 +196,10 @@ impl Starved {
         self.stop.store(true, Ordering::Relaxed);
         let _ = self.task.await;
         self.process.signal(Signal::CONT)?;
-        let stop_count = self.naps.load(Ordering::Relaxed);
+        let stop_count = self.stop_count.load(Ordering::Relaxed);
         env.log_action(format!("the process was seen stopped {stop_count} times"));
         if stop_count > 0 {
-            env.fault_is_in_place();
+            env.confirm_fault();
         }
         Ok(())
     }

@@ -87,21 +87,21 @@ pub async fn primary_datacenter(env: &mut TestEnv<'_>) -> Result<()> {
     env.cut_off.push(replica);
     let since = env.mark_fault();
     for cut in &cuts {
-        cut.wait_hit().await?;
+        cut.wait_for_drop().await?;
     }
-    env.fault_is_in_place();
+    env.confirm_fault();
     env.await_recovery(&[1, replica], since).await?;
     heal_partition(env, cuts).await
 }
 
 /// N13: cuts the primary off from all nodes and replicas, but not from clients.
 pub async fn clients_only(env: &mut TestEnv<'_>) -> Result<()> {
-    let nodes = env.group.nodes.iter().map(|node| node.place.ip);
-    let others: Vec<IpAddr> = nodes.chain(env.topology.others(1).iter().map(|s| s.place.ip)).collect();
-    let cut = Cut::between(&env.primary().place, &others)?;
+    let nodes = env.group.nodes.iter().map(|node| node.host.ip);
+    let others: Vec<IpAddr> = nodes.chain(env.topology.others(1).iter().map(|s| s.host.ip)).collect();
+    let cut = Cut::between(&env.primary().host, &others)?;
     let since = env.mark_fault();
-    cut.wait_hit().await?;
-    env.fault_is_in_place();
+    cut.wait_for_drop().await?;
+    env.confirm_fault();
     env.await_recovery(&[1], since).await?;
     heal_partition(env, vec![cut]).await
 }
@@ -113,23 +113,23 @@ pub async fn nodes_half_apart(env: &mut TestEnv<'_>) -> Result<()> {
     let (one, other) = (leader % count + 1, (leader + 1) % count + 1);
     let (leading, first) = (env.group.node(leader), env.group.node(one));
     let cut = match env.record.variant.as_str() {
-        "a follower does not hear the leader" => Cut::from(&first.place, &[leading.place.ip])?,
-        "the leader does not hear a follower" => Cut::to(&first.place, &[leading.place.ip])?,
-        "leader and follower apart" => Cut::between(&first.place, &[leading.place.ip])?,
+        "a follower does not hear the leader" => Cut::from(&first.host, &[leading.host.ip])?,
+        "the leader does not hear a follower" => Cut::to(&first.host, &[leading.host.ip])?,
+        "leader and follower apart" => Cut::between(&first.host, &[leading.host.ip])?,
         // Followers exchange no messages until there is an election.
-        _ => Cut::between(&first.place, &[env.group.node(other).place.ip])?,
+        _ => Cut::between(&first.host, &[env.group.node(other).host.ip])?,
     };
     let quiet = env.record.variant == "two followers apart";
     if !quiet {
-        cut.wait_hit().await?;
+        cut.wait_for_drop().await?;
     }
     let since = env.mark_fault();
     env.primary().kill().await?;
     env.await_recovery(&[1], since).await?;
     // By now the requests that nodes exchange in a recovery (fence, GTID watermarks) have hit the packet
     // filter.
-    cut.wait_hit().await?;
-    env.fault_is_in_place();
+    cut.wait_for_drop().await?;
+    env.confirm_fault();
     cut.heal()?;
     env.group.wait_ready().await
 }
@@ -140,19 +140,19 @@ pub async fn nodes_apart(env: &mut TestEnv<'_>) -> Result<()> {
     let mut cuts = Vec::new();
     for node in &env.group.nodes {
         let others: Vec<IpAddr> =
-            env.group.nodes.iter().filter(|n| n.id != node.id).map(|n| n.place.ip).collect();
-        cuts.push(Cut::between(&node.place, &others)?);
+            env.group.nodes.iter().filter(|n| n.id != node.id).map(|n| n.host.ip).collect();
+        cuts.push(Cut::between(&node.host, &others)?);
     }
     env.mark_fault();
     for cut in &cuts {
-        cut.wait_hit().await?;
+        cut.wait_for_drop().await?;
     }
-    env.fault_is_in_place();
-    env.await_nothing(QUIET_PERIOD).await?;
+    env.confirm_fault();
+    env.assert_no_recovery_for(QUIET_PERIOD).await?;
     harmless_partitions::wait_for_write(env).await?;
     super::sent_statements::check_no_changes_sent(env)?;
     env.primary().kill().await?;
-    env.await_nothing(QUIET_PERIOD).await?;
+    env.assert_no_recovery_for(QUIET_PERIOD).await?;
     if env.record.outcome != Outcome::Nothing {
         return firewall::heal(cuts);
     }
@@ -165,7 +165,7 @@ pub async fn nodes_apart(env: &mut TestEnv<'_>) -> Result<()> {
 /// N10: repeats outages that are shorter than the failure detection time. Nothing may happen.
 pub async fn flapping_short(env: &mut TestEnv<'_>) -> Result<()> {
     flap(env, SHORT_OUTAGE, SHORT_OUTAGE, 12).await?;
-    env.await_nothing(Duration::from_secs(2)).await?;
+    env.assert_no_recovery_for(Duration::from_secs(2)).await?;
     harmless_partitions::wait_for_write(env).await?;
     super::sent_statements::check_no_changes_sent(env)
 }
@@ -190,13 +190,13 @@ pub async fn flapping_long(env: &mut TestEnv<'_>) -> Result<()> {
 async fn flap(env: &mut TestEnv<'_>, down: Duration, up: Duration, times: usize) -> Result<Instant> {
     let since = env.mark_fault();
     for _ in 0..times {
-        let cut = Cut::off(&env.topology.server(1).place)?;
+        let cut = Cut::isolate(&env.topology.server(1).host)?;
         tokio::time::sleep(down).await;
-        cut.wait_hit().await?;
+        cut.wait_for_drop().await?;
         cut.heal()?;
         tokio::time::sleep(up).await;
     }
-    env.fault_is_in_place();
+    env.confirm_fault();
     Ok(since)
 }
 

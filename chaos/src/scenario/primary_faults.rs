@@ -45,7 +45,7 @@ pub const ALL: &[Scenario] = &[
         |env| Box::pin(kill_and_return(env)),
     )
     .with_two_writers()
-    .with_topology(TopologySpec::wait_for_acks),
+    .with_topology(TopologySpec::enable_semi_sync),
     Scenario::new("two-servers", "D8: two servers only", |env| Box::pin(kill(env)))
         .with_topology(|shape| shape.replicas = 1),
     Scenario::new("documented-grants", "SIGKILL of the primary, with exactly the documented grants", |env| {
@@ -58,7 +58,7 @@ pub async fn kill(env: &mut TestEnv<'_>) -> Result<()> {
     let primary = env.primary();
     let since = env.mark_fault();
     primary.kill().await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     env.await_recovery(&[1], since).await
 }
 
@@ -71,7 +71,7 @@ pub async fn kill_and_return(env: &mut TestEnv<'_>) -> Result<()> {
     env.old_primary_returns(1, async |env| {
         let old = env.topology.server(1);
         old.launch(env.run_dir)?;
-        old.wait_answer().await.map(|()| None)
+        old.wait_until_responding().await.map(|()| None)
     })
     .await
 }
@@ -82,7 +82,7 @@ pub async fn freeze(env: &mut TestEnv<'_>) -> Result<()> {
     let since = env.mark_fault();
     primary.signal(Signal::STOP)?;
     primary.process().context("no process")?.wait_stopped().await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     env.await_recovery(&[1], since).await?;
     if env.record.outcome != Outcome::Recovered {
         return primary.signal(Signal::CONT);
@@ -101,7 +101,7 @@ pub async fn shutdown(env: &mut TestEnv<'_>) -> Result<()> {
     // The exit of the process proves the fault, but the failover does not have to wait for it.
     env.await_recovery(&[1], since).await?;
     primary.process().context("no process")?.wait_end(Duration::from_secs(30)).await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     Ok(())
 }
 
@@ -109,10 +109,10 @@ pub async fn shutdown(env: &mut TestEnv<'_>) -> Result<()> {
 pub async fn partition(env: &mut TestEnv<'_>) -> Result<()> {
     let primary = env.primary();
     let begun = Instant::now();
-    let cut = Cut::off(&primary.place)?;
-    let since = env.date_fault(1, begun);
-    cut.wait_hit().await?;
-    env.fault_is_in_place();
+    let cut = Cut::isolate(&primary.host)?;
+    let since = env.mark_fault_at_last_ack(1, begun);
+    cut.wait_for_drop().await?;
+    env.confirm_fault();
     env.await_recovery(&[1], since).await?;
     if env.record.outcome != Outcome::Recovered {
         return cut.heal();
@@ -127,19 +127,19 @@ pub async fn power_off(env: &mut TestEnv<'_>) -> Result<()> {
     let leader = env.group.node(env.group.leader().await?);
     let with_leader = env.record.variant.ends_with("leader");
     let begun = Instant::now();
-    let mut cuts = vec![Cut::off(&primary.place)?];
+    let mut cuts = vec![Cut::isolate(&primary.host)?];
     if with_leader {
-        cuts.push(Cut::off(&leader.place)?);
+        cuts.push(Cut::isolate(&leader.host)?);
     }
-    let since = env.date_fault(1, begun);
+    let since = env.mark_fault_at_last_ack(1, begun);
     primary.kill().await?;
     if with_leader {
         leader.kill().await?;
     }
     for cut in &cuts {
-        cut.wait_hit().await?;
+        cut.wait_for_drop().await?;
     }
-    env.fault_is_in_place();
+    env.confirm_fault();
     env.await_recovery(&[1], since).await?;
     firewall::heal(cuts)
 }

@@ -55,7 +55,7 @@ async fn switchovers(env: &mut TestEnv<'_>) -> Result<()> {
     let proxy = Proxy::start(env)?;
     let app = App::start(env, &proxy).await?;
     env.mark_fault();
-    env.fault_is_in_place();
+    env.confirm_fault();
     for number in [2, 1] {
         let since = Instant::now();
         planned::switch_to(env, number).await?;
@@ -79,7 +79,7 @@ async fn switchovers(env: &mut TestEnv<'_>) -> Result<()> {
 }
 
 async fn tries_each(env: &mut TestEnv<'_>) -> Result<()> {
-    let app = App::trying_each(env).await?;
+    let app = App::start_without_proxy(env).await?;
     let since = Instant::now();
     replace_primary(env).await?;
     app.wait_writes(env.primary().server_id(), since).await?;
@@ -92,7 +92,7 @@ async fn replace_primary(env: &mut TestEnv<'_>) -> Result<()> {
         "the primary freezes" => primary_faults::freeze(env).await?,
         "a switchover" => {
             env.mark_fault();
-            env.fault_is_in_place();
+            env.confirm_fault();
             planned::switch_to(env, 2).await?;
         }
         _ => primary_faults::kill(env).await?,

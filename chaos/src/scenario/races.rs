@@ -35,7 +35,7 @@ pub async fn two_operators(env: &mut TestEnv<'_>) -> Result<()> {
     let address = env.primary().address();
     let (one, other) = (env.topology.server(2).address(), env.topology.server(3).address());
     env.mark_fault();
-    env.fault_is_in_place();
+    env.confirm_fault();
     // A forced failover names no target, because a target that lags by one write would rightly be refused.
     let is_forced = env.record.variant == "by force";
     let args = |to| -> Vec<&str> {
@@ -67,7 +67,7 @@ pub async fn switchover_and_death(env: &mut TestEnv<'_>) -> Result<()> {
         primary.kill().await
     });
     killed?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     let (code, output) = result?;
     env.log_action(format!("the switchover ended with exit code {code}: {}", output.trim()));
     // The automatic failover may have to wait for the switchover's rollback and its backoff.
@@ -96,7 +96,7 @@ pub async fn disabled_in_the_act(env: &mut TestEnv<'_>) -> Result<()> {
         }
     );
     killed?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     let (code, text) = result?;
     if code != 0 {
         return Err(anyhow!("recoveries-enabled off: exit code {code}: {text}"));
@@ -120,7 +120,7 @@ async fn check_log_order(env: &mut TestEnv<'_>) -> Result<()> {
             Ok(())
         }
         Some(_) => {
-            let since = env.fault.unwrap_or_else(Instant::now);
+            let since = env.fault_at.unwrap_or_else(Instant::now);
             env.record.reason = "the recovery started first".into();
             env.await_recovery(&[1], since).await
         }
@@ -137,7 +137,7 @@ async fn check_log_order(env: &mut TestEnv<'_>) -> Result<()> {
 pub async fn repeated_request(env: &mut TestEnv<'_>) -> Result<()> {
     let address = env.primary().address();
     let since = env.mark_fault();
-    env.fault_is_in_place();
+    env.confirm_fault();
     let id = format!("rig-{}", env.record.seed);
     let args = ["--request-id", &id, "switchover", &address];
     let (first, second) = tokio::join!(env.group.run_json(&args), env.group.run_json(&args));

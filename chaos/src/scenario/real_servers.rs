@@ -13,7 +13,7 @@ pub const ALL: &[Scenario] = &[
         "Events keep their status and settings through two switchovers; after a failover none runs unless that is known",
         |env| Box::pin(scheduled_events(env)),
     )
-    .with_topology(|shape| shape.each(|_| "--event-scheduler=ON".into()))
+    .with_topology(|shape| shape.add_option_per_server(|_| "--event-scheduler=ON".into()))
     .before_discovery(|env| Box::pin(create_events(env))),
     Scenario::new(
         "restored-replica",
@@ -79,7 +79,7 @@ async fn has_problem(env: &TestEnv<'_>, code: &str) -> Option<bool> {
 
 async fn scheduled_events(env: &mut TestEnv<'_>) -> Result<()> {
     env.mark_fault();
-    env.fault_is_in_place();
+    env.confirm_fault();
     // Each change is made just before the switchover, so no inventory has seen it.
     let changes = [
         (2, "CREATE EVENT app.late ON SCHEDULE EVERY 1 HOUR DO SET @x=1", "late live"),
@@ -102,14 +102,14 @@ async fn scheduled_events(env: &mut TestEnv<'_>) -> Result<()> {
 /// Kills the primary just before a one-time event is due.
 async fn failover_with_unknown_events(env: &mut TestEnv<'_>) -> Result<()> {
     let old = env.primary();
-    env.client().rest(true);
+    env.client().pause_writes(true);
     let due =
         "CREATE EVENT app.due ON SCHEDULE AT NOW() + INTERVAL 1 SECOND ON COMPLETION PRESERVE DO SET @x=1";
     old.admin(&[due]).await?;
     env.topology.wait_equal(&old, &env.topology.others(old.number), TIMEOUT).await?;
     let since = std::time::Instant::now();
     old.kill().await?;
-    env.client().rest(false);
+    env.client().pause_writes(false);
     env.await_recovery(&[old.number], since).await?;
     wait::every(POLL_INTERVAL, "the problem ScheduledEventsUnknown", TIMEOUT, async || {
         has_problem(env, "ScheduledEventsUnknown").await?.then_some(())
@@ -129,7 +129,7 @@ async fn failover_with_unknown_events(env: &mut TestEnv<'_>) -> Result<()> {
 
 async fn restored_replica(env: &mut TestEnv<'_>) -> Result<()> {
     env.mark_fault();
-    env.fault_is_in_place();
+    env.confirm_fault();
     // From now on the history has two writers, and the restored server names only the second.
     planned::switch_to(env, 2).await?;
     if env.record.outcome != Outcome::Recovered {
@@ -150,7 +150,7 @@ async fn restored_replica(env: &mut TestEnv<'_>) -> Result<()> {
         "START SLAVE",
     ];
     restored.admin(&restore).await?;
-    env.group.change(&["confirm", &restored.address()]).await?;
+    env.group.json_with_retry(&["confirm", &restored.address()]).await?;
     planned::switch_to(env, 3).await?;
     if env.record.outcome != Outcome::Recovered {
         return Ok(());
@@ -180,7 +180,7 @@ async fn primary_with_channel(env: &mut TestEnv<'_>) -> Result<()> {
 
 async fn tagged_errant(env: &mut TestEnv<'_>) -> Result<()> {
     env.mark_fault();
-    env.fault_is_in_place();
+    env.confirm_fault();
     // A tagged transaction that every server has must not get in the way.
     let shared = ["SET SESSION gtid_next='AUTOMATIC:shared'", "CREATE TABLE app.shared (id INT PRIMARY KEY)"];
     env.primary().admin(&shared).await?;
@@ -191,5 +191,5 @@ async fn tagged_errant(env: &mut TestEnv<'_>) -> Result<()> {
         (shown.contains(":repair:1") && shown.contains("FLUSH STATUS")).then_some(())
     })
     .await?;
-    env.await_nothing(Duration::from_secs(1)).await
+    env.assert_no_recovery_for(Duration::from_secs(1)).await
 }

@@ -23,14 +23,14 @@ pub const ALL: &[Scenario] = &[
     )
     .with_outcomes(&[Outcome::Nothing])
     .losing_nothing()
-    .with_topology(|shape| shape.wait_for_acks())
+    .with_topology(|shape| shape.enable_semi_sync())
     .before_discovery(|env| Box::pin(one_acker(env))),
     Scenario::new(
         "dead-co-primary",
         "The co-primary dies and its replicas are repointed; it returns, and then the primary dies",
         |env| Box::pin(dead_co_primary(env)),
     )
-    .with_topology(|shape| (shape.replicas, shape.below_first) = (3, 2)),
+    .with_topology(|shape| (shape.replicas, shape.second_tier_replicas) = (3, 2)),
     Scenario::new(
         "two-step",
         "The preferred server is behind when the primary dies: the most up-to-date replica is \
@@ -56,7 +56,7 @@ pub const ALL: &[Scenario] = &[
         |env| Box::pin(evacuated(env)),
     )
     .losing_nothing()
-    .with_topology(|shape| (shape.replicas, shape.below_first) = (3, 2)),
+    .with_topology(|shape| (shape.replicas, shape.second_tier_replicas) = (3, 2)),
 ];
 
 /// The timeout for repairs. It is generous, because the scenarios check results and not durations.
@@ -70,7 +70,7 @@ async fn one_acker(env: &mut TestEnv<'_>) -> Result<()> {
             Flavor::Mysql => "START REPLICA IO_THREAD",
             Flavor::Mariadb => "START SLAVE IO_THREAD",
         };
-        server.admin(&[flavor.stop_receiver(), flavor.acknowledge_nothing(), start]).await?;
+        server.admin(&[flavor.stop_receiver(), flavor.disable_semi_sync_replica(), start]).await?;
     }
     Ok(())
 }
@@ -79,7 +79,7 @@ async fn locked_semi_sync(env: &mut TestEnv<'_>) -> Result<()> {
     wait_operations_supported(env).await?;
     let since = env.mark_fault();
     env.topology.server(2).kill().await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     let before = env.client().count();
     wait::until("commits to resume", REPAIR_TIMEOUT, async || {
         (env.client().count() > before + 100).then_some(())
@@ -90,13 +90,13 @@ async fn locked_semi_sync(env: &mut TestEnv<'_>) -> Result<()> {
     if !operations.contains("lack acknowledgements") {
         env.record.violations.push(format!("no operation repaired the blocked commits: {operations}"));
     }
-    env.await_nothing(Duration::from_secs(1)).await
+    env.assert_no_recovery_for(Duration::from_secs(1)).await
 }
 
 async fn dead_co_primary(env: &mut TestEnv<'_>) -> Result<()> {
     wait_operations_supported(env).await?;
     let (other, primary) = (env.topology.server(2), env.primary());
-    env.group.change(&["pair", &other.address()]).await?;
+    env.group.json_with_retry(&["pair", &other.address()]).await?;
     env.topology.wait_follows(&primary, &other, REPAIR_TIMEOUT).await?;
     other.kill().await?;
     let began = Instant::now();
@@ -115,19 +115,19 @@ async fn dead_co_primary(env: &mut TestEnv<'_>) -> Result<()> {
     }
     env.log_action(format!("the co-primary's replicas were repointed after {} ms", millis(began.elapsed())));
     other.launch_read_only(env.run_dir)?;
-    other.wait_answer().await?;
+    other.wait_until_responding().await?;
     env.topology.wait_follows(&primary, &other, REPAIR_TIMEOUT).await?;
     env.topology.wait_follows(&other, &primary, REPAIR_TIMEOUT).await?;
     let since = env.mark_fault();
     primary.kill().await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     // The sources of the second-tier replicas are not checked here.
     env.await_recovery(&[1, 5, 6], since).await?;
     check_no_errant_transactions(env).await
 }
 
 pub async fn set_policy(env: &TestEnv<'_>, policy: &str) -> Result<()> {
-    env.group.change(&["policy", "set", policy]).await.map(drop)
+    env.group.json_with_retry(&["policy", "set", policy]).await.map(drop)
 }
 
 /// Assigns each server to a datacenter, by server number.
@@ -141,7 +141,7 @@ async fn assign_datacenters(env: &TestEnv<'_>, datacenter: impl Fn(usize) -> &'s
 async fn two_steps(env: &mut TestEnv<'_>) -> Result<()> {
     wait_operations_supported(env).await?;
     let preferred = env.topology.server(4);
-    env.group.change(&["promotion-rule", &preferred.address(), "prefer"]).await?;
+    env.group.json_with_retry(&["promotion-rule", &preferred.address(), "prefer"]).await?;
     preferred.admin(&[env.topology.flavor.stop_receiver()]).await?;
     let before = env.client().count();
     wait::until("writes that the preferred server lacks", REPAIR_TIMEOUT, async || {
@@ -150,7 +150,7 @@ async fn two_steps(env: &mut TestEnv<'_>) -> Result<()> {
     .await?;
     let since = env.mark_fault();
     env.primary().kill().await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     // The preferred server lacks transactions, so any other replica may be promoted first.
     let first = wait::until("a client write on another server", REPAIR_TIMEOUT, async || {
         env.client().first_elsewhere(1, since)
@@ -190,7 +190,7 @@ async fn other_region(env: &mut TestEnv<'_>) -> Result<()> {
     .await?;
     let since = env.mark_fault();
     env.primary().kill().await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     wait::every(Duration::from_millis(100), "the refusal event", REPAIR_TIMEOUT, async || {
         let events = env.group.events().await.ok()?;
         events.iter().any(|event| event.to_string().contains("allow_other_region")).then_some(())
@@ -206,16 +206,16 @@ async fn other_region(env: &mut TestEnv<'_>) -> Result<()> {
 
 async fn isolated(env: &mut TestEnv<'_>) -> Result<()> {
     wait_operations_supported(env).await?;
-    env.group.change(&["policy", "set", "silence_ms=1600", "demote_isolated_ms=1000"]).await?;
+    env.group.json_with_retry(&["policy", "set", "silence_ms=1600", "demote_isolated_ms=1000"]).await?;
     let leader = env.group.leader().await?;
     let node = leader % env.group.nodes.len() as u64 + 1;
     let old = env.primary();
     let cuts = datacenters::isolate(env, &[node], &[1])?;
     let since = env.mark_fault();
     for cut in &cuts {
-        cut.wait_hit().await?;
+        cut.wait_for_drop().await?;
     }
-    env.fault_is_in_place();
+    env.confirm_fault();
     wait::every(Duration::from_millis(5), "the primary to become read-only", REPAIR_TIMEOUT, async || {
         old.is_read_only().await.filter(|read_only| *read_only).map(drop)
     })
@@ -233,8 +233,8 @@ async fn evacuated(env: &mut TestEnv<'_>) -> Result<()> {
     // dc1 holds the primary and an intermediate source.
     assign_datacenters(env, |number| if number <= 2 { "dc1" } else { "dc2" }).await?;
     let since = env.mark_fault();
-    env.fault_is_in_place();
-    env.group.change(&["evacuate", "--datacenter", "dc1", "--for", "10m", "--why", "power"]).await?;
+    env.confirm_fault();
+    env.group.json_with_retry(&["evacuate", "--datacenter", "dc1", "--for", "10m", "--why", "power"]).await?;
     env.await_recovery(&[5, 6], since).await?;
     let new = env.primary();
     if new.number <= 2 {

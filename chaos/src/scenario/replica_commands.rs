@@ -43,7 +43,7 @@ async fn errant_rebuilt(env: &mut TestEnv<'_>) -> Result<()> {
         env.group.json(&["problems"]).await.ok()?.to_string().contains("ErrantReplica").then_some(())
     })
     .await?;
-    env.group.change(&["errant", &address, "--rebuild"]).await?;
+    env.group.json_with_retry(&["errant", &address, "--rebuild"]).await?;
     let own = replica.root(REPAIR_TIMEOUT).value("SELECT LOCATE(@@server_uuid, @@gtid_executed)").await?;
     ensure!(own.as_deref() == Some("0"), "the replica still has an errant transaction");
     wait::every(POLL_INTERVAL, "the replica to be a candidate again", REPAIR_TIMEOUT, async || {
@@ -51,7 +51,7 @@ async fn errant_rebuilt(env: &mut TestEnv<'_>) -> Result<()> {
     })
     .await?;
     env.mark_fault();
-    env.fault_is_in_place();
+    env.confirm_fault();
     planned::switch_to(env, 2).await
 }
 
@@ -61,7 +61,7 @@ async fn account_renewed(env: &mut TestEnv<'_>) -> Result<()> {
     let renew = ["replica", "renew-account", &address];
     env.primary().admin(&["ALTER USER 'repl'@'%' IDENTIFIED BY 'another one'"]).await?;
     env.mark_fault();
-    env.fault_is_in_place();
+    env.confirm_fault();
     let (code, output) = env.group.run_json(&renew).await?;
     ensure!(
         code != 0 && output.contains("rejects the configured replication account"),
@@ -74,17 +74,17 @@ async fn account_renewed(env: &mut TestEnv<'_>) -> Result<()> {
         env.group.json(&renew).await.ok()
     })
     .await?;
-    env.group.change(&["replica", "restart", &address]).await?;
-    env.await_nothing(Duration::from_secs(1)).await
+    env.group.json_with_retry(&["replica", "restart", &address]).await?;
+    env.assert_no_recovery_for(Duration::from_secs(1)).await
 }
 
 async fn binlogs_purged(env: &mut TestEnv<'_>) -> Result<()> {
     wait_operations_supported(env).await?;
     let (primary, source) = (env.primary(), env.topology.server(2));
     let (address, late) = (source.address(), env.topology.server(3).address());
-    env.group.change(&["replica", "stop", &late]).await?;
+    env.group.json_with_retry(&["replica", "stop", &late]).await?;
     env.mark_fault();
-    env.fault_is_in_place();
+    env.confirm_fault();
     let write_and_wait = async |statement: &str, table: &str| {
         primary.admin(&[statement, &format!("CREATE TABLE app.{table} (id INT PRIMARY KEY)")]).await?;
         wait::every(POLL_INTERVAL, "a new table to arrive", REPAIR_TIMEOUT, async || {
@@ -93,7 +93,7 @@ async fn binlogs_purged(env: &mut TestEnv<'_>) -> Result<()> {
         .await
     };
     write_and_wait("DO 0", "missed").await?;
-    env.group.change(&["flush-logs", &address]).await?;
+    env.group.json_with_retry(&["flush-logs", &address]).await?;
     let newest = source.root(REPAIR_TIMEOUT).column("SHOW BINARY LOGS").await?.pop().context("no binlog")?;
     let purge = ["purge-logs", &address, "--before", &newest];
     let (code, output) = env.group.run_json(&purge).await?;
@@ -103,15 +103,15 @@ async fn binlogs_purged(env: &mut TestEnv<'_>) -> Result<()> {
         Flavor::Mariadb => "GRANT BINLOG ADMIN ON *.* TO 'quorate'@'%'",
     };
     write_and_wait(grant, "granted").await?;
-    env.group.change(&purge).await?;
+    env.group.json_with_retry(&purge).await?;
     // MariaDB keeps a binlog until its transactions are flushed.
     wait::every(POLL_INTERVAL, "the move to be refused", REPAIR_TIMEOUT, async || {
-        env.group.change(&purge).await.ok()?;
+        env.group.json_with_retry(&purge).await.ok()?;
         let (code, output) =
             env.group.run_json(&["move", &late, "--below", &address, "--dry-run"]).await.ok()?;
         (code != 0 && output.contains("has purged")).then_some(())
     })
     .await?;
-    env.group.change(&["replica", "start", &late]).await?;
-    env.await_nothing(Duration::from_secs(1)).await
+    env.group.json_with_retry(&["replica", "start", &late]).await?;
+    env.assert_no_recovery_for(Duration::from_secs(1)).await
 }

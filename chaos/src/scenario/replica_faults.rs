@@ -39,7 +39,7 @@ pub const ALL: &[Scenario] = &[
         "D5: semi-sync times out and falls back to asynchronous replication just before the primary dies",
         |env| Box::pin(degraded_semi_sync(env)),
     )
-    .with_topology(TopologySpec::wait_for_acks),
+    .with_topology(TopologySpec::enable_semi_sync),
     Scenario::new(
         "acker-restarts",
         "D12: an acker restarts and the primary dies: the failover does not rely on the acker unless \
@@ -47,11 +47,11 @@ pub const ALL: &[Scenario] = &[
         |env| Box::pin(acker_restarts(env)),
     )
     .with_variants(&["with the primary", "and is caught up"])
-    .with_topology(TopologySpec::wait_for_acks),
+    .with_topology(TopologySpec::enable_semi_sync),
     Scenario::new("intermediate-too", "D6: an intermediate source dies with the primary", |env| {
         Box::pin(intermediate_too(env))
     })
-    .with_topology(|shape| shape.below_first = shape.below_first.max(1)),
+    .with_topology(|shape| shape.second_tier_replicas = shape.second_tier_replicas.max(1)),
     Scenario::new("most-replicas-dead", "D7: most replicas are dead when the primary dies", |env| {
         Box::pin(most_replicas_dead(env))
     }),
@@ -80,7 +80,7 @@ const APPLIER_BLOCKED_FOR: Duration = Duration::from_secs(4);
 async fn kill_primary(env: &mut TestEnv<'_>) -> Result<Instant> {
     let since = env.mark_fault();
     env.primary().kill().await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     Ok(since)
 }
 
@@ -105,7 +105,7 @@ pub async fn all_behind(env: &mut TestEnv<'_>) -> Result<()> {
     }
     tokio::time::sleep(APPLIER_BLOCKED_FOR).await;
     let since = kill_primary(env).await?;
-    env.await_nothing(APPLIER_BLOCKED_FOR).await?;
+    env.assert_no_recovery_for(APPLIER_BLOCKED_FOR).await?;
     for mut lock in locks {
         lock.exec("UNLOCK TABLES").await?;
     }
@@ -137,7 +137,7 @@ pub async fn received_ahead(env: &mut TestEnv<'_>) -> Result<()> {
     })
     .await?;
     let since = kill_primary(env).await?;
-    env.await_nothing(Duration::from_secs(2)).await?;
+    env.assert_no_recovery_for(Duration::from_secs(2)).await?;
     lock.exec("UNLOCK TABLES").await?;
     env.await_recovery(&[1], since).await?;
     let promoted = env.primary;
@@ -174,7 +174,7 @@ pub async fn degraded_semi_sync(env: &mut TestEnv<'_>) -> Result<()> {
     let what = "the primary to fall back to asynchronous replication";
     let mut db = primary.root(TIMEOUT);
     wait::every(Duration::from_millis(50), what, TIMEOUT, async || {
-        let rows = db.named(flavor.semi_sync_status()).await.ok()?;
+        let rows = db.named_rows(flavor.semi_sync_status()).await.ok()?;
         (rows.first()?.get("Value")?.as_deref()? == "OFF").then_some(())
     })
     .await
@@ -240,7 +240,7 @@ pub async fn acker_restarts(env: &mut TestEnv<'_>) -> Result<()> {
 async fn restart(env: &TestEnv<'_>, server: &Server) -> Result<()> {
     server.kill().await?;
     server.launch_read_only(env.run_dir)?;
-    server.wait_answer().await
+    server.wait_until_responding().await
 }
 
 /// D6: an intermediate source dies together with the primary.
@@ -251,7 +251,7 @@ pub async fn intermediate_too(env: &mut TestEnv<'_>) -> Result<()> {
     primary.signal(Signal::KILL)?;
     middle.kill().await?;
     primary.kill().await.ok();
-    env.fault_is_in_place();
+    env.confirm_fault();
     // The second-tier replicas are not candidates, and this scenario does not check whether they are
     // repointed.
     let below: Vec<usize> = env.topology.servers.iter().skip(4).map(|server| server.number).collect();
@@ -265,7 +265,7 @@ pub async fn most_replicas_dead(env: &mut TestEnv<'_>) -> Result<()> {
         env.topology.server(number).kill().await?;
     }
     // Give the group time to learn that the replicas are dead before the primary dies too.
-    env.await_nothing(Duration::from_secs(3)).await?;
+    env.assert_no_recovery_for(Duration::from_secs(3)).await?;
     let since = kill_primary(env).await?;
     env.await_recovery(&[1, 2, 3], since).await
 }
@@ -274,25 +274,25 @@ pub async fn most_replicas_dead(env: &mut TestEnv<'_>) -> Result<()> {
 /// kill, so that the dying primary has no transaction that the other server lacks.
 pub async fn there_and_back(env: &mut TestEnv<'_>) -> Result<()> {
     let first = env.topology.server(1);
-    env.client().rest(true);
+    env.client().pause_writes(true);
     env.topology.wait_equal(&first, &env.topology.others(1), TIMEOUT).await?;
     let since = kill_primary(env).await?;
-    env.client().rest(false);
+    env.client().pause_writes(false);
     env.await_recovery(&[1], since).await?;
     if env.record.outcome != Outcome::Recovered {
         return Ok(());
     }
     let second = env.primary();
-    env.client().rest(true);
+    env.client().pause_writes(true);
     first.launch(env.run_dir)?;
-    first.wait_answer().await?;
+    first.wait_until_responding().await?;
     env.topology.wait_follows(&first, &second, TIMEOUT).await?;
     env.topology.wait_equal(&second, std::slice::from_ref(&first), TIMEOUT).await?;
     env.group.wait_settled(&second.address(), env.topology.servers.len()).await?;
     env.group.json(&["ack", "--cluster", &first.address(), "--comment", "acknowledged by the test"]).await?;
     let since = Instant::now();
     second.kill().await?;
-    env.client().rest(false);
+    env.client().pause_writes(false);
     env.await_recovery(&[second.number], since).await
 }
 
@@ -306,7 +306,7 @@ pub async fn stop_hangs(env: &mut TestEnv<'_>) -> Result<()> {
     stuck.signal(Signal::STOP)?;
     primary.kill().await?;
     stuck.process().context("no process")?.wait_stopped().await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     env.await_recovery(&[1, 2], since).await?;
     stuck.signal(Signal::CONT)?;
     if env.record.outcome == Outcome::Recovered {

@@ -25,7 +25,7 @@ pub const ALL: &[Scenario] = &[
         |env| Box::pin(events_follow(env)),
     )
     .with_variants(&["after a switchover", "after a failover"])
-    .with_topology(|shape| shape.each(|_| "--event-scheduler=ON".into()))
+    .with_topology(|shape| shape.add_option_per_server(|_| "--event-scheduler=ON".into()))
     .with_two_writers(),
 ];
 
@@ -50,7 +50,7 @@ async fn reboots(env: &mut TestEnv<'_>) -> Result<()> {
         server.kill().await?;
         let down = Instant::now();
         server.launch(env.run_dir)?;
-        server.wait_answer().await.map(|()| Some(down))
+        server.wait_until_responding().await.map(|()| Some(down))
     })
     .await?;
     let took_ms = env.record.returned_acks_ms.unwrap_or(0.0);
@@ -68,13 +68,13 @@ async fn reboots(env: &mut TestEnv<'_>) -> Result<()> {
 /// Fails the primary over and restarts it read-only. The client pauses before the kill, so that the old
 /// primary has no extra transactions and can rejoin.
 async fn fails_and_returns(env: &mut TestEnv<'_>) -> Result<()> {
-    env.client().rest(true);
+    env.client().pause_writes(true);
     let (old, replicas) = (env.primary(), env.topology.others(env.primary));
     env.topology.wait_equal(&old, &replicas, TIMEOUT).await?;
     let since = env.mark_fault();
     old.kill().await?;
-    env.fault_is_in_place();
-    env.client().rest(false);
+    env.confirm_fault();
+    env.client().pause_writes(false);
     env.await_recovery(&[old.number], since).await?;
     old.launch_read_only(env.run_dir)
 }
@@ -111,7 +111,7 @@ async fn events_follow(env: &mut TestEnv<'_>) -> Result<()> {
     match env.record.variant == "after a switchover" {
         true => {
             env.mark_fault();
-            env.fault_is_in_place();
+            env.confirm_fault();
             planned::switch_to(env, 2).await?;
         }
         false => primary_faults::kill_and_return(env).await?,

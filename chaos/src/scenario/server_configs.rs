@@ -11,8 +11,8 @@ pub const ALL: &[Scenario] = &[
         Box::pin(full_role_cycle(env))
     })
     .with_topology(|shape| {
-        shape.each(|_| "--autocommit=0".into());
-        shape.settings.greeting = Some("SET SESSION autocommit=1");
+        shape.add_option_per_server(|_| "--autocommit=0".into());
+        shape.settings.init_statement = Some("SET SESSION autocommit=1");
     }),
     Scenario::new("named-channel", "A full role cycle with a named replication channel", |env| {
         Box::pin(full_role_cycle(env))
@@ -22,13 +22,13 @@ pub const ALL: &[Scenario] = &[
         Box::pin(full_role_cycle(env))
     })
     .only_on(Flavor::Mariadb)
-    .with_topology(|shape| shape.each(|number| format!("--gtid-domain-id={number}"))),
+    .with_topology(|shape| shape.add_option_per_server(|number| format!("--gtid-domain-id={number}"))),
     Scenario::new(
         "several-names",
         "A full role cycle with replicas that know their source by different host names",
         |env| Box::pin(full_role_cycle(env)),
     )
-    .with_topology(|shape| shape.settings.own.push((1, "--report-host=localhost".into())))
+    .with_topology(|shape| shape.settings.per_server_options.push((1, "--report-host=localhost".into())))
     .before_discovery(|env| Box::pin(rename_source(env))),
     Scenario::new(
         "tls-demanded",
@@ -59,12 +59,12 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 async fn full_role_cycle(env: &mut TestEnv<'_>) -> Result<()> {
     let first = env.topology.server(1);
     // Stop the writes: a transaction that only the dead primary had would rightly prevent it from rejoining.
-    env.client().rest(true);
+    env.client().pause_writes(true);
     env.topology.wait_equal(&first, &env.topology.others(1), TIMEOUT).await?;
     let since = env.mark_fault();
     first.kill().await?;
-    env.fault_is_in_place();
-    env.client().rest(false);
+    env.confirm_fault();
+    env.client().pause_writes(false);
     env.await_recovery(&[1], since).await?;
     if env.record.outcome != Outcome::Recovered {
         return Ok(());
@@ -73,7 +73,7 @@ async fn full_role_cycle(env: &mut TestEnv<'_>) -> Result<()> {
         let old = env.topology.server(1);
         // Start it read-only, because stray writes before the fence are not the subject here.
         old.launch_read_only(env.run_dir)?;
-        old.wait_answer().await.map(|()| None)
+        old.wait_until_responding().await.map(|()| None)
     })
     .await?;
     env.topology.wait_follows(&first, &env.primary(), TIMEOUT).await?;
@@ -151,7 +151,7 @@ async fn replicate_over_tls(env: &mut TestEnv<'_>) -> Result<()> {
                 server.admin(&["SET GLOBAL require_secure_transport=ON"]).await?;
                 server.add_options(&["--require-secure-transport=ON"]);
             }
-            "by the account" => server.locally(&["ALTER USER 'repl'@'%' REQUIRE SSL"]).await?,
+            "by the account" => server.exec_unlogged(&["ALTER USER 'repl'@'%' REQUIRE SSL"]).await?,
             _ => {}
         }
     }
@@ -183,7 +183,7 @@ async fn by_position(env: &mut TestEnv<'_>) -> Result<()> {
 
 async fn to_and_fro(env: &mut TestEnv<'_>) -> Result<()> {
     env.mark_fault();
-    env.fault_is_in_place();
+    env.confirm_fault();
     for to in [2, 1, 2, 3, 1] {
         planned::switch_to(env, to).await?;
         if env.record.outcome != Outcome::Recovered {

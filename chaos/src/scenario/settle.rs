@@ -41,7 +41,7 @@ pub async fn wait_until_settled(env: &mut TestEnv<'_>) -> Result<()> {
                 Some("cancelled") => Outcome::Cancelled,
                 Some(_) => Outcome::Failed,
             };
-            env.record.first_write_ms = env.fault.and_then(|fault| {
+            env.record.first_write_ms = env.fault_at.and_then(|fault| {
                 let first = env.client().first_elsewhere(1, fault)?;
                 Some(millis(first.at.saturating_duration_since(fault)))
             });

@@ -93,7 +93,7 @@ async fn survive_the_leader(env: &mut TestEnv<'_>) -> Result<()> {
     let (folder, old) = (folder(env), env.primary());
     let since = env.mark_fault();
     old.kill().await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     wait_for_hook(&folder, "begun").await?;
     let leader = env.group.node(env.group.leader().await?);
     leader.kill().await?;
@@ -134,7 +134,7 @@ async fn hangs(env: &mut TestEnv<'_>) -> Result<()> {
     let (folder, old) = (folder(env), env.primary());
     let since = env.mark_fault();
     old.kill().await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     env.await_recovery(&[1], since).await?;
     let problem = async || {
         let problems = env.group.json(&["problems"]).await.ok()?;

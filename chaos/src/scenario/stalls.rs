@@ -51,7 +51,7 @@ pub const ALL: &[Scenario] = &[
     )
     .with_variants(&["fast heartbeat", "slow heartbeat"])
     .with_outcomes(&[Outcome::Nothing])
-    .with_topology(|shape| (shape.replicas, shape.below_first) = (2, 2)),
+    .with_topology(|shape| (shape.replicas, shape.second_tier_replicas) = (2, 2)),
 ];
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -75,7 +75,7 @@ impl LogDisk {
         server.kill().await?;
         server.add_options(&[&format!("{option}={}", root.join("log").display())]);
         server.launch(env.run_dir)?;
-        server.wait_answer().await
+        server.wait_until_responding().await
     }
 
     fn fill(&self) -> Result<()> {
@@ -112,7 +112,7 @@ async fn move_binlog(env: &mut TestEnv<'_>) -> Result<()> {
     LogDisk::attach(env, &primary, "--log-bin").await?;
     for replica in &env.topology.servers[1..] {
         replica.admin(&[replica.flavor().stop_replica()]).await?;
-        replica.follow(&env.topology.first_source(replica.number), "").await?;
+        replica.follow(&env.topology.initial_source(replica.number), "").await?;
     }
     Ok(())
 }
@@ -147,7 +147,7 @@ async fn await_problem(env: &TestEnv<'_>, server: &Server, codes: &[&str]) -> Re
 /// Sets the shortest useful failover delay, as soon as the group's feature level allows the key.
 async fn shorten_failover_delay(env: &TestEnv<'_>) -> Result<()> {
     wait::every(POLL_INTERVAL, "the policy to be accepted", REPAIR_TIMEOUT, async || {
-        env.group.change(&["policy", "set", "failover_stalled_commits_ms=4000"]).await.ok().map(drop)
+        env.group.json_with_retry(&["policy", "set", "failover_stalled_commits_ms=4000"]).await.ok().map(drop)
     })
     .await
 }
@@ -157,7 +157,7 @@ async fn full_binlog_disk(env: &mut TestEnv<'_>) -> Result<()> {
     let disk = LogDisk::for_server(&primary);
     shorten_failover_delay(env).await?;
     if env.record.variant == "idle" {
-        env.client().rest(true);
+        env.client().pause_writes(true);
         let mut root = primary.root(REPAIR_TIMEOUT);
         wait::every(POLL_INTERVAL, "the first probe write", REPAIR_TIMEOUT, async || {
             root.value("SELECT at FROM quorate.write_probe").await.ok()?.map(drop)
@@ -166,10 +166,10 @@ async fn full_binlog_disk(env: &mut TestEnv<'_>) -> Result<()> {
     }
     let since = env.mark_fault();
     disk.fill()?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     await_problem(env, &primary, &["PrimaryCannotCommit"]).await?;
     env.log_action(format!("the problem was raised after {} ms", millis(since.elapsed())));
-    env.client().rest(false);
+    env.client().pause_writes(false);
     // This client would wait for its commit for as long as it takes.
     let mut blocked_client = primary.app(2 * REPAIR_TIMEOUT);
     let waiting = blocked_client.exec("INSERT INTO app.writes (id, at_ms) VALUES (-1, 0)");
@@ -189,9 +189,9 @@ async fn commits_behind_a_lock(env: &mut TestEnv<'_>) -> Result<()> {
     shorten_failover_delay(env).await?;
     let since = env.mark_fault();
     let lock = primary.hold(&["FLUSH TABLES WITH READ LOCK"]).await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     while since.elapsed() < Duration::from_secs(6) {
-        env.await_nothing(5 * POLL_INTERVAL).await?;
+        env.assert_no_recovery_for(5 * POLL_INTERVAL).await?;
         let problems = problems_of(env, &primary).await?;
         let is_stall = |problem: &Value| problem["code"] == "PrimaryCannotCommit";
         ensure!(
@@ -210,11 +210,11 @@ async fn full_relay_log_disk(env: &mut TestEnv<'_>) -> Result<()> {
     let disk = LogDisk::for_server(&replica);
     let filled = env.mark_fault();
     disk.fill()?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     // On MariaDB the status queries hang, so the replica does not answer.
     await_problem(env, &replica, &["StalledReplica", "UnreachableReplica"]).await?;
     // Probes that pile up would add a connection for each node every second or two.
-    env.await_nothing(Duration::from_secs(12).saturating_sub(filled.elapsed())).await?;
+    env.assert_no_recovery_for(Duration::from_secs(12).saturating_sub(filled.elapsed())).await?;
     let count = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER='quorate'";
     let connections: usize = replica.root(REPAIR_TIMEOUT).value(count).await?.unwrap_or_default().parse()?;
     if connections > CONNECTIONS_PER_NODE * env.voters {
@@ -237,18 +237,20 @@ async fn frozen_source(env: &mut TestEnv<'_>) -> Result<()> {
     if env.record.variant == "slow heartbeat" {
         let flavor = env.topology.flavor;
         let change =
-            flavor.change_source(&source.place.ip.to_string(), source.port, Duration::from_secs(30), "");
+            flavor.change_source(&source.host.ip.to_string(), source.port, Duration::from_secs(30), "");
         for replica in &replicas {
             replica.admin(&[flavor.stop_replica(), &change, &flavor.start_replica("")]).await?;
             env.topology.wait_follows(replica, &source, REPAIR_TIMEOUT).await?;
         }
     }
     for server in [&source, &sibling] {
-        env.group.change(&["downtime", &server.address(), "--for", "10m", "--why", "upgrade"]).await?;
+        env.group
+            .json_with_retry(&["downtime", &server.address(), "--for", "10m", "--why", "upgrade"])
+            .await?;
     }
     let since = env.mark_fault();
     source.signal(Signal::STOP)?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     for replica in &replicas {
         // Without heartbeats or missing transactions as evidence, the receivers would notice after 60 s.
         wait::every(
@@ -265,5 +267,5 @@ async fn frozen_source(env: &mut TestEnv<'_>) -> Result<()> {
     }
     env.log_action(format!("the replicas were moved after {} ms", millis(since.elapsed())));
     source.signal(Signal::CONT)?;
-    env.await_nothing(5 * POLL_INTERVAL).await
+    env.assert_no_recovery_for(5 * POLL_INTERVAL).await
 }

@@ -48,12 +48,12 @@ async fn upgrade(env: &mut TestEnv<'_>) -> Result<()> {
     )
     .await?;
     // The cooldown of the first failover blocks a second one until an operator acknowledges it.
-    env.group.change(&["ack", "--all", "--comment", "upgraded"]).await?;
+    env.group.json_with_retry(&["ack", "--all", "--comment", "upgraded"]).await?;
     let since = env.mark_fault();
     let (gone, address) = (env.primary, env.primary().address());
     env.log_action(format!("{address} dies under the new release"));
     env.primary().kill().await?;
-    env.fault_is_in_place();
+    env.confirm_fault();
     env.await_recovery(&[1, gone], since).await
 }
 

@@ -25,8 +25,8 @@ pub const ALL: &[Scenario] = &[Scenario::new(
 /// Places servers 2 and 3 below the primary, and 4 and 5 below 2. Parallel appliers are the hard case,
 /// because their position is exact only while they are stopped.
 fn shape(shape: &mut TopologySpec) {
-    (shape.replicas, shape.below_first) = (2, 2);
-    shape.each(|_| "--loose-slave-parallel-threads=4".into());
+    (shape.replicas, shape.second_tier_replicas) = (2, 2);
+    shape.add_option_per_server(|_| "--loose-slave-parallel-threads=4".into());
 }
 
 /// Switches all servers to replication without GTIDs, as far as the flavor allows.
@@ -59,7 +59,7 @@ async fn move_without_gtid(env: &mut TestEnv<'_>) -> Result<()> {
     wait_operations_supported(env).await?;
     without_gtid(env).await?;
     env.mark_fault();
-    env.fault_is_in_place();
+    env.confirm_fault();
     let [two, three, four, five] = [2, 3, 4, 5].map(|number| env.topology.server(number).address());
     let (code, output) = env.group.run_json(&["move", &four, "--below", &three]).await?;
     if code == 0 || !output.contains("binlog_marks_ms") {
@@ -70,12 +70,12 @@ async fn move_without_gtid(env: &mut TestEnv<'_>) -> Result<()> {
     run_and_verify(env, &["swap", &four], &[(4, 1), (2, 4)]).await?;
     // Test an idle cluster too, where no further event arrives that would stop an applier at its target
     // position.
-    env.client().rest(true);
+    env.client().pause_writes(true);
     for number in [1, 4] {
         env.topology.server(number).admin(&["FLUSH LOCAL BINARY LOGS"]).await?;
     }
     run_and_verify(env, &["swap", &two], &[(2, 1), (4, 2)]).await?;
-    env.client().rest(false);
+    env.client().pause_writes(false);
 
     set_policy(env, "binlog_marks_ms=500").await?;
     wait::until("a Pseudo-GTID marker to reach the second tier", REPAIR_TIMEOUT, async || {
@@ -85,13 +85,13 @@ async fn move_without_gtid(env: &mut TestEnv<'_>) -> Result<()> {
     .await?;
     run_and_verify(env, &["move", &four, &five, "--below", &three], &[(4, 3), (5, 3)]).await?;
     run_and_verify(env, &["move", &four, "--below", &two], &[(4, 2)]).await?;
-    env.await_nothing(Duration::from_secs(1)).await
+    env.assert_no_recovery_for(Duration::from_secs(1)).await
 }
 
 /// Runs a command, then checks for each pair in `edges` that the replica has all rows and replicates from
 /// that source.
 async fn run_and_verify(env: &TestEnv<'_>, args: &[&str], edges: &[(usize, usize)]) -> Result<()> {
-    env.group.change(args).await?;
+    env.group.json_with_retry(args).await?;
     for (server, source) in edges {
         let (server, source) = (env.topology.server(*server), env.topology.server(*source));
         wait_has_all_rows(env, &server).await?;

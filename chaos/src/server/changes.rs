@@ -22,7 +22,7 @@ impl Server {
 
     /// Runs statements on this server only, without binary logging and even if it is read-only: for example
     /// to change grants, add a stray row or drop a table.
-    pub async fn locally(&self, statements: &[&str]) -> Result<()> {
+    pub async fn exec_unlogged(&self, statements: &[&str]) -> Result<()> {
         let mut session = self.hold(&["SET SESSION sql_log_bin=0"]).await?;
         let is_super_read_only = match self.flavor().super_read_only_query() {
             Some(query) => session.value(query).await?.is_some_and(|value| value == "1"),
@@ -47,20 +47,20 @@ impl Server {
 
     /// Starts another server of the same version, with its own data and extra options, outside any cluster.
     /// It is killed when dropped.
-    pub async fn outsider(
+    pub async fn start_standalone(
         &self,
         run: &RunDir,
         net: &Net,
         number: usize,
         options: &[&str],
     ) -> Result<Arc<Server>> {
-        let (place, port) = (net.place(run).await?, net.port(3306)?);
+        let (place, port) = (net.allocate_host(run).await?, net.port(3306)?);
         let data = self.data.with_file_name(format!("{}-outsider{number}", self.data_name()));
         template::copy(&template::ensure(run, &self.install).await?, &data)?;
         let mut settings = self.settings.clone();
-        settings.own.extend(options.iter().map(|option| (number, option.to_string())));
+        settings.per_server_options.extend(options.iter().map(|option| (number, option.to_string())));
         let server = Server::start(run, &self.install, settings, number, place, port, data)?;
-        server.wait_answer().await?;
+        server.wait_until_responding().await?;
         Ok(Arc::new(server))
     }
 
@@ -68,7 +68,7 @@ impl Server {
     pub async fn follow(&self, source: &Server, channel: &str) -> Result<()> {
         let heartbeat = Duration::from_millis(500);
         let change =
-            self.flavor().change_source(&source.place.ip.to_string(), source.port, heartbeat, channel);
+            self.flavor().change_source(&source.host.ip.to_string(), source.port, heartbeat, channel);
         self.admin(&[&change, &self.flavor().start_replica(channel), self.flavor().set_read_only()]).await?;
         let address = source.address();
         wait::every(

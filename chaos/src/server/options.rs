@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 pub enum Tls {
     /// The server's default: MySQL generates its own certificates, and MariaDB has none.
     #[default]
-    AsItComes,
+    ServerDefault,
     /// Servers have certificates from the run's CA. Replicas use TLS; nodes and clients do not.
     Offered,
     /// Servers have certificates from the run's CA, and all connections use TLS.
@@ -36,9 +36,9 @@ pub struct Settings {
     /// TLS of the servers.
     pub tls: Tls,
     /// A statement that every session of the harness and its clients runs first.
-    pub greeting: Option<&'static str>,
+    pub init_statement: Option<&'static str>,
     /// Extra options of individual servers, by server number.
-    pub own: Vec<(usize, String)>,
+    pub per_server_options: Vec<(usize, String)>,
 }
 
 const NO_DEFAULTS: &str = "--no-defaults";
@@ -88,7 +88,9 @@ pub fn program(install: &Install, data: &Path, socket: &Path) -> Vec<OsString> {
     socket_word.push(socket);
     args.push(socket_word);
     args.extend(
-        small(install.flavor).into_iter().map(|option| OsString::from(install.release.words(option))),
+        low_resource_options(install.flavor)
+            .into_iter()
+            .map(|option| OsString::from(install.release.translate(option))),
     );
     args
 }
@@ -103,7 +105,7 @@ pub fn member(install: &Install, settings: &Settings, number: usize, ip: IpAddr,
         format!("--report-port={port}"),
     ];
     let configured = from_settings(install.flavor, settings, number);
-    identity.into_iter().chain(configured).map(|option| install.release.words(&option).into()).collect()
+    identity.into_iter().chain(configured).map(|option| install.release.translate(&option).into()).collect()
 }
 
 /// Returns the `server_id` of the server with this number.
@@ -112,11 +114,15 @@ pub fn server_id(number: usize) -> u32 {
 }
 
 /// Returns the options of the first primary, except for its identity and address.
-pub fn named(flavor: Flavor, settings: &Settings) -> Vec<String> {
-    small(flavor).into_iter().map(str::to_owned).chain(from_settings(flavor, settings, 1)).collect()
+pub fn of_first_primary(flavor: Flavor, settings: &Settings) -> Vec<String> {
+    low_resource_options(flavor)
+        .into_iter()
+        .map(str::to_owned)
+        .chain(from_settings(flavor, settings, 1))
+        .collect()
 }
 
-fn small(flavor: Flavor) -> Vec<&'static str> {
+fn low_resource_options(flavor: Flavor) -> Vec<&'static str> {
     let common = [
         "--skip-name-resolve",
         "--innodb-buffer-pool-size=64M",
@@ -161,7 +167,9 @@ fn from_settings(flavor: Flavor, settings: &Settings, number: usize) -> Vec<Stri
     if let Some(count) = settings.semi_sync {
         args.extend(semi_sync(flavor, count, number == 1));
     }
-    args.extend(settings.own.iter().filter(|(of, _)| *of == number).map(|(_, option)| option.clone()));
+    args.extend(
+        settings.per_server_options.iter().filter(|(of, _)| *of == number).map(|(_, option)| option.clone()),
+    );
     args
 }
 

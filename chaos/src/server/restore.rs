@@ -28,7 +28,7 @@ impl Server {
     /// Starts the server on its existing data and waits until it answers.
     pub async fn boot(&self, run: &RunDir) -> Result<()> {
         self.launch(run)?;
-        self.wait_answer().await
+        self.wait_until_responding().await
     }
 
     /// Replaces this server's data by a cold copy of `donor`'s, including its replication settings. Both must

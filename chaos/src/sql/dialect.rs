@@ -69,7 +69,7 @@ impl Flavor {
     }
 
     /// Queries whether ordinary accounts cannot write.
-    pub fn is_read_only(self) -> &'static str {
+    pub fn read_only_query(self) -> &'static str {
         match self {
             Flavor::Mysql => "SELECT @@read_only OR @@super_read_only OR @@offline_mode",
             Flavor::Mariadb => "SELECT @@read_only",
@@ -117,7 +117,7 @@ impl Flavor {
     }
 
     /// Disables the replica side of semi-sync, from the next connection on.
-    pub fn acknowledge_nothing(self) -> &'static str {
+    pub fn disable_semi_sync_replica(self) -> &'static str {
         match self {
             Flavor::Mysql => "SET GLOBAL rpl_semi_sync_replica_enabled=OFF",
             Flavor::Mariadb => "SET GLOBAL rpl_semi_sync_slave_enabled=OFF",

@@ -105,7 +105,7 @@ impl Check {
                 .unwrap_or_default(),
             Self::ReplicationAccount => server.access.map(replication::account).unwrap_or_default(),
             Self::ReplicationTls => replication::tls(server),
-            Self::Movers => replication::movers(server),
+            Self::Movers => replication::external_failovers(server),
             Self::Heartbeat => settings::heartbeat(server),
             Self::Timeouts => settings::timeouts(server),
             Self::Durability => [settings::durability(server), restarts::starts_writable(server)].concat(),

@@ -286,7 +286,7 @@ impl<'a> PrimaryProbeState<'a> {
         let urgent_round_done =
             view.urgent_round_done_ms.is_some_and(|done| last_alive_ms.is_none_or(|l| done > l));
         let reach = match observation {
-            Some(o) => reach(o, view, silent_ms, urgent_round_done),
+            Some(o) => reachability(o, view, silent_ms, urgent_round_done),
             None => Reachability::Unknown { why: "this node has not probed the primary yet".into() },
         };
         Self { observation, last_alive_ms, silent_ms, urgent_round_done, reach }
@@ -296,11 +296,11 @@ impl<'a> PrimaryProbeState<'a> {
 /// Returns the time of the server's last sign of life. An error that the server itself sends counts as one.
 pub(super) fn last_sign_of_life_ms(observation: &Observation) -> Option<u64> {
     let by_attempt =
-        observation.last_attempt.as_ref().filter(|(_, result)| sign_of_life(result)).map(|(at, _)| *at);
+        observation.last_attempt.as_ref().filter(|(_, result)| is_sign_of_life(result)).map(|(at, _)| *at);
     observation.answered_ms.max(by_attempt)
 }
 
-fn sign_of_life(result: &ProbeResult) -> bool {
+fn is_sign_of_life(result: &ProbeResult) -> bool {
     matches!(
         result,
         ProbeResult::Answered
@@ -310,13 +310,13 @@ fn sign_of_life(result: &ProbeResult) -> bool {
     )
 }
 
-fn reach(
+fn reachability(
     observation: &Observation,
     view: &View<'_>,
     silent_ms: Option<u64>,
     urgent_round_done: bool,
 ) -> Reachability {
-    if let Some(why) = stale(observation, view.now_ms, view.policy.primary_probe_interval_ms) {
+    if let Some(why) = stale_reason(observation, view.now_ms, view.policy.primary_probe_interval_ms) {
         return Reachability::Unknown { why };
     }
     // Ignore an attempt that ended before the last response.
@@ -359,13 +359,13 @@ fn reach(
 /// Returns whether a probe was actually sent and got no response. Otherwise the silence says nothing about
 /// the server.
 fn was_probed_in_vain(observation: &Observation, view: &View<'_>, last_result: Option<&ProbeResult>) -> bool {
-    let unanswered = last_result.is_some_and(|last_result| !sign_of_life(last_result));
+    let unanswered = last_result.is_some_and(|last_result| !is_sign_of_life(last_result));
     let waited = observation.waiting_since_ms.map(|since| view.now_ms.saturating_sub(since));
     unanswered || waited.is_some_and(|ms| ms >= view.policy.silence_ms / 2)
 }
 
 /// Returns why this node's probe results for a server are stale, if they are.
-fn stale(observation: &Observation, now_ms: u64, interval_ms: u64) -> Option<String> {
+fn stale_reason(observation: &Observation, now_ms: u64, interval_ms: u64) -> Option<String> {
     if let Some(since) = observation.waiting_since_ms {
         let waited = now_ms.saturating_sub(since);
         return (waited > STUCK_MS).then(|| format!("the current probe has been stuck for {waited} ms"));
@@ -390,7 +390,7 @@ fn has_result(view: &View<'_>, server: &ServerId, primary: &ServerId) -> bool {
     };
     let Some(o) = view.observations.get(server) else { return false };
     let ever = o.answered_ms.is_some() || o.last_attempt.is_some();
-    ever && stale(o, view.now_ms, interval).is_none()
+    ever && stale_reason(o, view.now_ms, interval).is_none()
 }
 
 /// Returns whether a replica counts: it is not quarantined or replaced, and has not been unreachable for

@@ -18,9 +18,9 @@ const STALE_AFTER_MS: u64 = 10_000;
 #[derive(Debug, Clone, Copy)]
 struct NewestHeartbeat {
     server_id: u32,
-    beat_us: i64,
+    heartbeat_us: i64,
     /// When the heartbeat was last seen to advance.
-    moved_ms: Option<u64>,
+    advanced_ms: Option<u64>,
 }
 
 /// The lag in seconds and its source, or the reason why it could not be measured.
@@ -48,7 +48,7 @@ impl Lags {
         let measured = match reading {
             Ok(LagReading::Behind(Some(lag_s))) => Ok((lag_s, LagBy::Query)),
             Ok(LagReading::Behind(None)) => Err("the lag query in policy returned no result".to_owned()),
-            Ok(LagReading::Of(rows)) => self.behind(&rows, at_ms),
+            Ok(LagReading::Of(rows)) => self.lag_behind_primary(&rows, at_ms),
             Err(why) => Err(why),
         };
         self.measured.insert(server.clone(), (at_ms, measured));
@@ -58,16 +58,16 @@ impl Lags {
         let Some((server_id, beat_us)) = rows.iter().max_by_key(|(_, beat_us)| **beat_us) else { return };
         let (server_id, beat_us) = (*server_id, *beat_us);
         self.newest = Some(match self.newest {
-            Some(last) if (last.server_id, last.beat_us) == (server_id, beat_us) => last,
-            Some(_) => NewestHeartbeat { server_id, beat_us, moved_ms: Some(at_ms) },
+            Some(last) if (last.server_id, last.heartbeat_us) == (server_id, beat_us) => last,
+            Some(_) => NewestHeartbeat { server_id, heartbeat_us: beat_us, advanced_ms: Some(at_ms) },
             // On the first reading it is unknown whether the heartbeat still advances.
-            None => NewestHeartbeat { server_id, beat_us, moved_ms: None },
+            None => NewestHeartbeat { server_id, heartbeat_us: beat_us, advanced_ms: None },
         });
     }
 
-    fn behind(&self, rows: &BTreeMap<u32, i64>, now_ms: u64) -> Measured {
+    fn lag_behind_primary(&self, rows: &BTreeMap<u32, i64>, now_ms: u64) -> Measured {
         let is_advancing = |newest: &&NewestHeartbeat| {
-            newest.moved_ms.is_some_and(|at| now_ms.saturating_sub(at) <= STALE_AFTER_MS)
+            newest.advanced_ms.is_some_and(|at| now_ms.saturating_sub(at) <= STALE_AFTER_MS)
         };
         let newest = self
             .newest
@@ -77,7 +77,7 @@ impl Lags {
         let own_us = rows.get(&newest.server_id).ok_or_else(|| {
             format!("no heartbeat from server_id {} has reached this replica", newest.server_id)
         })?;
-        let behind_us = newest.beat_us.saturating_sub(*own_us).max(0);
+        let behind_us = newest.heartbeat_us.saturating_sub(*own_us).max(0);
         Ok((behind_us.unsigned_abs() / 1_000_000, LagBy::Heartbeat))
     }
 

@@ -97,7 +97,7 @@ pub fn finding(view: &View<'_>) -> Finding {
     }
     match first_failure(&derived).filter(|row| row.code != Code::PausedPrimary) {
         Some(row) if row.class != Class::None && !derived.unseen.is_empty() => {
-            Finding::Blind { why: unseen_text(view, &derived) }
+            Finding::Blind { why: unprobed_members_text(view, &derived) }
         }
         Some(row) => {
             let evidence = derived.evidence((row.says)(&derived));
@@ -167,7 +167,7 @@ fn problem(row: &Row, derived: &PrimaryView<'_>) -> Problem {
     }
 }
 
-fn unseen_text(view: &View<'_>, derived: &PrimaryView<'_>) -> String {
+fn unprobed_members_text(view: &View<'_>, derived: &PrimaryView<'_>) -> String {
     let names: Vec<String> = derived
         .unseen
         .iter()

@@ -80,7 +80,7 @@ pub(super) fn evaluate<'a>(
         probed_since: false,
         unheard_ms,
     };
-    let Some((probes, facts, at)) = observation.and_then(|probes| fresh(view, probes)) else {
+    let Some((probes, facts, at)) = observation.and_then(|probes| fresh_facts(view, probes)) else {
         return replica;
     };
     replica.facts = Some(facts);
@@ -106,7 +106,7 @@ pub(super) fn evaluate<'a>(
 }
 
 /// Returns a replica's facts and their time, if they are recent and no later probe has failed.
-fn fresh<'a>(
+fn fresh_facts<'a>(
     view: &View<'_>,
     observation: &'a Observation,
 ) -> Option<(&'a Observation, &'a ServerFacts, u64)> {

@@ -133,7 +133,7 @@ impl Candidate<'_> {
     }
 
     /// Returns whether every other replica can replicate from the candidate.
-    fn suits_followers(&self) -> bool {
+    fn can_serve_all_replicas(&self) -> bool {
         self.older_replica.is_none() && self.stranded.is_empty()
     }
 
@@ -162,7 +162,7 @@ impl Candidate<'_> {
     }
 
     /// Returns all warnings about the candidate, each preceded by a semicolon.
-    fn reservations(&self) -> String {
+    fn warnings_text(&self) -> String {
         let last_resort = self.drawbacks.text().map(|why| format!("as a last resort: {why}"));
         let via_source = self.intermediate_source.map(|source| match source.is_binlog_server() {
             true => format!("it replicates through binlog server {}", source.address),
@@ -216,7 +216,7 @@ pub fn decide(state: &State, recovery: &Recovery, inputs: &DecisionInputs) -> Re
         last_resort::assess(state, recovery, &mut candidates, inputs);
     }
     catch_up::assign(state, cluster, recovery, inputs, &held, &mut candidates);
-    last_resort::hold_back(recovery, &mut candidates, &mut considered);
+    last_resort::remove_unneeded(recovery, &mut candidates, &mut considered);
     loss::check_semi_sync(cluster, recovery, inputs, &held)?;
     let best = best(state, recovery, &mut candidates, &held, &mut considered)?;
     let mut known = known_transactions(union(cluster, recovery, inputs, |_| true), inputs);

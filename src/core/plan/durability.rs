@@ -143,7 +143,7 @@ mod tests {
     use crate::{core::samples, model::server::Flavor};
 
     /// Returns the durability of a correctly configured primary with two ackers, after `change` is applied.
-    fn judged(change: impl FnOnce(&mut BTreeMap<ServerId, ServerFacts>)) -> Option<Durability> {
+    fn durability_after(change: impl FnOnce(&mut BTreeMap<ServerId, ServerFacts>)) -> Option<Durability> {
         let cluster = samples::cluster(Flavor::MySql, 3);
         let mut facts: BTreeMap<ServerId, ServerFacts> =
             (1..=3).map(|n| (samples::id(n), samples::facts(Flavor::MySql, n))).collect();
@@ -161,7 +161,7 @@ mod tests {
         observed(&samples::id(1), cluster.members.values(), &facts)
     }
 
-    fn why(durability: Option<Durability>) -> String {
+    fn unprotected_reason(durability: Option<Durability>) -> String {
         match durability {
             Some(Durability::Unprotected { why }) => why,
             other => panic!("{other:?}"),
@@ -217,9 +217,11 @@ mod tests {
     fn only_a_source_that_waits_for_ever_for_enough_ackers_protects() {
         let primary = samples::id(1);
         let ackers = vec![samples::id(2), samples::id(3)];
-        assert_eq!(judged(|_| {}), Some(Durability::SemiSync { acks: 2, ackers }));
+        assert_eq!(durability_after(|_| {}), Some(Durability::SemiSync { acks: 2, ackers }));
         let broken = |change: &dyn Fn(&mut ServerFacts)| {
-            why(judged(|facts| change(facts.get_mut(&primary).expect("the primary"))))
+            unprotected_reason(durability_after(|facts| {
+                change(facts.get_mut(&primary).expect("the primary"))
+            }))
         };
         assert!(broken(&|f| f.semi_sync.source_status = Some(false)).contains("fallen back"));
         assert!(broken(&|f| f.semi_sync.source_timeout_ms = Some(10_000)).contains("10000 ms"));
@@ -231,8 +233,8 @@ mod tests {
 
     #[test]
     fn durability_is_unknown_if_a_server_was_not_read() {
-        assert_eq!(judged(|facts| drop(facts.remove(&samples::id(1)))), None);
-        assert_eq!(judged(|facts| drop(facts.remove(&samples::id(3)))), None);
+        assert_eq!(durability_after(|facts| drop(facts.remove(&samples::id(1)))), None);
+        assert_eq!(durability_after(|facts| drop(facts.remove(&samples::id(3)))), None);
     }
 
     #[test]
@@ -240,6 +242,6 @@ mod tests {
         let off = |facts: &mut BTreeMap<ServerId, ServerFacts>| {
             facts.values_mut().for_each(|f| f.semi_sync = Default::default());
         };
-        assert_eq!(judged(off), Some(Durability::Async));
+        assert_eq!(durability_after(off), Some(Durability::Async));
     }
 }

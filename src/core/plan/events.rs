@@ -290,7 +290,7 @@ mod tests {
     }
 
     /// Returns a state in which server 2 has replaced server 1, on which `app.nightly` was running.
-    fn replaced() -> (State, Observation) {
+    fn state_after_failover() -> (State, Observation) {
         let mut cluster = samples::cluster(Flavor::MySql, 3);
         (cluster.primary, cluster.epoch) = (Some(samples::id(2)), 2);
         let mut recovery = Recovery {
@@ -347,7 +347,7 @@ mod tests {
 
     #[test]
     fn running_events_are_moved_once() {
-        let (mut state, old) = replaced();
+        let (mut state, old) = state_after_failover();
         let found = planned_move(&state, &old).expect("it is to be moved");
         assert_eq!((found.recovery, found.events[0].to_string().as_str()), (5, "app.nightly"));
         let record = StepRecord {
@@ -365,7 +365,7 @@ mod tests {
     /// An inventory can be a minute old, and by the next one a fence has stopped the events.
     #[test]
     fn a_move_is_planned_without_known_events_if_the_scheduler_ran() {
-        let (state, _) = replaced();
+        let (state, _) = state_after_failover();
         assert_eq!(planned_move(&state, &observation(vec![], "ON")).expect("there may be some").events, []);
         assert_eq!(planned_move(&state, &observation(vec![], "OFF")), None);
         let cluster = state.clusters.values().next().expect("one");
@@ -382,7 +382,7 @@ mod tests {
 
     #[test]
     fn events_are_not_moved_against_policy_or_during_a_recovery() {
-        let (state, old) = replaced();
+        let (state, old) = state_after_failover();
         let mut left = state.clone();
         left.policy.scheduled_events = ScheduledEvents::Leave;
         assert_eq!(planned_move(&left, &old), None);

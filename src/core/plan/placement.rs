@@ -247,7 +247,7 @@ mod tests {
 
     /// Returns a state in which server 2 has replaced server 1, and server 3 was left behind because of a
     /// lock.
-    fn replaced() -> State {
+    fn state_after_failover() -> State {
         let mut state = state();
         let recovery = Recovery {
             id: 5,
@@ -264,7 +264,7 @@ mod tests {
 
     #[test]
     fn a_replica_that_was_left_behind_gets_an_order_until_it_follows() {
-        let mut state = replaced();
+        let mut state = state_after_failover();
         let [order] = &left_behind(&state)[..] else { panic!("one order") };
         apply(&mut state, 9, order.clone());
         let issued: &RejoinTask = &state.orders[&9];
@@ -284,7 +284,7 @@ mod tests {
 
     #[test]
     fn an_old_primary_that_was_left_behind_with_its_replica_is_fenced() {
-        let (mut state, facts) = (replaced(), samples::facts(Flavor::MySql, 1));
+        let (mut state, facts) = (state_after_failover(), samples::facts(Flavor::MySql, 1));
         cluster(&mut state).members.get_mut(&samples::id(2)).unwrap().source = None;
         assert_eq!(writable_replica(&state, &samples::id(1), &facts), None);
         state.recoveries.get_mut(&5).unwrap().left_behind.push((samples::id(1), "down".into()));
@@ -293,10 +293,10 @@ mod tests {
 
     #[test]
     fn a_replica_is_not_repointed_after_a_manual_move_or_against_policy() {
-        let mut state = replaced();
+        let mut state = state_after_failover();
         cluster(&mut state).members.get_mut(&samples::id(3)).unwrap().source = Some(samples::id(2));
         assert_eq!(left_behind(&state), [], "it has another source by now");
-        let state = State { policy: Policy { rejoin: false, ..Policy::default() }, ..replaced() };
+        let state = State { policy: Policy { rejoin: false, ..Policy::default() }, ..state_after_failover() };
         assert_eq!(left_behind(&state), [], "policy leaves it to operators");
     }
 }

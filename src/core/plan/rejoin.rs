@@ -209,7 +209,7 @@ mod tests {
         model::server::Flavor,
     };
 
-    fn order(semi_sync: bool) -> RejoinTask {
+    fn rejoin_task(semi_sync: bool) -> RejoinTask {
         let target = samples::member(Flavor::MySql, 1).target();
         RejoinTask {
             id: 7,
@@ -237,7 +237,7 @@ mod tests {
         let mut returned = samples::facts(Flavor::MySql, 1);
         returned.executed.merge(&samples::set("99999999-9999-9999-9999-999999999999:1"));
         returned.semi_sync.source_enabled = now;
-        match compare(&order(semi_sync), left_behind, &returned, &primary) {
+        match compare(&rejoin_task(semi_sync), left_behind, &returned, &primary) {
             Comparison::Errant { why, .. } => why,
             contained => panic!("{contained:?}"),
         }
@@ -282,13 +282,13 @@ mod tests {
 
     /// Compares server 1, which has received `text` from server 2 and not applied it, with the current
     /// primary, server 3.
-    fn received(text: &str) -> Comparison {
+    fn compare_with_unapplied(text: &str) -> Comparison {
         let primary = samples::facts(Flavor::MySql, 3);
         let mut returned = samples::facts(Flavor::MySql, 1);
         let mut channel = samples::channel(Flavor::MySql, 2);
         channel.received = samples::set(text);
         returned.channels = vec![channel];
-        compare(&order(false), false, &returned, &primary)
+        compare(&rejoin_task(false), false, &returned, &primary)
     }
 
     /// Regression test for simulation seed 4069206. A candidate that had not been detached was compared, then
@@ -326,7 +326,7 @@ mod tests {
         let uuid = samples::identity(Flavor::MySql, 1).server_uuid.expect("MySQL has one");
         primary.executed.merge(&samples::set(&format!("{uuid}:141-145")));
         returned.executed.merge(&samples::set(&format!("{uuid}:141-142")));
-        match compare(&order(false), false, &returned, &primary) {
+        match compare(&rejoin_task(false), false, &returned, &primary) {
             Comparison::Lost { why } => {
                 assert!(why.contains(&format!(
                     "lost 3 of its own transactions, which the primary has: {uuid}:143-145"
@@ -337,7 +337,10 @@ mod tests {
         // Replication delivers the transactions that other servers wrote.
         returned.executed.merge(&primary.executed);
         primary.executed.merge(&samples::set("99999999-9999-9999-9999-999999999999:1"));
-        assert!(matches!(compare(&order(false), false, &returned, &primary), Comparison::Contained { .. }));
+        assert!(matches!(
+            compare(&rejoin_task(false), false, &returned, &primary),
+            Comparison::Contained { .. }
+        ));
     }
 
     #[test]
@@ -346,11 +349,11 @@ mod tests {
             let uuid = samples::identity(Flavor::MySql, n).server_uuid.expect("MySQL has one");
             format!("{uuid}:141-145")
         };
-        match received(&of(2)) {
+        match compare_with_unapplied(&of(2)) {
             Comparison::Errant { errant, .. } => assert_eq!(errant, samples::set(&of(2))),
             contained => panic!("{contained:?}"),
         }
         // The current primary's own transactions are about to be committed there.
-        assert!(matches!(received(&of(3)), Comparison::Contained { .. }));
+        assert!(matches!(compare_with_unapplied(&of(3)), Comparison::Contained { .. }));
     }
 }

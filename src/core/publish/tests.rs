@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// Returns the state and the event after a failover from `db1` to `db2` in a cluster of three.
-fn published() -> (State, AuditEntry) {
+fn state_after_failover() -> (State, AuditEntry) {
     let mut state = State::default();
     let mut cluster = samples::cluster(Flavor::MySql, 3);
     cluster.alias = Some("orders".into());
@@ -54,7 +54,7 @@ fn published() -> (State, AuditEntry) {
 
 #[test]
 fn an_event_names_the_old_and_the_new_primary() {
-    let (state, entry) = published();
+    let (state, entry) = state_after_failover();
     let event = serde_json::to_value(Event::from_entry(&state, &entry)).unwrap();
     let expected = serde_json::json!({
         "key": "42.1", "kind": "published", "time_ms": 1_700_000_000_000_u64, "cluster": "c", "alias": "orders",
@@ -69,7 +69,7 @@ fn an_event_names_the_old_and_the_new_primary() {
 
 #[test]
 fn hooks_get_orchestrators_variables_and_placeholders() {
-    let (state, entry) = published();
+    let (state, entry) = state_after_failover();
     let variables = HookVariables::from_entry(&state, &entry);
     let environment: BTreeMap<&str, &str> = variables.environment().collect();
     for (name, value) in [
@@ -112,7 +112,7 @@ fn sink(json: serde_json::Value) -> Sink {
 
 #[test]
 fn events_are_selected_by_kind_and_outcome() {
-    let (mut state, mut entry) = published();
+    let (mut state, mut entry) = state_after_failover();
     entry.kind = EventKind::RecoveryEnded;
     for (ending, kinds, outcome, is_selected) in [
         (Ending::Succeeded, "failover", "succeeded", true),
@@ -141,7 +141,7 @@ fn a_selection_that_never_matches_is_refused() {
 
 #[test]
 fn a_newer_primary_supersedes_what_is_retried() {
-    let (mut state, entry) = published();
+    let (mut state, entry) = state_after_failover();
     state.audit.push_back(entry.clone());
     let retried =
         Recipient { sink: sink(serde_json::json!({"to": {"command": "x"}})), on_failure: OnFailure::Retry };

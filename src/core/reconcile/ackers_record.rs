@@ -139,7 +139,7 @@ pub(super) fn record_hidden(cx: &Context<'_>) -> Vec<Finding> {
 
 /// Finds that the primary counts more semi-sync clients than are seen connected. An inventory lists them, so
 /// that an unknown one can be adopted.
-pub(super) fn search(cx: &Context<'_>) -> Vec<Finding> {
+pub(super) fn uncounted_clients(cx: &Context<'_>) -> Vec<Finding> {
     let (ackers, Some((primary, facts))) = (cx.cluster.durability.ackers(), cx.primary()) else {
         return Vec::new();
     };

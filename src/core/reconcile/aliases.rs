@@ -26,7 +26,7 @@ fn query(cx: &Context<'_>, member: &Member, sql: &str) -> Option<Finding> {
 }
 
 /// Returns the first value of the only response, which is empty for NULL and for no row.
-fn value(response: Response) -> Result<String, String> {
+fn first_value(response: Response) -> Result<String, String> {
     let Response::Rows(rows) = response else { return Ok(String::new()) };
     let row =
         rows.into_values().next().unwrap_or(Ok(Vec::new())).map_err(|why| sanitize_text(&why, TEXT_MAX))?;
@@ -59,7 +59,7 @@ pub(super) fn unnamed_cluster(cx: &Context<'_>) -> Vec<Finding> {
 
 /// Gives the cluster the alias that its primary returned, or else the alias of the first filter that matches.
 pub(super) fn name_cluster(cx: &Context<'_>, _subject: &str, response: Response) -> Option<Task> {
-    match value(response) {
+    match first_value(response) {
         Ok(name) => set_alias(cx, &name).or_else(|| alias_by_filter(cx)),
         Err(why) => alias_by_filter(cx).or(Some(Task::Fail(why))),
     }
@@ -74,7 +74,7 @@ pub(super) fn servers(cx: &Context<'_>) -> Vec<Finding> {
 /// Records a server's alias as a tag, if the alias has changed.
 pub(super) fn tag_server(cx: &Context<'_>, subject: &str, response: Response) -> Option<Task> {
     let server = &cx.cluster.member_at(&subject.parse().ok()?)?.server;
-    let value = match value(response) {
+    let value = match first_value(response) {
         Ok(alias) => Some(alias).filter(|alias| !alias.is_empty()),
         Err(why) => return Some(Task::Fail(why)),
     };

@@ -68,7 +68,7 @@ pub struct ClusterView<'a> {
 }
 
 impl ClusterView<'_> {
-    fn answered(&self) -> impl Iterator<Item = (&ServerId, &Observation)> {
+    fn responding_observations(&self) -> impl Iterator<Item = (&ServerId, &Observation)> {
         self.observations
             .iter()
             .filter(|(_, observation)| matches!(observation.last_attempt, Some((_, ProbeResult::Answered))))
@@ -84,12 +84,13 @@ impl ClusterView<'_> {
     /// servers are not waited for.
     pub(super) fn is_settled(&self) -> bool {
         let has_answered = |(_, observation): (_, &Observation)| self.is_current(observation);
-        !self.is_settling || self.now_ms >= self.changed_ms + REPROBE_MS && self.answered().all(has_answered)
+        !self.is_settling
+            || self.now_ms >= self.changed_ms + REPROBE_MS && self.responding_observations().all(has_answered)
     }
 
     /// Returns copies of the facts of the members that answered their last probe.
     pub(super) fn answering(&self) -> BTreeMap<ServerId, ServerFacts> {
-        self.answered()
+        self.responding_observations()
             .filter_map(|(server, observation)| Some((server.clone(), observation.facts.as_deref()?.clone())))
             .collect()
     }
@@ -134,7 +135,7 @@ pub(super) struct Context<'a> {
 impl<'a> Context<'a> {
     pub fn new(state: &'a State, view: &'a ClusterView<'a>, history: &'a History) -> Self {
         let is_recent = |at_ms: u64| view.now_ms.saturating_sub(at_ms) <= FRESH_MS;
-        let fresh = view.answered().filter(|(_, observation)| {
+        let fresh = view.responding_observations().filter(|(_, observation)| {
             view.is_current(observation) && observation.answered_ms.is_some_and(is_recent)
         });
         Self {
@@ -226,7 +227,7 @@ impl<'a> Context<'a> {
     }
 
     /// Returns the servers on which the leader itself sees a repairable problem with this code.
-    pub fn sees(&self, code: Code) -> impl Iterator<Item = &ServerId> {
+    pub fn servers_with_problem(&self, code: Code) -> impl Iterator<Item = &ServerId> {
         let problems = self.problems.get_or_init(|| repairable::find(&self.analysis()));
         problems.iter().filter(move |(found, _)| *found == code).map(|(_, server)| server)
     }
@@ -248,7 +249,7 @@ impl<'a> Context<'a> {
                 nodes: nodes.filter(|node| self.state.voters.contains_key(node)).collect(),
             }
         };
-        self.sees(code)
+        self.servers_with_problem(code)
             .map(agreement)
             .filter(|agreed| agreed.nodes.len() >= majority(self.state.voters.len()))
             .collect()
@@ -283,10 +284,13 @@ impl<'a> Context<'a> {
 
     /// Returns a value for `Finding::version` that changes when the primary changes, or when a member becomes
     /// reachable or unreachable or restarts. A failed repair is then retried at once.
-    pub fn situation(&self) -> String {
+    pub fn reachability_version(&self) -> String {
         let run = |observation: &Observation| observation.boot.map(|boot| boot.started_at_s);
-        let runs: Vec<_> =
-            self.view.answered().map(|(server, observation)| (server, run(observation))).collect();
+        let runs: Vec<_> = self
+            .view
+            .responding_observations()
+            .map(|(server, observation)| (server, run(observation)))
+            .collect();
         format!("{} {runs:?}", self.cluster.epoch)
     }
 }

@@ -189,7 +189,7 @@ pub(super) struct History {
     pub down_before_primary: BTreeSet<ServerId>,
     /// The replicas that no longer receive transactions from their binlog server, each with that server.
     pub starved: Vec<(ServerId, ServerId)>,
-    feeding: StarvationTracker,
+    starvation: StarvationTracker,
 }
 
 impl History {
@@ -211,7 +211,7 @@ impl History {
         self.seen_down.extend(unreachable.iter().cloned());
         self.unreachable = unreachable;
         self.starved = match cluster.members.values().any(|member| member.is_binlog_server()) {
-            true => self.feeding.starved(cluster, &view.answering(), view.now_ms),
+            true => self.starvation.starved(cluster, &view.answering(), view.now_ms),
             false => Vec::new(),
         };
     }

@@ -118,7 +118,7 @@ pub(super) fn keep_read_only(cx: &Context<'_>) -> Vec<Finding> {
         let description =
             format!("make {} read-only again after its restart, as an operator requested", primary.address);
         let jobs = vec![job(&primary.server, ServerCommand::ReadOnly { on: true })];
-        Finding::new(cx.repair_with(jobs, description, Vec::new())).version(cx.situation())
+        Finding::new(cx.repair_with(jobs, description, Vec::new())).version(cx.reachability_version())
     };
     found.map(finding).into_iter().collect()
 }
@@ -128,7 +128,8 @@ pub(super) fn read_only(cx: &Context<'_>) -> Vec<Finding> {
     let Some((primary, facts)) = cx.primary().filter(|(_, facts)| !facts.writable()) else {
         return Vec::new();
     };
-    let is_seen = cx.state.feature_level >= REPAIR_LEVEL && cx.sees(Code::ReadOnlyPrimary).next().is_some();
+    let is_seen = cx.state.feature_level >= REPAIR_LEVEL
+        && cx.servers_with_problem(Code::ReadOnlyPrimary).next().is_some();
     let is_protected = matches!(cx.cluster.durability, Durability::SemiSync { .. });
     // Semi-sync must be back before the first write.
     if !is_seen || is_protected && durability::weakness(&facts.semi_sync).is_some() {
@@ -142,7 +143,7 @@ pub(super) fn read_only(cx: &Context<'_>) -> Vec<Finding> {
         None => return Vec::new(),
     };
     let is_refused = matches!(task, Task::Fail(_));
-    vec![Finding::new(task).version((cx.situation(), is_refused))]
+    vec![Finding::new(task).version((cx.reachability_version(), is_refused))]
 }
 
 /// Makes the primary writable if a majority of the nodes sees it read-only.

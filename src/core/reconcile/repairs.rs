@@ -53,7 +53,9 @@ pub(super) fn rejoin(cx: &Context<'_>) -> Vec<Finding> {
     };
     let finding = |rejoin_task: &RejoinTask| {
         let task = Task::Rejoin { order: rejoin_task.clone(), primary: primary.target() };
-        Finding::new(task).about(&rejoin_task.target.address).version((rejoin_task.id, cx.situation()))
+        Finding::new(task)
+            .about(&rejoin_task.target.address)
+            .version((rejoin_task.id, cx.reachability_version()))
     };
     cx.state.orders.values().filter(is_due).map(finding).collect()
 }
@@ -64,12 +66,14 @@ pub(super) fn dead_source(cx: &Context<'_>) -> Vec<Finding> {
     if !cx.cluster.members.values().any(|member| member.source.as_ref().is_some_and(is_below_primary)) {
         return Vec::new();
     }
-    let dead: Vec<&ServerId> =
-        cx.sees(Code::DeadIntermediateSource).filter(|server| !is_being_drained(cx, server)).collect();
+    let dead: Vec<&ServerId> = cx
+        .servers_with_problem(Code::DeadIntermediateSource)
+        .filter(|server| !is_being_drained(cx, server))
+        .collect();
     if dead.is_empty() {
         return Vec::new();
     }
-    vec![Finding::new(cx.ask_nodes()).version((dead, cx.situation()))]
+    vec![Finding::new(cx.ask_nodes()).version((dead, cx.reachability_version()))]
 }
 
 fn is_being_drained(cx: &Context<'_>, server: &ServerId) -> bool {
@@ -103,12 +107,15 @@ pub(super) fn move_replicas(cx: &Context<'_>, _subject: &str, response: Response
 pub(super) fn acker_count(cx: &Context<'_>) -> Vec<Finding> {
     let has_semi_sync = cx.state.feature_level >= REPAIR_LEVEL && cx.cluster.durability != Durability::Async;
     let is_repairable = |code: &Code| {
-        cx.sees(*code).next().is_some() && repair::plan(cx.state, &cx.topology(), *code).is_some()
+        cx.servers_with_problem(*code).next().is_some()
+            && repair::plan(cx.state, &cx.topology(), *code).is_some()
     };
     // The first two codes alternate as commits come and go, and have the same repair.
     let code = ACKER_COUNT_CODES.into_iter().filter(|_| has_semi_sync).find(is_repairable);
-    let finding =
-        |code| Finding::new(cx.ask_nodes()).version((code == Code::PrimaryWithTooManyAckers, cx.situation()));
+    let finding = |code| {
+        Finding::new(cx.ask_nodes())
+            .version((code == Code::PrimaryWithTooManyAckers, cx.reachability_version()))
+    };
     code.map(finding).into_iter().collect()
 }
 
@@ -155,7 +162,7 @@ pub(super) fn pair(cx: &Context<'_>) -> Vec<Finding> {
         Ok(planned) => cx.repair(planned, Vec::new()).into(),
         Err(refusal) => Task::Fail(refusal.to_string()),
     };
-    vec![Finding::new(task).version((cx.situation(), cx.cluster.generation))]
+    vec![Finding::new(task).version((cx.reachability_version(), cx.cluster.generation))]
 }
 
 /// Finds replicas that no longer receive transactions from their binlog server. They keep their source, so no

@@ -158,7 +158,7 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
         .then(ackers_record::retire_if_safe),
     Rule::always(
         Pacing::record("look for an unknown semi-sync replica").backoff(500, 30_000),
-        ackers_record::search,
+        ackers_record::uncounted_clients,
     ),
     // Servers that a recovery left behind or fenced.
     Rule::always(Pacing::record("order a replica to follow the new primary"), repairs::left_behind),

@@ -135,7 +135,7 @@ pub(super) fn source_side(cx: &Context<'_>) -> Vec<Finding> {
     let description = format!("set semi-sync on {} back to {goal}", primary.address);
     vec![
         Finding::new(cx.repair_with(vec![job(&primary.server, command)], description, Vec::new()))
-            .version(cx.situation()),
+            .version(cx.reachability_version()),
     ]
 }
 
@@ -192,7 +192,7 @@ pub(super) fn replica_side(cx: &Context<'_>) -> Vec<Finding> {
         // No other operation may take the remaining ackers away at the same time.
         start.through = kept.iter().map(|replica| replica.member.server.clone()).collect();
     }
-    vec![Finding::new(task).version((cx.situation(), names))]
+    vec![Finding::new(task).version((cx.reachability_version(), names))]
 }
 
 /// Finds read-only replicas whose own source side makes the applier wait for acknowledgements that no server
@@ -209,7 +209,7 @@ pub(super) fn source_side_on_replica(cx: &Context<'_>) -> Vec<Finding> {
     };
     let finding = |(member, _): (&Member, _)| {
         let task = cx.run(member, Action::Tend(ServerCommand::DisableSourceSide), AfterStep::Refresh);
-        Finding::new(task).about(&member.address).version(cx.situation())
+        Finding::new(task).about(&member.address).version(cx.reachability_version())
     };
     cx.members().filter(applies).map(finding).collect()
 }

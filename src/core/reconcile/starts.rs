@@ -111,17 +111,19 @@ pub(super) fn persist(cx: &Context<'_>) -> Vec<Finding> {
         let is_allowed = access.grants.as_ref().is_some_and(|grants| grants.may_persist())
             && member.state == MemberState::Normal
             && cx.state.rejoin_task_of(&member.server).is_none();
-        let settings = wanted(cx, desired.semi_sync, member, facts, access).filter(|_| is_allowed)?;
+        let settings =
+            desired_boot_settings(cx, desired.semi_sync, member, facts, access).filter(|_| is_allowed)?;
         let differs = settings.variables().iter().any(|(name, value)| access.persisted(name) != Some(value));
         let task = cx.run(member, Action::Tend(ServerCommand::Persist { settings }), AfterStep::Refresh);
-        differs.then(|| Finding::new(task).about(&member.address).version((settings, cx.situation())))
+        differs
+            .then(|| Finding::new(task).about(&member.address).version((settings, cx.reachability_version())))
     };
     cx.members().filter_map(finding).collect()
 }
 
 /// Returns the settings that the member should have at its next start, or `None` if nothing is to be
 /// persisted.
-fn wanted(
+fn desired_boot_settings(
     cx: &Context<'_>,
     goal: SemiSyncGoal,
     member: &Member,

@@ -58,7 +58,7 @@ impl State {
         }
         let mut context = Context { index, command, part: 0 };
         self.expire(&mut context);
-        let outcome = match self.change(&mut context) {
+        let outcome = match self.apply_change(&mut context) {
             Ok(done) => Outcome::Done { id: done.id.unwrap_or(index), acknowledged: done.acknowledged },
             Err(refusal) => Outcome::Refused(refusal),
         };
@@ -68,7 +68,7 @@ impl State {
         outcome
     }
 
-    fn change(&mut self, context: &mut Context<'_>) -> Result<Applied, Refusal> {
+    fn apply_change(&mut self, context: &mut Context<'_>) -> Result<Applied, Refusal> {
         match &context.command.change {
             Change::AdoptCluster { cluster, alias, flavor, primary, members, durability } => {
                 let adoption = Adoption { alias, flavor: *flavor, primary, members, durability };

@@ -54,13 +54,13 @@ pub use self::{Ownership as Care, foreign_claims as others, from_markers as of};
 mod tests {
     use super::*;
 
-    fn mark(group: &str, cluster: &str) -> OwnershipMarker {
+    fn marker(group: &str, cluster: &str) -> OwnershipMarker {
         OwnershipMarker { group: group.into(), cluster: ClusterId(cluster.into()), says: String::new() }
     }
 
     #[test]
     fn a_cluster_belongs_to_another_group_only_if_our_marker_is_missing() {
-        let (ours, theirs) = (mark("aa", "c-1"), mark("bb", "c-9"));
+        let (ours, theirs) = (marker("aa", "c-1"), marker("bb", "c-9"));
         let ownership = |markers: &[OwnershipMarker]| from_markers("aa", &ours.cluster, markers);
         assert_eq!(ownership(&[]), Ownership::Unmarked);
         assert_eq!(
@@ -70,6 +70,6 @@ mod tests {
         );
         assert_eq!(ownership(std::slice::from_ref(&theirs)), Ownership::Anothers(theirs.clone()));
         // This group's marker for another cluster id: the cluster was forgotten and discovered again.
-        assert_eq!(ownership(&[mark("aa", "c-0")]), Ownership::Unmarked);
+        assert_eq!(ownership(&[marker("aa", "c-0")]), Ownership::Unmarked);
     }
 }

@@ -35,7 +35,7 @@ const UNSEEN_MAX: u64 = 100_000;
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct IdentityHistory {
     /// The ownership markers in the member's data.
-    claims: Vec<OwnershipMarker>,
+    markers: Vec<OwnershipMarker>,
     /// The start time of the server process.
     started_at_s: Option<u64>,
     /// The executed GTID set (MariaDB only).
@@ -46,7 +46,7 @@ impl IdentityHistory {
     /// Updates the history from a probe of the member.
     pub fn learn(&mut self, facts: &ServerFacts) {
         if let Some(claims) = facts.claims.as_ref().filter(|_| facts.identity.flavor == Flavor::MariaDb) {
-            self.claims.clone_from(claims);
+            self.markers.clone_from(claims);
         }
         if facts.identity.flavor == Flavor::MariaDb && self.executed.as_ref() != Some(&facts.executed) {
             self.executed = Some(facts.executed.clone());
@@ -57,14 +57,14 @@ impl IdentityHistory {
     /// Compares the responding server with the member whose recorded identity is `recorded`.
     pub fn identify(&self, recorded: &Identity, facts: &ServerFacts) -> IdentityMatch {
         let is_known_marker =
-            |marker: &OwnershipMarker| self.claims.iter().any(|known| known.has_same_owner(marker));
+            |marker: &OwnershipMarker| self.markers.iter().any(|known| known.has_same_owner(marker));
         let same_process =
             self.started_at_s.zip(facts.started_at_s).is_some_and(|(one, other)| is_same_start(one, other));
         // Dropping the markers on a running server does not make it a different server.
-        let marker_required = !self.claims.is_empty() && !same_process;
+        let marker_required = !self.markers.is_empty() && !same_process;
         match compare_identity(recorded, facts, is_known_marker, marker_required) {
             IdentityMatch::Another
-                if self.claims.is_empty() && self.has_same_transactions(recorded, facts) =>
+                if self.markers.is_empty() && self.has_same_transactions(recorded, facts) =>
             {
                 IdentityMatch::Moved
             }
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
     use crate::core::samples;
 
-    fn mark(cluster: &str) -> OwnershipMarker {
+    fn marker(cluster: &str) -> OwnershipMarker {
         OwnershipMarker { group: "0f".into(), cluster: ClusterId(cluster.into()), says: String::new() }
     }
 
@@ -133,7 +133,7 @@ mod tests {
         let mut facts = samples::facts(Flavor::MariaDb, 1);
         facts.identity.server_uid = uid.map(str::to_owned);
         facts.started_at_s = Some(started_at_s);
-        facts.claims = Some(marks.iter().map(|cluster| mark(cluster)).collect());
+        facts.claims = Some(marks.iter().map(|cluster| marker(cluster)).collect());
         facts
     }
 
@@ -221,7 +221,7 @@ mod tests {
     fn a_mysql_server_is_identified_by_its_uuid_alone() {
         let member = samples::facts(Flavor::MySql, 1);
         let mut clone = member.clone();
-        clone.claims = Some(vec![mark("c-1")]);
+        clone.claims = Some(vec![marker("c-1")]);
         let cluster = ClusterId("c-1".into());
         assert_eq!(identify_by_marker(&cluster, &member.identity, &clone), IdentityMatch::Itself);
         clone.identity.server_uuid = samples::identity(Flavor::MySql, 9).server_uuid;

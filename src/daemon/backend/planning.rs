@@ -63,10 +63,10 @@ impl NodeBackend {
             let candidate = decision.as_ref().ok().map(|decision| &decision.candidate.server);
             for (server, becomes_primary) in [(Some(&old_primary), false), (candidate, true)] {
                 let member = server.and_then(|server| cluster.members.get(server));
-                refused_by.extend(self.would_fail(member, &snapshot.seen, becomes_primary).await);
+                refused_by.extend(self.switchover_refusals(member, &snapshot.seen, becomes_primary).await);
             }
         } else if let Ok(decision) = &decision {
-            refused_by.extend(self.lacks_essential_grant(&decision.candidate, &snapshot.seen).await);
+            refused_by.extend(self.missing_grant_refusal(&decision.candidate, &snapshot.seen).await);
         }
         let mut warnings = Vec::new();
         let (not_stopped_by_fence, blockers): (Vec<Blocker>, Vec<Blocker>) =
@@ -138,7 +138,7 @@ impl NodeBackend {
 
     /// Returns the reasons why a switchover would fail halfway on `member`. A rejected replication login is
     /// tested again before it is reported.
-    async fn would_fail(
+    async fn switchover_refusals(
         &self,
         member: Option<&Member>,
         snapshot: &ProbeSnapshot,
@@ -158,7 +158,7 @@ impl NodeBackend {
 
     /// Returns a refusal if a failover to `candidate` would fail for lack of a grant. The grants are read
     /// again first, because an operator may just have given them.
-    async fn lacks_essential_grant(&self, candidate: &Target, snapshot: &ProbeSnapshot) -> Option<Refusal> {
+    async fn missing_grant_refusal(&self, candidate: &Target, snapshot: &ProbeSnapshot) -> Option<Refusal> {
         checks::grants::fails_promotion(snapshot.observations.get(&candidate.server)?.access.as_ref()?)?;
         let access = self.tools.ports.servers.inspect(&candidate.address).await.ok()??;
         let why = checks::grants::fails_promotion(&access)?;

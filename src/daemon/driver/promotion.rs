@@ -62,7 +62,7 @@ pub fn drive(
         fencers: membership.voters,
         context,
         term,
-        known: inputs,
+        inputs,
         id: recovery.id,
         start_index: recovery.id,
         confirmed,
@@ -79,7 +79,7 @@ struct RecoveryDriver {
     context: NodeContext,
     term: u64,
     /// The GTID watermarks and other inputs for choosing a candidate that are known from earlier probes.
-    known: DecisionInputs,
+    inputs: DecisionInputs,
     /// The nodes that try to fence the old primary: all voters.
     fencers: BTreeSet<u64>,
     /// The recovery's id.
@@ -119,7 +119,7 @@ impl RecoveryDriver {
                 peer_watermarks
                     .await
                     .into_iter()
-                    .for_each(|watermarks| self.known.merge_watermarks(watermarks));
+                    .for_each(|watermarks| self.inputs.merge_watermarks(watermarks));
             }
             event = tokio::select! {
                 biased;
@@ -139,7 +139,7 @@ impl RecoveryDriver {
     fn advance(&self, machine: &mut PromotionMachine, event: Event) -> Vec<Effect> {
         let (node, now_ms) = (self.context.node_id(), self.context.now_ms());
         self.context.read(|state| {
-            let context = Context { state, known: &self.known, node, fencers: &self.fencers, now_ms };
+            let context = Context { state, known: &self.inputs, node, fencers: &self.fencers, now_ms };
             machine.advance(event, &context)
         })
     }
@@ -231,7 +231,7 @@ impl RecoveryDriver {
         let node = self.context.node_id();
         self.work.spawn(self.context.task(async move {
             let began_ms = context.now_ms();
-            let point = pause_name(&step.action, stage);
+            let point = step_pause_point(&step.action, stage);
             pause_point::hold(node, point, "before").await;
             let end = run(&context, permit, step.clone(), deadline).await;
             pause_point::hold(node, point, "after").await;
@@ -268,7 +268,7 @@ impl RecoveryDriver {
     /// on this node.
     async fn propose(&mut self, change: Change) -> bool {
         let node = self.context.node_id();
-        let point = proposal_name(&change);
+        let point = proposal_pause_point(&change);
         pause_point::hold(node, point, "before").await;
         if matches!(change, Change::FinishRecovery { .. }) {
             self.flush_records().await;
@@ -353,7 +353,7 @@ async fn delegate(context: &NodeContext, node: u64, delegation: Delegation) -> S
 }
 
 /// Returns the name of a step's pause point, which the chaos harness uses.
-fn pause_name(action: &Action, stage: Stage) -> &'static str {
+fn step_pause_point(action: &Action, stage: Stage) -> &'static str {
     match action {
         Action::StopReceiver { .. } => "revoke",
         Action::Fence | Action::MakeReadOnly { .. } => "fence",
@@ -370,7 +370,7 @@ fn pause_name(action: &Action, stage: Stage) -> &'static str {
 }
 
 /// Returns the name of a proposal's pause point, which the chaos harness uses.
-fn proposal_name(change: &Change) -> &'static str {
+fn proposal_pause_point(change: &Change) -> &'static str {
     match change {
         Change::DecidePromotion { .. } | Change::NextCandidate { .. } => "decide",
         Change::RecordIntent { .. } => "intent",

@@ -46,7 +46,7 @@ impl Leader {
             state.canary_refusal(cluster, log_now_ms).is_none().then(|| cluster.clone())
         });
         let Some(cluster) = cluster else { return };
-        let check = CanaryTest {
+        let check = CanaryRun {
             context: self.context.clone(),
             observer: self.observer.clone(),
             term: self.leadership.term,
@@ -108,7 +108,7 @@ fn agreed(state: &State, cluster: &Cluster, evidence: &[DatedVerdict]) -> bool {
     agreement::agree_on_canary_check(&vote_context, evidence).is_ok()
 }
 
-struct CanaryTest {
+struct CanaryRun {
     context: NodeContext,
     observer: ObserverHandle,
     term: u64,
@@ -118,7 +118,7 @@ struct CanaryTest {
     proposed: ProposalTime,
 }
 
-impl CanaryTest {
+impl CanaryRun {
     async fn run(&self) -> Result<(), Refusal> {
         let inputs = self.decision_inputs().await;
         let request = PreviewRequest {

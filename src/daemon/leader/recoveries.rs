@@ -39,7 +39,7 @@ fn needs_fresh_verdicts(recovery: &Recovery) -> bool {
 impl Leader {
     /// Handles the commit of a start that this leader proposed. If the commit took longer than
     /// `start_within_ms`, the failure may be over, so fresh verdicts are collected first (P4).
-    pub(super) fn begin(&mut self, id: u64, term: u64, proposed: ProposalTime) {
+    pub(super) fn begin_recovery(&mut self, id: u64, term: u64, proposed: ProposalTime) {
         if term != self.leadership.term || self.running_recoveries.contains_key(&id) {
             return;
         }
@@ -177,13 +177,13 @@ impl Leader {
     }
 
     fn still_agreed(&self, recovery: &Recovery, dated_verdicts: &[DatedVerdict]) -> bool {
-        self.with_question(recovery, |vote_context| {
+        self.with_vote_context(recovery, |vote_context| {
             agreement::agree(vote_context, dated_verdicts).is_ok_and(|agreed| agreed.class == recovery.class)
         })
     }
 
     /// Calls `evaluate` with the context in which verdicts are counted for a running recovery.
-    fn with_question<T>(&self, recovery: &Recovery, evaluate: impl FnOnce(&VoteContext<'_>) -> T) -> T {
+    fn with_vote_context<T>(&self, recovery: &Recovery, evaluate: impl FnOnce(&VoteContext<'_>) -> T) -> T {
         self.context.read(|state| {
             let vote_context =
                 state.vote_context(&recovery.cluster, recovery.epoch, &recovery.old_primary.server);
@@ -245,7 +245,7 @@ impl Leader {
         let Some(recovery) = self.active_recovery(cluster).filter(undoable) else { return };
         let for_ms = self.context.read(|state| state.policy_of(cluster).silence_ms);
         let dated_verdicts = self.verdicts.persisted_for(cluster, self.context.boottime_ms(), for_ms);
-        let is_over = self.with_question(&recovery, |vote_context| {
+        let is_over = self.with_vote_context(&recovery, |vote_context| {
             agreement::is_healthy_again(vote_context, &dated_verdicts)
         });
         if is_over {

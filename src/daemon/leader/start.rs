@@ -182,7 +182,7 @@ impl Leader {
         let response = match result {
             Ok(Committed { outcome: Outcome::Done { id: recovery, .. }, term, .. }) => {
                 self.refusals.forget(id);
-                self.begin(recovery, term, proposed);
+                self.begin_recovery(recovery, term, proposed);
                 Ok(recovery)
             }
             Ok(Committed { outcome: Outcome::Refused(refusal), .. }) => {

@@ -22,7 +22,7 @@ struct StateChanges {
     /// Members that are new or must be watched differently.
     assignments: Vec<Assignment>,
     /// Clusters that are new, have a new primary, or began or ended a recovery or an operation.
-    shapes: Vec<(ClusterId, TopologyVersion)>,
+    topologies: Vec<(ClusterId, TopologyVersion)>,
     /// Servers that are no longer members.
     removed_servers: Vec<(ClusterId, ServerId)>,
     /// Clusters that no longer exist.
@@ -36,7 +36,10 @@ impl Observer {
             self.watches.entry(cluster).or_default().set_policy(policy);
         }
         changes.assignments.into_iter().for_each(|assignment| self.watch(assignment));
-        changes.shapes.into_iter().for_each(|(cluster, topology)| self.reshape(cluster, topology));
+        changes
+            .topologies
+            .into_iter()
+            .for_each(|(cluster, topology)| self.on_topology_changed(cluster, topology));
         for (cluster, server) in changes.removed_servers {
             self.stop_watching(&cluster, &server);
         }
@@ -67,7 +70,7 @@ impl Observer {
             changes.assignments.extend(changed.map(|member| Assignment::new(cluster, member, state)));
             let topology = TopologyVersion::new(cluster, &unfinished, &rebuilds);
             if cluster_watch.and_then(|cluster_watch| cluster_watch.topology.as_ref()) != Some(&topology) {
-                changes.shapes.push((id.clone(), topology));
+                changes.topologies.push((id.clone(), topology));
             }
             let watched = cluster_watch.into_iter().flat_map(|cluster_watch| cluster_watch.servers.keys());
             let removed = watched.filter(|server| !cluster.members.contains_key(*server));
@@ -118,7 +121,7 @@ impl Observer {
 
     /// Handles a new primary or the end of a recovery or operation. The topology has just changed and earlier
     /// readings are outdated, so all servers are probed at once.
-    fn reshape(&mut self, cluster: ClusterId, topology: TopologyVersion) {
+    fn on_topology_changed(&mut self, cluster: ClusterId, topology: TopologyVersion) {
         let cluster_watch = self.watches.entry(cluster).or_default();
         if cluster_watch.topology.as_ref().is_some_and(|before| topology.only_began_operations(before)) {
             return cluster_watch.topology = Some(topology);

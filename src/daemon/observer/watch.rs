@@ -47,11 +47,11 @@ impl ChannelProgress {
         }
     }
 
-    fn is_of(&self, channel: &Channel) -> bool {
+    fn is_for_channel(&self, channel: &Channel) -> bool {
         (&self.channel.0, &self.channel.1) == (&channel.name, &channel.source)
     }
 
-    fn moved(&self, channel: &Channel) -> bool {
+    fn has_advanced(&self, channel: &Channel) -> bool {
         (self.heartbeats, &self.read_position) != (channel.heartbeats, &channel.read_position)
     }
 }
@@ -72,14 +72,14 @@ pub struct Watch {
     /// The catch-up state of the server's current run.
     pub life: Option<ServerRun>,
     /// The facts by which the server is recognized.
-    known: IdentityHistory,
+    identity_history: IdentityHistory,
     /// The identity that was expected at the last probe.
     expected_identity: Option<Identity>,
     last_progress: Option<ChannelProgress>,
     /// When the last successful probe began.
     pub asked_ms: Option<u64>,
     /// When the server's last stall (a long gap between two responses) was observed.
-    pause_seen_ms: Option<u64>,
+    stall_seen_ms: Option<u64>,
     /// When the probe interval last changed.
     interval_since_ms: u64,
     /// When this node's last short stall ended.
@@ -108,7 +108,7 @@ impl Watch {
         if std::mem::replace(&mut self.confirmed, confirmed) == confirmed {
             return;
         }
-        self.known = IdentityHistory::default();
+        self.identity_history = IdentityHistory::default();
         let executed_or_received = facts.executed_or_received();
         if self.high_water.as_ref().is_some_and(|watermark| !executed_or_received.contains(watermark)) {
             self.life = None;
@@ -136,7 +136,7 @@ impl Watch {
         }
         let end = match (&facts, expected) {
             (Some(facts), Some(expected))
-                if self.known.identify(expected, facts) == IdentityMatch::Another =>
+                if self.identity_history.identify(expected, facts) == IdentityMatch::Another =>
             {
                 ProbeResult::WrongIdentity { seen: facts.identity.to_string() }
             }
@@ -144,11 +144,11 @@ impl Watch {
         };
         observation.waiting_since_ms = None;
         if let (ProbeResult::Answered, Some(facts)) = (&end, facts) {
-            self.known.learn(&facts);
+            self.identity_history.learn(&facts);
             self.on_response(observation, ended_ms, facts, channel);
         }
         observation.last_attempt = Some((ended_ms, end));
-        if self.pause_seen_ms.is_some_and(|at| ended_ms.saturating_sub(at) > STALL_RETENTION_MS) {
+        if self.stall_seen_ms.is_some_and(|at| ended_ms.saturating_sub(at) > STALL_RETENTION_MS) {
             observation.recent_pause_ms = None;
         }
     }
@@ -165,7 +165,7 @@ impl Watch {
             && gap >= SERVER_STALL_MS
         {
             observation.recent_pause_ms = Some(gap);
-            self.pause_seen_ms = Some(at_ms);
+            self.stall_seen_ms = Some(at_ms);
         }
         self.track_source(observation, at_ms, channel);
         self.raise_watermark(&facts);
@@ -185,7 +185,7 @@ impl Watch {
     /// Tracks when the receiver last showed that its source is alive, and when it lost the connection.
     fn track_source(&mut self, observation: &mut Observation, at_ms: u64, channel: Option<&Channel>) {
         let same_source = match (channel, &self.last_progress) {
-            (Some(channel), Some(previous)) => previous.is_of(channel),
+            (Some(channel), Some(previous)) => previous.is_for_channel(channel),
             (channel, previous) => channel.is_none() && previous.is_none(),
         };
         if !same_source {
@@ -197,7 +197,7 @@ impl Watch {
             self.last_progress = None;
         }
         let Some(channel) = channel else { return };
-        let moved = self.last_progress.as_ref().is_some_and(|previous| previous.moved(channel));
+        let moved = self.last_progress.as_ref().is_some_and(|previous| previous.has_advanced(channel));
         let idle = observation.receiver_idle.filter(|_| !moved);
         let idle = idle.unwrap_or(ReceiverIdle { since_ms: at_ms, missing_since_ms: None });
         observation.receiver_idle = (channel.receiver == Receiver::Running).then_some(idle);
@@ -264,7 +264,7 @@ impl Watch {
             &mut observation.source_noticed_ms,
             &mut observation.source_lost_ms,
             &mut observation.ack_wait_since_ms,
-            &mut self.pause_seen_ms,
+            &mut self.stall_seen_ms,
         ];
         if let Some(idle) = &mut observation.receiver_idle {
             later(&mut idle.since_ms);

@@ -60,7 +60,7 @@ struct Queue {
 }
 
 struct Delivery {
-    next: Notification,
+    notification: Notification,
     /// The recipients that are not done yet.
     recipients: VecDeque<Recipient>,
     /// The errors of the recipients for which delivery was abandoned.
@@ -82,7 +82,8 @@ struct Retry {
 
 impl Delivery {
     fn is_superseded(&self, state: &State) -> bool {
-        let is_superseded = |first| publish::is_superseded(state, first, self.next.id, self.retry.is_some());
+        let is_superseded =
+            |first| publish::is_superseded(state, first, self.notification.id, self.retry.is_some());
         self.recipients.front().is_some_and(is_superseded)
     }
 
@@ -175,7 +176,13 @@ impl Deliveries {
             let entry = state.event(event)?;
             let recipients = publish::recipients(state, &self.sender.sink, entry).into();
             let next = Notification::from_entry(state, entry);
-            Some(Delivery { next, recipients, failures: Vec::new(), retry: None, paused_until_ms: 0 })
+            Some(Delivery {
+                notification: next,
+                recipients,
+                failures: Vec::new(),
+                retry: None,
+                paused_until_ms: 0,
+            })
         };
         let delivery = queue.current.take().or_else(|| self.sender.context.read(new));
         queue.is_running = true;
@@ -190,8 +197,8 @@ impl Deliveries {
     fn put_back(&mut self, delivery: Delivery) {
         self.paused_until_ms = self.paused_until_ms.max(delivery.paused_until_ms);
         if delivery.recipients.is_empty() {
-            self.remove_first(&delivery.next.cluster);
-        } else if let Some(queue) = self.queues.get_mut(&delivery.next.cluster) {
+            self.remove_first(&delivery.notification.cluster);
+        } else if let Some(queue) = self.queues.get_mut(&delivery.notification.cluster) {
             queue.is_running = false;
             queue.current = Some(delivery);
         }
@@ -237,14 +244,14 @@ impl SinkSender {
                 true => DeliveryStatus::Taken,
                 false => DeliveryStatus::GivenUp { why: delivery.failures.join("; ") },
             };
-            self.record(delivery.next.id, delivery.next.cluster.clone(), status).await;
+            self.record(delivery.notification.id, delivery.notification.cluster.clone(), status).await;
         }
         delivery
     }
 
     /// Goes through the recipients in order, until all are done or one has to wait for a retry.
     async fn deliver(&self, delivery: &mut Delivery) {
-        let (context, event) = (self.context.clone(), delivery.next.id);
+        let (context, event) = (self.context.clone(), delivery.notification.id);
         while let Some(recipient) = delivery.recipients.front().cloned() {
             let to = &recipient.sink.to;
             if context.read(|state| delivery.is_superseded(state)) {
@@ -253,7 +260,7 @@ impl SinkSender {
                 continue;
             }
             let began_ms = context.now_ms();
-            let Err(mut error) = self.attempt(&recipient, delivery.next.clone()).await else {
+            let Err(mut error) = self.attempt(&recipient, delivery.notification.clone()).await else {
                 delivery.finish_recipient();
                 continue;
             };
@@ -305,7 +312,7 @@ impl SinkSender {
         if (problem || requested_ms >= PROBLEM_MS) && retry.reported.as_ref() != Some(&error.why) {
             retry.reported = Some(error.why.clone());
             let status = DeliveryStatus::Failing { why: error.why.clone() };
-            self.record(delivery.next.id, delivery.next.cluster.clone(), status).await;
+            self.record(delivery.notification.id, delivery.notification.cluster.clone(), status).await;
         }
         true
     }

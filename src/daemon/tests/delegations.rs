@@ -18,7 +18,7 @@ use crate::{
 /// Returns node 1 as a follower of node 2 in term 2, and the id of a failover that node 2 has started.
 fn follower() -> (Arc<FakePorts>, PeerHandler, u64) {
     let fakes = FakePorts::new();
-    fakes.led_by(2, 2);
+    fakes.set_leader(2, 2);
     let handler = actors::start(fakes.ports()).answers;
     let Outcome::Done { id, .. } =
         fakes.commit(Change::StartRecovery(Box::new(start(RecoveryKind::Failover))))
@@ -42,7 +42,7 @@ async fn assert_refused(fakes: &FakePorts, handler: &PeerHandler, delegation: De
         matches!(&end, StepEnd::Refused { why } if why.contains(expected)),
         "{end} instead of {expected:?}"
     );
-    assert_eq!(fakes.begun().0, Vec::<String>::new());
+    assert_eq!(fakes.started_work().0, Vec::<String>::new());
 }
 
 fn abort(recovery: u64) -> Change {
@@ -53,7 +53,7 @@ fn abort(recovery: u64) -> Change {
 async fn the_fence_of_a_running_recovery_is_sent() {
     let (fakes, handler, id) = follower();
     handler.delegate(fence(&fakes, id, 2)).await;
-    assert_eq!(fakes.begun().0, [format!("fence of {id} in term 2")]);
+    assert_eq!(fakes.started_work().0, [format!("fence of {id} in term 2")]);
 }
 
 /// Requests from both an earlier and a later term than the owner's are refused.
@@ -63,7 +63,7 @@ async fn a_fence_is_refused_if_the_requester_does_not_own_the_recovery() {
     for term in [1, 3] {
         assert_refused(&fakes, &handler, fence(&fakes, id, term), "belongs to term 2").await;
     }
-    fakes.led_by(3, 3);
+    fakes.set_leader(3, 3);
     let taken = fakes.commit(Change::TakeOver { recovery: id, evidence: vec![] });
     assert!(matches!(taken, Outcome::Done { .. }), "{taken:?}");
     assert_refused(&fakes, &handler, fence(&fakes, id, 2), "belongs to term 3").await;

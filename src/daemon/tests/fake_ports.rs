@@ -108,7 +108,7 @@ impl FakePorts {
             hook_result: Mutex::new(None),
             hooks_run: Mutex::default(),
         };
-        fakes.leads_in(1);
+        fakes.become_leader(1);
         Arc::new(fakes)
     }
 
@@ -117,17 +117,17 @@ impl FakePorts {
     }
 
     /// Makes this node the leader in `term`.
-    pub fn leads_in(&self, term: u64) {
-        self.led_by(ME, term);
+    pub fn become_leader(&self, term: u64) {
+        self.set_leader(ME, term);
     }
 
     /// Makes `node` the leader in `term`.
-    pub fn led_by(&self, node: u64, term: u64) {
+    pub fn set_leader(&self, node: u64, term: u64) {
         self.leadership.send_replace(Leadership { term, leader: Some(node), is_leader: node == ME });
     }
 
     /// Simulates a suspension of the machine.
-    pub fn was_suspended(&self, for_ms: u64) {
+    pub fn suspend_machine(&self, for_ms: u64) {
         self.suspended_ms.fetch_add(for_ms, Ordering::Relaxed);
     }
 
@@ -172,7 +172,7 @@ impl FakePorts {
 
     /// Returns everything started for recoveries so far, and the part of it for recoveries that this node did
     /// not own.
-    pub fn begun(&self) -> (Vec<String>, Vec<String>) {
+    pub fn started_work(&self) -> (Vec<String>, Vec<String>) {
         let begun = lock(&self.begun);
         let foreign = begun.iter().filter(|(_, is_owned)| !is_owned);
         (
@@ -191,14 +191,14 @@ impl FakePorts {
         let seen = async {
             loop {
                 let notified = self.step_started.notified();
-                if self.begun().0.iter().any(|begun| begun.starts_with(what)) {
+                if self.started_work().0.iter().any(|begun| begun.starts_with(what)) {
                     return;
                 }
                 notified.await;
             }
         };
         let in_time = timeout(DEADLINE, seen).await;
-        assert!(in_time.is_ok(), "no {what} in {:?}", self.begun().0);
+        assert!(in_time.is_ok(), "no {what} in {:?}", self.started_work().0);
     }
 
     /// Returns the texts of the refusal events in the audit log.
@@ -214,7 +214,7 @@ impl FakePorts {
     }
 
     /// Waits until an operation has ended, and returns its status.
-    pub async fn ended(&self, id: u64) -> OperationStatus {
+    pub async fn wait_for_operation(&self, id: u64) -> OperationStatus {
         let mut applied = self.applied.subscribe();
         let over = applied.wait_for(|_| self.operation_status(id).ended());
         assert!(matches!(timeout(DEADLINE, over).await, Ok(Ok(_))), "{:?}", self.operation_status(id));
@@ -222,7 +222,7 @@ impl FakePorts {
     }
 
     /// Returns the id of the cluster's active recovery.
-    pub fn running(&self) -> Option<u64> {
+    pub fn active_recovery(&self) -> Option<u64> {
         lock(&self.state).clusters.values().find_map(|cluster| cluster.slot)
     }
 
@@ -246,7 +246,7 @@ impl FakePorts {
         }
     }
 
-    fn note(&self, what: &str, recovery: u64, term: u64) {
+    fn record_started(&self, what: &str, recovery: u64, term: u64) {
         let is_owned = lock(&self.state).recoveries.get(&recovery).is_some_and(|r| r.driven_by(ME, term));
         lock(&self.begun).push((format!("{what} of {recovery} in term {term}"), is_owned));
         self.step_started.notify_waiters();
@@ -348,7 +348,7 @@ impl Peers for FakePorts {
         _verdict: Verdict,
         _judged: Option<VerdictTime>,
     ) -> BoxFuture<'static, Result<Option<LeaderTimestamp>, String>> {
-        silence()
+        no_response()
     }
 
     fn urgent(
@@ -357,16 +357,16 @@ impl Peers for FakePorts {
         _cluster: ClusterId,
         _bound_ms: u64,
     ) -> BoxFuture<'static, Result<Verdict, String>> {
-        silence()
+        no_response()
     }
 
     fn delegate(&self, _node: u64, delegation: Delegation) -> BoxFuture<'static, Result<StepEnd, String>> {
-        self.note(delegation.step.action.name(), delegation.recovery, delegation.term);
-        silence()
+        self.record_started(delegation.step.action.name(), delegation.recovery, delegation.term);
+        no_response()
     }
 
     fn marks(&self, _node: u64, _cluster: ClusterId) -> BoxFuture<'static, Result<Watermarks, String>> {
-        silence()
+        no_response()
     }
 
     fn ailing(
@@ -374,11 +374,11 @@ impl Peers for FakePorts {
         _node: u64,
         _cluster: ClusterId,
     ) -> BoxFuture<'static, Result<RepairableProblems, String>> {
-        silence()
+        no_response()
     }
 
     fn level(&self, _node: u64) -> BoxFuture<'static, Result<u32, String>> {
-        silence()
+        no_response()
     }
 
     fn submit(
@@ -388,11 +388,11 @@ impl Peers for FakePorts {
         _by: String,
         _request_id: Option<String>,
     ) -> BoxFuture<'static, Result<(u64, Outcome), String>> {
-        silence()
+        no_response()
     }
 }
 
-fn silence<T: Send + 'static>() -> BoxFuture<'static, Result<T, String>> {
+fn no_response<T: Send + 'static>() -> BoxFuture<'static, Result<T, String>> {
     future::ready(Err("no answer".to_owned())).boxed()
 }
 
@@ -422,7 +422,11 @@ impl Servers for FakePorts {
 
     /// Records the start of a driver, which calls this first.
     fn set_nodes(&self, _nodes: Vec<u64>) {
-        self.note("driver", self.running().expect("a recovery is running"), self.leadership.borrow().term);
+        self.record_started(
+            "driver",
+            self.active_recovery().expect("a recovery is running"),
+            self.leadership.borrow().term,
+        );
     }
 
     fn open(&self, _target: &Target, _deadline: Duration) -> BoxFuture<'static, Result<Instant, String>> {
@@ -450,7 +454,7 @@ impl Servers for FakePorts {
             };
             return future::ready(end).boxed();
         }
-        self.note(name, permit.recovery.parse().expect("a recovery's permit"), permit.term);
+        self.record_started(name, permit.recovery.parse().expect("a recovery's permit"), permit.term);
         match name {
             "stop_receiver" => future::ready(revoked(&step)).boxed(),
             "fence" => future::ready(StepEnd::Refused { why: "nothing listens there".into() }).boxed(),

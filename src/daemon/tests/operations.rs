@@ -33,7 +33,7 @@ async fn a_pause_of_this_node_takes_nothing_back() {
         agreed: Vec::new(),
     })));
     let Outcome::Done { id, .. } = started else { panic!("not started: {started:?}") };
-    let status = fakes.ended(id).await;
+    let status = fakes.wait_for_operation(id).await;
     assert!(matches!(status, OperationStatus::Done), "{status:?}");
     assert_eq!(fakes.ran().iter().filter(|step| *step == "tend").count(), 2);
 }

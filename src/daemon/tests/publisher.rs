@@ -132,16 +132,16 @@ async fn the_next_leader_delivers_events_whose_delivery_was_not_committed() {
     sleep(Duration::from_secs(1)).await;
     assert_eq!(transport.attempts("hears"), [event]);
     // The delivery was not committed, so it is repeated with the same event id.
-    fakes.led_by(2, 2);
+    fakes.set_leader(2, 2);
     let meanwhile = publish_event(&fakes);
     fakes.release();
     sleep(Duration::from_secs(1)).await;
     assert_eq!(transport.attempts("hears"), [event]);
-    fakes.led_by(ME, 3);
+    fakes.set_leader(ME, 3);
     sleep(Duration::from_secs(1)).await;
     assert_eq!(transport.attempts("hears"), [event, event, meanwhile]);
     // Committed deliveries are not repeated.
-    fakes.leads_in(4);
+    fakes.become_leader(4);
     sleep(Duration::from_secs(1)).await;
     assert_eq!(transport.attempts("hears"), [event, event, meanwhile]);
 }
@@ -194,7 +194,7 @@ async fn a_failing_event_of_the_group_is_a_problem_and_holds_up_no_cluster() {
     let published = publish_event(&fakes);
     sleep(Duration::from_secs(1)).await;
     // The next leader retries the older event, and does not repeat the newer one.
-    fakes.leads_in(2);
+    fakes.become_leader(2);
     sleep(Duration::from_secs(1)).await;
     let attempts = transport.attempts("no-policy");
     assert_eq!(attempts.iter().filter(|event| **event == published).count(), 1, "{attempts:?}");

@@ -90,7 +90,7 @@ async fn the_same_refusal_is_reported_again_after_a_recovery() {
 
     fixture.set_recoveries(true);
     fixture.report_dead_repeatedly().await;
-    let recovery = fixture.leader.fakes.running().expect("a recovery runs");
+    let recovery = fixture.leader.fakes.active_recovery().expect("a recovery runs");
     let why = "its primary answers again".to_owned();
     fixture.leader.fakes.commit(Change::BeginUndo { recovery, why: why.clone(), fence_unknown: false });
     fixture.set_recoveries(false);
@@ -125,7 +125,7 @@ async fn the_ask_first_hook_can_veto_and_a_timeout_follows_the_policy() {
         assert!(matches!(done, Outcome::Done { .. }), "{done:?}");
         *fixture.leader.fakes.hook_result.lock().unwrap() = hook_result.clone();
         fixture.report_dead_repeatedly().await;
-        assert_eq!(fixture.leader.fakes.running().is_some(), begins, "{hook_result:?} {unanswered}");
+        assert_eq!(fixture.leader.fakes.active_recovery().is_some(), begins, "{hook_result:?} {unanswered}");
         let refusals = fixture.leader.fakes.refusals();
         let vetoed = refusals.iter().filter(|text| text.starts_with("FAILOVER_VETOED")).count();
         assert_eq!(vetoed, usize::from(!begins), "{refusals:?}");
@@ -163,7 +163,7 @@ async fn pre_hooks_run_in_order_and_a_veto_or_a_running_hook_holds_the_failover(
         let mut fixture = Fixture::with_pre_hooks(hook_result);
         fixture.report_dead_repeatedly().await;
         assert_eq!(fixture.hooks_run(), run);
-        assert_eq!(fixture.leader.fakes.running().is_some(), begins);
+        assert_eq!(fixture.leader.fakes.active_recovery().is_some(), begins);
     }
 }
 

@@ -16,11 +16,11 @@ async fn report_and_wait(leader: &TestLeader, node: u64, sequence: u64) {
 async fn verdicts_age_while_the_leaders_machine_is_suspended() {
     let leader = TestLeader::new();
     report_and_wait(&leader, 2, 1).await;
-    leader.fakes.was_suspended(9_000);
+    leader.fakes.suspend_machine(9_000);
     report_and_wait(&leader, 3, 1).await;
-    assert_eq!(leader.fakes.running(), None, "one of the two verdicts is nine seconds old");
+    assert_eq!(leader.fakes.active_recovery(), None, "one of the two verdicts is nine seconds old");
     report_and_wait(&leader, 2, 2).await;
-    assert!(leader.fakes.running().is_some(), "both verdicts are less than a second old");
+    assert!(leader.fakes.active_recovery().is_some(), "both verdicts are less than a second old");
 }
 
 #[tokio::test(start_paused = true)]
@@ -29,12 +29,12 @@ async fn a_start_whose_commit_spans_a_suspension_is_late() {
     leader.fakes.hold("start_recovery");
     report_and_wait(&leader, 2, 1).await;
     report_and_wait(&leader, 3, 1).await;
-    assert_eq!(leader.fakes.running(), None, "the start is not committed yet");
-    leader.fakes.was_suspended(9_000);
+    assert_eq!(leader.fakes.active_recovery(), None, "the start is not committed yet");
+    leader.fakes.suspend_machine(9_000);
     leader.fakes.release();
     report_and_wait(&leader, 2, 2).await;
-    assert!(leader.fakes.running().is_some());
-    assert_eq!(leader.fakes.begun(), (vec![], vec![]), "one of the two verdicts is nine seconds old");
+    assert!(leader.fakes.active_recovery().is_some());
+    assert_eq!(leader.fakes.started_work(), (vec![], vec![]), "one of the two verdicts is nine seconds old");
     report_and_wait(&leader, 3, 2).await;
-    assert!(!leader.fakes.begun().0.is_empty(), "both verdicts are less than a second old");
+    assert!(!leader.fakes.started_work().0.is_empty(), "both verdicts are less than a second old");
 }

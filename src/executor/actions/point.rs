@@ -58,7 +58,7 @@ pub(super) async fn point(
         run.note("it already replicates from that source");
         return Ok(done(facts));
     }
-    if let Some(why) = settings.forbidden() {
+    if let Some(why) = settings.refusal_reason() {
         return Err(run.refuse(why));
     }
     facts = make_read_only(run, facts).await?;
@@ -133,7 +133,7 @@ pub(super) async fn pair(
         return Ok(done(facts));
     }
     let mut settings = ChannelSettings::choose(run.options.clone(), run.target(), options, before).await;
-    if let Some(why) = settings.forbidden() {
+    if let Some(why) = settings.refusal_reason() {
         return Err(run.refuse(why));
     }
     let mut statements = Vec::new();
@@ -171,7 +171,7 @@ pub(super) async fn point_at(
         return Err(run.refuse("replication is running, so its position could change"));
     }
     let mut settings = ChannelSettings::choose(run.options.clone(), run.target(), options, before).await;
-    if let Some(why) = settings.forbidden() {
+    if let Some(why) = settings.refusal_reason() {
         return Err(run.refuse(why));
     }
     let statements =

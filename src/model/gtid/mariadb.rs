@@ -100,7 +100,7 @@ impl MariaDbGtids {
     }
 }
 
-fn fail(text: &str, why: &str) -> GtidError {
+fn parse_error(text: &str, why: &str) -> GtidError {
     GtidError { flavor: Flavor::MariaDb, text: sanitize_text(text, 80), why: why.to_owned() }
 }
 
@@ -112,11 +112,13 @@ impl FromStr for MariaDbGtids {
         for item in text.split(',').map(str::trim).filter(|item| !item.is_empty()) {
             let parts: Vec<&str> = item.split('-').collect();
             let [domain, server, sequence] = parts[..] else {
-                return Err(fail(item, "expected three numbers joined by `-`"));
+                return Err(parse_error(item, "expected three numbers joined by `-`"));
             };
-            let small =
-                |part: &str| part.parse::<u32>().map_err(|_| fail(item, "domain or server_id too large"));
-            let sequence: u64 = sequence.parse().map_err(|_| fail(item, "the sequence is not a number"))?;
+            let small = |part: &str| {
+                part.parse::<u32>().map_err(|_| parse_error(item, "domain or server_id too large"))
+            };
+            let sequence: u64 =
+                sequence.parse().map_err(|_| parse_error(item, "the sequence is not a number"))?;
             let last = set.last.entry((small(domain)?, small(server)?)).or_default();
             *last = (*last).max(sequence);
         }

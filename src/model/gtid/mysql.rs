@@ -138,7 +138,7 @@ fn subtract(mine: &[(u64, u64)], theirs: &[(u64, u64)]) -> Vec<(u64, u64)> {
     remaining
 }
 
-fn fail(text: &str, why: &str) -> GtidError {
+fn parse_error(text: &str, why: &str) -> GtidError {
     GtidError { flavor: Flavor::MySql, text: sanitize_text(text, 80), why: why.to_owned() }
 }
 
@@ -151,14 +151,15 @@ fn is_tag(text: &str) -> bool {
 }
 
 fn interval(text: &str) -> Result<(u64, u64), GtidError> {
-    let number = |part: &str| part.trim().parse::<u64>().map_err(|_| fail(text, "not a transaction number"));
+    let number =
+        |part: &str| part.trim().parse::<u64>().map_err(|_| parse_error(text, "not a transaction number"));
     let (a, b) = match text.split_once('-') {
         Some((a, b)) => (number(a)?, number(b)?),
         None => (number(text)?, number(text)?),
     };
     match a >= 1 && a <= b && b < i64::MAX as u64 {
         true => Ok((a, b)),
-        false => Err(fail(text, "an interval must ascend, from 1 or more to below 2^63-1")),
+        false => Err(parse_error(text, "an interval must ascend, from 1 or more to below 2^63-1")),
     }
 }
 
@@ -171,7 +172,7 @@ impl FromStr for MySqlGtids {
             let mut parts = item.split(':').map(str::trim);
             let uuid = parts.next().unwrap_or_default().to_ascii_lowercase();
             if !is_uuid(&uuid) {
-                return Err(fail(item, "it does not begin with a server uuid"));
+                return Err(parse_error(item, "it does not begin with a server uuid"));
             }
             let mut key = uuid.clone();
             let mut any = false;
@@ -184,7 +185,7 @@ impl FromStr for MySqlGtids {
                 any = true;
             }
             if !any {
-                return Err(fail(item, "no transaction numbers after the uuid"));
+                return Err(parse_error(item, "no transaction numbers after the uuid"));
             }
         }
         set.sources.values_mut().for_each(normalise);

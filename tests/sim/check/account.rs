@@ -8,7 +8,7 @@ use crate::{raft::EntryPayload, trace::Event};
 /// took effect.
 pub fn applied_command(event: &Event) -> Option<(u64, &Command, u64)> {
     match event {
-        Event::Committed { index, entry, outcome: Some(Outcome::Done { id, .. }) } => match &entry.load {
+        Event::Committed { index, entry, outcome: Some(Outcome::Done { id, .. }) } => match &entry.payload {
             EntryPayload::Command(command) => Some((*index, command, *id)),
             _ => None,
         },

@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// The final period of a run, in which clients must have committed writes.
-const SERVED_MS: u64 = 10_000;
+const FINAL_WINDOW_MS: u64 = 10_000;
 
 pub struct Converges;
 
@@ -37,7 +37,7 @@ impl Check for Converges {
     }
 
     fn end(&mut self, world: &World) -> Result<(), String> {
-        one_group(world)?;
+        check_group_converged(world)?;
         let state = &world.group.state;
         let running = state.recoveries.values().find(|recovery| recovery.running());
         if let Some(recovery) = running.filter(|recovery| !is_rollback_recent(world, recovery)) {
@@ -58,13 +58,13 @@ impl Check for Converges {
             return Err(format!("the primary, server {}, is not writable", primary.0));
         }
         others_are_read_only(world, primary)?;
-        if lost_its_tail(world, primary) {
+        if lost_binlog_tail(world, primary) {
             return Ok(());
         }
         // An acknowledgement that was lost on a flapping link at every attempt is retransmitted after up to
         // two minutes.
-        let idle = world.clients.last(primary).is_none_or(|at| at + SERVED_MS < world.now);
-        let since = world.now.saturating_sub(SERVED_MS);
+        let idle = world.clients.last_ack_at(primary).is_none_or(|at| at + FINAL_WINDOW_MS < world.now);
+        let since = world.now.saturating_sub(FINAL_WINDOW_MS);
         let ack_delayed = server.semi.source_enabled && world.fleet.was_ack_delayed(primary, since);
         if idle
             && !ack_delayed
@@ -73,18 +73,18 @@ impl Check for Converges {
         {
             return Err(format!("the primary, server {}, has not acknowledged a write recently", primary.0));
         }
-        operations_ended(world)?;
-        repointed_follow(world, primary)
+        check_operations_ended(world)?;
+        check_repointed_sources(world, primary)
     }
 }
 
 /// How long a rollback may take: the 15 s that it waits for its replicas, plus a margin.
-const UNDO_MS: u64 = 16_000;
+const ROLLBACK_LIMIT_MS: u64 = 16_000;
 
 /// Returns whether the recovery's rollback is still within its time limit.
 fn is_rollback_recent(world: &World, recovery: &Recovery) -> bool {
     let now_ms = world.group.state.log_time_ms;
-    recovery.undo.as_ref().is_some_and(|undo| now_ms < undo.since_ms + UNDO_MS)
+    recovery.undo.as_ref().is_some_and(|undo| now_ms < undo.since_ms + ROLLBACK_LIMIT_MS)
 }
 
 /// Returns whether a recovery failed after its point of no return. The old primary may then be fenced and the
@@ -97,7 +97,7 @@ fn needs_operator(world: &World) -> bool {
 /// Returns whether the primary lost the end of its binlog in a power failure with `sync_binlog=0`. It then
 /// has fewer transactions than its replicas, which stop replicating. Quorate reports this, and an operator
 /// must decide.
-fn lost_its_tail(world: &World, primary: ServerNo) -> bool {
+fn lost_binlog_tail(world: &World, primary: ServerNo) -> bool {
     let server = world.fleet.server(primary);
     let primary_gtids = server.log.executed_as_read();
     // Once the primary writes again, it reuses GTIDs for different transactions. The replicas then refuse to
@@ -163,18 +163,18 @@ fn awaits_replica_reconnect(world: &World, primary: ServerNo) -> bool {
     let source = world.fleet.server(primary);
     let to_primary = |channel: &&Channel| channel.options.source == source.spec.address;
     let mut channels = world.fleet.servers().iter().flat_map(|server| &server.channels).filter(to_primary);
-    let is_established = |dump: &&Dump| dump.semi_sync && dump.began_ms + SERVED_MS <= world.now;
+    let is_established = |dump: &&Dump| dump.semi_sync && dump.began_ms + FINAL_WINDOW_MS <= world.now;
     let has_enough_ackers =
         source.dumps.iter().filter(is_established).count() >= source.semi.source.wait_for.max(1) as usize;
     let is_reconnecting = |channel: &Channel| match channel.receiver {
         Receiver::Running(stream) => match source.dumps.iter().find(|dump| dump.stream == stream) {
-            Some(dump) => dump.began_ms + SERVED_MS > world.now && !has_enough_ackers,
+            Some(dump) => dump.began_ms + FINAL_WINDOW_MS > world.now && !has_enough_ackers,
             None => true,
         },
         Receiver::Dialling(..) | Receiver::Waiting(_) => true,
         _ => false,
     };
-    let started_lately = source.started_ms + source.spec.net_timeout_ms + SERVED_MS > world.now;
+    let started_lately = source.started_ms + source.spec.net_timeout_ms + FINAL_WINDOW_MS > world.now;
     source.semi.source_enabled && started_lately && channels.any(is_reconnecting)
 }
 
@@ -183,7 +183,7 @@ fn awaits_replica_reconnect(world: &World, primary: ServerNo) -> bool {
 pub fn check_strictly(world: &World, served_ms: u64) -> Result<(), String> {
     Converges.end(world)?;
     let primary = world.primary().ok_or("the cluster has no primary")?;
-    let served = world.clients.last(primary).is_some_and(|number| number + served_ms >= world.now);
+    let served = world.clients.last_ack_at(primary).is_some_and(|number| number + served_ms >= world.now);
     let servers = world.fleet.servers().iter().enumerate();
     let is_replicating = |channel: &Channel| channel.receiver.stream().is_some() && channel.applier_running;
     let mut others = servers.filter(|(number, _)| ServerNo(*number) != primary).map(|(_, server)| server);
@@ -195,7 +195,7 @@ pub fn check_strictly(world: &World, served_ms: u64) -> Result<(), String> {
 }
 
 /// Checks that the group has a leader and that no voter is more than five log entries behind it.
-fn one_group(world: &World) -> Result<(), String> {
+fn check_group_converged(world: &World) -> Result<(), String> {
     let leader = world.leader().ok_or("the group has no leader")?;
     let last = world.applied(leader);
     let behind = |id: &&u64| world.applied(**id) + 5 < last;
@@ -243,14 +243,14 @@ fn waits_for_a_slow_server(world: &World, operation: &Operation) -> bool {
 const SLOW_BACKLOG: usize = 20;
 
 /// Checks that every operation has completed or been rolled back.
-fn operations_ended(world: &World) -> Result<(), String> {
+fn check_operations_ended(world: &World) -> Result<(), String> {
     let mut open = world.group.state.operations.values().filter(|operation| !operation.course.ended());
     let open = open.find(|operation| !waits_for_a_slow_server(world, operation));
     open.map_or(Ok(()), |o| Err(format!("operation {} ({}) is {}", o.id, o.wish, o.course.name())))
 }
 
 /// Checks the source of each replica that the last successful recovery reports as repointed.
-fn repointed_follow(world: &World, primary: ServerNo) -> Result<(), String> {
+fn check_repointed_sources(world: &World, primary: ServerNo) -> Result<(), String> {
     let state = &world.group.state;
     let Some(cluster) = state.clusters.values().next() else { return Ok(()) };
     let last_success = state.recoveries.values().rev().find(|r| r.ending == Some(Ending::Succeeded));
@@ -279,7 +279,7 @@ fn repointed_follow(world: &World, primary: ServerNo) -> Result<(), String> {
         if state
             .operations
             .values()
-            .any(|operation| is_left_by(&operation.course, id) || is_moving(operation))
+            .any(|operation| is_left_unrestored(&operation.course, id) || is_moving(operation))
         {
             continue;
         }
@@ -322,6 +322,6 @@ fn was_rolled_back(world: &World, server: &ServerId, server_no: ServerNo) -> boo
 }
 
 /// Returns whether an operation ended and listed the server as not rolled back.
-pub fn is_left_by(course: &OperationStatus, server: &ServerId) -> bool {
+pub fn is_left_unrestored(course: &OperationStatus, server: &ServerId) -> bool {
     matches!(course, OperationStatus::Unfinished { left, .. } if left.iter().any(|(id, _)| id == server))
 }

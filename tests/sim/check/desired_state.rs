@@ -24,12 +24,12 @@ impl Check for DesiredState {
     }
 
     fn end(&mut self, world: &World) -> Result<(), String> {
-        restored(world)
+        check_semi_sync_restored(world)
     }
 }
 
 /// Checks that semi-sync is as it was when the cluster was adopted, wherever enough replicas are left for that.
-pub fn restored(world: &World) -> Result<(), String> {
+pub fn check_semi_sync_restored(world: &World) -> Result<(), String> {
     let state = &world.group.state;
     let (Some(acks), Some(primary)) = (world.semi_sync_acks, world.primary()) else { return Ok(()) };
     let Some(cluster) = state.clusters.values().next().filter(|cluster| cluster.slot.is_none()) else {

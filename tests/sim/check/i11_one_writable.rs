@@ -16,7 +16,7 @@ use crate::{
 #[derive(Default)]
 pub struct OneWritable {
     /// A fault made the semi-sync timeout finite, so a primary may acknowledge commits without any replica.
-    tampered: bool,
+    timeout_made_finite: bool,
 }
 
 impl Check for OneWritable {
@@ -26,15 +26,15 @@ impl Check for OneWritable {
 
     fn on_event(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {
         if let Event::Fault { what, .. } = event {
-            self.tampered |= what.starts_with("SemiSyncTimeout");
+            self.timeout_made_finite |= what.starts_with("SemiSyncTimeout");
         }
         let Event::Acknowledged { server, row, .. } = event else { return Ok(()) };
         let (Some(primary), Some(state)) = (world.primary(), Some(&world.group.state)) else { return Ok(()) };
         // Exempt: the primary, a candidate that is about to be published, and a server without semi-sync.
-        if primary == *server || is_promoted(world, *server) || world.forgot_semi_sync(*server) {
+        if primary == *server || is_promoted(world, *server) || world.lost_semi_sync_at_restart(*server) {
             return Ok(());
         }
-        if self.tampered {
+        if self.timeout_made_finite {
             return Ok(());
         }
         let last = state.recoveries.values().rev().find(|recovery| {
@@ -49,9 +49,9 @@ impl Check for OneWritable {
             return Ok(());
         }
         let Some(published) = world.published_at(recovery.id) else { return Ok(()) };
-        let written = entry_of(world, *server, *row).filter(|entry| entry.txn.at_ms > published);
+        let written = find_recent_entry(world, *server, *row).filter(|entry| entry.txn.at_ms > published);
         match written {
-            Some(entry) if !followed_again(world, recovery, *server, entry) => Err(format!(
+            Some(entry) if !is_acked_by_left_behind(world, recovery, *server, entry) => Err(format!(
                 "server {} acknowledges row {row}, written {} ms after server {} was published",
                 server.0,
                 entry.txn.at_ms - published,
@@ -64,7 +64,7 @@ impl Check for OneWritable {
 
 /// Returns whether the acknowledgement came from replicas that the recovery left behind and that have
 /// restarted since. Such a server automatically reconnects to its old source (docs/failover.md).
-fn followed_again(world: &World, recovery: &Recovery, old_primary: ServerNo, entry: &Entry) -> bool {
+fn is_acked_by_left_behind(world: &World, recovery: &Recovery, old_primary: ServerNo, entry: &Entry) -> bool {
     let Some(cluster) = world.group.state.clusters.get(&recovery.cluster) else { return false };
     let restarted_left_behind: Vec<ServerNo> = recovery
         .left_behind
@@ -81,7 +81,7 @@ fn followed_again(world: &World, recovery: &Recovery, old_primary: ServerNo, ent
 }
 
 /// Returns the binlog entry that wrote `row`, if it is among the server's last 64 entries.
-fn entry_of(world: &World, server: ServerNo, row: u64) -> Option<&Entry> {
+fn find_recent_entry(world: &World, server: ServerNo, row: u64) -> Option<&Entry> {
     let entries = world.fleet.server(server).log.entries().iter().rev();
     let holds = |payload: &Payload| matches!(payload, Payload::Rows(rows) if rows.contains(&row));
     entries.take(64).find(|entry| holds(&entry.txn.payload))

@@ -85,10 +85,12 @@ impl Check for Candidate {
         let errant = written.is_some_and(|written| *written < started && published <= Some(written));
         // A row that was written while others replicated from the server, as during a switchover, is not
         // errant.
-        let has_unique_transactions = server_no.is_some_and(|server_no| holds_alone(world, server_no));
+        let has_unique_transactions =
+            server_no.is_some_and(|server_no| has_unique_transaction(world, server_no));
         if errant && has_unique_transactions && record.kind == RecoveryKind::Failover {
-            let alternative = server_no
-                .and_then(|server_no| self.holds_as_much(world, (record, proposed), decision, server_no));
+            let alternative = server_no.and_then(|server_no| {
+                self.find_equal_replica(world, (record, proposed), decision, server_no)
+            });
             if let Some(other) = alternative {
                 return violation(&format!(
                     "which holds an errant row, and {other} received as much and holds none"
@@ -97,7 +99,7 @@ impl Check for Candidate {
         }
         match server_no
             .filter(|_| record.kind != RecoveryKind::Switchover)
-            .and_then(|server_no| self.holds_more(world, (record, proposed), decision, server_no))
+            .and_then(|server_no| self.find_replica_ahead(world, (record, proposed), decision, server_no))
         {
             Some(better) => violation(&format!("and {better} received all that it did, and more")),
             None => Ok(()),
@@ -106,7 +108,7 @@ impl Check for Candidate {
 }
 
 /// Returns whether a server has a transaction that no other server has.
-fn holds_alone(world: &World, server_no: ServerNo) -> bool {
+fn has_unique_transaction(world: &World, server_no: ServerNo) -> bool {
     let gtids = executed_or_received(world, server_no);
     let others = (0..world.fleet.servers().len()).map(ServerNo).filter(|other| *other != server_no);
     let unique =
@@ -117,7 +119,7 @@ fn holds_alone(world: &World, server_no: ServerNo) -> bool {
 impl Candidate {
     /// Returns another stopped, eligible replica that has everything the candidate received. `proposal` is
     /// the recovery and the time at which its decision was proposed.
-    fn holds_as_much(
+    fn find_equal_replica(
         &self,
         world: &World,
         proposal: (&Recovery, u64),
@@ -133,13 +135,13 @@ impl Candidate {
                 && state.rule_of(server) != PromotionRule::MustNot
                 && !state.downtimes.contains_key(server)
         };
-        self.others(world, proposal, decision, |server, other_gtids| {
+        self.find_other_replica(world, proposal, decision, |server, other_gtids| {
             is_eligible(server) && other_gtids.contains(&received)
         })
     }
 
     /// Returns another stopped, eligible replica that has strictly more transactions than the candidate.
-    fn holds_more(
+    fn find_replica_ahead(
         &self,
         world: &World,
         (record, proposed): (&Recovery, u64),
@@ -161,13 +163,13 @@ impl Candidate {
         // has them before it becomes writable.
         let mut gtids = executed_or_received(world, candidate);
         decision.catch_up().into_iter().for_each(|catch_up| gtids.merge(&catch_up.missing));
-        self.others(world, (record, proposed), decision, |_, other_gtids| {
+        self.find_other_replica(world, (record, proposed), decision, |_, other_gtids| {
             other_gtids.contains(&gtids) && !gtids.contains(other_gtids)
         })
     }
 
     /// Returns the first stopped, eligible replica whose GTID set satisfies `wanted`.
-    fn others(
+    fn find_other_replica(
         &self,
         world: &World,
         (record, proposed): (&Recovery, u64),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use quorate::model::{gtid::GtidSet, server::Flavor};
 
-use super::{Check, p1_permitted::changes};
+use super::{Check, p1_permitted::changes_server};
 use crate::{
     fleet::{ServerNo, server::Process},
     trace::Event,
@@ -19,7 +19,7 @@ pub struct RelayLog {
     before: BTreeMap<(u64, ServerNo), (GtidSet, u64)>,
     /// Whether an injected fault has stopped a receiver in this run. On MariaDB, restarting the receiver
     /// deletes the relay log if the applier is stopped too.
-    meddled: bool,
+    receiver_stopped_by_fault: bool,
 }
 
 impl Check for RelayLog {
@@ -30,15 +30,15 @@ impl Check for RelayLog {
     fn on_event(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {
         match event {
             Event::Fault { what, .. } if what.starts_with("StopReceiver") => {
-                self.meddled = true;
+                self.receiver_stopped_by_fault = true;
                 self.before.clear();
             }
-            Event::FaultOver { .. } if self.meddled => self.before.clear(),
+            Event::FaultOver { .. } if self.receiver_stopped_by_fault => self.before.clear(),
             Event::Sent { node, server, action, statements, .. }
                 if matches!(
                     *action,
                     "stop_receiver" | "detach" | "point" | "restart_receiver" | "drain" | "apply_relay_log"
-                ) && statements.iter().any(changes) =>
+                ) && statements.iter().any(changes_server) =>
             {
                 let started = world.fleet.server(*server).started_ms;
                 self.before
@@ -62,7 +62,7 @@ impl Check for RelayLog {
                 if let Some(decision) = recovery.and_then(|recovery| recovery.decision.as_ref()) {
                     discarded = discarded.subtract(&decision.lost);
                 }
-                if !discarded.is_empty() && !passed(world, server, &discarded) {
+                if !discarded.is_empty() && !is_covered_by_position(world, server, &discarded) {
                     return Err(format!(
                         "{step} by node {node} discarded {discarded} on server {}",
                         server.0
@@ -77,7 +77,7 @@ impl Check for RelayLog {
 
 /// Returns whether MariaDB's received position covers `discarded`. The position names only the last GTID of
 /// each domain, and implies all earlier ones.
-fn passed(world: &World, server: ServerNo, discarded: &GtidSet) -> bool {
+fn is_covered_by_position(world: &World, server: ServerNo, discarded: &GtidSet) -> bool {
     world.fleet.server(server).channels.iter().any(|channel| {
         let mut merged = discarded.clone();
         merged.merge(&channel.received);

@@ -16,7 +16,7 @@ use super::{Check, account::applied_command};
 use crate::{fleet::SimServer, trace::Event, world::World};
 
 /// Maximum time for comparing two servers and acting on the result.
-const COMPARED_MS: u64 = 5_000;
+const COMPARISON_WINDOW_MS: u64 = 5_000;
 
 #[derive(Default)]
 pub struct Rejoined {
@@ -45,15 +45,16 @@ impl Check for Rejoined {
         let target = target.filter(|server_no| !world.errant.contains_key(server_no));
         // Skip an address that a different server has just taken over.
         let since = |server_no| world.impostors.since(server_no);
-        let target =
-            target.filter(|server_no| since(*server_no).is_none_or(|since| since + COMPARED_MS < proposed));
+        let target = target.filter(|server_no| {
+            since(*server_no).is_none_or(|since| since + COMPARISON_WINDOW_MS < proposed)
+        });
         // A different server may be at the primary's address (P11).
         let primary = world.primary().filter(|primary| world.impostors.since(*primary).is_none());
         let (Some(target), Some(primary)) = (target, primary) else { return Ok(()) };
         let server = world.fleet.server(target);
         let executed = server.log.executed_as_read();
         let primary = world.fleet.server(primary);
-        if primary.power_failed_ms.is_some_and(|failed| failed + COMPARED_MS >= proposed) {
+        if primary.power_failed_ms.is_some_and(|failed| failed + COMPARISON_WINDOW_MS >= proposed) {
             // The primary may have lost transactions since the comparison.
             return Ok(());
         }
@@ -73,7 +74,7 @@ impl Check for Rejoined {
                     target.0
                 ));
             }
-            RejoinTaskStage::Rejoined if !lost.is_empty() && knows_its_own(server, &lost) => {
+            RejoinTaskStage::Rejoined if !lost.is_empty() && can_detect_own_loss(server, &lost) => {
                 return Err(format!(
                     "server {} was rejoined but can never receive its own transactions {lost}",
                     target.0
@@ -96,7 +97,7 @@ impl Check for Rejoined {
 
 /// Returns whether the server can detect that it lost its own transactions. A MariaDB server cannot if its
 /// history has none of its own and its position is already past the lost ones.
-fn knows_its_own(server: &SimServer, lost: &GtidSet) -> bool {
+fn can_detect_own_loss(server: &SimServer, lost: &GtidSet) -> bool {
     let executed = server.log.executed_as_read();
     let is_past_lost = executed.is_empty() || lost.at_or_before(&executed).contains(lost);
     !executed.written_by(&server.spec.identity()).is_empty() || !is_past_lost

@@ -10,9 +10,9 @@ use crate::{trace::Event, world::World};
 #[derive(Default)]
 pub struct Switches {
     /// Whether recoveries are disabled for all clusters.
-    globally: bool,
+    disabled_globally: bool,
     /// Whether recoveries are disabled for this cluster.
-    cluster: bool,
+    disabled_for_cluster: bool,
     /// The log time at which each server's downtime expires.
     downtimes: std::collections::BTreeMap<quorate::model::server::ServerId, u64>,
     maintenance_until: u64,
@@ -34,8 +34,8 @@ impl Check for Switches {
             return Ok(());
         }
         match &command.change {
-            Change::SetRecoveries { cluster: None, enabled, .. } => self.globally = !enabled,
-            Change::SetRecoveries { cluster: Some(_), enabled, .. } => self.cluster = !enabled,
+            Change::SetRecoveries { cluster: None, enabled, .. } => self.disabled_globally = !enabled,
+            Change::SetRecoveries { cluster: Some(_), enabled, .. } => self.disabled_for_cluster = !enabled,
             Change::SetDowntime { server, for_ms: Some(for_ms), .. } => {
                 self.downtimes.insert(server.clone(), now + for_ms);
             }
@@ -47,8 +47,8 @@ impl Check for Switches {
             }
             Change::StartRecovery(start) if start.kind == RecoveryKind::Failover => {
                 let blockers = [
-                    (self.globally, "recoveries are disabled globally"),
-                    (self.cluster, "recoveries of the cluster are disabled"),
+                    (self.disabled_globally, "recoveries are disabled globally"),
+                    (self.disabled_for_cluster, "recoveries of the cluster are disabled"),
                     (
                         self.downtimes.get(&start.subject).is_some_and(|until| now < *until),
                         "its primary is in downtime",

@@ -14,14 +14,14 @@ use super::Check;
 use crate::{fleet::Process, raft::EntryPayload, trace::Event, world::World};
 
 /// Time limit for reporting a refusal.
-const WITHIN_MS: u64 = 2_000;
+const REFUSAL_LIMIT_MS: u64 = 2_000;
 
 #[derive(Default)]
 pub struct Refusals {
     /// The leader, and since when the group has been stable.
     stable: Option<(u64, u64)>,
     /// Since when a stable majority has called for a failover of a primary that is down or shutting down.
-    asked_since: Option<u64>,
+    failover_due_since: Option<u64>,
     /// Whether this failure has led to a recovery or a logged refusal. It is reset when the primary is back,
     /// a node reports it healthy, and no majority disagrees. A stale verdict from a node that was stalled
     /// does not reset it.
@@ -35,21 +35,22 @@ impl Check for Refusals {
 
     fn on_event(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {
         self.update_stability(at, event, world);
-        let failure_over =
-            is_healthy(event) && !is_dead(world) && !is_majority(world, reports_primary_failure);
+        let failure_over = is_healthy_verdict(event)
+            && !is_primary_down(world)
+            && !is_majority(world, reports_primary_failure);
         self.handled = is_start_or_refusal(event) || (self.handled && !failure_over);
         if let Event::OperatorResponse { request, after_ms, refused: true, what, .. } = event
-            && *after_ms > WITHIN_MS
+            && *after_ms > REFUSAL_LIMIT_MS
             && self.stable.is_some_and(|(_, since)| at - since >= *after_ms)
         {
             return Err(format!("{request} was refused only after {after_ms} ms: {what}"));
         }
-        if !is_dead(world) || self.handled || self.stable.is_none() || !is_failover_due(world) {
-            self.asked_since = None;
+        if !is_primary_down(world) || self.handled || self.stable.is_none() || !is_failover_due(world) {
+            self.failover_due_since = None;
             return Ok(());
         }
-        let waited_ms = at - *self.asked_since.get_or_insert(at);
-        if waited_ms <= WITHIN_MS {
+        let waited_ms = at - *self.failover_due_since.get_or_insert(at);
+        if waited_ms <= REFUSAL_LIMIT_MS {
             return Ok(());
         }
         self.handled = true;
@@ -63,7 +64,7 @@ impl Refusals {
     fn update_stability(&mut self, at: u64, event: &Event, world: &World) {
         // A partition may have started and ended since the previous event.
         if matches!(event, Event::Fault { .. } | Event::FaultOver { .. }) {
-            (self.stable, self.asked_since) = (None, None);
+            (self.stable, self.failover_due_since) = (None, None);
         }
         let runs = world.group.state.voters.keys().all(|node| world.runs(*node));
         let leader = world.leader().filter(|_| runs && world.net.is_healthy());
@@ -75,22 +76,22 @@ impl Refusals {
 }
 
 /// Returns whether the event commits a verdict that the primary is healthy.
-fn is_healthy(event: &Event) -> bool {
+fn is_healthy_verdict(event: &Event) -> bool {
     let Event::Committed { entry, .. } = event else { return false };
-    let EntryPayload::Command(command) = &entry.load else { return false };
+    let EntryPayload::Command(command) = &entry.payload else { return false };
     matches!(&command.change, Change::ReportVerdict { verdict } if verdict.finding == Finding::Healthy)
 }
 
 /// Returns whether the event commits a recovery start (even a rejected one) or a refusal.
 fn is_start_or_refusal(event: &Event) -> bool {
     let Event::Committed { entry, .. } = event else { return false };
-    let EntryPayload::Command(command) = &entry.load else { return false };
+    let EntryPayload::Command(command) = &entry.payload else { return false };
     matches!(command.change, Change::StartRecovery(_) | Change::Note { kind: EventKind::RecoveryRefused, .. })
 }
 
 /// Returns whether the primary is down or shutting down. Nodes notice a shutdown and may log a refusal before
 /// the process exits.
-fn is_dead(world: &World) -> bool {
+fn is_primary_down(world: &World) -> bool {
     let gone = |no| matches!(world.fleet.server(no).process, Process::Down | Process::Leaving(_));
     world.primary().is_some_and(gone)
 }
@@ -99,7 +100,8 @@ fn is_dead(world: &World) -> bool {
 /// recovery is running.
 fn is_failover_due(world: &World) -> bool {
     let idle = world.group.state.clusters.values().any(|cluster| cluster.slot.is_none());
-    let doubted = voter_verdicts(world).iter().any(|verdict| doubts(verdict)) && !is_majority(world, is_hard);
+    let doubted = voter_verdicts(world).iter().any(|verdict| contradicts_failure(verdict))
+        && !is_majority(world, is_hard);
     idle && is_majority(world, calls_for_failover) && !doubted
 }
 
@@ -112,7 +114,7 @@ fn is_hard(verdict: &Verdict, cluster: &Cluster) -> bool {
 /// Returns whether the verdict contradicts a failure: the node reaches the primary, or cannot connect but
 /// knows a replica that still receives from it. Such a verdict delays a failover that rests on timeouts until
 /// the replica's next heartbeat is overdue. That delay is not a refusal.
-fn doubts(verdict: &Verdict) -> bool {
+fn contradicts_failure(verdict: &Verdict) -> bool {
     match &verdict.finding {
         Finding::Healthy => true,
         Finding::Failure { class: Class::None, evidence, .. } => {

@@ -14,7 +14,7 @@ pub struct LogTime {
     /// The latest log time.
     log_ms: u64,
     /// The simulated time and the log time of the first command, from which both are measured.
-    last: Option<(u64, u64)>,
+    baseline: Option<(u64, u64)>,
 }
 
 impl Check for LogTime {
@@ -24,7 +24,7 @@ impl Check for LogTime {
 
     fn on_event(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {
         let Event::Committed { entry, .. } = event else { return Ok(()) };
-        let EntryPayload::Command(command) = &entry.load else { return Ok(()) };
+        let EntryPayload::Command(command) = &entry.payload else { return Ok(()) };
         let log_ms = world.group.state.log_time_ms;
         if log_ms < self.log_ms {
             return Err(format!("log time goes back from {} to {log_ms}", self.log_ms));
@@ -33,7 +33,7 @@ impl Check for LogTime {
         // The first command got its timestamp when it was proposed, however late it is committed.
         let stamped =
             || world.proposed.get(&(command.node, command.term, command.at_ms)).copied().unwrap_or(at);
-        let (first_at, first_log) = *self.last.get_or_insert_with(|| (stamped(), log_ms));
+        let (first_at, first_log) = *self.baseline.get_or_insert_with(|| (stamped(), log_ms));
         let allowed = (at - first_at) * (100 + SLACK_PERCENT) / 100 + SLACK_MS;
         if log_ms - first_log > allowed {
             let advanced = log_ms - first_log;

@@ -3,7 +3,7 @@
 
 use quorate::core::{analysis::ReplicaEvidence, replicated::Change};
 
-use super::{Check, account::applied_command, p1_permitted::changes};
+use super::{Check, account::applied_command, p1_permitted::changes_server};
 use crate::{fleet::ServerNo, trace::Event, world::World};
 
 /// Time after which data read before an impostor appeared has expired. A replica is probed at least every two
@@ -22,7 +22,7 @@ impl Check for IdentityNotAddress {
     }
 
     fn on_event(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {
-        self.untouched(world)?;
+        self.check_impostors_unchanged(world)?;
         let Some((_, command, id)) = applied_command(event) else { return Ok(()) };
         match &command.change {
             Change::StartRecovery(start) => {
@@ -40,7 +40,9 @@ impl Check for IdentityNotAddress {
                     let mut clusters = world.group.state.clusters.values();
                     let member = clusters.find_map(|cluster| cluster.members.get(server));
                     let server_no = member.and_then(|member| world.server_at(&member.address));
-                    if let Some(server_no) = server_no.filter(|server_no| is_old(world, *server_no, at)) {
+                    if let Some(server_no) =
+                        server_no.filter(|server_no| is_long_standing_impostor(world, *server_no, at))
+                    {
                         return Err(format!(
                             "an impostor at server {} was used as evidence in recovery {id}: {observation:?}",
                             server_no.0
@@ -58,7 +60,7 @@ impl Check for IdentityNotAddress {
                 // A late commit is based on what was read before it was proposed.
                 let key = (command.node, command.term, command.at_ms);
                 let proposed = world.proposed.get(&key).copied().unwrap_or(at);
-                match is_old(world, server_no, proposed) {
+                match is_long_standing_impostor(world, server_no, proposed) {
                     true => {
                         Err(format!("an impostor at server {} was published as the primary", server_no.0))
                     }
@@ -72,17 +74,17 @@ impl Check for IdentityNotAddress {
 
 impl IdentityNotAddress {
     /// Checks that no impostor has executed a statement that changes it.
-    fn untouched(&mut self, world: &World) -> Result<(), String> {
+    fn check_impostors_unchanged(&mut self, world: &World) -> Result<(), String> {
         for impostor in world.impostors.iter() {
             let server = world.fleet.server(impostor.server);
             let executed = server.recorded.iter().flatten();
             let already_reported = self.reported.contains(&(impostor.server, impostor.since));
             if let Some(change) =
-                executed.into_iter().find(|statement| changes(statement)).filter(|_| !already_reported)
+                executed.into_iter().find(|statement| changes_server(statement)).filter(|_| !already_reported)
             {
                 self.reported.push((impostor.server, impostor.since));
                 let expected_identity =
-                    world.bound_at(impostor.server).map(ToString::to_string).unwrap_or_default();
+                    world.recorded_identity(impostor.server).map(ToString::to_string).unwrap_or_default();
                 return Err(format!(
                     "{change:?} was executed on {}, an impostor at server {}, instead of on {expected_identity}",
                     server.spec.identity(),
@@ -96,6 +98,6 @@ impl IdentityNotAddress {
 
 /// Returns whether an impostor has been at the address for so long that all earlier probe results have
 /// expired.
-fn is_old(world: &World, no: ServerNo, at: u64) -> bool {
+fn is_long_standing_impostor(world: &World, no: ServerNo, at: u64) -> bool {
     world.impostors.since(no).is_some_and(|since| since + OUTDATED_MS < at)
 }

@@ -25,14 +25,16 @@ impl Check for Permitted {
 
     fn on_event(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {
         if let Some((index, command, _)) = applied_command(event)
-            && allows(&command.change)
+            && authorizes_steps(&command.change)
         {
             self.allowed.insert(index);
         }
         let Event::Sent { node, server, permit, in_time, target, action, statements, .. } = event else {
             return Ok(());
         };
-        let Some(change) = statements.iter().find(|statement| changes(statement)) else { return Ok(()) };
+        let Some(change) = statements.iter().find(|statement| changes_server(statement)) else {
+            return Ok(());
+        };
         let context = format!("node {node} sends {change:?} ({action}) to server {}", server.0);
         if !in_time {
             return Err(format!("{context} after its permit has expired"));
@@ -49,14 +51,14 @@ impl Check for Permitted {
         let is_killing_predecessors = *action == "kill_predecessors"
             && statements
                 .iter()
-                .filter(|statement| changes(statement))
+                .filter(|statement| changes_server(statement))
                 .all(|statement| ends_sessions(&statement));
         // The name of a reconciler's permit starts with `care of`.
         let is_reconciler_step = permit.recovery.starts_with("care of ") && is_reconciling(statements);
         if !is_killing_predecessors && !is_reconciler_step && !self.allowed.contains(&permit.log_index) {
             return Err(format!("{context} under log index {}, which authorizes nothing", permit.log_index));
         }
-        is_member(world, *server, &target.0).map_err(|why| format!("{context}: {why}"))
+        check_target(world, *server, &target.0).map_err(|why| format!("{context}: {why}"))
     }
 }
 
@@ -64,7 +66,7 @@ impl Check for Permitted {
 /// alone: they release waiting commits, or disable the source side of semi-sync on a server that is seen to
 /// be read-only.
 fn is_reconciling(statements: &[Statement]) -> bool {
-    statements.iter().filter(|statement| changes(statement)).all(|statement| match statement {
+    statements.iter().filter(|statement| changes_server(statement)).all(|statement| match statement {
         Statement::EmptyCommit | Statement::KillAckWait(..) => true,
         Statement::SemiSyncSource(false) => statements.contains(&Statement::GuardReadOnly),
         _ => false,
@@ -72,7 +74,7 @@ fn is_reconciling(statements: &[Statement]) -> bool {
 }
 
 /// Returns whether the statement changes a server. Session settings, queries and session locks do not.
-pub fn changes(statement: &Statement) -> bool {
+pub fn changes_server(statement: &Statement) -> bool {
     !matches!(
         statement,
         Statement::Ping
@@ -96,7 +98,7 @@ pub fn changes(statement: &Statement) -> bool {
 
 /// Returns whether the change authorizes steps. A publication, and the end of a recovery whose candidate may
 /// be writable, do so because each creates a pending fence. A refused command authorizes nothing (P7).
-fn allows(change: &Change) -> bool {
+fn authorizes_steps(change: &Change) -> bool {
     matches!(
         change,
         Change::StartRecovery(_)
@@ -109,7 +111,7 @@ fn allows(change: &Change) -> bool {
 }
 
 /// Checks that the member recorded at the server's address is `target`, the server that the step is for.
-fn is_member(world: &World, server: ServerNo, target: &str) -> Result<(), String> {
+fn check_target(world: &World, server: ServerNo, target: &str) -> Result<(), String> {
     let address = &world.fleet.server(server).spec.address;
     let member = world.group.state.member_at(address).map(|(_, member)| member);
     match member {

@@ -14,7 +14,7 @@ use super::{Check, account::applied_command};
 use crate::{fleet::ServerNo, prober::LastSeen, trace::Event, world::World};
 
 /// Allowance, beyond a verdict's age, for probe rounds and the leader's delay.
-const LATE_MS: u64 = 6_000;
+const EVIDENCE_SLACK_MS: u64 = 6_000;
 
 pub struct Majority;
 
@@ -65,7 +65,7 @@ fn check_observed(world: &World, at: u64, dated: &DatedVerdict) -> Result<(), St
     let Some(ServerNo(server)) = world.server_at(&member.address) else { return Ok(()) };
     let observed = world.probers.seen.get(&(verdict.node, server)).copied().unwrap_or_default();
     let hard = verdict.failure().is_some_and(|(_, _, evidence)| evidence.hard);
-    let since = at.saturating_sub(dated.age_ms + LATE_MS);
+    let since = at.saturating_sub(dated.age_ms + EVIDENCE_SLACK_MS);
     // Allow 10 % for the drift of the node's clock.
     let silence = world.group.state.policy.silence_ms * 9 / 10;
     // An impostor has been responding at the address, so the real primary has been gone for long enough.

@@ -23,14 +23,14 @@ struct ClusterRecord {
 }
 
 #[derive(Default)]
-pub struct OneSlot {
+pub struct OneRecovery {
     clusters: BTreeMap<ClusterId, ClusterRecord>,
     /// The cluster of each recovery.
     cluster_of: BTreeMap<u64, ClusterId>,
     log_ms: u64,
 }
 
-impl Check for OneSlot {
+impl Check for OneRecovery {
     fn id(&self) -> &'static str {
         "P3 one recovery at a time, then a cooldown"
     }
@@ -58,7 +58,7 @@ impl Check for OneSlot {
                 }
             }
             Change::BeginUndo { recovery, .. } => {
-                let account = self.account(*recovery)?;
+                let account = self.record_of(*recovery)?;
                 if let Some((holder, aborted)) = &mut account.running
                     && holder == recovery
                 {
@@ -67,7 +67,7 @@ impl Check for OneSlot {
             }
             Change::FinishRecovery { recovery, ending, .. } => {
                 let (log_ms, block_ms) = (self.log_ms, world.group.state.policy.block_for_ms);
-                let account = self.account(*recovery)?;
+                let account = self.record_of(*recovery)?;
                 match account.running {
                     Some((holder, _)) if holder == *recovery => account.running = None,
                     other => {
@@ -80,7 +80,7 @@ impl Check for OneSlot {
                     account.blocked_until = log_ms + block_ms;
                 }
             }
-            Change::Acknowledge { scope, .. } => self.acknowledged(scope),
+            Change::Acknowledge { scope, .. } => self.clear_cooldown(scope),
             Change::ForgetCluster { cluster } => {
                 self.clusters.remove(cluster);
             }
@@ -90,14 +90,14 @@ impl Check for OneSlot {
     }
 }
 
-impl OneSlot {
-    fn account(&mut self, recovery: u64) -> Result<&mut ClusterRecord, String> {
+impl OneRecovery {
+    fn record_of(&mut self, recovery: u64) -> Result<&mut ClusterRecord, String> {
         let cluster =
             self.cluster_of.get(&recovery).ok_or_else(|| format!("recovery {recovery} never started"))?;
         Ok(self.clusters.entry(cluster.clone()).or_default())
     }
 
-    fn acknowledged(&mut self, scope: &AckScope) {
+    fn clear_cooldown(&mut self, scope: &AckScope) {
         let only = match scope {
             AckScope::All => None,
             AckScope::Cluster(cluster) => Some(cluster.clone()),

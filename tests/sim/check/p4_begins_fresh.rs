@@ -16,10 +16,10 @@ const MARGIN_MS: u64 = 150;
 struct StartedRecovery {
     proposer: u64,
     /// Time from proposal to commit, in simulated milliseconds.
-    late: u64,
+    commit_delay_ms: u64,
     /// Whether the check no longer applies: a takeover supplied fresh verdicts, a side effect is in the log,
     /// or the recovery supersedes another.
-    proven: bool,
+    is_exempt: bool,
 }
 
 #[derive(Default)]
@@ -36,7 +36,7 @@ impl Check for BeginsFresh {
         if let Event::StepBegan { node, step, permit, .. } = event
             && step.action.name() == "stop_receiver"
         {
-            return self.began(*node, permit.recovery.parse().unwrap_or(0), world);
+            return self.check_first_step(*node, permit.recovery.parse().unwrap_or(0), world);
         }
         let Some((index, command, id)) = applied_command(event) else { return Ok(()) };
         match &command.change {
@@ -46,13 +46,16 @@ impl Check for BeginsFresh {
                 let supersedes =
                     world.group.state.recoveries.get(&id).is_some_and(|r| r.supersedes.is_some());
                 let proposed = proposed.copied().unwrap_or(at);
-                let begun =
-                    StartedRecovery { proposer: command.node, late: at - proposed, proven: supersedes };
+                let begun = StartedRecovery {
+                    proposer: command.node,
+                    commit_delay_ms: at - proposed,
+                    is_exempt: supersedes,
+                };
                 self.begun.insert(id, begun);
             }
-            Change::TakeOver { recovery, evidence } if !evidence.is_empty() => self.proven(*recovery),
+            Change::TakeOver { recovery, evidence } if !evidence.is_empty() => self.exempt(*recovery),
             Change::RecordSteps { recovery, .. } | Change::DecidePromotion { recovery, .. } => {
-                self.proven(*recovery);
+                self.exempt(*recovery);
             }
             _ => {}
         }
@@ -61,23 +64,23 @@ impl Check for BeginsFresh {
 }
 
 impl BeginsFresh {
-    fn began(&self, node: u64, id: u64, world: &World) -> Result<(), String> {
-        let Some(begun) = self.begun.get(&id).filter(|begun| !begun.proven) else { return Ok(()) };
+    fn check_first_step(&self, node: u64, id: u64, world: &World) -> Result<(), String> {
+        let Some(begun) = self.begun.get(&id).filter(|begun| !begun.is_exempt) else { return Ok(()) };
         if begun.proposer != node {
             return Err(format!("node {node} begins recovery {id}, which node {} proposed", begun.proposer));
         }
-        match begun.late > world.group.state.policy.start_within_ms + MARGIN_MS {
+        match begun.commit_delay_ms > world.group.state.policy.start_within_ms + MARGIN_MS {
             true => Err(format!(
                 "node {node} begins recovery {id}, committed {} ms after it was proposed",
-                begun.late
+                begun.commit_delay_ms
             )),
             false => Ok(()),
         }
     }
 
-    fn proven(&mut self, recovery: u64) {
+    fn exempt(&mut self, recovery: u64) {
         if let Some(begun) = self.begun.get_mut(&recovery) {
-            begun.proven = true;
+            begun.is_exempt = true;
         }
     }
 }

@@ -24,11 +24,11 @@ impl Check for EndsOnce {
         match &command.change {
             Change::StartRecovery(_) if id == index => {
                 if let Some(superseded) = world.group.state.recoveries.get(&id).and_then(|r| r.supersedes) {
-                    self.end_of(superseded)?;
+                    self.record_end(superseded)?;
                 }
                 self.ended.insert(id, false);
             }
-            Change::FinishRecovery { recovery, .. } => self.end_of(*recovery)?,
+            Change::FinishRecovery { recovery, .. } => self.record_end(*recovery)?,
             Change::BeginUndo { recovery, .. }
             | Change::RecordIntent { recovery }
             | Change::Publish { recovery }
@@ -65,7 +65,7 @@ impl Check for EndsOnce {
 }
 
 impl EndsOnce {
-    fn end_of(&mut self, id: u64) -> Result<(), String> {
+    fn record_end(&mut self, id: u64) -> Result<(), String> {
         match self.ended.insert(id, true) {
             Some(false) => Ok(()),
             Some(true) => Err(format!("recovery {id} ends a second time")),

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use quorate::{core::step::Action, model::server::ServerId};
 
-use super::{Check, p1_permitted::changes};
+use super::{Check, p1_permitted::changes_server};
 use crate::{
     trace::{Event, PermitInfo},
     world::World,
@@ -26,7 +26,7 @@ impl Check for OneOwner {
 
     fn on_event(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {
         match event {
-            Event::StepBegan { node, permit, .. } => owned(world, *node, permit),
+            Event::StepBegan { node, permit, .. } => check_taken_over(world, *node, permit),
             Event::StepEnded { node, step, permit, end }
                 if step.action == Action::KillPredecessors && end.is_done() && recovery(permit).is_some() =>
             {
@@ -35,7 +35,7 @@ impl Check for OneOwner {
             }
             Event::Sent { node, session, permit, target, statements, action, .. }
                 if recovery(permit).is_some()
-                    && statements.iter().any(changes)
+                    && statements.iter().any(changes_server)
                     && session.is_some_and(|session| world.fleet.accepts_statements(session)) =>
             {
                 match self.cleared.get(target) {
@@ -59,9 +59,9 @@ fn recovery(permit: &PermitInfo) -> Option<u64> {
 }
 
 /// Checks that the node has taken over the permit's recovery from any owner of an older term.
-fn owned(world: &World, node: u64, permit: &PermitInfo) -> Result<(), String> {
+fn check_taken_over(world: &World, node: u64, permit: &PermitInfo) -> Result<(), String> {
     let Some(id) = recovery(permit) else { return Ok(()) };
-    let owner = world.reads(node, |state| state.recoveries.get(&id).map(|recovery| recovery.owner));
+    let owner = world.read_state(node, |state| state.recoveries.get(&id).map(|recovery| recovery.owner));
     match owner.flatten() {
         // If the owner's term is the newer one, the node has just learned of a new leader and is about to
         // stop.

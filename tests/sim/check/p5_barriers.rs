@@ -29,13 +29,13 @@ pub struct Barriers {
     begun: Steps,
     /// When a node last tried to open a session to a server without a step starting afterwards. Every step
     /// first opens its session, and gets no further if the server is unreachable.
-    wanted: BTreeMap<(u64, ServerId), u64>,
+    connect_attempts: BTreeMap<(u64, ServerId), u64>,
     /// Start time of each recovery.
     started: BTreeMap<u64, u64>,
     /// Steps that were done.
     done: Steps,
     /// Servers that were repointed, by recovery.
-    followers: BTreeMap<u64, BTreeSet<ServerId>>,
+    repointed: BTreeMap<u64, BTreeSet<ServerId>>,
 }
 
 impl Check for Barriers {
@@ -45,13 +45,15 @@ impl Check for Barriers {
 
     fn on_event(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {
         match event {
-            Event::Opening { node, server } => drop(self.wanted.insert((*node, server.clone()), at)),
-            Event::StepBegan { node, step, permit } => self.began(*node, step, permit),
-            Event::StepEnded { step, permit, end: StepEnd::Done(_), .. } => self.ended(step, permit),
+            Event::Opening { node, server } => {
+                drop(self.connect_attempts.insert((*node, server.clone()), at))
+            }
+            Event::StepBegan { node, step, permit } => self.on_step_began(*node, step, permit),
+            Event::StepEnded { step, permit, end: StepEnd::Done(_), .. } => self.on_step_done(step, permit),
             Event::Sent { node, server, permit, action, target, statements, .. } => {
                 let recovery = permit.recovery.parse().ok();
                 if let Some(recovery) = recovery.and_then(|id| world.group.state.recoveries.get(&id)) {
-                    let sent = self.sent(world, recovery, *server, (*action, target), statements);
+                    let sent = self.check_statements(world, recovery, *server, (*action, target), statements);
                     let context = || format!("node {node}, recovery {}, server {}", recovery.id, server.0);
                     return sent.map_err(|why| format!("{}: {why}", context()));
                 }
@@ -74,9 +76,11 @@ impl Check for Barriers {
             // A node that was removed from the group fences nothing itself, and its request to the others may
             // have been lost.
             Change::DecidePromotion { .. } if !world.group.state.voters.contains_key(&command.node) => Ok(()),
-            Change::DecidePromotion { .. } => self.decided(recovery),
-            Change::RecordIntent { .. } => self.on_candidate(recovery, "drain"),
-            _ if world.group.state.policy.verify_by_write => self.on_candidate(recovery, "verify_write"),
+            Change::DecidePromotion { .. } => self.check_decision(recovery),
+            Change::RecordIntent { .. } => self.check_done_on_candidate(recovery, "drain"),
+            _ if world.group.state.policy.verify_by_write => {
+                self.check_done_on_candidate(recovery, "verify_write")
+            }
             _ => Ok(()),
         };
         passed.map_err(|why| format!("{} of recovery {}: {why}", change.name(), recovery.id))
@@ -84,8 +88,8 @@ impl Check for Barriers {
 }
 
 impl Barriers {
-    fn began(&mut self, node: u64, step: &Step, permit: &PermitInfo) {
-        self.wanted.remove(&(node, step.target.server.clone()));
+    fn on_step_began(&mut self, node: u64, step: &Step, permit: &PermitInfo) {
+        self.connect_attempts.remove(&(node, step.target.server.clone()));
         if let Ok(recovery) = permit.recovery.parse() {
             if step.action.name() == "kill_predecessors" {
                 // Each new leader must verify again that the old sessions are gone.
@@ -98,20 +102,21 @@ impl Barriers {
     /// Returns whether the step started on the server, or connecting to the server was attempted and failed.
     fn tried(&self, recovery: u64, step: &'static str, server: &ServerId) -> bool {
         let since = self.started.get(&recovery).copied().unwrap_or(0);
-        let connect_failed = self.wanted.iter().any(|((_, target), at)| target == server && *at >= since);
+        let connect_failed =
+            self.connect_attempts.iter().any(|((_, target), at)| target == server && *at >= since);
         connect_failed || self.begun.contains(&(recovery, step, server.clone()))
     }
 
-    fn ended(&mut self, step: &Step, permit: &PermitInfo) {
+    fn on_step_done(&mut self, step: &Step, permit: &PermitInfo) {
         let Ok(recovery) = permit.recovery.parse() else { return };
         self.done.insert((recovery, step.action.name(), step.target.server.clone()));
         if step.action.name() == "point" {
-            self.followers.entry(recovery).or_default().insert(step.target.server.clone());
+            self.repointed.entry(recovery).or_default().insert(step.target.server.clone());
         }
     }
 
     /// Checks the steps that must precede the decision.
-    fn decided(&self, recovery: &Recovery) -> Result<(), String> {
+    fn check_decision(&self, recovery: &Recovery) -> Result<(), String> {
         let (id, old) = (recovery.id, &recovery.old_primary);
         if recovery.kind == RecoveryKind::Switchover {
             return match self.done.contains(&(id, "make_read_only", old.server.clone())) {
@@ -136,7 +141,7 @@ impl Barriers {
     }
 
     /// Checks that `step` was completed on the candidate.
-    fn on_candidate(&self, recovery: &Recovery, step: &'static str) -> Result<(), String> {
+    fn check_done_on_candidate(&self, recovery: &Recovery, step: &'static str) -> Result<(), String> {
         let Some(decision) = &recovery.decision else { return Err("there is no decision".into()) };
         let candidate = &decision.candidate;
         match self.done.contains(&(recovery.id, step, candidate.server.clone())) {
@@ -146,7 +151,7 @@ impl Barriers {
     }
 
     /// Checks that statements which make a server writable or repoint it are not sent too early.
-    fn sent(
+    fn check_statements(
         &self,
         world: &World,
         recovery: &Recovery,
@@ -156,8 +161,8 @@ impl Barriers {
     ) -> Result<(), String> {
         match action {
             "make_writable" if statements.iter().any(|s| matches!(s, Statement::ReadOnly(false))) => {
-                writable(world, recovery, server, target)?;
-                self.ackers_follow(recovery)
+                check_may_become_writable(world, recovery, server, target)?;
+                self.check_ackers_attached(recovery)
             }
             "point" if statements.iter().any(|s| matches!(s, Statement::ChangeSource(..))) => {
                 let cluster = world.group.state.clusters.get(&recovery.cluster);
@@ -173,7 +178,11 @@ impl Barriers {
                     _ => false,
                 };
                 // A rollback may point the replica back to its previous source.
-                if statements.iter().any(points_back) { Ok(()) } else { pointed(recovery, target) }
+                if statements.iter().any(points_back) {
+                    Ok(())
+                } else {
+                    check_may_be_repointed(recovery, target)
+                }
             }
             _ => Ok(()),
         }
@@ -181,10 +190,10 @@ impl Barriers {
 
     /// Checks, with semi-sync, that the candidate has the source side enabled and as many replicas as a
     /// commit waits for.
-    fn ackers_follow(&self, recovery: &Recovery) -> Result<(), String> {
+    fn check_ackers_attached(&self, recovery: &Recovery) -> Result<(), String> {
         let Some(decision) = &recovery.decision else { return Ok(()) };
         let Some(acks) = decision.semi_sync_acks else { return Ok(()) };
-        let followers = self.followers.get(&recovery.id);
+        let followers = self.repointed.get(&recovery.id);
         let ready = decision
             .ackers
             .iter()
@@ -193,13 +202,18 @@ impl Barriers {
         if ready < acks as usize {
             return Err(format!("writable with {ready} ackers, and a commit waits for {acks}"));
         }
-        self.on_candidate(recovery, "enable_semi_sync_source")
+        self.check_done_on_candidate(recovery, "enable_semi_sync_source")
     }
 }
 
 /// Checks that only the candidate is made writable, after the point of no return and with all required
 /// transactions.
-fn writable(world: &World, recovery: &Recovery, server: ServerNo, target: &ServerId) -> Result<(), String> {
+fn check_may_become_writable(
+    world: &World,
+    recovery: &Recovery,
+    server: ServerNo,
+    target: &ServerId,
+) -> Result<(), String> {
     if !world.fleet.server(server).runs() || world.impostors.since(server).is_some() {
         // The statement reaches either no server (which may have lost data by now) or an impostor, which
         // rejects it (P11).
@@ -221,7 +235,7 @@ fn writable(world: &World, recovery: &Recovery, server: ServerNo, target: &Serve
 
 /// Checks that a replica is repointed only after the publication or in a rollback. Semi-sync replicas and the
 /// recipients of a catch-up may be repointed as soon as the candidate is chosen.
-fn pointed(recovery: &Recovery, target: &ServerId) -> Result<(), String> {
+fn check_may_be_repointed(recovery: &Recovery, target: &ServerId) -> Result<(), String> {
     let acker = recovery
         .decision
         .as_ref()

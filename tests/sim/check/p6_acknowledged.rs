@@ -33,16 +33,16 @@ pub struct Acknowledged {
     written: BTreeMap<u64, Arc<Txn>>,
     /// A fault made the semi-sync timeout finite. Later writes are unprotected, possibly before the product
     /// can notice.
-    tampered: bool,
+    timeout_made_finite: bool,
     /// A power failure may have truncated a binlog, so one GTID can mean different transactions on different
     /// servers.
-    renumbered: bool,
+    gtids_may_be_reused: bool,
     /// Servers that have acknowledged a write since the last power failure.
     resumed: BTreeSet<ServerNo>,
     /// Replicas that were read when their receivers were stopped, by recovery.
     read: BTreeSet<(u64, ServerNo)>,
     /// When each candidate was last verified to have the required transactions.
-    proven: BTreeMap<ServerNo, u64>,
+    verified_at: BTreeMap<ServerNo, u64>,
 }
 
 impl Check for Acknowledged {
@@ -52,13 +52,13 @@ impl Check for Acknowledged {
 
     fn on_event(&mut self, now: u64, event: &Event, world: &World) -> Result<(), String> {
         match event {
-            Event::Acknowledged { server, row, .. } if !world.forgot_semi_sync(*server) => {
-                self.acknowledged(*server, *row, world);
+            Event::Acknowledged { server, row, .. } if !world.lost_semi_sync_at_restart(*server) => {
+                self.record_ack(*server, *row, world);
             }
             Event::Fault { what, .. } => {
-                self.tampered |= what.starts_with("SemiSyncTimeout");
+                self.timeout_made_finite |= what.starts_with("SemiSyncTimeout");
                 if what.contains("Power") {
-                    self.renumbered = true;
+                    self.gtids_may_be_reused = true;
                     self.resumed.clear();
                 }
             }
@@ -72,7 +72,7 @@ impl Check for Acknowledged {
             Event::StepBegan { step, .. }
                 if ["make_writable", "verify_write"].contains(&step.action.name()) =>
             {
-                self.proven.extend(world.server_at(&step.target.address).map(|server| (server, now)));
+                self.verified_at.extend(world.server_at(&step.target.address).map(|server| (server, now)));
             }
             Event::Sent { server, permit, action: "unfence", statements, .. }
                 if statements.iter().any(|statement| matches!(statement, Statement::ReadOnly(false))) =>
@@ -85,7 +85,7 @@ impl Check for Acknowledged {
         }
         let Some((Change::Publish { recovery }, _)) = applied_change(event) else { return Ok(()) };
         match world.group.state.recoveries.get(recovery) {
-            Some(recovery) => self.published(recovery, world),
+            Some(recovery) => self.check_published(recovery, world),
             None => Ok(()),
         }
     }
@@ -94,20 +94,20 @@ impl Check for Acknowledged {
 impl Acknowledged {
     /// Records an acknowledged row. Forgets rows that the server lost in a power failure, because it now
     /// reuses their GTIDs.
-    fn acknowledged(&mut self, server: ServerNo, row: u64, world: &World) {
+    fn record_ack(&mut self, server: ServerNo, row: u64, world: &World) {
         let log = &world.fleet.server(server).log;
         if let Some(txn) = written_in(row, log) {
             self.written.insert(row, txn.clone());
         }
         let rows = self.rows.entry(server).or_default();
-        if self.resumed.insert(server) && self.renumbered {
+        if self.resumed.insert(server) && self.gtids_may_be_reused {
             rows.retain(|row| log.holds(*row));
         }
         rows.push(row);
     }
 
     fn is_protected(&self, recovery: &Recovery) -> bool {
-        recovery.semi_sync.is_some() && !self.tampered && !recovery.waived.contains(&Waiver::Loss)
+        recovery.semi_sync.is_some() && !self.timeout_made_finite && !recovery.waived.contains(&Waiver::Loss)
     }
 
     /// Checks that an unfenced old primary lacks no acknowledged row that this recovery could have seen on a
@@ -121,7 +121,7 @@ impl Acknowledged {
         let holders: Vec<&Log> = holders.map(|(_, no)| &world.fleet.server(*no).log).collect();
         // If the server came back writable and reused the GTID, the loss is not visible in GTID sets.
         let is_visible_loss =
-            |row: u64, holder: &&Log| holder.holds(row) && !stands_for_another(row, holder, log);
+            |row: u64, holder: &&Log| holder.holds(row) && !is_gtid_reused(row, holder, log);
         let lost =
             |row: &&u64| !log.holds(**row) && holders.iter().any(|holder| is_visible_loss(**row, holder));
         let describe = || format!("server {} was made writable by recovery {}", old.0, recovery.id);
@@ -148,7 +148,7 @@ impl Acknowledged {
     }
 
     /// Checks that the published primary has the rows that the old primary acknowledged.
-    fn published(&self, recovery: &Recovery, world: &World) -> Result<(), String> {
+    fn check_published(&self, recovery: &Recovery, world: &World) -> Result<(), String> {
         let Some(decision) = &recovery.decision else { return Ok(()) };
         let switchover = recovery.kind == RecoveryKind::Switchover;
         if !switchover && !self.is_protected(recovery) {
@@ -163,7 +163,7 @@ impl Acknowledged {
             // An impostor has taken over the address since it was read (P11).
             return Ok(());
         }
-        let failed = self.proven.get(&new).zip(world.fleet.server(new).power_failed_ms);
+        let failed = self.verified_at.get(&new).zip(world.fleet.server(new).power_failed_ms);
         if failed.is_some_and(|(proven, failed)| failed >= *proven) {
             // The power failed between the verification and the publication, a limit that docs/failover.md
             // describes.
@@ -173,7 +173,7 @@ impl Acknowledged {
         let is_gtid_taken = |row: u64| {
             self.written.get(&row).is_some_and(|txn| new_log.executed_as_read().contains(&txn.gtid))
         };
-        let excused = |row| self.renumbered && is_gtid_taken(row);
+        let excused = |row| self.gtids_may_be_reused && is_gtid_taken(row);
         let is_required = |row| !switchover || old_log.holds(row);
         let lost = |row: &&u64| !new_log.holds(**row) && is_required(**row) && !excused(**row);
         self.check_none_lost(old, lost, || format!("server {} is published", new.0))
@@ -182,7 +182,7 @@ impl Acknowledged {
 
 /// Returns whether the GTID that the row has in `origin` is already used in `other`, by a transaction that is
 /// committed or waits for its acknowledgement.
-fn stands_for_another(row: u64, origin: &Log, other: &Log) -> bool {
+fn is_gtid_reused(row: u64, origin: &Log, other: &Log) -> bool {
     written_in(row, origin).is_some_and(|txn| {
         let in_binlog = other.entries().iter().rev().any(|entry| entry.txn.gtid == txn.gtid);
         in_binlog || other.executed_as_read().contains(&txn.gtid)

@@ -9,7 +9,7 @@ use quorate::{
     model::server::ServerId,
 };
 
-use super::{Check, converges::is_left_by};
+use super::{Check, converges::is_left_unrestored};
 use crate::{
     fleet::{ServerNo, channel::Receiver},
     trace::Event,
@@ -19,7 +19,7 @@ use crate::{
 #[derive(Default)]
 pub struct Undone {
     /// Whether an injected fault stops a receiver in this run, as an operator might.
-    by_hand: bool,
+    receiver_stopped_by_fault: bool,
 }
 
 impl Check for Undone {
@@ -28,13 +28,16 @@ impl Check for Undone {
     }
 
     fn on_event(&mut self, _: u64, event: &Event, _: &World) -> Result<(), String> {
-        self.by_hand |= matches!(event, Event::Fault { what, .. } if what.starts_with("StopReceiver"));
+        self.receiver_stopped_by_fault |=
+            matches!(event, Event::Fault { what, .. } if what.starts_with("StopReceiver"));
         Ok(())
     }
 
     fn end(&mut self, world: &World) -> Result<(), String> {
         let state = &world.group.state;
-        let Some(cluster) = state.clusters.values().next().filter(|_| !self.by_hand) else { return Ok(()) };
+        let Some(cluster) = state.clusters.values().next().filter(|_| !self.receiver_stopped_by_fault) else {
+            return Ok(());
+        };
         // Consider only recoveries after the last successful one, which repointed every replica.
         let ended = state.recoveries.values().rev();
         let later_recoveries: Vec<&Recovery> =
@@ -49,7 +52,7 @@ impl Check for Undone {
         // unknown outcome took effect late.
         let is_left_to_operator = |server: &ServerId| {
             state.recoveries.values().any(|r| r.left_behind.iter().any(|(id, _)| id == server))
-                || state.operations.values().any(|operation| is_left_by(&operation.course, server))
+                || state.operations.values().any(|operation| is_left_unrestored(&operation.course, server))
         };
         let revoked = later_recoveries.iter().flat_map(|recovery| &recovery.revoked);
         for target in revoked.map(|revoked| &revoked.target) {
@@ -59,7 +62,7 @@ impl Check for Undone {
             let mut open = state.operations.values().filter(|operation| !operation.course.ended());
             let is_moving =
                 open.any(|operation| operation.changed_servers().any(|changed| *changed == target.server));
-            let must_be_running = follows(cluster, &target.server) && !reported && !is_moving;
+            let must_be_running = is_direct_replica(cluster, &target.server) && !reported && !is_moving;
             if must_be_running && is_receiver_stopped(world, server_no) {
                 return Err(format!(
                     "the receiver of server {} was stopped by a recovery and never restarted",
@@ -72,7 +75,7 @@ impl Check for Undone {
 }
 
 /// Returns whether the server is recorded as a direct replica of the primary and is in service.
-fn follows(cluster: &Cluster, server: &ServerId) -> bool {
+fn is_direct_replica(cluster: &Cluster, server: &ServerId) -> bool {
     let member = cluster.members.get(server).filter(|member| member.state == MemberState::Normal);
     cluster.primary.is_some() && member.is_some_and(|member| member.source == cluster.primary)
 }

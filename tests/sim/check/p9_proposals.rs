@@ -23,19 +23,23 @@ impl Check for Proposals {
     fn on_event(&mut self, _: u64, event: &Event, world: &World) -> Result<(), String> {
         let Event::Proposed { index, term, command, .. } = event else { return Ok(()) };
         self.acknowledged.insert(*index, (*term, command.clone()));
-        holds(world, *index, *term, command)
+        check_in_log(world, *index, *term, command)
     }
 
     fn end(&mut self, world: &World) -> Result<(), String> {
-        self.acknowledged.iter().try_for_each(|(index, (term, command))| holds(world, *index, *term, command))
+        self.acknowledged
+            .iter()
+            .try_for_each(|(index, (term, command))| check_in_log(world, *index, *term, command))
     }
 }
 
-fn holds(world: &World, index: u64, term: u64, command: &Command) -> Result<(), String> {
+fn check_in_log(world: &World, index: u64, term: u64, command: &Command) -> Result<(), String> {
     let name = command.change.name();
     match world.group.entry(index) {
         None => Err(format!("{name} was acknowledged at log index {index}, which no node has applied")),
-        Some(entry) if entry.term == term && entry.load == EntryPayload::Command(command.clone()) => Ok(()),
+        Some(entry) if entry.term == term && entry.payload == EntryPayload::Command(command.clone()) => {
+            Ok(())
+        }
         Some(entry) => Err(format!(
             "{name} was acknowledged at log index {index} of term {term}; there is another entry, of term {}",
             entry.term

@@ -40,7 +40,7 @@ impl Check for Votes {
             Event::NodeOpened(node) => {
                 let voter = &world.nodes[node];
                 let (voted_term, stored_term) =
-                    (self.newest.get(&voter.incarnation), voter.home.term_on_disk());
+                    (self.newest.get(&voter.incarnation), voter.storage.term_on_disk());
                 match voted_term {
                     Some(voted_term) if *voted_term > stored_term => Err(format!(
                         "node {node} has voted in term {voted_term} and remembers term {stored_term}"
@@ -59,7 +59,7 @@ impl Check for Votes {
     fn end(&mut self, world: &World) -> Result<(), String> {
         for (request, index) in &self.acknowledged {
             let entry = world.group.entry(*index);
-            let holds = entry.is_some_and(|entry| match &entry.load {
+            let holds = entry.is_some_and(|entry| match &entry.payload {
                 EntryPayload::Command(command) => command.request_id.as_ref() == Some(request),
                 _ => false,
             });

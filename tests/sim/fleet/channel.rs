@@ -16,7 +16,7 @@ pub struct Channel {
     /// Configured delay, milliseconds.
     pub delay_ms: u64,
     /// The source as last seen: `server_uuid` and `server_id`.
-    pub seen: Option<(Option<String>, u32)>,
+    pub source_identity: Option<(Option<String>, u32)>,
     pub receiver: Receiver,
     /// The receiver's last error.
     pub receiver_error: Option<(u32, String)>,
@@ -37,7 +37,7 @@ pub struct Channel {
     /// Whether semi-sync was enabled when the receiver connected.
     pub semi_sync: bool,
     /// Heartbeat state of the stream.
-    pub flow: Heartbeats,
+    pub heartbeats: Heartbeats,
 }
 
 /// The receiver thread.
@@ -78,7 +78,7 @@ pub struct Heartbeats {
     /// When the last one came.
     pub last_ms: Option<u64>,
     /// When the last event or heartbeat arrived.
-    pub heard_ms: u64,
+    pub last_received_ms: u64,
 }
 
 impl Heartbeats {
@@ -91,7 +91,7 @@ impl Heartbeats {
     /// Records an event, which restarts the source's heartbeat timer.
     pub fn on_event(&mut self, now_ms: u64) {
         self.settle(now_ms);
-        self.heard_ms = now_ms;
+        self.last_received_ms = now_ms;
         self.next_ms = now_ms + self.period_ms;
     }
 
@@ -111,7 +111,7 @@ impl Heartbeats {
         self.count += beats;
         let last = self.next_ms + (beats - 1) * self.period_ms;
         self.last_ms = Some(last);
-        self.heard_ms = last;
+        self.last_received_ms = last;
         self.next_ms = last + self.period_ms;
     }
 }
@@ -123,7 +123,7 @@ impl Channel {
             name: name.to_owned(),
             options,
             delay_ms: 0,
-            seen: None,
+            source_identity: None,
             receiver: Receiver::Stopped,
             receiver_error: None,
             applier_running: false,
@@ -134,7 +134,7 @@ impl Channel {
             read: 0,
             applied: 0,
             semi_sync: false,
-            flow: Heartbeats::default(),
+            heartbeats: Heartbeats::default(),
         }
     }
 

@@ -100,19 +100,19 @@ impl SimServer {
             (Some(code), Some(wait)) => self.interrupt(id, &statement, wait, code, now_ms),
             (_, wait) => self.execute(id, &statement, wait, now_ms),
         };
-        self.spy(id, &statement, &progress);
-        self.settle_turn(id, progress, limit, now_ms)
+        self.record_statement(id, &statement, &progress);
+        self.apply_progress(id, progress, limit, now_ms)
     }
 
     /// Records a statement that an executor session completed, if recording is on.
-    fn spy(&mut self, id: u64, statement: &Statement, progress: &Progress) {
+    fn record_statement(&mut self, id: u64, statement: &Statement, progress: &Progress) {
         let executor = self.sessions.get(&id).is_some_and(|session| session.account == Account::Executor);
         if let (Some(recorded), Progress::Done(_), true) = (&mut self.recorded, progress, executor) {
             recorded.push(statement.clone());
         }
     }
 
-    fn settle_turn(&mut self, id: u64, progress: Progress, limit: u64, now_ms: u64) -> bool {
+    fn apply_progress(&mut self, id: u64, progress: Progress, limit: u64, now_ms: u64) -> bool {
         let Some(session) = self.sessions.get_mut(&id) else { return false };
         let Some(running) = session.running.as_mut() else { return false };
         match progress {
@@ -205,9 +205,9 @@ impl SimServer {
             Statement::ReadFacts(inventory) => {
                 Progress::Done(Reply::Facts(self.read_facts(*inventory, now_ms)))
             }
-            Statement::TakeMark(name) => Progress::Done(Reply::Mark(self.take_mark(id, name))),
+            Statement::TakeMark(name) => Progress::Done(Reply::Mark(self.take_user_lock(id, name))),
             Statement::MarkHolders(names) => {
-                let holders = names.iter().filter_map(|name| self.mark_holder(name)).collect();
+                let holders = names.iter().filter_map(|name| self.user_lock_holder(name)).collect();
                 Progress::Done(Reply::Holders(holders))
             }
             Statement::ListClients => Progress::Done(Reply::Clients(self.clients(id, now_ms))),
@@ -280,20 +280,20 @@ impl SimServer {
     }
 
     /// Takes a named lock. Returns the holder if another session has it.
-    fn take_mark(&mut self, id: u64, name: &str) -> Option<u64> {
-        match self.mark_holder(name) {
+    fn take_user_lock(&mut self, id: u64, name: &str) -> Option<u64> {
+        match self.user_lock_holder(name) {
             Some(holder) if holder != id => Some(holder),
             Some(_) => None,
             None => {
                 let session = self.sessions.get_mut(&id)?;
-                session.marks.push(name.to_owned());
+                session.user_locks.push(name.to_owned());
                 None
             }
         }
     }
 
-    fn mark_holder(&self, name: &str) -> Option<u64> {
-        let holds = |session: &&super::session::Session| session.marks.iter().any(|held| held == name);
+    fn user_lock_holder(&self, name: &str) -> Option<u64> {
+        let holds = |session: &&super::session::Session| session.user_locks.iter().any(|held| held == name);
         self.sessions.values().find(holds).map(|session| session.id)
     }
 
@@ -336,14 +336,14 @@ impl SimServer {
         match self.may_kill(killer, target) {
             Err(error) => Progress::Fail(error),
             Ok(()) => {
-                self.cut(target, "killed");
+                self.kill_session(target, "killed");
                 ok()
             }
         }
     }
 
     /// Disconnects a session's client. The session ends once its statement can be interrupted.
-    pub(super) fn cut(&mut self, target: u64, why: &str) {
+    pub(super) fn kill_session(&mut self, target: u64, why: &str) {
         let Some(session) = self.sessions.get_mut(&target) else { return };
         if session.killed {
             return;
@@ -378,7 +378,7 @@ impl SimServer {
             Some(Wait::Update(_)) => return self.commit(id, statement, now_ms),
             _ => {}
         }
-        if let Some(progress) = self.held_up(id, statement, wait, now_ms) {
+        if let Some(progress) = self.blocked_or_refused(id, statement, wait, now_ms) {
             return progress;
         }
         match statement {
@@ -401,17 +401,17 @@ impl SimServer {
                     None => self.commit(id, statement, now_ms),
                 }
             }
-            Statement::WriteProof(..) if !self.log.has_proof_schema() => {
+            Statement::WriteProof(..) if !self.log.has_test_write_schema() => {
                 fail(code::NO_SUCH_TABLE, "Table 'quorate.verified_write' doesn't exist")
             }
-            Statement::CreateProof(_) if self.log.has_proof_schema() => ok(),
+            Statement::CreateProof(_) if self.log.has_test_write_schema() => ok(),
             _ => self.commit(id, statement, now_ms),
         }
     }
 
     /// Returns a wait if a new write is blocked by a pending read-only switch or a lock, or an error if the
     /// server is read-only.
-    fn held_up(
+    fn blocked_or_refused(
         &mut self,
         id: u64,
         statement: &Statement,

@@ -24,7 +24,7 @@ const INITIAL_UPTIME_S: u64 = 86_400;
 impl SimServer {
     /// Returns the server's current facts.
     pub fn read_facts(&mut self, inventory: bool, now_ms: u64) -> Arc<ServerFacts> {
-        self.channels.iter_mut().for_each(|channel| channel.flow.settle(now_ms));
+        self.channels.iter_mut().for_each(|channel| channel.heartbeats.settle(now_ms));
         let mut facts = match self.fresh_facts() {
             Some(facts) => facts,
             None => Arc::new(self.build_facts()),
@@ -33,7 +33,7 @@ impl SimServer {
         if !self.channels.is_empty() {
             let changing = Arc::make_mut(&mut facts);
             for (shown, channel) in changing.channels.iter_mut().zip(&self.channels) {
-                renew(self.flavor(), shown, channel, now_ms);
+                refresh(self.flavor(), shown, channel, now_ms);
             }
         }
         let uptime_s = (EPOCH_S + now_ms / 1000).saturating_sub(self.started_at_s());
@@ -78,7 +78,7 @@ impl SimServer {
             binlog_format: Some(if mysql { "ROW" } else { "MIXED" }.to_owned()),
             semi_sync: self.semi_sync_facts(),
             connections: Some((self.connected(), self.spec.max_connections)),
-            channels: self.channels.iter().map(|channel| shown(self.flavor(), channel)).collect(),
+            channels: self.channels.iter().map(|channel| channel_facts(self.flavor(), channel)).collect(),
             replicas: None,
             dump_clients: None,
             durability: None,
@@ -134,8 +134,8 @@ fn position(transactions: usize) -> (String, u64) {
 }
 
 /// Returns the channel facts that do not depend on the current time.
-fn shown(flavor: Flavor, channel: &Channel) -> facts::Channel {
-    let seen = channel.seen.as_ref();
+fn channel_facts(flavor: Flavor, channel: &Channel) -> facts::Channel {
+    let seen = channel.source_identity.as_ref();
     facts::Channel {
         name: channel.name.clone(),
         source: channel.options.source.clone(),
@@ -165,11 +165,11 @@ fn shown(flavor: Flavor, channel: &Channel) -> facts::Channel {
 }
 
 /// Refreshes the channel facts that depend on the current time.
-fn renew(flavor: Flavor, shown: &mut facts::Channel, channel: &Channel, now_ms: u64) {
-    shown.heartbeats = Some(channel.flow.count);
+fn refresh(flavor: Flavor, shown: &mut facts::Channel, channel: &Channel, now_ms: u64) {
+    shown.heartbeats = Some(channel.heartbeats.count);
     if flavor == Flavor::MySql {
         // Before the first heartbeat the server shows a zero timestamp, whose age is NULL.
-        shown.heartbeat_age_ms = channel.flow.last_ms.map(|last| now_ms.saturating_sub(last));
+        shown.heartbeat_age_ms = channel.heartbeats.last_ms.map(|last| now_ms.saturating_sub(last));
     }
     shown.lag_s = lag(flavor, channel, now_ms);
 }

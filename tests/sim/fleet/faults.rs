@@ -26,7 +26,7 @@ pub enum Kill {
 impl Fleet {
     /// Kills the server's process.
     pub fn kill(&mut self, no: ServerNo, how: Kill, now_ms: u64) {
-        self.pass(now_ms);
+        self.set_time(now_ms);
         let server = &mut self.servers[no.0];
         if let Kill::Power { lost_ms } = how {
             server.power_failed = true;
@@ -41,7 +41,7 @@ impl Fleet {
 
     /// Starts `other` at this server's address, and returns the previous server with its process ended.
     pub fn replace_server(&mut self, no: ServerNo, mut other: SimServer, now_ms: u64) -> SimServer {
-        self.pass(now_ms);
+        self.set_time(now_ms);
         let server = &mut self.servers[no.0];
         server.machine_off = false;
         self.end_process(no);
@@ -52,7 +52,7 @@ impl Fleet {
         other.effects.append(&mut server.effects);
         other.next_id = other.next_id.max(server.next_id);
         (other.frozen, other.machine_off, other.stalled) = (false, false, false);
-        other.others = 0;
+        other.external_connections = 0;
         other.process = Process::Starting(now_ms + other.spec.startup_ms);
         let before = std::mem::replace(server, other);
         self.changed(no);
@@ -68,13 +68,13 @@ impl Fleet {
     }
 
     /// Starts or stops recording the statements that executor sessions complete on a server.
-    pub fn spy(&mut self, no: ServerNo, on: bool) {
+    pub fn record_statements(&mut self, no: ServerNo, on: bool) {
         self.servers[no.0].recorded = on.then(Vec::new);
     }
 
     pub(super) fn end_process(&mut self, no: ServerNo) {
         self.servers[no.0].die();
-        self.reflow = true;
+        self.heartbeats_stale = true;
         self.due(Item::Ended(no));
         self.due(Item::Server(no));
         self.schedule_streams_of(no);
@@ -83,7 +83,7 @@ impl Fleet {
     /// Restarts the process and its machine. The server responds after its startup time. A running shutdown
     /// completes first.
     pub fn restart(&mut self, no: ServerNo, now_ms: u64) {
-        self.pass(now_ms);
+        self.set_time(now_ms);
         if matches!(self.servers[no.0].process, Process::Leaving(_)) {
             self.end_process(no);
         }
@@ -99,54 +99,54 @@ impl Fleet {
     /// A clean SHUTDOWN. Clients are disconnected at once, and replicas after `replicas_for_ms` (up to 8 s on
     /// real MySQL).
     pub fn shut_down(&mut self, no: ServerNo, replicas_for_ms: u64, now_ms: u64) {
-        self.pass(now_ms);
+        self.set_time(now_ms);
         let server = &mut self.servers[no.0];
         if server.process == Process::Up {
             server.close_clients("Server shutdown in progress");
             server.process = Process::Leaving(now_ms + replicas_for_ms);
-            self.reflow = true;
+            self.heartbeats_stale = true;
             self.due(Item::Server(no));
         }
     }
 
     /// Freezes the process, like SIGSTOP.
     pub fn freeze(&mut self, no: ServerNo, now_ms: u64) {
-        self.pass(now_ms);
-        self.settle_flows();
+        self.set_time(now_ms);
+        self.count_heartbeats();
         self.servers[no.0].frozen = self.servers[no.0].process != Process::Down;
-        self.reflow = true;
+        self.heartbeats_stale = true;
     }
 
     /// Resumes the process, like SIGCONT. Statements sent in the meantime are executed.
     pub fn thaw(&mut self, no: ServerNo, now_ms: u64) {
-        self.pass(now_ms);
+        self.set_time(now_ms);
         self.servers[no.0].frozen = false;
         self.changed(no);
     }
 
     /// Hangs the disk: writes block and reads continue.
     pub fn stall(&mut self, no: ServerNo, now_ms: u64) {
-        self.pass(now_ms);
+        self.set_time(now_ms);
         self.servers[no.0].stalled = true;
     }
 
     /// Unblocks the disk.
     pub fn unstall(&mut self, no: ServerNo, now_ms: u64) {
-        self.pass(now_ms);
+        self.set_time(now_ms);
         self.servers[no.0].stalled = false;
         self.changed(no);
     }
 
     /// Sets the number of connections held by clients outside the simulation.
     pub fn occupy(&mut self, no: ServerNo, connections: u32, now_ms: u64) {
-        self.alter(no, now_ms, |server| server.others = connections);
+        self.alter(no, now_ms, |server| server.external_connections = connections);
     }
 
     /// Uses up all of the server's connections.
     pub fn saturate(&mut self, no: ServerNo, now_ms: u64) {
         self.alter(no, now_ms, |server| {
-            let own = server.connected() - server.others;
-            server.others = (server.spec.max_connections + 1).saturating_sub(own);
+            let own = server.connected() - server.external_connections;
+            server.external_connections = (server.spec.max_connections + 1).saturating_sub(own);
         });
     }
 
@@ -199,7 +199,7 @@ impl Fleet {
     }
 
     /// Enables the replica side of semi-sync by hand, and restarts the receiver so that it takes effect.
-    pub fn let_acknowledge(&mut self, no: ServerNo, now_ms: u64) {
+    pub fn enable_semi_sync_replica(&mut self, no: ServerNo, now_ms: u64) {
         self.alter(no, now_ms, |server| server.semi.replica_enabled = true);
         self.stop_threads(no, Thread::Receiver, now_ms);
         self.start_threads(no, Thread::Receiver, now_ms);
@@ -237,22 +237,22 @@ impl Fleet {
     }
 
     fn alter(&mut self, no: ServerNo, now_ms: u64, alter: impl FnOnce(&mut SimServer)) {
-        self.pass(now_ms);
+        self.set_time(now_ms);
         alter(&mut self.servers[no.0]);
         self.changed(no);
     }
 
     fn changed(&mut self, no: ServerNo) {
         self.servers[no.0].facts_stale = true;
-        self.reflow = true;
+        self.heartbeats_stale = true;
         self.due(Item::Server(no));
         self.schedule_streams_of(no);
     }
 
-    fn settle_flows(&mut self) {
+    fn count_heartbeats(&mut self) {
         for server in &mut self.servers {
             let running = server.channels.iter_mut().filter(|c| matches!(c.receiver, Receiver::Running(_)));
-            running.for_each(|channel| channel.flow.settle(self.now_ms));
+            running.for_each(|channel| channel.heartbeats.settle(self.now_ms));
         }
     }
 }

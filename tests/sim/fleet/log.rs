@@ -86,8 +86,8 @@ pub struct Log {
     sequence: u64,
     rows: BTreeSet<u64>,
     unlogged: BTreeSet<u64>,
-    proofs: BTreeMap<String, u64>,
-    has_proof_schema: bool,
+    test_writes: BTreeMap<String, u64>,
+    has_test_write_schema: bool,
 }
 
 impl Log {
@@ -107,8 +107,8 @@ impl Log {
             sequence: 0,
             rows: BTreeSet::new(),
             unlogged: BTreeSet::new(),
-            proofs: BTreeMap::new(),
-            has_proof_schema: false,
+            test_writes: BTreeMap::new(),
+            has_test_write_schema: false,
         }
     }
 
@@ -169,13 +169,13 @@ impl Log {
     }
 
     /// Returns the epoch in this recovery's test write.
-    pub fn proof(&self, recovery: &str) -> Option<u64> {
-        self.proofs.get(recovery).copied()
+    pub fn test_write(&self, recovery: &str) -> Option<u64> {
+        self.test_writes.get(recovery).copied()
     }
 
     /// Returns whether the table for the test write exists.
-    pub fn has_proof_schema(&self) -> bool {
-        self.has_proof_schema
+    pub fn has_test_write_schema(&self) -> bool {
+        self.has_test_write_schema
     }
 
     /// Returns whether a row exists or is being committed.
@@ -220,16 +220,16 @@ impl Log {
         entry.committed = true;
         let txn = entry.txn.clone();
         self.executed.merge(&txn.gtid);
-        self.take(&txn.payload);
+        self.apply_payload(&txn.payload);
     }
 
-    fn take(&mut self, payload: &Payload) {
+    fn apply_payload(&mut self, payload: &Payload) {
         match payload {
             Payload::Rows(rows) => self.rows.extend(rows),
-            Payload::Proof(part) => self.has_proof_schema |= *part == ProofPart::Table,
+            Payload::Proof(part) => self.has_test_write_schema |= *part == ProofPart::Table,
             Payload::Verified(recovery, epoch) => {
-                self.has_proof_schema = true;
-                self.proofs.insert(recovery.clone(), *epoch);
+                self.has_test_write_schema = true;
+                self.test_writes.insert(recovery.clone(), *epoch);
             }
             Payload::Update | Payload::User => {}
         }
@@ -255,7 +255,7 @@ impl Log {
         if self.flavor == Flavor::MySql || logged {
             self.executed.merge(&txn.gtid);
         }
-        self.take(&txn.payload);
+        self.apply_payload(&txn.payload);
         self.entries.push(Entry { txn: txn.clone(), logged, written_ms: now_ms, committed: true });
         Ok(())
     }
@@ -318,8 +318,8 @@ impl Log {
         self.executed = self.purged.clone();
         self.sequence = 0;
         self.rows = self.unlogged.clone();
-        self.proofs.clear();
-        self.has_proof_schema = false;
+        self.test_writes.clear();
+        self.has_test_write_schema = false;
         for Entry { txn, logged, .. } in self.entries.clone() {
             if self.flavor == Flavor::MySql || logged {
                 self.executed.merge(&txn.gtid);
@@ -327,7 +327,7 @@ impl Log {
             if self.flavor == Flavor::MariaDb || txn.server_id == self.server_id {
                 self.sequence = self.sequence.max(txn.sequence);
             }
-            self.take(&txn.payload);
+            self.apply_payload(&txn.payload);
         }
     }
 

@@ -77,10 +77,10 @@ pub struct Fleet {
     due: VecDeque<Item>,
     is_due: BTreeSet<Item>,
     /// Whether to recompute on which streams heartbeats get through.
-    reflow: bool,
+    heartbeats_stale: bool,
     last_stream: u64,
     last_ticket: u64,
-    done: Vec<ServerOutput>,
+    outputs: Vec<ServerOutput>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -131,7 +131,7 @@ impl Fleet {
 
     /// Returns when the next event is due.
     pub fn next_ms(&self) -> Option<u64> {
-        if self.reflow || !self.due.is_empty() {
+        if self.heartbeats_stale || !self.due.is_empty() {
             return Some(self.now_ms);
         }
         self.wake_ups.first().map(|(at, _)| *at)
@@ -140,8 +140,8 @@ impl Fleet {
     /// Processes all events that are due up to `now_ms`.
     pub fn advance(&mut self, now_ms: u64, net: &mut dyn Net) {
         loop {
-            if self.reflow {
-                self.find_flows(net);
+            if self.heartbeats_stale {
+                self.update_heartbeats(net);
             } else if let Some(item) = self.due.pop_front() {
                 self.is_due.remove(&item);
                 self.process(item, net);
@@ -160,24 +160,24 @@ impl Fleet {
     }
 
     /// Returns what the servers have sent to clients since the last call.
-    pub fn take_done(&mut self) -> Vec<ServerOutput> {
-        std::mem::take(&mut self.done)
+    pub fn take_outputs(&mut self) -> Vec<ServerOutput> {
+        std::mem::take(&mut self.outputs)
     }
 
-    /// Returns whether [`Self::take_done`] has anything to return.
-    pub fn has_done(&self) -> bool {
-        !self.done.is_empty()
+    /// Returns whether [`Self::take_outputs`] has anything to return.
+    pub fn has_outputs(&self) -> bool {
+        !self.outputs.is_empty()
     }
 
     /// Records that the results of [`Net::path`] may have changed.
     pub fn paths_changed(&mut self, now_ms: u64) {
-        self.pass(now_ms);
-        self.reflow = true;
+        self.set_time(now_ms);
+        self.heartbeats_stale = true;
     }
 
     /// Connects to a server and logs in, instantaneously.
     pub fn connect(&mut self, server: ServerNo, host: &str, account: Account, now_ms: u64) -> ConnectResult {
-        self.pass(now_ms);
+        self.set_time(now_ms);
         let target = &mut self.servers[server.0];
         let no = SessionNo(((server.0 as u64) << CONNECTION_BITS) | (target.next_id + 1));
         target.dial(no, account, host, now_ms)
@@ -186,7 +186,7 @@ impl Fleet {
     /// Delivers statements to a session, which runs them in order until one fails. A frozen server runs them
     /// when it thaws. A closed session never responds.
     pub fn send(&mut self, session: SessionNo, statements: Vec<Statement>, now_ms: u64) -> Ticket {
-        self.pass(now_ms);
+        self.set_time(now_ms);
         self.last_ticket += 1;
         let ticket = Ticket(self.last_ticket);
         let (server, id) = split_session_no(session);
@@ -207,7 +207,7 @@ impl Fleet {
 
     /// Marks the client as disconnected. Statements that it sent earlier are still executed.
     pub fn hang_up(&mut self, session: SessionNo, now_ms: u64) {
-        self.pass(now_ms);
+        self.set_time(now_ms);
         let (server, id) = split_session_no(session);
         if let Some(session) = self.servers[server.0].sessions.get_mut(&id) {
             session.hung_up = true;
@@ -245,7 +245,7 @@ impl Fleet {
         match server.process {
             Process::Starting(at) if at <= now && !server.machine_off => {
                 server.start(now);
-                self.reflow = true;
+                self.heartbeats_stale = true;
             }
             Process::Starting(at) => return self.wake(at, Item::Server(no)),
             Process::Leaving(at) if at <= now => return self.end_process(no),
@@ -263,7 +263,7 @@ impl Fleet {
     fn apply_effects(&mut self, no: ServerNo, net: &mut dyn Net) {
         for effect in std::mem::take(&mut self.servers[no.0].effects) {
             match effect {
-                server::Effect::Send(happened) => self.done.push(happened),
+                server::Effect::Send(happened) => self.outputs.push(happened),
                 server::Effect::Wake(at) => self.wake(at, Item::Server(no)),
                 server::Effect::CloseReceiver(stream) => self.close_receiver(stream, net),
                 server::Effect::CloseDump(stream) => self.close_dump(stream, net),
@@ -272,7 +272,7 @@ impl Fleet {
     }
 
     /// Advances the time without processing events. The caller has already processed those that were due.
-    fn pass(&mut self, now_ms: u64) {
+    fn set_time(&mut self, now_ms: u64) {
         self.now_ms = self.now_ms.max(now_ms);
     }
 

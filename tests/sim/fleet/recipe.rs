@@ -98,8 +98,7 @@ pub async fn ping(wire: &mut impl Wire, node: &Node, state: &mut SessionState) -
 
 /// Runs one step over an open session. Afterwards the session state shows whether it is still open.
 pub async fn run<W: Wire>(wire: &mut W, node: &Node, state: &mut SessionState, step: &Step) -> StepEnd {
-    let mut run =
-        Run { wire, node, slot: state, step, changed: false, notes: Vec::new(), writes_blocked: false };
+    let mut run = Run { wire, node, state, step, changed: false, notes: Vec::new(), writes_blocked: false };
     let end = run.perform(&step.action).await.unwrap_or_else(|end| end);
     run.finish(end)
 }
@@ -154,7 +153,7 @@ fn holder(reply: Option<&Reply>) -> Option<u64> {
 struct Run<'a, W> {
     wire: &'a mut W,
     node: &'a Node,
-    slot: &'a mut SessionState,
+    state: &'a mut SessionState,
     step: &'a Step,
     /// Whether a statement of this step changed anything.
     changed: bool,
@@ -234,13 +233,13 @@ impl<W: Wire> Run<'_, W> {
         if self.wire.left_ms() == 0 {
             return Err(self.refuse("the step's deadline has passed"));
         }
-        if !self.slot.is_open {
+        if !self.state.is_open {
             return Err(self.unknown("the session was closed"));
         }
         match self.wire.send(statements).await {
             Ok(answer) => Ok(answer),
             Err(SessionLost(why)) => {
-                self.slot.is_open = false;
+                self.state.is_open = false;
                 Err(self.unknown(why))
             }
         }
@@ -310,7 +309,7 @@ impl<W: Wire> Run<'_, W> {
             Some(error) => Err(Stopped::At(replies.len() - guard_count, error)),
             None => match replies.pop() {
                 Some(Reply::Facts(facts)) => {
-                    self.slot.executed = Some(facts.executed.clone());
+                    self.state.executed = Some(facts.executed.clone());
                     Ok((facts, replies))
                 }
                 _ => Err(Stopped::End(self.unknown("the server did not report its state"))),
@@ -361,8 +360,9 @@ impl<W: Wire> Run<'_, W> {
                 let note = own.into_iter().chain(self.notes).collect::<Vec<_>>().join("; ");
                 let held_off = self.writes_blocked.then(|| "a lock blocks writes".to_owned());
                 let held_off = held_off.filter(|_| !self.step.brief);
-                let facts =
-                    report.facts.map(|facts| if self.step.brief { Box::new(briefly(*facts)) } else { facts });
+                let facts = report
+                    .facts
+                    .map(|facts| if self.step.brief { Box::new(brief_facts(*facts)) } else { facts });
                 StepEnd::Done(StepReport { note, held_off, facts, ..report })
             }
             other => other,
@@ -371,7 +371,7 @@ impl<W: Wire> Run<'_, W> {
 }
 
 /// Removes the facts that a brief step does not read.
-fn briefly(mut facts: ServerFacts) -> ServerFacts {
+fn brief_facts(mut facts: ServerFacts) -> ServerFacts {
     let semi = &mut facts.semi_sync;
     (semi.source_status, semi.source_clients, semi.source_waiting, semi.replica_status) =
         (None, None, None, None);

@@ -47,7 +47,7 @@ impl SimServer {
         if thread.receiver() && channel.receiver == Receiver::Stopped {
             channel.receiver = Receiver::Waiting(now_ms);
             channel.receiver_error = None;
-            channel.flow = Default::default();
+            channel.heartbeats = Default::default();
         }
         if thread.applier() && !channel.applier_running {
             channel.applier_running = true;
@@ -97,8 +97,8 @@ impl SimServer {
         if thread.receiver() {
             let stream = channel.receiver.stream();
             channel.receiver = Receiver::Stopped;
-            channel.flow.settle(now_ms);
-            channel.flow.on = false;
+            channel.heartbeats.settle(now_ms);
+            channel.heartbeats.on = false;
             self.semi.replica_on = false;
             self.effects.extend(stream.map(Effect::CloseReceiver));
         }
@@ -132,7 +132,7 @@ impl SimServer {
             channel.discard_relay(shown);
         }
         if channel.options.source != change.source {
-            channel.seen = channel.seen.take().map(|(_, id)| (None, id));
+            channel.source_identity = channel.source_identity.take().map(|(_, id)| (None, id));
         }
         channel.options = change.clone();
         ok()

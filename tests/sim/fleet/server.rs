@@ -103,7 +103,7 @@ pub struct SimServer {
     /// Dump threads.
     pub dumps: Vec<Dump>,
     /// Connections held by clients outside the simulation, to saturate the server.
-    pub others: u32,
+    pub external_connections: u32,
     /// A row lock blocks the appliers.
     pub applier_held: bool,
     /// A backup lock held from outside the simulated sessions.
@@ -135,7 +135,7 @@ impl SimServer {
             channels: Vec::new(),
             sessions: BTreeMap::new(),
             dumps: Vec::new(),
-            others: 0,
+            external_connections: 0,
             applier_held: false,
             backup: None,
             recorded: None,
@@ -184,7 +184,7 @@ impl SimServer {
 
     /// Returns the number of connections that count against `max_connections`.
     pub fn connected(&self) -> u32 {
-        self.others + (self.sessions.len() + self.dumps.len()) as u32
+        self.external_connections + (self.sessions.len() + self.dumps.len()) as u32
     }
 
     /// Handles a connection attempt.
@@ -237,7 +237,7 @@ impl SimServer {
             channel.receiver = Receiver::Stopped;
             channel.applier_running = false;
             channel.apply_at = None;
-            channel.flow = Default::default();
+            channel.heartbeats = Default::default();
         }
         self.facts_stale = true;
     }
@@ -306,7 +306,7 @@ impl SimServer {
     }
 
     /// Returns the receiver's error code for a failed login.
-    pub(super) fn turned_away_code(dialled: &ConnectResult) -> u32 {
+    pub(super) fn login_error_code(dialled: &ConnectResult) -> u32 {
         match dialled {
             ConnectResult::TooManyConnections => u32::from(code::TOO_MANY_CONNECTIONS),
             ConnectResult::ShuttingDown => u32::from(code::SHUTTING_DOWN),

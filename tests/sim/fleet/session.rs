@@ -29,7 +29,7 @@ pub struct Session {
     /// The running batch.
     pub running: Option<Running>,
     /// User-level locks.
-    pub marks: Vec<String>,
+    pub user_locks: Vec<String>,
     /// `lock_wait_timeout`, milliseconds.
     pub lock_wait_ms: u64,
     /// `max_statement_time`, milliseconds; 0 for none.
@@ -116,7 +116,7 @@ impl Session {
             interrupted: None,
             inbox: VecDeque::new(),
             running: None,
-            marks: Vec::new(),
+            user_locks: Vec::new(),
             // The defaults are a year on MySQL and a day on MariaDB.
             lock_wait_ms: 86_400_000,
             statement_ms: 0,

@@ -152,8 +152,8 @@ impl Fleet {
     fn receiver_waits(&mut self, replica: ServerNo, at: usize, retry_at_ms: u64) {
         let server = &mut self.servers[replica.0];
         let channel = &mut server.channels[at];
-        channel.flow.settle(self.now_ms);
-        channel.flow.on = false;
+        channel.heartbeats.settle(self.now_ms);
+        channel.heartbeats.on = false;
         channel.receiver = Receiver::Waiting(retry_at_ms);
         server.semi.replica_on = false;
         server.facts_stale = true;
@@ -212,7 +212,7 @@ impl Fleet {
             return;
         };
         if let Some(failure) = self.servers[source.0].login_failure(Account::Replication) {
-            let code = SimServer::turned_away_code(&failure);
+            let code = SimServer::login_error_code(&failure);
             // A hanging login is never answered.
             if failure != super::statement::ConnectResult::Silent {
                 self.send_down(id, Down::TurnedAway(code, format!("{failure:?}")), net);
@@ -288,7 +288,7 @@ impl Fleet {
         server.dumps.retain(|dump| dump.stream != id);
         server.facts_stale = true;
         server.fall_back_if_too_few();
-        self.reflow = true;
+        self.heartbeats_stale = true;
         self.due(Item::Server(source));
     }
 
@@ -354,14 +354,14 @@ impl Fleet {
                 return;
             }
             let Some(message) = self.streams[at].down.next(now) else { return };
-            if !host.machine_off && !self.take_down(id, replica, message, net) {
+            if !host.machine_off && !self.on_source_message(id, replica, message, net) {
                 return;
             }
         }
     }
 
     /// Handles a message from the source, and returns whether the stream stays open.
-    fn take_down(&mut self, id: u64, replica: ServerNo, message: Down, net: &mut dyn Net) -> bool {
+    fn on_source_message(&mut self, id: u64, replica: ServerNo, message: Down, net: &mut dyn Net) -> bool {
         let now = self.now_ms;
         let server = &mut self.servers[replica.0];
         let Some(at) = server.channels.iter().position(|c| c.receiver.stream() == Some(id)) else {
@@ -377,9 +377,9 @@ impl Fleet {
                 channel.semi_sync = semi_sync;
                 channel.receiver = Receiver::Running(id);
                 channel.receiver_error = None;
-                channel.seen = Some((uuid, server_id));
-                channel.flow.connected(now, channel.options.heartbeat_ms);
-                self.reflow = true;
+                channel.source_identity = Some((uuid, server_id));
+                channel.heartbeats.connected(now, channel.options.heartbeat_ms);
+                self.heartbeats_stale = true;
             }
             Down::TurnedAway(code, why) => {
                 self.close_receiver(id, net);
@@ -397,8 +397,8 @@ impl Fleet {
             }
             Down::Event(index, txn) => self.receive(id, replica, at, index, &txn, net),
             Down::Heartbeat => {
-                server.channels[at].flow.beat(now);
-                self.reflow = true;
+                server.channels[at].heartbeats.beat(now);
+                self.heartbeats_stale = true;
             }
             // The receiver reconnects at once, and then at its retry interval.
             Down::Fin => {
@@ -426,7 +426,7 @@ impl Fleet {
         let own = txn.server_id == server.spec.server_id;
         let had = flavor == Flavor::MySql && server.log.executed().contains(&txn.gtid);
         let channel = &mut server.channels[at];
-        channel.flow.on_event(now);
+        channel.heartbeats.on_event(now);
         channel.read += 1;
         match flavor {
             _ if own || had => channel.applied += usize::from(channel.relay.is_empty()),
@@ -470,7 +470,7 @@ impl Fleet {
         let replica = self.streams.iter().find(|stream| stream.id == id)?.replica;
         let running = |receiver: Receiver| matches!(receiver, Receiver::Running(stream) if stream == id);
         let channels = &mut self.servers[replica.0].channels;
-        channels.iter_mut().find(|channel| running(channel.receiver)).map(|channel| &mut channel.flow)
+        channels.iter_mut().find(|channel| running(channel.receiver)).map(|channel| &mut channel.heartbeats)
     }
 
     /// Reconnects a receiver that has received nothing, or has been connecting, for `replica_net_timeout`.
@@ -487,8 +487,8 @@ impl Fleet {
         let channel = &server.channels[at];
         let (deadline, dialling) = match channel.receiver {
             Receiver::Dialling(_, deadline) => (deadline, true),
-            _ if channel.flow.on => return,
-            _ => (channel.flow.heard_ms + server.spec.net_timeout_ms, false),
+            _ if channel.heartbeats.on => return,
+            _ => (channel.heartbeats.last_received_ms + server.spec.net_timeout_ms, false),
         };
         let retry_ms = channel.options.connect_retry_s * 1000;
         if now < deadline {
@@ -504,8 +504,8 @@ impl Fleet {
     }
 
     /// Recomputes on which streams heartbeats get through.
-    pub(super) fn find_flows(&mut self, net: &mut dyn Net) {
-        self.reflow = false;
+    pub(super) fn update_heartbeats(&mut self, net: &mut dyn Net) {
+        self.heartbeats_stale = false;
         let now = self.now_ms;
         for at in 0..self.streams.len() {
             let Stream { id, source, replica, dump_open, .. } = self.streams[at];

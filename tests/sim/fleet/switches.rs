@@ -69,7 +69,7 @@ impl SimServer {
             let plain = |account: Account| !account.is_privileged();
             let cut: Vec<u64> =
                 self.sessions.values().filter(|s| s.id != own && plain(s.account)).map(|s| s.id).collect();
-            cut.into_iter().for_each(|id| self.cut(id, "The server is currently in offline mode"));
+            cut.into_iter().for_each(|id| self.kill_session(id, "The server is currently in offline mode"));
             let dumps: Vec<u64> = self.dumps.iter().map(|dump| dump.stream).collect();
             self.effects.extend(dumps.into_iter().map(super::server::Effect::CloseDump));
         }

@@ -32,7 +32,7 @@ pub enum EntryPayload {
 pub struct Entry {
     /// Term of the leader that made it.
     pub term: u64,
-    pub load: EntryPayload,
+    pub payload: EntryPayload,
 }
 
 /// A state as of an index.
@@ -144,7 +144,7 @@ impl Disk {
     /// Adds an entry.
     pub fn push(&mut self, entry: Arc<Entry>) -> u64 {
         let index = self.log.push(entry.clone());
-        if let EntryPayload::Config(config) = &entry.load {
+        if let EntryPayload::Config(config) = &entry.payload {
             self.configs.push((index, config.clone()));
         }
         index

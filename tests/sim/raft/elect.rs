@@ -13,7 +13,7 @@ use crate::{
 #[derive(Debug, Clone, Copy)]
 pub(super) struct VoteRequest {
     /// Whether this is a pre-vote.
-    pub(super) pre: bool,
+    pub(super) is_pre_vote: bool,
     pub(super) term: u64,
     /// The index and the term of the candidate's last entry.
     pub(super) last: (u64, u64),
@@ -78,11 +78,14 @@ impl World {
             entry.disk.term += 1;
             entry.disk.voted = Some(node);
         }
-        let request =
-            VoteRequest { pre, term: entry.disk.term + u64::from(pre), last: entry.disk.log.last() };
+        let request = VoteRequest {
+            is_pre_vote: pre,
+            term: entry.disk.term + u64::from(pre),
+            last: entry.disk.log.last(),
+        };
         let live = &mut entry.process.as_mut().expect("it runs").raft;
         live.role = Role::Candidate;
-        live.pre = pre;
+        live.is_pre_vote = pre;
         live.votes = [node].into();
         live.leader = None;
         self.publish_leadership(node);
@@ -95,7 +98,7 @@ impl World {
     }
 
     fn on_vote_request(&mut self, node: u64, from: u64, request: VoteRequest) {
-        if request.term > self.nodes[&node].disk.term && !request.pre {
+        if request.term > self.nodes[&node].disk.term && !request.is_pre_vote {
             self.follow(node, request.term, None);
         }
         let min = self.group.timing.election_max_ms / 2;
@@ -104,9 +107,9 @@ impl World {
         let live = &entry.process.as_ref().expect("it runs").raft;
         let last = entry.disk.log.last();
         let complete = (request.last.1, request.last.0) >= (last.1, last.0);
-        let granted = match request.pre {
+        let granted = match request.is_pre_vote {
             true => {
-                let quiet = !live.leads() && now.saturating_sub(live.heard_ms) >= min;
+                let quiet = !live.leads() && now.saturating_sub(live.last_contact_ms) >= min;
                 request.term > entry.disk.term && complete && quiet
             }
             false => {
@@ -114,12 +117,12 @@ impl World {
                 request.term == entry.disk.term && complete && free
             }
         };
-        if granted && !request.pre {
+        if granted && !request.is_pre_vote {
             entry.disk.voted = Some(from);
         }
         let term = entry.disk.term;
-        if granted && !request.pre {
-            self.note(Event::Voted { node, term, for_node: from });
+        if granted && !request.is_pre_vote {
+            self.record_event(Event::Voted { node, term, for_node: from });
             self.arm_election(node);
         }
         self.send(node, from, move |world, to| world.on_vote_response(to, node, request, term, granted));
@@ -131,8 +134,8 @@ impl World {
         }
         let entry = self.nodes.get_mut(&node).expect("a node");
         let live = &mut entry.process.as_mut().expect("it runs").raft;
-        let current = request.term == entry.disk.term + u64::from(request.pre);
-        if live.role != Role::Candidate || live.pre != request.pre || !current || !granted {
+        let current = request.term == entry.disk.term + u64::from(request.is_pre_vote);
+        if live.role != Role::Candidate || live.is_pre_vote != request.is_pre_vote || !current || !granted {
             return;
         }
         live.votes.insert(from);
@@ -147,7 +150,7 @@ impl World {
         if live.role != Role::Candidate || have <= config.voters.len() / 2 {
             return;
         }
-        match live.pre {
+        match live.is_pre_vote {
             true => self.campaign(node, false),
             false => self.win(node),
         }
@@ -163,16 +166,16 @@ impl World {
         let live = &mut entry.process.as_mut().expect("it runs").raft;
         live.role = Role::Leader;
         live.leader = Some(node);
-        live.led_from = last + 1;
+        live.first_own_index = last + 1;
         live.peers.clear();
         let peers: Vec<u64> = entry.disk.config().voters.keys().copied().filter(|id| *id != node).collect();
         for peer in peers {
             let progress = super::Progress { next: last + 1, acked_ms: now, ..Default::default() };
             live.peers.insert(peer, progress);
         }
-        self.note(Event::Leads { node, term });
+        self.record_event(Event::Leads { node, term });
         self.publish_leadership(node);
-        self.append_own(node, Entry { term, load: EntryPayload::Blank });
+        self.append_own(node, Entry { term, payload: EntryPayload::Blank });
         self.heartbeat(node, term);
     }
 
@@ -190,7 +193,7 @@ impl World {
         live.leader = leader;
         live.barriers.clear();
         if led && live.proposals() > 0 {
-            self.counts.reach("proposal with unknown outcome");
+            self.counts.record("proposal with unknown outcome");
         }
         self.publish_leadership(node);
         if led || leader.is_some() {
@@ -238,7 +241,7 @@ impl World {
         let entry = &self.nodes[&from];
         let incarnation = entry.incarnation.clone();
         let expected_incarnation = entry.disk.config().voters.get(&to).cloned();
-        self.travel(Endpoint::Node(from), Endpoint::Node(to), move |world| {
+        self.send_packet(Endpoint::Node(from), Endpoint::Node(to), move |world| {
             let Some(entry) = world.nodes.get(&to) else { return };
             let Some(process) = &entry.process else { return };
             let admitted = match entry.disk.config().voters.get(&from) {

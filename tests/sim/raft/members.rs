@@ -5,10 +5,10 @@ use crate::{trace::Event, world::World};
 
 impl World {
     /// Writes the initial membership to every voter's log.
-    pub fn found_group(&mut self, voters: &[u64]) {
+    pub fn bootstrap_group(&mut self, voters: &[u64]) {
         let entry = std::sync::Arc::new(super::Entry {
             term: 1,
-            load: super::EntryPayload::Config(Config {
+            payload: super::EntryPayload::Config(Config {
                 voters: voters.iter().map(|id| (*id, self.nodes[id].incarnation.clone())).collect(),
             }),
         });
@@ -39,14 +39,14 @@ impl World {
         let live = &entry.process.as_ref().expect("it runs").raft;
         // One at a time, and none before this leader's first entry is committed.
         let settled = entry.disk.configs.last().is_none_or(|(at, _)| *at <= live.commit);
-        if !settled || live.commit < live.led_from {
+        if !settled || live.commit < live.first_own_index {
             return false;
         }
         let mut config = entry.disk.config().clone();
         if !change(&mut config) {
             return false;
         }
-        self.note(Event::Membership { by: leader, voters: config.voters.keys().copied().collect() });
+        self.record_event(Event::Membership { by: leader, voters: config.voters.keys().copied().collect() });
         self.append_config(leader, config);
         true
     }

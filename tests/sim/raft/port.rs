@@ -47,7 +47,7 @@ impl SimLog {
     async fn read_index(&self) -> Result<u64, ReadError> {
         let (reply, answer) = oneshot::channel();
         let (node, boot) = (self.node, self.boot);
-        let asked = self.sim.with(|world| world.ask_read(node, boot, reply));
+        let asked = self.sim.with(|world| world.request_read_index(node, boot, reply));
         let leader = asked?;
         match answer.await {
             Ok(Some(index)) => Ok(index),
@@ -106,7 +106,7 @@ impl Log for SimLog {
         let deadline = Instant::now() + self.answer_within;
         async move {
             let (node, boot) = (self.node, self.boot);
-            if let Some(held) = self.sim.with(|world| world.held_up(node, &command)) {
+            if let Some(held) = self.sim.with(|world| world.start_delay(node, &command)) {
                 self.sim.clock().sleep(held).await;
             }
             let answer = self.sim.with(|world| world.propose(node, boot, term, command))?;
@@ -138,10 +138,10 @@ impl Log for SimLog {
 
 impl World {
     /// Returns how long a fault delays this proposal before it reaches Raft.
-    fn held_up(&mut self, node: u64, command: &Command) -> Option<Duration> {
-        let hold = self.nodes.get_mut(&node)?.hold.as_mut()?;
+    fn start_delay(&mut self, node: u64, command: &Command) -> Option<Duration> {
+        let hold = self.nodes.get_mut(&node)?.start_delay.as_mut()?;
         let is_held = matches!(command.change, Change::StartRecovery(_));
-        hold.met |= is_held;
+        hold.took_effect |= is_held;
         is_held.then(|| Duration::from_millis(hold.ms))
     }
 
@@ -152,7 +152,7 @@ impl World {
         term: u64,
         command: Command,
     ) -> Result<oneshot::Receiver<Result<Committed, ProposeError>>, ProposeError> {
-        if !self.lives(node, boot) {
+        if !self.is_alive(node, boot) {
             return Err(ProposeError::Unknown { what: "this process is gone".into() });
         }
         let lease = self.group.timing.election_max_ms;
@@ -171,18 +171,18 @@ impl World {
         let (reply, answer) = oneshot::channel();
         let index = self.nodes[&node].disk.log.last().0 + 1;
         self.process(node).expect("it lives").raft.pending.insert(index, (term, reply));
-        self.append_own(node, Entry { term, load: EntryPayload::Command(command) });
+        self.append_own(node, Entry { term, payload: EntryPayload::Command(command) });
         Ok(answer)
     }
 
     /// Requests a read index from the leader that this node knows, and returns that leader.
-    fn ask_read(
+    fn request_read_index(
         &mut self,
         node: u64,
         boot: u64,
         reply: oneshot::Sender<Option<u64>>,
     ) -> Result<u64, ReadError> {
-        if !self.lives(node, boot) {
+        if !self.is_alive(node, boot) {
             return Err(ReadError::Stopped { what: "this process is gone".into() });
         }
         let live = &mut self.process(node).expect("it lives").raft;
@@ -191,9 +191,9 @@ impl World {
             return Ok(node);
         }
         let leader = live.leader.filter(|leader| *leader != node).ok_or(ReadError::NoLeader)?;
-        live.next_ask += 1;
-        let id = live.next_ask;
-        live.asked.insert(id, reply);
+        live.last_read_id += 1;
+        let id = live.last_read_id;
+        live.read_requests.insert(id, reply);
         self.send(node, leader, move |world, to| {
             world.confirm_leadership(to, ReadRequester::Node { node, boot, id })
         });

@@ -56,7 +56,7 @@ impl World {
         let boot = process.boot;
         if self.last_quorum_contact(node) + timing.election_max_ms * 5 / 2 < now {
             // The leader has had no contact with a quorum for too long, so it steps down.
-            self.note(Event::StepsDown { node, term });
+            self.record_event(Event::StepsDown { node, term });
             return self.follow(node, term, None);
         }
         self.broadcast(node);
@@ -72,7 +72,7 @@ impl World {
             true => self.now,
             false => live.peers.get(voter).map_or(0, |peer| peer.acked_ms),
         };
-        nth_largest(config.voters.keys().map(at).collect())
+        majority_value(config.voters.keys().map(at).collect())
     }
 
     fn send_append(&mut self, node: u64, to: u64) {
@@ -119,7 +119,7 @@ impl World {
         } else {
             self.arm_election(node);
         }
-        self.process(node).expect("it runs").raft.heard_ms = now;
+        self.process(node).expect("it runs").raft.last_contact_ms = now;
         true
     }
 
@@ -201,7 +201,7 @@ impl World {
             true => last,
             false => live.peers.get(voter).map_or(0, |peer| peer.matched),
         };
-        let quorum_index = nth_largest(entry.disk.config().voters.keys().map(matched).collect());
+        let quorum_index = majority_value(entry.disk.config().voters.keys().map(matched).collect());
         if quorum_index > live.commit && entry.disk.log.term_at(quorum_index) == Some(entry.disk.term) {
             live.commit = quorum_index;
             self.apply_ready(node);
@@ -277,7 +277,7 @@ impl World {
             Some(member) => member.raft.read(|state| *state == self.group.state),
             None => *process.raft.replica.state.lock().expect(POISON) == self.group.state,
         };
-        self.note(Event::Compared { node, index, equal });
+        self.record_event(Event::Compared { node, index, equal });
     }
 
     fn compact(&mut self, node: u64) {
@@ -296,7 +296,7 @@ impl World {
         let config = entry.disk.config_at(index);
         entry.disk.snapshot = Some(Arc::new(Snapshot { index, term, config, bytes }));
         entry.disk.log.compact(index - keep as u64);
-        self.note(Event::SnapshotMade { node, index });
+        self.record_event(Event::SnapshotMade { node, index });
     }
 
     fn on_snapshot(&mut self, node: u64, from: u64, term: u64, seq: u64, snapshot: &Arc<Snapshot>) {
@@ -312,7 +312,7 @@ impl World {
             live.pending.clear();
             live.replica.applied.set(snapshot.index);
             entry.disk.install_snapshot(snapshot.clone());
-            self.note(Event::SnapshotInstalled { node, index: snapshot.index });
+            self.record_event(Event::SnapshotInstalled { node, index: snapshot.index });
             self.publish_leadership(node);
             self.compare_now(node);
         }
@@ -327,8 +327,8 @@ impl World {
         if !live.leads() {
             return self.answer_read(node, requester, None);
         }
-        let index = live.commit.max(live.led_from);
-        live.barriers.push(super::Barrier { seq: live.seq + 1, index, asker: requester });
+        let index = live.commit.max(live.first_own_index);
+        live.barriers.push(super::Barrier { seq: live.seq + 1, index, requester });
         self.broadcast(node);
         self.settle_barriers(node);
     }
@@ -343,10 +343,10 @@ impl World {
             true => live.seq,
             false => live.peers.get(voter).map_or(0, |peer| peer.acked_seq),
         };
-        let seq = nth_largest(entry.disk.config().voters.keys().map(acked).collect());
+        let seq = majority_value(entry.disk.config().voters.keys().map(acked).collect());
         let ready: Vec<super::Barrier> = live.barriers.extract_if(.., |barrier| barrier.seq <= seq).collect();
         for barrier in ready {
-            self.answer_read(node, barrier.asker, Some(barrier.index));
+            self.answer_read(node, barrier.requester, Some(barrier.index));
         }
     }
 
@@ -358,7 +358,7 @@ impl World {
             ReadRequester::Node { node: to, boot, id } => self.send(node, to, move |world, to| {
                 world.as_process(to, boot, move |world| {
                     let live = &mut world.process(to).expect("it runs").raft;
-                    if let Some(reply) = live.asked.remove(&id) {
+                    if let Some(reply) = live.read_requests.remove(&id) {
                         let _ = reply.send(index);
                     }
                 });
@@ -391,7 +391,7 @@ impl World {
             let fresh = super::Progress { next: last + 1, acked_ms: now, ..Default::default() };
             live.peers.entry(*voter).or_insert(fresh);
         }
-        let index = self.append_own(node, Entry { term, load: EntryPayload::Config(config.clone()) });
+        let index = self.append_own(node, Entry { term, payload: EntryPayload::Config(config.clone()) });
         if let Some(process) = self.process(node) {
             process.raft.peers.retain(|peer, _| config.voters.contains_key(peer));
             self.publish_leadership(node);
@@ -401,7 +401,7 @@ impl World {
 }
 
 /// Returns the highest value that a majority has reached.
-fn nth_largest(mut values: Vec<u64>) -> u64 {
+fn majority_value(mut values: Vec<u64>) -> u64 {
     if values.is_empty() {
         return 0;
     }

@@ -39,21 +39,21 @@ pub async fn collect_frames(mut body: Body) -> Result<Vec<Piece>, Status> {
 }
 
 /// A body whose frames arrive over a channel.
-pub struct Arriving {
+pub struct StreamedBody {
     pieces: mpsc::UnboundedReceiver<Piece>,
     ended: bool,
 }
 
-impl Arriving {
+impl StreamedBody {
     /// Returns a sender for frames, and the body that yields them.
-    pub fn begun() -> (mpsc::UnboundedSender<Piece>, Body) {
+    pub fn channel() -> (mpsc::UnboundedSender<Piece>, Body) {
         let (sender, pieces) = mpsc::unbounded_channel();
-        (sender, Body::new(Arriving { pieces, ended: false }))
+        (sender, Body::new(StreamedBody { pieces, ended: false }))
     }
 
     /// Returns a complete body made of these frames.
-    pub fn whole(pieces: Vec<Piece>) -> Body {
-        let (sender, body) = Arriving::begun();
+    pub fn from_pieces(pieces: Vec<Piece>) -> Body {
+        let (sender, body) = StreamedBody::channel();
         for piece in pieces.into_iter().chain([Piece::End]) {
             // This cannot fail, because `body` holds the receiver.
             let _ = sender.send(piece);
@@ -62,7 +62,7 @@ impl Arriving {
     }
 }
 
-impl http_body::Body for Arriving {
+impl http_body::Body for StreamedBody {
     type Data = Bytes;
     type Error = Status;
 

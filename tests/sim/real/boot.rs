@@ -81,7 +81,7 @@ fn watch_applied(sim: Sim, node: u64, boot: u64, raft: Raft) -> BoxFuture<'stati
         let mut applied = raft.applied();
         loop {
             let index = *applied.borrow_and_update();
-            sim.with(|world| world.seen_applied(node, boot, index));
+            sim.with(|world| world.on_applied(node, boot, index));
             if applied.changed().await.is_err() {
                 return;
             }
@@ -94,7 +94,7 @@ fn watch_leader(sim: Sim, node: u64, raft: Raft) -> BoxFuture<'static, ()> {
         let mut leadership = raft.leadership();
         loop {
             let now = *leadership.borrow_and_update();
-            sim.with(|world| world.seen_leader(node, now));
+            sim.with(|world| world.on_leadership(node, now));
             if leadership.changed().await.is_err() {
                 return;
             }
@@ -117,7 +117,7 @@ impl World {
             node,
             boot,
             incarnation: entry.incarnation.to_string(),
-            disk: entry.home.disk.clone(),
+            disk: entry.storage.disk.clone(),
         };
         let dial_within = Duration::from_millis(self.group.timing.election_max_ms / 2);
         let net = SimNet { sim: self.handle.clone(), node, boot, dial_within };
@@ -129,24 +129,24 @@ impl World {
     }
 
     fn opened(&mut self, node: u64, boot: u64, raft: Raft, process: Option<Arc<dyn ports::Process>>) {
-        if !self.lives(node, boot) {
+        if !self.is_alive(node, boot) {
             return;
         }
         let service = raft.grpc_service();
         self.process(node).expect("it lives").member =
-            Some(Member { raft, service, process, seen: None, led: 0 });
-        self.note(Event::NodeOpened(node));
+            Some(Member { raft, service, process, inspected_index: None, led_term: 0 });
+        self.record_event(Event::NodeOpened(node));
         self.compare_disk(node);
     }
 
     fn not_opened(&mut self, node: u64, boot: u64, error: &OpenError) {
-        if !self.lives(node, boot) {
+        if !self.is_alive(node, boot) {
             return;
         }
         self.log_message(format!("node {node} cannot open its store: {error}"));
-        let has_disk_fault = self.nodes[&node].home.disk.fault().is_some();
+        let has_disk_fault = self.nodes[&node].storage.disk.fault().is_some();
         match error {
-            OpenError::DiskFull { .. } => self.counts.reach("node refused to start: disk full"),
+            OpenError::DiskFull { .. } => self.counts.record("node refused to start: disk full"),
             // The first sync failed.
             OpenError::Unwritable { .. } | OpenError::Start { .. } if has_disk_fault => {}
             other => {
@@ -159,20 +159,22 @@ impl World {
     }
 
     fn raft_stopped(&mut self, node: u64, boot: u64, why: &str) {
-        if !self.lives(node, boot) {
+        if !self.is_alive(node, boot) {
             return;
         }
         self.log_message(format!("node {node}: raft stopped: {why}"));
-        match self.nodes[&node].home.disk.fault() {
+        match self.nodes[&node].storage.disk.fault() {
             _ if why.contains("panicked") && subprocess::only_in_debug_builds() => {
                 self.log_message("this panic occurs only in debug builds")
             }
             // After a failed sync the store rejects the next write with that error, even if the disk has
             // recovered by then.
-            None if why.contains("the simulated disk") => self.counts.reach("node stopped by a failing disk"),
+            None if why.contains("the simulated disk") => {
+                self.counts.record("node stopped by a failing disk")
+            }
             None => self.record_violation("Raft stops only on disk errors", format!("node {node}: {why}")),
-            Some(super::sim_disk::DiskFault::Full) => self.counts.reach("node stopped by a full disk"),
-            Some(_) => self.counts.reach("node stopped by a failing disk"),
+            Some(super::sim_disk::DiskFault::Full) => self.counts.record("node stopped by a full disk"),
+            Some(_) => self.counts.record("node stopped by a failing disk"),
         }
         self.restart_daemon(node);
     }

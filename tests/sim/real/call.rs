@@ -19,7 +19,7 @@ use tonic::{
 };
 
 use super::{
-    body::{Arriving, Piece, collect_frames},
+    body::{Piece, StreamedBody, collect_frames},
     wire::{ConnNo, Direction},
 };
 use crate::world::{Sim, World};
@@ -73,7 +73,7 @@ impl SimLine {
             Err(_) => return Err(Status::unavailable("the connection was lost")),
         };
         guard.call = None;
-        Ok(http::Response::from_parts(head, Arriving::whole(pieces)))
+        Ok(http::Response::from_parts(head, StreamedBody::from_pieces(pieces)))
     }
 
     /// Returns the open connection, connecting first if necessary.
@@ -160,7 +160,7 @@ impl World {
         // The call was cancelled, or its connection was closed.
         let Some(call) = self.calls.calls.get_mut(&no) else { return };
         let conn = call.conn;
-        let (body_sender, body) = Arriving::begun();
+        let (body_sender, body) = StreamedBody::channel();
         for piece in &pieces {
             let _ = body_sender.send(piece.clone());
         }

@@ -159,7 +159,7 @@ pub fn entry(index: u64, value: &[u8], parts: &[Vec<u8>]) -> Entry {
         }
         Payload::Membership(membership) => EntryPayload::Config(config(&membership)),
     };
-    Entry { term: stored.log_id.leader_id, load }
+    Entry { term: stored.log_id.leader_id, payload: load }
 }
 
 /// Returns the voters, from both sets during joint consensus.

@@ -70,7 +70,7 @@ impl World {
             PowerOffInVote(to) => {
                 let to = self.select_node(to)?;
                 let undo = self.lay_trap(Trigger::Vote);
-                self.hand_over(to);
+                self.transfer_leadership(to);
                 Some(undo)
             }
             PowerOffAll => self.power_off(self.nodes.keys().copied().collect()),
@@ -80,7 +80,7 @@ impl World {
             CutBoth(..) | Bridge(_) | Mute(_) | Deaf(_) => self.cut_nodes(fault),
             HandOver(who) => {
                 let to = self.select_node(who)?;
-                self.hand_over(to).then(|| undone(|_| {}))
+                self.transfer_leadership(to).then(|| effective_undo(|_| {}))
             }
             AddLearner => self.add_temporary_node(false),
             AddVoter => self.add_temporary_node(true),
@@ -88,13 +88,13 @@ impl World {
                 let old = self.select_node(who)?;
                 self.begin_change().then_some(())?;
                 self.replace(old);
-                Some(undone(|_| {}))
+                Some(effective_undo(|_| {}))
             }
             Wipe(who) => {
                 let node = self.select_node(who)?;
                 self.begin_change().then_some(())?;
                 self.wipe(node);
-                Some(undone(move |world| world.replace(node)))
+                Some(effective_undo(move |world| world.replace(node)))
             }
         }
     }
@@ -107,7 +107,7 @@ impl World {
             }
         }
         (!off.is_empty()).then(|| {
-            undone(move |world| {
+            effective_undo(move |world| {
                 for node in off {
                     world.start_node(node);
                 }
@@ -117,7 +117,7 @@ impl World {
 
     fn inject_disk_fault(&mut self, selector: NodeSelector, fault: DiskFault) -> Option<Undo> {
         let node = self.select_node(selector)?;
-        let disk = self.nodes.get(&node)?.home.disk.clone();
+        let disk = self.nodes.get(&node)?.storage.disk.clone();
         disk.fault().is_none().then_some(())?;
         disk.set_fault(Some(fault));
         Some(Box::new(move |_| disk.set_fault(None)))
@@ -148,12 +148,12 @@ impl World {
         self.begin_change().then_some(())?;
         let new = self.new_node(beside);
         self.add_node(new, vote);
-        Some(undone(move |world| world.remove_node(new)))
+        Some(effective_undo(move |world| world.remove_node(new)))
     }
 }
 
 /// Wraps an action as the reversal of a fault that always counts as effective.
-fn undone(undo: impl FnOnce(&mut World) + Send + 'static) -> Undo {
+fn effective_undo(undo: impl FnOnce(&mut World) + Send + 'static) -> Undo {
     Box::new(move |world| {
         undo(world);
         true

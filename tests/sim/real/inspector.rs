@@ -21,8 +21,8 @@ const HEAD: &[u8] = b"h";
 
 impl World {
     /// Handles a node having applied everything up to `index`.
-    pub(super) fn seen_applied(&mut self, node: u64, boot: u64, index: u64) {
-        if self.lives(node, boot) {
+    pub(super) fn on_applied(&mut self, node: u64, boot: u64, index: u64) {
+        if self.is_alive(node, boot) {
             self.catch_up_to(node, index);
         }
     }
@@ -34,16 +34,16 @@ impl World {
 
     fn catch_up_to(&mut self, node: u64, index: u64) {
         let Some(member) = self.process(node).and_then(|process| process.member.as_mut()) else { return };
-        let from = member.seen.map_or(0, |seen| seen + 1);
+        let from = member.inspected_index.map_or(0, |seen| seen + 1);
         if index < from || index == 0 {
             return;
         }
-        member.seen = Some(index);
+        member.inspected_index = Some(index);
         let mut by_snapshot = false;
         for at in from..=index {
             match self.entry_on_disk(node, at) {
                 // Stale entries may remain in the log below an installed snapshot. They were never applied.
-                Some(entry) if self.overlaid(node, at, &entry) => by_snapshot = true,
+                Some(entry) if self.is_replaced_by_snapshot(node, at, &entry) => by_snapshot = true,
                 Some(entry) => self.note_applied(node, at, entry),
                 None if at < self.group.next_index() => by_snapshot = true,
                 None => match self.entry_of_majority(node, at) {
@@ -60,7 +60,7 @@ impl World {
         }
         // After a restart, a node starts from its own snapshot.
         if by_snapshot && from > 0 {
-            self.note(Event::SnapshotInstalled { node, index });
+            self.record_event(Event::SnapshotInstalled { node, index });
         }
         self.remember_members(node);
         if index + 1 == self.group.next_index() && self.rng.chance(4) {
@@ -87,7 +87,7 @@ impl World {
     pub(super) fn compare_disk(&mut self, node: u64) {
         for index in 0..self.group.next_index().min(self.applied(node) + 1) {
             if let Some(entry) = self.entry_on_disk(node, index)
-                && !self.overlaid(node, index, &entry)
+                && !self.is_replaced_by_snapshot(node, index, &entry)
             {
                 self.note_applied(node, index, entry);
             }
@@ -95,10 +95,10 @@ impl World {
     }
 
     /// Returns whether this entry differs from the committed one and is covered by the node's snapshot.
-    fn overlaid(&self, node: u64, index: u64, entry: &Entry) -> bool {
+    fn is_replaced_by_snapshot(&self, node: u64, index: u64, entry: &Entry) -> bool {
         let other = self.group.entry(index).is_some_and(|known| **known != *entry);
-        let head = self.nodes.get(&node).and_then(|entry| entry.home.disk.get(Tree::Snap, HEAD));
-        other && in_snapshot(head) >= Some(index)
+        let head = self.nodes.get(&node).and_then(|entry| entry.storage.disk.get(Tree::Snap, HEAD));
+        other && snapshot_last_index(head) >= Some(index)
     }
 
     /// Returns the entry that a majority of the other disks have. A leader with a slow or full disk applies
@@ -114,7 +114,7 @@ impl World {
     }
 
     fn entry_on_disk(&self, node: u64, index: u64) -> Option<Entry> {
-        let disk = &self.nodes.get(&node)?.home.disk;
+        let disk = &self.nodes.get(&node)?.storage.disk;
         let (from, to) = (index.to_be_bytes().to_vec(), (index + 1).to_be_bytes().to_vec());
         let mut pairs = disk.range(Tree::Log, Bound::Included(from), Bound::Excluded(to)).into_iter();
         let (key, value) = pairs.next()?;
@@ -127,20 +127,20 @@ impl World {
     fn remember_members(&mut self, node: u64) {
         let known = self.known_members(node);
         if let Some(entry) = self.nodes.get_mut(&node).filter(|_| !known.is_empty()) {
-            entry.home.known = known;
+            entry.storage.known = known;
         }
     }
 
     /// Handles a change in a node's view of the leadership.
-    pub(super) fn seen_leader(&mut self, node: u64, now: Leadership) {
+    pub(super) fn on_leadership(&mut self, node: u64, now: Leadership) {
         let Some(member) = self.process(node).and_then(|process| process.member.as_mut()) else { return };
-        if !now.is_leader || now.term <= member.led {
+        if !now.is_leader || now.term <= member.led_term {
             return;
         }
-        member.led = now.term;
+        member.led_term = now.term;
         // A leader has voted for itself.
         self.note_vote(node, now.term, node);
-        self.note(Event::Leads { node, term: now.term });
+        self.record_event(Event::Leads { node, term: now.term });
     }
 
     /// Inspects a response as a node sends it.
@@ -173,7 +173,7 @@ impl World {
     fn note_acknowledged(&mut self, node: u64, last: (u64, u64)) {
         let Some(entry) = self.nodes.get_mut(&node) else { return };
         // A heartbeat may refer to an index below the one already acknowledged.
-        entry.home.acknowledged = entry.home.acknowledged.max(Some(last));
+        entry.storage.acknowledged = entry.storage.acknowledged.max(Some(last));
         if !self.holds_durably(node, last) {
             let what = format!(
                 "node {node} acknowledges log index {} of term {} before it is durable",
@@ -187,9 +187,9 @@ impl World {
     /// Discards a crashed node's unsynced writes, and checks that it keeps every acknowledged entry that it
     /// still had.
     pub fn crash_disk(&mut self, node: u64, crash: Crash) {
-        let promised = self.nodes[&node].home.acknowledged.filter(|last| self.holds(node, *last));
+        let promised = self.nodes[&node].storage.acknowledged.filter(|last| self.holds(node, *last));
         let entry = self.nodes.get_mut(&node).expect("a node of the run");
-        let lost = entry.home.disk.crash(crash, &mut self.rng);
+        let lost = entry.storage.disk.crash(crash, &mut self.rng);
         if let Some((term, index)) = promised.filter(|last| !self.holds(node, *last)) {
             let what = format!(
                 "node {node} had acknowledged log index {index} of term {term}, and lost it in a crash"
@@ -197,37 +197,37 @@ impl World {
             self.record_violation("P9 acknowledged entries survive a crash", what);
         }
         if lost.vote {
-            self.counts.reach("unsynced vote lost");
+            self.counts.record("unsynced vote lost");
         }
         if lost.entries > 0 {
-            self.counts.reach("unsynced entries lost");
+            self.counts.record("unsynced entries lost");
         }
         if lost.torn {
-            self.counts.reach("high-water mark write torn");
+            self.counts.record("high-water mark write torn");
         }
         if lost != Lost::default() {
-            self.note(Event::LostWrites { node, lost });
+            self.record_event(Event::LostWrites { node, lost });
         }
     }
 
     /// Returns whether a node's disk has the entry, in its log or in its snapshot.
     fn holds(&self, node: u64, (term, index): (u64, u64)) -> bool {
-        let disk = &self.nodes[&node].home.disk;
-        in_snapshot(disk.get(Tree::Snap, HEAD)) >= Some(index)
+        let disk = &self.nodes[&node].storage.disk;
+        snapshot_last_index(disk.get(Tree::Snap, HEAD)) >= Some(index)
             || self.entry_on_disk(node, index).is_some_and(|entry| entry.term == term)
     }
 
     /// Returns whether the entry would survive a power loss.
     fn holds_durably(&self, node: u64, last: (u64, u64)) -> bool {
-        let disk = &self.nodes[&node].home.disk;
+        let disk = &self.nodes[&node].storage.disk;
         let key = last.1.to_be_bytes();
-        in_snapshot(disk.durable(Tree::Snap, HEAD)) >= Some(last.1)
+        snapshot_last_index(disk.durable(Tree::Snap, HEAD)) >= Some(last.1)
             || self.holds(node, last) && disk.durable(Tree::Log, &key) == disk.get(Tree::Log, &key)
     }
 
     fn note_vote(&mut self, node: u64, term: u64, for_node: u64) {
         let Some(entry) = self.nodes.get(&node) else { return };
-        let vote = entry.home.disk.durable(Tree::Meta, b"vote").map(|value| decode::vote(&value));
+        let vote = entry.storage.disk.durable(Tree::Meta, b"vote").map(|value| decode::vote(&value));
         // A node that follows the term's leader grants no other vote in that term.
         let covers_vote = |(on_record, to, leads): (u64, Option<u64>, bool)| {
             on_record > term || on_record == term && (leads || to == Some(for_node))
@@ -246,10 +246,10 @@ impl World {
                 format!("node {node} was {recorded}; as {current} it votes for {for_node} in term {term}");
             self.record_violation("P9 a wiped node has no vote", what);
         }
-        self.note(Event::Voted { node, term, for_node });
+        self.record_event(Event::Voted { node, term, for_node });
     }
 }
 
-fn in_snapshot(head: Option<Vec<u8>>) -> Option<u64> {
+fn snapshot_last_index(head: Option<Vec<u8>>) -> Option<u64> {
     head.and_then(|head| decode::last_in_snapshot(&head))
 }

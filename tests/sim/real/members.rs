@@ -70,7 +70,7 @@ impl World {
         let snapshot_every = self.nodes[&beside].snapshot_every;
         self.nodes.insert(new, Node::new(format!("i{new}"), snapshot_every));
         let datacenter = self.net.datacenter(Endpoint::Node(beside));
-        self.net.place(Endpoint::Node(new), datacenter);
+        self.net.set_datacenter(Endpoint::Node(new), datacenter);
         self.start_node(new);
         new
     }
@@ -90,9 +90,9 @@ impl World {
                 }
             })
         });
-        self.ask_leader(format!("replace node {old} by {new}"), change, move |world, done| {
+        self.change_on_leader(format!("replace node {old} by {new}"), change, move |world, done| {
             if done {
-                world.counts.reach("node replaced");
+                world.counts.record("node replaced");
                 world.retire_node(old);
             }
             world.members.busy = false;
@@ -115,9 +115,9 @@ impl World {
                 }
             })
         });
-        self.ask_leader(format!("add node {new} (voter: {vote})"), change, move |world, done| {
+        self.change_on_leader(format!("add node {new} (voter: {vote})"), change, move |world, done| {
             if done {
-                world.counts.reach(if vote { "voter added" } else { "learner added" });
+                world.counts.record(if vote { "voter added" } else { "learner added" });
             }
         });
     }
@@ -132,9 +132,9 @@ impl World {
                 }
             })
         });
-        self.ask_leader(format!("remove node {node}"), change, move |world, done| {
+        self.change_on_leader(format!("remove node {node}"), change, move |world, done| {
             if done {
-                world.counts.reach("node removed");
+                world.counts.record("node removed");
                 world.retire_node(node);
             }
             world.members.busy = false;
@@ -142,7 +142,7 @@ impl World {
     }
 
     /// Starts a leadership transfer, and returns whether it was started.
-    pub(super) fn hand_over(&mut self, to: u64) -> bool {
+    pub(super) fn transfer_leadership(&mut self, to: u64) -> bool {
         let Some(leader) = self.leader().filter(|leader| *leader != to) else { return false };
         let Some((tasks, raft)) = self.raft_of_leader(leader) else { return false };
         let sim = self.handle.clone();
@@ -150,8 +150,8 @@ impl World {
             let end = tasks.serve(raft.transfer_leader(to)).await.unwrap_or_else(lost);
             sim.try_with(|world| {
                 match &end {
-                    Ok(()) => world.counts.reach("leadership transferred"),
-                    Err(_) => world.counts.reach("leadership transfer failed"),
+                    Ok(()) => world.counts.record("leadership transferred"),
+                    Err(_) => world.counts.record("leadership transfer failed"),
                 }
                 world.log_message(format!("leadership transfer to node {to}: {end:?}"));
             });
@@ -179,7 +179,7 @@ impl World {
     }
 
     /// Retries a change on the current leader, and then calls `after` with whether it succeeded.
-    fn ask_leader(
+    fn change_on_leader(
         &mut self,
         what: String,
         change: MembershipChange,

@@ -57,10 +57,10 @@ impl Log for SimRaft {
                     world.catch_up(self.node);
                     let (node, index, term) = (self.node, done.index, done.term);
                     world.group.acknowledged = world.group.acknowledged.max(index);
-                    world.note(Event::Proposed { node, index, term, command: proposed });
+                    world.record_event(Event::Proposed { node, index, term, command: proposed });
                 }),
                 Err(ProposeError::Unknown { .. }) => {
-                    self.sim.with(|world| world.counts.reach("proposal with unknown outcome"));
+                    self.sim.with(|world| world.counts.record("proposal with unknown outcome"));
                 }
                 Err(_) => {}
             }
@@ -77,10 +77,10 @@ impl Log for SimRaft {
             self.sim.with(|world| match &end {
                 Ok(index) => {
                     let (node, index, applied) = (self.node, *index, *self.raft.applied().borrow());
-                    world.note(Event::Barrier { node, acknowledged, index, applied });
+                    world.record_event(Event::Barrier { node, acknowledged, index, applied });
                 }
                 Err(_) if began.elapsed() >= self.answer_within => {
-                    world.counts.reach("read barrier not passed in time");
+                    world.counts.record("read barrier not passed in time");
                 }
                 Err(_) => {}
             });

@@ -55,7 +55,7 @@ impl World {
         let (number, was) = (trap.number, std::mem::replace(&mut trap.trigger, Trigger::Sprung));
         let after_ms = self.rng.range(0, took_ms + 2);
         self.after(after_ms, move |world| {
-            if !world.lives(node, boot) {
+            if !world.is_alive(node, boot) {
                 return;
             }
             let Trigger::Killed(_, acks) = was else {

@@ -42,10 +42,10 @@ struct Lane {
 struct Conn {
     from: (u64, u64),
     to: (u64, u64),
-    there: Lane,
-    back: Lane,
+    requests: Lane,
+    responses: Lane,
     /// Whether the keep-alive timeout is running.
-    doubted: bool,
+    keep_alive_pending: bool,
 }
 
 /// All connections between nodes.
@@ -58,8 +58,8 @@ pub struct Wires {
 impl Conn {
     fn lane(&mut self, direction: Direction) -> &mut Lane {
         match direction {
-            Direction::Request => &mut self.there,
-            Direction::Response => &mut self.back,
+            Direction::Request => &mut self.requests,
+            Direction::Response => &mut self.responses,
         }
     }
 
@@ -116,7 +116,7 @@ impl World {
         let (requests, responses) = (Lane::default(), Lane::default());
         self.wires
             .conns
-            .insert(self.wires.next, Conn { from, to, there: requests, back: responses, doubted: false });
+            .insert(self.wires.next, Conn { from, to, requests, responses, keep_alive_pending: false });
         self.wires.next
     }
 
@@ -172,7 +172,7 @@ impl World {
         if !self.conn_open(no) {
             return;
         }
-        match self.lives(to.0, to.1) {
+        match self.is_alive(to.0, to.1) {
             true => self.as_process(to.0, to.1, packet),
             // The receiving process is gone.
             false => self.start_keep_alive_timeout(no),
@@ -183,15 +183,15 @@ impl World {
     /// in time.
     fn start_keep_alive_timeout(&mut self, no: ConnNo) {
         let Some(conn) = self.wires.conns.get_mut(&no) else { return };
-        if std::mem::replace(&mut conn.doubted, true) {
+        if std::mem::replace(&mut conn.keep_alive_pending, true) {
             return;
         }
         let timeout_ms = KEEP_ALIVE_MS + self.rng.range(0, KEEP_ALIVE_MS);
         self.after(timeout_ms, move |world| {
             let Some(conn) = world.wires.conns.get_mut(&no) else { return };
-            conn.doubted = false;
+            conn.keep_alive_pending = false;
             let to = conn.to;
-            if conn.there.stuck || conn.back.stuck || !world.lives(to.0, to.1) {
+            if conn.requests.stuck || conn.responses.stuck || !world.is_alive(to.0, to.1) {
                 world.break_conn(no);
             }
         });

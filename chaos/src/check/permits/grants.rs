@@ -3,8 +3,8 @@
 mod operations;
 pub mod reconciler;
 
-use super::{Event, Evidence, ROUNDED_MS, Statement};
-use crate::gather::general_log::OWN;
+use super::{Event, Evidence, ROUNDING_MS, Statement};
+use crate::gather::general_log::OWN_SESSION_COMMENT;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -35,7 +35,7 @@ impl Grant {
         let revoked_ms = self.revoked_at.get(&statement.server).copied().unwrap_or(f64::INFINITY);
         self.server.is_none_or(|server| server == statement.server)
             && statement.to_ms >= self.from_ms
-            && statement.from_ms <= self.to_ms.min(revoked_ms) + ROUNDED_MS
+            && statement.from_ms <= self.to_ms.min(revoked_ms) + ROUNDING_MS
     }
 
     /// Returns whether this grant authorizes the statement.
@@ -88,7 +88,7 @@ pub fn grants(
     grants.extend(operations::operations(events));
     grants.extend(ownership_grant(events));
     grants.extend(reconciler::grants(evidence, events));
-    grants.extend(isolation(events));
+    grants.extend(self_demotion_grant(events));
     grants.extend(recoveries.iter().filter_map(|recovery| follow_up_grant(evidence, recovery, events)));
     grants
 }
@@ -141,7 +141,7 @@ fn ownership_grant(events: &[Event]) -> Option<Grant> {
 
 /// Returns the grant that lets a node make a primary read-only while both are partitioned from the rest.
 /// Policy enables this; the node cannot commit a log entry for it.
-fn isolation(events: &[Event]) -> Option<Grant> {
+fn self_demotion_grant(events: &[Event]) -> Option<Grant> {
     let enabled = events.iter().find(|e| e.kind == "policy" && e.text.contains("demote_isolated_ms"))?;
     let name = "the demotion of isolated primaries".to_owned();
     Some(Grant { only: Some(is_fence), ..Grant::any(name, enabled.time_ms, f64::INFINITY) })
@@ -160,7 +160,8 @@ pub fn is_housekeeping(sql: &str) -> bool {
     ];
     let is_part = |part: &str| {
         let part = part.trim();
-        part.ends_with(OWN) || HOUSEKEEPING.iter().any(|prefix| part.to_uppercase().starts_with(prefix))
+        part.ends_with(OWN_SESSION_COMMENT)
+            || HOUSEKEEPING.iter().any(|prefix| part.to_uppercase().starts_with(prefix))
     };
     sql.split(';').filter(|part| crate::gather::general_log::is_changing(part)).all(is_part)
 }
@@ -205,7 +206,7 @@ fn recovery_grants(
         };
         let revocations = match takeovers.get(owner) {
             Some((at, Some(successor))) => {
-                revocation_times(evidence, node, *at, &cleared(*successor, *at, statements))
+                revocation_times(evidence, node, *at, &first_statement_times(*successor, *at, statements))
             }
             _ => BTreeMap::new(),
         };
@@ -269,7 +270,7 @@ fn successor(text: &str) -> Option<u64> {
 }
 
 /// Returns, per server, when the node that took over at `at_ms` sent its first statement there.
-fn cleared(successor: u64, at_ms: f64, statements: &[Statement]) -> BTreeMap<usize, f64> {
+fn first_statement_times(successor: u64, at_ms: f64, statements: &[Statement]) -> BTreeMap<usize, f64> {
     let mut cleared: BTreeMap<usize, f64> = BTreeMap::new();
     for statement in statements.iter().filter(|s| s.node == Some(successor) && s.from_ms >= at_ms) {
         let first = cleared.entry(statement.server).or_insert(f64::INFINITY);

@@ -15,14 +15,14 @@ const SCHEMA: &str = "quorate";
 struct RequiredGrant {
     privilege: &'static str,
     /// Older privileges that include this one.
-    or: &'static [&'static str],
+    alternatives: &'static [&'static str],
     /// `None` for a global privilege.
     schema: Option<&'static str>,
     step: &'static str,
 }
 
 const fn global(privilege: &'static str, or: &'static [&'static str], step: &'static str) -> RequiredGrant {
-    RequiredGrant { privilege, or, schema: None, step }
+    RequiredGrant { privilege, alternatives: or, schema: None, step }
 }
 
 // Tested on MySQL 9.7, MariaDB 10.11 and MariaDB 11.8. `super_includes` says on which versions SUPER still
@@ -37,7 +37,7 @@ const MYSQL: &[RequiredGrant] = &[
     global("CONNECTION_ADMIN", &["SUPER"], "fencing the old primary and killing its sessions"),
     RequiredGrant {
         privilege: "SELECT",
-        or: &[],
+        alternatives: &[],
         schema: Some("performance_schema"),
         step: "reading the replicas' heartbeats",
     },
@@ -107,7 +107,7 @@ fn lacking(access: &Access) -> Vec<&'static RequiredGrant> {
     };
     let has = |need: &&RequiredGrant| {
         let counts = |other: &&&str| **other != "SUPER" || super_includes(access, need.privilege);
-        let mut any = std::iter::once(&need.privilege).chain(need.or.iter().filter(counts));
+        let mut any = std::iter::once(&need.privilege).chain(need.alternatives.iter().filter(counts));
         any.any(|privilege| match need.schema {
             None => grants.has(privilege),
             Some(schema) => grants.has_on(schema, privilege),

@@ -55,7 +55,7 @@ pub(super) fn tls(server: &ServerView<'_>) -> Issues {
 }
 
 /// Finds mechanisms outside Quorate that can repoint the server to another source.
-pub(super) fn movers(server: &ServerView<'_>) -> Issues {
+pub(super) fn external_failovers(server: &ServerView<'_>) -> Issues {
     let movers = server.access.map(|access| access.movers.as_slice()).unwrap_or_default();
     movers.iter().map(|mover| (mover.what.clone(), mover.mend.clone())).collect()
 }

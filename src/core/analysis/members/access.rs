@@ -11,7 +11,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         severity: Severity::Warning,
         repair: Repair::Nothing,
         describes: "Quorate's account lacks a grant, so a failover step would fail",
-        applies: |s| finds(s, Check::Grants),
+        applies: |s| has_findings(s, Check::Grants),
         says: |s| message(s, Check::Grants),
     },
     MemberRow {
@@ -20,7 +20,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         severity: Severity::Warning,
         repair: Repair::Nothing,
         describes: "a server rejects the replication account, so it cannot be a source",
-        applies: |s| finds(s, Check::ReplicationAccount),
+        applies: |s| has_findings(s, Check::ReplicationAccount),
         says: |s| message(s, Check::ReplicationAccount),
     },
     MemberRow {
@@ -29,12 +29,12 @@ pub(super) const ROWS: &[MemberRow] = &[
         severity: Severity::Warning,
         repair: Repair::Nothing,
         describes: "something other than Quorate can change a server's source",
-        applies: |s| finds(s, Check::Movers),
+        applies: |s| has_findings(s, Check::Movers),
         says: |s| message(s, Check::Movers),
     },
 ];
 
-fn finds(server: &ServerView<'_>, check: Check) -> bool {
+fn has_findings(server: &ServerView<'_>, check: Check) -> bool {
     server.access.is_some() && !check.run(server).is_empty()
 }
 

@@ -15,7 +15,7 @@ pub(super) const ROWS: &[MemberRow] = &[
         severity: Severity::Warning,
         repair: Repair::Nothing,
         describes: "no replica of the primary logs replicated transactions, so none can be a source",
-        applies: |s| has_several_replicas(s) && logging(s).next().is_none(),
+        applies: |s| has_several_replicas(s) && logging_replicas(s).next().is_none(),
         says: |s| {
             format!(
                 "none of the {} replicas of {} logs replicated transactions",
@@ -94,7 +94,7 @@ fn has_several_replicas(s: &ServerView<'_>) -> bool {
     s.is_primary && !s.recovery_runs && s.followers.len() > 1
 }
 
-fn logging<'a>(s: &ServerView<'a>) -> impl Iterator<Item = &'a ServerFacts> {
+fn logging_replicas<'a>(s: &ServerView<'a>) -> impl Iterator<Item = &'a ServerFacts> {
     s.followers.iter().map(|(facts, _)| *facts).filter(|facts| facts.log_bin && facts.log_replica_updates)
 }
 
@@ -103,13 +103,13 @@ pub(super) fn formats(s: &ServerView<'_>) -> [bool; 3] {
     let used = |name: &str| {
         let is =
             |facts: &ServerFacts| facts.binlog_format.as_ref().is_some_and(|f| f.eq_ignore_ascii_case(name));
-        logging(s).any(is)
+        logging_replicas(s).any(is)
     };
     FORMATS.map(used)
 }
 
 fn major_versions(s: &ServerView<'_>) -> BTreeSet<(u16, u16)> {
-    logging(s)
+    logging_replicas(s)
         .filter(|facts| !facts.version.is_binlog_server())
         .map(|facts| (facts.version.number.0, facts.version.number.1))
         .collect()

@@ -109,7 +109,7 @@ impl<'a> ServerView<'a> {
             member,
             cluster,
             is_primary: cluster.primary.as_ref() == Some(&member.server),
-            presence: presence(view, member),
+            presence: reachability(view, member),
             facts,
             access: facts.and_then(|_| access(view, member)),
             channel: facts.and_then(|facts| cluster.channel_of(member, facts)),
@@ -118,7 +118,7 @@ impl<'a> ServerView<'a> {
             source_offers_tls: source.and_then(|source| access(view, source)).is_some_and(|a| a.offers_tls),
             primary: primary.and_then(|primary| current_facts(view, primary)),
             replicas: cluster.replicas_of(&member.server).count(),
-            followers: followers(view, member),
+            followers: responding_replicas(view, member),
             silent_followers: cluster
                 .replicas_of(&member.server)
                 .filter(|replica| receiver_silent_ms(view, replica).is_some())
@@ -195,7 +195,7 @@ impl<'a> ServerView<'a> {
     }
 }
 
-fn followers<'a>(view: &View<'a>, member: &Member) -> Vec<(&'a ServerFacts, Option<&'a Channel>)> {
+fn responding_replicas<'a>(view: &View<'a>, member: &Member) -> Vec<(&'a ServerFacts, Option<&'a Channel>)> {
     let replicas = view.cluster.replicas_of(&member.server);
     let answers = replicas.filter_map(|replica| Some((replica, current_facts(view, replica)?)));
     answers.map(|(replica, facts)| (facts, view.cluster.channel_of(replica, facts))).collect()
@@ -213,10 +213,10 @@ fn access<'a>(view: &View<'a>, member: &Member) -> Option<&'a Access> {
 /// Returns a server's facts if it currently responds.
 fn current_facts<'a>(view: &View<'a>, member: &Member) -> Option<&'a ServerFacts> {
     let observation = view.observations.get(&member.server)?;
-    observation.facts.as_deref().filter(|_| presence(view, member) == ServerReachability::Answers)
+    observation.facts.as_deref().filter(|_| reachability(view, member) == ServerReachability::Answers)
 }
 
-fn presence(view: &View<'_>, member: &Member) -> ServerReachability {
+fn reachability(view: &View<'_>, member: &Member) -> ServerReachability {
     let Some(seen) = view.observations.get(&member.server) else {
         return ServerReachability::Unknown { why: "this node has not probed it yet".into() };
     };

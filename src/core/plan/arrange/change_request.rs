@@ -95,7 +95,7 @@ pub fn start(
         // whether enough ackers stay.
         enough::check(state, &topology, &mut Plan::default(), drained)?;
     }
-    let (mut plan, description) = planned(state, &topology, request)?;
+    let (mut plan, description) = plan_request(state, &topology, request)?;
     match request {
         ChangeRequest::SemiSync(acks) => enough::check_raise(state, &topology, &mut plan, *acks)?,
         _ => enough::check(state, &topology, &mut plan, drained)?,
@@ -108,7 +108,7 @@ pub fn start(
     Ok((StartOperation { drained, ..plan.into_operation(topology.cluster, description) }, notes))
 }
 
-fn planned(
+fn plan_request(
     state: &State,
     topology: &ClusterTopology<'_>,
     request: &ChangeRequest,

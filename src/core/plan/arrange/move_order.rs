@@ -12,7 +12,7 @@ use crate::model::{facts::Channel, server::ServerId};
 /// The order in which the moves of one request run.
 pub struct MoveOrder<'a> {
     /// The topology before the first move.
-    pub fleet: &'a ClusterTopology<'a>,
+    pub topology: &'a ClusterTopology<'a>,
     /// The final source of each moved server.
     moves: BTreeMap<&'a ServerId, &'a ServerId>,
     stages: BTreeMap<&'a ServerId, usize>,
@@ -26,7 +26,7 @@ impl<'a> MoveOrder<'a> {
     /// moves can create a replication loop.
     pub fn new(current: &'a ClusterTopology<'a>, requested: &'a Edges) -> Self {
         let moves = requested.iter().filter(|(server, to)| current.source_of(server) != Some(to)).collect();
-        let mut order = Self { fleet: current, moves, stages: BTreeMap::new(), passed: BTreeSet::new() };
+        let mut order = Self { topology: current, moves, stages: BTreeMap::new(), passed: BTreeSet::new() };
         let mut by_depth: Vec<_> =
             order.moves.keys().map(|server| (order.ancestors(server).count(), *server)).collect();
         by_depth.retain(|(depth, _)| *depth < current.len());
@@ -49,9 +49,9 @@ impl<'a> MoveOrder<'a> {
         let is_streaming =
             |channel: &Channel| channel.by_gtid && channel.replicates() && channel.delay_s == 0;
         let mut entries =
-            self.fleet.cluster.members.keys().filter_map(|server| self.fleet.entry(server).ok());
+            self.topology.cluster.members.keys().filter_map(|server| self.topology.entry(server).ok());
         entries.all(|entry| {
-            self.fleet.cluster.primary.as_ref() == Some(&entry.member.server)
+            self.topology.cluster.primary.as_ref() == Some(&entry.member.server)
                 || entry.cluster_channel().is_some_and(is_streaming)
         })
     }
@@ -60,8 +60,8 @@ impl<'a> MoveOrder<'a> {
     /// from its new source back to it. An acker never can, because the replica that replaces it may have to
     /// arrive first.
     fn try_join_first_stage(&mut self, server: &'a ServerId) -> bool {
-        if self.fleet.acknowledges(server)
-            && self.fleet.source_of(server) == self.fleet.cluster.primary.as_ref()
+        if self.topology.acknowledges(server)
+            && self.topology.source_of(server) == self.topology.cluster.primary.as_ref()
         {
             return false;
         }
@@ -71,7 +71,7 @@ impl<'a> MoveOrder<'a> {
                 return false;
             }
             if reached.insert(at) {
-                next.extend(self.fleet.source_of(at));
+                next.extend(self.topology.source_of(at));
                 next.extend(self.moves.get(at).filter(|_| self.stage_of(at) == Some(0)).copied());
             }
         }
@@ -83,8 +83,8 @@ impl<'a> MoveOrder<'a> {
     /// after as many servers as the cluster has.
     pub fn ancestors(&self, server: &ServerId) -> impl Iterator<Item = &'a ServerId> {
         let final_source =
-            |server: &ServerId| self.moves.get(server).copied().or_else(|| self.fleet.source_of(server));
-        iter::successors(final_source(server), move |source| final_source(source)).take(self.fleet.len())
+            |server: &ServerId| self.moves.get(server).copied().or_else(|| self.topology.source_of(server));
+        iter::successors(final_source(server), move |source| final_source(source)).take(self.topology.len())
     }
 
     /// Returns the stage in which the server moves, or `None` if it does not move or would be in or
@@ -99,7 +99,7 @@ impl<'a> MoveOrder<'a> {
         match self.stage_of(other).zip(self.stage_of(server)) {
             Some((other_stage, stage)) if other_stage < stage => self.moves.get(other).copied(),
             Some((other_stage, stage)) if other_stage == stage => None,
-            _ => self.fleet.source_of(other),
+            _ => self.topology.source_of(other),
         }
     }
 }

@@ -16,7 +16,7 @@ pub fn reference_server<'a>(
     replica.cluster_channel().filter(|channel| !channel.by_gtid && channel.delay_s == 0)?;
     let (old, new) = (replica.source?, &source.member.server);
     let can_translate = |(reference, its_source): &(&ServerId, &ServerId)| {
-        let probed = order.fleet.entry(reference).ok().and_then(|entry| entry.facts);
+        let probed = order.topology.entry(reference).ok().and_then(|entry| entry.facts);
         probed.is_some_and(
             |probed| matches!(&probed.channels[..], [only] if !only.by_gtid && only.replicates()),
         ) && order.source_meanwhile(reference, &replica.member.server) == Some(*its_source)
@@ -37,7 +37,7 @@ pub fn obstacle<'a>(
         return Some(why.to_owned());
     }
     let logs_replicated = facts.log_bin && facts.log_replica_updates;
-    if order.fleet.marked && logs_replicated || reference_server(order, replica, source).is_some() {
+    if order.topology.marked && logs_replicated || reference_server(order, replica, source).is_some() {
         return None;
     }
     let advice = match logs_replicated {

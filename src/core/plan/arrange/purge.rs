@@ -25,15 +25,17 @@ pub fn first_kept(
         };
         needed.push((file, name));
     }
-    match (needed.into_iter().min_by_key(|(file, _)| order(file)), until) {
+    match (needed.into_iter().min_by_key(|(file, _)| binlog_sort_key(file)), until) {
         (None, "") => {
             Err(Refusal::Invalid(format!("{address} has no replicas; name the binlog with --before")))
         }
         (Some((file, _)), "") => Ok(file.to_owned()),
-        (Some((file, replica)), until) if order(file) < order(until) => Err(Refusal::Invalid(format!(
-            "cannot purge the binlogs before {until}: {replica} still reads {file} of {address}, or \
+        (Some((file, replica)), until) if binlog_sort_key(file) < binlog_sort_key(until) => {
+            Err(Refusal::Invalid(format!(
+                "cannot purge the binlogs before {until}: {replica} still reads {file} of {address}, or \
              has not executed all of it"
-        ))),
+            )))
+        }
         (_, until) => Ok(until.to_owned()),
     }
 }
@@ -65,12 +67,12 @@ fn oldest_needed<'a>(replica: &'a TopologyEntry<'_>) -> Option<&'a str> {
     let (facts, channel) = replica.facts.zip(replica.cluster_channel())?;
     let (read, executed) = (channel.read_position.0.as_str(), channel.executed_position.0.as_str());
     let is_behind = !replica.member.is_binlog_server() && !is_applied(facts, channel);
-    let file = if is_behind && order(executed) < order(read) { executed } else { read };
+    let file = if is_behind && binlog_sort_key(executed) < binlog_sort_key(read) { executed } else { read };
     (!file.is_empty()).then_some(file)
 }
 
 /// Orders binlog names: `binlog.999999` is followed by `binlog.1000000`.
-fn order(file: &str) -> (usize, &str) {
+fn binlog_sort_key(file: &str) -> (usize, &str) {
     (file.len(), file)
 }
 

@@ -72,7 +72,7 @@ pub(super) fn check_move_in_order<'a>(
     replica: &TopologyEntry<'a>,
     source: &TopologyEntry<'a>,
 ) -> Result<(), String> {
-    let topology = order.fleet;
+    let topology = order.topology;
     let (replica_address, source_address) = (&replica.member.address, &source.member.address);
     if replica.member.server == source.member.server {
         return Err(format!("{replica_address} cannot replicate from itself"));
@@ -119,7 +119,7 @@ fn replica_obstacle<'a>(
     source: &TopologyEntry<'a>,
     facts: &ServerFacts,
 ) -> Option<String> {
-    if order.fleet.cluster.primary.as_ref() == Some(&replica.member.server) {
+    if order.topology.cluster.primary.as_ref() == Some(&replica.member.server) {
         return Some("it is the primary; use `quorate switchover` to change the primary".into());
     }
     if let Some(alliance) = &facts.alliance {
@@ -195,7 +195,7 @@ fn source_obstacle(order: &MoveOrder<'_>, source: &TopologyEntry<'_>, facts: &Se
     if !facts.log_bin {
         return Some(format!("{address} writes no binlog (log_bin)"));
     }
-    if order.fleet.cluster.primary.as_ref() == Some(&source.member.server) {
+    if order.topology.cluster.primary.as_ref() == Some(&source.member.server) {
         return None;
     }
     if !facts.log_replica_updates {
@@ -203,7 +203,7 @@ fn source_obstacle(order: &MoveOrder<'_>, source: &TopologyEntry<'_>, facts: &Se
             "{address} does not write replicated transactions to its binlog (log_replica_updates)"
         ));
     }
-    if facts.writable() && order.fleet.closes_replicas && facts.alliance.is_none() {
+    if facts.writable() && order.topology.closes_replicas && facts.alliance.is_none() {
         return Some(format!(
             "{address} is writable, and client writes on it would spread; run `quorate read-only on \
              {address}` first"

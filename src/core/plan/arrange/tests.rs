@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// Returns the next pseudo-random number below `limit` and advances `seed`.
-fn next(seed: &mut u64, limit: u32) -> u32 {
+fn random_below(seed: &mut u64, limit: u32) -> u32 {
     *seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
     ((*seed >> 33) % u64::from(limit)) as u32
 }
@@ -30,7 +30,7 @@ fn random_topology(seed: &mut u64, size: u32) -> (Cluster, BTreeMap<ServerId, Se
     let mut cluster = samples::cluster(Flavor::MySql, size);
     let mut facts = BTreeMap::from([(samples::id(1), samples::facts(Flavor::MySql, 1))]);
     for n in 2..=size {
-        follow(&mut cluster, &mut facts, n, 1 + next(seed, n - 1));
+        follow(&mut cluster, &mut facts, n, 1 + random_below(seed, n - 1));
     }
     (cluster, facts)
 }
@@ -69,11 +69,11 @@ fn reaches_the_primary(cluster: &Cluster, server: &ServerId) -> bool {
 fn any_topology_is_reached_without_an_intermediate_loop() {
     for seed in 0..300_u64 {
         let mut rng = seed;
-        let size = 2 + next(&mut rng, 24);
+        let size = 2 + random_below(&mut rng, 24);
         let (mut cluster, facts) = random_topology(&mut rng, size);
         let (other, _) = random_topology(&mut rng, size);
         // Relabel the servers, so that two servers can be in opposite order in the two topologies.
-        let shift = next(&mut rng, size);
+        let shift = random_below(&mut rng, size);
         let rename = |id: &ServerId| {
             let n: u32 = id.0.rsplit('-').next().and_then(|n| n.parse().ok()).unwrap();
             if n == 1 { id.clone() } else { samples::id(2 + (n - 2 + shift) % (size - 1)) }
@@ -87,7 +87,7 @@ fn any_topology_is_reached_without_an_intermediate_loop() {
             let mut jobs = stage.clone();
             // The jobs of a stage may finish in any order.
             while !jobs.is_empty() {
-                let job = jobs.swap_remove(next(&mut rng, jobs.len() as u32) as usize);
+                let job = jobs.swap_remove(random_below(&mut rng, jobs.len() as u32) as usize);
                 cluster.members.get_mut(&job.server).unwrap().source = job.source().cloned();
                 for server in cluster.members.keys() {
                     assert!(reaches_the_primary(&cluster, server), "seed {seed}: {server} after {job:?}");
@@ -112,13 +112,13 @@ fn no_replica_is_moved_to_a_source_that_purged_what_it_needs() {
     let (mut planned_ones, mut refused) = (0, 0);
     for seed in 0..400_u64 {
         let mut rng = seed;
-        let size = 3 + next(&mut rng, 12);
+        let size = 3 + random_below(&mut rng, 12);
         let (cluster, mut facts) = random_topology(&mut rng, size);
         for n in 1..=size {
             let probed = facts.get_mut(&samples::id(n)).unwrap();
-            let held = if n == 1 { 100 } else { 80 + next(&mut rng, 20) };
+            let held = if n == 1 { 100 } else { 80 + random_below(&mut rng, 20) };
             probed.executed = of_primary(held);
-            probed.purged = Some(of_primary(60 + next(&mut rng, 25)));
+            probed.purged = Some(of_primary(60 + random_below(&mut rng, 25)));
         }
         let (other, _) = random_topology(&mut rng, size);
         let edge =
@@ -427,7 +427,7 @@ fn a_thousand_plans_for_two_hundred_servers() {
     let mut rng = 7;
     let (cluster, facts) = random_topology(&mut rng, 200);
     let requested: Edges =
-        (3..=200).map(|n| (samples::id(n), samples::id(1 + next(&mut rng, n - 1)))).collect();
+        (3..=200).map(|n| (samples::id(n), samples::id(1 + random_below(&mut rng, n - 1)))).collect();
     for _ in 0..1_000 {
         plan(&ClusterTopology::new(&cluster, &facts), &requested).unwrap();
     }

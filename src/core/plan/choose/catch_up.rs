@@ -41,7 +41,7 @@ pub(super) fn assign(
     candidates: &mut [Candidate<'_>],
 ) {
     let is_ideal =
-        |c: &Candidate<'_>| c.drawbacks.weight() == 0 && c.suits_followers() && c.held.contains(held);
+        |c: &Candidate<'_>| c.drawbacks.weight() == 0 && c.can_serve_all_replicas() && c.held.contains(held);
     // In a switchover every replica still receives from the old primary.
     if state.feature_level < DESIRED_STATE_LEVEL
         || recovery.kind == RecoveryKind::Switchover
@@ -58,7 +58,7 @@ pub(super) fn assign(
     // same data. As a donor it would be the only server with its errant rows.
     let only_errant: Vec<ServerId> = candidates
         .iter()
-        .filter(|c| c.drawbacks.is_only_errant() && c.suits_followers())
+        .filter(|c| c.drawbacks.is_only_errant() && c.can_serve_all_replicas())
         .map(|c| c.member.server.clone())
         .collect();
     for candidate in candidates {

@@ -30,7 +30,7 @@ pub(super) fn explain(
     };
     let to_apply = chosen.facts.executed.count_missing(&chosen.reported);
     let catch_up = chosen.catch_up.as_ref().map(|catch_up| format!("; {catch_up}")).unwrap_or_default();
-    let reservations_text = chosen.reservations();
+    let reservations_text = chosen.warnings_text();
     considered.push(Considered {
         server: chosen.member.server.clone(),
         address: chosen.member.address.to_string(),

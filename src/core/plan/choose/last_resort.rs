@@ -20,14 +20,14 @@ use crate::{
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Drawbacks {
     /// Errant transactions: written by the server itself, and not known to be on any other.
-    pub own: Option<GtidSet>,
+    pub errant: Option<GtidSet>,
     /// A description of the server's downtime.
     pub downtime: Option<String>,
     /// A description of binlog filters that the old primary did not have. The server's replicas would never
     /// receive the filtered changes.
-    pub unlogged: Option<String>,
+    pub binlog_filters: Option<String>,
     /// A description of the lock that would block writes if the server were made writable now.
-    pub held_off: Option<String>,
+    pub blocking_lock: Option<String>,
 }
 
 impl Drawbacks {
@@ -40,33 +40,36 @@ impl Drawbacks {
         let of_old = inputs.unlogged.get(&recovery.old_primary.server);
         let unlogged = inputs.unlogged.get(&candidate.member.server).filter(|own| of_old != Some(own));
         Self {
-            own: Some(errant_of(candidate, inputs)).filter(|own| !own.is_empty()),
+            errant: Some(errant_of(candidate, inputs)).filter(|own| !own.is_empty()),
             downtime: downtime(state, &candidate.member.server),
-            unlogged: unlogged.map(|what| {
+            binlog_filters: unlogged.map(|what| {
                 format!("its binlog filters exclude databases ({what}), which its replicas would then lack")
             }),
-            held_off: inputs.held_off.get(&candidate.member.server).cloned(),
+            blocking_lock: inputs.held_off.get(&candidate.member.server).cloned(),
         }
     }
 
     /// Returns the combined severity. A server in downtime may be shut down at any moment; one with binlog
     /// filters lets its replicas diverge unnoticed; one that is blocked by a lock cannot take writes at all.
     pub fn weight(&self) -> u8 {
-        8 * u8::from(self.held_off.is_some())
-            + 4 * u8::from(self.unlogged.is_some())
+        8 * u8::from(self.blocking_lock.is_some())
+            + 4 * u8::from(self.binlog_filters.is_some())
             + 2 * u8::from(self.downtime.is_some())
-            + u8::from(self.own.is_some())
+            + u8::from(self.errant.is_some())
     }
 
     /// Returns whether errant transactions are the server's only drawback.
     pub fn is_only_errant(&self) -> bool {
-        self.own.is_some() && self.downtime.is_none() && self.unlogged.is_none() && self.held_off.is_none()
+        self.errant.is_some()
+            && self.downtime.is_none()
+            && self.binlog_filters.is_none()
+            && self.blocking_lock.is_none()
     }
 
     /// Describes the drawbacks, if there are any.
     pub fn text(&self) -> Option<String> {
-        let own = self.own.as_ref().map(|own| format!("it has errant transactions: {own}"));
-        let all = [self.held_off.clone(), self.unlogged.clone(), self.downtime.clone(), own];
+        let own = self.errant.as_ref().map(|own| format!("it has errant transactions: {own}"));
+        let all = [self.blocking_lock.clone(), self.binlog_filters.clone(), self.downtime.clone(), own];
         let all: Vec<String> = all.into_iter().flatten().collect();
         (!all.is_empty()).then(|| all.join("; "))
     }
@@ -94,7 +97,7 @@ pub(super) fn assess(
 
 /// Removes each candidate with drawbacks if a candidate without any has received as much. In a switchover any
 /// candidate without drawbacks suffices, because it will catch up.
-pub(super) fn hold_back(
+pub(super) fn remove_unneeded(
     recovery: &Recovery,
     candidates: &mut Vec<Candidate<'_>>,
     considered: &mut Vec<Considered>,
@@ -105,7 +108,7 @@ pub(super) fn hold_back(
         .map(|c| (c.member.server.clone(), c.will_hold()))
         .collect();
     let is_needed = |candidate: &Candidate<'_>| {
-        let shared = match &candidate.drawbacks.own {
+        let shared = match &candidate.drawbacks.errant {
             Some(own) => candidate.will_hold().subtract(own),
             None => candidate.will_hold(),
         };

@@ -32,10 +32,10 @@ fn maria(text: &str) -> GtidSet {
 
 impl Case {
     fn new() -> Self {
-        Self::of(RecoveryKind::Failover)
+        Self::with_kind(RecoveryKind::Failover)
     }
 
-    fn of(kind: RecoveryKind) -> Self {
+    fn with_kind(kind: RecoveryKind) -> Self {
         let mut state = State::default();
         let cluster = samples::cluster(Flavor::MySql, 4);
         state.clusters.insert(cluster.id.clone(), cluster);
@@ -91,7 +91,7 @@ impl Case {
     }
 
     /// Makes server `n` have received and applied the primary's transactions 1 to `to`.
-    fn holds(&mut self, n: u32, to: u32) {
+    fn set_applied(&mut self, n: u32, to: u32) {
         let held = set(&format!("{PRIMARY}:1-{to}"));
         self.channel(n).received = held.clone();
         self.facts(n).executed = held;
@@ -102,7 +102,7 @@ impl Case {
         self.inputs.marks.get_mut(&id(n)).unwrap().held = set(&format!("{PRIMARY}:1-{to}"));
     }
 
-    fn rule(&mut self, n: u32, rule: PromotionRule) {
+    fn set_rule(&mut self, n: u32, rule: PromotionRule) {
         self.state.rules.insert(id(n), Rule { rule, by: "t".into(), until_ms: None });
     }
 
@@ -112,7 +112,7 @@ impl Case {
     }
 
     /// Gives server `n` this many errant transactions, as local `FLUSH` statements would.
-    fn flushed(&mut self, n: u32, times: u32) {
+    fn add_errant(&mut self, n: u32, times: u32) {
         let own = set(&format!("{}:1-{times}", id(n)));
         self.facts(n).executed.merge(&own);
     }
@@ -129,7 +129,7 @@ impl Case {
         self.decide().unwrap().candidate.server
     }
 
-    fn why(&self, n: u32) -> String {
+    fn reason_for(&self, n: u32) -> String {
         let considered = match self.decide() {
             Ok(decision) => decision.considered,
             Err(Refusal::NoSafeCandidate { considered }) => considered,
@@ -158,7 +158,7 @@ fn each_hard_rule_passes_a_server_over_and_says_why() {
         ("a former primary that has not rejoined", |case, n| {
             case.member(n).state = MemberState::Replaced;
         }),
-        ("its promotion rule is must_not", |case, n| case.rule(n, PromotionRule::MustNot)),
+        ("its promotion rule is must_not", |case, n| case.set_rule(n, PromotionRule::MustNot)),
         ("its IO thread was not confirmed stopped", |case, n| drop(case.inputs.facts.remove(&id(n)))),
         ("it has 2 sources; multi-source servers are never promoted", |case, n| case.member(n).channels = 2),
         ("it is not a replica", |case, n| case.facts(n).channels.clear()),
@@ -180,12 +180,12 @@ fn each_hard_rule_passes_a_server_over_and_says_why() {
         let mut case = Case::new();
         breaks(&mut case, 2);
         assert_eq!(case.chosen(), id(3), "{expected}");
-        assert!(case.why(2).contains(expected), "{expected}: {}", case.why(2));
+        assert!(case.reason_for(2).contains(expected), "{expected}: {}", case.reason_for(2));
         breaks(&mut case, 3);
         breaks(&mut case, 4);
         let refused = case.decide().unwrap_err();
         assert!(matches!(refused, Refusal::NoSafeCandidate { .. }), "{expected}: {refused}");
-        assert!((2..=4).all(|n| case.why(n).contains(expected)), "{expected}: {refused}");
+        assert!((2..=4).all(|n| case.reason_for(n).contains(expected)), "{expected}: {refused}");
     }
 }
 
@@ -209,31 +209,31 @@ fn completeness_comes_first_then_version_then_rule_then_datacenter_then_what_is_
         .map(|(host, at)| (host.to_owned(), at.to_owned()))
         .into();
     assert_eq!(case.chosen(), id(2), "the old primary's datacenter");
-    case.rule(4, PromotionRule::Prefer);
+    case.set_rule(4, PromotionRule::Prefer);
     assert_eq!(case.chosen(), id(4), "a promotion rule");
-    assert_eq!(case.why(2), "its promotion rule is neutral, and the chosen server's is prefer");
+    assert_eq!(case.reason_for(2), "its promotion rule is neutral, and the chosen server's is prefer");
     for n in [2, 3] {
         case.facts(n).version = "9.6.0".parse().unwrap();
     }
     case.facts(4).version = "9.7.1".parse().unwrap();
     assert_eq!(case.chosen(), id(2), "a version from which the others can replicate");
     assert_eq!(
-        case.why(4),
+        case.reason_for(4),
         "its version 9.7.1 is newer than that of db2:3306 (9.6.0), which may not be able to \
          replicate from it"
     );
-    case.holds(2, 9);
-    case.holds(3, 9);
+    case.set_applied(2, 9);
+    case.set_applied(3, 9);
     assert_eq!(case.chosen(), id(4), "the most received transactions");
-    assert_eq!(case.why(2), format!("it lacks {PRIMARY}:10"));
-    assert!(case.why(4).contains("everything that the replicas received"), "{}", case.why(4));
-    assert!(case.why(4).contains("newer than that of db2:3306 (9.6.0)"), "{}", case.why(4));
+    assert_eq!(case.reason_for(2), format!("it lacks {PRIMARY}:10"));
+    assert!(case.reason_for(4).contains("everything that the replicas received"), "{}", case.reason_for(4));
+    assert!(case.reason_for(4).contains("newer than that of db2:3306 (9.6.0)"), "{}", case.reason_for(4));
 }
 
 #[test]
 fn patch_versions_do_not_affect_the_ranking() {
     let mut case = Case::new();
-    case.rule(2, PromotionRule::Prefer);
+    case.set_rule(2, PromotionRule::Prefer);
     case.facts(2).version = "8.4.9".parse().unwrap();
     case.facts(3).version = "8.4.1".parse().unwrap();
     case.facts(4).version = "8.4.1".parse().unwrap();
@@ -245,9 +245,9 @@ fn promotion_rules_rank_from_must_to_prefer_not() {
     use PromotionRule::{Must, Neutral, Prefer, PreferNot};
     for (better, worse) in [(Must, Prefer), (Prefer, Neutral), (Neutral, PreferNot)] {
         let mut case = Case::new();
-        case.rule(2, worse);
-        case.rule(3, worse);
-        case.rule(4, better);
+        case.set_rule(2, worse);
+        case.set_rule(3, worse);
+        case.set_rule(4, better);
         assert_eq!(case.chosen(), id(4), "{better} before {worse}");
     }
 }
@@ -260,18 +260,18 @@ fn another_datacenter_is_passed_over_only_where_policy_says_so() {
         .into();
     assert_eq!(case.chosen(), id(2));
     case.state.policy.allow_other_datacenter = false;
-    assert_eq!(case.why(2), "policy forbids a primary in another datacenter");
+    assert_eq!(case.reason_for(2), "policy forbids a primary in another datacenter");
     assert!(case.decide().is_err());
 }
 
 #[test]
 fn errant_transactions_pass_a_server_over_and_are_not_called_lost() {
     let mut case = Case::new();
-    case.rule(3, PromotionRule::Prefer);
+    case.set_rule(3, PromotionRule::Prefer);
     case.facts(3).executed = set(&format!("{PRIMARY}:1-10,{THIRD}:1-2"));
     let decision = case.decide().unwrap();
     assert_eq!(decision.candidate.server, id(2));
-    assert_eq!(case.why(3), format!("it has errant transactions: {THIRD}:1-2"));
+    assert_eq!(case.reason_for(3), format!("it has errant transactions: {THIRD}:1-2"));
     assert!(decision.lost.is_empty(), "{}", decision.lost);
 }
 
@@ -279,10 +279,12 @@ fn errant_transactions_pass_a_server_over_and_are_not_called_lost() {
 #[test]
 fn if_all_replicas_are_errant_the_best_is_promoted_with_a_warning() {
     let mut case = Case::new();
-    (2..=4).for_each(|n| case.flushed(n, n));
-    case.rule(3, PromotionRule::Prefer);
+    (2..=4).for_each(|n| case.add_errant(n, n));
+    case.set_rule(3, PromotionRule::Prefer);
     assert_eq!(case.chosen(), id(3));
-    assert!(case.why(3).ends_with(&format!("as a last resort: it has errant transactions: {THIRD}:1-3")));
+    assert!(
+        case.reason_for(3).ends_with(&format!("as a last resort: it has errant transactions: {THIRD}:1-3"))
+    );
     let decision = case.decide().unwrap();
     assert!(decision.lost.is_empty() && decision.siblings.len() == 2, "{decision:?}");
     case.semi_sync(1, &[2, 3, 4]);
@@ -292,11 +294,11 @@ fn if_all_replicas_are_errant_the_best_is_promoted_with_a_warning() {
 #[test]
 fn a_server_in_downtime_is_a_last_resort() {
     for kind in [RecoveryKind::Failover, RecoveryKind::Forced, RecoveryKind::Switchover] {
-        let mut case = Case::of(kind);
+        let mut case = Case::with_kind(kind);
         case.downtime(2);
-        case.rule(2, PromotionRule::Must);
+        case.set_rule(2, PromotionRule::Must);
         assert_eq!(case.chosen(), id(3), "{kind:?}");
-        assert_eq!(case.why(2), "it is in downtime (by anna: new disks)");
+        assert_eq!(case.reason_for(2), "it is in downtime (by anna: new disks)");
         case.recovery.to = Some(id(2));
         assert!(case.decide().is_err(), "{kind:?}: naming a server does not override its downtime");
         case.recovery.to = None;
@@ -305,8 +307,8 @@ fn a_server_in_downtime_is_a_last_resort() {
         }
         (3..=4).for_each(|n| case.downtime(n));
         assert_eq!(case.chosen(), id(2), "{kind:?}");
-        assert!(case.why(2).contains("as a last resort: it is in downtime"), "{}", case.why(2));
-        case.flushed(2, 1);
+        assert!(case.reason_for(2).contains("as a last resort: it is in downtime"), "{}", case.reason_for(2));
+        case.add_errant(2, 1);
         assert_eq!(case.chosen(), id(3), "it has the fewest drawbacks");
     }
 }
@@ -316,11 +318,11 @@ fn a_server_in_downtime_is_a_last_resort() {
 fn a_server_blocked_by_a_lock_is_a_last_resort() {
     let why = "writes would wait there for a lock";
     for kind in [RecoveryKind::Failover, RecoveryKind::Switchover] {
-        let mut case = Case::of(kind);
-        case.rule(2, PromotionRule::Must);
+        let mut case = Case::with_kind(kind);
+        case.set_rule(2, PromotionRule::Must);
         case.inputs.held_off.insert(id(2), why.into());
         assert_eq!(case.chosen(), id(3), "{kind:?}");
-        assert!(case.why(2).ends_with(why), "{}", case.why(2));
+        assert!(case.reason_for(2).ends_with(why), "{}", case.reason_for(2));
         (3..=4).for_each(|n| drop(case.inputs.held_off.insert(id(n), why.into())));
         match kind {
             // A failover waits for the lock. A switchover is refused, and the old primary keeps taking
@@ -345,17 +347,21 @@ fn a_server_blocked_by_a_lock_is_a_last_resort() {
 fn a_server_with_additional_binlog_filters_is_a_last_resort() {
     let leaves_out = |case: &mut Case, n, what: &str| drop(case.inputs.unlogged.insert(id(n), what.into()));
     for kind in [RecoveryKind::Failover, RecoveryKind::Switchover] {
-        let mut case = Case::of(kind);
-        case.rule(2, PromotionRule::Must);
+        let mut case = Case::with_kind(kind);
+        case.set_rule(2, PromotionRule::Must);
         leaves_out(&mut case, 2, "binlog_do_db=shop");
         assert_eq!(case.chosen(), id(3), "{kind:?}");
-        assert!(case.why(2).contains("exclude databases (binlog_do_db=shop)"), "{}", case.why(2));
+        assert!(
+            case.reason_for(2).contains("exclude databases (binlog_do_db=shop)"),
+            "{}",
+            case.reason_for(2)
+        );
         (3..=4).for_each(|n| leaves_out(&mut case, n, "binlog_do_db=shop"));
         assert_eq!(case.chosen(), id(2), "{kind:?}: there is no better candidate");
-        assert!(case.why(2).contains("as a last resort"), "{}", case.why(2));
+        assert!(case.reason_for(2).contains("as a last resort"), "{}", case.reason_for(2));
     }
     let mut case = Case::new();
-    case.rule(2, PromotionRule::Must);
+    case.set_rule(2, PromotionRule::Must);
     (1..=2).for_each(|n| leaves_out(&mut case, n, "binlog_ignore_db=scratch"));
     assert_eq!(case.chosen(), id(2), "it logs what the old primary logged");
 }
@@ -366,8 +372,8 @@ fn a_server_with_additional_binlog_filters_is_a_last_resort() {
 fn a_server_in_downtime_is_promoted_if_it_is_the_most_up_to_date() {
     let mut case = Case::new();
     case.downtime(3);
-    case.holds(3, 12);
-    case.flushed(3, 1);
+    case.set_applied(3, 12);
+    case.add_errant(3, 1);
     assert_eq!(case.chosen(), id(3));
     case.semi_sync(1, &[2, 3, 4]);
     assert_eq!(case.chosen(), id(3));
@@ -377,22 +383,22 @@ fn a_server_in_downtime_is_promoted_if_it_is_the_most_up_to_date() {
 #[test]
 fn the_candidate_that_strands_fewer_replicas_is_preferred() {
     let mut case = Case::new();
-    case.holds(4, 6);
-    case.rule(2, PromotionRule::Prefer);
+    case.set_applied(4, 6);
+    case.set_rule(2, PromotionRule::Prefer);
     case.facts(2).purged = Some(set(&format!("{PRIMARY}:1-8")));
     case.facts(3).purged = Some(set(&format!("{PRIMARY}:1-5")));
     assert_eq!(case.chosen(), id(3));
-    assert_eq!(case.why(2), "it has purged binlogs that db4:3306 would need to replicate from it");
+    assert_eq!(case.reason_for(2), "it has purged binlogs that db4:3306 would need to replicate from it");
     case.facts(3).purged = Some(set(&format!("{PRIMARY}:1-7")));
     assert_eq!(case.chosen(), id(2), "both have the same drawback");
-    assert!(case.why(2).contains("it has purged binlogs that db4:3306"), "{}", case.why(2));
+    assert!(case.reason_for(2).contains("it has purged binlogs that db4:3306"), "{}", case.reason_for(2));
 }
 
 /// Transactions that db3 wrote as an earlier primary, and that the others have too, are not errant.
 #[test]
 fn own_transactions_that_other_servers_have_are_not_errant() {
     let mut case = Case::new();
-    case.rule(3, PromotionRule::Prefer);
+    case.set_rule(3, PromotionRule::Prefer);
     for n in 2..=4 {
         case.facts(n).executed = set(&format!("{PRIMARY}:1-10,{THIRD}:1-2"));
     }
@@ -416,15 +422,15 @@ fn transactions_that_no_replica_received_are_reported_as_lost() {
 #[test]
 fn transactions_only_on_an_excluded_server_are_reported_as_lost() {
     let mut case = Case::new();
-    case.holds(3, 12);
-    case.rule(3, PromotionRule::MustNot);
+    case.set_applied(3, 12);
+    case.set_rule(3, PromotionRule::MustNot);
     let decision = case.decide().unwrap();
     assert_eq!((decision.candidate.server, decision.lost), (id(2), set(&format!("{PRIMARY}:11-12"))));
 }
 
 #[test]
 fn a_switchover_waits_for_all_that_the_fenced_primary_holds() {
-    let mut case = Case::of(RecoveryKind::Switchover);
+    let mut case = Case::with_kind(RecoveryKind::Switchover);
     case.inputs.old_primary = Some(set(&format!("{PRIMARY}:1-12")));
     let decision = case.decide().unwrap();
     assert_eq!(decision.must_hold, set(&format!("{PRIMARY}:1-12")));
@@ -434,12 +440,12 @@ fn a_switchover_waits_for_all_that_the_fenced_primary_holds() {
 
 #[test]
 fn a_requested_candidate_is_promoted_or_refused_but_never_replaced() {
-    let mut case = Case::of(RecoveryKind::Forced);
+    let mut case = Case::with_kind(RecoveryKind::Forced);
     case.recovery.to = Some(id(4));
     assert_eq!(case.chosen(), id(4));
-    case.holds(3, 11);
+    case.set_applied(3, 11);
     assert!(case.decide().is_err(), "never silently replaced");
-    assert_eq!(case.why(4), "it was requested, but another server has transactions that it lacks");
+    assert_eq!(case.reason_for(4), "it was requested, but another server has transactions that it lacks");
 }
 
 #[test]
@@ -448,7 +454,7 @@ fn an_abandoned_candidate_is_not_chosen_again() {
     let why = "it did not apply in time".to_owned();
     case.recovery.passed_over = vec![PassedOver { server: id(2), why }];
     assert_eq!(case.chosen(), id(3));
-    assert_eq!(case.why(2), "it was chosen earlier and then abandoned: it did not apply in time");
+    assert_eq!(case.reason_for(2), "it was chosen earlier and then abandoned: it did not apply in time");
 }
 
 /// A commit waited for k of n ackers. If k of them are unreachable, a write may exist only on those.
@@ -488,7 +494,7 @@ fn failover_is_refused_if_only_a_changed_acker_has_some_transactions() {
     case.semi_sync(1, &[2, 3, 4]);
     case.member(3).state = MemberState::Changed { what: "bound to a, now b".into() };
     assert!(case.decide().is_ok(), "it has no transactions that the others lack");
-    case.holds(3, 12);
+    case.set_applied(3, 12);
     let refusal = case.decide().unwrap_err().to_string();
     assert!(refusal.contains("db3:3306: only it has"), "{refusal}");
     case.recovery.waived = vec![Waiver::Loss];
@@ -514,8 +520,8 @@ fn a_restarted_acker_counts_as_unreachable_until_it_was_seen_caught_up() {
 fn under_semi_sync_only_a_complete_server_is_promoted() {
     let mut case = Case::new();
     case.semi_sync(1, &[2, 3, 4]);
-    case.holds(3, 12);
-    case.rule(3, PromotionRule::MustNot);
+    case.set_applied(3, 12);
+    case.set_rule(3, PromotionRule::MustNot);
     let refusal = case.decide().unwrap_err();
     assert!(refusal.to_string().contains(&format!("db2:3306 lacks {PRIMARY}:11-12")), "{refusal}");
 }
@@ -535,7 +541,7 @@ fn policy_decides_whether_to_promote_with_too_few_ackers() {
 #[test]
 fn a_switchover_to_the_only_acker_enables_semi_sync_on_another_replica() {
     for (policy, acks) in [(Ackers::Exact, Some(1)), (Ackers::AsTheyAre, None)] {
-        let mut case = Case::of(RecoveryKind::Switchover);
+        let mut case = Case::with_kind(RecoveryKind::Switchover);
         (case.state.feature_level, case.state.policy.semi_sync_ackers) = (DESIRED_STATE_LEVEL, policy);
         case.semi_sync(1, &[2]);
         case.facts(4).semi_sync.replica_enabled = Some(false);
@@ -556,14 +562,14 @@ fn only_replicas_in_service_are_repointed() {
 /// Under write load no replica is ever fully caught up, but a switchover waits for its candidate anyway.
 #[test]
 fn a_switchover_goes_by_the_rules_unless_the_preferred_lags() {
-    let mut case = Case::of(RecoveryKind::Switchover);
-    case.rule(4, PromotionRule::Prefer);
-    case.holds(4, 8);
+    let mut case = Case::with_kind(RecoveryKind::Switchover);
+    case.set_rule(4, PromotionRule::Prefer);
+    case.set_applied(4, 8);
     assert_eq!(case.chosen(), id(4));
-    assert_eq!(case.why(2), "its promotion rule is neutral, and the chosen server's is prefer");
+    assert_eq!(case.reason_for(2), "its promotion rule is neutral, and the chosen server's is prefer");
     case.channel(4).lag_s = Some(60);
     assert_eq!(case.chosen(), id(2));
-    assert_eq!(case.why(4), "it lags by 60 s");
+    assert_eq!(case.reason_for(4), "it lags by 60 s");
     case.inputs.lags = [(id(4), 0), (id(2), 9)].into();
     assert_eq!(case.chosen(), id(4), "the heartbeat shows no lag");
     case.recovery.to = Some(id(4));

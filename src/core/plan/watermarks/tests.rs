@@ -8,7 +8,7 @@ use crate::{
 
 const PRIMARY: &str = "00000000-0000-0000-0000-000000000001";
 
-fn holds(to: u32, started_at_s: Option<u64>) -> ServerFacts {
+fn facts_with(to: u32, started_at_s: Option<u64>) -> ServerFacts {
     ServerFacts { executed: upto(to), channels: Vec::new(), started_at_s, ..samples::facts(Flavor::MySql, 2) }
 }
 
@@ -16,7 +16,7 @@ fn upto(to: u32) -> GtidSet {
     set(&format!("{PRIMARY}:1-{to}"))
 }
 
-fn nothing() -> GtidSet {
+fn empty_set() -> GtidSet {
     GtidSet::empty(Flavor::MySql)
 }
 
@@ -26,10 +26,10 @@ fn watermark(to: u32, caught_up: &[u64]) -> Watermark {
 
 #[test]
 fn an_acker_counts_that_was_seen_caught_up_since_its_present_start() {
-    let now = holds(10, Some(1_000));
-    assert_eq!(possible_loss(Some(&watermark(10, &[1_000])), &now, &nothing()), None);
+    let now = facts_with(10, Some(1_000));
+    assert_eq!(possible_loss(Some(&watermark(10, &[1_000])), &now, &empty_set()), None);
     assert_eq!(
-        possible_loss(Some(&watermark(9, &[500, 1_001])), &now, &nothing()),
+        possible_loss(Some(&watermark(9, &[500, 1_001])), &now, &empty_set()),
         None,
         "start times jitter by a second"
     );
@@ -39,11 +39,11 @@ fn an_acker_counts_that_was_seen_caught_up_since_its_present_start() {
         (Some(watermark(10, &[500])), "since it was started"),
         (Some(watermark(12, &[1_000])), "had before (00000000-0000-0000-0000-000000000001:11-12)"),
     ] {
-        let why = possible_loss(earlier.as_ref(), &now, &nothing()).unwrap();
+        let why = possible_loss(earlier.as_ref(), &now, &empty_set()).unwrap();
         assert!(why.contains(expected), "{earlier:?}: {why}");
     }
-    let undated = holds(10, None);
-    assert!(possible_loss(Some(&watermark(10, &[1_000])), &undated, &nothing()).is_some());
+    let undated = facts_with(10, None);
+    assert!(possible_loss(Some(&watermark(10, &[1_000])), &undated, &empty_set()).is_some());
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn an_old_primary_that_lost_its_own_transactions_stays_read_only() {
         read_only,
         super_read_only: Some(read_only),
         identity: identity.clone(),
-        ..holds(to, Some(1_000))
+        ..facts_with(to, Some(1_000))
     };
     let why = reason_to_stay_read_only(&now(9, true), &upto(10)).expect("it would reuse GTID 10");
     assert!(why.contains("missing: 00000000-0000-0000-0000-000000000001:10"), "{why}");

@@ -30,7 +30,7 @@ fn attempts(world: &mut World, rule: &str, for_ms: u64, outcome: Option<Outcome>
 
 fn without_semi_sync() -> World {
     let mut world = World::healthy();
-    world.source_side(1, false);
+    world.set_semi_sync_source(1, false);
     world
 }
 

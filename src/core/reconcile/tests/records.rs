@@ -13,11 +13,11 @@ use crate::{
 };
 
 /// Makes the primary's `SHOW REPLICAS` list server `n` at the address of server 4.
-fn list(w: &mut World, n: u32) {
+fn list_as_replica(w: &mut World, n: u32) {
     let entry =
         ListedReplica { server_id: n, address: Some(samples::address(4)), server_uuid: Some(id(n).0) };
     w.facts(1).replicas = Some(vec![entry]);
-    w.outsiders.insert(samples::address(4), samples::facts(Flavor::MySql, n));
+    w.non_members.insert(samples::address(4), samples::facts(Flavor::MySql, n));
 }
 
 fn report_other_identity(w: &mut World, seen: String) {
@@ -38,7 +38,7 @@ fn lost_datacenter(w: &mut World) {
     for n in [2, 3] {
         w.member(n).datacenter = Some("east".into());
         w.kill(n);
-        w.others_see.insert((Code::UnreachableReplica, id(n)));
+        w.peer_problems.insert((Code::UnreachableReplica, id(n)));
     }
 }
 
@@ -62,13 +62,13 @@ pub const TABLES: &[Table] = &[
     ("recognise a server", &[("another MariaDB server answers", |w| {
         w.cluster().flavor = Flavor::MariaDb;
         report_other_identity(w, "mariadb server_id 77".into());
-        w.outsiders.insert(samples::address(2), samples::facts(Flavor::MariaDb, 77));
+        w.non_members.insert(samples::address(2), samples::facts(Flavor::MariaDb, 77));
     }, "Changed")]),
     ("adopt a listed replica", &[
-        ("it is new", |w| list(w, 4), "new replica db4:3306"),
-        ("it replicates from elsewhere", |w| { list(w, 4); w.outsiders.values_mut().for_each(|facts| facts.channels.clear()); }, "Fail"),
-        ("a member that answers is listed at another address", |w| list(w, 3), NOTHING),
-        ("a member has moved", |w| { list(w, 3); w.kill(3); }, "db3:3306 is at db4:3306 now"),
+        ("it is new", |w| list_as_replica(w, 4), "new replica db4:3306"),
+        ("it replicates from elsewhere", |w| { list_as_replica(w, 4); w.non_members.values_mut().for_each(|facts| facts.channels.clear()); }, "Fail"),
+        ("a member that answers is listed at another address", |w| list_as_replica(w, 3), NOTHING),
+        ("a member has moved", |w| { list_as_replica(w, 3); w.kill(3); }, "db3:3306 is at db4:3306 now"),
     ]),
     ("ask servers for their datacenter", &[
         ("they answer", |w| w.state.policy.datacenter_query = Some("SELECT east".into()), "RecordSites"),
@@ -83,6 +83,6 @@ pub const TABLES: &[Table] = &[
     ("let expiries take effect", &[("a downtime is over", |w| w.downtime(2), "Tick")]),
     ("report a datacenter's reachability", &[
         ("a majority reaches none of it", lost_datacenter, "datacenter east is lost"),
-        ("the other nodes reach it", |w| { lost_datacenter(w); w.others_see.clear(); }, NOTHING),
+        ("the other nodes reach it", |w| { lost_datacenter(w); w.peer_problems.clear(); }, NOTHING),
     ]),
 ];

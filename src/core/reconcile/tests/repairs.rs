@@ -21,7 +21,7 @@ fn dead_source(w: &mut World) {
     w.follow(3, 2);
     w.kill(2);
     w.facts(3).channels[0].receiver = Receiver::Connecting;
-    w.others_see.insert((Code::DeadIntermediateSource, id(2)));
+    w.peer_problems.insert((Code::DeadIntermediateSource, id(2)));
 }
 
 /// Records servers 1 and 2 as the desired co-primary pair.
@@ -64,7 +64,7 @@ pub const TABLES: &[Table] = &[
     ]),
     ("move the replicas of a dead source", &[
         ("a majority sees it", dead_source, "db2:3306 is dead: give its replica another source"),
-        ("only the leader sees it", |w| { dead_source(w); w.others_see.clear(); }, NOTHING),
+        ("only the leader sees it", |w| { dead_source(w); w.peer_problems.clear(); }, NOTHING),
         ("recoveries are disabled", |w| { dead_source(w); w.state.recoveries_switch.enabled = false; }, NOTHING),
     ]),
     ("restore the co-primary pair", &[
@@ -93,7 +93,7 @@ pub const TABLES: &[Table] = &[
     ]),
     ("yield to another group", &[
         ("its marker replaced ours", foreign_marker, "enabled: false"),
-        ("the inventory was outdated", |w| { foreign_marker(w); w.outsiders.insert(samples::address(1), samples::facts(Flavor::MySql, 1)); }, "Refresh"),
+        ("the inventory was outdated", |w| { foreign_marker(w); w.non_members.insert(samples::address(1), samples::facts(Flavor::MySql, 1)); }, "Refresh"),
     ]),
     ("leave the cluster to its replication group", &[("the primary is in one", |w| {
         w.facts(1).alliance = Some(ReplicationGroup { kind: ReplicationGroupKind::Galera, name: "g".into(), state: "Synced".into(), members: vec![] });

@@ -2,7 +2,7 @@
 
 use super::{
     NOTHING, Table,
-    world::{World, written},
+    world::{World, primary_gtids},
 };
 use crate::{
     core::{
@@ -25,7 +25,7 @@ const MAY_PERSIST: &str = "SYSTEM_VARIABLES_ADMIN, PERSIST_RO_VARIABLES_ADMIN";
 /// Moves server 3 below server 2, so that the primary no longer counts it as a semi-sync client.
 fn moved_away(w: &mut World) {
     w.follow(3, 2);
-    w.semi(1).source_clients = Some(1);
+    w.semi_sync_of(1).source_clients = Some(1);
 }
 
 /// Records an unknown acker: a semi-sync client that the primary counts and that is not a known member.
@@ -46,7 +46,7 @@ fn crashed(w: &mut World) {
     w.facts(1).durability = Some((1, 1));
     w.cluster().starts.primary =
         Some(PrimaryRun { epoch: 1, started_at_s: 500, mode: WriteMode::RestartedReadOnly });
-    w.others_see.insert((Code::ReadOnlyPrimary, id(1)));
+    w.peer_problems.insert((Code::ReadOnlyPrimary, id(1)));
 }
 
 fn set_mode(w: &mut World, mode: WriteMode) {
@@ -58,33 +58,33 @@ pub const TABLES: &[Table] = &[
     ("record the semi-sync replicas", &[
         ("a replica is attached while another is down", |w| { w.kill(3); w.add(4); }, "000000000004"),
         ("a replica is attached while the primary is down", |w| { w.kill(1); w.add(4); }, "000000000004"),
-        ("a replica acknowledges until it reconnects", |w| { w.add(4); w.semi(4).replica_enabled = Some(false); }, "000000000004"),
+        ("a replica acknowledges until it reconnects", |w| { w.add(4); w.semi_sync_of(4).replica_enabled = Some(false); }, "000000000004"),
         ("a replica of a replica does not acknowledge", |w| { w.add(4); w.follow(4, 2); }, NOTHING),
-        ("the primary counts one more than is known", |w| w.semi(1).source_clients = Some(3), "unknown semi-sync replica 1"),
+        ("the primary counts one more than is known", |w| w.semi_sync_of(1).source_clients = Some(3), "unknown semi-sync replica 1"),
         ("all ackers restarted without semi-sync", |w| { w.disable_acks(2); w.disable_acks(3); }, NOTHING),
-        ("the primary restarted read-only without it", |w| { w.source_side(1, false); w.set_read_only(1, true); }, NOTHING),
-        ("the primary restarted writable without it", |w| w.source_side(1, false), "Unprotected"),
-        ("the timeout can expire", |w| w.semi(1).source_timeout_ms = Some(10_000), "10000 ms"),
+        ("the primary restarted read-only without it", |w| { w.set_semi_sync_source(1, false); w.set_read_only(1, true); }, NOTHING),
+        ("the primary restarted writable without it", |w| w.set_semi_sync_source(1, false), "Unprotected"),
+        ("the timeout can expire", |w| w.semi_sync_of(1).source_timeout_ms = Some(10_000), "10000 ms"),
         ("it is switched on while a replica is down", |w| { w.cluster().durability = Durability::Async; w.kill(3); }, "000000000003"),
-        ("commits wait for more replicas than before", |w| w.semi(1).source_wait_for = Some(2), NOTHING),
+        ("commits wait for more replicas than before", |w| w.semi_sync_of(1).source_wait_for = Some(2), NOTHING),
     ]),
     ("record an unknown semi-sync replica", &[
         ("it takes the place of a stopped acker", stopped_but_counted, "unknown semi-sync replica 1"),
         ("it takes the place of a dead acker", |w| w.kill(3), "unknown semi-sync replica 1"),
-        ("the stopped acker is no longer counted", |w| { stopped_but_counted(w); w.semi(1).source_clients = Some(1); }, NOTHING),
+        ("the stopped acker is no longer counted", |w| { stopped_but_counted(w); w.semi_sync_of(1).source_clients = Some(1); }, NOTHING),
         ("a frozen acker is still counted", |w| { w.kill(3); w.observation(3).last_attempt = None; }, NOTHING),
     ]),
     ("retire a former semi-sync replica", &[
-        ("both ackers hold everything after the count was raised", |w| w.semi(1).source_wait_for = Some(2), "acks: 2"),
-        ("one of them is behind", |w| { w.semi(1).source_wait_for = Some(2); w.facts(3).executed = written(9); }, NOTHING),
+        ("both ackers hold everything after the count was raised", |w| w.semi_sync_of(1).source_wait_for = Some(2), "acks: 2"),
+        ("one of them is behind", |w| { w.semi_sync_of(1).source_wait_for = Some(2); w.facts(3).executed = primary_gtids(9); }, NOTHING),
         ("the unknown replica takes the place of a stopped acker", |w| { with_unknown_acker(w); stopped_but_counted(w); }, NOTHING),
         ("the other acker holds everything", moved_away, "ackers: [ServerId(\"00000000-0000-0000-0000-000000000002\")]"),
-        ("the other acker is behind", |w| { moved_away(w); w.facts(2).executed = written(9); }, NOTHING),
+        ("the other acker is behind", |w| { moved_away(w); w.facts(2).executed = primary_gtids(9); }, NOTHING),
         ("the primary still counts it", |w| w.follow(3, 2), NOTHING),
         ("it is down", |w| { moved_away(w); w.kill(3); }, NOTHING),
         ("its replica side is about to be restored", |w| w.disable_acks(3), NOTHING),
         ("the unknown replica is gone", with_unknown_acker, "SetDurability"),
-        ("the unknown replica is still counted", |w| { with_unknown_acker(w); w.semi(1).source_clients = Some(3); }, NOTHING),
+        ("the unknown replica is still counted", |w| { with_unknown_acker(w); w.semi_sync_of(1).source_clients = Some(3); }, NOTHING),
     ]),
     ("look for an unknown semi-sync replica", &[
         ("one is on record", with_unknown_acker, "Refresh"),
@@ -92,28 +92,28 @@ pub const TABLES: &[Table] = &[
     ]),
     ("adopt the observed settings", &[
         ("it was switched on by hand", |w| w.cluster().desired.semi_sync = SemiSyncGoal::Unset, "semi-sync is on (commits wait for 1"),
-        ("with a timeout", |w| { w.cluster().desired.semi_sync = SemiSyncGoal::Unset; w.semi(1).source_timeout_ms = Some(9); }, "at most 9 ms"),
+        ("with a timeout", |w| { w.cluster().desired.semi_sync = SemiSyncGoal::Unset; w.semi_sync_of(1).source_timeout_ms = Some(9); }, "at most 9 ms"),
         ("its configuration undoes `semi-sync off`", |w| w.cluster().desired.semi_sync = SemiSyncGoal::Off, NOTHING),
-        ("a restart switched it off", |w| w.source_side(1, false), NOTHING),
+        ("a restart switched it off", |w| w.set_semi_sync_source(1, false), NOTHING),
         ("a new replica acknowledges", |w| w.add(4), "000000000004\"): true"),
         ("a pair was set up by hand", |w| w.follow(1, 2), "pair: Some"),
         ("a third server was promoted", |w| w.cluster().desired.pair = Some([id(2), id(3)]), "pair has ended"),
     ]),
     ("restore semi-sync on the primary", &[
-        ("a restart switched it off", |w| w.source_side(1, false), "WaitForAcks { acks: 1 }"),
-        ("a restart brought the default timeout", |w| w.semi(1).source_timeout_ms = Some(10_000), "WaitForAcks { acks: 1 }"),
-        ("commits would hang", |w| { w.source_side(1, false); w.kill(2); w.disable_acks(3); }, NOTHING),
-        ("it is still read-only", |w| { w.source_side(1, false); w.kill(2); w.kill(3); w.set_read_only(1, true); }, "WaitForAcks"),
-        ("recoveries are disabled", |w| { w.source_side(1, false); w.cluster().recoveries.enabled = false; }, NOTHING),
+        ("a restart switched it off", |w| w.set_semi_sync_source(1, false), "WaitForAcks { acks: 1 }"),
+        ("a restart brought the default timeout", |w| w.semi_sync_of(1).source_timeout_ms = Some(10_000), "WaitForAcks { acks: 1 }"),
+        ("commits would hang", |w| { w.set_semi_sync_source(1, false); w.kill(2); w.disable_acks(3); }, NOTHING),
+        ("it is still read-only", |w| { w.set_semi_sync_source(1, false); w.kill(2); w.kill(3); w.set_read_only(1, true); }, "WaitForAcks"),
+        ("recoveries are disabled", |w| { w.set_semi_sync_source(1, false); w.cluster().recoveries.enabled = false; }, NOTHING),
         ("its configuration undoes `semi-sync off`", |w| w.cluster().desired.semi_sync = SemiSyncGoal::Off, "WaitForAcks { acks: 0 }"),
         ("it was adopted with a timeout", |w| {
-            w.source_side(1, false);
+            w.set_semi_sync_source(1, false);
             w.cluster().desired.semi_sync = SemiSyncGoal::BestEffort { acks: 1, timeout_ms: 500 };
         }, "timeout_ms: 500"),
     ]),
     ("restore semi-sync on replicas", &[
         ("a restart switched it off", |w| w.disable_acks(3), "enable the replica side of semi-sync on db3"),
-        ("it is enabled but not in effect", |w| w.semi(3).replica_status = Some(false), "on db3"),
+        ("it is enabled but not in effect", |w| w.semi_sync_of(3).replica_status = Some(false), "on db3"),
         ("policy chooses the ackers", |w| { w.disable_acks(3); w.state.policy.semi_sync_ackers = Ackers::Exact; }, NOTHING),
         ("the only acker is in downtime", |w| { w.disable_acks(3); w.state.policy.semi_sync_ackers = Ackers::Exact; w.downtime(2); }, "on db3"),
         ("it was switched off by hand", |w| { w.disable_acks(3); w.state.policy.semi_sync_ackers = Ackers::AsTheyAre; }, NOTHING),
@@ -121,28 +121,28 @@ pub const TABLES: &[Table] = &[
         ("but it is the last one", |w| { w.cluster().desired.ackers.insert(id(3), false); w.kill(2); }, NOTHING),
     ]),
     ("disable the source side of semi-sync on a replica", &[
-        ("its configuration enables it", |w| w.source_side(3, true), "DisableSourceSide"),
-        ("its own replicas acknowledge", |w| { w.source_side(3, true); w.semi(3).source_clients = Some(1); }, NOTHING),
+        ("its configuration enables it", |w| w.set_semi_sync_source(3, true), "DisableSourceSide"),
+        ("its own replicas acknowledge", |w| { w.set_semi_sync_source(3, true); w.semi_sync_of(3).source_clients = Some(1); }, NOTHING),
         ("its own acker is frozen", |w| {
-            w.source_side(3, true); w.semi(3).source_clients = Some(1);
+            w.set_semi_sync_source(3, true); w.semi_sync_of(3).source_clients = Some(1);
             w.follow(2, 3); w.member(2).source = Some(id(3)); w.kill(2);
         }, "DisableSourceSide"),
-        ("clients may be waiting", |w| { w.source_side(3, true); w.set_read_only(3, false); }, NOTHING),
+        ("clients may be waiting", |w| { w.set_semi_sync_source(3, true); w.set_read_only(3, false); }, NOTHING),
     ]),
     ("release waiting commits", &[
-        ("the ackers hold them", |w| w.semi(1).source_waiting = Some(1), "ReleaseCommits"),
-        ("no acker holds them", |w| { w.semi(1).source_waiting = Some(1); w.facts(1).executed = written(11); }, NOTHING),
-        ("no replica acknowledges", |w| { w.semi(1).source_waiting = Some(1); w.disable_acks(2); w.disable_acks(3); }, NOTHING),
+        ("the ackers hold them", |w| w.semi_sync_of(1).source_waiting = Some(1), "ReleaseCommits"),
+        ("no acker holds them", |w| { w.semi_sync_of(1).source_waiting = Some(1); w.facts(1).executed = primary_gtids(11); }, NOTHING),
+        ("no replica acknowledges", |w| { w.semi_sync_of(1).source_waiting = Some(1); w.disable_acks(2); w.disable_acks(3); }, NOTHING),
     ]),
     ("adjust the number of semi-sync replicas", &[
         ("the only acker died", |w| {
             w.disable_acks(2); w.disable_acks(3); w.kill(2);
-            w.others_see.insert((Code::PrimaryWithTooFewAckers, id(1)));
+            w.peer_problems.insert((Code::PrimaryWithTooFewAckers, id(1)));
         }, "on: true"),
         ("only the leader sees that", |w| { w.disable_acks(2); w.disable_acks(3); w.kill(2); }, NOTHING),
         ("policy wants exactly one", |w| {
             w.state.policy.semi_sync_ackers = Ackers::Exact;
-            w.others_see.insert((Code::PrimaryWithTooManyAckers, id(1)));
+            w.peer_problems.insert((Code::PrimaryWithTooManyAckers, id(1)));
         }, "on: false }, back: None } }]], through: {ServerId(\"00000000-0000-0000-0000-000000000002\")}"),
     ]),
     ("record the primary's run", &[
@@ -153,8 +153,8 @@ pub const TABLES: &[Table] = &[
     ("make the primary writable", &[
         ("it restarted read-only", crashed, "ReadOnly { on: false }"),
         ("a replica is down", |w| { crashed(w); w.kill(3); }, "ReadOnly { on: false }"),
-        ("only the leader sees it", |w| { crashed(w); w.others_see.clear(); }, NOTHING),
-        ("semi-sync is not back yet", |w| { crashed(w); w.source_side(1, false); }, NOTHING),
+        ("only the leader sees it", |w| { crashed(w); w.peer_problems.clear(); }, NOTHING),
+        ("semi-sync is not back yet", |w| { crashed(w); w.set_semi_sync_source(1, false); }, NOTHING),
         ("it is in downtime", |w| { crashed(w); w.downtime(1); }, NOTHING),
         ("policy forbids it", |w| { crashed(w); w.state.policy.reopen_restarted_primary = false; }, NOTHING),
         ("an operator set it read-only", |w| { crashed(w); set_mode(w, WriteMode::SetReadOnly); }, NOTHING),
@@ -162,7 +162,7 @@ pub const TABLES: &[Table] = &[
             crashed(w); set_mode(w, WriteMode::SetReadOnly);
             w.state.policy.on_read_only_primary = OnReadOnlyPrimary::Open;
         }, "ReadOnly { on: false }"),
-        ("a replica holds more", |w| { crashed(w); w.facts(2).executed = written(11); }, "lost transactions"),
+        ("a replica holds more", |w| { crashed(w); w.facts(2).executed = primary_gtids(11); }, "lost transactions"),
         ("another server is writable", |w| { crashed(w); w.set_read_only(2, false); }, "db2:3306 is writable"),
         ("an acker went down with a primary that does not sync", |w| { crashed(w); w.kill(3); w.facts(1).durability = Some((0, 2)); }, "may hold a write"),
         ("the acker was down before", |w| {

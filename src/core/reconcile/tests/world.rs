@@ -46,9 +46,9 @@ pub struct World {
     pub watermarks: Watermarks,
     pub history: History,
     /// The problems that nodes 2 and 3 report.
-    pub others_see: RepairableProblems,
+    pub peer_problems: RepairableProblems,
     /// Servers that can be read and are not members.
-    pub outsiders: BTreeMap<Address, ServerFacts>,
+    pub non_members: BTreeMap<Address, ServerFacts>,
     /// The feature levels that nodes 2 and 3 report.
     pub levels: BTreeMap<u64, u32>,
     /// The members that an operation is changing.
@@ -56,7 +56,7 @@ pub struct World {
 }
 
 /// Returns the primary's transactions 1 to `last`.
-pub fn written(last: u32) -> GtidSet {
+pub fn primary_gtids(last: u32) -> GtidSet {
     samples::set(&format!("{}:1-{last}", id(1)))
 }
 
@@ -92,8 +92,8 @@ impl World {
             observations: BTreeMap::new(),
             watermarks: Watermarks::new(),
             history: History::default(),
-            others_see: RepairableProblems::new(),
-            outsiders: BTreeMap::new(),
+            peer_problems: RepairableProblems::new(),
+            non_members: BTreeMap::new(),
             levels: [(2, FEATURE_LEVEL), (3, FEATURE_LEVEL)].into(),
             moving: BTreeSet::new(),
         };
@@ -105,7 +105,7 @@ impl World {
     pub fn add(&mut self, n: u32) {
         let facts = ServerFacts {
             semi_sync: semi_sync(n == 1),
-            executed: written(10),
+            executed: primary_gtids(10),
             ..samples::facts(Flavor::MySql, n)
         };
         let observation = Observation {
@@ -141,7 +141,7 @@ impl World {
         Arc::make_mut(self.observation(n).facts.as_mut().unwrap())
     }
 
-    pub fn semi(&mut self, n: u32) -> &mut SemiSync {
+    pub fn semi_sync_of(&mut self, n: u32) -> &mut SemiSync {
         &mut self.facts(n).semi_sync
     }
 
@@ -162,14 +162,15 @@ impl World {
     }
 
     /// Switches the source side of semi-sync on or off.
-    pub fn source_side(&mut self, n: u32, on: bool) {
-        (self.semi(n).source_enabled, self.semi(n).source_status) = (Some(on), Some(on));
+    pub fn set_semi_sync_source(&mut self, n: u32, on: bool) {
+        (self.semi_sync_of(n).source_enabled, self.semi_sync_of(n).source_status) = (Some(on), Some(on));
     }
 
     /// Switches a replica's acknowledgements off, and removes it from the primary's count.
     pub fn disable_acks(&mut self, n: u32) {
-        (self.semi(n).replica_enabled, self.semi(n).replica_status) = (Some(false), Some(false));
-        self.semi(1).source_clients = self.semi(1).source_clients.map(|clients| clients - 1);
+        (self.semi_sync_of(n).replica_enabled, self.semi_sync_of(n).replica_status) =
+            (Some(false), Some(false));
+        self.semi_sync_of(1).source_clients = self.semi_sync_of(1).source_clients.map(|clients| clients - 1);
     }
 
     /// Simulates a restart of mysqld: the server's current facts become the first reading after the start.
@@ -208,7 +209,7 @@ impl World {
     pub fn after_failover(&mut self) -> &mut Recovery {
         self.cluster().epoch = 2;
         let decision = serde_json::json!({
-            "candidate": samples::member(Flavor::MySql, 1).target(), "channel": "", "must_hold": written(1), "lost": written(1),
+            "candidate": samples::member(Flavor::MySql, 1).target(), "channel": "", "must_hold": primary_gtids(1), "lost": primary_gtids(1),
             "semi_sync_acks": null, "ackers": [], "siblings": [], "considered": [],
         });
         let recovery = Recovery {
@@ -245,7 +246,11 @@ impl World {
             .member_at(address)
             .filter(|m| !self.history.unreachable.contains(&m.server));
         let of_member = || self.observations[&member?.server].facts.as_deref();
-        self.outsiders.get(address).or_else(of_member).cloned().ok_or_else(|| "connection refused".to_owned())
+        self.non_members
+            .get(address)
+            .or_else(of_member)
+            .cloned()
+            .ok_or_else(|| "connection refused".to_owned())
     }
 
     /// Answers a task that only reads.
@@ -265,7 +270,7 @@ impl World {
                 Response::Rows(addresses.iter().map(|address| (address.clone(), row())).collect())
             }
             Task::AskProblems(_) => {
-                Response::Problems([(2, self.others_see.clone()), (3, self.others_see.clone())].into())
+                Response::Problems([(2, self.peer_problems.clone()), (3, self.peer_problems.clone())].into())
             }
             Task::AskLevels => Response::Levels(self.levels.clone()),
             _ => return None,

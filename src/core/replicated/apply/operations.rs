@@ -410,7 +410,7 @@ mod tests {
         matches!(outcome, Outcome::Done { .. })
     }
 
-    fn course(state: &State, id: u64) -> &'static str {
+    fn status_name(state: &State, id: u64) -> &'static str {
         state.operations[&id].course.name()
     }
 
@@ -456,7 +456,7 @@ mod tests {
         assert!(!is_done(&apply(&mut state, 11, finish())));
         apply(&mut state, 12, Change::AdvanceOperation { operation: 10, stage: 1, steps: vec![] });
         assert!(is_done(&apply(&mut state, 13, finish())));
-        assert_eq!(course(&state, 10), "done");
+        assert_eq!(status_name(&state, 10), "done");
         let cluster = &state.clusters[&ClusterId("c".into())];
         assert_eq!(
             (cluster.members[&samples::id(3)].source.clone(), cluster.generation),
@@ -477,7 +477,7 @@ mod tests {
                 12,
                 Change::FinishOperation { operation: 10, left, steps: vec![] }
             )));
-            assert_eq!(course(&state, 10), name);
+            assert_eq!(status_name(&state, 10), name);
             let text = &state.audit.back().unwrap().text;
             assert!(
                 text.contains("it refused") && (name == "undone" || text.contains("db3:3306: gone")),
@@ -498,7 +498,7 @@ mod tests {
         let why = "interrupted by recovery 11".to_owned();
         apply(&mut state, 11, Change::UndoOperation { operation: 10, why, steps: vec![] });
         apply(&mut state, 12, Change::FinishOperation { operation: 10, left: vec![], steps: vec![] });
-        assert_eq!(course(&state, 10), "undone");
+        assert_eq!(status_name(&state, 10), "undone");
         let cluster = &state.clusters[&ClusterId("c".into())];
         assert_eq!(cluster.members[&samples::id(3)].source, Some(samples::id(1)));
     }
@@ -532,7 +532,7 @@ mod tests {
         let command =
             Command { at_ms: 11, wall_ms: 0, node: 1, term: 1, by: "t".into(), request_id: None, change };
         state.interrupt_operations(&mut Context { index: 11, command: &command, part: 0 }, &id, 11);
-        assert_eq!(course(&state, 10), "undoing");
+        assert_eq!(status_name(&state, 10), "undoing");
         let revoked: Vec<&ServerId> =
             state.recoveries[&11].revoked.iter().map(|r| &r.target.server).collect();
         assert_eq!(revoked, [&samples::id(4)], "the replica may have writes that no other server has");

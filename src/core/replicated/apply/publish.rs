@@ -174,7 +174,7 @@ mod tests {
             self.commit(Change::Note { kind, cluster, server: None, text: "it happened".into() })
         }
 
-        fn set(&mut self, events: &[&str]) {
+        fn subscribe_to(&mut self, events: &[&str]) {
             let sink = serde_json::json!({"to": {"command": "page"}, "events": events});
             let sinks = [("pager".to_owned(), serde_json::from_value(sink).unwrap())].into();
             let version = self.0.policy_version;
@@ -204,7 +204,7 @@ mod tests {
     fn a_sink_receives_each_event_after_its_creation_once() {
         let mut log = Log::new();
         log.note(EventKind::Published);
-        log.set(&["published"]);
+        log.subscribe_to(&["published"]);
         assert_eq!(log.next(), None);
         log.note(EventKind::Verdict);
         let (first, second) = (log.note(EventKind::Published), log.note(EventKind::Published));
@@ -213,18 +213,18 @@ mod tests {
         log.record_status(first, DeliveryStatus::Taken);
         assert_eq!(log.next(), Some(second));
         // A wider selection does not deliver old verdicts, but the pending event is kept.
-        log.set(&["published", "verdict"]);
+        log.subscribe_to(&["published", "verdict"]);
         assert_eq!(log.next(), Some(second));
         log.record_status(second, DeliveryStatus::Taken);
         log.note(EventKind::Witness);
-        log.set(&["witness"]);
+        log.subscribe_to(&["witness"]);
         assert_eq!(log.next(), None);
     }
 
     #[test]
     fn a_failing_delivery_is_a_problem_until_it_succeeds_or_is_abandoned() {
         let mut log = Log::new();
-        log.set(&["published", "alert"]);
+        log.subscribe_to(&["published", "alert"]);
         let event = log.note(EventKind::Published);
         let failures = |log: &Log| log.0.clusters.values().next().unwrap().untold.len();
         for _ in 0..2 {

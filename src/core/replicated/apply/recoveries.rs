@@ -473,7 +473,7 @@ impl State {
             recovery: ended.id,
             cluster: ended.cluster.clone(),
             class: ended.class,
-            until_ms: self.block_until_ms(for_ms),
+            until_ms: self.cooldown_until_ms(for_ms),
             lifted: None,
         };
         self.blocks.insert(ended.id, cooldown);
@@ -486,7 +486,7 @@ impl State {
     }
 
     /// Returns the log time at which a cooldown that starts now expires (P10).
-    fn block_until_ms(&self, for_ms: u64) -> u64 {
+    fn cooldown_until_ms(&self, for_ms: u64) -> u64 {
         let now_ms = match is_injected(Mutant::BlockFromLocalClock) {
             true => mutant::local_clock_ms(),
             false => self.log_time_ms,

@@ -251,12 +251,16 @@ mod tests {
 
     /// Returns the durability after the rejoin task of server 1 has advanced to `stage`. Server 2 is the
     /// primary.
-    fn listed(before: Durability, stage: RejoinTaskStage) -> Durability {
-        let state = advanced(before, stage, None);
+    fn durability_after(before: Durability, stage: RejoinTaskStage) -> Durability {
+        let state = state_after_advancing(before, stage, None);
         state.clusters.into_values().next().expect("one cluster").durability
     }
 
-    fn advanced(before: Durability, stage: RejoinTaskStage, active_recovery: Option<u64>) -> State {
+    fn state_after_advancing(
+        before: Durability,
+        stage: RejoinTaskStage,
+        active_recovery: Option<u64>,
+    ) -> State {
         let mut cluster = samples::cluster(Flavor::MySql, 3);
         cluster.primary = Some(samples::id(2));
         cluster.durability = before;
@@ -313,7 +317,7 @@ mod tests {
     /// rows that no other server had.
     #[test]
     fn a_late_fence_does_not_move_a_rejoining_task_back() {
-        let mut state = advanced(Durability::Async, RejoinTaskStage::Rejoining, None);
+        let mut state = state_after_advancing(Durability::Async, RejoinTaskStage::Rejoining, None);
         for (index, stage, expected) in [
             (10, RejoinTaskStage::Fenced, RejoinTaskStage::Rejoining),
             (11, RejoinTaskStage::Waiting, RejoinTaskStage::Waiting),
@@ -330,7 +334,7 @@ mod tests {
         for (active_recovery, expected) in
             [(None, RejoinTaskStage::Rejoining), (Some(5), RejoinTaskStage::Fenced)]
         {
-            let state = advanced(Durability::Async, RejoinTaskStage::Rejoining, active_recovery);
+            let state = state_after_advancing(Durability::Async, RejoinTaskStage::Rejoining, active_recovery);
             assert_eq!(state.orders[&7].stage, expected, "{active_recovery:?}");
         }
     }
@@ -342,9 +346,9 @@ mod tests {
             acks: 1,
             ackers: ackers.iter().map(|n| samples::id(*n)).collect(),
         };
-        assert_eq!(listed(semi(&[3]), RejoinTaskStage::Rejoining), semi(&[1, 3]));
+        assert_eq!(durability_after(semi(&[3]), RejoinTaskStage::Rejoining), semi(&[1, 3]));
         let quarantined = RejoinTaskStage::Quarantined { errant: "x:1".into(), why: "t".into() };
-        assert_eq!(listed(semi(&[3]), quarantined), semi(&[3]));
-        assert_eq!(listed(Durability::Async, RejoinTaskStage::Rejoining), Durability::Async);
+        assert_eq!(durability_after(semi(&[3]), quarantined), semi(&[3]));
+        assert_eq!(durability_after(Durability::Async, RejoinTaskStage::Rejoining), Durability::Async);
     }
 }

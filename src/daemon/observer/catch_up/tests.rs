@@ -30,7 +30,7 @@ impl Tracker {
         self.0.as_ref()?.caught_up_since()
     }
 
-    fn measure(&mut self, to: u32, began_ms: u64) {
+    fn read_primary(&mut self, to: u32, began_ms: u64) {
         let _ = self.0.as_mut().unwrap().set_goal(&upto(to), began_ms);
     }
 }
@@ -39,7 +39,7 @@ impl Tracker {
 fn a_restarted_server_is_caught_up_once_it_has_what_the_primary_had_at_the_restart() {
     let mut tracker = Tracker::default();
     assert_eq!(tracker.read(&replica(100, 10), 1_000), None);
-    tracker.measure(10, 999);
+    tracker.read_primary(10, 999);
     assert_eq!(
         tracker.read(&replica(100, 10), 1_100),
         None,
@@ -52,7 +52,7 @@ fn a_restarted_server_is_caught_up_once_it_has_what_the_primary_had_at_the_resta
     assert_eq!(tracker.read(&replica(101, 12), 1_500), Some(100), "the goal stays");
     // The server lost power, so transactions that it acknowledged may be gone.
     assert_eq!(tracker.read(&replica(500, 12), 9_000), None);
-    tracker.measure(13, 9_100);
+    tracker.read_primary(13, 9_100);
     assert_eq!(tracker.read(&replica(500, 12), 9_200), None);
     assert_eq!(tracker.read(&replica(500, 13), 9_300), Some(500));
     assert_eq!(tracker.read(&replica(500, 13), 9_400), Some(500), "it stays caught up until it restarts");
@@ -67,11 +67,11 @@ fn a_restart_with_the_same_start_time_is_not_mistaken_for_the_caught_up_run() {
         |started_at_s, to, uptime_s| ServerFacts { uptime_s: Some(uptime_s), ..replica(started_at_s, to) };
     let mut tracker = Tracker::default();
     assert_eq!(tracker.read(&up(100, 10, 0), 1_000), None);
-    tracker.measure(10, 1_100);
+    tracker.read_primary(10, 1_100);
     assert_eq!(tracker.read(&up(100, 10, 1), 1_300), None, "another run could have the same start time");
     assert_eq!(tracker.read(&up(102, 10, 0), 3_400), None);
     assert_eq!(tracker.read(&up(102, 10, 5), 8_400), None);
-    tracker.measure(12, 8_500);
+    tracker.read_primary(12, 8_500);
     assert_eq!(tracker.read(&up(102, 10, 5), 8_600), None);
     assert_eq!(tracker.read(&up(102, 12, 5), 8_700), Some(100));
 }
@@ -82,7 +82,7 @@ fn a_replica_that_caught_up_just_after_its_start_counts_unless_its_connection_br
     for (is_interrupted, expected) in [(false, Some(100)), (true, None)] {
         let mut tracker = Tracker::default();
         tracker.read(&up(1), 1_000);
-        tracker.measure(10, 1_100);
+        tracker.read_primary(10, 1_100);
         assert_eq!(tracker.read(&up(1), 1_200), None, "its start time is still ambiguous");
         if is_interrupted {
             tracker.0.as_mut().unwrap().interrupt();
@@ -108,15 +108,15 @@ fn only_the_primary_and_receiving_replicas_can_be_caught_up() {
 fn an_unreachable_goal_is_dropped() {
     let mut tracker = Tracker::default();
     tracker.read(&replica(100, 10), 1_000);
-    tracker.measure(20, 1_100);
-    tracker.measure(15, 1_200);
+    tracker.read_primary(20, 1_100);
+    tracker.read_primary(15, 1_200);
     assert_eq!(tracker.read(&replica(100, 15), 1_300), Some(100), "the primary lost the rest itself");
     let mut tracker = Tracker::default();
     tracker.read(&replica(100, 10), 1_000);
-    tracker.measure(20, 1_100);
+    tracker.read_primary(20, 1_100);
     tracker.0.as_mut().unwrap().forget_goal();
     assert_eq!(tracker.read(&replica(100, 20), 1_200), None, "the new primary has not set a goal yet");
-    tracker.measure(18, 1_300);
+    tracker.read_primary(18, 1_300);
     assert_eq!(tracker.read(&replica(100, 20), 1_400), Some(100));
 }
 
@@ -139,6 +139,6 @@ fn on_mariadb_the_goal_is_the_primarys_gtid_position() {
 fn a_server_without_a_start_time_is_never_caught_up() {
     let mut tracker = Tracker::default();
     tracker.read(&replica(100, 10), 1_000);
-    tracker.measure(10, 1_100);
+    tracker.read_primary(10, 1_100);
     assert_eq!(tracker.read(&ServerFacts { started_at_s: None, ..replica(100, 10) }, 1_200), None);
 }

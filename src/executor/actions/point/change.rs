@@ -72,7 +72,7 @@ impl ChannelSettings {
 
     /// Returns a reason to refuse if TLS is required and the source has none. MariaDB's receiver would
     /// silently connect in clear text.
-    pub(super) fn forbidden(&self) -> Option<&'static str> {
+    pub(super) fn refusal_reason(&self) -> Option<&'static str> {
         let forbidden = self.source_lacks_tls && self.tls_mode == ReplicationTls::Required;
         forbidden.then_some("replication_tls requires encryption, but the source does not offer TLS")
     }

@@ -26,7 +26,7 @@ const LOCK_RECHECK_MS: u64 = 500;
 const RESERVE_MS: u64 = 50;
 
 /// Errors after which removing the channel is postponed.
-const FORGET_LATER: [u16; 2] = [code::LOCKED_FOR_BACKUP, code::LOCK_WAIT_OVER];
+const POSTPONING_ERRORS: [u16; 2] = [code::LOCKED_FOR_BACKUP, code::LOCK_WAIT_OVER];
 
 impl<W: Wire> Run<'_, W> {
     pub(super) async fn drain(&mut self, name: &str, until: &GtidSet) -> Result<StepEnd, StepEnd> {
@@ -58,7 +58,7 @@ impl<W: Wire> Run<'_, W> {
                 return Ok(done(facts));
             }
             if !found.applier_running {
-                self.cannot_apply(&facts, found, started)?;
+                self.check_can_apply(&facts, found, started)?;
                 started = true;
                 facts = self.change_all(&[Statement::Start(name.to_owned(), Thread::Applier)]).await?;
                 continue;
@@ -130,7 +130,7 @@ impl<W: Wire> Run<'_, W> {
     }
 
     /// Fails if the applier must not be started, or has stopped with an error after this step `started` it.
-    fn cannot_apply(&self, facts: &ServerFacts, channel: &Channel, started: bool) -> Result<(), StepEnd> {
+    fn check_can_apply(&self, facts: &ServerFacts, channel: &Channel, started: bool) -> Result<(), StepEnd> {
         if start_would_lose(self.flavor(), facts, channel) {
             return Err(self.refuse(
                 "both replication threads are stopped with unapplied relay log, which MariaDB would \
@@ -147,10 +147,10 @@ impl<W: Wire> Run<'_, W> {
 
     pub(super) async fn detach(&mut self, name: &str, until: &GtidSet) -> Result<StepEnd, StepEnd> {
         let mut facts = self.facts().await?;
-        self.prove_applied(&facts, name, until)?;
+        self.check_applied(&facts, name, until)?;
         if channel(&facts, name).is_some_and(|channel| channel.receiver != Receiver::Stopped) {
             facts = self.change_all(&[Statement::Stop(name.to_owned(), Thread::Receiver)]).await?;
-            self.prove_applied(&facts, name, until)?;
+            self.check_applied(&facts, name, until)?;
         }
         if channel(&facts, name).is_none() {
             self.note("the replication channel does not exist");
@@ -161,9 +161,9 @@ impl<W: Wire> Run<'_, W> {
         match self.change(&statements).await {
             Ok(after) if channel(&after, name).is_none() => Ok(done(after)),
             Ok(_) => Err(self.unknown("the replication channel still exists after it was reset")),
-            Err(Stopped::At(_, error)) if FORGET_LATER.contains(&error.code) => {
+            Err(Stopped::At(_, error)) if POSTPONING_ERRORS.contains(&error.code) => {
                 let facts = self.facts().await?;
-                self.prove_applied(&facts, name, until)?;
+                self.check_applied(&facts, name, until)?;
                 self.note(format!(
                     "the IO thread is stopped, but the channel could not be removed yet: {error}"
                 ));
@@ -173,7 +173,7 @@ impl<W: Wire> Run<'_, W> {
         }
     }
 
-    fn prove_applied(&self, facts: &ServerFacts, name: &str, until: &GtidSet) -> Result<(), StepEnd> {
+    fn check_applied(&self, facts: &ServerFacts, name: &str, until: &GtidSet) -> Result<(), StepEnd> {
         if !facts.executed.contains(until) {
             return Err(self.refuse(format!("not applied yet: {}", until.subtract(&facts.executed))));
         }

@@ -64,7 +64,7 @@ impl<W: Wire> Run<'_, W> {
     }
 
     pub(super) async fn make_writable(&mut self, must_hold: &GtidSet) -> Result<StepEnd, StepEnd> {
-        if !self.slot.executed.as_ref().is_some_and(|seen| seen.contains(must_hold)) {
+        if !self.state.executed.as_ref().is_some_and(|seen| seen.contains(must_hold)) {
             let lost = must_hold.subtract(&self.facts().await?.executed);
             if !lost.is_empty() {
                 let why =
@@ -81,11 +81,11 @@ impl<W: Wire> Run<'_, W> {
 
     pub(super) async fn fence(&mut self) -> Result<StepEnd, StepEnd> {
         let mut statements = read_only_on(self.flavor(), LOCK_WAIT_S);
-        if self.slot.profile.semi_sync {
+        if self.state.profile.semi_sync {
             statements.insert(0, Statement::GuardNoWaiting);
         }
         let waiting = match self.change(&statements).await {
-            Ok(after) if is_fenced(&after) => return self.end_clients(after, 0).await,
+            Ok(after) if is_fenced(&after) => return self.disconnect_clients(after, 0).await,
             Ok(_) => return Err(self.still_writable()),
             Err(Stopped::At(0, error)) if error.code == code::GUARD => {
                 self.note("commits were waiting for a semi-sync acknowledgement");
@@ -103,7 +103,11 @@ impl<W: Wire> Run<'_, W> {
         }
     }
 
-    async fn end_clients(&mut self, facts: Arc<ServerFacts>, mut killed: u32) -> Result<StepEnd, StepEnd> {
+    async fn disconnect_clients(
+        &mut self,
+        facts: Arc<ServerFacts>,
+        mut killed: u32,
+    ) -> Result<StepEnd, StepEnd> {
         if self.flavor() == Flavor::MariaDb {
             let clients = self.clients().await?;
             killed += self.kill(&ids(&clients, |client| !client.killed)).await?.done;
@@ -114,9 +118,9 @@ impl<W: Wire> Run<'_, W> {
     async fn cut_off_mysql(&mut self) -> Result<StepEnd, StepEnd> {
         self.change_all(&[Statement::OfflineMode(true)]).await?;
         self.note("offline_mode is on until the server is rejoined or unfenced");
-        let killed = self.see_clients_killed().await?;
+        let killed = self.kill_all_clients().await?;
         let mut statements = Vec::new();
-        if self.slot.profile.semi_sync {
+        if self.state.profile.semi_sync {
             statements.push(Statement::SemiSyncSource(false));
         }
         statements.extend(read_only_on(Flavor::MySql, LOCK_WAIT_S));
@@ -138,7 +142,7 @@ impl<W: Wire> Run<'_, W> {
             let chosen = |client: &Client| !client.killed && (kill_all || is_writer(client));
             killed += self.kill(&ids(&clients, chosen)).await?.done;
             match self.change(&read_only_on(Flavor::MariaDb, LOCK_WAIT_S)).await {
-                Ok(after) if is_fenced(&after) => return self.end_clients(after, killed).await,
+                Ok(after) if is_fenced(&after) => return self.disconnect_clients(after, killed).await,
                 Ok(_) => return Err(self.still_writable()),
                 Err(Stopped::At(_, error))
                     if error.code == code::LOCK_WAIT_OVER && self.wire.left_ms() > 0 =>
@@ -150,7 +154,7 @@ impl<W: Wire> Run<'_, W> {
         }
     }
 
-    async fn see_clients_killed(&mut self) -> Result<u32, StepEnd> {
+    async fn kill_all_clients(&mut self) -> Result<u32, StepEnd> {
         let mut killed = 0;
         let mut not_ours: Vec<u64> = Vec::new();
         loop {
@@ -191,7 +195,7 @@ impl<W: Wire> Run<'_, W> {
             if !self.has_semi_sync().await? {
                 return Err(self.refuse("the semi-sync source plugin is not loaded"));
             }
-            statements.extend(self.enabling(acks));
+            statements.extend(self.enable_statements(acks));
         }
         statements.push(Statement::ReadOnly(false));
         if self.flavor() == Flavor::MySql {

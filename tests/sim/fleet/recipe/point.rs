@@ -39,7 +39,7 @@ impl<W: Wire> Run<'_, W> {
         }
         facts = self.read_only_first(facts).await?;
         facts = self.settle_relay_log(name, facts).await?;
-        let statements = self.pointing(name, &facts, options, semi_sync);
+        let statements = self.repoint_statements(name, &facts, options, semi_sync);
         facts = self.change_all(&statements).await?;
         if wait {
             facts = self.wait_connected(name, facts).await?;
@@ -51,7 +51,7 @@ impl<W: Wire> Run<'_, W> {
         Ok(done(facts))
     }
 
-    fn pointing(
+    fn repoint_statements(
         &self,
         name: &str,
         facts: &ServerFacts,
@@ -66,7 +66,7 @@ impl<W: Wire> Run<'_, W> {
             let thread = if keep_applier { Thread::Receiver } else { Thread::Both };
             statements.push(Statement::Stop(name.to_owned(), thread));
         }
-        statements.extend(semi_sync.filter(|_| self.slot.profile.semi_sync).map(Statement::SemiSyncReplica));
+        statements.extend(semi_sync.filter(|_| self.state.profile.semi_sync).map(Statement::SemiSyncReplica));
         let position = options.gtid_slave_pos.as_ref().filter(|_| !mysql);
         statements.extend(position.map(|_| Statement::GtidSlavePos(facts.executed.position().to_string())));
         let change = ChangeSource {

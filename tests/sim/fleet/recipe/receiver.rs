@@ -43,7 +43,7 @@ impl<W: Wire> Run<'_, W> {
 
     async fn stop_once(&mut self, name: &str) -> Result<(Arc<ServerFacts>, Vec<u64>), StepEnd> {
         if self.flavor() == Flavor::MariaDb {
-            let (facts, stale_sessions) = self.look_for_any().await?;
+            let (facts, stale_sessions) = self.list_stale_sessions().await?;
             let Some(found) = channel(&facts, name) else {
                 self.note("the replication channel does not exist, so nothing is received");
                 return Ok((facts, stale_sessions));
@@ -57,10 +57,10 @@ impl<W: Wire> Run<'_, W> {
                 self.note("started the applier first: relay log was not applied");
             }
         }
-        match self.before_any(&[Statement::Stop(name.to_owned(), Thread::Receiver)]).await {
+        match self.change_and_list_stale(&[Statement::Stop(name.to_owned(), Thread::Receiver)]).await {
             Ok(after) => Ok(after),
             Err(stopped) if is_no_channel(&stopped) => {
-                let stale_sessions = self.look_for_any().await?;
+                let stale_sessions = self.list_stale_sessions().await?;
                 self.note("the replication channel does not exist, so nothing is received");
                 Ok(stale_sessions)
             }

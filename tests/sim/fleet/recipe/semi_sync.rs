@@ -15,16 +15,16 @@ const TIMEOUT_MAX_MS: u64 = 4_294_967_295;
 impl<W: Wire> Run<'_, W> {
     /// Returns whether the plugins are loaded, asking the server again if they were not before.
     pub(super) async fn has_semi_sync(&mut self) -> Result<bool, StepEnd> {
-        if !self.slot.profile.semi_sync
+        if !self.state.profile.semi_sync
             && let Reply::Profile(profile) = self.query(Statement::AskProfile).await?
         {
-            self.slot.profile = profile;
+            self.state.profile = profile;
         }
-        Ok(self.slot.profile.semi_sync)
+        Ok(self.state.profile.semi_sync)
     }
 
     /// Returns the statements that enable the source side as P6 requires.
-    pub(super) fn enabling(&self, acks: u32) -> Vec<Statement> {
+    pub(super) fn enable_statements(&self, acks: u32) -> Vec<Statement> {
         let mut statements =
             vec![Statement::SemiSyncTimeout(TIMEOUT_MAX_MS), Statement::SemiSyncWaitNoReplica(true)];
         if self.flavor() == Flavor::MySql {
@@ -49,7 +49,7 @@ impl<W: Wire> Run<'_, W> {
         if !self.has_semi_sync().await? {
             return Err(self.refuse("the semi-sync source plugin is not loaded"));
         }
-        let after = self.change_all(&self.enabling(acks)).await?;
+        let after = self.change_all(&self.enable_statements(acks)).await?;
         match after.semi_sync.source_status {
             Some(true) => Ok(done(after)),
             _ => Err(self.unknown("semi-sync was enabled, but the server reports that it is not active")),

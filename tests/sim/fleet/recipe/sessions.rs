@@ -33,7 +33,7 @@ pub(super) struct Killed {
 }
 
 /// Returns what a client is doing, with lower and upper bounds on its age, because the server rounds times.
-fn occupation(flavor: Flavor, client: &Client) -> Option<(&'static str, u64, u64)> {
+fn activity(flavor: Flavor, client: &Client) -> Option<(&'static str, u64, u64)> {
     let for_ms = client.in_state_ms;
     match &client.transaction {
         _ if client.killed => None,
@@ -120,7 +120,7 @@ impl<W: Wire> Run<'_, W> {
         let mut blockers = Vec::new();
         let mut doubtful = Vec::new();
         for client in self.clients().await? {
-            match occupation(flavor, &client) {
+            match activity(flavor, &client) {
                 Some((kind, least, _)) if least >= older_than_ms => {
                     blockers.push(blocker(client, kind, least));
                 }
@@ -133,7 +133,7 @@ impl<W: Wire> Run<'_, W> {
             self.wire.sleep(pause).await;
             for later in self.clients().await? {
                 let same = doubtful.iter().any(|earlier| is_same_activity(earlier, &later));
-                if let Some((kind, least, _)) = occupation(flavor, &later).filter(|_| same) {
+                if let Some((kind, least, _)) = activity(flavor, &later).filter(|_| same) {
                     blockers.push(blocker(later, kind, least.max(older_than_ms)));
                 }
             }
@@ -148,7 +148,7 @@ impl<W: Wire> Run<'_, W> {
     }
 
     pub(super) async fn kill_predecessors(&mut self) -> Result<StepEnd, StepEnd> {
-        let (facts, seen) = self.look_for_others().await?;
+        let (facts, seen) = self.list_other_sessions().await?;
         let (facts, killed) = self.end_others(facts, seen).await?;
         Ok(StepEnd::Done(StepReport {
             killed,
@@ -158,10 +158,10 @@ impl<W: Wire> Run<'_, W> {
     }
 
     fn stale_sessions_cleared(&self) -> bool {
-        self.slot.cleared_in_term == Some(self.wire.term())
+        self.state.cleared_in_term == Some(self.wire.term())
     }
 
-    fn others(&self) -> Statement {
+    fn other_lock_holders_query(&self) -> Statement {
         let nodes: BTreeSet<u64> = self.node.nodes.iter().copied().chain(1..=NODES_TRIED).collect();
         let others = nodes.into_iter().filter(|node| *node != self.node.number);
         Statement::MarkHolders(others.map(|node| session_lock_name(&self.node.group, node)).collect())
@@ -169,22 +169,23 @@ impl<W: Wire> Run<'_, W> {
 
     /// Runs `statements` and then lists other nodes' executor sessions, unless they were verified gone in
     /// this term.
-    pub(super) async fn before_any(
+    pub(super) async fn change_and_list_stale(
         &mut self,
         statements: &[Statement],
     ) -> Result<(Arc<ServerFacts>, Vec<u64>), Stopped> {
         match self.stale_sessions_cleared() {
             true => Ok((self.change(statements).await?, Vec::new())),
-            false => self.before_others(statements).await,
+            false => self.change_and_list_others(statements).await,
         }
     }
 
     /// Runs `statements` and then lists other nodes' executor sessions.
-    async fn before_others(
+    async fn change_and_list_others(
         &mut self,
         statements: &[Statement],
     ) -> Result<(Arc<ServerFacts>, Vec<u64>), Stopped> {
-        let all: Vec<Statement> = statements.iter().cloned().chain([self.others()]).collect();
+        let all: Vec<Statement> =
+            statements.iter().cloned().chain([self.other_lock_holders_query()]).collect();
         let (facts, mut replies) = self.change_and_read(&all).await?;
         match replies.pop() {
             Some(Reply::Holders(holders)) => Ok((facts, holders)),
@@ -192,14 +193,14 @@ impl<W: Wire> Run<'_, W> {
         }
     }
 
-    pub(super) async fn look_for_any(&mut self) -> Result<(Arc<ServerFacts>, Vec<u64>), StepEnd> {
-        let seen = self.before_any(&[]).await;
+    pub(super) async fn list_stale_sessions(&mut self) -> Result<(Arc<ServerFacts>, Vec<u64>), StepEnd> {
+        let seen = self.change_and_list_stale(&[]).await;
         seen.map_err(|stopped| self.ended(stopped))
     }
 
     /// Kills other nodes' executor sessions, unless that was already done in this term.
     pub(super) async fn kill_stale_sessions(&mut self) -> Result<Arc<ServerFacts>, StepEnd> {
-        let (facts, seen) = self.look_for_any().await?;
+        let (facts, seen) = self.list_stale_sessions().await?;
         let (facts, killed) = self.end_others(facts, seen).await?;
         if killed > 0 {
             self.note(format!("killed {killed} executor sessions of other nodes"));
@@ -207,8 +208,8 @@ impl<W: Wire> Run<'_, W> {
         Ok(facts)
     }
 
-    async fn look_for_others(&mut self) -> Result<(Arc<ServerFacts>, Vec<u64>), StepEnd> {
-        let seen = self.before_others(&[]).await;
+    async fn list_other_sessions(&mut self) -> Result<(Arc<ServerFacts>, Vec<u64>), StepEnd> {
+        let seen = self.change_and_list_others(&[]).await;
         seen.map_err(|stopped| self.ended(stopped))
     }
 
@@ -233,17 +234,17 @@ impl<W: Wire> Run<'_, W> {
                 self.wire.sleep(POLL_INTERVAL_MS).await;
             }
         }
-        self.slot.cleared_in_term = Some(self.wire.term());
+        self.state.cleared_in_term = Some(self.wire.term());
         Ok((facts, killed))
     }
 
     async fn kill_others(&mut self, ids: &[u64]) -> Result<(Arc<ServerFacts>, Vec<u64>), StepEnd> {
         let kills: Vec<Statement> = ids.iter().map(|id| Statement::KillConnection(*id)).collect();
-        match self.before_others(&kills).await {
+        match self.change_and_list_others(&kills).await {
             Ok(seen) => Ok(seen),
             Err(Stopped::At(..)) => {
                 self.kill(ids).await?;
-                self.look_for_others().await
+                self.list_other_sessions().await
             }
             Err(stopped) => Err(self.ended(stopped)),
         }

@@ -284,7 +284,7 @@ mod tests {
 
     /// Plans on a cluster whose commits wait for two of the three replicas 2, 3 and 4. Returns the first
     /// stage or the refusal, as text.
-    fn planned(request: &ChangeRequest, change: fn(&mut State, &mut Facts)) -> String {
+    fn plan_as_text(request: &ChangeRequest, change: fn(&mut State, &mut Facts)) -> String {
         let mut cluster = samples::cluster(Flavor::MySql, 4);
         cluster.desired.semi_sync = SemiSyncGoal::On { acks: 2 };
         cluster.desired.ackers = (2..=4).map(|n| (id(n), true)).collect();
@@ -300,11 +300,11 @@ mod tests {
         }
     }
 
-    fn fourth(facts: &mut Facts) -> &mut ServerFacts {
+    fn facts_of_server_4(facts: &mut Facts) -> &mut ServerFacts {
         facts.get_mut(&id(4)).unwrap()
     }
 
-    fn removals() -> [ChangeRequest; 5] {
+    fn requests_that_remove_an_acker() -> [ChangeRequest; 5] {
         [
             ChangeRequest::Edges(MoveRequest::Drain { servers: vec![id(3)] }),
             ChangeRequest::Edges(MoveRequest::Below { servers: vec![id(3)], target: id(2) }),
@@ -318,7 +318,7 @@ mod tests {
     fn no_command_counts_on_a_replica_that_is_down_stopped_drained_or_far_behind() {
         let cases: [fn(&mut State, &mut Facts); 4] = [
             |_, facts| drop(facts.remove(&id(4))),
-            |_, facts| fourth(facts).channels[0].receiver = Receiver::Stopped,
+            |_, facts| facts_of_server_4(facts).channels[0].receiver = Receiver::Stopped,
             |state, _| {
                 drop(
                     state
@@ -331,15 +331,15 @@ mod tests {
                 (1..=3).for_each(|n| facts.get_mut(&id(n)).unwrap().executed = all.clone());
             },
         ];
-        assert!(planned(&ChangeRequest::SemiSync(3), |_, _| {}).starts_with("planned"));
+        assert!(plan_as_text(&ChangeRequest::SemiSync(3), |_, _| {}).starts_with("planned"));
         for (n, change) in cases.into_iter().enumerate() {
-            let result = planned(&ChangeRequest::SemiSync(3), change);
+            let result = plan_as_text(&ChangeRequest::SemiSync(3), change);
             assert!(result.contains("would wait for 3 acknowledgements"), "{n}: {result}");
         }
-        for request in removals() {
-            assert!(planned(&request, |_, _| {}).starts_with("planned"), "{request:?}");
+        for request in requests_that_remove_an_acker() {
+            assert!(plan_as_text(&request, |_, _| {}).starts_with("planned"), "{request:?}");
             for (n, change) in cases.into_iter().enumerate() {
-                let result = planned(&request, change);
+                let result = plan_as_text(&request, change);
                 assert!(
                     result.contains("2 acknowledgements, and 1 servers would be left"),
                     "{request:?} {n}: {result}"
@@ -350,12 +350,14 @@ mod tests {
 
     #[test]
     fn a_spare_replica_is_switched_on_first_unless_policy_forbids_it() {
-        for request in removals() {
-            let result = planned(&request, |_, facts| fourth(facts).semi_sync.replica_enabled = Some(false));
+        for request in requests_that_remove_an_acker() {
+            let result = plan_as_text(&request, |_, facts| {
+                facts_of_server_4(facts).semi_sync.replica_enabled = Some(false)
+            });
             assert!(result.contains(&id(4).0) && result.contains("on: true"), "{request:?}: {result}");
-            let result = planned(&request, |state, facts| {
+            let result = plan_as_text(&request, |state, facts| {
                 state.policy.semi_sync_ackers = Ackers::AsTheyAre;
-                fourth(facts).semi_sync.replica_enabled = Some(false);
+                facts_of_server_4(facts).semi_sync.replica_enabled = Some(false);
             });
             assert!(result.contains("would be left"), "{request:?}: {result}");
         }
@@ -364,17 +366,20 @@ mod tests {
     #[test]
     fn draining_the_primary_needs_one_more_replica_for_the_promotion() {
         let request = ChangeRequest::Edges(MoveRequest::Drain { servers: vec![id(1)] });
-        assert!(!planned(&request, |_, _| {}).contains("would be left"));
-        assert!(planned(&request, |_, facts| drop(facts.remove(&id(4)))).contains("1 servers would be left"));
+        assert!(!plan_as_text(&request, |_, _| {}).contains("would be left"));
+        assert!(
+            plan_as_text(&request, |_, facts| drop(facts.remove(&id(4)))).contains("1 servers would be left")
+        );
     }
 
     #[test]
     fn a_returning_server_acknowledges_again() {
         let request = ChangeRequest::Edges(MoveRequest::Return { servers: vec![id(4)] });
-        assert_eq!(planned(&request, |_, _| {}), "planned None");
+        assert_eq!(plan_as_text(&request, |_, _| {}), "planned None");
         assert!(
-            planned(&request, |_, facts| fourth(facts).semi_sync.replica_enabled = Some(false))
-                .contains("on: true")
+            plan_as_text(&request, |_, facts| facts_of_server_4(facts).semi_sync.replica_enabled =
+                Some(false))
+            .contains("on: true")
         );
     }
 }

@@ -11,7 +11,7 @@ fn of_primary(range: &str) -> GtidSet {
 fn db3_ahead() -> Case {
     let mut case = Case::new();
     case.state.feature_level = DESIRED_STATE_LEVEL;
-    case.holds(3, 12);
+    case.set_applied(3, 12);
     case
 }
 
@@ -25,7 +25,7 @@ fn delayed(case: &mut Case) {
 fn the_candidate_catches_up_from_a_server_that_should_not_be_promoted() {
     type Reason = fn(&mut Case);
     let reasons: [(&str, Reason); 6] = [
-        ("must-not", |case| case.rule(3, PromotionRule::MustNot)),
+        ("must-not", |case| case.set_rule(3, PromotionRule::MustNot)),
         ("delayed", delayed),
         ("downtime", |case| case.downtime(3)),
         ("newer", |case| case.facts(3).version = "10.1.0".parse().unwrap()),
@@ -45,7 +45,7 @@ fn the_candidate_catches_up_from_a_server_that_should_not_be_promoted() {
             assert_eq!((&catch_up.missing, &decision.must_hold), (&of_primary("11-12"), &of_primary("1-12")));
             assert_eq!(catch_up.restore_delay_s, (name == "delayed").then_some(3_600), "{name}");
             assert!(decision.lost.is_empty() && decision.special.ahead.is_empty(), "{name}");
-            assert!(case.why(2).contains("first fetches"), "{name}: {}", case.why(2));
+            assert!(case.reason_for(2).contains("first fetches"), "{name}: {}", case.reason_for(2));
         }
     }
 }
@@ -53,7 +53,7 @@ fn the_candidate_catches_up_from_a_server_that_should_not_be_promoted() {
 #[test]
 fn an_ordinary_failover_has_no_catch_up() {
     let mut case = db3_ahead();
-    case.rule(2, PromotionRule::Prefer);
+    case.set_rule(2, PromotionRule::Prefer);
     let decision = case.decide().unwrap();
     assert_eq!((decision.candidate.server, decision.special), (id(3), SpecialCases::default()));
 }
@@ -62,8 +62,8 @@ fn an_ordinary_failover_has_no_catch_up() {
 fn a_donor_that_need_not_give_up_its_delay_is_preferred() {
     let mut case = db3_ahead();
     delayed(&mut case);
-    case.holds(4, 12);
-    case.rule(4, PromotionRule::MustNot);
+    case.set_applied(4, 12);
+    case.set_rule(4, PromotionRule::MustNot);
     assert_eq!(case.decide().unwrap().catch_up().unwrap().donor.server, id(4));
 }
 
@@ -73,7 +73,7 @@ fn a_delay_that_a_cancelled_attempt_left_suspended_is_restored() {
     delayed(&mut case);
     let cancelled = Recovery { id: 7, decision: case.decide().ok(), ..case.recovery.clone() };
     case.state.recoveries.insert(7, cancelled);
-    (2..=4).for_each(|n| case.holds(n, 12));
+    (2..=4).for_each(|n| case.set_applied(n, 12));
     assert_eq!(case.decide().unwrap().special.delay_to_restore(&id(3)), None, "the undo has restored it");
     (case.channel(3).delay_s, case.channel(3).by_gtid) = (0, false);
     assert_eq!(case.decide().unwrap().special.delay_to_restore(&id(3)), Some(3_600));
@@ -94,11 +94,15 @@ fn a_server_that_cannot_pass_its_transactions_on_is_taken_out_of_service() {
     ];
     for (expected, obstacle) in obstacles {
         let mut case = db3_ahead();
-        case.rule(3, PromotionRule::MustNot);
+        case.set_rule(3, PromotionRule::MustNot);
         obstacle(&mut case);
         let decision = case.decide().unwrap();
         assert_eq!((decision.lost, decision.special.ahead), (of_primary("11-12"), vec![id(3)]), "{expected}");
-        assert!(case.why(2).contains(expected) && case.why(3).contains("out of service"), "{}", case.why(2));
+        assert!(
+            case.reason_for(2).contains(expected) && case.reason_for(3).contains("out of service"),
+            "{}",
+            case.reason_for(2)
+        );
         case.semi_sync(1, &[2, 3, 4]);
         assert!(case.decide().unwrap_err().to_string().contains(expected), "{expected}");
     }
@@ -107,8 +111,8 @@ fn a_server_that_cannot_pass_its_transactions_on_is_taken_out_of_service() {
 #[test]
 fn errant_transactions_of_a_donor_are_not_copied() {
     let mut case = db3_ahead();
-    case.rule(3, PromotionRule::MustNot);
-    case.flushed(3, 2);
+    case.set_rule(3, PromotionRule::MustNot);
+    case.add_errant(3, 2);
     let decision = case.decide().unwrap();
     assert_eq!(decision.catch_up().unwrap().skipped, set(&format!("{THIRD}:1-2")));
     assert_eq!(decision.held_without_catch_up(), of_primary("1-10"));
@@ -117,7 +121,7 @@ fn errant_transactions_of_a_donor_are_not_copied() {
         let mut case =
             Case::mariadb([(2, "0-1-10", "0-1-10"), (3, executed, "0-1-12"), (4, "0-1-9", "0-1-9")]);
         (case.state.feature_level, case.inputs.old_primary) = (DESIRED_STATE_LEVEL, Some(maria("0-1-10")));
-        case.rule(3, PromotionRule::MustNot);
+        case.set_rule(3, PromotionRule::MustNot);
         assert_eq!(case.decide().unwrap().catch_up().is_some(), fetches, "{executed}");
     }
 }
@@ -125,12 +129,12 @@ fn errant_transactions_of_a_donor_are_not_copied() {
 #[test]
 fn replicas_skip_what_the_candidate_wrote_itself_and_has_purged() {
     let mut case = db3_ahead();
-    case.flushed(3, 3);
+    case.add_errant(3, 3);
     case.facts(3).purged = Some(set(&format!("{PRIMARY}:1-5,{THIRD}:1-2")));
     let decision = case.decide().unwrap();
     assert_eq!(decision.candidate.server, id(3));
     assert_eq!(decision.special.purged_errant, Some(set(&format!("{THIRD}:1-2"))));
-    assert!(!case.why(3).contains("would need"), "{}", case.why(3));
+    assert!(!case.reason_for(3).contains("would need"), "{}", case.reason_for(3));
     // If db3 wrote them as an earlier primary, they are the cluster's data.
     case.inputs.old_primary = Some(set(&format!("{PRIMARY}:1-10,{THIRD}:1-3")));
     assert_eq!(case.decide().unwrap().special.purged_errant, None);
@@ -138,7 +142,7 @@ fn replicas_skip_what_the_candidate_wrote_itself_and_has_purged() {
 
 #[test]
 fn a_switchover_goes_to_a_server_in_downtime_only_by_name() {
-    let mut case = Case::of(RecoveryKind::Switchover);
+    let mut case = Case::with_kind(RecoveryKind::Switchover);
     (2..=4).for_each(|n| case.downtime(n));
     assert_eq!(case.decide().unwrap_err().reason(), "NO_SAFE_CANDIDATE");
     case.recovery.to = Some(id(3));

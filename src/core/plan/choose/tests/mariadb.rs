@@ -8,8 +8,8 @@ fn of_two_incomplete_mariadb_servers_the_one_that_lacks_less_is_chosen() {
     let held = [(2, "0-1-100"), (3, "0-1-499"), (4, "0-1-500")];
     let mut case = Case::mariadb(held.map(|(n, held)| (n, held, held)));
     case.inputs.old_primary = None;
-    case.rule(2, PromotionRule::Prefer);
-    case.rule(4, PromotionRule::MustNot);
+    case.set_rule(2, PromotionRule::Prefer);
+    case.set_rule(4, PromotionRule::MustNot);
     assert_eq!(case.chosen(), id(3), "completeness outranks promotion rules");
     assert_eq!(case.decide().unwrap().lost.to_string(), "0-1-500");
 }
@@ -58,7 +58,7 @@ fn a_mariadb_position_outside_the_old_primarys_history_implies_nothing() {
     // has. A server that does not log them reports only the newest, so it still counts as an acker.
     case.inputs.old_primary = Some(maria("0-1-50,0-2-100"));
     case.inputs.marks.get_mut(&id(4)).unwrap().held = maria("0-1-50,0-2-90");
-    assert_eq!(case.why(4), "it has lost transactions that it had before (0-1-50)");
+    assert_eq!(case.reason_for(4), "it has lost transactions that it had before (0-1-50)");
     case.semi_sync(1, &[4]);
     assert!(matches!(case.decide(), Err(Refusal::PossibleDataLoss { .. })));
     case.facts(4).log_replica_updates = false;

@@ -20,16 +20,20 @@ fn behind_db2() -> Case {
 fn a_second_tier_replica_is_a_candidate_only_if_its_source_is_dead_and_was_complete() {
     let mut case = behind_db2();
     assert_eq!(case.chosen(), id(2));
-    assert_eq!(case.why(3), "it is a second-tier replica, and its source db2:3306 is reachable");
+    assert_eq!(case.reason_for(3), "it is a second-tier replica, and its source db2:3306 is reachable");
 
     case.inputs.facts.remove(&id(2));
-    case.holds(4, 11);
+    case.set_applied(4, 11);
     assert_eq!(case.chosen(), id(4));
-    assert!(case.why(4).contains("its source db2:3306 is unreachable too"), "{}", case.why(4));
+    assert!(case.reason_for(4).contains("its source db2:3306 is unreachable too"), "{}", case.reason_for(4));
 
     case.inputs.passing_all.clear();
     assert!(case.decide().is_err());
-    assert!(case.why(4).contains("is not known to have passed on every transaction"), "{}", case.why(4));
+    assert!(
+        case.reason_for(4).contains("is not known to have passed on every transaction"),
+        "{}",
+        case.reason_for(4)
+    );
 }
 
 #[test]
@@ -44,22 +48,25 @@ fn second_tier_replicas_do_not_replace_an_unreachable_acker() {
 fn a_binlog_server_is_never_promoted_but_its_transactions_count_for_its_replicas() {
     let mut case = behind_db2();
     case.member(2).version += "-BinlogRouter";
-    case.holds(2, 12);
+    case.set_applied(2, 12);
     case.channel(4).receiver = Receiver::Running;
     let decision = case.decide().unwrap();
     assert_eq!(decision.candidate.server, id(4), "db3 receives no more");
     assert_eq!(decision.must_hold, set(&format!("{PRIMARY}:1-12")));
-    assert_eq!(case.why(2), "it is a binlog server, and holds no data");
+    assert_eq!(case.reason_for(2), "it is a binlog server, and holds no data");
 }
 
 #[test]
 fn a_server_that_is_not_read_by_design_is_not_called_unreachable() {
     for kind in [RecoveryKind::Failover, RecoveryKind::Switchover] {
-        let mut case = Case::of(kind);
+        let mut case = Case::with_kind(kind);
         case.member(3).source = Some(id(2));
         case.member(4).channels = 2;
         case.inputs.facts.retain(|server, _| *server == id(2));
-        assert_eq!(case.why(3), "it is not a direct replica of the primary (it replicates from db2:3306)");
-        assert_eq!(case.why(4), "it has 2 sources; multi-source servers are never promoted");
+        assert_eq!(
+            case.reason_for(3),
+            "it is not a direct replica of the primary (it replicates from db2:3306)"
+        );
+        assert_eq!(case.reason_for(4), "it has 2 sources; multi-source servers are never promoted");
     }
 }
