@@ -108,8 +108,8 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Mode, String> {
         return Ok(Mode::Hunt(Hunt { options, seeds, all, jobs: jobs.unwrap_or(1) }));
     }
     Ok(match (seed, seeds) {
-        (Some(seed), _) if is_child => Mode::Child { sort: options, seed, keep: verbose },
-        (Some(seed), _) => Mode::One { sort: options, seed, verbose },
+        (Some(seed), _) if is_child => Mode::Child { sort: options, seed, keep_timeline: verbose },
+        (Some(seed), _) => Mode::One { options: options, seed, verbose },
         (None, Some(seeds)) => {
             Mode::Batches(vec![Batch { options, seeds, jobs: jobs.unwrap_or(1), time_limit: None }])
         }

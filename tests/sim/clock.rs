@@ -120,7 +120,7 @@ impl Clock {
         match self.is_manual() {
             true => {
                 let at_ms = (until - self.0.began).as_micros().div_ceil(1_000) as u64;
-                Sleep::Manual { clock: self.clone(), at_ms, place: None }
+                Sleep::Manual { clock: self.clone(), at_ms, sequence: None }
             }
             false => Sleep::ByTokio(Box::pin(tokio::time::sleep_until(until))),
         }

@@ -235,7 +235,7 @@ impl World {
         }
         self.lines.lines.get_mut(&no).expect("it is there").stuck = true;
         let next = (retransmit_ms * 2).min(RETRANSMIT_MAX_MS);
-        self.after(retransmit_ms, move |world| world.push_out(no, next, since));
+        self.after(retransmit_ms, move |world| world.flush_to_server(no, next, since));
     }
 
     fn abort_connection(&mut self, no: LineNo) {
