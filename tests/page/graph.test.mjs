@@ -112,6 +112,18 @@ for (const view of ['Graph', 'List']) {
   })
 }
 
+test('a connection banner moves nothing during a drag', async context => {
+  const { node, page, item, box, pointAt } = await openCluster(context, 4)
+  await page.locator('.state.live').waitFor()
+  await item(4).hover()
+  const before = await box(1)
+  await page.mouse.down()
+  await pointAt(1)
+  await node.close()
+  await page.getByRole('alert').getByText('No connection to this node').waitFor()
+  assert.deepEqual(await box(1), before)
+})
+
 test('a replica can be dropped on the promotion target, and Escape cancels a drag', async context => {
   const { page, item, box, pointAt, dialog } = await openCluster(context, 4)
   await item(4).hover()
@@ -192,6 +204,7 @@ for (const phone of [false, true]) {
     for (const view of ['Graph', 'List']) {
       await page.getByRole('button', { name: view, exact: true }).click()
       await screenshot(page, `topology-${view.toLowerCase()}${phone ? '-phone' : ''}`)
+      assert.ok(await page.locator('.server .health-icon path').first().isVisible(), view)
       assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), view)
       assert.deepEqual(await accessibilityViolations(page), [], view)
       await page.emulateMedia({ colorScheme: 'dark' })

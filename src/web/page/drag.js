@@ -36,6 +36,9 @@ export function draggable({ picked, dropped, hold }) {
     // A server that is sliding to a new position stays where it is until the button is released.
     const animations = frame.getAnimations({ subtree: true })
     animations.forEach(animation => animation.pause())
+    // A connection banner that appears meanwhile must not push the page down.
+    const banner = /** @type {HTMLElement | null} */ (document.querySelector('#page > [role=alert]'))
+    banner?.style.setProperty('height', `${banner.getBoundingClientRect().height}px`)
     hold(true)
 
     const findTarget = () => {
@@ -72,6 +75,7 @@ export function draggable({ picked, dropped, hold }) {
       if (event instanceof KeyboardEvent && event.key !== 'Escape') return
       listeners.abort()
       animations.forEach(animation => animation.playState === 'paused' && animation.play())
+      banner?.style.removeProperty('height')
       hold(false)
       if (!ghost.isConnected) return
       ghost.remove()

@@ -38,7 +38,7 @@ export const operations = {
 
   switchover: ({ cluster, name = cluster, to: candidate = '', kill_writers = false }) => ({
     title: `Switch over ${name}`,
-    about: 'Replaces a healthy primary without losing any writes. The old primary becomes a replica. Writes pause for about 40 ms.',
+    about: 'Replaces a healthy primary without losing any writes. The old primary becomes a replica. Writes pause briefly.',
     confirm: 'Switch over',
     fields: [
       successor(cluster),

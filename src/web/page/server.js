@@ -46,6 +46,9 @@ function properties(member) {
   ]
 }
 
+/** Lets a long host name wrap after its dots, and nowhere else. @param {string} address */
+const wrapAtDots = address => address.split(/(?<=\.)(?=\D)/).map(part => html`<span>${part}</span><wbr />`)
+
 /** @param {{ cluster: string, address: string }} props */
 export function Server({ cluster, address }) {
   const { value, error } = useRead('Topology', 'GetCluster', { cluster }, { every: 1000, on: event => event.alias === cluster || event.cluster === cluster })
@@ -60,7 +63,7 @@ export function Server({ cluster, address }) {
   const changed = ['MEMBER_STATE_CHANGED', 'MEMBER_STATE_QUARANTINED'].includes(member.state)
   return html`${back}
     <header class="subject stacked">
-      <h1 class="name unbroken">${server}</h1>
+      <h1 class="name host">${wrapAtDots(server)}</h1>
       <${HealthBadge} ...${healthOf(member)} />
       <p class="actions">
         ${member.role !== 'ROLE_PRIMARY' && html`
