@@ -143,6 +143,16 @@ test('the overview loads only its own modules, and keeps what is typed while the
   assert.equal(await page.getByRole('combobox').inputValue(), 'shop2')
 })
 
+test('a view that could not be loaded appears once the node is back', async context => {
+  const { state, node, page } = await open(context, '')
+  await node.close()
+  await page.getByRole('alert').getByText('No connection to this node').waitFor()
+  await Promise.all([page.waitForEvent('requestfailed', request => request.url().endsWith('/views.js')), page.getByRole('link', { name: 'Policy' }).click()])
+  const restarted = await startMockNode(state, { port: node.port })
+  context.after(() => restarted.close())
+  await page.getByRole('heading', { name: 'Policy' }).waitFor()
+})
+
 test('routine events are folded away, and backticks become code', async context => {
   const routine = 'node 2 reports the primary as healthy'
   const { node, page } = await open(context, 'cluster/orders', state => state.events = [event(1, { text: 'set `lag_s` to 5' }), event(2, { kind: 'verdict', text: routine })])

@@ -110,6 +110,8 @@ async function type(words) {
 
 test('a healthy cluster is shown with its replication tree', async () => {
   await page.getByRole('heading', { name: 'All clusters are healthy' }).waitFor()
+  await page.locator('.cluster .sparkline circle').waitFor()
+  await page.getByRole('banner').getByText('admin', { exact: true }).waitFor()
   await screenshot(page, 'clusters')
   await open(page.locator('.cluster'), 'orders')
   await page.getByRole('treeitem', { name: env.servers[0].address }).and(page.locator('.primary')).waitFor()

@@ -7,7 +7,7 @@ import { html, useMemo, useRef, useState } from './preact.js'
 import { Pending, useRead } from './reads.js'
 import { navigate, routeTo } from './routes.js'
 import { scrollToRow, Rows } from './rows.js'
-import { LEVEL_LABELS, clusterStatuses, headline, quorumStatus } from './status.js'
+import { LEVEL_LABELS, clusterStatuses, headline, withNodes } from './status.js'
 import { Totals } from './totals.js'
 import { formatAgo, formatTime, pluralize, withCode } from './words.js'
 
@@ -61,7 +61,8 @@ function ClusterList({ statuses, figures, isComplete }) {
   const frame = useRef(/** @type {HTMLElement | null} */ (null))
   const [filter, setFilter] = useState('')
   const words = filter.toLowerCase().split(/\s+/).filter(Boolean)
-  const shown = statuses.filter(status => words.every(word => searchText(status, figures.get(status.cluster.cluster)).includes(word)))
+  const texts = useMemo(() => filter ? statuses.map(status => searchText(status, figures.get(status.cluster.cluster))) : [], [statuses, figures, !filter])
+  const shown = statuses.filter((_, index) => words.every(word => texts[index].includes(word)))
 
   /** Moves through the list with the arrow keys, also while the filter has the focus. @param {KeyboardEvent} event */
   const key = event => {
@@ -78,7 +79,7 @@ function ClusterList({ statuses, figures, isComplete }) {
 
   return html`<div ref=${frame} onKeyDown=${key}>
     <div class="tools">
-      <input type="search" class="filter" placeholder="Filter by name, primary, datacenter or problem" aria-label="Filter the clusters" value=${filter} onInput=${(/** @type {any} */ event) => setFilter(event.target.value)} />
+      <input type="search" class="filter" placeholder="Filter by name, datacenter or problem" aria-label="Filter the clusters" value=${filter} onInput=${(/** @type {any} */ event) => setFilter(event.target.value)} />
       <span class="quiet grow" role="status">${filter ? `${shown.length} of ${pluralize(statuses.length, 'cluster')}` : ''}</span>
       <button class="destructive" onClick=${() => startOperation('evacuate')}>Evacuate a datacenter</button>
       <button class="main" onClick=${() => startOperation('discover')}>Add a cluster</button>
@@ -106,7 +107,7 @@ export function Clusters({ group }) {
   const figures = useMemo(() => new Map(clusters.value?.figures.map(one => [one.cluster, one])), [clusters.value])
   if (!statuses || !recoveries) return html`<${Pending} error=${clusters.error ?? problems.error ?? history.error} />`
 
-  const summary = group && !group.leader ? quorumStatus(group) : headline(statuses)
+  const summary = withNodes(headline(statuses), group)
   const isComplete = recoveries.length < RECOVERIES
   return html`
     <section class="verdict ${summary.level}" aria-live="polite"><h1>${summary.title}</h1><p>${withCode(summary.text)}</p></section>

@@ -1,5 +1,6 @@
 // Loads the other views, the dialogs and the command palette on demand, so that the overview appears quickly.
 
+import { listen, live, setFreshness } from './live.js'
 import { store } from './store.js'
 
 /** @typedef {typeof import('./views.js')} Views */
@@ -9,9 +10,21 @@ export const views = store(/** @type {Views | Error | undefined} */ (undefined))
 
 /** Loads views.js. Returns nothing if that fails; a browser then does not try again until the page is reloaded. */
 export async function loadViews() {
+  if (!views.get()) setFreshness(views, 'behind')
   const loaded = await import('./views.js').catch(() => new Error('A part of the web UI could not be loaded.'))
   views.set(loaded)
-  return loaded instanceof Error ? undefined : loaded
+  if (loaded instanceof Error) return void reloadAfterReconnect()
+  setFreshness(views, 'current')
+  return loaded
+}
+
+/** Reloads the page when a lost connection is restored. No dialog can be open, because none could be loaded. */
+function reloadAfterReconnect() {
+  let wasLost = live.state === 'lost'
+  listen(() => {
+    if (wasLost && live.state === 'live') location.reload()
+    wasLost ||= live.state === 'lost'
+  })
 }
 
 /** Opens the dialog of an operation that needs no arguments. @param {string} name */

@@ -23,7 +23,7 @@ export function dataLoss(record, cluster) {
   if (state === 'RECOVERY_STATE_RUNNING') return { level: 'busy', answer: 'Not known yet', detail: lost ? `At risk: \`${lost}\`` : 'The recovery is still running.' }
   if (state === 'RECOVERY_STATE_CANCELLED') return { level: 'good', answer: 'No', detail: 'No server was promoted.' }
   if (state !== 'RECOVERY_STATE_SUCCEEDED') return { level: 'warn', answer: 'Unknown', detail: `The recovery did not complete.${lost && ` At risk: \`${lost}\``}` }
-  if (lost) return { level: 'bad', answer: `Yes, ${countTransactions(lost)}`, detail: `The new primary lacks \`${lost}\`. Clients may have seen these transactions commit.` }
+  if (lost) return { level: 'bad', answer: `Yes, ${countTransactions(lost)}`, detail: `Clients may have seen commits that the new primary lacks: \`${lost}\`` }
   if (record.kind === 'KIND_SWITCHOVER') return { level: 'good', answer: 'No', detail: 'The new primary applied every transaction before it accepted writes.' }
   if (record.semi_sync_acks > 0 && !record.waived.includes('WAIVER_LOSS')) {
     return { level: 'good', answer: 'No acknowledged write was lost', detail: `With semi-sync, each commit had reached at least ${pluralize(record.semi_sync_acks, 'replica')} before the client saw it succeed.` }
@@ -89,7 +89,7 @@ export function remainingTasks(record, cluster) {
   if (record.unprotected && cluster && cluster.durability?.mode !== 'semi_sync') tasks.push({ level: 'bad', text: `Restore semi-sync: ${record.unprotected}` })
   if (needsAcknowledgement(record)) {
     const cooldown = cluster?.blocks.find(block => block.recovery === record.id)
-    tasks.push({ level: 'warn', text: `Acknowledge this recovery.${cooldown ? ` Until then, automatic failover is blocked for another ${formatDuration(cooldown.left_ms)}.` : ''}` })
+    tasks.push({ level: 'warn', text: `Acknowledge this recovery.${cooldown ? ` Otherwise automatic failover stays blocked for another ${formatDuration(cooldown.left_ms)}.` : ''}` })
   }
   return tasks
 }

@@ -33,7 +33,7 @@ async function names() {
 }
 
 /** The subcommands that are offered first, ready to run on the cluster being viewed. */
-const SHORTCUTS = ['switchover', 'plan', 'maintenance', 'failover', 'topology']
+const SHORTCUTS = ['plan', 'switchover', 'maintenance', 'failover', 'topology']
 
 /** @param {string} text @param {Names} known @returns {Suggestion[]} */
 export function suggestions(text, { clusters, servers, current }) {

@@ -5,7 +5,7 @@ import { openDialog } from './dialog.js'
 import { operations } from './operations.js'
 import { dataLoss, remainingTasks, writeDowntime } from './outcome.js'
 import { Candidates } from './plan.js'
-import { html } from './preact.js'
+import { html, useRef } from './preact.js'
 import { Pending, useRead } from './reads.js'
 import { routeTo } from './routes.js'
 import { needsAcknowledgement, describeRecovery } from './status.js'
@@ -56,7 +56,7 @@ const STEP_LABELS = {
 }
 
 /** @param {{ verdict: Witness }} props */
-export const NodeVerdict = ({ verdict }) => html`<li class=${verdict.finding === 'healthy' ? 'good' : verdict.not_counted ? 'quiet' : 'bad'}>
+export const NodeVerdict = ({ verdict }) => html`<li class=${verdict.finding === 'healthy' ? 'good' : verdict.not_counted || verdict.finding === 'blind' ? 'quiet' : 'bad'}>
   <strong>Node ${verdict.node}:</strong> ${withCode(verdict.text || (verdict.finding === 'blind' ? 'no recent probe results' : verdict.finding))}
   ${verdict.age_ms !== undefined && html`<span class="quiet">, ${formatDuration(verdict.age_ms)} old</span>`}
   ${verdict.not_counted && verdict.finding !== 'healthy' && html`<span class="quiet">, not counted: ${verdict.not_counted}</span>`}
@@ -66,10 +66,12 @@ export const NodeVerdict = ({ verdict }) => html`<li class=${verdict.finding ===
 /** Shows the steps as a Gantt chart, so that parallel steps are visible. @param {{ steps: StepRecord[] }} props */
 function Steps({ steps }) {
   const total = Math.max(1, ...steps.map(step => step.at_ms + step.took_ms))
+  // Steps are recorded as they end. Their start times are comparable only if one node ran them all.
+  const ordered = steps.every(step => step.node === steps[0].node) ? steps.toSorted((a, b) => a.at_ms - b.at_ms) : steps
   const share = (/** @type {number} */ ms) => `${100 * ms / total}%`
   return html`<div class="sheet scrolls" tabindex="0" role="region" aria-label="Steps"><table class="steps">
     <thead><tr><th class="number">Start</th><th>Step</th><th>Server</th><th class="number">Duration</th><th class="wide">0 to ${formatDuration(total)}</th><th>Outcome</th></tr></thead>
-    <tbody>${steps.map(step => {
+    <tbody>${ordered.map(step => {
       const [word] = step.outcome.split(':')
       return html`<tr class=${word === 'done' ? '' : word === 'unknown' ? 'warn' : 'bad'}>
         <td class="number">${formatDuration(step.at_ms)}</td><td class="step">${STEP_LABELS[step.step] ?? step.step.replaceAll('_', ' ')}</td><td class="name">${step.server}</td><td class="number">${formatDuration(step.took_ms)}</td>
@@ -119,8 +121,13 @@ const Timeline = ({ record }) => html`<ol class="timeline">
 
 /** @param {{ id: string }} props */
 export function Recovery({ id }) {
-  const { value: record, error } = useRead('Recovery', 'GetRecovery', { recovery: id }, { every: 2000, on: event => event.recovery === Number(id) || event.kind === 'acknowledged' })
+  const hasEnded = useRef(false)
+  const { value: record, error } = useRead('Recovery', 'GetRecovery', { recovery: id }, {
+    every: hasEnded.current ? undefined : 1000,
+    on: event => event.recovery === Number(id) || event.kind === 'acknowledged',
+  })
   if (!record) return html`<${Pending} error=${error} />`
+  hasEnded.current = record.state !== 'RECOVERY_STATE_RUNNING'
   const name = nameOf(record)
   return html`
     <a class="crumb" href=${routeTo('cluster', name)}>← ${name}</a>

@@ -53,7 +53,7 @@ export function assess(cluster, problems, last) {
   const worst = problems[0]
   if (worst?.severity === 'critical') return { level: 'bad', text: worst.text }
   if (last && needsAcknowledgement(last) && last.state === 'RECOVERY_STATE_FAILED') return { level: 'bad', text: describeRecovery(last) }
-  if (cluster.blocked) return { level: 'warn', text: `${last ? `${describeRecovery(last)}. ` : ''}In cooldown until acknowledged` }
+  if (cluster.blocked) return { level: 'warn', text: `In cooldown until acknowledged${last ? `: ${describeRecovery(last)}` : ''}` }
   if (worst?.severity === 'warning') return { level: 'warn', text: worst.text }
   if (!cluster.recoveries_enabled) return { level: 'note', text: 'Automatic recovery is disabled' }
   if (worst) return { level: 'note', text: worst.text }
@@ -121,6 +121,14 @@ export function quorumStatus(status) {
   const spare = voters.length - unreachable.length - quorum
   if (!unreachable.length) return { level: 'good', title: voters.length === 1 ? 'The only node is reachable' : `All ${voters.length} nodes are reachable`, text: spare ? `The group keeps its quorum if ${spare} of them fail${spare === 1 ? 's' : ''}.` : 'The group loses its quorum if any node fails.' }
   return { level: spare > 0 ? 'warn' : 'bad', title: `${listed(unreachable.map(node => `Node ${node.id}`))} ${unreachable.length === 1 ? 'is' : 'are'} unreachable`, text: spare > 0 ? `Failover still works. The group can lose ${spare} more and keep its quorum.` : 'Failover still works, but the group loses its quorum if one more node fails.' }
+}
+
+/** Adds a problem of the group itself to the headline of the overview. @param {ReturnType<typeof headline>} summary @param {GroupStatus} [group] */
+export function withNodes(summary, group) {
+  const quorum = group && quorumStatus(group)
+  if (!quorum || quorum.level === 'good') return summary
+  if (!group.leader) return quorum
+  return summary.level === 'good' ? { ...summary, level: 'warn', text: `${quorum.title}. ${quorum.text}` } : summary
 }
 
 /** Returns the level of one node. @param {GroupStatus['nodes'][number]} node @returns {Level} */

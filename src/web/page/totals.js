@@ -48,7 +48,7 @@ export function Totals({ statuses, figures, recoveries, isComplete, group }) {
 
   return html`<ul class="totals" aria-label="Totals">
     <${Total} label="Clusters" value=${html`${statuses.length}<span class="shares">${levels.map(({ level, clusters }) => html`<i class=${level} style=${{ flexGrow: clusters }}></i>`)}</span>`}>
-      ${levels.map(({ level, clusters }) => `${clusters} ${LEVEL_LABELS[level]}`).join(', ')}
+      ${levels.map(({ level, clusters }) => `${clusters}\u00a0${LEVEL_LABELS[level]}`).join(', ')}
     <//>
     <${Total} label="Servers" value=${servers} tone=${unhealthy ? 'warn' : ''}>${unhealthy ? `${unhealthy} unhealthy` : figures.size ? 'all healthy' : ''}<//>
     <${Total} label="With semi-sync" value=${html`${semiSync}<small> of ${statuses.length}</small>`} tone=${degraded ? 'warn' : ''}>
