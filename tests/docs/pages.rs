@@ -38,7 +38,7 @@ fn words(command: &str) -> Vec<String> {
 /// A bare subcommand such as `quorate ack` only names the command. Anything longer must parse.
 #[test]
 fn every_documented_command_parses() {
-    let (cli, mut tried) = (Cli::command(), 0);
+    let (cli, mut tried, mut invalid) = (Cli::command(), 0, Vec::new());
     for page in pages().into_iter().chain(files("src/model/guide", ".md")) {
         for command in commands(&read(&page)) {
             let words = words(&command);
@@ -52,11 +52,12 @@ fn every_documented_command_parses() {
                 && !only_named
                 && error.exit_code() != 0
             {
-                panic!("{page}: `{command}`: {error}");
+                invalid.push(format!("{page}: `{command}`: {error}"));
             }
             tried += 1;
         }
     }
+    assert!(invalid.is_empty(), "{}", invalid.join("\n"));
     assert!(tried > 60, "only {tried} commands were found");
 }
 

@@ -109,7 +109,7 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Mode, String> {
     }
     Ok(match (seed, seeds) {
         (Some(seed), _) if is_child => Mode::Child { sort: options, seed, keep_timeline: verbose },
-        (Some(seed), _) => Mode::One { options: options, seed, verbose },
+        (Some(seed), _) => Mode::One { options, seed, verbose },
         (None, Some(seeds)) => {
             Mode::Batches(vec![Batch { options, seeds, jobs: jobs.unwrap_or(1), time_limit: None }])
         }

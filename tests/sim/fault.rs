@@ -194,7 +194,7 @@ impl World {
         let kind = format!("{fault:?}");
         let kind = kind.split(['(', ' ']).next().unwrap_or_default().to_owned();
         match self.inject(fault, for_ms) {
-            None => self.record_event(Event::FaultOver { number, effective: false }),
+            None => self.record_event(Event::FaultOver { number, took_effect: false }),
             Some(undo) => {
                 self.faults.undo.push((number, undo));
                 self.after(for_ms, move |world| {
@@ -211,7 +211,7 @@ impl World {
         let (_, undo) = self.faults.undo.remove(at);
         let took_effect = undo(self);
         self.faults.effective += usize::from(took_effect);
-        self.record_event(Event::FaultOver { number, effective: took_effect });
+        self.record_event(Event::FaultOver { number, took_effect });
         took_effect
     }
 

@@ -255,8 +255,8 @@ impl fmt::Display for Event {
                 None => write!(f, "operator ({request}): {what}"),
             },
             Self::Fault { number, what } => write!(f, "FAULT {number}: {what}"),
-            Self::FaultOver { number, took_effect: took } => {
-                write!(f, "fault {number} is over{}", if *took { "" } else { " (it had no effect)" })
+            Self::FaultOver { number, took_effect } => {
+                write!(f, "fault {number} is over{}", if *took_effect { "" } else { " (it had no effect)" })
             }
             Self::Message(what) => f.write_str(what),
         }

@@ -46,7 +46,7 @@ impl Check for Barriers {
     fn on_event(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {
         match event {
             Event::Opening { node, server } => {
-                drop(self.connect_attempts.insert((*node, server.clone()), at))
+                self.connect_attempts.insert((*node, server.clone()), at);
             }
             Event::StepBegan { node, step, permit } => self.on_step_began(*node, step, permit),
             Event::StepEnded { step, permit, end: StepEnd::Done(_), .. } => self.on_step_done(step, permit),
