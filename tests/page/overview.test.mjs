@@ -133,11 +133,20 @@ test('the overview loads only its own modules, and keeps what is typed while the
     linked: [...document.querySelectorAll('script[src], link[rel=modulepreload]')].map(tag => new URL(tag.getAttribute('src') ?? tag.getAttribute('href') ?? '', location.href).href),
   }))
   assert.deepEqual(loaded.sort(), linked.sort())
-  await page.route('**/views.js', async route => {
-    await page.keyboard.type('shop')
-    await route.continue()
-  })
+
+  // The route is installed before the page loads, so that it cannot miss the request.
+  /** @type {(route: import('playwright-core').Route) => void} */
+  let hold = () => {}
+  /** @type {Promise<import('playwright-core').Route>} */
+  const held = new Promise(resolve => hold = resolve)
+  await page.route('**/views.js', hold)
+  await page.reload()
+  await page.locator('.cluster').first().waitFor()
   await page.keyboard.press('/')
+  const request = await held
+  await page.keyboard.type('shop')
+  await request.continue()
+  assert.equal(await page.getByRole('combobox').inputValue(), 'shop')
   await page.getByRole('option', { name: 'shop3' }).waitFor()
   await page.keyboard.type('2')
   assert.equal(await page.getByRole('combobox').inputValue(), 'shop2')
