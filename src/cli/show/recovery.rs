@@ -56,8 +56,9 @@ impl DataLoss {
         match record.state() {
             pb::RecoveryState::Running => Self::Pending,
             pb::RecoveryState::Cancelled => Self::NotPromoted,
-            pb::RecoveryState::Succeeded if !record.lost.is_empty() => Self::Known,
+            // Under semi-sync, `lost` holds only transactions that no client saw commit.
             pb::RecoveryState::Succeeded if is_protected => Self::None,
+            pb::RecoveryState::Succeeded if !record.lost.is_empty() => Self::Known,
             _ => Self::Unknown,
         }
     }
@@ -164,6 +165,7 @@ pub fn details(record: &pb::RecoveryRecord, paint: Style) -> String {
         DataLoss::Unknown if record.state() == pb::RecoveryState::Succeeded => {
             line("lost", "nothing known, but the old primary may have commits that no replica received");
         }
+        DataLoss::None => line("unconfirmed", &record.lost),
         _ => line("at risk", &record.lost),
     }
     if !record.unprotected.is_empty() {
@@ -380,6 +382,8 @@ mod tests {
             (Failover, Succeeded, 0, false, "0-1-500", "; DATA LOST: some transactions"),
             (Failover, Succeeded, 0, false, "", "; data loss unknown"),
             (Failover, Succeeded, 1, false, "", "; no acknowledged writes lost"),
+            (Failover, Succeeded, 1, false, lost, "; no acknowledged writes lost"),
+            (Forced, Succeeded, 1, true, lost, "; DATA LOST: 8 transactions"),
             (Forced, Succeeded, 1, true, "", "; data loss unknown"),
             (Switchover, Succeeded, 0, false, "", "; no acknowledged writes lost"),
             (Failover, Failed, 1, false, "", "; data loss unknown"),

@@ -38,7 +38,7 @@ function RecoveryCard({ record, info }) {
   return html`<article class="card recovery-card ${tone}">
     <div>
       <p><strong>${withCode(describeRecovery(record))}</strong> <span class="quiet">${formatAgo(record.started_unix_ms)}</span></p>
-      ${record.lost && html`<p class="loss">Lost transactions: <code>${record.lost}</code></p>`}
+      ${record.lost && html`<p class="loss">Transactions that the new primary lacks: <code>${record.lost}</code></p>`}
       ${record.unprotected && html`<p class="loss">${withCode(record.unprotected)}</p>`}
       ${block && html`<p>Cooldown: automatic failover is blocked for another ${formatDuration(block.left_ms)}, or until you acknowledge this recovery.</p>`}
     </div>

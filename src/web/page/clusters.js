@@ -7,7 +7,7 @@ import { html, useMemo, useRef, useState } from './preact.js'
 import { Pending, useRead } from './reads.js'
 import { navigate, routeTo } from './routes.js'
 import { scrollToRow, Rows } from './rows.js'
-import { LEVEL_LABELS, clusterStatuses, headline, withNodes } from './status.js'
+import { LEVEL_LABELS, clusterStatuses, headline, lostData, withNodes } from './status.js'
 import { Totals } from './totals.js'
 import { formatAgo, formatTime, pluralize, withCode } from './words.js'
 
@@ -32,7 +32,7 @@ function Durability({ mode, figures }) {
 function LastFailover({ record, isComplete }) {
   if (!record) return html`<span class="quiet">${isComplete ? 'none' : 'none recently'}</span>`
   if (record.state === 'RECOVERY_STATE_RUNNING') return html`<span class="toned busy">in progress</span>`
-  const trouble = record.state === 'RECOVERY_STATE_FAILED' ? 'failed' : record.lost && 'data lost'
+  const trouble = record.state === 'RECOVERY_STATE_FAILED' ? 'failed' : lostData(record) && 'data lost'
   return html`<span>${formatAgo(record.started_unix_ms)}${trouble && html`, <span class="toned bad">${trouble}</span>`}</span> <small>${formatTime(record.started_unix_ms)}</small>`
 }
 

@@ -1,6 +1,6 @@
 // The three questions about a recovery: was anything lost, how long were writes down, and what is left to do.
 
-import { needsAcknowledgement } from './status.js'
+import { lostData, needsAcknowledgement, wasProtected } from './status.js'
 import { formatDuration, pluralize } from './words.js'
 
 /** @import { Cluster, RecoveryRecord, StepRecord } from 'api' */
@@ -23,9 +23,9 @@ export function dataLoss(record, cluster) {
   if (state === 'RECOVERY_STATE_RUNNING') return { level: 'busy', answer: 'Not known yet', detail: lost ? `At risk: \`${lost}\`` : 'The recovery is still running.' }
   if (state === 'RECOVERY_STATE_CANCELLED') return { level: 'good', answer: 'No', detail: 'No server was promoted.' }
   if (state !== 'RECOVERY_STATE_SUCCEEDED') return { level: 'warn', answer: 'Unknown', detail: `The recovery did not complete.${lost && ` At risk: \`${lost}\``}` }
-  if (lost) return { level: 'bad', answer: `Yes, ${countTransactions(lost)}`, detail: `Clients may have seen commits that the new primary lacks: \`${lost}\`` }
+  if (lostData(record)) return { level: 'bad', answer: `Yes, ${countTransactions(lost)}`, detail: `Clients may have seen commits that the new primary lacks: \`${lost}\`` }
   if (record.kind === 'KIND_SWITCHOVER') return { level: 'good', answer: 'No', detail: 'The new primary applied every transaction before it accepted writes.' }
-  if (record.semi_sync_acks > 0 && !record.waived.includes('WAIVER_LOSS')) {
+  if (wasProtected(record)) {
     return { level: 'good', answer: 'No acknowledged write was lost', detail: `With semi-sync, each commit had reached at least ${pluralize(record.semi_sync_acks, 'replica')} before the client saw it succeed.` }
   }
   // After a later change of the primary, a quarantine may have another cause.

@@ -8,14 +8,14 @@ import { Candidates } from './plan.js'
 import { html, useRef } from './preact.js'
 import { Pending, useRead } from './reads.js'
 import { routeTo } from './routes.js'
-import { needsAcknowledgement, describeRecovery } from './status.js'
+import { describeRecovery, lostData, needsAcknowledgement } from './status.js'
 import { capitalize, enumLabel, formatAgo, formatDuration, nameOf, pluralize, Time, withCode } from './words.js'
 
 /** @import { RecoveryRecord, StepRecord, Witness } from 'api' */
 /** @import { Answer } from './outcome.js' */
 
 /** @param {RecoveryRecord} record */
-const tone = record => ({ RECOVERY_STATE_RUNNING: 'busy', RECOVERY_STATE_FAILED: 'bad', RECOVERY_STATE_CANCELLED: 'warn' })[/** @type {string} */ (record.state)] ?? (record.lost ? 'bad' : 'good')
+const tone = record => ({ RECOVERY_STATE_RUNNING: 'busy', RECOVERY_STATE_FAILED: 'bad', RECOVERY_STATE_CANCELLED: 'warn' })[/** @type {string} */ (record.state)] ?? (lostData(record) ? 'bad' : 'good')
 
 /** @param {RecoveryRecord} record */
 const kindLabel = record => record.kind === 'KIND_FORCED' ? 'Forced failover' : capitalize(enumLabel(record.kind))
@@ -25,7 +25,7 @@ const RecoveryRow = ({ record }) => html`<div class="row event ${tone(record)}">
   <${Time} ms=${record.started_unix_ms} />
   <span class="event-cluster"><a href=${routeTo('cluster', nameOf(record))}>${nameOf(record)}</a></span>
   <span class="text"><a href=${routeTo('recovery', record.id)}>${withCode(describeRecovery(record))}</a></span>
-  ${record.state === 'RECOVERY_STATE_SUCCEEDED' && record.lost && html`<span class="badge bad">data lost</span>`}
+  ${record.state === 'RECOVERY_STATE_SUCCEEDED' && lostData(record) && html`<span class="badge bad">data lost</span>`}
   ${needsAcknowledgement(record) && html`<span class="badge warn">not acknowledged</span>`}
   <span class="who">${kindLabel(record)}${record.requested_by && ` by ${record.requested_by}`}</span>
 </div>`

@@ -133,3 +133,9 @@ export function withNodes(summary, group) {
 
 /** Returns the level of one node. @param {GroupStatus['nodes'][number]} node @returns {Level} */
 export const nodeLevel = node => node.role === 'NODE_ROLE_UNREACHABLE' ? 'bad' : node.role === 'NODE_ROLE_UNKNOWN' ? 'note' : 'good'
+
+/** Returns whether semi-sync protected a failover. Its `lost` then holds only transactions that no client saw commit. @param {RecoveryRecord} record */
+export const wasProtected = record => record.semi_sync_acks > 0 && !record.waived.includes('WAIVER_LOSS')
+
+/** Returns whether a recovery is known to have lost writes that clients may have seen commit. @param {RecoveryRecord} record */
+export const lostData = record => Boolean(record.lost) && !wasProtected(record)

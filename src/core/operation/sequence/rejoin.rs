@@ -7,7 +7,7 @@ use super::{ActionResult, NextAction, POINT_TIMEOUT_MS, STEP_TIMEOUT_MS, Sequenc
 use crate::{
     core::{
         plan::rejoin::{self, Comparison},
-        replicated::{Change, Decision, State},
+        replicated::{Change, Decision, State, recovery::Waiver},
         step::{Action, SourceOptions},
         structure::{
             Target,
@@ -114,6 +114,7 @@ impl Rejoin {
         let recovery = state.recoveries.get(&self.order.recovery);
         let left_behind =
             recovery.is_none_or(|recovery| rejoin::missed_a_replica(recovery, &self.order.target));
+        let is_loss_waived = recovery.is_some_and(|recovery| recovery.waived.contains(&Waiver::Loss));
         let mut primary = primary.clone();
         if let Some(errant) =
             self.promotion(state).and_then(|decision| decision.special.purged_errant.as_ref())
@@ -122,6 +123,11 @@ impl Rejoin {
             primary.purged = primary.purged.map(|purged| purged.subtract(errant));
         }
         match rejoin::compare(&self.order, left_behind, returned, &primary) {
+            // The waiver allowed a promotion without every acknowledged write, so semi-sync proves nothing.
+            Comparison::Errant { errant, .. } if is_loss_waived => self.quarantine(
+                errant.to_string(),
+                "client writes may be lost: the failover was forced with `--waive loss`".into(),
+            ),
             Comparison::Errant { errant, why } => self.quarantine(errant.to_string(), why),
             Comparison::Lost { why } | Comparison::Purged { why } => self.quarantine(String::new(), why),
             Comparison::Contained { .. } if self.keeps_its_source() => self.join(VecDeque::new()),

@@ -3,12 +3,12 @@
 use super::{rejoin::Rejoin, *};
 use crate::{
     core::{
-        replicated::{Job, JobKind},
+        replicated::{Job, JobKind, Recovery, recovery::Waiver},
         samples::{self, id},
         step::{CoordinatePair, MarkerPosition, ServerCommand},
         structure::{
             CanaryCheck,
-            rejoin_tasks::{RejoinCause, RejoinTask},
+            rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
         },
     },
     model::{facts::Receiver, gtid::GtidSet, server::Flavor},
@@ -274,5 +274,36 @@ fn own_writes_of_a_left_behind_former_primary_lead_to_quarantine() {
             reports(if n == 1 { facts_up_to(1, 9) } else { returned.clone() })
         });
         assert_eq!(trace.last().unwrap(), end);
+    }
+}
+
+#[test]
+fn a_quarantine_after_a_waived_loss_does_not_claim_that_nothing_was_lost() {
+    for (waived, claim) in
+        [(None, "no confirmed write was lost"), (Some(Waiver::Loss), "client writes may be lost")]
+    {
+        let mut state = state();
+        let recovery = Recovery { waived: waived.into_iter().collect(), ..samples::recovery(Flavor::MySql) };
+        state.recoveries.insert(recovery.id, recovery);
+        let mut returned = facts_up_to(3, 1);
+        returned.channels.clear();
+        returned.executed = samples::set(&format!("{}:1", id(3)));
+        returned.semi_sync.source_enabled = Some(true);
+        let task = RejoinTask { semi_sync: true, ..samples::order(3) };
+        let mut rejoin = Rejoin::new(task, samples::member(Flavor::MySql, 1).target());
+        let mut last = Ok(StepReport::default());
+        let why = loop {
+            last = match rejoin.next(last, &SequenceContext { state: &state, ms: 0 }).unwrap() {
+                NextAction::Run(step, _) if step.target.server == id(1) => reports(facts_up_to(1, 9)),
+                NextAction::Run(..) => reports(returned.clone()),
+                NextAction::Commit(Change::AdvanceOrder {
+                    stage: RejoinTaskStage::Quarantined { why, .. },
+                    ..
+                }) => break why,
+                NextAction::Commit(_) => Ok(StepReport::default()),
+                NextAction::Pause(_) | NextAction::Done(_) => panic!("the server was not quarantined"),
+            };
+        };
+        assert!(why.starts_with(claim), "{why}");
     }
 }
