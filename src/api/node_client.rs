@@ -50,10 +50,10 @@ pub struct NodeClient {
 
 impl NodeClient {
     /// Wraps `node`, whose work runs on the given runtime.
-    pub fn new(node: Arc<dyn Backend>, node_client: Handle) -> Self {
+    pub fn new(node: Arc<dyn Backend>, runtime: Handle) -> Self {
         Self {
             node,
-            runtime: node_client,
+            runtime,
             barriers: Coalescer::new(MAX_CONCURRENT_CALLS),
             groups: Coalescer::new(MAX_CONCURRENT_CALLS),
         }
@@ -65,10 +65,10 @@ impl NodeClient {
         T: Send + 'static,
         F: Future<Output = T> + Send + 'static,
     {
-        let (work, node_client) = (work(self.node.clone()), self.runtime.clone());
+        let (work, runtime) = (work(self.node.clone()), self.runtime.clone());
         async move {
             let mut task = JoinSet::new();
-            task.spawn_on(work, &node_client);
+            task.spawn_on(work, &runtime);
             match task.join_next().await {
                 Some(Ok(done)) => done,
                 Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
@@ -237,7 +237,7 @@ impl<T: Clone + Send + Sync + 'static> Coalescer<T> {
     }
 
     /// Returns the result of `call`, or of an earlier call that has not started yet.
-    fn call(&self, ask: BoxFuture<'static, T>) -> SharedCall<T> {
+    fn call(&self, call: BoxFuture<'static, T>) -> SharedCall<T> {
         let mut next = lock(&self.next);
         if let Some(shared) = &*next {
             return shared.clone();
@@ -246,7 +246,7 @@ impl<T: Clone + Send + Sync + 'static> Coalescer<T> {
         let shared = async move {
             let _permit = turns.acquire().await;
             lock(&waiting).take();
-            ask.await
+            call.await
         };
         next.insert(shared.boxed().shared()).clone()
     }

@@ -51,7 +51,7 @@ pub struct Fake {
     pub discovered: Mutex<Result<(), Failure>>,
     pub calls: Mutex<u32>,
     /// The age of node 2's verdict.
-    pub second_verdict_ms: Mutex<u64>,
+    pub node_2_verdict_age_ms: Mutex<u64>,
 }
 
 impl Fake {
@@ -73,7 +73,7 @@ impl Fake {
             plan: Mutex::new(Ok(plan_view())),
             discovered: Mutex::new(Ok(())),
             calls: Mutex::new(0),
-            second_verdict_ms: Mutex::new(9_000),
+            node_2_verdict_age_ms: Mutex::new(9_000),
         })
     }
 
@@ -226,7 +226,7 @@ impl Backend for Fake {
             DatedVerdict { verdict: verdict(1, 2, dead()), age_ms: age(40) },
             DatedVerdict {
                 verdict: verdict(2, 2, dead()),
-                age_ms: age(*self.second_verdict_ms.lock().unwrap()),
+                age_ms: age(*self.node_2_verdict_age_ms.lock().unwrap()),
             },
         ]
     }

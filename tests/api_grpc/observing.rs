@@ -31,7 +31,7 @@ async fn wait_for_observation(fake: &Fake, condition: impl Fn(&Observation) -> b
 #[tokio::test]
 async fn an_observation_records_the_plan_and_the_actual_outcome() {
     let fake = Fake::leading(Log::with_orders());
-    *fake.second_verdict_ms.lock().unwrap() = 20;
+    *fake.node_2_verdict_age_ms.lock().unwrap() = 20;
     let node: Arc<dyn Backend> = fake.clone();
     let observing = tokio::spawn(observe(node, false));
     fake.apply(Change::ObserveRecoveries { cluster: Some(cluster_id()), why: "a trial".into() });

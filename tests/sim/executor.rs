@@ -138,7 +138,7 @@ impl SimServers {
             };
             match response {
                 Ok(answer) => {
-                    if let Some(Reply::Mark(holder)) = answer.replies.first() {
+                    if let Some(Reply::SessionLockHolder(holder)) = answer.replies.first() {
                         let taken = opened.state.predecessor.is_some() && holder.is_none();
                         opened.since = if taken { Instant::now() } else { opened.since };
                         opened.state.predecessor = *holder;
@@ -172,7 +172,7 @@ impl SimServers {
         let first = vec![Statement::LockWaitTimeout(1), take_session_lock(self.node), Statement::AskProfile];
         let answer = session.run(first, PING_WITHIN).await?;
         match &answer.replies[..] {
-            [_, Reply::Mark(holder), Reply::Profile(profile)] => {
+            [_, Reply::SessionLockHolder(holder), Reply::Profile(profile)] => {
                 let state = SessionState {
                     profile: profile.clone(),
                     predecessor: *holder,
@@ -301,7 +301,7 @@ impl SimServers {
 }
 
 fn take_session_lock(node: u64) -> Statement {
-    Statement::TakeMark(recipe::session_lock_name(GROUP, node))
+    Statement::TakeSessionLock(recipe::session_lock_name(GROUP, node))
 }
 
 impl Inner {
@@ -317,8 +317,8 @@ impl CachedSession {
     }
 
     fn close(&self) {
-        if let Some(line) = self.handle.lock().expect(POISON).take() {
-            line.close();
+        if let Some(handle) = self.handle.lock().expect(POISON).take() {
+            handle.close();
         }
     }
 

@@ -27,7 +27,7 @@ use crate::{
 
 /// Timeout for listing long-running statements before a switchover.
 const LIST_BLOCKERS_TIMEOUT: Duration = Duration::from_millis(1_100);
-/// Timeout for reading one member for a plan. Two reads in a row stay below the two seconds that P7 allows.
+/// Timeout for reading one member for a plan. Two reads in a row stay below the two seconds within which a refusal must be reported.
 const READ_TIMEOUT: Duration = Duration::from_millis(700);
 /// How long a switchover waits for a lock on a replica to be released before it treats the replica as
 /// blocked. Most locks are brief: a dump is starting, or the replica is applying DDL to Quorate's write-test

@@ -1,5 +1,5 @@
-//! P7: a refusal is reported within two seconds. An operator gets a response, and if a majority of
-//! verdicts calls for a failover that does not start, the log records why.
+//! Liveness check L3: a refusal is reported within two seconds. An operator gets a response, and if a majority
+//! of verdicts calls for a failover that does not start, the log records why.
 //!
 //! This is checked only while the group is stable: no network fault is active, every voter runs, and the
 //! leader is unchanged. A delay caused by a partition or a stalled node is not a refusal.

@@ -88,7 +88,7 @@ pub fn changes_server(statement: &Statement) -> bool {
             | Statement::AskProfile
             | Statement::ReadFacts(_)
             | Statement::AskOpening
-            | Statement::TakeMark(_)
+            | Statement::TakeSessionLock(_)
             | Statement::MarkHolders(_)
             | Statement::ListClients
             | Statement::ListTableLocks

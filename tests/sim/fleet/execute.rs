@@ -205,7 +205,9 @@ impl SimServer {
             Statement::ReadFacts(inventory) => {
                 Progress::Done(Reply::Facts(self.read_facts(*inventory, now_ms)))
             }
-            Statement::TakeMark(name) => Progress::Done(Reply::Mark(self.take_user_lock(id, name))),
+            Statement::TakeSessionLock(name) => {
+                Progress::Done(Reply::SessionLockHolder(self.take_user_lock(id, name)))
+            }
             Statement::MarkHolders(names) => {
                 let holders = names.iter().filter_map(|name| self.user_lock_holder(name)).collect();
                 Progress::Done(Reply::Holders(holders))

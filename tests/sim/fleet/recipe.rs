@@ -139,12 +139,12 @@ pub fn session_lock_name(group: &str, node: u64) -> String {
 }
 
 fn take_session_lock(node: &Node) -> Statement {
-    Statement::TakeMark(session_lock_name(&node.group, node.number))
+    Statement::TakeSessionLock(session_lock_name(&node.group, node.number))
 }
 
 fn holder(reply: Option<&Reply>) -> Option<u64> {
     match reply {
-        Some(Reply::Mark(holder)) => *holder,
+        Some(Reply::SessionLockHolder(holder)) => *holder,
         _ => Some(0),
     }
 }

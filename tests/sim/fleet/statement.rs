@@ -89,7 +89,7 @@ pub enum Statement {
     AskOpening,
 
     /// `GET_LOCK(name, 0)`, which takes the session lock or returns its holder.
-    TakeMark(String),
+    TakeSessionLock(String),
     /// `IS_USED_LOCK` for each name.
     MarkHolders(Vec<String>),
     /// The client sessions of the process list.
@@ -236,9 +236,9 @@ pub enum Reply {
     HeldOff(bool),
     /// To [`Statement::AskProfile`].
     Profile(Profile),
-    /// To [`Statement::TakeMark`]: `None` if the lock was taken, otherwise its holder (0 if that session has
+    /// To [`Statement::TakeSessionLock`]: `None` if the lock was taken, otherwise its holder (0 if that session has
     /// just ended).
-    Mark(Option<u64>),
+    SessionLockHolder(Option<u64>),
     /// To [`Statement::MarkHolders`] and [`Statement::ListAckWaiters`]: connection ids.
     Holders(Vec<u64>),
     /// To [`Statement::ListClients`].

@@ -1,4 +1,5 @@
-//! The tables of the rules that name clusters and servers.
+//! Test cases for the rules that set cluster and server aliases. Each case has a title, a setup, and the text
+//! expected in the rule's final task.
 
 use super::{NOTHING, Table};
 
