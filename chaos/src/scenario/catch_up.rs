@@ -144,9 +144,14 @@ async fn delayed_replica(env: &mut TestEnv<'_>) -> Result<()> {
             "the purge on {address} was not refused: {output}"
         );
     }
+    // If only the delayed replica had received the last write, the failover would rightly make it apply its
+    // relay log. The scenario `catch-up` tests that case.
+    env.client().pause_writes(true);
+    env.topology.wait_equal(&env.primary(), &[env.topology.server(2)], TIMEOUT).await?;
     let since = env.mark_fault();
     env.primary().kill().await?;
     env.confirm_fault();
+    env.client().pause_writes(false);
     env.await_recovery(&[1], since).await?;
     if env.record.outcome != Outcome::Recovered {
         return Ok(());
