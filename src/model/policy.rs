@@ -487,6 +487,12 @@ impl Default for Policy {
 }
 
 impl Policy {
+    /// Returns how long a switchover waits for the old primary to become read-only. If writers may be killed
+    /// afterwards, half of the write pause is kept for that and for the candidate to catch up.
+    pub(crate) fn read_only_wait_ms(&self, may_kill_writers: bool) -> u64 {
+        if may_kill_writers { self.switchover_pause_ms / 2 } else { self.switchover_pause_ms }
+    }
+
     /// Returns every key with its value, including the defaults that are not serialized.
     pub fn keys(&self) -> Map<String, Value> {
         let Ok(Value::Object(mut keys)) = serde_json::to_value(self) else {

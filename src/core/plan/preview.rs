@@ -94,7 +94,7 @@ pub fn stages(
     let policy = state.policy_of(&cluster.id);
     let mut stages = Vec::new();
     if request.kind == RecoveryKind::Switchover {
-        let lock_wait_s = policy.switchover_pause_ms.div_ceil(1_000).max(1);
+        let lock_wait_s = policy.read_only_wait_ms(request.kill_writers).div_ceil(1_000).max(1);
         let mut steps = vec![step(&old, Action::MakeReadOnly { lock_wait_s })];
         steps.extend(request.revoked.iter().map(|r| step(&r.target, Action::ReadFacts)));
         stages.push(("fence".into(), steps));

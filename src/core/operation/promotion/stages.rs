@@ -269,7 +269,8 @@ impl PromotionMachine {
         self.switchover.paused_since_ms.get_or_insert(context.now_ms);
         // New commits are blocked while the statement waits for running ones, so the wait counts towards the
         // write pause. The server takes the timeout in whole seconds.
-        let wait_ms = self.cap_to_write_pause(self.policy.switchover_pause_ms, context);
+        let may_kill = self.recovery.kill_writers && !self.switchover.kill_writers_tried;
+        let wait_ms = self.cap_to_write_pause(self.policy.read_only_wait_ms(may_kill), context);
         let lock_wait_s = wait_ms.div_ceil(1_000).max(1);
         let deadline = wait_ms + 1_000;
         let mut effects =

@@ -318,3 +318,18 @@ fn unfinished_rollback_step_is_listed_in_the_reason() {
     assert_eq!(recovery.ending, Some(Ending::Cancelled), "{:?}", world.trace);
     assert!(recovery.reason.contains("start_receiver on db2:3306 has not ended"), "{}", recovery.reason);
 }
+
+#[test]
+fn killing_writers_leaves_half_of_the_write_pause_for_the_rest_of_the_switchover() {
+    for (kill_writers, lock_wait_s) in [(false, 2), (true, 1)] {
+        let mut world = World::new(RecoveryKind::Switchover, None);
+        let mut recovery = world.recovery().clone();
+        recovery.kill_writers = kill_writers;
+        world.machine = PromotionMachine::new(recovery, Policy::default(), world.now_ms);
+        let effects = world.feed(Event::Begin { resumed: false });
+        let expected = Action::MakeReadOnly { lock_wait_s };
+        let is_fence =
+            |effect: &Effect| matches!(effect, Effect::Run { step, .. } if step.action == expected);
+        assert!(effects.iter().any(is_fence), "{effects:?}");
+    }
+}
