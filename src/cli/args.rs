@@ -305,12 +305,12 @@ pub enum Command {
         #[arg(long)]
         remove: bool,
     },
-    /// Accept a different server at a known address, or end a quarantine.
+    /// Accept a replaced server, or end a quarantine.
     Confirm {
         /// Server whose identity changed, or which is quarantined.
         server: String,
     },
-    /// Enable or disable automatic recoveries, or only report what they would do.
+    /// Turn automatic recovery on, off, or to reporting only.
     #[command(
         after_help = "Manual failovers and switchovers remain possible. Use `observe` to run beside another \
              failover tool: Quorate records what it would have done about each failure, and `quorate \
