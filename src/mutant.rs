@@ -281,7 +281,7 @@ mod tests {
                 (file.strip_prefix(&src).expect("a path under src").display().to_string(), read(&file))
             })
             .collect();
-        let ways = read(&root().join("chaos/src/mutants/detectors.rs"));
+        let detectors = read(&root().join("chaos/src/mutants/detectors.rs"));
         for row in TABLE {
             let is_injected = format!("is_injected(Mutant::{:?})", row.mistake);
             let found: Vec<&str> = files
@@ -292,13 +292,13 @@ mod tests {
             let found: BTreeSet<&str> = found.into_iter().collect();
             assert_eq!(found, row.places.iter().copied().collect(), "{}", row.name);
             assert_eq!(
-                ways.matches(&format!("\"{}\"", row.name)).count(),
+                detectors.matches(&format!("\"{}\"", row.name)).count(),
                 1,
                 "{} needs exactly one entry in the chaos harness",
                 row.name
             );
         }
-        let named = ways.matches("way(").count() - 1;
+        let named = detectors.matches("entry(").count() - 1;
         assert_eq!(named, TABLE.len(), "the chaos harness lists mutants that do not exist");
     }
 
