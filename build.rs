@@ -1,9 +1,10 @@
 //! Generates Rust from every `.proto` under `proto/quorate`, and one descriptor set for gRPC reflection.
 //! Also implements `proto::Rpc` for every request of the public API, from the options of its method.
+//! Finds the commit that `quorate --version` prints.
 //! It uses protox, which is pure Rust, so the build does not need `protoc`.
 
 use std::path::{Path, PathBuf};
-use std::{env, fs, io};
+use std::{env, fs, io, process::Command};
 
 use protox::prost_reflect::prost_types::{FileDescriptorSet, method_options::IdempotencyLevel};
 
@@ -25,6 +26,7 @@ const ADDED_METHODS: &[(&str, &str)] = &[
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto");
+    println!("cargo:rustc-env=QUORATE_VERSION={} ({})", env::var("CARGO_PKG_VERSION")?, commit());
     let mut files = Vec::new();
     collect(Path::new("proto/quorate"), &mut files)?;
     files.sort();
@@ -41,6 +43,43 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         add_default_body(&out.join(format!("{package}.rs")), method)?;
     }
     box_stream(&out.join(format!("{PUBLIC_PACKAGE}.rs")), "WatchHolds", "Hold")
+}
+
+/// Returns the abbreviated commit of the source. The variable `QUORATE_COMMIT` overrides it, for builds from a
+/// source archive.
+fn commit() -> String {
+    println!("cargo:rerun-if-env-changed=QUORATE_COMMIT");
+    let named = env::var("QUORATE_COMMIT").ok().filter(|commit| !commit.is_empty());
+    match named.or_else(commit_of_package).or_else(commit_of_checkout) {
+        Some(commit) => commit.chars().take(7).collect(),
+        None => "unknown commit".to_owned(),
+    }
+}
+
+/// Returns the commit that `cargo package` recorded.
+fn commit_of_package() -> Option<String> {
+    let record = fs::read_to_string(".cargo_vcs_info.json").ok()?;
+    Some(record.split_once("\"sha1\"")?.1.split('"').nth(1)?.to_owned())
+}
+
+/// Returns the checked-out commit, and makes Cargo run this script again when it changes.
+fn commit_of_checkout() -> Option<String> {
+    // Without this test, git would report the commit of an unrelated repository in a parent directory.
+    if !Path::new(".git").exists() {
+        return None;
+    }
+    let git = |args: &[&str]| {
+        let output = Command::new("git").args(args).output().ok().filter(|output| output.status.success())?;
+        Some(String::from_utf8(output.stdout).ok()?.trim().to_owned())
+    };
+    for file in ["HEAD", "logs/HEAD"] {
+        let path = git(&["rev-parse", "--git-path", file])?;
+        // Cargo would rebuild every time if it had to watch a file that does not exist.
+        if Path::new(&path).exists() {
+            println!("cargo:rerun-if-changed={path}");
+        }
+    }
+    git(&["rev-parse", "HEAD"])
 }
 
 /// Replaces the associated stream type of an added streaming method by a boxed stream, because an associated
