@@ -2,9 +2,10 @@
 
 mod applicable;
 mod arrange;
-mod groups;
 mod help;
 mod import;
+mod nodes;
+mod policy;
 mod proxy;
 mod values;
 
@@ -15,8 +16,9 @@ use clap::{ArgGroup, Args, Parser, Subcommand};
 pub(super) use self::{applicable::check_applicable, help::parser};
 pub use self::{
     arrange::{ArrangeCommand, DrainArgs, ReplicaAction, RunFlags, Switch},
-    groups::{NodesCommand, PolicyCommand},
     import::{ImportArgs, ImportCommand},
+    nodes::NodesCommand,
+    policy::PolicyCommand,
     proxy::ProxyArgs,
     values::{Color, RecoveryMode, Rule, SwitchoverWaive, Waive},
 };
@@ -396,6 +398,11 @@ pub enum Command {
         /// Shell to print the script for.
         #[arg(value_enum)]
         shell: clap_complete::Shell,
+    },
+    /// Write a man page for each command.
+    Manpages {
+        /// Directory for the pages; it is created, and pages of the same name are replaced.
+        dir: PathBuf,
     },
 }
 

@@ -4,6 +4,7 @@ mod arrange;
 mod check;
 mod events;
 mod import;
+mod manpages;
 mod nodes;
 mod operate;
 mod settings;
@@ -51,6 +52,9 @@ pub(super) use ask;
 pub async fn run(cli: Cli, out: &Printer) -> Result<(), CliError> {
     if let Command::Completions { shell } = cli.verb {
         return completions(shell);
+    }
+    if let Command::Manpages { dir } = &cli.verb {
+        return manpages::run(out, dir);
     }
     if let Command::Explain { what } = &cli.verb
         && let Some((code, text)) = guide::lookup(what)
@@ -110,9 +114,10 @@ pub async fn run(cli: Cli, out: &Printer) -> Result<(), CliError> {
             operate::finish(session, out, response, no_wait).await
         }
         Command::Nodes(verb) => nodes::run(session, out, verb).await,
-        Command::Serve { .. } | Command::Proxy(_) | Command::Completions { .. } => {
-            Err(CliError::usage("not a client command"))
-        }
+        Command::Serve { .. }
+        | Command::Proxy(_)
+        | Command::Completions { .. }
+        | Command::Manpages { .. } => Err(CliError::usage("not a client command")),
         Command::Import(ImportCommand::Orchestrator(args)) => import::run(session, out, args).await,
         Command::Arrange(verb) => arrange::run(session, out, verb).await,
         other => settings::run(session, out, other).await,

@@ -16,7 +16,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Change the replication topology", &["move", "regroup", "swap", "pair", "arrange", "detach", "attach", "operations"]),
     ("Maintain and repair servers", &["drain", "evacuate", "return", "replica", "errant", "confirm", "read-only", "delay", "flush-logs", "purge-logs"]),
     ("Add, name and remove clusters", &["discover", "import", "take-over", "alias", "tag", "forget"]),
-    ("Run Quorate", &["serve", "proxy", "nodes", "completions"]),
+    ("Run Quorate", &["serve", "proxy", "nodes", "completions", "manpages"]),
 ];
 
 /// Example command lines, without the leading `quorate`. The help of a subcommand shows those that start with
@@ -60,6 +60,7 @@ const EXAMPLES: &[&str] = &[
     "import orchestrator --config orc.json --sqlite orchestrator.db",
     "maintenance orders --for 30m --why 'network change'",
     "maintenance orders --end",
+    "manpages /usr/local/share/man/man1",
     "move db3:3306 db4:3306 --below db2:3306 --dry-run",
     "move --replicas-of db2:3306 --below db5:3306 --matching 'db-eu-*'",
     "move db3:3306 --up",
@@ -70,6 +71,7 @@ const EXAMPLES: &[&str] = &[
     "nodes remove 2",
     "nodes replace 2 4=10.0.3.1:7101",
     "nodes transfer-leader 2",
+    "nodes finish-upgrade",
     "nodes backup quorate.backup",
     "nodes restore --config /etc/quorate/quorate.toml quorate.backup",
     "nodes rebuild --config /etc/quorate/quorate.toml --unsafe",
