@@ -117,7 +117,7 @@ async fn compare(flavor: Flavor) -> Option<String> {
     let mut mismatches = Vec::new();
     for (script, simulated) in chosen.iter().zip(&simulated) {
         let began = std::time::Instant::now();
-        let real = env.run(script).await;
+        let real = env.run(script, simulated).await;
         eprintln!("{flavor}: {} ({} ms)", script.name, began.elapsed().as_millis());
         if let Some(difference) = difference(simulated, &real) {
             mismatches.push(format!("{}:\n{difference}", script.name));

@@ -1,6 +1,9 @@
 //! Runs a script on real servers.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use futures::future::join_all;
 use mysql_async::{Conn, Error, prelude::Queryable};
@@ -25,6 +28,9 @@ use crate::{
     observations::ServerNumbers,
     sql::{change, sql},
 };
+
+/// How long a real server may take to reach a state that the simulated one has reached at once.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 enum Client {
     Idle(Box<Conn>),
@@ -53,6 +59,8 @@ struct ScriptRun<'a> {
     executors: BTreeMap<u64, Executor>,
     executed: BTreeMap<usize, GtidSet>,
     observations: Vec<String>,
+    /// The observations of the simulated run.
+    expected: &'a [String],
 }
 
 impl LiveServers {
@@ -77,8 +85,9 @@ impl LiveServers {
         Self { flavor, servers, identities, names, frozen: vec![false; 3], down: vec![false; 3], used: 0 }
     }
 
-    /// Resets the servers, runs one script and returns its observations.
-    pub async fn run(&mut self, script: &Script) -> Vec<String> {
+    /// Resets the servers, runs one script and returns its observations. The simulation's observations in
+    /// `expected` only decide how long the run waits for a slow server.
+    pub async fn run(&mut self, script: &Script, expected: &[String]) -> Vec<String> {
         self.reset_servers().await;
         self.used = script.servers;
         let mut run = ScriptRun {
@@ -89,6 +98,7 @@ impl LiveServers {
             executors: BTreeMap::new(),
             executed: BTreeMap::new(),
             observations: Vec::new(),
+            expected,
         };
         for line in (script.lines)(run.stage.flavor) {
             run.run_line(&line).await;
@@ -201,10 +211,41 @@ impl ScriptRun<'_> {
         self.observations.push(format!("{line}: {what}"));
     }
 
+    /// Returns whether the simulation observed `what` at this line.
+    fn is_expected(&self, line: &Line, what: &str) -> bool {
+        self.expected.get(self.observations.len()) == Some(&format!("{line}: {what}"))
+    }
+
+    /// Records a server's state. It is read again while it differs from the simulation's, because the
+    /// server's background threads may not have run yet.
+    async fn record_settled(&mut self, line: &Line, read: impl AsyncFn(&mut Self) -> String) {
+        let began = Instant::now();
+        loop {
+            let state = read(self).await;
+            if self.is_expected(line, &state) || began.elapsed() >= SETTLE_TIMEOUT {
+                return self.record(line, state);
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    async fn read_facts(&mut self, at: usize) -> String {
+        let facts = self.facts(at).await;
+        self.stage.names.facts(&facts)
+    }
+
+    async fn read_rows(&self, at: usize) -> String {
+        let mut root = self.server(at).root().await;
+        let rows: Vec<u64> = root.query("SELECT id FROM app.t ORDER BY id").await.expect("rows");
+        format!("{:?}", rows.into_iter().collect::<BTreeSet<_>>())
+    }
+
     async fn run_line(&mut self, line: &Line) {
         match line {
             Line::Login(name, at, account) => {
-                let outcome = self.login(name, *at, *account).await;
+                let timeout =
+                    if self.is_expected(line, "silent") { Duration::from_secs(1) } else { WAIT_TIMEOUT };
+                let outcome = self.login(name, *at, *account, timeout).await;
                 self.record(line, outcome);
             }
             Line::Sends(name, statements) => self.send(name, statements),
@@ -249,17 +290,8 @@ impl ScriptRun<'_> {
                 let became_true = self.wait_for(*at, fact).await;
                 self.record(line, if became_true { "yes" } else { "never" });
             }
-            Line::RecordFacts(at) => {
-                let facts = self.facts(*at).await;
-                let outcome = self.stage.names.facts(&facts);
-                self.record(line, outcome);
-            }
-            Line::Rows(at) => {
-                let mut root = self.server(*at).root().await;
-                let rows: Vec<u64> = root.query("SELECT id FROM app.t ORDER BY id").await.expect("rows");
-                let rows: std::collections::BTreeSet<u64> = rows.into_iter().collect();
-                self.record(line, format!("{rows:?}"));
-            }
+            Line::RecordFacts(at) => self.record_settled(line, async |run| run.read_facts(*at).await).await,
+            Line::Rows(at) => self.record_settled(line, async |run| run.read_rows(*at).await).await,
             Line::Step(at, action, ms) => self.step(line, *at, action, 1, *ms).await,
             Line::StepOutcome(at, action, ms) => self.step(line, *at, action, 1, *ms).await,
             Line::OtherStep(at, action, ms) => self.step(line, *at, action, 2, *ms).await,
@@ -271,14 +303,20 @@ impl ScriptRun<'_> {
         }
     }
 
-    async fn login(&mut self, name: &'static str, at: usize, account: Account) -> &'static str {
+    async fn login(
+        &mut self,
+        name: &'static str,
+        at: usize,
+        account: Account,
+        timeout: Duration,
+    ) -> &'static str {
         let (user, password) = match account {
             Account::App => ("app", "app"),
             Account::Admin => ("admin", "admin"),
             other => panic!("no script logs in as {other:?}"),
         };
         let attempt = self.server(at).try_connect(user, password);
-        match tokio::time::timeout(Duration::from_secs(1), attempt).await {
+        match tokio::time::timeout(timeout, attempt).await {
             Err(_) => "silent",
             Ok(Ok(conn)) => {
                 self.clients.insert(name, (conn.id(), Client::Idle(Box::new(conn))));

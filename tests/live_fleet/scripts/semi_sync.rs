@@ -7,15 +7,18 @@ use crate::{
 };
 use quorate::model::server::Flavor;
 
-/// Returns lines that enable semi-sync on server 1 without any semi-sync replica, and leave one client's
-/// commit waiting.
-fn with_waiting_commit(timeout_ms: u64) -> Vec<Line> {
+/// Returns lines that enable semi-sync on server 1 without any semi-sync replica, and send one client's commit.
+fn with_commit(timeout_ms: u64) -> Vec<Line> {
     vec![
         Line::RunSql(1, vec![Statement::SemiSyncTimeout(timeout_ms), Statement::SemiSyncSource(true)]),
         Line::Login("client", 1, Account::App),
         Line::Sends("client", insert(1)),
-        Line::Until(1, Condition::CommitsWait),
     ]
+}
+
+/// Returns the lines of [`with_commit`], and then waits until the commit is waiting for an acknowledgement.
+fn with_waiting_commit(timeout_ms: u64) -> Vec<Line> {
+    after(with_commit(timeout_ms), vec![Line::Until(1, Condition::CommitsWait)])
 }
 
 const LONG_MS: u64 = 4_000_000_000;
@@ -139,10 +142,10 @@ pub fn scripts() -> Vec<Script> {
             servers: 1,
             lines: |_| {
                 after(
-                    with_waiting_commit(1_000),
+                    with_waiting_commit(2_500),
                     vec![
                         Line::Fault(1, Fault::Freeze),
-                        Line::Fault(1, Fault::Rest(1_500)),
+                        Line::Fault(1, Fault::Rest(3_000)),
                         Line::NoResponseYet("client"),
                         Line::Fault(1, Fault::Thaw),
                         Line::Response("client"),
@@ -253,7 +256,8 @@ pub fn scripts() -> Vec<Script> {
             servers: 2,
             lines: |_| {
                 after(
-                    with_waiting_commit(300),
+                    // The commit waits too briefly for the script to be sure of seeing it.
+                    with_commit(300),
                     vec![
                         Line::Response("client"),
                         Line::Until(1, Condition::SemiSync(false)),

@@ -135,7 +135,7 @@ pub fn scripts() -> Vec<Script> {
                     vec![
                         step(2, ScriptAction::StopReceiver),
                         step(2, ScriptAction::RestartReceiver),
-                        Line::Step(2, ScriptAction::StartReceiver, LONG_MS),
+                        Line::StepOutcome(2, ScriptAction::StartReceiver, LONG_MS),
                         Line::Until(2, Condition::Receiver(Receiver::Running)),
                         step(2, ScriptAction::ReadFacts),
                         Line::RunSql(2, stop(Thread::Applier)),
@@ -181,7 +181,7 @@ pub fn scripts() -> Vec<Script> {
                 after(
                     with_unapplied(),
                     vec![
-                        step(2, ScriptAction::Point(3, None, false, false)),
+                        Line::StepOutcome(2, ScriptAction::Point(3, None, false, false), LONG_MS),
                         Line::Until(2, Condition::HasApplied(1)),
                         Line::Rows(2),
                     ],
