@@ -17,7 +17,16 @@ pub fn servers() -> PathBuf {
     target().join("servers")
 }
 
-/// Returns the directory that holds each run's data, logs and pids.
+/// Returns the directory for the data, logs and pids of running scenarios. `QUORATE_SCRATCH` moves it, for
+/// example to a file system in memory.
+pub fn scratch() -> PathBuf {
+    match std::env::var_os("QUORATE_SCRATCH").filter(|dir| !dir.is_empty()) {
+        Some(dir) => PathBuf::from(dir).join("chaos"),
+        None => runs(),
+    }
+}
+
+/// Returns the directory for what outlasts a run, such as built programs and the logs of failures.
 pub fn runs() -> PathBuf {
     target().join("chaos")
 }

@@ -18,7 +18,7 @@ impl RunDir {
     pub fn create(keep: bool) -> Result<RunDir> {
         sweep();
         let me = std::process::id();
-        let dir = paths::runs().join(format!("run-{me}"));
+        let dir = paths::scratch().join(format!("run-{me}"));
         // The path of a Unix socket is limited to 107 bytes, and the checkout's path may be long.
         let sockets = std::env::temp_dir().join(format!("quorate-chaos-{me}"));
         for d in [&dir, &sockets] {
@@ -73,7 +73,7 @@ impl Drop for RunDir {
 
 /// Kills the children and removes the directories of harness processes that no longer exist.
 fn sweep() {
-    for entry in std::fs::read_dir(paths::runs()).into_iter().flatten().flatten() {
+    for entry in std::fs::read_dir(paths::scratch()).into_iter().flatten().flatten() {
         let dir = entry.path();
         let Ok(owner) = std::fs::read_to_string(dir.join("owner")) else { continue };
         let mut words = owner.split_whitespace();
