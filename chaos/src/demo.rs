@@ -117,22 +117,19 @@ impl Demo {
         print_heading("Acknowledging the failover, which ends the cooldown.");
         self.print(&env, &["ack", "--cluster", &new_primary, "--comment", "demo"])?;
 
-        print_heading("Restarting the old primary. It comes back writable, as it would in production.");
+        print_heading("Restarting the old primary, with read_only=ON as the manual recommends.");
         env.old_primary_returns(1, async |env| {
             let old = env.topology.server(1);
+            old.add_options(&["--read-only=ON"]);
             old.launch(env.run_dir)?;
             old.wait_until_responding().await.map(|()| None)
         })
         .await?;
-        let acked = env.record.returned_acks_ms.unwrap_or(0.0);
-        let quarantined =
-            env.topology.server(1).replica_status().await.is_none_or(|s| s.source != new_primary);
-        let result = if quarantined {
-            "quarantined, because it has writes that no replica received"
+        if env.topology.server(1).replica_status().await.is_some_and(|s| s.source == new_primary) {
+            println!("  It has no write that the new primary lacks, and has rejoined as a replica.");
         } else {
-            "rejoined as a replica"
-        };
-        println!("  It accepted writes for {acked:.0} ms, was fenced, and has been {result}.");
+            println!("  It is quarantined: it died with writes that no replica had received yet.");
+        }
         self.wait_for_no_problems(&env).await;
         self.print(&env, &["topology", &new_primary])?;
         for violation in &env.record.violations {
@@ -168,14 +165,21 @@ impl Demo {
     }
 
     async fn leave_running(&self, env: &TestEnv<'_>) -> Result<()> {
-        let program = self.product.program.display();
+        let program = self.product.program.file_name().unwrap_or_default().display();
         let primary = env.primary();
-        print_heading("Everything is running. Try these commands in another shell:");
+        print_heading("Everything is running. Each node serves the web UI:");
+        for node in &env.group.nodes {
+            println!("  http://{}/", node.http_endpoint());
+        }
+        print_heading("Things to try in another shell:");
+        if let Some(dir) = self.product.program.parent() {
+            println!("  export PATH='{}':$PATH", dir.display().to_string().replace('\'', r"'\''"));
+        }
         println!("  export QUORATE_ENDPOINTS={}", env.group.endpoints().join(","));
         for subcommand in [
-            "nodes status",
-            "clusters",
+            "status",
             &format!("topology {}", primary.address()),
+            &format!("check {}", primary.address()),
             "recoveries",
             "events --follow",
         ] {
@@ -185,9 +189,6 @@ impl Demo {
         if let Some(node) = env.group.nodes.first() {
             println!("  curl http://{}/metrics", node.http_endpoint());
             println!("  curl -N http://{}/api/v1/events", node.http_endpoint());
-        }
-        for node in &env.group.nodes {
-            println!("  http://{}/    # web UI of node {}", node.http_endpoint(), node.id);
         }
         for server in &env.topology.servers {
             if let Some(process) = server.process() {
