@@ -16,6 +16,7 @@ const ADDED_METHODS: &[(&str, &str)] = &[
     ("quorate.node.v1", "hold_clients"),
     (PUBLIC_PACKAGE, "confirm_hold"),
     (PUBLIC_PACKAGE, "drain_servers"),
+    (PUBLIC_PACKAGE, "finish_upgrade"),
     (PUBLIC_PACKAGE, "get_binlog_positions"),
     (PUBLIC_PACKAGE, "get_cluster_policy"),
     (PUBLIC_PACKAGE, "return_servers"),

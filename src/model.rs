@@ -25,6 +25,7 @@ pub mod sinks;
 pub mod site;
 pub mod suggest;
 pub mod text;
+pub mod upgrade;
 
 // Released names, kept for compatibility.
 #[doc(hidden)]

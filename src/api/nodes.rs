@@ -14,7 +14,10 @@ use super::{
 };
 use crate::{
     core::replicated::{Change, EventKind},
-    model::address::Address,
+    model::{
+        address::Address,
+        upgrade::{NodeRelease, Phase, Release, Upgrade},
+    },
     proto::v1::{self as pb, nodes_client::NodesClient, nodes_server},
 };
 
@@ -35,6 +38,7 @@ service!(Nodes: nodes_server::Nodes, NodesClient<crate::api::backend::LeaderChan
     remove(RemoveNodeRequest) -> NodesChanged;
     replace(ReplaceNodeRequest) -> NodesChanged;
     transfer_leader(TransferLeaderRequest) -> NodesChanged;
+    finish_upgrade(FinishUpgradeRequest) -> NodesChanged;
 }
     type BackupStream = BackupParts;
 
@@ -132,6 +136,13 @@ async fn transfer_leader(
     change(dispatcher, GroupChange::TransferLeader { to }, &input.by).await
 }
 
+async fn finish_upgrade(
+    dispatcher: Dispatcher,
+    input: pb::FinishUpgradeRequest,
+) -> Result<pb::NodesChanged, Status> {
+    change(dispatcher, GroupChange::FinishUpgrade, &input.by).await
+}
+
 async fn change(dispatcher: Dispatcher, change: GroupChange, by: &str) -> Result<pb::NodesChanged, Status> {
     let text = dispatcher.backend.change_group(change, by).await?;
     let view = dispatcher.backend.group().await;
@@ -149,16 +160,43 @@ fn checked_node(node: &pb::NodeAddress) -> Result<(u64, Address), Status> {
 }
 
 fn group_status(dispatcher: &Dispatcher, view: GroupView) -> pb::GroupStatus {
+    let feature_level = dispatcher.read_state(|state| state.feature_level);
     pb::GroupStatus {
+        upgrade: view.initialised.then(|| upgrade_status(feature_level, &view.nodes)),
         group: view.group,
         leader: view.leader.unwrap_or_default(),
         term: view.term,
         log_index: view.log_index,
-        feature_level: dispatcher.read_state(|state| state.feature_level),
+        feature_level,
         answered_by: view.node,
         nodes: view.nodes.into_iter().map(node).collect(),
         initialised: view.initialised,
         wiped: view.wiped.unwrap_or_default(),
+    }
+}
+
+fn upgrade_status(level: u32, nodes: &[NodeView]) -> pb::UpgradeStatus {
+    let node = |view: &NodeView| NodeRelease {
+        id: view.id,
+        is_voter: view.voter,
+        release: view.program.as_ref().map(|program| Release {
+            version: program.version.clone(),
+            level: program.feature_level,
+            holds: program.holds_upgrade,
+        }),
+    };
+    let upgrade = Upgrade { level, nodes: nodes.iter().map(node).collect() };
+    let phase = match upgrade.phase() {
+        Phase::Mixed => pb::UpgradePhase::Mixed,
+        Phase::Held => pb::UpgradePhase::Held,
+        Phase::Finishing => pb::UpgradePhase::Finishing,
+        Phase::Finished => pb::UpgradePhase::Finished,
+    };
+    pb::UpgradeStatus {
+        phase: phase.into(),
+        can_roll_back: upgrade.can_roll_back(),
+        text: upgrade.summary(),
+        next_step: upgrade.next_step().unwrap_or_default(),
     }
 }
 
@@ -170,6 +208,7 @@ fn node(view: NodeView) -> pb::Node {
         NodeRole::Unreachable => pb::NodeRole::Unreachable,
         NodeRole::Unknown => pb::NodeRole::Unknown,
     };
+    let holds_upgrade = view.program.as_ref().is_some_and(|program| program.holds_upgrade);
     let (version, feature_level, state) =
         view.program.map(|p| (p.version, p.feature_level, p.state)).unwrap_or_default();
     let (state_index, state_hash) = state.map(|s| (s.index, s.hash)).unwrap_or_default();
@@ -187,5 +226,6 @@ fn node(view: NodeView) -> pb::Node {
         feature_level,
         state_hash,
         state_index,
+        holds_upgrade,
     }
 }

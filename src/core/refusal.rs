@@ -200,7 +200,10 @@ pub enum Refusal {
     #[error("{0}")]
     Invalid(String),
     /// The command is not supported by all voters.
-    #[error("this needs feature level {needs}, but the group is at level {has}; upgrade every voter first")]
+    #[error(
+        "this needs feature level {needs}, but the group is at level {has}; upgrade every voter first, and \
+         run `quorate nodes finish-upgrade` if the upgrade is held"
+    )]
     FeatureLevel { needs: u32, has: u32 },
 }
 

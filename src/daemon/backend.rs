@@ -8,6 +8,7 @@ mod membership;
 mod planning;
 mod problems;
 mod starting;
+mod upgrade;
 mod warnings;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -26,7 +27,7 @@ use crate::{
     core::{
         agreement::DatedVerdict,
         refusal::Refusal,
-        replicated::{Change, Outcome, State, state::FEATURE_LEVEL},
+        replicated::{Change, Outcome, State},
         structure::Cluster,
     },
     daemon::{
@@ -43,6 +44,7 @@ use crate::{
         facts::ServerFacts,
         gtid::GtidSet,
         server::{ClusterId, ServerId},
+        upgrade::Release,
     },
     proto::{
         node::v1::{HelloRequest, HelloResponse, peer_client::PeerClient},
@@ -104,19 +106,25 @@ impl NodeBackend {
     /// Returns the version, feature level and state hash of each of `nodes` that responds in time.
     async fn node_versions(&self, nodes: impl Iterator<Item = u64>) -> BTreeMap<u64, Program> {
         let raft = &self.raft;
+        let program = |Release { version, level, holds }, state| Program {
+            version,
+            feature_level: level,
+            holds_upgrade: holds,
+            state,
+        };
         let query = async |node: u64| {
             if node == raft.node_id() {
-                let version = env!("CARGO_PKG_VERSION").to_owned();
                 let state = raft.comparable_state_hash().await.map(|(index, hash)| StateHash { index, hash });
-                return Some((node, Program { version, feature_level: FEATURE_LEVEL, state }));
+                return Some((node, program(upgrade::own_release(&self.tools), state)));
             }
             let mut peer = PeerClient::new(raft.peer_channel(node).ok()?);
             let request = HelloRequest { with_state: true, ..HelloRequest::default() };
             let hello =
                 tokio::time::timeout(HELLO_TIMEOUT, peer.hello(request)).await.ok()?.ok()?.into_inner();
-            let HelloResponse { version, feature_level, state_hash: hash, state_index: index, .. } = hello;
+            let release = upgrade::release_of(&hello);
+            let HelloResponse { state_hash: hash, state_index: index, .. } = hello;
             let state = (!hash.is_empty()).then_some(StateHash { index, hash });
-            Some((node, Program { version, feature_level, state }))
+            Some((node, program(release, state)))
         };
         futures::future::join_all(nodes.map(query)).await.into_iter().flatten().collect()
     }
@@ -307,6 +315,7 @@ impl Backend for NodeBackend {
             members.insert(id, crate::raft::NodeInfo { node_addr: address.to_string(), ..info });
         }
         raft.init(members).await.map_err(init_failure)?;
+        self.raise_level_of_new_group();
         self.await_feature_level().await;
         Ok(self.group().await)
     }

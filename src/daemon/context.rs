@@ -6,7 +6,10 @@ use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 
 use super::{driver::proxies::Proxies, group::Group, ports::Ports};
-use crate::{core::replicated::State, raft::Leadership};
+use crate::{
+    core::replicated::{State, state::FEATURE_LEVEL},
+    raft::Leadership,
+};
 
 /// A node's ports and its interface to the Raft group, with shortcuts for the most common calls.
 #[derive(Clone)]
@@ -31,6 +34,15 @@ impl NodeContext {
     /// Calls `reader` with the applied state and returns its result.
     pub fn read<T>(&self, reader: impl FnOnce(&State) -> T) -> T {
         self.ports.log.read(reader)
+    }
+
+    /// Returns the feature level to which this node lets a leader raise the group automatically: the highest
+    /// that it supports, or the level in force if it holds the upgrade.
+    pub fn offered_level(&self) -> u32 {
+        match self.ports.host.holds_upgrade() {
+            true => self.read(|state| state.feature_level).min(FEATURE_LEVEL),
+            false => FEATURE_LEVEL,
+        }
     }
 
     /// Returns the current leadership, as far as this node knows.

@@ -10,7 +10,7 @@ use crate::{
     core::{
         analysis::{Verdict, repairable::RepairableProblems},
         plan::watermarks::Watermarks,
-        replicated::{Change, Outcome, State, state::FEATURE_LEVEL},
+        replicated::{Change, Outcome, State},
         step::{Action, StepEnd},
     },
     daemon::{
@@ -120,9 +120,9 @@ impl PeerHandler {
         self.observer.repairable_problems(cluster).await
     }
 
-    /// Returns the highest feature level that this node supports.
+    /// Returns the feature level to which this node lets the leader raise the group.
     pub fn level(&self) -> u32 {
-        FEATURE_LEVEL
+        self.tools.offered_level()
     }
 
     /// Proposes a change forwarded by another node. Fails unless this node is the leader.

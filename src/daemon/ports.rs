@@ -159,7 +159,7 @@ pub trait Peers: Send + Sync + 'static {
     /// Returns the automatically repairable problems that a node sees, other than a failed primary.
     fn ailing(&self, node: u64, cluster: ClusterId)
     -> BoxFuture<'static, Result<RepairableProblems, String>>;
-    /// Returns the highest feature level that a node supports.
+    /// Returns the feature level to which a node lets the leader raise the group.
     fn level(&self, node: u64) -> BoxFuture<'static, Result<u32, String>>;
     /// Forwards a change to the leader.
     fn submit(
@@ -309,6 +309,10 @@ pub trait Host: Send + Sync + 'static {
     /// Returns whether this node's file defines a command, webhook or store.
     fn defines(&self, _destination: &Destination) -> bool {
         true
+    }
+    /// Returns whether this node is configured to keep the feature level from rising automatically.
+    fn holds_upgrade(&self) -> bool {
+        false
     }
     /// Wraps `task` before it is spawned. The simulation uses the wrapper to suspend and kill a node's tasks.
     fn task(&self, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()>;

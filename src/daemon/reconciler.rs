@@ -16,7 +16,7 @@ use super::{context::NodeContext, group::SYSTEM_USER, leader::LeaderHandle, obse
 use crate::{
     core::{
         reconcile::{self, ClusterView, Failure, GroupView, Intent, Key, Memory, Outcome, rules::Report},
-        replicated::{Change, EventKind, state::FEATURE_LEVEL},
+        replicated::{Change, EventKind},
     },
     model::server::ClusterId,
 };
@@ -162,6 +162,7 @@ impl Reconciler {
             log_now_ms: context.group.log_now_ms(self.worker.term),
             now_ms,
         };
+        let offered_level = context.offered_level();
         let (intents, is_starting) = context.read(|state| {
             // Schedule the clusters that existed before this term, and any whose events were trimmed before
             // they were seen.
@@ -169,7 +170,7 @@ impl Reconciler {
             let unscheduled: Vec<Scope> =
                 unscheduled.filter(|scope| !self.schedule.due_ms.contains_key(scope)).collect();
             unscheduled.into_iter().for_each(|scope| self.schedule.add(scope, now_ms));
-            let is_starting = state.feature_level < FEATURE_LEVEL;
+            let is_starting = state.feature_level < offered_level;
             (reconcile::reconcile_group(state, &view, &mut self.memory), is_starting)
         });
         self.schedule.add(None, now_ms + if is_starting { STARTUP_INTERVAL_MS } else { GROUP_INTERVAL_MS });

@@ -17,12 +17,16 @@ use tokio::sync::watch;
 use super::runtime;
 use super::store::Store;
 use super::types::{LogId, Reply, Snapshot, SnapshotMeta, StoredMembership, Types, sanitize_version};
-use crate::core::replicated::{Outcome, State};
+use crate::core::replicated::{Outcome, State, state::DESIRED_STATE_LEVEL};
 use crate::mutant::{Mutant, is_injected};
 
-/// Format of snapshots and backups. A newer format is rejected. When this number is raised, older formats
+/// Newest format of snapshots and backups. A newer format is rejected. When this number is raised, older formats
 /// must be converted on reading.
-pub const SNAPSHOT_FORMAT: u32 = 1;
+pub const SNAPSHOT_FORMAT: u32 = 2;
+
+/// The format that is written below feature level 8, so that nodes can be rolled back. Format 2 is encoded
+/// alike. Its number makes releases before 0.2.0 refuse a state of which they would silently drop fields.
+const FIRST_SNAPSHOT_FORMAT: u32 = 1;
 
 /// The applied state, shared by the state machine and its readers.
 pub struct AppliedState {
@@ -41,7 +45,7 @@ struct Inner {
 /// The content of a snapshot.
 #[derive(Serialize, Deserialize)]
 pub struct SnapshotImage {
-    /// The writer's [`SNAPSHOT_FORMAT`].
+    /// The format that a reader must support, at most the writer's [`SNAPSHOT_FORMAT`].
     pub format: u32,
     /// The writer's Quorate version.
     pub version: String,
@@ -147,7 +151,7 @@ impl AppliedState {
 }
 
 impl SnapshotImage {
-    /// Wraps a state with the current format and Quorate version.
+    /// Wraps a state with the format of its feature level and this Quorate version.
     pub fn from_state(mut state: State, members_ever: BTreeMap<u64, String>) -> Self {
         if is_injected(Mutant::BlockForgottenInSnapshot) {
             state.blocks.clear();
@@ -155,7 +159,11 @@ impl SnapshotImage {
         if is_injected(Mutant::DowntimeIgnoredAfterRestart) {
             state.downtimes.clear();
         }
-        Self { format: SNAPSHOT_FORMAT, version: env!("CARGO_PKG_VERSION").to_owned(), members_ever, state }
+        let format = match state.feature_level >= DESIRED_STATE_LEVEL {
+            true => SNAPSHOT_FORMAT,
+            false => FIRST_SNAPSHOT_FORMAT,
+        };
+        Self { format, version: env!("CARGO_PKG_VERSION").to_owned(), members_ever, state }
     }
 
     /// Encodes the snapshot as MessagePack with named fields.

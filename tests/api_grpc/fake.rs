@@ -325,6 +325,7 @@ fn node(id: u64, address: &str, role: NodeRole) -> NodeView {
         program: Some(Program {
             version: "0.1.0".into(),
             feature_level: 1,
+            holds_upgrade: false,
             state: Some(StateHash { index: 10, hash: "5ca1ab1e".into() }),
         }),
         datacenter: String::new(),

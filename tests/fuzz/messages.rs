@@ -104,7 +104,7 @@ proptest! {
     ) {
         let (t, p) = (|| text.clone(), || bytes.clone());
         check_message(&node::HelloRequest { node_id: a, group: t(), incarnation: t(), version: t(), feature_level: b as u32, with_state: a & 1 == 1 }, &corruptions);
-        check_message(&node::HelloResponse { node_id: a, group: t(), incarnation: t(), version: t(), feature_level: b as u32, state_hash: t(), state_index: a }, &corruptions);
+        check_message(&node::HelloResponse { node_id: a, group: t(), incarnation: t(), version: t(), feature_level: b as u32, state_hash: t(), state_index: a, supported_level: b as u32, holds_upgrade: true }, &corruptions);
         check_message(&node::UrgentRequest { cluster: t(), subject: t(), epoch: b, bound_ms: a }, &corruptions);
         check_message(&node::UrgentResponse { verdict_bytes: p() }, &corruptions);
         check_message(&node::DelegateRequest { recovery: a, term: b, step_bytes: p(), expires_in_ms: a, order: a, log_index: b, epoch: a, deadline_ms: b }, &corruptions);

@@ -43,6 +43,8 @@ pub struct Program {
     pub version: String,
     /// The highest feature level that the node supports.
     pub feature_level: u32,
+    /// Whether the node keeps the feature level from rising automatically.
+    pub holds_upgrade: bool,
     /// The hash of the applied state. Older versions do not report it.
     pub state: Option<StateHash>,
 }
@@ -75,7 +77,7 @@ pub struct GroupView {
     pub nodes: Vec<NodeView>,
 }
 
-/// A change of the group's membership or leader.
+/// A change of the group's membership, leader or feature level.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GroupChange {
     /// Adds a learner.
@@ -102,4 +104,6 @@ pub enum GroupChange {
         /// The new leader, or `None` for the best candidate.
         to: Option<u64>,
     },
+    /// Raises the feature level to that of the nodes' release.
+    FinishUpgrade,
 }

@@ -47,6 +47,11 @@ pub enum NodesCommand {
         /// Id of the new leader (default: the most suitable voter).
         to: Option<u64>,
     },
+    /// Finish a held upgrade; the nodes can then no longer be rolled back.
+    ///
+    /// Raises the feature level, which enables the features of the new release. It is refused while a node
+    /// runs an older release or does not respond, and changes nothing if the upgrade is already finished.
+    FinishUpgrade,
     /// Back up the replicated state, which contains no secrets.
     Backup {
         /// File to write; it must not exist yet.

@@ -3,7 +3,7 @@
 use super::{or_dash, style::Style, table};
 use crate::{cli::json::enum_name, proto::v1 as pb};
 
-/// Formats the leader and a table of the nodes.
+/// Formats the leader, a table of the nodes, and the progress of an upgrade.
 pub fn status(group: &pb::GroupStatus, paint: Style) -> String {
     if !group.wiped.is_empty() {
         return format!("{}\n", group.wiped);
@@ -49,7 +49,14 @@ pub fn status(group: &pb::GroupStatus, paint: Style) -> String {
     head + &table(
         &["NODE", "ADDRESS", "ROLE", "VOTES", "APPLIED", "DATACENTER", "VERSION", "LEVEL", "INCARNATION"],
         &rows,
-    )
+    ) + &group.upgrade.as_ref().map(upgrade).unwrap_or_default()
+}
+
+fn upgrade(status: &pb::UpgradeStatus) -> String {
+    match status.next_step.as_str() {
+        "" => format!("upgrade: {}\n", status.text),
+        next => format!("upgrade: {}\nnext: {next}\n", status.text),
+    }
 }
 
 /// Formats the result of `nodes init`.

@@ -26,14 +26,15 @@ pub(super) fn old_level(cx: &GroupContext<'_>) -> Vec<Finding> {
     (cx.state.feature_level < FEATURE_LEVEL).then(|| Finding::new(Task::AskLevels)).into_iter().collect()
 }
 
-/// Raises the feature level to the highest that all voters support. Every voter must have responded.
+/// Raises the feature level to the highest that all voters offer. Every voter must have responded, so a voter
+/// that holds the upgrade also holds it while it is down.
 pub(super) fn raise_level(cx: &GroupContext<'_>, _subject: &str, response: Response) -> Option<Task> {
     let Response::Levels(mut levels) = response else { return None };
-    levels.insert(cx.view.node, FEATURE_LEVEL);
+    levels.entry(cx.view.node).or_insert(FEATURE_LEVEL);
     let lowest = cx.view.voters.iter().map(|node| levels.get(node).copied()).min().flatten();
     Some(match lowest.filter(|level| *level > cx.state.feature_level) {
-        Some(level) => Task::Propose(Change::RaiseFeatureLevel { level }),
-        None => Task::Fail("a voter runs an older release or is unreachable".into()),
+        Some(level) => Task::Propose(Change::raise_level_to(level)),
+        None => Task::Fail("a voter holds the upgrade, runs an older release or is unreachable".into()),
     })
 }
 

@@ -180,7 +180,7 @@ impl State {
                 Ok(Applied::default())
             }
             Change::Tick => Ok(Applied::default()),
-            Change::RaiseFeatureLevel { level } => {
+            Change::RaiseFeatureLevel { level } | Change::FinishUpgrade { level } => {
                 self.raise_feature_level(context, *level);
                 Ok(Applied::default())
             }

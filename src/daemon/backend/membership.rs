@@ -45,7 +45,7 @@ impl NodeBackend {
     ) -> Result<String, Failure> {
         let action = describe(&change);
         self.audit_group_change(format!("requested to {action}"), by).await;
-        let outcome = self.apply_group_change(change).await;
+        let outcome = self.apply_group_change(change, by).await;
         match &outcome {
             Ok(result) => tracing::info!(by, result, "group membership changed"),
             // The node that the client contacted retries the request with the next leader.
@@ -65,7 +65,7 @@ impl NodeBackend {
         }
     }
 
-    async fn apply_group_change(&self, change: GroupChange) -> Result<String, Failure> {
+    async fn apply_group_change(&self, change: GroupChange, by: &str) -> Result<String, Failure> {
         let raft = &self.raft;
         let identify = async |id: u64, address: &Address| {
             let found = raft.identify(id, &address.to_string()).await.map_err(init_failure)?;
@@ -103,6 +103,7 @@ impl NodeBackend {
                 raft.transfer_leader(target).await.map_err(change_failure)?;
                 Ok(format!("node {target} is now the leader"))
             }
+            GroupChange::FinishUpgrade => self.finish_upgrade(by).await,
         }
     }
 }
@@ -115,6 +116,7 @@ fn describe(change: &GroupChange) -> String {
         GroupChange::Replace { old, id, address } => format!("replace node {old} by node {id} at {address}"),
         GroupChange::TransferLeader { to: Some(to) } => format!("transfer the leadership to node {to}"),
         GroupChange::TransferLeader { to: None } => "transfer the leadership to another voter".to_owned(),
+        GroupChange::FinishUpgrade => "finish the upgrade".to_owned(),
     }
 }
 

@@ -7,7 +7,10 @@ use tonic::{Request, Response, Status};
 
 use super::PeerHandler;
 use crate::{
-    core::analysis::{Code, Verdict},
+    core::{
+        analysis::{Code, Verdict},
+        replicated::state::FEATURE_LEVEL,
+    },
     daemon::{
         driver::proxies::{Hold, hold_local_proxies},
         group::SubmitError,
@@ -55,6 +58,8 @@ impl PeerService for PeerApi {
             feature_level: self.answers.level(),
             state_hash,
             state_index,
+            supported_level: FEATURE_LEVEL,
+            holds_upgrade: self.answers.tools.ports.host.holds_upgrade(),
         }))
     }
 

@@ -28,13 +28,20 @@ pub struct SystemHost {
     began: Instant,
     stall_detector: Arc<StallDetector>,
     sink_endpoints: Arc<SinkEndpoints>,
+    holds_upgrade: bool,
 }
 
 impl SystemHost {
     /// Creates a host whose monotonic clock starts now. It starts feeding `stall_detector` when
     /// [`Host::pauses`] is called.
     pub fn new(stall_detector: Arc<StallDetector>, sink_endpoints: Arc<SinkEndpoints>) -> Self {
-        Self { began: Instant::now(), stall_detector, sink_endpoints }
+        Self { began: Instant::now(), stall_detector, sink_endpoints, holds_upgrade: false }
+    }
+
+    /// Sets whether the node keeps the feature level from rising automatically (`hold_upgrade`).
+    #[must_use]
+    pub fn holding_upgrade(self, holds_upgrade: bool) -> Self {
+        Self { holds_upgrade, ..self }
     }
 }
 
@@ -81,6 +88,10 @@ impl Host for SystemHost {
 
     fn defines(&self, destination: &Destination) -> bool {
         self.sink_endpoints.defines(destination)
+    }
+
+    fn holds_upgrade(&self) -> bool {
+        self.holds_upgrade
     }
 
     fn task(&self, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {

@@ -268,6 +268,7 @@ impl Worker {
             .voters
             .into_iter()
             .filter(|node| *node != self.context.node_id());
-        Response::Levels(join_all(others.map(request)).await.into_iter().flatten().collect())
+        let own = (self.context.node_id(), self.context.offered_level());
+        Response::Levels(join_all(others.map(request)).await.into_iter().flatten().chain([own]).collect())
     }
 }

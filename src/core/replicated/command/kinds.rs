@@ -6,6 +6,14 @@ use crate::core::replicated::state::{
 };
 
 impl Change {
+    /// Returns the change that raises the feature level to `level`.
+    pub fn raise_level_to(level: u32) -> Self {
+        match level >= DESIRED_STATE_LEVEL {
+            true => Self::FinishUpgrade { level },
+            false => Self::RaiseFeatureLevel { level },
+        }
+    }
+
     /// Returns the feature level that introduced the change. It may be proposed only once every voter
     /// supports that level, because a node stops when it meets an unknown command.
     pub fn level(&self) -> u32 {
@@ -29,6 +37,8 @@ impl Change {
             Self::AdvanceOperation { .. } | Self::UndoOperation { .. } | Self::FinishOperation { .. } => {
                 OPERATIONS_LEVEL
             }
+            // The proposer has asked every voter whether it supports the new level.
+            Self::FinishUpgrade { .. } => FIRST_FEATURE_LEVEL,
             // These are the commands of the first release. Every new command needs its own arm above.
             _ => FIRST_FEATURE_LEVEL,
         }
@@ -95,6 +105,7 @@ impl Change {
             Self::UnlockServer { .. } => "unlock_server",
             Self::Tick => "tick",
             Self::RaiseFeatureLevel { .. } => "raise_feature_level",
+            Self::FinishUpgrade { .. } => "finish_upgrade",
         }
     }
 }
