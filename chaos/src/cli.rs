@@ -77,6 +77,9 @@ enum ChaosCommand {
         /// Leave everything running at the end, until Ctrl-C
         #[arg(long)]
         keep: bool,
+        /// Only install the server that the demo needs. This needs no Quorate binary.
+        #[arg(long)]
+        fetch_only: bool,
     },
     /// Measure the CPU and memory use of idle nodes
     Cost {
@@ -206,7 +209,10 @@ fn dispatch(verb: ChaosCommand) -> Result<u8> {
             let (demo, run) = prepare_demo(&args)?;
             run_interruptible(&run, demo.up(&run)).map(|()| 0)
         }
-        ChaosCommand::Demo { stage: env_args, keep } => {
+        ChaosCommand::Demo { stage, fetch_only: true, .. } => {
+            prepare(&[stage.flavor.unwrap_or(Flavor::Mysql)], false).map(|()| 0)
+        }
+        ChaosCommand::Demo { stage: env_args, keep, .. } => {
             let (demo, run) = prepare_demo(&env_args)?;
             run_interruptible(&run, demo.demo(&run, keep)).map(|()| 0)
         }
