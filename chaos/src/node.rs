@@ -130,13 +130,22 @@ impl Node {
         }
     }
 
-    /// Stops the node as an upgrade would, and restarts it on the same data with the earlier release or the
+    /// Stops the node as an upgrade would, if it runs, and restarts it on the same data with the earlier release or the
     /// one under test.
     pub async fn change_release(&self, run: &RunDir, to_old: bool) -> Result<()> {
-        self.signal(Signal::TERM)?;
-        self.process().context("no process")?.wait_end(Duration::from_secs(30)).await?;
+        if self.is_running() {
+            self.signal(Signal::TERM)?;
+            self.process().context("no process")?.wait_end(Duration::from_secs(30)).await?;
+        }
         self.runs_previous.store(to_old, Ordering::Relaxed);
         self.launch(run)
+    }
+
+    /// Makes the node hold the feature level from its next start on. Earlier releases do not read the file.
+    pub fn hold_upgrade(&self) -> Result<()> {
+        let folder = self.dir.join("conf.d");
+        std::fs::create_dir_all(&folder)?;
+        Ok(std::fs::write(folder.join("upgrade.toml"), "hold_upgrade = true\n")?)
     }
 
     fn config(&self) -> Result<String> {

@@ -1,69 +1,221 @@
-//! A rolling upgrade of the nodes from an earlier release, under load.
+//! A rolling upgrade of the nodes from an earlier release, and its rollback, under load.
 
-use super::{Scenario, harmless_partitions::wait_for_write};
-use crate::{test_env::TestEnv, wait};
-use anyhow::{Context, Result};
+use super::{Scenario, harmless_partitions::wait_for_write, node_faults::server_settings};
+use crate::{record::Outcome, test_env::TestEnv, wait};
+use anyhow::{Context, Result, bail, ensure};
+use serde_json::Value;
 use std::time::Duration;
 
-pub const ALL: &[Scenario] = &[Scenario::new(
-    "upgrade",
-    "Nodes are upgraded one by one, downgraded and upgraded again; one primary dies while releases \
-     are mixed, and another afterwards",
-    |env| Box::pin(upgrade(env)),
-)
-.starting_on_previous_release()];
+pub const ALL: &[Scenario] = &[
+    Scenario::new(
+        "upgrade",
+        "Nodes are upgraded one by one, downgraded and upgraded again; one primary dies while releases \
+         are mixed, and another afterwards",
+        |env| Box::pin(upgrade(env)),
+    )
+    .starting_on_previous_release(),
+    Scenario::new(
+        "upgrade-rollback",
+        "Nodes are upgraded with the feature level held, rolled back, upgraded again and finished; with \
+         semi-sync, a primary dies during the upgrade, the hold and the rollback, and after the finish",
+        |env| Box::pin(upgrade_and_roll_back(env)),
+    )
+    .with_topology(|shape| {
+        shape.enable_semi_sync();
+        // Four primaries die, and the last one still needs a semi-sync replica.
+        shape.replicas = 5;
+    })
+    .losing_nothing()
+    .starting_on_previous_release(),
+];
+
+/// How long a node may take to reach a state that needs no failover.
+const SETTLED_WITHIN: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Release {
+    Earlier,
+    New,
+}
 
 /// Upgrades the nodes. While releases are mixed the group must use only features that both support, and it
 /// raises its feature level after the last node is upgraded.
 async fn upgrade(env: &mut TestEnv<'_>) -> Result<()> {
-    let settings = super::node_faults::server_settings(env).await?;
+    let settings = server_settings(env).await?;
     let last = env.group.nodes.len() as u64;
-    for id in 1..last {
-        replace(env, id, false).await?;
-    }
-    for id in (1..last).rev() {
-        replace(env, id, true).await?;
-    }
-    replace(env, 1, false).await?;
-    if settings != super::node_faults::server_settings(env).await? {
+    replace_all(env, 1..last, Release::New).await?;
+    replace_all(env, (1..last).rev(), Release::Earlier).await?;
+    replace(env, 1, Release::New).await?;
+    if settings != server_settings(env).await? {
         env.record.violations.push("replacing nodes changed a server".into());
     }
-    super::primary_faults::kill(env).await.context("while releases are mixed")?;
-    for id in 2..=last {
-        replace(env, id, false).await?;
-    }
-    wait::every(
-        Duration::from_millis(200),
-        "the feature level of the new release",
-        Duration::from_secs(30),
-        async || {
-            let status = env.group.json(&["nodes", "status"]).await.ok()?;
-            let level = status["feature_level"].as_u64()?;
-            status["nodes"]
-                .as_array()?
-                .iter()
-                .all(|node| node["feature_level"].as_u64() == Some(level))
-                .then_some(())
-        },
-    )
-    .await?;
-    // The cooldown of the first failover blocks a second one until an operator acknowledges it.
-    env.group.json_with_retry(&["ack", "--all", "--comment", "upgraded"]).await?;
-    let since = env.mark_fault();
-    let (gone, address) = (env.primary, env.primary().address());
-    env.log_action(format!("{address} dies under the new release"));
-    env.primary().kill().await?;
-    env.confirm_fault();
-    env.await_recovery(&[1, gone], since).await
+    let mut gone = Vec::new();
+    fail_over(env, &mut gone, "while releases are mixed").await?;
+    replace_all(env, 2..=last, Release::New).await?;
+    await_phase(env, "finished").await?;
+    fail_over(env, &mut gone, "under the new release").await
 }
 
-async fn replace(env: &mut TestEnv<'_>, id: u64, to_previous: bool) -> Result<()> {
-    let release = if to_previous { "earlier" } else { "new" };
-    env.log_action(format!("node {id} is replaced by the {release} release"));
-    env.group.node(id).change_release(env.run_dir, to_previous).await?;
-    env.group
-        .wait_ready()
+/// Upgrades the nodes while one of them holds the feature level, rolls all of them back, and upgrades them for
+/// good. The level must not rise before `nodes finish-upgrade`.
+async fn upgrade_and_roll_back(env: &mut TestEnv<'_>) -> Result<()> {
+    let last = env.group.nodes.len() as u64;
+    let held_level = level_of(&env.group.json_with_retry(&["nodes", "status"]).await?)?;
+    let mut gone = Vec::new();
+    // One holder is enough. The file stays in place during the rollback.
+    env.group.node(1).hold_upgrade()?;
+
+    replace_all(env, 1..last, Release::New).await?;
+    lead(env, last).await?;
+    expect_held(env, "mixed", held_level).await?;
+    expect_refused_finish(env, &format!("node {last} must be upgraded")).await?;
+    lead(env, 1).await?;
+    expect_refused_finish(env, &format!("node {last} must be upgraded")).await?;
+    fail_over(env, &mut gone, "during the upgrade, under a new leader").await?;
+    replace(env, last, Release::New).await?;
+    expect_held(env, "held", held_level).await?;
+
+    lead(env, last).await?;
+    env.log_action("the only node that holds the upgrade dies");
+    env.group.node(1).kill().await?;
+    expect_refused_finish(env, "node 1 did not respond").await?;
+    fail_over(env, &mut gone, "while the upgrade is held").await?;
+    env.group.node(1).launch(env.run_dir)?;
+    env.group.wait_ready().await?;
+    expect_held(env, "held", held_level).await?;
+
+    replace(env, last, Release::Earlier).await?;
+    lead(env, last).await?;
+    expect_held(env, "mixed", held_level).await?;
+    fail_over(env, &mut gone, "during the rollback, under an earlier leader").await?;
+    replace_all(env, 1..last, Release::Earlier).await?;
+    let recoveries = env.group.recoveries().await?;
+    let succeeded = recoveries.iter().filter(|recovery| recovery.state == "succeeded").count();
+    ensure!(succeeded == gone.len(), "the earlier release knows {succeeded} of {} failovers", gone.len());
+
+    replace_all(env, 1..=last, Release::New).await?;
+    expect_held(env, "held", held_level).await?;
+    for _ in 0..2 {
+        env.group.json_with_retry(&["nodes", "finish-upgrade"]).await?;
+    }
+    let level = level_of(&await_phase(env, "finished").await?)?;
+    ensure!(level > held_level, "finishing left the feature level at {level}");
+    expect_earlier_release_to_stop(env, 1).await?;
+    fail_over(env, &mut gone, "after the upgrade is finished").await
+}
+
+/// Kills the primary, adds it to `gone`, and waits for the failover.
+async fn fail_over(env: &mut TestEnv<'_>, gone: &mut Vec<usize>, when: &str) -> Result<()> {
+    if !gone.is_empty() {
+        // The cooldown of the previous failover blocks this one until an operator acknowledges it.
+        env.group.json_with_retry(&["ack", "--all", "--comment", "upgrading"]).await?;
+    }
+    let primary = env.primary();
+    if env.semi_sync {
+        env.group.wait_durability("semi_sync").await?;
+        env.group.wait_ackers_known(&primary.address()).await?;
+    }
+    let since = env.mark_fault();
+    env.log_action(format!("{} dies {when}", primary.address()));
+    gone.push(primary.number);
+    primary.kill().await?;
+    env.confirm_fault();
+    env.await_recovery(gone, since).await?;
+    ensure!(env.record.outcome == Outcome::Recovered, "no failover {when}: {}", env.record.reason);
+    Ok(())
+}
+
+async fn replace_all(env: &mut TestEnv<'_>, ids: impl Iterator<Item = u64>, release: Release) -> Result<()> {
+    for id in ids {
+        replace(env, id, release).await?;
+    }
+    Ok(())
+}
+
+/// Restarts a node on the release, and waits until it has applied the log.
+async fn replace(env: &mut TestEnv<'_>, id: u64, release: Release) -> Result<()> {
+    let name = if release == Release::Earlier { "earlier" } else { "new" };
+    env.log_action(format!("node {id} is replaced by the {name} release"));
+    env.group.node(id).change_release(env.run_dir, release == Release::Earlier).await?;
+    await_applied(env, id)
         .await
-        .with_context(|| format!("after starting node {id} on the {release} release"))?;
+        .with_context(|| format!("after starting node {id} on the {name} release"))?;
     wait_for_write(env).await
+}
+
+/// Waits until the node itself reports that it has applied the leader's log, and so could decode all of it.
+async fn await_applied(env: &TestEnv<'_>, id: u64) -> Result<()> {
+    env.group.wait_ready().await?;
+    let status = env.group.json_with_retry(&["nodes", "status"]).await?;
+    let index = status["log_index"].as_u64().context("no log index")?;
+    let endpoint = [env.group.node(id).endpoint()];
+    let what = format!("node {id} to apply log index {index}");
+    wait::every(Duration::from_millis(50), &what, SETTLED_WITHIN, async || {
+        let (_, text) = env.group.run(&endpoint, &["--json", "nodes", "status", "--stale"], 10).await.ok()?;
+        let status: Value = serde_json::from_str(&text).ok()?;
+        let own = status["nodes"].as_array()?.iter().find(|node| node["id"] == id)?;
+        (own["applied"].as_u64()? >= index).then_some(())
+    })
+    .await
+}
+
+/// Makes a node the leader.
+async fn lead(env: &TestEnv<'_>, id: u64) -> Result<()> {
+    wait::every(Duration::from_millis(200), &format!("node {id} to lead"), SETTLED_WITHIN, async || {
+        if env.group.leader().await.ok()? == id {
+            return Some(());
+        }
+        // A transfer can fail during an election. The next round repeats it.
+        let _ = env.group.json(&["nodes", "transfer-leader", &id.to_string()]).await;
+        None
+    })
+    .await
+}
+
+/// Waits until every node responds and `nodes status` shows the phase, and returns that status.
+async fn await_phase(env: &TestEnv<'_>, phase: &str) -> Result<Value> {
+    let mut last = Value::Null;
+    let what = format!("the upgrade to be {phase}");
+    let reached = wait::every(Duration::from_millis(100), &what, SETTLED_WITHIN, async || {
+        last = env.group.json(&["nodes", "status"]).await.ok()?;
+        let all_respond = last["nodes"].as_array()?.iter().all(|node| node["version"].is_string());
+        (all_respond && last["upgrade"]["phase"] == phase).then_some(())
+    })
+    .await;
+    reached.with_context(|| format!("last response: {last}"))?;
+    Ok(last)
+}
+
+async fn expect_held(env: &TestEnv<'_>, phase: &str, level: u64) -> Result<()> {
+    let status = await_phase(env, phase).await?;
+    let is_held = level_of(&status)? == level && status["upgrade"]["can_roll_back"] == true;
+    ensure!(is_held, "the upgrade is not held at feature level {level}: {status}");
+    Ok(())
+}
+
+async fn expect_refused_finish(env: &TestEnv<'_>, cause: &str) -> Result<()> {
+    match env.group.run_json(&["nodes", "finish-upgrade"]).await? {
+        (1, text) if text.contains(cause) => Ok(()),
+        (code, text) => bail!("finish-upgrade was not refused with `{cause}`: exit code {code}: {text}"),
+    }
+}
+
+/// Starts the earlier release on a node after the upgrade is finished. It must stop and name the version that
+/// it needs, and the new release must then run on the same data.
+async fn expect_earlier_release_to_stop(env: &mut TestEnv<'_>, id: u64) -> Result<()> {
+    let node = env.group.node(id);
+    env.log_action(format!("node {id} is started on the earlier release, too late"));
+    node.change_release(env.run_dir, true).await?;
+    let process = node.process().context("no process")?;
+    process
+        .wait_end(SETTLED_WITHIN)
+        .await
+        .context("the earlier release runs after the upgrade was finished")?;
+    let log = std::fs::read_to_string(node.log())?;
+    ensure!(log.contains(" or newer"), "node {id} did not say which version it needs");
+    replace(env, id, Release::New).await
+}
+
+fn level_of(status: &Value) -> Result<u64> {
+    status["feature_level"].as_u64().with_context(|| format!("no feature level: {status}"))
 }
