@@ -8,7 +8,10 @@ use crate::{
     demo::Demo,
     flavor::Flavor,
     harness_error::HarnessError,
-    install,
+    install::{
+        self,
+        version::{MARIADB_11_8, ServerArgs},
+    },
     kill_matrix::{self, KillMatrixArgs},
     load::Load,
     model::{self, ModelArgs},
@@ -24,6 +27,7 @@ use crate::{
     sim::{self, SimArgs},
     suite::{self, SuiteArgs},
     topology::TopologySpec,
+    versions::{self, VersionsArgs},
 };
 use anyhow::Result;
 use clap::{Args, Parser, Subcommand};
@@ -49,13 +53,15 @@ enum ChaosCommand {
     /// Install MySQL, MariaDB and the network tools under target/, without root
     Install {
         /// Install only this flavor
-        #[arg(long)]
+        #[arg(long, conflicts_with = "servers")]
         flavor: Option<Flavor>,
+        #[command(flatten)]
+        versions: ServerArgs,
         /// Regenerate chaos/servers.lock from the current packages
-        #[arg(long)]
+        #[arg(long, conflicts_with = "servers")]
         write_lock: bool,
-        /// Install only MariaDB 11.8, which is used if QUORATE_MARIADBD points to it
-        #[arg(long)]
+        /// The same as --server mariadb-11.8
+        #[arg(long, conflicts_with = "servers")]
         mariadb_11_8: bool,
     },
     /// List the scenarios with their requirements and expected outcomes
@@ -66,6 +72,8 @@ enum ChaosCommand {
     KillMatrix(KillMatrixArgs),
     /// Run randomly chosen scenarios for a given time
     Suite(SuiteArgs),
+    /// Run the live tests and core scenarios on each server version, and print a table (docs/versions.md)
+    Versions(VersionsArgs),
     /// Write an HTML report of earlier runs
     Report(ReportArgs),
     /// Start servers and Quorate nodes, print commands to try, and wait for Ctrl-C
@@ -188,7 +196,12 @@ pub fn main() -> ExitCode {
 
 fn dispatch(verb: ChaosCommand) -> Result<u8> {
     match verb {
-        ChaosCommand::Install { mariadb_11_8: true, .. } => install::install_mariadb_11_8().map(|()| 0),
+        ChaosCommand::Install { mariadb_11_8: true, .. } => {
+            install::install_versions(&[MARIADB_11_8]).map(|()| 0)
+        }
+        ChaosCommand::Install { versions, .. } if !versions.is_empty() => {
+            install::install_versions(&versions.selected()).map(|()| 0)
+        }
         ChaosCommand::Install { flavor, write_lock, .. } => {
             install::command(&flavors(flavor), write_lock).map(|()| 0)
         }
@@ -204,6 +217,7 @@ fn dispatch(verb: ChaosCommand) -> Result<u8> {
         ChaosCommand::Run(args) => play::run(&args),
         ChaosCommand::KillMatrix(args) => kill_matrix::command(&args),
         ChaosCommand::Suite(args) => suite::command(&args),
+        ChaosCommand::Versions(args) => versions::command(&args),
         ChaosCommand::Report(args) => report::command(&args),
         ChaosCommand::Up(args) => {
             let (demo, run) = prepare_demo(&args)?;

@@ -2,18 +2,22 @@
 //!
 //! A *bundle* is a set of Debian packages with all their libraries, including libc. It is unpacked separately
 //! from the host's files and run by its own loader. The exact packages come from `servers.lock`. If those are
-//! no longer available, the current versions are used with a warning.
+//! no longer available, the current versions are used with a warning. MySQL versions that Debian does not have
+//! come from conda-forge.
 
 pub mod apt;
 pub mod bundle;
+mod conda;
 pub mod fetch;
 pub mod lock;
+pub mod version;
 
 use crate::{flavor::Flavor, harness_error::harness_failure, paths, release::Release};
 use anyhow::Result;
 use bundle::Bundle;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use version::ServerVersion;
 
 /// An installed server program and its directories.
 #[derive(Clone, Debug)]
@@ -137,6 +141,7 @@ pub fn command(flavors: &[Flavor], write_lock: bool) -> Result<()> {
             Bundle::haproxy(),
             Bundle::prometheus(),
             Bundle::etcd(),
+            Bundle::mariadb_10_5(),
         ];
         return lock::write(&all);
     }
@@ -154,22 +159,12 @@ pub fn command(flavors: &[Flavor], write_lock: bool) -> Result<()> {
     Ok(())
 }
 
-/// Implements `cargo chaos install --mariadb-11-8`. That version is used only if `QUORATE_MARIADBD` points to
-/// it.
-pub fn install_mariadb_11_8() -> Result<()> {
-    let bundle = Bundle::mariadb_11_8();
-    if !bundle.is_current() {
-        bundle
-            .install()
-            .map_err(|e| harness_failure(format!("MariaDB 11.8 could not be installed: {e:#}")))?;
+/// Implements `cargo chaos install --server`: installs these versions, and prints how to select each one.
+pub fn install_versions(versions: &[ServerVersion]) -> Result<()> {
+    for version in versions {
+        let Install { flavor, release, program, .. } = version.ensure()?;
+        println!("{flavor} {release}; use it with {}={}", flavor.variable(), program.display());
     }
-    let found = unpacked(Flavor::Mariadb, &bundle)?;
-    println!(
-        "MariaDB {}; use it with {}={}",
-        found.release,
-        Flavor::Mariadb.variable(),
-        found.program.display()
-    );
     Ok(())
 }
 

@@ -49,6 +49,7 @@ mod test_env;
 mod topology;
 mod trace;
 mod tuned;
+mod versions;
 mod wait;
 mod wall;
 mod watch;

@@ -241,6 +241,16 @@ pub async fn run_once(run_dir: &RunDir, plan: &Plan<'_>) -> Result<Record> {
     Ok(record)
 }
 
+/// Returns the installation on which the run's servers start. Optional versions are never installed here.
+fn first_server(plan: &Plan<'_>) -> Result<install::Install> {
+    let versions = plan.test_case.server_versions(plan.flavor);
+    if let Some(missing) = versions.iter().find(|version| !version.is_installed()) {
+        let why = format!("a server is missing; run `cargo chaos install --server {}`", missing.name);
+        return Err(HarnessError::Skipped(why).into());
+    }
+    versions.first().map_or_else(|| install::ensure(plan.flavor), |version| version.ensure())
+}
+
 /// Sets up the test environment, runs the test case and checks the evidence.
 async fn execute(
     run_dir: &RunDir,
@@ -250,7 +260,7 @@ async fn execute(
     record: &mut Record,
 ) -> Result<()> {
     let (options, test_case) = (plan.options, plan.test_case);
-    let install = install::ensure(plan.flavor)?;
+    let install = first_server(plan)?;
     let net = if reexec::is_inside() { Net::namespaces()? } else { Net::loopback() };
     if test_case.needs_maxscale() && crate::scenario::maxscale().is_none() {
         return Err(HarnessError::Skipped("QUORATE_MAXSCALE is not set to a MaxScale program".into()).into());

@@ -41,6 +41,7 @@ mod replica_faults;
 mod roles;
 mod sent_statements;
 mod server_configs;
+mod server_upgrade;
 mod settle;
 mod sinks;
 mod stalls;
@@ -101,6 +102,7 @@ const MODULES: &[&[Scenario]] = &[
     real_servers::ALL,
     desired_state::ALL,
     maintenance::ALL,
+    server_upgrade::ALL,
 ];
 
 /// A named test that injects a fault. By default it has no variants, needs only servers and nodes, runs on
@@ -146,6 +148,8 @@ pub struct Needs {
     pub previous: bool,
     /// A MaxScale binary.
     pub maxscale: bool,
+    /// Both versions of `ServerVersion::upgrade_path`. The servers start on the older one.
+    pub server_upgrade: bool,
 }
 
 impl Scenario {
@@ -162,6 +166,7 @@ impl Scenario {
                 http: false,
                 previous: false,
                 maxscale: false,
+                server_upgrade: false,
             },
             guarantees: Guarantees { lossless: false, may_overlap: false },
             flavor: None,
@@ -223,6 +228,12 @@ impl Scenario {
         self
     }
 
+    /// Starts the servers on the older version of `ServerVersion::upgrade_path`.
+    pub const fn upgrading_servers(mut self) -> Scenario {
+        self.needs.server_upgrade = true;
+        self
+    }
+
     /// Requires that no acknowledged write is lost, whatever the durability mode.
     pub const fn losing_nothing(mut self) -> Scenario {
         self.guarantees.lossless = true;
@@ -275,6 +286,11 @@ impl Scenario {
         let index = seed.wrapping_add(run) as usize;
         let count = self.variants.len();
         if count == 0 { String::new() } else { self.variants[index % count].to_owned() }
+    }
+
+    /// Returns the number of runs that cover every variant.
+    pub fn variant_count(&self) -> usize {
+        self.variants.len().max(1)
     }
 
     /// Returns the name of the pause point for a variant. Only meaningful for scenarios that use pause

@@ -3,6 +3,7 @@
 mod changes;
 pub mod options;
 mod restore;
+mod upgrade;
 
 use crate::{
     certificates,
@@ -21,7 +22,7 @@ use rustix::process::Signal;
 use std::ffi::OsString;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 /// A mysqld or mariadbd started by the harness.
@@ -31,7 +32,10 @@ pub struct Server {
     /// IP address and network namespace.
     pub host: NetHost,
     pub port: u16,
-    install: Install,
+    /// The installation that the server first ran.
+    original: Install,
+    /// The installation that the server runs since an upgrade.
+    upgraded: OnceLock<Install>,
     settings: Settings,
     data: PathBuf,
     socket: PathBuf,
@@ -61,7 +65,8 @@ impl Server {
             number,
             host,
             port,
-            install: install.clone(),
+            original: install.clone(),
+            upgraded: OnceLock::new(),
             settings,
             data,
             socket,
@@ -80,6 +85,11 @@ impl Server {
         Ok(server)
     }
 
+    /// Returns the installation that the server runs now.
+    fn install(&self) -> &Install {
+        self.upgraded.get().unwrap_or(&self.original)
+    }
+
     /// Returns the name of the data directory.
     fn data_name(&self) -> String {
         self.data.file_name().unwrap_or_default().to_string_lossy().into_owned()
@@ -96,17 +106,17 @@ impl Server {
     }
 
     fn launch_with(&self, run: &RunDir, more: &[&str]) -> Result<()> {
-        let mut args: Vec<OsString> = options::program(&self.install, &self.data, &self.socket);
+        let mut args: Vec<OsString> = options::program(self.install(), &self.data, &self.socket);
         if self.settings.loads_persisted {
             options::load_persisted(self.flavor(), &mut args);
         }
-        args.extend(options::member(&self.install, &self.settings, self.number, self.host.ip, self.port));
+        args.extend(options::member(self.install(), &self.settings, self.number, self.host.ip, self.port));
         let own = self.added().clone();
         let added = own.iter().map(String::as_str).chain(more.iter().copied());
-        args.extend(added.map(|option| self.install.release.translate(option).into()));
+        args.extend(added.map(|option| self.install().release.translate(option).into()));
         let start = ProcessSpec {
             name: self.to_string(),
-            program: self.install.program.clone(),
+            program: self.install().program.clone(),
             args,
             env: Vec::new(),
             log: self.log.clone(),
@@ -119,7 +129,7 @@ impl Server {
     /// Replaces this stopped server by an empty, read-only one with a new identity at the same address.
     pub async fn replace(&self, run: &RunDir) -> Result<()> {
         std::fs::remove_dir_all(&self.data)?;
-        template::copy(&template::ensure(run, &self.install).await?, &self.data)?;
+        template::copy(&template::ensure(run, self.install()).await?, &self.data)?;
         self.add_options(&REPLACEMENT_OPTIONS);
         self.launch(run)?;
         self.wait_until_responding().await
@@ -135,7 +145,7 @@ impl Server {
     }
 
     pub fn flavor(&self) -> Flavor {
-        self.install.flavor
+        self.install().flavor
     }
 
     /// Returns `HOST:PORT`, as clients and nodes use it.
@@ -145,7 +155,7 @@ impl Server {
 
     /// Returns a TCP connection for `account`.
     pub fn tcp(&self, account: Account, deadline: Duration) -> Db {
-        let db = Db::new(&Address::Tcp(self.host.ip, self.port), account, deadline, self.install.release)
+        let db = Db::new(&Address::Tcp(self.host.ip, self.port), account, deadline, self.install().release)
             .with_init_statement(self.settings.init_statement);
         if self.settings.tls == Tls::Used { db.over_tls() } else { db }
     }
@@ -158,19 +168,19 @@ impl Server {
     /// Returns an application connection through a proxy on a local port.
     pub fn app_via_port(&self, port: u16, deadline: Duration) -> Db {
         let address = Address::Tcp(Ipv4Addr::LOCALHOST.into(), port);
-        let db = Db::new(&address, APP, deadline, self.install.release)
+        let db = Db::new(&address, APP, deadline, self.install().release)
             .with_init_statement(self.settings.init_statement);
         if self.settings.tls == Tls::Used { db.over_tls() } else { db }
     }
 
     /// Returns an unencrypted connection for `account` through a proxy on a local port.
     pub fn plaintext_via_port(&self, port: u16, account: Account, deadline: Duration) -> Db {
-        Db::new(&Address::Tcp(Ipv4Addr::LOCALHOST.into(), port), account, deadline, self.install.release)
+        Db::new(&Address::Tcp(Ipv4Addr::LOCALHOST.into(), port), account, deadline, self.install().release)
     }
 
     /// Returns the harness's root connection. It uses the Unix socket, which partitions do not affect.
     pub fn root(&self, deadline: Duration) -> Db {
-        Db::new(&Address::Socket(self.socket.clone()), ROOT, deadline, self.install.release)
+        Db::new(&Address::Socket(self.socket.clone()), ROOT, deadline, self.install().release)
             .with_init_statement(self.settings.init_statement)
     }
 

@@ -2,7 +2,7 @@
 //!
 //! The seed chooses scenarios, flavors and numbers of nodes; how many runs fit depends on the machine. A run
 //! starts only if it is expected to finish in time. One that is still running at the end is cancelled and not
-//! counted.
+//! counted. A scenario that needs optional server versions is chosen only if they are installed.
 
 use crate::{
     cli::play::{CommonRunArgs, prepare_runs},
@@ -104,7 +104,10 @@ impl Suite<'_> {
     fn next(&mut self, end: Instant) -> Option<(TestCase, Flavor)> {
         let scenario = Scenario::all().choose(&mut self.rng)?;
         let test_case = TestCase::Scenario(scenario);
-        let flavors = self.options.flavors.iter().filter(|flavor| test_case.runs_on(**flavor));
+        let has_servers =
+            |flavor| test_case.server_versions(flavor).iter().all(|version| version.is_installed());
+        let flavors =
+            self.options.flavors.iter().filter(|flavor| test_case.runs_on(**flavor) && has_servers(**flavor));
         let Some(flavor) = flavors.choose(&mut self.rng).copied() else { return self.next(end) };
         let duration = test_case.duration(self.options.duration);
         let expected =

@@ -2,6 +2,7 @@
 
 use crate::{
     flavor::Flavor,
+    install::version::ServerVersion,
     kill_matrix::Case,
     record::Outcome,
     scenario::Scenario,
@@ -101,6 +102,16 @@ impl TestCase {
     /// Returns whether the case needs MaxScale.
     pub fn needs_maxscale(self) -> bool {
         matches!(self, TestCase::Scenario(scenario) if scenario.needs.maxscale)
+    }
+
+    /// Returns the server versions that the case needs instead of the default one, in the order of their use.
+    pub fn server_versions(self, flavor: Flavor) -> Vec<ServerVersion> {
+        match self {
+            TestCase::Scenario(scenario) if scenario.needs.server_upgrade => {
+                ServerVersion::upgrade_path(flavor).to_vec()
+            }
+            _ => Vec::new(),
+        }
     }
 
     /// Returns whether the case manipulates the nodes' clocks or syncs.

@@ -31,6 +31,9 @@ done
 exec "$ld" --argv0 "$prog" --library-path "${libs#:}" "$prog" "$@"
 "#;
 
+/// The loader option in `WRAPPER` that sets `argv[0]` to the path of the program itself.
+const REAL_PATH: &str = r#"--argv0 "$prog""#;
+
 /// The packages of a bundle and their origin.
 pub struct Bundle {
     /// Directory name and the first word of its lock lines.
@@ -38,6 +41,8 @@ pub struct Bundle {
     packages: &'static [&'static str],
     suites: &'static [(&'static str, &'static str)],
     programs: &'static [&'static str],
+    /// The loader option that replaces `REAL_PATH` in this bundle's wrapper.
+    argv0: &'static str,
 }
 
 impl Bundle {
@@ -49,12 +54,14 @@ impl Bundle {
                 packages: &["mysql-server-core", "mysql-client-core"],
                 suites: &[("debian", "sid")],
                 programs: &["mysqld", "mysql"],
+                argv0: REAL_PATH,
             },
             Flavor::Mariadb => Bundle {
                 name: "mariadb",
                 packages: &["mariadb-server-core", "mariadb-client-core"],
                 suites: &[("debian", "bookworm"), ("debian-security", "bookworm-security")],
                 programs: &["mariadbd", "mariadb"],
+                argv0: REAL_PATH,
             },
         }
     }
@@ -63,9 +70,23 @@ impl Bundle {
     pub fn mariadb_11_8() -> Bundle {
         Bundle {
             name: "mariadb-11.8",
-            packages: &["mariadb-server-core"],
+            packages: &["mariadb-server-core", "mariadb-client-core"],
             suites: &[("debian", "trixie"), ("debian-security", "trixie-security")],
+            programs: &["mariadbd", "mariadb", "mariadb-check", "mariadb-upgrade"],
+            // `mariadb-upgrade` runs the clients that lie beside its `argv[0]`, and they need the wrapper too.
+            argv0: r#"--argv0 "$0""#,
+        }
+    }
+
+    /// Returns the optional bundle with an older MariaDB.
+    pub fn mariadb_10_5() -> Bundle {
+        Bundle {
+            name: "mariadb-10.5",
+            packages: &["mariadb-server-core-10.5"],
+            suites: &[("debian", "bullseye"), ("debian-security", "bullseye-security")],
             programs: &["mariadbd"],
+            // The loader of glibc 2.31 has no such option.
+            argv0: "",
         }
     }
 
@@ -76,6 +97,7 @@ impl Bundle {
             packages: &["nftables", "iproute2"],
             suites: &[("debian", "bookworm"), ("debian-security", "bookworm-security")],
             programs: &["nft", "ip"],
+            argv0: REAL_PATH,
         }
     }
 
@@ -86,6 +108,7 @@ impl Bundle {
             packages: &["haproxy"],
             suites: &[("debian", "bookworm"), ("debian-security", "bookworm-security")],
             programs: &["haproxy"],
+            argv0: REAL_PATH,
         }
     }
 
@@ -96,6 +119,7 @@ impl Bundle {
             packages: &["etcd-server"],
             suites: &[("debian", "bookworm"), ("debian-security", "bookworm-security")],
             programs: &["etcd"],
+            argv0: REAL_PATH,
         }
     }
 
@@ -106,6 +130,7 @@ impl Bundle {
             packages: &["prometheus"],
             suites: &[("debian", "bookworm"), ("debian-security", "bookworm-security")],
             programs: &["promtool"],
+            argv0: REAL_PATH,
         }
     }
 
@@ -128,7 +153,7 @@ impl Bundle {
         let Ok(mark) = std::fs::read_to_string(self.dir().join(".complete")) else { return false };
         // A bundle built from fallback versions also counts, until `cargo clean` or a change of the lock
         // file.
-        mark.ends_with(&lock_fingerprint(self.name))
+        mark.ends_with(&self.fingerprint())
     }
 
     /// Resolves the current versions of the packages and their dependencies.
@@ -185,7 +210,7 @@ impl Bundle {
                 bail!("dpkg -x {}: {status}", file.display());
             }
         }
-        write_wrappers(&building, self.programs)?;
+        write_wrappers(&building, &self.wrapper(), self.programs)?;
         for program in self.programs {
             let output =
                 Command::new(building.join("bin").join(program)).arg(version_flag(program)).output()?;
@@ -196,10 +221,24 @@ impl Bundle {
                 );
             }
         }
-        std::fs::write(building.join(".complete"), format!("{source} {}", lock_fingerprint(self.name)))?;
+        std::fs::write(building.join(".complete"), format!("{source} {}", self.fingerprint()))?;
         let _ = std::fs::remove_dir_all(self.dir());
         std::fs::rename(&building, self.dir())?;
         Ok(())
+    }
+
+    fn wrapper(&self) -> String {
+        WRAPPER.replace(REAL_PATH, self.argv0)
+    }
+
+    /// Returns a hash of the wrapper and of the bundle's lines in the lock file.
+    fn fingerprint(&self) -> String {
+        let mut hasher = DefaultHasher::new();
+        self.wrapper().hash(&mut hasher);
+        for deb in lock::read(self.name).unwrap_or_default() {
+            deb.sha256.hash(&mut hasher);
+        }
+        format!("{:016x}", hasher.finish())
     }
 }
 
@@ -211,24 +250,14 @@ fn version_flag(program: &str) -> &'static str {
     }
 }
 
-fn write_wrappers(dir: &Path, programs: &[&str]) -> Result<()> {
+fn write_wrappers(dir: &Path, wrapper: &str, programs: &[&str]) -> Result<()> {
     let bin = dir.join("bin");
     std::fs::create_dir_all(&bin)?;
     let run = bin.join(".run");
-    std::fs::write(&run, WRAPPER)?;
+    std::fs::write(&run, wrapper)?;
     std::fs::set_permissions(&run, std::fs::Permissions::from_mode(0o755))?;
     for program in programs {
         symlink(".run", bin.join(program))?;
     }
     Ok(())
-}
-
-/// Returns a hash of the wrapper and of the bundle's lines in the lock file.
-fn lock_fingerprint(bundle: &str) -> String {
-    let mut hasher = DefaultHasher::new();
-    WRAPPER.hash(&mut hasher);
-    for deb in lock::read(bundle).unwrap_or_default() {
-        deb.sha256.hash(&mut hasher);
-    }
-    format!("{:016x}", hasher.finish())
 }

@@ -56,10 +56,10 @@ impl Server {
     ) -> Result<Arc<Server>> {
         let (place, port) = (net.allocate_host(run).await?, net.port(3306)?);
         let data = self.data.with_file_name(format!("{}-outsider{number}", self.data_name()));
-        template::copy(&template::ensure(run, &self.install).await?, &data)?;
+        template::copy(&template::ensure(run, self.install()).await?, &data)?;
         let mut settings = self.settings.clone();
         settings.per_server_options.extend(options.iter().map(|option| (number, option.to_string())));
-        let server = Server::start(run, &self.install, settings, number, place, port, data)?;
+        let server = Server::start(run, self.install(), settings, number, place, port, data)?;
         server.wait_until_responding().await?;
         Ok(Arc::new(server))
     }
