@@ -510,8 +510,11 @@ impl Policy {
     pub fn level(&self) -> u32 {
         let written = serde_json::to_value(self).unwrap_or_default();
         let added = ADDED_KEYS.iter().filter(|(key, ..)| written.get(key).is_some());
-        // Hook lists and the selection by kind or outcome were added to `sinks` at feature level 8.
-        let sinks_level = self.sinks.values().any(Sink::uses_hook_selection).then_some(8);
+        // Hook lists, the selection by kind or outcome, and this event were added to `sinks` at feature level 8.
+        let is_new = |sink: &Sink| {
+            sink.uses_hook_selection() || sink.events.iter().any(|kind| kind == "failure_detected")
+        };
+        let sinks_level = self.sinks.values().any(is_new).then_some(8);
         added.map(|(.., level)| *level).chain(sinks_level).max().unwrap_or(1)
     }
 

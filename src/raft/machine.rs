@@ -290,3 +290,17 @@ fn truncated_error(error: &rmp_serde::decode::Error) -> String {
     text.truncate(text.floor_char_boundary(BYTES_MAX));
     text
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn earlier_releases_can_read_a_snapshot_only_below_level_8() {
+        for (feature_level, format) in [(1, 1), (7, 1), (8, 2)] {
+            let image =
+                SnapshotImage::from_state(State { feature_level, ..State::default() }, BTreeMap::new());
+            assert_eq!(SnapshotImage::decode(&image.encode().unwrap()).unwrap().format, format);
+        }
+    }
+}

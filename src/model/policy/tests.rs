@@ -36,6 +36,14 @@ fn added_keys_are_serialized_only_when_set() {
 }
 
 #[test]
+fn a_sink_needs_the_level_that_added_its_event() {
+    for (event, level) in [("published", 3), ("failure_detected", 8)] {
+        let sinks = serde_json::json!({"sinks": {"pager": {"to": {"command": "page"}, "events": [event]}}});
+        assert_eq!(serde_json::from_value::<Policy>(sinks).unwrap().level(), level, "{event}");
+    }
+}
+
+#[test]
 fn policy_changes_are_described_per_key() {
     let before = Policy::default();
     let datacenters = BTreeMap::from([("db1".to_owned(), "dc1".to_owned())]);
