@@ -1,33 +1,43 @@
 //! A node's configuration file: its identity, ports, data directory, certificates and database credentials.
 //!
-//! All other settings are policy, which is replicated and set through the API. Each error names the file, the
+//! The files in `conf.d` and some environment variables override it (`layers`, `environment`). All other
+//! settings are policy, which is replicated and set through the API. Each error names the file, the
 //! line and the key. No error, log line or debug output ever shows a password.
 
 mod certificates;
 mod check;
+mod environment;
 mod error;
+mod layers;
+mod lists;
 mod secret;
 mod sinks;
 mod source;
+#[cfg(test)]
+mod tests;
 
 use std::{
     collections::BTreeMap,
-    io,
+    ffi::OsString,
     path::{Path, PathBuf},
 };
 
 use serde::Deserialize;
 
+pub use self::lists::{ListedServer, PeerAddress};
 pub use self::sinks::{Store, Webhook};
-use self::source::ConfigSource;
 pub use self::{certificates::expiry as certificate_ends, error::ConfigError, secret::Secret};
-use crate::{
-    model::{
-        address::Address,
-        replication_tls::{ReplicationTls, TlsOptions},
-    },
-    wire::pem,
+use self::{
+    layers::{Layer, Origin},
+    source::ConfigSource,
 };
+use crate::model::{
+    address::Address,
+    replication_tls::{ReplicationTls, TlsOptions},
+};
+
+/// The placeholder for the node's id in `data_dir` and in the paths of `[tls]`.
+const NODE_ID_PLACEHOLDER: &str = "{node_id}";
 
 /// The configuration file. Relative paths in it are relative to its directory. deploy/quorate.toml is a
 /// commented example. The tables in docs/configuration.md are generated from the field comments here,
@@ -47,6 +57,18 @@ pub struct Config {
     /// This node's datacenter, for display.
     #[serde(default)]
     pub datacenter: Option<String>,
+    /// The nodes that form the group by themselves, each as `ID=HOST:PORT` of its node port. Must be the same
+    /// on all nodes. Default none: the group is created with `nodes init`.
+    #[serde(default)]
+    pub peers: Vec<PeerAddress>,
+    /// Servers whose clusters the leader adopts, each as `"HOST:PORT"` or
+    /// `{ server = "HOST:PORT", alias = "NAME" }`. Should be the same on all nodes. Default none.
+    #[serde(default)]
+    pub discover: Vec<ListedServer>,
+    /// Whether this node keeps the group at its current feature level after an upgrade, so that the nodes can
+    /// still be rolled back (docs/upgrading.md). A change needs a restart. Default false.
+    #[serde(default)]
+    pub hold_upgrade: bool,
     /// Listen addresses.
     pub listen: Listen,
     /// Certificates of the node port and the client port.
@@ -81,6 +103,12 @@ pub struct Config {
     /// The file that this was loaded from, which is read again on SIGHUP.
     #[serde(skip)]
     pub file: Option<PathBuf>,
+    /// All files that were merged, in order: `file`, and then those in `conf.d`.
+    #[serde(skip)]
+    pub files: Vec<PathBuf>,
+    /// The names of the environment variables that were applied.
+    #[serde(skip)]
+    pub variables: Vec<String>,
 }
 
 /// Roles and authentication. If the four role lists are empty, every client of the client port and every
@@ -149,11 +177,12 @@ pub struct Listen {
     pub node: Address,
     /// HOST:PORT for gRPC clients and the command line.
     pub client: Address,
-    /// Address to which other nodes connect; required when `node` is 0.0.0.0 or [::]. A host name is resolved
-    /// on every connection attempt. Default `node`.
+    /// Address to which other nodes connect; a host name is resolved on every connection attempt. Required
+    /// when `node` is 0.0.0.0 or [::], unless this node has an entry in `peers`. Default `node`.
     #[serde(default)]
     pub advertise_node: Option<Address>,
-    /// Address that is advertised to clients. Default `client`.
+    /// Address that is advertised to clients. When `client` is 0.0.0.0 or [::], the host of this node's entry
+    /// in `peers` is used if there is one. Default `client`.
     #[serde(default)]
     pub advertise_client: Option<Address>,
     /// HOST:PORT for browsers, load balancers and monitoring; uses the certificates of the client port.
@@ -356,44 +385,83 @@ impl Replication {
 }
 
 impl Config {
-    /// Reads and validates the file and the files that it refers to, such as certificates and passwords.
-    /// Opens no socket.
+    /// Reads and validates the file, the files in `conf.d` beside it, the environment variables, and the files
+    /// that they refer to, such as certificates and passwords. Opens no socket.
     pub fn load(file: &Path) -> Result<Self, ConfigError> {
-        let read_error = |source| ConfigError::Read { file: file.to_owned(), source };
-        let text = String::from_utf8(pem::read(file).map_err(read_error)?)
-            .map_err(|error| read_error(io::Error::new(io::ErrorKind::InvalidData, error.utf8_error())))?;
-        let mut config = Self::parse(file, &text)?;
+        Self::load_with(file, |name| std::env::var_os(name))
+    }
+
+    /// Loads the configuration with the environment variables that `lookup` returns.
+    fn load_with(file: &Path, lookup: impl Fn(&str) -> Option<OsString>) -> Result<Self, ConfigError> {
+        let mut layers = layers::read_files(file)?;
+        let overrides = environment::read(lookup)?;
+        layers.extend(overrides.layers);
+        let source = ConfigSource { layers: &layers };
+        let mut config = Self::from_source(&source, overrides.pod.as_deref())?;
         config.resolve_paths(file.parent().unwrap_or(Path::new("")));
-        certificates::check(&config, &ConfigSource { file, text: &text })?;
-        config.load_passwords(&ConfigSource { file, text: &text })?;
-        config.check_users(&ConfigSource { file, text: &text })?;
+        certificates::check(&config, &source)?;
+        config.load_passwords(&source)?;
+        config.check_users(&source)?;
         for (key, path) in sinks::files(&mut config.webhooks, &mut config.stores) {
-            ConfigSource { file, text: &text }.read(&key, path)?;
+            source.read(&key, path)?;
         }
-        sinks::check_files(&config, &ConfigSource { file, text: &text })?;
+        sinks::check_files(&config, &source)?;
         config.file = Some(file.to_owned());
+        for layer in layers {
+            match layer.origin {
+                Origin::File(file) => config.files.push(file),
+                Origin::Variable(name) => config.variables.push(name.to_owned()),
+            }
+        }
         Ok(config)
     }
 
-    /// Parses and validates the text. Opens no file or socket.
+    /// Parses and validates the text alone, without `conf.d` and the environment. Opens no file or socket.
     pub fn parse(file: &Path, text: &str) -> Result<Self, ConfigError> {
-        let source = ConfigSource { file, text };
-        let config: Self = toml::from_str(text).map_err(|error| source.toml_error(&error))?;
-        check::check(&config, &source)?;
+        let layers = [Layer { origin: Origin::File(file.to_owned()), text: text.to_owned() }];
+        Self::from_source(&ConfigSource { layers: &layers }, None)
+    }
+
+    fn from_source(source: &ConfigSource<'_>, pod: Option<&str>) -> Result<Self, ConfigError> {
+        let mut config = source.deserialize()?;
+        config.apply_own_peer_entry(pod);
+        check::check(&config, source)?;
         Ok(config)
     }
 
-    /// Resolves relative paths against `folder`, the directory of the configuration file.
+    /// Takes the id of a StatefulSet's pod, and the addresses that a wildcard listener advertises, from this
+    /// node's entry in `peers`. A pod that lost its volume keeps its name, and gets its new id in this way.
+    fn apply_own_peer_entry(&mut self, pod: Option<&str>) {
+        if let Some(own) = self.peers.iter().find(|peer| peer.address.host.split('.').next() == pod) {
+            self.node_id = own.id;
+        }
+        let Some(own) = self.peers.iter().find(|peer| peer.id == self.node_id) else { return };
+        let listen = &mut self.listen;
+        if check::any_interface(&listen.node) {
+            listen.advertise_node.get_or_insert_with(|| own.address.clone());
+        }
+        if check::any_interface(&listen.client) {
+            listen.advertise_client.get_or_insert(Address::new(&own.address.host, listen.client.port));
+        }
+    }
+
+    /// Resolves relative paths against `folder`, the directory of the main file, and fills in the node's id.
     fn resolve_paths(&mut self, folder: &Path) {
         let sink_files = sinks::files(&mut self.webhooks, &mut self.stores);
         sink_files.for_each(|(_, path)| *path = folder.join(&*path));
-        let paths = [
+        let per_node = [
             &mut self.tls.node_ca,
             &mut self.tls.node_cert,
             &mut self.tls.node_key,
             &mut self.tls.client_ca,
             &mut self.tls.client_cert,
             &mut self.tls.client_key,
+        ];
+        for path in per_node.into_iter().flatten().chain([&mut self.data_dir]) {
+            *path =
+                folder.join(path.to_string_lossy().replace(NODE_ID_PLACEHOLDER, &self.node_id.to_string()));
+        }
+        let paths = [
             &mut self.servers.password_file,
             &mut self.servers.tls_ca,
             &mut self.servers.tls_cert,
@@ -401,7 +469,7 @@ impl Config {
             &mut self.replication.password_file,
             &mut self.rights.users_file,
         ];
-        for path in paths.into_iter().flatten().chain([&mut self.data_dir]) {
+        for path in paths.into_iter().flatten() {
             *path = folder.join(&*path);
         }
     }

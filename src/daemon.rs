@@ -22,10 +22,12 @@ pub mod discovery;
 pub mod driver;
 pub mod fencer;
 mod file_limit;
+mod formation;
 mod gauges;
 pub mod group;
 mod isolation;
 pub mod leader;
+mod listed_servers;
 pub mod log_writer;
 pub mod observe_mode;
 pub mod observer;
@@ -123,7 +125,10 @@ pub async fn run(config: Config, observe_only: bool) -> anyhow::Result<()> {
     let peers =
         tokio::spawn(serve_peers(raft.clone(), actors.answers, backend.clone(), node_port, stopping.clone()));
     let rules = authorization::SharedRules::new(authorization_rules(&config));
-    tokio::spawn(reload::on_hangup(hangups, config.clone(), sink_endpoints, rules.clone()));
+    tokio::spawn(formation::form_group(raft.clone(), backend.clone(), config.peers.clone()));
+    let (discover, listed) = watch::channel(config.discover.clone());
+    tokio::spawn(listed_servers::adopt_listed(backend.clone(), listed));
+    tokio::spawn(reload::on_hangup(hangups, config.clone(), sink_endpoints, rules.clone(), discover));
     let http_service = http_port.map(|listener| {
         http_service_of(web::Port {
             listener,
@@ -179,7 +184,9 @@ fn ports(
         channels: channels(config, raft),
         nodes: raft.membership().nodes.keys().copied().collect(),
     });
-    let host = Arc::new(SystemHost::new(executor.stall_detector(), sink_endpoints));
+    let host =
+        SystemHost::new(executor.stall_detector(), sink_endpoints).holding_upgrade(config.hold_upgrade);
+    let host = Arc::new(host);
     Ports {
         log: Arc::new(raft.clone()),
         peers: Arc::new(GrpcPeers::new(raft.clone())),
@@ -218,6 +225,7 @@ fn raft_options(config: &Config) -> Options {
     options.node_addr = config.listen.node_advertised().to_string();
     options.client_addr = config.listen.client_advertised().to_string();
     options.datacenter = config.datacenter.clone();
+    options.peers = formation::canonical(&config.peers);
     options
 }
 

@@ -13,7 +13,7 @@ use crate::wire::{certificates, pem};
 impl Config {
     /// Reloads the passwords of the `[servers]` account and the `[replication]` account.
     pub fn reload_passwords(&self) -> Result<(Secret, Secret), ConfigError> {
-        let source = ConfigSource { file: Path::new(""), text: "" };
+        let source = ConfigSource::default();
         let (servers, replication) = (&self.servers, &self.replication);
         Ok((
             secret::load(&source, "servers", &servers.password_file, &servers.password_env)?,
@@ -239,7 +239,7 @@ mod tests {
             file
         };
         let files = PemFiles { ca: save("ca", ca), cert: save("cert", cert), key: save("key", key) };
-        let place = ConfigSource { file: Path::new("quorate.toml"), text: "" };
+        let place = ConfigSource::default();
         check_port(&place, "client", &files, None).map_err(|error| error.to_string())
     }
 

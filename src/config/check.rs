@@ -1,5 +1,7 @@
 //! Validation of the configuration's values and their combinations, before any socket or directory is opened.
 
+use std::collections::BTreeSet;
+
 use super::{Config, ConfigError, ConfigSource, ServerTls, WithoutLeader, sinks};
 use crate::model::{address::Address, replication_tls::ReplicationTls};
 
@@ -9,9 +11,14 @@ type Checked = Result<(), ConfigError>;
 /// value above the maximum would not limit anything.
 const LIMITS: std::ops::RangeInclusive<usize> = 8..=1_000_000;
 
+/// Maximum number of voters in a new group, as for `nodes init`.
+const PEERS_MAX: usize = 7;
+
 /// Runs all checks.
 pub fn check(config: &Config, source: &ConfigSource<'_>) -> Checked {
     check_names(config, source)?;
+    check_peers(config, source)?;
+    check_discover(config, source)?;
     check_listen(config, source)?;
     check_tls(config, source)?;
     check_servers(config, source)?;
@@ -154,6 +161,37 @@ fn check_names(config: &Config, source: &ConfigSource<'_>) -> Checked {
     Ok(())
 }
 
+fn check_peers(config: &Config, source: &ConfigSource<'_>) -> Checked {
+    let peers = &config.peers;
+    if peers.len() > PEERS_MAX {
+        let what =
+            format!("has {} nodes; the limit is {PEERS_MAX}, and three or five are usual", peers.len());
+        return Err(source.invalid("peers", what));
+    }
+    for (position, peer) in peers.iter().enumerate() {
+        let earlier = &peers[..position];
+        let what = if earlier.iter().any(|other| other.id == peer.id) {
+            format!("lists node {} twice", peer.id)
+        } else if earlier.iter().any(|other| other.address == peer.address) {
+            format!("lists the address {} twice", peer.address)
+        } else if any_interface(&peer.address) {
+            format!("has {}, a wildcard address that others cannot connect to", peer.address)
+        } else {
+            continue;
+        };
+        return Err(source.invalid("peers", what));
+    }
+    Ok(())
+}
+
+fn check_discover(config: &Config, source: &ConfigSource<'_>) -> Checked {
+    let mut servers = BTreeSet::new();
+    match config.discover.iter().find(|listed| !servers.insert(&listed.server)) {
+        Some(listed) => Err(source.invalid("discover", format!("lists {} twice", listed.server))),
+        None => Ok(()),
+    }
+}
+
 fn check_listen(config: &Config, source: &ConfigSource<'_>) -> Checked {
     let listen = &config.listen;
     if listen.node == listen.client {
@@ -200,7 +238,8 @@ fn check_listen(config: &Config, source: &ConfigSource<'_>) -> Checked {
     Ok(())
 }
 
-fn any_interface(address: &Address) -> bool {
+/// Returns whether the address is a wildcard, which stands for all interfaces.
+pub fn any_interface(address: &Address) -> bool {
     matches!(address.host.as_str(), "0.0.0.0" | "::" | "0")
 }
 

@@ -76,15 +76,13 @@ pub(super) fn load(
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use super::*;
 
     fn load_from_file(bytes: &[u8]) -> Result<String, String> {
         let folder = tempfile::tempdir().expect("a folder");
         let file = folder.path().join("password");
         std::fs::write(&file, bytes).expect("written");
-        let source = ConfigSource { file: Path::new("quorate.toml"), text: "" };
+        let source = ConfigSource::default();
         let read = load(&source, "servers", &Some(file), &None);
         read.map(|secret| secret.reveal().to_owned()).map_err(|error| error.to_string())
     }

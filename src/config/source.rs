@@ -1,9 +1,22 @@
-//! Builds configuration errors that name the line and the key. The line's text is never shown, because it
+//! Deserializes the merged layers, and builds errors that name the file, the line and the key.
+//! The line's text is never shown, because it
 //! could contain a password that was written there by mistake.
 
-use std::path::Path;
+use std::{
+    ops::Range,
+    path::{Path, PathBuf},
+};
 
-use super::ConfigError;
+use serde::Deserialize as _;
+use toml::{
+    Spanned,
+    de::{DeTable, DeValue, Deserializer},
+};
+
+use super::{
+    Config, ConfigError,
+    layers::{self, Layer},
+};
 use crate::{
     model::{policy::Policy, suggest::similar_names},
     wire::pem,
@@ -19,6 +32,9 @@ const KEYS: [(&str, &[&str]); 10] = [
             "data_dir",
             "profile",
             "datacenter",
+            "peers",
+            "discover",
+            "hold_upgrade",
             "listen",
             "tls",
             "servers",
@@ -61,109 +77,136 @@ const KEYS: [(&str, &[&str]); 10] = [
     ("stores", &[]),
 ];
 
-/// The configuration file's path and text.
+/// The layers of a configuration, with the main file first.
+#[derive(Default)]
 pub struct ConfigSource<'a> {
-    pub file: &'a Path,
-    pub text: &'a str,
+    pub layers: &'a [Layer],
 }
 
 impl ConfigSource<'_> {
+    /// Merges and deserializes the layers.
+    pub fn deserialize(&self) -> Result<Config, ConfigError> {
+        // Each text is indented by the length of the earlier ones, so that a span also identifies its layer.
+        let texts: Vec<String> =
+            self.starts().map(|(layer, start)| " ".repeat(start) + &layer.text).collect();
+        let mut merged = DeTable::new();
+        for ((layer, start), text) in self.starts().zip(&texts) {
+            let table = DeTable::parse(text).map_err(|error| {
+                let (file, line) = layer.position(error.span().map(|span| span.start.saturating_sub(start)));
+                ConfigError::Syntax { file, line, what: one_line(error.message()) }
+            })?;
+            layers::merge(&mut merged, table.into_inner());
+        }
+        Config::deserialize(Deserializer::from(Spanned::new(0..0, merged.clone())))
+            .map_err(|error| self.value_error(&error, &merged))
+    }
+
     /// Returns an error for an invalid value of `key`, which includes its section.
     pub fn invalid(&self, key: &str, what: impl Into<String>) -> ConfigError {
-        let (file, line) = (self.file.to_owned(), self.line_of(key));
+        let (file, line) = self.position_of(key);
         ConfigError::Value { file, line, key: key.to_owned(), what: what.into() }
     }
 
     /// Reads and normalizes the file that `key` refers to.
     pub fn read(&self, key: &str, path: &Path) -> Result<Vec<u8>, ConfigError> {
-        pem::read(path).map_err(|source| ConfigError::File {
-            file: self.file.to_owned(),
-            line: self.line_of(key),
-            key: key.to_owned(),
-            path: path.to_owned(),
-            source,
+        pem::read(path).map_err(|source| {
+            let (file, line) = self.position_of(key);
+            ConfigError::File { file, line, key: key.to_owned(), path: path.to_owned(), source }
         })
     }
 
-    /// Returns the number of the line that sets `key`.
-    fn line_of(&self, key: &str) -> Option<usize> {
-        let (section, name) = key.rsplit_once('.').unwrap_or(("", key));
-        let mut current_section = String::new();
-        for (line, number) in self.text.lines().zip(1..) {
-            if let Some(header) = header_of(line) {
-                current_section = header.to_owned();
-            } else if current_section == section && key_of(line) == Some(name) {
-                return Some(number);
-            }
-        }
-        None
+    /// Returns each layer with the offset at which its spans begin.
+    fn starts(&self) -> impl Iterator<Item = (&Layer, usize)> {
+        self.layers.iter().scan(0, |next, layer| {
+            let start = *next;
+            *next += layer.text.len() + 1;
+            Some((layer, start))
+        })
     }
 
-    /// Converts a TOML error to an error that names the key.
-    pub fn toml_error(&self, error: &toml::de::Error) -> ConfigError {
+    /// Returns the file and the line that set `key` last, or the main file if no layer sets it.
+    fn position_of(&self, key: &str) -> (PathBuf, Option<usize>) {
+        let in_layer = |layer: &Layer| {
+            let offset = offset_of(DeTable::parse(&layer.text).ok()?.get_ref(), key)?;
+            Some(layer.position(Some(offset)))
+        };
+        self.layers.iter().rev().find_map(in_layer).unwrap_or_else(|| self.position_at(None))
+    }
+
+    /// Returns the file and the line of an offset in the merged layers, or the main file if there is no offset.
+    fn position_at(&self, offset: Option<usize>) -> (PathBuf, Option<usize>) {
+        let found = self.starts().take_while(|(_, start)| *start <= offset.unwrap_or(0)).last();
+        found.map(|(layer, start)| layer.position(offset.map(|offset| offset - start))).unwrap_or_default()
+    }
+
+    /// Converts an error of the deserialization to one that names the key.
+    fn value_error(&self, error: &toml::de::Error, merged: &DeTable<'_>) -> ConfigError {
         let message = error.message();
-        let offset = error.span().map(|span| span.start.min(self.text.len()));
-        let line =
-            offset.map(|offset| self.text.bytes().take(offset).filter(|byte| *byte == b'\n').count() + 1);
-        let mut section = line.map(|line| self.section_at(line)).unwrap_or_default();
-        let file = self.file.to_owned();
-        let quoted: Vec<&str> = message.split('`').skip(1).step_by(2).collect();
-        // For an unknown section, the header itself is the unknown key.
-        if message.starts_with("unknown field") && quoted.first() == Some(&section.as_str()) {
-            section.clear();
-        }
-        let qualified =
-            |key: &str| if section.is_empty() { key.to_owned() } else { format!("{section}.{key}") };
-        if message.starts_with("unknown field")
-            && let Some(key) = quoted.first()
+        // An error about the top level has an empty span.
+        let span = error.span().filter(|span| !span.is_empty());
+        let (file, line) = self.position_at(span.as_ref().map(|span| span.start));
+        let mut path = span.and_then(|span| path_to(merged, &span)).unwrap_or_default();
+        let expected = message.rsplit_once(", expected ").map_or(vec![], |(_, names)| quoted_names(names));
+        let what = if message.starts_with("unknown field")
+            && let Some((key, section)) = path.split_last()
         {
-            let hint = hint(&section, key);
-            return ConfigError::UnknownKey { file, line, key: qualified(key), hint };
-        }
-        if message.starts_with("missing field")
-            && let Some(key) = quoted.first()
+            let hint = hint(&section.join("."), key, &expected);
+            return ConfigError::UnknownKey { file, line, key: path.join("."), hint };
+        } else if message.starts_with("missing field")
+            && let Some(&key) = quoted_names(message).first()
         {
-            let what = match KEYS.iter().any(|(section, _)| section == key) {
+            path.push(key.to_owned());
+            match KEYS.iter().any(|(section, _)| *section == key) {
                 true => format!("is missing: add a section `[{key}]`"),
                 false => "is missing".into(),
-            };
-            // The error points at the section that lacks it.
-            return ConfigError::Value {
-                file,
-                line: line.filter(|_| !section.is_empty()),
-                key: qualified(key),
-                what,
-            };
-        }
-        match line.and_then(|line| self.text.lines().nth(line - 1)).and_then(key_of) {
-            Some(key) if message.starts_with("invalid type") || message.starts_with("invalid value") => {
-                ConfigError::Value { file, line, key: qualified(key), what: describe_type_error(message) }
             }
-            Some(key) if message.starts_with("unknown variant") => {
-                let allowed: Vec<&str> = quoted.iter().skip(1).copied().collect();
-                let what = format!("must be one of {}", allowed.join(", "));
-                ConfigError::Value { file, line, key: qualified(key), what }
-            }
-            // The file is valid TOML, so the value was rejected by its own type, such as `Address`.
-            Some(key) if self.text.parse::<toml::Table>().is_ok() => {
-                ConfigError::Value { file, line, key: qualified(key), what: format!("is wrong: {message}") }
-            }
-            _ => ConfigError::Syntax { file, line, what: message.lines().collect::<Vec<_>>().join(", ") },
-        }
-    }
-
-    fn section_at(&self, line: usize) -> String {
-        let above = self.text.lines().take(line).filter_map(header_of);
-        above.last().unwrap_or_default().to_owned()
+        } else if path.is_empty() {
+            return ConfigError::Syntax { file, line, what: one_line(message) };
+        } else if message.starts_with("invalid type") || message.starts_with("invalid value") {
+            describe_type_error(message)
+        } else if message.starts_with("unknown variant") {
+            format!("must be one of {}", expected.join(", "))
+        } else {
+            // The value was rejected by its own type, such as `Address`.
+            format!("is wrong: {message}")
+        };
+        ConfigError::Value { file, line, key: path.join("."), what }
     }
 }
 
-fn header_of(line: &str) -> Option<&str> {
-    line.trim().strip_prefix('[')?.split_once(']').map(|(name, _)| name.trim())
+fn one_line(message: &str) -> String {
+    message.lines().collect::<Vec<_>>().join(", ")
 }
 
-fn key_of(line: &str) -> Option<&str> {
-    line.split_once('=').map(|(key, _)| key.trim()).filter(|key| !key.is_empty() && !key.starts_with('#'))
+/// Returns the parts of a message that are in backticks.
+fn quoted_names(message: &str) -> Vec<&str> {
+    message.split('`').skip(1).step_by(2).collect()
+}
+
+/// Returns the offset of a key that is written with dots. The names that users choose may contain dots too.
+fn offset_of(table: &DeTable<'_>, key: &str) -> Option<usize> {
+    table.iter().find_map(|(name, value)| match key.strip_prefix(&**name.get_ref())? {
+        "" => Some(name.span().start),
+        rest => offset_of(value.get_ref().as_table()?, rest.strip_prefix('.')?),
+    })
+}
+
+/// Returns the keys that lead to the key or value at `span`.
+fn path_to(table: &DeTable<'_>, span: &Range<usize>) -> Option<Vec<String>> {
+    table.iter().find_map(|(name, value)| {
+        let mut path = path_within(value, span).or_else(|| (name.span() == *span).then(Vec::new))?;
+        path.insert(0, name.get_ref().to_string());
+        Some(path)
+    })
+}
+
+fn path_within(value: &Spanned<DeValue<'_>>, span: &Range<usize>) -> Option<Vec<String>> {
+    let deeper = match value.get_ref() {
+        DeValue::Table(table) => path_to(table, span),
+        DeValue::Array(items) => items.iter().find_map(|item| path_within(item, span)),
+        _ => None,
+    };
+    deeper.or_else(|| (value.span() == *span).then(Vec::new))
 }
 
 /// Rewords a message such as `invalid type: string "5", expected u64` so that it omits the value.
@@ -177,6 +220,7 @@ fn describe_type_error(message: &str) -> String {
     let expected = match expected {
         "u64" | "u32" | "u16" | "usize" => "a whole number",
         "path string" | "a string" => "a quoted string",
+        "a sequence" => "a list in square brackets",
         "a boolean" => "true or false",
         other => other,
     };
@@ -185,13 +229,13 @@ fn describe_type_error(message: &str) -> String {
 }
 
 /// Returns a hint for an unknown key: a likely correction, or the keys that the section allows.
-fn hint(section: &str, key: &str) -> String {
+fn hint(section: &str, key: &str, expected: &[&str]) -> String {
     if key.contains("password") {
         return "passwords cannot be stored in this file: use `password_file` to name a file, or \
              `password_env` to name an environment variable"
             .into();
     }
-    let allowed = KEYS.iter().find(|(name, _)| *name == section).map(|(_, keys)| *keys).unwrap_or_default();
+    let allowed = KEYS.iter().find(|(name, _)| *name == section).map_or(expected, |(_, keys)| *keys);
     let elsewhere = KEYS.iter().find(|(name, keys)| *name != section && keys.contains(&key));
     let suggestions = similar_names(key, allowed.iter().map(|k| (*k).to_owned()));
     if !suggestions.is_empty() {
@@ -211,14 +255,7 @@ fn hint(section: &str, key: &str) -> String {
             "this is a policy key, shared by all nodes: set it with `quorate policy set {key}=...`"
         );
     }
-    match allowed {
-        [] => format!("the sections are {}", sections().join(", ")),
-        keys => format!("allowed here: {}", keys.join(", ")),
-    }
-}
-
-fn sections() -> Vec<String> {
-    KEYS.iter().filter(|(name, _)| !name.is_empty()).map(|(name, _)| format!("[{name}]")).collect()
+    format!("allowed here: {}", allowed.join(", "))
 }
 
 fn is_policy(key: &str) -> bool {

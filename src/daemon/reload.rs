@@ -1,11 +1,15 @@
-//! Reloads the node's configuration file on SIGHUP, and applies its commands, webhooks, stores and roles.
+//! Reloads the node's configuration files on SIGHUP, and applies their commands, webhooks, stores, roles and
+//! servers to discover.
 
 use std::sync::Arc;
 
-use tokio::{signal::unix::Signal, task::spawn_blocking};
+use tokio::{signal::unix::Signal, sync::watch, task::spawn_blocking};
 
 use super::publisher::SinkEndpoints;
-use crate::{authorization::SharedRules, config::Config};
+use crate::{
+    authorization::SharedRules,
+    config::{Config, ListedServer},
+};
 
 /// Reloads at each signal. A file with an error changes nothing.
 pub async fn on_hangup(
@@ -13,6 +17,7 @@ pub async fn on_hangup(
     started_with: Config,
     sink_endpoints: Arc<SinkEndpoints>,
     rules: SharedRules,
+    discover: watch::Sender<Vec<ListedServer>>,
 ) {
     while hangups.recv().await.is_some() {
         let Some(file) = started_with.file.clone() else { continue };
@@ -36,12 +41,13 @@ pub async fn on_hangup(
             ..config.clone()
         });
         rules.replace(super::authorization_rules(&config));
+        discover.send_replace(config.discover.clone());
         config.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
         let ignored = needs_restart(&started_with, &config);
         if !ignored.is_empty() {
             tracing::warn!("changes of {} take effect only after a restart", ignored.join(", "));
         }
-        tracing::info!("the configuration was reloaded: commands, webhooks, stores and roles");
+        tracing::info!("the configuration was reloaded: commands, webhooks, stores, roles and `discover`");
     }
 }
 
@@ -54,6 +60,8 @@ fn needs_restart(old: &Config, new: &Config) -> Vec<&'static str> {
             ("`data_dir`", format!("{:?}", config.data_dir)),
             ("`profile`", format!("{:?}", config.profile)),
             ("`datacenter`", format!("{:?}", config.datacenter)),
+            ("`peers`", format!("{:?}", config.peers)),
+            ("`hold_upgrade`", format!("{:?}", config.hold_upgrade)),
             ("`[listen]`", format!("{:?}", config.listen)),
             ("`[tls]`", format!("{:?}", config.tls)),
             ("`[servers]`", format!("{:?}", config.servers)),

@@ -51,6 +51,9 @@ pub struct Options {
     /// The `HOST:PORT` to which clients connect.
     pub client_addr: String,
     pub datacenter: Option<String>,
+    /// The only nodes with which this node may be initialised, as `ID=HOST:PORT` in the order of their ids.
+    /// Empty if there is no such restriction.
+    pub peers: Vec<String>,
     /// Number of log entries between two snapshots.
     pub snapshot_every: u64,
     /// Number of log entries kept although the snapshot covers them, so that a node that was briefly down can
@@ -75,6 +78,7 @@ impl Options {
             node_addr: String::new(),
             client_addr: String::new(),
             datacenter: None,
+            peers: Vec::new(),
             snapshot_every: 5_000,
             keep_behind_snapshot: 2_000,
             free_bytes_min: 64 * 1024 * 1024,

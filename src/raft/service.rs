@@ -266,6 +266,7 @@ impl raft_server::Raft for Service {
             initialised,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             wiped_says: me.wiped.get().map_or(0, |wiped| wiped.by),
+            peers: self.shared.options.peers.clone(),
         }))
     }
 }

@@ -7,6 +7,7 @@ mod certificates;
 mod disaster_recovery;
 mod disk_full;
 mod flags;
+mod formation;
 mod hangs;
 mod node;
 mod renewal;

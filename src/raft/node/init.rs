@@ -32,6 +32,8 @@ pub struct IdentifiedNode {
     pub wiped: Option<Wiped>,
     /// The node's Quorate version.
     pub version: String,
+    /// The node's [`Options::peers`](crate::raft::Options::peers).
+    pub peers: Vec<String>,
 }
 
 /// How long a node must have been listening before it initialises a group, as a multiple of the maximum
@@ -42,6 +44,23 @@ const LISTEN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum length of a name, address or version that a node reports. These values are stored in the
 /// membership.
 const FIELD_BYTES_MAX: usize = 255;
+/// Maximum number of peers that a node reports.
+const PEERS_MAX: usize = 16;
+
+/// Fails if the node is configured to form a group with other nodes than `members`. Its own founder could create
+/// that group at the same time.
+fn check_peers(found: &IdentifiedNode, members: &BTreeMap<u64, NodeInfo>) -> Result<(), InitError> {
+    let listed = members.iter().map(|(id, info)| format!("{id}={}", info.node_addr));
+    if found.peers.is_empty() || listed.eq(found.peers.iter().map(String::as_str)) {
+        return Ok(());
+    }
+    let what = format!(
+        "node {} is configured with the `peers` {}; list exactly these nodes, or remove that key",
+        found.node_id,
+        found.peers.join(", ")
+    );
+    Err(InitError::Failed { what })
+}
 
 /// Fails if an existing group knows the node. A second group would run failovers on the same servers as the
 /// first.
@@ -62,6 +81,7 @@ fn invalid_field(response: &IdentifyResponse) -> Option<&'static str> {
         ("its client address", is_token(&response.client_address)),
         ("its datacenter", is_name(&response.datacenter)),
         ("its version", is_token(&response.version)),
+        ("its peers", response.peers.len() <= PEERS_MAX && response.peers.iter().all(|peer| is_name(peer))),
     ];
     fields.into_iter().find(|(_, valid)| !valid).map(|(field, _)| field)
 }
@@ -97,6 +117,7 @@ impl Raft {
             initialised: response.initialised,
             wiped,
             version: response.version,
+            peers: response.peers,
         })
     }
 
@@ -131,6 +152,7 @@ impl Raft {
             if found.initialised {
                 return Err(InitError::AlreadyInitialised { node: *id });
             }
+            check_peers(&found, &members)?;
             if found.info.incarnation != info.incarnation {
                 let found = format!(
                     "that node with incarnation {} instead of {}",
