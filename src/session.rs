@@ -13,6 +13,7 @@ mod facts;
 mod grants;
 mod greeting;
 mod guard;
+mod old_tls;
 mod rows;
 mod settings;
 mod transport;

@@ -37,11 +37,34 @@ const BEFORE_8_4: Replacements = &[
     ("semi-sync-source", "semi-sync-master"),
     ("semi-sync-replica", "semi-sync-slave"),
 ];
+const BEFORE_8_2: Replacements = &[("SET_ANY_DEFINER", "SET_USER_ID")];
 const BEFORE_8_0_30: Replacements = &[("--innodb-redo-log-capacity=", "--innodb-log-file-size=")];
 const BEFORE_8_0_26: Replacements = &[
     ("--log-replica-updates", "--log-slave-updates"),
     ("--replica-net-timeout", "--slave-net-timeout"),
     ("--skip-replica-start", "--skip-slave-start"),
+];
+const BEFORE_8_0_23: Replacements =
+    &[("CHANGE REPLICATION SOURCE TO", "CHANGE MASTER TO"), ("SOURCE_", "MASTER_")];
+const BEFORE_8_0_22: Replacements = &[
+    ("START REPLICA", "START SLAVE"),
+    ("STOP REPLICA", "STOP SLAVE"),
+    ("RESET REPLICA", "RESET SLAVE"),
+    ("SHOW REPLICA STATUS", "SHOW SLAVE STATUS"),
+    ("SHOW REPLICAS", "SHOW SLAVE HOSTS"),
+];
+/// In MySQL 5.7, SUPER stands for every dynamic privilege, and replication heartbeats are visible only while
+/// `performance_schema` is on.
+const BEFORE_8_0: Replacements = &[
+    (", GET_MASTER_PUBLIC_KEY=1", ""),
+    ("@@gtid_executed", "@@global.gtid_executed"),
+    ("REPLICATION_SLAVE_ADMIN, SYSTEM_VARIABLES_ADMIN, CONNECTION_ADMIN", "SUPER"),
+    ("SET_USER_ID, SYSTEM_USER", "SUPER"),
+    ("SYSTEM_VARIABLES_ADMIN", "SUPER"),
+    ("BINLOG_ADMIN", "SUPER"),
+    ("--performance-schema=OFF", "--performance-schema=ON"),
+    ("--mysqlx=", "--loose-mysqlx="),
+    ("--temptable-", "--loose-temptable-"),
 ];
 
 impl Release {
@@ -53,10 +76,23 @@ impl Release {
         Some(Release { is_mariadb: text.contains("MariaDB"), number })
     }
 
+    /// Returns whether this is MySQL 5.7.
+    pub fn is_mysql_5_7(&self) -> bool {
+        !self.is_mariadb && self.number < [8, 0, 0]
+    }
+
     /// Translates a statement or option into this version's syntax.
     pub fn translate(&self, text: &str) -> String {
         let older = |than: [u32; 3]| !self.is_mariadb && self.number < than;
-        let lists = [([8, 4, 0], BEFORE_8_4), ([8, 0, 30], BEFORE_8_0_30), ([8, 0, 26], BEFORE_8_0_26)];
+        let lists = [
+            ([8, 4, 0], BEFORE_8_4),
+            ([8, 2, 0], BEFORE_8_2),
+            ([8, 0, 30], BEFORE_8_0_30),
+            ([8, 0, 26], BEFORE_8_0_26),
+            ([8, 0, 23], BEFORE_8_0_23),
+            ([8, 0, 22], BEFORE_8_0_22),
+            ([8, 0, 0], BEFORE_8_0),
+        ];
         let all =
             lists.into_iter().filter(|(than, _)| older(*than)).flat_map(|(_, replacements)| replacements);
         all.fold(text.to_owned(), |text, (new, old)| text.replace(new, old))

@@ -27,7 +27,7 @@ const TEMPLATE_VERSION: u32 = 1;
 /// Returns the template for this server version, and creates it if necessary.
 pub async fn ensure(run: &RunDir, install: &Install) -> Result<PathBuf> {
     let mut hasher = DefaultHasher::new();
-    (TEMPLATE_VERSION, install.flavor.grants(), &install.program).hash(&mut hasher);
+    (TEMPLATE_VERSION, grants_file(install), &install.program).hash(&mut hasher);
     let name = format!("template-{}-{}-{:08x}", install.flavor, install.release, hasher.finish() as u32);
     let dir = paths::servers().join(name);
     if dir.exists() {
@@ -88,7 +88,7 @@ async fn make(run: &RunDir, install: &Install, dir: &Path) -> Result<()> {
     .then_some(())
     .with_context(|| format!("the server exited; its log ends with:\n{}", tail(&log)))?;
 
-    for statement in statements(install.flavor) {
+    for statement in statements(install) {
         db.exec(&statement).await.with_context(|| redact(&statement))?;
     }
     db.exec(install.flavor.reset_binary_logs()).await?;
@@ -143,7 +143,9 @@ fn mariadb_system_tables(install: &Install) -> Result<Vec<Vec<u8>>> {
         "maria_add_gis_sp_bootstrap",
         "sys_schema",
     ];
-    for name in files {
+    // The schema `sys` came with MariaDB 10.6.
+    for name in files.into_iter().filter(|name| *name != "sys_schema" || install.release.number >= [10, 6, 0])
+    {
         let choices =
             ["mysql_", "mariadb_", ""].map(|prefix| install.share.join(format!("{prefix}{name}.sql")));
         let path = choices.iter().find(|path| path.exists()).unwrap_or(&choices[0]);
@@ -152,16 +154,16 @@ fn mariadb_system_tables(install: &Install) -> Result<Vec<Vec<u8>>> {
     Ok(parts)
 }
 
-fn statements(flavor: Flavor) -> Vec<String> {
+fn statements(install: &Install) -> Vec<String> {
     let mut all: Vec<String> = Vec::new();
-    if flavor == Flavor::Mysql {
+    if install.flavor == Flavor::Mysql {
         all.push("INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'".into());
         all.push("INSTALL PLUGIN rpl_semi_sync_replica SONAME 'semisync_replica.so'".into());
     }
     for account in [QUORATE, REPL, APP] {
         all.push(format!("CREATE USER '{}'@'%' IDENTIFIED BY '{}'", account.user, account.password));
     }
-    all.extend(grants(flavor));
+    all.extend(split_statements(grants_file(install)));
     all.push("GRANT REPLICATION SLAVE ON *.* TO 'repl'@'%'".into());
     all.push("GRANT SELECT, INSERT, UPDATE, DELETE ON app.* TO 'app'@'%'".into());
     all.push("CREATE DATABASE app".into());
@@ -172,10 +174,17 @@ fn statements(flavor: Flavor) -> Vec<String> {
     all
 }
 
-/// Returns the statements of the grants file.
-pub fn grants(flavor: Flavor) -> Vec<String> {
-    let text: String =
-        flavor.grants().lines().filter(|l| !l.starts_with("--")).collect::<Vec<_>>().join("\n");
+/// Returns the documented grants of the account `quorate` on this server version.
+fn grants_file(install: &Install) -> &'static str {
+    match install.release.is_mysql_5_7() {
+        true => include_str!("../grants/mysql57.sql"),
+        false => install.flavor.grants(),
+    }
+}
+
+/// Returns the statements of a grants file.
+fn split_statements(file: &str) -> Vec<String> {
+    let text: String = file.lines().filter(|l| !l.starts_with("--")).collect::<Vec<_>>().join("\n");
     text.split(';').map(str::trim).filter(|s| !s.is_empty()).map(str::to_string).collect()
 }
 
@@ -193,12 +202,22 @@ pub fn tail(log: &Path) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::release::Release;
+
+    #[test]
+    fn statements_are_translated_for_mysql_5_7() {
+        let release = Release::read("mysqld  Ver 5.7.20 for Linux on x86_64").unwrap();
+        let change = release.translate(&Flavor::Mysql.change_source("db1", 3306, Duration::from_secs(1), ""));
+        assert!(change.starts_with("CHANGE MASTER TO MASTER_HOST='db1', "), "{change}");
+        assert!(!change.contains("SOURCE") && !change.contains("PUBLIC_KEY"), "{change}");
+        assert_eq!(release.translate("GRANT EVENT, SET_ANY_DEFINER, SYSTEM_USER"), "GRANT EVENT, SUPER");
+    }
 
     /// The grants that the README tells users to give must be the ones that are tested.
     #[test]
     fn the_readme_lists_every_tested_grant() {
         let Ok(readme) = std::fs::read_to_string(paths::root().join("README.md")) else { return };
-        for grant in Flavor::ALL.into_iter().flat_map(grants) {
+        for grant in Flavor::ALL.into_iter().map(Flavor::grants).flat_map(split_statements) {
             assert!(readme.contains(&grant), "README.md lacks: {grant}");
         }
     }

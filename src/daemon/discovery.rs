@@ -382,6 +382,9 @@ impl Crawl {
                 foreign.source, foreign.name
             ));
         }
+        if let Some(unsupported) = facts.identity.flavor.unsupported(&facts.version) {
+            self.remarks.push(format!("{address}: {unsupported}, so a failover may fail"));
+        }
         if let Some(channel) = &channel {
             let above = Via::Source { replica: Some(address.clone()) };
             self.enqueue(externally_reachable(&channel.source, &address), above)?;

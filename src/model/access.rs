@@ -12,6 +12,8 @@ use super::{
 pub const PERSISTED: &str = "persisted_value_of_";
 /// The name in [`Access::settings`] of the `read_only` value that comes from MariaDB's configuration files.
 pub const CONFIGURED_READ_ONLY: &str = "configured_read_only";
+/// The name in [`Access::settings`] that is present if the semi-sync variables say `master` and `slave`.
+pub const OLD_SEMI_SYNC_NAMES: &str = "old_semi_sync_names";
 
 /// The findings of one node's access check on one server. They contain no secrets.
 #[derive(Debug, Clone, PartialEq)]
@@ -103,6 +105,18 @@ impl Access {
             Login::Refused { worked, .. } => *worked,
             Login::Unknown { .. } => false,
         }
+    }
+
+    /// Returns whether the server is MySQL before 8.0.
+    pub fn is_before_mysql_8(&self) -> bool {
+        self.flavor.is_before_mysql_8(&self.version)
+    }
+
+    /// Returns whether the server has `SET PERSIST_ONLY` and Quorate's account may use it.
+    pub fn may_persist(&self) -> bool {
+        self.flavor == Flavor::MySql
+            && !self.is_before_mysql_8()
+            && self.grants.as_ref().is_some_and(Grants::may_persist)
     }
 
     /// Returns the value of a variable in MySQL's `mysqld-auto.cnf`.

@@ -142,6 +142,40 @@ pub struct Version {
     pub text: String,
 }
 
+/// The words that every description of an unsupported version contains.
+pub const NOT_SUPPORTED: &str = "is not a supported version";
+
+impl Flavor {
+    /// Returns the oldest supported version. Earlier MySQL lacks `transaction_read_only`, and earlier MariaDB
+    /// lacks the privileges that the manual lists.
+    pub fn oldest_supported(self) -> (u16, u16, u16) {
+        match self {
+            Self::MySql => (5, 7, 20),
+            Self::MariaDb => (10, 5, 9),
+        }
+    }
+
+    /// Returns a sentence that names `version` as unsupported, or `None` if it is supported. Versions newer
+    /// than the tested ones are assumed to work.
+    pub fn unsupported(self, version: &Version) -> Option<String> {
+        let oldest = self.oldest_supported();
+        let dotted = |(major, minor, patch): (u16, u16, u16)| format!("{major}.{minor}.{patch}");
+        let name = match self {
+            Self::MySql => "MySQL",
+            Self::MariaDb => "MariaDB",
+        };
+        (!version.at_least(oldest) && !version.is_binlog_server()).then(|| {
+            let (found, oldest) = (dotted(version.number), dotted(oldest));
+            format!("{name} {found} {NOT_SUPPORTED} (Quorate needs {oldest} or later)")
+        })
+    }
+
+    /// Returns whether `version` is MySQL before 8.0, which has no `SET PERSIST` and no dynamic privileges.
+    pub fn is_before_mysql_8(self, version: &Version) -> bool {
+        self == Self::MySql && !version.at_least((8, 0, 0))
+    }
+}
+
 impl Version {
     pub fn at_least(&self, number: (u16, u16, u16)) -> bool {
         self.number >= number
@@ -214,6 +248,23 @@ mod tests {
             assert_eq!(text.parse::<Version>().unwrap().number, number, "{text}");
         }
         assert!("MariaDB".parse::<Version>().is_err());
+    }
+
+    #[test]
+    fn only_old_versions_are_unsupported() {
+        for (flavor, version, named) in [
+            (Flavor::MySql, "5.6.51-log", Some("MySQL 5.6.51")),
+            (Flavor::MySql, "5.7.19", Some("MySQL 5.7.19")),
+            (Flavor::MySql, "5.7.20-log", None),
+            (Flavor::MySql, "26.1.0", None),
+            (Flavor::MariaDb, "5.5.5-10.4.32-MariaDB", Some("MariaDB 10.4.32")),
+            (Flavor::MariaDb, "10.5.23-MariaDB", None),
+            (Flavor::MariaDb, "10.4.32 21.06.17-maxscale-BinlogRouter", None),
+        ] {
+            let found = flavor.unsupported(&version.parse().unwrap());
+            let found = found.as_deref().and_then(|text| text.split_once(NOT_SUPPORTED));
+            assert_eq!(found.map(|(name, _)| name.trim()), named, "{version}");
+        }
     }
 
     #[test]

@@ -165,7 +165,9 @@ impl From<ReadError> for Outcome {
             SessionError::OfflineMode { .. } => Self::OfflineMode(text),
             SessionError::NotMySql(_) => Self::NotMySql(text),
             SessionError::Tls(_) => Self::Tls(text),
-            SessionError::Server { .. } | SessionError::Protocol(_) => Self::Failed(text),
+            SessionError::Server { .. } | SessionError::Protocol(_) | SessionError::Unsupported(_) => {
+                Self::Failed(text)
+            }
         }
     }
 }

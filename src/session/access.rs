@@ -16,7 +16,10 @@ use super::{
     transport::LOGIN_TIMEOUT,
 };
 use crate::model::{
-    access::{Access, CONFIGURED_READ_ONLY, ChannelConnection, ExternalFailover, Login, PERSISTED},
+    access::{
+        Access, CONFIGURED_READ_ONLY, ChannelConnection, ExternalFailover, Login, OLD_SEMI_SYNC_NAMES,
+        PERSISTED,
+    },
     address::Address,
     grants::Grants,
     replication_tls::TlsOptions,
@@ -55,6 +58,10 @@ pub async fn check_access(
     let sets = session.run(&format!("{CURRENT_USER_AND_TIME}; {SETTINGS}"), remaining()).await?;
     let user_row = sets.first().and_then(ResultSet::first);
     let mut settings: Vec<(String, String)> = sets.get(1).map(settings).unwrap_or_default();
+    let is_old_name = |row: Row<'_>| row.get("variable_name") == Some("rpl_semi_sync_master_timeout");
+    if sets.get(1).is_some_and(|set| set.rows().any(is_old_name)) {
+        settings.push((OLD_SEMI_SYNC_NAMES.to_owned(), "ON".to_owned()));
+    }
     settings.extend(boot_settings(&mut session, remaining()).await?);
     let access = Access {
         flavor: session.flavor(),
@@ -128,6 +135,7 @@ async fn boot_settings(
     timeout: Duration,
 ) -> Result<Vec<(String, String)>, SessionError> {
     let sql = match session.flavor() {
+        Flavor::MySql if Flavor::MySql.is_before_mysql_8(session.version()) => return Ok(Vec::new()),
         Flavor::MySql => format!(
             "SELECT CONCAT('{PERSISTED}',VARIABLE_NAME) AS variable_name, VARIABLE_VALUE AS value FROM \
              performance_schema.persisted_variables WHERE VARIABLE_NAME LIKE '%read_only' OR VARIABLE_NAME LIKE 'rpl_semi_sync%'"

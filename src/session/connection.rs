@@ -10,6 +10,7 @@ use tokio::time::{Instant, timeout_at};
 use super::{
     Account, Purpose, ResultSet, SessionError, Tls,
     greeting::Greeting,
+    old_tls,
     settings::settings,
     transport::{self, LOGIN_TIMEOUT, REDIAL_INTERVAL, TransportHandle},
 };
@@ -78,7 +79,8 @@ pub struct Session {
 
 /// Errors that may mean that the server requires TLS. MySQL's `require_secure_transport` gives 3159. MariaDB,
 /// and accounts that require TLS, give 1045, the same as for a wrong password.
-const MAY_REQUIRE_TLS: [u16; 2] = [3159, 1045];
+const MAY_REQUIRE_TLS: [u16; 2] = [INSECURE_TRANSPORT, 1045];
+const INSECURE_TRANSPORT: u16 = 3159;
 
 /// Closes the transport when dropped, unless it was disarmed after a complete response. This handles a future
 /// that is dropped mid-await.
@@ -108,7 +110,10 @@ impl Session {
             return Err(refused);
         }
         let over_tls = SessionOptions { any_tls: true, ..options.clone() };
-        Self::log_in(address, account, &over_tls).await.map_err(|_| refused)
+        Self::log_in(address, account, &over_tls).await.map_err(|error| match error {
+            SessionError::Tls(_) if refused.code() == Some(INSECURE_TRANSPORT) => error,
+            _ => refused,
+        })
     }
 
     async fn log_in(
@@ -128,7 +133,11 @@ impl Session {
         let login = timeout_at(deadline, catch_driver_panic(Conn::new(opts))).await;
         let conn = match login {
             Ok(Ok(Ok(conn))) => conn,
-            Ok(Ok(Err(error))) => return Err(failed_login(error.into(), &transport.handle, &account.tls)),
+            Ok(Ok(Err(error))) => {
+                let error = SessionError::from(error);
+                let old_tls = old_tls::explain(&error, &transport.greeting).filter(|_| !plain);
+                return Err(old_tls.unwrap_or_else(|| failed_login(error, &transport.handle, &account.tls)));
+            }
             Ok(Err(driver_panic)) => return Err(driver_panic),
             Err(_) => return Err(SessionError::Silent { awaited: "login", after: options.login_within }),
         };
@@ -148,6 +157,11 @@ impl Session {
     /// Returns the server's version, according to its greeting.
     pub fn version(&self) -> &Version {
         &self.greeting.version
+    }
+
+    /// Returns the error that names the server's version, if that is unsupported.
+    pub(super) fn unsupported(&self) -> Option<SessionError> {
+        self.flavor().unsupported(self.version()).map(SessionError::Unsupported)
     }
 
     /// Returns whether the server offers TLS, according to its greeting.
@@ -213,6 +227,13 @@ impl Session {
             }
             Ok(Ok(response)) => response,
         };
+        // The session settings are the first statement that an old server rejects.
+        if settings.is_some()
+            && sets.is_empty()
+            && let Some(unsupported) = self.unsupported()
+        {
+            return Err(unsupported);
+        }
         close_guard.0 = None;
         self.conn = Some(conn);
         if settings.is_some() && !sets.is_empty() {

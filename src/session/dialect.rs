@@ -176,6 +176,20 @@ impl Profile {
         }
     }
 
+    /// Returns whether the server is MySQL before 8.0.
+    pub(crate) fn is_before_mysql_8(&self) -> bool {
+        self.flavor.is_before_mysql_8(&self.version)
+    }
+
+    /// Returns the statement that loads the source side of semi-sync, or else the replica side.
+    pub(crate) fn install_semi_sync(&self, source_side: bool) -> String {
+        let available =
+            if self.version.at_least((8, 0, 26)) { SemiSyncNames::New } else { SemiSyncNames::Old };
+        let names = self.semi_source.or(self.semi_replica).unwrap_or(available);
+        let plugin = if source_side { names.source() } else { names.replica() };
+        format!("INSTALL PLUGIN {plugin} SONAME '{}.so'", plugin.replace("rpl_semi_sync", "semisync"))
+    }
+
     /// Returns the statements of one probe, in order.
     pub(crate) fn statements(&self, inventory: bool) -> Vec<(Part, String)> {
         let mut all = vec![
@@ -184,7 +198,7 @@ impl Profile {
             (Part::Channels, self.channels().to_owned()),
         ];
         if self.flavor == Flavor::MySql {
-            all.push((Part::Heartbeats, MYSQL_HEARTBEATS.to_owned()));
+            all.push((Part::Heartbeats, self.heartbeats()));
         }
         if inventory {
             all.push((Part::Replicas, self.replicas().to_owned()));
@@ -200,7 +214,7 @@ impl Profile {
                 all.push((Part::Purged, FIRST_EVENTS.to_owned()));
             }
             all.extend(
-                self.replication_group.map(|kind| (Part::Alliance, replication_group_query(kind).to_owned())),
+                self.replication_group.map(|kind| (Part::Alliance, self.replication_group_query(kind))),
             );
         }
         // On MariaDB, the ownership markers identify a server whose `server_uid` changed with its network
@@ -228,7 +242,10 @@ impl Profile {
         if self.server_uid && self.flavor == Flavor::MariaDb {
             names.push("server_uid");
         }
-        let mut columns: Vec<String> = names.iter().map(|name| format!("@@{name} AS {name}")).collect();
+        // On MySQL 5.7, `gtid_executed` without a scope is the session's value.
+        let scope = |name: &str| if name == "gtid_executed" { "global." } else { "" };
+        let mut columns: Vec<String> =
+            names.iter().map(|name| format!("@@{}{name} AS {name}", scope(name))).collect();
         // MySQL 8.0.26 renamed this variable. 9.x still accepts the old name, but later versions may not.
         let new = self.flavor == Flavor::MySql && self.version.at_least((8, 0, 26));
         let updates = if new { "log_replica_updates" } else { "log_slave_updates" };
@@ -310,13 +327,41 @@ impl Profile {
             self.process_list()
         )
     }
-}
 
-/// The query for heartbeats. The server computes their age, because its clock may differ from this node's.
-const MYSQL_HEARTBEATS: &str = "SELECT s.CHANNEL_NAME AS channel_name, s.COUNT_RECEIVED_HEARTBEATS AS heartbeats, \
-    TIMESTAMPDIFF(MICROSECOND, s.LAST_HEARTBEAT_TIMESTAMP, NOW(6)) AS age_us, c.HEARTBEAT_INTERVAL AS period_s \
-    FROM performance_schema.replication_connection_status s \
-    JOIN performance_schema.replication_connection_configuration c ON c.CHANNEL_NAME = s.CHANNEL_NAME";
+    /// Returns the query for heartbeats. The server computes their age, because its clock may differ from
+    /// this node's. MySQL 5.7 records the time in whole seconds, which would make a recent heartbeat look
+    /// overdue, so only the count is used there.
+    fn heartbeats(&self) -> String {
+        let age = match self.is_before_mysql_8() {
+            true => "NULL",
+            false => "TIMESTAMPDIFF(MICROSECOND, s.LAST_HEARTBEAT_TIMESTAMP, NOW(6))",
+        };
+        format!(
+            "SELECT s.CHANNEL_NAME AS channel_name, s.COUNT_RECEIVED_HEARTBEATS AS heartbeats, \
+             {age} AS age_us, c.HEARTBEAT_INTERVAL AS period_s \
+             FROM performance_schema.replication_connection_status s \
+             JOIN performance_schema.replication_connection_configuration c ON c.CHANNEL_NAME = s.CHANNEL_NAME"
+        )
+    }
+
+    /// Returns the query for the replication group: one row per member for Group Replication, one row per
+    /// status variable for Galera.
+    fn replication_group_query(&self, kind: ReplicationGroupKind) -> String {
+        let role = if self.is_before_mysql_8() { "''" } else { "MEMBER_ROLE" };
+        match kind {
+            ReplicationGroupKind::GroupReplication => format!(
+                "SELECT MEMBER_HOST AS host, MEMBER_PORT AS port, MEMBER_STATE AS state, {role} AS role, \
+                 MEMBER_ID=@@server_uuid AS own, @@group_replication_group_name AS name \
+                 FROM performance_schema.replication_group_members"
+            ),
+            ReplicationGroupKind::Galera => {
+                "SHOW GLOBAL STATUS WHERE Variable_name IN ('wsrep_cluster_state_uuid','wsrep_local_state_comment',\
+                 'wsrep_incoming_addresses','wsrep_cluster_status')"
+                    .to_owned()
+            }
+        }
+    }
+}
 
 /// Returns the query for ownership markers. It returns no rows, and no error, if the schema is missing or
 /// hidden from the account. Table comments are more expensive to read than names, so only an inventory reads
@@ -328,22 +373,6 @@ fn ownership_markers_query(inventory: bool) -> String {
          AND TABLE_NAME LIKE '{}%'",
         ownership::PREFIX.replace('_', "\\_")
     )
-}
-
-/// Returns the query for the replication group: one row per member for Group Replication, one row per status
-/// variable for Galera.
-fn replication_group_query(kind: ReplicationGroupKind) -> &'static str {
-    match kind {
-        ReplicationGroupKind::GroupReplication => {
-            "SELECT MEMBER_HOST AS host, MEMBER_PORT AS port, MEMBER_STATE AS state, MEMBER_ROLE AS role, \
-             MEMBER_ID=@@server_uuid AS own, @@group_replication_group_name AS name \
-             FROM performance_schema.replication_group_members"
-        }
-        ReplicationGroupKind::Galera => {
-            "SHOW GLOBAL STATUS WHERE Variable_name IN ('wsrep_cluster_state_uuid','wsrep_local_state_comment',\
-             'wsrep_incoming_addresses','wsrep_cluster_status')"
-        }
-    }
 }
 
 /// The query for the hosts that have executor sessions. Only managed servers have such sessions, so they
@@ -360,3 +389,48 @@ const MAY_PROCESS: &str = "SELECT COUNT(*) AS transactions FROM information_sche
 
 const DURABILITY: &str =
     "SELECT @@sync_binlog AS sync_binlog, @@innodb_flush_log_at_trx_commit AS innodb_flush_log_at_trx_commit";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the profile of a MySQL server that has these variables, all set to `ON`.
+    fn mysql(version: &str, variables: &[&str]) -> Profile {
+        let rows = variables.iter().map(|name| vec![Some((*name).to_owned()), Some("ON".to_owned())]);
+        let result = ResultSet::new(vec!["Variable_name".into(), "Value".into()], rows.collect());
+        Profile::new(Flavor::MySql, version.parse().unwrap(), &result)
+    }
+
+    #[test]
+    fn an_inventory_uses_only_what_the_version_has() {
+        let inventory = |version| {
+            let profile = mysql(version, &["performance_schema", "group_replication_group_name"]);
+            profile.statements(true).into_iter().map(|(_, sql)| sql).collect::<Vec<_>>().join("; ")
+        };
+        let (old, new) = (inventory("5.7.20-log"), inventory("8.4.2"));
+        for newer in [
+            "SHOW REPLICA STATUS",
+            "SHOW REPLICAS",
+            "SHOW BINARY LOG STATUS",
+            "@@log_replica_updates",
+            "performance_schema.processlist",
+            "MEMBER_ROLE",
+            "LAST_HEARTBEAT_TIMESTAMP",
+        ] {
+            assert!(!old.contains(newer) && new.contains(newer), "{newer}");
+        }
+        assert!(old.contains("@@global.gtid_executed AS gtid_executed"), "{old}");
+    }
+
+    #[test]
+    fn the_suggested_plugin_exists_and_matches_the_loaded_one() {
+        for (version, loaded, side) in [
+            ("5.7.20", &[][..], "master"),
+            ("8.0.33", &["rpl_semi_sync_slave_enabled"], "master"),
+            ("8.0.33", &[], "source"),
+        ] {
+            let expected = format!("INSTALL PLUGIN rpl_semi_sync_{side} SONAME 'semisync_{side}.so'");
+            assert_eq!(mysql(version, loaded).install_semi_sync(true), expected);
+        }
+    }
+}

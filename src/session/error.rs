@@ -62,6 +62,9 @@ pub enum SessionError {
     /// The server's response could not be understood.
     #[error("unexpected response: {0}")]
     Protocol(String),
+    /// A statement failed on a server that is older than the oldest supported version.
+    #[error("{0}")]
+    Unsupported(String),
 }
 
 impl SessionError {
@@ -82,7 +85,10 @@ impl SessionError {
             }
             Self::TooManyConnections { .. } => "free connections or raise max_connections, then try again",
             Self::ShuttingDown { .. } => "try again when the server has restarted",
-            Self::OfflineMode { .. } => "grant the account CONNECTION_ADMIN, or turn offline_mode off",
+            Self::OfflineMode { .. } => {
+                "grant the account CONNECTION_ADMIN (SUPER on MySQL 5.7), or turn offline_mode off"
+            }
+            Self::Unsupported(_) => "upgrade the server",
             Self::Closed(_) | Self::Tls(_) | Self::Server { .. } | Self::Protocol(_) => return None,
         })
     }

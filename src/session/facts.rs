@@ -176,7 +176,8 @@ impl FactsReader {
             } else if lacks_privilege(&error) {
                 let missing = MissingGrant::new(profile.flavor, *part, sql, &error, &self.user);
                 if matches!(part, Part::Variables | Part::Status | Part::Channels) {
-                    return Err(missing.into());
+                    // An unsupported version may not know the privilege.
+                    return Err(session.unsupported().map_or(missing.into(), ReadError::from));
                 }
                 profile.skipped.push(*part);
                 if *part == Part::MayProcess {
@@ -187,7 +188,7 @@ impl FactsReader {
                 renewed = true;
                 self.profile = None;
             } else {
-                return Err(error.into());
+                return Err(session.unsupported().unwrap_or(error).into());
             }
         }
     }

@@ -4,9 +4,11 @@
 //! chaos install` fills, else from `PATH`. If none is found, the test prints that it was skipped and passes.
 #![allow(dead_code)]
 
+mod install;
 pub mod ports;
 #[path = "../../chaos/src/release.rs"]
 mod release;
+pub mod rsa;
 
 use std::{
     fs,
@@ -16,6 +18,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+pub use install::Install;
 use mysql_async::{Conn, OptsBuilder, Row, Value, prelude::Queryable};
 use ports::free_port;
 use quorate::{
@@ -27,7 +30,6 @@ use quorate::{
     },
     session::{Account, Reading, Secret, Tls},
 };
-use release::Release;
 use tokio::sync::{Mutex, MutexGuard};
 
 /// Timeout for every wait in a live test. It is generous, because these tests do not measure speed.
@@ -37,97 +39,6 @@ pub const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
 pub async fn one_at_a_time() -> MutexGuard<'static, ()> {
     static TURN: Mutex<()> = Mutex::const_new(());
     TURN.lock().await
-}
-
-/// A server program and its directories.
-#[derive(Debug, Clone)]
-pub struct Install {
-    pub flavor: Flavor,
-    program: PathBuf,
-    usr: PathBuf,
-    release: Release,
-}
-
-impl Install {
-    /// Finds the server program for `flavor`. If there is none, prints a "skipped" line and returns `None`.
-    pub fn find(flavor: Flavor) -> Option<Self> {
-        let (variable, program, bundle) = match flavor {
-            Flavor::MySql => ("QUORATE_MYSQLD", "mysqld", "mysql"),
-            Flavor::MariaDb => ("QUORATE_MARIADBD", "mariadbd", "mariadb"),
-        };
-        let bundle = target_dir().join("servers").join(bundle);
-        if let Some(named) = std::env::var_os(variable).filter(|name| !name.is_empty()) {
-            return Some(Self::on_host(flavor, PathBuf::from(named)));
-        }
-        let unpacked = bundle.join("bin").join(program);
-        if unpacked.exists() {
-            return Some(Self::new(flavor, unpacked, bundle.join("root/usr")));
-        }
-        let path = std::env::var_os("PATH").unwrap_or_default();
-        let dirs = std::env::split_paths(&path).chain([PathBuf::from("/usr/sbin")]);
-        let found = dirs.map(|dir| dir.join(program)).find(|path| path.is_file());
-        if found.is_none() {
-            eprintln!("skipped: no {program} (set {variable}, or run `cargo chaos install`)");
-        }
-        found.map(|program| Self::on_host(flavor, program))
-    }
-
-    fn on_host(flavor: Flavor, program: PathBuf) -> Self {
-        // Maps .../usr/sbin/mysqld to .../usr, and a wrapper script of the chaos harness to the unpacked root
-        // that it runs.
-        let real = program.canonicalize().unwrap();
-        let above = real.parent().and_then(Path::parent).unwrap();
-        let unpacked = above.join("root/usr");
-        let usr = if unpacked.exists() { unpacked } else { above.to_path_buf() };
-        Self::new(flavor, program, usr)
-    }
-
-    fn new(flavor: Flavor, program: PathBuf, usr: PathBuf) -> Self {
-        let version = Command::new(&program).arg("--version").output().unwrap().stdout;
-        let version = String::from_utf8_lossy(&version);
-        let release = Release::read(&version).unwrap_or_else(|| panic!("{}: {version}", program.display()));
-        assert_eq!(
-            release.is_mariadb,
-            flavor == Flavor::MariaDb,
-            "{} is not a {flavor} server",
-            program.display()
-        );
-        Self { flavor, program, usr, release }
-    }
-
-    /// Translates a statement or an option into the syntax of this server version.
-    pub fn translate(&self, text: &str) -> String {
-        self.release.translate(text)
-    }
-
-    fn first_existing(&self, choices: &[&str]) -> PathBuf {
-        let found = choices.iter().map(|choice| self.usr.join(choice)).find(|path| path.exists());
-        found.unwrap_or_else(|| self.usr.join(choices[0]))
-    }
-
-    fn base_args(&self, data: &Path) -> Vec<String> {
-        // Each server needs its own tmpdir: at startup, MariaDB deletes all temporary tables in that
-        // directory, including those of other servers.
-        let tmp = data.with_file_name("tmp");
-        fs::create_dir_all(&tmp).unwrap();
-        let mut args = vec![
-            "--no-defaults".to_owned(),
-            "--user=root".into(),
-            format!("--basedir={}", self.usr.display()),
-            format!("--plugin-dir={}", self.first_existing(&["lib/mysql/plugin", "lib/plugin"]).display()),
-            format!("--lc-messages-dir={}", self.share().display()),
-            format!("--datadir={}", data.display()),
-            format!("--tmpdir={}", tmp.display()),
-        ];
-        if self.flavor == Flavor::MySql {
-            args.push("--secure-file-priv=".into());
-        }
-        args
-    }
-
-    fn share(&self) -> PathBuf {
-        self.first_existing(&["share/mysql", "share/mariadb", "share"])
-    }
 }
 
 fn target_dir() -> PathBuf {
@@ -172,7 +83,8 @@ impl Drop for Server {
 fn run_dir() -> &'static Path {
     static DIR: OnceLock<PathBuf> = OnceLock::new();
     DIR.get_or_init(|| {
-        let all = target_dir().join("live");
+        let scratch = std::env::var_os("QUORATE_SCRATCH").filter(|folder| !folder.is_empty());
+        let all = scratch.map_or_else(target_dir, PathBuf::from).join("live");
         let dir = all.join(std::process::id().to_string());
         fs::create_dir_all(&dir).unwrap();
         // Remove the directories of test processes that no longer exist.
@@ -444,6 +356,7 @@ fn options(flavor: Flavor, number: u32, port: u16) -> Vec<String> {
     let own: &[&str] = match flavor {
         Flavor::MySql => &[
             "--gtid-mode=ON",
+            "--log-replica-updates=ON",
             "--enforce-gtid-consistency=ON",
             "--mysqlx=OFF",
             "--performance-schema=OFF",
@@ -574,7 +487,9 @@ fn initialise(install: &Install, data: &Path) {
                 "maria_add_gis_sp_bootstrap",
                 "sys_schema",
             ];
-            for name in files {
+            // The schema `sys` came with MariaDB 10.6.
+            let has_sys = install.release.number >= [10, 6, 0];
+            for name in files.into_iter().filter(|name| has_sys || *name != "sys_schema") {
                 let choices =
                     ["mysql_", "mariadb_", ""].map(|prefix| share.join(format!("{prefix}{name}.sql")));
                 let path = choices.iter().find(|path| path.exists()).unwrap();

@@ -69,9 +69,11 @@ pub async fn bad_topologies(flavor: Flavor) {
     );
 
     let grant = if flavor == Flavor::MySql { "REPLICATION CLIENT" } else { "SLAVE MONITOR" };
-    one.sql(&format!("SET sql_log_bin=0; REVOKE {grant} ON *.* FROM 'quorate'@'%'")).await;
+    // On MySQL 5.7 the account has SUPER, which includes that grant.
+    let held = if install.is_mysql_5_7() { "REPLICATION CLIENT, SUPER" } else { grant };
+    one.sql(&format!("SET sql_log_bin=0; REVOKE {held} ON *.* FROM 'quorate'@'%'")).await;
     assert_discovery_refused(&group, &one, "LOGIN_FAILED", &[&here, &format!("GRANT {grant} ON *.* TO")]);
-    one.sql(&format!("SET sql_log_bin=0; GRANT {grant} ON *.* TO 'quorate'@'%'")).await;
+    one.sql(&format!("SET sql_log_bin=0; GRANT {held} ON *.* TO 'quorate'@'%'")).await;
 
     // A second server with server_id 1. Its replication cannot start, but the channel exists.
     let mut twin = Server::start(&install, 1, &[]).await;

@@ -169,7 +169,7 @@ async fn a_missing_grant_is_refused_with_the_servers_message(install: Install) {
     let end = run(&executor, &target, Action::MakeReadOnly { lock_wait_s: 1 }).await;
     eprintln!("{end}");
     let StepEnd::Refused { why } = end else { panic!("{end}") };
-    assert!(why.contains("READ") || why.contains("SYSTEM_VARIABLES_ADMIN"), "{why}");
+    assert!(why.contains("READ") || why.contains(&install.translate("SYSTEM_VARIABLES_ADMIN")), "{why}");
     assert!(server.facts().await.writable());
 }
 

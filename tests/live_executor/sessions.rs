@@ -21,6 +21,9 @@ on_both! {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_server_is_entered_by_its_administrative_port() {
     scenario(Flavor::MySql, async |install| {
+        if install.is_mysql_5_7() {
+            return eprintln!("skipped: MySQL 5.7 has no administrative port");
+        }
         let port = format!("--admin-port={}", live::ports::free_port());
         let more = ["--admin-address=127.0.0.1", &port, "--max-connections=12"];
         let server = Server::start(&install, 1, &more).await;
@@ -173,7 +176,11 @@ async fn a_permit_does_not_cover_a_session_that_took_its_lock_later(install: Ins
 }
 
 async fn blockers_are_listed_and_writers_killed(install: Install) {
-    let server = Server::start(&install, 1, &["--performance-schema=ON"]).await;
+    let mut options = vec!["--performance-schema=ON"];
+    options.extend(
+        install.is_mysql_5_7().then_some("--performance-schema-instrument=wait/lock/metadata/sql/mdl=ON"),
+    );
+    let server = Server::start(&install, 1, &options).await;
     let executor = executor(1);
     let target = server.target().await;
     let mut idle = server.app().await;
@@ -265,7 +272,7 @@ async fn prepared_xa_transactions_are_named(install: Install) {
         coordinator.query_drop(sql).await.expect(sql);
     }
     coordinator.disconnect().await.expect("the coordinator disconnects");
-    if install.flavor == Flavor::MySql {
+    if install.flavor == Flavor::MySql && !install.is_mysql_5_7() {
         let description = named().await;
         assert!(description.contains("1 prepared XA transaction (grant XA_RECOVER_ADMIN"), "{description}");
         server.sql(&format!("GRANT XA_RECOVER_ADMIN ON *.* TO '{}'@'%'", account().user)).await;

@@ -22,8 +22,12 @@ on_both! {
 struct ServerCertificates(tempfile::TempDir);
 
 impl ServerCertificates {
-    fn new() -> Self {
+    fn new(install: &Install) -> Self {
         let folder = tempfile::tempdir().unwrap();
+        if install.has_old_tls() {
+            live::rsa::write_certificates(folder.path());
+            return Self(folder);
+        }
         let ca = authority("servers");
         std::fs::write(folder.path().join("ca.pem"), ca.pem()).unwrap();
         leaf(folder.path(), "server", &["127.0.0.1"], &ca);
@@ -43,11 +47,7 @@ impl ServerCertificates {
 
 /// Starts a server that offers no TLS.
 async fn start_without_tls(install: &Install, number: u32) -> Server {
-    let options: &[&str] = match install.flavor {
-        Flavor::MySql => &["--tls-version="],
-        Flavor::MariaDb => &[],
-    };
-    Server::start(install, number, options).await
+    Server::start(install, number, &[install.without_tls()]).await
 }
 
 fn pointed_at(source: &Server) -> Action {
@@ -55,7 +55,7 @@ fn pointed_at(source: &Server) -> Action {
 }
 
 async fn a_new_channel_is_encrypted_where_the_source_offers_it(install: Install) {
-    let certificates = ServerCertificates::new();
+    let certificates = ServerCertificates::new(&install);
     let (with, without) = (certificates.start(&install, 1).await, start_without_tls(&install, 2).await);
     let replica = Server::start(&install, 3, &[]).await;
     let executor = executor(1);
@@ -75,7 +75,7 @@ async fn a_new_channel_is_encrypted_where_the_source_offers_it(install: Install)
 }
 
 async fn a_former_primary_gets_its_earlier_tls_settings_back(install: Install) {
-    let certificates = ServerCertificates::new();
+    let certificates = ServerCertificates::new(&install);
     let (one, two) = (certificates.start(&install, 1).await, certificates.start(&install, 2).await);
     two.replicate_from(&one).await;
     let ca = certificates.path("ca.pem");
@@ -146,6 +146,7 @@ async fn missing_grants_are_found(install: Install) {
     assert!(access.replication.allows_replication() && access.movers.is_empty(), "{access:?}");
     assert!(access.clock_off_ms.is_some_and(|ms| ms.abs() < 2_000), "{access:?}");
     let all: &[&str] = match install.flavor {
+        Flavor::MySql if install.is_mysql_5_7() => &["REPLICATION SLAVE", "RELOAD", "SUPER"],
         Flavor::MySql => &[
             "REPLICATION SLAVE",
             "RELOAD",
@@ -179,7 +180,10 @@ async fn missing_grants_are_found(install: Install) {
     let role = format!(
         "CREATE ROLE ops; GRANT RELOAD ON *.* TO ops; GRANT ops TO quorate; REVOKE RELOAD ON *.* FROM quorate; {role}"
     );
-    server.sql(&role).await;
+    match install.is_mysql_5_7() {
+        true => eprintln!("skipped: MySQL 5.7 has no roles"),
+        false => server.sql(&role).await,
+    }
     assert_eq!(missing(&*inspect_server().await), vec![]);
 
     server.sql("REVOKE REPLICATION SLAVE ON *.* FROM repl").await;

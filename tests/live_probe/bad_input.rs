@@ -55,6 +55,8 @@ async fn each_missing_grant_is_named(install: Install) {
     server.sql(&format!("REVOKE {essential} ON *.* FROM 'quorate'@'%'")).await;
     if install.flavor == Flavor::MariaDb {
         server.sql("REVOKE REPLICATION SLAVE ADMIN ON *.* FROM 'quorate'@'%'").await;
+    } else if install.is_mysql_5_7() {
+        server.sql("REVOKE SUPER ON *.* FROM 'quorate'@'%'").await;
     }
     let error = read(&server.address(), &account()).await.expect_err("a missing grant");
     let ReadError::Grant(missing) = error else { panic!("{error}") };
@@ -89,6 +91,17 @@ async fn names_and_ipv6_addresses_are_dialled(install: Install) {
         let address = Address::new(host, server.port);
         read(&address, &account()).await.unwrap_or_else(|error| panic!("{address}: {error}"));
     }
+}
+
+/// MariaDB can pose as any version. Like a real MySQL 5.6, it then rejects the session settings.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unsupported_version_is_named() {
+    scenario(Flavor::MariaDb, async |install| {
+        let server = Server::start(&install, 1, &["--version=5.6.51"]).await;
+        let error = read(&server.address(), &account()).await.expect_err("an old version");
+        assert!(error.to_string().starts_with("MySQL 5.6.51 is not a supported version"), "{error}");
+    })
+    .await;
 }
 
 /// MariaDB has authentication plugins other than its default, `mysql_native_password`.

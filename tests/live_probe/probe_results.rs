@@ -34,7 +34,10 @@ async fn facts_of_a_pair_are_read(install: Install) {
     assert_eq!((channel.receiver, channel.applier_running, channel.by_gtid), (Receiver::Running, true, true));
     assert_eq!((&channel.source, channel.source_server_id), (&primary.address(), Some(1)));
     assert_eq!(channel.heartbeat_period_ms, Some(500));
-    assert_eq!(channel.heartbeat_age_ms.is_some(), install.flavor == Flavor::MySql);
+    assert_eq!(
+        channel.heartbeat_age_ms.is_some(),
+        install.flavor == Flavor::MySql && !install.is_mysql_5_7()
+    );
     assert!(channel.heartbeat_age_ms.is_none_or(|age| age < 40_000), "{:?}", channel.heartbeat_age_ms);
     assert!(f.executed.contains(&primary.facts().await.executed));
 

@@ -89,6 +89,9 @@ async fn login(server: &Server, settings: &TlsSettings) -> Result<(), SessionErr
 #[tokio::test(flavor = "multi_thread")]
 async fn the_certificate_a_mysql_makes_for_itself_is_checked_against_its_authority() {
     let Some(install) = Install::find(Flavor::MySql) else { return };
+    if install.has_old_tls() {
+        return eprintln!("skipped: MySQL before 5.7.28 does not generate certificates");
+    }
     let _turn = one_at_a_time().await;
     let server = Server::start(&install, 1, &[]).await;
     let settings =
@@ -102,7 +105,25 @@ async fn start(install: &Install, options: &[String]) -> Server {
     Server::start(install, 1, &options).await
 }
 
+/// Checks the errors for a server without TLS 1.2, when the node requires TLS and when the server does.
+async fn an_old_tls_version_is_named(install: Install) {
+    let files = Authority::new("ours");
+    live::rsa::write_certificates(files.dir.path());
+    let server = start(&install, &files.server_options("server")).await;
+    let settings =
+        TlsSettings { ca: files.path("ca.pem"), identity: None, check_name: false, host_name: None };
+    let error = login(&server, &settings).await.expect_err("no common TLS version");
+    assert!(error.to_string().contains("only TLS 1.0 and 1.1"), "{error}");
+    server.sql("SET GLOBAL require_secure_transport=ON").await;
+    let error = read_once(&server.address(), &account(), 9, false, WAIT_TIMEOUT).await.expect_err("no login");
+    assert!(error.to_string().contains("only TLS 1.0 and 1.1"), "{error}");
+}
+
 async fn certificates_are_verified_and_each_failure_is_named(install: Install) {
+    if install.has_old_tls() {
+        eprintln!("skipped: MySQL before 5.7.28 has no TLS 1.2; only the error that says so is tested");
+        return an_old_tls_version_is_named(install).await;
+    }
     let (ours, theirs) = (Authority::new("ours"), Authority::new("theirs"));
     ours.sign("server", [127, 0, 0, 1], 2100);
     ours.sign("elsewhere", [127, 0, 0, 9], 2100);
@@ -143,10 +164,6 @@ async fn certificates_are_verified_and_each_failure_is_named(install: Install) {
     }
     drop(server);
 
-    let none = match install.flavor {
-        Flavor::MySql => "--tls-version=",
-        Flavor::MariaDb => "--skip-ssl",
-    };
-    let server = start(&install, &[none.to_owned()]).await;
+    let server = start(&install, &[install.without_tls().to_owned()]).await;
     is_tls(login(&server, &plain()).await, "no TLS");
 }

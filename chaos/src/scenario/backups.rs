@@ -5,7 +5,10 @@
 //! other, and a switchover to a blocked replica must not interrupt writes.
 
 use super::{Scenario, harmless_partitions::wait_for_write};
-use crate::{flavor::Flavor, record::Outcome, server::Server, sql::Db, test_env::TestEnv, wait};
+use crate::{
+    flavor::Flavor, harness_error::HarnessError, record::Outcome, server::Server, sql::Db, test_env::TestEnv,
+    wait,
+};
 use anyhow::{Context, Result};
 use std::time::{Duration, Instant};
 
@@ -146,6 +149,10 @@ async fn lock(env: &mut TestEnv<'_>, server: &Server) -> Result<Db> {
         (db.value(marker).await.ok()?.as_deref() == Some("1")).then_some(())
     })
     .await?;
+    let version = db.value("SELECT @@version").await?.unwrap_or_default();
+    if env.record.variant == LOCKS[1] && version.starts_with("5.") {
+        return Err(HarnessError::Skipped("MySQL 5.7 has no LOCK INSTANCE FOR BACKUP".into()).into());
+    }
     for statement in lock_statements(env).0 {
         db.exec(statement).await.with_context(|| format!("{statement} on {server}"))?;
     }

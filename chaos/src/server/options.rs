@@ -104,7 +104,13 @@ pub fn member(install: &Install, settings: &Settings, number: usize, ip: IpAddr,
         format!("--report-host={ip}"),
         format!("--report-port={port}"),
     ];
-    let configured = from_settings(install.flavor, settings, number);
+    let mut configured = from_settings(install.flavor, settings, number);
+    if install.release.is_mysql_5_7() {
+        // Named channels need these, which later versions have by default.
+        configured.extend(
+            ["--master-info-repository=TABLE", "--relay-log-info-repository=TABLE"].map(str::to_owned),
+        );
+    }
     identity.into_iter().chain(configured).map(|option| install.release.translate(&option).into()).collect()
 }
 

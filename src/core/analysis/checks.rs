@@ -2,6 +2,7 @@
 //! `problems` and `plan` show those that have a problem code (`analysis::members::access`). A discovery is
 //! refused if a grant is missing.
 
+mod advice;
 pub mod grants;
 mod limits;
 mod replication;

@@ -108,7 +108,7 @@ pub(super) fn persist(cx: &Context<'_>) -> Vec<Finding> {
     };
     let finding = |(member, facts): (&Member, &ServerFacts)| {
         let access = cx.observation(&member.server)?.access.as_deref()?;
-        let is_allowed = access.grants.as_ref().is_some_and(|grants| grants.may_persist())
+        let is_allowed = access.may_persist()
             && member.state == MemberState::Normal
             && cx.state.rejoin_task_of(&member.server).is_none();
         let settings =

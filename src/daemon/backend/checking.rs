@@ -22,7 +22,7 @@ use crate::{
         structure::{Cluster, Member},
     },
     daemon::{discovery, observer::ProbeSnapshot},
-    model::server::{ClusterId, ServerId},
+    model::server::{ClusterId, NOT_SUPPORTED, ServerId},
     proto::v1::{CheckRequest, topology_client::TopologyClient},
 };
 
@@ -123,7 +123,15 @@ impl NodeBackend {
             let of_server = |member: &&Member| {
                 let server = ServerView::new(&view, None, member);
                 let address = member.address.to_string();
-                let unreached = unreachable_reason(&server).map(|what| {
+                let unsupported = unsupported_version(&server).map(|text| CheckFinding {
+                    check: "version".to_owned(),
+                    server: address.clone(),
+                    text,
+                    mend: "upgrade the server".to_owned(),
+                    nodes: [me].into(),
+                });
+                let unreached = unreachable_reason(&server).filter(|what| !what.contains(NOT_SUPPORTED));
+                let unreached = unreached.map(|what| {
                     let fix = "start the server, or make its port reachable from this node".to_owned();
                     checks::Finding { check: Check::Ports, what, mend: fix }
                 });
@@ -133,15 +141,14 @@ impl NodeBackend {
                         .map(|lost| lost.to_string())
                 });
                 let found = unreached.into_iter().chain(unconfirmed).chain(checks::run_all(&server));
-                found
-                    .map(move |found| CheckFinding {
-                        check: found.check.name().to_owned(),
-                        server: address.clone(),
-                        text: found.what,
-                        mend: found.mend,
-                        nodes: [me].into(),
-                    })
-                    .collect::<Vec<_>>()
+                let found = found.map(move |found| CheckFinding {
+                    check: found.check.name().to_owned(),
+                    server: address.clone(),
+                    text: found.what,
+                    mend: found.mend,
+                    nodes: [me].into(),
+                });
+                unsupported.into_iter().chain(found).collect::<Vec<_>>()
             };
             selected.iter().flat_map(of_server).collect::<Vec<_>>()
         });
@@ -188,7 +195,13 @@ impl NodeBackend {
         let mut lacking: BTreeMap<String, (String, Vec<String>)> = BTreeMap::new();
         for (member, inspected) in found.members.iter().zip(inspected) {
             let Ok(Some(access)) = inspected else { continue };
-            for (what, fix) in grants::missing(&access) {
+            let missing = grants::missing(&access);
+            // An unsupported version would reject the suggested statement.
+            if let Some(why) = access.flavor.unsupported(&access.version).filter(|_| !missing.is_empty()) {
+                let (address, why) = (member.address.clone(), format!("{why}; upgrade the server"));
+                return Err(Failure::Server { trouble: ServerErrorKind::NotAServer, address, why });
+            }
+            for (what, fix) in missing {
                 lacking.entry(fix).or_insert((what, Vec::new())).1.push(member.address.to_string());
             }
         }
@@ -294,6 +307,15 @@ fn node_finding(node: u64, check: Check, text: String, fix: String) -> CheckFind
         text,
         mend: fix,
         nodes: [node].into(),
+    }
+}
+
+/// Names the server's version if it is unsupported. A server that is too old to be read has no facts, but
+/// the error of its probes names the version.
+fn unsupported_version(server: &ServerView<'_>) -> Option<String> {
+    match &server.presence {
+        ServerReachability::Away { how, .. } if how.contains(NOT_SUPPORTED) => Some(how.clone()),
+        _ => server.facts.and_then(|facts| facts.identity.flavor.unsupported(&facts.version)),
     }
 }
 

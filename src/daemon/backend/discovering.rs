@@ -243,7 +243,9 @@ fn discover_failure(error: DiscoverError) -> Failure {
                 | session::ReadError::Session(SessionError::AccessDenied { .. }) => {
                     ServerErrorKind::LoginFailed
                 }
-                session::ReadError::Session(SessionError::NotMySql(_)) => ServerErrorKind::NotAServer,
+                session::ReadError::Session(SessionError::NotMySql(_) | SessionError::Unsupported(_)) => {
+                    ServerErrorKind::NotAServer
+                }
                 session::ReadError::Session(_) => ServerErrorKind::Unreachable,
             };
             let remedy = match &why {

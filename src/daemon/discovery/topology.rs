@@ -200,7 +200,7 @@ fn adopt_as_primary(member: &mut Member, facts: &ServerFacts) -> Vec<String> {
     (member.source, member.channels) = (None, 0);
     vec![format!(
         "{address} is the primary, but still has a stopped replication channel from {source}, which \
-         would start when the server restarts. Remove it with RESET REPLICA ALL"
+         would start when the server restarts. Remove it with RESET REPLICA ALL (MySQL 5.7: RESET SLAVE ALL)"
     )]
 }
 

@@ -27,11 +27,11 @@ pub(super) async fn set(run: &mut StepRun<'_>, name: &str, on: bool) -> Result<S
             run.note("the semi-sync replica plugin is not loaded");
             return Ok(done(run.facts().await?));
         }
-        return Err(run.refuse(
-            "the semi-sync replica plugin is not loaded. Run INSTALL PLUGIN rpl_semi_sync_replica \
-             SONAME 'semisync_replica.so'. If that fails with error 1290, switch super_read_only off \
-             while you run it",
-        ));
+        return Err(run.refuse(format!(
+            "the semi-sync replica plugin is not loaded. Run {}. If that fails with error 1290, switch \
+             super_read_only off while you run it",
+            profile.install_semi_sync(false)
+        )));
     };
     let facts = sessions::kill_stale_sessions(run).await?;
     let is_receiving = channel(&facts, name).is_some_and(|found| found.receiver != Receiver::Stopped);

@@ -14,6 +14,7 @@ use crate::{
     model::{
         facts::{Channel, Receiver, ServerFacts},
         gtid::GtidSet,
+        server::Flavor,
     },
     mutant::{Mutant, is_injected},
     session::literal,
@@ -82,7 +83,7 @@ async fn apply_all(run: &mut StepRun<'_>, name: &str, until: &GtidSet) -> Result
             // and spin.
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        facts = run.read_after(&[wait_for(&goal, wait_time)]).await?;
+        facts = wait_for(run, &goal, wait_time).await?;
     }
 }
 
@@ -113,7 +114,7 @@ pub(super) async fn start_applier(
             );
         };
         release_if_waiting(run, &facts).await?;
-        facts = run.read_after(&[wait_for(received, wait_time)]).await?;
+        facts = wait_for(run, received, wait_time).await?;
     }
 }
 
@@ -166,10 +167,30 @@ fn describe_missing(facts: &ServerFacts, channel: &Channel, until: &GtidSet) -> 
     }
 }
 
-/// Returns a statement that waits on the server for `goal`, at most for `timeout`. Both SQL functions accept
-/// fractional seconds.
-pub(super) fn wait_for(goal: &GtidSet, timeout: Duration) -> String {
-    let seconds = timeout.as_secs_f64();
+/// Waits until the server has executed `goal`, at most for `timeout`, and returns its facts.
+///
+/// MySQL 5.7 rounds the timeout down to whole seconds and so may return early. The rest of the time is then
+/// spent polling.
+pub(super) async fn wait_for(
+    run: &mut StepRun<'_>,
+    goal: &GtidSet,
+    timeout: Duration,
+) -> Result<ServerFacts, StepEnd> {
+    let until = Instant::now() + timeout;
+    let remaining = || until.saturating_duration_since(Instant::now());
+    loop {
+        let facts = run.read_after(&[wait_statement(goal, remaining())]).await?;
+        if run.flavor() == Flavor::MariaDb || facts.executed.contains(goal) || remaining() <= POLL_INTERVAL {
+            return Ok(facts);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Returns a statement that waits on the server for `goal`, at most for `timeout`.
+fn wait_statement(goal: &GtidSet, timeout: Duration) -> String {
+    // On MySQL, a timeout of zero means no timeout.
+    let seconds = timeout.as_secs_f64().max(0.001);
     match goal {
         GtidSet::MySql(set) => {
             format!("SELECT WAIT_FOR_EXECUTED_GTID_SET({},{seconds:.3})", literal(&set.to_string()))

@@ -63,7 +63,7 @@ pub(super) async fn apply_relay_log(
     } else if !found.applier_running {
         run.change_all(&[start]).await?;
     }
-    let facts = run.read_after(&[wait_for(until, WAIT.min(run.time_left() / 2))]).await?;
+    let facts = wait_for(run, until, WAIT.min(run.time_left() / 2)).await?;
     if !facts.executed.contains(until) {
         run.note("still applying");
     }
@@ -80,7 +80,7 @@ pub(super) async fn restore(run: &mut StepRun<'_>, name: &str, seconds: u64) -> 
         return Ok(done(facts));
     }
     if found.applier_running && found.delay_s == 0 && !facts.executed.contains(&found.received) {
-        facts = run.read_after(&[wait_for(&found.received, run.time_left() / 2)]).await?;
+        facts = wait_for(run, &found.received, run.time_left() / 2).await?;
     }
     let syntax = run.syntax()?;
     let mut statements = Vec::new();

@@ -42,7 +42,8 @@ const EXECUTED_EVENTS_COUNT: &str = "SELECT VARIABLE_VALUE AS n FROM information
 fn grants(flavor: Flavor) -> &'static str {
     match flavor {
         Flavor::MySql => {
-            "EVENT and SET_ANY_DEFINER (before 8.2 SET_USER_ID), and SYSTEM_USER for events of accounts that have it"
+            "EVENT and SET_ANY_DEFINER (before 8.2 SET_USER_ID, on 5.7 SUPER), and from 8.0 on SYSTEM_USER for events of \
+             accounts that have it"
         }
         Flavor::MariaDb => "EVENT, SET USER and BINLOG ADMIN",
     }

@@ -16,11 +16,11 @@ const NO_SUCH_QUERY: u16 = 1957;
 /// Returns the variable names of the source plugin, or a refusal that says how to load it.
 pub(super) fn source_names(run: &StepRun<'_>, profile: &Profile) -> Result<SemiSyncNames, StepEnd> {
     profile.semi_source.ok_or_else(|| {
-        run.refuse(
-            "the semi-sync source plugin is not loaded. Run INSTALL PLUGIN rpl_semi_sync_source \
-             SONAME 'semisync_source.so'. If that fails with error 1290, switch super_read_only off \
-             while you run it",
-        )
+        run.refuse(format!(
+            "the semi-sync source plugin is not loaded. Run {}. If that fails with error 1290, switch \
+             super_read_only off while you run it",
+            profile.install_semi_sync(true)
+        ))
     })
 }
 

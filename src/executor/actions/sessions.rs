@@ -329,10 +329,20 @@ pub(super) async fn list_blockers(run: &mut StepRun<'_>, older_than_ms: u64) -> 
     Ok(StepEnd::Done(StepReport { blockers, ..StepReport::default() }))
 }
 
+/// Returns whether `performance_schema` records metadata locks. On MySQL 5.7 it does not by default.
+async fn records_metadata_locks(run: &mut StepRun<'_>) -> Result<bool, StepEnd> {
+    let sql = "SELECT ENABLED AS enabled FROM performance_schema.setup_instruments \
+               WHERE NAME='wait/lock/metadata/sql/mdl'";
+    Ok(run.query(sql).await?.first().and_then(|set| set.first()?.switch("enabled")) == Some(true))
+}
+
 /// Lists the sessions that hold `LOCK TABLES` locks, if the server exposes metadata locks.
 async fn table_locks(run: &mut StepRun<'_>) -> Result<Vec<Blocker>, StepEnd> {
     let profile = run.profile()?;
-    if profile.flavor == Flavor::MariaDb || !profile.performance_schema {
+    let is_exposed = profile.flavor == Flavor::MySql
+        && profile.performance_schema
+        && (!profile.is_before_mysql_8() || records_metadata_locks(run).await?);
+    if !is_exposed {
         run.note("table locks could not be listed, because the server does not expose metadata locks");
         return Ok(Vec::new());
     }

@@ -1,4 +1,4 @@
-//! Reads which sessions are committing. The states were measured on MySQL 9.7 and MariaDB 10.11.
+//! Reads which sessions are committing. The states were measured on MySQL 5.7 and 9.7, and MariaDB 10.11.
 //!
 //! Sessions behind `FLUSH TABLES WITH READ LOCK`, `BACKUP STAGE` or `LOCK INSTANCE` wait for a metadata lock
 //! before their commit begins. They have other states, and are not selected.
@@ -14,6 +14,11 @@ use crate::{
 
 const WAITS_FOR_SPACE: &str = "Waiting for someone to free space";
 
+/// The condition for a committing session on MySQL 5.7, which has no state for it. An autocommit statement
+/// commits in `query end`, and `COMMIT` never leaves `starting`.
+const COMMITS_ON_5_7: &str =
+    " OR STATE='query end' AND INFO NOT LIKE 'SELECT%' OR STATE='starting' AND INFO LIKE 'COMMIT%'";
+
 /// InnoDB reports the start of a transaction in the machine's time zone, whatever the session's is.
 const TRANSACTIONS: &str = "SELECT trx_mysql_thread_id AS id, trx_rows_modified AS changed, \
     TIMESTAMPDIFF(SECOND, trx_started, CONVERT_TZ(UTC_TIMESTAMP(),'+00:00','SYSTEM')) AS age_s \
@@ -26,8 +31,9 @@ pub(super) fn statements(profile: &Profile, with_sizes: bool) -> Vec<(Part, Stri
         "SELECT ID AS id, TIME AS time_s, STATE AS state, \
          STATE LIKE 'Waiting for semi-sync ACK%' OR STATE='Waiting for binlog lock' AS held_back FROM {} \
          WHERE COMMAND<>'Daemon' AND (STATE LIKE 'Waiting for semi-sync ACK%' OR STATE IN ('Waiting for binlog lock',\
-         'waiting for handler commit','Commit','Writing to binlog','{WAITS_FOR_SPACE}'))",
-        profile.process_list()
+         'waiting for handler commit','Commit','Writing to binlog','{WAITS_FOR_SPACE}'){})",
+        profile.process_list(),
+        if profile.is_before_mysql_8() { COMMITS_ON_5_7 } else { "" }
     );
     let mut all = vec![(Part::Commits, sessions)];
     all.extend(with_sizes.then(|| (Part::Transactions, TRANSACTIONS.to_owned())));

@@ -25,7 +25,7 @@ const fn global(privilege: &'static str, or: &'static [&'static str], step: &'st
     RequiredGrant { privilege, alternatives: or, schema: None, step }
 }
 
-// Tested on MySQL 9.7, MariaDB 10.11 and MariaDB 11.8. `super_includes` says on which versions SUPER still
+// Tested on MySQL 5.7 and 9.7, MariaDB 10.11 and MariaDB 11.8. `super_includes` says on which versions SUPER still
 // counts.
 const MYSQL: &[RequiredGrant] = &[
     global("REPLICATION CLIENT", &["SUPER"], "reading the replication status"),
@@ -35,13 +35,22 @@ const MYSQL: &[RequiredGrant] = &[
     global("REPLICATION_SLAVE_ADMIN", &["SUPER"], "stopping and repointing replicas"),
     global("SYSTEM_VARIABLES_ADMIN", &["SUPER"], "switching read_only on and off"),
     global("CONNECTION_ADMIN", &["SUPER"], "fencing the old primary and killing its sessions"),
-    RequiredGrant {
-        privilege: "SELECT",
-        alternatives: &[],
-        schema: Some("performance_schema"),
-        step: "reading the replicas' heartbeats",
-    },
+    HEARTBEATS,
 ];
+const MYSQL_5_7: &[RequiredGrant] = &[
+    global("REPLICATION CLIENT", &["SUPER"], "reading the replication status"),
+    global("REPLICATION SLAVE", &[], "finding replicas"),
+    global("PROCESS", &[], "finding sessions that block writes"),
+    global("RELOAD", &[], "detaching a new primary from its old source"),
+    global("SUPER", &[], "repointing replicas, switching read_only, fencing the old primary"),
+    HEARTBEATS,
+];
+const HEARTBEATS: RequiredGrant = RequiredGrant {
+    privilege: "SELECT",
+    alternatives: &[],
+    schema: Some("performance_schema"),
+    step: "reading the replicas' heartbeats",
+};
 const MARIADB: &[RequiredGrant] = &[
     global("SLAVE MONITOR", &["SUPER"], "reading the replication status"),
     global("BINLOG MONITOR", &["REPLICATION CLIENT", "SUPER"], "reading binlog positions"),
@@ -58,7 +67,8 @@ const MARIADB: &[RequiredGrant] = &[
 const SCHEMA_PRIVILEGES: [&str; 4] = ["CREATE", "INSERT", "UPDATE", "SELECT"];
 
 /// The privileges that are needed to detach a server from its source and make it writable.
-const PROMOTION_PRIVILEGES: [&str; 6] = [
+const PROMOTION_PRIVILEGES: [&str; 7] = [
+    "SUPER",
     "RELOAD",
     "REPLICATION_SLAVE_ADMIN",
     "REPLICATION SLAVE ADMIN",
@@ -69,8 +79,13 @@ const PROMOTION_PRIVILEGES: [&str; 6] = [
 
 /// A promotion is certain to fail without these: the IO thread cannot be stopped, or the server cannot be
 /// made writable.
-const ESSENTIAL: [&str; 4] =
-    ["REPLICATION_SLAVE_ADMIN", "REPLICATION SLAVE ADMIN", "SYSTEM_VARIABLES_ADMIN", "READ_ONLY ADMIN"];
+const ESSENTIAL: [&str; 5] = [
+    "SUPER",
+    "REPLICATION_SLAVE_ADMIN",
+    "REPLICATION SLAVE ADMIN",
+    "SYSTEM_VARIABLES_ADMIN",
+    "READ_ONLY ADMIN",
+];
 
 /// Returns the missing grants that a promotion of this server uses, with the statement that grants them.
 pub fn missing_for_promotion(access: &Access) -> Option<String> {
@@ -102,6 +117,7 @@ fn super_includes(access: &Access, privilege: &str) -> bool {
 fn lacking(access: &Access) -> Vec<&'static RequiredGrant> {
     let Some(grants) = &access.grants else { return Vec::new() };
     let needs = match access.flavor {
+        Flavor::MySql if access.is_before_mysql_8() => MYSQL_5_7,
         Flavor::MySql => MYSQL,
         Flavor::MariaDb => MARIADB,
     };
@@ -153,6 +169,7 @@ pub fn for_events(access: &Access) -> Issues {
         Flavor::MySql if access.version.at_least((8, 2, 0)) => {
             (&["EVENT", "SET_ANY_DEFINER"], "stop running")
         }
+        Flavor::MySql if access.is_before_mysql_8() => (&["EVENT", "SUPER"], "stop running"),
         Flavor::MySql => (&["EVENT", "SET_USER_ID"], "stop running"),
         // An event keeps writing if its definer has READ ONLY ADMIN.
         Flavor::MariaDb => (&["EVENT", "SET USER", "BINLOG ADMIN"], "keep writing here or stop running"),
@@ -201,7 +218,8 @@ fn to_run_events(access: &Access, grants: &Grants, definers: &[&str]) -> Issues 
     }
     // The grants of other definers cannot be read. Those of root are known.
     let has_root_events = definers.iter().any(|definer| definer.starts_with("root@"));
-    if access.flavor == Flavor::MySql && has_root_events && !grants.has("SYSTEM_USER") {
+    let has_system_users = access.flavor == Flavor::MySql && access.version.at_least((8, 0, 16));
+    if has_system_users && has_root_events && !grants.has("SYSTEM_USER") {
         let what = format!(
             "scheduled events defined by root could not be enabled here: {account} lacks SYSTEM_USER"
         );
@@ -285,6 +303,23 @@ mod tests {
                 "GRANT ALL ON quorate.* TO 'quorate'@'%'",
             ]
         );
+    }
+
+    #[test]
+    fn mysql_5_7_is_never_told_to_grant_a_dynamic_privilege() {
+        let on_5_7 = |lines: &[&str]| Access {
+            version: "5.7.20-log".parse().unwrap(),
+            has_events: true,
+            ..access(Flavor::MySql, lines)
+        };
+        let without = on_5_7(&[README_MYSQL[0], README_MYSQL[2], README_MYSQL[3]]);
+        let fixes = |found: Issues| found.into_iter().map(|(_, fix)| fix).collect::<Vec<_>>();
+        assert_eq!(fixes(missing(&without)), ["GRANT SUPER ON *.* TO 'quorate'@'%'"]);
+        assert_eq!(fixes(for_events(&without)), ["GRANT EVENT, SUPER ON *.* TO 'quorate'@'%'"]);
+        assert!(fails_promotion(&without).is_some());
+        assert_eq!(to_run_events(&without, &Grants::default(), &["root@localhost"]), vec![]);
+        let root = on_5_7(&["GRANT ALL PRIVILEGES ON *.* TO 'root'@'%'"]);
+        assert!(missing(&root).is_empty() && !root.may_persist());
     }
 
     #[test]

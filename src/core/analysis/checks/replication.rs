@@ -1,11 +1,9 @@
 //! Checks the replication account, replication TLS, and other mechanisms that can change a replica's source.
 
+use super::advice::Advice;
 use crate::{
     core::analysis::{checks::Issues, members::server::ServerView},
-    model::{
-        access::{Access, Login},
-        server::Flavor,
-    },
+    model::access::{Access, Login},
 };
 
 /// Checks the replication account by logging in from this node. Replicas connect from other hosts, so the
@@ -40,15 +38,7 @@ pub(super) fn tls(server: &ServerView<'_>) -> Issues {
     }
     if encrypts(false) && server.source_offers_tls {
         let name = server.channel.map(|channel| channel.name.as_str()).unwrap_or_default();
-        let fix = match access.flavor {
-            Flavor::MySql => format!(
-                "STOP REPLICA IO_THREAD FOR CHANNEL '{name}'; CHANGE REPLICATION SOURCE TO SOURCE_SSL=1 FOR CHANNEL '{name}'; \
-                 START REPLICA IO_THREAD FOR CHANNEL '{name}'"
-            ),
-            Flavor::MariaDb => {
-                format!("STOP SLAVE '{name}'; CHANGE MASTER '{name}' TO MASTER_SSL=1; START SLAVE '{name}'")
-            }
-        };
+        let fix = Advice::of(server).change_receiver(name, "SSL=1");
         return vec![("it replicates unencrypted although its source offers TLS".to_owned(), fix)];
     }
     Vec::new()

@@ -1,5 +1,6 @@
 //! Checks whether a server of a semi-sync cluster would start read-only after a restart.
 
+use super::advice::Advice;
 use crate::{
     core::{
         analysis::{checks::Issues, members::server::ServerView},
@@ -34,12 +35,16 @@ pub(super) fn starts_writable(server: &ServerView<'_>) -> Issues {
              rpl_semi_sync_master_wait_point=AFTER_SYNC"
         ),
         Flavor::MySql => {
+            let advice = Advice::of(server);
             let lines = format!(
-                "in my.cnf: super_read_only=ON rpl_semi_sync_replica_enabled=ON rpl_semi_sync_source_timeout={TIMEOUT_MAX_MS} \
-                 rpl_semi_sync_source_wait_for_replica_count={acks}"
+                "in my.cnf: super_read_only=ON {}=ON {}={TIMEOUT_MAX_MS} {}={acks}",
+                advice.variable("rpl_semi_sync_replica_enabled"),
+                advice.variable("rpl_semi_sync_source_timeout"),
+                advice.variable("rpl_semi_sync_source_wait_for_replica_count")
             );
-            let can_load =
-                server.access.filter(|access| access.setting("persisted_globals_load") != Some("OFF"));
+            let can_load = server.access.filter(|access| {
+                advice.can_persist() && access.setting("persisted_globals_load") != Some("OFF")
+            });
             match can_load.filter(|access| access.grants.as_ref().is_some_and(|grants| !grants.may_persist()))
             {
                 Some(access) => {

@@ -1,9 +1,10 @@
 //! Checks the server settings that determine how soon a failure is detected and which data survives it.
 
+use super::advice::Advice;
 use crate::{
     core::{
         analysis::{checks::Issues, members::server::ServerView},
-        structure::Durability,
+        structure::{Durability, boot_settings::TIMEOUT_MAX_MS},
     },
     model::server::Flavor,
 };
@@ -19,31 +20,23 @@ fn single_issue(what: impl Into<String>, fix: impl Into<String>) -> Issues {
     vec![(what.into(), fix.into())]
 }
 
-/// Returns the statement that changes a setting permanently. MariaDB has no `SET PERSIST`.
-fn persist_statement(server: &ServerView<'_>, name: &str, value: impl std::fmt::Display) -> String {
-    match server.member.identity.flavor {
-        Flavor::MySql => format!("SET PERSIST {name}={value}"),
-        Flavor::MariaDb => format!("SET GLOBAL {name}={value}; and {name}={value} in my.cnf"),
-    }
-}
-
 pub(super) fn heartbeat(server: &ServerView<'_>) -> Issues {
     let Some(channel) = server.channel else { return Vec::new() };
+    // MySQL 5.7 shows heartbeats only in performance_schema.
+    let are_hidden = server.access.is_some_and(|access| {
+        access.is_before_mysql_8() && access.setting("performance_schema") == Some("OFF")
+    });
+    if are_hidden {
+        return single_issue(
+            "performance_schema is off and hides its heartbeats, so it cannot quickly confirm whether an \
+             unresponsive primary is alive",
+            "set performance_schema=ON in my.cnf, then restart the server",
+        );
+    }
     let Some(period_ms) = channel.heartbeat_period_ms.filter(|ms| *ms == 0 || *ms > HEARTBEAT_MAX_MS) else {
         return Vec::new();
     };
-    let name = &channel.name;
-    let fix = match server.member.identity.flavor {
-        Flavor::MySql => format!(
-            "STOP REPLICA IO_THREAD FOR CHANNEL '{name}'; CHANGE REPLICATION SOURCE TO SOURCE_HEARTBEAT_PERIOD=0.5 FOR CHANNEL \
-             '{name}'; START REPLICA IO_THREAD FOR CHANNEL '{name}'"
-        ),
-        Flavor::MariaDb => {
-            format!(
-                "STOP SLAVE '{name}'; CHANGE MASTER '{name}' TO MASTER_HEARTBEAT_PERIOD=0.5; START SLAVE '{name}'"
-            )
-        }
-    };
+    let fix = Advice::of(server).change_receiver(&channel.name, "HEARTBEAT_PERIOD=0.5");
     let heartbeat = match period_ms {
         0 => "replication heartbeats are off".to_owned(),
         ms => format!("its heartbeat period is {} s", ms as f64 / 1000.0),
@@ -57,12 +50,8 @@ pub(super) fn heartbeat(server: &ServerView<'_>) -> Issues {
 pub(super) fn timeouts(server: &ServerView<'_>) -> Issues {
     let seconds = server.access.and_then(|access| access.setting("replica_net_timeout")?.parse::<u64>().ok());
     let Some(seconds) = seconds.filter(|s| *s > NET_TIMEOUT_MAX_S) else { return Vec::new() };
-    let name = match server.member.identity.flavor {
-        Flavor::MySql => "replica_net_timeout",
-        Flavor::MariaDb => "slave_net_timeout",
-    };
     let what = format!("its IO thread needs {seconds} s to notice a dead connection");
-    single_issue(what, persist_statement(server, name, NET_TIMEOUT_MAX_S))
+    single_issue(what, Advice::of(server).set("replica_net_timeout", NET_TIMEOUT_MAX_S))
 }
 
 pub(super) fn durability(server: &ServerView<'_>) -> Issues {
@@ -70,14 +59,16 @@ pub(super) fn durability(server: &ServerView<'_>) -> Issues {
     if let (true, Durability::Unprotected { why }) = (server.is_primary, &server.cluster.durability) {
         let is_off = server.facts.is_some_and(|facts| facts.semi_sync.source_enabled != Some(true));
         let enable = format!("quorate semi-sync on {}", server.cluster.name());
+        let advice = Advice::of(server);
+        let timeout = format!("{}={TIMEOUT_MAX_MS}", advice.variable("rpl_semi_sync_source_timeout"));
+        let wait = format!("{}=ON", advice.variable("rpl_semi_sync_source_wait_no_replica"));
         let fix = match server.member.identity.flavor {
-            _ if is_off => &enable,
-            Flavor::MySql => {
-                "SET PERSIST rpl_semi_sync_source_timeout=4294967295, PERSIST rpl_semi_sync_source_wait_no_replica=ON"
-            }
-            Flavor::MariaDb => "SET GLOBAL rpl_semi_sync_master_timeout=4294967295; and the same in my.cnf",
+            _ if is_off => enable,
+            Flavor::MySql if advice.can_persist() => format!("SET PERSIST {timeout}, PERSIST {wait}"),
+            Flavor::MySql => format!("SET GLOBAL {timeout}, GLOBAL {wait}; and the same in my.cnf"),
+            Flavor::MariaDb => format!("SET GLOBAL {timeout}; and the same in my.cnf"),
         };
-        found.push((format!("semi-sync does not protect acknowledged writes: {why}"), fix.to_owned()));
+        found.push((format!("semi-sync does not protect acknowledged writes: {why}"), fix));
     }
     found
 }
@@ -90,14 +81,14 @@ fn flush_settings(server: &ServerView<'_>) -> Issues {
     if sync_binlog != 1 {
         let what =
             format!("sync_binlog is {sync_binlog}, so a power failure may lose acknowledged transactions");
-        found.push((what, persist_statement(server, "sync_binlog", 1)));
+        found.push((what, Advice::of(server).set("sync_binlog", 1)));
     }
     if flush != 1 {
         let what = format!(
             "innodb_flush_log_at_trx_commit is {flush}, so a power failure may lose acknowledged \
              transactions"
         );
-        found.push((what, persist_statement(server, "innodb_flush_log_at_trx_commit", 1)));
+        found.push((what, Advice::of(server).set("innodb_flush_log_at_trx_commit", 1)));
     }
     found
 }
@@ -117,16 +108,13 @@ pub(super) fn filters(server: &ServerView<'_>) -> Issues {
 
 pub(super) fn logging(server: &ServerView<'_>) -> Issues {
     let Some(facts) = server.facts else { return Vec::new() };
-    let updates = match server.member.identity.flavor {
-        Flavor::MySql => "log_replica_updates",
-        Flavor::MariaDb => "log_slave_updates",
-    };
+    let updates = Advice::of(server).variable("log_replica_updates");
     let in_file = |line: &str| format!("set {line} in my.cnf, then restart the server");
     let mut found = Vec::new();
     if server.access.and_then(|access| access.setting("gtid_strict_mode")) == Some("OFF") {
         let what =
             "gtid_strict_mode is off, so a transaction written on a replica would go unnoticed".to_owned();
-        found.push((what, persist_statement(server, "gtid_strict_mode", "ON")));
+        found.push((what, Advice::of(server).set("gtid_strict_mode", "ON")));
     }
     if !facts.log_bin {
         found.push(("the binary log is off, so it cannot be a source".to_owned(), in_file("log_bin=binlog")));

@@ -87,12 +87,20 @@ fn for_command(
 fn after_restarts(topology: &ClusterTopology<'_>, plan: &Plan) -> Option<String> {
     let switches_on =
         |job: &Job| matches!(job.deed, JobKind::Tend { chore: ServerCommand::WaitForAcks { acks: 1.. }, .. });
-    plan.stages.iter().flatten().any(switches_on).then(|| match topology.cluster.flavor {
-        Flavor::MySql => "read_only=ON, super_read_only=ON and the semi-sync settings are persisted for the next start of every \
-                          member (SET PERSIST_ONLY), if Quorate's account has PERSIST_RO_VARIABLES_ADMIN"
+    let is_old = |server: &ServerId| {
+        let facts = topology.entry(server).ok().and_then(|entry| entry.facts);
+        facts.is_some_and(|facts| facts.identity.flavor.is_before_mysql_8(&facts.version))
+    };
+    let cannot_persist = match topology.cluster.flavor {
+        Flavor::MySql => topology.cluster.members.keys().any(is_old).then_some("MySQL 5.7"),
+        Flavor::MariaDb => Some("MariaDB"),
+    };
+    plan.stages.iter().flatten().any(switches_on).then(|| match cannot_persist {
+        None => "read_only=ON, super_read_only=ON and the semi-sync settings are persisted for the next start of every \
+                 member (SET PERSIST_ONLY), if Quorate's account has PERSIST_RO_VARIABLES_ADMIN"
             .to_owned(),
-        Flavor::MariaDb => format!(
-            "MariaDB cannot persist settings, so Quorate sets them again after each restart. Every member must start \
+        Some(name) => format!(
+            "{name} cannot persist settings, so Quorate sets them again after each restart. Every member must start \
              read-only: `quorate check {}` gives the lines for my.cnf",
             topology.cluster.name()
         ),

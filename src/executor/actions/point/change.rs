@@ -121,19 +121,24 @@ impl ChannelSettings {
 
     /// Returns the TLS and credential options. The password comes last, so that an error message that quotes
     /// the start of the statement cannot reveal it.
-    fn security_options(&self, flavor: Flavor, prefix: &str) -> Vec<String> {
+    fn security_options(&self, profile: &Profile) -> Vec<String> {
+        let prefix = option_prefix(profile);
+        let has_rsa_keys = profile.flavor == Flavor::MySql && !profile.is_before_mysql_8();
         let account = &self.executor.replication;
         let mut parts = Vec::new();
         if let Some(on) = self.tls.on {
             parts.push(format!("{prefix}_SSL={}", u8::from(on)));
         }
-        for (name, value) in &self.tls.options {
+        // During an upgrade, the options may have been copied from a newer server.
+        for (name, value) in
+            self.tls.options.iter().filter(|(name, _)| has_rsa_keys || *name != "PUBLIC_KEY_PATH")
+        {
             parts.push(match name.as_str() {
                 "SSL_VERIFY_SERVER_CERT" => format!("{prefix}_{name}={}", u8::from(value == "1")),
                 _ => format!("{prefix}_{name}={}", literal(value)),
             });
         }
-        if flavor == Flavor::MySql {
+        if has_rsa_keys {
             // Without TLS `caching_sha2_password` needs the source's RSA key.
             parts.push(format!("GET_{prefix}_PUBLIC_KEY=1"));
         }
@@ -171,7 +176,7 @@ impl ChannelSettings {
             Flavor::MySql => format!("{prefix}_AUTO_POSITION=0"),
             Flavor::MariaDb => "MASTER_USE_GTID=no".to_owned(),
         });
-        parts.extend(self.security_options(profile.flavor, prefix));
+        parts.extend(self.security_options(profile));
         statement(profile, name, &parts)
     }
 
@@ -189,13 +194,13 @@ impl ChannelSettings {
             // MariaDB uses `--master-retry-count`. CHANGE MASTER has no such option before version 12.
             Flavor::MariaDb => parts.push("MASTER_USE_GTID=slave_pos".to_owned()),
         }
-        parts.extend(self.security_options(profile.flavor, prefix));
+        parts.extend(self.security_options(profile));
         statement(profile, name, &parts)
     }
 
     /// Returns the statement that changes only the TLS and credential options of an existing channel.
     pub(super) fn change_security_options(&self, profile: &Profile, name: &str) -> String {
-        statement(profile, name, &self.security_options(profile.flavor, option_prefix(profile)))
+        statement(profile, name, &self.security_options(profile))
     }
 }
 
