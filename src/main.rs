@@ -54,11 +54,19 @@ fn load(file: &Path) -> Result<Config, CliError> {
 fn check(file: &Path, json: bool) -> Result<(), CliError> {
     let config = load(file)?;
     let warnings = [config.warnings(), config.access_warnings()].concat();
+    let files: Vec<String> = config.files.iter().map(|file| file.display().to_string()).collect();
     if json {
-        println!("{}", serde_json::json!({"file": file.display().to_string(), "warnings": warnings}));
+        let (file, variables) = (file.display().to_string(), &config.variables);
+        println!(
+            "{}",
+            serde_json::json!({"file": file, "files": files, "variables": variables, "warnings": warnings})
+        );
     } else {
         warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
         println!("{} is valid", file.display());
+        // The first file is the one named above.
+        files.iter().skip(1).for_each(|file| println!("  merged {file}"));
+        config.variables.iter().for_each(|name| println!("  applied ${name}"));
     }
     Ok(())
 }
