@@ -63,6 +63,17 @@ impl Printer {
         write_out(&sanitize(&text, self.json))
     }
 
+    /// Prints a response whose text must not be wrapped or shortened, such as commands to copy or a
+    /// difference to review.
+    fn print_verbatim(
+        &self,
+        json: impl FnOnce() -> serde_json::Value,
+        human: impl FnOnce() -> String,
+    ) -> Result<(), CliError> {
+        let text = if self.json { format!("{:#}\n", json()) } else { human() };
+        write_out(&sanitize(&text, self.json))
+    }
+
     /// Prints one item of a stream on one line.
     fn print_line(
         &self,

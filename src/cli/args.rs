@@ -4,6 +4,7 @@ mod applicable;
 mod arrange;
 mod help;
 mod import;
+mod init;
 mod nodes;
 mod policy;
 mod proxy;
@@ -17,6 +18,7 @@ pub(super) use self::{applicable::check_applicable, help::parser};
 pub use self::{
     arrange::{ArrangeCommand, DrainArgs, ReplicaAction, RunFlags, Switch},
     import::{ImportArgs, ImportCommand},
+    init::{CertificateCommand, CertificateDirs, InitArgs, ServersTls},
     nodes::NodesCommand,
     policy::PolicyCommand,
     proxy::ProxyArgs,
@@ -41,7 +43,7 @@ Exit codes:
   5  `check` found problems
 
 First steps:
-  quorate nodes init 1=10.0.0.1:7101 2=10.0.1.1:7101 3=10.0.2.1:7101
+  quorate init                                        # set up the nodes
   quorate discover db1.example:3306 --alias orders    # add a cluster
   quorate status                                      # see how it is doing
   quorate plan orders                                 # preview a failover
@@ -378,6 +380,18 @@ pub enum Command {
     /// Create, inspect or change the Raft group.
     #[command(subcommand)]
     Nodes(NodesCommand),
+    /// Generate certificates, configuration and account SQL.
+    #[command(
+        after_help = "Writes a CA, a directory for each node to copy to /etc/quorate, certificates for an admin \
+             and a proxy, and the SQL that creates the database accounts. If one of these files exists, \
+             nothing is written. On a terminal and without --node, the command asks for what is missing.\n\n\
+             Nodes on loopback addresses are a trial on one machine: each keeps its data in its own \
+             directory, and nodes that share an address get consecutive ports."
+    )]
+    Init(InitArgs),
+    /// Issue a certificate from the CA that `init` created.
+    #[command(subcommand)]
+    Certificate(CertificateCommand),
     /// Run a Quorate node.
     Serve {
         /// The node's configuration file; see deploy/quorate.toml.

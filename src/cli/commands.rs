@@ -4,9 +4,11 @@ mod arrange;
 mod check;
 mod events;
 mod import;
+mod init;
 mod manpages;
 mod nodes;
 mod operate;
+mod policy_file;
 mod settings;
 mod status;
 
@@ -14,7 +16,7 @@ use tonic::transport::Channel;
 
 use super::{
     Printer,
-    args::{Cli, Command, ImportCommand},
+    args::{Cli, Command, ImportCommand, PolicyCommand},
     connect::Session,
     error::{CliError, EXIT_FAILED},
     json, show,
@@ -50,11 +52,12 @@ pub(super) use ask;
 
 /// Runs a subcommand.
 pub async fn run(cli: Cli, out: &Printer) -> Result<(), CliError> {
-    if let Command::Completions { shell } = cli.verb {
-        return completions(shell);
-    }
-    if let Command::Manpages { dir } = &cli.verb {
-        return manpages::run(out, dir);
+    match &cli.verb {
+        Command::Completions { shell } => return completions(*shell),
+        Command::Manpages { dir } => return manpages::run(out, dir),
+        Command::Init(args) => return init::run(out, args),
+        Command::Certificate(command) => return init::certificate(out, command),
+        _ => {}
     }
     if let Command::Explain { what } = &cli.verb
         && let Some((code, text)) = guide::lookup(what)
@@ -113,11 +116,17 @@ pub async fn run(cli: Cli, out: &Printer) -> Result<(), CliError> {
             let response = ask!(session, recovery, failover, request).map_err(operate::with_waiver)?;
             operate::finish(session, out, response, no_wait).await
         }
+        Command::Policy(PolicyCommand::Apply { file, dry_run }) => {
+            policy_file::apply(session, out, &file, dry_run).await
+        }
+        Command::Policy(PolicyCommand::Export) => policy_file::export(session).await,
         Command::Nodes(verb) => nodes::run(session, out, verb).await,
         Command::Serve { .. }
         | Command::Proxy(_)
         | Command::Completions { .. }
-        | Command::Manpages { .. } => Err(CliError::usage("not a client command")),
+        | Command::Manpages { .. }
+        | Command::Init(_)
+        | Command::Certificate(_) => Err(CliError::usage("not a client command")),
         Command::Import(ImportCommand::Orchestrator(args)) => import::run(session, out, args).await,
         Command::Arrange(verb) => arrange::run(session, out, verb).await,
         other => settings::run(session, out, other).await,

@@ -7,7 +7,9 @@ mod failures;
 #[allow(dead_code)]
 mod fake;
 mod import;
+mod init;
 mod link;
+mod policy_file;
 mod prints;
 mod released;
 mod status;

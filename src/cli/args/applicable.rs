@@ -2,7 +2,7 @@
 
 use clap::{ArgMatches, parser::ValueSource};
 
-use super::{ArrangeCommand, Cli, Command, NodesCommand, Switch};
+use super::{ArrangeCommand, Cli, Command, NodesCommand, PolicyCommand, Switch};
 
 /// The ids and spellings of the flags for connecting to a running node.
 const CONNECTION_FLAGS: [(&str, &str); 10] = [
@@ -35,6 +35,23 @@ pub fn check_applicable(cli: &Cli, matches: &ArgMatches) -> Result<(), String> {
             return Err(format!(
                 "{flag} is for commands that connect to a node; this command takes its settings from --config"
             ));
+        }
+        Command::Init(_) | Command::Certificate(_) | Command::Manpages { .. } => {
+            let Some((_, flag)) = CONNECTION_FLAGS.into_iter().find(|(id, _)| is_typed(id)) else {
+                return Ok(());
+            };
+            return Err(format!(
+                "{flag} is for commands that connect to a node; this command only writes files"
+            ));
+        }
+        Command::Policy(PolicyCommand::Apply { .. }) if cli.connect.stale => {
+            "--stale cannot be used with `policy apply`, which compares the file with the leader's policy"
+        }
+        Command::Policy(PolicyCommand::Apply { .. }) if cli.connect.request_id.is_some() => {
+            "--request-id cannot be used with `policy apply`, which is always safe to repeat"
+        }
+        Command::Policy(PolicyCommand::Export) if cli.json => {
+            "--json cannot be used with `policy export`; use `policy get --json`"
         }
         Command::Proxy(_) => {
             let flags =

@@ -149,7 +149,7 @@ pub enum ArrangeCommand {
         after_help = "`on` enables the replica side on every direct replica, which restarts its IO thread, \
              and then the source side on the primary. It raises the timeout to its maximum (49 days), \
              makes commits wait even while no replica is connected, and sets the wait point to \
-             AFTER_SYNC. Quorate restores these settings after restarts and failovers. On MySQL it \
+             AFTER_SYNC. Quorate restores these settings after restarts and failovers. On MySQL 8.0 and later it \
              also persists them, with read_only and super_read_only, for the next start of every \
              member, if its account has PERSIST_RO_VARIABLES_ADMIN."
     )]

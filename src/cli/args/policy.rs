@@ -1,5 +1,7 @@
 //! The subcommands of `policy`.
 
+use std::path::PathBuf;
+
 use clap::Subcommand;
 
 /// Show or change the policy, which all nodes share.
@@ -47,4 +49,19 @@ pub enum PolicyCommand {
         #[arg(long, value_name = "CLUSTER")]
         cluster: Option<String>,
     },
+    /// Make the policy and all overrides equal to a file.
+    #[command(
+        after_help = "The file has the group's keys at the top, and each cluster's overrides in a table \
+             [clusters.ALIAS]. Keys that it omits return to their defaults, and overrides that it omits are \
+             removed. If nothing differs, nothing is written to the log. Start with `quorate policy export`."
+    )]
+    Apply {
+        /// TOML file, or `-` for standard input.
+        file: PathBuf,
+        /// Show the difference; change nothing.
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Print the policy and all overrides as a file for `policy apply`.
+    Export,
 }

@@ -17,11 +17,14 @@ use crate::{
     proto::v1::{self as pb, operations_client::OperationsClient, policy_client::PolicyClient},
 };
 
+/// The policy keys that refer to commands, webhooks or stores in the nodes' files.
+pub const HOOK_KEYS: [&str; 3] = ["sinks", "pre_hooks", "ask_first"];
+
 pub fn operations(channel: Channel) -> OperationsClient<Channel> {
     OperationsClient::new(channel)
 }
 
-fn policy(channel: Channel) -> PolicyClient<Channel> {
+pub fn policy(channel: Channel) -> PolicyClient<Channel> {
     PolicyClient::new(channel)
 }
 
@@ -150,12 +153,12 @@ async fn settings(session: &mut Session, out: &Printer) -> Result<(), CliError> 
 fn sets_hooks(verb: &PolicyCommand) -> bool {
     let PolicyCommand::Set { settings, dry_run: false, .. } = verb else { return false };
     let mut keys = settings.iter().filter_map(|text| Some(text.split_once('=')?.0.trim()));
-    keys.any(|key| ["sinks", "pre_hooks", "ask_first"].contains(&key))
+    keys.any(|key| HOOK_KEYS.contains(&key))
 }
 
 /// Warns about each command, webhook or store that the policy refers to and a node does not define. The
 /// policy is already set, so a failure of this check is not an error.
-async fn warn_of_undefined_hooks(session: &mut Session) {
+pub async fn warn_of_undefined_hooks(session: &mut Session) {
     let request = pb::CheckRequest { target: String::new(), own: false };
     let Ok(checked) = ask!(session, topology, check, request) else { return };
     for finding in checked.findings {
@@ -171,7 +174,10 @@ async fn warn_of_undefined_hooks(session: &mut Session) {
 async fn policy_command(session: &mut Session, out: &Printer, verb: PolicyCommand) -> Result<(), CliError> {
     let (PolicyCommand::Get { cluster, .. }
     | PolicyCommand::Set { cluster, .. }
-    | PolicyCommand::Unset { cluster, .. }) = &verb;
+    | PolicyCommand::Unset { cluster, .. }) = &verb
+    else {
+        return Err(not_by_key());
+    };
     if let Some(cluster) = cluster {
         return cluster_policy_command(session, out, cluster.clone(), &verb).await;
     }
@@ -202,8 +208,26 @@ async fn policy_command(session: &mut Session, out: &Printer, verb: PolicyComman
             let request = set(session, 0, current.settings.into_iter().map(reset).collect(), *dry_run);
             ask!(session, policy, set_policy, request)?
         }
+        PolicyCommand::Apply { .. } | PolicyCommand::Export => return Err(not_by_key()),
     };
-    out.print(|| json::policy(&document), |paint| show::lists::policy(&document, &verb, paint))
+    out.print(
+        || json::policy(&document),
+        |paint| dry_run_notice(&verb).to_owned() + &show::lists::policy(&document, &verb, paint),
+    )
+}
+
+/// Returns the error for the subcommands that `policy_file` runs.
+fn not_by_key() -> CliError {
+    CliError::usage("not a command for single policy keys")
+}
+
+fn dry_run_notice(verb: &PolicyCommand) -> &'static str {
+    match verb {
+        PolicyCommand::Set { dry_run: true, .. } | PolicyCommand::Unset { dry_run: true, .. } => {
+            "dry run, nothing was changed; the result would be:\n"
+        }
+        _ => "",
+    }
 }
 
 async fn cluster_policy_command(
@@ -231,17 +255,21 @@ async fn cluster_policy_command(
             (request.unset, request.validate_only) = (keys.clone(), *dry_run);
             ask!(session, policy, set_cluster_policy, request)?
         }
+        PolicyCommand::Apply { .. } | PolicyCommand::Export => return Err(not_by_key()),
     };
     let (keys, only_changed) = match verb {
         PolicyCommand::Get { keys, changed, .. } => (keys.as_slice(), *changed),
-        PolicyCommand::Set { .. } | PolicyCommand::Unset { .. } => (&[][..], true),
+        _ => (&[][..], true),
     };
     let is_overridden =
         |setting: &pb::Setting| document.group_values.iter().any(|group| group.key == setting.key);
     select(document.policy.get_or_insert_default(), keys, |setting| {
         !only_changed || setting.value != setting.default_value || is_overridden(setting)
     })?;
-    out.print(|| json::cluster_policy(&document), |paint| show::lists::cluster_policy(&document, paint))
+    out.print(
+        || json::cluster_policy(&document),
+        |paint| dry_run_notice(verb).to_owned() + &show::lists::cluster_policy(&document, paint),
+    )
 }
 
 /// Keeps the settings that are named in `keys` (all, if it is empty) and that `keep` accepts. An unknown key

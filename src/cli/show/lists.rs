@@ -114,7 +114,7 @@ pub fn discovered(discovery: &pb::DiscoverResponse, dry_run: bool, paint: Style)
 pub fn policy(document: &pb::PolicyDocument, verb: &PolicyCommand, paint: Style) -> String {
     let (keys, only_changed): (&[String], bool) = match verb {
         PolicyCommand::Get { keys, changed, .. } => (keys, *changed),
-        PolicyCommand::Set { .. } | PolicyCommand::Unset { .. } => (&[], true),
+        _ => (&[], true),
     };
     let mut rows = Vec::new();
     for setting in &document.settings {

@@ -1,0 +1,78 @@
+//! The database accounts: their passwords, and the SQL that creates them.
+
+use rand::distr::{Alphanumeric, SampleString as _};
+
+/// The file for each kind of server, its title, and the global grants of the account `quorate`.
+const SCRIPTS: [(&str, &str, &[&str]); 3] = [
+    (
+        "accounts-mysql.sql",
+        "MySQL 8.0 and later",
+        &[
+            "REPLICATION CLIENT, REPLICATION SLAVE, PROCESS, RELOAD ON *.*",
+            "REPLICATION_SLAVE_ADMIN, SYSTEM_VARIABLES_ADMIN, CONNECTION_ADMIN, PERSIST_RO_VARIABLES_ADMIN ON *.*",
+            "SELECT ON performance_schema.*",
+        ],
+    ),
+    (
+        "accounts-mysql57.sql",
+        "MySQL 5.7",
+        &[
+            "REPLICATION CLIENT, REPLICATION SLAVE, PROCESS, RELOAD, SUPER ON *.*",
+            "SELECT ON performance_schema.*",
+        ],
+    ),
+    (
+        "accounts-mariadb.sql",
+        "MariaDB",
+        &[
+            "SLAVE MONITOR, BINLOG MONITOR, REPLICATION SLAVE, PROCESS, RELOAD ON *.*",
+            "REPLICATION MASTER ADMIN, REPLICATION SLAVE ADMIN, READ_ONLY ADMIN, CONNECTION ADMIN ON *.*",
+        ],
+    ),
+];
+
+/// Quorate's own account and the replication account.
+pub struct Accounts<'a> {
+    /// A name that needs no escaping in SQL.
+    replication_user: &'a str,
+    pub quorate_password: String,
+    pub replication_password: String,
+}
+
+impl<'a> Accounts<'a> {
+    pub fn generate(replication_user: &'a str) -> Self {
+        Self { replication_user, quorate_password: password(), replication_password: password() }
+    }
+
+    /// Returns the name and the content of each SQL file.
+    pub fn scripts(&self) -> [(&'static str, String); 3] {
+        let Self { replication_user, quorate_password, replication_password } = self;
+        SCRIPTS.map(|(file, title, grants)| {
+            let grants = grants.iter().chain(&["ALL ON quorate.*"]);
+            let grants: String = grants.map(|grant| format!("GRANT {grant} TO 'quorate'@'%';\n")).collect();
+            // The replication account comes first. If it exists, the client stops before anything is changed.
+            let sql = format!(
+                "-- Quorate's accounts on {title}. Run this once on each primary.\n\n\
+                 -- If this account exists, delete these two statements, and put its password\n\
+                 -- into each node's replication.password.\n\
+                 CREATE USER '{replication_user}'@'%' IDENTIFIED BY '{replication_password}';\n\
+                 GRANT REPLICATION SLAVE ON *.* TO '{replication_user}'@'%';\n\n\
+                 CREATE USER 'quorate'@'%' IDENTIFIED BY '{quorate_password}';\n{grants}"
+            );
+            (file, sql)
+        })
+    }
+}
+
+/// Returns a random password. A replication channel accepts at most 32 characters, and the servers' password
+/// validation asks for both cases, a digit and a special character.
+fn password() -> String {
+    loop {
+        let mut password = Alphanumeric.sample_string(&mut rand::rng(), 30);
+        password.insert(15, '-');
+        let has = |class: fn(&u8) -> bool| password.as_bytes().iter().any(class);
+        if has(u8::is_ascii_lowercase) && has(u8::is_ascii_uppercase) && has(u8::is_ascii_digit) {
+            return password;
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! Compares a policy file with the group's policy, and orders the requests that apply it. Does no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Map, Value};
+
+use super::format::Declared;
+use crate::model::policy::{ClusterPolicy, GROUP_WIDE_KEYS, Policy};
+
+/// The feature level that introduced per-cluster overrides.
+pub const OVERRIDES_LEVEL: u32 = 8;
+/// The key that an upgrade sets to 0, so that it adds no reason for failovers without the operator's consent.
+const STALLED_COMMITS_KEY: &str = "failover_stalled_commits_ms";
+
+/// Policy keys with their values.
+pub type Keys = Map<String, Value>;
+
+/// The group's policy together with all overrides.
+#[derive(Debug, Default, Clone, PartialEq)]
+pub struct FullPolicy {
+    pub group: Policy,
+    /// The overrides of each cluster that has any, by its name.
+    pub clusters: BTreeMap<String, Keys>,
+}
+
+/// A key that the file changes.
+#[derive(Debug, PartialEq)]
+pub struct Difference {
+    /// `None` for a key of the group.
+    pub cluster: Option<String>,
+    pub key: String,
+    /// `None` if the cluster does not override the key yet.
+    pub from: Option<Value>,
+    /// `None` if the override is removed.
+    pub to: Option<Value>,
+}
+
+/// One request, which becomes one log entry.
+#[derive(Debug, PartialEq)]
+pub enum Step {
+    Group(Keys),
+    Cluster { name: String, set: Keys, unset: Vec<String> },
+}
+
+/// The changes that make the policy equal to a file.
+#[derive(Debug, Default)]
+pub struct Plan {
+    pub differences: Vec<Difference>,
+    /// After each step, every cluster has either all of its old values or all of its new ones.
+    pub steps: Vec<Step>,
+    pub warnings: Vec<String>,
+}
+
+impl Plan {
+    /// Validates the whole file and plans its changes.
+    pub fn new(current: &FullPolicy, mut declared: Declared) -> Result<Self, String> {
+        let mut plan = Self::default();
+        if current.group.failover_stalled_commits_ms == 0 && !declared.group.contains_key(STALLED_COMMITS_KEY)
+        {
+            declared.group.insert(STALLED_COMMITS_KEY.to_owned(), 0.into());
+            plan.warnings.push(format!(
+                "`{STALLED_COMMITS_KEY}` stays 0 (off) until the file sets it; its default is {}",
+                Policy::default().failover_stalled_commits_ms
+            ));
+        }
+        let group = to_policy(declared.group)?;
+        group.check()?;
+        let (old_keys, new_keys) = (current.group.keys(), group.keys());
+        plan.add_differences(None, &old_keys, &new_keys);
+        let changed = changed_keys(&old_keys, &new_keys).into_iter();
+        let group_changes: Keys = changed.map(|key| (key.to_owned(), new_keys[key].clone())).collect();
+
+        let (none, mut after_group) = (Keys::new(), Vec::new());
+        let names: BTreeSet<&String> = current.clusters.keys().chain(declared.clusters.keys()).collect();
+        for name in names {
+            let old = current.clusters.get(name).unwrap_or(&none);
+            let new = declared.clusters.get(name).unwrap_or(&none);
+            let target = cluster_values(&group, new).map_err(|why| format!("cluster {name}: {why}"))?;
+            plan.add_differences(Some(name), old, new);
+            let start = cluster_values(&current.group, old);
+            let is_old_or_new = |group: &Policy, overrides: &Keys| {
+                cluster_values(group, overrides)
+                    .is_ok_and(|values| values == target || start.as_ref() == Ok(&values))
+            };
+            // The overrides that the cluster has while the group's policy changes.
+            let interim = if is_old_or_new(&group, old) {
+                old.clone()
+            } else if is_old_or_new(&current.group, new) {
+                new.clone()
+            } else {
+                // Either order would mix old and new values, so the cluster first gets the group's new
+                // values as overrides.
+                overridable(group_changes.clone()).into_iter().chain(new.clone()).collect()
+            };
+            plan.steps.extend(cluster_step(name, old, &interim));
+            after_group.extend(cluster_step(name, &interim, new));
+        }
+        if !group_changes.is_empty() {
+            plan.steps.push(Step::Group(group_changes));
+        }
+        plan.steps.append(&mut after_group);
+        Ok(plan)
+    }
+
+    /// Refuses a plan that a group at this feature level would refuse part of.
+    pub fn check_feature_level(&self, level: u32) -> Result<(), String> {
+        for Difference { cluster, key, to, .. } in &self.differences {
+            let (what, needed) = match (cluster, to) {
+                (None, Some(value)) => {
+                    let alone = to_policy(Keys::from_iter([(key.clone(), value.clone())]))?;
+                    (format!("this value of `{key}`"), alone.level())
+                }
+                _ => (format!("a cluster's override of `{key}`"), OVERRIDES_LEVEL),
+            };
+            if needed > level {
+                return Err(format!(
+                    "{what} needs feature level {needed}, but the group has level {level}; finish the upgrade \
+                     first (see `quorate nodes status`)"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn add_differences(&mut self, cluster: Option<&String>, old: &Keys, new: &Keys) {
+        self.differences.extend(changed_keys(old, new).into_iter().map(|key| Difference {
+            cluster: cluster.cloned(),
+            key: key.to_owned(),
+            from: old.get(key).cloned(),
+            to: new.get(key).cloned(),
+        }));
+    }
+}
+
+/// Returns the keys that only one side has, or that have different values.
+pub fn changed_keys<'a>(old: &'a Keys, new: &'a Keys) -> BTreeSet<&'a str> {
+    old.keys().chain(new.keys()).map(String::as_str).filter(|key| old.get(*key) != new.get(*key)).collect()
+}
+
+fn to_policy(keys: Keys) -> Result<Policy, String> {
+    serde_json::from_value(Value::Object(keys)).map_err(|error| error.to_string())
+}
+
+/// Returns the values in force for a cluster, without the group-wide keys. Fails if they are invalid.
+pub fn cluster_values(group: &Policy, overrides: &Keys) -> Result<Keys, String> {
+    let overrides = overrides.iter().map(|(key, value)| (key.clone(), value.to_string())).collect();
+    Ok(overridable(ClusterPolicy::new(group, overrides)?.effective.keys()))
+}
+
+fn overridable(mut keys: Keys) -> Keys {
+    keys.retain(|key, _| !GROUP_WIDE_KEYS.contains(&key.as_str()));
+    keys
+}
+
+fn cluster_step(name: &str, old: &Keys, new: &Keys) -> Option<Step> {
+    let unset = old.keys().filter(|key| !new.contains_key(*key)).cloned().collect();
+    (old != new).then(|| Step::Cluster { name: name.to_owned(), set: new.clone(), unset })
+}
