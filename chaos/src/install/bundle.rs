@@ -246,6 +246,8 @@ fn version_flag(program: &str) -> &'static str {
     match program {
         "ip" => "-V",
         "haproxy" => "-v",
+        // Its `--version` exits with code 1.
+        "mariadb-upgrade" => "--help",
         _ => "--version",
     }
 }

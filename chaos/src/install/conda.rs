@@ -22,11 +22,9 @@ pub fn install(prefix: &Path, package: &str) -> Result<()> {
     )?;
     let _ = std::fs::remove_dir_all(prefix);
     let cache = paths::cache().join("conda");
-    let [micromamba, cache, directory] = [&micromamba, &cache, prefix].map(|path| path.display().to_string());
-    // The variable keeps the prefix out of the user's list of environments.
-    let mut args = vec!["MAMBA_REGISTER_ENVS=false", &micromamba, "create", "--yes", "--quiet"];
-    args.extend(["--override-channels", "--channel", "conda-forge"]);
+    let (cache, directory) = (cache.display().to_string(), prefix.display().to_string());
+    let mut args = vec!["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge"];
     args.extend(["--root-prefix", &cache, "--prefix", &directory, package]);
-    process::run("env", &args)?;
+    process::run(micromamba, &args)?;
     Ok(std::fs::write(prefix.join(COMPLETE), package)?)
 }
