@@ -14,6 +14,7 @@ mod renewal;
 mod startup;
 mod systemd;
 mod tls;
+mod upgrade;
 mod wan;
 
 use std::os::unix::fs::PermissionsExt as _;
