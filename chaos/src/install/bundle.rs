@@ -246,8 +246,8 @@ fn version_flag(program: &str) -> &'static str {
     match program {
         "ip" => "-V",
         "haproxy" => "-v",
-        // Its `--version` exits with code 1.
-        "mariadb-upgrade" => "--help",
+        // Its `--version` and `--help` exit with code 1.
+        "mariadb-upgrade" => "--print-defaults",
         _ => "--version",
     }
 }
