@@ -215,7 +215,10 @@ pub async fn run_once(run_dir: &RunDir, plan: &Plan<'_>) -> Result<Record> {
     let variant: String = record.variant.chars().map(|c| if c.is_alphanumeric() { c } else { '-' }).collect();
     let name = format!("{}-{}-{}{variant}", test_case.name(), plan.flavor, plan.number);
     let result = execute(run_dir, plan, &product, &name, &mut record);
-    let time_limit = RUN_WITHIN + test_case.duration(plan.options.duration);
+    // An upgrade starts every server once more, and that start is slow.
+    let upgrades =
+        if test_case.server_versions(plan.flavor).is_empty() { Duration::ZERO } else { RUN_WITHIN };
+    let time_limit = RUN_WITHIN + upgrades + test_case.duration(plan.options.duration);
     let result = match tokio::time::timeout(time_limit, result).await {
         Ok(result) => result,
         Err(_) => Err(anyhow::anyhow!("the run did not finish within {time_limit:?}")),

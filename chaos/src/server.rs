@@ -213,9 +213,13 @@ impl Server {
 
     /// Waits until the server responds to a query.
     pub async fn wait_until_responding(&self) -> Result<()> {
+        self.wait_for_response(Duration::from_secs(60)).await
+    }
+
+    async fn wait_for_response(&self, within: Duration) -> Result<()> {
         let mut db = self.root(Duration::from_secs(2));
         let what = format!("{self} to respond");
-        let answered = wait::until(&what, Duration::from_secs(60), async || {
+        let answered = wait::until(&what, within, async || {
             if self.process().is_none_or(|p| p.ended()) {
                 Some(false)
             } else {

@@ -117,9 +117,12 @@ fn install_servers(versions: &[ServerVersion], tests: &[Test]) -> Result<Vec<Cel
 }
 
 /// Runs the cells and returns their results in the given order. A second worker starts from the end of the
-/// list, so that MySQL, which needs more CPU time, runs beside MariaDB for as long as possible.
+/// list, so that MySQL, which needs more CPU time, runs beside MariaDB for as long as possible. The upgrades
+/// run last and alone, because each one keeps two cores busy.
 fn run_cells(cells: &[Cell], jobs: u8, programs: &Programs, logs: &Path) -> Vec<(Cell, CellResult)> {
-    let queue: Mutex<VecDeque<usize>> = Mutex::new((0..cells.len()).collect());
+    let (upgrades, others): (VecDeque<usize>, _) =
+        (0..cells.len()).partition(|index| cells[*index].test == Test::Upgrade);
+    let queue = Mutex::new(others);
     let take = |worker: u8| {
         let mut queue = queue.lock().unwrap_or_else(PoisonError::into_inner);
         if worker == 0 { queue.pop_front() } else { queue.pop_back() }
@@ -135,6 +138,7 @@ fn run_cells(cells: &[Cell], jobs: u8, programs: &Programs, logs: &Path) -> Vec<
         let workers: Vec<_> = (0..jobs).map(|worker| scope.spawn(move || work(worker))).collect();
         workers.into_iter().flat_map(|worker| worker.join().expect("a worker does not panic")).collect()
     });
+    results.extend(upgrades.into_iter().map(run));
     results.sort_by_key(|(index, _)| *index);
     results.into_iter().map(|(index, result)| (cells[index].clone(), result)).collect()
 }

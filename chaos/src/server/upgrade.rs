@@ -5,6 +5,9 @@ use crate::{flavor::Flavor, install::Install, process, run_dir::RunDir, sql::ROO
 use anyhow::{Context, Result, ensure};
 use std::time::Duration;
 
+/// Timeout of the first start of the new version, during which MySQL upgrades its system tables.
+const START_WITHIN: Duration = Duration::from_secs(180);
+
 impl Server {
     /// Starts this stopped server with the program of `newer` on its existing data, and upgrades the system
     /// tables. A server can be upgraded once.
@@ -14,8 +17,8 @@ impl Server {
             // The accounts of an older installation use this plugin, which MySQL 8.4 disables by default.
             self.add_options(&["--mysql-native-password=ON"]);
         }
-        // MySQL upgrades its system tables while it starts.
-        self.boot(run).await?;
+        self.launch(run)?;
+        self.wait_for_response(START_WITHIN).await?;
         if self.flavor() == Flavor::Mariadb {
             self.run_mariadb_upgrade().await?;
         }

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 /// A cell that runs longer than this is stopped and fails.
-const TIME_LIMIT: &str = "15m";
+const TIME_LIMIT: &str = "20m";
 /// The variable that restricts the live tests to one flavor.
 const LIVE_FLAVOR_VARIABLE: &str = "QUORATE_LIVE_FLAVOR";
 
