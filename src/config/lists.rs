@@ -15,8 +15,7 @@ const SERVER_PORT: u16 = 3306;
 const QUOTED_MAX: usize = 300;
 
 /// An entry of `peers`, written `ID=HOST:PORT`.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
-#[serde(try_from = "String")]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PeerAddress {
     pub id: u64,
     /// The address of the node port.
@@ -41,11 +40,24 @@ impl FromStr for PeerAddress {
     }
 }
 
-impl TryFrom<String> for PeerAddress {
-    type Error = String;
+impl<'de> Deserialize<'de> for PeerAddress {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_str(PeerVisitor)
+    }
+}
 
-    fn try_from(text: String) -> Result<Self, String> {
-        text.parse()
+/// A visitor, because only an error that arises in one gets the entry's line instead of the list's.
+struct PeerVisitor;
+
+impl Visitor<'_> for PeerVisitor {
+    type Value = PeerAddress;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a list of quoted ID=HOST:PORT entries")
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<PeerAddress, E> {
+        text.parse().map_err(E::custom)
     }
 }
 

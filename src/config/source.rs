@@ -222,6 +222,7 @@ fn describe_type_error(message: &str) -> String {
         "path string" | "a string" => "a quoted string",
         "a sequence" => "a list in square brackets",
         "a boolean" => "true or false",
+        other if other.starts_with("struct ") || other == "a map" => "a table",
         other => other,
     };
     let article = if found.starts_with(['a', 'e', 'i', 'o']) { "an" } else { "a" };
