@@ -1,0 +1,12 @@
+CREATE USER IF NOT EXISTS 'quorate'@'%' IDENTIFIED BY 'quorate-trial';
+GRANT SLAVE MONITOR, BINLOG MONITOR, REPLICATION SLAVE, PROCESS, RELOAD ON *.* TO 'quorate'@'%';
+GRANT REPLICATION MASTER ADMIN, REPLICATION SLAVE ADMIN, READ_ONLY ADMIN, CONNECTION ADMIN ON *.* TO 'quorate'@'%';
+GRANT ALL ON quorate.* TO 'quorate'@'%';
+
+CREATE USER IF NOT EXISTS 'repl'@'%' IDENTIFIED BY 'repl-trial';
+GRANT REPLICATION SLAVE ON *.* TO 'repl'@'%';
+
+-- An application's account. Unlike root, it cannot write to a read-only server.
+CREATE USER IF NOT EXISTS 'app'@'%' IDENTIFIED BY 'app-trial';
+GRANT ALL ON app.* TO 'app'@'%';
+CREATE DATABASE IF NOT EXISTS app;
