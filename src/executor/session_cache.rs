@@ -161,7 +161,7 @@ impl SessionCache {
             let result = match opened.predecessor {
                 None => opened.session.run("SELECT 1", PING_TIMEOUT).await.map(|_| None),
                 Some(_) => {
-                    let sql = options.session_locks().acquire_statement(options.node);
+                    let sql = options.session_locks().acquire_statement(options.node, &opened.session);
                     opened.session.run(&sql, PING_TIMEOUT).await.map(|sets| session_lock::holder(&sets))
                 }
             };
@@ -225,9 +225,10 @@ impl SessionCache {
         let predecessor = match session.version().is_binlog_server() {
             // A binlog server has no user-level locks.
             true => None,
-            false => session_lock::holder(
-                &session.run(&options.session_locks().acquire_statement(options.node), PING_TIMEOUT).await?,
-            ),
+            false => {
+                let sql = options.session_locks().acquire_statement(options.node, &session);
+                session_lock::holder(&session.run(&sql, PING_TIMEOUT).await?)
+            }
         };
         if inner.reader.profile().is_none() {
             inner.reader = FactsReader::new(&options.account.user);
@@ -349,7 +350,7 @@ impl OpenSession {
                 true => self.kill(holder, left()).await.map_err(|error| error.to_string())?,
                 false => tokio::time::sleep(KILL_POLL_INTERVAL).await,
             }
-            let sql = options.session_locks().acquire_statement(options.node);
+            let sql = options.session_locks().acquire_statement(options.node, &self.session);
             let sets = self.session.run(&sql, left()).await.map_err(|error| error.to_string())?;
             self.set_lock_holder(session_lock::holder(&sets));
         }

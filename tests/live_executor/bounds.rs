@@ -145,7 +145,9 @@ async fn a_prepared_session_is_reopened_after_it_is_dropped_or_killed(install: I
     let executor = executor(1);
     let target = server.target().await;
     executor.prepare(&target);
-    let lock_holder = "SELECT IS_USED_LOCK('quorate/exec/live/1')";
+    // On MySQL 5.7 a killed session may keep its lock for a while, and the next one then takes a spare.
+    let lock_holder =
+        "SELECT IFNULL(IS_USED_LOCK('quorate/exec/live/1+1'), IS_USED_LOCK('quorate/exec/live/1'))";
     server.until("a session is open", lock_holder, |id| id.is_some()).await;
     let first = server.value(lock_holder).await;
     executor.drop_all();

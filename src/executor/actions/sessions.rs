@@ -404,9 +404,8 @@ impl OtherNodeSessions {
     pub(super) fn all(run: &StepRun<'_>) -> Self {
         let (locks, own) = (run.options.session_locks(), run.options.node);
         let nodes: BTreeSet<u64> = run.options.nodes.iter().copied().chain(1..=MAX_GUESSED_NODE_ID).collect();
-        let select = |node: u64| format!("SELECT IS_USED_LOCK({}) AS id", literal(&locks.name(node)));
-        let selects: Vec<String> = nodes.into_iter().filter(|node| *node != own).map(select).collect();
-        Self { query: Some(selects.join(" UNION ALL ")) }
+        let is_mysql_5_7 = run.profile().is_ok_and(|profile| profile.is_before_mysql_8());
+        Self { query: Some(locks.holders_query(nodes.into_iter().filter(|node| *node != own), is_mysql_5_7)) }
     }
 
     /// Creates a search that is skipped if the sessions were already confirmed gone in this term.
