@@ -37,3 +37,31 @@ jobs:
       - uses: actions/checkout@v4
       - name: Check licences, sources and advisories
         uses: EmbarkStudios/cargo-deny-action@v2
+
+  packages:
+    if: github.event_name == 'push'
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    container:
+      # Building on Debian 12 keeps the required glibc at 2.34.
+      image: rust:1.95-bookworm
+      # buildah mounts, and the checks create namespaces and boot systemd.
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v4
+      - name: Install the tools
+        run: |
+          git config --global --add safe.directory "$PWD"
+          apt-get update -qq
+          apt-get install -y -qq --no-install-recommends \
+            buildah debootstrap iproute2 jq procps rpm systemd-container umoci
+      - name: Build the packages
+        run: scripts/package
+      - name: Install them and fail over
+        run: scripts/check-packages deb upgrade rpm tar image
+      - uses: actions/upload-artifact@v4
+        with:
+          name: packages
+          path: |
+            target/package/quorate*
+            target/package/SHA256SUMS
