@@ -29,10 +29,7 @@ pub async fn run(session: &mut Session, out: &Printer, cluster: Option<String>) 
         Some(cluster) => {
             vec![ask!(session, topology, get_cluster, pb::GetClusterRequest { cluster, stale })?]
         }
-        None => {
-            let request = pb::ListClustersRequest { whole: true, figures: false, stale };
-            ask!(session, topology, list_clusters, request)?.whole
-        }
+        None => all_clusters(session, stale).await?,
     };
     let settings = ask!(session, settings::operations, get_settings, pb::GetSettingsRequest { stale })?;
     let status = show::status::Status {
@@ -44,6 +41,19 @@ pub async fn run(session: &mut Session, out: &Printer, cluster: Option<String>) 
     };
     out.print(|| as_json(&status), |paint| show::status::text(&status, paint))?;
     no_leader.map_or(Ok(()), |message| Err(CliError::new(EXIT_NO_LEADER, "NO_LEADER", message)))
+}
+
+async fn all_clusters(session: &mut Session, stale: bool) -> Result<Vec<pb::Cluster>, CliError> {
+    let request = pb::ListClustersRequest { whole: true, figures: false, stale };
+    let pb::ListClustersResponse { clusters: summaries, mut whole, .. } =
+        ask!(session, topology, list_clusters, request)?;
+    // The first release, which may lead during an upgrade, returns only the summaries.
+    if whole.is_empty() {
+        for pb::ClusterSummary { cluster, .. } in summaries {
+            whole.push(ask!(session, topology, get_cluster, pb::GetClusterRequest { cluster, stale })?);
+        }
+    }
+    Ok(whole)
 }
 
 fn as_json(status: &show::status::Status<'_>) -> Value {
