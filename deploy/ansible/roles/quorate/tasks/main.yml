@@ -1,0 +1,21 @@
+- name: Check the play
+  ansible.builtin.assert:
+    that:
+      - ansible_play_batch | length == 1
+      - quorate_node_id is defined and quorate_package is defined and quorate_init_dir is defined
+    fail_msg: "The role needs `serial: 1`, quorate_node_id, quorate_package and quorate_init_dir."
+    quiet: true
+
+- name: Install the package
+  ansible.builtin.import_tasks: install.yml
+
+- name: Configure the node
+  ansible.builtin.import_tasks: configure.yml
+
+- name: Start or restart the node
+  ansible.builtin.import_tasks: service.yml
+
+# A new group forms only when all of its nodes run.
+- name: Apply the policy after the last node
+  ansible.builtin.import_tasks: policy.yml
+  when: quorate_policy_file | length > 0 and inventory_hostname == ansible_play_hosts_all | last

@@ -1,0 +1,8 @@
+- name: Deploy the Quorate nodes
+  hosts: quorate
+  become: true
+  gather_facts: false
+  # One node at a time keeps the quorum, and a failure stops the play before it reaches the next node.
+  serial: 1
+  roles:
+    - quorate
