@@ -209,7 +209,11 @@ pub fn format_status(status: &Status) -> String {
     let mut text = format!("{:?}: {}", status.code(), status.message());
     let mut cause = std::error::Error::source(status);
     while let Some(error) = cause {
-        text.push_str(&format!(": {error}"));
+        // Several layers of tonic and hyper repeat the text of their cause.
+        let cause_text = error.to_string();
+        if !text.contains(&cause_text) {
+            text.push_str(&format!(": {cause_text}"));
+        }
         cause = error.source();
     }
     text

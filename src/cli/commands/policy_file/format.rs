@@ -49,7 +49,8 @@ fn parse_keys(table: &toml::Table) -> Result<Keys, String> {
     let mut keys = Keys::new();
     for (key, value) in table {
         if !defaults.contains_key(key) {
-            let similar = similar_names(key, defaults.keys().cloned().chain([CLUSTERS.to_owned()]));
+            let mut similar = similar_names(key, defaults.keys().cloned().chain([CLUSTERS.to_owned()]));
+            similar.sort_by_key(|name| name.len().abs_diff(key.len()));
             return Err(match similar.is_empty() {
                 true => format!("unknown policy key `{key}`; `quorate policy get` lists the keys"),
                 false => format!("unknown policy key `{key}`; did you mean {}?", similar.join(", ")),

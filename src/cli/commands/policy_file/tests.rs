@@ -1,3 +1,5 @@
+//! Tests of the policy file's format, and of the changes that applying a file makes.
+
 use super::{
     format::{parse, print},
     plan::{FullPolicy, Plan, Step, cluster_values},
