@@ -23,6 +23,8 @@ use std::time::Duration;
 
 /// Version of the template's contents. Increase it when they change.
 const TEMPLATE_VERSION: u32 = 1;
+/// The documented grants on MySQL 5.7.
+const GRANTS_5_7: &str = include_str!("../grants/mysql57.sql");
 
 /// Returns the template for this server version, and creates it if necessary.
 pub async fn ensure(run: &RunDir, install: &Install) -> Result<PathBuf> {
@@ -177,7 +179,7 @@ fn statements(install: &Install) -> Vec<String> {
 /// Returns the documented grants of the account `quorate` on this server version.
 fn grants_file(install: &Install) -> &'static str {
     match install.release.is_mysql_5_7() {
-        true => include_str!("../grants/mysql57.sql"),
+        true => GRANTS_5_7,
         false => install.flavor.grants(),
     }
 }
@@ -217,7 +219,8 @@ mod tests {
     #[test]
     fn the_readme_lists_every_tested_grant() {
         let Ok(readme) = std::fs::read_to_string(paths::root().join("README.md")) else { return };
-        for grant in Flavor::ALL.into_iter().map(Flavor::grants).flat_map(split_statements) {
+        let files = Flavor::ALL.into_iter().map(Flavor::grants).chain([GRANTS_5_7]);
+        for grant in files.flat_map(split_statements) {
             assert!(readme.contains(&grant), "README.md lacks: {grant}");
         }
     }

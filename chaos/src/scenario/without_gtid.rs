@@ -48,7 +48,10 @@ async fn without_gtid(env: &mut TestEnv<'_>) -> Result<()> {
                 wait_has_all_rows(env, replica).await?;
             }
             for server in &env.topology.servers {
-                server.admin(&[&format!("SET GLOBAL gtid_mode={mode}")]).await?;
+                // MySQL 5.7 refuses the change under `super_read_only`. `read_only` stays on meanwhile.
+                let change = format!("SET GLOBAL gtid_mode={mode}");
+                let on_replica = ["SET GLOBAL super_read_only=OFF", &change, "SET GLOBAL super_read_only=ON"];
+                server.admin(if server.number == 1 { &on_replica[1..2] } else { &on_replica }).await?;
             }
         }
     }

@@ -94,8 +94,13 @@ fn is_single_gtid(gtid: &str) -> bool {
 
 /// Reads the GTID of the failed transaction from `performance_schema`, for errors that do not contain it.
 async fn read_failed_gtid(run: &mut StepRun<'_>, name: &str) -> Result<String, StepEnd> {
-    let column =
-        if run.profile()?.is_before_mysql_8() { "LAST_SEEN_TRANSACTION" } else { "APPLYING_TRANSACTION" };
+    let profile = run.profile()?;
+    if profile.is_before_mysql_8() && !profile.performance_schema {
+        return Err(
+            run.refuse("MySQL 5.7 reports which transaction failed only while performance_schema is on")
+        );
+    }
+    let column = if profile.is_before_mysql_8() { "LAST_SEEN_TRANSACTION" } else { "APPLYING_TRANSACTION" };
     let sql = format!(
         "SELECT {column} AS gtid FROM performance_schema.replication_applier_status_by_worker \
          WHERE CHANNEL_NAME={} AND LAST_ERROR_NUMBER<>0",
