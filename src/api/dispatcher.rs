@@ -189,7 +189,8 @@ impl Dispatcher {
         if group.initialised {
             return no_leader();
         }
-        let new = "this node is not in a group yet; create one with `quorate nodes init ID=HOST:PORT ...`";
+        let new = "this node is not in a group yet; if it has `peers`, its log says what it is waiting for, \
+                   and otherwise `quorate nodes init ID=HOST:PORT ...` creates the group";
         let why = group.wiped.unwrap_or_else(|| new.to_owned());
         Failure::Group { trouble: GroupErrorKind::NotInitialised, why }.into()
     }

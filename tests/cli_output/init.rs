@@ -99,6 +99,7 @@ async fn nothing_is_written_if_one_file_exists_or_an_argument_is_invalid() {
         ("init --node a --node b", 1, "servers.password already exists"),
         ("init", 2, "--node HOST"),
         ("init --node a --node A", 2, "listed twice"),
+        ("init --node a --node b --node c --node d --node e --node f --node g --node h", 2, "at most 7"),
         ("init --node a:7101", 2, "has a port"),
         ("init --node a,b,c", 2, "not a host name"),
         ("init --node a=dc1,b=dc2", 2, "its own --node"),

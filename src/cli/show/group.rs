@@ -10,8 +10,8 @@ pub fn status(group: &pb::GroupStatus, paint: Style) -> String {
     }
     if !group.initialised {
         return format!(
-            "node {} of group {} is not initialised; create the group with `quorate nodes init \
-             1=HOST:PORT ...`\n",
+            "node {} of group {} is not initialised. If it has `peers`, its log says what it\nis waiting for. \
+             Otherwise run `quorate nodes init 1=HOST:PORT ...`.\n",
             group.answered_by, group.group
         );
     }

@@ -113,7 +113,7 @@ export function headline(clusterStatuses) {
 /** Returns the headline about the group's quorum. @param {GroupStatus} status @returns {{ level: string, title: string, text: string }} */
 export function quorumStatus(status) {
   if (status.wiped) return { level: 'bad', title: 'This node lost its data', text: status.wiped }
-  if (!status.initialised) return { level: 'note', title: 'This node is not in a group yet', text: 'Create one with `quorate nodes init`.' }
+  if (!status.initialised) return { level: 'note', title: 'This node is not in a group yet', text: 'If it has `peers`, its log says what it is waiting for. Otherwise run `quorate nodes init`.' }
   const voters = status.nodes.filter(node => node.voter)
   const quorum = Math.floor(voters.length / 2) + 1
   const unreachable = voters.filter(node => node.role === 'NODE_ROLE_UNREACHABLE')

@@ -12,6 +12,8 @@ use crate::{
 pub const DEFAULT_DIR: &str = "quorate-setup";
 pub const DEFAULT_GROUP: &str = "main";
 const GROUP_MAX: usize = 40;
+/// The most nodes that `peers` may list.
+const NODES_MAX: usize = 7;
 /// The longest user name on MySQL.
 const USER_MAX: usize = 32;
 
@@ -143,9 +145,10 @@ pub fn parse_nodes(args: &InitArgs, group: &str) -> Result<Vec<Node>, String> {
             (address(args.node_port)?, address(args.client_port)?, address(args.http_port)?);
         nodes.push(Node { id, datacenter, peer, client, http });
     }
-    match nodes.is_empty() {
-        true => Err("name each node with --node HOST[=DATACENTER]; a group has three or five".into()),
-        false => Ok(nodes),
+    match nodes.len() {
+        0 => Err("name each node with --node HOST[=DATACENTER]; a group has three or five".into()),
+        1..=NODES_MAX => Ok(nodes),
+        _ => Err(format!("a group has at most {NODES_MAX} nodes, and usually three or five")),
     }
 }
 
