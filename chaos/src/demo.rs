@@ -157,7 +157,7 @@ impl Demo {
                 clusters
                     .as_array()?
                     .iter()
-                    .all(|c| c["problems"].as_array().is_none_or(Vec::is_empty))
+                    .all(|c| c["problems"].as_array().into_iter().flatten().all(concerns_old_primary))
                     .then_some(())
             },
         )
@@ -219,6 +219,11 @@ impl Demo {
         anyhow::ensure!(status.success(), "quorate {}: {status}", args.join(" "));
         Ok(())
     }
+}
+
+/// Returns whether a problem only says that the old primary is down or quarantined, which waiting cannot change.
+fn concerns_old_primary(problem: &serde_json::Value) -> bool {
+    problem == "ReplacedPrimary" || problem == "QuarantinedServer"
 }
 
 fn print_heading(text: &str) {
