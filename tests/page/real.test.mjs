@@ -21,7 +21,7 @@ async function startEnvironment() {
   const all = (/** @type {RegExp} */ pattern) => [...output.matchAll(pattern)].map(found => found.slice(1))
   return {
     child,
-    nodes: all(/(http:\S+) +# .* node \d/g).flat(),
+    nodes: all(/^ +(http:\S+)$/gm).flat(),
     servers: all(/kill -9 (\d+) +# server \d+ \(\w+ ([\d.:]+)\)/g).map(([pid, address]) => ({ pid: Number(pid), address })),
     processes: all(/kill -9 (\d+) +# node/g).map(([pid]) => Number(pid)),
   }
