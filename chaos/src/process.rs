@@ -28,6 +28,14 @@ pub struct ProcessSpec {
     pub namespace: Option<i32>,
 }
 
+impl ProcessSpec {
+    /// Returns the same process under `nice`, which calls exec and so keeps the pid.
+    pub fn with_niceness(self, niceness: &str) -> Self {
+        let prefix = ["-n".into(), niceness.into(), self.program.into_os_string()];
+        Self { program: "nice".into(), args: prefix.into_iter().chain(self.args).collect(), ..self }
+    }
+}
+
 /// A running child. Dropping it kills and reaps it.
 pub struct Proc {
     name: String,

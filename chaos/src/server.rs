@@ -45,6 +45,10 @@ pub struct Server {
     added: Mutex<Vec<String>>,
 }
 
+/// The variable that lowers the servers' CPU priority. On a saturated machine, their many threads otherwise
+/// keep a node's single worker waiting for so long that the node reports a pause and rolls its work back.
+const NICENESS_VARIABLE: &str = "QUORATE_SERVER_NICENESS";
+
 /// Options of a server that replaces another at the same address.
 const REPLACEMENT_OPTIONS: [&str; 2] = ["--server-id=199", "--read-only=ON"];
 
@@ -121,6 +125,10 @@ impl Server {
             env: Vec::new(),
             log: self.log.clone(),
             namespace: self.host.namespace,
+        };
+        let start = match std::env::var(NICENESS_VARIABLE) {
+            Ok(niceness) if !niceness.is_empty() => start.with_niceness(&niceness),
+            _ => start,
         };
         *self.process_guard() = Some(Arc::new(Proc::start(run, start)?));
         Ok(())
