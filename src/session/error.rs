@@ -119,9 +119,9 @@ impl SessionError {
     pub(super) fn from_server(code: u16, state: &str, message: &str) -> Self {
         let message = sanitize_text(&redact_passwords(message.trim()), MESSAGE_MAX);
         match code {
-            // Wrong password or account, host not allowed or blocked, locked or expired account; 1698 and
-            // 4151: MariaDB.
-            1044 | 1045 | 1129 | 1130 | 1698 | 1820 | 1862 | 3118 | 4151 => {
+            // Wrong password or account, host not allowed or blocked, locked or expired account; 1524: the
+            // account's plugin is not loaded; 1698 and 4151: MariaDB.
+            1044 | 1045 | 1129 | 1130 | 1524 | 1698 | 1820 | 1862 | 3118 | 4151 => {
                 Self::AccessDenied { code, message }
             }
             1040 | 1203 | 1226 => Self::TooManyConnections { code, message },

@@ -15,6 +15,7 @@ on_both! {
     a_new_channel_is_encrypted_where_the_source_offers_it,
     a_former_primary_gets_its_earlier_tls_settings_back,
     a_replica_keeps_its_account_if_the_configured_one_is_rejected,
+    a_replica_gets_the_configured_account_if_the_plugin_of_its_own_is_not_loaded,
     missing_grants_are_found,
 }
 
@@ -128,6 +129,27 @@ async fn a_replica_keeps_its_account_if_the_configured_one_is_rejected(install: 
     done(run(&executor(1), &two.target().await, pointed_at(&one)).await);
     // If the source rejects the replica's current account, the replica gets the configured one.
     three.sql("DROP USER repl; CREATE USER other IDENTIFIED BY 'canary-other'; GRANT REPLICATION SLAVE ON *.* TO other").await;
+    let replication =
+        Account { user: "other".into(), password: Secret::new("canary-other"), ..replication() };
+    let executor = Executor::new(ExecutorOptions { replication, ..options(1) });
+    let report = done(run(&executor, &two.target().await, pointed_at(&three)).await);
+    assert!(report.note.contains("now uses the configured one"), "{}", report.note);
+}
+
+/// This happens to accounts with `mysql_native_password` after an upgrade to MySQL 8.4.
+async fn a_replica_gets_the_configured_account_if_the_plugin_of_its_own_is_not_loaded(install: Install) {
+    let (_one, two) = pair(&install).await;
+    let three = Server::start(&install, 3, &[]).await;
+    let change_plugin = match install.flavor {
+        Flavor::MySql => "UPDATE mysql.user SET plugin='auth_socket' WHERE user='repl'",
+        Flavor::MariaDb => {
+            "UPDATE mysql.global_priv SET priv=JSON_SET(priv,'$.plugin','pam') WHERE user='repl'"
+        }
+    };
+    three
+        .sql("CREATE USER other IDENTIFIED BY 'canary-other'; GRANT REPLICATION SLAVE ON *.* TO other")
+        .await;
+    three.sql(&format!("SET SESSION sql_log_bin=0; {change_plugin}; FLUSH PRIVILEGES")).await;
     let replication =
         Account { user: "other".into(), password: Secret::new("canary-other"), ..replication() };
     let executor = Executor::new(ExecutorOptions { replication, ..options(1) });

@@ -95,7 +95,7 @@ fn errors(s: &ServerView<'_>) -> Vec<String> {
 /// Returns the likely cause of a replication error, if it is known.
 fn error_cause(number: u32) -> Option<&'static str> {
     Some(match number {
-        1045 | 1130 | 1698 | 3118 | 3159 | 4151 => "its source rejects the login",
+        1045 | 1130 | 1524 | 1698 | 3118 | 3159 | 4151 => "its source rejects the login",
         1236 | 13114 => "its source no longer has the binlogs that it needs",
         1032 | 1062 | 1451 | 1452 => "its data differs from the source's",
         1049 | 1050 | 1051 | 1054 | 1060 | 1061 | 1091 | 1146 => "its schema differs from the source's",
