@@ -57,7 +57,7 @@ use tonic::{service::RoutesBuilder, transport::Server};
 use self::{
     backend::NodeBackend,
     peer::{PeerHandler, service::PeerApi},
-    ports::{Ports, host::SystemHost, peers::GrpcPeers, servers::SqlServers},
+    ports::{Ports, fleet_thread::FleetThread, host::SystemHost, peers::GrpcPeers, servers::SqlServers},
 };
 use crate::{
     api, authorization,
@@ -103,8 +103,8 @@ pub async fn run(config: Config, observe_only: bool) -> anyhow::Result<()> {
     let passwords =
         renewal::Passwords { servers: account.password.clone(), replication: replication.password.clone() };
     let sink_endpoints = Arc::new(publisher::SinkEndpoints::from_config(&config));
-    let actors =
-        actors::start(ports(&config, &raft, (account, replication), sink_endpoints.clone(), observe_only));
+    let ports = ports(&config, &raft, (account, replication), sink_endpoints.clone(), observe_only)?;
+    let actors = actors::start(ports);
     let backend = Arc::new(NodeBackend {
         raft: raft.clone(),
         tools: actors.tools.clone(),
@@ -175,7 +175,7 @@ fn ports(
     (account, replication): (Account, Account),
     sink_endpoints: Arc<publisher::SinkEndpoints>,
     observe_only: bool,
-) -> Ports {
+) -> anyhow::Result<Ports> {
     let executor = Executor::new(ExecutorOptions {
         group: config.group.clone(),
         node: config.node_id,
@@ -184,15 +184,15 @@ fn ports(
         channels: channels(config, raft),
         nodes: raft.membership().nodes.keys().copied().collect(),
     });
-    let host =
-        SystemHost::new(executor.stall_detector(), sink_endpoints).holding_upgrade(config.hold_upgrade);
-    let host = Arc::new(host);
-    Ports {
+    let host = SystemHost::new(executor.stall_detector(), sink_endpoints)
+        .holding_upgrade(config.hold_upgrade)
+        .with_fleet_thread(FleetThread::start().context("cannot start the fleet thread")?);
+    Ok(Ports {
         log: Arc::new(raft.clone()),
         peers: Arc::new(GrpcPeers::new(raft.clone())),
         servers: Arc::new(SqlServers::new(executor, account, config.node_id, observe_only)),
-        host,
-    }
+        host: Arc::new(host),
+    })
 }
 
 /// Returns the TLS settings for replication channels, from the configuration file and the per-cluster

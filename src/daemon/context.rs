@@ -92,9 +92,19 @@ impl NodeContext {
         self.ports.task(work)
     }
 
-    /// Spawns a task of this node.
+    /// Spawns a task of this node on the caller's thread.
     pub fn start(&self, work: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
         self.ports.start(work)
+    }
+
+    /// Spawns a task of this node on the fleet thread; see [`Ports::start_on_fleet_thread`].
+    pub fn start_on_fleet_thread(&self, work: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+        self.ports.start_on_fleet_thread(work)
+    }
+
+    /// Spawns a task of this node on the control thread; see [`Ports::start_on_control_thread`].
+    pub fn start_on_control_thread(&self, work: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+        self.ports.start_on_control_thread(work)
     }
 }
 

@@ -106,7 +106,7 @@ pub fn observe(context: NodeContext, out: mpsc::Sender<ObserverEvent>) -> Observ
         discarded_ms: None,
         event_began_ms: 0,
     };
-    spawner.start(observer.run(inbox, probe_results));
+    spawner.start_on_fleet_thread(observer.run(inbox, probe_results));
     ObserverHandle { inputs, views }
 }
 

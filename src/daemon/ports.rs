@@ -5,6 +5,7 @@
 //! Given the same ports, a task behaves deterministically: it reads no other clock, spawns no task elsewhere,
 //! takes ids from [`Host::unique`], and polls its futures in a fixed order.
 
+pub mod fleet_thread;
 mod heartbeats;
 pub mod host;
 mod inspector;
@@ -316,6 +317,15 @@ pub trait Host: Send + Sync + 'static {
     }
     /// Wraps `task` before it is spawned. The simulation uses the wrapper to suspend and kill a node's tasks.
     fn task(&self, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()>;
+    /// Spawns `task`, which [`Self::task`] has wrapped, on the fleet thread. A host without such a thread
+    /// spawns an ordinary task.
+    fn spawn_on_fleet_thread(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
+        tokio::spawn(task)
+    }
+    /// Spawns `task`, which [`Self::task`] has wrapped, on the control thread.
+    fn spawn_on_control_thread(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
+        tokio::spawn(task)
+    }
 }
 
 /// All ports of one node.
@@ -353,9 +363,20 @@ impl Ports {
         }
     }
 
-    /// Spawns a task of this node.
+    /// Spawns a task of this node on the caller's thread.
     pub fn start(&self, work: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
         tokio::spawn(self.task(work))
+    }
+
+    /// Spawns a task of this node on the fleet thread, which does all work in proportion to the number of
+    /// servers. The tasks and sockets that `work` creates belong to that thread too.
+    pub fn start_on_fleet_thread(&self, work: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+        self.host.spawn_on_fleet_thread(self.task(work))
+    }
+
+    /// Spawns a task of this node on the control thread, which runs Raft and the recoveries.
+    pub fn start_on_control_thread(&self, work: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+        self.host.spawn_on_control_thread(self.task(work))
     }
 }
 

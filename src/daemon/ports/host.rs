@@ -10,9 +10,9 @@ use std::{
 
 use futures::future::BoxFuture;
 use rustix::time::{ClockId, clock_gettime};
-use tokio::sync::watch;
+use tokio::{runtime::Handle, sync::watch, task::JoinHandle};
 
-use super::{HookResult, Host};
+use super::{HookResult, Host, fleet_thread::FleetThread};
 use crate::{
     core::publish::Notification, daemon::publisher::SinkEndpoints, executor::StallDetector,
     model::sinks::Destination,
@@ -29,13 +29,21 @@ pub struct SystemHost {
     stall_detector: Arc<StallDetector>,
     sink_endpoints: Arc<SinkEndpoints>,
     holds_upgrade: bool,
+    /// The control thread's runtime and the fleet thread. Without them, every task runs where it is spawned.
+    threads: Option<(Handle, FleetThread)>,
 }
 
 impl SystemHost {
     /// Creates a host whose monotonic clock starts now. It starts feeding `stall_detector` when
     /// [`Host::pauses`] is called.
     pub fn new(stall_detector: Arc<StallDetector>, sink_endpoints: Arc<SinkEndpoints>) -> Self {
-        Self { began: Instant::now(), stall_detector, sink_endpoints, holds_upgrade: false }
+        Self { began: Instant::now(), stall_detector, sink_endpoints, holds_upgrade: false, threads: None }
+    }
+
+    /// Gives the host a fleet thread. The caller's runtime becomes the control thread.
+    #[must_use]
+    pub fn with_fleet_thread(self, fleet_thread: FleetThread) -> Self {
+        Self { threads: Some((Handle::current(), fleet_thread)), ..self }
     }
 
     /// Sets whether the node keeps the feature level from rising automatically (`hold_upgrade`).
@@ -96,6 +104,20 @@ impl Host for SystemHost {
 
     fn task(&self, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
         task
+    }
+
+    fn spawn_on_fleet_thread(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
+        match &self.threads {
+            Some((_, fleet_thread)) => fleet_thread.spawn(task),
+            None => tokio::spawn(task),
+        }
+    }
+
+    fn spawn_on_control_thread(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
+        match &self.threads {
+            Some((control_thread, _)) => control_thread.spawn(task),
+            None => tokio::spawn(task),
+        }
     }
 }
 
