@@ -4,6 +4,7 @@
 pub mod apply;
 pub mod audit;
 pub mod command;
+pub mod index;
 pub mod observation;
 pub mod operation;
 pub mod query;
@@ -13,6 +14,7 @@ pub mod state;
 pub use self::{
     audit::{AuditEntry, EventKind},
     command::{Change, Command, Outcome},
+    index::Changed,
     operation::{Agreement, Job, JobKind, Operation, OperationStatus},
     recovery::{Decision, Ending, Phase, Recovery, RecoveryKind, StepRecord},
     state::State,

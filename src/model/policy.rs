@@ -182,6 +182,16 @@ fn is_default_stalled_commits_delay(delay_ms: &u64) -> bool {
 /// Default of `failover_stalled_commits_ms`.
 const STALLED_COMMITS_DELAY_MS: u64 = 15_000;
 
+fn is_default_recoveries_at_once(recoveries: &u32) -> bool {
+    *recoveries == RECOVERIES_AT_ONCE
+}
+
+/// Default of `recoveries_at_once`.
+const RECOVERIES_AT_ONCE: u32 = 32;
+
+/// Default of `breaker_recoveries`.
+const BREAKER_RECOVERIES: u32 = 5;
+
 fn is_true(value: &bool) -> bool {
     *value
 }
@@ -219,6 +229,10 @@ const ADDED_KEYS: &[(&str, &str, u32)] = &[
     ("cluster_alias_query", "null", 8),
     ("cluster_aliases", "[]", 8),
     ("server_alias_query", "null", 8),
+    ("recoveries_at_once", "32", 9),
+    ("recovery_priority", "0", 9),
+    ("breaker_percent", "null", 9),
+    ("breaker_datacenters", "null", 9),
 ];
 
 /// The policy keys. Durations that the replicated state measures are in log time. The field comments are user
@@ -254,7 +268,8 @@ pub struct Policy {
     pub retry_backoff_ms: u64,
     /// Maximum backoff between recovery attempts; at least `retry_backoff_ms`. Default 300000.
     pub retry_backoff_max_ms: u64,
-    /// Maximum number of automatic recoveries across all clusters within `breaker_window_ms`. Default 5.
+    /// Maximum number of automatic recoveries across all clusters within `breaker_window_ms`, unless
+    /// `breaker_percent` or `breaker_datacenters` allows more. Default 5.
     pub breaker_recoveries: u32,
     /// Time window for `breaker_recoveries`. Default 600000.
     pub breaker_window_ms: u64,
@@ -302,7 +317,7 @@ pub struct Policy {
     pub lag_s: u64,
     /// Number of audit log entries to keep. Default 10000.
     pub audit_keep: u64,
-    /// Number of recovery records to keep. Default 500.
+    /// Number of recovery records to keep, in addition to each cluster's last one. Default 500.
     pub recoveries_keep: u64,
     /// Minimum number of replicas that must acknowledge a commit in a semi-sync cluster. Default 1.
     pub semi_sync_acks: u32,
@@ -414,6 +429,22 @@ pub struct Policy {
     /// A `SELECT` that returns a server's alias, which is stored in its tag `quorate:alias`. Default null.
     #[serde(skip_serializing_if = "is_default")]
     pub server_alias_query: Option<String>,
+    /// Maximum number of automatic failovers that run at the same time; further clusters wait in a queue.
+    /// Default 32.
+    #[serde(skip_serializing_if = "is_default_recoveries_at_once")]
+    pub recoveries_at_once: u32,
+    /// Priority of a cluster in the queue of failovers, usually set per cluster; the highest goes first.
+    /// Default 0.
+    #[serde(skip_serializing_if = "is_default")]
+    pub recovery_priority: i32,
+    /// Raises the circuit breaker's limit to this percentage of the clusters; null: 10 while
+    /// `breaker_recoveries` is 5, and otherwise 0. Default null.
+    #[serde(skip_serializing_if = "is_default")]
+    pub breaker_percent: Option<u32>,
+    /// Number of lost datacenters within `breaker_window_ms` whose failovers the circuit breaker does not
+    /// count; null: 1 while `breaker_recoveries` is 5, and otherwise 0. Default null.
+    #[serde(skip_serializing_if = "is_default")]
+    pub breaker_datacenters: Option<u32>,
 }
 
 impl Default for Policy {
@@ -431,7 +462,7 @@ impl Default for Policy {
             block_for_ms: 1_800_000,
             retry_backoff_ms: 5_000,
             retry_backoff_max_ms: 300_000,
-            breaker_recoveries: 5,
+            breaker_recoveries: BREAKER_RECOVERIES,
             breaker_window_ms: 600_000,
             revoke_deadline_ms: 1_500,
             fence_deadline_ms: 100,
@@ -482,6 +513,10 @@ impl Default for Policy {
             cluster_alias_query: None,
             cluster_aliases: Vec::new(),
             server_alias_query: None,
+            recoveries_at_once: RECOVERIES_AT_ONCE,
+            recovery_priority: 0,
+            breaker_percent: None,
+            breaker_datacenters: None,
         }
     }
 }
@@ -491,6 +526,14 @@ impl Policy {
     /// afterwards, half of the write pause is kept for that and for the candidate to catch up.
     pub(crate) fn read_only_wait_ms(&self, may_kill_writers: bool) -> u64 {
         if may_kill_writers { self.switchover_pause_ms / 2 } else { self.switchover_pause_ms }
+    }
+
+    /// Returns `breaker_percent` and `breaker_datacenters` as they are in force. Their defaults never loosen
+    /// a limit that an operator has chosen.
+    pub(crate) fn breaker_allowances(&self) -> (u32, u32) {
+        let (percent, datacenters) =
+            if self.breaker_recoveries == BREAKER_RECOVERIES { (10, 1) } else { (0, 0) };
+        (self.breaker_percent.unwrap_or(percent), self.breaker_datacenters.unwrap_or(datacenters))
     }
 
     /// Returns every key with its value, including the defaults that are not serialized.
@@ -516,6 +559,11 @@ impl Policy {
         };
         let sinks_level = self.sinks.values().any(is_new).then_some(8);
         added.map(|(.., level)| *level).chain(sinks_level).max().unwrap_or(1)
+    }
+
+    /// Returns the feature level that introduced a key.
+    pub(crate) fn level_of_key(key: &str) -> u32 {
+        ADDED_KEYS.iter().find(|(added, ..)| *added == key).map_or(1, |(.., level)| *level)
     }
 
     /// Returns whether the policy assigns datacenters to servers.

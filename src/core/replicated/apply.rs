@@ -19,7 +19,9 @@ mod operators;
 mod publish;
 mod recoveries;
 mod rejoin_tasks;
+mod retention;
 mod rollback;
+mod scope;
 mod sites;
 mod start_checks;
 mod tags;
@@ -58,13 +60,18 @@ impl State {
         }
         let mut context = Context { index, command, part: 0 };
         self.expire(&mut context);
+        self.touch_subject(&command.change);
         let outcome = match self.apply_change(&mut context) {
             Ok(done) => Outcome::Done { id: done.id.unwrap_or(index), acknowledged: done.acknowledged },
             Err(refusal) => Outcome::Refused(refusal),
         };
         self.remember_request(command, &outcome);
         self.assert_invariants(&context, log_time_before);
-        self.trim();
+        self.refresh_indexes();
+        if self.trim() {
+            self.refresh_indexes();
+        }
+        self.publish_changes(index);
         outcome
     }
 
@@ -208,55 +215,6 @@ impl State {
         }
     }
 
-    /// Removes everything that has expired in log time.
-    fn expire(&mut self, context: &mut Context<'_>) {
-        let now = self.log_time_ms;
-        let expired: Vec<(u64, ClusterId)> = self
-            .blocks
-            .values()
-            .filter(|b| b.lifted.is_none() && b.until_ms <= now)
-            .map(|b| (b.recovery, b.cluster.clone()))
-            .collect();
-        for (recovery, cluster) in expired {
-            self.blocks.remove(&recovery);
-            let text = format!("the cooldown after recovery {recovery} has expired");
-            self.audit(context, EventKind::Unblocked, Some(&cluster), None, Some(recovery), text);
-        }
-        self.downtimes.retain(|_, suspension| suspension.until_ms > now);
-        self.maintenance.retain(|_, suspension| suspension.until_ms > now);
-        let is_member =
-            |server: &ServerId| self.clusters.values().any(|cluster| cluster.members.contains_key(server));
-        self.locks.retain(|server, lock| lock.pause.until_ms > now && is_member(server));
-        self.rules.retain(|_, rule| rule.until_ms.is_none_or(|until| until > now));
-        let window = self.policy.breaker_window_ms;
-        self.starts.retain(|start| start.saturating_add(window) > now);
-    }
-
-    /// Trims the audit log and the other histories to the limits in policy.
-    fn trim(&mut self) {
-        while self.audit.len() as u64 > self.policy.audit_keep {
-            self.audit.pop_front();
-        }
-        let keep = self.policy.recoveries_keep as usize;
-        self.trim_operations(keep);
-        if self.recoveries.len() > keep {
-            let surplus = self.recoveries.len() - keep;
-            let gone: Vec<u64> = self
-                .recoveries
-                .values()
-                .filter(|r| !r.running() && !self.blocks.contains_key(&r.id))
-                .map(|r| r.id)
-                .take(surplus)
-                .collect();
-            for id in gone {
-                self.recoveries.remove(&id);
-            }
-        }
-        // Cooldowns that were lifted early are kept for 30 days.
-        let horizon = self.log_time_ms.saturating_sub(86_400_000 * 30);
-        self.blocks.retain(|_, b| b.lifted.as_ref().is_none_or(|(_, _, at)| *at >= horizon));
-    }
-
     fn audit(
         &mut self,
         context: &mut Context<'_>,
@@ -266,6 +224,9 @@ impl State {
         recovery: Option<u64>,
         text: String,
     ) {
+        if let Some(cluster) = cluster {
+            self.indexes.touch(cluster);
+        }
         self.audit.push_back(AuditEntry {
             index: context.index,
             part: context.part,

@@ -10,7 +10,7 @@ use crate::{
         agreement::VoteContext,
         analysis::{Class, repairable},
         refusal::Refusal,
-        structure::{Cluster, Member, Switch, rejoin_tasks::RejoinTask},
+        structure::{Cluster, Member, Switch},
     },
     model::{
         address::Address,
@@ -47,22 +47,11 @@ impl State {
         })
     }
 
-    /// Returns the cluster that a server belongs to.
-    pub fn cluster_of(&self, server: &ServerId) -> Option<&Cluster> {
-        self.clusters.values().find(|c| c.members.contains_key(server))
-    }
-
-    /// Returns the member at an address, with its cluster.
-    pub fn member_at(&self, address: &Address) -> Option<(&Cluster, &Member)> {
-        self.clusters.values().find_map(|c| c.member_at(address).map(|m| (c, m)))
-    }
-
     /// Returns the member at an address, or the only member that the address abbreviates. The CLI prints host
     /// names without their common suffix, and accepts them in that form.
     pub fn member_by_short_address(&self, address: &Address) -> Option<(&Cluster, &Member)> {
-        let with_cluster = |cluster| move |member| (cluster, member);
         self.member_at(address).or_else(|| {
-            let all = self.clusters.values().flat_map(|c| c.members.values().map(with_cluster(c)));
+            let all = self.members_by_host_prefix(&format!("{}.", address.host)).into_iter();
             let mut matches = all.filter(|(_, member)| address.is_short_for(&member.address));
             matches.next().filter(|_| matches.next().is_none())
         })
@@ -87,18 +76,13 @@ impl State {
 
     /// Returns the operations of a cluster that have not ended.
     pub fn active_operations<'a>(&'a self, cluster: &'a ClusterId) -> impl Iterator<Item = &'a Operation> {
-        self.operations.values().filter(move |o| &o.cluster == cluster && !o.course.ended())
-    }
-
-    /// Returns the rejoin task of a server, if it has one.
-    pub fn rejoin_task_of(&self, server: &ServerId) -> Option<&RejoinTask> {
-        self.orders.values().find(|order| &order.target.server == server)
+        self.operations_of(cluster).filter(|operation| !operation.course.ended())
     }
 
     /// Returns the id of the recovery that started this epoch, if its record says that it left `server`
     /// behind.
     pub fn left_behind_by(&self, cluster: &ClusterId, epoch: u64, server: &ServerId) -> Option<u64> {
-        let mut ended = self.recoveries.values().rev().filter(|r| &r.cluster == cluster && !r.running());
+        let mut ended = self.recoveries_of(cluster).rev().filter(|r| !r.running());
         let recovery = ended.find(|r| r.ending == Some(Ending::Succeeded) && r.epoch + 1 == epoch)?;
         recovery.left_behind.iter().any(|(listed, _)| listed == server).then_some(recovery.id)
     }
@@ -132,7 +116,7 @@ impl State {
     /// suggests similar names.
     pub fn find_server(&self, name: &str) -> Result<(&Cluster, &Member), Refusal> {
         let id = ServerId(name.to_owned());
-        let by_id = self.clusters.values().find_map(|c| c.members.get(&id).map(|m| (c, m)));
+        let by_id = self.cluster_of(&id).and_then(|c| c.members.get(&id).map(|m| (c, m)));
         let by_address = || name.parse().ok().and_then(|address| self.member_by_short_address(&address));
         if let Some(found) = by_id.or_else(by_address) {
             return Ok(found);
@@ -152,16 +136,13 @@ impl State {
         }
     }
 
-    fn cluster_named(&self, name: &str) -> Option<&Cluster> {
-        self.clusters.values().find(|c| c.id.0 == name || c.alias.as_deref() == Some(name))
-    }
-
     /// Returns the members on a host that is given without a port. If there is no exact match, the name may
     /// be abbreviated.
     fn members_on_host(&self, name: &str) -> Vec<(&Cluster, &Member)> {
+        let Ok(Address { host, .. }) = Address::parse_with_port(name, 1) else { return Vec::new() };
+        let with_prefix = self.members_by_host_prefix(&host);
         let matching = |is_match: fn(&Address, &Address) -> bool| -> Vec<_> {
-            let members =
-                self.clusters.values().flat_map(|c| c.members.values().map(move |member| (c, member)));
+            let members = with_prefix.iter().copied();
             members
                 .filter(|(_, member)| {
                     Address::parse_with_port(name, member.address.port)
@@ -186,10 +167,6 @@ impl State {
     }
 
     fn is_never_promoted(&self, server: &ServerId) -> bool {
-        // Finding a server's cluster takes a pass over the fleet, and most groups have no such filter.
-        if self.policy.never_promote.is_empty() && self.cluster_policies.is_empty() {
-            return false;
-        }
         self.cluster_of(server).is_some_and(|cluster| {
             let address = &cluster.members[server].address;
             self.policy_of(&cluster.id).never_promote.iter().any(|filter| filter.matches_server(address))
@@ -314,17 +291,17 @@ impl State {
 
     /// Returns the maintenance lock that refuses a switchover. A lock never holds back a failover.
     pub fn start_lock_refusal(&self, cluster: &Cluster, kind: RecoveryKind) -> Option<Refusal> {
-        let mut locked = self.locks.keys().filter(|_| kind == RecoveryKind::Switchover);
-        locked.find_map(|server| self.lock_refusal(cluster, server))
+        let mut members = cluster.members.keys().filter(|_| kind == RecoveryKind::Switchover);
+        members.find_map(|server| self.lock_refusal(cluster, server))
     }
 
     /// Returns the refusal if a cooldown (anti-flapping block) prevents an automatic or forced failover of
     /// this class.
     pub fn block_refusal(&self, cluster: &Cluster, class: Class) -> Option<Refusal> {
         let now = self.log_time_ms;
-        let active = self.blocks.values().find(|b| {
-            b.cluster == cluster.id && b.class == class && b.lifted.is_none() && b.until_ms > now
-        })?;
+        let active = self
+            .cooldowns_of(&cluster.id)
+            .find(|b| b.class == class && b.lifted.is_none() && b.until_ms > now)?;
         Some(Refusal::ClusterBlocked { recovery: active.recovery, left_s: (active.until_ms - now) / 1_000 })
     }
 
@@ -369,28 +346,20 @@ impl State {
 
     /// Returns whether a cluster is in a cooldown.
     pub fn blocked(&self, cluster: &ClusterId) -> bool {
-        self.blocks
-            .values()
-            .any(|b| &b.cluster == cluster && b.lifted.is_none() && b.until_ms > self.log_time_ms)
+        self.cooldowns_of(cluster).any(|b| b.lifted.is_none() && b.until_ms > self.log_time_ms)
     }
 
     /// Returns the log time of the next expiry, at which the leader proposes a tick. The backoff and the
     /// circuit breaker are included: log time advances only with commands, so in an idle group they would
     /// otherwise never expire.
     pub fn next_expiry(&self) -> Option<u64> {
-        let cooldowns = self.blocks.values().filter(|b| b.lifted.is_none()).map(|b| b.until_ms);
-        let suspensions = self.downtimes.values().chain(self.maintenance.values()).map(|p| p.until_ms);
-        let suspensions = suspensions.chain(self.locks.values().map(|lock| lock.pause.until_ms));
-        let rules = self.rules.values().filter_map(|r| r.until_ms);
-        let backoffs =
-            self.clusters.values().map(|c| c.retry_not_before_ms).filter(|at| *at > self.log_time_ms);
         let is_breaker_open = self.starts.len() as u64 >= u64::from(self.policy.breaker_recoveries);
         let breaker = self
             .starts
             .front()
             .filter(|_| is_breaker_open)
             .map(|at| at.saturating_add(self.policy.breaker_window_ms));
-        cooldowns.chain(suspensions).chain(rules).chain(backoffs).chain(breaker).min()
+        self.next_cluster_expiry().into_iter().chain(breaker).min()
     }
 }
 

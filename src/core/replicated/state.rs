@@ -8,6 +8,7 @@ use sha2::{Digest, Sha256};
 use super::{
     audit::AuditEntry,
     command::Outcome,
+    index::Indexes,
     observation::Observation,
     operation::{Operation, OperationStatus},
     recovery::Recovery,
@@ -28,7 +29,7 @@ use crate::{
 
 /// The highest feature level that this build supports. A feature level is a version of the log's format: a
 /// command may be proposed only once every voter supports the level that introduced it.
-pub const FEATURE_LEVEL: u32 = 8;
+pub const FEATURE_LEVEL: u32 = 9;
 
 /// The initial level of every group. It must not depend on the build, because the same log must produce the
 /// same state on all nodes.
@@ -53,6 +54,9 @@ pub const SITES_LEVEL: u32 = 6;
 /// From this level on clusters have a desired state and policy overrides, and stalled commits can start a
 /// failover.
 pub const DESIRED_STATE_LEVEL: u32 = 8;
+
+/// From this level on the circuit breaker and the history of recoveries adapt to the size of the fleet.
+pub const FLEET_LEVEL: u32 = 9;
 
 /// Tag names with their values. A tag without a value has an empty string.
 pub type Tags = BTreeMap<String, String>;
@@ -161,6 +165,10 @@ pub struct State {
     /// Maintenance locks, by server.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub locks: BTreeMap<ServerId, ServerLock>,
+    /// Derived data that speeds up lookups. It is no part of the replicated state.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub indexes: Indexes,
 }
 
 impl Default for State {
@@ -195,6 +203,7 @@ impl Default for State {
             confirmed: BTreeMap::new(),
             sink_progress: BTreeMap::new(),
             locks: BTreeMap::new(),
+            indexes: Indexes::default(),
         }
     }
 }
@@ -244,6 +253,7 @@ impl State {
         if self.group_id.is_none() && self.feature_level >= OWNERSHIP_MARKER_LEVEL {
             let seed = serde_json::to_vec(&(&self.voters, index, wall_ms)).expect("the seed is serializable");
             self.group_id = Some(Sha256::digest(seed).iter().take(8).map(|b| format!("{b:02x}")).collect());
+            self.indexes.touch_all();
         }
     }
 

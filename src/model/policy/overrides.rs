@@ -10,10 +10,13 @@ use super::Policy;
 /// Keys that describe the group of nodes or the whole fleet. A cluster cannot override them.
 pub const GROUP_WIDE_KEYS: &[&str] = &[
     "audit_keep",
+    "breaker_datacenters",
+    "breaker_percent",
     "breaker_recoveries",
     "breaker_window_ms",
     "datacenter_query",
     "datacenters",
+    "recoveries_at_once",
     "recoveries_keep",
     "regions",
     "replication_tls",

@@ -10,7 +10,7 @@ use crate::model::{
 
 /// The longest duration in a policy: 366 days.
 const TIME_MS_MAX: u64 = 366 * 86_400_000;
-/// The upper bound of `audit_keep`, `recoveries_keep`, `breaker_recoveries` and `moves_at_once`.
+/// The upper bound of the keys that count records, recoveries or moves.
 const COUNT_MAX: u64 = 100_000;
 /// The upper bound of `semi_sync_acks` (MySQL 8.4 manual, `rpl_semi_sync_source_wait_for_replica_count`).
 const ACKS_MAX: u64 = 65_535;
@@ -54,6 +54,7 @@ impl Policy {
         at_least("switchover_pause_ms", self.switchover_pause_ms, 100)?;
         at_least("audit_keep", self.audit_keep, 100)?;
         at_least("recoveries_keep", self.recoveries_keep, 10)?;
+        at_least("recoveries_at_once", self.recoveries_at_once.into(), 1)?;
         at_least("moves_at_once", self.moves_at_once.into(), 1)?;
         at_least("semi_sync_acks", self.semi_sync_acks.into(), 1)
     }
@@ -90,6 +91,9 @@ impl Policy {
         within("breaker_recoveries", self.breaker_recoveries.into(), COUNT_MAX)?;
         within("semi_sync_acks", self.semi_sync_acks.into(), ACKS_MAX)?;
         within("moves_at_once", self.moves_at_once.into(), COUNT_MAX)?;
+        within("recoveries_at_once", self.recoveries_at_once.into(), COUNT_MAX)?;
+        within("breaker_percent", self.breaker_percent.unwrap_or(0).into(), 100)?;
+        within("breaker_datacenters", self.breaker_datacenters.unwrap_or(0).into(), 100)?;
         within("audit_keep", self.audit_keep, COUNT_MAX)?;
         within("recoveries_keep", self.recoveries_keep, COUNT_MAX)?;
         let long = |(address, name): (&String, &String)| address.len() > NAME_MAX || name.len() > NAME_MAX;

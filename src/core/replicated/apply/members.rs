@@ -33,7 +33,7 @@ impl State {
         if self.clusters.contains_key(id) {
             return Err(exists("cluster", &id.0, None));
         }
-        if let Some(other) = self.clusters.values().find(|c| c.alias.as_ref() == Some(&id.0)) {
+        if let Some(other) = self.cluster_named(&id.0) {
             return Err(exists("alias", &id.0, Some(other.id.clone())));
         }
         if members.is_empty() {
@@ -102,22 +102,22 @@ impl State {
             cluster.members.insert(member.server.clone(), member);
         }
         cluster.generation += 1;
-        self.retarget_rejoin_tasks(members);
+        self.retarget_rejoin_tasks(id, members);
         self.assign_group_id(context.index, context.command.wall_ms);
         self.audit(context, EventKind::Discovered, Some(id), None, None, why.to_owned());
         Ok(Applied::default())
     }
 
     /// Updates the rejoin tasks of these members to their new identity and address.
-    fn retarget_rejoin_tasks(&mut self, members: &[Member]) {
+    fn retarget_rejoin_tasks(&mut self, id: &ClusterId, members: &[Member]) {
         if self.feature_level < OWNERSHIP_MARKER_LEVEL {
             return;
         }
-        for task in self.orders.values_mut() {
+        self.update_rejoin_tasks(id, |task| {
             if let Some(member) = members.iter().find(|member| member.server == task.target.server) {
                 task.target = member.target();
             }
-        }
+        });
     }
 
     pub(super) fn set_primary(
@@ -186,7 +186,7 @@ impl State {
             member.channels = 0;
         }
         // The primary must never have a rejoin task, which would fence it.
-        self.orders.retain(|_, task| &task.target.server != primary);
+        self.remove_rejoin_tasks(id, primary);
         self.audit(context, EventKind::Alert, Some(id), Some(address), None, why.to_owned());
         Ok(Applied::default())
     }
@@ -216,7 +216,7 @@ impl State {
         if cluster.witness.as_ref().is_some_and(|check| check.target.server == *server) {
             cluster.witness = None;
         }
-        self.orders.retain(|_, task| task.target.server != *server);
+        self.remove_rejoin_tasks(id, server);
         self.downtimes.remove(server);
         self.rules.remove(server);
         self.tags.remove(server);
@@ -239,13 +239,11 @@ impl State {
         let text = format!("removed cluster {} and its {} members", cluster.name(), cluster.members.len());
         let servers: Vec<ServerId> = cluster.members.keys().cloned().collect();
         self.clusters.remove(id);
-        self.orders.retain(|_, task| &task.cluster != id);
-        self.blocks.retain(|_, cooldown| &cooldown.cluster != id);
+        self.remove_records(id);
         self.verdicts.remove(id);
         self.maintenance.remove(id);
         self.cluster_tags.remove(id);
         self.cluster_policies.remove(id);
-        self.observations.retain(|_, known| &known.seen.cluster != id);
         for server in servers {
             self.downtimes.remove(&server);
             self.rules.remove(&server);
@@ -254,6 +252,22 @@ impl State {
         }
         self.audit(context, EventKind::Forgotten, Some(id), None, None, text);
         Ok(Applied::default())
+    }
+
+    /// Removes the records of a forgotten cluster. Its recoveries stay in the history.
+    fn remove_records(&mut self, cluster: &ClusterId) {
+        for id in self.rejoin_tasks_of(cluster).map(|task| task.id).collect::<Vec<_>>() {
+            self.orders.remove(&id);
+        }
+        for id in self.cooldowns_of(cluster).map(|cooldown| cooldown.recovery).collect::<Vec<_>>() {
+            self.blocks.remove(&id);
+        }
+        for id in self.observations_of(cluster).map(|observation| observation.id).collect::<Vec<_>>() {
+            self.observations.remove(&id);
+        }
+        for id in self.operations_of(cluster).map(|operation| operation.id).collect::<Vec<_>>() {
+            self.operations.remove(&id);
+        }
     }
 
     pub(super) fn set_alias(
@@ -300,7 +314,7 @@ impl State {
         member.state = MemberState::Normal;
         let address = member.address.to_string();
         cluster.generation += 1;
-        self.orders.retain(|_, task| task.target.server != *server);
+        self.remove_rejoin_tasks(id, server);
         if self.feature_level >= DESIRED_STATE_LEVEL {
             self.confirmed.insert(server.clone(), context.index);
         }
@@ -335,10 +349,7 @@ impl State {
                 "`{alias}` is not a valid alias: use 1 to 64 letters, digits, `-`, `_` or `.`"
             )));
         }
-        let taken = self
-            .clusters
-            .values()
-            .find(|c| Some(&c.id) != own && (c.alias.as_deref() == Some(alias.as_str()) || &c.id.0 == alias));
+        let taken = self.cluster_named(alias).filter(|other| Some(&other.id) != own);
         match taken {
             Some(other) => Err(exists("alias", alias, Some(other.id.clone()))),
             None => Ok(()),

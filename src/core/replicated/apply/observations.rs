@@ -6,6 +6,7 @@ use crate::{
         refusal::{EPOCH, Refusal},
         replicated::{
             audit::EventKind,
+            index::RecordKind,
             observation::{Observation, ObservedFailure, Outcome},
             state::State,
         },
@@ -23,7 +24,7 @@ impl State {
 
     /// Returns the cluster's observed failure that has no outcome yet, if there is one.
     pub fn open_observation(&self, cluster: &ClusterId) -> Option<&Observation> {
-        self.observations.values().find(|known| known.seen.cluster == *cluster && known.outcome.is_none())
+        self.observations_of(cluster).find(|known| known.outcome.is_none())
     }
 
     pub(super) fn observe_recoveries(
@@ -69,8 +70,11 @@ impl State {
                 outcome: None,
             },
         );
-        while self.observations.len() as u64 > self.policy.recoveries_keep.max(1) {
-            self.observations.pop_first();
+        self.indexes.add(RecordKind::Observation, &failure.cluster, id);
+        while self.observations.len() as u64 > self.policy.recoveries_keep.max(1)
+            && let Some((_, oldest)) = self.observations.pop_first()
+        {
+            self.indexes.touch(&oldest.seen.cluster);
         }
         self.audit(context, EventKind::Alert, Some(&failure.cluster), server, None, text);
         Ok(Applied { id: Some(id), ..Applied::default() })

@@ -13,6 +13,7 @@ use crate::{
         replicated::{
             audit::EventKind,
             command::{REPAIR_LEVEL, StartOperation},
+            index::RecordKind,
             operation::{Agreement, Job, JobKind, Operation, OperationStatus},
             recovery::{Revoked, StepRecord},
             state::State,
@@ -68,6 +69,7 @@ impl State {
         let (id, cluster_id) = (operation.id, operation.cluster.clone());
         let text = format!("operation {id} started: {}{agreed}", operation.wish);
         self.operations.insert(id, operation);
+        self.indexes.add(RecordKind::Operation, &cluster_id, id);
         self.audit(context, EventKind::OperationStarted, Some(&cluster_id), None, None, text);
         let durability =
             self.durability_during_operations(&cluster_id, self.clusters[&cluster_id].durability.clone());
@@ -256,8 +258,9 @@ impl State {
         let (mut texts, mut revoked) = (Vec::new(), Vec::new());
         let old_primary =
             self.recoveries.get(&recovery_id).map(|recovery| recovery.old_primary.server.clone());
-        for operation in self.operations.values_mut().filter(|o| &o.cluster == cluster && !o.course.ended()) {
-            let (id, description) = (operation.id, operation.wish.clone());
+        for id in self.active_operations(cluster).map(|operation| operation.id).collect::<Vec<_>>() {
+            let Some(operation) = self.operations.get_mut(&id) else { continue };
+            let description = operation.wish.clone();
             if operation.course == OperationStatus::Running {
                 operation.course =
                     OperationStatus::Undoing { why: format!("interrupted by recovery {recovery_id}") };
@@ -343,19 +346,6 @@ impl State {
                 Ok(operation)
             }
         }
-    }
-
-    /// Removes the operations of forgotten clusters, and the oldest finished operations beyond `keep`.
-    pub(super) fn trim_operations(&mut self, keep: usize) {
-        if self.operations.is_empty() {
-            return;
-        }
-        let clusters = &self.clusters;
-        self.operations.retain(|_, operation| clusters.contains_key(&operation.cluster));
-        let surplus = self.operations.len().saturating_sub(keep);
-        let ended = self.operations.values().filter(|operation| operation.course.ended());
-        let gone: Vec<u64> = ended.map(|operation| operation.id).take(surplus).collect();
-        gone.iter().for_each(|id| drop(self.operations.remove(id)));
     }
 }
 

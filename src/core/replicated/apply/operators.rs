@@ -50,25 +50,25 @@ impl State {
         }
         let now = self.log_time_ms;
         let by = context.command.by.clone();
-        let is_in_scope = |id: u64, cluster: &ClusterId| match scope {
-            AckScope::Recovery(one) => *one == id,
-            AckScope::Cluster(one) => one == cluster,
-            AckScope::All => true,
+        // A cooldown has the id of its recovery, whose record stays for as long as the cooldown does.
+        let in_scope: Vec<u64> = match scope {
+            AckScope::Recovery(id) => vec![*id],
+            AckScope::Cluster(id) => self.recoveries_of(id).map(|recovery| recovery.id).collect(),
+            AckScope::All => self.recoveries.keys().copied().collect(),
         };
-        let mut acknowledged = Vec::new();
-        for recovery in self.recoveries.values_mut() {
-            let is_unacknowledged = !recovery.running() && recovery.acknowledged.is_none();
-            if is_unacknowledged && is_in_scope(recovery.id, &recovery.cluster) {
+        let (mut acknowledged, mut lifted) = (Vec::new(), Vec::new());
+        for id in in_scope {
+            if let Some(recovery) = self.recoveries.get_mut(&id)
+                && !recovery.running()
+                && recovery.acknowledged.is_none()
+            {
                 recovery.acknowledged =
                     Some(Acknowledgement { by: by.clone(), comment: comment.to_owned(), at_ms: now });
-                acknowledged.push((recovery.id, recovery.cluster.clone()));
+                acknowledged.push((id, recovery.cluster.clone()));
             }
-        }
-        let mut lifted = Vec::new();
-        for cooldown in self.blocks.values_mut() {
-            if cooldown.lifted.is_none() && is_in_scope(cooldown.recovery, &cooldown.cluster) {
+            if let Some(cooldown) = self.blocks.get_mut(&id).filter(|cooldown| cooldown.lifted.is_none()) {
                 cooldown.lifted = Some((by.clone(), comment.to_owned(), now));
-                lifted.push((cooldown.recovery, cooldown.cluster.clone()));
+                lifted.push((id, cooldown.cluster.clone()));
             }
         }
         for (id, cluster) in &acknowledged {

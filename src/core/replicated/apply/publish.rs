@@ -128,7 +128,7 @@ impl State {
         let is_repeated = before.is_some() && matches!(status, DeliveryStatus::Failing { .. });
         // Otherwise a failing sink for alerts would raise a new alert for each alert that it fails to
         // deliver.
-        let is_alert = self.audit.iter().rev().any(|e| e.id() == event && e.kind == EventKind::Alert);
+        let is_alert = self.event(event).is_some_and(|entry| entry.kind == EventKind::Alert);
         if !is_repeated && !is_alert {
             self.audit(context, EventKind::Alert, id, None, None, text);
         }

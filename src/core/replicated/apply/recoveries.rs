@@ -11,6 +11,7 @@ use crate::{
         replicated::{
             audit::EventKind,
             command::StartRecovery,
+            index::RecordKind,
             recovery::{Decision, Ending, PassedOver, Phase, Recovery, RecoveryKind, StepRecord, Waiver},
             state::{Cooldown, DESIRED_STATE_LEVEL, State},
         },
@@ -137,6 +138,7 @@ impl State {
             self.supersede(context, holder, id);
         }
         self.recoveries.insert(id, recovery);
+        self.indexes.add(RecordKind::Recovery, &start.cluster, id);
         self.cluster_mut(&start.cluster)?.slot = Some(id);
         if start.kind == RecoveryKind::Failover {
             let now = self.log_time_ms;
@@ -261,7 +263,7 @@ impl State {
             cluster.durability = cluster.durability.clone().with_ackers(ackers);
         }
         // The candidate's rejoin task is cancelled in the same command, so that no node fences it afterwards.
-        self.orders.retain(|_, order| order.target.server != decision.candidate.server);
+        self.remove_rejoin_tasks(&cluster, &decision.candidate.server);
         let loss = if decision.lost.is_empty() {
             "no known data loss".into()
         } else {
@@ -335,7 +337,7 @@ impl State {
                 since_ms: self.log_time_ms,
                 cause: RejoinCause::Replaced,
             };
-            self.orders.insert(context.index, task);
+            self.add_rejoin_task(task);
         }
         let address = new.address.to_string();
         let text = format!("{address} is the primary and accepts writes; {loss}");
@@ -427,7 +429,7 @@ impl State {
         if let Some(member) = cluster.members.get_mut(&candidate.server) {
             member.state = MemberState::Replaced;
             cluster.generation += 1;
-            self.orders.insert(task.id, task);
+            self.add_rejoin_task(task);
         }
     }
 
@@ -477,6 +479,7 @@ impl State {
             lifted: None,
         };
         self.blocks.insert(ended.id, cooldown);
+        self.indexes.add(RecordKind::Cooldown, &ended.cluster, ended.id);
         let text = format!(
             "cooldown started: further failovers are blocked for {}, or until recovery {} is acknowledged",
             format_seconds(for_ms / 1_000),

@@ -7,6 +7,7 @@ use crate::{
         refusal::{EPOCH, Refusal},
         replicated::{
             audit::EventKind,
+            index::RecordKind,
             state::{DESIRED_STATE_LEVEL, State},
         },
         structure::{
@@ -74,9 +75,28 @@ impl State {
             cause,
         };
         let (address, recovery) = (task.target.address.to_string(), task.recovery_id());
-        self.orders.insert(task.id, task);
+        self.add_rejoin_task(task);
         self.audit(context, EventKind::Ordered, Some(id), Some(address), recovery, why.to_owned());
         Ok(Applied { id: Some(context.index), ..Applied::default() })
+    }
+
+    pub(super) fn add_rejoin_task(&mut self, task: RejoinTask) {
+        self.indexes.add(RecordKind::RejoinTask, &task.cluster, task.id);
+        self.orders.insert(task.id, task);
+    }
+
+    pub(super) fn remove_rejoin_tasks(&mut self, cluster: &ClusterId, server: &ServerId) {
+        let tasks = self.rejoin_tasks_of(cluster).filter(|task| task.target.server == *server);
+        for id in tasks.map(|task| task.id).collect::<Vec<_>>() {
+            self.orders.remove(&id);
+        }
+    }
+
+    /// Calls `update` for each rejoin task of a cluster.
+    pub(super) fn update_rejoin_tasks(&mut self, cluster: &ClusterId, update: impl Fn(&mut RejoinTask)) {
+        for id in self.rejoin_tasks_of(cluster).map(|task| task.id).collect::<Vec<_>>() {
+            self.orders.entry(id).and_modify(&update);
+        }
     }
 
     pub(super) fn advance_rejoin_task(
@@ -151,18 +171,18 @@ impl State {
     /// Resets the tasks of servers that were being pointed at the previous primary, so that they are compared
     /// with the new one.
     pub(super) fn restart_rejoins(&mut self, cluster: &ClusterId) {
-        let tasks = self.orders.values_mut().filter(|task| task.cluster == *cluster);
-        for task in tasks.filter(|task| task.stage == RejoinTaskStage::Rejoining) {
-            task.stage = RejoinTaskStage::Fenced;
-        }
+        self.update_rejoin_tasks(cluster, |task| {
+            if task.stage == RejoinTaskStage::Rejoining {
+                task.stage = RejoinTaskStage::Fenced;
+            }
+        });
     }
 
     /// Returns the servers that are being pointed at the primary. A list of ackers that was computed earlier
     /// must not drop them.
     pub(super) fn rejoining(&self, cluster: &ClusterId) -> Vec<ServerId> {
-        let tasks = self.orders.values().filter(|_| self.feature_level >= DESIRED_STATE_LEVEL);
-        let rejoining =
-            tasks.filter(|task| task.cluster == *cluster && task.stage == RejoinTaskStage::Rejoining);
+        let tasks = self.rejoin_tasks_of(cluster).filter(|_| self.feature_level >= DESIRED_STATE_LEVEL);
+        let rejoining = tasks.filter(|task| task.stage == RejoinTaskStage::Rejoining);
         rejoining.map(|task| task.target.server.clone()).collect()
     }
 

@@ -21,12 +21,15 @@ impl State {
         if self.policy.datacenter_query.is_none() {
             return Err(Refusal::Invalid("the policy no longer has a `datacenter_query`".into()));
         }
-        let members = self.clusters.values().flat_map(|cluster| cluster.members.values());
-        let known: BTreeSet<String> = members.map(|member| member.address.to_string()).collect();
-        self.sites.retain(|address, _| known.contains(address));
+        if self.indexes.take_stale_sites() {
+            let members = self.clusters.values().flat_map(|cluster| cluster.members.values());
+            let known: BTreeSet<String> = members.map(|member| member.address.to_string()).collect();
+            self.sites.retain(|address, _| known.contains(address));
+        }
         for (server, site) in sites {
             let Some(cluster) = self.cluster_of(server) else { continue };
             let (id, address) = (cluster.id.clone(), cluster.members[server].address.to_string());
+            self.indexes.touch(&id);
             // Only changes are recorded as events. The first results of a whole fleet would flush the audit
             // log.
             if let Some(before) =

@@ -4,6 +4,7 @@ use super::{Change, OPERATIONS_LEVEL, TAKE_BACK_LEVEL};
 use crate::core::replicated::state::{
     DESIRED_STATE_LEVEL, FIRST_FEATURE_LEVEL, OBSERVE_LEVEL, SINKS_LEVEL, SITES_LEVEL, TAGS_LEVEL,
 };
+use crate::model::policy::Policy;
 
 impl Change {
     /// Returns the change that raises the feature level to `level`.
@@ -24,8 +25,10 @@ impl Change {
             Self::RecordTold { .. } => SINKS_LEVEL,
             Self::StartOperation(start) => start.level(),
             Self::RecordSites { .. } => SITES_LEVEL,
-            Self::SetClusterPolicy { .. }
-            | Self::SetDesired { .. }
+            Self::SetClusterPolicy { overrides, .. } => {
+                overrides.keys().map(|key| Policy::level_of_key(key)).fold(DESIRED_STATE_LEVEL, u32::max)
+            }
+            Self::SetDesired { .. }
             | Self::RecordStarts { .. }
             | Self::LockServer { .. }
             | Self::UnlockServer { .. }

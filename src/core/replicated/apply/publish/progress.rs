@@ -64,7 +64,8 @@ impl State {
         id: Option<&ClusterId>,
         status: &DeliveryStatus,
     ) {
-        let was_failing = self.clusters.values().any(|cluster| cluster.untold.contains_key(name));
+        let was_failing =
+            self.clusters_with_delivery_failures().any(|cluster| cluster.untold.contains_key(name));
         let Some(cluster) = id.and_then(|id| self.clusters.get_mut(id)) else { return };
         let (DeliveryStatus::Failing { why } | DeliveryStatus::GivenUp { why }) = status else {
             cluster.untold.remove(name);
@@ -99,6 +100,7 @@ impl State {
             }),
             None => {
                 progress.failed_group_event = Some(*event);
+                self.indexes.touch_all();
                 for cluster in self.clusters.values_mut() {
                     if cluster.untold.get(name).is_none_or(|known| Some(known.event) == before) {
                         cluster.untold.insert(name.to_owned(), failure.clone());
@@ -141,8 +143,11 @@ impl State {
     }
 
     pub(super) fn clear_failures(&mut self, name: &str, is_over: impl Fn(&DeliveryFailure) -> bool) {
-        for cluster in self.clusters.values_mut() {
-            cluster.untold.retain(|sink, failure| sink != name || !is_over(failure));
+        let failing = self.clusters_with_delivery_failures();
+        let resolved = failing.filter(|cluster| cluster.untold.get(name).is_some_and(&is_over));
+        for id in resolved.map(|cluster| cluster.id.clone()).collect::<Vec<_>>() {
+            self.indexes.touch(&id);
+            self.clusters.entry(id).and_modify(|cluster| drop(cluster.untold.remove(name)));
         }
     }
 

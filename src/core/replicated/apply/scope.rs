@@ -1,0 +1,67 @@
+//! Tells the indexes which cluster a command is about. A command that changes other clusters as well records
+//! an event for each of them, or names them where it changes them.
+
+use crate::core::replicated::{Change, State};
+
+impl State {
+    /// Marks what a change is about as changed, before the change is applied.
+    pub(super) fn touch_subject(&mut self, change: &Change) {
+        let cluster = match change {
+            Change::AdoptCluster { cluster, .. }
+            | Change::UpdateMembers { cluster, .. }
+            | Change::SetPrimary { cluster, .. }
+            | Change::FollowPrimary { cluster, .. }
+            | Change::ForgetServer { cluster, .. }
+            | Change::ForgetCluster { cluster }
+            | Change::SetAlias { cluster, .. }
+            | Change::SetDurability { cluster, .. }
+            | Change::SettleWitness { cluster, .. }
+            | Change::IssueOrder { cluster, .. }
+            | Change::SetRecoveries { cluster: Some(cluster), .. }
+            | Change::ObserveRecoveries { cluster: Some(cluster), .. }
+            | Change::SetMaintenance { cluster, .. }
+            | Change::ConfirmMember { cluster, .. }
+            | Change::SetClusterPolicy { cluster, .. }
+            | Change::SetDesired { cluster, .. }
+            | Change::RecordStarts { cluster, .. }
+            | Change::RecordPrimaryRun { cluster, .. } => Some(cluster),
+            Change::RecordTold { cluster, .. } => cluster.as_ref(),
+            Change::ReportVerdict { verdict } => Some(&verdict.cluster),
+            Change::StartRecovery(start) => Some(&start.cluster),
+            Change::CallWitness(start) => Some(&start.cluster),
+            Change::StartOperation(start) => Some(&start.cluster),
+            Change::RecordObservation(failure) => Some(&failure.cluster),
+            Change::TakeOver { recovery, .. }
+            | Change::DecidePromotion { recovery, .. }
+            | Change::NextCandidate { recovery, .. }
+            | Change::BeginUndo { recovery, .. }
+            | Change::RecordIntent { recovery }
+            | Change::TakeBack { recovery, .. }
+            | Change::Publish { recovery }
+            | Change::RecordSteps { recovery, .. }
+            | Change::FinishRecovery { recovery, .. } => self.recoveries.get(recovery).map(|r| &r.cluster),
+            Change::AdvanceOperation { operation, .. }
+            | Change::UndoOperation { operation, .. }
+            | Change::FinishOperation { operation, .. } => self.operations.get(operation).map(|o| &o.cluster),
+            Change::AdvanceOrder { order, .. } => self.orders.get(order).map(|task| &task.cluster),
+            Change::SetRecoveries { cluster: None, .. }
+            | Change::ObserveRecoveries { cluster: None, .. }
+            | Change::SetPolicy { .. }
+            | Change::RaiseFeatureLevel { .. }
+            | Change::FinishUpgrade { .. } => return self.indexes.touch_all(),
+            Change::Acknowledge { .. }
+            | Change::EndObservation { .. }
+            | Change::SetDowntime { .. }
+            | Change::SetPromotionRule { .. }
+            | Change::SetTag { .. }
+            | Change::RecordSites { .. }
+            | Change::Note { .. }
+            | Change::LockServer { .. }
+            | Change::UnlockServer { .. }
+            | Change::Tick => None,
+        };
+        if let Some(cluster) = cluster.cloned() {
+            self.indexes.touch(&cluster);
+        }
+    }
+}
