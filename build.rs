@@ -14,6 +14,8 @@ const PUBLIC_PACKAGE: &str = "quorate.v1";
 /// without them.
 const ADDED_METHODS: &[(&str, &str)] = &[
     ("quorate.node.v1", "hold_clients"),
+    ("quorate.raft.v1", "poll_leader"),
+    ("quorate.raft.v1", "watch_leader"),
     (PUBLIC_PACKAGE, "confirm_hold"),
     (PUBLIC_PACKAGE, "drain_servers"),
     (PUBLIC_PACKAGE, "finish_upgrade"),

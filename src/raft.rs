@@ -5,9 +5,11 @@
 //!
 //! Reading order: [`Options`] and [`Raft`], `types` (the content of the log), `store` (durability), `machine`
 //! (the applied state), `gate` (the identity check of callers), `network` and `service` (the client and
-//! server of peer RPCs), `ports` (the traits for disk, network and process).
+//! server of peer RPCs), `read_index` (read barriers), `election` (replacing a dead leader at once),
+//! `ports` (the traits for disk, network and process).
 
 mod disaster_recovery;
+mod election;
 mod error;
 mod gate;
 mod machine;
@@ -16,6 +18,8 @@ mod node;
 mod options;
 mod peers;
 pub mod ports;
+mod quorum;
+mod read_index;
 mod runtime;
 mod service;
 mod store;

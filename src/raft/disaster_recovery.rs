@@ -81,9 +81,11 @@ struct RecoveredState {
 
 impl Raft {
     /// Encodes the state as applied on this node, for [`restore_into`]. Call [`Raft::read_barrier`] first if
-    /// the backup must contain every acknowledged write.
+    /// the backup must contain every acknowledged write. This takes time in proportion to the state, so call
+    /// it on a blocking thread.
     pub fn backup(&self) -> Result<Bytes, DisasterRecoveryError> {
-        let (image, last, _) = self.applied_image();
+        let applied = self.pin_applied();
+        let last = applied.last;
         let state = |error: std::io::Error| DisasterRecoveryError::State { what: error.to_string() };
         let backup = Backup {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -91,8 +93,9 @@ impl Raft {
             generation: self.generation(),
             term: last.map_or(0, |last| last.committed_leader_id().term),
             index: last.map_or(0, |last| last.index()),
-            image: image.encode().map_err(state)?,
+            image: applied.encode().map_err(state)?,
         };
+        drop(applied);
         let body = rmp_serde::to_vec_named(&backup)
             .map_err(|error| DisasterRecoveryError::State { what: error.to_string() })?;
         let mut bytes = MAGIC.to_vec();
@@ -151,6 +154,7 @@ pub async fn rebuild_unsafe(
     let recovered = {
         let (store, _closed) = dir.open_store(&old, options)?;
         replay_store(&store)
+            .await
             .map_err(|error| DisasterRecoveryError::State { what: error.to_string() })?
             .ok_or_else(empty)?
     };
@@ -158,16 +162,16 @@ pub async fn rebuild_unsafe(
 }
 
 /// Rebuilds the state from the survivor's snapshot and every entry after it.
-fn replay_store(store: &Arc<Store>) -> std::io::Result<Option<RecoveredState>> {
+async fn replay_store(store: &Arc<Store>) -> std::io::Result<Option<RecoveredState>> {
     let applied = AppliedState::new();
     // Restoring the state machine loads the snapshot into `applied`.
     let _machine = StateMachine::restore(store.clone(), applied.clone())?;
     let begin = applied.last().map_or(0, |last| last.index() + 1);
     for entry in store.entries(begin.., usize::MAX)? {
-        applied.apply(&entry)?;
+        applied.apply(&entry).await?;
     }
-    let (image, last, _) = applied.image();
-    let Some(last) = last else { return Ok(None) };
+    let image = applied.pin().image();
+    let Some(last) = applied.last() else { return Ok(None) };
     let voted = store.vote()?.map_or(0, |vote| vote.leader_id.term);
     let term = voted.max(last.committed_leader_id().term);
     Ok(Some(RecoveredState { image, term, index: last.index(), generation: store.generation()? }))

@@ -1,11 +1,14 @@
 //! The state machine: the replicated state in memory, rebuilt at startup from the snapshot and the log after
 //! it.
 //!
-//! Readers and `apply` share one lock. The state is cloned only for a snapshot, a backup or a hash.
+//! The state exists twice (`copies`), so that a snapshot, a backup, a hash or a reader of the whole fleet can take its
+//! time on one copy while `apply` continues on the other.
+
+mod copies;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
@@ -14,10 +17,12 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+pub use self::copies::Pinned;
+use self::copies::{Copies, Pair, Replay};
 use super::runtime;
 use super::store::Store;
-use super::types::{LogId, Reply, Snapshot, SnapshotMeta, StoredMembership, Types, sanitize_version};
-use crate::core::replicated::{Outcome, State, state::DESIRED_STATE_LEVEL};
+use super::types::{Entry, LogId, Reply, Snapshot, SnapshotMeta, StoredMembership, Types, sanitize_version};
+use crate::core::replicated::{Command, Outcome, State, state::DESIRED_STATE_LEVEL};
 use crate::mutant::{Mutant, is_injected};
 
 /// Newest format of snapshots and backups. A newer format is rejected. When this number is raised, older formats
@@ -30,16 +35,24 @@ const FIRST_SNAPSHOT_FORMAT: u32 = 1;
 
 /// The applied state, shared by the state machine and its readers.
 pub struct AppliedState {
-    inner: RwLock<Inner>,
+    copies: Copies<Applied>,
     index: watch::Sender<u64>,
 }
 
-#[derive(Default)]
-struct Inner {
-    state: State,
-    last: Option<LogId>,
+/// The result of applying the log up to `last`.
+#[derive(Clone, Default)]
+pub struct Applied {
+    pub state: State,
+    pub last: Option<LogId>,
     membership: StoredMembership,
     members_ever: BTreeMap<u64, String>,
+}
+
+/// The decoded content of a log entry.
+pub enum Payload {
+    Blank,
+    Command(Command),
+    Membership(StoredMembership),
 }
 
 /// The content of a snapshot.
@@ -56,12 +69,17 @@ pub struct SnapshotImage {
 
 impl AppliedState {
     pub fn new() -> Arc<Self> {
-        Arc::new(AppliedState { inner: RwLock::default(), index: watch::channel(0).0 })
+        Arc::new(AppliedState { copies: Copies::new(Applied::default()), index: watch::channel(0).0 })
     }
 
-    /// Runs `reader` on the state. It must be quick, because it blocks `apply`.
+    /// Runs `reader` on the state.
     pub fn read<T>(&self, reader: impl FnOnce(&State) -> T) -> T {
-        reader(&self.lock().state)
+        reader(&self.pin().state)
+    }
+
+    /// Returns the state as it is now, without copying it.
+    pub fn pin(&self) -> Pinned<Applied> {
+        self.copies.pin()
     }
 
     /// Returns a watch of the last applied index.
@@ -71,56 +89,35 @@ impl AppliedState {
 
     /// Returns the last applied log id.
     pub fn last(&self) -> Option<LogId> {
-        self.lock().last
+        self.pin().last
     }
 
     /// Returns the last applied membership.
     pub fn membership(&self) -> StoredMembership {
-        self.lock().membership.clone()
+        self.pin().membership.clone()
     }
 
     /// Returns the incarnation with which `node` is or was a member.
     pub fn recorded_incarnation(&self, node: u64) -> Option<String> {
-        self.lock().members_ever.get(&node).cloned()
+        self.pin().members_ever.get(&node).cloned()
     }
 
-    /// Returns a copy of the state, with its log id and membership.
-    pub fn image(&self) -> (SnapshotImage, Option<LogId>, StoredMembership) {
-        let inner = self.lock();
-        let image = SnapshotImage::from_state(inner.state.clone(), inner.members_ever.clone());
-        (image, inner.last, inner.membership.clone())
-    }
-
-    pub fn apply(&self, entry: &openraft::alias::EntryOf<Types>) -> io::Result<Option<Outcome>> {
+    pub async fn apply(&self, entry: &Entry) -> io::Result<Option<Outcome>> {
         let index = entry.log_id.index();
-        let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
         if is_injected(Mutant::AppliedIndexAheadOfState) {
             self.index.send_replace(index);
         }
-        let outcome = match &entry.payload {
-            EntryPayload::Blank => None,
-            EntryPayload::Normal(proposal) => {
-                let command = proposal.decode().map_err(|reason| {
-                    tracing::error!(index, "{reason}");
-                    io::Error::new(io::ErrorKind::Unsupported, format!("log index {index}: {reason}"))
-                })?;
-                Some(inner.state.apply(index, &command))
-            }
+        let payload = match &entry.payload {
+            EntryPayload::Blank => Payload::Blank,
+            EntryPayload::Normal(proposal) => Payload::Command(proposal.decode().map_err(|reason| {
+                tracing::error!(index, "{reason}");
+                io::Error::new(io::ErrorKind::Unsupported, format!("log index {index}: {reason}"))
+            })?),
             EntryPayload::Membership(membership) => {
-                for (id, node) in membership.nodes() {
-                    inner.members_ever.insert(*id, node.incarnation.clone());
-                }
-                inner.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
-                // The majority for failure verdicts is counted over the voters that this same log names (P2).
-                let incarnation = |id: u64| membership.get_node(&id).map(|node| node.incarnation.clone());
-                let voters =
-                    membership.voter_ids().filter_map(|id| incarnation(id).map(|i| (id, i))).collect();
-                inner.state.set_voters(voters);
-                None
+                Payload::Membership(StoredMembership::new(Some(entry.log_id), membership.clone()))
             }
         };
-        inner.last = Some(entry.log_id);
-        drop(inner);
+        let outcome = self.copies.apply((entry.log_id, payload)).await;
         self.index.send_replace(index);
         Ok(outcome)
     }
@@ -128,25 +125,84 @@ impl AppliedState {
     /// Enlarges the state by about 100 bytes for each fictitious member id from 1,000 to `count`.
     #[cfg(test)]
     pub fn pad_for_test(&self, count: u64) {
-        let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
-        inner.members_ever.extend((1_000..=count).map(|id| (id, format!("{id:-<90}"))));
+        let mut padded = Applied::clone(&self.pin());
+        padded.members_ever.extend((1_000..=count).map(|id| (id, format!("{id:-<90}"))));
+        self.install(Pair::new(padded));
     }
 
-    fn install(&self, meta: &SnapshotMeta, image: SnapshotImage) {
-        let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
-        *inner = Inner {
-            state: image.state,
-            last: meta.last_log_id,
-            membership: meta.last_membership.clone(),
-            members_ever: image.members_ever,
+    /// Replaces the state, and returns the old one.
+    fn install(&self, new: Pair<Applied>) -> Pair<Applied> {
+        let old = self.copies.replace(new);
+        self.index.send_replace(self.last().map_or(0, |id| id.index()));
+        old
+    }
+}
+
+impl Replay for Applied {
+    type Change = (LogId, Payload);
+    type Output = Option<Outcome>;
+
+    fn apply(&mut self, (log_id, payload): &Self::Change) -> Option<Outcome> {
+        let outcome = match payload {
+            Payload::Blank => None,
+            Payload::Command(command) => Some(self.state.apply(log_id.index(), command)),
+            Payload::Membership(stored) => {
+                for (id, node) in stored.nodes() {
+                    self.members_ever.insert(*id, node.incarnation.clone());
+                }
+                self.membership = stored.clone();
+                // The majority for failure verdicts is counted over the voters that this same log names (P2).
+                let incarnation = |id: u64| stored.get_node(&id).map(|node| (id, node.incarnation.clone()));
+                self.state.set_voters(stored.voter_ids().filter_map(incarnation).collect());
+                None
+            }
         };
-        drop(inner);
-        self.index.send_replace(meta.last_log_id.map_or(0, |id| id.index()));
+        self.last = Some(*log_id);
+        outcome
+    }
+}
+
+impl Applied {
+    /// Decodes a snapshot into both copies of the state.
+    fn decode(meta: &SnapshotMeta, bytes: &[u8]) -> io::Result<Pair<Self>> {
+        let SnapshotImage { state, members_ever, .. } = SnapshotImage::decode(bytes)?;
+        let membership = meta.last_membership.clone();
+        Ok(Pair::new(Applied { state, last: meta.last_log_id, membership, members_ever }))
     }
 
-    fn lock(&self) -> std::sync::RwLockReadGuard<'_, Inner> {
-        // A panic in `apply` stops Raft and then the node. Until then, readers see the state as it was left.
-        self.inner.read().unwrap_or_else(PoisonError::into_inner)
+    /// Returns a copy of the state as the content of a snapshot.
+    pub fn image(&self) -> SnapshotImage {
+        SnapshotImage::from_state(self.state.clone(), self.members_ever.clone())
+    }
+
+    /// Encodes the state like [`SnapshotImage::encode`], without copying it first.
+    pub fn encode(&self) -> io::Result<Bytes> {
+        #[derive(Serialize)]
+        struct BorrowedImage<'a> {
+            format: u32,
+            version: &'a str,
+            members_ever: &'a BTreeMap<u64, String>,
+            state: &'a State,
+        }
+        if is_injected(Mutant::BlockForgottenInSnapshot) || is_injected(Mutant::DowntimeIgnoredAfterRestart) {
+            return self.image().encode();
+        }
+        let Applied { state, members_ever, .. } = self;
+        let image = BorrowedImage {
+            format: format_of(state),
+            version: env!("CARGO_PKG_VERSION"),
+            members_ever,
+            state,
+        };
+        Ok(Bytes::from(rmp_serde::to_vec_named(&image).map_err(io::Error::other)?))
+    }
+}
+
+/// Returns the snapshot format that is written at the state's feature level.
+fn format_of(state: &State) -> u32 {
+    match state.feature_level >= DESIRED_STATE_LEVEL {
+        true => SNAPSHOT_FORMAT,
+        false => FIRST_SNAPSHOT_FORMAT,
     }
 }
 
@@ -159,10 +215,7 @@ impl SnapshotImage {
         if is_injected(Mutant::DowntimeIgnoredAfterRestart) {
             state.downtimes.clear();
         }
-        let format = match state.feature_level >= DESIRED_STATE_LEVEL {
-            true => SNAPSHOT_FORMAT,
-            false => FIRST_SNAPSHOT_FORMAT,
-        };
+        let format = format_of(&state);
         Self { format, version: env!("CARGO_PKG_VERSION").to_owned(), members_ever, state }
     }
 
@@ -213,16 +266,17 @@ impl StateMachine {
     /// Starts from the snapshot in `store`, if there is one.
     pub fn restore(store: Arc<Store>, applied: Arc<AppliedState>) -> io::Result<Self> {
         if let Some((meta, data)) = store.snapshot()? {
-            applied.install(&meta, SnapshotImage::decode(&data)?);
+            applied.install(Applied::decode(&meta, &data)?);
         }
         Ok(StateMachine { store, applied })
     }
 }
 
-/// Builder of one snapshot, from a copy of the state taken when the builder was requested.
+/// Builder of one snapshot, from the state as it was when the builder was requested.
 pub struct SnapshotBuilder {
     store: Arc<Store>,
-    image: Arc<SnapshotImage>,
+    /// The state, until it has been encoded.
+    applied: Option<Pinned<Applied>>,
     meta: SnapshotMeta,
 }
 
@@ -230,8 +284,9 @@ impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
     type SnapshotData = Bytes;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
-        let image = self.image.clone();
-        let data = runtime::run_blocking(move || image.encode()).await??;
+        let applied =
+            self.applied.take().ok_or_else(|| io::Error::other("the snapshot was already built"))?;
+        let data = runtime::run_blocking(move || applied.encode()).await??;
         self.store.save_snapshot(&self.meta, &data).await?;
         Ok(Snapshot { meta: self.meta.clone(), snapshot: data })
     }
@@ -251,7 +306,7 @@ impl RaftStateMachine<Types> for StateMachine {
     {
         while let Some(entry) = entries.next().await {
             let (entry, responder) = entry?;
-            let outcome = self.applied.apply(&entry)?;
+            let outcome = self.applied.apply(&entry).await?;
             if let Some(responder) = responder {
                 responder.send(Reply(outcome));
             }
@@ -260,20 +315,18 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        let (image, last_log_id, last_membership) = self.applied.image();
-        SnapshotBuilder {
-            store: self.store.clone(),
-            image: Arc::new(image),
-            meta: SnapshotMeta { last_log_id, last_membership },
-        }
+        let applied = self.applied.pin();
+        let meta = SnapshotMeta { last_log_id: applied.last, last_membership: applied.membership.clone() };
+        SnapshotBuilder { store: self.store.clone(), applied: Some(applied), meta }
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Bytes) -> io::Result<()> {
         // Decode before saving, so that an unreadable snapshot never replaces a readable one.
-        let image = SnapshotImage::decode(&data)?;
+        let (snapshot_meta, bytes) = (meta.clone(), data.clone());
+        let new = runtime::run_blocking(move || Applied::decode(&snapshot_meta, &bytes)).await??;
         self.store.save_snapshot(meta, &data).await?;
-        self.applied.install(meta, image);
-        Ok(())
+        let old = self.applied.install(new);
+        runtime::run_blocking(move || drop(old)).await
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
@@ -294,6 +347,12 @@ fn truncated_error(error: &rmp_serde::decode::Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_borrowed_state_is_encoded_like_a_copy() {
+        let applied = Applied { members_ever: BTreeMap::from([(1, "one".to_owned())]), ..Applied::default() };
+        assert_eq!(applied.encode().unwrap(), applied.image().encode().unwrap());
+    }
 
     #[test]
     fn earlier_releases_can_read_a_snapshot_only_below_level_8() {

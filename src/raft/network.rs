@@ -1,10 +1,15 @@
 //! openraft's calls to other nodes, over gRPC.
 
+mod pipeline;
+
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::{BoxFuture, ready};
+use futures::stream::BoxStream;
+use futures::{FutureExt as _, Stream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
@@ -15,9 +20,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tonic::{Code, Request, Status};
 
+pub use self::pipeline::{ORDERS_APPENDS, PIPELINED};
 use super::gate;
 use super::peers::{PeerChannel, Peers, TrafficClass};
-use super::types::{NodeInfo, Snapshot, Types, Vote};
+use super::types::{LogId, NodeInfo, Snapshot, Types, Vote};
 use super::validate::{self, InvalidMessage};
 use crate::proto::raft::v1::raft_client::RaftClient;
 use crate::proto::raft::v1::{Frame, SnapshotPart, snapshot_part};
@@ -29,9 +35,10 @@ pub const MESSAGE_BYTES_MAX: usize = 8 * 1024 * 1024;
 const PART_BYTES: usize = 256 * 1024;
 
 /// Factory of the peer clients that openraft requests.
+#[derive(Clone)]
 pub struct Factory {
     peers: Arc<Peers>,
-    /// Timeout of a call that carries entries. It allows for the follower's disk sync before the response.
+    /// Timeout of an append other than a heartbeat. It allows for the follower's disk sync before the response.
     append_timeout: Duration,
 }
 
@@ -49,7 +56,7 @@ impl Factory {
         Factory { peers, append_timeout }
     }
 
-    fn client(&self, target: u64, node: &NodeInfo, lane: TrafficClass) -> Client {
+    pub fn client(&self, target: u64, node: &NodeInfo, lane: TrafficClass) -> Client {
         let (peers, append_timeout) = (self.peers.clone(), self.append_timeout);
         Client { target, node: node.clone(), lane, peers, append_timeout }
     }
@@ -83,6 +90,10 @@ impl Client {
         Ok(RaftClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX))
+    }
+
+    fn timeout_of_append(&self, option: &RPCOption) -> Duration {
+        if self.lane == TrafficClass::Heartbeat { option.soft_ttl() } else { self.append_timeout }
     }
 
     /// Makes one call with a timeout that both ends enforce, and records its result in the peer's status.
@@ -204,6 +215,14 @@ impl Client {
     }
 }
 
+/// Returns the entry up to which a granted vote proves that the voter's durable log equals the candidate's. That is
+/// the voter's last entry, if both logs end in the same term: then both are prefixes of the log of that term's leader.
+fn shared_log(rpc: &VoteRequest<Types>, response: &VoteResponse<Types>) -> Option<LogId> {
+    let (own, theirs) = (rpc.last_log_id?, response.last_log_id?);
+    let is_prefix = theirs.committed_leader_id() == own.committed_leader_id() && theirs <= own;
+    (response.vote_granted && response.vote == rpc.vote && is_prefix).then_some(theirs)
+}
+
 /// Formats a status as its code, its message and the chain of underlying transport errors.
 pub fn format_status(status: &Status) -> String {
     let mut text = format!("{:?}: {}", status.code(), status.message());
@@ -227,15 +246,19 @@ impl RaftNetworkV2<Types> for Client {
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let limit = if rpc.entries.is_empty() { option.soft_ttl() } else { self.append_timeout };
-        let response = self
-            .call(RPCTypes::AppendEntries, &rpc, limit, |mut client, request| async move {
-                client.append(request).await
-            })
-            .await?;
-        self.require_valid(validate::append_response(&rpc, &response))?;
-        self.check_log_not_reverted(&rpc, &response)?;
-        Ok(response)
+        self.append(rpc, self.timeout_of_append(&option), false).await
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        requests: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, pipeline::Outcome>, RPCError<Types>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
+    {
+        let timeout = self.timeout_of_append(&option);
+        ready(Ok(pipeline::run(self, requests, timeout))).boxed()
     }
 
     async fn vote(
@@ -244,7 +267,13 @@ impl RaftNetworkV2<Types> for Client {
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let limit = option.soft_ttl();
-        self.request_vote(&rpc, limit, |mut client, request| async move { client.vote(request).await }).await
+        let response = self
+            .request_vote(&rpc, limit, |mut client, request| async move { client.vote(request).await })
+            .await?;
+        if let Some(shared) = shared_log(&rpc, &response) {
+            self.peers.record_shared_log(self.target, rpc.vote.leader_id.term, shared);
+        }
+        Ok(response)
     }
 
     // This override is required: openraft's default always grants, which would make pre-vote ineffective.

@@ -15,6 +15,7 @@ mod read;
 mod status;
 #[cfg(test)]
 mod test_env;
+mod warm;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -29,13 +30,15 @@ use tokio::time::Instant;
 pub use self::init::IdentifiedNode;
 pub use self::propose::Committed;
 pub use self::status::{PeerStatus, Status};
+use super::election::LeaderFinding;
 use super::error::{OpenError, PeerError};
 use super::gate::{Gate, LocalIdentity, Wiped};
-use super::machine::{AppliedState, SnapshotImage, StateMachine};
+use super::machine::{Applied, AppliedState, Pinned, StateMachine};
 use super::network::Factory;
 use super::options::{Options, raft_config};
 use super::peers::{PeerChannel, Peers, TrafficClass};
 use super::ports::{Directory, Disk, Ports, Process};
+use super::read_index::ReadIndex;
 use super::runtime;
 use super::service::{self, GrpcService, Shared};
 use super::store::Store;
@@ -44,7 +47,7 @@ use super::store::log::LogStore;
 use super::store::sync::SyncStats;
 use super::tcp::Tcp;
 use super::tls::Tls;
-use super::types::{LogId, NodeInfo, StoredMembership, Types};
+use super::types::{NodeInfo, Types};
 use crate::core::replicated::State;
 use crate::wire::ReloadableTls;
 
@@ -69,6 +72,8 @@ struct Inner {
     stopped: Arc<watch::Sender<Option<String>>>,
     background_tasks: Mutex<Option<JoinSet<()>>>,
     closed: tokio::sync::Mutex<Option<oneshot::Receiver<()>>>,
+    /// The last log index at which the state was hashed, and that hash. Locked while a hash is computed.
+    state_hash: tokio::sync::Mutex<Option<(u64, String)>>,
     /// The time from which peers could call this node.
     started_at: Instant,
 }
@@ -151,23 +156,28 @@ impl Raft {
         let raft = openraft::Raft::<Types, StateMachine>::new(
             options.node_id,
             Arc::new(config),
-            factory,
+            factory.clone(),
             log,
             machine,
         );
         let raft = raft.await.map_err(start_error)?;
 
         let stopped = Arc::new(watch::channel(None).0);
-        let (leadership, tasks) = {
+        let leader_finding = Arc::new(LeaderFinding::default());
+        let (leadership, mut tasks) = {
             let disk = (disk.clone(), Arc::downgrade(&store));
-            background::start(&raft, peers.clone(), &options, disk, stopped.clone())
+            background::start(&raft, peers.clone(), leader_finding.clone(), &options, disk, stopped.clone())
         };
+        let (read_index, confirmer) = ReadIndex::new(raft.clone(), factory, options.profile);
+        tasks.spawn(runtime::task(confirmer));
         let shared = Arc::new(Shared {
             gate: Gate::new(me.clone(), applied.clone(), raft.clone()),
             me: me.clone(),
             raft,
             store: Mutex::new(Some(store)),
             options: options.clone(),
+            read_index,
+            leader_finding,
             refusing: Mutex::default(),
             receiving: Default::default(),
         });
@@ -184,6 +194,7 @@ impl Raft {
             stopped,
             background_tasks: tasks,
             closed,
+            state_hash: Default::default(),
             started_at: Instant::now(),
         };
         Ok(Raft { inner: Arc::new(inner) })
@@ -219,7 +230,8 @@ impl Raft {
         self.inner.shared.gate.clone()
     }
 
-    /// Runs `reader` on the state as applied on this node. It must be quick, because it blocks `apply`.
+    /// Runs `reader` on the state as applied on this node. A slow reader delays `apply` only while an
+    /// earlier one is still running.
     pub fn read<T>(&self, reader: impl FnOnce(&State) -> T) -> T {
         self.inner.applied.read(reader)
     }
@@ -312,8 +324,8 @@ impl Raft {
         }
     }
 
-    pub(super) fn applied_image(&self) -> (SnapshotImage, Option<LogId>, StoredMembership) {
-        self.inner.applied.image()
+    pub(super) fn pin_applied(&self) -> Pinned<Applied> {
+        self.inner.applied.pin()
     }
 
     /// Returns the group's generation, which each disaster recovery increments; 0 until this node joins a

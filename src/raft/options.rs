@@ -12,12 +12,12 @@ use super::store::sync::{DurableSync, Fdatasync};
 /// Raft timings. All nodes of a group must use the same profile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Profile {
-    /// For round trips below about 10 ms: heartbeat 100 ms, election timeout 200-400 ms (a new leader within
-    /// 0.8 s).
+    /// For round trips below about 10 ms: heartbeat 100 ms, election timeout 200-400 ms (a silent leader is
+    /// replaced within 0.8 s).
     #[default]
     Lan,
-    /// For round trips up to about 100 ms: heartbeat 250 ms, election timeout 1-2 s (a new leader within 4
-    /// s).
+    /// For round trips up to about 100 ms: heartbeat 250 ms, election timeout 1-2 s (a silent leader is
+    /// replaced within 4 s).
     Wan,
 }
 
@@ -123,6 +123,16 @@ impl Profile {
         self.election_timeout_max() * 5
     }
 
+    /// Returns the interval between the leader's heartbeats.
+    pub(super) fn heartbeat_interval(self) -> Duration {
+        Duration::from_millis(match self {
+            // At 50 ms, heartbeats were about 40 % of an idle leader's cost. At 100 ms, four still fit into the
+            // maximum election timeout.
+            Profile::Lan => 100,
+            Profile::Wan => 250,
+        })
+    }
+
     /// Returns the timeout for connecting to a peer.
     pub(super) fn connect_timeout(self) -> Duration {
         self.election_timeout_max() / 2
@@ -132,15 +142,13 @@ impl Profile {
 /// Builds openraft's configuration. Fails only if a constant here breaks one of openraft's rules.
 pub(super) fn raft_config(options: &Options) -> Result<Config, OpenError> {
     let max = options.profile.election_timeout_max().as_millis() as u64;
-    let (heartbeat, backoff) = match options.profile {
-        // At 50 ms, heartbeats were about 40 % of an idle leader's cost. At 100 ms, four still fit into the
-        // maximum election timeout.
-        Profile::Lan => (100, "50ms 100ms 200ms ...400ms"),
-        Profile::Wan => (250, "250ms 500ms ...1s"),
+    let backoff = match options.profile {
+        Profile::Lan => "50ms 100ms 200ms ...400ms",
+        Profile::Wan => "250ms 500ms ...1s",
     };
     let config = Config {
         cluster_name: options.group.clone(),
-        heartbeat_interval: heartbeat,
+        heartbeat_interval: options.profile.heartbeat_interval().as_millis() as u64,
         election_timeout_min: max / 2,
         election_timeout_max: max,
         // This timeout covers a whole snapshot. HTTP/2 keep-alive detects a dead connection sooner.

@@ -1,9 +1,10 @@
-//! Persistent connections to the other nodes. Each is opened on first use and reopened when it breaks.
+//! Persistent connections to the other nodes. Each is opened on first use and reopened by the next call after it
+//! breaks.
 //!
 //! Each kind of traffic has its own connection, so that a snapshot cannot delay heartbeats, for example. Host
 //! names are resolved on every connection attempt.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
@@ -46,6 +47,10 @@ pub struct Peers {
     contacts: Mutex<HashMap<u64, Contact>>,
     /// For each peer, this node's term as leader and the last entry that the peer acknowledged in that term.
     acknowledged: Mutex<HashMap<u64, (u64, LogId)>>,
+    /// For each peer, the last term in which it voted for this node, and the entry up to which their logs were equal.
+    shared_logs: Mutex<HashMap<u64, (u64, LogId)>>,
+    /// The peers that accept pipelined appends, according to their last response.
+    ordering_appends: Mutex<HashSet<u64>>,
     /// The nodes of the latest membership. openraft's clients only know the addresses from when they were
     /// created.
     members: Mutex<HashMap<u64, NodeInfo>>,
@@ -60,6 +65,8 @@ impl Peers {
             contacts: Mutex::default(),
             members: Mutex::default(),
             acknowledged: Mutex::default(),
+            shared_logs: Mutex::default(),
+            ordering_appends: Mutex::default(),
         })
     }
 
@@ -158,6 +165,30 @@ impl Peers {
         acknowledged
             .get(&node_id)
             .is_some_and(|(acknowledged_term, upto)| *acknowledged_term == term && upto >= entry)
+    }
+
+    /// Records that the log of `node_id` equalled this node's up to `upto` when it voted for this node in `term`.
+    pub(super) fn record_shared_log(&self, node_id: u64, term: u64, upto: LogId) {
+        self.shared_logs.lock().unwrap_or_else(PoisonError::into_inner).insert(node_id, (term, upto));
+    }
+
+    /// Returns the entry that [`Peers::record_shared_log`] recorded for `term`.
+    pub(super) fn shared_log(&self, node_id: u64, term: u64) -> Option<LogId> {
+        let shared_logs = self.shared_logs.lock().unwrap_or_else(PoisonError::into_inner);
+        shared_logs.get(&node_id).filter(|(voted_in, _)| *voted_in == term).map(|(_, upto)| *upto)
+    }
+
+    pub(super) fn set_orders_appends(&self, node_id: u64, orders: bool) {
+        let mut ordering = self.ordering_appends.lock().unwrap_or_else(PoisonError::into_inner);
+        match orders {
+            true => ordering.insert(node_id),
+            false => ordering.remove(&node_id),
+        };
+    }
+
+    /// Returns whether `node_id` accepts pipelined appends.
+    pub(super) fn orders_appends(&self, node_id: u64) -> bool {
+        self.ordering_appends.lock().unwrap_or_else(PoisonError::into_inner).contains(&node_id)
     }
 
     pub(super) fn record_response(&self, node_id: u64) {

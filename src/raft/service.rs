@@ -6,18 +6,20 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver;
 use openraft::entry::RaftEntry;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::election::{LeaderFinding, WATCH_DURATION};
 use super::gate::{CallKind, Gate, Peer};
 use super::machine::{SnapshotImage, StateMachine};
-use super::network::MESSAGE_BYTES_MAX;
+use super::network::{MESSAGE_BYTES_MAX, ORDERS_APPENDS, PIPELINED};
 use super::options::Options;
+use super::read_index::{ReadIndex, Unconfirmed};
 use super::runtime;
 use super::store::Store;
 use super::store::sync::DurableSync;
@@ -25,8 +27,8 @@ use super::types::{Entry, LogId, Snapshot, SnapshotMeta, Types, Vote};
 use super::validate::{self, InvalidMessage};
 use crate::proto::raft::v1::raft_server::{self, RaftServer};
 use crate::proto::raft::v1::{
-    Frame, IdentifyRequest, IdentifyResponse, ReadIndexRequest, ReadIndexResponse, SnapshotPart,
-    snapshot_part,
+    Frame, IdentifyRequest, IdentifyResponse, PollLeaderRequest, PollLeaderResponse, ReadIndexRequest,
+    ReadIndexResponse, SnapshotPart, WatchLeaderRequest, WatchLeaderResponse, snapshot_part,
 };
 
 /// Largest snapshot that is accepted, in bytes.
@@ -50,6 +52,8 @@ pub struct Shared {
     /// The store; `None` after shutdown.
     pub store: Mutex<Option<Arc<Store>>>,
     pub options: Options,
+    pub read_index: ReadIndex,
+    pub leader_finding: Arc<LeaderFinding>,
     /// The reason for the last rejected call, kept so that a repeated rejection is logged only once.
     pub refusing: Mutex<Option<String>>,
     /// Held while a snapshot is received, so that only one is in memory at a time.
@@ -118,6 +122,20 @@ impl Shared {
         Ok(())
     }
 
+    /// Waits until the log has reached `previous`, so that a pipelined append does not overtake the one before it.
+    /// If that one was lost, openraft reports a conflict after the wait.
+    async fn wait_for_log(&self, previous: Option<LogId>) {
+        let mut metrics = self.raft.data_metrics();
+        let reached = async {
+            while metrics.borrow_watched().last_log < previous {
+                if metrics.changed().await.is_err() {
+                    return;
+                }
+            }
+        };
+        let _ = tokio::time::timeout(self.options.profile.election_timeout_max(), reached).await;
+    }
+
     /// Returns the log id of the stored entry at `index`.
     async fn log_id(&self, index: u64) -> Option<LogId> {
         let store = self.store.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
@@ -170,8 +188,13 @@ impl Shared {
 impl raft_server::Raft for Service {
     async fn append(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let peer = self.shared.admit(CallKind::Leading, &request).await?;
+        let pipelined = request.metadata().contains_key(PIPELINED);
         let rpc: AppendEntriesRequest<Types> = decode(&request.into_inner().body)?;
         self.shared.require_valid(&peer, validate::append_request(&rpc, peer.node_id, self.shared.term()))?;
+        self.shared.leader_finding.record_message(rpc.vote);
+        if pipelined {
+            self.shared.wait_for_log(rpc.prev_log_id).await;
+        }
         self.shared.require_valid(&peer, self.shared.check_committed_entries(&rpc).await)?;
         let has_entries = !rpc.entries.is_empty();
         let is_membership = |entry: &&Entry| matches!(entry.payload, openraft::EntryPayload::Membership(_));
@@ -183,7 +206,9 @@ impl raft_server::Raft for Service {
         if has_entries {
             self.shared.disk().promised("append reply");
         }
-        encode(&response)
+        let mut response = encode(&response)?;
+        response.metadata_mut().insert(ORDERS_APPENDS, AsciiMetadataValue::from_static("1"));
+        Ok(response)
     }
 
     async fn vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
@@ -234,12 +259,39 @@ impl raft_server::Raft for Service {
     ) -> Result<Response<ReadIndexResponse>, Status> {
         self.shared.admit(CallKind::Member, &request).await?;
         let limit = self.shared.options.profile.response_timeout();
-        let result =
-            tokio::time::timeout(limit, self.shared.raft.get_read_log_id(ReadPolicy::ReadIndex)).await;
-        let (read, _) = result
-            .map_err(|_| Status::unavailable("no quorum: a majority of the nodes is not responding"))?
+        let result = tokio::time::timeout(limit, self.shared.read_index.get()).await;
+        let index = result
+            .unwrap_or(Err(Unconfirmed::NoQuorum))
             .map_err(|error| Status::unavailable(error.to_string()))?;
-        Ok(Response::new(ReadIndexResponse { index: read.index() }))
+        Ok(Response::new(ReadIndexResponse { index }))
+    }
+
+    async fn watch_leader(
+        &self,
+        request: Request<WatchLeaderRequest>,
+    ) -> Result<Response<WatchLeaderResponse>, Status> {
+        self.shared.admit(CallKind::Voting, &request).await?;
+        if request.into_inner().hold {
+            // A leader that shuts down hands over first, which ends this call and lets its port close.
+            let mut metrics = self.shared.raft.server_metrics();
+            metrics.borrow_and_update();
+            if let Ok(Err(_)) = tokio::time::timeout(WATCH_DURATION, metrics.changed()).await {
+                return Err(Status::unavailable("raft has stopped"));
+            }
+        }
+        Ok(Response::new(WatchLeaderResponse {}))
+    }
+
+    async fn poll_leader(
+        &self,
+        request: Request<PollLeaderRequest>,
+    ) -> Result<Response<PollLeaderResponse>, Status> {
+        self.shared.admit(CallKind::Voting, &request).await?;
+        let PollLeaderRequest { term, leader } = request.into_inner();
+        // The caller may be nearer to the leader, and have been refused a little earlier than this node.
+        let refused = self.shared.leader_finding.wait_for_refusal(Vote::new_committed(term, leader));
+        let standing = tokio::time::timeout(self.shared.options.profile.heartbeat_interval(), refused).await;
+        Ok(Response::new(standing.map(|standing| standing.to_response()).unwrap_or_default()))
     }
 
     async fn identify(

@@ -1,5 +1,5 @@
 //! Background tasks that run beside openraft. They publish leadership changes, complete interrupted
-//! membership changes, and give up leadership when the disk is nearly full or stalled.
+//! membership changes, watch the leader's port, and give up leadership when the disk is nearly full or stalled.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,7 +11,8 @@ use openraft::errors::Fatal;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::{Leadership, change, handover};
+use super::{Leadership, change, handover, warm};
+use crate::raft::election::{LeaderFinding, LeaderWatcher};
 use crate::raft::error::ChangeError;
 use crate::raft::machine::StateMachine;
 use crate::raft::options::Options;
@@ -33,6 +34,7 @@ pub(super) type Openraft = openraft::Raft<Types, StateMachine>;
 pub fn start(
     raft: &Openraft,
     peers: Arc<Peers>,
+    finding: Arc<LeaderFinding>,
     options: &Options,
     (disk, store): (Arc<dyn Disk>, Weak<Store>),
     stopped: Arc<watch::Sender<Option<String>>>,
@@ -42,13 +44,18 @@ pub fn start(
     let grace = options.profile.election_timeout_max() * 2;
     tasks.spawn(runtime::task(publish_leadership(
         raft.clone(),
-        peers,
+        peers.clone(),
         tx,
         stopped,
         options.data_dir.clone(),
     )));
     tasks.spawn(runtime::task(finish_changes(raft.clone(), grace)));
+    tasks.spawn(runtime::task(warm::keep_connections_open(raft.clone(), peers.clone())));
+    let watcher =
+        LeaderWatcher { raft: raft.clone(), peers, finding: finding.clone(), profile: options.profile };
+    tasks.spawn(runtime::task(watcher.run()));
     let eligibility = Arc::new(LeaderEligibility {
+        finding,
         raft: raft.clone(),
         has_free_space: true.into(),
         disk_responsive: true.into(),
@@ -151,6 +158,7 @@ async fn finish_changes(raft: Openraft, grace: Duration) {
 
 /// The disk conditions that this node must meet to be the leader.
 struct LeaderEligibility {
+    finding: Arc<LeaderFinding>,
     raft: Openraft,
     has_free_space: AtomicBool,
     disk_responsive: AtomicBool,
@@ -159,7 +167,9 @@ struct LeaderEligibility {
 impl LeaderEligibility {
     fn apply(&self) {
         let responsive = self.disk_responsive.load(Ordering::Relaxed);
-        self.raft.runtime_config().elect(responsive && self.has_free_space.load(Ordering::Relaxed));
+        let electable = responsive && self.has_free_space.load(Ordering::Relaxed);
+        self.raft.runtime_config().elect(electable);
+        self.finding.set_electable(electable);
         // If leadership cannot be transferred, stopping the heartbeats makes the other nodes hold an
         // election.
         self.raft.runtime_config().heartbeat(responsive);

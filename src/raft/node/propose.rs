@@ -1,5 +1,7 @@
 //! Proposing a command and waiting for its outcome.
 
+use openraft::Instant as _;
+use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader};
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
@@ -40,6 +42,37 @@ impl Raft {
             EncodeError::TooLarge(bytes) => ProposeError::TooLarge { bytes, limit: COMMAND_BYTES_MAX },
             EncodeError::Failed(what) => ProposeError::Encode { what },
         })?;
+        match self.write_once(proposal.clone(), term).await {
+            Err(ProposeError::NoQuorum) if self.wait_for_first_quorum().await => {
+                self.write_once(proposal, term).await
+            }
+            result => result,
+        }
+    }
+
+    /// Waits for a majority's first acknowledgement of a newly elected leader, before which openraft refuses
+    /// proposals. Returns whether this node has just been acknowledged.
+    async fn wait_for_first_quorum(&self) -> bool {
+        let limit = self.inner.options.profile.election_timeout_max();
+        let mut metrics = self.openraft().metrics();
+        let acknowledged = async {
+            loop {
+                let (leads, acknowledged_at) = {
+                    let current = metrics.borrow_watched();
+                    (current.state.is_leader(), current.last_quorum_acked)
+                };
+                if let Some(at) = acknowledged_at {
+                    return at.elapsed() < limit;
+                }
+                if !leads || metrics.changed().await.is_err() {
+                    return false;
+                }
+            }
+        };
+        tokio::time::timeout(limit, acknowledged).await.unwrap_or(false)
+    }
+
+    async fn write_once(&self, proposal: Proposal, term: Option<u64>) -> Result<Committed, ProposeError> {
         let (responder, response) = ProgressResponder::<Types, ClientWriteResult<Types>>::complete_only();
         let mut request = self.openraft().write(proposal).responder(responder);
         if let Some(term) = term {

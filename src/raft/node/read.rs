@@ -1,7 +1,5 @@
 //! Linearizable reads.
 
-use openraft::ReadPolicy;
-use openraft::errors::{LinearizableReadError, RaftError};
 use tonic::Request;
 
 use super::Raft;
@@ -9,6 +7,7 @@ use crate::proto::raft::v1::ReadIndexRequest;
 use crate::proto::raft::v1::raft_client::RaftClient;
 use crate::raft::error::ReadError;
 use crate::raft::network;
+use crate::raft::read_index::Unconfirmed;
 
 impl Raft {
     /// Waits until this node has applied every write that any node acknowledged before this call, and returns
@@ -34,16 +33,14 @@ impl Raft {
             let leader = leadership.leader.filter(|leader| *leader != self.node_id());
             return self.read_index_from(leader.ok_or(ReadError::NoLeader)?).await;
         }
-        match self.openraft().get_read_log_id(ReadPolicy::ReadIndex).await {
-            Ok((read, _)) => Ok(read.index()),
-            Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {
-                match forward.leader_id {
-                    Some(leader) if leader != self.node_id() => self.read_index_from(leader).await,
-                    _ => Err(ReadError::NoLeader),
-                }
+        match self.inner.shared.read_index.get().await {
+            Ok(index) => Ok(index),
+            Err(Unconfirmed::NotLeader(Some(leader))) if leader != self.node_id() => {
+                self.read_index_from(leader).await
             }
-            Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => Err(ReadError::NoQuorum),
-            Err(RaftError::Fatal(fatal)) => Err(ReadError::Stopped { what: fatal.to_string() }),
+            Err(Unconfirmed::NotLeader(_)) => Err(ReadError::NoLeader),
+            Err(Unconfirmed::NoQuorum) => Err(ReadError::NoQuorum),
+            Err(Unconfirmed::Stopped(what)) => Err(ReadError::Stopped { what }),
         }
     }
 

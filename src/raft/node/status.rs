@@ -9,6 +9,7 @@ use openraft::Instant;
 use openraft::async_runtime::WatchReceiver;
 
 use super::{Leadership, Membership, Raft};
+use crate::core::replicated::State;
 use crate::raft::{runtime, store::sync::SyncStats};
 
 /// A node's view of its own Raft state. Entries are given by log index, and are `None` if there is no such
@@ -96,21 +97,25 @@ impl Raft {
     }
 
     /// Returns the last applied index and the hash of the state at that index, or `None` if nothing has been
-    /// applied. The state is copied under `apply`'s lock and hashed outside it.
+    /// applied. The hash is computed on a blocking thread, for one caller at a time.
     pub async fn state_hash(&self) -> Option<(u64, String)> {
-        let (image, last, _) = self.applied_image();
-        let index = last?.index();
-        // The task fails only if it panics, and then there is no hash to report.
-        let hash = runtime::run_blocking(move || image.state.hash()).await.ok()?;
-        Some((index, hash))
+        let mut known = self.inner.state_hash.lock().await;
+        let applied = self.pin_applied();
+        let index = applied.last?.index();
+        if known.as_ref().is_none_or(|(hashed_at, _)| *hashed_at != index) {
+            // The task fails only if it panics, and then there is no hash to report.
+            *known = Some((index, runtime::run_blocking(move || applied.state.hash()).await.ok()?));
+        }
+        known.clone()
     }
 
     /// Returns [`Self::state_hash`], or `None` while the group may contain older nodes that compute the hash
     /// differently.
     pub async fn comparable_state_hash(&self) -> Option<(u64, String)> {
-        let (image, last, _) = self.applied_image();
-        let index = last.filter(|_| image.state.has_comparable_hash())?.index();
-        Some((index, runtime::run_blocking(move || image.state.hash()).await.ok()?))
+        if !self.read(State::has_comparable_hash) {
+            return None;
+        }
+        self.state_hash().await
     }
 
     /// Waits for a response from openraft's core loop. Returns `false` if the loop has stopped.

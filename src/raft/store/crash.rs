@@ -40,7 +40,7 @@ async fn save_snapshot(store: &Arc<Store>, last: LogId) {
         format: 1,
         version: "0".to_owned(),
         members_ever,
-        state: AppliedState::new().image().0.state,
+        state: AppliedState::new().pin().image().state,
     };
     let meta = SnapshotMeta { last_log_id: Some(last), last_membership: StoredMembership::default() };
     store.save_snapshot(&meta, &image.encode().expect("encode")).await.expect("snapshot");

@@ -1,7 +1,7 @@
 //! RPCs between nodes. A request travels over a simulated connection to the product's gRPC service in the
 //! other process.
 
-use std::{collections::BTreeMap, future::pending, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, future::pending, io, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
 use quorate::raft::{
@@ -15,7 +15,7 @@ use tokio::{
 use tonic::{
     Status,
     body::Body,
-    codegen::{Service as _, http},
+    codegen::{Service as _, StdError, http},
 };
 
 use super::{
@@ -55,29 +55,29 @@ struct SimLine {
 impl PeerTransport for SimLine {
     fn carry(&self, call: http::Request<Body>) -> ResponseFuture {
         let line = self.clone();
-        async move { Ok(line.carried(call).await?) }.boxed()
+        line.carried(call).boxed()
     }
 }
 
 impl SimLine {
-    async fn carried(self, call: http::Request<Body>) -> Result<http::Response<Body>, Status> {
+    async fn carried(self, call: http::Request<Body>) -> Result<http::Response<Body>, StdError> {
         let (head, body) = call.into_parts();
         let pieces = collect_frames(body).await?;
-        let conn = self.connected().await.map_err(Status::unavailable)?;
+        let conn = self.connected().await?;
         let (reply, answer) = oneshot::channel();
         let no = self.net.sim.with(|world| world.begin_call(conn, head, pieces, reply));
         let mut guard = Guard { sim: self.net.sim.clone(), call: Some(no) };
         let (head, pieces) = match answer.await {
             Ok(Ok(answer)) => answer,
-            Ok(Err(what)) => return Err(Status::unavailable(what)),
-            Err(_) => return Err(Status::unavailable("the connection was lost")),
+            Ok(Err(what)) => return Err(Status::unavailable(what).into()),
+            Err(_) => return Err(Status::unavailable("the connection was lost").into()),
         };
         guard.call = None;
         Ok(http::Response::from_parts(head, StreamedBody::from_pieces(pieces)))
     }
 
     /// Returns the open connection, connecting first if necessary.
-    async fn connected(&self) -> Result<ConnNo, String> {
+    async fn connected(&self) -> Result<ConnNo, StdError> {
         let mut known = self.conn.lock().await;
         let SimNet { sim, node, boot, dial_within } = &self.net;
         if let Some(conn) = known.filter(|conn| sim.with(|world| world.conn_open(*conn))) {
@@ -87,12 +87,17 @@ impl SimLine {
         let (reply, answer) = oneshot::channel();
         sim.with(|world| world.dial_node((*node, *boot), self.to, reply));
         let conn = match timeout(*dial_within, answer).await {
-            Ok(Ok(end)) => end?,
-            _ => return Err("connecting timed out".to_owned()),
+            Ok(Ok(end)) => end.map_err(connect_error)?,
+            _ => return Err(connect_error(io::ErrorKind::TimedOut)),
         };
         *known = Some(conn);
         Ok(conn)
     }
+}
+
+/// Returns the error that tonic reports for a failed connection attempt.
+fn connect_error(kind: io::ErrorKind) -> StdError {
+    tonic::ConnectError(io::Error::from(kind).into()).into()
 }
 
 /// Cancels a call when its caller stops waiting.

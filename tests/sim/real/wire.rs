@@ -2,7 +2,10 @@
 //! is silent for too long is closed (HTTP/2 keep-alive) and reopened on demand. A partition goes unnoticed on
 //! an idle connection until it is used.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    io,
+};
 
 use tokio::sync::oneshot;
 
@@ -78,14 +81,14 @@ impl World {
         &mut self,
         from: (u64, u64),
         to: u64,
-        result: oneshot::Sender<Result<ConnNo, String>>,
+        result: oneshot::Sender<Result<ConnNo, io::ErrorKind>>,
     ) {
         let on_syn = move |world: &mut World| {
             let process = world.nodes.get(&to).and_then(|entry| entry.process.as_ref());
             let there = process.filter(|process| process.member.is_some()).map(|process| process.boot);
             let end = match there {
                 Some(boot) => Ok(world.open_conn(from, (to, boot))),
-                None => Err("connection refused".to_owned()),
+                None => Err(io::ErrorKind::ConnectionRefused),
             };
             let greet = move |world: &mut World| {
                 world.as_process(from.0, from.1, move |_| {

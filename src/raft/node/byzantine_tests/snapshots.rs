@@ -44,7 +44,7 @@ async fn send(env: &TestEnv, parts: Vec<Option<snapshot_part::Part>>) -> Result<
 async fn invalid_snapshots_are_rejected_with_a_reason() {
     let env = start_follower().await;
     let leader = Vote::new_committed(2, 2);
-    let (image, _, stored) = env.raft.applied_image();
+    let (image, stored) = (env.raft.pin_applied().image(), env.raft.inner.applied.membership());
     let whole = image.encode().expect("encode");
     let good = stored.membership().clone();
     let data = |bytes: &[u8]| Some(snapshot_part::Part::Data(bytes.to_vec()));

@@ -1,0 +1,140 @@
+//! What this follower has found out about the leader's port.
+
+use std::future::pending;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::rank::Standing;
+use crate::raft::types::{LogId, Vote};
+
+/// Time after the first refusal in which a message from the leader may have been sent before its process ended.
+const IN_TRANSIT: Duration = Duration::from_millis(25);
+
+#[derive(Debug, Clone, Copy)]
+enum Port {
+    /// The port accepted the last connection, or did not respond.
+    NotRefusing,
+    Refusing {
+        leader: Vote,
+        since: Instant,
+        standing: Standing,
+    },
+    /// The port refused this node although the leader went on sending, as happens behind a firewall. Refusals mean
+    /// nothing until a call succeeds again.
+    Filtered,
+}
+
+/// The finding, shared by the task that watches the leader and by the service that responds to polls.
+pub struct LeaderFinding {
+    port: watch::Sender<Port>,
+    electable: AtomicBool,
+}
+
+impl Default for LeaderFinding {
+    fn default() -> Self {
+        LeaderFinding { port: watch::channel(Port::NotRefusing).0, electable: true.into() }
+    }
+}
+
+impl LeaderFinding {
+    /// Records whether this node's disk allows it to lead.
+    pub fn set_electable(&self, electable: bool) {
+        self.electable.store(electable, Ordering::Relaxed);
+    }
+
+    /// Forgets the finding, because the leader has responded or has changed.
+    pub fn clear(&self) {
+        self.port.send_replace(Port::NotRefusing);
+    }
+
+    /// Records that the leader's port refused a connection, and where this node's log ends.
+    pub fn record_refusal(&self, leader: Vote, last_log: Option<LogId>) {
+        let last_log = last_log.map_or((0, 0), |id| (id.committed_leader_id().term, id.index()));
+        let standing = Standing { last_log, electable: self.electable.load(Ordering::Relaxed) };
+        let refusing = Port::Refusing { leader, since: Instant::now(), standing };
+        self.replace_if(refusing, |port| matches!(port, Port::NotRefusing));
+    }
+
+    /// Records a failure that does not show whether the leader's process is alive.
+    pub fn record_other_failure(&self) {
+        self.replace_if(Port::NotRefusing, |port| matches!(port, Port::Refusing { .. }));
+    }
+
+    /// Records that an append or a heartbeat has arrived from the leader of `vote`.
+    pub fn record_message(&self, vote: Vote) {
+        let contradicts = |port: &Port| matches!(port, Port::Refusing { leader, since, .. } if *leader == vote && since.elapsed() > IN_TRANSIT);
+        if self.replace_if(Port::Filtered, contradicts) {
+            tracing::warn!(
+                leader = vote.leader_id.voted_for,
+                "the leader is running, but its port refuses connections from this node; check the firewall"
+            );
+        }
+    }
+
+    /// Returns whether the leader of `vote` refuses this node.
+    pub fn is_refused(&self, vote: Vote) -> bool {
+        self.port.borrow().standing_against(vote).is_some()
+    }
+
+    /// Waits until the leader of `vote` refuses this node.
+    pub async fn wait_for_refusal(&self, vote: Vote) -> Standing {
+        let mut port = self.port.subscribe();
+        loop {
+            let standing = port.borrow_and_update().standing_against(vote);
+            if let Some(standing) = standing {
+                return standing;
+            }
+            if port.changed().await.is_err() {
+                return pending().await;
+            }
+        }
+    }
+
+    fn replace_if(&self, new: Port, condition: impl FnOnce(&Port) -> bool) -> bool {
+        self.port.send_if_modified(|port| {
+            let replace = condition(port);
+            if replace {
+                *port = new;
+            }
+            replace
+        })
+    }
+}
+
+impl Port {
+    fn standing_against(&self, vote: Vote) -> Option<Standing> {
+        match self {
+            Port::Refusing { leader, standing, .. } if *leader == vote => Some(*standing),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn refusals_by_a_leader_that_keeps_sending_do_not_count() {
+        let (finding, leader) = (LeaderFinding::default(), Vote::new_committed(3, 1));
+        finding.record_refusal(leader, None);
+        finding.record_message(leader);
+        assert!(finding.is_refused(leader), "the message may have been in transit");
+        assert!(!finding.is_refused(Vote::new_committed(4, 1)), "the refusal concerns one term");
+
+        tokio::time::advance(IN_TRANSIT * 2).await;
+        finding.record_message(leader);
+        finding.record_other_failure();
+        finding.record_refusal(leader, None);
+        assert!(!finding.is_refused(leader));
+
+        finding.clear();
+        finding.record_refusal(leader, None);
+        assert!(finding.is_refused(leader));
+        finding.record_other_failure();
+        assert!(!finding.is_refused(leader), "silence is not a refusal");
+    }
+}
