@@ -13,7 +13,7 @@ pub mod log;
 pub mod peers;
 pub mod servers;
 
-use std::{sync::Arc, time::Duration};
+use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 
 use futures::future::{self, BoxFuture};
 use tokio::{
@@ -109,12 +109,16 @@ pub struct Delegation {
 /// frozen process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeaderTimestamp {
-    /// The leader's term. A timestamp from another term is meaningless.
+    /// The leader's term, or the [`Host::clock_id`] of a node that was not the leader yet. A timestamp from
+    /// another term or process is meaningless.
     pub term: u64,
     /// Milliseconds of the leader's CLOCK_BOOTTIME. Its monotonic clock stops while the machine is suspended,
     /// which would make old verdicts seem fresh.
     pub at_ms: u64,
 }
+
+/// The lowest [`Host::clock_id`]. No term is that high.
+pub const FIRST_CLOCK_ID: u64 = 1 << 63;
 
 /// A lower bound of the time at which a verdict was reached, on the leader's clock: `stamp` plus `since_ms`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -135,6 +139,28 @@ impl VerdictTime {
     }
 }
 
+/// The verdicts that a node sends to the leader in one message. An empty batch only requests a timestamp.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct VerdictBatch {
+    /// The verdicts, each with its time if the sender has a timestamp of the leader.
+    pub verdicts: Vec<(Verdict, Option<VerdictTime>)>,
+    /// The sender's statement that its healthy verdicts with these sequence numbers still held at that time.
+    /// It takes effect after `verdicts`.
+    pub renewal: Option<(RangeInclusive<u64>, VerdictTime)>,
+}
+
+/// The response to a [`VerdictBatch`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct BatchReceipt {
+    /// Whether the receiver is the leader and has accepted the verdicts.
+    pub is_accepted: bool,
+    /// The receiver's time. A node that is not the leader returns it too, so that verdicts can be dated as
+    /// soon as that node is elected.
+    pub stamp: Option<LeaderTimestamp>,
+    /// Whether the receiver understands renewals. The previous release needs each verdict repeated.
+    pub accepts_renewals: bool,
+}
+
 /// Requests to the other nodes. Errors are human-readable messages, and callers apply their own timeouts.
 pub trait Peers: Send + Sync + 'static {
     /// Sends a verdict to the leader, with its time if this node has a leader timestamp. Returns a new
@@ -145,6 +171,19 @@ pub trait Peers: Send + Sync + 'static {
         verdict: Verdict,
         verdict_time: Option<VerdictTime>,
     ) -> BoxFuture<'static, Result<Option<LeaderTimestamp>, String>>;
+    /// Sends several verdicts in one message. The default sends them one by one, without the renewal.
+    fn report_batch(
+        &self,
+        node: u64,
+        batch: VerdictBatch,
+    ) -> BoxFuture<'static, Result<BatchReceipt, String>> {
+        let reports = batch.verdicts.into_iter().map(|(verdict, time)| self.report(node, verdict, time));
+        let reports = future::try_join_all(reports);
+        Box::pin(async move {
+            let stamp = reports.await?.pop().flatten();
+            Ok(BatchReceipt { is_accepted: stamp.is_some(), stamp, accepts_renewals: false })
+        })
+    }
     /// Asks a node to probe a cluster's primary at once, within the timeout `bound_ms`, and returns its
     /// verdict.
     fn urgent(
@@ -248,10 +287,9 @@ pub trait Servers: Send + Sync + 'static {
     fn prepare(&self, target: &Target);
     /// Closes the executor session to a server and stops reopening it.
     fn forget(&self, server: &ServerId);
-    /// Closes all executor sessions. Called after a long stall of this node.
+    /// Closes all executor sessions. Called after a long stall of this node or a suspension of its machine.
     fn drop_all(&self);
-    /// Closes the executor sessions that are running a step. Called after a short stall, and when this node
-    /// becomes the leader.
+    /// Closes the executor sessions that are running a step. Called when this node becomes the leader.
     fn drop_busy(&self);
     /// Sets the nodes that may have sessions on the servers.
     fn set_nodes(&self, nodes: Vec<u64>);
@@ -285,18 +323,30 @@ pub trait Host: Send + Sync + 'static {
     fn now_ms(&self) -> u64;
     /// Returns CLOCK_BOOTTIME in milliseconds, which keeps running while the machine is suspended (P10).
     fn boottime_ms(&self) -> u64;
-    /// Returns Unix time in milliseconds, for display only.
+    /// Returns Unix time in milliseconds. It may jump, so no timeout or age depends on it.
     fn wall_ms(&self) -> u64;
+    /// Returns a number that identifies this process's CLOCK_BOOTTIME to other nodes. It is at least
+    /// [`FIRST_CLOCK_ID`], and differs after every restart.
+    fn clock_id(&self) -> Option<u64> {
+        None
+    }
     /// Returns a unique id (a random UUID).
     fn unique(&self) -> String;
-    /// Reports stalls, which are periods in which this process was not scheduled.
+    /// Reports the fleet thread's stalls: periods in which the process was not scheduled, or the thread was
+    /// too busy to react.
     ///
-    /// Returns a channel with the total milliseconds for which this process has stalled while its monotonic
+    /// Returns a channel with the total milliseconds for which the thread has stalled while the monotonic
     /// clock ran. It is updated shortly after each stall. Very short stalls are not counted.
     fn pauses(&self) -> watch::Receiver<u64>;
     /// Returns the length of a stall that has just ended and is not yet included in `pauses`.
     fn pausing_ms(&self) -> u64 {
         0
+    }
+    /// Returns the total milliseconds for which the control thread has stalled, including a stall that has
+    /// just ended. Callers subtract two readings, so that a deadline does not count time in which this node
+    /// could not act.
+    fn stalled_ms(&self) -> u64 {
+        *self.pauses().borrow() + self.pausing_ms()
     }
     /// Returns whether the process has run without a stall since `since`. A permit from before a stall is
     /// invalid.
