@@ -7,6 +7,7 @@
 
 mod attempt;
 mod event;
+mod health;
 mod hung;
 mod prober;
 mod sampler;
@@ -17,7 +18,8 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::sync::{mpsc, oneshot};
 
-pub use self::event::{Mode, Outcome, ProbeEvent, ProbeSettings, ProbeTarget, Silence};
+pub use self::event::{Mode, Outcome, Priority, ProbeEvent, ProbeSettings, ProbeTarget, Silence};
+pub use self::health::{Exhaustion, ProbeHealth};
 pub use self::schedule::ProbeSchedule;
 use crate::{
     model::address::Address,

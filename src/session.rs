@@ -14,6 +14,7 @@ mod grants;
 mod greeting;
 mod guard;
 mod old_tls;
+mod resources;
 mod rows;
 mod settings;
 mod transport;
@@ -28,6 +29,7 @@ pub use self::{
     error::SessionError,
     facts::{FactsReader, ReadError, Reading},
     grants::MissingGrant,
+    resources::Resource,
     rows::{ResultSet, Row},
     transport::{REDIAL_INTERVAL, REDIAL_INTERVAL_FAST, TransportHandle},
 };
@@ -35,6 +37,7 @@ pub(crate) use self::{
     dialect::{Profile, SemiSyncNames},
     facts::Scope,
     grants::lacks_privilege,
+    resources::FileUsage,
     rows::{identity_condition, literal},
 };
 

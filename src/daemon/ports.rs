@@ -42,7 +42,7 @@ use crate::{
         server::{ClusterId, ServerId},
         sinks::Destination,
     },
-    probe::{ProbeEvent, ProbeSettings, ProbeTarget},
+    probe::{Priority, ProbeEvent, ProbeHealth, ProbeSettings, ProbeTarget},
     raft::{Committed, Leadership, Membership, ProposeError, ReadError},
     session,
 };
@@ -237,6 +237,8 @@ pub trait Probe: Send + Sync + 'static {
     }
     /// Changes the probe intervals and mode.
     fn set(&self, settings: ProbeSettings);
+    /// Sets the server's importance when logins, files or CPU time are scarce.
+    fn set_priority(&self, _priority: Priority) {}
     /// Discards the probes in progress.
     fn discard(&self);
     /// Sets the heartbeat table or query from which lag is measured. `None` stops the measurement.
@@ -252,6 +254,10 @@ pub trait Servers: Send + Sync + 'static {
         settings: ProbeSettings,
         events: mpsc::Sender<ProbeEvent>,
     ) -> Box<dyn Probe>;
+    /// Returns whether the probers keep up, and whether this node lacks files or ports.
+    fn probe_health(&self) -> ProbeHealth {
+        ProbeHealth::default()
+    }
     /// Reads all facts of a server over a new connection.
     fn read(&self, address: &Address) -> BoxFuture<'_, Result<ServerFacts, session::ReadError>>;
     /// Tests the grants and logins that a failover needs on a server, over new connections. Returns `None` if
@@ -283,7 +289,7 @@ pub trait Servers: Send + Sync + 'static {
     /// Adds the inherited GTIDs to the result of a probe. [`Self::read`] and [`Self::run`] add them
     /// automatically.
     fn add_inherited(&self, _address: &Address, _facts: &mut ServerFacts) {}
-    /// Keeps an executor session to the server open from now on.
+    /// Keeps an executor session to the server open from now on, as far as the limit on files allows.
     fn prepare(&self, target: &Target);
     /// Closes the executor session to a server and stops reopening it.
     fn forget(&self, server: &ServerId);

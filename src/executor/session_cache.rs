@@ -49,6 +49,8 @@ pub(super) struct OpenSession {
     pub(super) cleared_in_term: Option<u64>,
     /// The executed set of the last reading. It cannot shrink while the session is open.
     pub(super) executed: Option<GtidSet>,
+    /// When the last reading showed every channel with a stopped receiver and an applied relay log.
+    pub(super) drained_at: Option<Instant>,
     /// The account's grants when the session was opened, or when they first became known. Later grants apply
     /// only to new sessions.
     grants: Option<Grants>,
@@ -236,8 +238,15 @@ impl SessionCache {
         inner.reader.prepare(&mut session, PING_TIMEOUT).await?;
         let grants = options.channels.known.get(&self.address).and_then(|access| access.grants.clone());
         let since = Instant::now();
-        inner.current =
-            Some(OpenSession { session, since, predecessor, cleared_in_term: None, executed: None, grants });
+        inner.current = Some(OpenSession {
+            session,
+            since,
+            predecessor,
+            cleared_in_term: None,
+            executed: None,
+            drained_at: None,
+            grants,
+        });
         Ok(())
     }
 

@@ -9,7 +9,7 @@ use crate::{
         access::Access, address::Address, commits::CommitQueue, facts::ServerFacts, lag::LagReading,
         server::ServerId,
     },
-    session::{MissingGrant, ReadError, SessionError},
+    session::{MissingGrant, ReadError, Resource, SessionError},
 };
 
 /// The server to watch.
@@ -31,6 +31,21 @@ pub enum Mode {
     /// first 10 minutes, and 1 s later after that. A returning server is noticed quickly, and attempts do not
     /// pile up on a frozen host.
     Suspected,
+}
+
+/// A server's importance when logins, files or CPU time are scarce. The most important comes first.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Priority {
+    /// A member of a cluster whose primary is suspected or is being replaced. Its logins are not paced, and
+    /// its executor session is opened at once.
+    Suspected,
+    /// A primary.
+    #[default]
+    Primary,
+    /// A replica that may be promoted.
+    Candidate,
+    /// Any other member.
+    Replica,
 }
 
 /// When and how a server is probed.
@@ -116,6 +131,8 @@ pub enum Outcome {
     MissingGrant(MissingGrant),
     /// The server sent an error or an unusable response.
     Failed(String),
+    /// This node could not connect for lack of its own resources. It is never evidence against the server.
+    Exhausted(Resource),
     /// The result of an access check. It does not come from the prober, and does not count when measuring
     /// silence.
     Inspected(Arc<Access>),
@@ -134,6 +151,7 @@ impl Outcome {
                 | Self::Unreachable(_)
                 | Self::NotMySql(_)
                 | Self::Tls(_)
+                | Self::Exhausted(_)
         )
     }
 
@@ -164,6 +182,7 @@ impl From<ReadError> for Outcome {
             SessionError::ShuttingDown { .. } => Self::ShuttingDown(text),
             SessionError::OfflineMode { .. } => Self::OfflineMode(text),
             SessionError::NotMySql(_) => Self::NotMySql(text),
+            SessionError::Exhausted(resource) => Self::Exhausted(resource),
             SessionError::Tls(_) => Self::Tls(text),
             SessionError::Server { .. } | SessionError::Protocol(_) | SessionError::Unsupported(_) => {
                 Self::Failed(text)

@@ -243,9 +243,9 @@ impl Profile {
             names.push("server_uid");
         }
         // On MySQL 5.7, `gtid_executed` without a scope is the session's value.
-        let scope = |name: &str| if name == "gtid_executed" { "global." } else { "" };
+        let scope = |name| if name == "gtid_executed" && self.is_before_mysql_8() { "global." } else { "" };
         let mut columns: Vec<String> =
-            names.iter().map(|name| format!("@@{}{name} AS {name}", scope(name))).collect();
+            names.into_iter().map(|name| format!("@@{}{name} AS {name}", scope(name))).collect();
         // MySQL 8.0.26 renamed this variable. 9.x still accepts the old name, but later versions may not.
         let new = self.flavor == Flavor::MySql && self.version.at_least((8, 0, 26));
         let updates = if new { "log_replica_updates" } else { "log_slave_updates" };

@@ -5,6 +5,7 @@ use std::{io, time::Duration};
 
 use mysql_async::{DriverError, Error, IoError, ServerError};
 
+use super::Resource;
 use crate::model::text::{redact_passwords, sanitize_text};
 
 /// The longest server error message that is kept. Genuine messages have fewer than 512 characters.
@@ -65,6 +66,9 @@ pub enum SessionError {
     /// A statement failed on a server that is older than the oldest supported version.
     #[error("{0}")]
     Unsupported(String),
+    /// This node could not connect for lack of its own resources, which says nothing about the server.
+    #[error("this node has run out of {0}")]
+    Exhausted(Resource),
 }
 
 impl SessionError {
@@ -89,6 +93,7 @@ impl SessionError {
                 "grant the account CONNECTION_ADMIN (SUPER on MySQL 5.7), or turn offline_mode off"
             }
             Self::Unsupported(_) => "upgrade the server",
+            Self::Exhausted(resource) => resource.remedy(),
             Self::Closed(_) | Self::Tls(_) | Self::Server { .. } | Self::Protocol(_) => return None,
         })
     }
@@ -137,6 +142,9 @@ impl SessionError {
         use io::ErrorKind::{
             BrokenPipe, ConnectionAborted, ConnectionRefused, ConnectionReset, UnexpectedEof,
         };
+        if let Some(resource) = Resource::lacking_in(error) {
+            return resource.ran_out();
+        }
         match error.kind() {
             ConnectionRefused => Self::Refused,
             ConnectionReset | ConnectionAborted | BrokenPipe | UnexpectedEof => {
