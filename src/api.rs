@@ -17,27 +17,30 @@ mod lists;
 mod node_client;
 mod nodes;
 mod operations;
+mod pages;
+mod peer_lists;
 mod policy;
 mod recovery;
 mod status;
 mod topology;
+mod worker_thread;
 
-pub(crate) use self::call::authentication::Admitted;
 pub use self::{
     bounded_listener::{BoundedListener, Connections, StreamPermit},
     call::authentication::AuthenticationRequired,
     listener::{ExtraServer, Limits, ListenError, bind, log_bound_address, serve, serve_reloadable},
     status::{DOMAIN, ErrorInfo, error_info},
 };
+pub(crate) use self::{call::authentication::Admitted, worker_thread::WorkerThread};
 /// The PEM files of the client port.
 pub use crate::wire::CertificateFiles as ClientTls;
 
 use std::sync::Arc;
 
-use tokio::sync::watch;
+use tokio::{runtime::Handle, sync::watch};
 use tonic::service::{Interceptor, InterceptorLayer, Routes, RoutesBuilder};
 
-use self::{backend::Backend, call::Port, dispatcher::Dispatcher};
+use self::{backend::Backend, call::Port, dispatcher::Dispatcher, node_client::NodeClient};
 use crate::authorization::SharedRules;
 use crate::proto::v1::{
     arrange_server::ArrangeServer, events_server::EventsServer, nodes_server::NodesServer,
@@ -67,7 +70,12 @@ where
     G: Interceptor + Clone + Send + Sync + 'static,
 {
     let applied = backend.applied();
+    let backend: Arc<dyn Backend> = match Handle::try_current() {
+        Ok(node_runtime) => Arc::new(NodeClient::new(backend, node_runtime)),
+        Err(_) => backend,
+    };
     let routes = mount_services(Dispatcher { backend, applied, port: Port::Nodes, rules: None });
+    let routes = Routes::from(peer_lists::on_own_thread(routes.into_axum_router()));
     let limited = limit::limited(
         routes,
         limit::Guards { places: Some(limit::Permits::for_nodes()), ..Default::default() },

@@ -101,7 +101,10 @@ fn routes(state: Arc<HttpState>) -> Router {
         .route("/api/v1/{service}/{method}", any(json_api::handle))
         .layer(middleware::from_fn_with_state(state.clone(), csrf::guard));
     guarded
-        .route("/api/{*words}", get(orchestrator::handle))
+        .route(
+            "/api/{*words}",
+            get(orchestrator::handle).layer(middleware::from_fn(error::reject_unknown_api_path)),
+        )
         .route("/primary/{cluster}/{server}", get(checks::primary))
         .route("/replica/{cluster}/{server}", get(checks::replica))
         .route("/health/live", get(checks::live))

@@ -244,13 +244,16 @@ async fn list_operations(
     dispatcher: Dispatcher,
     input: pb::ListOperationsRequest,
 ) -> Result<pb::ListOperationsResponse, Status> {
-    let limit = lists::effective_limit(input.limit)?;
-    dispatcher.read_with_time(|state, now_ms| {
-        let cluster = lists::cluster_filter(state, &input.cluster)?;
-        let wanted =
-            state.operations.values().rev().filter(|o| cluster.as_ref().is_none_or(|id| &o.cluster == id));
-        let operations = wanted.take(limit).map(|found| operation(state, found, now_ms)).collect();
-        Ok(pb::ListOperationsResponse { operations })
+    let pb::ListOperationsRequest { cluster, limit, page_token, .. } = &input;
+    let page = lists::RecordQuery { list: "operations", cluster, limit: *limit, page_token }.run(
+        &dispatcher,
+        |state| state.operations.iter().map(|(id, found)| (*id, &found.cluster)).collect(),
+        |state, id, now_ms| Some(operation(state, state.operations.get(&id)?, now_ms)),
+    )?;
+    Ok(pb::ListOperationsResponse {
+        operations: page.entries,
+        next_page_token: page.next_token,
+        total_size: page.total,
     })
 }
 

@@ -33,6 +33,7 @@ use crate::{
         binlog_transaction::BinlogTransaction,
         facts::ServerFacts,
         gtid::GtidSet,
+        policy::Policy,
         server::{ClusterId, ServerId},
     },
     proto::v1 as pb,
@@ -69,6 +70,9 @@ pub enum Failure {
         /// One sentence that says what was observed and what to do. It never contains a secret.
         why: String,
     },
+    /// This node has run out of files or ports. Nothing was done, and no server is at fault.
+    #[error("{0}")]
+    Exhausted(String),
     /// The Raft group cannot be changed as requested.
     #[error("{why}")]
     Group {
@@ -133,6 +137,41 @@ pub struct LiveServer {
     pub facts: Option<(ServerFacts, u64)>,
     /// The result of the last probe, and its age in milliseconds.
     pub last_attempt: Option<(ProbeResult, u64)>,
+}
+
+/// This node's latest probe results for one server, with facts that are shared instead of copied.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub struct SharedLiveServer {
+    /// The facts from the last successful probe, and their age in milliseconds.
+    pub facts: Option<(Arc<ServerFacts>, u64)>,
+    /// The result of the last probe, and its age in milliseconds.
+    pub last_attempt: Option<(ProbeResult, u64)>,
+    /// The factor by which this node stretches the probe interval of replicas while it is overloaded.
+    pub replica_interval_factor: u64,
+}
+
+impl SharedLiveServer {
+    /// Returns the interval at which this node currently probes the server.
+    pub fn interval_ms(&self, policy: &Policy, is_primary: bool) -> u64 {
+        match is_primary {
+            true => policy.primary_probe_interval_ms,
+            false => policy.replica_probe_interval_ms.saturating_mul(self.replica_interval_factor),
+        }
+    }
+}
+
+impl From<LiveServer> for SharedLiveServer {
+    fn from(LiveServer { facts, last_attempt }: LiveServer) -> Self {
+        let facts = facts.map(|(facts, age_ms)| (Arc::new(facts), age_ms));
+        Self { facts, last_attempt, replica_interval_factor: 1 }
+    }
+}
+
+impl From<SharedLiveServer> for LiveServer {
+    fn from(SharedLiveServer { facts, last_attempt, .. }: SharedLiveServer) -> Self {
+        Self { facts: facts.map(|(facts, age_ms)| (Arc::unwrap_or_clone(facts), age_ms)), last_attempt }
+    }
 }
 
 /// A problem of a cluster.
@@ -315,6 +354,11 @@ pub trait Backend: Send + Sync + 'static {
     /// Returns this node's latest probe results for each member.
     fn live(&self, cluster: &ClusterId) -> BTreeMap<ServerId, LiveServer>;
 
+    /// Returns the results of [`Self::live`] without copying the facts.
+    fn shared_live(&self, cluster: &ClusterId) -> BTreeMap<ServerId, SharedLiveServer> {
+        self.live(cluster).into_iter().map(|(server, live)| (server, live.into())).collect()
+    }
+
     /// Queries every member now, and returns the facts of those that respond.
     async fn facts(&self, cluster: &ClusterId) -> BTreeMap<ServerId, ServerFacts>;
 
@@ -349,6 +393,17 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Returns the problems that this node observes in a cluster.
     fn problems(&self, cluster: &ClusterId) -> Vec<ProblemView>;
+
+    /// Returns a cluster's problems for a reader of many clusters. In a large fleet, they may come from a
+    /// recent evaluation if no server of the cluster has changed its status since.
+    fn recent_problems(&self, cluster: &ClusterId) -> Vec<ProblemView> {
+        self.problems(cluster)
+    }
+
+    /// Returns the problems of this node itself, which belong to no cluster.
+    fn node_problems(&self) -> Vec<ProblemView> {
+        Vec::new()
+    }
 
     /// Returns the problems that each of the other nodes observes in the cluster with this id, or in all
     /// clusters if the id is empty. Nodes that do not respond in time are left out.
@@ -391,6 +446,11 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Returns this node's view of the group.
     async fn group(&self) -> GroupView;
+
+    /// Returns this node's view of the group, in which the nodes' state hashes may be missing.
+    async fn group_without_hashes(&self) -> GroupView {
+        self.group().await
+    }
 
     /// Changes the group's membership or leader, and returns a human-readable description of what was done.
     async fn change_group(&self, change: GroupChange, by: &str) -> Result<String, Failure>;

@@ -3,6 +3,7 @@
 pub mod arrange;
 pub mod cluster;
 pub mod explain;
+pub mod health;
 pub mod plan;
 pub mod reach;
 pub mod recovery;

@@ -185,7 +185,7 @@ impl Dispatcher {
         if !leaderless {
             return status;
         }
-        let group = self.backend.group().await;
+        let group = self.backend.group_without_hashes().await;
         if group.initialised {
             return no_leader();
         }
@@ -283,26 +283,24 @@ impl Dispatcher {
 
     /// Performs a dry run by applying the change to a copy of the state.
     fn validate(&self, change: Change, by: &str) -> Result<Effect, Status> {
-        self.read_state(|state| {
-            let mut copy = state.clone();
-            let index = u64::MAX;
-            let command = Command {
-                at_ms: copy.log_time_ms,
-                wall_ms: 0,
-                node: self.backend.node_id(),
-                term: 0,
-                by: by.to_owned(),
-                request_id: None,
-                change,
-            };
-            match copy.apply(index, &command) {
-                Outcome::Refused(refusal) => Err(refused(&refusal)),
-                Outcome::Done { acknowledged, .. } => {
-                    Ok(Effect { index: 0, acknowledged, texts: audit_texts(&copy, index) })
-                }
-                Outcome::None => Ok(Effect { index: 0, acknowledged: vec![], texts: vec![] }),
+        let mut copy = self.read_state(State::clone);
+        let index = u64::MAX;
+        let command = Command {
+            at_ms: copy.log_time_ms,
+            wall_ms: 0,
+            node: self.backend.node_id(),
+            term: 0,
+            by: by.to_owned(),
+            request_id: None,
+            change,
+        };
+        match copy.apply(index, &command) {
+            Outcome::Refused(refusal) => Err(refused(&refusal)),
+            Outcome::Done { acknowledged, .. } => {
+                Ok(Effect { index: 0, acknowledged, texts: audit_texts(&copy, index) })
             }
-        })
+            Outcome::None => Ok(Effect { index: 0, acknowledged: vec![], texts: vec![] }),
+        }
     }
 }
 

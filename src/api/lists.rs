@@ -1,12 +1,13 @@
 //! Helpers for methods that list records or wait for a record to change.
 
-use std::time::Duration;
+use std::{cmp::Reverse, time::Duration};
 
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
 use super::{
     dispatcher::{Dispatcher, or_status},
+    pages::{Page, PageRequest},
     status::bad_field,
 };
 use crate::{core::replicated::State, model::server::ClusterId};
@@ -16,12 +17,41 @@ pub const LIST_MAX: u32 = 1_000;
 /// The maximum time that one call may wait.
 const WAIT_MAX_MS: u32 = 30_000;
 
-/// Returns the number of records to list. A limit of 0 means 100.
-pub fn effective_limit(limit: u32) -> Result<usize, Status> {
-    match limit {
-        0 => Ok(100),
-        1..=LIST_MAX => Ok(limit as usize),
-        _ => Err(bad_field("limit", format!("at most {LIST_MAX}"))),
+/// A request for a page of records, newest first.
+pub struct RecordQuery<'a> {
+    /// The name of the list.
+    pub list: &'static str,
+    /// The cluster whose records are listed. Empty: all clusters.
+    pub cluster: &'a str,
+    /// The size of the page. 0 means 100.
+    pub limit: u32,
+    pub page_token: &'a str,
+}
+
+impl RecordQuery<'_> {
+    /// Returns the page. `index` lists the id and the cluster of every record. `convert` gets an id and the
+    /// current log time, and is called under the state's lock for one record at a time.
+    pub fn run<T>(
+        &self,
+        dispatcher: &Dispatcher,
+        index: impl FnOnce(&State) -> Vec<(u64, &ClusterId)>,
+        convert: impl Fn(&State, u64, u64) -> Option<T>,
+    ) -> Result<Page<T>, Status> {
+        let size = match self.limit {
+            0 => 100,
+            1..=LIST_MAX => self.limit,
+            _ => return Err(bad_field("limit", format!("at most {LIST_MAX}"))),
+        };
+        let request = PageRequest::parse(self.list, size, self.page_token)?;
+        let ids: Vec<u64> = dispatcher.read_state(|state| {
+            let wanted = cluster_filter(state, self.cluster)?;
+            let records =
+                index(state).into_iter().filter(|(_, of)| wanted.as_ref().is_none_or(|id| id == *of));
+            Ok::<_, Status>(records.map(|(id, _)| id).collect())
+        })?;
+        let Page { entries, next_token, total } = request.select(ids, |id| Reverse(*id));
+        let convert = |id| dispatcher.read_with_time(|state, now_ms| convert(state, id, now_ms));
+        Ok(Page { entries: entries.into_iter().filter_map(convert).collect(), next_token, total })
     }
 }
 

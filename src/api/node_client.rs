@@ -3,7 +3,7 @@
 
 use std::{
     collections::BTreeMap,
-    future::{Future, pending},
+    future::{Future, poll_fn},
     sync::{Arc, Mutex, PoisonError},
 };
 
@@ -15,12 +15,14 @@ use futures::{
 use tokio::{
     runtime::Handle,
     sync::{Semaphore, watch},
-    task::JoinSet,
 };
 
-use super::backend::{
-    Backend, Backup, CheckFinding, CheckReport, DiscoveryRequest, DiscoveryResult, Failure, GroupChange,
-    GroupView, LeaderChannel, LiveServer, PlanView, ProblemView, RoleChange,
+use super::{
+    backend::{
+        Backend, Backup, CheckFinding, CheckReport, DiscoveryRequest, DiscoveryResult, Failure, GroupChange,
+        GroupView, LeaderChannel, LiveServer, PlanView, ProblemView, RoleChange, SharedLiveServer,
+    },
+    worker_thread::run_on,
 };
 use crate::{
     core::{
@@ -46,6 +48,7 @@ pub struct NodeClient {
     runtime: Handle,
     barriers: Coalescer<Result<(), Failure>>,
     groups: Coalescer<GroupView>,
+    groups_without_hashes: Coalescer<GroupView>,
 }
 
 impl NodeClient {
@@ -56,6 +59,7 @@ impl NodeClient {
             runtime,
             barriers: Coalescer::new(MAX_CONCURRENT_CALLS),
             groups: Coalescer::new(MAX_CONCURRENT_CALLS),
+            groups_without_hashes: Coalescer::new(MAX_CONCURRENT_CALLS),
         }
     }
 
@@ -66,17 +70,7 @@ impl NodeClient {
         F: Future<Output = T> + Send + 'static,
     {
         let (work, runtime) = (work(self.node.clone()), self.runtime.clone());
-        async move {
-            let mut task = JoinSet::new();
-            task.spawn_on(work, &runtime);
-            match task.join_next().await {
-                Some(Ok(done)) => done,
-                Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-                // The node is shutting down, and the client thread with it.
-                _ => pending().await,
-            }
-        }
-        .boxed()
+        async move { run_on(&runtime, work).await }.boxed()
     }
 }
 
@@ -145,6 +139,10 @@ impl Backend for NodeClient {
         self.node.live(cluster)
     }
 
+    fn shared_live(&self, cluster: &ClusterId) -> BTreeMap<ServerId, SharedLiveServer> {
+        self.node.shared_live(cluster)
+    }
+
     async fn facts(&self, cluster: &ClusterId) -> BTreeMap<ServerId, ServerFacts> {
         self.node.facts(cluster).await
     }
@@ -163,9 +161,23 @@ impl Backend for NodeClient {
         self.node.problems(cluster)
     }
 
+    fn recent_problems(&self, cluster: &ClusterId) -> Vec<ProblemView> {
+        self.node.recent_problems(cluster)
+    }
+
+    fn node_problems(&self) -> Vec<ProblemView> {
+        self.node.node_problems()
+    }
+
     async fn problems_elsewhere(&self, cluster: &str) -> BTreeMap<u64, Vec<pb::Problem>> {
-        let cluster = cluster.to_owned();
-        self.run_on_node(|node| async move { node.problems_elsewhere(&cluster).await }).await
+        // The responses grow with the fleet and are decoded on the caller's thread. The connections to the
+        // other nodes are shared, and must belong to the node's runtime.
+        let mut call = self.node.problems_elsewhere(cluster);
+        poll_fn(|context| {
+            let _runtime = self.runtime.enter();
+            call.as_mut().poll(context)
+        })
+        .await
     }
 
     async fn members_elsewhere(&self, cluster: &ClusterId) -> BTreeMap<u64, Vec<pb::Member>> {
@@ -209,6 +221,11 @@ impl Backend for NodeClient {
     async fn group(&self) -> GroupView {
         let call = self.run_on_node(|node| async move { node.group().await });
         self.groups.call(call).await
+    }
+
+    async fn group_without_hashes(&self) -> GroupView {
+        let call = self.run_on_node(|node| async move { node.group_without_hashes().await });
+        self.groups_without_hashes.call(call).await
     }
 
     async fn change_group(&self, change: GroupChange, by: &str) -> Result<String, Failure> {

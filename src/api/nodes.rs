@@ -101,8 +101,11 @@ async fn audit_init(dispatcher: &Dispatcher, members: &[String], by: &str) {
     }
 }
 
-async fn status(dispatcher: Dispatcher, _input: pb::StatusRequest) -> Result<pb::GroupStatus, Status> {
-    let view = dispatcher.backend.group().await;
+async fn status(dispatcher: Dispatcher, input: pb::StatusRequest) -> Result<pb::GroupStatus, Status> {
+    let view = match input.skip_state_hashes {
+        true => dispatcher.backend.group_without_hashes().await,
+        false => dispatcher.backend.group().await,
+    };
     Ok(group_status(&dispatcher, view))
 }
 

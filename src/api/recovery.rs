@@ -51,18 +51,17 @@ async fn list_recoveries(
     dispatcher: Dispatcher,
     input: pb::ListRecoveriesRequest,
 ) -> Result<pb::ListRecoveriesResponse, Status> {
-    let limit = lists::effective_limit(input.limit)?;
-    let before = if input.before == 0 { u64::MAX } else { input.before };
-    dispatcher.read_with_time(|state, now_ms| {
-        let cluster = lists::cluster_filter(state, &input.cluster)?;
-        let wanted = state
-            .recoveries
-            .range(..before)
-            .rev()
-            .map(|(_, recovery)| recovery)
-            .filter(|r| cluster.as_ref().is_none_or(|id| &r.cluster == id));
-        let recoveries = wanted.take(limit).map(|r| record(state, r, now_ms)).collect();
-        Ok(pb::ListRecoveriesResponse { recoveries })
+    let pb::ListRecoveriesRequest { cluster, limit, before, page_token, .. } = &input;
+    let before = if *before == 0 { u64::MAX } else { *before };
+    let page = lists::RecordQuery { list: "recoveries", cluster, limit: *limit, page_token }.run(
+        &dispatcher,
+        |state| state.recoveries.range(..before).map(|(id, recovery)| (*id, &recovery.cluster)).collect(),
+        |state, id, now_ms| Some(record(state, state.recoveries.get(&id)?, now_ms)),
+    )?;
+    Ok(pb::ListRecoveriesResponse {
+        recoveries: page.entries,
+        next_page_token: page.next_token,
+        total_size: page.total,
     })
 }
 
@@ -70,13 +69,16 @@ async fn list_observations(
     dispatcher: Dispatcher,
     input: pb::ListObservationsRequest,
 ) -> Result<pb::ListObservationsResponse, Status> {
-    let limit = lists::effective_limit(input.limit)?;
-    dispatcher.read_state(|state| {
-        let cluster = lists::cluster_filter(state, &input.cluster)?;
-        let wanted = state.observations.values().rev();
-        let wanted = wanted.filter(|known| cluster.as_ref().is_none_or(|id| &known.seen.cluster == id));
-        let observations = wanted.take(limit).map(|known| observation(state, known)).collect();
-        Ok(pb::ListObservationsResponse { observations })
+    let pb::ListObservationsRequest { cluster, limit, page_token, .. } = &input;
+    let page = lists::RecordQuery { list: "observations", cluster, limit: *limit, page_token }.run(
+        &dispatcher,
+        |state| state.observations.iter().map(|(id, known)| (*id, &known.seen.cluster)).collect(),
+        |state, id, _| Some(observation(state, state.observations.get(&id)?)),
+    )?;
+    Ok(pb::ListObservationsResponse {
+        observations: page.entries,
+        next_page_token: page.next_token,
+        total_size: page.total,
     })
 }
 
@@ -287,11 +289,11 @@ async fn explain(dispatcher: Dispatcher, input: pb::ExplainRequest) -> Result<pb
     };
     let log_index = *dispatcher.backend.applied().borrow();
     let elsewhere = dispatcher.backend.members_elsewhere(&id).await;
-    let live = dispatcher.backend.live(&id);
+    let live = dispatcher.backend.shared_live(&id);
     let me = dispatcher.backend.node_id();
     dispatcher.read_with_time(|state, now_ms| {
         let cluster = or_status(state.find_cluster(&id.0))?;
-        let members = cluster_details(state, cluster, &live, &[], log_index, now_ms).members;
+        let members = cluster_details(state, cluster, &live, log_index, now_ms).members;
         let (witnesses, agreement) = agreement(state, cluster, &dated_verdicts);
         let mut against = failover_obstacles(state, cluster, now_ms);
         // If a majority agrees on a failure and no recovery is running, the leader's last refusal explains

@@ -1,13 +1,15 @@
 //! The `Topology` service: clusters, their members and their problems.
 
 mod problems;
+mod reads;
 mod stalled;
 
 use tonic::Status;
 
+use self::reads::{get_cluster, list_clusters, list_problems};
 use super::{
     backend::{CheckFinding, CheckReport, DiscoveryRequest, DiscoveryResult},
-    convert::cluster::{cluster_details, cluster_figures, discovered_members, summary},
+    convert::cluster::discovered_members,
     dispatcher::{Dispatcher, Mutation, find_target, or_status},
     forward::service,
     status::bad_field,
@@ -95,8 +97,15 @@ async fn discover(
         && let Some(Outcome::Done { id, .. }) = dispatcher.replayed(&input.request_id)
         && let Some(response) = dispatcher.read_state(|state| {
             let (cluster, _) = state.member_at(&address)?;
-            Some(replayed_discovery(cluster, id))
+            Some(pb::DiscoverResponse { adopted: true, log_index: id, ..recorded_cluster(cluster) })
         })
+    {
+        return Ok(response);
+    }
+    if input.skip_known
+        && !input.take_over
+        && let Some(response) =
+            dispatcher.read_state(|state| Some(recorded_cluster(state.member_by_short_address(&address)?.0)))
     {
         return Ok(response);
     }
@@ -121,14 +130,13 @@ async fn discover(
     })
 }
 
-fn replayed_discovery(cluster: &Cluster, index: u64) -> pb::DiscoverResponse {
+/// Returns the response for a cluster that is on record and was not scanned.
+fn recorded_cluster(cluster: &Cluster) -> pb::DiscoverResponse {
     pb::DiscoverResponse {
         cluster: cluster.id.0.clone(),
         alias: cluster.alias.clone().unwrap_or_default(),
-        adopted: true,
         members: discovered_members(cluster),
-        warnings: Vec::new(),
-        log_index: index,
+        ..Default::default()
     }
 }
 
@@ -197,69 +205,4 @@ async fn confirm_member(
         Ok(Change::ConfirmMember { cluster: cluster.id.clone(), server: member.server.clone() })
     });
     Ok(effect.await?.changed())
-}
-
-async fn list_clusters(
-    dispatcher: Dispatcher,
-    input: pb::ListClustersRequest,
-) -> Result<pb::ListClustersResponse, Status> {
-    let mut problems = problems::collect(&dispatcher, "", input.stale).await;
-    let mut clusters: Vec<pb::ClusterSummary> = dispatcher
-        .read_state(|state| state.clusters.values().map(|cluster| summary(state, cluster, &[])).collect());
-    for cluster in &mut clusters {
-        cluster.problems = problems.get(&cluster.cluster).map(|of| problems::codes(of)).unwrap_or_default();
-    }
-    let name = |c: &pb::ClusterSummary| (c.alias.is_empty(), c.alias.clone(), c.cluster.clone());
-    clusters.sort_by_key(name);
-    let (mut whole, mut figures) = (Vec::new(), Vec::new());
-    for cluster in clusters.iter().filter(|_| input.whole || input.figures) {
-        let id = ClusterId(cluster.cluster.clone());
-        let problems = problems.remove(&id.0).unwrap_or_default();
-        let Ok(details) = whole_cluster(&dispatcher, &id, problems) else { continue };
-        if input.figures {
-            figures.push(cluster_figures(&details));
-        }
-        if input.whole {
-            whole.push(details);
-        }
-    }
-    Ok(pb::ListClustersResponse { clusters, whole, figures })
-}
-
-fn whole_cluster(
-    dispatcher: &Dispatcher,
-    id: &ClusterId,
-    problems: Vec<pb::Problem>,
-) -> Result<pb::Cluster, Status> {
-    let live = dispatcher.backend.live(id);
-    let index = *dispatcher.backend.applied().borrow();
-    dispatcher.read_with_time(|state, now_ms| {
-        let cluster = or_status(state.find_cluster(&id.0))?;
-        let mut shown =
-            pb::Cluster { problems, ..cluster_details(state, cluster, &live, &[], index, now_ms) };
-        stalled::correct_status(&mut shown);
-        Ok(shown)
-    })
-}
-
-async fn get_cluster(dispatcher: Dispatcher, input: pb::GetClusterRequest) -> Result<pb::Cluster, Status> {
-    let id =
-        dispatcher.read_state(|state| or_status(state.find_cluster(&input.cluster)).map(|c| c.id.clone()))?;
-    let problems = problems::collect(&dispatcher, &id.0, input.stale).await.remove(&id.0).unwrap_or_default();
-    whole_cluster(&dispatcher, &id, problems)
-}
-
-async fn list_problems(
-    dispatcher: Dispatcher,
-    input: pb::ListProblemsRequest,
-) -> Result<pb::ListProblemsResponse, Status> {
-    let id = match input.cluster.is_empty() {
-        true => String::new(),
-        false => dispatcher
-            .read_state(|state| or_status(state.find_cluster(&input.cluster)).map(|c| c.id.0.clone()))?,
-    };
-    let of_each = problems::collect(&dispatcher, &id, input.stale).await;
-    let mut problems: Vec<pb::Problem> = of_each.into_values().flatten().collect();
-    problems.sort_by_key(|problem| problems::rank(&problem.severity));
-    Ok(pb::ListProblemsResponse { problems })
 }

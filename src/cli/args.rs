@@ -6,13 +6,14 @@ mod help;
 mod import;
 mod init;
 mod nodes;
+mod pages;
 mod policy;
 mod proxy;
 mod values;
 
 use std::path::PathBuf;
 
-use clap::{ArgGroup, Args, Parser, Subcommand};
+use clap::{ArgGroup, Args, Parser, Subcommand, value_parser};
 
 pub(super) use self::{applicable::check_applicable, help::parser};
 pub use self::{
@@ -20,6 +21,7 @@ pub use self::{
     import::{ImportArgs, ImportCommand},
     init::{CertificateCommand, CertificateDirs, InitArgs, ServersTls},
     nodes::NodesCommand,
+    pages::PageArgs,
     policy::PolicyCommand,
     proxy::ProxyArgs,
     values::{Color, RecoveryMode, Rule, SwitchoverWaive, Waive},
@@ -119,6 +121,11 @@ pub enum Command {
         cluster: Option<String>,
     },
     /// List clusters with their primaries and problems.
+    #[command(name = "clusters")]
+    ListClusters(PageArgs),
+    /// The released form of `ListClusters`, which lists all clusters.
+    #[doc(hidden)]
+    #[command(skip)]
     Clusters,
     /// Show a cluster's replication topology.
     #[command(after_help = TREE_HELP)]
@@ -137,6 +144,8 @@ pub enum Command {
     Problems {
         /// Show only this cluster's problems.
         cluster: Option<String>,
+        #[command(flatten)]
+        page: PageArgs,
     },
     /// Check that a failover would work, and suggest fixes.
     #[command(
@@ -171,16 +180,20 @@ pub enum Command {
         /// Show only this cluster's recoveries.
         cluster: Option<String>,
         /// Maximum number of recoveries to list.
-        #[arg(long, default_value_t = 20, value_name = "N")]
+        #[arg(long, default_value_t = 20, value_name = "N", conflicts_with = "page_size")]
         limit: u32,
+        #[command(flatten)]
+        page: PageArgs,
     },
     /// List failures recorded in observe mode.
     Observations {
         /// Show only this cluster's failures.
         cluster: Option<String>,
         /// Maximum number of failures to list.
-        #[arg(long, default_value_t = 20, value_name = "N")]
+        #[arg(long, default_value_t = 20, value_name = "N", conflicts_with = "page_size")]
         limit: u32,
+        #[command(flatten)]
+        page: PageArgs,
     },
     /// Show one recovery: data loss, evidence and steps.
     Recovery {
@@ -254,10 +267,22 @@ pub enum Command {
         no_wait: bool,
     },
     /// Add a cluster, or rescan a known one.
-    #[command(after_help = "One server is enough: Quorate finds its source and all replicas, at any depth.")]
+    #[command(after_help = DISCOVER_HELP)]
     Discover {
         /// HOST[:PORT] of any server in the cluster (default port: 3306).
+        #[arg(
+            default_value = "",
+            hide_default_value = true,
+            required_unless_present = "file",
+            conflicts_with = "file"
+        )]
         address: String,
+        /// Add the clusters of all servers in this file; `-` is standard input.
+        #[arg(long, value_name = "FILE", conflicts_with = "alias")]
+        file: Option<String>,
+        /// Number of servers from --file to discover at once.
+        #[arg(long, value_name = "N", default_value_t = 32, value_parser = value_parser!(u8).range(1..=48))]
+        parallel: u8,
         /// Name for the cluster, if it is new.
         #[arg(long)]
         alias: Option<String>,
@@ -419,6 +444,16 @@ pub enum Command {
         dir: PathBuf,
     },
 }
+
+const DISCOVER_HELP: &str = "\
+One server is enough: Quorate finds its source and all replicas, at any depth.
+
+FILE has one server per line, optionally followed by its cluster's alias:
+  db1.example:3306  orders    # a comment
+  db7.example
+Servers that are already managed are skipped, so the command can be repeated.
+It goes on after a failure, lists the failures at the end, and then exits with
+code 1. The file may have up to 8 MiB.";
 
 const STATUS_HELP: &str = "\
 DURABILITY

@@ -2,21 +2,24 @@
 
 mod arrange;
 mod check;
+mod discover;
 mod events;
 mod import;
 mod init;
 mod manpages;
 mod nodes;
 mod operate;
+mod pages;
 mod policy_file;
 mod settings;
 mod status;
 
 use tonic::transport::Channel;
 
+use self::pages::Listing;
 use super::{
     Printer,
-    args::{Cli, Command, ImportCommand, PolicyCommand},
+    args::{Cli, Command, ImportCommand, PageArgs, PolicyCommand},
     connect::Session,
     error::{CliError, EXIT_FAILED},
     json, show,
@@ -30,6 +33,8 @@ use crate::{
 
 /// The largest response that is accepted.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
+/// The most cluster names that an error lists.
+const NAMES_MAX: usize = 10;
 
 fn topology(channel: Channel) -> TopologyClient<Channel> {
     TopologyClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
@@ -68,25 +73,31 @@ pub async fn run(cli: Cli, out: &Printer) -> Result<(), CliError> {
     let mut session = Session::new(&cli.connect)?;
     let session = &mut session;
     match cli.verb {
-        Command::Clusters => clusters(session, out).await,
+        Command::ListClusters(page) => clusters(session, out, &page).await,
+        Command::Clusters => clusters(session, out, &PageArgs::default()).await,
         Command::Status { cluster } => status::run(session, out, cluster).await,
         Command::Topology { cluster, plain, table } => {
             show_topology(session, out, cluster, plain, table).await
         }
-        Command::Problems { cluster } => problems(session, out, cluster).await,
+        Command::Problems { cluster, page } => problems(session, out, cluster, &page).await,
         Command::Check { target } => check::run(session, out, target).await,
         Command::Explain { what } => explain(session, out, what).await,
         Command::Plan { cluster } => plan(session, out, cluster).await,
         Command::Candidate { cluster } => candidate(session, out, cluster).await,
-        Command::Recoveries { cluster, limit } => recoveries(session, out, cluster, limit).await,
-        Command::Observations { cluster, limit } => observations(session, out, cluster, limit).await,
+        Command::Recoveries { cluster, limit, page } => recoveries(session, out, cluster, limit, &page).await,
+        Command::Observations { cluster, limit, page } => {
+            observations(session, out, cluster, limit, &page).await
+        }
         Command::Recovery { id } => one_recovery(session, out, id).await,
         Command::Events(args) => events::run(session, out, args).await,
-        Command::Discover { address, alias, dry_run } => {
-            discover(session, out, (address, alias), dry_run, false).await
+        Command::Discover { file: Some(file), parallel, dry_run, .. } => {
+            discover::from_file(session, out, &file, usize::from(parallel).max(1), dry_run).await
+        }
+        Command::Discover { address, alias, dry_run, .. } => {
+            discover::one(session, out, (address, alias), dry_run, false).await
         }
         Command::TakeOver { address, alias, dry_run } => {
-            discover(session, out, (address, alias), dry_run, true).await
+            discover::one(session, out, (address, alias), dry_run, true).await
         }
         Command::Ack { recovery, cluster, comment, .. } => {
             operate::acknowledge(session, out, recovery, cluster, comment).await
@@ -139,13 +150,14 @@ fn completions(shell: clap_complete::Shell) -> Result<(), CliError> {
     super::write_out(&String::from_utf8_lossy(&text))
 }
 
-async fn clusters(session: &mut Session, out: &Printer) -> Result<(), CliError> {
-    let list = ask!(
-        session,
-        topology,
-        list_clusters,
-        pb::ListClustersRequest { stale: session.stale, ..Default::default() }
-    )?;
+async fn clusters(session: &mut Session, out: &Printer, page: &PageArgs) -> Result<(), CliError> {
+    let request = pb::ListClustersRequest {
+        stale: session.stale,
+        page_size: page.page_size.unwrap_or(0),
+        page_token: page.token(),
+        ..Default::default()
+    };
+    let list = ask!(session, topology, list_clusters, request)?;
     // A cluster's summary does not distinguish observe mode from disabled recoveries.
     let settings = match !out.json && list.clusters.iter().any(|cluster| !cluster.recoveries_enabled) {
         true => ask!(
@@ -156,10 +168,15 @@ async fn clusters(session: &mut Session, out: &Printer) -> Result<(), CliError> 
         )?,
         false => pb::Settings::default(),
     };
-    out.print(
-        || json::derive_all(&list.clusters),
-        |paint| show::lists::clusters(&list.clusters, &settings, paint),
-    )
+    let listing = Listing {
+        name: "clusters",
+        entries: &list.clusters,
+        next_page_token: &list.next_page_token,
+        total_size: list.total_size,
+    };
+    listing.print(out, page, json::derive_all, |clusters, paint| {
+        show::lists::clusters(clusters, &settings, paint)
+    })
 }
 
 async fn show_topology(
@@ -194,16 +211,35 @@ async fn only_cluster(session: &mut Session) -> Result<String, CliError> {
         [one] => Ok(one.cluster.clone()),
         [] => Err(CliError::local("no clusters yet; add one with `quorate discover HOST:PORT`")),
         many => {
-            let names: Vec<String> = many.iter().map(name).collect();
+            let mut names: Vec<String> = many.iter().take(NAMES_MAX).map(name).collect();
+            if many.len() > NAMES_MAX {
+                names.push(format!("and {} more (see `quorate clusters`)", many.len() - NAMES_MAX));
+            }
             Err(CliError::usage(format!("there are several clusters; name one of: {}", names.join(", "))))
         }
     }
 }
 
-async fn problems(session: &mut Session, out: &Printer, cluster: Option<String>) -> Result<(), CliError> {
-    let request = pb::ListProblemsRequest { cluster: cluster.unwrap_or_default(), stale: session.stale };
+async fn problems(
+    session: &mut Session,
+    out: &Printer,
+    cluster: Option<String>,
+    page: &PageArgs,
+) -> Result<(), CliError> {
+    let request = pb::ListProblemsRequest {
+        cluster: cluster.unwrap_or_default(),
+        stale: session.stale,
+        page_size: page.page_size.unwrap_or(0),
+        page_token: page.token(),
+    };
     let list = ask!(session, topology, list_problems, request)?;
-    out.print(|| json::derive_all(&list.problems), |paint| show::lists::problems(&list.problems, paint))
+    let listing = Listing {
+        name: "problems",
+        entries: &list.problems,
+        next_page_token: &list.next_page_token,
+        total_size: list.total_size,
+    };
+    listing.print(out, page, json::derive_all, show::lists::problems)
 }
 
 async fn explain(session: &mut Session, out: &Printer, cluster: String) -> Result<(), CliError> {
@@ -234,11 +270,19 @@ async fn recoveries(
     out: &Printer,
     cluster: Option<String>,
     limit: u32,
+    page: &PageArgs,
 ) -> Result<(), CliError> {
     let cluster = cluster.unwrap_or_default();
-    let request = pb::ListRecoveriesRequest { cluster, limit, before: 0, stale: session.stale };
+    let (limit, page_token) = (page.page_size.unwrap_or(limit), page.token());
+    let request = pb::ListRecoveriesRequest { cluster, limit, before: 0, stale: session.stale, page_token };
     let list = ask!(session, recovery, list_recoveries, request)?;
-    out.print(|| json::derive_all(&list.recoveries), |paint| show::recovery::list(&list.recoveries, paint))
+    let listing = Listing {
+        name: "recoveries",
+        entries: &list.recoveries,
+        next_page_token: &list.next_page_token,
+        total_size: list.total_size,
+    };
+    listing.print(out, page, json::derive_all, show::recovery::list)
 }
 
 async fn observations(
@@ -246,34 +290,23 @@ async fn observations(
     out: &Printer,
     cluster: Option<String>,
     limit: u32,
+    page: &PageArgs,
 ) -> Result<(), CliError> {
     let (cluster, stale) = (cluster.unwrap_or_default(), session.stale);
-    let request = pb::ListObservationsRequest { cluster, limit, stale };
-    let list = ask!(session, recovery, list_observations, request)?.observations;
-    out.print(|| json::observations(&list), |_| show::lists::observations(&list))
+    let (limit, page_token) = (page.page_size.unwrap_or(limit), page.token());
+    let request = pb::ListObservationsRequest { cluster, limit, stale, page_token };
+    let list = ask!(session, recovery, list_observations, request)?;
+    let listing = Listing {
+        name: "observations",
+        entries: &list.observations,
+        next_page_token: &list.next_page_token,
+        total_size: list.total_size,
+    };
+    listing.print(out, page, json::observations, |list, _| show::lists::observations(list))
 }
 
 async fn one_recovery(session: &mut Session, out: &Printer, id: u64) -> Result<(), CliError> {
     let request = pb::GetRecoveryRequest { recovery: id, stale: session.stale };
     let record = ask!(session, recovery, get_recovery, request)?;
     out.print(|| json::derive(&record), |paint| show::recovery::details(&record, paint))
-}
-
-async fn discover(
-    session: &mut Session,
-    out: &Printer,
-    (address, alias): (String, Option<String>),
-    dry_run: bool,
-    take_over: bool,
-) -> Result<(), CliError> {
-    let request = pb::DiscoverRequest {
-        address,
-        alias: alias.unwrap_or_default(),
-        take_over,
-        request_id: session.request_id.clone(),
-        validate_only: dry_run,
-        by: session.by.clone(),
-    };
-    let found = ask!(session, topology, discover, request)?;
-    out.print(|| json::derive(&found), |paint| show::lists::discovered(&found, dry_run, paint))
 }

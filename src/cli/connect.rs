@@ -30,6 +30,7 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 const KEEP_ALIVE_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
 /// A client's channels to the nodes, with the options that apply to every request.
+#[derive(Clone)]
 pub struct Session {
     endpoints: Vec<(String, Channel)>,
     current: usize,
@@ -191,7 +192,7 @@ pub fn channels(connect: &Connect) -> Result<Vec<(String, Channel)>, CliError> {
 async fn ping(channel: &Channel, time_limit: Duration) -> Result<(), Status> {
     let call = async {
         let mut nodes = NodesClient::new(channel.clone());
-        nodes.status(pb::StatusRequest { stale: true }).await
+        nodes.status(pb::StatusRequest { stale: true, skip_state_hashes: true }).await
     };
     let timed_out = |_| Err(Status::deadline_exceeded("no response in time"));
     match timeout(time_limit, call).await.unwrap_or_else(timed_out) {

@@ -6,6 +6,7 @@ mod checking;
 mod discovering;
 mod membership;
 mod planning;
+pub mod problem_cache;
 mod problems;
 mod starting;
 mod upgrade;
@@ -22,7 +23,7 @@ use crate::{
     api::backend::{
         Backend, Backup, CheckFinding, CheckReport, DiscoveryRequest, DiscoveryResult, Failure, GroupChange,
         GroupErrorKind, GroupView, IdentityInterceptor, LeaderChannel, LiveServer, NodeRole, NodeView,
-        PlanView, ProblemView, Program, RoleChange, StateHash, UNKNOWN_AGE,
+        PlanView, ProblemView, Program, RoleChange, SharedLiveServer, StateHash, UNKNOWN_AGE,
     },
     core::{
         agreement::DatedVerdict,
@@ -58,6 +59,8 @@ const READ_FACTS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Timeout for asking another node for its version.
 const HELLO_TIMEOUT: Duration = Duration::from_millis(300);
+/// Timeout for asking a node that has just responded for its state hash.
+const STATE_HASH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time within which a leader with a quorum can confirm its leadership, even just after an election.
 const CONFIRM_LEADER_TIMEOUT: Duration = Duration::from_millis(700);
 /// Interval between two attempts to confirm the leader.
@@ -103,8 +106,55 @@ impl NodeBackend {
         raft.leadership().borrow().leader
     }
 
-    /// Returns the version, feature level and state hash of each of `nodes` that responds in time.
-    async fn node_versions(&self, nodes: impl Iterator<Item = u64>) -> BTreeMap<u64, Program> {
+    /// Returns this node's view of the group.
+    async fn group_view(&self, with_hashes: bool) -> GroupView {
+        let raft = &self.raft;
+        let me = raft.node_id();
+        let members = raft.membership().nodes;
+        let (versions, leader) =
+            tokio::join!(self.node_versions(members.keys().copied(), with_hashes), self.confirmed_leader());
+        let status = raft.status();
+        let nodes = status
+            .membership
+            .nodes
+            .iter()
+            .map(|(id, info)| {
+                let peer = status.peers.get(id).cloned().unwrap_or_default();
+                let voter = status.membership.voters.contains(id);
+                let applied = if *id == me { status.applied } else { peer.matched };
+                NodeView {
+                    id: *id,
+                    address: info.node_addr.clone(),
+                    client_address: info.client_addr.clone(),
+                    role: role(*id, voter, &peer, leader, me),
+                    voter,
+                    applied,
+                    incarnation: info.incarnation.clone(),
+                    program: versions.get(id).cloned(),
+                    datacenter: info.datacenter.clone().unwrap_or_default(),
+                    heard_ms: peer.answered.map(|age| age.as_millis() as u64),
+                }
+            })
+            .collect::<Vec<_>>();
+        GroupView {
+            group: raft.group().to_owned(),
+            node: me,
+            leader,
+            term: status.leadership.term,
+            log_index: status.last_log.unwrap_or(0),
+            initialised: !nodes.is_empty(),
+            wiped: raft.wiped().map(ToString::to_string),
+            nodes,
+        }
+    }
+
+    /// Returns the version and feature level of each of `nodes` that responds in time, and optionally its state
+    /// hash.
+    async fn node_versions(
+        &self,
+        nodes: impl Iterator<Item = u64>,
+        with_hashes: bool,
+    ) -> BTreeMap<u64, Program> {
         let raft = &self.raft;
         let program = |Release { version, level, holds }, state| Program {
             version,
@@ -114,13 +164,23 @@ impl NodeBackend {
         };
         let query = async |node: u64| {
             if node == raft.node_id() {
-                let state = raft.comparable_state_hash().await.map(|(index, hash)| StateHash { index, hash });
+                let hash = if with_hashes { raft.comparable_state_hash().await } else { None };
+                let state = hash.map(|(index, hash)| StateHash { index, hash });
                 return Some((node, program(upgrade::own_release(&self.tools), state)));
             }
-            let mut peer = PeerClient::new(raft.peer_channel(node).ok()?);
-            let request = HelloRequest { with_state: true, ..HelloRequest::default() };
-            let hello =
-                tokio::time::timeout(HELLO_TIMEOUT, peer.hello(request)).await.ok()?.ok()?.into_inner();
+            let peer = PeerClient::new(raft.peer_channel(node).ok()?);
+            let greet = |with_state, timeout| {
+                let (mut peer, request) =
+                    (peer.clone(), HelloRequest { with_state, ..HelloRequest::default() });
+                async move {
+                    Some(tokio::time::timeout(timeout, peer.hello(request)).await.ok()?.ok()?.into_inner())
+                }
+            };
+            // Hashing a large state takes longer than a caller should wait for a node that is down.
+            let mut hello = greet(false, HELLO_TIMEOUT).await?;
+            if with_hashes && let Some(with_hash) = greet(true, STATE_HASH_TIMEOUT).await {
+                hello = with_hash;
+            }
             let release = upgrade::release_of(&hello);
             let HelloResponse { state_hash: hash, state_index: index, .. } = hello;
             let state = (!hash.is_empty()).then_some(StateHash { index, hash });
@@ -194,15 +254,17 @@ impl Backend for NodeBackend {
     }
 
     fn live(&self, cluster: &ClusterId) -> BTreeMap<ServerId, LiveServer> {
+        self.shared_live(cluster).into_iter().map(|(server, live)| (server, live.into())).collect()
+    }
+
+    fn shared_live(&self, cluster: &ClusterId) -> BTreeMap<ServerId, SharedLiveServer> {
         let Some(snapshot) = self.views.get(cluster) else { return BTreeMap::new() };
         let now = self.tools.now_ms();
-        let live = |observation: &crate::core::analysis::observation::Observation| LiveServer {
-            facts: observation
-                .facts
-                .as_deref()
-                .cloned()
-                .zip(observation.answered_ms.map(|at| now.saturating_sub(at))),
+        let replica_interval_factor = self.tools.ports.servers.probe_health().replica_interval_factor.into();
+        let live = |observation: &crate::core::analysis::observation::Observation| SharedLiveServer {
+            facts: observation.facts.clone().zip(observation.answered_ms.map(|at| now.saturating_sub(at))),
             last_attempt: observation.last_attempt.clone().map(|(at, end)| (end, now.saturating_sub(at))),
+            replica_interval_factor,
         };
         snapshot
             .seen
@@ -321,44 +383,11 @@ impl Backend for NodeBackend {
     }
 
     async fn group(&self) -> GroupView {
-        let raft = &self.raft;
-        let me = raft.node_id();
-        let members = raft.membership().nodes;
-        let (versions, leader) =
-            tokio::join!(self.node_versions(members.keys().copied()), self.confirmed_leader());
-        let status = raft.status();
-        let nodes = status
-            .membership
-            .nodes
-            .iter()
-            .map(|(id, info)| {
-                let peer = status.peers.get(id).cloned().unwrap_or_default();
-                let voter = status.membership.voters.contains(id);
-                let applied = if *id == me { status.applied } else { peer.matched };
-                NodeView {
-                    id: *id,
-                    address: info.node_addr.clone(),
-                    client_address: info.client_addr.clone(),
-                    role: role(*id, voter, &peer, leader, me),
-                    voter,
-                    applied,
-                    incarnation: info.incarnation.clone(),
-                    program: versions.get(id).cloned(),
-                    datacenter: info.datacenter.clone().unwrap_or_default(),
-                    heard_ms: peer.answered.map(|age| age.as_millis() as u64),
-                }
-            })
-            .collect::<Vec<_>>();
-        GroupView {
-            group: raft.group().to_owned(),
-            node: me,
-            leader,
-            term: status.leadership.term,
-            log_index: status.last_log.unwrap_or(0),
-            initialised: !nodes.is_empty(),
-            wiped: raft.wiped().map(ToString::to_string),
-            nodes,
-        }
+        self.group_view(true).await
+    }
+
+    async fn group_without_hashes(&self) -> GroupView {
+        self.group_view(false).await
     }
 
     async fn change_group(&self, change: GroupChange, by: &str) -> Result<String, Failure> {

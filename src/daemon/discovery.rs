@@ -7,22 +7,28 @@ mod topology;
 
 use std::{
     collections::{BTreeSet, VecDeque},
+    sync::{Arc, LazyLock},
     time::Duration,
 };
 
+use futures::future::join_all;
+use tokio::sync::Semaphore;
+
 use crate::{
+    api::WorkerThread,
     core::{
         replicated::State,
         structure::{Durability, Member, ownership},
     },
     daemon::ports::Ports,
     model::{
+        access::Access,
         address::Address,
         facts::{Channel, ListedReplica, ServerFacts},
         ownership::OwnershipMarker,
         server::{ClusterId, Flavor, ReplicationGroup, ServerId},
     },
-    session::ReadError,
+    session::{FileUsage, ReadError, SessionError},
 };
 
 pub use history::add_inherited_gtids;
@@ -31,6 +37,10 @@ pub use topology::member_of;
 
 /// Maximum number of servers that one discovery reads.
 const SERVERS_MAX: usize = 1_000;
+/// Maximum number of connections that all discoveries together hold at once.
+const CONNECTIONS_MAX: usize = 128;
+/// The reserved files for each of those connections: the three that it needs, and as many for other work.
+const RESERVED_FILES_PER_CONNECTION: usize = 6;
 
 /// Time within which this group's own sessions disappear from a server that the group has forgotten.
 const SESSION_CLOSE_DELAY: Duration = Duration::from_secs(1);
@@ -38,6 +48,9 @@ const SESSION_CLOSE_DELAY: Duration = Duration::from_secs(1);
 /// The topology crawler.
 pub struct Discovery {
     ports: Ports,
+    thread: WorkerThread,
+    /// Sized on first use, when the node has raised its limit on open files.
+    connections: LazyLock<Semaphore>,
 }
 
 /// The result of a discovery.
@@ -124,7 +137,7 @@ pub enum NotAdoptable {
 /// A reason why a discovery failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DiscoverError {
-    /// The seed cannot be read.
+    /// The seed cannot be read, or this node lacks the files or ports to read a server.
     #[error("{address} cannot be read")]
     Seed {
         address: Address,
@@ -184,12 +197,32 @@ enum Via {
 
 impl Discovery {
     pub fn new(ports: Ports) -> Self {
-        Self { ports }
+        let connections: fn() -> Semaphore = || {
+            Semaphore::new(
+                (FileUsage::now().reserve() / RESERVED_FILES_PER_CONNECTION).clamp(1, CONNECTIONS_MAX),
+            )
+        };
+        Self { ports, thread: WorkerThread::new("discovery"), connections: LazyLock::new(connections) }
+    }
+
+    /// Runs the reads of a discovery on a thread of their own, where they delay neither Raft nor the probes.
+    pub(super) async fn on_own_thread<T: Send + 'static>(
+        &self,
+        reads: impl Future<Output = T> + Send + 'static,
+    ) -> T {
+        self.thread.run(reads).await
     }
 
     /// Reads one server in full.
     pub async fn read(&self, address: &Address) -> Result<ServerFacts, ReadError> {
+        let _permit = self.connections.acquire().await;
         self.ports.servers.read(address).await
+    }
+
+    /// Reads one server's grants and accounts.
+    pub(super) async fn inspect(&self, address: &Address) -> Result<Option<Arc<Access>>, String> {
+        let _permit = self.connections.acquire().await;
+        self.ports.servers.inspect(address).await
     }
 
     /// Crawls the topology from `seed`. Fails if another group manages the servers.
@@ -208,20 +241,21 @@ impl Discovery {
         let seed = self.resolve_seed(seed, &facts).await?;
         let mut crawl =
             Crawl::new(seed.clone(), self.ports.log.read(|state| recorded_cluster(state, &seed, &facts)));
-        let mut first = Some(facts);
-        while let Some((address, via)) = crawl.queue.pop_front() {
-            let facts = match first.take() {
-                Some(facts) => facts,
-                None => match self.read(&address).await {
-                    Ok(facts) => facts,
-                    Err(why) => {
-                        crawl.record_unreadable(address, &via, why.to_string())?;
-                        continue;
+        let mut readings = vec![(seed.clone(), Via::Source { replica: None }, Ok(facts))];
+        while !readings.is_empty() {
+            for (address, via, reading) in readings {
+                match reading {
+                    Ok(facts) => {
+                        let known_cluster =
+                            self.ports.log.read(|state| recorded_cluster(state, &address, &facts));
+                        crawl.visit(address, via, facts, known_cluster)?;
                     }
-                },
-            };
-            let known_cluster = self.ports.log.read(|state| recorded_cluster(state, &address, &facts));
-            crawl.visit(address, via, facts, known_cluster)?;
+                    Err(why) => crawl.record_unreadable(address, &via, why)?,
+                }
+            }
+            let reads: Vec<_> =
+                crawl.queue.drain(..).map(|(address, via)| self.read_queued(address, via)).collect();
+            readings = join_all(reads).await;
         }
         let group = self.ports.log.read(|state| state.group_id.clone()).unwrap_or_default();
         let Crawl { read, unread, remarks, seed_cluster, .. } = crawl;
@@ -243,6 +277,15 @@ impl Discovery {
             claims: claims.into_iter().map(|(_, claim)| claim).collect(),
             ..discovered
         })
+    }
+
+    async fn read_queued(
+        &self,
+        address: Address,
+        via: Via,
+    ) -> (Address, Via, Result<ServerFacts, ReadError>) {
+        let reading = self.read(&address).await;
+        (address, via, reading)
     }
 
     /// Returns a server on which another group has sessions. Reads it again after a delay, because this
@@ -309,8 +352,8 @@ struct Crawl {
 impl Crawl {
     fn new(seed: Address, seed_cluster: Option<ClusterId>) -> Self {
         Self {
-            visited: BTreeSet::from([seed.clone()]),
-            queue: VecDeque::from([(seed, Via::Source { replica: None })]),
+            visited: BTreeSet::from([seed]),
+            queue: VecDeque::new(),
             read: Vec::new(),
             unread: Vec::new(),
             remarks: Vec::new(),
@@ -318,7 +361,17 @@ impl Crawl {
         }
     }
 
-    fn record_unreadable(&mut self, address: Address, via: &Via, why: String) -> Result<(), DiscoverError> {
+    fn record_unreadable(
+        &mut self,
+        address: Address,
+        via: &Via,
+        why: ReadError,
+    ) -> Result<(), DiscoverError> {
+        // Going on would adopt the cluster without a server that is healthy.
+        if matches!(why, ReadError::Session(SessionError::Exhausted(_))) {
+            return Err(DiscoverError::Seed { address, why });
+        }
+        let why = why.to_string();
         let is_left_over = |replica: &Address| {
             self.read.iter().any(|(at, facts)| at == replica && topology::has_leftover_channel(facts))
         };

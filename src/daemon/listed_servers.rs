@@ -4,14 +4,12 @@
 //! one over from another group. The task shares no queue with the leader's other work, so an unreachable server
 //! cannot delay a failover.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use futures::{StreamExt as _, stream::FuturesUnordered};
 use tokio::{
     sync::watch,
+    task::coop::consume_budget,
     time::{Instant, sleep, timeout},
 };
 
@@ -32,6 +30,10 @@ const BACKOFF_MAX: Duration = Duration::from_secs(30);
 const FEATURE_LEVEL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of different failures that are logged for one entry.
 const FAILURES_MAX: usize = 10;
+/// Maximum number of entries that are adopted at once.
+const CONCURRENT_ADOPTIONS_MAX: usize = 32;
+/// The check for forgotten clusters lets other tasks run after this many entries.
+const ENTRIES_PER_YIELD: usize = 256;
 
 /// The progress of one entry in the current term.
 #[derive(Default)]
@@ -44,7 +46,14 @@ struct Progress {
     failures: BTreeSet<String>,
 }
 
+/// An entry of `discover` with its progress.
+type Entry<'a> = (&'a ListedServer, Progress);
+
 impl Progress {
+    fn is_due(&self, now: Instant) -> bool {
+        self.cluster.is_none() && self.retry_at.is_none_or(|at| at <= now)
+    }
+
     /// Schedules the next attempt, and returns whether the failure is new and should be logged.
     fn record_failure(&mut self, why: &str, now: Instant) -> bool {
         self.backoff = (self.backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
@@ -58,8 +67,9 @@ pub async fn adopt_listed(backend: Arc<NodeBackend>, mut list: watch::Receiver<V
     let mut leadership = backend.raft.leadership();
     loop {
         let mut servers = list.borrow_and_update().clone();
-        // If several entries belong to one cluster, one with an alias should adopt it.
-        servers.sort_by_key(|listed| listed.alias.is_none());
+        // If several entries belong to one cluster, one with an alias should adopt it. Neighbours often belong to
+        // one cluster, which would be crawled several times at once, so the order is otherwise scrambled.
+        servers.sort_by_cached_key(|listed| (listed.alias.is_none(), listed.server.scrambled()));
         let is_active = leadership.borrow_and_update().is_leader && !servers.is_empty();
         // A change cancels the running attempt. That is safe, because an adoption is a single log entry.
         let changed = tokio::select! {
@@ -83,31 +93,60 @@ async fn keep_adopted(backend: &NodeBackend, servers: &[ListedServer]) {
         {}
     };
     let _held_or_raised = timeout(FEATURE_LEVEL_TIMEOUT, raised).await;
-    let mut entries: BTreeMap<&ListedServer, Progress> = BTreeMap::new();
+    let mut entries: Vec<Entry<'_>> = servers.iter().map(|listed| (listed, Progress::default())).collect();
+    let mut checked_index = 0;
     loop {
-        for listed in servers {
-            reconcile(backend, listed, entries.entry(listed).or_default()).await;
+        let index = *applied.borrow_and_update();
+        if std::mem::replace(&mut checked_index, index) != index {
+            reset_forgotten(backend, &mut entries).await;
         }
+        let (with_alias, without) =
+            entries.split_at_mut(servers.partition_point(|listed| listed.alias.is_some()));
+        adopt_due(backend, with_alias).await;
+        adopt_due(backend, without).await;
         sleep(CHECK_INTERVAL).await;
     }
 }
 
-async fn reconcile(backend: &NodeBackend, listed: &ListedServer, progress: &mut Progress) {
-    let server = &listed.server;
-    if let Some(cluster) = &progress.cluster {
-        if backend.raft.read(|state| state.clusters.contains_key(cluster)) {
-            return;
+/// Makes the entries whose cluster has been forgotten due again.
+async fn reset_forgotten(backend: &NodeBackend, entries: &mut [Entry<'_>]) {
+    for chunk in entries.chunks_mut(ENTRIES_PER_YIELD) {
+        for (ListedServer { server, .. }, progress) in chunk {
+            let Some(cluster) = &progress.cluster else { continue };
+            if !backend.raft.read(|state| state.clusters.contains_key(cluster)) {
+                tracing::warn!(
+                    "the cluster of {server} was forgotten, but `discover` lists that server, so it will be \
+                     adopted again. To prevent that, remove the entry on all nodes and reload them first"
+                );
+                *progress = Progress::default();
+            }
         }
-        tracing::warn!(
-            "the cluster of {server} was forgotten, but `discover` lists that server, so it will be adopted \
-             again. To prevent that, remove the entry on all nodes and reload them first"
-        );
-        *progress = Progress::default();
+        tokio::task::yield_now().await;
     }
+}
+
+/// Tries each entry that has no cluster and whose backoff has passed.
+async fn adopt_due(backend: &NodeBackend, entries: &mut [Entry<'_>]) {
+    let now = Instant::now();
     // The barrier ensures that a new leader has applied the adoptions of earlier ones.
-    if progress.retry_at.is_some_and(|at| Instant::now() < at) || backend.barrier().await.is_err() {
+    if !entries.iter().any(|(_, progress)| progress.is_due(now)) || backend.barrier().await.is_err() {
         return;
     }
+    let mut running = FuturesUnordered::new();
+    for (listed, progress) in entries {
+        if running.len() >= CONCURRENT_ADOPTIONS_MAX {
+            running.next().await;
+        }
+        if progress.is_due(now) {
+            running.push(attempt(backend, listed, progress));
+        }
+        consume_budget().await;
+    }
+    while running.next().await.is_some() {}
+}
+
+async fn attempt(backend: &NodeBackend, listed: &ListedServer, progress: &mut Progress) {
+    let server = &listed.server;
     match find_or_adopt(backend, listed).await {
         Ok(cluster) => {
             if let Some(warning) = backend.raft.read(|state| alias_warning(state, &cluster, listed)) {
@@ -132,7 +171,9 @@ async fn find_or_adopt(backend: &NodeBackend, listed: &ListedServer) -> Result<C
     }
     // A server that carries the marker of a recorded cluster is a member under another address, a forgotten
     // member or a copy. An old primary with a replica of its own must not become a second cluster.
-    let facts = backend.discovery.read(server).await.map_err(|error| error.to_string())?;
+    let (discovery, address) = (backend.discovery.clone(), server.clone());
+    let reading = backend.discovery.on_own_thread(async move { discovery.read(&address).await }).await;
+    let facts = reading.map_err(|error| error.to_string())?;
     let by_marker = |state: &State| {
         let own =
             facts.claims.iter().flatten().filter(|marker| Some(&marker.group) == state.group_id.as_ref());
@@ -144,22 +185,26 @@ async fn find_or_adopt(backend: &NodeBackend, listed: &ListedServer) -> Result<C
         tracing::info!("{server} from `discover` holds the data of cluster {name}, which is already managed");
         return Ok(cluster);
     }
-    let request = |dry_run| DiscoveryRequest {
+    let topology = backend.crawl_and_check(server, false).await.map_err(|error| error.to_string())?;
+    if let Some(cluster) = backend.raft.read(|state| topology.recorded_cluster(state)) {
+        return Ok(cluster);
+    }
+    if topology.primary.is_none() {
+        return Err("its topology has no single primary".into());
+    }
+    let request = DiscoveryRequest {
         address: server.clone(),
         alias: listed.alias.clone(),
-        dry_run,
+        dry_run: false,
         take_over: false,
         by: SYSTEM_USER.to_owned(),
         request_id: None,
     };
-    let preview = backend.discover(request(true)).await.map_err(|error| error.to_string())?;
-    if !preview.adopted {
-        return Ok(preview.cluster);
-    }
-    if preview.primary.is_none() {
-        return Err("its topology has no single primary".into());
-    }
-    let found = backend.discover(request(false)).await.map_err(|error| error.to_string())?;
+    let found = match backend.commit_found(&request, topology).await {
+        Ok(found) => found,
+        // Another entry may have adopted the same cluster at the same time.
+        Err(error) => return backend.raft.read(by_address).ok_or_else(|| error.to_string()),
+    };
     let name = found.alias.as_deref().unwrap_or(&found.cluster.0);
     tracing::info!(
         "adopted cluster {name} with {} members through {server} from `discover`",

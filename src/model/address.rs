@@ -1,6 +1,10 @@
 //! The address of a server or node, written `host:port`, with IPv6 addresses in brackets.
 
-use std::{fmt, str::FromStr};
+use std::{
+    fmt,
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
+    str::FromStr,
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -52,6 +56,11 @@ impl Address {
             (_, true) => format!("{text}:{default_port}").parse(),
             _ => text.parse(),
         }
+    }
+
+    /// Returns a sort key that is the same in every run and that separates similar addresses.
+    pub(crate) fn scrambled(&self) -> u64 {
+        BuildHasherDefault::<DefaultHasher>::default().hash_one((&self.host, self.port))
     }
 }
 

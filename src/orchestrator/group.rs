@@ -46,7 +46,7 @@ pub trait Group: Send + Sync {
 
     /// Returns whether the node that receives the calls is the leader.
     async fn leads(&self) -> Result<bool, ApiError> {
-        let status = rpc(self, pb::StatusRequest { stale: true }).await?;
+        let status = rpc(self, pb::StatusRequest { stale: true, skip_state_hashes: true }).await?;
         Ok(status.leader != 0 && status.leader == status.answered_by)
     }
 }

@@ -2,6 +2,8 @@
 //! orchestrator accepts any substring of a host name. Here a prefix must end at a dot, so that `db1` never
 //! matches `db10`.
 
+use std::collections::BTreeMap;
+
 use regex::Regex;
 
 use super::group::{ApiError, Group, rpc};
@@ -9,11 +11,24 @@ use crate::{model::address::Address, proto::v1 as pb};
 
 /// The port that is assumed when a name has none.
 const SERVER_PORT: u16 = 3306;
+/// The number of clusters that one call returns, which keeps its response below the size limit.
+const PAGE_SIZE: u32 = 500;
 
 /// Returns all clusters, sorted by their orchestrator name.
 pub async fn all(group: &dyn Group) -> Result<Vec<pb::Cluster>, ApiError> {
-    let mut clusters = rpc(group, pb::ListClustersRequest { whole: true, ..Default::default() }).await?.whole;
-    clusters.sort_by_key(name);
+    let mut request = pb::ListClustersRequest { whole: true, page_size: PAGE_SIZE, ..Default::default() };
+    let mut by_id = BTreeMap::new();
+    loop {
+        let page = rpc(group, request.clone()).await?;
+        // A cluster that is renamed meanwhile may be on two pages.
+        by_id.extend(page.whole.into_iter().map(|cluster| (cluster.cluster.clone(), cluster)));
+        if page.next_page_token.is_empty() {
+            break;
+        }
+        request.page_token = page.next_page_token;
+    }
+    let mut clusters: Vec<pb::Cluster> = by_id.into_values().collect();
+    clusters.sort_by_cached_key(name);
     Ok(clusters)
 }
 

@@ -49,7 +49,7 @@ pub async fn answer(group: &dyn Group, request: &ApiRequest) -> Option<ApiResult
 
 /// Returns the group's status as the queried node sees it, without asking the leader.
 async fn local_status(group: &dyn Group) -> Result<pb::GroupStatus, ApiError> {
-    rpc(group, pb::StatusRequest { stale: true }).await
+    rpc(group, pb::StatusRequest { stale: true, skip_state_hashes: true }).await
 }
 
 async fn leader_check(group: &dyn Group, follower_status: u16) -> ApiResult {

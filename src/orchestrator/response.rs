@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::group::ApiError;
+use super::{group::ApiError, unsupported::UNKNOWN_ENDPOINT};
 
 /// An HTTP status and a JSON body.
 #[derive(Debug, Clone, PartialEq)]
@@ -28,11 +28,12 @@ impl ApiResponse {
     }
 
     /// Returns orchestrator's `ERROR` envelope. The status is 500 as in orchestrator, except for
-    /// authentication and permission errors.
+    /// authentication and permission errors and unknown endpoints.
     pub fn failed(failed: &ApiError) -> Self {
         let status = match failed.reason.as_str() {
             "NAME_NEEDED" => 401,
             "PERMISSION_DENIED" | "FOREIGN_SITE" => 403,
+            UNKNOWN_ENDPOINT => 404,
             _ => 500,
         };
         let body = json!({ "Code": "ERROR", "Message": failed.text, "Details": failed.details });

@@ -133,6 +133,9 @@ const USAGES: &[&str] = &[
     "topology/CLUSTER",
 ];
 
+/// The reason of the error for a path that is no endpoint.
+pub const UNKNOWN_ENDPOINT: &str = "UNKNOWN_ENDPOINT";
+
 /// Returns the error for a request that matches no endpoint, with the correct usage or similar names.
 pub fn unknown(request: &ApiRequest) -> ApiError {
     let name = |usage: &&&str| usage.split(['/', '?']).next() == Some(&request.word);
@@ -144,5 +147,5 @@ pub fn unknown(request: &ApiRequest) -> ApiError {
         suggestions if suggestions.is_empty() => String::new(),
         suggestions => format!("; did you mean {}?", suggestions.join(", ")),
     };
-    ApiError::unknown(format!("unknown orchestrator endpoint `{}`{suggestions}", request.word))
+    ApiError::new(UNKNOWN_ENDPOINT, format!("unknown orchestrator endpoint `{}`{suggestions}", request.word))
 }

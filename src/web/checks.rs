@@ -16,7 +16,7 @@ use axum::{
 
 use super::{HttpState, error::HttpError};
 use crate::{
-    api::backend::{Backend, LiveServer, read_state},
+    api::backend::{Backend, SharedLiveServer, read_state},
     core::{
         analysis::observation::ProbeResult,
         replicated::State,
@@ -139,10 +139,10 @@ fn is_replica(
     max_lag: Option<u64>,
 ) -> CheckResponse {
     let Some(status) = servers.get(&member.server) else { return fail("not probed yet") };
-    let age_max_ms = state.policy_of(&cluster.id).replica_probe_interval_ms.saturating_mul(MAX_AGE_INTERVALS);
     let is_reachable = |status: &ReplicaStatus| {
         status.reachable
-            && status.age_ms.saturating_add(status.cached_at.elapsed().as_millis() as u64) <= age_max_ms
+            && status.age_ms.saturating_add(status.cached_at.elapsed().as_millis() as u64)
+                <= status.age_max_ms
     };
     // A replica whose source has stopped or is lagging reports no lag itself, so check its intermediate
     // sources too.
@@ -182,6 +182,8 @@ struct ReplicaStatus {
     cached_at: Instant,
     /// Age of the probe result when it was cached.
     age_ms: u64,
+    /// Age up to which the probe result is valid.
+    age_max_ms: u64,
     reachable: bool,
     replicates: bool,
     connections_exhausted: bool,
@@ -200,12 +202,12 @@ impl ReplicaCache {
         if let Some((_, seen)) = cache.get(cluster).filter(|(at, _)| at.elapsed() < CACHE_TTL) {
             return seen.clone();
         }
-        let live = node.live(cluster);
+        let live = node.shared_live(cluster);
         let seen: Servers = Arc::new(read_state(node, |state| {
             let members = state.clusters.get(cluster);
-            let entry = |(server, live): (&ServerId, &LiveServer)| {
+            let entry = |(server, live): (&ServerId, &SharedLiveServer)| {
                 let cluster = members?;
-                Some((server.clone(), replica_status(cluster, cluster.members.get(server)?, live)))
+                Some((server.clone(), replica_status(state, cluster, cluster.members.get(server)?, live)))
             };
             live.iter().filter_map(entry).collect()
         }));
@@ -214,12 +216,18 @@ impl ReplicaCache {
     }
 }
 
-fn replica_status(cluster: &Cluster, member: &Member, live: &LiveServer) -> ReplicaStatus {
+fn replica_status(
+    state: &State,
+    cluster: &Cluster,
+    member: &Member,
+    live: &SharedLiveServer,
+) -> ReplicaStatus {
     let (facts, age_ms) = live.facts.as_ref().map_or((None, u64::MAX), |(facts, age)| (Some(facts), *age));
     let channel = facts.and_then(|facts| cluster.channel_of(member, facts));
     ReplicaStatus {
         cached_at: Instant::now(),
         age_ms,
+        age_max_ms: live.interval_ms(state.policy_of(&cluster.id), false).saturating_mul(MAX_AGE_INTERVALS),
         reachable: live.last_attempt.as_ref().is_none_or(|(end, _)| *end == ProbeResult::Answered),
         replicates: channel.is_some_and(|c| c.receiver == Receiver::Running && c.applier_running),
         connections_exhausted: facts

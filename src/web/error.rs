@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use axum::{
     Json,
+    extract::Request,
     http::{HeaderValue, StatusCode, Uri, header},
+    middleware::Next,
     response::{AppendHeaders, IntoResponse, Response},
 };
 use serde::Serialize;
@@ -81,6 +83,17 @@ impl IntoResponse for HttpError {
             login.then(|| [(header::WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"quorate\""))]);
         (self.code, challenge.map(AppendHeaders), Json(self)).into_response()
     }
+}
+
+/// Responds with 404 to a path below `/api/v1` that names no method. The route of orchestrator's endpoints
+/// would otherwise take it.
+pub async fn reject_unknown_api_path(request: Request, next: Next) -> Response {
+    let path = request.uri().path();
+    if path.split('/').nth(2) != Some("v1") {
+        return next.run(request).await;
+    }
+    let usage = "the API's paths are /api/v1/SERVICE/METHOD, such as /api/v1/Topology/ListClusters";
+    HttpError::unknown(format!("{path} was not found; {usage}")).into_response()
 }
 
 /// Handles all paths that have no route.

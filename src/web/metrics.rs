@@ -18,7 +18,7 @@ use tokio::time::Instant;
 pub use self::phases::{Phases, follow};
 use super::HttpState;
 use crate::{
-    api::backend::{Backend, LiveServer, ProblemView, read_state},
+    api::backend::{Backend, ProblemView, SharedLiveServer, read_state},
     core::{
         analysis::{Severity, observation::ProbeResult},
         replicated::State,
@@ -151,7 +151,7 @@ async fn write_clusters_metrics(text: &mut Scrape, node: &dyn Backend) {
         if n % CLUSTERS_PER_YIELD == CLUSTERS_PER_YIELD - 1 {
             tokio::task::yield_now().await;
         }
-        let (live, problems) = (node.live(id), node.problems(id));
+        let (live, problems) = (node.shared_live(id), node.recent_problems(id));
         read_state(node, |state| {
             let Some(cluster) = state.clusters.get(id) else { return };
             let name = cluster.alias.as_ref().unwrap_or(&id.0);
@@ -176,11 +176,12 @@ fn write_cluster_metrics(
     state: &State,
     cluster: &Cluster,
     name: &str,
-    live: &std::collections::BTreeMap<crate::model::server::ServerId, LiveServer>,
+    live: &std::collections::BTreeMap<crate::model::server::ServerId, SharedLiveServer>,
 ) {
     let flag = |is: bool| f64::from(u8::from(is));
-    let is_reachable =
-        |live: &LiveServer| live.last_attempt.as_ref().is_some_and(|(end, _)| *end == ProbeResult::Answered);
+    let is_reachable = |live: &SharedLiveServer| {
+        live.last_attempt.as_ref().is_some_and(|(end, _)| *end == ProbeResult::Answered)
+    };
     let up = cluster.primary.as_ref().and_then(|primary| live.get(primary)).is_some_and(is_reachable);
     let lags = cluster.members.values().filter_map(|member| {
         let (facts, _) = live.get(&member.server)?.facts.as_ref()?;

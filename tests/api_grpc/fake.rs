@@ -52,6 +52,8 @@ pub struct Fake {
     pub calls: Mutex<u32>,
     /// The age of node 2's verdict.
     pub node_2_verdict_age_ms: Mutex<u64>,
+    /// The name of the thread that last evaluated problems.
+    pub problem_thread: Mutex<Option<String>>,
 }
 
 impl Fake {
@@ -74,6 +76,7 @@ impl Fake {
             discovered: Mutex::new(Ok(())),
             calls: Mutex::new(0),
             node_2_verdict_age_ms: Mutex::new(9_000),
+            problem_thread: Mutex::default(),
         })
     }
 
@@ -216,6 +219,7 @@ impl Backend for Fake {
     }
 
     fn problems(&self, _cluster: &ClusterId) -> Vec<ProblemView> {
+        *self.problem_thread.lock().unwrap() = std::thread::current().name().map(str::to_owned);
         vec![problem()]
     }
 

@@ -12,6 +12,7 @@ mod forwarding;
 mod hostile;
 mod mutations;
 mod observing;
+mod pages;
 mod reads;
 mod tls;
 mod wire;

@@ -76,6 +76,15 @@ impl Log {
         log
     }
 
+    /// Returns one cluster for each number; see [`adopt_numbered`].
+    pub fn with_clusters(numbers: impl IntoIterator<Item = u32>) -> Self {
+        let mut log = Self::new();
+        for number in numbers {
+            log.apply(adopt_numbered(number));
+        }
+        log
+    }
+
     /// Returns `orders` after a failover from db1 to db2, with the cooldown still active.
     pub fn after_failover() -> Self {
         let mut log = Self::with_orders();
@@ -160,6 +169,19 @@ pub fn adopt() -> Change {
         flavor: Flavor::MySql,
         primary: Some(server(1)),
         members: vec![member(1, None), member(2, Some(1)), member(3, Some(2)), member(4, Some(1))],
+        durability: Durability::Async,
+    }
+}
+
+/// Returns the adoption of a primary and a replica as the cluster `c-NUMBER`, with the alias `shopNUMBER`.
+pub fn adopt_numbered(number: u32) -> Change {
+    let primary = 10 * number;
+    Change::AdoptCluster {
+        cluster: ClusterId(format!("c-{number}")),
+        alias: Some(format!("shop{number}")),
+        flavor: Flavor::MySql,
+        primary: Some(server(primary)),
+        members: vec![member(primary, None), member(primary + 1, Some(primary))],
         durability: Durability::Async,
     }
 }

@@ -6,6 +6,7 @@ mod failures;
 #[path = "../api_grpc/fake.rs"]
 #[allow(dead_code)]
 mod fake;
+mod fleet;
 mod import;
 mod init;
 mod link;

@@ -58,6 +58,9 @@ async fn invalid_requests_are_rejected_with_a_reason() {
     let fake = Fake::leading(Log::with_orders());
     let (http, _) = serve(&fake, Default::default()).await;
     for (method, path, body, code, reason, part) in [
+        ("GET", "/api/v1/clusters", "", 404, "NOT_FOUND", "/api/v1/Topology/ListClusters"),
+        ("POST", "/api/v1/Topology/GetCluster/orders", "", 404, "NOT_FOUND", "/api/v1/SERVICE/METHOD"),
+        ("GET", "/api/v1/Topology/ListClusters?page_token=x", "", 400, "INVALID_ARGUMENT", "page_token"),
         ("GET", "/api/v1/Topologie/ListClusters", "", 404, "NOT_FOUND", "Topology"),
         ("GET", "/api/v1/Topology/ListCluster", "", 404, "NOT_FOUND", "ListClusters"),
         ("GET", "/api/v1/Topology/GetCluster?cluster=ordres", "", 404, "NOT_FOUND", "orders"),

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Addresses, alias_of, counted_down, severity_name};
+use super::{Addresses, alias_of, counted_down, health::MemberHealth, severity_name};
 use crate::{
     api::{
-        backend::{LiveServer, ProblemView},
+        backend::{ProblemView, SharedLiveServer},
         status::as_message,
     },
     core::{
@@ -18,7 +18,6 @@ use crate::{
     },
     model::{
         facts::{Channel, Receiver, ServerFacts},
-        policy::Policy,
         server::ServerId,
     },
     proto::v1 as pb,
@@ -97,24 +96,35 @@ fn durability(cluster: &Cluster, addresses: &Addresses) -> pb::Durability {
     }
 }
 
+/// Converts a problem of a cluster.
 pub fn problem(cluster: &Cluster, problem: &ProblemView) -> pb::Problem {
-    let addresses = Addresses::from_cluster(Some(cluster));
+    let address = |server: &ServerId| {
+        cluster.members.get(server).map_or_else(|| server.0.clone(), |member| member.address.to_string())
+    };
     pb::Problem {
         cluster: cluster.id.0.clone(),
         alias: cluster.alias.clone().unwrap_or_default(),
+        server: problem.server.as_ref().map(address).unwrap_or_default(),
+        ..node_problem(problem)
+    }
+}
+
+/// Converts a problem that concerns neither a cluster nor a server.
+pub fn node_problem(problem: &ProblemView) -> pb::Problem {
+    pb::Problem {
         code: problem.code.to_string(),
         class: problem.class.name().to_owned(),
         severity: severity_name(problem.severity).to_owned(),
-        server: problem.server.as_ref().map(|s| addresses.name(s)).unwrap_or_default(),
         text: problem.text.clone(),
         nodes: problem.nodes.clone(),
         repair: problem.repair.to_owned(),
         orchestrator: problem.orchestrator.unwrap_or_default().to_owned(),
+        ..Default::default()
     }
 }
 
-/// Returns a cluster's entry in the cluster list.
-pub fn summary(state: &State, cluster: &Cluster, problems: &[ProblemView]) -> pb::ClusterSummary {
+/// Returns a cluster's entry in the cluster list. `problems` are the codes of its problems.
+pub fn summary(state: &State, cluster: &Cluster, problems: Vec<String>) -> pb::ClusterSummary {
     pb::ClusterSummary {
         cluster: cluster.id.0.clone(),
         alias: cluster.alias.clone().unwrap_or_default(),
@@ -122,7 +132,7 @@ pub fn summary(state: &State, cluster: &Cluster, problems: &[ProblemView]) -> pb
         primary: cluster.primary_member().map(|m| m.address.to_string()).unwrap_or_default(),
         primary_epoch: cluster.epoch,
         members: cluster.members.len() as u32,
-        problems: problems.iter().map(|p| p.code.to_string()).collect(),
+        problems,
         blocked: state.blocked(&cluster.id),
         recovery: cluster.slot,
         recoveries_enabled: state.recovers_primary(cluster),
@@ -130,31 +140,11 @@ pub fn summary(state: &State, cluster: &Cluster, problems: &[ProblemView]) -> pb
     }
 }
 
-/// Condenses the full description of a cluster to the figures that an overview shows.
-pub fn cluster_figures(cluster: &pb::Cluster) -> pb::ClusterFigures {
-    let members = &cluster.members;
-    let lag_s = |member: &pb::Member| {
-        let live = member.live.as_ref().filter(|live| live.fresh && member.role() != pb::Role::Primary)?;
-        Some(live.lag_s?.saturating_sub(live.delay_s))
-    };
-    let datacenters: BTreeSet<&str> =
-        members.iter().map(|member| member.datacenter.as_str()).filter(|name| !name.is_empty()).collect();
-    let durability = cluster.durability.as_ref();
-    pb::ClusterFigures {
-        cluster: cluster.cluster.clone(),
-        worst_lag_s: members.iter().filter_map(lag_s).max(),
-        datacenters: datacenters.into_iter().map(str::to_owned).collect(),
-        unhealthy_members: members.iter().filter(|member| member.status != "ok").count() as u32,
-        conditionally_protected: durability.is_some_and(|found| !found.may_start_writable.is_empty()),
-    }
-}
-
-/// Returns the full description of a cluster.
+/// Returns the full description of a cluster, except for its problems.
 pub fn cluster_details(
     state: &State,
     cluster: &Cluster,
-    live: &BTreeMap<ServerId, LiveServer>,
-    problems: &[ProblemView],
+    live: &BTreeMap<ServerId, SharedLiveServer>,
     log_index: u64,
     now_ms: u64,
 ) -> pb::Cluster {
@@ -170,7 +160,7 @@ pub fn cluster_details(
         generation: cluster.generation,
         durability: Some(durability(cluster, &addresses)),
         members: view.all(),
-        problems: problems.iter().map(|p| problem(cluster, p)).collect(),
+        problems: Vec::new(),
         blocks: active_blocks(state, cluster, now_ms),
         recovery: cluster.slot,
         recoveries: Some(switch(&cluster.recoveries)),
@@ -224,7 +214,7 @@ struct MemberView<'a> {
     state: Option<&'a State>,
     cluster: &'a Cluster,
     addresses: &'a Addresses,
-    live: &'a BTreeMap<ServerId, LiveServer>,
+    live: &'a BTreeMap<ServerId, SharedLiveServer>,
     now_ms: u64,
 }
 
@@ -241,11 +231,16 @@ impl MemberView<'_> {
             self.state.and_then(|s| s.downtimes.get(&member.server).map(|p| pause(p, self.now_ms)));
         let order = self.state.and_then(|s| s.rejoin_task_of(&member.server));
         let tags = self.state.and_then(|s| s.tags.get(&member.server));
-        let is_responding = attempt.is_none_or(|(end, _)| *end == ProbeResult::Answered);
-        let probed = observed.and_then(|o| o.facts.as_ref());
-        let live = probed.map(|(facts, age)| self.facts(member, facts, *age, is_responding));
+        let policy = self.state.map(|state| state.policy_of(&self.cluster.id));
+        let health = policy
+            .zip(observed)
+            .and_then(|(policy, probed)| MemberHealth::new(policy, self.cluster, member, probed));
+        let probed = observed.and_then(|o| o.facts.as_ref()).zip(health.as_ref());
+        let live = probed.map(|((facts, age_ms), health)| self.facts(member, facts, *age_ms, health));
+        let datacenter = self.datacenter(member);
+        let region = self.state.and_then(|state| state.region_of(&datacenter)).unwrap_or_default().to_owned();
         pb::Member {
-            status: self.status(live.as_ref()).to_owned(),
+            status: health.map_or("unchecked", |health| health.status).to_owned(),
             server: member.server.0.clone(),
             address: member.address.to_string(),
             version: member.version.clone(),
@@ -255,12 +250,8 @@ impl MemberView<'_> {
             depth,
             state: state.into(),
             state_text,
-            datacenter: self.datacenter(member),
-            region: self
-                .state
-                .and_then(|state| state.region_of(&self.datacenter(member)))
-                .unwrap_or_default()
-                .to_owned(),
+            datacenter,
+            region,
             promotion_rule: self
                 .state
                 .map(|s| s.rule_of(&member.server))
@@ -294,33 +285,21 @@ impl MemberView<'_> {
         }
     }
 
-    fn status(&self, live: Option<&pb::Live>) -> &'static str {
-        let lag_max = self.state.map_or(u64::MAX, |s| s.policy_of(&self.cluster.id).lag_s);
-        match live {
-            None => "unchecked",
-            Some(live) if !live.fresh => "invalid",
-            Some(live) if live.receiver.is_empty() => "ok",
-            Some(live) if live.receiver != "running" || live.applier_running != Some(true) => {
-                "nonreplicating"
-            }
-            Some(live) if live.lag_s.is_some_and(|lag| lag > lag_max) => "lag",
-            Some(_) => "ok",
-        }
-    }
-
     fn datacenter(&self, member: &Member) -> String {
         let by_policy = || self.state.and_then(|s| s.datacenter_of(&member.address));
         member.datacenter.clone().or_else(by_policy).unwrap_or_default()
     }
 
-    fn facts(&self, member: &Member, facts: &ServerFacts, age_ms: u64, is_responding: bool) -> pb::Live {
+    fn facts(
+        &self,
+        member: &Member,
+        facts: &ServerFacts,
+        age_ms: u64,
+        health: &MemberHealth<'_>,
+    ) -> pb::Live {
         let primary = self.cluster.primary.as_ref();
         let is_primary = primary == Some(&member.server);
-        let default_policy = Policy::default();
-        let policy = self.state.map_or(&default_policy, |s| s.policy_of(&self.cluster.id));
-        let interval =
-            if is_primary { policy.primary_probe_interval_ms } else { policy.replica_probe_interval_ms };
-        let fresh = is_responding && age_ms <= interval.saturating_mul(3);
+        let fresh = health.is_fresh;
         let primary_facts = primary.and_then(|p| self.live.get(p)).and_then(|o| o.facts.as_ref());
         // A writable server without a source can only have gained its own transactions since it was read.
         let is_settled = |primary: &ServerFacts| primary.writable() && primary.channels.is_empty();
@@ -332,7 +311,7 @@ impl MemberView<'_> {
             }
             _ => String::new(),
         };
-        live(facts, self.cluster.channel_of(member, facts), age_ms, fresh, ahead)
+        live(facts, health.channel, age_ms, fresh, ahead)
     }
 }
 
@@ -461,41 +440,25 @@ fn attempt_text(end: &ProbeResult) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{core::samples, model::server::Flavor};
+    use crate::{api::backend::LiveServer, core::samples, model::server::Flavor};
 
     #[test]
     fn errant_transactions_show_regardless_of_probe_order() {
         let own = samples::set(&format!("{}:1", samples::id(2)));
         let replica = ServerFacts { executed: own.clone(), ..samples::facts(Flavor::MySql, 2) };
         for age_ms in [10, 200] {
-            let read = |facts, age_ms| LiveServer {
-                facts: Some((facts, age_ms)),
-                last_attempt: Some((ProbeResult::Answered, age_ms)),
+            let read = |facts, age_ms| {
+                SharedLiveServer::from(LiveServer {
+                    facts: Some((facts, age_ms)),
+                    last_attempt: Some((ProbeResult::Answered, age_ms)),
+                })
             };
             let primary = read(samples::facts(Flavor::MySql, 1), 100);
             let live =
                 BTreeMap::from([(samples::id(1), primary), (samples::id(2), read(replica.clone(), age_ms))]);
-            let shown =
-                cluster_details(&State::default(), &samples::cluster(Flavor::MySql, 2), &live, &[], 1, 0);
+            let shown = cluster_details(&State::default(), &samples::cluster(Flavor::MySql, 2), &live, 1, 0);
             assert_eq!(shown.members[1].live.as_ref().unwrap().gtid_ahead, own.to_string(), "{age_ms}");
         }
-    }
-
-    #[test]
-    fn the_worst_lag_ignores_old_probes_and_configured_delays() {
-        let member = |datacenter: &str, fresh, lag_s, delay_s| pb::Member {
-            datacenter: datacenter.into(),
-            status: if fresh { "ok".into() } else { "invalid".into() },
-            live: Some(pb::Live { fresh, lag_s: Some(lag_s), delay_s, ..Default::default() }),
-            ..Default::default()
-        };
-        let members =
-            vec![member("west", true, 3, 0), member("east", true, 3_601, 3_600), member("", false, 90, 0)];
-        let found = cluster_figures(&pb::Cluster { members, ..Default::default() });
-        assert_eq!(found.worst_lag_s, Some(3));
-        assert_eq!(found.datacenters, ["east", "west"]);
-        assert_eq!(found.unhealthy_members, 1);
-        assert_eq!(cluster_figures(&pb::Cluster::default()).worst_lag_s, None);
     }
 
     #[test]
@@ -504,8 +467,7 @@ mod tests {
         state
             .downtimes
             .insert(samples::id(1), Suspension { by: "anna".into(), why: "disk".into(), until_ms: 70_000 });
-        let shown =
-            cluster_details(&state, &samples::cluster(Flavor::MySql, 2), &BTreeMap::new(), &[], 1, 25_000);
+        let shown = cluster_details(&state, &samples::cluster(Flavor::MySql, 2), &BTreeMap::new(), 1, 25_000);
         assert_eq!(shown.members[0].downtime.as_ref().unwrap().left_ms, 45_000);
         assert_eq!(shown.paused[0].metadata["left_s"], "45");
     }
@@ -515,9 +477,11 @@ mod tests {
         let cluster = samples::cluster(Flavor::MySql, 2);
         let status = |end: ProbeResult| {
             let facts = Some((samples::facts(Flavor::MySql, 1), 120));
-            let live =
-                BTreeMap::from([(samples::id(1), LiveServer { facts, last_attempt: Some((end, 20)) })]);
-            let shown = cluster_details(&State::default(), &cluster, &live, &[], 1, 0);
+            let live = BTreeMap::from([(
+                samples::id(1),
+                LiveServer { facts, last_attempt: Some((end, 20)) }.into(),
+            )]);
+            let shown = cluster_details(&State::default(), &cluster, &live, 1, 0);
             shown.members[0].status.clone()
         };
         assert_eq!(status(ProbeResult::Answered), "ok");

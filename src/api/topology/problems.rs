@@ -3,8 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tokio::task::coop::consume_budget;
+
 use crate::{
-    api::{convert::cluster::problem, dispatcher::Dispatcher},
+    api::{
+        convert::cluster::{node_problem, problem},
+        dispatcher::Dispatcher,
+    },
     core::{plan::outage, replicated::State},
     model::server::ClusterId,
     proto::v1 as pb,
@@ -17,52 +22,99 @@ const NODE_LOCAL_CODE: &str = "UnseenServer";
 const UNREACHABLE_CODES: [&str; 3] =
     ["UnreachableReplica", "DeadIntermediateSource", "DeadIntermediateSourceAndReplicas"];
 
-/// Returns the problems of the cluster with this id, or of all clusters if it is empty, most severe first.
-/// With `local_only`, the other nodes are not queried.
-pub async fn collect(
-    dispatcher: &Dispatcher,
-    cluster: &str,
-    local_only: bool,
-) -> BTreeMap<String, Vec<pb::Problem>> {
-    let others = match local_only {
-        true => BTreeMap::new(),
-        false => dispatcher.backend.problems_elsewhere(cluster).await,
+/// The clusters whose problems are collected.
+#[derive(Clone, Copy)]
+pub enum Scope<'a> {
+    /// One cluster, which is evaluated now.
+    Cluster(&'a ClusterId),
+    /// The clusters of a list, for which a recent evaluation will do.
+    List(&'a [ClusterId]),
+}
+
+/// Problems by cluster id. Clusters without problems are missing. The nodes' own problems have the empty id.
+type ByCluster = BTreeMap<String, Vec<pb::Problem>>;
+
+/// Returns the problems of each cluster, most severe first. With `local_only`, the other nodes are not
+/// queried.
+pub async fn collect(dispatcher: &Dispatcher, scope: Scope<'_>, local_only: bool) -> ByCluster {
+    let (ids, filter) = match scope {
+        Scope::Cluster(id) => (std::slice::from_ref(id), id.0.as_str()),
+        Scope::List(ids) => (ids, ""),
     };
-    let ids: Vec<ClusterId> = dispatcher.read_state(|state| {
-        let wanted = |id: &&ClusterId| cluster.is_empty() || id.0 == cluster;
-        state.clusters.keys().filter(wanted).cloned().collect()
-    });
-    let mut all = BTreeMap::new();
+    let others = async {
+        match local_only {
+            true => BTreeMap::new(),
+            false => dispatcher.backend.problems_elsewhere(filter).await,
+        }
+    };
+    let local = local_problems(dispatcher, ids, matches!(scope, Scope::List(_)));
+    let (others, mut local) = tokio::join!(biased; others, local);
+    let others: Vec<(u64, BTreeMap<&str, Vec<&pb::Problem>>)> =
+        others.iter().map(|(node, reported)| (*node, by_cluster(reported))).collect();
+    let (mut all, mut outages) = (ByCluster::new(), None);
+    let of_other_nodes =
+        others.iter().filter_map(|(_, reported)| reported.get("")).flatten().copied().cloned();
+    let of_nodes: Vec<pb::Problem> = match scope {
+        Scope::Cluster(_) => Vec::new(),
+        Scope::List(_) => {
+            dispatcher.backend.node_problems().iter().map(node_problem).chain(of_other_nodes).collect()
+        }
+    };
+    all.extend((!of_nodes.is_empty()).then(|| (String::new(), of_nodes)));
     for id in ids {
-        let observed = dispatcher.backend.problems(&id);
-        let local = dispatcher.read_state(|state| {
-            let of = state.clusters.get(&id);
-            of.map(|of| observed.iter().map(|observed| problem(of, observed)).collect::<Vec<_>>())
-        });
-        let Some(local) = local else { continue };
-        let remote = others.iter().map(|(node, reported)| {
-            let in_cluster = reported.iter().filter(|problem| problem.cluster == id.0);
-            (*node, in_cluster.collect::<Vec<_>>())
-        });
-        let joined = merge(local, &remote.collect::<Vec<_>>());
+        let remote: Vec<(u64, Vec<&pb::Problem>)> = others
+            .iter()
+            .map(|(node, reported)| (*node, reported.get(id.0.as_str()).cloned().unwrap_or_default()))
+            .collect();
+        let mut joined = merge(local.remove(&id.0).unwrap_or_default(), &remote);
         // A node that queries this one merges the raw problems itself, so they are not folded for it.
-        let fold = !local_only && joined.len() > 1;
-        let lost = if fold {
-            dispatcher.read_state(|state| servers_in_lost_datacenters(state, &id))
-        } else {
-            BTreeMap::new()
-        };
-        all.insert(id.0.clone(), fold_outages(joined, &lost));
+        if !local_only && joined.len() > 1 {
+            let lost = dispatcher.read_state(|state| {
+                servers_in(outages.get_or_insert_with(|| outage::reported_lost(state)), state, id)
+            });
+            joined = fold_outages(joined, &lost);
+        }
+        if !joined.is_empty() {
+            all.insert(id.0.clone(), joined);
+        }
     }
     all
 }
 
-/// Returns the datacenter of each server that is in a lost datacenter, by address.
-fn servers_in_lost_datacenters(state: &State, id: &ClusterId) -> BTreeMap<String, String> {
-    let outages = outage::reported_lost(state);
+async fn local_problems(dispatcher: &Dispatcher, ids: &[ClusterId], accepts_recent: bool) -> ByCluster {
+    let mut all = ByCluster::new();
+    for id in ids {
+        consume_budget().await;
+        let observed = match accepts_recent {
+            true => dispatcher.backend.recent_problems(id),
+            false => dispatcher.backend.problems(id),
+        };
+        if observed.is_empty() {
+            continue;
+        }
+        all.extend(dispatcher.read_state(|state| {
+            let cluster = state.clusters.get(id)?;
+            let converted: Vec<_> = observed.iter().map(|observed| problem(cluster, observed)).collect();
+            Some((id.0.clone(), converted))
+        }));
+    }
+    all
+}
+
+fn by_cluster(problems: &[pb::Problem]) -> BTreeMap<&str, Vec<&pb::Problem>> {
+    let mut grouped: BTreeMap<&str, Vec<&pb::Problem>> = BTreeMap::new();
+    for problem in problems {
+        grouped.entry(&problem.cluster).or_default().push(problem);
+    }
+    grouped
+}
+
+/// Returns the datacenter of each server of a cluster that is in one of `datacenters`, by address.
+fn servers_in(datacenters: &BTreeSet<String>, state: &State, id: &ClusterId) -> BTreeMap<String, String> {
     let members = state.clusters.get(id).into_iter().flat_map(|cluster| cluster.members.values());
-    let placed = members.filter_map(|m| Some((m.address.to_string(), outage::datacenter_of(state, m)?)));
-    placed.filter(|(_, datacenter)| outages.contains(datacenter)).collect()
+    let placed = members.filter_map(|m| Some((m, outage::datacenter_of(state, m)?)));
+    let lost = placed.filter(|(_, datacenter)| datacenters.contains(datacenter));
+    lost.map(|(member, datacenter)| (member.address.to_string(), datacenter)).collect()
 }
 
 /// Folds the problems of servers that are unreachable because their datacenter is lost into one problem per

@@ -1,22 +1,40 @@
 //! Corrects the status of replicas that report running replication but receive nothing.
 
-use crate::{core::analysis::Code, proto::v1 as pb};
+use crate::{
+    core::{
+        analysis::Code,
+        structure::{Cluster, Member},
+    },
+    proto::v1 as pb,
+};
 
 /// Shows such replicas as not replicating, with unknown lag. They report a lag of zero themselves, because
 /// they have applied everything that they received. Proxies and health checks route readers by this status.
 pub(super) fn correct_status(cluster: &mut pb::Cluster) {
-    let has = |server: &str, codes: &[Code]| {
-        let of_server = cluster.problems.iter().filter(|problem| problem.server == server);
-        of_server.filter_map(|problem| Code::from_name(&problem.code)).any(|code| codes.contains(&code))
-    };
     for member in cluster.members.iter_mut().filter(|member| member.role() != pb::Role::Primary) {
-        let receives_nothing = has(&member.address, &[Code::StalledReplica])
-            || has(&member.source, &[Code::DeadIntermediateSource, Code::DeadCoPrimary]);
+        let receives_nothing = receives_nothing(&member.address, &member.source, &cluster.problems);
         if receives_nothing && matches!(member.status.as_str(), "ok" | "lag") {
             member.status = "nonreplicating".to_owned();
             member.live.iter_mut().for_each(|live| live.lag_s = None);
         }
     }
+}
+
+/// Returns whether `problems` show that a replica receives nothing.
+pub(super) fn is_stalled(cluster: &Cluster, replica: &Member, problems: &[pb::Problem]) -> bool {
+    let source = || {
+        let source = replica.source.as_ref().and_then(|source| cluster.members.get(source));
+        source.map(|source| source.address.to_string()).unwrap_or_default()
+    };
+    !problems.is_empty() && receives_nothing(&replica.address.to_string(), &source(), problems)
+}
+
+fn receives_nothing(replica: &str, source: &str, problems: &[pb::Problem]) -> bool {
+    let has = |server: &str, codes: &[Code]| {
+        let of_server = problems.iter().filter(|problem| problem.server == server);
+        of_server.filter_map(|problem| Code::from_name(&problem.code)).any(|code| codes.contains(&code))
+    };
+    has(replica, &[Code::StalledReplica]) || has(source, &[Code::DeadIntermediateSource, Code::DeadCoPrimary])
 }
 
 #[cfg(test)]

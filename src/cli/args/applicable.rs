@@ -50,6 +50,10 @@ pub fn check_applicable(cli: &Cli, matches: &ArgMatches) -> Result<(), String> {
         Command::Policy(PolicyCommand::Apply { .. }) if cli.connect.request_id.is_some() => {
             "--request-id cannot be used with `policy apply`, which is always safe to repeat"
         }
+        Command::Discover { file: Some(_), .. } if cli.connect.request_id.is_some() => {
+            "--request-id cannot be used with --file, which is always safe to repeat"
+        }
+        Command::Discover { file: None, .. } if is_typed("parallel") => "--parallel needs --file",
         Command::Policy(PolicyCommand::Export) if cli.json => {
             "--json cannot be used with `policy export`; use `policy get --json`"
         }

@@ -2,6 +2,7 @@
 
 use clap::{ArgGroup, Args, Subcommand};
 
+use super::PageArgs;
 use crate::cli::duration::{DurationArg, parse_duration, parse_duration_or_zero};
 
 /// Subcommands that change the replication topology or a server's settings.
@@ -230,8 +231,10 @@ pub enum ArrangeCommand {
         /// Show only this cluster's operations.
         cluster: Option<String>,
         /// Maximum number of operations to list.
-        #[arg(long, default_value_t = 20, value_name = "N")]
+        #[arg(long, default_value_t = 20, value_name = "N", conflicts_with = "page_size")]
         limit: u32,
+        #[command(flatten)]
+        page: PageArgs,
     },
 }
 

@@ -11,11 +11,11 @@ use std::io::{IsTerminal, Write};
 use tokio::time::{Duration, Instant, sleep};
 use tonic::transport::Channel;
 
-use super::{ask, topology};
+use super::{ask, pages::Listing, topology};
 use crate::{
     cli::{
         Printer,
-        args::{ArrangeCommand, ReplicaAction, RunFlags, Switch},
+        args::{ArrangeCommand, PageArgs, ReplicaAction, RunFlags, Switch},
         connect::Session,
         error::{CliError, EXIT_FAILED, EXIT_NO_LEADER, EXIT_UNREACHABLE},
         json,
@@ -112,7 +112,9 @@ pub async fn run(session: &mut Session, out: &Printer, verb: ArrangeCommand) -> 
                 None => drain::return_servers(session, out, servers, dry_run).await,
             };
         }
-        ArrangeCommand::Operations { cluster, limit } => return list(session, out, cluster, limit).await,
+        ArrangeCommand::Operations { cluster, limit, page } => {
+            return list(session, out, cluster, limit, &page).await;
+        }
     };
     execute(session, out, change, flags).await
 }
@@ -126,10 +128,23 @@ async fn list(
     out: &Printer,
     cluster: Option<String>,
     limit: u32,
+    page: &PageArgs,
 ) -> Result<(), CliError> {
     let (cluster, stale) = (cluster.unwrap_or_default(), session.stale);
-    let list = ask!(session, client, list_operations, pb::ListOperationsRequest { cluster, limit, stale })?;
-    out.print(|| json::operations(&list.operations), |paint| show::list(&list.operations, paint))
+    let (limit, page_token) = (page.page_size.unwrap_or(limit), page.token());
+    let list = ask!(
+        session,
+        client,
+        list_operations,
+        pb::ListOperationsRequest { cluster, limit, stale, page_token }
+    )?;
+    let listing = Listing {
+        name: "operations",
+        entries: &list.operations,
+        next_page_token: &list.next_page_token,
+        total_size: list.total_size,
+    };
+    listing.print(out, page, json::operations, show::list)
 }
 
 fn request(session: &Session, wish: Wish, dry_run: bool) -> pb::ArrangeRequest {

@@ -77,7 +77,12 @@ async fn init(session: &mut Session, out: &Printer, texts: &[String]) -> Result<
 }
 
 async fn status(session: &mut Session, out: &Printer) -> Result<(), CliError> {
-    let mut group = ask!(session, nodes, status, pb::StatusRequest { stale: session.stale })?;
+    let mut group = ask!(
+        session,
+        nodes,
+        status,
+        pb::StatusRequest { stale: session.stale, skip_state_hashes: !out.json }
+    )?;
     if group.upgrade.is_none() {
         group.upgrade = mixed_upgrade(&group);
     }
@@ -117,7 +122,7 @@ async fn finish_upgrade(session: &mut Session) -> Result<pb::NodesChanged, CliEr
         Err(error) if error.text.starts_with(Code::Unimplemented.description()) => error,
         other => return other,
     };
-    let group = ask!(session, nodes, status, pb::StatusRequest { stale: false })?;
+    let group = ask!(session, nodes, status, pb::StatusRequest { stale: false, skip_state_hashes: true })?;
     let is_old = |node: &&pb::Node| node.version.starts_with("0.1.");
     let old: Vec<u64> = group.nodes.iter().filter(is_old).map(|node| node.id).collect();
     if old.is_empty() {

@@ -87,7 +87,8 @@ fn read_file(file: &Path) -> std::io::Result<Vec<u8>> {
 async fn read_current(session: &mut Session) -> Result<Current, CliError> {
     let stale = session.stale;
     let document = ask!(session, policy, get_policy, pb::GetPolicyRequest { stale })?;
-    let feature_level = ask!(session, nodes, status, pb::StatusRequest { stale })?.feature_level;
+    let feature_level =
+        ask!(session, nodes, status, pb::StatusRequest { stale, skip_state_hashes: true })?.feature_level;
     let request = pb::ListClustersRequest { stale, ..Default::default() };
     let clusters = ask!(session, topology, list_clusters, request)?.clusters;
     let mut overrides = BTreeMap::new();

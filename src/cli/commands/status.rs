@@ -1,5 +1,7 @@
 //! `quorate status`: the nodes, clusters, problems and cooldowns on one screen.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 
 use super::{ask, nodes, settings, topology};
@@ -13,10 +15,14 @@ use crate::{
     proto::v1 as pb,
 };
 
+/// The number of clusters that one call returns, which keeps its response below the size limit.
+const PAGE_SIZE: u32 = 500;
+
 /// Prints the status of one cluster or of all. Without a leader it prints what the node knows, and then fails
 /// with exit code 4.
 pub async fn run(session: &mut Session, out: &Printer, cluster: Option<String>) -> Result<(), CliError> {
-    let group = ask!(session, nodes::nodes, status, pb::StatusRequest { stale: session.stale })?;
+    let request = pb::StatusRequest { stale: session.stale, skip_state_hashes: !out.json };
+    let group = ask!(session, nodes::nodes, status, request)?;
     if !group.initialised || !group.wiped.is_empty() {
         let message = show::group::status(&group, show::style::Style(false));
         let reason = if group.wiped.is_empty() { "NOT_INITIALISED" } else { "NOT_A_MEMBER" };
@@ -32,7 +38,11 @@ pub async fn run(session: &mut Session, out: &Printer, cluster: Option<String>) 
         None => all_clusters(session, stale).await?,
     };
     let settings = ask!(session, settings::operations, get_settings, pb::GetSettingsRequest { stale })?;
+    let request = pb::ListProblemsRequest { stale, ..Default::default() };
+    let mut node_problems = ask!(session, topology, list_problems, request)?.problems;
+    node_problems.retain(|problem| problem.cluster.is_empty());
     let status = show::status::Status {
+        node_problems: &node_problems,
         group: &group,
         clusters: &clusters,
         settings: &settings,
@@ -44,16 +54,27 @@ pub async fn run(session: &mut Session, out: &Printer, cluster: Option<String>) 
 }
 
 async fn all_clusters(session: &mut Session, stale: bool) -> Result<Vec<pb::Cluster>, CliError> {
-    let request = pb::ListClustersRequest { whole: true, figures: false, stale };
-    let pb::ListClustersResponse { clusters: summaries, mut whole, .. } =
-        ask!(session, topology, list_clusters, request)?;
-    // The first release, which may lead during an upgrade, returns only the summaries.
-    if whole.is_empty() {
-        for pb::ClusterSummary { cluster, .. } in summaries {
-            whole.push(ask!(session, topology, get_cluster, pb::GetClusterRequest { cluster, stale })?);
+    let mut request =
+        pb::ListClustersRequest { whole: true, stale, page_size: PAGE_SIZE, ..Default::default() };
+    let mut all = Vec::new();
+    loop {
+        let page = ask!(session, topology, list_clusters, request.clone())?;
+        // The first release, which may lead during an upgrade, returns only the summaries.
+        if page.whole.is_empty() {
+            for pb::ClusterSummary { cluster, .. } in page.clusters {
+                all.push(ask!(session, topology, get_cluster, pb::GetClusterRequest { cluster, stale })?);
+            }
         }
+        all.extend(page.whole);
+        if page.next_page_token.is_empty() {
+            break;
+        }
+        request.page_token = page.next_page_token;
     }
-    Ok(whole)
+    // A cluster that is renamed meanwhile may be on two pages.
+    let mut listed = BTreeSet::new();
+    all.retain(|cluster| listed.insert(cluster.cluster.clone()));
+    Ok(all)
 }
 
 fn as_json(status: &show::status::Status<'_>) -> Value {
@@ -65,6 +86,7 @@ fn as_json(status: &show::status::Status<'_>) -> Value {
     json!({
         "group": json::derive(status.group),
         "clusters": status.clusters.iter().map(cluster).collect::<Value>(),
+        "node_problems": json::derive_all(status.node_problems),
         "recoveries": status.settings.recoveries.as_ref().map(json::derive),
         "stale": status.stale,
     })

@@ -55,7 +55,7 @@ pub fn problems(list: &[pb::Problem], paint: Style) -> String {
         let nodes: Vec<String> = problem.nodes.iter().map(u64::to_string).collect();
         vec![
             paint.severity(&problem.severity, &problem.severity),
-            cluster_name(&problem.alias, &problem.cluster).to_owned(),
+            or_dash(cluster_name(&problem.alias, &problem.cluster)).to_owned(),
             problem.code.clone(),
             or_dash(&problem.server).to_owned(),
             or_dash(&nodes.join(",")).to_owned(),

@@ -12,6 +12,8 @@ const ROWS_MAX: usize = 10;
 /// The responses that the overview is made from.
 pub struct Status<'a> {
     pub group: &'a pb::GroupStatus,
+    /// The problems of the nodes themselves.
+    pub node_problems: &'a [pb::Problem],
     pub clusters: &'a [pb::Cluster],
     pub settings: &'a pb::Settings,
     /// The clusters were read from one node's local state, without a leader.
@@ -31,8 +33,7 @@ pub fn text(status: &Status<'_>, paint: Style) -> String {
     if status.lists_servers {
         sections.extend(status.clusters.iter().map(|cluster| servers::table(&cluster.members, paint)));
     }
-    sections
-        .push(problems(status.clusters, paint) + &cooldowns(status.clusters) + &suspensions(status.clusters));
+    sections.push(problems(status, paint) + &cooldowns(status.clusters) + &suspensions(status.clusters));
     sections.join("\n")
 }
 
@@ -79,7 +80,7 @@ fn nodes(status: &Status<'_>, paint: Style) -> String {
 /// Formats the table of clusters. Those that need attention come first.
 fn clusters(status: &Status<'_>, paint: Style) -> String {
     let mut clusters: Vec<&pb::Cluster> = status.clusters.iter().collect();
-    clusters.sort_by_key(|cluster| {
+    clusters.sort_by_cached_key(|cluster| {
         let worst = cluster.problems.iter().map(severity_rank).min();
         (worst.unwrap_or(u8::MAX), recovery_mode(cluster, status.settings) == "on")
     });
@@ -136,12 +137,16 @@ fn severity_rank(problem: &pb::Problem) -> u8 {
     }
 }
 
-fn problems(clusters: &[pb::Cluster], paint: Style) -> String {
-    let mut problems: Vec<&pb::Problem> = clusters.iter().flat_map(|cluster| &cluster.problems).collect();
+fn problems(status: &Status<'_>, paint: Style) -> String {
+    let of_clusters = status.clusters.iter().flat_map(|cluster| &cluster.problems);
+    let mut problems: Vec<&pb::Problem> = status.node_problems.iter().chain(of_clusters).collect();
     problems.sort_by_key(|problem| severity_rank(problem));
     let line = |problem: &pb::Problem| {
         let code = paint.severity(&problem.severity, &format!("{} {}", problem.severity, problem.code));
-        format!("{}: {code}: {}", cluster_name(&problem.alias, &problem.cluster), problem.text)
+        match cluster_name(&problem.alias, &problem.cluster) {
+            "" => format!("{code}: {}", problem.text),
+            cluster => format!("{cluster}: {code}: {}", problem.text),
+        }
     };
     section("problems", problems.into_iter().map(line).collect(), "problems")
 }
@@ -206,6 +211,7 @@ mod tests {
         let (group, settings) = (pb::GroupStatus::default(), pb::Settings::default());
         let status = Status {
             group: &group,
+            node_problems: &[],
             clusters: &clusters,
             settings: &settings,
             stale: false,

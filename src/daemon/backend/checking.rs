@@ -1,27 +1,26 @@
 //! `quorate check`: tests the prerequisites of a failover now, from every node.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::NodeBackend;
 use crate::{
-    api::backend::{CheckFinding, CheckReport, Failure, ProblemView, ServerErrorKind},
+    api::backend::{CheckFinding, CheckReport, Failure, ProblemView},
     core::{
         analysis::{
             Code,
-            checks::{self, Check, grants},
+            checks::{self, Check},
             members::server::{ServerReachability, ServerView},
             observation::ProbeResult,
             problem::View,
         },
         plan::watermarks,
         publish,
-        replicated::State,
         structure::{Cluster, Member},
     },
-    daemon::{discovery, observer::ProbeSnapshot},
+    daemon::observer::ProbeSnapshot,
     model::server::{ClusterId, NOT_SUPPORTED, ServerId},
     proto::v1::{CheckRequest, topology_client::TopologyClient},
 };
@@ -178,43 +177,6 @@ impl NodeBackend {
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-    }
-
-    /// Refuses to adopt servers that lack a grant which a failover needs. Such a cluster would look healthy
-    /// although no replica could be promoted, and at this point one GRANT statement fixes it.
-    pub(super) async fn check_grants(&self, found: &discovery::DiscoveredTopology) -> Result<(), Failure> {
-        let is_known =
-            |state: &State| found.members.iter().any(|member| state.member_at(&member.address).is_some());
-        if self.raft.read(is_known) {
-            // For a cluster that is already on record, a missing grant is reported as a problem instead.
-            return Ok(());
-        }
-        let servers = &self.tools.ports.servers;
-        let inspected = join_all(found.members.iter().map(|member| servers.inspect(&member.address))).await;
-        // Groups the servers by the statement that fixes them.
-        let mut lacking: BTreeMap<String, (String, Vec<String>)> = BTreeMap::new();
-        for (member, inspected) in found.members.iter().zip(inspected) {
-            let Ok(Some(access)) = inspected else { continue };
-            let missing = grants::missing(&access);
-            // An unsupported version would reject the suggested statement.
-            if let Some(why) = access.flavor.unsupported(&access.version).filter(|_| !missing.is_empty()) {
-                let (address, why) = (member.address.clone(), format!("{why}; upgrade the server"));
-                return Err(Failure::Server { trouble: ServerErrorKind::NotAServer, address, why });
-            }
-            for (what, fix) in missing {
-                lacking.entry(fix).or_insert((what, Vec::new())).1.push(member.address.to_string());
-            }
-        }
-        let Some((_, (_, servers))) = lacking.first_key_value() else { return Ok(()) };
-        let address = servers[0].parse().unwrap_or_else(|_| found.members[0].address.clone());
-        let descriptions =
-            lacking.iter().map(|(fix, (what, servers))| format!("{what} on {}: {fix}", servers.join(", ")));
-        let why = format!(
-            "a failover would fail for lack of privileges. {}. Run this on the primary, from where \
-             it replicates to the others, then discover again",
-            descriptions.collect::<Vec<_>>().join("; ")
-        );
-        Err(Failure::Server { trouble: ServerErrorKind::LoginFailed, address, why })
     }
 
     /// Returns findings for the commands, webhooks and stores that the policy names but this node's

@@ -1,24 +1,29 @@
 //! Records the result of a discovery: adopts a new cluster, extends a known one, or takes one over from
 //! another group.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
+
+use futures::future::join_all;
 
 use super::NodeBackend;
 use crate::{
     api::backend::{Backend, DiscoveryRequest, DiscoveryResult, Failure, ServerErrorKind},
     core::{
+        analysis::checks::grants,
         refusal::Refusal,
         replicated::{Change, Outcome, State},
     },
     daemon::{
-        discovery::{DiscoverError, DiscoveredTopology, NotAdoptable},
+        context::NodeContext,
+        discovery::{DiscoverError, DiscoveredTopology, Discovery, NotAdoptable},
         leader::{ownership, replication_group_reason},
     },
     model::{
+        address::Address,
         ownership::OwnershipMarker,
         server::{ClusterId, ReplicationGroup},
     },
-    session::{self, SessionError},
+    session::{self, Resource, SessionError},
 };
 
 /// How long a takeover waits for the group to get its id, in milliseconds.
@@ -30,12 +35,26 @@ const MARKER_ATTEMPTS: usize = 3;
 impl NodeBackend {
     /// Crawls the topology and commits the result.
     pub(super) async fn discover_now(&self, request: DiscoveryRequest) -> Result<DiscoveryResult, Failure> {
-        let recorded_address =
-            |state: &State| state.member_by_short_address(&request.address).map(|(_, m)| m.address.clone());
-        let seed = self.tools.read(recorded_address).unwrap_or_else(|| request.address.clone());
-        let found = self.discovery.crawl_for(&seed, request.take_over).await.map_err(discover_failure)?;
-        self.check_grants(&found).await?;
+        let found = self.crawl_and_check(&request.address, request.take_over).await?;
         self.commit_found(&request, found).await
+    }
+
+    /// Crawls the topology and checks its grants, on the discovery thread. Changes nothing.
+    pub(in crate::daemon) async fn crawl_and_check(
+        &self,
+        address: &Address,
+        take_over: bool,
+    ) -> Result<DiscoveredTopology, Failure> {
+        let (discovery, context, address) = (self.discovery.clone(), self.tools.clone(), address.clone());
+        let work = async move {
+            let recorded =
+                context.read(|state| Some(state.member_by_short_address(&address)?.1.address.clone()));
+            let seed = recorded.unwrap_or(address);
+            let found = discovery.crawl_for(&seed, take_over).await.map_err(discover_failure)?;
+            check_grants(&context, &discovery, &found).await?;
+            Ok(found)
+        };
+        self.discovery.on_own_thread(work).await
     }
 
     /// Disables recoveries at once if the primary belongs to a replication group (Group Replication, Galera),
@@ -129,17 +148,13 @@ impl NodeBackend {
         }))
     }
 
-    async fn commit_found(
+    /// Adopts the topology as a new cluster, or adds its new members to the cluster on record.
+    pub(in crate::daemon) async fn commit_found(
         &self,
         request: &DiscoveryRequest,
         found: DiscoveredTopology,
     ) -> Result<DiscoveryResult, Failure> {
-        let known = self.raft.read(|state| {
-            found.members.iter().find_map(|m| {
-                let by_address = state.member_at(&m.address).map(|(c, _)| c.id.clone());
-                by_address.or_else(|| state.cluster_of(&m.server).map(|c| c.id.clone()))
-            })
-        });
+        let known = self.raft.read(|state| found.recorded_cluster(state));
         let mut warnings: Vec<String> =
             found.unread.iter().map(|(address, why)| format!("{address} could not be read: {why}")).collect();
         warnings.extend(found.remarks.iter().cloned());
@@ -179,8 +194,7 @@ impl NodeBackend {
             self.defer_to_replication_group(&cluster, found.alliance.as_ref(), &request.by).await;
         } else if !adopted {
             warnings.extend(self.add_new_members(&cluster, &found, request).await?);
-            let servers =
-                self.raft.read(|s| s.clusters[&cluster].members.keys().cloned().collect::<Vec<_>>());
+            let servers = self.cluster(&cluster)?.members.into_keys().collect();
             self.observer.inventory(servers).await;
             warnings.push("the cluster is already known; its members are being read again".into());
         }
@@ -230,8 +244,60 @@ impl NodeBackend {
     }
 }
 
+/// Refuses to adopt servers that lack a grant which a failover needs. Such a cluster would look healthy
+/// although no replica could be promoted, and at this point one GRANT statement fixes it.
+async fn check_grants(
+    context: &NodeContext,
+    discovery: &Discovery,
+    found: &DiscoveredTopology,
+) -> Result<(), Failure> {
+    let is_known =
+        |state: &State| found.members.iter().any(|member| state.member_at(&member.address).is_some());
+    if context.read(is_known) {
+        // For a cluster that is already on record, a missing grant is reported as a problem instead.
+        return Ok(());
+    }
+    let inspected = join_all(found.members.iter().map(|member| discovery.inspect(&member.address))).await;
+    if inspected.iter().any(Result::is_err)
+        && let Some(shortage) = context.ports.servers.probe_health().exhausted
+    {
+        return Err(exhausted(shortage.resource));
+    }
+    // Groups the servers by the statement that fixes them.
+    let mut lacking: BTreeMap<String, (String, Vec<String>)> = BTreeMap::new();
+    for (member, inspected) in found.members.iter().zip(inspected) {
+        let Ok(Some(access)) = inspected else { continue };
+        let missing = grants::missing(&access);
+        // An unsupported version would reject the suggested statement.
+        if let Some(why) = access.flavor.unsupported(&access.version).filter(|_| !missing.is_empty()) {
+            let (address, why) = (member.address.clone(), format!("{why}; upgrade the server"));
+            return Err(Failure::Server { trouble: ServerErrorKind::NotAServer, address, why });
+        }
+        for (what, fix) in missing {
+            lacking.entry(fix).or_insert((what, Vec::new())).1.push(member.address.to_string());
+        }
+    }
+    let Some((_, (_, servers))) = lacking.first_key_value() else { return Ok(()) };
+    let address = servers[0].parse().unwrap_or_else(|_| found.members[0].address.clone());
+    let descriptions =
+        lacking.iter().map(|(fix, (what, servers))| format!("{what} on {}: {fix}", servers.join(", ")));
+    let why = format!(
+        "a failover would fail for lack of privileges. {}. Run this on the primary, from where \
+             it replicates to the others, then discover again",
+        descriptions.collect::<Vec<_>>().join("; ")
+    );
+    Err(Failure::Server { trouble: ServerErrorKind::LoginFailed, address, why })
+}
+
 fn short_id() -> String {
     uuid::Uuid::new_v4().simple().to_string().chars().take(8).collect()
+}
+
+fn exhausted(resource: Resource) -> Failure {
+    Failure::Exhausted(format!(
+        "the leader node has run out of {resource}, so it cannot read the servers; {}",
+        resource.remedy()
+    ))
 }
 
 fn discover_failure(error: DiscoverError) -> Failure {
@@ -239,6 +305,9 @@ fn discover_failure(error: DiscoverError) -> Failure {
     let (kind, address) = match error {
         DiscoverError::Seed { address, why } => {
             let kind = match &why {
+                session::ReadError::Session(SessionError::Exhausted(resource)) => {
+                    return exhausted(*resource);
+                }
                 session::ReadError::Grant(_)
                 | session::ReadError::Session(SessionError::AccessDenied { .. }) => {
                     ServerErrorKind::LoginFailed

@@ -71,7 +71,8 @@ impl NodeBackend {
     /// time are left out.
     pub(super) async fn remote_problems(&self, cluster: &str) -> BTreeMap<u64, Vec<pb::Problem>> {
         self.query_other_nodes(|mut client| {
-            let request = pb::ListProblemsRequest { cluster: cluster.to_owned(), stale: true };
+            let request =
+                pb::ListProblemsRequest { cluster: cluster.to_owned(), stale: true, ..Default::default() };
             async move { Some(client.list_problems(request).await.ok()?.into_inner().problems) }.boxed()
         })
         .await

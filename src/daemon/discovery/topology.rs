@@ -16,7 +16,7 @@ use crate::{
     model::{
         address::Address,
         facts::{Channel, Receiver, ServerFacts, is_same_start},
-        server::{Flavor, ServerId},
+        server::{ClusterId, Flavor, ServerId},
     },
 };
 
@@ -119,6 +119,15 @@ pub(super) fn build_topology(
 }
 
 impl DiscoveredTopology {
+    /// Returns the recorded cluster that one of the members belongs to.
+    pub(in crate::daemon) fn recorded_cluster(&self, state: &State) -> Option<ClusterId> {
+        let cluster = self.members.iter().find_map(|member| {
+            let by_address = state.member_at(&member.address).map(|(cluster, _)| cluster);
+            by_address.or_else(|| state.cluster_of(&member.server))
+        });
+        cluster.map(|cluster| cluster.id.clone())
+    }
+
     /// Returns the discovered members that `cluster` lacks and whose source is recorded or also new. Binlog
     /// servers, their replicas and replicas without `report_host` are added this way, because no member lists
     /// them.

@@ -108,9 +108,11 @@ export function Clusters({ group }) {
   if (!statuses || !recoveries) return html`<${Pending} error=${clusters.error ?? problems.error ?? history.error} />`
 
   const summary = withNodes(headline(statuses), group)
+  const nodeProblems = problems.value?.problems.filter(problem => !problem.cluster) ?? []
   const isComplete = recoveries.length < RECOVERIES
   return html`
     <section class="verdict ${summary.level}" aria-live="polite"><h1>${summary.title}</h1><p>${withCode(summary.text)}</p></section>
+    ${nodeProblems.map(problem => html`<section class="verdict ${problem.severity === 'critical' ? 'bad' : 'warn'}"><p><strong>${problem.code}</strong>: ${withCode(problem.text)}</p></section>`)}
     ${statuses.length === 0 ? html`<button class="main" onClick=${() => startOperation('discover')}>Add a cluster</button>` : html`
       <${Totals} statuses=${statuses} figures=${figures} recoveries=${recoveries} isComplete=${isComplete} group=${group} />
       <${ClusterList} statuses=${statuses} figures=${figures} isComplete=${isComplete} />`}`

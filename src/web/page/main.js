@@ -54,7 +54,7 @@ function onKey(event) {
 function Page() {
   const route = useRoute()
   const { state, failure } = useLive()
-  const group = useRead('Nodes', 'Status', {}, { every: 2000, on: event => event.kind === 'group' })
+  const group = useRead('Nodes', 'Status', { skip_state_hashes: true }, { every: 2000, on: event => event.kind === 'group' })
   const lazy = views.use()
   const loaded = lazy instanceof Error ? undefined : lazy
   const tab = TAB_OF_VIEW[route[0]] ?? route[0]

@@ -11,6 +11,10 @@ import { capitalize, withCode } from './words.js'
 
 /** Events within this interval trigger a single fetch. */
 const DEBOUNCE_MS = 15
+/** After a fetch, events trigger the next one no sooner than this many times its duration. */
+const REST_FACTOR = 3
+/** The longest that an event waits for that reason. */
+const REST_MAX_MS = 1000
 /** The polling interval of a read that sets none, and the longest to which slow responses stretch a shorter one. */
 const SLOW_POLL_MS = 10000
 /** The interval between attempts after an error. */
@@ -40,9 +44,16 @@ export function useRead(service, method, fields, when = {}) {
     let freshness = 'current'
     /** @type {number | undefined} */
     let timer
+    let dueAt = Infinity, restUntil = 0
     const schedule = (/** @type {number} */ ms) => {
       clearTimeout(timer)
-      timer = setTimeout(run, ms)
+      dueAt = performance.now() + ms
+      timer = setTimeout(() => { dueAt = Infinity; run() }, ms)
+    }
+    /** Schedules a fetch for an event. A flood of events neither postpones the fetch nor keeps the node busy. */
+    const scheduleSoon = () => {
+      const now = performance.now(), ms = Math.max(DEBOUNCE_MS, restUntil - now)
+      if (now + ms < dueAt) schedule(ms)
     }
     const report = (/** @type {Freshness} */ next) => setFreshness(options, freshness = next)
     const fallBehind = () => !cancelled && freshness === 'current' && report('behind')
@@ -57,27 +68,29 @@ export function useRead(service, method, fields, when = {}) {
       running = false
       clearTimeout(overdue)
       if (cancelled) return
+      const tookMs = performance.now() - startedAt, restMs = Math.max(DEBOUNCE_MS, Math.min(REST_MAX_MS, REST_FACTOR * tookMs))
+      restUntil = performance.now() + restMs
       if (response instanceof Error) {
         if (response instanceof Unreachable) connectionLost()
         if (response instanceof Refused && response.reason === 'NOT_FOUND') shown = undefined
         setResult({ key, value: shown, error: response })
         // A view without data shows the error itself.
         report(shown ? response : 'current')
-        return schedule(rerun ? DEBOUNCE_MS : RETRY_MS)
+        return schedule(rerun ? restMs : RETRY_MS)
       }
       shown = response.value
       setResult({ key, value: shown })
       report(response.stale ? 'leaderless' : 'current')
       // Slow requests are polled less often.
-      const stretched = Math.min(SLOW_POLL_MS, 10 * (performance.now() - startedAt))
-      schedule(rerun ? DEBOUNCE_MS : Math.max(options.current.every ?? SLOW_POLL_MS, stretched))
+      const stretched = Math.min(SLOW_POLL_MS, 10 * tookMs)
+      schedule(rerun ? restMs : Math.max(options.current.every ?? SLOW_POLL_MS, stretched))
     }
 
     const onVisibilityChange = () => document.hidden ? fallBehind() : run()
     document.addEventListener('visibilitychange', onVisibilityChange)
     let { state, stale } = live
     const stop = listen(event => {
-      if (event) return void (options.current.on?.(event) && schedule(DEBOUNCE_MS))
+      if (event) return void (options.current.on?.(event) && scheduleSoon())
       if (state === live.state && stale === live.stale) return
       ({ state, stale } = live)
       // Events may have been missed while the stream was closed or the group had no leader.

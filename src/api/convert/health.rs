@@ -1,0 +1,126 @@
+//! Derives the status of members, and the figures of a cluster, from this node's probe results.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::{
+    api::backend::SharedLiveServer,
+    core::{
+        analysis::observation::ProbeResult,
+        replicated::State,
+        structure::{Cluster, Durability, Member},
+    },
+    model::{
+        facts::{Channel, Receiver},
+        policy::Policy,
+        server::ServerId,
+    },
+    proto::v1 as pb,
+};
+
+/// A probe result is fresh for this many probe intervals.
+const FRESH_INTERVALS: u64 = 3;
+
+/// What the last probes say about a member.
+pub struct MemberHealth<'a> {
+    /// The value of `Member.status`.
+    pub status: &'static str,
+    /// Whether the last successful probe is recent, and no later probe has failed.
+    pub is_fresh: bool,
+    /// The channel through which the member replicates within its cluster.
+    pub channel: Option<&'a Channel>,
+}
+
+impl<'a> MemberHealth<'a> {
+    /// Returns `None` for a member that has never responded.
+    pub fn new(
+        policy: &Policy,
+        cluster: &Cluster,
+        member: &Member,
+        probed: &'a SharedLiveServer,
+    ) -> Option<Self> {
+        let (facts, age_ms) = probed.facts.as_ref()?;
+        let interval_ms = probed.interval_ms(policy, cluster.primary.as_ref() == Some(&member.server));
+        let responds =
+            probed.last_attempt.as_ref().is_none_or(|(result, _)| *result == ProbeResult::Answered);
+        let is_fresh = responds && *age_ms <= interval_ms.saturating_mul(FRESH_INTERVALS);
+        let channel = cluster.channel_of(member, facts);
+        let status = match channel {
+            _ if !is_fresh => "invalid",
+            Some(channel) if channel.receiver != Receiver::Running || !channel.applier_running => {
+                "nonreplicating"
+            }
+            Some(channel) if channel.lag_s.is_some_and(|lag_s| lag_s > policy.lag_s) => "lag",
+            _ => "ok",
+        };
+        Some(Self { status, is_fresh, channel })
+    }
+}
+
+/// Returns the figures that an overview shows. `is_stalled` tells whether a replica receives nothing although
+/// it reports running replication.
+pub fn cluster_figures(
+    state: &State,
+    cluster: &Cluster,
+    live: &BTreeMap<ServerId, SharedLiveServer>,
+    is_stalled: impl Fn(&Member) -> bool,
+) -> pb::ClusterFigures {
+    let policy = state.policy_of(&cluster.id);
+    let (mut worst_lag_s, mut unhealthy_members, mut datacenters) = (None, 0, BTreeSet::new());
+    for member in cluster.members.values() {
+        let is_replica = cluster.primary.as_ref() != Some(&member.server);
+        let health =
+            live.get(&member.server).and_then(|live| MemberHealth::new(policy, cluster, member, live));
+        let health = health.filter(|health| health.is_fresh && !(is_replica && is_stalled(member)));
+        unhealthy_members += u32::from(health.as_ref().is_none_or(|health| health.status != "ok"));
+        let channel = health.filter(|_| is_replica).and_then(|health| health.channel);
+        let lag_s = channel.and_then(|channel| Some(channel.lag_s?.saturating_sub(channel.delay_s)));
+        worst_lag_s = worst_lag_s.max(lag_s);
+        datacenters.extend(member.datacenter.clone().or_else(|| state.datacenter_of(&member.address)));
+    }
+    pb::ClusterFigures {
+        cluster: cluster.id.0.clone(),
+        worst_lag_s,
+        datacenters: datacenters.into_iter().filter(|name| !name.is_empty()).collect(),
+        unhealthy_members,
+        conditionally_protected: matches!(cluster.durability, Durability::SemiSync { .. })
+            && cluster.may_start_writable().next().is_some(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{api::backend::LiveServer, core::samples, model::server::Flavor};
+
+    fn replica(number: u32, age_ms: u64, lag_s: u64, delay_s: u64) -> (ServerId, SharedLiveServer) {
+        let mut facts = samples::facts(Flavor::MySql, number);
+        (facts.channels[0].lag_s, facts.channels[0].delay_s) = (Some(lag_s), delay_s);
+        (samples::id(number), LiveServer { facts: Some((facts, age_ms)), last_attempt: None }.into())
+    }
+
+    #[test]
+    fn the_worst_lag_ignores_old_probes_configured_delays_and_stalled_replicas() {
+        let mut cluster = samples::cluster(Flavor::MySql, 4);
+        for (member, name) in cluster.members.values_mut().zip(["west", "east", "west"]) {
+            member.datacenter = Some(name.into());
+        }
+        let live = [replica(2, 0, 3, 0), replica(3, 0, 3_601, 3_600), replica(4, 60_000, 90, 0)].into();
+        let found = cluster_figures(&State::default(), &cluster, &live, |_| false);
+        assert_eq!(found.worst_lag_s, Some(3));
+        assert_eq!(found.datacenters, ["east", "west"]);
+        assert_eq!(found.unhealthy_members, 3, "one was never probed, one lags, and one is out of date");
+        let stalled = cluster_figures(&State::default(), &cluster, &live, |_| true);
+        assert_eq!((stalled.worst_lag_s, stalled.unhealthy_members), (None, 4));
+    }
+
+    #[test]
+    fn a_replica_that_an_overloaded_node_probes_less_often_stays_fresh() {
+        let (policy, cluster) = (Policy::default(), samples::cluster(Flavor::MySql, 2));
+        let (id, mut probed) = replica(2, policy.replica_probe_interval_ms * 4, 0, 0);
+        for (factor, status) in [(1, "invalid"), (2, "ok")] {
+            probed.replica_interval_factor = factor;
+            let health = MemberHealth::new(&policy, &cluster, &cluster.members[&id], &probed).unwrap();
+            assert_eq!(health.status, status);
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! The reads of the `Topology` service. A list takes the state's lock for one cluster at a time, and lets other
+//! requests run in between.
+
+use tokio::task::coop::consume_budget;
+use tonic::Status;
+
+use super::{
+    problems::{self, Scope},
+    stalled,
+};
+use crate::{
+    api::{
+        convert::{
+            cluster::{cluster_details, summary},
+            health::cluster_figures,
+        },
+        dispatcher::{Dispatcher, or_status},
+        lists::cluster_filter,
+        pages::PageRequest,
+    },
+    model::server::ClusterId,
+    proto::v1 as pb,
+};
+
+pub async fn list_clusters(
+    dispatcher: Dispatcher,
+    input: pb::ListClustersRequest,
+) -> Result<pb::ListClustersResponse, Status> {
+    let request = PageRequest::parse("clusters", input.page_size, &input.page_token)?;
+    let names: Vec<(Option<String>, ClusterId)> = dispatcher.read_state(|state| {
+        state.clusters.values().map(|cluster| (cluster.alias.clone(), cluster.id.clone())).collect()
+    });
+    let page = request.select(names, |(alias, id)| match alias {
+        Some(alias) => (false, alias.clone()),
+        None => (true, id.0.clone()),
+    });
+    let ids: Vec<ClusterId> = page.entries.into_iter().map(|(_, id)| id).collect();
+    let mut problems = problems::collect(&dispatcher, Scope::List(&ids), input.stale).await;
+    let mut response = pb::ListClustersResponse {
+        next_page_token: page.next_token,
+        total_size: page.total,
+        ..Default::default()
+    };
+    for id in &ids {
+        consume_budget().await;
+        append_cluster(&dispatcher, &input, id, problems.remove(&id.0).unwrap_or_default(), &mut response);
+    }
+    Ok(response)
+}
+
+/// Appends a cluster to each list that was requested, unless the cluster has been forgotten meanwhile.
+fn append_cluster(
+    dispatcher: &Dispatcher,
+    input: &pb::ListClustersRequest,
+    id: &ClusterId,
+    problems: Vec<pb::Problem>,
+    response: &mut pb::ListClustersResponse,
+) {
+    let live =
+        if input.whole || input.figures { dispatcher.backend.shared_live(id) } else { Default::default() };
+    let index = *dispatcher.backend.applied().borrow();
+    let now_ms = input.whole.then(|| dispatcher.backend.log_now_ms()).flatten().unwrap_or(0);
+    dispatcher.read_state(|state| {
+        let Some(cluster) = state.clusters.get(id) else { return };
+        response.clusters.push(summary(state, cluster, problems::codes(&problems)));
+        if input.figures {
+            let is_stalled = |member: &_| stalled::is_stalled(cluster, member, &problems);
+            response.figures.push(cluster_figures(state, cluster, &live, is_stalled));
+        }
+        if input.whole {
+            let details = cluster_details(state, cluster, &live, index, now_ms.max(state.log_time_ms));
+            response.whole.push(with_problems(details, problems));
+        }
+    });
+}
+
+fn with_problems(details: pb::Cluster, problems: Vec<pb::Problem>) -> pb::Cluster {
+    let mut cluster = pb::Cluster { problems, ..details };
+    stalled::correct_status(&mut cluster);
+    cluster
+}
+
+pub async fn get_cluster(
+    dispatcher: Dispatcher,
+    input: pb::GetClusterRequest,
+) -> Result<pb::Cluster, Status> {
+    let id =
+        dispatcher.read_state(|state| or_status(state.find_cluster(&input.cluster)).map(|c| c.id.clone()))?;
+    // Proxies poll each of their clusters with stale reads, which therefore cost no more than a list.
+    let scope = if input.stale { Scope::List(std::slice::from_ref(&id)) } else { Scope::Cluster(&id) };
+    let problems = problems::collect(&dispatcher, scope, input.stale).await.remove(&id.0).unwrap_or_default();
+    let live = dispatcher.backend.shared_live(&id);
+    let index = *dispatcher.backend.applied().borrow();
+    dispatcher.read_with_time(|state, now_ms| {
+        let cluster = or_status(state.find_cluster(&id.0))?;
+        Ok(with_problems(cluster_details(state, cluster, &live, index, now_ms), problems))
+    })
+}
+
+pub async fn list_problems(
+    dispatcher: Dispatcher,
+    input: pb::ListProblemsRequest,
+) -> Result<pb::ListProblemsResponse, Status> {
+    let request = PageRequest::parse("problems", input.page_size, &input.page_token)?;
+    let by_cluster = match dispatcher.read_state(|state| cluster_filter(state, &input.cluster))? {
+        Some(id) => problems::collect(&dispatcher, Scope::Cluster(&id), input.stale).await,
+        None => {
+            let ids: Vec<ClusterId> = dispatcher.read_state(|state| state.clusters.keys().cloned().collect());
+            problems::collect(&dispatcher, Scope::List(&ids), input.stale).await
+        }
+    };
+    let page = request.select(by_cluster.into_values().flatten().collect(), |problem: &pb::Problem| {
+        let pb::Problem { severity, cluster, code, server, .. } = problem;
+        (problems::rank(severity), cluster.clone(), code.clone(), server.clone())
+    });
+    Ok(pb::ListProblemsResponse {
+        problems: page.entries,
+        next_page_token: page.next_token,
+        total_size: page.total,
+    })
+}
