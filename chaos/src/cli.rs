@@ -7,6 +7,7 @@ use crate::{
     cost::Cost,
     demo::Demo,
     flavor::Flavor,
+    fleet::{self, FleetArgs, servers::ServeArgs},
     harness_error::HarnessError,
     install::{
         self,
@@ -100,6 +101,11 @@ enum ChaosCommand {
         #[arg(long, default_value_t = 45)]
         seconds: u64,
     },
+    /// Measure nodes that manage a large fleet of simulated servers (docs/benchmarks.md)
+    Fleet(FleetArgs),
+    /// Run one process of the simulated servers of `fleet`
+    #[command(hide = true)]
+    SimulatedServers(ServeArgs),
     /// Overload a node with streams, misbehaving clients and floods, and fail over meanwhile
     Load {
         #[command(flatten)]
@@ -153,9 +159,8 @@ pub struct EnvArgs {
     /// `replica_net_timeout` in seconds (the server's default is 60)
     #[arg(long)]
     net_timeout: Option<u32>,
-    /// Build and use the release profile
-    #[arg(long)]
-    release: bool,
+    #[command(flatten)]
+    build: Build,
 }
 
 impl EnvArgs {
@@ -176,10 +181,6 @@ impl EnvArgs {
             settings,
             ..TopologySpec::default()
         }
-    }
-
-    fn build(&self) -> Build {
-        Build { release: self.release }
     }
 }
 
@@ -241,6 +242,8 @@ fn dispatch(verb: ChaosCommand) -> Result<u8> {
             let load = Load { flavor, nodes, shape, watchers, during, product };
             run_interruptible(&run, load.run(&run))
         }
+        ChaosCommand::Fleet(args) => fleet::command(&args),
+        ChaosCommand::SimulatedServers(args) => fleet::servers::serve(&args),
         ChaosCommand::Sim(args) => sim::run(&args),
         ChaosCommand::Mutants(args) => mutants::run(&args),
         ChaosCommand::Case(args) => cases::run(&args),
@@ -251,7 +254,7 @@ fn dispatch(verb: ChaosCommand) -> Result<u8> {
 
 /// Builds the binary and installs the servers for `up`, `demo`, `cost` and `load`.
 fn prepare_demo(args: &EnvArgs) -> Result<(Demo, RunDir)> {
-    let product = args.build().make()?;
+    let product = args.build.make()?;
     let flavor = args.flavor.unwrap_or(Flavor::Mysql);
     prepare(&[flavor], false)?;
     Ok((Demo { flavor, nodes: args.nodes, shape: args.shape(), product }, RunDir::create(false)?))

@@ -29,7 +29,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(20);
 const FRESH_FOR_MS: u64 = 2_000;
 const BLOCK_FOR_MS: u64 = 1_800_000;
 
-/// Collects all evidence. The clients must have stopped.
+/// Collects all evidence about the current cluster. The clients must have stopped.
 pub async fn evidence(env: &TestEnv<'_>, acks: &[Ack]) -> Result<Evidence> {
     let topology = &env.topology;
     let (group, policy) = (&env.group, policy(&env.group).await);
@@ -38,8 +38,11 @@ pub async fn evidence(env: &TestEnv<'_>, acks: &[Ack]) -> Result<Evidence> {
     let states = states(group).await;
     let commits = commits(topology)?;
     let statements = topology.server(1).keeps_general_log().then(|| statements(topology)).transpose()?;
+    let others = other_clusters(env).await?;
+    let is_own = |object: &Value| !others.contains(&object["cluster"]);
     let recoveries = list(group, &["recoveries", "--limit", "1000"]).await;
-    let events = events(group).await;
+    let recoveries = recoveries.map(|all| all.into_iter().filter(is_own).collect());
+    let events = events_where(group, is_own).await;
     // Last, because the group may react to a primary that is started again.
     let held = rows_by_server(env).await?;
     let running = topology.servers.iter().filter(|server| server.is_running());
@@ -64,6 +67,17 @@ pub async fn evidence(env: &TestEnv<'_>, acks: &[Ack]) -> Result<Evidence> {
         fresh_for_ms: setting("verdict_fresh_for_ms", FRESH_FOR_MS),
         block_for_ms: setting("block_for_ms", BLOCK_FOR_MS),
     })
+}
+
+/// Returns the ids of the run's clusters other than the current one.
+async fn other_clusters(env: &TestEnv<'_>) -> Result<Vec<Value>> {
+    let mut ids = Vec::new();
+    for topology in env.topologies().skip(1) {
+        let cluster = query_any_node(&env.group, &["topology", &topology.server(1).address()]).await;
+        let id = cluster.map(|mut cluster| cluster["cluster"].take()).filter(Value::is_string);
+        ids.push(id.context("no node returned the id of a cluster")?);
+    }
+    Ok(ids)
 }
 
 fn to_write(ack: &Ack) -> Write {
@@ -96,7 +110,8 @@ async fn revive(server: &Server, env: &TestEnv<'_>) -> Result<()> {
     server.wait_until_responding().await
 }
 
-async fn ids(server: &Server) -> Result<BTreeSet<i64>> {
+/// Returns the ids of the clients' rows on a server.
+pub async fn ids(server: &Server) -> Result<BTreeSet<i64>> {
     let column = server.root(QUERY_TIMEOUT).column("SELECT id FROM app.writes").await?;
     Ok(column.iter().filter_map(|id| id.parse().ok()).collect())
 }
@@ -144,12 +159,16 @@ async fn query_any_node(group: &Group, args: &[&str]) -> Option<Value> {
 
 /// Returns all events, or `None` if no node responds.
 pub async fn events(group: &Group) -> Option<Vec<Event>> {
+    events_where(group, |_| true).await
+}
+
+async fn events_where(group: &Group, is_wanted: impl Fn(&Value) -> bool) -> Option<Vec<Event>> {
     let from_leader = if group.has_majority() { group.events().await.ok() } else { None };
     let values = match from_leader {
         Some(values) => values,
         None => group.stale_events().await.ok()?,
     };
-    Some(values.iter().filter_map(Event::read).collect())
+    Some(values.iter().filter(|value| is_wanted(value)).filter_map(Event::read).collect())
 }
 
 /// Returns the state that each running node reports, after waiting for all of them to reach the same log

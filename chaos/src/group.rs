@@ -186,12 +186,12 @@ impl Group {
         settled.await.with_context(|| format!("last response: {last}"))
     }
 
-    /// Waits until the group reports this durability mode for the only cluster.
+    /// Waits until the group reports this durability mode for every cluster.
     pub async fn wait_durability(&self, mode: &str) -> Result<()> {
         let what = format!("the cluster's durability to be {mode}");
         wait::every(Duration::from_millis(50), &what, READY_WITHIN, async || {
             let clusters = self.json(&["clusters"]).await.ok()?;
-            (clusters[0]["durability"] == mode).then_some(())
+            clusters.as_array()?.iter().all(|cluster| cluster["durability"] == mode).then_some(())
         })
         .await
     }
@@ -214,7 +214,7 @@ impl Group {
 
     /// Returns all recoveries, newest first.
     pub async fn recoveries(&self) -> Result<Vec<Recovery>> {
-        let list = self.json(&["recoveries"]).await?;
+        let list = self.json(&["recoveries", "--limit", "500"]).await?;
         let text = |v: &Value| {
             v.as_str().map_or_else(|| if v.is_null() { String::new() } else { v.to_string() }, str::to_string)
         };

@@ -24,15 +24,36 @@ pub struct Judgement {
     pub findings: Vec<Finding>,
 }
 
-/// Stops the clients and completes the record.
+/// Stops the clients and completes the record. Every cluster is judged, and the judgement of the current one is
+/// returned.
 pub async fn judge(env: &mut TestEnv<'_>) -> Result<Judgement> {
-    let acks = env.take_client()?.stop().await;
+    let mut acks_by_cluster = Vec::new();
+    for _ in 0..env.cluster_count() {
+        acks_by_cluster.push(env.take_client()?.stop().await);
+        env.next_cluster();
+    }
+    let mut judgements = Vec::new();
+    for acks in &acks_by_cluster {
+        let earlier_violations = env.record.violations.len();
+        judgements.push(judge_cluster(env, acks).await?);
+        if acks_by_cluster.len() > 1 {
+            let suffix = format!(" (in the cluster of {})", env.topology.server(1).address());
+            env.record.violations[earlier_violations..].iter_mut().for_each(|text| text.push_str(&suffix));
+        }
+        env.next_cluster();
+    }
+    let judgement = judgements.swap_remove(0);
+    env.read_event_times(judgement.evidence.events.as_deref().unwrap_or_default());
+    Ok(judgement)
+}
+
+async fn judge_cluster(env: &mut TestEnv<'_>, acks: &[Ack]) -> Result<Judgement> {
     if matches!(env.record.outcome, Outcome::Failed | Outcome::RigFailed) {
-        env.primary = primary_after_failure(env, &acks).await;
+        env.primary = primary_after_failure(env, acks).await;
     }
     // Check this first, because collecting the evidence restarts a dead primary.
     check_single_writer(env).await;
-    let evidence = gather::evidence(env, &acks).await?;
+    let evidence = gather::evidence(env, acks).await?;
     fill_record(env, &evidence);
     check_recoveries(env, &evidence);
     let findings = check::all(&evidence);
@@ -51,7 +72,9 @@ pub async fn judge(env: &mut TestEnv<'_>) -> Result<Judgement> {
 /// the last write.
 async fn primary_after_failure(env: &TestEnv<'_>, acks: &[Ack]) -> usize {
     let clusters = env.group.json(&["--stale", "clusters"]).await.unwrap_or_default();
-    let recorded = env.topology.servers.iter().find(|server| clusters[0]["primary"] == server.address());
+    let is_primary =
+        |address: &str| clusters.as_array().into_iter().flatten().any(|c| c["primary"] == address);
+    let recorded = env.topology.servers.iter().find(|server| is_primary(&server.address()));
     match recorded.filter(|server| server.is_running()) {
         Some(server) => server.number,
         None => acks.last().map_or(env.primary, |ack| ack.server),
@@ -74,15 +97,14 @@ pub async fn report_open_operations(env: &mut TestEnv<'_>) {
     env.record.violations.extend(open.iter().map(|o| format!("operation {} did not finish: {o}", o["id"])));
 }
 
-/// Stores the timings and the write counts in the run's record.
+/// Adds a cluster's write counts to the run's record.
 fn fill_record(env: &mut TestEnv<'_>, evidence: &Evidence) {
-    env.read_event_times(evidence.events.as_deref().unwrap_or_default());
     let record = &mut env.record;
-    record.acked_writes = evidence.acks.len();
-    record.double_primary_ms = round(one_writer::overlap_by_acks(evidence));
-    record.double_binlog_ms = round(one_writer::overlap_by_binlogs(evidence));
-    record.lost_acked_writes = lost::lost(evidence).len();
-    record.stray_acked_writes = lost::count_stray_writes(evidence);
+    record.acked_writes += evidence.acks.len();
+    record.double_primary_ms += round(one_writer::overlap_by_acks(evidence));
+    record.double_binlog_ms += round(one_writer::overlap_by_binlogs(evidence));
+    record.lost_acked_writes += lost::lost(evidence).len();
+    record.stray_acked_writes += lost::count_stray_writes(evidence);
     record.node_rss_mib = evidence.usage.values().map(|usage| usage.rss_kib / 1024).max().unwrap_or(0);
 }
 
@@ -96,7 +118,7 @@ fn check_recoveries(env: &mut TestEnv<'_>, evidence: &Evidence) {
     // The checks that need the recoveries report that they could not run.
     let Some(recoveries) = &evidence.recoveries else { return };
     let record = &mut env.record;
-    record.recoveries = recoveries.len();
+    record.recoveries += recoveries.len();
     for recovery in recoveries {
         let (id, state) = (&recovery["id"], recovery["state"].as_str().unwrap_or_default());
         if !matches!(state, "succeeded" | "failed" | "cancelled") {

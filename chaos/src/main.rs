@@ -14,6 +14,7 @@ mod cost;
 mod demo;
 mod evidence_level;
 mod flavor;
+mod fleet;
 mod gather;
 mod group;
 mod harness_error;

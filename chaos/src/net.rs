@@ -4,6 +4,7 @@
 //! Namespaces need no root if the kernel allows user namespaces; the harness then re-executes itself under
 //! `unshare`.
 
+pub mod delay;
 pub mod firewall;
 pub mod reexec;
 
@@ -15,6 +16,7 @@ use crate::{
     wait,
 };
 use anyhow::Result;
+use delay::Delay;
 use rand::Rng;
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use std::path::PathBuf;
@@ -58,9 +60,12 @@ pub struct Net {
     namespaces: bool,
     next_host: AtomicU8,
     next_port: AtomicU16,
+    delay: Option<Delay>,
 }
 
 const BRIDGE: &str = "qbr0";
+/// The harness's own address on the bridge.
+const GATEWAY: &str = "10.77.0.1";
 
 impl Net {
     /// Returns a network in which everything runs on 127.0.0.1.
@@ -68,7 +73,7 @@ impl Net {
         // Below the kernel's ephemeral range, so that no outgoing connection takes the port of a server that
         // is down.
         let first = rand::rng().random_range(10_000..28_000);
-        Net { namespaces: false, next_host: AtomicU8::new(0), next_port: AtomicU16::new(first) }
+        Net { namespaces: false, next_host: AtomicU8::new(0), next_port: AtomicU16::new(first), delay: None }
     }
 
     /// Creates a bridge in this process's network namespace, which must be a private one (see `reexec`).
@@ -78,10 +83,23 @@ impl Net {
         // The bridge is reused by later runs, and disappears with the namespace.
         if process::run(&ip, &["link", "show", BRIDGE]).is_err() {
             process::run(&ip, &["link", "add", BRIDGE, "type", "bridge"])?;
-            process::run(&ip, &["addr", "add", "10.77.0.1/24", "dev", BRIDGE])?;
+            process::run(&ip, &["addr", "add", &format!("{GATEWAY}/24"), "dev", BRIDGE])?;
             process::run(&ip, &["link", "set", BRIDGE, "up"])?;
         }
-        Ok(Net { namespaces: true, next_host: AtomicU8::new(10), next_port: AtomicU16::new(0) })
+        Ok(Net { namespaces: true, next_host: AtomicU8::new(10), next_port: AtomicU16::new(0), delay: None })
+    }
+
+    /// Gives all hosts that are allocated from now on a round trip of `rtt` to each other. The harness and its
+    /// clients reach every host without delay.
+    pub fn with_delay(self, rtt: Duration) -> Result<Net> {
+        Ok(Net { delay: Some(Delay::between_hosts(rtt, BRIDGE)?), ..self })
+    }
+
+    /// Places a host in a datacenter. Packets within a datacenter are not delayed.
+    pub fn place(&self, host: &NetHost, datacenter: usize) {
+        if let Some(delay) = &self.delay {
+            delay.place(host.ip, datacenter);
+        }
     }
 
     /// Allocates a host for one process.
@@ -116,11 +134,17 @@ impl Net {
         process::run(&ip, &["link", "set", &outer, "master", BRIDGE, "up"])?;
         let inside = format!("--net=/proc/{pid}/ns/net");
         let ip_program = ip.display().to_string();
-        for args in [
-            vec!["addr", "add", &format!("10.77.0.{host}/24"), "dev", "eth0"],
+        // With a delay, a host has no neighbors and sends everything through the harness's namespace.
+        let subnet = format!("10.77.0.{host}/{}", if self.delay.is_some() { 32 } else { 24 });
+        let mut commands = vec![
+            vec!["addr", "add", &subnet, "dev", "eth0"],
             vec!["link", "set", "eth0", "up"],
             vec!["link", "set", "lo", "up"],
-        ] {
+        ];
+        if self.delay.is_some() {
+            commands.push(vec!["route", "add", "default", "via", GATEWAY, "dev", "eth0", "onlink"]);
+        }
+        for args in commands {
             let mut all = vec![inside.as_str(), ip_program.as_str()];
             all.extend(args);
             process::run("nsenter", &all)?;

@@ -29,6 +29,8 @@ pub struct NodeSpec {
     pub servers_tls: bool,
     /// Whether to configure an HTTP port, which old releases do not support.
     pub http: bool,
+    /// The round trip between the nodes, if the network is delayed. It selects the profile.
+    pub rtt: Option<Duration>,
     /// Extra environment variables.
     pub env: Vec<(String, String)>,
 }
@@ -42,6 +44,7 @@ impl NodeSpec {
             tls: false,
             servers_tls: false,
             http: false,
+            rtt: None,
             env: Vec::new(),
         }
     }
@@ -49,6 +52,9 @@ impl NodeSpec {
 
 /// The group's name in every node's configuration file.
 const GROUP: &str = "chaos";
+
+/// The round trip from which the manual recommends the profile `wan`.
+const WAN_FROM: Duration = Duration::from_millis(10);
 
 /// A node of the group.
 pub struct Node {
@@ -166,9 +172,10 @@ impl Node {
         };
         let Node { id, host: place, node_port, client_port, dir, .. } = self;
         let (ip, dir) = (place.ip, dir.display());
+        let profile = if self.spec.rtt.is_some_and(|rtt| rtt >= WAN_FROM) { "wan" } else { "lan" };
         let (servers, replication) = (QUORATE.user, REPL.user);
         Ok(format!(
-            "node_id = {id}\ngroup = \"{GROUP}\"\ndata_dir = \"{dir}/data\"\nprofile = \"lan\"\n\n\
+            "node_id = {id}\ngroup = \"{GROUP}\"\ndata_dir = \"{dir}/data\"\nprofile = \"{profile}\"\n\n\
              [listen]\nnode = \"{ip}:{node_port}\"\nclient = \"{ip}:{client_port}\"\n{http}\n\
              [tls]\n{tls}\n\
              [servers]\nuser = \"{servers}\"\npassword_file = \"{dir}/servers.password\"\n{servers_tls}\n\
@@ -203,6 +210,11 @@ impl Node {
     /// Returns the HTTP address, which is served only if the run enables HTTP.
     pub fn http_endpoint(&self) -> String {
         format!("{}:{}", self.host.ip, self.http_port)
+    }
+
+    /// Returns the port on which other nodes connect.
+    pub fn node_port(&self) -> u16 {
+        self.node_port
     }
 
     /// Returns the address for other nodes.
@@ -248,6 +260,11 @@ impl Node {
     /// Marks the node as no longer a member, so that the harness stops querying it.
     pub fn leave(&self) {
         self.has_left.store(true, Ordering::Relaxed);
+    }
+
+    /// Undoes [`Node::leave`].
+    pub fn come_back(&self) {
+        self.has_left.store(false, Ordering::Relaxed);
     }
 
     /// Deletes the data directory, as a lost disk would. The harness stops querying the node.

@@ -2,6 +2,7 @@
 
 use crate::{harness_error::harness_failure, paths, process};
 use anyhow::Result;
+use clap::Args;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -23,29 +24,47 @@ pub struct Product {
     pub program: PathBuf,
     /// Short commit, `-dirty` appended when the checkout has changes.
     pub commit: String,
-    /// `debug` or `release`.
+    /// `debug`, `perf` or `release`.
     pub profile: &'static str,
 }
 
 /// The build options of the binary.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Args, Clone, Copy, Debug, Default)]
 pub struct Build {
-    /// Whether to use the release profile.
-    pub release: bool,
+    /// Build and use the release profile
+    #[arg(long)]
+    release: bool,
+    /// Build and use the profile `perf`, which is optimized but rebuilds faster than a release
+    #[arg(long, conflicts_with = "release")]
+    perf: bool,
 }
 
 impl Build {
+    /// Returns whether the binary is optimized, and therefore has no pause points.
+    pub fn is_optimized(self) -> bool {
+        self.release || self.perf
+    }
+
+    /// Returns the name of the profile's directory under `target/`.
+    fn profile(self) -> &'static str {
+        match self {
+            Build { release: true, .. } => "release",
+            Build { perf: true, .. } => "perf",
+            _ => "debug",
+        }
+    }
+
     /// Builds the binary and copies it aside, so that a later build does not replace it while it runs.
     pub fn make(self) -> Result<Product> {
         if std::env::var_os(BINARY_VARIABLE).is_some() {
             return self.existing();
         }
-        let profile = if self.release { "release" } else { "debug" };
+        let profile = self.profile();
         let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
         let mut command = Command::new(cargo);
         command.args(["build", "--quiet", "--bin", "quorate"]).current_dir(paths::root());
-        if self.release {
-            command.arg("--release");
+        if self.is_optimized() {
+            command.args(["--profile", profile]);
         }
         let status = command.status()?;
         if !status.success() {
@@ -77,13 +96,13 @@ impl Build {
         if !program.exists() {
             return Err(harness_failure(format!("{} was not built", program.display())));
         }
-        let profile = if self.release { "release" } else { "debug" };
+        let profile = self.profile();
         let commit = std::fs::read_to_string(program.with_extension("commit"));
         Ok(Product { commit: commit.unwrap_or_else(|_| "unknown".into()), program, profile })
     }
 
     fn program(self) -> PathBuf {
-        let profile = if self.release { "release" } else { "debug" };
+        let profile = self.profile();
         paths::runs().join("bin").join(format!("quorate-{profile}"))
     }
 }

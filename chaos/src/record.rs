@@ -82,6 +82,8 @@ pub struct Record {
     pub evidence: EvidenceLevel,
     /// Whether the nodes had TLS on both ports.
     pub tls: bool,
+    /// The round trip between hosts, if the network was delayed.
+    pub rtt_ms: Option<u64>,
     /// Checks that could not run, and why. Any entry fails the run.
     pub unchecked: Vec<String>,
     /// Observations that are not violations.
@@ -124,6 +126,7 @@ impl Record {
             profile: String::new(),
             evidence: EvidenceLevel::Full,
             tls: false,
+            rtt_ms: None,
             unchecked: Vec::new(),
             notes: Vec::new(),
             node_rss_mib: 0,

@@ -42,6 +42,10 @@ pub struct RunOptions {
     pub tls: bool,
     /// How long a scenario of variable length runs, instead of its default.
     pub duration: Option<Duration>,
+    /// The round trip between any two hosts, if the network is delayed.
+    pub rtt: Option<Duration>,
+    /// Number of clusters in a test case that spans datacenters.
+    pub clusters: usize,
 }
 
 /// The parameters of one run.
@@ -56,6 +60,9 @@ pub struct Plan<'a> {
 
 /// A run that takes longer than this is considered hung.
 const RUN_WITHIN: Duration = Duration::from_secs(300);
+
+/// The round trip between datacenters, unless `--rtt` is given.
+const DATACENTER_RTT: Duration = Duration::from_millis(40);
 
 /// Runs a scenario `runs` times per flavor. The exit code is 0 only if every run had an expected outcome.
 pub async fn run(run_dir: &RunDir, options: &RunOptions, test_case: TestCase, runs: u64) -> Result<u8> {
@@ -264,7 +271,16 @@ async fn execute(
 ) -> Result<()> {
     let (options, test_case) = (plan.options, plan.test_case);
     let install = first_server(plan)?;
-    let net = if reexec::is_inside() { Net::namespaces()? } else { Net::loopback() };
+    let rtt = options.rtt.or(test_case.spans_datacenters().then_some(DATACENTER_RTT));
+    let net = match (reexec::is_inside(), rtt) {
+        (true, None) => Net::namespaces()?,
+        (true, Some(rtt)) => Net::namespaces()?.with_delay(rtt)?,
+        (false, None) => Net::loopback(),
+        (false, Some(_)) => {
+            return Err(HarnessError::Skipped("a network delay needs namespaces".into()).into());
+        }
+    };
+    record.rtt_ms = rtt.map(|rtt| rtt.as_millis() as u64);
     if test_case.needs_maxscale() && crate::scenario::maxscale().is_none() {
         return Err(HarnessError::Skipped("QUORATE_MAXSCALE is not set to a MaxScale program".into()).into());
     }
@@ -288,7 +304,10 @@ async fn execute(
     if test_case.needs_preload() {
         variables.push((preload::PRELOAD.to_string(), preload::library().display().to_string()));
     }
-    let shape = test_case.shape(&options.shape, &record.variant);
+    let mut shape = test_case.shape(&options.shape, &record.variant);
+    if test_case.spans_datacenters() {
+        shape.clusters = options.clusters;
+    }
     let setup = Setup {
         run_dir,
         install: &install,
@@ -299,6 +318,7 @@ async fn execute(
             tls: options.tls,
             servers_tls: shape.settings.tls == Tls::Used,
             http: test_case.needs_http(),
+            rtt,
             env: variables,
         },
         shape,

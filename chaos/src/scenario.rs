@@ -11,6 +11,7 @@ mod binlog_server;
 mod catch_up;
 mod clocks;
 mod concurrent_operations;
+mod datacenter_loss;
 mod datacenters;
 mod desired_state;
 mod disks;
@@ -73,6 +74,7 @@ const MODULES: &[&[Scenario]] = &[
     observed::ALL,
     harmless_partitions::ALL,
     partitions::ALL,
+    datacenter_loss::ALL,
     replica_faults::ALL,
     members::ALL,
     upgrade::ALL,
@@ -150,6 +152,8 @@ pub struct Needs {
     pub maxscale: bool,
     /// Both versions of `ServerVersion::upgrade_path`. The servers start on the older one.
     pub server_upgrade: bool,
+    /// Several clusters, and a network delay between datacenters.
+    pub datacenters: bool,
 }
 
 impl Scenario {
@@ -167,6 +171,7 @@ impl Scenario {
                 previous: false,
                 maxscale: false,
                 server_upgrade: false,
+                datacenters: false,
             },
             guarantees: Guarantees { lossless: false, may_overlap: false },
             flavor: None,
@@ -195,6 +200,12 @@ impl Scenario {
     pub const fn in_namespaces(mut self) -> Scenario {
         self.needs.namespaces = true;
         self
+    }
+
+    /// Runs as many clusters as `--clusters` says, in namespaces and with a network delay.
+    pub const fn across_datacenters(mut self) -> Scenario {
+        self.needs.datacenters = true;
+        self.in_namespaces()
     }
 
     /// Lets the scenario hold the leader at a recovery step. The first word of the variant names the pause

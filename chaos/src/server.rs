@@ -63,7 +63,7 @@ impl Server {
         port: u16,
         data: PathBuf,
     ) -> Result<Server> {
-        let socket = run.sockets().join(format!("{port}-{number}.sock"));
+        let socket = run.sockets().join(format!("{}-{port}.sock", host.ip));
         let log = data.with_extension("log");
         let server = Server {
             number,

@@ -81,6 +81,11 @@ impl TestCase {
         }
     }
 
+    /// Returns whether the case runs several clusters across datacenters.
+    pub fn spans_datacenters(self) -> bool {
+        matches!(self, TestCase::Scenario(scenario) if scenario.needs.datacenters)
+    }
+
     /// Returns whether the binary must have pause points.
     pub fn needs_pause_points(self) -> bool {
         match self {

@@ -21,7 +21,9 @@ use crate::{
     watch::Watch,
 };
 use anyhow::{Context, Result, anyhow};
+use futures::future::try_join_all;
 use rand::{Rng, SeedableRng, rngs::StdRng};
+use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -61,7 +63,18 @@ pub struct Guarantees {
     pub may_overlap: bool,
 }
 
+/// A cluster that is not the current one. The fields mean the same as in [`TestEnv`].
+struct OtherCluster {
+    topology: Topology,
+    client: Option<Client>,
+    watch: Option<Watch>,
+    primary: usize,
+}
+
 /// The test environment of one run.
+///
+/// Most runs have one cluster. If there are several, the fields and methods are about the current one, and
+/// [`TestEnv::next_cluster`] moves on.
 pub struct TestEnv<'a> {
     /// This process's directory.
     pub run_dir: &'a RunDir,
@@ -103,6 +116,7 @@ pub struct TestEnv<'a> {
     pub actions: Vec<(f64, String)>,
     /// How long a scenario of variable length runs.
     pub duration: Duration,
+    other_clusters: VecDeque<OtherCluster>,
 }
 
 /// Timeout of a recovery. It is generous, because the tests assert results and not durations.
@@ -129,9 +143,14 @@ impl<'a> TestEnv<'a> {
         } = setup;
         let flavor: Flavor = install.flavor;
         record.server_options = options::of_first_primary(flavor, &shape.settings);
-        let topology = Topology::start(run_dir, install, net, &shape, &name)
-            .await
-            .context(HarnessError::Failed(format!("the {flavor} topology did not start")))?;
+        let further = (2..=shape.clusters).map(|number| format!("{name}-c{number}"));
+        let names: Vec<String> = [name.clone()].into_iter().chain(further).collect();
+        let mut topologies =
+            try_join_all(names.iter().map(|name| Topology::start(run_dir, install, net, &shape, name)))
+                .await
+                .context(HarnessError::Failed(format!("the {flavor} topology did not start")))?;
+        let topology = topologies.remove(0);
+        let other_cluster = |topology| OtherCluster { topology, client: None, watch: None, primary: 1 };
         let group = Group::start(run_dir, net, node_spec, nodes, &name).await?;
         let meter = Meter::start(&group);
         let mut env = TestEnv {
@@ -155,6 +174,7 @@ impl<'a> TestEnv<'a> {
             thawed: Vec::new(),
             actions: Vec::new(),
             duration: Duration::ZERO,
+            other_clusters: topologies.into_iter().map(other_cluster).collect(),
         };
         env.get_ready(test_case).await?;
         Ok(env)
@@ -165,10 +185,34 @@ impl<'a> TestEnv<'a> {
         if let Some(test_case) = test_case {
             test_case.prepare(self).await.context("preparing the servers before discovery")?;
         }
-        // Discover through a random server. Starting at a replica shows that discovery goes both up and down.
-        let seed_address =
-            self.topology.servers[self.rng.random_range(0..self.topology.servers.len())].address();
-        self.group.discover(&self.topology, &seed_address).await.context("the topology was not adopted")?;
+        for _ in 0..self.cluster_count() {
+            // Discover through a random server. Starting at a replica shows that discovery goes both up and
+            // down.
+            let seed_address =
+                self.topology.servers[self.rng.random_range(0..self.topology.servers.len())].address();
+            self.group
+                .discover(&self.topology, &seed_address)
+                .await
+                .context("the topology was not adopted")?;
+            self.next_cluster();
+        }
+        for _ in 0..self.cluster_count() {
+            self.start_clients().await?;
+            self.next_cluster();
+        }
+        for _ in 0..self.cluster_count() {
+            wait::until("the client's first 100 writes", Duration::from_secs(30), async || {
+                (self.client().count() >= 100).then_some(())
+            })
+            .await?;
+            self.next_cluster();
+        }
+        // Let the fault fall at a random point of the nodes' probe cycle.
+        tokio::time::sleep(Duration::from_millis(self.rng.random_range(0..1000))).await;
+        Ok(())
+    }
+
+    async fn start_clients(&mut self) -> Result<()> {
         if self.semi_sync {
             // Until the group knows about semi-sync, a recovery would follow the rules for asynchronous
             // replication.
@@ -180,13 +224,26 @@ impl<'a> TestEnv<'a> {
         }
         self.client = Some(Client::start(&self.topology, self.evidence_level));
         self.watch = Some(Watch::start(&self.topology, self.evidence_level));
-        wait::until("the client's first 100 writes", Duration::from_secs(30), async || {
-            (self.client().count() >= 100).then_some(())
-        })
-        .await?;
-        // Let the fault fall at a random point of the nodes' probe cycle.
-        tokio::time::sleep(Duration::from_millis(self.rng.random_range(0..1000))).await;
         Ok(())
+    }
+
+    pub fn cluster_count(&self) -> usize {
+        1 + self.other_clusters.len()
+    }
+
+    /// Returns the topologies of all clusters, starting with the current one.
+    pub fn topologies(&self) -> impl Iterator<Item = &Topology> {
+        [&self.topology].into_iter().chain(self.other_clusters.iter().map(|other| &other.topology))
+    }
+
+    /// Makes the next cluster the current one. After the last comes the first again.
+    pub fn next_cluster(&mut self) {
+        let Some(mut other) = self.other_clusters.pop_front() else { return };
+        std::mem::swap(&mut self.topology, &mut other.topology);
+        std::mem::swap(&mut self.client, &mut other.client);
+        std::mem::swap(&mut self.watch, &mut other.watch);
+        std::mem::swap(&mut self.primary, &mut other.primary);
+        self.other_clusters.push_back(other);
     }
 
     /// Waits until the primary has the group's ownership marker, so that timings are not measured right after
@@ -394,7 +451,8 @@ impl<'a> TestEnv<'a> {
         Ok(())
     }
 
-    async fn is_quarantined(&self, server: &Server) -> bool {
+    /// Returns whether the group has quarantined a server.
+    pub async fn is_quarantined(&self, server: &Server) -> bool {
         let address = server.address();
         let events = self.group.events().await.unwrap_or_default();
         events.iter().any(|e| e["kind"] == "quarantined" && e["server"] == address.as_str())

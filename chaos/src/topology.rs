@@ -25,6 +25,8 @@ pub struct TopologySpec {
     pub channel: &'static str,
     /// Options of every server.
     pub settings: Settings,
+    /// Number of topologies like this one that run at the same time.
+    pub clusters: usize,
 }
 
 impl Default for TopologySpec {
@@ -35,6 +37,7 @@ impl Default for TopologySpec {
             heartbeat: Duration::from_millis(500),
             channel: "",
             settings: Settings::default(),
+            clusters: 1,
         }
     }
 }
@@ -67,11 +70,11 @@ pub struct Topology {
 const READY_WITHIN: Duration = Duration::from_secs(60);
 
 impl Topology {
-    /// Scales an interval chosen for four servers to this topology. All servers apply every write on the same
+    /// Scales an interval chosen for four servers to this run. All servers apply every write on the same
     /// cores, and even idle servers cost CPU, so twenty servers at the rate meant for four would starve the
     /// nodes on a slow machine.
     pub fn scale_interval(&self, interval: Duration) -> Duration {
-        interval * (self.servers.len().saturating_sub(1) / 2).max(1) as u32
+        interval * ((self.servers.len() * self.spec.clusters).saturating_sub(1) / 2).max(1) as u32
     }
 
     /// Starts servers and replication; returns when every replica's threads run and the roles are set.

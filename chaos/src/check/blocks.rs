@@ -15,7 +15,7 @@ pub fn check(evidence: &Evidence) -> Verdict {
         recoveries.iter().find(of_event).is_some_and(|r| r["kind"] == "failover")
     };
     let mut violations = Vec::new();
-    // A run has one cluster and repairs one class of failure, so there is at most one block at a time.
+    // The evidence is about one cluster and one class of failure, so there is at most one block at a time.
     // Holds the id of the recovery that set the block, and the log time at which the block expires.
     let mut block: Option<(u64, u64)> = None;
     for event in events {

@@ -31,7 +31,7 @@ pub struct CommonRunArgs {
     /// Keep data directories and logs under target/chaos/
     #[arg(long)]
     pub keep: bool,
-    /// How much evidence to collect [default: full; light with --release]
+    /// How much evidence to collect [default: full; light with --release or --perf]
     #[arg(long)]
     pub evidence: Option<EvidenceLevel>,
     /// Disable TLS on the nodes' ports
@@ -40,12 +40,19 @@ pub struct CommonRunArgs {
     /// How long a scenario of variable length runs (random-maintenance: 300 by default)
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub seconds: Option<u64>,
+    /// Round trip between any two hosts, each a node or a server [default: none; 40 for datacenter-*]
+    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..=1000))]
+    pub rtt: Option<u64>,
+    /// Number of clusters in the scenarios datacenter-*
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(2..=50))]
+    pub clusters: u8,
 }
 
 impl CommonRunArgs {
     /// Returns the run options that these arguments select.
     pub fn options(&self) -> RunOptions {
-        let evidence_level = if self.stage.release { EvidenceLevel::Light } else { EvidenceLevel::Full };
+        let evidence_level =
+            if self.stage.build.is_optimized() { EvidenceLevel::Light } else { EvidenceLevel::Full };
         let evidence_level = self.evidence.unwrap_or(evidence_level);
         let mut shape = self.stage.shape();
         shape.settings.general_log = evidence_level == EvidenceLevel::Full;
@@ -55,10 +62,12 @@ impl CommonRunArgs {
             seed: self.seed.unwrap_or_else(|| rand::random_range(0..1_000_000)),
             json: self.json.clone(),
             shape,
-            build: self.stage.build(),
+            build: self.stage.build,
             evidence_level,
             tls: !self.plaintext,
             duration: self.seconds.map(Duration::from_secs),
+            rtt: self.rtt.map(Duration::from_millis),
+            clusters: self.clusters.into(),
         }
     }
 }
@@ -90,8 +99,9 @@ pub fn run(args: &RunArgs) -> Result<u8> {
     super::run_interruptible(&run_dir, runner::run(&run_dir, &options, test_case, args.runs))
 }
 
-/// Builds and installs everything while the network is available. If `partitions` is set, it then re-executes
-/// the command in a new namespace and does not return; if that is impossible, it returns the reason.
+/// Builds and installs everything while the network is available. For partitions or a network delay, it then
+/// re-executes the command in a new namespace and does not return; if that is impossible, it returns the
+/// reason.
 pub fn prepare_runs(
     options: &RunOptions,
     pause_points: bool,
@@ -100,11 +110,12 @@ pub fn prepare_runs(
     if reexec::is_inside() {
         return Ok(None);
     }
-    if pause_points && options.build.release {
+    if pause_points && options.build.is_optimized() {
         return Err(harness_failure(
-            "a release build has no pause points: run this scenario without --release",
+            "an optimized build has no pause points: run this scenario without --release or --perf",
         ));
     }
+    let partitions = partitions || options.rtt.is_some();
     options.build.make()?;
     preload::make()?;
     prepare(&options.flavors, partitions)?;

@@ -54,7 +54,7 @@ fn sample(node: &Node, peaks: &Mutex<BTreeMap<u64, Usage>>) {
 }
 
 /// Returns the total size of the files under `dir`, ignoring files that disappear meanwhile.
-fn size(dir: &Path) -> u64 {
+pub fn size(dir: &Path) -> u64 {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let sizes = entries.map(|entry| match entry.metadata() {
         Ok(metadata) if metadata.is_dir() => size(&entry.path()),

@@ -1,7 +1,7 @@
-//! Packet filters inside a host's namespace. Packets are dropped silently and counted, because a filter that
+//! Packet filters inside a host's namespace, or the harness's. Packets are dropped silently and counted, because a filter that
 //! dropped nothing did not inject a fault.
 
-use super::NetHost;
+use super::{BRIDGE, NetHost};
 use crate::{harness_error::harness_failure, install, wait};
 use anyhow::{Context, Result};
 use std::io::Write;
@@ -59,15 +59,40 @@ impl Cut {
         )
     }
 
+    /// Cuts the given hosts off from all other hosts in one step. Packets are dropped at the edge of the group,
+    /// so those that have already left it still arrive. The network must have a delay, because only then does
+    /// the harness's namespace route the packets.
+    pub fn around(inside: &[IpAddr]) -> Result<Cut> {
+        let set = set(inside);
+        let rules = format!(
+            "iifname {BRIDGE} ip saddr {set} ip daddr != {set} counter drop; \
+             oifname {BRIDGE} ip saddr != {set} ip daddr {set} counter drop"
+        );
+        Cut::install_in(std::process::id() as i32, &[("forward", &rules)])
+    }
+
+    /// Drops packets between the harness's clients and the given hosts.
+    pub fn from_clients(hosts: &[IpAddr]) -> Result<Cut> {
+        let set = set(hosts);
+        let (input, output) =
+            (format!("ip saddr {set} counter drop"), format!("ip daddr {set} counter drop"));
+        Cut::install_in(std::process::id() as i32, &[("input", &input), ("output", &output)])
+    }
+
     fn install(host: &NetHost, input: &str, output: &str) -> Result<Cut> {
         let namespace = host.namespace.ok_or_else(|| harness_failure("a partition needs namespaces"))?;
+        Cut::install_in(namespace, &[("input", input), ("output", output)])
+    }
+
+    /// Installs rules, each on a netfilter hook, in the network namespace of a process.
+    fn install_in(namespace: i32, rules: &[(&str, &str)]) -> Result<Cut> {
         let table = format!("chaos{}", TABLES.fetch_add(1, Ordering::Relaxed));
+        let chain = |(hook, rule): &(&str, &str)| {
+            format!(" chain {hook} {{ type filter hook {hook} priority 0; {rule}; }}\n")
+        };
         nft(
             namespace,
-            &format!(
-                "table inet {table} {{\n chain input {{ type filter hook input priority 0; {input}; }}\n \
-                 chain output {{ type filter hook output priority 0; {output}; }}\n}}\n"
-            ),
+            &format!("table inet {table} {{\n{}}}\n", rules.iter().map(chain).collect::<String>()),
         )?;
         Ok(Cut { namespace, table })
     }
@@ -91,7 +116,20 @@ impl Cut {
 
     /// Removes the filter.
     pub fn heal(self) -> Result<()> {
+        self.remove()
+    }
+
+    fn remove(&self) -> Result<()> {
         nft(self.namespace, &format!("delete table inet {}\n", self.table)).map(|_| ())
+    }
+}
+
+impl Drop for Cut {
+    /// Removes a filter from the harness's own namespace, where it would otherwise outlast a failed run.
+    fn drop(&mut self) {
+        if self.namespace == std::process::id() as i32 {
+            let _ = self.remove();
+        }
     }
 }
 
