@@ -69,7 +69,9 @@ pub struct SnapshotImage {
 
 impl AppliedState {
     pub fn new() -> Arc<Self> {
-        Arc::new(AppliedState { copies: Copies::new(Applied::default()), index: watch::channel(0).0 })
+        let mut empty = Applied::default();
+        empty.state.enable_indexes(0);
+        Arc::new(AppliedState { copies: Copies::new(empty), index: watch::channel(0).0 })
     }
 
     /// Runs `reader` on the state.
@@ -154,6 +156,7 @@ impl Replay for Applied {
                 // The majority for failure verdicts is counted over the voters that this same log names (P2).
                 let incarnation = |id: u64| stored.get_node(&id).map(|node| (id, node.incarnation.clone()));
                 self.state.set_voters(stored.voter_ids().filter_map(incarnation).collect());
+                self.state.enable_indexes(log_id.index());
                 None
             }
         };
@@ -165,7 +168,8 @@ impl Replay for Applied {
 impl Applied {
     /// Decodes a snapshot into both copies of the state.
     fn decode(meta: &SnapshotMeta, bytes: &[u8]) -> io::Result<Pair<Self>> {
-        let SnapshotImage { state, members_ever, .. } = SnapshotImage::decode(bytes)?;
+        let SnapshotImage { mut state, members_ever, .. } = SnapshotImage::decode(bytes)?;
+        state.enable_indexes(meta.last_log_id.map_or(0, |id| id.index()));
         let membership = meta.last_membership.clone();
         Ok(Pair::new(Applied { state, last: meta.last_log_id, membership, members_ever }))
     }
