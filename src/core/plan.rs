@@ -1,6 +1,7 @@
 //! Pure planning: which replica to promote and why, and the exact steps that the executor runs to change
 //! servers.
 
+pub mod admission;
 pub mod applied;
 pub mod arrange;
 pub mod canary;

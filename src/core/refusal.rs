@@ -68,7 +68,8 @@ pub enum Refusal {
     /// Too many automatic failovers have started recently across all clusters.
     #[error(
         "the circuit breaker has tripped: {count} failovers across all clusters in the last \
-         {window_s} s (limit {limit}); look for a common cause, then acknowledge them"
+         {window_s} s (limit {limit}); look for a common cause, then run \
+         `quorate ack --all --comment REASON` to let failovers continue"
     )]
     Breaker { count: u32, limit: u32, window_s: u64 },
     /// Automatic recoveries are disabled, excluded by policy or in observe mode.

@@ -3,6 +3,7 @@
 
 pub mod apply;
 pub mod audit;
+pub mod breaker;
 pub mod command;
 pub mod index;
 pub mod observation;

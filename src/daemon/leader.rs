@@ -5,13 +5,16 @@
 //! This is a single task with a bounded mailbox. It acts only while this node is the leader, and every action
 //! is committed to the log first, where it may be refused.
 
+mod admission;
 mod canary;
 mod hooks;
 mod operations;
+mod outages;
 pub mod ownership;
 mod recoveries;
 mod refusals;
 pub mod start;
+mod verdict_log;
 pub mod verdicts;
 
 pub use crate::core::structure::ownership::replication_group_reason;
@@ -29,15 +32,18 @@ use tokio::{
 };
 
 use self::{
+    outages::OutageChecks,
     refusals::Refusals,
-    verdicts::{LoggedSequences, VerdictTable},
+    verdict_log::VerdictLog,
+    verdicts::{Renewal, VerdictTable},
 };
 use crate::{
     core::{
         agreement::DatedVerdict,
         analysis::Verdict,
+        plan::admission::Admission,
         refusal::Refusal,
-        replicated::{Change, Outcome, command::StartRecovery},
+        replicated::{Change, Changed, Outcome, State, command::StartRecovery},
     },
     daemon::{
         context::NodeContext, discovery::Discovery, driver::RecoveryHandle, group::SYSTEM_USER,
@@ -49,8 +55,10 @@ use crate::{
 
 /// Capacity of the leader task's mailbox.
 const INBOX_CAPACITY: usize = 1_024;
-/// Tick interval while a recovery is running or being resumed.
-const TICK: Duration = Duration::from_millis(50);
+/// The number of messages that are handled before failovers are admitted and other tasks get a turn.
+const MESSAGES_PER_TURN: usize = 128;
+/// Tick interval while a recovery is running or waiting.
+const TICK_MS: u64 = 50;
 /// Tick interval otherwise. It can be long, because a recovery always begins with a message or a log entry.
 const IDLE_TICK: Duration = Duration::from_millis(250);
 
@@ -138,6 +146,10 @@ pub enum Message {
     Evidence { cluster: ClusterId, reply: oneshot::Sender<Vec<DatedVerdict>> },
     /// The task that restarts a cluster's canary replica has finished.
     WitnessDone(ClusterId),
+    /// A node's statement that its healthy verdicts still hold.
+    Renewal(Renewal),
+    /// The check whether this datacenter is lost has ended.
+    OutageChecked(String),
     /// Ignored; kept for programs that were written against an earlier release.
     #[doc(hidden)]
     OrderDone(u64),
@@ -206,8 +218,13 @@ pub fn lead(context: NodeContext, observer: ObserverHandle, _discovery: Arc<Disc
         canary_tasks: BTreeSet::new(),
         refusals: Refusals::default(),
         hook_runs: hooks::HookRuns::default(),
-        logged: BTreeMap::new(),
-        logged_sequences: LoggedSequences::default(),
+        verdict_log: VerdictLog::default(),
+        admission: Admission::default(),
+        outage_checks: OutageChecks::default(),
+        seen_index: None,
+        active: BTreeSet::new(),
+        concerned: BTreeSet::new(),
+        next_tick_ms: 0,
         work: JoinSet::new(),
     };
     spawner.start(leader.run(messages));
@@ -220,22 +237,28 @@ struct Leader {
     inbox: mpsc::Sender<Message>,
     leadership: Leadership,
     verdicts: VerdictTable,
-    /// Recoveries that this node is executing.
-    running_recoveries: BTreeMap<u64, RecoveryHandle>,
-    /// Recoveries that wait for fresh verdicts before they are taken over, each with its deadline.
-    awaiting_verdicts: BTreeMap<u64, u64>,
+    /// Recoveries that this node is executing, by cluster and id.
+    running_recoveries: BTreeMap<ClusterId, BTreeMap<u64, RecoveryHandle>>,
+    /// The id and the deadline of each cluster's recovery that waits for fresh verdicts before its takeover.
+    awaiting_verdicts: BTreeMap<ClusterId, (u64, u64)>,
     /// Recoveries whose takeover is being committed, each with the reason to cancel it afterwards, if any.
     takeovers: BTreeMap<u64, Option<String>>,
-    /// Operations that have a running worker.
-    operations: BTreeMap<u64, AbortHandle>,
+    /// Operations that have a running worker, by cluster and id.
+    operations: BTreeMap<ClusterId, BTreeMap<u64, AbortHandle>>,
     /// Clusters with a running task for their canary replica.
     canary_tasks: BTreeSet<ClusterId>,
     refusals: Refusals,
     hook_runs: hooks::HookRuns,
-    /// For each cluster and node, the label of the last verdict proposed to the log, and when it was
-    /// proposed.
-    logged: BTreeMap<(ClusterId, u64), (String, u64)>,
-    logged_sequences: LoggedSequences,
+    verdict_log: VerdictLog,
+    admission: Admission,
+    outage_checks: OutageChecks,
+    /// The log index up to which changed clusters have been reconciled; `None` at the start of a term.
+    seen_index: Option<u64>,
+    /// The clusters with a recovery, an operation or an unfinished canary check. Each tick reconciles them.
+    active: BTreeSet<ClusterId>,
+    /// The clusters that the messages of this turn have concerned.
+    concerned: BTreeSet<ClusterId>,
+    next_tick_ms: u64,
     work: JoinSet<()>,
 }
 
@@ -257,17 +280,26 @@ impl Leader {
             if let Some(message) = message {
                 self.handle_message(message);
             }
+            // Failures that are reported together are admitted together, in the order of their priority.
+            for message in std::iter::from_fn(|| messages.try_recv().ok()).take(MESSAGES_PER_TURN) {
+                self.handle_message(message);
+            }
             if self.leadership.is_leader {
                 self.reconcile();
+            }
+            if !messages.is_empty() {
+                tokio::task::yield_now().await;
             }
         }
     }
 
+    /// Returns how long to wait if nothing happens.
     fn tick_interval(&self) -> Duration {
-        let is_idle = self.running_recoveries.is_empty()
-            && self.awaiting_verdicts.is_empty()
-            && self.takeovers.is_empty();
-        if is_idle { IDLE_TICK } else { TICK }
+        let now_ms = self.context.now_ms();
+        let is_idle = self.active.is_empty() && self.admission.waiting() == 0;
+        let until = |at_ms: u64| Duration::from_millis(at_ms.saturating_sub(now_ms));
+        let tick = if is_idle { IDLE_TICK } else { until(self.next_tick_ms) };
+        self.verdict_log.next_due_ms().map_or(tick, |due_ms| tick.min(until(due_ms)))
     }
 
     fn follow_leadership(&mut self, now: Leadership) {
@@ -276,7 +308,9 @@ impl Leader {
         }
         tracing::info!(term = now.term, leader = ?now.leader, is_leader = now.is_leader, "the group's leadership changed");
         // Abort all work of the old term, including running statements. A new term starts without verdicts.
-        for (_, recovery) in std::mem::take(&mut self.running_recoveries) {
+        for recovery in
+            std::mem::take(&mut self.running_recoveries).into_values().flat_map(BTreeMap::into_values)
+        {
             recovery.task.abort();
         }
         self.work.abort_all();
@@ -287,8 +321,12 @@ impl Leader {
         self.canary_tasks.clear();
         self.refusals = Refusals::default();
         self.clear_hook_runs();
-        self.logged.clear();
-        self.logged_sequences = LoggedSequences::default();
+        self.verdict_log = VerdictLog::default();
+        self.admission = Admission::default();
+        self.outage_checks = OutageChecks::default();
+        self.seen_index = None;
+        self.active.clear();
+        self.concerned.clear();
         self.leadership = now;
         if now.is_leader {
             self.context.ports.servers.drop_busy();
@@ -319,18 +357,56 @@ impl Leader {
             }
             Message::WitnessDone(cluster) => {
                 self.canary_tasks.remove(&cluster);
+                self.concerned.insert(cluster);
             }
+            Message::Renewal(renewal) => self.verdicts.renew(renewal),
+            Message::OutageChecked(datacenter) => self.on_outage_checked(&datacenter),
             Message::OrderDone(_) | Message::UpkeepDone | Message::RescuesDone => {}
         }
     }
 
-    /// Starts and stops work according to the applied state and the elapsed time.
+    /// Starts and stops work in the clusters that log entries or messages have concerned, and at each tick in
+    /// all active ones.
     fn reconcile(&mut self) {
         while self.work.try_join_next().is_some() {}
-        self.stop_operations();
-        self.reconcile_recoveries();
-        self.start_operation_workers();
-        self.reconcile_canaries();
+        let mut due = std::mem::take(&mut self.concerned);
+        let seen_index = self.seen_index;
+        let (changed, index) = self.context.read(|state| {
+            let changed = match seen_index.map_or(Changed::All, |index| state.changed_since(index)) {
+                Changed::Clusters(changed) => changed,
+                Changed::All => state.clusters.keys().filter(|id| is_active(state, id)).cloned().collect(),
+            };
+            (changed, state.last_change_index())
+        });
+        self.seen_index = Some(index);
+        due.extend(changed);
+        let now_ms = self.context.now_ms();
+        if now_ms >= self.next_tick_ms {
+            self.next_tick_ms = now_ms + TICK_MS;
+            due.extend(self.active.iter().cloned());
+        }
+        due.into_iter().for_each(|id| self.reconcile_cluster(id));
+        self.admit();
+        self.log_due_verdicts();
+    }
+
+    fn reconcile_cluster(&mut self, id: ClusterId) {
+        self.stop_operations(&id);
+        self.reconcile_recovery(&id);
+        self.start_operation_workers(&id);
+        self.reconcile_canary(&id);
+        self.release_place_if_done(&id);
+        let (exists, is_active) =
+            self.context.read(|state| (state.clusters.contains_key(&id), is_active(state, &id)));
+        if !exists {
+            self.on_primary_back(&id);
+            self.verdict_log.forget_proposals(&id);
+            self.verdicts.rounds.remove(&id);
+        }
+        match is_active || self.running_recoveries.contains_key(&id) {
+            true => self.active.insert(id),
+            false => self.active.remove(&id),
+        };
     }
 
     /// Commits a change in the background. A failure is only logged; callers propose important changes again.
@@ -349,6 +425,15 @@ impl Leader {
             }
         }));
     }
+}
+
+/// Returns whether the log has unfinished work in a cluster.
+fn is_active(state: &State, id: &ClusterId) -> bool {
+    state.clusters.get(id).is_some_and(|cluster| {
+        cluster.slot.is_some()
+            || cluster.witness.as_ref().is_some_and(|check| !check.settled)
+            || state.active_operations(id).next().is_some()
+    })
 }
 
 // Released names, kept for compatibility.

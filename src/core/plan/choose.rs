@@ -385,7 +385,10 @@ fn best<'a, 'b>(
             // A catch-up prolongs the outage. A server that is merely preferred takes over in a second step.
             c.catch_up.is_some(),
             c.rule,
-            state.datacenter_of(&c.member.address) != old_datacenter,
+            state.is_datacenter_avoided(
+                state.datacenter_of(&c.member.address).as_ref(),
+                old_datacenter.as_ref(),
+            ),
             c.intermediate_source.is_some(),
             missing(c).saturating_add(c.facts.executed.count_missing(&c.reported)),
             c.member.address.clone(),

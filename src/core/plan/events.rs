@@ -181,8 +181,8 @@ fn scheduler_runs(observation: &Observation) -> Option<bool> {
 
 /// Returns the failover or switchover that promoted the current primary.
 fn last_change<'a>(state: &'a State, cluster: &Cluster) -> Option<&'a Recovery> {
-    let is_previous_epoch = |r: &&Recovery| r.cluster == cluster.id && r.epoch + 1 == cluster.epoch;
-    let last = state.recoveries.values().rev().find(is_previous_epoch)?;
+    let is_previous_epoch = |r: &&Recovery| r.epoch + 1 == cluster.epoch;
+    let last = state.recoveries_of(&cluster.id).rev().find(is_previous_epoch)?;
     let promoted_current =
         last.decision.as_ref().map(|decision| &decision.candidate.server) == cluster.primary.as_ref();
     (last.ending == Some(Ending::Succeeded) && promoted_current).then_some(last)

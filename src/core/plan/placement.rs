@@ -102,9 +102,14 @@ impl WritableReplica {
 /// Returns the changes that create rejoin tasks for the replicas that the last change of the primary left
 /// behind, and whose recorded source is still the old primary.
 pub fn left_behind(state: &State) -> Vec<Change> {
+    state.clusters.keys().flat_map(|cluster| left_behind_in(state, cluster)).collect()
+}
+
+/// Returns the changes that create rejoin tasks for the replicas that were left behind in one cluster.
+pub fn left_behind_in(state: &State, cluster: &ClusterId) -> Vec<Change> {
     let is_last_change = |cluster: &Cluster, epoch: u64| cluster.slot.is_none() && epoch + 1 == cluster.epoch;
     let mut changes = Vec::new();
-    for recovery in state.recoveries.values().filter(|r| !r.left_behind.is_empty()) {
+    for recovery in state.recoveries_of(cluster).filter(|r| !r.left_behind.is_empty()) {
         let cluster = state.clusters.get(&recovery.cluster).filter(|c| is_last_change(c, recovery.epoch));
         let Some(cluster) = cluster.filter(|cluster| state.policy_of(&cluster.id).rejoin) else { continue };
         for (server, why) in &recovery.left_behind {

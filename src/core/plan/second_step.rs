@@ -36,7 +36,8 @@ pub fn rank(state: &State, old_primary: &Address, member: &Member) -> (Promotion
     (
         state.rule_of(&member.server),
         in_other_region,
-        old_datacenter.is_some() && old_datacenter != member_datacenter,
+        old_datacenter.is_some()
+            && state.is_datacenter_avoided(member_datacenter.as_ref(), old_datacenter.as_ref()),
     )
 }
 
@@ -67,7 +68,7 @@ pub fn preferred_replica<'a>(
 }
 
 fn was_promoted_in_downtime(state: &State, cluster: &Cluster) -> bool {
-    let mut newest = state.recoveries.values().rev().filter(|recovery| recovery.cluster == cluster.id);
+    let mut newest = state.recoveries_of(&cluster.id).rev();
     let promotion = newest.find(|recovery| recovery.ending == Some(Ending::Succeeded));
     promotion.and_then(|recovery| recovery.decision.as_ref()).is_some_and(|decision| {
         decision.special.candidate_in_downtime && cluster.primary.as_ref() == Some(&decision.candidate.server)
@@ -95,7 +96,7 @@ pub fn preceding_failover<'a>(state: &'a State, cluster: &Cluster, own_name: &st
     let is_cancelled_attempt = |recovery: &&Recovery| {
         recovery.ending == Some(Ending::Cancelled) && recovery.requested_by.as_deref() == Some(own_name)
     };
-    let of_cluster = || state.recoveries.values().rev().filter(|recovery| recovery.cluster == cluster.id);
+    let of_cluster = || state.recoveries_of(&cluster.id).rev();
     let tried: Vec<&Recovery> = of_cluster().take_while(is_cancelled_attempt).collect();
     let ended_recently = |recovery: &&Recovery| {
         recovery

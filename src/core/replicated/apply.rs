@@ -16,6 +16,7 @@ mod members;
 mod observations;
 mod operations;
 mod operators;
+mod outages;
 mod publish;
 mod recoveries;
 mod rejoin_tasks;
@@ -200,6 +201,9 @@ impl State {
             Change::RecordStarts { cluster, starts } => self.record_starts(cluster, starts),
             Change::RecordPrimaryRun { cluster, run } => self.record_primary_run(cluster, *run),
             Change::LockServer { server, for_ms, why } => self.lock_server(context, server, *for_ms, why),
+            Change::RecordOutage { datacenter, unreachable } => {
+                self.record_outage(context, datacenter, unreachable)
+            }
             Change::UnlockServer { server, lock } => self.unlock_server(context, server, *lock),
         }
     }

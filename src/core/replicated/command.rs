@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 pub use self::starts::{StartCanaryCheck, StartOperation, StartRecovery};
 use super::{
     audit::EventKind,
+    breaker::UnreachableServers,
     observation::ObservedFailure,
     recovery::{Decision, Ending, StepRecord},
 };
@@ -354,6 +355,13 @@ pub enum Change {
         server: ServerId,
         /// The id that the lock must have; `None` ends any lock.
         lock: Option<u64>,
+    },
+    /// Records that a datacenter is lost, so that the circuit breaker does not count its failovers.
+    RecordOutage {
+        /// The name of the datacenter.
+        datacenter: String,
+        /// The servers of the datacenter's sample that each voter cannot reach.
+        unreachable: UnreachableServers,
     },
 }
 

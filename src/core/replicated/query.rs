@@ -206,6 +206,9 @@ impl State {
     /// Returns the datacenter of an address. The policy is searched for the full address, then for the host,
     /// then for the longest matching pattern. The fallback is the datacenter that the server reported.
     pub fn datacenter_of(&self, address: &Address) -> Option<String> {
+        if self.policy.datacenters.is_empty() && self.sites.is_empty() {
+            return None;
+        }
         let (all, full_address) = (&self.policy.datacenters, address.to_string());
         let patterns = || {
             let patterns = all.iter().filter(|(key, _)| key.contains('*'));
@@ -336,12 +339,7 @@ impl State {
                 left_ms: cluster.retry_not_before_ms - now,
             });
         }
-        let count = self.starts.len() as u32;
-        (count >= self.policy.breaker_recoveries).then_some(Refusal::Breaker {
-            count,
-            limit: self.policy.breaker_recoveries,
-            window_s: self.policy.breaker_window_ms / 1_000,
-        })
+        self.breaker_refusal(cluster)
     }
 
     /// Returns whether a cluster is in a cooldown.
@@ -353,13 +351,15 @@ impl State {
     /// circuit breaker are included: log time advances only with commands, so in an idle group they would
     /// otherwise never expire.
     pub fn next_expiry(&self) -> Option<u64> {
-        let is_breaker_open = self.starts.len() as u64 >= u64::from(self.policy.breaker_recoveries);
+        let is_breaker_open = self.is_breaker_full(0);
         let breaker = self
             .starts
             .front()
             .filter(|_| is_breaker_open)
             .map(|at| at.saturating_add(self.policy.breaker_window_ms));
-        self.next_cluster_expiry().into_iter().chain(breaker).min()
+        let outages =
+            self.outages.values().map(|outage| outage.confirmed_ms.saturating_add(self.outage_kept_ms()));
+        outages.chain(self.next_cluster_expiry()).chain(breaker).min()
     }
 }
 

@@ -7,6 +7,7 @@ use sha2::{Digest, Sha256};
 
 use super::{
     audit::AuditEntry,
+    breaker::Outage,
     command::Outcome,
     index::Indexes,
     observation::Observation,
@@ -165,6 +166,9 @@ pub struct State {
     /// Maintenance locks, by server.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub locks: BTreeMap<ServerId, ServerLock>,
+    /// The datacenters that were lost within the circuit breaker's window, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub outages: BTreeMap<String, Outage>,
     /// Derived data that speeds up lookups. It is no part of the replicated state.
     #[doc(hidden)]
     #[serde(skip)]
@@ -203,6 +207,7 @@ impl Default for State {
             confirmed: BTreeMap::new(),
             sink_progress: BTreeMap::new(),
             locks: BTreeMap::new(),
+            outages: BTreeMap::new(),
             indexes: Indexes::default(),
         }
     }

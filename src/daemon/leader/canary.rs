@@ -62,28 +62,23 @@ impl Leader {
         });
     }
 
-    /// Makes sure that canary replicas from earlier checks, by this or a previous leader, have their receiver
-    /// running again.
-    pub(super) fn reconcile_canaries(&mut self) {
-        let unsettled: Vec<(ClusterId, CanaryCheck)> = self.context.read(|state| {
-            let idle =
-                state.clusters.values().filter(|c| c.slot.is_none() && !self.canary_tasks.contains(&c.id));
-            idle.filter_map(|c| Some((c.id.clone(), c.witness.clone().filter(|w| !w.settled)?))).collect()
+    /// Makes sure that a cluster's canary replica from an earlier check, by this or a previous leader, has its
+    /// receiver running again.
+    pub(super) fn reconcile_canary(&mut self, id: &ClusterId) {
+        let unsettled: Option<CanaryCheck> = self.context.read(|state| {
+            let cluster = state.clusters.get(id).filter(|cluster| cluster.slot.is_none())?;
+            cluster.witness.as_ref().filter(|check| !check.settled).cloned()
         });
-        for (cluster, check) in unsettled {
-            let context = self.context.clone();
-            let driver = Driver::new(
-                &context,
-                self.leadership.term,
-                Authorization::Witness(cluster.clone(), check.id),
-            );
-            self.spawn_canary_task(cluster.clone(), async move {
-                if let Err(why) = driver.run(&mut sequence::canary::settle(cluster.clone(), check)).await {
-                    tracing::warn!(%cluster, %why, "could not confirm that the canary replica's IO thread is running again; will retry");
-                    context.sleep(RETRY_DELAY).await;
-                }
-            });
-        }
+        let Some(check) = unsettled.filter(|_| !self.canary_tasks.contains(id)) else { return };
+        let (context, cluster) = (self.context.clone(), id.clone());
+        let driver =
+            Driver::new(&context, self.leadership.term, Authorization::Witness(id.clone(), check.id));
+        self.spawn_canary_task(id.clone(), async move {
+            if let Err(why) = driver.run(&mut sequence::canary::settle(cluster.clone(), check)).await {
+                tracing::warn!(%cluster, %why, "could not confirm that the canary replica's IO thread is running again; will retry");
+                context.sleep(RETRY_DELAY).await;
+            }
+        });
     }
 
     fn spawn_canary_task(&mut self, cluster: ClusterId, work: impl Future<Output = ()> + Send + 'static) {

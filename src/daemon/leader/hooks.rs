@@ -41,6 +41,15 @@ struct HookRun {
 }
 
 impl HookRuns {
+    pub(super) fn is_running(&self, id: &ClusterId) -> bool {
+        self.0.get(id).is_some_and(|run| run.running.is_some())
+    }
+
+    /// Returns whether a failure of the cluster's primary was detected and has not been forgotten.
+    pub(super) fn has_failure(&self, id: &ClusterId) -> bool {
+        self.0.contains_key(id)
+    }
+
     fn for_cluster(&mut self, cluster: &Cluster) -> &mut HookRun {
         let run = self.0.entry(cluster.id.clone()).or_default();
         if run.epoch != cluster.epoch {
@@ -148,7 +157,12 @@ impl Leader {
         if let Some(cluster) = self.context.read(|state| state.clusters.get(id).cloned()) {
             self.start_detection_hook(&cluster);
         }
-        self.start_if_agreed(id);
+        // A pre-hook runs only after admission. A second wait in the queue could outlast its result.
+        match kind {
+            ChangeKind::Detection => self.queue_if_agreed(id),
+            _ => self.start_admitted(id),
+        }
+        self.concerned.insert(id.clone());
     }
 
     /// Forgets all results, because a new term runs the hooks again.

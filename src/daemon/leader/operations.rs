@@ -25,7 +25,7 @@ use crate::{
         driver::{Driver, StepError},
         observer::ObserverHandle,
     },
-    model::server::ServerId,
+    model::server::{ClusterId, ServerId},
 };
 
 /// Minimum interval between two commits of an operation's progress, which waiting clients display.
@@ -40,27 +40,26 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 impl Leader {
     /// Aborts the tasks of operations that the log no longer authorizes, so that no recovery has to wait for
     /// an operation.
-    pub(super) fn stop_operations(&mut self) {
-        self.operations.retain(|_, task| !task.is_finished());
-        let revoked: Vec<u64> = self.context.read(|state| {
-            self.operations
-                .keys()
-                .copied()
-                .filter(|id| !Authorization::Operation(*id).is_valid(state))
-                .collect()
-        });
-        for id in revoked {
-            if let Some(task) = self.operations.remove(&id) {
+    pub(super) fn stop_operations(&mut self, cluster: &ClusterId) {
+        let Some(workers) = self.operations.get_mut(cluster) else { return };
+        workers.retain(|id, task| {
+            let is_revoked = !self.context.read(|state| Authorization::Operation(*id).is_valid(state));
+            if is_revoked {
                 task.abort();
             }
+            !is_revoked && !task.is_finished()
+        });
+        if workers.is_empty() {
+            self.operations.remove(cluster);
         }
     }
 
-    /// Starts a worker for each operation that has work left and no worker yet.
-    pub(super) fn start_operation_workers(&mut self) {
+    /// Starts a worker for each of a cluster's operations that has work left and no worker yet.
+    pub(super) fn start_operation_workers(&mut self, cluster: &ClusterId) {
+        let has_worker = |id| self.operations.get(cluster).is_some_and(|workers| workers.contains_key(&id));
         let due: Vec<u64> = self.context.read(|state| {
-            let unfinished = state.operations.values().filter(|operation| !operation.course.ended());
-            let without_worker = unfinished.filter(|operation| !self.operations.contains_key(&operation.id));
+            let without_worker =
+                state.active_operations(cluster).filter(|operation| !has_worker(operation.id));
             let due = without_worker.filter(|operation| stages::next(state, operation) != NextWork::Over);
             due.map(|operation| operation.id).collect()
         });
@@ -78,7 +77,7 @@ impl Leader {
                     worker.context.sleep(RETRY_DELAY).await;
                 }
             }));
-            self.operations.insert(id, task);
+            self.operations.entry(cluster.clone()).or_default().insert(id, task);
         }
     }
 }

@@ -10,7 +10,8 @@ use crate::{
     core::{
         agreement::{self, DatedVerdict, VoteContext},
         operation::promotion::Event,
-        replicated::{Change, Outcome, Phase, Recovery, RecoveryKind},
+        plan::admission::{self, Demand},
+        replicated::{Change, Outcome, Phase, Recovery, RecoveryKind, State},
     },
     daemon::{driver, group::SYSTEM_USER},
     model::server::ClusterId,
@@ -36,11 +37,19 @@ fn needs_fresh_verdicts(recovery: &Recovery) -> bool {
         && recovery.kind == RecoveryKind::Failover
 }
 
+/// Returns the context in which verdicts are counted for a running recovery.
+fn vote_context<'a>(state: &'a State, recovery: &'a Recovery) -> VoteContext<'a> {
+    VoteContext {
+        newest: None,
+        ..state.vote_context(&recovery.cluster, recovery.epoch, &recovery.old_primary.server)
+    }
+}
+
 impl Leader {
     /// Handles the commit of a start that this leader proposed. If the commit took longer than
     /// `start_within_ms`, the failure may be over, so fresh verdicts are collected first (P4).
     pub(super) fn begin_recovery(&mut self, id: u64, term: u64, proposed: ProposalTime) {
-        if term != self.leadership.term || self.running_recoveries.contains_key(&id) {
+        if term != self.leadership.term {
             return;
         }
         let (recovery, start_within_ms) =
@@ -50,7 +59,8 @@ impl Leader {
         let is_owned = |recovery: &Recovery| {
             recovery.driven_by(self.context.node_id(), term) || is_injected(Mutant::ForeignRecoveryBegun)
         };
-        let Some(recovery) = recovery.filter(is_owned) else { return };
+        let is_new = |recovery: &Recovery| self.handle_of(&recovery.cluster, id).is_none();
+        let Some(recovery) = recovery.filter(is_owned).filter(is_new) else { return };
         let late = proposed.elapsed_ms(&self.context) > start_within_ms;
         match late && recovery.kind == RecoveryKind::Failover && !is_injected(Mutant::LateStartExecuted) {
             true => self.await_fresh_verdicts(&recovery),
@@ -62,14 +72,14 @@ impl Leader {
     /// `cancel` is the reason to abort it at once, if there is one.
     fn drive(&mut self, recovery: Recovery, proposed: Instant, resumed: bool, cancel: Option<String>) {
         let (context, observer, term) = (self.context.clone(), self.observer.clone(), self.leadership.term);
-        let id = recovery.id;
+        let (id, cluster) = (recovery.id, recovery.cluster.clone());
         let (forward, mut inbox) = tokio::sync::mpsc::channel(16);
         if let Some(why) = cancel {
             let _ = forward.try_send(Event::Cancel { why });
         }
         // Wait until superseded recoveries have stopped, so that none of their steps runs between the steps
         // of this one.
-        let superseded = self.take_ended();
+        let superseded = self.take_ended(&cluster);
         let task = self.context.start(async move {
             for handle in superseded {
                 drop(handle.events);
@@ -94,42 +104,51 @@ impl Leader {
                 }
             }
         });
-        self.running_recoveries.insert(id, driver::RecoveryHandle { events: forward, task });
+        self.running_recoveries
+            .entry(cluster)
+            .or_default()
+            .insert(id, driver::RecoveryHandle { events: forward, task });
     }
 
-    /// Removes and returns the handles of recoveries that the log no longer lists as running.
-    fn take_ended(&mut self) -> Vec<driver::RecoveryHandle> {
+    /// Removes and returns the handles of a cluster's recoveries that the log no longer lists as running.
+    fn take_ended(&mut self, cluster: &ClusterId) -> Vec<driver::RecoveryHandle> {
+        let Some(handles) = self.running_recoveries.get_mut(cluster) else { return Vec::new() };
         let ended: Vec<u64> = self.context.read(|state| {
             let runs = |id: &u64| state.recoveries.get(id).is_some_and(Recovery::running);
-            self.running_recoveries.keys().copied().filter(|id| !runs(id)).collect()
+            handles.keys().copied().filter(|id| !runs(id)).collect()
         });
-        ended.into_iter().filter_map(|id| self.running_recoveries.remove(&id)).collect()
+        ended.into_iter().filter_map(|id| handles.remove(&id)).collect()
     }
 
-    /// Ensures that this leader executes every running recovery.
-    pub(super) fn reconcile_recoveries(&mut self) {
-        self.running_recoveries.retain(|_, handle| !handle.task.is_finished());
-        let running: Vec<Recovery> = self.context.read(|state| {
-            state
-                .clusters
-                .values()
-                .filter_map(|c| c.slot)
-                .filter_map(|id| state.recoveries.get(&id))
-                .cloned()
-                .collect()
-        });
-        for recovery in running {
-            self.abort_if_primary_recovered(&recovery.cluster);
-            let is_handled = self.running_recoveries.contains_key(&recovery.id)
-                || self.awaiting_verdicts.contains_key(&recovery.id)
-                || self.takeovers.contains_key(&recovery.id);
-            let starting = self.verdicts.starting.contains(&recovery.cluster);
-            if !is_handled && !starting {
-                self.resume(recovery);
+    fn handle_of(&self, cluster: &ClusterId, id: u64) -> Option<&driver::RecoveryHandle> {
+        self.running_recoveries.get(cluster)?.get(&id)
+    }
+
+    /// Ensures that this leader executes a cluster's running recovery, or that the recovery waits for a place.
+    pub(super) fn reconcile_recovery(&mut self, cluster: &ClusterId) {
+        if let Some(handles) = self.running_recoveries.get_mut(cluster) {
+            handles.retain(|_, handle| !handle.task.is_finished());
+            if handles.is_empty() {
+                self.running_recoveries.remove(cluster);
             }
         }
-        if !self.awaiting_verdicts.is_empty() {
-            self.check_awaiting_recoveries();
+        self.check_awaiting_recovery(cluster);
+        let running =
+            self.with_active_recovery(cluster, |recovery| (recovery.id, admission::needs_place(recovery)));
+        let Some((id, needs_place)) = running else { return };
+        self.abort_if_primary_recovered(cluster);
+        let is_handled = self.handle_of(cluster, id).is_some()
+            || self.awaiting_verdicts.contains_key(cluster)
+            || self.takeovers.contains_key(&id)
+            || self.verdicts.starting.contains(cluster);
+        if is_handled {
+            return;
+        }
+        if needs_place && !self.admission.has_place(cluster) {
+            self.enqueue(cluster, Demand::Resume);
+        } else if let Some(recovery) = self.with_active_recovery(cluster, Recovery::clone) {
+            self.resume(recovery);
+            self.check_awaiting_recovery(cluster);
         }
     }
 
@@ -147,48 +166,32 @@ impl Leader {
 
     fn await_fresh_verdicts(&mut self, recovery: &Recovery) {
         self.start_urgent_round(&recovery.cluster);
-        self.awaiting_verdicts.insert(recovery.id, self.context.now_ms() + FRESH_VERDICTS_TIMEOUT_MS);
+        let deadline_ms = self.context.now_ms() + FRESH_VERDICTS_TIMEOUT_MS;
+        self.awaiting_verdicts.insert(recovery.cluster.clone(), (recovery.id, deadline_ms));
     }
 
-    /// Checks each recovery that waits for fresh verdicts: continues it if a majority still agrees, and
+    /// Checks a cluster's recovery that waits for fresh verdicts: continues it if a majority still agrees, and
     /// cancels it after its deadline.
-    pub(super) fn check_awaiting_recoveries(&mut self) {
-        let now = self.context.now_ms();
-        for (id, deadline) in self.awaiting_verdicts.clone() {
-            let recovery = self.context.read(|state| state.recoveries.get(&id).cloned());
-            let Some(recovery) = recovery.filter(Recovery::running) else {
-                self.awaiting_verdicts.remove(&id);
-                continue;
-            };
-            let dated_verdicts = self.verdicts.dated_verdicts(&recovery.cluster, self.context.boottime_ms());
-            if self.still_agreed(&recovery, &dated_verdicts) {
-                self.awaiting_verdicts.remove(&id);
-                self.take_over(recovery, dated_verdicts, None);
-            } else if now >= deadline {
-                self.awaiting_verdicts.remove(&id);
-                let why =
-                    "a majority of the nodes no longer confirms the failure, and no replica was promoted"
-                        .to_owned();
-                self.take_over(recovery, Vec::new(), Some(why));
-            } else {
-                self.start_urgent_round(&recovery.cluster);
-            }
+    fn check_awaiting_recovery(&mut self, cluster: &ClusterId) {
+        let Some((id, deadline_ms)) = self.awaiting_verdicts.remove(cluster) else { return };
+        let recovery = self.context.read(|state| state.recoveries.get(&id).cloned());
+        let Some(recovery) = recovery.filter(Recovery::running) else { return };
+        let dated_verdicts = self.verdicts.dated_verdicts(cluster, self.context.boottime_ms());
+        if self.still_agreed(&recovery, &dated_verdicts) {
+            self.take_over(recovery, dated_verdicts, None);
+        } else if self.context.now_ms() >= deadline_ms {
+            let why = "a majority of the nodes no longer confirms the failure, and no replica was promoted";
+            self.take_over(recovery, Vec::new(), Some(why.to_owned()));
+        } else {
+            self.awaiting_verdicts.insert(cluster.clone(), (id, deadline_ms));
+            self.start_urgent_round(cluster);
         }
     }
 
     fn still_agreed(&self, recovery: &Recovery, dated_verdicts: &[DatedVerdict]) -> bool {
-        self.with_vote_context(recovery, |vote_context| {
-            agreement::agree(vote_context, dated_verdicts).is_ok_and(|agreed| agreed.class == recovery.class)
-        })
-    }
-
-    /// Calls `evaluate` with the context in which verdicts are counted for a running recovery.
-    fn with_vote_context<T>(&self, recovery: &Recovery, evaluate: impl FnOnce(&VoteContext<'_>) -> T) -> T {
-        self.context.read(|state| {
-            let vote_context =
-                state.vote_context(&recovery.cluster, recovery.epoch, &recovery.old_primary.server);
-            evaluate(&VoteContext { newest: None, ..vote_context })
-        })
+        let agreed =
+            self.context.read(|state| agreement::agree(&vote_context(state, recovery), dated_verdicts));
+        agreed.is_ok_and(|agreed| agreed.class == recovery.class)
     }
 
     fn take_over(&mut self, recovery: Recovery, evidence: Vec<DatedVerdict>, cancel: Option<String>) {
@@ -220,6 +223,7 @@ impl Leader {
         let cancel = self.takeovers.remove(&id).flatten();
         let done = matches!(&result, Ok(c) if matches!(c.outcome, Outcome::Done { .. }));
         let recovery = self.context.read(|state| state.recoveries.get(&id).cloned());
+        self.concerned.extend(recovery.as_ref().map(|recovery| recovery.cluster.clone()));
         if let (true, Some(recovery)) = (done, recovery.filter(Recovery::running)) {
             let late = self.context.was_suspended_since(proposed.suspended_ms)
                 || proposed.elapsed_ms(&self.context) > TAKEOVER_COMMIT_LIMIT_MS;
@@ -232,37 +236,40 @@ impl Leader {
 
     /// Tells a recovery that is rolling back its fence that a node has reached the old primary.
     pub(super) fn on_primary_reachable(&mut self, cluster: &ClusterId, evidence: &str) {
-        if let Some(recovery) = self.active_recovery(cluster).filter(Recovery::is_rolling_back) {
-            self.notify_primary_reachable(&recovery, evidence);
+        let rolling_back = |recovery: &Recovery| recovery.is_rolling_back().then_some(recovery.id);
+        if let Some(id) = self.with_active_recovery(cluster, rolling_back).flatten() {
+            self.notify_primary_reachable(cluster, id, evidence);
         }
     }
 
     /// Aborts a failover before its point of no return if a majority has reported the primary healthy for
     /// `silence_ms`. A shorter period would not do: a node whose probes hang still reports healthy for a
     /// while after the last response.
-    pub(super) fn abort_if_primary_recovered(&mut self, cluster: &ClusterId) {
-        let undoable = |recovery: &Recovery| !recovery.is_rolling_back() && recovery.phase < Phase::Intent;
-        let Some(recovery) = self.active_recovery(cluster).filter(undoable) else { return };
-        let for_ms = self.context.read(|state| state.policy_of(cluster).silence_ms);
-        let dated_verdicts = self.verdicts.persisted_for(cluster, self.context.boottime_ms(), for_ms);
-        let is_over = self.with_vote_context(&recovery, |vote_context| {
-            agreement::is_healthy_again(vote_context, &dated_verdicts)
+    fn abort_if_primary_recovered(&self, cluster: &ClusterId) {
+        let obsolete = self.context.read(|state| {
+            let recovery = state.recoveries.get(&state.clusters.get(cluster)?.slot?)?;
+            (!recovery.is_rolling_back() && recovery.phase < Phase::Intent).then_some(())?;
+            let for_ms = state.policy_of(cluster).silence_ms;
+            let dated_verdicts = self.verdicts.persisted_for(cluster, self.context.boottime_ms(), for_ms);
+            agreement::is_healthy_again(&vote_context(state, recovery), &dated_verdicts)
+                .then_some(recovery.id)
         });
-        if is_over {
-            self.notify_primary_reachable(&recovery, "a majority of the voters report it as healthy");
+        if let Some(id) = obsolete {
+            self.notify_primary_reachable(cluster, id, "a majority of the voters report it as healthy");
         }
     }
 
-    /// Returns the cluster's active recovery.
-    fn active_recovery(&self, cluster: &ClusterId) -> Option<Recovery> {
-        self.context.read(|state| {
-            let recovery_id = state.clusters.get(cluster).and_then(|c| c.slot)?;
-            state.recoveries.get(&recovery_id).cloned()
-        })
+    /// Calls `read` with the recovery that holds a cluster's recovery lock, if there is one.
+    pub(super) fn with_active_recovery<T>(
+        &self,
+        cluster: &ClusterId,
+        read: impl FnOnce(&Recovery) -> T,
+    ) -> Option<T> {
+        self.context.read(|state| state.recoveries.get(&state.clusters.get(cluster)?.slot?).map(read))
     }
 
-    fn notify_primary_reachable(&self, recovery: &Recovery, evidence: &str) {
-        if let Some(handle) = self.running_recoveries.get(&recovery.id) {
+    fn notify_primary_reachable(&self, cluster: &ClusterId, id: u64, evidence: &str) {
+        if let Some(handle) = self.handle_of(cluster, id) {
             let _ = handle.events.try_send(Event::PrimaryAnswers { how: evidence.to_owned() });
         }
     }

@@ -1,7 +1,7 @@
 //! Records an event when an automatic recovery is refused. There is one event per reason, retried until it is
 //! committed.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fmt};
 
 use super::{Leader, Message};
 use crate::{
@@ -34,10 +34,9 @@ impl Refusals {
     fn event_to_commit(
         &mut self,
         cluster: &ClusterId,
-        refusal: &Refusal,
+        (reason, refusal): (&str, &dyn fmt::Display),
         unique: impl FnOnce() -> String,
     ) -> Option<(String, Change)> {
-        let reason = refusal.reason();
         if self.0.get(cluster).is_none_or(|event| event.reason != reason) {
             let note = Change::Note {
                 kind: EventKind::RecoveryRefused,
@@ -53,6 +52,10 @@ impl Refusals {
         let event = self.0.get_mut(cluster)?;
         let is_new = !std::mem::replace(&mut event.is_submitted, true);
         is_new.then(|| (event.request.clone(), event.note.clone()))
+    }
+
+    pub(super) fn has_refusal(&self, cluster: &ClusterId) -> bool {
+        self.0.contains_key(cluster)
     }
 
     /// Marks the event for a retry after its commit failed or had an unknown outcome.
@@ -75,8 +78,14 @@ impl Refusals {
 impl Leader {
     /// Records a refusal in the log, unless it is already recorded.
     pub(super) fn report_refusal(&mut self, cluster: &ClusterId, refusal: &Refusal) {
+        self.report_delay(cluster, refusal.reason(), refusal);
+    }
+
+    /// Records in the log why a failover has not started, unless this reason is already recorded.
+    pub(super) fn report_delay(&mut self, cluster: &ClusterId, reason: &str, why: &dyn fmt::Display) {
         let host = &self.context.ports.host;
-        let Some((request, note)) = self.refusals.event_to_commit(cluster, refusal, || host.unique()) else {
+        let Some((request, note)) = self.refusals.event_to_commit(cluster, (reason, why), || host.unique())
+        else {
             return;
         };
         let (group, term) = (self.context.group.clone(), self.leadership.term);

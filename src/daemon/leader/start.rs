@@ -7,9 +7,9 @@ use crate::{
     core::{
         agreement::{self, AgreedFailure, DatedVerdict, VoteContext},
         analysis::{Code, Finding, Repair, Verdict, rows},
-        plan::revoked,
+        plan::{admission::Demand, revoked},
         refusal::Refusal,
-        replicated::{Change, Outcome, RecoveryKind, State, command::StartRecovery},
+        replicated::{Change, Outcome, Recovery, RecoveryKind, State, command::StartRecovery},
         structure::{Cluster, Durability},
     },
     daemon::{context::NodeContext, group::SYSTEM_USER, observer::ObserverHandle, pause_point},
@@ -20,6 +20,15 @@ use crate::{
 /// Minimum delay between two urgent probe rounds on the same cluster.
 const ROUND_INTERVAL_MS: u64 = 150;
 
+/// A failover that a majority's verdicts justify and that nothing refuses.
+struct DueFailover {
+    cluster: Cluster,
+    agreed: AgreedFailure,
+    evidence: Vec<DatedVerdict>,
+    /// When the ages in `evidence` were computed.
+    proposed: ProposalTime,
+}
+
 impl Leader {
     /// Handles a node's verdict. A verdict of unknown age is not counted, but can still trigger an urgent
     /// probe round.
@@ -28,8 +37,8 @@ impl Leader {
             return;
         }
         let cluster = verdict.cluster.clone();
-        self.log_verdict(&verdict);
-        if verdict.finding == Finding::Healthy {
+        let is_healthy = verdict.finding == Finding::Healthy;
+        if is_healthy && self.running_recoveries.contains_key(&cluster) {
             self.on_primary_reachable(&cluster, &format!("node {}", verdict.node));
         }
         // An urgent round only tests whether the primary responds, which a primary with stalled commits does.
@@ -37,83 +46,100 @@ impl Leader {
             rows::repair(code) != Repair::Nothing && code != Code::PrimaryCannotCommit
         });
         let needs_canary = verdict.failure().is_some_and(|(_, _, evidence)| evidence.needs_witness);
-        self.verdicts.insert(verdict, judged_ms);
-        self.start_if_agreed(&cluster);
-        self.abort_if_primary_recovered(&cluster);
+        self.store_verdict(verdict, judged_ms);
+        let had_failure = self.admission.is_waiting(&cluster)
+            || self.refusals.has_refusal(&cluster)
+            || self.hook_runs.has_failure(&cluster);
+        if is_healthy && !had_failure {
+            return;
+        }
+        self.queue_if_agreed(&cluster);
         self.start_canary_if_agreed(&cluster);
-        if (failing || needs_canary) && !self.verdicts.starting.contains(&cluster) {
+        if needs_canary {
+            self.check_for_outage(&cluster);
+        }
+        if (failing || needs_canary) && !self.is_failure_handled(&cluster) {
             self.start_urgent_round(&cluster);
         }
     }
 
-    /// Logs a changed verdict in the background, for operators and to record each node's latest sequence
-    /// number.
-    fn log_verdict(&mut self, verdict: &Verdict) {
-        let key = (verdict.cluster.clone(), verdict.node);
-        let label = verdict.label();
-        let logged_label = self.context.read(|state| {
-            state
-                .verdicts
-                .get(&verdict.cluster)
-                .and_then(|by_node| by_node.get(&verdict.node))
-                .map(Verdict::label)
-        });
-        let now = self.context.now_ms();
-        // The same verdict is not proposed again while an earlier proposal may still be committed.
-        let pending =
-            self.logged.get(&key).is_some_and(|(l, at)| *l == label && now.saturating_sub(*at) < 5_000);
-        let has_changed = logged_label.as_ref() != Some(&label) && !pending;
-        if has_changed || self.log_is_behind(verdict) {
-            self.logged_sequences.note_logged(verdict.node, verdict.sequence);
-            self.logged.insert(key, (label, now));
-            self.commit_in_background(Change::ReportVerdict { verdict: verdict.clone() });
+    fn store_verdict(&mut self, verdict: Verdict, judged_ms: Option<u64>) {
+        let now_ms = self.context.now_ms();
+        self.context.read(|state| self.verdict_log.note(state, &verdict, now_ms));
+        if self.active.contains(&verdict.cluster) {
+            self.concerned.insert(verdict.cluster.clone());
+        }
+        self.verdicts.insert(verdict, judged_ms);
+    }
+
+    /// Returns whether a failover of the cluster is waiting, starting or running, so that more evidence of the
+    /// failure would change nothing.
+    fn is_failure_handled(&self, id: &ClusterId) -> bool {
+        let is_failover =
+            |recovery: &Recovery| recovery.kind != RecoveryKind::Switchover && !recovery.is_rolling_back();
+        self.admission.is_waiting(id)
+            || self.verdicts.starting.contains(id)
+            || self.with_active_recovery(id, is_failover) == Some(true)
+    }
+
+    /// Queues a failover if the current verdicts justify one and nothing refuses it.
+    pub(super) fn queue_if_agreed(&mut self, id: &ClusterId) {
+        if self.due_failover(id).is_some() && !self.hook_runs.is_running(id) {
+            self.enqueue(id, Demand::Start);
+            self.check_for_outage(id);
+        } else {
+            self.admission.dequeue(id, Demand::Start);
         }
     }
 
-    /// Returns whether the log is so far behind that a restarted node could reuse sequence numbers.
-    fn log_is_behind(&mut self, verdict: &Verdict) -> bool {
-        let (context, node) = (&self.context, verdict.node);
-        let newest = |state: &State| {
-            state
-                .verdicts
-                .values()
-                .filter_map(|by_node| by_node.get(&node))
-                .map(|v| v.sequence)
-                .max()
-                .unwrap_or(0)
-        };
-        self.logged_sequences.is_behind(node, verdict.sequence, || context.read(newest))
+    /// Runs the next pre-hook of an admitted failover or proposes its start, if the failover is still due.
+    pub(super) fn start_admitted(&mut self, id: &ClusterId) {
+        let Some(DueFailover { cluster, agreed, evidence, proposed }) = self.due_failover(id) else { return };
+        if self.pre_hooks_passed(&cluster, agreed.code) {
+            let start = start_command(&cluster, &agreed, RecoveryKind::Failover, evidence);
+            self.propose_start((start, proposed), SYSTEM_USER.into(), None, None);
+        } else if !self.hook_runs.is_running(id) {
+            return;
+        }
+        self.admission.take_place(id, self.context.now_ms());
     }
 
-    /// Proposes a failover if the current verdicts justify one and nothing refuses it.
-    pub(super) fn start_if_agreed(&mut self, id: &ClusterId) {
+    /// Returns the failover that the current verdicts justify, unless something refuses it. Reports the failure
+    /// and the refusal.
+    fn due_failover(&mut self, id: &ClusterId) -> Option<DueFailover> {
+        let is_locked = |state: &State| {
+            let cluster = state.clusters.get(id);
+            cluster
+                .is_some_and(|cluster| state.recovery_lock_refusal(cluster, RecoveryKind::Failover).is_some())
+        };
         if self.verdicts.starting.contains(id) {
-            return;
+            return None;
         }
         let proposed = ProposalTime::now(&self.context);
-        let dated_verdicts = self.verdicts.dated_verdicts(id, proposed.boottime_ms);
-        let Some((cluster, agreed, blocking_refusal)) = self.agreed(id, &dated_verdicts) else {
-            if self.primary_is_back(id, &dated_verdicts) {
-                self.refusals.forget(id);
-                self.on_failure_over(id);
+        let evidence = self.verdicts.dated_verdicts(id, proposed.boottime_ms);
+        let Some((cluster, agreed, blocking_refusal)) = self.agreed(id, &evidence) else {
+            if self.primary_is_back(id, &evidence) {
+                self.on_primary_back(id);
             }
-            return;
+            return None;
         };
-        let is_locked =
-            |state: &State| state.recovery_lock_refusal(&cluster, RecoveryKind::Failover).is_some();
         if rows::repair(agreed.code) == Repair::Nothing || self.context.read(is_locked) {
-            return;
+            return None;
         }
         self.on_failure_agreed(&cluster, agreed.code, blocking_refusal.as_ref());
-        if let Some(refusal) = blocking_refusal {
+        let Some(refusal) = blocking_refusal else {
+            return Some(DueFailover { cluster, agreed, evidence, proposed });
+        };
+        if !(matches!(refusal, Refusal::Breaker { .. }) && self.check_for_outage(id)) {
             self.report_refusal(id, &refusal);
-            return;
         }
-        if !self.pre_hooks_passed(&cluster, agreed.code) {
-            return;
-        }
-        let start = start_command(&cluster, &agreed, RecoveryKind::Failover, dated_verdicts);
-        self.propose_start((start, proposed), SYSTEM_USER.into(), None, None);
+        None
+    }
+
+    /// Forgets a failure that is over, so that the next one is reported again.
+    pub(super) fn on_primary_back(&mut self, id: &ClusterId) {
+        self.refusals.forget(id);
+        self.on_failure_over(id);
     }
 
     /// Returns whether the latest verdicts of a majority call the primary healthy. Their age is ignored,
@@ -179,14 +205,18 @@ impl Leader {
         reply: Option<StartReply>,
     ) {
         self.verdicts.starting.remove(id);
+        self.concerned.insert(id.clone());
         let response = match result {
             Ok(Committed { outcome: Outcome::Done { id: recovery, .. }, term, .. }) => {
                 self.refusals.forget(id);
+                self.verdict_log.forget_proposals(id);
+                self.verdict_log.expedite(id, self.context.now_ms());
                 self.begin_recovery(recovery, term, proposed);
                 Ok(recovery)
             }
             Ok(Committed { outcome: Outcome::Refused(refusal), .. }) => {
-                if reply.is_none() {
+                let may_be_exempt = matches!(refusal, Refusal::Breaker { .. }) && self.check_for_outage(id);
+                if reply.is_none() && !may_be_exempt {
                     self.report_refusal(id, &refusal);
                 }
                 Err(StartError::Refused(refusal))
@@ -229,12 +259,10 @@ impl Leader {
             return;
         }
         if let Some(verdict) = verdict {
-            self.log_verdict(&verdict);
-            self.verdicts.insert(verdict, Some(called_ms));
+            self.store_verdict(verdict, Some(called_ms));
         }
-        self.start_if_agreed(id);
+        self.queue_if_agreed(id);
         self.start_canary_if_agreed(id);
-        self.check_awaiting_recoveries();
     }
 }
 

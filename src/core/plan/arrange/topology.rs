@@ -80,13 +80,11 @@ impl<'a> ClusterTopology<'a> {
 
     /// Adds the cluster's policy, downtimes and running operations.
     pub fn with_state(self, state: &'a State) -> Self {
-        let running = state
-            .operations
-            .values()
-            .filter(|operation| operation.cluster == self.cluster.id && !operation.course.ended());
+        let running = state.active_operations(&self.cluster.id);
+        let members = self.cluster.members.keys();
         let policy = state.policy_of(&self.cluster.id);
         Self {
-            in_downtime: state.downtimes.keys().collect(),
+            in_downtime: members.filter(|server| state.downtimes.contains_key(*server)).collect(),
             marked: policy.binlog_marks_ms > 0,
             closes_replicas: policy.on_writable_replica == OnWritableReplica::Close,
             in_work: running.flat_map(Operation::changed_servers).collect(),

@@ -104,9 +104,9 @@ pub(super) fn suspended_delays(
     recovery: &Recovery,
     inputs: &DecisionInputs,
 ) -> Vec<(ServerId, u64)> {
-    let attempts = state.recoveries.values().filter(|earlier| {
-        earlier.id != recovery.id && earlier.epoch == recovery.epoch && earlier.cluster == recovery.cluster
-    });
+    let attempts = state
+        .recoveries_of(&recovery.cluster)
+        .filter(|earlier| earlier.id != recovery.id && earlier.epoch == recovery.epoch);
     let catch_ups =
         attempts.filter_map(|earlier| earlier.decision.as_ref()).flat_map(|d| &d.special.catch_ups);
     let is_suspended = |catch_up: &&CatchUp| {

@@ -28,10 +28,8 @@ pub(super) fn written_locally(
         return errant;
     }
     // The old primary's set may have been read shortly before its own promotion.
-    let promotions = state
-        .recoveries
-        .values()
-        .filter(|earlier| earlier.cluster == recovery.cluster && earlier.ending == Some(Ending::Succeeded));
+    let promotions =
+        state.recoveries_of(&recovery.cluster).filter(|earlier| earlier.ending == Some(Ending::Succeeded));
     let decisions = promotions.filter_map(|earlier| earlier.decision.as_ref());
     decisions.fold(errant, |errant, decision| errant.subtract(&decision.must_hold))
 }

@@ -85,6 +85,7 @@ impl State {
         }
         if matches!(scope, AckScope::All) {
             self.starts.clear();
+            self.outages.values_mut().for_each(|outage| outage.acknowledged = true);
         }
         Ok(Applied { id: None, acknowledged: acknowledged.into_iter().map(|(id, _)| id).collect() })
     }

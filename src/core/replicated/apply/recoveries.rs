@@ -140,7 +140,9 @@ impl State {
         self.recoveries.insert(id, recovery);
         self.indexes.add(RecordKind::Recovery, &start.cluster, id);
         self.cluster_mut(&start.cluster)?.slot = Some(id);
-        if start.kind == RecoveryKind::Failover {
+        if start.kind == RecoveryKind::Failover
+            && !self.is_exempt_from_breaker(&self.clusters[&start.cluster])
+        {
             let now = self.log_time_ms;
             self.starts.push_back(now);
         }

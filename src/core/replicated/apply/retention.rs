@@ -38,6 +38,8 @@ impl State {
         while self.starts.front().is_some_and(|start| start.saturating_add(window) <= now) {
             self.starts.pop_front();
         }
+        let kept_ms = self.outage_kept_ms();
+        self.outages.retain(|_, outage| outage.confirmed_ms.saturating_add(kept_ms) > now);
     }
 
     /// Removes a cluster's expired maintenance window, and its members' expired downtimes, locks and rules.

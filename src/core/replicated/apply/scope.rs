@@ -58,6 +58,7 @@ impl State {
             | Change::Note { .. }
             | Change::LockServer { .. }
             | Change::UnlockServer { .. }
+            | Change::RecordOutage { .. }
             | Change::Tick => None,
         };
         if let Some(cluster) = cluster.cloned() {

@@ -2,7 +2,8 @@
 
 use super::{Change, OPERATIONS_LEVEL, TAKE_BACK_LEVEL};
 use crate::core::replicated::state::{
-    DESIRED_STATE_LEVEL, FIRST_FEATURE_LEVEL, OBSERVE_LEVEL, SINKS_LEVEL, SITES_LEVEL, TAGS_LEVEL,
+    DESIRED_STATE_LEVEL, FIRST_FEATURE_LEVEL, FLEET_LEVEL, OBSERVE_LEVEL, SINKS_LEVEL, SITES_LEVEL,
+    TAGS_LEVEL,
 };
 use crate::model::policy::Policy;
 
@@ -33,6 +34,7 @@ impl Change {
             | Self::LockServer { .. }
             | Self::UnlockServer { .. }
             | Self::RecordPrimaryRun { .. } => DESIRED_STATE_LEVEL,
+            Self::RecordOutage { .. } => FLEET_LEVEL,
             Self::SetTag { .. } => TAGS_LEVEL,
             Self::ObserveRecoveries { .. } | Self::RecordObservation(_) | Self::EndObservation { .. } => {
                 OBSERVE_LEVEL
@@ -106,6 +108,7 @@ impl Change {
             Self::RecordPrimaryRun { .. } => "record_primary_run",
             Self::LockServer { .. } => "lock_server",
             Self::UnlockServer { .. } => "unlock_server",
+            Self::RecordOutage { .. } => "record_outage",
             Self::Tick => "tick",
             Self::RaiseFeatureLevel { .. } => "raise_feature_level",
             Self::FinishUpgrade { .. } => "finish_upgrade",
