@@ -170,7 +170,8 @@ async fn replay_store(store: &Arc<Store>) -> std::io::Result<Option<RecoveredSta
     for entry in store.entries(begin.., usize::MAX)? {
         applied.apply(&entry).await?;
     }
-    let image = applied.pin().image();
+    // A decoded state has no indexes, so the caller may edit its fields.
+    let image = SnapshotImage::decode(&applied.pin().encode()?)?;
     let Some(last) = applied.last() else { return Ok(None) };
     let voted = store.vote()?.map_or(0, |vote| vote.leader_id.term);
     let term = voted.max(last.committed_leader_id().term);
