@@ -8,7 +8,9 @@
 
 mod ackers_record;
 mod aliases;
+mod attention;
 mod context;
+mod datacenters;
 mod group;
 mod housekeeping;
 mod intent;
@@ -23,23 +25,41 @@ mod starts;
 mod tests;
 
 pub use self::{
+    attention::affects_rules,
     context::{ClusterView, GroupView},
     intent::{AfterStep, Intent, Key, Outcome, Response, Task},
     memory::{Failure, Memory},
 };
 use self::{
     context::{Context, GroupContext},
-    rules::Gate,
+    memory::ClusterMemory,
+    rules::{Gate, Rule},
 };
 use crate::core::replicated::State;
 
 /// Returns what should be done now about one cluster.
 pub fn reconcile(state: &State, view: &ClusterView<'_>, memory: &mut Memory) -> Vec<Intent> {
-    let (history, attempts) = memory.of_cluster(&view.cluster.id);
-    history.update(view);
+    let known = memory.observe(state, view);
+    known.attempts.next_ms = None;
+    run_rules(rules::CLUSTER_RULES, state, view, known)
+}
+
+/// Returns the probe write that is due in a cluster, if any. This is much cheaper than [`reconcile`], and the
+/// only work that a quiet cluster needs every second.
+pub fn reconcile_write_probe(state: &State, view: &ClusterView<'_>, memory: &mut Memory) -> Vec<Intent> {
+    run_rules(&[rules::WRITE_PROBE], state, view, memory.of_cluster(&view.cluster.id))
+}
+
+fn run_rules(
+    rules: &[Rule],
+    state: &State,
+    view: &ClusterView<'_>,
+    known: &mut ClusterMemory,
+) -> Vec<Intent> {
+    let ClusterMemory { history, attempts } = known;
     let context = Context::new(state, view, history);
     let mut intents = Vec::new();
-    for rule in rules::CLUSTER_RULES {
+    for rule in rules {
         // No rule acts on a cluster while a recovery runs there (`slot` is the active recovery).
         let is_allowed = view.cluster.slot.is_none() && (rule.gate == Gate::Always || context.may_repair());
         let findings = if is_allowed { (rule.find)(&context) } else { Vec::new() };
@@ -56,8 +76,8 @@ pub fn reconcile(state: &State, view: &ClusterView<'_>, memory: &mut Memory) -> 
 
 /// Returns what should be done now about the group as a whole.
 pub fn reconcile_group(state: &State, view: &GroupView<'_>, memory: &mut Memory) -> Vec<Intent> {
-    let (unreachable, attempts) = memory.of_group(state);
-    let context = GroupContext { state, view, unreachable };
+    let (datacenters, attempts) = memory.of_group();
+    let context = GroupContext { state, view, datacenters };
     let mut intents = Vec::new();
     for rule in rules::GROUP_RULES {
         let resume =
@@ -71,7 +91,15 @@ pub fn reconcile_group(state: &State, view: &GroupView<'_>, memory: &mut Memory)
     intents
 }
 
-/// Returns after how many milliseconds a cluster should be reconciled again if no log entry concerns it.
+/// Returns when a cluster should be reconciled again if no log entry and no probe concerns it before. Call it
+/// after [`reconcile`].
+pub fn next_pass_ms(state: &State, view: &ClusterView<'_>, memory: &Memory) -> u64 {
+    let idle_ms = view.now_ms + attention::idle_interval_ms(state, view);
+    let soon_ms = view.now_ms + interval_ms(view);
+    memory.next_attempt_ms(&view.cluster.id).map_or(idle_ms, |at_ms| at_ms.max(soon_ms).min(idle_ms))
+}
+
+/// Returns the interval between the passes over a cluster in which something is happening.
 pub fn interval_ms(view: &ClusterView<'_>) -> u64 {
     let cluster = view.cluster;
     let is_below_primary = |source| cluster.primary.as_ref() != Some(source);

@@ -68,7 +68,12 @@ pub fn unreachable_text(servers: impl Iterator<Item = String>) -> String {
 /// Returns the alert text for a datacenter that is reachable again.
 pub fn back_alert(name: &str, site: &Site) -> String {
     let reachable = site.servers.values().filter(|is_up| **is_up).count();
-    format!("datacenter {name}{BACK}{reachable} of {} servers are reachable", site.servers.len())
+    back_text(name, reachable, site.servers.len())
+}
+
+/// Returns the alert text for a datacenter in which `reachable` of the `servers` respond again.
+pub(crate) fn back_text(name: &str, reachable: usize, servers: usize) -> String {
+    format!("datacenter {name}{BACK}{reachable} of {servers} servers are reachable")
 }
 
 /// Returns the datacenters that were reported lost and have not been reported back since.

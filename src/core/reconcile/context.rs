@@ -7,6 +7,7 @@ use std::{
 };
 
 use super::{
+    datacenters::Datacenters,
     intent::{AfterStep, Response, Task},
     memory::History,
 };
@@ -30,7 +31,7 @@ use crate::{
             state::DESIRED_STATE_LEVEL,
         },
         step::{Action, ServerCommand, Step},
-        structure::{Cluster, Member, desired::Desired},
+        structure::{Cluster, Member, desired::Desired, rejoin_tasks::RejoinTask},
     },
     model::{facts::ServerFacts, policy::Policy, server::ServerId},
 };
@@ -115,8 +116,8 @@ pub struct GroupView<'a> {
 pub(super) struct GroupContext<'a> {
     pub state: &'a State,
     pub view: &'a GroupView<'a>,
-    /// The servers that the leader cannot reach.
-    pub unreachable: BTreeSet<&'a ServerId>,
+    /// What the leader reaches in each datacenter.
+    pub datacenters: &'a Datacenters,
 }
 
 /// The input of a rule about one cluster.
@@ -128,6 +129,8 @@ pub(super) struct Context<'a> {
     pub history: &'a History,
     /// The facts of the members that answered recently, and since the last recovery or operation.
     pub fresh: BTreeMap<ServerId, Arc<ServerFacts>>,
+    /// The rejoin tasks of this cluster, by id.
+    rejoin_tasks: BTreeMap<u64, RejoinTask>,
     answering: OnceCell<BTreeMap<ServerId, ServerFacts>>,
     problems: OnceCell<RepairableProblems>,
 }
@@ -146,6 +149,10 @@ impl<'a> Context<'a> {
             history,
             fresh: fresh
                 .filter_map(|(server, observation)| Some((server.clone(), observation.facts.clone()?)))
+                .collect(),
+            rejoin_tasks: state
+                .rejoin_tasks_of(&view.cluster.id)
+                .map(|task| (task.id, task.clone()))
                 .collect(),
             answering: OnceCell::new(),
             problems: OnceCell::new(),
@@ -212,13 +219,13 @@ impl<'a> Context<'a> {
     }
 
     /// Returns the input of the problem analysis.
-    pub fn analysis(&self) -> View<'a> {
+    pub fn analysis(&self) -> View<'_> {
         View {
             cluster: self.cluster,
             observations: self.view.observations,
             policy: self.policy,
             downtimes: &self.state.downtimes,
-            orders: &self.state.orders,
+            orders: &self.rejoin_tasks,
             now_ms: self.view.now_ms,
             urgent_round_done_ms: None,
             recoveries_running: self.view.is_settling,

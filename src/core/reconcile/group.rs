@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     context::GroupContext,
+    datacenters::{Count, Datacenter},
     intent::{Response, Task},
     rules::Finding,
 };
@@ -20,6 +21,9 @@ use crate::{
     },
     model::server::ClusterId,
 };
+
+/// The maximum number of clusters about which the other nodes are asked to confirm an outage.
+const ASKED_CLUSTERS_MAX: usize = 32;
 
 /// Finds that this build supports a higher feature level than the group uses.
 pub(super) fn old_level(cx: &GroupContext<'_>) -> Vec<Finding> {
@@ -63,46 +67,41 @@ pub(super) fn expiry(cx: &GroupContext<'_>) -> Vec<Finding> {
     due.map(|at_ms| Finding::new(Task::Propose(Change::Tick)).version(at_ms)).into_iter().collect()
 }
 
-fn by_datacenter<'a>(cx: &GroupContext<'a>) -> BTreeMap<String, Vec<(&'a ClusterId, &'a Member)>> {
-    let mut all: BTreeMap<String, Vec<_>> = BTreeMap::new();
-    for cluster in cx.state.clusters.values() {
-        for member in cluster.members.values() {
-            if let Some(name) = outage::datacenter_of(cx.state, member) {
-                all.entry(name).or_default().push((&cluster.id, member));
-            }
-        }
-    }
-    all
-}
-
 fn alert(text: String) -> Task {
     Task::Propose(Change::Note { kind: EventKind::Alert, cluster: None, server: None, text })
 }
 
 /// Finds datacenters of which the leader reaches no server, and those that were reported lost and answer again.
 pub(super) fn datacenters(cx: &GroupContext<'_>) -> Vec<Finding> {
-    let all = by_datacenter(cx);
+    let all = &cx.datacenters.0;
     let reported = if all.is_empty() { BTreeSet::new() } else { outage::reported_lost(cx.state) };
-    let finding = |(name, members): (String, Vec<(&ClusterId, &Member)>)| {
-        let servers = members
-            .iter()
-            .map(|(_, member)| (member.address.to_string(), !cx.unreachable.contains(&member.server)));
-        let site = Site { servers: servers.collect(), nodes: BTreeMap::new() };
-        let clusters: BTreeSet<&ClusterId> = members.iter().map(|(cluster, _)| *cluster).collect();
-        let task = match (site.is_reachable(), reported.contains(&name)) {
-            (true, true) => alert(outage::back_alert(&name, &site)),
-            (false, false) => Task::AskProblems(clusters.into_iter().cloned().collect()),
+    let finding = |(name, datacenter): (&String, &Datacenter)| {
+        let Count { servers, unreachable } = datacenter.total;
+        let is_reachable = unreachable < servers;
+        let task = match (is_reachable, reported.contains(name)) {
+            (true, true) => alert(outage::back_text(name, servers - unreachable, servers)),
+            (false, false) => Task::AskProblems(asked_clusters(datacenter).cloned().collect()),
             _ => return None,
         };
-        Some(Finding::new(task).about(name).version(site.is_reachable()))
+        Some(Finding::new(task).about(name).version(is_reachable))
     };
-    all.into_iter().filter_map(finding).collect()
+    all.iter().filter_map(finding).collect()
 }
 
-/// Reports a datacenter as lost if a majority of the voters reaches none of its servers, and none of its
-/// nodes answers.
+/// Returns the clusters about which the other nodes are asked, spread over the datacenter.
+fn asked_clusters(datacenter: &Datacenter) -> impl Iterator<Item = &ClusterId> {
+    datacenter.clusters.keys().step_by(datacenter.clusters.len().div_ceil(ASKED_CLUSTERS_MAX).max(1))
+}
+
+/// Reports a datacenter as lost if a majority of the voters reaches none of the servers that they were asked
+/// about, and none of its nodes answers.
 pub(super) fn confirm_outage(cx: &GroupContext<'_>, name: &str, response: Response) -> Option<Task> {
     let Response::Problems(others) = response else { return None };
+    let datacenter = cx.datacenters.0.get(name)?;
+    let members_of = |id: &ClusterId| {
+        let members = cx.state.clusters.get(id).into_iter().flat_map(|cluster| cluster.members.values());
+        members.filter(|member| outage::datacenter_of(cx.state, member).as_deref() == Some(name))
+    };
     let is_unreachable = |member: &Member| {
         let problem = (Code::UnreachableReplica, member.server.clone());
         let agrees = |node: &&u64| {
@@ -111,13 +110,15 @@ pub(super) fn confirm_outage(cx: &GroupContext<'_>, name: &str, response: Respon
         cx.view.voters.iter().filter(agrees).count() >= majority(cx.view.voters.len())
     };
     let nodes = cx.view.datacenters.iter().filter(|(_, datacenter)| *datacenter == name);
-    let site = Site {
-        servers: by_datacenter(cx)
-            .get(name)?
-            .iter()
-            .map(|(_, member)| (member.address.to_string(), !is_unreachable(member)))
-            .collect(),
-        nodes: nodes.map(|(node, _)| (*node, *node == cx.view.node || others.contains_key(node))).collect(),
-    };
+    let nodes: BTreeMap<u64, bool> =
+        nodes.map(|(node, _)| (*node, *node == cx.view.node || others.contains_key(node))).collect();
+    if nodes.values().any(|answers| *answers)
+        || !asked_clusters(datacenter).flat_map(members_of).all(is_unreachable)
+    {
+        return None;
+    }
+    let servers =
+        datacenter.clusters.keys().flat_map(members_of).map(|member| (member.address.to_string(), false));
+    let site = Site { servers: servers.collect(), nodes };
     site.is_lost().then(|| alert(outage::lost_alert(name, &site)))
 }

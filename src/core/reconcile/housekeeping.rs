@@ -82,10 +82,8 @@ fn enable_events(
 /// grant kept its promotion from removing it. After a restart it would replicate from there again.
 pub(super) fn leftover_channel(cx: &Context<'_>) -> Vec<Finding> {
     let found = cx.primary().filter(|(_, facts)| !facts.channels.is_empty()).and_then(|(primary, facts)| {
-        let promotion = cx.state.recoveries.values().rev().find(|recovery| {
-            recovery.cluster == cx.cluster.id
-                && recovery.ending == Some(Ending::Succeeded)
-                && recovery.epoch + 1 == cx.cluster.epoch
+        let promotion = cx.state.recoveries_of(&cx.cluster.id).rev().find(|recovery| {
+            recovery.ending == Some(Ending::Succeeded) && recovery.epoch + 1 == cx.cluster.epoch
         })?;
         let decision =
             promotion.decision.as_ref().filter(|decision| decision.candidate.server == primary.server)?;

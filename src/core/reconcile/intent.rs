@@ -30,6 +30,13 @@ pub struct Key {
     pub subject: String,
 }
 
+impl Key {
+    /// Returns whether the key belongs to the probe write.
+    pub fn is_write_probe(&self) -> bool {
+        self.rule == super::rules::WRITE_PROBE.pacing.name
+    }
+}
+
 /// A task that the runner should start now.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Intent {

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     ClusterView,
+    datacenters::Datacenters,
     intent::{Key, Outcome, Response, Task},
-    rules::{Finding, Pacing, Report},
+    rules::{Finding, Pacing, Report, WRITE_PROBE},
 };
 use crate::{
     core::{
@@ -28,8 +29,15 @@ const CAUSES_MAX: usize = 5;
 /// The reconciler's memory.
 #[derive(Debug, Default)]
 pub struct Memory {
-    clusters: BTreeMap<ClusterId, (History, Attempts)>,
+    clusters: BTreeMap<ClusterId, ClusterMemory>,
+    datacenters: Datacenters,
     group: Attempts,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct ClusterMemory {
+    pub history: History,
+    pub attempts: Attempts,
 }
 
 /// A failure that has not been reported yet.
@@ -42,26 +50,42 @@ pub struct Failure {
 }
 
 impl Memory {
-    pub(super) fn of_cluster(&mut self, id: &ClusterId) -> (&mut History, &mut Attempts) {
-        let (history, attempts) = self.clusters.entry(id.clone()).or_default();
-        (history, attempts)
+    pub(super) fn of_cluster(&mut self, id: &ClusterId) -> &mut ClusterMemory {
+        self.clusters.entry(id.clone()).or_default()
     }
 
-    /// Returns the servers that this node cannot reach and the attempts of the group's rules. Forgets
-    /// clusters that are gone.
-    pub(super) fn of_group(&mut self, state: &State) -> (BTreeSet<&ServerId>, &mut Attempts) {
-        self.clusters.retain(|id, _| state.clusters.contains_key(id));
-        (self.clusters.values().flat_map(|(history, _)| &history.unreachable).collect(), &mut self.group)
+    /// Adds the current observations to a cluster's history, and returns the cluster's memory.
+    pub(super) fn observe(&mut self, state: &State, view: &ClusterView<'_>) -> &mut ClusterMemory {
+        let known = self.clusters.entry(view.cluster.id.clone()).or_default();
+        known.history.update(view);
+        self.datacenters.update(state, view.cluster, &known.history.unreachable);
+        known
+    }
+
+    /// Returns what the leader reaches in each datacenter, and the attempts of the group's rules.
+    pub(super) fn of_group(&mut self) -> (&Datacenters, &mut Attempts) {
+        (&self.datacenters, &mut self.group)
+    }
+
+    /// Returns when a rule that applied at the cluster's last pass can next act.
+    pub(super) fn next_attempt_ms(&self, id: &ClusterId) -> Option<u64> {
+        self.clusters.get(id)?.attempts.next_ms
+    }
+
+    /// Forgets a cluster that no longer exists.
+    pub fn forget(&mut self, id: &ClusterId) {
+        self.clusters.remove(id);
+        self.datacenters.forget(id);
     }
 
     /// Records how an intent ended. Returns the failure if it is the first one for this subject, or if the
     /// situation has changed and the failure has a cause that was not reported yet.
     pub fn finish(&mut self, key: &Key, outcome: Outcome, now_ms: u64) -> Option<Failure> {
         let attempts = match &key.cluster {
-            Some(id) => &mut self.clusters.get_mut(id)?.1,
+            Some(id) => &mut self.clusters.get_mut(id)?.attempts,
             None => &mut self.group,
         };
-        let (pacing, subjects) = attempts.0.get_mut(key.rule)?;
+        let (pacing, subjects) = attempts.by_rule.get_mut(key.rule)?;
         let attempt = subjects.get_mut(&key.subject)?;
         attempt.is_running = false;
         match outcome {
@@ -91,7 +115,11 @@ impl Memory {
 
 /// The attempts of each rule, by subject.
 #[derive(Debug, Default)]
-pub(super) struct Attempts(BTreeMap<&'static str, (Pacing, BTreeMap<String, Attempt>)>);
+pub(super) struct Attempts {
+    by_rule: BTreeMap<&'static str, (Pacing, BTreeMap<String, Attempt>)>,
+    /// The earliest time at which a finding that is waiting may start its task. The probe write is left out.
+    pub next_ms: Option<u64>,
+}
 
 #[derive(Debug, Default)]
 struct Attempt {
@@ -132,10 +160,10 @@ impl Attempts {
         resume: impl Fn(&str, Response) -> Option<Task>,
         now_ms: u64,
     ) -> Vec<(String, Task)> {
-        if findings.is_empty() && !self.0.contains_key(pacing.name) {
+        if findings.is_empty() && !self.by_rule.contains_key(pacing.name) {
             return Vec::new();
         }
-        let (_, subjects) = self.0.entry(pacing.name).or_insert_with(|| (*pacing, BTreeMap::new()));
+        let (_, subjects) = self.by_rule.entry(pacing.name).or_insert_with(|| (*pacing, BTreeMap::new()));
         let found: BTreeSet<&String> = findings.iter().map(|finding| &finding.subject).collect();
         subjects.retain(|subject, attempt| {
             if found.contains(subject) {
@@ -172,7 +200,15 @@ impl Attempts {
                 None => None,
             };
             attempt.is_running = task.is_some();
+            if !attempt.is_running && pacing.name != WRITE_PROBE.pacing.name {
+                // A condition that must last is checked all along.
+                let at_ms = if has_lasted { attempt.not_before_ms } else { now_ms };
+                self.next_ms = Some(self.next_ms.map_or(at_ms, |next_ms| next_ms.min(at_ms)));
+            }
             due.extend(task.map(|task| (subject, task)));
+        }
+        if subjects.is_empty() {
+            self.by_rule.remove(pacing.name);
         }
         due
     }

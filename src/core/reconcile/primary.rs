@@ -171,8 +171,7 @@ fn restarted_read_only(cx: &Context<'_>) -> bool {
 /// server is writable.
 fn obstacle(cx: &Context<'_>, primary: &Member, facts: &ServerFacts) -> Option<String> {
     let name = &primary.address;
-    let mut recoveries =
-        cx.state.recoveries.values().filter(|r| r.cluster == cx.cluster.id && r.epoch == cx.cluster.epoch);
+    let mut recoveries = cx.state.recoveries_of(&cx.cluster.id).filter(|r| r.epoch == cx.cluster.epoch);
     if let Some(failed) = recoveries.find(|recovery| recovery.ending == Some(Ending::Failed)) {
         return Some(format!("recovery {} failed after it may have made another server writable", failed.id));
     }

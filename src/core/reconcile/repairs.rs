@@ -33,12 +33,11 @@ const ACKER_COUNT_CODES: [Code; 3] =
 /// Finds replicas that the last change of the primary left behind. Each gets a rejoin task.
 pub(super) fn left_behind(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |change: Change| {
-        let Change::IssueOrder { cluster, server, .. } = &change else { return None };
-        let (applies, server) =
-            (*cluster == cx.cluster.id && change.level() <= cx.state.feature_level, server.clone());
+        let Change::IssueOrder { server, .. } = &change else { return None };
+        let (applies, server) = (change.level() <= cx.state.feature_level, server.clone());
         applies.then(|| Finding::new(Task::Propose(change)).about(server).version(cx.cluster.epoch))
     };
-    placement::left_behind(cx.state).into_iter().filter_map(finding).collect()
+    placement::left_behind_in(cx.state, &cx.cluster.id).into_iter().filter_map(finding).collect()
 }
 
 /// Finds fenced servers that have a rejoin task. Each is compared with the primary, then rejoined or
@@ -46,8 +45,7 @@ pub(super) fn left_behind(cx: &Context<'_>) -> Vec<Finding> {
 pub(super) fn rejoin(cx: &Context<'_>) -> Vec<Finding> {
     let Some(primary) = cx.cluster.primary_member() else { return Vec::new() };
     let is_due = |rejoin_task: &&RejoinTask| {
-        rejoin_task.cluster == cx.cluster.id
-            && matches!(rejoin_task.stage, RejoinTaskStage::Fenced | RejoinTaskStage::Rejoining)
+        matches!(rejoin_task.stage, RejoinTaskStage::Fenced | RejoinTaskStage::Rejoining)
             && (cx.policy.rejoin || rejoin_task.cause == RejoinCause::Writable)
             && rejoin_task.target.server != primary.server
     };
@@ -57,7 +55,7 @@ pub(super) fn rejoin(cx: &Context<'_>) -> Vec<Finding> {
             .about(&rejoin_task.target.address)
             .version((rejoin_task.id, cx.reachability_version()))
     };
-    cx.state.orders.values().filter(is_due).map(finding).collect()
+    cx.state.rejoin_tasks_of(&cx.cluster.id).filter(is_due).map(finding).collect()
 }
 
 /// Finds dead intermediate sources whose replicas no operation is moving yet.

@@ -147,6 +147,10 @@ pub(super) struct GroupRule {
 /// A primary that is alive gets this long to recover by itself, for example through a replica that reconnects.
 const GRACE_MS: u64 = 1_000;
 
+/// The rule that also has passes of its own.
+pub(super) const WRITE_PROBE: Rule =
+    Rule::repairs(Pacing::record("commit a probe write").backoff(1_000, 30_000), housekeeping::write_probe);
+
 pub(super) const CLUSTER_RULES: &[Rule] = &[
     // The record of the replicas that may have acknowledged a commit.
     Rule::always(Pacing::record("record the semi-sync replicas").backoff(200, 2_000), ackers_record::record),
@@ -257,7 +261,7 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
         Pacing::record("write a Pseudo-GTID marker").backoff(1_000, 5_000),
         housekeeping::pseudo_gtid,
     ),
-    Rule::repairs(Pacing::record("commit a probe write").backoff(1_000, 30_000), housekeeping::write_probe),
+    WRITE_PROBE,
 ];
 
 pub(super) const GROUP_RULES: &[GroupRule] = &[

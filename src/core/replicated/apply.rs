@@ -34,7 +34,7 @@ use super::{
 };
 use crate::{
     core::refusal::Refusal,
-    model::server::{ClusterId, ServerId},
+    model::server::ClusterId,
     mutant::{Mutant, is_injected},
 };
 use members::Adoption;

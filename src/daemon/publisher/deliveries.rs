@@ -117,7 +117,7 @@ impl Deliveries {
             let now_ms = context.now_ms();
             let due = context.read(|state| {
                 self.enqueue(state);
-                self.first_due(state, now_ms).filter(|_| running.len() < concurrency)
+                if running.len() < concurrency { self.first_due(state, now_ms) } else { None }
             });
             match due {
                 Some((due_ms, cluster)) if due_ms <= now_ms => {
@@ -220,7 +220,7 @@ impl Deliveries {
         let name = &self.sender.name;
         let reported: BTreeMap<EventId, Option<ClusterId>> = self.sender.context.read(|state| {
             let group_event = state.sink_progress.get(name).and_then(|progress| progress.failed_group_event);
-            let failures = state.clusters.values().filter_map(|cluster| {
+            let failures = state.clusters_with_delivery_failures().filter_map(|cluster| {
                 let event = cluster.untold.get(name)?.event;
                 Some((event, (Some(event) != group_event).then(|| cluster.id.clone())))
             });

@@ -2,8 +2,9 @@
 
 use super::world::{NOW_MS, World};
 use crate::core::{
-    reconcile::{Memory, Outcome, reconcile},
+    reconcile::{Memory, Outcome, affects_rules, next_pass_ms, reconcile},
     refusal::Refusal,
+    samples,
 };
 
 /// Runs a reconcile pass every 100 ms for `for_ms` and finishes each intent of `rule` with `outcome`; with
@@ -94,4 +95,55 @@ fn a_condition_must_last_and_a_periodic_task_keeps_its_interval() {
         attempts(&mut world, "write a Pseudo-GTID marker", 1_000, Some(Outcome::Done)).0,
         [0, 300, 600, 900]
     );
+}
+
+#[test]
+fn a_cluster_is_reconciled_often_only_while_a_rule_can_need_it() {
+    type Row = (&'static str, fn(&mut World), u64);
+    let rows: [Row; 5] = [
+        ("healthy", |_| {}, 5_000),
+        (
+            "a replica is down",
+            |w| {
+                w.kill(3);
+                w.semi_sync_of(1).source_clients = Some(1);
+            },
+            1_000,
+        ),
+        ("a finding must last", |w| w.add(4), 200),
+        ("a commit waits for an acknowledgement", |w| w.observation(1).ack_wait_since_ms = Some(NOW_MS), 200),
+        (
+            "an intermediate source is down",
+            |w| {
+                w.member(3).source = Some(samples::id(2));
+                w.kill(2);
+            },
+            200,
+        ),
+    ];
+    for (title, change, expected_ms) in rows {
+        let (mut world, mut memory) = (World::healthy(), Memory::default());
+        change(&mut world);
+        reconcile(&world.state, &world.view(NOW_MS), &mut memory);
+        assert_eq!(next_pass_ms(&world.state, &world.view(NOW_MS), &memory) - NOW_MS, expected_ms, "{title}");
+    }
+}
+
+#[test]
+fn a_probe_starts_a_pass_unless_only_positions_and_counters_have_changed() {
+    type Row = (&'static str, fn(&mut World), bool);
+    let rows: [Row; 6] = [
+        ("it has applied more", |w| w.facts(2).executed = samples::set(""), false),
+        ("a commit is under way", |w| w.semi_sync_of(2).source_waiting = Some(3), false),
+        ("a commit is stuck", |w| w.observation(2).ack_wait_since_ms = Some(NOW_MS - 250), true),
+        ("it no longer acknowledges", |w| w.semi_sync_of(2).replica_enabled = Some(false), true),
+        ("it has another semi-sync client", |w| w.semi_sync_of(2).source_clients = Some(1), true),
+        ("its SQL thread has stopped", |w| w.facts(2).channels[0].applier_running = false, true),
+    ];
+    for (title, change, expected) in rows {
+        let mut world = World::healthy();
+        let before = world.facts(2).clone();
+        change(&mut world);
+        assert_eq!(affects_rules(Some(&before), world.observation(2)), expected, "{title}");
+    }
 }

@@ -304,11 +304,9 @@ impl World {
             log_now_ms: Some(NOW_MS),
             now_ms: NOW_MS,
         };
-        let cx = GroupContext {
-            state: &self.state,
-            view: &view,
-            unreachable: self.history.unreachable.iter().collect(),
-        };
+        let mut reached = crate::core::reconcile::datacenters::Datacenters::default();
+        reached.update(&self.state, self.view(NOW_MS).cluster, &self.history.unreachable);
+        let cx = GroupContext { state: &self.state, view: &view, datacenters: &reached };
         let found = (rule.find)(&cx).into_iter().next()?;
         match self.respond(&found.task) {
             Some(response) => rule.resume.unwrap()(&cx, &found.subject, response),
