@@ -10,6 +10,8 @@ mod durability_tests;
 mod edge_case_tests;
 mod handover;
 mod init;
+#[cfg(test)]
+mod pipeline_tests;
 mod propose;
 mod read;
 mod status;
@@ -163,7 +165,7 @@ impl Raft {
         let raft = raft.await.map_err(start_error)?;
 
         let stopped = Arc::new(watch::channel(None).0);
-        let leader_finding = Arc::new(LeaderFinding::default());
+        let leader_finding = Arc::new(LeaderFinding::new(options.profile.heartbeat_interval()));
         let (leadership, mut tasks) = {
             let disk = (disk.clone(), Arc::downgrade(&store));
             background::start(&raft, peers.clone(), leader_finding.clone(), &options, disk, stopped.clone())

@@ -1,27 +1,23 @@
 //! Runs a Raft group in this process. Each node has its own directory and port, and the links between nodes
 //! can be cut.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::pin::Pin;
-use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures::{StreamExt as _, stream};
 use quorate::core::replicated::{Change, Command};
-use quorate::raft::{Committed, GrpcService, NodeInfo, Options, ProposeError, Raft};
+use quorate::raft::{Committed, NodeInfo, Options, ProposeError, Raft};
 use quorate::wire::TlsIncoming;
 use tempfile::TempDir;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
-use tonic::body::Body;
-use tonic::codegen::{Service, http};
-use tonic::server::NamedService;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
+
+use crate::links::{LinkedService, Links};
 
 /// Timeout for every wait.
 pub const DEADLINE: Duration = Duration::from_secs(60);
@@ -52,41 +48,20 @@ pub async fn require_eventually<T, F: Future<Output = Option<T>>>(
     }
 }
 
-/// The links that are cut, as (from, to) pairs. Calls over them never get a response.
-#[derive(Clone, Default)]
-pub struct Links(Arc<Mutex<BTreeSet<(u64, u64)>>>);
-
-impl Links {
-    /// Cuts both directions between `node` and each of `others`.
-    pub fn isolate(&self, node: u64, others: impl IntoIterator<Item = u64>) {
-        let mut cut = self.0.lock().expect("links");
-        for other in others {
-            cut.insert((node, other));
-            cut.insert((other, node));
-        }
-    }
-
-    pub fn heal(&self) {
-        self.0.lock().expect("links").clear();
-    }
-
-    fn is_cut(&self, from: u64, to: u64) -> bool {
-        self.0.lock().expect("links").contains(&(from, to))
-    }
-}
-
 /// One running node.
 pub struct Node {
     pub raft: Raft,
     server: JoinHandle<()>,
     stop: Option<oneshot::Sender<()>>,
+    /// Closes the listener when it is dropped. Established connections stay open.
+    listening: Option<oneshot::Sender<()>>,
 }
 
 impl Node {
     pub async fn stop(mut self) {
+        self.raft.shutdown().await;
         drop(self.stop.take());
         self.server.abort();
-        self.raft.shutdown().await;
     }
 }
 
@@ -147,9 +122,12 @@ impl Group {
         self.addresses.insert(id, listener.local_addr().expect("address"));
         let raft = Raft::open(self.options(id)).await.expect("open");
         let (stop, stopped) = oneshot::channel::<()>();
-        let service = Cuttable { inner: raft.grpc_service(), to: id, links: self.links.clone() };
+        let service = LinkedService { inner: raft.grpc_service(), to: id, links: self.links.clone() };
         let router = Server::builder().add_service(service);
-        let (tls, incoming) = (raft.server_tls(), TcpIncoming::from(listener));
+        let (listening, closed) = oneshot::channel::<()>();
+        let incoming =
+            TcpIncoming::from(listener).with_nodelay(Some(true)).take_until(closed).chain(stream::pending());
+        let tls = raft.server_tls();
         let server = tokio::spawn(async move {
             let ended = async move { drop(stopped.await) };
             let served = match tls {
@@ -160,8 +138,15 @@ impl Group {
             };
             served.expect("serve");
         });
-        self.nodes.insert(id, Node { raft, server, stop: Some(stop) });
+        self.nodes.insert(id, Node { raft, server, stop: Some(stop), listening: Some(listening) });
         &self.nodes[&id].raft
+    }
+
+    /// Makes node `id` refuse new connections while it keeps the established ones, as a firewall can.
+    pub async fn refuse_new_connections(&mut self, id: u64) {
+        self.nodes.get_mut(&id).expect("running").listening = None;
+        eventually("the port is closed", || async { TcpStream::connect(self.addresses[&id]).await.err() })
+            .await;
     }
 
     /// Makes node `id` listen on a new port when it is next started.
@@ -221,43 +206,5 @@ impl Group {
         while let Some((_, node)) = self.nodes.pop_first() {
             node.stop().await;
         }
-    }
-}
-
-/// A node's service whose callers can be cut off.
-#[derive(Clone)]
-struct Cuttable {
-    inner: GrpcService,
-    to: u64,
-    links: Links,
-}
-
-impl NamedService for Cuttable {
-    const NAME: &'static str = GrpcService::NAME;
-}
-
-impl Service<http::Request<Body>> for Cuttable {
-    type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Infallible>> + Send>>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Service::<http::Request<Body>>::poll_ready(&mut self.inner, context)
-    }
-
-    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let from = request.headers().get("quorate-from").and_then(|from| from.to_str().ok()?.parse().ok());
-        let (links, to) = (self.links.clone(), self.to);
-        let answer = self.inner.call(request);
-        Box::pin(async move {
-            if from.is_some_and(|from| links.is_cut(from, to)) {
-                return std::future::pending().await;
-            }
-            let answer = answer.await;
-            if from.is_some_and(|from| links.is_cut(to, from)) {
-                return std::future::pending().await;
-            }
-            answer
-        })
     }
 }

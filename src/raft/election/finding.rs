@@ -23,23 +23,26 @@ enum Port {
         standing: Standing,
     },
     /// The port refused this node although the leader went on sending, as happens behind a firewall. Refusals mean
-    /// nothing until a call succeeds again.
-    Filtered,
+    /// nothing until a call succeeds or the leader falls silent.
+    Filtered {
+        last_message: Instant,
+    },
 }
 
 /// The finding, shared by the task that watches the leader and by the service that responds to polls.
 pub struct LeaderFinding {
     port: watch::Sender<Port>,
     electable: AtomicBool,
-}
-
-impl Default for LeaderFinding {
-    fn default() -> Self {
-        LeaderFinding { port: watch::channel(Port::NotRefusing).0, electable: true.into() }
-    }
+    /// Time without a message after which a refusal counts again.
+    silence: Duration,
 }
 
 impl LeaderFinding {
+    pub fn new(heartbeat_interval: Duration) -> Self {
+        let port = watch::channel(Port::NotRefusing).0;
+        LeaderFinding { port, electable: true.into(), silence: heartbeat_interval * 3 }
+    }
+
     /// Records whether this node's disk allows it to lead.
     pub fn set_electable(&self, electable: bool) {
         self.electable.store(electable, Ordering::Relaxed);
@@ -55,7 +58,11 @@ impl LeaderFinding {
         let last_log = last_log.map_or((0, 0), |id| (id.committed_leader_id().term, id.index()));
         let standing = Standing { last_log, electable: self.electable.load(Ordering::Relaxed) };
         let refusing = Port::Refusing { leader, since: Instant::now(), standing };
-        self.replace_if(refusing, |port| matches!(port, Port::NotRefusing));
+        self.replace_if(refusing, |port| match port {
+            Port::NotRefusing => true,
+            Port::Refusing { .. } => false,
+            Port::Filtered { last_message } => last_message.elapsed() > self.silence,
+        });
     }
 
     /// Records a failure that does not show whether the leader's process is alive.
@@ -66,7 +73,9 @@ impl LeaderFinding {
     /// Records that an append or a heartbeat has arrived from the leader of `vote`.
     pub fn record_message(&self, vote: Vote) {
         let contradicts = |port: &Port| matches!(port, Port::Refusing { leader, since, .. } if *leader == vote && since.elapsed() > IN_TRANSIT);
-        if self.replace_if(Port::Filtered, contradicts) {
+        let filtered = Port::Filtered { last_message: Instant::now() };
+        self.replace_if(filtered, |port| matches!(port, Port::Filtered { .. }));
+        if self.replace_if(filtered, contradicts) {
             tracing::warn!(
                 leader = vote.leader_id.voted_for,
                 "the leader is running, but its port refuses connections from this node; check the firewall"
@@ -119,7 +128,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn refusals_by_a_leader_that_keeps_sending_do_not_count() {
-        let (finding, leader) = (LeaderFinding::default(), Vote::new_committed(3, 1));
+        let (finding, leader) = (LeaderFinding::new(IN_TRANSIT * 4), Vote::new_committed(3, 1));
         finding.record_refusal(leader, None);
         finding.record_message(leader);
         assert!(finding.is_refused(leader), "the message may have been in transit");
@@ -131,7 +140,7 @@ mod tests {
         finding.record_refusal(leader, None);
         assert!(!finding.is_refused(leader));
 
-        finding.clear();
+        tokio::time::advance(IN_TRANSIT * 13).await;
         finding.record_refusal(leader, None);
         assert!(finding.is_refused(leader));
         finding.record_other_failure();

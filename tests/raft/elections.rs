@@ -1,0 +1,75 @@
+//! Tests the election that starts when the leader's port refuses connections.
+
+use quorate::raft::Profile;
+
+use crate::support::{Group, command, eventually};
+
+/// Stops the leader and `others` followers, and returns the next leader. Pre-votes are blocked, so no election can
+/// start through a timeout.
+async fn replace_leader(group: &mut Group, others: u64) -> u64 {
+    let (leader, size) = (group.leader().await, group.nodes.len() as u64);
+    group.links.block("PreVote");
+    for nth in (0..=others).rev() {
+        group.stop((leader + nth - 1) % size + 1).await;
+    }
+    group.leader().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dead_leader_is_replaced_without_a_timeout() {
+    for (size, others) in [(3, 0), (5, 1)] {
+        let mut group = Group::running(size, |options| options.profile = Profile::Wan).await;
+        let before = group.commit(1).await;
+        for id in 1..=size {
+            group.applied(id, before.index).await;
+        }
+        replace_leader(&mut group, others).await;
+        assert!(group.commit(2).await.term > before.term);
+        group.stop_all().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_follower_with_the_longer_log_takes_over_and_the_other_catches_up() {
+    let mut group = Group::running(3, |options| options.profile = Profile::Wan).await;
+    let leader = group.leader().await;
+    let followers: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
+    let (behind, ahead) = (followers[0], followers[1]);
+    // The log is longer than one message, so the next leader's search for its end takes several steps.
+    futures::future::join_all((0..600).map(|at_ms| group.raft(leader).propose(command(at_ms)))).await;
+    group.applied(behind, group.commit(600).await.index).await;
+    group.links.block_between(leader, behind, "Append");
+    group.applied(ahead, group.commit(601).await.index).await;
+
+    assert_eq!(replace_leader(&mut group, 0).await, ahead);
+    group.applied(behind, group.commit(602).await.index).await;
+    assert_eq!(group.raft(behind).state_hash().await, group.raft(ahead).state_hash().await);
+    group.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_refused_follower_does_not_depose_the_leader() {
+    let mut group = Group::running(3, |options| options.profile = Profile::Wan).await;
+    let before = group.commit(1).await;
+    let leader = group.leader().await;
+    let follower = leader % 3 + 1;
+    group.applied(follower, before.index).await;
+    // The other follower must be connected before the port closes.
+    let third = follower % 3 + 1;
+    eventually("both followers watch the leader", || async {
+        [follower, third].iter().all(|id| group.links.has_called(*id, "WatchLeader")).then_some(())
+    })
+    .await;
+
+    group.stop(follower).await;
+    group.refuse_new_connections(leader).await;
+    group.start(follower).await;
+    eventually("the refused follower's poll has ended", || async {
+        (group.links.calls("PollLeader ended") > 0).then_some(())
+    })
+    .await;
+    let after = group.commit(2).await;
+    group.applied(follower, after.index).await;
+    assert_eq!(after.term, before.term);
+    group.stop_all().await;
+}

@@ -1,0 +1,66 @@
+//! Tests pipelined appends, the fallback for earlier releases, and read barriers.
+
+use quorate::raft::{Profile, ReadError};
+
+use crate::support::{Group, command, eventually};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn proposals_reach_the_followers_before_earlier_ones_are_acknowledged() {
+    let mut group = Group::running(3, |options| options.profile = Profile::Wan).await;
+    let first = group.commit(1).await.index;
+    let leader = group.leader().await;
+    let follower = leader % 3 + 1;
+    group.applied(follower, first).await;
+
+    group.links.hold_responses(true);
+    let before = group.links.calls("pipelined");
+    let mut proposals = Vec::new();
+    for nth in 1..=4 {
+        let raft = group.raft(leader).clone();
+        proposals.push(tokio::spawn(async move { raft.propose(command(10 + nth)).await }));
+        eventually("the follower has the entry", || async {
+            (group.raft(follower).status().last_log >= Some(first + nth)).then_some(())
+        })
+        .await;
+    }
+    assert!(group.links.calls("pipelined") > before);
+    assert_eq!(*group.raft(leader).applied().borrow(), first, "nothing has been acknowledged");
+
+    group.links.hold_responses(false);
+    for (proposal, nth) in proposals.into_iter().zip(1..) {
+        assert_eq!(proposal.await.expect("joined").expect("committed").index, first + nth);
+    }
+    group.applied(follower, first + 4).await;
+    group.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_of_an_earlier_release_gets_one_append_at_a_time() {
+    let mut group = Group::open(3, |options| options.profile = Profile::Wan).await;
+    group.links.imitate_earlier_release();
+    group.raft(1).init(group.members()).await.expect("init");
+    let raft = group.raft(group.leader().await).clone();
+    let writers = (0..8).map(|_| async {
+        for at_ms in 0..10 {
+            raft.propose(command(at_ms)).await.expect("committed");
+        }
+    });
+    futures::future::join_all(writers).await;
+    let index = raft.read_barrier().await.expect("passed");
+    for id in 1..=3 {
+        group.applied(id, index).await;
+    }
+    assert_eq!(group.links.calls("pipelined"), 0);
+    group.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_read_barrier_does_not_trust_a_valid_lease() {
+    let mut group = Group::running(3, |_| {}).await;
+    group.commit(1).await;
+    let leader = group.leader().await;
+    group.links.isolate(leader, 1..=3);
+    let result = group.raft(leader).read_barrier().await;
+    assert!(matches!(result, Err(ReadError::NoQuorum | ReadError::NoLeader)), "{result:?}");
+    group.stop_all().await;
+}
