@@ -25,7 +25,8 @@ const TOPICS: &[(&str, &str)] = &[
     (
         "When a recovery may start",
         "failover_clusters source_repair_clusters never_recover start_within_ms block_for_ms retry_backoff_ms \
-         retry_backoff_max_ms breaker_recoveries breaker_window_ms",
+         retry_backoff_max_ms breaker_recoveries breaker_window_ms breaker_percent breaker_datacenters \
+         recoveries_at_once recovery_priority",
     ),
     (
         "Choosing the new primary",

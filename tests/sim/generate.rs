@@ -120,7 +120,7 @@ fn base_scenario(seed: u64, kind: Option<Kind>) -> Scenario {
         tier: Tier::A,
         faults: faults(kind, semi_sync.is_some(), servers.len(), datacenters, rng),
         operations: operations(kind, faulty_until, rng),
-        policy: policy(semi_sync, rng),
+        policy: with_limits(seed, policy(semi_sync, rng)),
         nodes,
         flavor,
         servers,
@@ -161,6 +161,21 @@ fn servers(datacenters: u8, rng: &mut Rng) -> Vec<ServerPlan> {
         servers.push(plan(Some(source), rng));
     }
     servers
+}
+
+/// Gives a quarter of the seeds a queue with one place and a circuit breaker that the first failover trips. Half
+/// of those exempt a lost datacenter.
+fn with_limits(seed: u64, policy: Policy) -> Policy {
+    if seed % 4 != 3 {
+        return policy;
+    }
+    Policy {
+        recoveries_at_once: 1,
+        breaker_recoveries: 1,
+        breaker_window_ms: 8_000,
+        breaker_datacenters: Some(u32::from(seed % 8 == 3)),
+        ..policy
+    }
 }
 
 fn policy(semi_sync: Option<u32>, rng: &mut Rng) -> Policy {

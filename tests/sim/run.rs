@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use quorate::{
     core::{
         plan::durability,
+        refusal::Refusal,
         replicated::{Change, Outcome, Recovery, RecoveryKind},
         structure::{Member, MemberState},
     },
@@ -229,6 +230,8 @@ async fn adopt(sim: Sim, scenario: Scenario) {
             let Some((tasks, actors)) = leader else { continue };
             let request = Some(format!("setup-{number}"));
             match tasks.serve(actors.tools.group.submit(change.clone(), "setup", request)).await {
+                // The leader raises the feature level within moments.
+                Some(Ok((_, Outcome::Refused(Refusal::FeatureLevel { .. })))) => {}
                 Some(Ok((_, Outcome::Refused(refusal)))) => panic!("the setup was refused: {refusal}"),
                 Some(Ok(_)) => break,
                 Some(Err(_)) | None => {}

@@ -17,8 +17,9 @@ use proptest::{
 use quorate::{
     core::{
         analysis::Class,
-        replicated::{Change, Outcome, State},
+        replicated::{Change, Changed, Outcome, State, state::FEATURE_LEVEL},
     },
+    model::server::ClusterId,
     raft::SnapshotImage,
 };
 
@@ -56,6 +57,23 @@ fn snapshot(state: &State) -> State {
     SnapshotImage::decode(&bytes).expect("the snapshot decodes").state
 }
 
+/// Returns whether everything that belongs to a cluster is the same in both states.
+fn is_unchanged(before: &State, after: &State, id: &ClusterId) -> bool {
+    let mut members = before.clusters.get(id).into_iter().flat_map(|cluster| cluster.members.keys());
+    before.clusters.get(id) == after.clusters.get(id)
+        && before.policy_of(id) == after.policy_of(id)
+        && before.verdicts.get(id) == after.verdicts.get(id)
+        && before.maintenance.get(id) == after.maintenance.get(id)
+        && before.recoveries_of(id).eq(after.recoveries_of(id))
+        && before.operations_of(id).eq(after.operations_of(id))
+        && before.rejoin_tasks_of(id).eq(after.rejoin_tasks_of(id))
+        && before.cooldowns_of(id).eq(after.cooldowns_of(id))
+        && members.all(|server| {
+            before.downtimes.get(server) == after.downtimes.get(server)
+                && before.rules.get(server) == after.rules.get(server)
+        })
+}
+
 proptest! {
     #![proptest_config(fixed_seed_config(300))]
 
@@ -69,6 +87,27 @@ proptest! {
             let outcome = entry.apply(&mut state, index);
             if let Err(broken) = invariants::check(&before, &entry, index, &outcome, &state) {
                 prop_assert!(false, "entry {index} {entry:?}\n-> {outcome:?}\nviolates an invariant: {broken}");
+            }
+        }
+    }
+
+    #[test]
+    fn indexes_change_no_result_and_the_feed_names_every_changed_cluster(draws in draws(100), is_upgraded: bool) {
+        let mut plain = State { feature_level: if is_upgraded { FEATURE_LEVEL } else { 1 }, ..State::default() };
+        let mut indexed = plain.clone();
+        indexed.enable_indexes(0);
+        for (index, draw) in (1..).zip(&draws) {
+            let (entry, before) = (draw.entry(&plain, index), plain.clone());
+            prop_assert_eq!(entry.apply(&mut indexed, index), entry.apply(&mut plain, index));
+            if !matches!(entry, Entry::Command(_)) {
+                indexed.enable_indexes(index);
+            }
+            prop_assert_eq!(&indexed, &plain);
+            prop_assert_eq!(indexed.next_expiry(), plain.next_expiry());
+            prop_assert!(indexed.has_current_indexes(), "{entry:?}");
+            let Changed::Clusters(changed) = indexed.changed_since(index - 1) else { continue };
+            for id in before.clusters.keys().chain(plain.clusters.keys()).filter(|id| !changed.contains(id)) {
+                prop_assert!(is_unchanged(&before, &plain, id), "{id} after {entry:?}");
             }
         }
     }

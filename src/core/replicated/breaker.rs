@@ -4,6 +4,9 @@
 //! not counted while that datacenter is recorded as lost. The leader and `apply` both decide that with
 //! [`State::check_outage`]. Each failover still needs its own majority of verdicts (P2).
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};

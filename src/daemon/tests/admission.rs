@@ -1,0 +1,106 @@
+//! Tests of the order in which the leader starts and resumes the failovers of several clusters.
+
+use tokio::time::{Duration, sleep};
+
+use super::test_leader::TestLeader;
+use crate::{
+    core::{
+        analysis::Verdict,
+        replicated::{Change, EventKind, Outcome, RecoveryKind, state::FEATURE_LEVEL},
+        samples,
+        structure::Durability,
+    },
+    model::{
+        policy::Policy,
+        server::{ClusterId, Flavor},
+    },
+};
+
+/// The servers that are the only member of a cluster of the same number, each with the cluster's priority.
+const CLUSTERS: [(u32, i32); 3] = [(11, 0), (12, 5), (13, 2)];
+
+fn cluster_id(n: u32) -> ClusterId {
+    ClusterId(format!("c{n}"))
+}
+
+/// Returns a leader that admits one failover at a time.
+fn leader_of_three(breaker_recoveries: u32) -> TestLeader {
+    let leader = TestLeader::new();
+    let commit = |change| assert!(matches!(leader.fakes.commit(change), Outcome::Done { .. }));
+    commit(Change::raise_level_to(FEATURE_LEVEL));
+    let policy = Box::new(Policy { recoveries_at_once: 1, breaker_recoveries, ..Policy::default() });
+    commit(Change::SetPolicy { version: 1, policy });
+    for (version, (n, priority)) in (2..).zip(CLUSTERS) {
+        commit(Change::AdoptCluster {
+            cluster: cluster_id(n),
+            alias: None,
+            flavor: Flavor::MySql,
+            primary: Some(samples::id(n)),
+            members: vec![samples::member(Flavor::MySql, n)],
+            durability: Durability::Async,
+        });
+        let overrides = [("recovery_priority".to_owned(), priority.to_string())].into();
+        commit(Change::SetClusterPolicy { cluster: cluster_id(n), version, overrides });
+    }
+    leader
+}
+
+/// Has nodes 2 and 3 report all three primaries dead, in one round for each number, 200 ms apart.
+async fn report_all_dead(leader: &TestLeader, rounds: std::ops::Range<u64>) {
+    for sequence in rounds {
+        for ((n, _), node) in CLUSTERS.into_iter().flat_map(|cluster| [(cluster, 2), (cluster, 3)]) {
+            let (cluster, subject) = (cluster_id(n), samples::id(n));
+            leader.report(Verdict { cluster, subject, sequence, ..samples::dead(node).verdict }).await;
+        }
+        sleep(Duration::from_millis(200)).await;
+    }
+}
+
+/// Returns the cluster of each event of this kind, in order.
+fn clusters_with(leader: &TestLeader, kind: EventKind, text: &str) -> Vec<String> {
+    leader.fakes.ports().log.read(|state| {
+        let events = state.audit.iter().filter(|entry| entry.kind == kind && entry.text.contains(text));
+        events.filter_map(|entry| Some(entry.cluster.clone()?.0)).collect()
+    })
+}
+
+#[tokio::test(start_paused = true)]
+async fn failovers_start_by_priority_and_the_breaker_stops_the_last() {
+    let leader = leader_of_three(2);
+    report_all_dead(&leader, 1..20).await;
+    assert_eq!(clusters_with(&leader, EventKind::RecoveryStarted, ""), ["c12", "c13"]);
+    assert_eq!(clusters_with(&leader, EventKind::RecoveryRefused, "FLEET_BREAKER"), ["c11"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stuck_failover_gives_up_its_place_and_waiting_clusters_are_reported() {
+    let leader = leader_of_three(9);
+    leader.fakes.hold("start_recovery");
+    report_all_dead(&leader, 1..11).await;
+    assert_eq!(clusters_with(&leader, EventKind::RecoveryRefused, "QUEUED"), ["c11", "c13"]);
+    assert_eq!(clusters_with(&leader, EventKind::Verdict, "node 2"), ["c11", "c13"]);
+    leader.fakes.release();
+    sleep(Duration::from_millis(1)).await;
+    let mut started = clusters_with(&leader, EventKind::RecoveryStarted, "");
+    started.sort();
+    assert_eq!(started, ["c12", "c13"], "c13 was admitted after 1.5 s, and c11 still waits");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_resumes_failovers_one_at_a_time_by_priority() {
+    let leader = leader_of_three(9);
+    leader.fakes.set_leader(2, 2);
+    sleep(Duration::from_millis(1)).await;
+    for (n, _) in CLUSTERS {
+        let mut start = super::start(RecoveryKind::Failover);
+        (start.cluster, start.subject, start.generation) = (cluster_id(n), samples::id(n), 2);
+        start.revoked.clear();
+        for dated in &mut start.evidence {
+            (dated.verdict.cluster, dated.verdict.subject) = (cluster_id(n), samples::id(n));
+        }
+        assert!(matches!(leader.fakes.commit(Change::StartRecovery(Box::new(start))), Outcome::Done { .. }));
+    }
+    leader.fakes.become_leader(3);
+    report_all_dead(&leader, 2_000..2_020).await;
+    assert_eq!(clusters_with(&leader, EventKind::TakenOver, ""), ["c12", "c13", "c11"]);
+}
