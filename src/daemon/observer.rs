@@ -388,7 +388,7 @@ fn outcome(outcome: Outcome, fresh: bool) -> (ProbeResult, Option<Box<ServerFact
     let end = match outcome {
         Outcome::Answered { facts, .. } => return (ProbeResult::Answered, Some(facts)),
         // These are not probe attempts, and the caller has already handled them.
-        Outcome::Inspected(_) | Outcome::Beats(_) => ProbeResult::Answered,
+        Outcome::Inspected(_) | Outcome::Beats(_) | Outcome::Exhausted(_) => ProbeResult::Answered,
         Outcome::Refused => ProbeResult::Refused,
         Outcome::Silent(silence) => ProbeResult::Silent { greeted: fresh && silence.greeted },
         Outcome::Closed(_) => ProbeResult::Closed,

@@ -23,7 +23,9 @@ use crate::{
 
 impl Observer {
     pub(super) fn on_probe_result(&mut self, mut event: ProbeEvent) {
-        let Some(server) = event.server else { return };
+        let Some(server) = event.server.filter(|_| !matches!(event.outcome, Outcome::Exhausted(_))) else {
+            return;
+        };
         let Some(id) = self.cluster_by_server.get(&server).cloned() else { return };
         if let Outcome::Inspected(access) = event.outcome {
             let observation = self
