@@ -14,7 +14,7 @@ use crate::raft::runtime;
 use crate::raft::types::{Entry, LogId, Vote};
 
 /// Size limit of the cache. Entries that are not in the database yet are kept even above it.
-const KEPT_BYTES: usize = if cfg!(test) { 100 * 1024 } else { 16 * 1024 * 1024 };
+const KEPT_BYTES: usize = if cfg!(test) { 100 * 1024 } else { 4 * 1024 * 1024 };
 
 #[derive(Default)]
 pub struct LogCache {

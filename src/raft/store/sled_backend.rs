@@ -14,8 +14,9 @@ use super::backend::{Batch, Pairs, SlotFile, StorageBackend, Tree, UnverifiedDat
 use super::sync::{DurableSync, Job, Queue, Worker};
 use super::{StoreError, catch_sled_panic, high_water};
 
-/// Size of sled's page cache.
-const CACHE_BYTES: u64 = 16 * 1024 * 1024;
+/// Size of sled's page cache. sled fills it with every page that is written, although frequent reads are served by
+/// `log_cache`.
+const CACHE_BYTES: u64 = 2 * 1024 * 1024;
 
 /// How long to retry while sled's file lock is still held after its owner has closed the database.
 const LOCK_RETRY_TIMEOUT: Duration = Duration::from_secs(2);
