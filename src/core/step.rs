@@ -173,6 +173,15 @@ pub enum Action {
     KillWriters,
     /// Kill the other nodes' executor sessions on this server and wait until they are gone.
     KillPredecessors,
+    /// `Detach`, `MakeWritable` and `VerifyWrite` in this order. They share one round trip if the session has
+    /// just read the server as drained.
+    Promote {
+        channel: String,
+        /// The transactions that the server must have applied.
+        must_hold: GtidSet,
+        /// The recovery and the primary epoch that the test row names. `None` skips the test write.
+        test_row: Option<(String, u64)>,
+    },
 }
 
 impl Action {
@@ -203,6 +212,7 @@ impl Action {
             Self::ListBlockers { .. } => "list_blockers",
             Self::KillWriters => "kill_writers",
             Self::KillPredecessors => "kill_predecessors",
+            Self::Promote { .. } => "promote",
         }
     }
 

@@ -1,6 +1,7 @@
 //! Executes the steps that `core::operation` decides on, and issues their permits (P1).
 
 mod isolated;
+mod priority;
 mod promotion;
 pub mod proxies;
 mod sequence;

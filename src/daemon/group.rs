@@ -1,8 +1,13 @@
 //! Proposes changes to the Raft group. This is the only place where commands get their log time, wall time,
 //! proposer and term.
 
-use std::sync::{Mutex, PoisonError};
+mod confirmation;
 
+use std::sync::{Mutex, PoisonError, atomic::AtomicUsize};
+
+use tokio::time::Instant;
+
+use self::confirmation::Confirmations;
 use crate::{
     core::{
         refusal::Refusal,
@@ -28,6 +33,9 @@ struct LogClock {
 pub struct Group {
     ports: Ports,
     clock: Mutex<LogClock>,
+    confirmations: Mutex<Confirmations>,
+    /// The number of recoveries on this node that are working towards a writable primary.
+    pub(super) promotions: AtomicUsize,
 }
 
 /// Why a submission has no outcome.
@@ -56,7 +64,12 @@ impl From<ProposeError> for SubmitError {
 
 impl Group {
     pub fn new(ports: Ports) -> Self {
-        Self { ports, clock: Mutex::default() }
+        Self {
+            ports,
+            clock: Mutex::default(),
+            confirmations: Mutex::default(),
+            promotions: AtomicUsize::new(0),
+        }
     }
 
     /// Proposes a change as the leader of `term`. Fails if this node is not that leader.
@@ -72,7 +85,10 @@ impl Group {
             return Ok(Committed { index: self.ports.log.applied_now(), term, outcome });
         }
         let command = self.stamp(term, change, by, request_id).await?;
-        self.ports.log.propose(term, command).await
+        let began = Instant::now();
+        let committed = self.ports.log.propose(term, command).await?;
+        self.note_confirmed(term, began);
+        Ok(committed)
     }
 
     /// Refuses a change that needs a higher feature level than the group has.

@@ -1,6 +1,7 @@
 //! Tests of the node's tasks against fake ports, mainly of races between a commit and the task that learns of
 //! it.
 
+mod admission;
 mod delegations;
 mod fake_ports;
 mod operations;
@@ -80,13 +81,23 @@ fn start_failover(fakes: &std::sync::Arc<FakePorts>) -> (u64, RecoveryHandle) {
     (id, driver::drive(context, fakes.recovery(id), (1, Instant::now()), Default::default(), false))
 }
 
-/// P1. An undisturbed driver reaches the `drain` step.
+/// P1. An undisturbed driver reaches the `promote` step.
 #[tokio::test(start_paused = true)]
 async fn a_recovery_owned_by_this_node_is_executed() {
     let fakes = FakePorts::new();
     let (id, _handle) = start_failover(&fakes);
-    fakes.wait_for_start(&format!("drain of {id}")).await;
+    fakes.wait_for_start(&format!("promote of {id}")).await;
     assert_eq!(fakes.started_work().1, Vec::<String>::new());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_step_that_a_stall_interrupted_is_repeated() {
+    let fakes = FakePorts::new();
+    fakes.stall();
+    let (id, _handle) = start_failover(&fakes);
+    fakes.wait_for_start(&format!("promote of {id}")).await;
+    let stops = fakes.ran().iter().filter(|name| *name == "stop_receiver").count();
+    assert_eq!(stops, fakes.recovery(id).revoked.len() + 1);
 }
 
 /// P1. A recent confirmation of leadership covers only the sessions that were open then. After opening a new
@@ -104,16 +115,16 @@ async fn leadership_is_confirmed_again_after_opening_a_session() {
     let fakes = FakePorts::new();
     fakes.require_new_sessions();
     let (id, _handle) = self::start_failover(&fakes);
-    fakes.wait_for_start(&format!("drain of {id}")).await;
+    fakes.wait_for_start(&format!("promote of {id}")).await;
 }
 
-/// P1. Another node takes the recovery over right after the decision. The driver learns that its decision was
+/// P1. Another node takes the recovery over right after the intent. The driver learns that its intent was
 /// committed before it is stopped, and must not send another step.
 #[tokio::test(start_paused = true)]
 async fn a_driver_stops_as_soon_as_another_node_owns_the_recovery() {
     let fakes = FakePorts::new();
     let (id, mut handle) = start_failover(&fakes);
-    fakes.commit_after("decide_promotion", Change::TakeOver { recovery: id, evidence: vec![] });
+    fakes.commit_after("record_intent", Change::TakeOver { recovery: id, evidence: vec![] });
     let ended = timeout(Duration::from_secs(30), &mut handle.task).await;
     assert!(ended.is_ok(), "the driver is still running: {:?}", fakes.started_work());
     let (all, foreign) = fakes.started_work();

@@ -17,6 +17,7 @@ mod fence;
 mod ownership;
 mod persist;
 mod point;
+mod promote;
 mod pseudo_gtid;
 mod purge;
 mod rebuild;
@@ -75,5 +76,8 @@ async fn perform(run: &mut StepRun<'_>, action: &Action) -> Result<StepEnd, Step
         Action::ListBlockers { older_than_ms } => sessions::list_blockers(run, *older_than_ms).await,
         Action::KillWriters => sessions::kill_writers(run).await,
         Action::KillPredecessors => sessions::kill_predecessors(run).await,
+        Action::Promote { channel, must_hold, test_row } => {
+            promote::promote(run, channel, must_hold, test_row.as_ref()).await
+        }
     }
 }

@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     core::{
+        plan::applied::{DRAINED_READING_MS, is_drained},
         step::{Action, Step, StepEnd, StepReport},
         structure::Target,
     },
@@ -166,6 +167,12 @@ impl<'a> StepRun<'a> {
         seen.is_some_and(|seen| seen.contains(set))
     }
 
+    /// Returns whether the last round trip on this session was recent and showed the server as drained.
+    pub(super) fn has_just_seen_drained(&self) -> bool {
+        let read_at = self.lease.inner.current.as_ref().and_then(|opened| opened.drained_at);
+        read_at.is_some_and(|at| at.elapsed() <= Duration::from_millis(DRAINED_READING_MS))
+    }
+
     /// Returns `StepEnd::Refused`, or `StepEnd::Unknown` if the step has already changed something.
     pub(super) fn refuse(&self, why: impl Into<String>) -> StepEnd {
         match self.changed {
@@ -287,6 +294,7 @@ impl<'a> StepRun<'a> {
                 let facts = self.with_inherited(facts.map_err(|error| self.unknown(error.to_string()))?);
                 if let Some(opened) = self.lease.inner.current.as_mut() {
                     opened.executed = Some(facts.executed.clone());
+                    opened.drained_at = is_drained(&facts).then(Instant::now);
                 }
                 Ok((facts, results))
             }
@@ -381,6 +389,7 @@ impl<'a> StepRun<'a> {
         let Some(opened) = self.lease.inner.current.as_mut() else {
             return Err(self.unknown("the session was closed".to_owned()));
         };
+        opened.drained_at = None;
         match opened.session.run_all(sql, within).await {
             Ok(response) => Ok(response),
             Err(error) => {

@@ -133,6 +133,8 @@ pub enum ScriptAction {
     EnableSemiSync(u32),
     DisableSemiSync,
     MakeWritable,
+    /// Promotes a server that must hold the GTID set that was last read from the given server.
+    Promote(Option<usize>),
     MakeReadOnly(u64),
     VerifyWrite(u64),
     ListBlockers(u64),

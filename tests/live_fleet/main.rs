@@ -84,6 +84,9 @@ fn action(
         ScriptAction::EnableSemiSync(acks) => Action::EnableSemiSyncSource { acks: *acks },
         ScriptAction::DisableSemiSync => Action::DisableSemiSyncSource,
         ScriptAction::MakeWritable => Action::MakeWritable { must_hold: executed_by(&None) },
+        ScriptAction::Promote(server) => {
+            Action::Promote { channel, must_hold: executed_by(server), test_row: Some(("r1".into(), 2)) }
+        }
         ScriptAction::MakeReadOnly(lock_wait_s) => Action::MakeReadOnly { lock_wait_s: *lock_wait_s },
         ScriptAction::VerifyWrite(epoch) => Action::VerifyWrite { recovery: "r1".into(), epoch: *epoch },
         ScriptAction::ListBlockers(older_than_ms) => Action::ListBlockers { older_than_ms: *older_than_ms },

@@ -1,6 +1,6 @@
 //! A model of `daemon::driver`, running the real promotion state machine. The driver acquires a permit before
-//! each batch of steps, makes one proposal at a time, and queues all input while it waits for a proposal to
-//! commit.
+//! each batch of steps, sends the proposals of one event together, and queues all input until all of them have
+//! committed.
 
 use std::rc::Rc;
 
@@ -37,8 +37,7 @@ impl World {
             term: self.nodes[node].leader_term.expect("only a leader drives"),
             machine: memo::machine(machine, self.now_ms),
             known,
-            waiting: false,
-            todo: Vec::new(),
+            uncommitted: 0,
             inbox: Vec::new(),
         });
         self.deliver(node, Input::Begin { resumed }, 0);
@@ -70,7 +69,7 @@ impl World {
     /// the action that finished.
     pub fn deliver(&mut self, node: usize, input: Input, action_hash: u64) {
         let Some(driver) = &mut self.nodes[node].driver else { return };
-        match driver.waiting {
+        match driver.uncommitted > 0 {
             true => driver.inbox.push(QueuedInput { input, action_hash }),
             false => self.advance(node, input),
         }
@@ -111,12 +110,13 @@ impl World {
                 }
                 DriverEffect::Propose(change) => {
                     let driver = self.nodes[node].driver.as_mut().expect("the driver is running");
-                    driver.todo.push(change.clone());
+                    driver.uncommitted += 1;
+                    let term = driver.term;
+                    self.propose(node, term, change.clone(), None, Proposer::Driver);
                 }
                 DriverEffect::Over => return self.stop_driving(node),
             }
         }
-        self.propose_next(node);
     }
 
     fn owns_recovery(&self, node: usize) -> bool {
@@ -169,16 +169,6 @@ impl World {
         }
     }
 
-    fn propose_next(&mut self, node: usize) {
-        let Some(driver) = self.nodes[node].driver.as_mut().filter(|d| !d.waiting && !d.todo.is_empty())
-        else {
-            return;
-        };
-        let (change, term) = (driver.todo.remove(0), driver.term);
-        driver.waiting = true;
-        self.propose(node, term, change, None, Proposer::Driver);
-    }
-
     /// Appends a proposal to the leader's log. The proposal is dropped if the node is not the current leader.
     pub fn propose(
         &mut self,
@@ -197,12 +187,11 @@ impl World {
     /// Tells the driver that its proposal has committed, after the inputs that were queued in the meantime.
     pub fn on_commit(&mut self, node: usize, outcome: &Outcome) {
         let Some(driver) = self.nodes[node].driver.as_mut() else { return };
-        driver.waiting = false;
+        driver.uncommitted = driver.uncommitted.saturating_sub(1);
         let done = !matches!(outcome, Outcome::Refused(_));
         driver.inbox.push(QueuedInput { input: Input::Committed { done }, action_hash: 0 });
-        self.propose_next(node);
         while let Some(driver) =
-            self.nodes[node].driver.as_mut().filter(|d| !d.waiting && !d.inbox.is_empty())
+            self.nodes[node].driver.as_mut().filter(|d| d.uncommitted == 0 && !d.inbox.is_empty())
         {
             let queued = driver.inbox.remove(0);
             self.advance(node, queued.input);

@@ -13,7 +13,7 @@ use quorate::core::{
 
 use crate::{
     samples,
-    servers::{self, ProcessState, SERVERS},
+    servers::{self, ProcessState, SERVERS, Server},
     world::{InFlightStep, Origin, Progress, World},
 };
 
@@ -155,7 +155,11 @@ impl World {
         if recovery.ending == Some(Ending::Cancelled) {
             self.check_after_cancel(flight, &recovery);
         }
-        if let Action::MakeWritable { .. } = flight.step.action {
+        let Server { executed, received, .. } = self.servers[flight.server];
+        if matches!(flight.step.action, Action::Promote { .. }) && !executed.contains(received) {
+            self.violate(format!("P5: {} discards relay log that is not applied", flight.step));
+        }
+        if let Action::MakeWritable { .. } | Action::Promote { .. } = flight.step.action {
             self.check_writable(flight.server, &recovery);
         }
     }
@@ -167,7 +171,10 @@ impl World {
         let old = samples::number(&recovery.old_primary.server);
         let forward = match &flight.step.action {
             Action::Fence | Action::MakeReadOnly { .. } => !superseded,
-            Action::StopReceiver { .. } | Action::Detach { .. } | Action::MakeWritable { .. } => true,
+            Action::StopReceiver { .. }
+            | Action::Detach { .. }
+            | Action::MakeWritable { .. }
+            | Action::Promote { .. } => true,
             Action::Point { options, .. } => samples::server_at(&options.source) != old,
             _ => false,
         };

@@ -28,6 +28,8 @@ pub struct Scenario {
     /// The number of transactions on P that no replica has received.
     pub unreplicated: u8,
     pub drain: DrainPolicy,
+    /// Whether A has applied its relay log, so that a failover promotes it directly.
+    pub drained: bool,
     /// The maximum number of faults on one path.
     pub faults: u32,
     /// The maximum number of recoveries started on one path.
@@ -47,6 +49,7 @@ const BASE: Scenario = Scenario {
     fencers: 1,
     unreplicated: 0,
     drain: DrainPolicy::Wait,
+    drained: false,
     faults: 1,
     starts: 1,
     depth: 12,
@@ -55,6 +58,8 @@ const BASE: Scenario = Scenario {
 
 pub const ALL: &[Scenario] = &[
     Scenario { name: "dead", unreplicated: 1, ..BASE },
+    Scenario { name: "dead, drained", unreplicated: 1, drained: true, ..BASE },
+    Scenario { name: "frozen, drained", primary: ProcessState::Frozen, drained: true, ..BASE },
     Scenario { name: "frozen", primary: ProcessState::Frozen, fencers: 2, ..BASE },
     Scenario { name: "frozen, semi-sync", primary: ProcessState::Frozen, semi_sync: Some(1), ..BASE },
     Scenario { name: "next candidate", drain: DrainPolicy::NextCandidate, ..BASE },
@@ -141,16 +146,16 @@ impl Scenario {
         }
     }
 
-    /// Returns the initial servers. A has received everything but has one transaction left to apply. B has
-    /// applied all it received, which is one transaction less, except in the switchover and next-candidate
-    /// scenarios.
+    /// Returns the initial servers. A has received everything, and has one transaction left to apply unless it
+    /// is drained. B is like A in the next-candidate scenario. Otherwise B has applied all it received, which in
+    /// a failover is one transaction less.
     fn servers(&self) -> [Server; SERVERS] {
         let replica = Server {
             life: ProcessState::Up,
             read_only: true,
             source: Some(0),
             receives: true,
-            executed: GtidCounts([WRITTEN - 1, 0, 0]),
+            executed: GtidCounts([WRITTEN - u8::from(!self.drained), 0, 0]),
             received: GtidCounts([WRITTEN, 0, 0]),
             acks: None,
             persists_read_only: true,
@@ -167,8 +172,9 @@ impl Scenario {
             acks: self.semi_sync,
             persists_read_only: self.kind == RecoveryKind::Switchover,
         };
-        let next = self.drain == DrainPolicy::NextCandidate;
-        let b = if next { replica.received } else { b };
-        [primary, replica, Server { executed: b, received: b, ..replica }]
+        match self.drain {
+            DrainPolicy::NextCandidate => [primary, replica, replica],
+            _ => [primary, replica, Server { executed: b, received: b, ..replica }],
+        }
     }
 }

@@ -188,6 +188,14 @@ fn change(servers: &mut Servers, server: usize, action: &Action) -> Result<(), S
         }
         // The row is keyed by the recovery, so writing it again adds no transaction.
         Action::VerifyWrite { .. } => this.executed.0[server] = this.executed.0[server].max(1),
+        // The one batch does not read the server first, so the model checks nothing here. The invariants
+        // show that the earlier reading is enough.
+        Action::Promote { test_row, .. } => {
+            (this.source, this.receives, this.read_only) = (None, false, false);
+            if test_row.is_some() {
+                this.executed.0[server] = this.executed.0[server].max(1);
+            }
+        }
         Action::RestartReceiver { .. }
         | Action::ReadFacts
         | Action::RestoreDelay { .. }

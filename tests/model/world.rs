@@ -62,9 +62,8 @@ pub struct Driver {
     pub machine: Rc<Interned<PromotionMachine>>,
     /// The old primary's GTID set when it was last probed.
     pub known: GtidCounts,
-    /// Whether the driver is waiting for a proposal to commit. Meanwhile its inputs queue up in `inbox`.
-    pub waiting: bool,
-    pub todo: Vec<Rc<Interned<Change>>>,
+    /// The number of proposals that the driver is waiting for. Meanwhile its inputs queue up in `inbox`.
+    pub uncommitted: usize,
     pub inbox: Vec<QueuedInput>,
 }
 
@@ -244,8 +243,7 @@ impl World {
     fn hash_driver(&self, driver: &Driver, h: &mut DefaultHasher) {
         let machine =
             driver.machine.fingerprint(self.now_ms, |machine| fingerprint::of(self.now_ms, machine));
-        (driver.recovery, driver.term, driver.waiting, driver.known, machine).hash(h);
-        driver.todo.iter().for_each(|change| change.number.hash(h));
+        (driver.recovery, driver.term, driver.uncommitted, driver.known, machine).hash(h);
         for queued in &driver.inbox {
             let input = match queued.input {
                 Input::Step { end, .. } => Input::Step { id: 0, end },

@@ -20,6 +20,7 @@ use super::{
 /// Every counted state, in the order they are shown.
 pub const STATES: &[&str] = &[
     "failover succeeded",
+    "promoted in one step",
     "failover cancelled",
     "forced failover",
     "switchover succeeded",
@@ -74,6 +75,8 @@ pub const RAFT_STATES: &[&str] = &[
     "leadership transferred",
     "leadership transfer failed",
     "read barrier not passed in time",
+    "append pipelined",
+    "leader's port refused two followers",
 ];
 
 /// How often each state was reached.
@@ -106,6 +109,12 @@ impl World {
     pub fn count(&mut self, event: &Event) {
         if let Some(point) = point(event) {
             self.point_reached(point);
+        }
+        if matches!(point(event), Some(Point::Step("promote"))) {
+            self.counts.record("promoted in one step");
+            for part in ["drain", "detach", "make_writable", "verify_write"] {
+                self.point_reached(Point::Step(part));
+            }
         }
         let running = self.is_recovery_running();
         if let Some((change, _)) = applied_change(event) {

@@ -179,6 +179,7 @@ impl SimServers {
                     is_open: true,
                     cleared_in_term: None,
                     executed: None,
+                    drained_at: None,
                 };
                 inner.opened = Some(Opened { session, state, since: Instant::now() });
                 Ok(())

@@ -99,6 +99,7 @@ fn action_text(action: &Action) -> String {
         Action::KillWriters => {
             "kill client sessions with open transactions, running statements or table locks".into()
         }
+        Action::Promote { .. } => "remove its replication source and set read_only=OFF".into(),
         Action::KillPredecessors => "kill stale sessions of other Quorate nodes".into(),
     }
 }

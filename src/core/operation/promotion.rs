@@ -7,6 +7,8 @@
 //!
 //! Commit ─► Writable ─► [Verify] ─► Publish ─► Repoint ─► Finish (succeeded) ─► Over
 //!
+//! Revoke ─► Commit (decision and intent) ─► Writable (one step) ─► Publish    (see `direct`)
+//!
 //! any stage before Commit ─► Undo ─► Finish (cancelled) ─► Over
 //!
 //! Commit, Writable or Verify ─┬─► Drain (the candidate is read-only again and received no writes)
@@ -29,9 +31,12 @@
 mod ackers;
 mod advance;
 mod catch_up;
+mod direct;
 mod drain;
+mod fence_wait;
 mod fences;
 mod make_writable;
+mod repeat;
 mod repoint;
 mod stages;
 mod stalled;
@@ -40,6 +45,7 @@ mod write_pause;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use self::repeat::Interrupted;
 use crate::{
     core::{
         operation::promotion::{
@@ -196,6 +202,7 @@ enum StepPurpose {
     Detach,
     Writable,
     Verify,
+    Promote,
     MakeCandidateReadOnly,
     Repoint,
     RemoveOldChannel,

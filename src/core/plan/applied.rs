@@ -23,6 +23,15 @@ pub fn is_applied(facts: &ServerFacts, channel: &Channel) -> bool {
     }
 }
 
+/// How long a reading that showed a server as drained can replace a new reading. Only an operator who starts
+/// the receiver by hand can outdate it.
+pub const DRAINED_READING_MS: u64 = 500;
+
+/// Returns whether every receiver is stopped and every relay log is applied.
+pub fn is_drained(facts: &ServerFacts) -> bool {
+    facts.channels.iter().all(|channel| channel.receiver == Receiver::Stopped && is_applied(facts, channel))
+}
+
 /// Returns whether starting replication would discard unapplied relay log.
 ///
 /// If both threads are stopped, MariaDB deletes the relay log at the start and fetches again from

@@ -12,9 +12,9 @@ use crate::{
             recovery::{Revoked, Waiver},
         },
         step::{Action, ServerCommand, SourceOptions, Step},
-        structure::{Cluster, Member},
+        structure::{Cluster, Member, Target},
     },
-    model::server::ServerId,
+    model::server::{Flavor, ServerId},
 };
 
 /// The failover or switchover to preview.
@@ -89,14 +89,15 @@ pub fn stages(
     decision: &Decision,
 ) -> Vec<(String, Vec<Step>)> {
     let Some(old) = cluster.primary_member().map(|m| m.target()) else { return Vec::new() };
-    let step = |target: &crate::core::structure::Target, action| Step::new(target.clone(), action);
+    let step = |target: &Target, action| Step::new(target.clone(), action);
     let candidate = &decision.candidate;
     let policy = state.policy_of(&cluster.id);
     let mut stages = Vec::new();
     if request.kind == RecoveryKind::Switchover {
         let lock_wait_s = policy.read_only_wait_ms(request.kill_writers).div_ceil(1_000).max(1);
-        let mut steps = vec![step(&old, Action::MakeReadOnly { lock_wait_s })];
-        steps.extend(request.revoked.iter().map(|r| step(&r.target, Action::ReadFacts)));
+        let mut steps =
+            request.revoked.iter().map(|r| step(&r.target, Action::ReadFacts)).collect::<Vec<_>>();
+        steps.push(step(&old, Action::MakeReadOnly { lock_wait_s }));
         stages.push(("fence".into(), steps));
         if request.kill_writers {
             stages.push(("only if clients block the fence".into(), vec![step(&old, Action::KillWriters)]));
@@ -165,9 +166,15 @@ pub fn stages(
         steps.extend(decision.ackers.iter().flat_map(|acker| follow(Some(true), acker)));
         stages.push(("ackers".into(), steps));
     }
-    stages.push(("detach".into(), vec![step(candidate, Action::Detach { channel, until })]));
+    let detach = Action::Detach { channel: channel.clone(), until };
+    let (before, after) = match removes_channel_late(request.kind, candidate) {
+        true => (Action::StopReceiver { channel }, Some(detach)),
+        false => (detach, None),
+    };
+    stages.push(("detach".into(), vec![step(candidate, before)]));
     let must_hold = decision.must_hold.clone();
     stages.push(("writable".into(), vec![step(candidate, Action::MakeWritable { must_hold })]));
+    stages.extend(after.map(|detach| ("detach".into(), vec![step(candidate, detach)])));
     if policy.verify_by_write {
         let verify = Action::VerifyWrite { recovery: "new".into(), epoch: cluster.epoch + 1 };
         stages.push(("verify".into(), vec![step(candidate, verify)]));
@@ -186,6 +193,11 @@ pub fn stages(
         stages.push(("re-point".into(), repoint));
     }
     stages
+}
+
+/// Returns whether the candidate's channel is removed only after it is writable, to shorten the write pause.
+pub(crate) fn removes_channel_late(kind: RecoveryKind, candidate: &Target) -> bool {
+    kind == RecoveryKind::Switchover && candidate.identity.flavor == Flavor::MySql
 }
 
 // Released names, kept for compatibility.

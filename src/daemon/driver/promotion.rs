@@ -5,14 +5,18 @@
 //! leadership, the task and its steps are dropped. The outcome of those steps is unknown, and the next leader
 //! cleans up after them.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
+use futures::future::join_all;
 use tokio::{sync::mpsc, task::JoinSet, time::Instant};
 
-use super::proxies;
+use super::{priority::Priority, proxies};
 use crate::{
     core::{
-        operation::promotion::{Context, Effect, Event, PromotionMachine, Stage},
+        operation::promotion::{Context, Effect, Event, Interrupted, PromotionMachine, Stage},
         plan::choose::DecisionInputs,
         replicated::{Change, Recovery, StepRecord},
         step::{Action, Step, StepEnd},
@@ -29,8 +33,6 @@ const TICK: Duration = Duration::from_millis(10);
 /// Delay after which the step records of a rollback are committed. A rollback may run for hours, and
 /// meanwhile operators need to see what blocks it.
 const UNDO_FLUSH_DELAY: Duration = Duration::from_secs(1);
-/// How long a commit in this term can stand in for a read barrier.
-const CONFIRMATION_VALIDITY: Duration = Duration::from_millis(100);
 /// Extra time allowed for the network round trip of a delegated step.
 const DELEGATION_MARGIN: Duration = Duration::from_millis(200);
 
@@ -57,9 +59,13 @@ pub fn drive(
     let (events, inbox) = mpsc::channel(EVENT_CAPACITY);
     let membership = context.ports.log.membership();
     context.ports.servers.set_nodes(membership.nodes.keys().copied().collect());
+    context.group.note_confirmed(term, confirmed);
     let spawner = context.clone();
     let driver = RecoveryDriver {
         fencers: membership.voters,
+        priority: Priority::new(&context),
+        attempts: BTreeMap::new(),
+        stalled_ms: context.ports.host.stalled_ms(),
         context,
         term,
         inputs,
@@ -89,9 +95,27 @@ struct RecoveryDriver {
     confirmed: Instant,
     events: mpsc::Sender<Event>,
     work: JoinSet<()>,
+    /// The steps that are running on this node.
+    attempts: BTreeMap<Interrupted, Attempt>,
+    priority: Priority,
+    /// The total time for which this node had stalled when the deadlines were last extended.
+    stalled_ms: u64,
     records: Vec<StepRecord>,
     /// When the oldest uncommitted step record was added.
     oldest_record_at: Option<Instant>,
+}
+
+/// A running step, kept so that it can be repeated if this node stalls.
+struct Attempt {
+    step: Step,
+    /// The stage that started the step.
+    stage: Stage,
+    began_ms: u64,
+    until: Instant,
+    /// When the leadership was confirmed for this attempt.
+    confirmed: Instant,
+    /// Whether an earlier attempt had an unknown outcome.
+    may_have_run: bool,
 }
 
 impl RecoveryDriver {
@@ -106,9 +130,20 @@ impl RecoveryDriver {
         pause_point::hold(node, "start", "after").await;
         loop {
             let stage = machine.stage();
-            let effects = self.advance(&mut machine, event);
+            self.extend_deadlines_after_stall(&mut machine);
+            let effects = match self.take_interrupted(&mut machine, &mut event) {
+                Some((work, attempt)) => {
+                    if !self.confirm().await {
+                        break;
+                    }
+                    self.start_attempt(work, attempt);
+                    Vec::new()
+                }
+                None => self.with_machine_context(|context| machine.advance(event, context)),
+            };
             if machine.stage() != stage {
                 tracing::info!(recovery = self.id, from = ?stage, to = ?machine.stage(), "recovery moved to another stage");
+                self.priority.enter(machine.stage(), machine.recovery().kind).await;
             }
             if !self.execute_effects(effects, machine.stage()).await {
                 break;
@@ -136,11 +171,46 @@ impl RecoveryDriver {
         self.work.shutdown().await;
     }
 
-    fn advance(&self, machine: &mut PromotionMachine, event: Event) -> Vec<Effect> {
+    fn with_machine_context<T>(&self, call: impl FnOnce(&Context<'_>) -> T) -> T {
         let (node, now_ms) = (self.context.node_id(), self.context.now_ms());
-        self.context.read(|state| {
-            let context = Context { state, known: &self.inputs, node, fencers: &self.fencers, now_ms };
-            machine.advance(event, &context)
+        self.context
+            .read(|state| call(&Context { state, known: &self.inputs, node, fencers: &self.fencers, now_ms }))
+    }
+
+    fn extend_deadlines_after_stall(&mut self, machine: &mut PromotionMachine) {
+        let stall_ms = self.context.ports.host.stalled_ms().saturating_sub(self.stalled_ms);
+        if stall_ms > 0 {
+            self.stalled_ms += stall_ms;
+            machine.exclude_stall(stall_ms, self.context.now_ms());
+            self.attempts.values_mut().for_each(|attempt| attempt.until += Duration::from_millis(stall_ms));
+        }
+    }
+
+    /// Returns the step to repeat if `event` reports that it failed while this node was stalled. Otherwise
+    /// the event is meant for the state machine.
+    fn take_interrupted(
+        &mut self,
+        machine: &mut PromotionMachine,
+        event: &mut Event,
+    ) -> Option<(Interrupted, Attempt)> {
+        let (work, end) = match event {
+            Event::StepEnded { id, end, .. } => (Interrupted::Step(*id), end),
+            Event::FenceEnded { node, end } if *node == self.context.node_id() => (Interrupted::Fence, end),
+            _ => return None,
+        };
+        let attempt = self.attempts.remove(&work)?;
+        if let (true, StepEnd::Refused { why }) = (attempt.may_have_run, &*end) {
+            *end = StepEnd::Unknown {
+                why: format!("interrupted by a stall of this node, and then refused: {why}"),
+            };
+        }
+        let repeats = !end.is_done()
+            && !self.context.ports.host.ran_since(attempt.confirmed)
+            && Instant::now() < attempt.until
+            && self.with_machine_context(|context| machine.repeats(work, attempt.stage, context));
+        repeats.then(|| {
+            tracing::info!(step = %attempt.step, %end, "repeating a recovery step after a stall of this node");
+            (work, Attempt { may_have_run: matches!(end, StepEnd::Unknown { .. }), ..attempt })
         })
     }
 
@@ -149,48 +219,36 @@ impl RecoveryDriver {
     async fn execute_effects(&mut self, effects: Vec<Effect>, stage: Stage) -> bool {
         let has_steps =
             effects.iter().any(|e| matches!(e, Effect::Run { .. } | Effect::FenceEverywhere { .. }));
-        if has_steps
-            && !(self.confirm().await
-                && (self.still_owns_recovery() || is_injected(Mutant::ForeignDriverGoesOn)))
-        {
+        if has_steps && !self.confirm().await {
             return false;
         }
-        // Start the steps first, so that a proposal from the same event runs concurrently with them instead
-        // of delaying them.
-        let (proposals, others): (Vec<Effect>, Vec<Effect>) =
-            effects.into_iter().partition(|effect| matches!(effect, Effect::Propose(_)));
-        for effect in others {
+        // Proposals come last, so that they run concurrently with the steps instead of delaying them.
+        let mut changes = Vec::new();
+        for effect in effects {
             match effect {
-                Effect::Run { id, step, deadline_ms } => self.run_step(id, step, deadline_ms, stage),
-                Effect::FenceEverywhere { step, deadline_ms } => self.fence_everywhere(step, deadline_ms),
+                Effect::Run { id, step, deadline_ms } => {
+                    self.start_attempt(Interrupted::Step(id), self.first_attempt(step, deadline_ms, stage));
+                }
+                Effect::FenceEverywhere { step, deadline_ms } => {
+                    self.fence_everywhere(&step, deadline_ms, stage)
+                }
                 Effect::Record(records) => {
                     self.records.extend(records);
                     self.oldest_record_at.get_or_insert_with(Instant::now);
                 }
                 Effect::Over => return false,
-                Effect::Propose(_) => unreachable!("proposals were filtered out above"),
+                Effect::Propose(change) => changes.push(change),
             }
         }
-        for effect in proposals {
-            if let Effect::Propose(change) = effect
-                && !self.propose(change).await
-            {
-                return false;
-            }
-        }
-        true
+        changes.is_empty() || self.propose(changes).await
     }
 
-    /// Confirms leadership with a read barrier, unless it was confirmed just now. Returns whether this node
-    /// is still the leader.
+    /// Confirms leadership, and returns whether this node may still send the recovery's steps.
     async fn confirm(&mut self) -> bool {
-        if self.confirmed.elapsed() <= CONFIRMATION_VALIDITY {
-            return true;
-        }
-        match confirm_leadership(&self.context, self.term).await {
+        match self.context.group.confirm_leadership(self.term, self.confirmed).await {
             Ok(began) => {
                 self.confirmed = began;
-                true
+                self.still_owns_recovery() || is_injected(Mutant::ForeignDriverGoesOn)
             }
             Err(why) => {
                 tracing::warn!(
@@ -224,72 +282,76 @@ impl RecoveryDriver {
         Permit::new(self.id.to_string(), self.start_index, self.term, self.confirmed, deadline)
     }
 
-    fn run_step(&mut self, id: u32, step: Step, deadline_ms: u64, stage: Stage) {
-        let deadline = Duration::from_millis(deadline_ms);
-        let permit = self.permit(deadline);
+    fn first_attempt(&self, step: Step, deadline_ms: u64, stage: Stage) -> Attempt {
+        let (began_ms, until) = (self.context.now_ms(), Instant::now() + Duration::from_millis(deadline_ms));
+        Attempt { step, stage, began_ms, until, confirmed: self.confirmed, may_have_run: false }
+    }
+
+    /// Runs a step on this node under the current confirmation, and reports its result as an event.
+    fn start_attempt(&mut self, work: Interrupted, attempt: Attempt) {
+        let deadline = attempt.until.saturating_duration_since(Instant::now());
+        let (permit, step, began_ms) = (self.permit(deadline), attempt.step.clone(), attempt.began_ms);
+        let points = step_pause_points(&step.action, attempt.stage);
+        self.attempts.insert(work, Attempt { confirmed: self.confirmed, ..attempt });
         let (context, events) = (self.context.clone(), self.events.clone());
-        let node = self.context.node_id();
         self.work.spawn(self.context.task(async move {
-            let began_ms = context.now_ms();
-            let point = step_pause_point(&step.action, stage);
-            pause_point::hold(node, point, "before").await;
+            let node = context.node_id();
+            hold_at(node, points, "before").await;
             let end = run(&context, permit, step.clone(), deadline).await;
-            pause_point::hold(node, point, "after").await;
-            tracing::info!(step = %step, end = %end, took_ms = context.now_ms() - began_ms, "recovery step finished");
+            hold_at(node, points, "after").await;
+            let event = match work {
+                Interrupted::Step(id) => {
+                    tracing::info!(step = %step, end = %end, took_ms = context.now_ms() - began_ms, "recovery step finished");
+                    Event::StepEnded { id, end, began_ms }
+                }
+                Interrupted::Fence => fence_ended(node, &step, end),
+            };
             // Sending fails only if the recovery has already ended on this node.
-            let _ = events.send(Event::StepEnded { id, end, began_ms }).await;
+            let _ = events.send(event).await;
         }));
     }
 
-    fn fence_everywhere(&mut self, step: Step, deadline_ms: u64) {
+    fn fence_everywhere(&mut self, step: &Step, deadline_ms: u64, stage: Stage) {
         let me = self.context.node_id();
         for node in self.fencers.clone() {
+            if node == me {
+                self.start_attempt(Interrupted::Fence, self.first_attempt(step.clone(), deadline_ms, stage));
+                continue;
+            }
             let (context, events, step) = (self.context.clone(), self.events.clone(), step.clone());
-            let deadline = Duration::from_millis(deadline_ms);
-            let (permit, id, term) = (self.permit(deadline), self.id, self.term);
+            let within = Duration::from_millis(deadline_ms);
+            let delegation = Delegation { recovery: self.id, term: self.term, step: step.clone(), within };
             self.work.spawn(self.context.task(async move {
                 pause_point::hold(me, "fence", "before").await;
-                let end = match node == me {
-                    true => run(&context, permit, step.clone(), deadline).await,
-                    false => {
-                        let step = step.clone();
-                        let delegation = Delegation { recovery: id, term, step, within: deadline };
-                        delegate(&context, node, delegation).await
-                    }
-                };
+                let end = delegate(&context, node, delegation).await;
                 pause_point::hold(me, "fence", "after").await;
-                tracing::info!(node, step = %step, end = %end, "fence attempt on the old primary finished");
-                let _ = events.send(Event::FenceEnded { node, end }).await;
+                let _ = events.send(fence_ended(node, &step, end)).await;
             }));
         }
     }
 
-    /// Commits a change and passes its outcome to the state machine. Returns whether the recovery continues
-    /// on this node.
-    async fn propose(&mut self, change: Change) -> bool {
+    /// Commits changes and passes their outcomes to the state machine. They enter the log in this order, without
+    /// waiting for each other. Returns whether the recovery continues on this node.
+    async fn propose(&mut self, changes: Vec<Change>) -> bool {
         let node = self.context.node_id();
-        let point = proposal_pause_point(&change);
-        pause_point::hold(node, point, "before").await;
-        if matches!(change, Change::FinishRecovery { .. }) {
+        let points = proposal_pause_points(&changes);
+        hold_at(node, points, "before").await;
+        if matches!(changes[..], [Change::FinishRecovery { .. }]) {
             self.flush_records().await;
         }
-        let began = Instant::now();
-        let result = self.context.group.propose(self.term, change, SYSTEM_USER, None).await;
-        pause_point::hold(node, point, "after").await;
-        match result {
-            Ok(committed) => {
-                self.confirmed = began;
-                // Must not block: this task is also the one that drains the channel.
-                let sent = self.events.try_send(Event::Committed { outcome: committed.outcome });
-                sent.is_ok()
-            }
+        let propose = |change| self.context.group.propose(self.term, change, SYSTEM_USER, None);
+        let results = join_all(changes.into_iter().map(propose)).await;
+        hold_at(node, points, "after").await;
+        results.into_iter().all(|result| match result {
+            // Must not block: this task is also the one that drains the channel.
+            Ok(committed) => self.events.try_send(Event::Committed { outcome: committed.outcome }).is_ok(),
             Err(error) => {
                 // Leadership was lost or the outcome is unknown. The next leader reads the log and continues.
                 tracing::warn!(recovery = self.id, %error, "could not commit the recovery's next decision; the leader will resume the \
                      recovery from the log");
                 false
             }
-        }
+        })
     }
 
     /// Commits the pending step records. They are informational, so a failure does not stop the recovery.
@@ -309,15 +371,9 @@ impl RecoveryDriver {
     }
 }
 
-/// Confirms that this node is the leader in `term`, and returns when the confirmation began.
-async fn confirm_leadership(context: &NodeContext, term: u64) -> Result<Instant, String> {
-    let began = Instant::now();
-    context.ports.log.read_barrier().await.map_err(|error| error.to_string())?;
-    let leadership = context.leadership();
-    match leadership.is_leader && leadership.term == term {
-        true => Ok(began),
-        false => Err(format!("this node is no longer the leader of term {term}")),
-    }
+fn fence_ended(node: u64, step: &Step, end: StepEnd) -> Event {
+    tracing::info!(node, step = %step, end = %end, "fence attempt on the old primary finished");
+    Event::FenceEnded { node, end }
 }
 
 /// Runs a step over a session that its permit covers. If the session is newer than the permit, leadership is
@@ -333,7 +389,7 @@ async fn run(context: &NodeContext, mut permit: Permit, step: Step, deadline: Du
         permit.confirmed = since;
     }
     if since > permit.confirmed {
-        match confirm_leadership(context, permit.term).await {
+        match context.group.confirm_leadership(permit.term, since).await {
             Ok(began) => permit.confirmed = began,
             Err(why) => return StepEnd::Refused { why },
         }
@@ -352,30 +408,38 @@ async fn delegate(context: &NodeContext, node: u64, delegation: Delegation) -> S
     }
 }
 
-/// Returns the name of a step's pause point, which the chaos harness uses.
-fn step_pause_point(action: &Action, stage: Stage) -> &'static str {
-    match action {
-        Action::StopReceiver { .. } => "revoke",
-        Action::Fence | Action::MakeReadOnly { .. } => "fence",
-        Action::Drain { .. } => "drain",
-        Action::ApplyRelayLog { .. } => "catch-up",
-        Action::EnableSemiSyncSource { .. } => "ackers",
-        Action::Detach { .. } => "detach",
-        Action::MakeWritable { .. } => "writable",
-        Action::VerifyWrite { .. } => "verify",
-        Action::Point { .. } if stage == Stage::Ackers => "acker",
-        Action::Point { .. } if stage == Stage::Repoint => "repoint",
-        _ => "other",
+async fn hold_at(node: u64, points: &[&str], when: &str) {
+    for point in points {
+        pause_point::hold(node, point, when).await;
     }
 }
 
-/// Returns the name of a proposal's pause point, which the chaos harness uses.
-fn proposal_pause_point(change: &Change) -> &'static str {
-    match change {
-        Change::DecidePromotion { .. } | Change::NextCandidate { .. } => "decide",
-        Change::RecordIntent { .. } => "intent",
-        Change::Publish { .. } => "publish",
-        Change::FinishRecovery { .. } => "finish",
-        _ => "other",
+/// Returns the names of a step's pause points, which the chaos harness uses.
+fn step_pause_points(action: &Action, stage: Stage) -> &'static [&'static str] {
+    match action {
+        Action::StopReceiver { .. } => &["revoke"],
+        Action::Fence | Action::MakeReadOnly { .. } => &["fence"],
+        Action::Drain { .. } => &["drain"],
+        Action::ApplyRelayLog { .. } => &["catch-up"],
+        Action::EnableSemiSyncSource { .. } => &["ackers"],
+        Action::Detach { .. } => &["detach"],
+        Action::MakeWritable { .. } => &["writable"],
+        Action::VerifyWrite { .. } => &["verify"],
+        Action::Promote { .. } => &["detach", "writable", "verify"],
+        Action::Point { .. } if stage == Stage::Ackers => &["acker"],
+        Action::Point { .. } if stage == Stage::Repoint => &["repoint"],
+        _ => &[],
+    }
+}
+
+/// Returns the names of the pause points of proposals that are sent together.
+fn proposal_pause_points(changes: &[Change]) -> &'static [&'static str] {
+    match changes {
+        [Change::DecidePromotion { .. }, Change::RecordIntent { .. }] => &["decide", "drain", "intent"],
+        [Change::DecidePromotion { .. } | Change::NextCandidate { .. }] => &["decide"],
+        [Change::RecordIntent { .. }] => &["intent"],
+        [Change::Publish { .. }] => &["publish"],
+        [Change::FinishRecovery { .. }] => &["finish"],
+        _ => &[],
     }
 }

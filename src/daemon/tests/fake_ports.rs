@@ -444,15 +444,12 @@ impl Servers for FakePorts {
     fn run(&self, permit: Permit, step: Step, _deadline: Duration) -> BoxFuture<'static, StepEnd> {
         let name = step.action.name();
         lock(&self.ran).push(name.to_owned());
+        if name != "fence" && self.has_stalled.swap(false, Ordering::Relaxed) {
+            *lock(&self.stall_ended_at) = Some(Instant::now() + Duration::from_millis(1));
+            return future::ready(StepEnd::Refused { why: "this node paused".into() }).boxed();
+        }
         if permit.recovery.starts_with("operation") {
-            let end = match self.has_stalled.swap(false, Ordering::Relaxed) {
-                true => {
-                    *lock(&self.stall_ended_at) = Some(Instant::now() + Duration::from_millis(1));
-                    StepEnd::Refused { why: "this node paused".into() }
-                }
-                false => StepEnd::Done(StepReport::default()),
-            };
-            return future::ready(end).boxed();
+            return future::ready(StepEnd::Done(StepReport::default())).boxed();
         }
         self.record_started(name, permit.recovery.parse().expect("a recovery's permit"), permit.term);
         match name {

@@ -125,13 +125,24 @@ pub(super) async fn make_writable(run: &mut StepRun<'_>, must_hold: &GtidSet) ->
             )));
         }
     }
+    let statements = writable_statements(run.flavor());
+    let after = enable_writes(run, &statements).await.map_err(|failure| run.fail(failure))?;
+    check_writable(run, after)
+}
+
+/// Returns the statements that make a server writable.
+pub(super) fn writable_statements(flavor: Flavor) -> Vec<String> {
     // On MySQL this also switches `super_read_only` off (MySQL 8.4 manual, 7.1.8). A replica may additionally
     // be protected by `transaction_read_only`. On MariaDB only SUPER may change that.
     let mut statements = vec!["SET GLOBAL read_only=OFF".to_owned()];
-    if run.flavor() == Flavor::MySql {
+    if flavor == Flavor::MySql {
         statements.insert(0, "SET GLOBAL transaction_read_only=OFF".to_owned());
     }
-    let after = enable_writes(run, &statements).await?;
+    statements
+}
+
+/// Returns success if the facts read after [`writable_statements`] show that clients can write.
+pub(super) fn check_writable(run: &StepRun<'_>, after: ServerFacts) -> Result<StepEnd, StepEnd> {
     match after.writable() {
         true => Ok(done(after)),
         false => Err(run.unknown("read_only is off, but offline_mode still rejects clients".to_owned())),
@@ -140,12 +151,14 @@ pub(super) async fn make_writable(run: &mut StepRun<'_>, must_hold: &GtidSet) ->
 
 /// Runs `statements`, which make the server writable, and enables the scheduled events that a fence had
 /// disabled.
-async fn enable_writes(run: &mut StepRun<'_>, statements: &[String]) -> Result<ServerFacts, StepEnd> {
+pub(super) async fn enable_writes(
+    run: &mut StepRun<'_>,
+    statements: &[String],
+) -> Result<ServerFacts, BatchError> {
     if run.flavor() == Flavor::MySql {
-        return run.change_all(statements).await;
+        return run.change(statements).await;
     }
-    let response = run.change_and_query_all(statements, &[events::DISABLED_BY_FENCE]).await;
-    let (after, results) = response.map_err(|failure| run.fail(failure))?;
+    let (after, results) = run.change_and_query_all(statements, &[events::DISABLED_BY_FENCE]).await?;
     if let Some(stopped) = results.first().filter(|_| after.writable()) {
         events::reenable(run, stopped).await?;
     }
@@ -313,7 +326,7 @@ pub(super) async fn unfence(
     if run.flavor() == Flavor::MySql {
         statements.push("SET GLOBAL offline_mode=OFF".to_owned());
     }
-    let after = enable_writes(run, &statements).await?;
+    let after = enable_writes(run, &statements).await.map_err(|failure| run.fail(failure))?;
     match after.writable() {
         true => Ok(done(after)),
         false => Err(run.unknown(

@@ -27,12 +27,7 @@ const LOCK_WAIT_TIMEOUT: u16 = 1205;
 /// If the row cannot be written for a reason that does not affect clients, such as a missing grant, the
 /// settings alone decide and the note says so. That is better than leaving the cluster without a primary.
 pub(super) async fn write(run: &mut StepRun<'_>, recovery: &str, epoch: u64) -> Result<StepEnd, StepEnd> {
-    let node = run.options.node;
-    let insert = format!(
-        "INSERT INTO quorate.verified_write (recovery, primary_epoch, node, at) VALUES ({}, {epoch}, {node}, NOW(6)) \
-         ON DUPLICATE KEY UPDATE primary_epoch={epoch}, node={node}, at=NOW(6)",
-        literal(recovery)
-    );
+    let insert = insert_statement(run, recovery, epoch);
     let code = |failure: &BatchError| match failure {
         BatchError::Statement(_, error) => error.code(),
         BatchError::StepEnded(_) => None,
@@ -68,6 +63,16 @@ pub(super) async fn write(run: &mut StepRun<'_>, recovery: &str, epoch: u64) -> 
         )),
         Err(failure) => Err(run.fail(failure)),
     }
+}
+
+/// Returns the statement that writes the test row.
+pub(super) fn insert_statement(run: &StepRun<'_>, recovery: &str, epoch: u64) -> String {
+    let node = run.options.node;
+    format!(
+        "INSERT INTO quorate.verified_write (recovery, primary_epoch, node, at) VALUES ({}, {epoch}, {node}, NOW(6)) \
+         ON DUPLICATE KEY UPDATE primary_epoch={epoch}, node={node}, at=NOW(6)",
+        literal(recovery)
+    )
 }
 
 async fn verify_by_settings(run: &mut StepRun<'_>, why: &str) -> Result<StepEnd, StepEnd> {

@@ -68,6 +68,24 @@ pub fn scripts() -> Vec<Script> {
             },
         },
         Script {
+            name: "a promotion in one step, twice",
+            flavors: BOTH,
+            servers: 2,
+            lines: |_| {
+                let promote = || step(2, ScriptAction::Promote(Some(1)));
+                after(pair(), vec![step(2, ScriptAction::StopReceiver), promote(), promote()])
+            },
+        },
+        Script {
+            name: "a promotion in one step is refused while relay log is unapplied",
+            flavors: BOTH,
+            servers: 2,
+            lines: |_| {
+                let promote = step(2, ScriptAction::Promote(None));
+                after(with_unapplied(), vec![step(2, ScriptAction::ReadFacts), promote, Line::RecordFacts(2)])
+            },
+        },
+        Script {
             name: "a step is refused if the server has another identity",
             flavors: BOTH,
             servers: 2,

@@ -37,7 +37,13 @@ impl Check for RelayLog {
             Event::Sent { node, server, action, statements, .. }
                 if matches!(
                     *action,
-                    "stop_receiver" | "detach" | "point" | "restart_receiver" | "drain" | "apply_relay_log"
+                    "stop_receiver"
+                        | "detach"
+                        | "promote"
+                        | "point"
+                        | "restart_receiver"
+                        | "drain"
+                        | "apply_relay_log"
                 ) && statements.iter().any(changes_server) =>
             {
                 let started = world.fleet.server(*server).started_ms;

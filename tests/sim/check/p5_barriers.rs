@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate::{
     core::{
         replicated::{Change, Phase, Recovery, RecoveryKind},
-        step::{Step, StepEnd},
+        step::{Action, Step, StepEnd, StepReport},
     },
-    model::server::ServerId,
+    model::{gtid::GtidSet, server::ServerId},
 };
 
 use super::{Check, account::applied_command};
@@ -34,6 +34,9 @@ pub struct Barriers {
     started: BTreeMap<u64, u64>,
     /// Steps that were done.
     done: Steps,
+    /// By recovery and server: the executed set, if the stop of the receiver found the relay log applied and no
+    /// lock that blocks writes.
+    drained_at_stop: BTreeMap<(u64, ServerId), GtidSet>,
     /// Servers that were repointed, by recovery.
     repointed: BTreeMap<u64, BTreeSet<ServerId>>,
 }
@@ -49,7 +52,9 @@ impl Check for Barriers {
                 self.connect_attempts.insert((*node, server.clone()), at);
             }
             Event::StepBegan { node, step, permit } => self.on_step_began(*node, step, permit),
-            Event::StepEnded { step, permit, end: StepEnd::Done(_), .. } => self.on_step_done(step, permit),
+            Event::StepEnded { step, permit, end: StepEnd::Done(report), .. } => {
+                self.on_step_done(step, permit, report)
+            }
             Event::Sent { node, server, permit, action, target, statements, .. } => {
                 let recovery = permit.recovery.parse().ok();
                 if let Some(recovery) = recovery.and_then(|id| world.group.state.recoveries.get(&id)) {
@@ -77,7 +82,7 @@ impl Check for Barriers {
             // have been lost.
             Change::DecidePromotion { .. } if !world.group.state.voters.contains_key(&command.node) => Ok(()),
             Change::DecidePromotion { .. } => self.check_decision(recovery),
-            Change::RecordIntent { .. } => self.check_done_on_candidate(recovery, "drain"),
+            Change::RecordIntent { .. } => self.check_drained(recovery),
             _ if world.group.state.policy.verify_by_write => {
                 self.check_done_on_candidate(recovery, "verify_write")
             }
@@ -107,8 +112,20 @@ impl Barriers {
         connect_failed || self.begun.contains(&(recovery, step, server.clone()))
     }
 
-    fn on_step_done(&mut self, step: &Step, permit: &PermitInfo) {
+    fn on_step_done(&mut self, step: &Step, permit: &PermitInfo, report: &StepReport) {
         let Ok(recovery) = permit.recovery.parse() else { return };
+        match (&step.action, &report.facts) {
+            (Action::Promote { test_row: Some(_), .. }, _) => {
+                self.done.insert((recovery, "verify_write", step.target.server.clone()));
+            }
+            (Action::StopReceiver { .. }, Some(facts))
+                if report.held_off.is_none()
+                    && facts.channels.iter().all(|channel| facts.executed.contains(&channel.received)) =>
+            {
+                self.drained_at_stop.insert((recovery, step.target.server.clone()), facts.executed.clone());
+            }
+            _ => {}
+        }
         self.done.insert((recovery, step.action.name(), step.target.server.clone()));
         if step.action.name() == "point" {
             self.repointed.entry(recovery).or_default().insert(step.target.server.clone());
@@ -140,6 +157,15 @@ impl Barriers {
         }
     }
 
+    /// Checks that a drain, or the reading after the stop of its receiver, showed the candidate as caught up.
+    fn check_drained(&self, recovery: &Recovery) -> Result<(), String> {
+        let was_drained_at_stop = recovery.decision.as_ref().is_some_and(|decision| {
+            let executed = self.drained_at_stop.get(&(recovery.id, decision.candidate.server.clone()));
+            executed.is_some_and(|executed| executed.contains(&decision.must_hold))
+        });
+        if was_drained_at_stop { Ok(()) } else { self.check_done_on_candidate(recovery, "drain") }
+    }
+
     /// Checks that `step` was completed on the candidate.
     fn check_done_on_candidate(&self, recovery: &Recovery, step: &'static str) -> Result<(), String> {
         let Some(decision) = &recovery.decision else { return Err("there is no decision".into()) };
@@ -160,7 +186,9 @@ impl Barriers {
         statements: &[Statement],
     ) -> Result<(), String> {
         match action {
-            "make_writable" if statements.iter().any(|s| matches!(s, Statement::ReadOnly(false))) => {
+            "make_writable" | "promote"
+                if statements.iter().any(|s| matches!(s, Statement::ReadOnly(false))) =>
+            {
                 check_may_become_writable(world, recovery, server, target)?;
                 self.check_ackers_attached(recovery)
             }

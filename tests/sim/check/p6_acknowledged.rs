@@ -70,7 +70,7 @@ impl Check for Acknowledged {
             }
             // The product cannot notice data that the machine loses after this point.
             Event::StepBegan { step, .. }
-                if ["make_writable", "verify_write"].contains(&step.action.name()) =>
+                if ["make_writable", "verify_write", "promote"].contains(&step.action.name()) =>
             {
                 self.verified_at.extend(world.server_at(&step.target.address).map(|server| (server, now)));
             }

@@ -5,6 +5,7 @@
 mod apply;
 mod fence;
 mod point;
+mod promote;
 mod receiver;
 mod semi_sync;
 mod sessions;
@@ -13,7 +14,10 @@ mod tend;
 use std::{collections::BTreeSet, future::Future, sync::Arc};
 
 use quorate::{
-    core::step::{Action, Step, StepEnd, StepReport},
+    core::{
+        plan::applied::is_drained,
+        step::{Action, Step, StepEnd, StepReport},
+    },
     model::{
         facts::{Channel, ServerFacts},
         gtid::GtidSet,
@@ -21,6 +25,7 @@ use quorate::{
     },
     mutant::{Mutant, is_injected},
 };
+use tokio::time::Instant;
 
 use super::statement::{Answer, Profile, Reply, SqlError, Statement, code};
 
@@ -69,6 +74,8 @@ pub struct SessionState {
     pub cleared_in_term: Option<u64>,
     /// The executed GTID set at the last read. It cannot shrink while the session lives.
     pub executed: Option<GtidSet>,
+    /// When the last round trip showed the server as drained.
+    pub drained_at: Option<Instant>,
 }
 
 /// Default `lock_wait_timeout` of a session (`SessionOptions::lock_wait_s`).
@@ -80,9 +87,14 @@ pub async fn open(wire: &mut impl Wire, node: &Node) -> Result<SessionState, Ses
     let predecessor = holder(first.replies.last());
     let second = wire.send(vec![Statement::AskProfile]).await?;
     match second.replies.into_iter().next() {
-        Some(Reply::Profile(profile)) => {
-            Ok(SessionState { profile, predecessor, is_open: true, cleared_in_term: None, executed: None })
-        }
+        Some(Reply::Profile(profile)) => Ok(SessionState {
+            profile,
+            predecessor,
+            is_open: true,
+            cleared_in_term: None,
+            executed: None,
+            drained_at: None,
+        }),
         _ => Err(SessionLost("the server did not report its profile".to_owned())),
     }
 }
@@ -202,6 +214,9 @@ impl<W: Wire> Run<'_, W> {
             Action::ListBlockers { older_than_ms } => self.list_blockers(*older_than_ms).await,
             Action::KillWriters => self.kill_writers().await,
             Action::KillPredecessors => self.kill_predecessors().await,
+            Action::Promote { channel, must_hold, test_row } => {
+                self.promote(channel, must_hold, test_row.as_ref()).await
+            }
         }
     }
 
@@ -236,6 +251,7 @@ impl<W: Wire> Run<'_, W> {
         if !self.state.is_open {
             return Err(self.unknown("the session was closed"));
         }
+        self.state.drained_at = None;
         match self.wire.send(statements).await {
             Ok(answer) => Ok(answer),
             Err(SessionLost(why)) => {
@@ -310,6 +326,7 @@ impl<W: Wire> Run<'_, W> {
             None => match replies.pop() {
                 Some(Reply::Facts(facts)) => {
                     self.state.executed = Some(facts.executed.clone());
+                    self.state.drained_at = is_drained(&facts).then(Instant::now);
                     Ok((facts, replies))
                 }
                 _ => Err(Stopped::End(self.unknown("the server did not report its state"))),

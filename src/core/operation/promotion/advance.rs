@@ -3,7 +3,8 @@
 use crate::{
     core::{
         operation::promotion::{
-            Context, Effect, Event, PromotionMachine, RunningStep, Stage, StepPurpose, stalled,
+            Context, Effect, Event, PromotionMachine, RunningStep, Stage, StepPurpose,
+            direct::DirectPromotion, stalled,
         },
         replicated::{
             Outcome,
@@ -121,7 +122,7 @@ impl PromotionMachine {
                 self.maybe_decide(context)
             }
             StepPurpose::Fence => self.on_switchover_fence_ended(&running.step, end, context),
-            StepPurpose::KillWriters => self.retry_fence(context),
+            StepPurpose::KillWriters => self.pause_writes(context),
             StepPurpose::Drain => self.on_drain_ended(end, context),
             StepPurpose::CatchUp => self.on_catch_up_step_ended(&running.step, &end, context),
             StepPurpose::Acker | StepPurpose::SemiSyncSource => {
@@ -130,6 +131,7 @@ impl PromotionMachine {
             StepPurpose::Detach => self.on_detach_ended(end, context),
             StepPurpose::Writable => self.on_writable_ended(end, context),
             StepPurpose::Verify => self.on_verify_ended(end, context),
+            StepPurpose::Promote => self.on_direct_promotion_ended(end, context),
             StepPurpose::MakeCandidateReadOnly => self.on_candidate_read_only(end, context),
             StepPurpose::RemoveOldChannel => self.on_old_channel_removal_ended(&end, context),
             StepPurpose::Repoint => self.on_repoint_step_ended(&server, &running.step.action, end, context),
@@ -200,6 +202,13 @@ impl PromotionMachine {
                 }
             }
             Stage::Drain => self.on_next_candidate_committed(context),
+            Stage::Commit if self.commit.direct == DirectPromotion::AwaitingDecision => {
+                (self.recovery.phase, self.commit.direct) = (Phase::Decided, DirectPromotion::AwaitingIntent);
+                Vec::new()
+            }
+            Stage::Commit if self.commit.direct == DirectPromotion::AwaitingIntent => {
+                self.promote_directly(context)
+            }
             // This is the commit of `TakeBack`. The intent was proposed earlier, so its commit always arrives
             // first.
             Stage::Commit | Stage::Writable | Stage::Verify

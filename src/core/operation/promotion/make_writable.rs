@@ -1,6 +1,10 @@
 //! The stages `Commit`, `Writable` and `Verify`: from the point of no return to a primary that accepts
 //! writes.
 //!
+//! MySQL is slow to remove a channel. A switchover therefore only stops the candidate's receiver while writes
+//! are paused, and removes the channel in `Verify`. The old primary is read-only and the candidate has all of
+//! its transactions, so that channel could deliver nothing even if the candidate restarted in between.
+//!
 //! A step that fails here is retried a few times. After that the candidate is made read-only again. If that
 //! is confirmed and nothing was written to it, `TakeBack` moves the recovery back before its point of no
 //! return. A switchover is then rolled back. A failover tries another candidate or, if there is none, retries
@@ -11,12 +15,14 @@ use std::collections::BTreeSet;
 use crate::{
     core::{
         operation::promotion::{
-            Context, Effect, PromotionMachine, Stage, StepPurpose, stages::SHORT_TIMEOUT_MS,
+            Context, Effect, PromotionMachine, Stage, StepPurpose, direct::DirectPromotion,
+            stages::SHORT_TIMEOUT_MS,
         },
+        plan::{applied::is_drained, preview::removes_channel_late},
         replicated::{
             Change,
             command::TAKE_BACK_LEVEL,
-            recovery::{Ending, Phase},
+            recovery::{Decision, Ending, Phase},
         },
         step::{Action, StepEnd},
     },
@@ -33,7 +39,7 @@ const SOLE_CANDIDATE_RETRY_MS: u64 = 1_000;
 /// Interval between fences of an unreachable old primary while these stages last.
 const REFENCE_INTERVAL_MS: u64 = 250;
 /// Timeout for detaching the candidate, which includes deleting its relay log.
-const DETACH_TIMEOUT_MS: u64 = SHORT_TIMEOUT_MS + 5_000;
+pub(super) const DETACH_TIMEOUT_MS: u64 = SHORT_TIMEOUT_MS + 5_000;
 /// How long running statements may delay making the candidate read-only again.
 const READ_ONLY_LOCK_WAIT_S: u64 = 1;
 
@@ -42,8 +48,11 @@ const READ_ONLY_LOCK_WAIT_S: u64 = 1;
 pub(super) struct CommitState {
     /// The intent to promote is in the log, so the recovery is past its point of no return.
     pub(super) intent_committed: bool,
+    pub(super) direct: DirectPromotion,
     /// The candidate is detached from the old primary.
     detached: bool,
+    /// Only the candidate's receiver is stopped, and `Verify` removes its channel.
+    keeps_channel: bool,
     /// The number of failed attempts at the current step.
     pub(super) failed_attempts: u32,
     /// When to retry the current step.
@@ -77,19 +86,39 @@ impl PromotionMachine {
         if !self.commit.intent_committed {
             effects.push(Effect::Propose(Change::RecordIntent { recovery: self.recovery.id }));
         }
-        effects.push(self.detach_step());
+        let Decision { candidate, channel, .. } = self.current_decision();
+        self.commit.keeps_channel = !self.resumed && removes_channel_late(self.recovery.kind, &candidate);
+        effects.push(match self.commit.keeps_channel {
+            true => {
+                self.run(StepPurpose::Detach, candidate, Action::StopReceiver { channel }, SHORT_TIMEOUT_MS)
+            }
+            false => self.detach_step(),
+        });
         effects
     }
 
-    fn detach_step(&mut self) -> Effect {
-        let decision = self.current_decision();
-        let action = Action::Detach { channel: decision.channel.clone(), until: decision.must_hold.clone() };
-        self.run(StepPurpose::Detach, decision.candidate, action, DETACH_TIMEOUT_MS)
+    pub(super) fn detach_step(&mut self) -> Effect {
+        self.commit.keeps_channel = false;
+        self.run(
+            StepPurpose::Detach,
+            self.current_decision().candidate,
+            self.detach_action(),
+            DETACH_TIMEOUT_MS,
+        )
+    }
+
+    pub(super) fn detach_action(&self) -> Action {
+        let Decision { channel, must_hold, .. } = self.current_decision();
+        Action::Detach { channel, until: must_hold }
     }
 
     pub(super) fn on_detach_ended(&mut self, end: StepEnd, context: &Context<'_>) -> Vec<Effect> {
         if self.stage != Stage::Commit {
             return Vec::new();
+        }
+        if self.commit.keeps_channel && end.facts().is_some_and(|facts| !is_drained(facts)) {
+            // A privileged account has written to the old primary. `Detach` succeeds only once that is applied.
+            return vec![self.detach_step()];
         }
         if end.is_done() {
             self.commit.detached = true;
@@ -122,7 +151,7 @@ impl PromotionMachine {
             return self
                 .on_attempt_failed(format!("the candidate could not be made writable: {end}"), context);
         }
-        if !self.policy.verify_by_write {
+        if !self.policy.verify_by_write && !self.commit.keeps_channel {
             return self.start_publish(context);
         }
         self.enter(Stage::Verify, context.now_ms);
@@ -132,9 +161,13 @@ impl PromotionMachine {
 
     fn verify_step(&mut self) -> Effect {
         let candidate = self.current_decision().candidate;
-        let action =
+        let write =
             Action::VerifyWrite { recovery: self.recovery.id.to_string(), epoch: self.recovery.epoch + 1 };
-        self.run(StepPurpose::Verify, candidate, action, SHORT_TIMEOUT_MS)
+        let actions = [
+            self.commit.keeps_channel.then(|| (self.detach_action(), DETACH_TIMEOUT_MS)),
+            self.policy.verify_by_write.then_some((write, SHORT_TIMEOUT_MS)),
+        ];
+        self.run_in_order(StepPurpose::Verify, candidate, actions.into_iter().flatten().collect())
     }
 
     pub(super) fn on_verify_ended(&mut self, end: StepEnd, context: &Context<'_>) -> Vec<Effect> {
@@ -146,6 +179,9 @@ impl PromotionMachine {
                 "the candidate was made writable, but has lost {lost} since it applied its relay log"
             );
             return self.finish(Ending::Failed, why, context);
+        }
+        if let Some(facts) = end.facts() {
+            self.repoint.old_channel_removed = facts.channels.is_empty();
         }
         if end.is_done()
             || (self.commit.failed_attempts + 1 >= MAX_ATTEMPTS && is_injected(Mutant::PublishedUnverified))
@@ -267,6 +303,7 @@ impl PromotionMachine {
     pub(super) fn on_take_back_committed(&mut self, context: &Context<'_>) -> Vec<Effect> {
         let Some(why) = self.commit.take_back_reason.take() else { return Vec::new() };
         (self.commit.intent_committed, self.commit.detached) = (false, false);
+        self.commit.direct = DirectPromotion::Unused;
         self.recovery.phase = Phase::Decided;
         self.return_to_stage(Stage::Drain, context.now_ms);
         let candidate = self.current_decision().candidate;

@@ -38,8 +38,7 @@ impl PromotionMachine {
             }
         }
         if !self.repoint.old_channel_removed {
-            let action =
-                Action::Detach { channel: decision.channel.clone(), until: decision.must_hold.clone() };
+            let action = self.detach_action();
             effects.push(self.run(
                 StepPurpose::RemoveOldChannel,
                 decision.candidate,

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use crate::{
     core::{
-        operation::promotion::{Context, Effect, PromotionMachine, Stage, StepPurpose, stalled},
+        operation::promotion::{
+            Context, Effect, PromotionMachine, Stage, StepPurpose, direct::DirectPromotion, stalled,
+        },
         plan::choose::{self, second_tier},
         replicated::{
             Change,
@@ -27,6 +29,8 @@ const SLOW_STOP_MS: u64 = 2_500;
 /// How long to wait for the other slow stops after the first one has ended. They started together and take
 /// about as long, and those replicas may have more transactions.
 const SLOW_STOP_GRACE_MS: u64 = 500;
+/// Timeout for reading a replica before a switchover. Proxies already hold their clients meanwhile.
+const SWITCHOVER_READ_MS: u64 = 1_000;
 /// Timeout for pointing a replica at a source, including the time that it takes to connect.
 pub(super) const POINT_TIMEOUT_MS: u64 = 15_000;
 
@@ -44,6 +48,8 @@ pub(super) struct RevokeState {
     first_late_stop_ms: Option<u64>,
     /// The fence must disconnect the old primary's clients before the receivers are stopped.
     pub(super) awaits_client_disconnect: bool,
+    /// When this node last continued after a stall.
+    pub(super) last_stall_ms: Option<u64>,
 }
 
 /// The state of a switchover's `Fence` stage.
@@ -167,8 +173,8 @@ impl PromotionMachine {
     /// Chooses the candidate once the receivers are stopped and the fence has settled, and never earlier.
     ///
     /// The wait for the receivers ends when all have stopped, at `revoke_deadline_ms` if those that stopped
-    /// suffice, or shortly after the first late one stops. The wait for the fence ends when one attempt
-    /// succeeds, all have ended, or `fence_deadline_ms` passes.
+    /// suffice, or shortly after the first late one stops. `fence_wait` describes the wait for the
+    /// fence.
     pub(super) fn maybe_decide(&mut self, context: &Context<'_>) -> Vec<Effect> {
         if !matches!(self.stage, Stage::Revoke | Stage::Fence) {
             return Vec::new();
@@ -185,6 +191,9 @@ impl PromotionMachine {
         let reading = [StepPurpose::Read, StepPurpose::Fence, StepPurpose::KillWriters];
         if reading.into_iter().any(|purpose| self.is_running(purpose)) {
             return Vec::new();
+        }
+        if self.stage == Stage::Fence && self.switchover.paused_since_ms.is_none() {
+            return self.pause_writes(context);
         }
         if self.stage == Stage::Revoke && !self.fence_settled(context) {
             return Vec::new();
@@ -236,13 +245,6 @@ impl PromotionMachine {
         context.now_ms.saturating_sub(self.stage_entered_ms) >= self.policy.revoke_deadline_ms
     }
 
-    fn fence_settled(&self, context: &Context<'_>) -> bool {
-        let all = context.fencers.iter().all(|node| self.fence_results.contains_key(node));
-        let fenced = self.fence_results.values().any(StepEnd::is_done);
-        let waited = context.now_ms.saturating_sub(self.stage_entered_ms) >= self.policy.fence_deadline_ms;
-        all || fenced || waited
-    }
-
     /// Returns a reason to roll back if the fence of an automatic failover succeeded. The primary is then
     /// alive, and no replica may be promoted (P4).
     fn alive_and_fenced(&self) -> Option<String> {
@@ -255,14 +257,22 @@ impl PromotionMachine {
         ))
     }
 
-    // ---- Fence (switchover): make the old primary read-only and read all GTID sets.
+    // ---- Fence (switchover): read the replicas, and then make the old primary read-only.
 
+    /// Reads the replicas before writes are paused. The choice needs only their settings and their lag, because
+    /// the candidate must apply whatever the old primary has once it is read-only.
     pub(super) fn start_fence(&mut self, context: &Context<'_>) -> Vec<Effect> {
         self.enter(Stage::Fence, context.now_ms);
-        self.fence_and_read(context)
+        let deadline_ms = SWITCHOVER_READ_MS.min(self.policy.switchover_pause_ms);
+        let mut effects = Vec::new();
+        for Revoked { target, .. } in self.usable(self.recovery.revoked.clone()) {
+            effects.push(self.run(StepPurpose::Read, target, Action::ReadFacts, deadline_ms));
+        }
+        effects.extend(self.maybe_decide(context));
+        effects
     }
 
-    fn fence_and_read(&mut self, context: &Context<'_>) -> Vec<Effect> {
+    pub(super) fn pause_writes(&mut self, context: &Context<'_>) -> Vec<Effect> {
         self.fences.on_fence_requested(context.node);
         let old = self.recovery.old_primary.clone();
         self.touched.insert(old.server.clone());
@@ -273,17 +283,7 @@ impl PromotionMachine {
         let wait_ms = self.cap_to_write_pause(self.policy.read_only_wait_ms(may_kill), context);
         let lock_wait_s = wait_ms.div_ceil(1_000).max(1);
         let deadline = wait_ms + 1_000;
-        let mut effects =
-            vec![self.run(StepPurpose::Fence, old, Action::MakeReadOnly { lock_wait_s }, deadline)];
-        for Revoked { target, .. } in self.usable(self.recovery.revoked.clone()) {
-            effects.push(self.run(
-                StepPurpose::Read,
-                target,
-                Action::ReadFacts,
-                self.cap_to_write_pause(SHORT_TIMEOUT_MS, context),
-            ));
-        }
-        effects
+        vec![self.run(StepPurpose::Fence, old, Action::MakeReadOnly { lock_wait_s }, deadline)]
     }
 
     pub(super) fn on_switchover_fence_ended(
@@ -332,10 +332,6 @@ impl PromotionMachine {
         }
     }
 
-    pub(super) fn retry_fence(&mut self, context: &Context<'_>) -> Vec<Effect> {
-        self.fence_and_read(context)
-    }
-
     // ---- Decide.
 
     fn start_decide(&mut self, context: &Context<'_>) -> Vec<Effect> {
@@ -350,13 +346,16 @@ impl PromotionMachine {
                 Vec::new()
             }
             Ok(decision) => {
-                self.enter(Stage::Decide, context.now_ms);
+                let is_direct = self.may_promote_directly(&decision, context);
                 self.decided_ms = context.now_ms;
                 self.decision = Some(decision.clone());
-                vec![Effect::Propose(Change::DecidePromotion {
-                    recovery: self.recovery.id,
-                    decision: Box::new(decision),
-                })]
+                let decide =
+                    Change::DecidePromotion { recovery: self.recovery.id, decision: Box::new(decision) };
+                if is_direct {
+                    return self.start_direct_promotion(decide, context);
+                }
+                self.enter(Stage::Decide, context.now_ms);
+                vec![Effect::Propose(decide)]
             }
             Err(refusal) => self.start_undo(refusal.to_string(), context),
         }
@@ -416,7 +415,9 @@ impl PromotionMachine {
 
     pub(super) fn finish(&mut self, ending: Ending, reason: String, context: &Context<'_>) -> Vec<Effect> {
         // An earlier leader that died after the point of no return may also have sent `MakeWritable`.
-        let writable_was_sent = self.stage >= Stage::Writable || self.resumed && self.commit.intent_committed;
+        let writable_was_sent = self.stage >= Stage::Writable
+            || self.commit.direct == DirectPromotion::OutcomeUnknown
+            || self.resumed && self.commit.intent_committed;
         let candidate_open = ending == Ending::Failed && writable_was_sent && self.stage < Stage::Repoint;
         self.enter(Stage::Finish, context.now_ms);
         let reason = match (ending, self.fences.may_take_effect()) {

@@ -3,11 +3,14 @@
 
 mod canary;
 mod catch_up;
+mod direct;
 mod drain;
 mod dry_run;
+mod fence_wait;
 mod fences;
 mod forced;
 mod make_writable;
+mod repeat;
 mod stalled;
 mod too_few_ackers;
 mod world;

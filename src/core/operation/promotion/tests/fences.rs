@@ -326,7 +326,8 @@ fn killing_writers_leaves_half_of_the_write_pause_for_the_rest_of_the_switchover
         let mut recovery = world.recovery().clone();
         recovery.kill_writers = kill_writers;
         world.machine = PromotionMachine::new(recovery, Policy::default(), world.now_ms);
-        let effects = world.feed(Event::Begin { resumed: false });
+        let reads = world.feed(Event::Begin { resumed: false });
+        let effects: Vec<Effect> = reads.into_iter().flat_map(|read| world.carry_out(read)).collect();
         let expected = Action::MakeReadOnly { lock_wait_s };
         let is_fence =
             |effect: &Effect| matches!(effect, Effect::Run { step, .. } if step.action == expected);

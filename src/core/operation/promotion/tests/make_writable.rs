@@ -157,11 +157,11 @@ fn one_failed_attempt_after_the_write_pause_does_not_fail_the_switchover() {
     for level in [1, 2] {
         let mut world = World::new(RecoveryKind::Switchover, None);
         world.state.feature_level = level;
-        world.ends.insert(("detach", id(2)), refused("not begun in time"));
+        world.ends.insert(("stop_receiver", id(2)), refused("not begun in time"));
         let effects = world.feed(Event::Begin { resumed: false });
         let mut queue = VecDeque::from(effects);
         while let Some(effect) = queue.pop_front() {
-            if matches!(&effect, Effect::Run { step, .. } if step.action.name() == "detach") {
+            if matches!(&effect, Effect::Run { step, .. } if step.action.name() == "stop_receiver") {
                 world.now_ms += 3_000;
             }
             queue.extend(world.carry_out(effect));
@@ -268,4 +268,24 @@ fn ackers_are_pointed_again_if_the_test_write_hangs() {
     world.ends.clear();
     world.wait(100);
     assert_eq!(promoted(&world), Some(id(2)));
+}
+
+#[test]
+fn switchover_reads_before_the_write_pause_and_removes_the_channel_after_it() {
+    let mut world = World::new(RecoveryKind::Switchover, None);
+    assert!(world.run(false));
+    let order =
+        ["make_read_only", "stop_receiver db2", "make_writable", "detach db2", "verify_write", "publish"];
+    assert!(order.map(|step| world.position(step)).is_sorted(), "{:?}", world.trace);
+    assert!(world.last("read_facts") < world.position("make_read_only"), "{:?}", world.trace);
+}
+
+#[test]
+fn switchover_detaches_first_if_the_candidate_received_more_after_its_drain() {
+    let mut world = World::new(RecoveryKind::Switchover, None);
+    let behind = facts(2, &format!("{OLD}:1-10"), &format!("{OLD}:1-11"));
+    let report = StepReport { facts: Some(Box::new(behind)), ..StepReport::default() };
+    world.ends.insert(("stop_receiver", id(2)), StepEnd::Done(report));
+    assert!(world.run(false));
+    assert!(world.position("detach db2") < world.position("make_writable"), "{:?}", world.trace);
 }

@@ -65,6 +65,8 @@ pub(super) struct World {
     pub(super) blocked_by_lock: BTreeSet<ServerId>,
     /// If set, only steps with this name report the lock, as if it had been taken later.
     pub(super) lock_reported_by: Option<&'static str>,
+    /// Whether the reading after a stop shows a running applier, which a direct promotion requires.
+    pub(super) applier_runs_at_stop: bool,
     /// All steps and commands that were carried out, in order.
     pub(super) trace: Vec<String>,
     /// Other nodes' GTID watermarks, which arrive after the recovery has started.
@@ -101,6 +103,7 @@ impl World {
             fence: StepEnd::Refused { why: "connection refused".into() },
             blocked_by_lock: BTreeSet::new(),
             lock_reported_by: None,
+            applier_runs_at_stop: false,
             trace: Vec::new(),
             late_watermarks: None,
             dies_before: None,
@@ -278,13 +281,16 @@ impl World {
             }
             _ => {}
         }
-        if let Action::Detach { .. } = step.action {
+        if let Action::Detach { .. } | Action::Promote { .. } = step.action {
             facts.channels.clear();
             self.facts.insert(server.clone(), facts.clone());
         }
-        if let Action::MakeWritable { .. } = step.action {
+        if let Action::MakeWritable { .. } | Action::Promote { .. } = step.action {
             facts.read_only = false;
             facts.super_read_only = Some(false);
+        }
+        if matches!(step.action, Action::StopReceiver { .. }) && !self.applier_runs_at_stop {
+            facts.channels.iter_mut().for_each(|channel| channel.applier_running = false);
         }
         let name = step.action.name();
         let checks_for_locks = matches!(name, "stop_receiver" | "read_facts" | "drain");
