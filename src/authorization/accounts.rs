@@ -1,6 +1,8 @@
-//! Finds the local account that owns the other end of a loopback connection, from `/proc/net/tcp` (see
-//! proc(5)). A user who is logged in on this host, or connects through an SSH tunnel, is thereby
+//! Finds the local account that owns the other end of a loopback connection, from the kernel's socket
+//! tables. A user who is logged in on this host, or connects through an SSH tunnel, is thereby
 //! authenticated without any configuration.
+
+mod sock_diag;
 
 use std::{
     fs,
@@ -29,7 +31,12 @@ pub fn find(from: SocketAddr, to: SocketAddr) -> Option<Account> {
         return None;
     }
     let read = |file: &str| fs::read_to_string(file).unwrap_or_default();
-    let uid = owner(&read("/proc/net/tcp"), from, to).or_else(|| owner(&read("/proc/net/tcp6"), from, to))?;
+    // A sandbox may forbid netlink. The files list every socket of the host (see proc(5)), which is slow on a
+    // node that watches thousands of servers.
+    let in_file = |file: &str| owner(&read(file), from, to);
+    let uid = sock_diag::owner(from, to)
+        .or_else(|| in_file("/proc/net/tcp"))
+        .or_else(|| in_file("/proc/net/tcp6"))?;
     let own = fs::metadata("/proc/self").map(|process| process.uid()).ok();
     Some(account(&read("/etc/passwd"), uid, own))
 }

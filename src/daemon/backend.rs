@@ -398,7 +398,11 @@ impl Backend for NodeBackend {
         self.barrier().await?;
         let raft = &self.raft;
         let index = *raft.applied().borrow();
-        let bytes = raft.backup().map_err(|error| Failure::Internal(error.to_string()))?;
+        // Encoding takes time in proportion to the fleet.
+        let encoder = raft.clone();
+        let encoded = tokio::task::spawn_blocking(move || encoder.backup()).await;
+        let encoded = encoded.map_err(|error| Failure::Internal(error.to_string()))?;
+        let bytes = encoded.map_err(|error| Failure::Internal(error.to_string()))?;
         let chunks: Vec<Result<Vec<u8>, Failure>> = bytes.chunks(64 * 1024).map(|c| Ok(c.to_vec())).collect();
         Ok((index, futures::stream::iter(chunks).boxed()))
     }

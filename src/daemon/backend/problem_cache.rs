@@ -105,11 +105,10 @@ pub struct Evaluation {
 
 impl ProblemCache {
     /// Removes the entries of the clusters that log entries up to `log_index` have touched. `changed_since`
-    /// returns the clusters that changed after a given index. The caller holds the state's lock until it has
-    /// read or stored its entry.
+    /// returns the clusters that changed after a given index.
     pub fn follow_log(&self, log_index: u64, changed_since: impl FnOnce(u64) -> Changed) {
         let mut entries = self.lock();
-        if log_index == entries.log_index {
+        if log_index <= entries.log_index {
             return;
         }
         match changed_since(entries.log_index) {
@@ -128,8 +127,13 @@ impl ProblemCache {
         is_valid.then(|| entry.problems.clone())
     }
 
-    pub fn insert(&self, id: ClusterId, evaluation: Evaluation) {
-        self.lock().by_cluster.insert(id, evaluation);
+    /// Stores an evaluation of the state at `log_index`. The evaluation is dropped if the cache has followed the
+    /// log further, because the cluster may have changed in between.
+    pub fn insert(&self, id: ClusterId, log_index: u64, evaluation: Evaluation) {
+        let mut entries = self.lock();
+        if entries.log_index == log_index {
+            entries.by_cluster.insert(id, evaluation);
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Entries> {
@@ -187,17 +191,19 @@ mod tests {
         let (cache, id) = (ProblemCache::default(), ClusterId("c-1".into()));
         let (healthy, stopped) =
             (fingerprint(|_, _| {}), fingerprint(|_, facts| facts.channels[0].applier_running = false));
-        let insert = |fingerprint| {
-            cache.insert(id.clone(), Evaluation { fingerprint, at_ms: 0, problems: Vec::new() });
+        let insert = |log_index, fingerprint| {
+            cache.insert(id.clone(), log_index, Evaluation { fingerprint, at_ms: 0, problems: Vec::new() });
         };
         let has = |fingerprint, now_ms| cache.get(&id, fingerprint, now_ms).is_some();
-        insert(stopped);
+        insert(0, stopped);
         assert!(has(stopped, UNSTEADY_AGE_MAX_MS) && !has(stopped, UNSTEADY_AGE_MAX_MS + 1));
-        insert(healthy);
+        insert(0, healthy);
         assert!(has(healthy, STEADY_AGE_MAX_MS) && !has(healthy, STEADY_AGE_MAX_MS + 1) && !has(stopped, 0));
         cache.follow_log(1, |_| Changed::Clusters([ClusterId("c-2".into())].into()));
         assert!(has(healthy, 0));
         cache.follow_log(2, |_| Changed::Clusters([id.clone()].into()));
         assert!(!has(healthy, 0));
+        insert(1, healthy);
+        assert!(!has(healthy, 0), "an evaluation of an older state is not stored");
     }
 }
