@@ -1,7 +1,7 @@
 // Tests of the overview, the recovery page, the header and the command palette against a mock node.
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
-import { accessibilityViolations, launch, visit } from './browser.mjs'
+import { accessibilityViolations, launch, screenshot, visit } from './browser.mjs'
 import { event, fleet, member, recovery, startMockNode } from './standin.mjs'
 
 /** @type {import('playwright-core').Browser} */
@@ -69,6 +69,33 @@ test('local state without a leader, and an overdue response, are not shown as li
   await page.locator('.state.live').waitFor()
   await page.route('**/ListProblems', () => {})
   await page.locator('.state.connecting').waitFor()
+})
+
+test('the totals and the filter cover a fleet of 2000 clusters, and a problem of a node is shown', async context => {
+  const { page } = await open(context, '', state => {
+    state.clusters = fleet({ clusters: 2000, servers: 5 }).clusters
+    const problem = { class: 'none', server: '', nodes: [1], repair: 'nothing' }
+    state.problems = [
+      { ...problem, cluster: '', alias: '', code: 'NodeOverloaded', severity: 'warning', text: 'node 1 probes replicas less often' },
+      ...state.clusters.slice(-100).map(({ cluster, alias }) => ({ ...problem, cluster, alias, code: 'DeadPrimary', severity: 'critical', text: 'db1 refuses connections' })),
+    ]
+  })
+  await page.getByText('node 1 probes replicas less often').waitFor()
+  assert.match(await page.locator('.totals').innerText(), /2000[^]*1900[^]*10000/)
+  await screenshot(page, 'large-fleet')
+  await page.locator('.filter').fill('refuses')
+  await page.getByText('100 of 2000 clusters').waitFor()
+})
+
+test('a flood of events does not postpone the refresh', async context => {
+  const { state, node, page } = await open(context, '')
+  await page.getByRole('heading', { name: 'All clusters are healthy' }).waitFor()
+  let index = 100
+  const flood = setInterval(() => [0, 1, 2].forEach(() => node.emit(event(index++))), 1)
+  context.after(() => clearInterval(flood))
+  state.problems = [{ cluster: 'c2', alias: 'shop2', code: 'DeadPrimary', class: 'primary', severity: 'critical', server: '', text: 'db1 refuses connections', nodes: [1], repair: 'replace_primary' }]
+  await page.getByRole('heading', { name: 'shop2 needs attention' }).waitFor()
+  clearInterval(flood)
 })
 
 test('the overview shows the figures of each cluster, the totals and the nodes', async context => {
