@@ -16,9 +16,9 @@ use crate::{
     daemon::{
         context::NodeContext,
         group::SubmitError,
-        leader::LeaderHandle,
+        leader::{LeaderHandle, Message, verdicts::Renewal},
         observer::ObserverHandle,
-        ports::{Delegation, LeaderTimestamp, VerdictTime},
+        ports::{BatchReceipt, Delegation, LeaderTimestamp, VerdictBatch, VerdictTime},
     },
     executor::Permit,
     model::server::ClusterId,
@@ -57,6 +57,26 @@ impl PeerHandler {
         let now = LeaderTimestamp { term: leadership.term, at_ms: self.tools.boottime_ms() };
         self.leader.verdict(verdict, verdict_time.and_then(|verdict_time| verdict_time.at_ms(now))).await;
         Some(now)
+    }
+
+    /// Accepts the verdicts and the renewal of `node` if this node is the leader. The receipt has a timestamp
+    /// in either case.
+    pub async fn report_batch(&self, node: u64, incarnation: &str, batch: VerdictBatch) -> BatchReceipt {
+        let leadership = self.tools.leadership();
+        let clock = self.tools.ports.host.clock_id().or(leadership.is_leader.then_some(leadership.term));
+        let stamp = clock.map(|term| LeaderTimestamp { term, at_ms: self.tools.boottime_ms() });
+        if let Some(now) = stamp.filter(|_| leadership.is_leader) {
+            for (verdict, time) in batch.verdicts {
+                self.leader.verdict(verdict, time.and_then(|time| time.at_ms(now))).await;
+            }
+            if let Some((sequences, time)) = batch.renewal
+                && let Some(judged_ms) = time.at_ms(now)
+            {
+                let renewal = Renewal { node, incarnation: incarnation.to_owned(), sequences, judged_ms };
+                self.leader.send(Message::Renewal(renewal)).await;
+            }
+        }
+        BatchReceipt { is_accepted: leadership.is_leader, stamp, accepts_renewals: true }
     }
 
     /// Probes the cluster's primary at once for the leader's urgent probe round, within the timeout
@@ -111,7 +131,7 @@ impl PeerHandler {
     /// Returns this node's GTID watermarks for a cluster's members (P6), or `None` if it does not watch the
     /// cluster.
     pub async fn watermarks(&self, cluster: ClusterId) -> Option<Watermarks> {
-        Some(self.observer.snapshot(cluster).await?.sets.marks)
+        Some(self.observer.latest(&cluster)?.sets.marks)
     }
 
     /// Returns a cluster's automatically repairable problems, other than a failed primary, or `None` if this

@@ -11,7 +11,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use quorate::daemon::ports::Host;
+use quorate::daemon::ports::{FIRST_CLOCK_ID, Host};
 use tokio::{
     sync::{oneshot, watch},
     time::Instant,
@@ -235,6 +235,11 @@ impl Host for SimHost {
         let (seed, node, boot) = self.id_parts;
         let count = self.id_count.fetch_add(1, Relaxed);
         format!("{:08x}-{node:04x}-4{boot:03x}-8000-{count:012x}", seed as u32)
+    }
+
+    fn clock_id(&self) -> Option<u64> {
+        let (_, node, boot) = self.id_parts;
+        Some(FIRST_CLOCK_ID | node << 32 | boot)
     }
 
     fn pauses(&self) -> watch::Receiver<u64> {

@@ -13,7 +13,7 @@ use quorate::{
     },
     daemon::{
         peer::PeerHandler,
-        ports::{Delegation, LeaderTimestamp, Peers, VerdictTime},
+        ports::{BatchReceipt, Delegation, LeaderTimestamp, Peers, VerdictBatch, VerdictTime},
     },
     model::server::ClusterId,
 };
@@ -69,6 +69,27 @@ impl Peers for SimPeers {
     ) -> Response<Option<LeaderTimestamp>> {
         self.call(node, CALL_MS, move |handler| {
             async move { Ok(handler.report(verdict, judged).await) }.boxed()
+        })
+    }
+
+    fn report_batch(&self, node: u64, batch: VerdictBatch) -> Response<BatchReceipt> {
+        let sender = self.node;
+        let (seed, incarnation) =
+            self.sim.with(|world| (world.seed, world.nodes[&sender].incarnation.clone()));
+        // In some runs one node receives verdicts as the previous release does.
+        let is_previous_release = seed % 16 == node;
+        self.call(node, CALL_MS, move |handler| {
+            async move {
+                if !is_previous_release {
+                    return Ok(handler.report_batch(sender, &incarnation, batch).await);
+                }
+                let mut stamp = None;
+                for (verdict, judged) in batch.verdicts {
+                    stamp = handler.report(verdict, judged).await;
+                }
+                Ok(BatchReceipt { is_accepted: stamp.is_some(), stamp, accepts_renewals: false })
+            }
+            .boxed()
         })
     }
 

@@ -1,73 +1,25 @@
-//! Finds out, from the other members of its cluster, which GTIDs a restored MariaDB server has inherited (see
-//! [`history`]).
+//! Adds the GTIDs that a restored MariaDB server has inherited to a reading of that server.
 
 use std::collections::BTreeMap;
 
 use crate::{
-    core::{analysis::observation::Observation, structure::Cluster},
-    daemon::context::NodeContext,
+    core::analysis::observation::Observation,
+    daemon::{context::NodeContext, observer::inherited},
     model::{
         facts::ServerFacts,
-        gtid::{GtidSet, history},
-        server::{ClusterId, Flavor, ServerId},
+        server::{ClusterId, ServerId},
     },
 };
-
-type Observations = BTreeMap<ServerId, Observation>;
 
 /// Adds the inherited GTIDs to the result of a probe, and remembers them for all other readings of that server.
 pub fn add_inherited_gtids(
     context: &NodeContext,
     cluster: &ClusterId,
-    observations: &Observations,
+    observations: &BTreeMap<ServerId, Observation>,
     server: &ServerId,
     facts: &mut ServerFacts,
 ) {
-    if facts.identity.flavor != Flavor::MariaDb {
-        return;
+    if let Some(cluster) = context.read(|state| state.clusters.get(cluster).cloned()) {
+        inherited::add_inherited_gtids(&*context.ports.servers, &cluster, observations, server, facts);
     }
-    let target = context.read(|state| Some(state.clusters.get(cluster)?.members.get(server)?.target()));
-    let Some(target) = target.filter(|target| target.identity.matches_ignoring_uid(&facts.identity)) else {
-        return;
-    };
-    let servers = &context.ports.servers;
-    let reported = facts.executed.clone();
-    servers.add_inherited(&target.address, facts);
-    let inherited =
-        context.read(|state| inherited(state.clusters.get(cluster)?, observations, server, facts, &reported));
-    if let Some(inherited) = inherited {
-        servers.set_inherited(&target, inherited);
-        facts.executed = reported;
-        servers.add_inherited(&target.address, facts);
-    }
-}
-
-/// Returns the GTIDs that `server` has inherited, or `None` while the primary has not been probed. `facts`
-/// include what was inherited before, and `reported` does not.
-fn inherited(
-    cluster: &Cluster,
-    observations: &Observations,
-    server: &ServerId,
-    facts: &ServerFacts,
-    reported: &GtidSet,
-) -> Option<GtidSet> {
-    let last_facts = |server: &ServerId| observations.get(server)?.facts.as_deref();
-    let primary = cluster.primary.as_ref()?;
-    if primary != server {
-        return Some(history::passed_by_replica(&facts.executed, &last_facts(primary)?.executed));
-    }
-    // The primary's own writes may be lost in a failover, so they are not remembered.
-    let mut inherited = facts.executed.subtract(&reported.written_by(&facts.identity));
-    // Only an inventory (the occasional full reading of a server) includes where the binlogs begin.
-    let inventory = [Some(facts), last_facts(server)].into_iter().flatten().find(|f| f.routine.is_some());
-    let restored_at = inventory.and_then(|facts| facts.routine.as_ref()?.binlogs_begin_after.as_ref());
-    let purged = inventory.and_then(|facts| facts.purged.as_ref());
-    for replica in cluster.replicas_of(server).filter_map(|member| last_facts(&member.server)) {
-        // With a second source, a replica also holds transactions of another cluster.
-        if replica.channels.len() <= 1 {
-            let replica = (&replica.executed, &replica.identity);
-            inherited.merge(&history::predating_primary(replica, &facts.executed, restored_at, purged));
-        }
-    }
-    Some(inherited)
 }

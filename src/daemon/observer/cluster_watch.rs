@@ -1,16 +1,16 @@
 //! The observer's state for one cluster: its servers, their observations, and any suspicion of the primary.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
 };
 
 use tokio::sync::oneshot;
 
 use super::{
     catch_up::{Role, ServerRun},
-    handle::ProbeResponses,
-    handle::{ProbeSnapshot, SETTLED_MS},
+    handle::{ProbeResponses, ProbeSnapshot, SETTLED_MS},
+    record::{Assignment, ClusterRecord, MemberStatus, TopologyVersion},
     watch::Watch,
 };
 use crate::{
@@ -23,21 +23,43 @@ use crate::{
             receiver,
         },
         plan::choose::DecisionInputs,
-        replicated::{Operation, State},
-        structure::{
-            Cluster, Member, MemberState, Target,
-            rejoin_tasks::{RejoinTask, RejoinTaskStage},
-        },
+        structure::{Cluster, Target},
     },
     daemon::ports::Probe,
     model::{
         facts::{Receiver, ServerFacts},
         lag::LagBy,
-        policy::Policy,
-        server::{ClusterId, ServerId},
+        server::ServerId,
     },
-    probe::{Mode, ProbeSettings},
+    probe::{Priority, ProbeSettings},
 };
+
+/// A cluster's watch behind its own lock.
+#[derive(Clone)]
+pub(super) struct SharedWatch(Arc<Mutex<ClusterWatch>>);
+
+/// A reference to a cluster's watch that does not keep its probers running.
+pub(super) struct WeakWatch(Weak<Mutex<ClusterWatch>>);
+
+impl SharedWatch {
+    pub fn new(watch: ClusterWatch) -> Self {
+        Self(Arc::new(Mutex::new(watch)))
+    }
+
+    pub fn lock(&self) -> MutexGuard<'_, ClusterWatch> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn downgrade(&self) -> WeakWatch {
+        WeakWatch(Arc::downgrade(&self.0))
+    }
+}
+
+impl WeakWatch {
+    pub fn upgrade(&self) -> Option<SharedWatch> {
+        self.0.upgrade().map(SharedWatch)
+    }
+}
 
 /// The observer's state for one server, apart from its observation.
 pub(super) struct WatchedServer {
@@ -46,28 +68,12 @@ pub(super) struct WatchedServer {
     pub target: Target,
     pub status: MemberStatus,
     pub settings: ProbeSettings,
-}
-
-/// How the replicated state requires this node to watch one member.
-pub(super) struct Assignment {
-    pub cluster: ClusterId,
-    pub target: Target,
-    pub is_primary: bool,
-    pub status: MemberStatus,
-    pub settings: ProbeSettings,
-}
-
-impl Assignment {
-    pub fn new(cluster: &Cluster, member: &Member, state: &State) -> Self {
-        let is_primary = cluster.primary.as_ref() == Some(&member.server);
-        Self {
-            cluster: cluster.id.clone(),
-            target: member.target(),
-            is_primary,
-            status: MemberStatus::of(member, state),
-            settings: settings(member, is_primary, state.policy_of(&cluster.id)),
-        }
-    }
+    /// The prober's priority while nothing in the cluster is suspected.
+    pub priority: Priority,
+    /// The log index of the member's last `quorate confirm`.
+    pub confirmed: Option<u64>,
+    /// The time before which a probe must not have begun, because observations were discarded then.
+    pub valid_from_ms: u64,
 }
 
 /// The state of the urgent probes of a primary, and of the faster probing while it is suspected.
@@ -77,45 +83,14 @@ pub(super) struct UrgentRound {
     pub silent_ms: Option<u64>,
     /// The requesters that wait for the verdict after the running urgent probe.
     pub waiting: Vec<oneshot::Sender<Option<Verdict>>>,
-    /// Whether an urgent probe is running.
-    pub running: bool,
+    /// When the running urgent probe began, shifted by stalls since, and its timeout.
+    pub running: Option<(u64, u64)>,
     /// Since when the primary has been suspected, if it is.
     pub suspected_since_ms: Option<u64>,
     /// When the replicas were last probed because of the suspicion.
     pub reprobed_ms: u64,
-}
-
-/// The parts of a cluster's state whose change makes earlier readings outdated.
-#[derive(Clone, PartialEq, Eq)]
-pub(super) struct TopologyVersion {
-    epoch: u64,
-    is_recovering: bool,
-    /// Members that an operation is changing.
-    moving: BTreeSet<ServerId>,
-    /// Members whose GTID sets were rebuilt, each with the id of the operation that did it.
-    pub rebuilt: BTreeSet<(u64, ServerId)>,
-}
-
-impl TopologyVersion {
-    /// Returns whether the only change since `before` is that operations began. Earlier readings stay valid
-    /// until those end.
-    pub fn only_began_operations(&self, before: &Self) -> bool {
-        (self.epoch, self.is_recovering, &self.rebuilt)
-            == (before.epoch, before.is_recovering, &before.rebuilt)
-            && self.moving.is_superset(&before.moving)
-    }
-
-    /// Returns the version of a cluster. `unfinished` are the unfinished operations of all clusters, and
-    /// `rebuilds` the finished ones that rebuilt a GTID set.
-    pub fn new(cluster: &Cluster, unfinished: &[&Operation], rebuilds: &[&Operation]) -> Self {
-        let of_cluster = unfinished.iter().filter(|operation| operation.cluster == cluster.id);
-        let moving = of_cluster.flat_map(|operation| operation.changed_servers()).cloned().collect();
-        let of_cluster = rebuilds.iter().filter(|operation| operation.cluster == cluster.id);
-        let rebuilt = of_cluster
-            .filter_map(|operation| Some((operation.id, operation.rebuilt_server()?.clone())))
-            .collect();
-        Self { epoch: cluster.epoch, is_recovering: cluster.slot.is_some(), moving, rebuilt }
-    }
+    /// When the replicas that still report a connection were last probed.
+    pub hurried_ms: u64,
 }
 
 /// The parts of a verdict whose change is reported at once: the epoch, the failure and the strength of its
@@ -146,13 +121,20 @@ impl VerdictKey {
         };
         Self { epoch, kind }
     }
+
+    /// Returns whether the verdict reports a failure with hard evidence.
+    pub fn is_hard(self) -> bool {
+        matches!(self.kind, FindingKind::Failure { hard: true, .. })
+    }
 }
 
 /// The observer's state for one cluster.
-#[derive(Default)]
 pub(super) struct ClusterWatch {
-    pub servers: BTreeMap<ServerId, WatchedServer>,
-    /// The observation of each server.
+    /// A number that no other watch of this process has.
+    pub serial: u64,
+    pub record: Arc<ClusterRecord>,
+    pub servers: BTreeMap<ServerId, Box<WatchedServer>>,
+    /// The observation of each server. The keys are those of `servers`.
     pub observations: BTreeMap<ServerId, Observation>,
     pub primary: Option<ServerId>,
     pub round: UrgentRound,
@@ -161,47 +143,89 @@ pub(super) struct ClusterWatch {
     pub topology_since_ms: u64,
     /// The key of the last verdict that this node reported, and when it did.
     pub last_report: Option<(VerdictKey, u64)>,
-    /// When a snapshot was last published. `None` makes the next one due at once.
-    pub published_ms: Option<u64>,
+    /// Whether the last verdict was healthy, is outdated, and is not withdrawn yet.
+    pub is_withheld: bool,
+    /// Whether the probers have the priority of a suspected cluster.
+    pub is_alert: bool,
+    /// When the newest finished probe of the primary began.
+    pub primary_probed_ms: u64,
+    /// The time under which the cluster is in the observer's queue.
+    pub due_ms: Option<u64>,
     /// Replication lag, measured as the policy's `lag_by` specifies.
     pub lags: Lags,
-    /// The cluster's policy as of the last applied entry.
-    pub policy: Policy,
 }
 
 impl ClusterWatch {
-    /// Stores the cluster's policy, and restarts the measurement of lag if `lag_by` changed.
-    pub fn set_policy(&mut self, policy: Policy) {
-        if policy.lag_by != self.policy.lag_by {
-            self.lags = Lags::default();
-            self.servers.values_mut().for_each(|watched| watched.probe.measure(policy.lag_by.as_ref()));
+    /// Creates a watch without servers.
+    pub fn new(record: Arc<ClusterRecord>, serial: u64) -> Self {
+        Self {
+            serial,
+            record,
+            servers: BTreeMap::new(),
+            observations: BTreeMap::new(),
+            primary: None,
+            round: UrgentRound::default(),
+            topology: None,
+            topology_since_ms: 0,
+            last_report: None,
+            is_withheld: false,
+            is_alert: false,
+            primary_probed_ms: 0,
+            due_ms: None,
+            lags: Lags::default(),
         }
-        self.policy = policy;
     }
 
-    /// Returns whether a member is already watched as the state requires.
-    pub fn is_watched_correctly(&self, cluster: &Cluster, member: &Member, state: &State) -> bool {
-        let is_primary = cluster.primary.as_ref() == Some(&member.server);
-        let as_primary = self.primary.as_ref() == Some(&member.server);
-        self.servers.get(&member.server).is_some_and(|w| {
-            is_primary == as_primary
-                && w.target.address == member.address
-                && w.target.identity == member.identity
-                && w.status == MemberStatus::of(member, state)
-                && w.settings == settings(member, is_primary, state.policy_of(&cluster.id))
-        })
+    /// Stores the cluster's record, and restarts the measurement of lag if `lag_by` changed.
+    pub fn set_record(&mut self, record: Arc<ClusterRecord>) {
+        let lag_by = record.policy.lag_by.as_ref();
+        if lag_by != self.record.policy.lag_by.as_ref() {
+            self.lags = Lags::default();
+            self.servers.values_mut().for_each(|watched| watched.probe.measure(lag_by));
+        }
+        if record.cluster.primary != self.record.cluster.primary {
+            self.last_report = None;
+        }
+        self.record = record;
+    }
+
+    /// Stores the version of the topology. After a new primary or the end of a recovery or operation, earlier
+    /// readings are outdated, so all servers are probed at once.
+    pub fn set_topology(&mut self, topology: TopologyVersion, now_ms: u64) {
+        if self.topology.as_ref().is_none_or(|before| !topology.only_began_operations(before)) {
+            // Treat a server whose GTID set was rebuilt like a restarted one: transactions that it has lost
+            // count against it until it has caught up with the primary (P6).
+            for (_, server) in
+                self.topology.iter().flat_map(|before| topology.rebuilt.difference(&before.rebuilt))
+            {
+                self.servers.get_mut(server).into_iter().for_each(|watched| watched.watch.life = None);
+            }
+            self.reprobe();
+            self.topology_since_ms = now_ms;
+        }
+        self.topology = Some(topology);
     }
 
     /// Starts watching a server with `probe`.
     pub fn begin(&mut self, assignment: Assignment, probe: Box<dyn Probe>, now_ms: u64) {
-        let Assignment { target, is_primary, status, settings, .. } = assignment;
+        let Assignment { target, is_primary, status, settings, priority, confirmed } = assignment;
         let server = target.server.clone();
         let (watch, observation) = Watch::begun(now_ms);
         if is_primary {
             self.round = UrgentRound::default();
         }
         self.set_primary(&server, is_primary);
-        self.put(server, (WatchedServer { watch, probe, target, status, settings }, observation));
+        let watched = WatchedServer {
+            watch,
+            probe,
+            target,
+            status,
+            settings,
+            priority,
+            confirmed,
+            valid_from_ms: now_ms,
+        };
+        self.put(server, (Box::new(watched), observation));
     }
 
     /// Changes how a server is watched.
@@ -218,6 +242,7 @@ impl ClusterWatch {
             watched.probe.set(assignment.settings);
         }
         watched.target = assignment.target;
+        (watched.priority, watched.confirmed) = (assignment.priority, assignment.confirmed);
         if watched.status != assignment.status {
             // The server was just fenced or rejoined, so the last reading is outdated.
             watched.status = assignment.status;
@@ -242,13 +267,13 @@ impl ClusterWatch {
     }
 
     /// Inserts a server with its observation.
-    pub fn put(&mut self, server: ServerId, (watched, observation): (WatchedServer, Observation)) {
+    pub fn put(&mut self, server: ServerId, (watched, observation): (Box<WatchedServer>, Observation)) {
         self.observations.insert(server.clone(), observation);
         self.servers.insert(server, watched);
     }
 
     /// Removes a server and returns it with its observation.
-    pub fn take(&mut self, server: &ServerId) -> Option<(WatchedServer, Observation)> {
+    pub fn take(&mut self, server: &ServerId) -> Option<(Box<WatchedServer>, Observation)> {
         self.primary.take_if(|primary| primary == server);
         self.servers.remove(server).zip(self.observations.remove(server))
     }
@@ -295,9 +320,9 @@ impl ClusterWatch {
         };
         let is_missing = receiver::misses_transactions(cluster, &self.observations, member);
         idle.missing_since_ms = is_missing.then(|| idle.missing_since_ms.unwrap_or(at_ms));
-        self.observations
-            .entry(server.clone())
-            .and_modify(|observation| observation.receiver_idle = Some(idle));
+        if let Some(observation) = self.observations.get_mut(server) {
+            observation.receiver_idle = Some(idle);
+        }
     }
 
     /// Returns the primary's observation.
@@ -320,24 +345,6 @@ impl ClusterWatch {
         replicas.for_each(|(_, w)| w.probe.reprobe());
     }
 
-    /// Discards the observations and running probes after a stall of this node, and probes all servers again.
-    pub fn discard(&mut self, now_ms: u64) {
-        for (server, watched) in &mut self.servers {
-            if let Some(observation) = self.observations.get_mut(server) {
-                watched.watch.discard(observation, now_ms);
-            }
-            watched.probe.discard();
-            watched.probe.reprobe();
-        }
-        self.round = UrgentRound::default();
-    }
-
-    /// Returns whether the primary refused or closed the last probe's connection, or is shutting down.
-    pub fn primary_gone(&self) -> bool {
-        let last = self.primary_observation().and_then(|observation| observation.last_attempt.as_ref());
-        matches!(last, Some((_, ProbeResult::Refused | ProbeResult::ShuttingDown | ProbeResult::Closed)))
-    }
-
     /// Returns whether some server's last response predates the latest topology change. Its role and source
     /// may be outdated, and must not be reported as a problem. The wait is limited, because a dead server
     /// never responds.
@@ -346,13 +353,14 @@ impl ClusterWatch {
     }
 
     /// Returns the input of the analysis at `now_ms`.
-    pub fn view<'a>(&'a self, cluster: &'a Cluster, state: &'a State, now_ms: u64) -> View<'a> {
+    pub fn view(&self, now_ms: u64) -> View<'_> {
+        let ClusterRecord { cluster, policy, downtimes, orders, .. } = &*self.record;
         View {
             cluster,
             observations: &self.observations,
-            policy: state.policy_of(&cluster.id),
-            downtimes: &state.downtimes,
-            orders: &state.orders,
+            policy,
+            downtimes,
+            orders,
             now_ms,
             urgent_round_done_ms: self.round.silent_ms,
             recoveries_running: cluster.slot.is_some() || self.is_settling(now_ms),
@@ -367,7 +375,7 @@ impl ClusterWatch {
                 && observation.answered_ms.is_some_and(|at| now_ms.saturating_sub(at) < SETTLED_MS)
                 && self.primary.as_ref() != Some(*server)
         });
-        failed.filter_map(|(server, _)| Some((server, self.servers.get(server)?)))
+        failed.filter_map(|(server, _)| Some((server, &**self.servers.get(server)?)))
     }
 
     /// Returns the responses to probes that began at `since_ms` or later.
@@ -426,54 +434,6 @@ impl ClusterWatch {
     }
 }
 
-/// A member's status in its cluster, as far as it affects how the member is watched.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum MemberStatus {
-    InService,
-    /// In service with a pending fence. The flag says whether the server has been seen read-only since.
-    FenceRequested(bool),
-    /// A replaced primary that has not been reached since.
-    Replaced,
-    /// A replaced primary that has come back and was fenced.
-    Fenced,
-    Quarantined,
-}
-
-impl MemberStatus {
-    fn of(member: &Member, state: &State) -> Self {
-        let waits = |task: &RejoinTask| task.stage == RejoinTaskStage::Waiting;
-        match member.state {
-            MemberState::Normal | MemberState::Changed { .. } => state
-                .rejoin_task_of(&member.server)
-                .map_or(Self::InService, |task| Self::FenceRequested(!waits(task))),
-            MemberState::Replaced => {
-                match state.rejoin_task_of(&member.server).is_some_and(|task| !waits(task)) {
-                    true => Self::Fenced,
-                    false => Self::Replaced,
-                }
-            }
-            MemberState::Quarantined { .. } => Self::Quarantined,
-        }
-    }
-
-    /// Returns whether the server may have a pending fence, so that each of its responses must go to the
-    /// fencer.
-    pub fn may_need_fence(self) -> bool {
-        self != Self::InService
-    }
-}
-
-fn settings(member: &Member, is_primary: bool, policy: &Policy) -> ProbeSettings {
-    ProbeSettings {
-        interval: Duration::from_millis(match is_primary {
-            true => policy.primary_probe_interval_ms,
-            false => policy.replica_probe_interval_ms,
-        }),
-        inventory_interval: Duration::from_millis(policy.inventory_interval_ms),
-        mode: if member.state == MemberState::Replaced { Mode::Suspected } else { Mode::Steady },
-    }
-}
-
 /// Returns whether any response is from a probe that began before the topology changed, and newer ones are
 /// still expected.
 fn is_settling(now_ms: u64, changed_ms: u64, mut probe_starts_ms: impl Iterator<Item = u64>) -> bool {
@@ -483,37 +443,6 @@ fn is_settling(now_ms: u64, changed_ms: u64, mut probe_starts_ms: impl Iterator<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{core::samples, model::server::Flavor};
-
-    /// A reading from before a fence is outdated, so each stage must have its own status, which triggers a
-    /// new probe.
-    #[test]
-    fn a_server_that_was_fenced_is_looked_at_anew() {
-        let mut member = samples::member(Flavor::MySql, 1);
-        let mut state = State::default();
-        let mut statuses = vec![MemberStatus::of(&member, &state)];
-        let task = RejoinTask {
-            id: 7,
-            cluster: ClusterId("c".into()),
-            target: member.target(),
-            epoch: 1,
-            recovery: 6,
-            semi_sync: false,
-            stage: RejoinTaskStage::Waiting,
-            since_ms: 0,
-            cause: Default::default(),
-        };
-        state.orders.insert(7, task);
-        member.state = MemberState::Replaced;
-        statuses.push(MemberStatus::of(&member, &state));
-        state.orders.get_mut(&7).expect("the order").stage = RejoinTaskStage::Fenced;
-        statuses.push(MemberStatus::of(&member, &state));
-        assert!(statuses.windows(2).all(|two| two[0] != two[1]));
-        assert_eq!(
-            statuses.iter().map(|status| status.may_need_fence()).collect::<Vec<_>>(),
-            [false, true, true]
-        );
-    }
 
     #[test]
     fn responses_from_before_a_role_change_are_tolerated_for_a_limited_time() {

@@ -1,24 +1,31 @@
-//! The observer's interface: its requests, its events and its published snapshots.
+//! The observer's interface: its requests, its events and its snapshots.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
 
 use tokio::sync::{mpsc, oneshot};
 
+use super::cluster_watch::{ClusterWatch, SharedWatch, WeakWatch};
 use crate::{
     core::{
-        analysis::{Verdict, observation::Observation, problem::Problem, repairable::RepairableProblems},
+        analysis::{
+            Verdict,
+            observation::Observation,
+            problem::{self, Problem},
+            repairable::RepairableProblems,
+        },
         plan::choose::DecisionInputs,
         replicated::State,
         structure::Cluster,
     },
-    daemon::context::NodeContext,
+    daemon::{backend::problem_cache::ProblemCache, context::NodeContext},
     model::{
         facts::ServerFacts,
         server::{ClusterId, ServerId},
@@ -126,9 +133,18 @@ pub enum ObserverEvent {
     },
     /// A probe response from a server that has a pending fence, or that is writable and not the primary.
     Answered { server: ServerId, facts: Arc<ServerFacts> },
+    /// The statement that every healthy verdict which no later one has replaced still holds.
+    StillHealthy {
+        /// The sequence numbers that this process has used.
+        sequences: RangeInclusive<u64>,
+        /// The time of the statement, in milliseconds of this node's CLOCK_BOOTTIME.
+        judged_ms: u64,
+    },
+    /// A cluster no longer exists.
+    Forgotten(ClusterId),
 }
 
-/// A cluster's published observations and problems.
+/// A cluster's observations and problems.
 #[derive(Debug, Default)]
 pub struct PublishedSnapshot {
     /// The observations.
@@ -137,38 +153,67 @@ pub struct PublishedSnapshot {
     pub problems: Vec<Problem>,
 }
 
-/// The latest published snapshot of each cluster, for readers that must not wait for the observer task.
+/// Direct access to the observations, for readers that must not wait for the observer task. A snapshot is
+/// built on demand, on the reader's thread and without the replicated state's lock.
 #[derive(Clone, Default)]
 pub struct Snapshots(Arc<Published>);
 
 #[derive(Default)]
 struct Published {
-    has_readers: AtomicBool,
-    clusters: Mutex<BTreeMap<ClusterId, Arc<PublishedSnapshot>>>,
+    clusters: Mutex<BTreeMap<ClusterId, WeakWatch>>,
+    /// The start of the observer's last turn. The present time would include a stall that the observer has
+    /// not handled yet.
+    now_ms: AtomicU64,
+    /// The receiver of [`ObserverHandle::subscribe_to_changes`].
+    subscriber: Mutex<Option<mpsc::UnboundedSender<ClusterId>>>,
+    problem_cache: ProblemCache,
 }
 
 impl Snapshots {
-    /// Returns a cluster's latest snapshot.
+    /// Returns a cluster's observations and the problems of its primary.
     pub fn get(&self, cluster: &ClusterId) -> Option<Arc<PublishedSnapshot>> {
-        self.lock().get(cluster).cloned()
+        self.read(cluster, |watch, now_ms| {
+            let problems = problem::primary_problems(&watch.view(now_ms));
+            Arc::new(PublishedSnapshot { seen: watch.snapshot(now_ms), problems })
+        })
     }
 
-    /// Returns whether anything reads the snapshots.
-    pub(super) fn has_readers(&self) -> bool {
-        self.0.has_readers.load(Ordering::Relaxed)
+    /// Returns a cluster's observations.
+    pub fn probes(&self, cluster: &ClusterId) -> Option<ProbeSnapshot> {
+        self.read(cluster, ClusterWatch::snapshot)
     }
 
-    pub(super) fn publish(&self, cluster: ClusterId, snapshot: PublishedSnapshot) {
-        self.lock().insert(cluster, Arc::new(snapshot));
+    /// Returns the cache of the problems that readers have derived from the snapshots.
+    pub fn problem_cache(&self) -> &ProblemCache {
+        &self.0.problem_cache
+    }
+
+    fn read<T>(&self, cluster: &ClusterId, reader: impl FnOnce(&ClusterWatch, u64) -> T) -> Option<T> {
+        let shared = lock(&self.0.clusters).get(cluster)?.upgrade()?;
+        let watch = shared.lock();
+        Some(reader(&watch, self.0.now_ms.load(Ordering::Relaxed)))
+    }
+
+    pub(super) fn set_time(&self, now_ms: u64) {
+        self.0.now_ms.store(now_ms, Ordering::Relaxed);
+    }
+
+    pub(super) fn insert(&self, cluster: ClusterId, watch: &SharedWatch) {
+        lock(&self.0.clusters).insert(cluster, watch.downgrade());
     }
 
     pub(super) fn forget(&self, cluster: &ClusterId) {
-        self.lock().remove(cluster);
+        lock(&self.0.clusters).remove(cluster);
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<ClusterId, Arc<PublishedSnapshot>>> {
-        self.0.clusters.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Tells the subscriber that more than the positions of a cluster's servers has changed.
+    pub(super) fn announce_change(&self, cluster: &ClusterId) {
+        lock(&self.0.subscriber).take_if(|subscriber| subscriber.send(cluster.clone()).is_err());
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The observer's mailbox.
@@ -201,10 +246,22 @@ impl ObserverHandle {
         response.await.ok().flatten()
     }
 
-    /// Returns the published snapshots. The observer publishes none before the first call.
+    /// Returns a cluster's observations as of the observer's last turn, without waiting for the fleet thread.
+    pub fn latest(&self, cluster: &ClusterId) -> Option<ProbeSnapshot> {
+        self.views.probes(cluster)
+    }
+
+    /// Returns direct access to the observations of all clusters.
     pub fn views(&self) -> Snapshots {
-        self.views.0.has_readers.store(true, Ordering::Relaxed);
         self.views.clone()
+    }
+
+    /// Returns a channel that names a cluster whenever a probe shows more than new positions: other settings,
+    /// another replication state, a restart or a failure. A new call replaces the previous subscriber.
+    pub fn subscribe_to_changes(&self) -> mpsc::UnboundedReceiver<ClusterId> {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        *lock(&self.views.0.subscriber) = Some(sender);
+        receiver
     }
 
     /// Probes all servers of a cluster and returns the facts of those that respond within `timeout`. It uses

@@ -57,10 +57,22 @@ impl ChannelProgress {
 }
 
 /// Returns whether the server is writable, and each channel's source and thread states.
+#[doc(hidden)]
+#[deprecated = "no longer used"]
 pub fn role(facts: &ServerFacts) -> (bool, Vec<(&Address, Receiver, bool)>) {
     let channels =
         facts.channels.iter().map(|channel| (&channel.source, channel.receiver, channel.applier_running));
     (facts.writable(), channels.collect())
+}
+
+/// Returns whether two readings show the same executed and received transactions.
+fn has_same_transactions(one: &ServerFacts, other: &ServerFacts) -> bool {
+    one.executed == other.executed
+        && one
+            .channels
+            .iter()
+            .map(|channel| &channel.received)
+            .eq(other.channels.iter().map(|channel| &channel.received))
 }
 
 /// The state that this node keeps for one server, apart from its observation.
@@ -168,7 +180,11 @@ impl Watch {
             self.stall_seen_ms = Some(at_ms);
         }
         self.track_source(observation, at_ms, channel);
-        self.raise_watermark(&facts);
+        let is_in_watermark = self.high_water.is_some()
+            && observation.facts.as_deref().is_some_and(|before| has_same_transactions(before, &facts));
+        if !is_in_watermark {
+            self.raise_watermark(&facts);
+        }
         if let Some(before) = observation.facts.as_ref().filter(|before| before.executed != facts.executed) {
             observation.ack_wait_since_ms = None;
             let is_comparable = before.executed.flavor() == facts.executed.flavor();
@@ -229,11 +245,9 @@ impl Watch {
     /// Merges into the watermark instead of replacing it. MariaDB reports only the end position of received
     /// but unapplied transactions, so neither of two readings need contain the other.
     fn raise_watermark(&mut self, facts: &ServerFacts) {
-        let received = facts.executed_or_received();
-        match &mut self.high_water {
-            Some(watermark) => watermark.merge(&received),
-            None => self.high_water = Some(received),
-        }
+        let watermark = self.high_water.get_or_insert_with(|| facts.executed.clone());
+        watermark.merge(&facts.executed);
+        facts.channels.iter().for_each(|channel| watermark.merge(&channel.received));
     }
 
     /// Updates the catch-up state from a response that arrived at `at_ms`.
@@ -259,6 +273,7 @@ impl Watch {
     pub fn shift_timestamps(&mut self, observation: &mut Observation, by_ms: u64, now_ms: u64) {
         let later = |at: &mut u64| *at = at.saturating_add(by_ms).min(now_ms);
         let times = [
+            &mut observation.watched_since_ms,
             &mut observation.answered_ms,
             &mut observation.source_heard_ms,
             &mut observation.source_noticed_ms,
@@ -276,8 +291,8 @@ impl Watch {
         self.resumed_ms = now_ms;
     }
 
-    /// Returns whether a probe that began at `began_ms` overlapped a stall of this node. Its failure then
-    /// says nothing about the server.
+    /// Returns whether a probe that began at `began_ms` overlapped a stall of this node. Its timeout then
+    /// may say nothing about the server.
     pub fn overlaps_stall(&self, began_ms: u64) -> bool {
         began_ms < self.resumed_ms
     }

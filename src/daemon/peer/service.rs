@@ -15,8 +15,8 @@ use crate::{
         driver::proxies::{Hold, hold_local_proxies},
         group::SubmitError,
         ports::{
-            Delegation, VerdictTime,
-            peers::{decode, encode},
+            Delegation, VerdictBatch, VerdictTime,
+            peers::{VERDICT_BYTES_MAX, decode, encode},
         },
     },
     model::server::{ClusterId, ServerId},
@@ -29,8 +29,6 @@ use crate::{
     raft::{Peer, Raft},
 };
 
-/// Maximum size of a verdict. It is stored in the log, and may carry evidence from a thousand replicas.
-const VERDICT_BYTES_MAX: usize = 256 * 1024;
 /// Maximum lengths of `by` and `request_id`, the same as in the client API.
 const BY_MAX: usize = 160;
 const REQUEST_ID_MAX: usize = 64;
@@ -40,6 +38,28 @@ pub struct PeerApi {
     pub raft: Raft,
     /// The handler that executes the requests.
     pub answers: PeerHandler,
+}
+
+impl PeerApi {
+    /// Decodes and validates a report. Returns `None` if this node does not know the verdict's cluster.
+    fn check_report(
+        &self,
+        peer: Option<&Peer>,
+        report: &v1::Report,
+    ) -> Result<Option<(Verdict, Option<VerdictTime>)>, Status> {
+        let bytes = report.verdict_bytes.len();
+        if bytes > VERDICT_BYTES_MAX {
+            return Err(Status::invalid_argument(format!(
+                "a verdict of {bytes} bytes exceeds the limit of {VERDICT_BYTES_MAX}"
+            )));
+        }
+        let verdict: Verdict = decode(&report.verdict_bytes).map_err(Status::invalid_argument)?;
+        if !peer.is_some_and(|peer| peer.node_id == verdict.node && peer.incarnation == verdict.incarnation) {
+            return Err(not_senders_own());
+        }
+        let is_known = self.raft.read(|state| state.clusters.contains_key(&verdict.cluster));
+        Ok(is_known.then(|| (verdict, verdict_time(report.stamp, report.since_ms))))
+    }
 }
 
 #[tonic::async_trait]
@@ -67,27 +87,37 @@ impl PeerService for PeerApi {
         let peer = request.extensions().get::<Peer>().cloned();
         let mut stamp = None;
         for report in request.into_inner().reports {
-            let bytes = report.verdict_bytes.len();
-            if bytes > VERDICT_BYTES_MAX {
-                return Err(Status::invalid_argument(format!(
-                    "a verdict of {bytes} bytes exceeds the limit of {VERDICT_BYTES_MAX}"
-                )));
-            }
-            let verdict: Verdict = decode(&report.verdict_bytes).map_err(Status::invalid_argument)?;
-            let is_senders_own = peer
-                .as_ref()
-                .is_some_and(|p| p.node_id == verdict.node && p.incarnation == verdict.incarnation);
-            if !is_senders_own {
-                return Err(Status::permission_denied("a node may report its own verdicts only"));
-            }
-            if !self.raft.read(|state| state.clusters.contains_key(&verdict.cluster)) {
-                return Err(Status::not_found("this node knows no cluster with that id"));
-            }
-            let since_ms = report.since_ms;
-            let verdict_time = report.stamp.map(|stamp| VerdictTime { stamp: stamp.into(), since_ms });
-            stamp = self.answers.report(verdict, verdict_time).await;
+            let (verdict, time) = self.check_report(peer.as_ref(), &report)?.ok_or_else(unknown_cluster)?;
+            stamp = self.answers.report(verdict, time).await;
         }
         Ok(Response::new(ReportResponse { stamp: stamp.map(Into::into) }))
+    }
+
+    async fn report_batch(
+        &self,
+        request: Request<v1::ReportBatchRequest>,
+    ) -> Result<Response<v1::ReportBatchResponse>, Status> {
+        let peer = request.extensions().get::<Peer>().cloned().ok_or_else(not_senders_own)?;
+        let v1::ReportBatchRequest { reports, renewal } = request.into_inner();
+        let mut verdicts = Vec::new();
+        for report in &reports {
+            verdicts.extend(self.check_report(Some(&peer), report)?);
+        }
+        // The verdicts on known clusters count at once. The sender repeats the batch for the others.
+        let is_complete = verdicts.len() == reports.len();
+        let renewal = renewal.filter(|_| is_complete).and_then(|renewal| {
+            Some((
+                renewal.first_sequence..=renewal.last_sequence,
+                verdict_time(renewal.stamp, renewal.since_ms)?,
+            ))
+        });
+        let batch = VerdictBatch { verdicts, renewal };
+        let receipt = self.answers.report_batch(peer.node_id, &peer.incarnation, batch).await;
+        if !is_complete {
+            return Err(unknown_cluster());
+        }
+        let stamp = receipt.stamp.map(Into::into);
+        Ok(Response::new(v1::ReportBatchResponse { accepted: receipt.is_accepted, stamp }))
     }
 
     async fn urgent(&self, request: Request<UrgentRequest>) -> Result<Response<UrgentResponse>, Status> {
@@ -164,6 +194,18 @@ impl PeerService for PeerApi {
         })?;
         Ok(Response::new(SubmitResponse { index, outcome_bytes: encode(&outcome) }))
     }
+}
+
+fn verdict_time(stamp: Option<v1::Stamp>, since_ms: i64) -> Option<VerdictTime> {
+    stamp.map(|stamp| VerdictTime { stamp: stamp.into(), since_ms })
+}
+
+fn not_senders_own() -> Status {
+    Status::permission_denied("a node may report its own verdicts only")
+}
+
+fn unknown_cluster() -> Status {
+    Status::not_found("this node knows no cluster with that id")
 }
 
 fn not_watched() -> Status {

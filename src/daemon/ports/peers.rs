@@ -1,9 +1,15 @@
 //! Implements the `Peers` port with the gRPC peer service of the node port (`quorate.node.v1`).
 
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
 use futures::future::{BoxFuture, FutureExt as _};
 use tonic::{Response, Status};
 
-use super::{Delegation, LeaderTimestamp, Peers, VerdictTime};
+use super::{BatchReceipt, Delegation, LeaderTimestamp, Peers, VerdictBatch, VerdictTime};
 use crate::{
     core::{
         analysis::{Code, Verdict, repairable::RepairableProblems},
@@ -13,27 +19,85 @@ use crate::{
     },
     model::server::{ClusterId, ServerId},
     proto::node::v1::{
-        self as v1, DeadSourcesRequest, DelegateRequest, HelloRequest, MarksRequest, Report, ReportRequest,
-        SubmitRequest, UrgentRequest, peer_client::PeerClient,
+        self as v1, DeadSourcesRequest, DelegateRequest, HelloRequest, MarksRequest, Report,
+        ReportBatchRequest, ReportRequest, SubmitRequest, UrgentRequest, peer_client::PeerClient,
     },
     raft::{PeerChannel, Raft},
 };
+
+/// Maximum size of a verdict. It is stored in the log, and may carry evidence from a thousand replicas.
+pub(in crate::daemon) const VERDICT_BYTES_MAX: usize = 256 * 1024;
+/// How long a node that lacks the call `ReportBatch` is assumed not to have been upgraded.
+const UPGRADE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A client for the other nodes of the group.
 #[derive(Clone)]
 pub struct GrpcPeers {
     raft: Raft,
+    /// When each node last responded that it lacks the call `ReportBatch`.
+    without_batches: Arc<Mutex<BTreeMap<u64, Instant>>>,
 }
 
 impl GrpcPeers {
     /// Creates a client for the nodes in `raft`'s membership.
     pub fn new(raft: Raft) -> Self {
-        Self { raft }
+        Self { raft, without_batches: Arc::default() }
     }
 
     fn client(&self, node: u64) -> Result<PeerClient<PeerChannel>, String> {
         self.raft.peer_channel(node).map(PeerClient::new).map_err(|error| error.to_string())
     }
+
+    fn without_batches(&self) -> MutexGuard<'_, BTreeMap<u64, Instant>> {
+        self.without_batches.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sends reports through the call that every release has.
+    async fn send_reports(&self, node: u64, reports: Vec<Report>) -> Result<Option<LeaderTimestamp>, String> {
+        let request = ReportRequest { reports, applied: *self.raft.applied().borrow() };
+        Ok(into_message(self.client(node)?.report(request).await)?.stamp.map(LeaderTimestamp::from))
+    }
+
+    async fn send_batch(&self, node: u64, batch: VerdictBatch) -> Result<BatchReceipt, String> {
+        let is_old =
+            self.without_batches().get(&node).is_some_and(|at| at.elapsed() < UPGRADE_CHECK_INTERVAL);
+        if !is_old {
+            let renewal = batch.renewal.map(|(sequences, time)| v1::Renewal {
+                first_sequence: *sequences.start(),
+                last_sequence: *sequences.end(),
+                stamp: Some(time.stamp.into()),
+                since_ms: time.since_ms,
+            });
+            let request = ReportBatchRequest { reports: reports(&batch.verdicts), renewal };
+            match self.client(node)?.report_batch(request).await {
+                Err(status) if status.code() == tonic::Code::Unimplemented => {
+                    self.without_batches().insert(node, Instant::now());
+                }
+                response => {
+                    let v1::ReportBatchResponse { accepted, stamp } = into_message(response)?;
+                    let stamp = stamp.map(LeaderTimestamp::from);
+                    return Ok(BatchReceipt { is_accepted: accepted, stamp, accepts_renewals: true });
+                }
+            }
+        }
+        let stamp = self.send_reports(node, reports(&batch.verdicts)).await?;
+        Ok(BatchReceipt { is_accepted: stamp.is_some(), stamp, accepts_renewals: false })
+    }
+}
+
+/// Encodes verdicts. One that is too large is left out, because the leader would reject the whole message.
+fn reports(verdicts: &[(Verdict, Option<VerdictTime>)]) -> Vec<Report> {
+    let report = |(verdict, time): &(Verdict, Option<VerdictTime>)| {
+        let verdict_bytes = encode(verdict);
+        if verdict_bytes.len() > VERDICT_BYTES_MAX {
+            let (cluster, bytes) = (&verdict.cluster, verdict_bytes.len());
+            tracing::warn!(%cluster, bytes, "dropped a verdict that is too large to send to the leader");
+            return None;
+        }
+        let (stamp, since_ms) = time.map_or((None, 0), |time| (Some(time.stamp.into()), time.since_ms));
+        Some(Report { verdict_bytes, stamp, since_ms })
+    };
+    verdicts.iter().filter_map(report).collect()
 }
 
 impl Peers for GrpcPeers {
@@ -43,12 +107,17 @@ impl Peers for GrpcPeers {
         verdict: Verdict,
         verdict_time: Option<VerdictTime>,
     ) -> BoxFuture<'static, Result<Option<LeaderTimestamp>, String>> {
-        let (stamp, since_ms) = verdict_time.map_or((None, 0), |j| (Some(j.stamp.into()), j.since_ms));
-        let report = Report { verdict_bytes: encode(&verdict), stamp, since_ms };
-        let request = ReportRequest { reports: vec![report], applied: *self.raft.applied().borrow() };
-        let client = self.client(node);
-        async move { Ok(into_message(client?.report(request).await)?.stamp.map(LeaderTimestamp::from)) }
-            .boxed()
+        let this = self.clone();
+        async move { this.send_reports(node, reports(&[(verdict, verdict_time)])).await }.boxed()
+    }
+
+    fn report_batch(
+        &self,
+        node: u64,
+        batch: VerdictBatch,
+    ) -> BoxFuture<'static, Result<BatchReceipt, String>> {
+        let this = self.clone();
+        async move { this.send_batch(node, batch).await }.boxed()
     }
 
     /// Asks `node` to probe the cluster's primary at once, within the timeout `bound_ms`, and returns its

@@ -1,0 +1,220 @@
+//! The observer's copy of what the replicated state says about one cluster. With it, a probe result is handled
+//! without the state's lock.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use crate::{
+    core::{
+        analysis::{Class, Finding, Verdict},
+        replicated::State,
+        structure::{
+            Cluster, Member, MemberState, Suspension, Target,
+            rejoin_tasks::{RejoinTask, RejoinTaskStage},
+        },
+    },
+    model::{
+        policy::{Policy, PromotionRule},
+        server::ServerId,
+    },
+    probe::{Mode, Priority, ProbeSettings},
+};
+
+/// The input that the analysis takes from the replicated state.
+pub(super) struct ClusterRecord {
+    pub cluster: Cluster,
+    pub policy: Arc<Policy>,
+    /// The downtimes of the members.
+    pub downtimes: BTreeMap<ServerId, Suspension>,
+    /// The cluster's rejoin tasks.
+    pub orders: BTreeMap<u64, RejoinTask>,
+    /// Whether the leader may have to act on this node's healthy verdict, which is therefore repeated and not
+    /// only renewed: a recovery runs, or the log has a verdict that the healthy one replaces or contradicts.
+    pub is_contested: bool,
+}
+
+impl ClusterRecord {
+    /// Copies the record for `node`. `last_policy` is shared if it is equal, and replaced otherwise.
+    pub fn new(cluster: &Cluster, state: &State, node: u64, last_policy: &mut Arc<Policy>) -> Self {
+        let policy = state.policy_of(&cluster.id);
+        if **last_policy != *policy {
+            *last_policy = Arc::new(policy.clone());
+        }
+        let contests = |verdict: &Verdict| match verdict.node == node {
+            true => verdict.finding != Finding::Healthy,
+            false => {
+                verdict.epoch == cluster.epoch
+                    && verdict.failure().is_some_and(|(class, ..)| class == Class::Primary)
+            }
+        };
+        let mut logged = state.verdicts.get(&cluster.id).into_iter().flat_map(BTreeMap::values);
+        let downtimes = cluster.members.keys().filter_map(|server| state.downtimes.get_key_value(server));
+        Self {
+            cluster: cluster.clone(),
+            policy: last_policy.clone(),
+            downtimes: downtimes.map(|(server, downtime)| (server.clone(), downtime.clone())).collect(),
+            orders: state.rejoin_tasks_of(&cluster.id).map(|task| (task.id, task.clone())).collect(),
+            is_contested: cluster.slot.is_some()
+                || cluster.witness.as_ref().is_some_and(|canary_check| !canary_check.answered)
+                || logged.any(contests),
+        }
+    }
+}
+
+/// How the replicated state requires this node to watch one member.
+pub(super) struct Assignment {
+    pub target: Target,
+    pub is_primary: bool,
+    pub status: MemberStatus,
+    pub settings: ProbeSettings,
+    /// The prober's priority while nothing in the cluster is suspected.
+    pub priority: Priority,
+    /// The log index of the member's last `quorate confirm`.
+    pub confirmed: Option<u64>,
+}
+
+impl Assignment {
+    pub fn new(cluster: &Cluster, member: &Member, state: &State) -> Self {
+        let is_primary = cluster.primary.as_ref() == Some(&member.server);
+        let status = MemberStatus::of(member, state);
+        let priority = match status {
+            _ if is_primary => Priority::Primary,
+            // A server with a pending fence must be noticed as soon as it returns.
+            MemberStatus::Replaced | MemberStatus::FenceRequested(false) => Priority::Primary,
+            MemberStatus::InService if state.rule_of(&member.server) != PromotionRule::MustNot => {
+                Priority::Candidate
+            }
+            _ => Priority::Replica,
+        };
+        Self {
+            target: member.target(),
+            is_primary,
+            status,
+            settings: settings(member, is_primary, state.policy_of(&cluster.id)),
+            priority,
+            confirmed: state.confirmed.get(&member.server).copied(),
+        }
+    }
+}
+
+/// The parts of a cluster's state whose change makes earlier readings outdated.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct TopologyVersion {
+    pub epoch: u64,
+    pub is_recovering: bool,
+    /// Members that an operation is changing.
+    pub moving: BTreeSet<ServerId>,
+    /// Members whose GTID sets were rebuilt, each with the id of the operation that did it.
+    pub rebuilt: BTreeSet<(u64, ServerId)>,
+}
+
+impl TopologyVersion {
+    /// Returns whether the only change since `before` is that operations began. Earlier readings stay valid
+    /// until those end.
+    pub fn only_began_operations(&self, before: &Self) -> bool {
+        (self.epoch, self.is_recovering, &self.rebuilt)
+            == (before.epoch, before.is_recovering, &before.rebuilt)
+            && self.moving.is_superset(&before.moving)
+    }
+
+    pub fn new(cluster: &Cluster, state: &State) -> Self {
+        let operations = || state.operations_of(&cluster.id);
+        let unfinished = operations().filter(|operation| !operation.course.ended());
+        let moving = unfinished.flat_map(|operation| operation.changed_servers()).cloned().collect();
+        let rebuilt = operations()
+            .filter(|operation| operation.course.ended())
+            .filter_map(|operation| Some((operation.id, operation.rebuilt_server()?.clone())))
+            .collect();
+        Self { epoch: cluster.epoch, is_recovering: cluster.slot.is_some(), moving, rebuilt }
+    }
+}
+
+/// A member's status in its cluster, as far as it affects how the member is watched.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum MemberStatus {
+    InService,
+    /// In service with a pending fence. The flag says whether the server has been seen read-only since.
+    FenceRequested(bool),
+    /// A replaced primary that has not been reached since.
+    Replaced,
+    /// A replaced primary that has come back and was fenced.
+    Fenced,
+    Quarantined,
+}
+
+impl MemberStatus {
+    fn of(member: &Member, state: &State) -> Self {
+        let waits = |task: &RejoinTask| task.stage == RejoinTaskStage::Waiting;
+        match member.state {
+            MemberState::Normal | MemberState::Changed { .. } => state
+                .rejoin_task_of(&member.server)
+                .map_or(Self::InService, |task| Self::FenceRequested(!waits(task))),
+            MemberState::Replaced => {
+                match state.rejoin_task_of(&member.server).is_some_and(|task| !waits(task)) {
+                    true => Self::Fenced,
+                    false => Self::Replaced,
+                }
+            }
+            MemberState::Quarantined { .. } => Self::Quarantined,
+        }
+    }
+
+    /// Returns whether the server may have a pending fence, so that each of its responses must go to the
+    /// fencer.
+    pub fn may_need_fence(self) -> bool {
+        self != Self::InService
+    }
+}
+
+fn settings(member: &Member, is_primary: bool, policy: &Policy) -> ProbeSettings {
+    ProbeSettings {
+        interval: Duration::from_millis(match is_primary {
+            true => policy.primary_probe_interval_ms,
+            false => policy.replica_probe_interval_ms,
+        }),
+        inventory_interval: Duration::from_millis(policy.inventory_interval_ms),
+        mode: if member.state == MemberState::Replaced { Mode::Suspected } else { Mode::Steady },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        core::samples,
+        model::server::{ClusterId, Flavor},
+    };
+
+    /// A reading from before a fence is outdated, so each stage must have its own status, which triggers a
+    /// new probe.
+    #[test]
+    fn a_server_that_was_fenced_is_looked_at_anew() {
+        let mut member = samples::member(Flavor::MySql, 1);
+        let mut state = State::default();
+        let mut statuses = vec![MemberStatus::of(&member, &state)];
+        let task = RejoinTask {
+            id: 7,
+            cluster: ClusterId("c".into()),
+            target: member.target(),
+            epoch: 1,
+            recovery: 6,
+            semi_sync: false,
+            stage: RejoinTaskStage::Waiting,
+            since_ms: 0,
+            cause: Default::default(),
+        };
+        state.orders.insert(7, task);
+        member.state = MemberState::Replaced;
+        statuses.push(MemberStatus::of(&member, &state));
+        state.orders.get_mut(&7).expect("the order").stage = RejoinTaskStage::Fenced;
+        statuses.push(MemberStatus::of(&member, &state));
+        assert!(statuses.windows(2).all(|two| two[0] != two[1]));
+        assert_eq!(
+            statuses.iter().map(|status| status.may_need_fence()).collect::<Vec<_>>(),
+            [false, true, true]
+        );
+    }
+}
