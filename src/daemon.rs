@@ -11,6 +11,9 @@
 //!
 //! `backend` implements the client API on top of them.
 //!
+//! The observer, its probers and the reconciler run on the *fleet thread*. The other tasks share the *control
+//! thread* with Raft, and do no periodic work in proportion to the number of servers.
+//!
 //! A *verdict* is one node's assessment of a cluster's primary. A *probe* is the frequent, short reading of a
 //! server, and an *inventory* the occasional full one. Fields named `tools` hold the shared `NodeContext`.
 
@@ -29,6 +32,7 @@ mod isolation;
 pub mod leader;
 mod listed_servers;
 pub mod log_writer;
+mod node_health;
 pub mod observe_mode;
 pub mod observer;
 pub mod pause_point;
@@ -120,6 +124,7 @@ pub async fn run(config: Config, observe_only: bool) -> anyhow::Result<()> {
     if observe_only {
         tracing::warn!("started with --observe-only: this node will not change any server");
     }
+    tokio::spawn(node_health::log_changes(actors.tools.clone()));
     tokio::spawn(observe_mode::observe(backend.clone(), observe_only));
     let (stop, stopping) = watch::channel(false);
     let peers =

@@ -11,9 +11,9 @@ use quorate::{
     mutant, proxy,
 };
 
-/// The number of Tokio worker threads. A node is idle nearly all the time, and a second worker would be woken
-/// at every event only to find no work, which costs about a sixth of the CPU time. Blocking work (disk, DNS)
-/// runs on separate threads.
+/// The number of Tokio worker threads. In a node this is the control thread, which is idle nearly all the time,
+/// and a second worker would be woken at every event only to find no work. Probing, clients and blocking work
+/// (disk, DNS) run on separate threads.
 const WORKERS: usize = 1;
 
 fn main() -> ExitCode {

@@ -78,11 +78,18 @@ groups:
           summary: "{{ $labels.instance }} has no contact with a Raft leader"
           runbook: docs/monitoring.md#alerts-of-nodes
       - alert: QuorateNodeSlow
-        expr: quorate_node_lateness_seconds > 0.1 or quorate_raft_sync_last_seconds > 0.1 or quorate_probe_lateness_seconds > 5
+        expr: quorate_node_lateness_seconds > 0.1 or quorate_raft_sync_last_seconds > 0.1 or quorate_probe_lateness_seconds > 5 or quorate_node_overloaded == 1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is slow: failures may be detected late, and Raft may hold needless elections"
+          runbook: docs/monitoring.md#alerts-of-nodes
+      - alert: QuorateNodeOutOfResources
+        expr: quorate_node_out_of_resources == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has run out of open files or ports, and cannot probe all servers"
           runbook: docs/monitoring.md#alerts-of-nodes
       - alert: QuorateDiskFull
         expr: quorate_data_free_bytes < 1e9

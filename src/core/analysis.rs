@@ -9,6 +9,7 @@ pub mod derive;
 pub mod lag;
 pub mod members;
 mod messages;
+pub mod node;
 pub mod observation;
 pub mod orchestrator;
 pub mod problem;

@@ -7,7 +7,10 @@
 //! last contact with a quorum. If no replica was promoted, the leader makes the primary writable again after
 //! the partition heals.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use futures::future::join_all;
 use tokio::time::Instant;
@@ -15,7 +18,7 @@ use tokio::time::Instant;
 use crate::{
     core::{
         analysis::observation::{Observation, ProbeResult},
-        replicated::State,
+        replicated::{Changed, State},
         structure::{Cluster, Target},
     },
     daemon::{
@@ -44,8 +47,9 @@ impl Isolation {
     async fn run(self) {
         let mut applied = self.context.ports.log.applied();
         let mut last_quorum = Instant::now();
+        let mut delays = Delays::default();
         loop {
-            let after_ms = self.context.read(shortest_delay_ms);
+            let after_ms = self.context.read(|state| delays.shortest_ms(state));
             if after_ms == 0 {
                 if applied.changed().await.is_err() {
                     return;
@@ -97,10 +101,31 @@ impl Isolation {
     }
 }
 
-/// Returns the shortest `demote_isolated_ms` of any cluster, or 0 if no policy sets it.
-fn shortest_delay_ms(state: &State) -> u64 {
-    let policies = state.cluster_policies.values().map(|own| &own.effective).chain([&state.policy]);
-    policies.map(|policy| policy.demote_isolated_ms).filter(|delay_ms| *delay_ms > 0).min().unwrap_or(0)
+/// The clusters whose own policy sets `demote_isolated_ms`, as of a log index.
+#[derive(Default)]
+struct Delays {
+    followed_index: Option<u64>,
+    by_cluster: BTreeMap<ClusterId, u64>,
+}
+
+impl Delays {
+    /// Returns the shortest `demote_isolated_ms` of any cluster, or 0 if no policy sets it. Only the clusters
+    /// that have changed since the last call are read.
+    fn shortest_ms(&mut self, state: &State) -> u64 {
+        let before = self.followed_index.replace(state.last_change_index());
+        let changed = match before.map_or(Changed::All, |index| state.changed_since(index)) {
+            Changed::Clusters(ids) => ids,
+            Changed::All => state.cluster_policies.keys().chain(self.by_cluster.keys()).cloned().collect(),
+        };
+        for id in changed {
+            match state.cluster_policies.get(&id).map_or(0, |own| own.effective.demote_isolated_ms) {
+                0 => self.by_cluster.remove(&id),
+                delay_ms => self.by_cluster.insert(id, delay_ms),
+            };
+        }
+        let delays = self.by_cluster.values().copied().chain([state.policy.demote_isolated_ms]);
+        delays.filter(|delay_ms| *delay_ms > 0).min().unwrap_or(0)
+    }
 }
 
 /// Returns the primary if it is writable and reachable while this node reaches at most half of its replicas.

@@ -1,7 +1,11 @@
 //! Observe mode: the leader records the failover that it would have performed, and what another tool did
 //! instead. It changes no server.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use tokio::time::timeout;
 
@@ -13,7 +17,7 @@ use crate::{
         analysis::{Code, observation::ProbeResult},
         refusal::Refusal,
         replicated::{
-            Change, RecoveryKind, State,
+            Change, Changed, RecoveryKind, State,
             observation::{ObservedFailure, successor},
         },
         structure::Cluster,
@@ -33,10 +37,11 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// recovery settings.
 pub async fn observe(node: Arc<dyn Backend>, always: bool) {
     let mut applied = node.applied();
+    let mut candidates = Candidates::default();
     loop {
         let is_leader = *node.leader().borrow() == Some(node.node_id());
         let clusters = if is_leader {
-            read_state(node.as_ref(), |state| clusters_to_observe(state, always))
+            read_state(node.as_ref(), |state| clusters_to_observe(state, candidates.update(state), always))
         } else {
             Vec::new()
         };
@@ -52,20 +57,36 @@ pub async fn observe(node: Arc<dyn Backend>, always: bool) {
     }
 }
 
-/// Returns the clusters that have an open observation, or that are in observe mode and have a failure
-/// verdict.
-fn clusters_to_observe(state: &State, always: bool) -> Vec<Cluster> {
-    let failing = |id: &ClusterId| {
-        state
-            .verdicts
-            .get(id)
-            .is_some_and(|by_node| by_node.values().any(|verdict| verdict.failure().is_some()))
-    };
+/// The clusters that have an open observation or a failure verdict, as of a log index.
+#[derive(Default)]
+struct Candidates {
+    followed_index: Option<u64>,
+    clusters: BTreeSet<ClusterId>,
+}
+
+impl Candidates {
+    /// Reads the clusters that have changed since the last call, and returns the candidates.
+    fn update(&mut self, state: &State) -> &BTreeSet<ClusterId> {
+        let before = self.followed_index.replace(state.last_change_index());
+        match before.map_or(Changed::All, |index| state.changed_since(index)) {
+            Changed::Clusters(ids) => self.clusters.extend(ids),
+            Changed::All => self.clusters = state.clusters.keys().cloned().collect(),
+        }
+        self.clusters.retain(|id| {
+            let mut verdicts = state.verdicts.get(id).into_iter().flat_map(BTreeMap::values);
+            verdicts.any(|verdict| verdict.failure().is_some()) || state.open_observation(id).is_some()
+        });
+        &self.clusters
+    }
+}
+
+/// Returns the candidates that have an open observation, or that are in observe mode.
+fn clusters_to_observe(state: &State, candidates: &BTreeSet<ClusterId>, always: bool) -> Vec<Cluster> {
     let wanted = |cluster: &&Cluster| {
         let open = state.open_observation(&cluster.id).is_some();
-        open || (always || state.is_observed(cluster)) && cluster.slot.is_none() && failing(&cluster.id)
+        open || (always || state.is_observed(cluster)) && cluster.slot.is_none()
     };
-    state.clusters.values().filter(wanted).cloned().collect()
+    candidates.iter().filter_map(|id| state.clusters.get(id)).filter(wanted).cloned().collect()
 }
 
 async fn update_observation(node: &dyn Backend, cluster: &Cluster) -> Result<(), Failure> {

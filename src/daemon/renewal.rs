@@ -49,8 +49,8 @@ pub fn watch_files(
         let reload = move || node_raft.renew_certificates().map_err(|error| error.to_string());
         poll_for_changes("the certificates of the node port", RELOAD_INTERVAL, reload, || ready(())).await
     });
-    let actors = actors.clone();
-    tokio::spawn(async move {
+    let (context, actors) = (&actors.tools, actors.clone());
+    context.start_on_fleet_thread(async move {
         let reload = move || renew_passwords(&config, &passwords);
         poll_for_changes("the passwords", PASSWORD_POLL_INTERVAL, reload, || retry_logins(actors.clone()))
             .await

@@ -20,7 +20,7 @@ use super::HttpState;
 use crate::{
     api::backend::{Backend, ProblemView, SharedLiveServer, read_state},
     core::{
-        analysis::{Severity, observation::ProbeResult},
+        analysis::{Code, Severity, observation::ProbeResult},
         replicated::State,
         structure::Cluster,
     },
@@ -114,6 +114,18 @@ fn write_node_metrics(text: &mut Scrape, node: &dyn Backend, gauges: &Gauges) {
         "quorate_node_lateness_seconds",
         "Longest scheduling delay of this node in the last minute.",
         gauges.late_s,
+    );
+    let problems = node.node_problems();
+    let has = |code: Code| flag(problems.iter().any(|problem| problem.code == code));
+    gauge(
+        "quorate_node_overloaded",
+        "Whether this node lacks CPU time and probes replicas less often.",
+        has(Code::NodeOverloaded),
+    );
+    gauge(
+        "quorate_node_out_of_resources",
+        "Whether this node has run out of open files, local ports or socket memory.",
+        has(Code::NodeOutOfResources),
     );
     if let Some(free) = gauges.disk_free {
         gauge("quorate_data_free_bytes", "Free space on the file system of the data directory.", free as f64);

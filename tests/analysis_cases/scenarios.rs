@@ -56,7 +56,9 @@ use crate::{
 
 #[test]
 fn every_scenario_table_matches() {
-    for code in Code::ALL {
+    // A node's own problems do not come from the analysis of a cluster.
+    let of_node = quorate::core::analysis::node::CODES.map(|info| info.code);
+    for code in Code::ALL.iter().filter(|code| !of_node.contains(code)) {
         check(*code);
     }
 }

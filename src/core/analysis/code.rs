@@ -1,4 +1,4 @@
-//! The problem codes. Each has one table row, one runbook and one scenario file.
+//! The problem codes. Each has one table row, one runbook and, unless it describes a node, one scenario file.
 
 use std::fmt;
 
@@ -163,6 +163,12 @@ codes! {
     // ---- Scheduled events: `members::events`.
     /// It is not known whether some scheduled events were enabled on the previous primary.
     ScheduledEventsUnknown,
+
+    // ---- A node itself: `node`.
+    /// A node lacks CPU time, and probes replicas less often.
+    NodeOverloaded,
+    /// A node has run out of open files, local ports or socket memory.
+    NodeOutOfResources,
 }
 
 impl Code {

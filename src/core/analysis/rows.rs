@@ -6,7 +6,7 @@
 use super::{
     Class, Code, Repair, ReplicaEvidence, Severity, commit_stall,
     derive::{PrimaryView, Reachability},
-    members, messages,
+    members, messages, node,
 };
 use crate::mutant::{Mutant, is_injected};
 
@@ -205,7 +205,7 @@ pub struct CodeInfo {
     pub describes: &'static str,
 }
 
-/// Returns the properties of every code in both tables.
+/// Returns the properties of every code.
 pub fn all_code_info() -> impl Iterator<Item = CodeInfo> {
     macro_rules! meaning {
         () => {
@@ -218,7 +218,11 @@ pub fn all_code_info() -> impl Iterator<Item = CodeInfo> {
             }
         };
     }
-    ROWS.iter().chain(STRUCTURE_ROWS).map(meaning!()).chain(members::rows().map(meaning!()))
+    ROWS.iter()
+        .chain(STRUCTURE_ROWS)
+        .map(meaning!())
+        .chain(members::rows().map(meaning!()))
+        .chain(node::CODES)
 }
 
 /// Returns the properties of a code.

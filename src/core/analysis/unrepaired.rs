@@ -52,6 +52,8 @@ pub fn why(code: Code) -> Option<&'static str> {
         Code::UnknownSemiSyncReplica => "Quorate cannot read it",
         Code::StalledReplica => "the cause is on its host",
         Code::ScheduledEventsUnknown => "running the wrong event changes data",
+        Code::NodeOverloaded => "only an operator can add capacity",
+        Code::NodeOutOfResources => "only an operator can raise the limit",
         _ => return None,
     })
 }
