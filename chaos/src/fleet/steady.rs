@@ -164,7 +164,7 @@ impl Fleet<'_> {
             }
             anyhow::Ok(())
         };
-        try_join_all((0..in_flight).map(|share| send_share(share))).await.map(drop)
+        try_join_all((0..in_flight).map(send_share)).await.map(drop)
     }
 
     /// Stops all nodes and starts them again.
