@@ -18,6 +18,8 @@ mod probes;
 mod record;
 mod stall;
 mod suspicion;
+#[cfg(test)]
+mod tests;
 pub mod watch;
 
 use std::{
