@@ -11,6 +11,7 @@ mod admin;
 mod batch;
 mod hung_reads;
 mod inspect;
+mod keepalive;
 mod permit;
 mod session_cache;
 mod session_lock;
@@ -19,15 +20,17 @@ mod write_blockers;
 mod write_probe;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex},
     time::Duration,
 };
 
-use tokio::time::Instant;
+use tokio::{runtime::Handle, time::Instant};
 
+pub(crate) use self::keepalive::Demand;
 use self::{
     batch::StepRun,
+    keepalive::{Keepalive, LoginPacers},
     session_cache::SessionCache,
     session_lock::SessionLocks,
     write_probe::{WriteProbe, WriteProbes},
@@ -38,7 +41,7 @@ use crate::{
         step::{Action, ServerCommand, Step, StepEnd},
         structure::Target,
     },
-    model::server::ServerId,
+    model::{address::Address, server::ServerId},
     session::Account,
 };
 
@@ -64,8 +67,34 @@ pub struct ExecutorOptions {
 pub struct Executor {
     options: Mutex<Arc<ExecutorOptions>>,
     stall_detector: Arc<StallDetector>,
-    sessions: Mutex<BTreeMap<ServerId, Arc<SessionCache>>>,
+    sessions: Mutex<Sessions>,
+    pacers: Arc<LoginPacers>,
+    /// The runtime on which the executor was created. Sessions are opened there, whichever thread asks.
+    runtime: Option<Handle>,
     write_probes: WriteProbes,
+}
+
+/// The session caches of all servers.
+#[derive(Debug, Default)]
+struct Sessions {
+    by_server: BTreeMap<ServerId, Arc<SessionCache>>,
+    by_address: BTreeSet<(Address, ServerId)>,
+}
+
+impl Sessions {
+    fn remove(&mut self, server: &ServerId) {
+        if let Some(cache) = self.by_server.remove(server) {
+            self.by_address.remove(&(cache.address().clone(), server.clone()));
+            cache.close();
+        }
+    }
+
+    fn at<'a>(&'a self, address: &'a Address) -> impl Iterator<Item = &'a Arc<SessionCache>> {
+        let from_address = self.by_address.range((address.clone(), ServerId(String::new()))..);
+        from_address
+            .take_while(move |(at, _)| at == address)
+            .filter_map(|(_, server)| self.by_server.get(server))
+    }
 }
 
 /// The `expect` message for this module's mutexes, which are never held across an await or a panic.
@@ -78,6 +107,8 @@ impl Executor {
             options: Mutex::new(Arc::new(options)),
             stall_detector: Arc::default(),
             sessions: Mutex::default(),
+            pacers: Arc::default(),
+            runtime: Handle::try_current().ok(),
             write_probes: WriteProbes::default(),
         }
     }
@@ -91,21 +122,23 @@ impl Executor {
     /// Opens a session to the server in the background, and keeps it alive by pinging and reconnecting. If
     /// the server's address has changed, the session is replaced.
     pub fn prepare(&self, target: &Target) {
-        let cache = self.session_cache(target);
-        cache.start_keepalive(self.options());
+        self.set_demand(target, Demand::Background);
+    }
+
+    /// Sets whether a session to the server is kept open between steps.
+    pub(crate) fn set_demand(&self, target: &Target, demand: Demand) {
+        self.session_cache(target).set_demand(demand);
     }
 
     /// Closes the session to a server and stops reconnecting.
     pub fn forget(&self, server: &ServerId) {
-        if let Some(cache) = self.sessions.lock().expect(NOT_POISONED).remove(server) {
-            cache.close();
-        }
+        self.sessions.lock().expect(NOT_POISONED).remove(server);
     }
 
     /// Drops every session after this node has stalled, because the permits of earlier statements are no
     /// longer valid. Running steps end as *unknown*. The sessions are reopened in the background.
     pub fn drop_all(&self) {
-        for cache in self.sessions.lock().expect(NOT_POISONED).values() {
+        for cache in self.sessions.lock().expect(NOT_POISONED).by_server.values() {
             cache.disconnect();
         }
     }
@@ -114,7 +147,9 @@ impl Executor {
     /// leader, because permits from an earlier term are not valid. Idle sessions are kept, as they will be
     /// needed soon.
     pub fn drop_busy(&self) {
-        for cache in self.sessions.lock().expect(NOT_POISONED).values().filter(|cache| cache.is_busy()) {
+        for cache in
+            self.sessions.lock().expect(NOT_POISONED).by_server.values().filter(|cache| cache.is_busy())
+        {
             cache.disconnect();
         }
     }
@@ -163,15 +198,18 @@ impl Executor {
     }
 
     fn session_cache(&self, target: &Target) -> Arc<SessionCache> {
-        let mut caches = self.sessions.lock().expect(NOT_POISONED);
-        let cache = caches
-            .entry(target.server.clone())
-            .or_insert_with(|| Arc::new(SessionCache::new(target.address.clone())));
-        if cache.address() != &target.address {
-            cache.close();
-            *cache = Arc::new(SessionCache::new(target.address.clone()));
+        let mut sessions = self.sessions.lock().expect(NOT_POISONED);
+        let known = sessions.by_server.get(&target.server);
+        if let Some(cache) = known.filter(|cache| *cache.address() == target.address) {
+            return cache.clone();
         }
-        cache.clone()
+        sessions.remove(&target.server);
+        let keepalive = Keepalive::new(self.options(), self.pacers.clone());
+        let runtime = self.runtime.clone().unwrap_or_else(Handle::current);
+        let cache = SessionCache::start(target.address.clone(), keepalive, &runtime);
+        sessions.by_server.insert(target.server.clone(), cache.clone());
+        sessions.by_address.insert((target.address.clone(), target.server.clone()));
+        cache
     }
 }
 

@@ -3,12 +3,15 @@
 //!
 //! Each server has its own task and one persistent connection, so a dead server cannot starve the probes of
 //! others. A probe is one round trip on that connection. If the connection closes, that is reported at once,
-//! even between probes.
+//! even between probes. The probers of one node share a `ProbeLoad`, which paces their logins and slows
+//! the probes of replicas when the node cannot keep up.
 
 mod attempt;
+mod connections;
 mod event;
 mod health;
 mod hung;
+mod load;
 mod prober;
 mod sampler;
 mod schedule;
@@ -20,6 +23,7 @@ use tokio::sync::{mpsc, oneshot};
 
 pub use self::event::{Mode, Outcome, Priority, ProbeEvent, ProbeSettings, ProbeTarget, Silence};
 pub use self::health::{Exhaustion, ProbeHealth};
+pub(crate) use self::load::ProbeLoad;
 pub use self::schedule::ProbeSchedule;
 use crate::{
     model::address::Address,
@@ -33,6 +37,7 @@ enum Command {
     Reprobe,
     Inventory,
     Settings(ProbeSettings),
+    Priority(Priority),
     Discard,
 }
 
@@ -70,6 +75,12 @@ impl ProbeHandle {
         self.send(Command::Settings(settings));
     }
 
+    /// Sets the server's importance when logins, files or CPU time are scarce. Returns whether the prober had
+    /// room for the request.
+    pub fn set_priority(&self, priority: Priority) -> bool {
+        self.commands.try_send(Command::Priority(priority)).is_ok()
+    }
+
     /// Discards the running attempts and starts again. Use this after the node has stalled, which makes their
     /// timings meaningless.
     pub fn discard(&self) {
@@ -91,8 +102,22 @@ pub fn spawn(
     settings: ProbeSettings,
     events: mpsc::Sender<ProbeEvent>,
 ) -> ProbeHandle {
+    spawn_sharing(Arc::default(), target, account, node, settings, events)
+}
+
+/// Starts a prober that shares `load` with the node's other probers.
+pub(crate) fn spawn_sharing(
+    load: Arc<ProbeLoad>,
+    target: ProbeTarget,
+    account: Arc<Account>,
+    node: u64,
+    settings: ProbeSettings,
+    events: mpsc::Sender<ProbeEvent>,
+) -> ProbeHandle {
     let (commands, receiver) = mpsc::channel(COMMANDS_MAX);
-    tokio::spawn(prober::Prober::new(target, account, node, settings, events, receiver).run());
+    tokio::spawn(
+        Box::new(prober::Prober::new(target, account, node, load, settings, events, receiver)).run(),
+    );
     ProbeHandle { commands }
 }
 

@@ -7,16 +7,24 @@ pub mod access;
 mod account;
 mod binlog_reader;
 mod connection;
+mod deadline;
+mod dial;
 mod dialect;
+mod driver;
 mod error;
 mod facts;
 mod grants;
 mod greeting;
 mod guard;
 mod old_tls;
+mod pacing;
+mod relay;
 mod resources;
+mod response;
 mod rows;
 mod settings;
+mod socket;
+mod tls;
 mod transport;
 
 pub(crate) use self::facts::inventory as scheduled_events;
@@ -26,17 +34,20 @@ pub use self::facts::parse_recorded;
 pub use self::{
     account::{Account, Purpose, Secret, Tls},
     connection::{BatchResult, Session, SessionOptions},
+    dial::{REDIAL_INTERVAL, REDIAL_INTERVAL_FAST},
     error::SessionError,
     facts::{FactsReader, ReadError, Reading},
     grants::MissingGrant,
     resources::Resource,
     rows::{ResultSet, Row},
-    transport::{REDIAL_INTERVAL, REDIAL_INTERVAL_FAST, TransportHandle},
+    socket::TransportHandle,
 };
 pub(crate) use self::{
+    deadline::Deadline,
     dialect::{Profile, SemiSyncNames},
     facts::Scope,
     grants::lacks_privilege,
+    pacing::{Pacer, next_tick},
     resources::FileUsage,
     rows::{identity_condition, literal},
 };

@@ -89,11 +89,8 @@ impl Executor {
             access::check_access(address, &options.account, replication, options.node, within).await?;
         let found = known.record(address, found, tried);
         if let Some(grants) = &found.grants {
-            let caches = self.sessions.lock().expect(NOT_POISONED);
-            caches
-                .values()
-                .filter(|cache| cache.address() == address)
-                .for_each(|cache| cache.reconnect_if_grants_changed(grants));
+            let sessions = self.sessions.lock().expect(NOT_POISONED);
+            sessions.at(address).for_each(|cache| cache.reconnect_if_grants_changed(grants));
         }
         Ok(found)
     }

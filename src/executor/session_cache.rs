@@ -2,12 +2,16 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{Arc, Mutex as SyncMutex},
+    sync::{
+        Arc, Mutex as SyncMutex,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
 use tokio::{
-    sync::{Mutex, MutexGuard},
+    runtime::Handle,
+    sync::{Mutex, MutexGuard, Notify},
     task::AbortHandle,
     time::{Instant, timeout_at},
 };
@@ -15,7 +19,9 @@ use tokio::{
 use super::{
     ExecutorOptions, NOT_POISONED, Permit, StallDetector,
     actions::{KILL_POLL_INTERVAL, NO_SUCH_THREAD, kill_connection},
-    admin, session_lock,
+    admin,
+    keepalive::{Demand, Keepalive},
+    session_lock,
 };
 use crate::{
     core::step::StepEnd,
@@ -27,14 +33,8 @@ use crate::{
     },
 };
 
-/// Idle sessions are pinged at this interval, so that a dead one is found before it is needed.
-const PING_INTERVAL: Duration = Duration::from_secs(10);
 /// Timeout of a ping, and of the first statements on a new session.
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
-/// Retry interval while there is no session, or it lacks the session lock. It doubles with each failed login
-/// up to the maximum, because a frozen host still accepts connections and they pile up.
-const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(8);
 
 /// An open session and what was learned on it.
 pub(super) struct OpenSession {
@@ -58,8 +58,6 @@ pub(super) struct OpenSession {
 
 pub(super) struct CacheState {
     pub(super) current: Option<OpenSession>,
-    /// The number of consecutive failed background logins.
-    failed_logins: u32,
     pub(super) reader: FactsReader,
     /// The server's administrative port, once it has been found.
     admin: Option<Address>,
@@ -70,12 +68,41 @@ pub(super) struct SessionCache {
     inner: Mutex<CacheState>,
     /// A handle for dropping the connection while a step has locked `inner`.
     connection: SyncMutex<Option<TransportHandle>>,
-    keepalive_task: SyncMutex<Option<AbortHandle>>,
+    /// The demand for the session, and when a step last needed it.
+    usage: SyncMutex<(Demand, Option<Instant>)>,
+    is_lent: AtomicBool,
+    /// Wakes the keepalive task when `usage` changes.
+    changed: Arc<Notify>,
+    keepalive_task: AbortHandle,
 }
 
 /// Exclusive use of a server's session by one step.
 pub(super) struct SessionLease<'a> {
     pub(super) inner: MutexGuard<'a, CacheState>,
+    _loan: Loan<'a>,
+}
+
+/// Marks a session as lent until it is dropped.
+struct Loan<'a>(&'a SessionCache);
+
+impl<'a> Loan<'a> {
+    fn new(cache: &'a SessionCache) -> Self {
+        cache.is_lent.store(true, Ordering::SeqCst);
+        Self(cache)
+    }
+}
+
+impl Drop for Loan<'_> {
+    fn drop(&mut self) {
+        self.0.is_lent.store(false, Ordering::SeqCst);
+        self.0.note_use();
+    }
+}
+
+impl Drop for SessionCache {
+    fn drop(&mut self) {
+        self.keepalive_task.abort();
+    }
 }
 
 impl std::fmt::Debug for SessionCache {
@@ -85,52 +112,64 @@ impl std::fmt::Debug for SessionCache {
 }
 
 impl SessionCache {
-    pub(super) fn new(address: Address) -> Self {
-        let inner = Mutex::new(CacheState {
-            current: None,
-            failed_logins: 0,
-            reader: FactsReader::default(),
-            admin: None,
+    /// Creates a cache without a session. Its keepalive task runs on `runtime`, which therefore owns the
+    /// sessions that the task opens.
+    pub(super) fn start(address: Address, keepalive: Keepalive, runtime: &Handle) -> Arc<Self> {
+        let inner = Mutex::new(CacheState { current: None, reader: FactsReader::default(), admin: None });
+        let changed = Arc::new(Notify::new());
+        let (started, cache) = tokio::sync::oneshot::channel();
+        let task_changed = changed.clone();
+        let task = runtime.spawn(async move {
+            if let Ok(cache) = cache.await {
+                keepalive.run(cache, task_changed).await;
+            }
         });
-        Self { address, inner, connection: SyncMutex::default(), keepalive_task: SyncMutex::default() }
+        let cache = Arc::new(Self {
+            address,
+            inner,
+            connection: SyncMutex::default(),
+            usage: SyncMutex::default(),
+            is_lent: AtomicBool::new(false),
+            changed,
+            keepalive_task: task.abort_handle(),
+        });
+        let _ = started.send(Arc::downgrade(&cache));
+        cache
     }
 
     pub(super) fn address(&self) -> &Address {
         &self.address
     }
 
-    /// Starts the task that keeps a session open, unless it is already running.
-    pub(super) fn start_keepalive(self: &Arc<Self>, options: Arc<ExecutorOptions>) {
-        let mut task = self.keepalive_task.lock().expect(NOT_POISONED);
-        if task.as_ref().is_none_or(AbortHandle::is_finished) {
-            let cache = Arc::downgrade(self);
-            *task = Some(
-                tokio::spawn(async move {
-                    while let Some(cache) = cache.upgrade() {
-                        let (ended, interval) = cache.keep_alive(&options).await;
-                        drop(cache);
-                        tokio::select! {
-                            _ = ended => {}
-                            () = tokio::time::sleep(interval) => {}
-                        }
-                    }
-                })
-                .abort_handle(),
-            );
-        }
+    pub(super) fn set_demand(&self, demand: Demand) {
+        self.usage.lock().expect(NOT_POISONED).0 = demand;
+        self.changed.notify_one();
+    }
+
+    /// Returns the demand for the session, and when a step last needed it.
+    pub(super) fn usage(&self) -> (Demand, Option<Instant>) {
+        *self.usage.lock().expect(NOT_POISONED)
+    }
+
+    fn note_use(&self) {
+        let now = Instant::now();
+        self.usage.lock().expect(NOT_POISONED).1 = Some(now);
+        self.changed.notify_one();
+    }
+
+    pub(super) async fn lock(&self) -> MutexGuard<'_, CacheState> {
+        self.inner.lock().await
     }
 
     /// Drops the session and stops the keepalive task.
     pub(super) fn close(&self) {
-        if let Some(task) = self.keepalive_task.lock().expect(NOT_POISONED).take() {
-            task.abort();
-        }
+        self.keepalive_task.abort();
         self.disconnect();
     }
 
-    /// Returns whether a step or the keepalive task is using the session.
+    /// Returns whether a step is using the session.
     pub(super) fn is_busy(&self) -> bool {
-        self.inner.try_lock().is_err()
+        self.is_lent.load(Ordering::SeqCst)
     }
 
     /// Drops the connection, even if it is in use.
@@ -147,57 +186,14 @@ impl SessionCache {
             && inner.current.as_mut().is_some_and(|opened| opened.grants_changed(grants))
         {
             inner.current = None;
-            // This wakes the keepalive task.
             self.disconnect();
+            self.changed.notify_one();
         }
-    }
-
-    /// Pings the session or opens one. Returns a future that completes when the session ends, and the
-    /// interval until the next check.
-    async fn keep_alive(
-        &self,
-        options: &ExecutorOptions,
-    ) -> (impl Future<Output = ()> + Send + use<>, Duration) {
-        let mut inner = self.inner.lock().await;
-        if let Some(opened) = inner.current.as_mut().filter(|opened| opened.session.is_open()) {
-            let result = match opened.predecessor {
-                None => opened.session.run("SELECT 1", PING_TIMEOUT).await.map(|_| None),
-                Some(_) => {
-                    let sql = options.session_locks().acquire_statement(options.node, &opened.session);
-                    opened.session.run(&sql, PING_TIMEOUT).await.map(|sets| session_lock::holder(&sets))
-                }
-            };
-            match result {
-                Ok(holder) => opened.set_lock_holder(holder),
-                Err(_) => inner.current = None,
-            }
-        }
-        if !inner.is_open() {
-            inner.current = None;
-            match self.open(&mut inner, options, true).await {
-                Ok(()) => inner.failed_logins = 0,
-                Err(error) => {
-                    inner.failed_logins = inner.failed_logins.saturating_add(1);
-                    tracing::debug!(server = %self.address, %error, "cannot open an executor session");
-                }
-            }
-        }
-        let ended = inner.current.as_ref().map(|opened| opened.session.ended());
-        let holds_lock = inner.current.as_ref().is_some_and(|opened| opened.predecessor.is_none());
-        let backoff = (RETRY_INTERVAL * 2u32.pow(inner.failed_logins.min(8))).min(MAX_RETRY_INTERVAL);
-        let interval = if holds_lock { PING_INTERVAL } else { backoff };
-        let ended = async move {
-            match ended {
-                Some(ended) => drop(ended.await),
-                None => std::future::pending().await,
-            }
-        };
-        (ended, interval)
     }
 
     /// Opens a session. With `in_background` no step is waiting, so there is time to look for the
     /// administrative port.
-    async fn open(
+    pub(super) async fn open(
         &self,
         inner: &mut CacheState,
         options: &ExecutorOptions,
@@ -259,10 +255,14 @@ impl SessionCache {
         until: Instant,
     ) -> Result<Instant, String> {
         let mut inner = self.lock_before(until).await?;
-        if !inner.is_open() {
-            self.open_before(&mut inner, options, until).await?;
-        }
+        let opening = match inner.is_open() {
+            true => Ok(()),
+            false => self.open_before(&mut inner, options, until).await,
+        };
+        self.note_use();
+        opening?;
         let opened = inner.current.as_mut().ok_or("the session was closed")?;
+        opened.session.attach_driver().await.map_err(|error| error.to_string())?;
         opened.end_predecessor(options, identity, until).await?;
         Ok(opened.since)
     }
@@ -297,13 +297,20 @@ impl SessionCache {
         until: Instant,
     ) -> Result<SessionLease<'_>, StepEnd> {
         let refused = |why: String| StepEnd::Refused { why };
-        let inner = self.lock_before(until).await.map_err(refused)?;
+        let mut inner = self.lock_before(until).await.map_err(refused)?;
+        if let Some(opened) = &mut inner.current {
+            opened.session.attach_driver().await.map_err(|error| refused(error.to_string()))?;
+        }
         if let Some(reason) = invalid_permit_reason(permit, stall_detector) {
             return Err(refused(reason.to_owned()));
         }
         match inner.current.as_ref().filter(|opened| opened.session.is_open()) {
-            Some(opened) if opened.since <= permit.confirmed => Ok(SessionLease { inner }),
-            Some(_) if is_injected(Mutant::YoungerSessionLent) => Ok(SessionLease { inner }),
+            Some(opened) if opened.since <= permit.confirmed => {
+                Ok(SessionLease { inner, _loan: Loan::new(self) })
+            }
+            Some(_) if is_injected(Mutant::YoungerSessionLent) => {
+                Ok(SessionLease { inner, _loan: Loan::new(self) })
+            }
             Some(_) => Err(refused(format!(
                 "the session to {} was opened after the permit was confirmed",
                 self.address
@@ -314,6 +321,21 @@ impl SessionCache {
 }
 
 impl OpenSession {
+    pub(super) fn holds_lock(&self) -> bool {
+        self.predecessor.is_none()
+    }
+
+    /// Checks that the server responds, and tries to take the session lock if the session lacks it.
+    pub(super) async fn ping(&mut self, options: &ExecutorOptions) -> Result<(), SessionError> {
+        if self.holds_lock() {
+            return self.session.ping(PING_TIMEOUT).await;
+        }
+        let sql = options.session_locks().acquire_statement(options.node, &self.session);
+        let sets = self.session.run(&sql, PING_TIMEOUT).await?;
+        self.set_lock_holder(session_lock::holder(&sets));
+        Ok(())
+    }
+
     /// Returns whether the account's grants have changed since the session was opened.
     fn grants_changed(&mut self, current: &Grants) -> bool {
         self.grants.get_or_insert_with(|| current.clone()) != current
@@ -378,7 +400,7 @@ impl OpenSession {
 }
 
 impl CacheState {
-    fn is_open(&self) -> bool {
+    pub(super) fn is_open(&self) -> bool {
         self.current.as_ref().is_some_and(|opened| opened.session.is_open())
     }
 }

@@ -1,42 +1,32 @@
-//! One probe attempt. It runs as its own task, so that nothing in the prober's loop can cancel it halfway.
+//! One probe attempt, on the persistent connection or on a new one.
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::{sync::mpsc, task::AbortHandle, time::Instant};
+use tokio::time::Instant;
 
 use super::hung::HungProbes;
 use crate::{
     model::address::Address,
     session::{
-        Account, FactsReader, Purpose, ReadError, Reading, Scope, Session, SessionError, SessionOptions,
+        Account, FactsReader, FileUsage, Purpose, ReadError, Reading, Resource, Scope, Session, SessionError,
+        SessionOptions,
     },
 };
 
 /// The timeout for connecting and logging in on a new connection, and again for the probe's response.
-pub(super) const NEW_CONNECTION_TIMEOUT: Duration = Duration::from_secs(1);
+const NEW_CONNECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long the persistent connection waits for a late response. A frozen server that resumes answers the
 /// pending probe at once.
-pub(super) const LATE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The connection that an attempt uses.
-pub(super) enum AttemptConnection {
-    /// The persistent connection, which is lent to the attempt.
-    Persistent(Session),
-    /// A new connection.
-    Fresh,
-}
+const LATE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A finished attempt. If `session` is present, it is usable and idle.
 pub(super) struct Finished {
-    pub(super) seq: u64,
+    pub(super) attempt: Attempt,
     pub(super) fresh: bool,
-    pub(super) inventory: bool,
-    pub(super) began: Instant,
     pub(super) ended: Instant,
     pub(super) result: Result<Reading, ReadError>,
     pub(super) session: Option<Session>,
-    pub(super) reader: FactsReader,
     /// The connection id of the session, if it left the probe unanswered.
     pub(super) hung: Option<u32>,
     /// Connection ids on which no probe hangs any more.
@@ -46,75 +36,86 @@ pub(super) struct Finished {
 /// The inputs of an attempt.
 pub(super) struct Attempt {
     pub(super) seq: u64,
-    pub(super) address: Address,
-    pub(super) account: Arc<Account>,
-    pub(super) node: u64,
+    pub(super) began: Instant,
+    /// A reference to the server's statements. The prober adopts it if the attempt succeeds.
     pub(super) reader: FactsReader,
     pub(super) scope: Scope,
     pub(super) hung: HungProbes,
+}
+
+/// What is needed to open a new connection.
+pub(super) struct Login {
+    pub(super) address: Address,
+    pub(super) account: Arc<Account>,
+    pub(super) node: u64,
     /// The interval between parallel connection attempts.
     pub(super) redial_interval: Duration,
+    /// Whether a failover or a fence may be waiting for the result.
+    pub(super) is_important: bool,
+}
+
+impl Login {
+    async fn open(&self) -> Result<Session, SessionError> {
+        let files = FileUsage::now();
+        if !(files.has_room() || self.is_important && files.has_room_for_failover()) {
+            return Err(Resource::Files.ran_out());
+        }
+        let options = SessionOptions {
+            login_within: NEW_CONNECTION_TIMEOUT,
+            dial_again: self.redial_interval,
+            ..SessionOptions::new(Purpose::Probe, self.node)
+        };
+        Ok(Session::open(&self.address, &self.account, &options).await?.into_probing())
+    }
 }
 
 impl Attempt {
-    /// Starts the attempt, which sends its result to `done`. Aborting the task closes its connection and
-    /// sends nothing.
-    pub(super) fn start(
-        mut self,
-        connection: AttemptConnection,
-        done: mpsc::UnboundedSender<Finished>,
-    ) -> AbortHandle {
-        let began = Instant::now();
-        tokio::spawn(async move {
-            let (fresh, opened, timeout) = match connection {
-                AttemptConnection::Persistent(session) => (false, Ok(session), LATE_RESPONSE_TIMEOUT),
-                AttemptConnection::Fresh => {
-                    let options = SessionOptions {
-                        login_within: NEW_CONNECTION_TIMEOUT,
-                        dial_again: self.redial_interval,
-                        ..SessionOptions::new(Purpose::Probe, self.node)
-                    };
-                    (
-                        true,
-                        Session::open(&self.address, &self.account, &options).await,
-                        NEW_CONNECTION_TIMEOUT,
-                    )
+    /// Probes on the persistent connection. Dropping the future closes the connection.
+    pub(super) fn on_persistent(self, session: Session) -> impl Future<Output = Box<Finished>> {
+        self.probe(session, false)
+    }
+
+    /// Probes on a new connection.
+    pub(super) async fn on_fresh(self, login: Login) -> Box<Finished> {
+        match login.open().await {
+            Ok(session) => self.probe(session, true).await,
+            Err(error) => self.finished(true, Err(error.into())),
+        }
+    }
+
+    async fn probe(mut self, mut session: Session, fresh: bool) -> Box<Finished> {
+        let timeout = if fresh { NEW_CONNECTION_TIMEOUT } else { LATE_RESPONSE_TIMEOUT };
+        let (id, mut not_hung) = (session.id(), Vec::new());
+        let mut finished = match self.read(&mut session, timeout, &mut not_hung).await {
+            Some(result) => {
+                let mut finished = self.finished(fresh, result);
+                match finished.result {
+                    Err(ReadError::Session(SessionError::Silent { .. })) => finished.hung = id,
+                    _ => not_hung.extend(id),
                 }
-            };
-            let (mut hung, mut not_hung) = (None, Vec::new());
-            let (result, session) = match opened {
-                Ok(mut session) => {
-                    let id = session.id();
-                    match self.read(&mut session, timeout, &mut not_hung).await {
-                        Some(result) => {
-                            match result {
-                                Err(ReadError::Session(SessionError::Silent { .. })) => hung = id,
-                                _ => not_hung.extend(id),
-                            }
-                            (result, Some(session).filter(Session::is_open))
-                        }
-                        None => (Err(withhold(session).await), None),
-                    }
-                }
-                Err(error) => (Err(error.into()), None),
-            };
-            let (ended, inventory) = (Instant::now(), self.scope.inventory);
-            let Self { seq, reader, .. } = self;
-            // If the prober has stopped, dropping this message closes the session.
-            let _ = done.send(Finished {
-                seq,
-                fresh,
-                inventory,
-                began,
-                ended,
-                result,
-                session,
-                reader,
-                hung,
-                not_hung,
-            });
+                finished.session = Some(session).filter(Session::is_in_sync);
+                finished
+            }
+            None => {
+                let error = Box::pin(withhold(session)).await;
+                self.finished(fresh, Err(error))
+            }
+        };
+        finished.not_hung = not_hung;
+        finished
+    }
+
+    fn finished(self, fresh: bool, result: Result<Reading, ReadError>) -> Box<Finished> {
+        let ended = Instant::now();
+        Box::new(Finished {
+            attempt: self,
+            fresh,
+            ended,
+            result,
+            session: None,
+            hung: None,
+            not_hung: Vec::new(),
         })
-        .abort_handle()
     }
 
     /// Reads as much of the scope as the hung probes allow. Returns `None` if they allow nothing.

@@ -29,15 +29,15 @@ pub enum Mode {
     /// For a server that is suspected to have failed, or has a pending fence. While there is no connection,
     /// one attempt runs at a time and waits up to 1 s for the greeting. The next starts 50 ms later for the
     /// first 10 minutes, and 1 s later after that. A returning server is noticed quickly, and attempts do not
-    /// pile up on a frozen host.
+    /// pile up on a frozen host. More than 20 such servers share 400 attempts a second.
     Suspected,
 }
 
 /// A server's importance when logins, files or CPU time are scarce. The most important comes first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Priority {
-    /// A member of a cluster whose primary is suspected or is being replaced. Its logins are not paced, and
-    /// its executor session is opened at once.
+    /// A member of a cluster whose primary is suspected or is being replaced. It logs in ahead of
+    /// replicas, its interval is never stretched, and its executor session is opened at once.
     Suspected,
     /// A primary.
     #[default]
@@ -155,10 +155,10 @@ impl Outcome {
         )
     }
 
-    /// Returns whether this outcome completes an urgent probe. Only a timeout, a closed connection or an
-    /// unreachable host does not.
+    /// Returns whether this outcome completes an urgent probe. A timeout, a closed connection, an unreachable
+    /// host or a shortage on this node does not.
     pub(super) fn is_conclusive(&self) -> bool {
-        !matches!(self, Self::Silent(_) | Self::Closed(_) | Self::Unreachable(_))
+        !matches!(self, Self::Silent(_) | Self::Closed(_) | Self::Unreachable(_) | Self::Exhausted(_))
     }
 }
 

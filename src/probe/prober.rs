@@ -1,80 +1,59 @@
 //! The event loop of one prober. It awaits only its next wakeup and room in its event channel, so it never
 //! blocks on a server.
-//!
-//! The persistent connection has three states:
-//!
-//! ```text
-//!        probe due, or command            response
-//!   Idle ------------------------> Busy -----------------> Idle
-//!    |                              |  No response in 1 s: `Silent` is reported and new connections are tried.
-//!    | connection closed            |  The first to succeed replaces this one, unless the late response comes first.
-//!    v                              v connection closed
-//!   None <--------------------------+
-//!    | A new connection is tried at once and then at each interval. The first that responds becomes the persistent one.
-//! ```
 
 use std::{
+    future::poll_fn,
     hash::{DefaultHasher, Hash, Hasher},
+    pin::{Pin, pin},
     sync::Arc,
+    task::{Context, Poll},
     time::Duration,
 };
 
 use tokio::{
     sync::mpsc,
-    task::AbortHandle,
-    time::{Instant, sleep_until, timeout},
+    time::{Instant, Sleep, sleep_until},
 };
 
 use super::{
-    Command, Outcome, ProbeEvent, ProbeSettings, ProbeTarget, Silence,
-    attempt::{Attempt, AttemptConnection, Finished},
+    Command, Outcome, Priority, ProbeEvent, ProbeSettings, ProbeTarget, Silence,
+    attempt::{Attempt, Finished, Login},
+    connections::{Activity, Connections, SILENT_AFTER},
     hung::HungProbes,
+    load::{FastDialer, LoginQueue, ProbeLoad, is_late},
     sampler::CommitSampler,
     schedule::ProbeSchedule,
     urgent::{UrgentWaiter, UrgentWaiters},
 };
-use crate::session::{Account, FactsReader, Reading, Session};
+use crate::session::{Account, Deadline, FactsReader, Reading, next_tick};
 
-/// A probe without a response for this long is reported as [`Outcome::Silent`].
-const SILENT_AFTER: Duration = Duration::from_secs(1);
-/// How long a stopping prober waits for a pending response, so that it can close the connection cleanly.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(200);
-
-/// The state of the persistent connection.
-enum PersistentConnection {
-    None,
-    Idle(Session),
-    Busy { seq: u64, id: Option<u32>, began: Instant, reported_silent: bool, task: AbortHandle },
-}
-
-/// A running attempt on a new connection.
-struct FreshAttempt {
-    seq: u64,
-    urgent: bool,
-    task: AbortHandle,
-}
+/// Regular probes start on multiples of this interval, so that many share one wakeup of the thread.
+const TICK: Duration = Duration::from_millis(10);
 
 enum Wakeup {
     Command(Command),
-    Finished(Finished),
-    ConnectionClosed(String),
+    Activity(Activity),
     Timer,
-    Shutdown,
 }
 
 pub(super) struct Prober {
     target: ProbeTarget,
     account: Arc<Account>,
     node: u64,
+    load: Arc<ProbeLoad>,
     schedule: ProbeSchedule,
+    /// The last priority other than [`Priority::Suspected`].
+    role: Priority,
+    is_suspected: bool,
     events: mpsc::Sender<ProbeEvent>,
     commands: mpsc::Receiver<Command>,
-    done: mpsc::UnboundedSender<Finished>,
-    finished: mpsc::UnboundedReceiver<Finished>,
     reader: FactsReader,
-    connection: PersistentConnection,
-    /// The running attempts on new connections: at most one scheduled and one urgent.
-    fresh: Vec<FreshAttempt>,
+    connections: Connections,
+    /// When the login that waits for its turn may begin, and the queue in which it waits.
+    reserved_login: Option<(Instant, LoginQueue)>,
+    /// Whether the last attempt on a new connection failed.
+    login_failed: bool,
+    fast_dialer: Option<FastDialer>,
     seq: u64,
     urgents: UrgentWaiters,
     hung: HungProbes,
@@ -86,27 +65,28 @@ impl Prober {
         target: ProbeTarget,
         account: Arc<Account>,
         node: u64,
+        load: Arc<ProbeLoad>,
         settings: ProbeSettings,
         events: mpsc::Sender<ProbeEvent>,
         commands: mpsc::Receiver<Command>,
     ) -> Self {
-        let (done, finished) = mpsc::unbounded_channel();
         let mut spread = DefaultHasher::new();
         (&target.address, node).hash(&mut spread);
-        let pace = ProbeSchedule::new(settings, spread.finish(), Instant::now());
-        let reader = FactsReader::new(&account.user);
         Self {
+            schedule: ProbeSchedule::new(settings, spread.finish(), Instant::now()).spreading_inventories(),
+            reader: FactsReader::new(&account.user),
             target,
             account,
             node,
-            schedule: pace,
+            load,
+            role: Priority::default(),
+            is_suspected: false,
             events,
             commands,
-            done,
-            finished,
-            reader,
-            connection: PersistentConnection::None,
-            fresh: Vec::new(),
+            connections: Connections::default(),
+            reserved_login: None,
+            login_failed: false,
+            fast_dialer: None,
             seq: 0,
             urgents: UrgentWaiters::default(),
             hung: HungProbes::default(),
@@ -114,123 +94,128 @@ impl Prober {
         }
     }
 
-    pub(super) async fn run(mut self) {
-        loop {
-            let events = match self.wait().await {
-                Wakeup::Shutdown => break,
-                wakeup => self.handle_wakeup(wakeup),
-            };
-            for event in events {
-                if self.events.send(event).await.is_err() {
-                    return self.stop().await;
-                }
-            }
-        }
-        self.stop().await;
-    }
-
-    /// Closes the connection cleanly if that is quick, because the server counts a dropped connection as
-    /// aborted.
-    async fn stop(mut self) {
-        for fresh in &self.fresh {
-            fresh.task.abort();
-        }
-        match self.connection {
-            PersistentConnection::Idle(session) => session.close().await,
-            PersistentConnection::Busy { seq, task, .. } => {
-                let response = async {
-                    while let Some(finished) = self.finished.recv().await {
-                        if finished.seq == seq {
-                            return finished.session;
-                        }
-                    }
+    pub(super) async fn run(mut self: Box<Self>) {
+        let mut timer = pin!(sleep_until(self.next_wake()));
+        while let Some(wakeup) = poll_fn(|cx| self.poll_wakeup(cx, timer.as_mut())).await {
+            let mut now = Instant::now();
+            let is_timer = matches!(wakeup, Wakeup::Timer);
+            let event = match wakeup {
+                Wakeup::Command(command) => {
+                    self.handle_command(command, now);
                     None
-                };
-                if let Ok(Some(session)) = timeout(SHUTDOWN_TIMEOUT, response).await {
-                    session.close().await;
                 }
-                task.abort();
+                Wakeup::Activity(Activity::Closed(why)) => Some(self.on_closed(why, now)),
+                Wakeup::Activity(Activity::Finished(finished)) => Some(self.finish(*finished, now)),
+                Wakeup::Timer => self.silence(now),
+            };
+            if let Some(event) = event {
+                self.urgents.settle(&event);
+                if self.events.send(event).await.is_err() {
+                    break;
+                }
+                now = Instant::now();
             }
-            PersistentConnection::None => {}
+            if is_timer {
+                self.urgents.expire(now);
+            }
+            self.start_due(now, is_timer);
         }
+        Box::pin(std::mem::take(&mut self.connections).close()).await;
     }
 
-    async fn wait(&mut self) -> Wakeup {
-        let wake = self.next_wake();
-        let ended = match &self.connection {
-            PersistentConnection::Idle(session) => Some(session.ended()),
-            _ => None,
-        };
-        let ended = async {
-            match ended {
-                Some(ended) => ended.await,
-                None => std::future::pending().await,
-            }
-        };
-        tokio::select! {
-            biased;
-            command = self.commands.recv() => command.map_or(Wakeup::Shutdown, Wakeup::Command),
-            why = ended => Wakeup::ConnectionClosed(why),
-            Some(finished) = self.finished.recv() => Wakeup::Finished(finished),
-            () = sleep_until(wake) => Wakeup::Timer,
+    /// Returns the next wakeup, or `None` when the prober must stop. The connections come before the timer,
+    /// so that a response which has arrived is never mistaken for a timeout.
+    fn poll_wakeup(&mut self, cx: &mut Context<'_>, mut timer: Pin<&mut Sleep>) -> Poll<Option<Wakeup>> {
+        if let Poll::Ready(activity) = self.connections.poll(cx) {
+            return Poll::Ready(Some(Wakeup::Activity(activity)));
         }
+        if let Poll::Ready(command) = self.commands.poll_recv(cx) {
+            return Poll::Ready(command.map(Wakeup::Command));
+        }
+        let wake = self.next_wake();
+        if timer.deadline() != wake {
+            timer.as_mut().reset(wake);
+        }
+        timer.poll(cx).map(|()| Some(Wakeup::Timer))
     }
 
     fn next_wake(&self) -> Instant {
-        let late = match &self.connection {
-            PersistentConnection::Busy { began, reported_silent: false, .. } => Some(*began + SILENT_AFTER),
-            _ => None,
-        };
-        late.into_iter().chain(self.urgents.next_deadline()).fold(self.schedule.next(), Instant::min)
+        let due = self.schedule.next();
+        let due = if self.connections.is_healthy() { next_tick(due, TICK) } else { due };
+        let login = self.reserved_login.map(|(at, _)| at);
+        [self.connections.silent_at(), self.urgents.next_deadline(), login]
+            .into_iter()
+            .flatten()
+            .fold(due, Instant::min)
     }
 
-    /// Handles a wakeup without blocking, and returns the events to report.
-    fn handle_wakeup(&mut self, wakeup: Wakeup) -> Vec<ProbeEvent> {
-        let now = Instant::now();
-        let mut events = Vec::new();
-        match wakeup {
-            Wakeup::Shutdown => {}
-            Wakeup::Command(command) => self.handle_command(command, now),
-            Wakeup::ConnectionClosed(why) => {
-                self.connection = PersistentConnection::None;
-                self.seq += 1;
-                events.push(self.event(self.seq, now, now, false, Outcome::Closed(why)));
-                // Reconnect at once, because the next response or refusal decides the verdict.
-                self.start_fresh(false);
-                self.schedule.began(now);
+    /// Starts the probe or the login that is due, if any.
+    fn start_due(&mut self, now: Instant, is_timer: bool) {
+        if let Some((at, _)) = self.reserved_login.take_if(|(at, _)| *at <= now) {
+            // The turns that were missed during a stall must not all be taken at once.
+            match is_late(at, now) || self.connections.is_healthy() || self.connections.is_logging_in() {
+                true => self.log_in_when_allowed(now),
+                false => self.start_fresh(false, now),
             }
-            Wakeup::Finished(finished) => self.finish(finished, now, &mut events),
-            Wakeup::Timer => {}
         }
-        for event in &events {
-            self.urgents.settle(event);
+        if self.schedule.take_retry(now) && !self.connections.is_logging_in() {
+            match self.urgents.is_empty() {
+                true => self.log_in_when_allowed(now),
+                false => self.start_fresh(true, now),
+            }
         }
-        if let Some(silent) = self.silence(now) {
-            self.urgents.settle(&silent);
-            events.push(silent);
+        if !self.schedule.is_due(now) {
+            return;
         }
-        self.urgents.expire(now);
-        if self.schedule.take_retry(now) && self.fresh.is_empty() {
-            self.start_fresh(!self.urgents.is_empty());
+        if is_timer && self.connections.is_idle() {
+            let factor = self.load.record_start(self.schedule.next(), now);
+            self.schedule.stretch(if self.is_important() { 1 } else { factor }, now);
         }
-        if self.schedule.is_due(now) {
-            self.probe(now);
+        self.start_on_persistent(now);
+        self.log_in_when_allowed(now);
+        self.schedule.began(now);
+    }
+
+    /// Returns whether a failover or a fence may depend on this server's next probe.
+    fn is_important(&self) -> bool {
+        self.is_suspected || self.decides_alone()
+    }
+
+    /// Returns whether the server is a primary, or a replaced one that must be fenced when it returns.
+    fn decides_alone(&self) -> bool {
+        self.role == Priority::Primary || self.schedule.is_suspected()
+    }
+
+    /// Tries a new connection, at once or when its turn comes, unless none is needed.
+    fn log_in_when_allowed(&mut self, now: Instant) {
+        if self.connections.is_healthy() || self.connections.is_logging_in() {
+            return;
         }
-        events
+        let is_retry = self.login_failed;
+        let is_important = if is_retry { self.decides_alone() } else { self.is_important() };
+        let queue = LoginQueue { is_important, is_retry };
+        if self.reserved_login.is_some_and(|(_, waiting_in)| waiting_in == queue) {
+            return;
+        }
+        match self.load.reserve_login(queue, now) {
+            at if at <= now => self.start_fresh(false, now),
+            at => self.reserved_login = Some((next_tick(at, TICK), queue)),
+        }
     }
 
     fn handle_command(&mut self, command: Command, now: Instant) {
         match command {
             Command::Urgent { timeout, reply } => {
-                if !self.fresh.iter().any(|fresh| fresh.urgent) {
-                    self.start_fresh(true);
+                if self.connections.urgent_seq().is_none() {
+                    self.start_fresh(true, now);
                 }
-                let seq = self.fresh.iter().filter(|f| f.urgent).map(|f| f.seq).max().unwrap_or(self.seq);
+                let seq = self.connections.urgent_seq().unwrap_or(self.seq);
                 self.start_on_persistent(now);
                 let why = format!("no answer within {} ms", timeout.as_millis());
                 let silence = Outcome::Silent(Silence { greeted: true, why });
                 let silent = self.event(seq, now, now + timeout, true, silence);
-                self.urgents.add(UrgentWaiter { deadline: now + timeout, seq, last: None, silent, reply });
+                let deadline = Deadline::new(now + timeout);
+                self.urgents.add(UrgentWaiter { deadline, seq, last: None, silent, reply });
             }
             Command::Reprobe => self.schedule.hurry(now),
             // An immediate probe would skip the inventory again, and the caller would repeat its request in a
@@ -240,103 +225,103 @@ impl Prober {
             Command::Settings(settings) => {
                 let previous_interval = self.schedule.redial_interval(now);
                 self.schedule.set(settings, now);
-                if self.schedule.redial_interval(now) < previous_interval && !self.fresh.is_empty() {
-                    self.abort_fresh();
-                    self.start_fresh(!self.urgents.is_empty());
+                self.share_dials(now);
+                if self.schedule.redial_interval(now) < previous_interval && self.connections.is_logging_in()
+                {
+                    self.connections.abort_fresh();
+                    self.start_fresh(!self.urgents.is_empty(), now);
+                }
+            }
+            Command::Priority(priority) => {
+                self.is_suspected = priority == Priority::Suspected;
+                if !self.is_suspected {
+                    self.role = priority;
+                }
+                if self.is_important() {
+                    self.schedule.stretch(1, now);
+                }
+                if self.reserved_login.is_some() {
+                    self.log_in_when_allowed(now);
                 }
             }
             Command::Discard => {
-                self.abort_fresh();
-                if let PersistentConnection::Busy { task, .. } = &self.connection {
-                    task.abort();
-                    self.connection = PersistentConnection::None;
-                }
+                self.connections.abort_all();
                 self.schedule.hurry(now);
             }
         }
     }
 
-    /// Starts a probe that is due, on the persistent connection if it is idle, and otherwise on a new one.
-    fn probe(&mut self, now: Instant) {
-        match &self.connection {
-            PersistentConnection::Idle(_) => self.start_on_persistent(now),
-            PersistentConnection::Busy { reported_silent: false, .. } => {}
-            PersistentConnection::Busy { .. } | PersistentConnection::None => {
-                if self.fresh.is_empty() {
-                    self.start_fresh(false);
-                }
-            }
+    /// Joins or leaves the servers that share the budget for fast dials, and adjusts the schedule to it.
+    fn share_dials(&mut self, now: Instant) {
+        if self.schedule.dials_fast(now) && !self.connections.is_healthy() {
+            let dialer = self.fast_dialer.get_or_insert_with(|| FastDialer::new(self.load.clone()));
+            self.schedule.share_dials(dialer.sharers());
+        } else if self.fast_dialer.take().is_some() {
+            self.schedule.share_dials(1);
         }
-        self.schedule.began(now);
     }
 
-    fn attempt(&mut self, inventory: bool) -> Attempt {
+    fn attempt(&mut self, inventory: bool, now: Instant) -> Attempt {
         self.seq += 1;
         Attempt {
             seq: self.seq,
-            address: self.target.address.clone(),
-            account: self.account.clone(),
-            node: self.node,
+            began: now,
             reader: self.reader.clone(),
             scope: self.sampler.scope(inventory),
             hung: self.hung.clone(),
-            redial_interval: self.schedule.redial_interval(Instant::now()),
         }
     }
 
     fn start_on_persistent(&mut self, now: Instant) {
-        match std::mem::replace(&mut self.connection, PersistentConnection::None) {
-            PersistentConnection::Idle(session) => {
-                let inventory = self.schedule.is_inventory_due(now);
-                let (attempt, id) = (self.attempt(inventory), session.id());
-                let task = attempt.start(AttemptConnection::Persistent(session), self.done.clone());
-                self.connection = PersistentConnection::Busy {
-                    seq: self.seq,
-                    id,
-                    began: now,
-                    reported_silent: false,
-                    task,
-                };
-            }
-            other => self.connection = other,
+        if self.connections.is_idle() {
+            let attempt = self.attempt(self.schedule.is_inventory_due(now), now);
+            self.connections.start_on_persistent(attempt);
         }
     }
 
-    fn abort_fresh(&mut self) {
-        for fresh in self.fresh.drain(..) {
-            fresh.task.abort();
+    fn start_fresh(&mut self, urgent: bool, now: Instant) {
+        let login = Login {
+            address: self.target.address.clone(),
+            account: self.account.clone(),
+            node: self.node,
+            redial_interval: self.schedule.redial_interval(now),
+            is_important: urgent || self.is_important(),
+        };
+        let attempt = self.attempt(false, now);
+        self.connections.start_fresh(attempt, login, urgent);
+        self.reserved_login = None;
+    }
+
+    fn on_closed(&mut self, why: String, now: Instant) -> ProbeEvent {
+        self.seq += 1;
+        let event = self.event(self.seq, now, now, false, Outcome::Closed(why));
+        self.reconnect(now);
+        event
+    }
+
+    /// Replaces the persistent connection without waiting for the interval, because the next response or
+    /// refusal decides the verdict.
+    fn reconnect(&mut self, now: Instant) {
+        self.login_failed = false;
+        // A running attempt began before the loss, and may already have reached a server that is gone.
+        if self.connections.urgent_seq().is_some() {
+            self.start_fresh(false, now);
         }
+        self.log_in_when_allowed(now);
+        self.schedule.began(now);
     }
 
-    fn start_fresh(&mut self, urgent: bool) {
-        let attempt = self.attempt(false);
-        let task = attempt.start(AttemptConnection::Fresh, self.done.clone());
-        self.fresh.push(FreshAttempt { seq: self.seq, urgent, task });
-    }
-
-    fn finish(&mut self, finished: Finished, now: Instant, events: &mut Vec<ProbeEvent>) {
-        let Finished { seq, fresh, inventory, began, ended, result, session, reader, hung, not_hung } =
-            finished;
+    fn finish(&mut self, finished: Finished, now: Instant) -> ProbeEvent {
+        let Finished { attempt, fresh, ended, result, session, hung, not_hung } = finished;
         self.hung.remove(&not_hung);
         hung.into_iter().for_each(|id| self.hung.add(id));
-        let is_current = match fresh {
-            true => self.fresh.iter().any(|f| f.seq == seq),
-            false => matches!(self.connection, PersistentConnection::Busy { seq: held, .. } if held == seq),
-        };
-        if !is_current {
-            // The attempt was discarded while its result was in the queue.
-            return;
-        }
-        self.fresh.retain(|f| f.seq != seq);
         let answered = result.is_ok();
-        if answered {
-            self.reader = reader;
-            if inventory {
-                self.schedule.inventoried(now);
-            }
-        }
         let outcome = match result {
             Ok(reading) => {
+                self.reader = attempt.reader;
+                if attempt.scope.inventory {
+                    self.schedule.inventoried(now);
+                }
                 self.sampler.record(&reading);
                 let Reading { facts, lacking, commits } = reading;
                 Outcome::Answered { facts: Box::new(facts), lacking, commits }
@@ -347,56 +332,25 @@ impl Prober {
             Outcome::Closed(_) if fresh => self.schedule.reset(!self.urgents.is_empty(), now),
             _ => self.schedule.not_reset(),
         }
-        let lost_held = !fresh && session.is_none();
-        self.keep(session, fresh);
-        events.push(self.event(seq, began, ended, fresh, outcome));
-        if lost_held && self.fresh.is_empty() {
-            self.start_fresh(false);
-            self.schedule.began(now);
-        } else if !answered
-            && self.fresh.is_empty()
-            && !matches!(self.connection, PersistentConnection::Idle(_))
-        {
-            self.schedule.failed(now);
+        self.login_failed = fresh && session.is_none();
+        let lost_persistent = !fresh && session.is_none();
+        session.into_iter().for_each(|session| self.connections.keep(session, fresh));
+        self.share_dials(now);
+        if !self.connections.is_logging_in() {
+            if lost_persistent {
+                self.reconnect(now);
+            } else if !answered && !self.connections.is_idle() {
+                self.schedule.failed(now);
+            }
         }
-    }
-
-    /// Keeps one connection: the persistent one if it is healthy, and otherwise the new one.
-    fn keep(&mut self, session: Option<Session>, fresh: bool) {
-        let Some(session) = session else {
-            if !fresh {
-                self.connection = PersistentConnection::None;
-            }
-            return;
-        };
-        match (&self.connection, fresh) {
-            (
-                PersistentConnection::Idle(_) | PersistentConnection::Busy { reported_silent: false, .. },
-                true,
-            ) => {
-                tokio::spawn(session.close());
-            }
-            (PersistentConnection::Busy { task, .. }, true) => {
-                task.abort();
-                self.connection = PersistentConnection::Idle(session);
-            }
-            _ => self.connection = PersistentConnection::Idle(session),
-        }
+        self.event(attempt.seq, attempt.began, ended, fresh, outcome)
     }
 
     /// Returns a `Silent` event if the probe on the persistent connection has just become overdue.
     fn silence(&mut self, now: Instant) -> Option<ProbeEvent> {
-        let PersistentConnection::Busy { seq, id, began, reported_silent: told_silent, .. } =
-            &mut self.connection
-        else {
-            return None;
-        };
-        if *told_silent || now < *began + SILENT_AFTER {
-            return None;
-        }
-        *told_silent = true;
-        id.iter().for_each(|id| self.hung.add(*id));
-        let (seq, began) = (*seq, *began);
+        let probe = self.connections.take_silence(now)?;
+        let (seq, began) = (probe.seq, probe.began);
+        probe.id.into_iter().for_each(|id| self.hung.add(id));
         self.schedule.hurry(now);
         let why = format!("no answer within {} ms", SILENT_AFTER.as_millis());
         Some(self.event(seq, began, now, false, Outcome::Silent(Silence { greeted: true, why })))

@@ -18,6 +18,8 @@ const SUSPECTED_INTERVAL: Duration = Duration::from_millis(50);
 const SUSPECTED_INTERVAL_LATER: Duration = Duration::from_secs(1);
 /// How long a suspected server is probed at the fast interval.
 const SUSPECTED_FOR: Duration = Duration::from_secs(600);
+/// The number of servers that can be probed at the fast interval. More of them share as many attempts.
+const SUSPECTED_SERVERS_MAX: u32 = 20;
 
 /// The schedule of one prober.
 pub struct ProbeSchedule {
@@ -28,9 +30,16 @@ pub struct ProbeSchedule {
     /// When to retry after a connection reset. `resets` counts the consecutive resets.
     retry: Option<Instant>,
     resets: u32,
-    /// A one-time offset between the first and second probe, which spreads a node's probers over the
-    /// interval.
-    spread: Option<u64>,
+    /// A number that differs between servers. One-time offsets are derived from it, which spread a node's
+    /// probers over their intervals.
+    spread: u64,
+    offsets_probe: bool,
+    offsets_inventory: bool,
+    /// The factor by which the interval is stretched, and the factor that the last probe was scheduled with.
+    stretch: u32,
+    scheduled_stretch: u32,
+    /// The factor by which the fast interval is slowed, because other servers share it.
+    dial_slowdown: u32,
 }
 
 impl ProbeSchedule {
@@ -44,8 +53,41 @@ impl ProbeSchedule {
             inventory_due: now,
             retry: None,
             resets: 0,
-            spread: Some(spread),
+            spread,
+            offsets_probe: true,
+            offsets_inventory: false,
+            stretch: 1,
+            scheduled_stretch: 1,
+            dial_slowdown: 1,
         }
+    }
+
+    /// Brings the second inventory forward by a part of its interval, so that the inventories of servers that
+    /// were first probed together do not stay together.
+    pub(super) fn spreading_inventories(self) -> Self {
+        Self { offsets_inventory: true, ..self }
+    }
+
+    /// Sets the factor by which the interval is stretched. A return to the normal interval takes effect at once.
+    pub(super) fn stretch(&mut self, factor: u32, now: Instant) {
+        self.stretch = factor;
+        if factor == 1 && std::mem::replace(&mut self.scheduled_stretch, 1) > 1 {
+            self.due = self.due.min(now + self.settings.interval);
+        }
+    }
+
+    /// Sets how many servers share the budget for attempts at the fast interval.
+    pub(super) fn share_dials(&mut self, sharers: u32) {
+        self.dial_slowdown = sharers.div_ceil(SUSPECTED_SERVERS_MAX).max(1);
+    }
+
+    pub(super) fn is_suspected(&self) -> bool {
+        self.suspected_since.is_some()
+    }
+
+    /// Returns whether failed attempts are repeated at the fast interval.
+    pub(super) fn dials_fast(&self, now: Instant) -> bool {
+        self.suspected_since.is_some_and(|since| now.duration_since(since) < SUSPECTED_FOR)
     }
 
     /// Applies new settings. Shorter intervals take effect at once.
@@ -98,14 +140,23 @@ impl ProbeSchedule {
             None => now.saturating_duration_since(self.due).as_micros() % micros,
             Some(_) => 0,
         };
-        let offset = self.spread.take().map_or(0, |spread| u128::from(spread) % micros);
+        let offset =
+            if std::mem::take(&mut self.offsets_probe) { u128::from(self.spread) % micros } else { 0 };
+        // When the factor changes, servers skip different numbers of intervals, which keeps the load even.
+        let intervals = match std::mem::replace(&mut self.scheduled_stretch, self.stretch) == self.stretch {
+            true => self.stretch,
+            false => 1 + (self.spread >> 32) as u32 % self.stretch,
+        };
         let moved = |by: u128| Duration::from_micros(u64::try_from(by).unwrap_or(u64::MAX));
-        self.due = now + interval + moved(offset) - moved(late);
+        self.due = now + interval * intervals + moved(offset) - moved(late);
     }
 
     /// Records that an inventory was read.
     pub fn inventoried(&mut self, now: Instant) {
-        self.inventory_due = now + self.settings.inventory_interval;
+        let interval = self.settings.inventory_interval;
+        let early_percent =
+            if std::mem::take(&mut self.offsets_inventory) { (self.spread >> 16) % 80 } else { 0 };
+        self.inventory_due = now + (interval - interval / 100 * early_percent as u32);
     }
 
     /// Records that an attempt failed and there is no connection, and schedules the next attempt.
@@ -138,8 +189,8 @@ impl ProbeSchedule {
     /// Returns the interval between parallel connection attempts. It is short for a suspected server, so that
     /// the end of a partition is noticed at once.
     pub fn redial_interval(&self, now: Instant) -> Duration {
-        match self.retry_delay(now) == SUSPECTED_INTERVAL {
-            true => REDIAL_INTERVAL_FAST,
+        match self.dials_fast(now) {
+            true => (REDIAL_INTERVAL_FAST * self.dial_slowdown).min(REDIAL_INTERVAL),
             false => REDIAL_INTERVAL,
         }
     }
@@ -148,7 +199,9 @@ impl ProbeSchedule {
     fn retry_delay(&self, now: Instant) -> Duration {
         match self.suspected_since {
             None => self.settings.interval,
-            Some(since) if now.duration_since(since) < SUSPECTED_FOR => SUSPECTED_INTERVAL,
+            Some(_) if self.dials_fast(now) => {
+                (SUSPECTED_INTERVAL * self.dial_slowdown).min(SUSPECTED_INTERVAL_LATER)
+            }
             Some(_) => SUSPECTED_INTERVAL_LATER,
         }
     }
@@ -216,6 +269,36 @@ mod tests {
         assert_eq!(pace.next(), late + 2000 * MS);
         pace.set(settings(Mode::Steady), late + 1100 * MS);
         assert_eq!(pace.next(), late + 1350 * MS);
+    }
+
+    #[test]
+    fn many_replaced_servers_share_their_attempts_and_a_few_do_not() {
+        let t = Instant::now();
+        for (sharers, delay, redial) in [(1, 50, 40), (20, 50, 40), (100, 250, 200), (2_000, 1_000, 250)] {
+            let slow = ProbeSettings { interval: 5_000 * MS, ..settings(Mode::Suspected) };
+            let mut pace = ProbeSchedule::new(slow, 0, t);
+            pace.share_dials(sharers);
+            pace.began(t);
+            pace.failed(t);
+            assert_eq!((pace.next(), pace.redial_interval(t)), (t + delay * MS, redial * MS), "{sharers}");
+        }
+    }
+
+    #[test]
+    fn stretched_probes_stay_evenly_spread_and_return_at_once() {
+        let t = Instant::now();
+        for (server, first) in [(0, 250), (1, 500), (2, 750)] {
+            // The low part cancels the offset of the second probe.
+            let spread = (server << 32) + 250_000 - (server << 32) % 250_000;
+            let mut pace = ProbeSchedule::new(settings(Mode::Steady), spread, t);
+            pace.stretch(3, t);
+            pace.began(t);
+            assert_eq!(pace.next(), t + first * MS);
+            pace.began(t + first * MS);
+            assert_eq!(pace.next(), t + (first + 750) * MS);
+            pace.stretch(1, t + first * MS);
+            assert_eq!(pace.next(), t + (first + 250) * MS);
+        }
     }
 
     #[test]

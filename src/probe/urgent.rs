@@ -4,11 +4,12 @@ use tokio::time::Instant;
 
 use tokio::sync::oneshot;
 
-use super::ProbeEvent;
+use super::{Outcome, ProbeEvent};
+use crate::session::Deadline;
 
 /// One caller that waits for an urgent probe.
 pub(super) struct UrgentWaiter {
-    pub(super) deadline: Instant,
+    pub(super) deadline: Deadline,
     /// The attempt that was started for this caller. A refusal from an earlier attempt does not count.
     pub(super) seq: u64,
     /// The latest inconclusive event.
@@ -33,7 +34,7 @@ impl UrgentWaiters {
 
     /// Returns the earliest deadline.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        self.0.iter().map(|urgent| urgent.deadline).min()
+        self.0.iter().map(|urgent| urgent.deadline.at()).min()
     }
 
     /// Sends the event to each caller for which it is conclusive.
@@ -45,7 +46,10 @@ impl UrgentWaiters {
                 let _ = urgent.reply.send(event.clone());
                 continue;
             }
-            if event.seq >= urgent.seq {
+            // Silence proves nothing if this node could not try a new connection.
+            let was_exhausted =
+                urgent.last.as_ref().is_some_and(|last| matches!(last.outcome, Outcome::Exhausted(_)));
+            if event.seq >= urgent.seq && !was_exhausted {
                 urgent.last = Some(event.clone());
             }
             self.0.push(urgent);
@@ -54,8 +58,8 @@ impl UrgentWaiters {
 
     /// Replies to the callers whose deadline has passed.
     pub(super) fn expire(&mut self, now: Instant) {
-        for urgent in std::mem::take(&mut self.0) {
-            if urgent.deadline <= now {
+        for mut urgent in std::mem::take(&mut self.0) {
+            if urgent.deadline.has_expired(now, None) {
                 let _ = urgent.reply.send(urgent.last.unwrap_or(urgent.silent));
             } else {
                 self.0.push(urgent);

@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 use super::{
     Account, Purpose, ResultSet, Row, Session, SessionError, SessionOptions, Tls,
+    dial::LOGIN_TIMEOUT,
     rows::{literal, normalize_name},
-    transport::LOGIN_TIMEOUT,
 };
 use crate::model::{
     access::{

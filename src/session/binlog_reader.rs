@@ -58,57 +58,58 @@ impl Session {
         // Each reader needs its own id, because a server disconnects a replica when another one connects with
         // the same id.
         let number = READER_SERVER_ID_BASE + self.id().unwrap_or_default() % 60_000;
-        let Some(conn) = self.conn.take() else {
-            return Err(SessionError::Closed("by this node".to_owned()));
-        };
         let request = BinlogStreamRequest::new(number);
         let request = request.with_non_blocking().with_filename(file.as_bytes()).with_pos(4);
         let request = match self.flavor() {
             Flavor::MySql => request.with_gtid().with_gtid_set(sids(&executed.subtract(wanted))),
             Flavor::MariaDb => request,
         };
-        let timed_out = |_| SessionError::Silent { awaited: "binlog", after: timeout };
-        let mut stream = timeout_at(deadline, conn.get_binlog_stream(request)).await.map_err(timed_out)??;
-        let (mut found, mut is_wanted): (Vec<BinlogTransaction>, bool) = (Vec::new(), false);
-        while let Some(event) = timeout_at(deadline, stream.next()).await.map_err(timed_out)? {
-            let event = event?;
-            let (header, data) = (event.header(), event.data());
-            if header.event_type_raw() == ROTATE {
-                // The name follows the position, and may itself be followed by a checksum.
-                let name = data.get(8..).unwrap_or_default();
-                let known = files.iter().rev().find(|file| name.starts_with(file.as_bytes()));
-                binlog = known.cloned().unwrap_or_default();
-            }
-            let gtid = match header.event_type_raw() {
-                TAGGED_GTID => Some(tagged_gtid(&event)?),
-                other => event_gtid(other, header.server_id(), data),
-            };
-            if let Some(gtid) = gtid {
-                let name = GtidSet::parse(self.flavor(), &gtid).ok();
-                is_wanted = name.is_some_and(|name| wanted.contains(&name) && !skipped.contains(&name));
-                if is_wanted && found.len() == TRANSACTIONS_MAX {
-                    break;
-                }
-                let (at_s, server_id) = (header.timestamp(), header.server_id());
-                found.extend(is_wanted.then(|| BinlogTransaction {
-                    gtid,
-                    binlog: binlog.clone(),
-                    at_s,
-                    server_id,
-                    ..BinlogTransaction::default()
-                }));
-                continue;
-            }
-            let Some(transaction) = found.last_mut().filter(|_| is_wanted) else { continue };
-            match header.event_type_raw() {
-                TABLE_MAP => transaction.tables.extend(table(data)),
-                QUERY => take_query(transaction, data),
-                _ => {}
-            }
-        }
+        let flavor = self.flavor();
         // The session cannot be used after a binlog dump.
-        self.transport.abort();
-        Ok(found)
+        self.consume(|conn| async move {
+            let timed_out = |_| SessionError::Silent { awaited: "binlog", after: timeout };
+            let mut stream =
+                timeout_at(deadline, conn.get_binlog_stream(request)).await.map_err(timed_out)??;
+            let (mut found, mut is_wanted): (Vec<BinlogTransaction>, bool) = (Vec::new(), false);
+            while let Some(event) = timeout_at(deadline, stream.next()).await.map_err(timed_out)? {
+                let event = event?;
+                let (header, data) = (event.header(), event.data());
+                if header.event_type_raw() == ROTATE {
+                    // The name follows the position, and may itself be followed by a checksum.
+                    let name = data.get(8..).unwrap_or_default();
+                    let known = files.iter().rev().find(|file| name.starts_with(file.as_bytes()));
+                    binlog = known.cloned().unwrap_or_default();
+                }
+                let gtid = match header.event_type_raw() {
+                    TAGGED_GTID => Some(tagged_gtid(&event)?),
+                    other => event_gtid(other, header.server_id(), data),
+                };
+                if let Some(gtid) = gtid {
+                    let name = GtidSet::parse(flavor, &gtid).ok();
+                    is_wanted = name.is_some_and(|name| wanted.contains(&name) && !skipped.contains(&name));
+                    if is_wanted && found.len() == TRANSACTIONS_MAX {
+                        break;
+                    }
+                    let (at_s, server_id) = (header.timestamp(), header.server_id());
+                    found.extend(is_wanted.then(|| BinlogTransaction {
+                        gtid,
+                        binlog: binlog.clone(),
+                        at_s,
+                        server_id,
+                        ..BinlogTransaction::default()
+                    }));
+                    continue;
+                }
+                let Some(transaction) = found.last_mut().filter(|_| is_wanted) else { continue };
+                match header.event_type_raw() {
+                    TABLE_MAP => transaction.tables.extend(table(data)),
+                    QUERY => take_query(transaction, data),
+                    _ => {}
+                }
+            }
+            Ok(found)
+        })
+        .await
     }
 
     /// Returns the names of the binlogs, oldest first.

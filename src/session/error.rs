@@ -138,6 +138,17 @@ impl SessionError {
         }
     }
 
+    /// Returns the error for data that must not be accepted. `what` completes "the server sent".
+    pub(super) fn from_violation(what: String) -> Self {
+        Self::Protocol(format!("the server sent {what}"))
+    }
+
+    /// Classifies an error on a connection that was established.
+    pub(super) fn from_open_socket(error: &io::Error) -> Self {
+        Resource::lacking_in(error).map_or_else(|| Self::Closed(error.to_string()), Resource::ran_out)
+    }
+
+    /// Classifies an error while connecting.
     pub(super) fn from_io(error: &io::Error) -> Self {
         use io::ErrorKind::{
             BrokenPipe, ConnectionAborted, ConnectionRefused, ConnectionReset, UnexpectedEof,
@@ -160,15 +171,11 @@ impl From<Error> for SessionError {
         match error {
             Error::Server(ServerError { code, message, state }) => Self::from_server(code, &state, &message),
             Error::Io(IoError::Io(error)) if error.kind() == io::ErrorKind::InvalidData => {
-                // rustls reports a failed handshake as invalid data of the stream under it.
-                Self::Tls(error.to_string())
+                Self::Protocol(sanitize_text(&error.to_string(), MESSAGE_MAX))
             }
-            Error::Io(IoError::Io(error)) => Self::Closed(error.to_string()),
+            Error::Io(IoError::Io(error)) => Self::from_open_socket(&error),
             Error::Io(IoError::Tls(error)) => Self::Tls(format!("{error}")),
             Error::Driver(DriverError::ConnectionClosed) => Self::Closed("end of stream".to_owned()),
-            Error::Driver(DriverError::NoClientSslFlagFromServer) => {
-                Self::Tls("the server offers no TLS, but this node's configuration requires it".to_owned())
-            }
             Error::Driver(DriverError::UnknownAuthPlugin { name }) => Self::AccessDenied {
                 code: 2059,
                 message: format!(

@@ -7,11 +7,13 @@ pub(crate) mod inventory;
 mod parse;
 mod recorded;
 mod replication_group;
+mod statements;
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
+use self::statements::Statements;
 use super::{
     MissingGrant, ResultSet, Session, SessionError,
     dialect::{PROFILE_QUERY, Part, Profile},
@@ -58,9 +60,9 @@ pub enum ReadError {
 /// needs only one round trip after its login.
 #[derive(Debug, Clone, Default)]
 pub struct FactsReader {
-    profile: Option<Profile>,
+    statements: Option<Arc<Statements>>,
     lacking: Vec<MissingGrant>,
-    user: String,
+    user: Arc<str>,
 }
 
 /// Returns whether the error (an unknown system variable or table) shows that the cached profile is outdated.
@@ -71,12 +73,12 @@ fn profile_is_stale(error: &SessionError) -> bool {
 impl FactsReader {
     /// Creates a reader for sessions of `user`, whose name appears in suggested `GRANT` statements.
     pub fn new(user: impl Into<String>) -> Self {
-        Self { user: user.into(), ..Self::default() }
+        Self { user: user.into().into(), ..Self::default() }
     }
 
     /// Returns the server's profile, if it has been read.
     pub(crate) fn profile(&self) -> Option<&Profile> {
-        self.profile.as_ref()
+        self.statements.as_ref().map(|statements| &statements.profile)
     }
 
     /// Reads the server's profile, unless one is cached for its version.
@@ -87,13 +89,14 @@ impl FactsReader {
     ) -> Result<(), SessionError> {
         let is_current = |p: &Profile| p.flavor == session.flavor() && &p.version == session.version();
         if session.version().is_binlog_server() {
-            self.profile =
-                Some(Profile::new(session.flavor(), session.version().clone(), &ResultSet::default()));
-        } else if !self.profile.as_ref().is_some_and(is_current) {
+            let profile = Profile::new(session.flavor(), session.version().clone(), &ResultSet::default());
+            self.statements = Some(Statements::shared(profile));
+        } else if !self.profile().is_some_and(is_current) {
             let sets = session.run(PROFILE_QUERY, timeout).await?;
             let no_result = || SessionError::Protocol("the server returned no result".to_owned());
             let result = sets.into_iter().next().ok_or_else(no_result)?;
-            self.profile = Some(Profile::new(session.flavor(), session.version().clone(), &result));
+            let profile = Profile::new(session.flavor(), session.version().clone(), &result);
+            self.statements = Some(Statements::shared(profile));
             self.lacking.clear();
         }
         Ok(())
@@ -101,24 +104,23 @@ impl FactsReader {
 
     /// Discards the cached profile, so that the next reading fetches it again.
     pub fn forget(&mut self) {
-        self.profile = None;
+        self.statements = None;
     }
 
     /// Returns the statements of a light reading, to append to other statements in one round trip. Empty
     /// before [`Self::prepare`].
     pub(crate) fn sql(&self, brief: bool) -> String {
-        let Some(profile) = &self.profile else { return String::new() };
-        join(&profile.statements_after_step(brief))
+        self.statements.as_ref().map(|all| all.after_step(brief).sql.clone()).unwrap_or_default()
     }
 
     /// Parses the results of [`Self::sql`].
     pub(crate) fn parse(&self, sets: &[ResultSet], brief: bool) -> Result<ServerFacts, SessionError> {
-        let Some(profile) = &self.profile else {
+        let Some(statements) = &self.statements else {
             return Err(SessionError::Protocol(
                 "the server's capabilities have not been read yet".to_owned(),
             ));
         };
-        parse::facts(profile, &profile.statements_after_step(brief), sets)
+        parse::facts(&statements.profile, &statements.after_step(brief).parts, sets)
     }
 
     /// Reads the facts, including a full inventory if requested. This takes one round trip if the profile is
@@ -140,7 +142,7 @@ impl FactsReader {
         timeout: Duration,
     ) -> Result<Reading, ReadError> {
         if session.version().is_binlog_server() {
-            let facts = binlog_server::read(session, timeout).await?;
+            let facts = Box::pin(binlog_server::read(session, timeout)).await?;
             return Ok(Reading { facts, lacking: Vec::new(), commits: None });
         }
         let deadline = Instant::now() + timeout;
@@ -152,16 +154,14 @@ impl FactsReader {
         }
         loop {
             self.prepare(session, remaining()).await?;
-            let Some(profile) = &mut self.profile else { continue };
-            let mut statements = profile.statements(scope.inventory);
-            if scope.commits {
-                statements.extend(commits::statements(profile, scope.transaction_sizes));
-            }
-            let response = session.run_all(&join(&statements), remaining()).await?;
+            let Some(all) = self.statements.clone() else { continue };
+            let (profile, batch) = (&all.profile, all.probe(scope));
+            let statements = &batch.parts;
+            let response = session.run_all(&batch.sql, remaining()).await?;
             let Some(error) = response.error else {
-                let facts = parse::facts(profile, &statements, &response.sets)?;
+                let facts = parse::facts(profile, statements, &response.sets)?;
                 let commits =
-                    commits::read(&parse::PartResults::new(profile.flavor, &statements, &response.sets));
+                    commits::read(&parse::PartResults::new(profile.flavor, statements, &response.sets));
                 return Ok(Reading { facts, lacking: self.lacking.clone(), commits });
             };
             let Some((part, sql)) = statements.get(response.sets.len()) else { return Err(error.into()) };
@@ -169,31 +169,27 @@ impl FactsReader {
                 // These failures do not mean that the server is unhealthy. An operator may have deleted the
                 // oldest binlog file manually, and MariaDB cannot list events if its event tables are
                 // outdated.
-                profile.skipped.push(*part);
+                self.statements = Some(all.without(&[*part]));
             } else if matches!(part, Part::Commits | Part::Transactions) {
                 // The facts do not depend on these, and the inventory reports a missing PROCESS privilege.
-                profile.skipped.push(*part);
+                self.statements = Some(all.without(&[*part]));
             } else if lacks_privilege(&error) {
                 let missing = MissingGrant::new(profile.flavor, *part, sql, &error, &self.user);
                 if matches!(part, Part::Variables | Part::Status | Part::Channels) {
                     // An unsupported version may not know the privilege.
                     return Err(session.unsupported().map_or(missing.into(), ReadError::from));
                 }
-                profile.skipped.push(*part);
-                if *part == Part::MayProcess {
-                    profile.skipped.push(Part::DumpThreads);
-                }
+                self.statements = Some(match part {
+                    Part::MayProcess => all.without(&[*part, Part::DumpThreads]),
+                    _ => all.without(&[*part]),
+                });
                 self.lacking.push(missing);
             } else if profile_is_stale(&error) && !renewed {
                 renewed = true;
-                self.profile = None;
+                self.forget();
             } else {
                 return Err(session.unsupported().unwrap_or(error).into());
             }
         }
     }
-}
-
-fn join(statements: &[(Part, String)]) -> String {
-    statements.iter().map(|(_, sql)| sql.as_str()).collect::<Vec<_>>().join("; ")
 }

@@ -6,7 +6,7 @@ use crate::model::server::{Flavor, Version, is_binlog_server_version};
 use super::SessionError;
 
 /// The longest valid greeting. Those of MySQL 9.7 and MariaDB 10.11 have about 100 bytes.
-pub(super) const GREETING_MAX: usize = 1024;
+const GREETING_MAX: usize = 1024;
 
 /// The error for MaxScale. Behind a proxy, each connection may reach a different server. Binlog routers
 /// before 2.5 send the same version string, and use a different protocol.

@@ -1,10 +1,14 @@
 //! Validates the data that a server sends, before it reaches the driver. The driver trusts its input, and
 //! some inputs would abort the process or block a thread for minutes (mysql_async 0.37, mysql_common 0.37).
-//! The guard limits the size of each response. On unencrypted connections it also checks the start of each
-//! packet.
+//! The guard limits the size of each response, and checks the start of each packet.
+
+use super::SessionError;
 
 /// The largest response: two GTID sets of the maximum packet size.
-pub(super) const RESPONSE_BYTES_MAX: u64 = 32 << 20;
+const RESPONSE_BYTES_MAX: u64 = 32 << 20;
+/// The maximum total of rows and result sets in one response. A process list has at most 100,000 rows
+/// (`max_connections`).
+pub(super) const ROWS_MAX: usize = 200_000;
 /// The maximum number of columns in a result set (MySQL 8.4 manual, 10.4.7). The driver allocates memory for
 /// the announced number, and a failed allocation aborts the process.
 const COLUMNS_MAX: u64 = 4_096;
@@ -15,16 +19,14 @@ const PARSEC_FACTOR_MAX: u8 = 8;
 /// marker before its OK.
 const LOGIN_PACKETS_MAX: u8 = 2;
 /// The payload length of a packet that continues in the next one.
-const FULL: usize = 0xff_ffff;
+pub(super) const FULL: usize = 0xff_ffff;
 /// How much of each packet is inspected: the header, and enough payload for a column count or the start of
 /// parsec's salt packet.
 const PREFIX_MAX: usize = 4 + 9;
 
-/// Tracks the data that the server sends on one connection, from its first byte.
+/// Tracks the data that the server sends on one connection, after its greeting.
 #[derive(Debug, Default)]
 pub(super) struct Guard {
-    /// Whether the connection is unencrypted.
-    plain: bool,
     /// The bytes received since the driver last sent anything.
     response_bytes: u64,
     /// The first bytes of the current packet.
@@ -38,8 +40,8 @@ pub(super) struct Guard {
 }
 
 impl Guard {
-    pub(super) fn new(plain: bool) -> Self {
-        Self { plain, login_packets_left: LOGIN_PACKETS_MAX, ..Self::default() }
+    pub(super) fn new() -> Self {
+        Self { login_packets_left: LOGIN_PACKETS_MAX, ..Self::default() }
     }
 
     /// Records that the driver has sent data, so the next bytes begin a new response.
@@ -51,10 +53,8 @@ impl Guard {
     /// set once they are responses to statements.
     pub(super) fn inspect(&mut self, bytes: &[u8], logged_in: bool) -> Result<(), String> {
         self.response_bytes = self.response_bytes.saturating_add(bytes.len() as u64);
-        if self.response_bytes > RESPONSE_BYTES_MAX {
-            return Err(format!("a response longer than {} MiB", RESPONSE_BYTES_MAX >> 20));
-        }
-        if self.plain { self.packets(bytes, logged_in) } else { Ok(()) }
+        check_response_size(self.response_bytes)?;
+        self.packets(bytes, logged_in)
     }
 
     fn packets(&mut self, mut bytes: &[u8], logged_in: bool) -> Result<(), String> {
@@ -110,6 +110,24 @@ impl Guard {
     }
 }
 
+pub(super) fn check_response_size(bytes: u64) -> Result<(), String> {
+    match bytes > RESPONSE_BYTES_MAX {
+        true => Err(format!("a response longer than {} MiB", RESPONSE_BYTES_MAX >> 20)),
+        false => Ok(()),
+    }
+}
+
+pub(super) fn check_column_count(columns: u64) -> Result<(), String> {
+    match columns > COLUMNS_MAX {
+        true => Err(format!("a result set of {columns} columns")),
+        false => Ok(()),
+    }
+}
+
+pub(super) fn too_many_rows() -> SessionError {
+    SessionError::from_violation(format!("more than {ROWS_MAX} rows"))
+}
+
 /// Checks the start of a packet, including its header.
 fn check(prefix: &[u8], logged_in: bool) -> Result<(), String> {
     let (header, payload) = prefix.split_at(prefix.len().min(4));
@@ -117,11 +135,7 @@ fn check(prefix: &[u8], logged_in: bool) -> Result<(), String> {
         // An eight-byte column count. The packet that ends a result set starts with the same byte but is
         // shorter.
         (true, [0xfe, number @ ..]) if number.len() == 8 => {
-            let columns = number.iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
-            match columns > COLUMNS_MAX {
-                true => Err(format!("a result set of {columns} columns")),
-                false => Ok(()),
-            }
+            check_column_count(number.iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte)))
         }
         (false, [0x01, b'P', factor, ..]) if header[..3] == [21, 0, 0] => parsec(*factor),
         (false, [b'P', factor, ..]) if header[..3] == [20, 0, 0] => parsec(*factor),
@@ -153,7 +167,7 @@ mod tests {
     /// Passes the bytes through a guard, and asserts that the result does not depend on how they are split.
     fn guard_result(bytes: &[u8], logged_in: bool) -> Result<(), String> {
         let whole = |step: usize| {
-            let mut guard = Guard::new(true);
+            let mut guard = Guard::new();
             bytes.chunks(step).try_for_each(|chunk| guard.inspect(chunk, logged_in))
         };
         let first = whole(1);
@@ -206,7 +220,7 @@ mod tests {
             let bytes = end.iter().flat_map(|packet| packet.iter().copied()).collect::<Vec<_>>();
             assert_eq!(guard_result(&bytes, false), Ok(()));
         }
-        let mut guard = Guard::new(true);
+        let mut guard = Guard::new();
         for turn in [&greeting, &columns(9), &ok] {
             assert_eq!(guard.inspect(turn, false), Ok(()));
             guard.on_request();
@@ -228,7 +242,7 @@ mod tests {
         }
         bytes.extend_from_slice(&columns(4_096));
         assert_eq!(guard_result(&bytes, true), Ok(()));
-        let mut guard = Guard::new(true);
+        let mut guard = Guard::new();
         let full = [&[0xff, 0xff, 0xff, 1][..], &vec![b'x'; FULL], &[0, 0, 0, 2], &row_after()].concat();
         assert_eq!(guard.inspect(&full, true), Ok(()), "an empty packet may end a full one");
     }
@@ -239,8 +253,8 @@ mod tests {
 
     #[test]
     fn the_response_size_is_limited() {
-        let mut guard = Guard::new(false);
-        let much = vec![0; RESPONSE_BYTES_MAX as usize];
+        let mut guard = Guard::new();
+        let much = packet(&vec![b'x'; (1 << 20) - 4]).repeat(32);
         assert_eq!(guard.inspect(&much, true), Ok(()));
         assert!(guard.inspect(&[0], true).unwrap_err().contains("32 MiB"));
         guard.on_request();

@@ -108,6 +108,11 @@ impl FileUsage {
         self.used + self.reserve() < self.limit
     }
 
+    /// Returns whether sessions that are no longer needed can stay open for a while.
+    pub(crate) fn is_ample(self) -> bool {
+        self.used + self.reserve() * 2 < self.limit
+    }
+
     /// Returns whether a probe on which a failover may depend can open another session. Such probes may use a
     /// quarter of the reserve.
     pub(crate) fn has_room_for_failover(self) -> bool {

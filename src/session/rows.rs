@@ -1,5 +1,7 @@
 //! Result sets with text values and normalized column names, and helpers that quote values for statements.
 
+use std::sync::Arc;
+
 use mysql_async::{Column, Value};
 
 use crate::model::{
@@ -11,7 +13,7 @@ use crate::model::{
 /// `master` and `replica` for `slave`.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ResultSet {
-    columns: Vec<String>,
+    columns: Arc<[String]>,
     rows: Vec<Vec<Option<String>>>,
 }
 
@@ -31,6 +33,17 @@ impl ResultSet {
     /// Creates a result set from column names as the server spells them.
     pub fn new(columns: Vec<String>, rows: Vec<Vec<Option<String>>>) -> Self {
         Self { columns: columns.iter().map(|name| normalize_name(name)).collect(), rows }
+    }
+
+    /// Creates a result set from column names that are already normalized.
+    pub(super) fn with_columns(columns: Arc<[String]>, rows: Vec<Vec<Option<String>>>) -> Self {
+        Self { columns, rows }
+    }
+
+    /// Returns the number of columns.
+    #[cfg(test)]
+    pub(super) fn width(&self) -> usize {
+        self.columns.len()
     }
 
     pub(super) fn from_driver(columns: &[Column], rows: Vec<mysql_async::Row>) -> Self {
@@ -116,10 +129,10 @@ impl<'a> Row<'a> {
 }
 
 pub(super) fn switch(text: &str) -> Option<bool> {
-    match text.trim().to_ascii_uppercase().as_str() {
-        "1" | "ON" | "YES" | "TRUE" => Some(true),
-        "0" | "OFF" | "NO" | "FALSE" => Some(false),
-        _ => None,
+    let is_any = |words: [&str; 4]| words.iter().any(|word| text.trim().eq_ignore_ascii_case(word));
+    match is_any(["1", "ON", "YES", "TRUE"]) {
+        true => Some(true),
+        false => is_any(["0", "OFF", "NO", "FALSE"]).then_some(false),
     }
 }
 

@@ -10,8 +10,10 @@ use crate::{
         lag::{LagReading, LagSource},
         text::sanitize_text,
     },
-    probe::{Outcome, ProbeEvent, ProbeTarget},
-    session::{Account, Purpose, ResultSet, Session, SessionError, SessionOptions},
+    probe::{Outcome, ProbeEvent, ProbeLoad, ProbeTarget},
+    session::{
+        Account, FileUsage, Purpose, Resource, ResultSet, Session, SessionError, SessionOptions, next_tick,
+    },
 };
 
 /// Interval from the end of one reading to the start of the next.
@@ -20,6 +22,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval after a failed reading.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// Readings start on multiples of this interval, so that many share one wakeup of the thread.
+const TICK: Duration = Duration::from_millis(10);
 /// Maximum length of a stored error message.
 const MAX_ERROR_LENGTH: usize = 200;
 
@@ -35,6 +39,7 @@ impl Drop for HeartbeatReader {
 impl HeartbeatReader {
     /// Starts reading and sends the results to `events`.
     pub fn start(
+        load: Arc<ProbeLoad>,
         account: Arc<Account>,
         node: u64,
         target: ProbeTarget,
@@ -44,8 +49,17 @@ impl HeartbeatReader {
         let work = async move {
             let mut session = None;
             loop {
+                session = session.filter(Session::is_open);
+                if session.is_none() {
+                    tokio::time::sleep_until(load.reserve_background_login(Instant::now())).await;
+                }
                 let began = Instant::now();
-                let read = read(&mut session, &account, node, &target, &source).await;
+                let read = Box::pin(read(&mut session, &account, node, &target, &source)).await;
+                if matches!(read, Err(SessionError::Exhausted(_))) {
+                    // The shortage is this node's problem, and says nothing about the lag source.
+                    tokio::time::sleep(RETRY_INTERVAL).await;
+                    continue;
+                }
                 let interval = if read.is_ok() { INTERVAL } else { RETRY_INTERVAL };
                 let outcome =
                     Outcome::Beats(read.map_err(|error| sanitize_text(&error.to_string(), MAX_ERROR_LENGTH)));
@@ -62,7 +76,7 @@ impl HeartbeatReader {
                 if events.send(event).await.is_err() {
                     return;
                 }
-                tokio::time::sleep(interval).await;
+                tokio::time::sleep_until(next_tick(Instant::now() + interval, TICK)).await;
             }
         };
         Self(tokio::spawn(work).abort_handle())
@@ -76,9 +90,13 @@ async fn read(
     target: &ProbeTarget,
     source: &LagSource,
 ) -> Result<LagReading, SessionError> {
-    let mut session = match cached.take().filter(Session::is_open) {
+    let mut session = match cached.take() {
         Some(session) => session,
-        None => Session::open(&target.address, account, &SessionOptions::new(Purpose::Probe, node)).await?,
+        None if !FileUsage::now().has_room() => return Err(Resource::Files.ran_out()),
+        None => {
+            let options = SessionOptions::new(Purpose::Probe, node);
+            Session::open(&target.address, account, &options).await?.into_probing()
+        }
     };
     let sets = match session.version().is_binlog_server() {
         true => Err(SessionError::Protocol("a binlog server has no tables".into())),

@@ -1,7 +1,13 @@
 //! Tests the grants and logins that a failover needs on each watched server, at first and then at every
-//! inventory interval. A failed inspection leaves the previous result in place.
+//! inventory interval, or less often in a large fleet. A failed inspection leaves the previous result in place.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
+    time::Duration,
+};
 
 use tokio::{
     sync::{Notify, Semaphore, mpsc, watch},
@@ -12,8 +18,9 @@ use tokio::{
 use crate::{
     core::analysis::checks::grants,
     executor::Executor,
+    model::{access::Access, address::Address},
     probe::{Outcome, ProbeEvent, ProbeTarget},
-    session::SessionError,
+    session::{FileUsage, Resource, SessionError},
 };
 
 /// Maximum number of concurrent inspections per node. Each needs two logins.
@@ -24,13 +31,53 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// shorter.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The permits that limit concurrent inspections.
-#[derive(Debug, Clone)]
-pub struct InspectionPermits(Arc<Semaphore>);
+/// An inspection costs as much as a minute of probes. So the intervals grow by one step for each this many
+/// servers, up to the maximum factor.
+const SERVERS_PER_STEP: usize = 100;
+const MAX_FACTOR: usize = 15;
 
-impl Default for InspectionPermits {
+/// What the inspectors of all servers share.
+#[derive(Debug)]
+pub struct Inspections {
+    permits: Semaphore,
+    /// The factor by which intervals are stretched.
+    factor: AtomicU32,
+}
+
+impl Default for Inspections {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(MAX_CONCURRENT)))
+        Self { permits: Semaphore::new(MAX_CONCURRENT), factor: AtomicU32::new(1) }
+    }
+}
+
+impl Inspections {
+    pub fn set_server_count(&self, servers: usize) {
+        self.factor.store(servers.div_ceil(SERVERS_PER_STEP).clamp(1, MAX_FACTOR) as u32, Ordering::Relaxed);
+    }
+
+    /// Waits for `interval` times the factor, which may grow meanwhile.
+    async fn wait(&self, interval: Duration) {
+        let began = Instant::now();
+        let due = || began + interval * self.factor.load(Ordering::Relaxed);
+        while Instant::now() < due() {
+            tokio::time::sleep_until(due()).await;
+        }
+    }
+}
+
+async fn inspect(
+    executor: &Executor,
+    address: &Address,
+    is_requested: bool,
+    timed_out: bool,
+) -> Result<Arc<Access>, SessionError> {
+    if !FileUsage::now().has_room_for_failover() {
+        return Err(Resource::Files.ran_out());
+    }
+    // Inspections that hang must not pile up on the server.
+    match timed_out && executor.has_hung_reads(address, TIMEOUT).await {
+        true => Err(SessionError::Silent { awaited: "answer", after: TIMEOUT }),
+        false => executor.inspect(address, is_requested, TIMEOUT).await,
     }
 }
 
@@ -51,7 +98,7 @@ impl Inspector {
     /// Starts inspecting and sends the results to `events`.
     pub fn start(
         executor: Arc<Executor>,
-        permits: InspectionPermits,
+        inspections: Arc<Inspections>,
         target: ProbeTarget,
         interval: Duration,
         events: mpsc::Sender<ProbeEvent>,
@@ -60,15 +107,11 @@ impl Inspector {
         let trigger = Arc::new(Notify::new());
         let triggered = trigger.clone();
         let work = async move {
-            let (mut is_requested, mut timed_out) = (false, false);
+            let (mut is_requested, mut timed_out, mut is_first) = (false, false, true);
             loop {
-                let Ok(permit) = permits.0.acquire().await else { return };
+                let Ok(permit) = inspections.permits.acquire().await else { return };
                 let began = Instant::now();
-                // Inspections that hang must not pile up on the server.
-                let found = match timed_out && executor.has_hung_reads(&target.address, TIMEOUT).await {
-                    true => Err(SessionError::Silent { awaited: "answer", after: TIMEOUT }),
-                    false => executor.inspect(&target.address, is_requested, TIMEOUT).await,
-                };
+                let found = Box::pin(inspect(&executor, &target.address, is_requested, timed_out)).await;
                 timed_out = matches!(found, Err(SessionError::Silent { awaited: "answer", .. }));
                 drop(permit);
                 let interval = *interval_updates.borrow_and_update();
@@ -91,9 +134,12 @@ impl Inspector {
                     }
                     Err(_) => RETRY_INTERVAL.min(interval),
                 };
+                // Servers that were first inspected together must not stay together.
+                let share = if std::mem::take(&mut is_first) { rand::random_range(0.25..1.0) } else { 1.0 };
+                let next = next.mul_f64(share);
                 is_requested = tokio::select! {
                     () = triggered.notified() => true,
-                    () = tokio::time::sleep(next) => false,
+                    () = inspections.wait(next) => false,
                     Ok(()) = interval_updates.changed() => false,
                 };
             }

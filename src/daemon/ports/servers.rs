@@ -1,6 +1,11 @@
 //! Implements the `Servers` port over the MySQL protocol: probers, single readings and the executor.
 
-use std::{sync::Arc, time::Duration};
+mod warm_sessions;
+
+use std::{
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
 use futures::future::{BoxFuture, FutureExt as _, ready};
 use tokio::{
@@ -8,10 +13,11 @@ use tokio::{
     time::Instant,
 };
 
+use self::warm_sessions::WarmSessions;
 use super::{
     Probe, Servers,
     heartbeats::HeartbeatReader,
-    inspector::{InspectionPermits, Inspector},
+    inspector::{Inspections, Inspector},
 };
 use crate::{
     core::{
@@ -24,8 +30,8 @@ use crate::{
         access::Access, address::Address, binlog_transaction::BinlogTransaction, facts::ServerFacts,
         gtid::GtidSet, lag::LagSource, server::ServerId,
     },
-    probe::{self, ProbeEvent, ProbeHandle, ProbeSettings, ProbeTarget},
-    session::{Account, Purpose, ReadError, Session, SessionOptions},
+    probe::{self, Priority, ProbeEvent, ProbeHandle, ProbeHealth, ProbeLoad, ProbeSettings, ProbeTarget},
+    session::{Account, FileUsage, Purpose, ReadError, Session, SessionOptions},
 };
 
 /// Timeout for reading one server.
@@ -36,10 +42,30 @@ const BINLOG_SEARCH_TIMEOUT: Duration = Duration::from_secs(8);
 /// Access to real database servers with this node's account.
 pub struct SqlServers {
     executor: Arc<Executor>,
-    inspection_permits: InspectionPermits,
+    shared: Arc<Shared>,
     account: Arc<Account>,
     node: u64,
     only_observed: bool,
+}
+
+/// What the probers, inspectors and heartbeat readers of all servers share.
+struct Shared {
+    executor: Arc<Executor>,
+    load: Arc<ProbeLoad>,
+    inspections: Arc<Inspections>,
+    warm_sessions: Mutex<WarmSessions>,
+}
+
+impl Shared {
+    /// Changes the ranking of executor sessions, and passes the consequences on.
+    fn rank(&self, change: impl FnOnce(&mut WarmSessions)) {
+        let mut sessions = self.warm_sessions.lock().unwrap_or_else(PoisonError::into_inner);
+        change(&mut sessions);
+        self.inspections.set_server_count(sessions.server_count());
+        for (target, demand) in sessions.changes(FileUsage::now()) {
+            self.executor.set_demand(&target, demand);
+        }
+    }
 }
 
 impl SqlServers {
@@ -47,7 +73,13 @@ impl SqlServers {
     /// `only_observed`, steps that would change a server are refused.
     pub fn new(executor: Executor, account: Account, node: u64, only_observed: bool) -> Self {
         let (executor, account) = (Arc::new(executor), Arc::new(account));
-        Self { executor, inspection_permits: InspectionPermits::default(), account, node, only_observed }
+        let shared = Arc::new(Shared {
+            executor: executor.clone(),
+            load: Arc::default(),
+            inspections: Arc::default(),
+            warm_sessions: Mutex::default(),
+        });
+        Self { executor, shared, account, node, only_observed }
     }
 }
 
@@ -61,14 +93,36 @@ impl Servers for SqlServers {
         let (interval, inspection_events) = (settings.inventory_interval, events.clone());
         let inspector = Inspector::start(
             self.executor.clone(),
-            self.inspection_permits.clone(),
+            self.shared.inspections.clone(),
             target.clone(),
             interval,
             inspection_events,
         );
         let (account, node) = (self.account.clone(), self.node);
-        let probe = probe::spawn(target.clone(), account.clone(), node, settings, events.clone());
-        Box::new(ServerProbe { probe, inspector, heartbeats: None, account, node, target, events })
+        let (shared, priority) = (self.shared.clone(), Mutex::default());
+        let probe = probe::spawn_sharing(
+            shared.load.clone(),
+            target.clone(),
+            account.clone(),
+            node,
+            settings,
+            events.clone(),
+        );
+        Box::new(ServerProbe {
+            probe,
+            inspector,
+            heartbeats: None,
+            priority,
+            shared,
+            account,
+            node,
+            target,
+            events,
+        })
+    }
+
+    fn probe_health(&self) -> ProbeHealth {
+        self.shared.load.health()
     }
 
     fn read(&self, address: &Address) -> BoxFuture<'_, Result<ServerFacts, ReadError>> {
@@ -137,10 +191,11 @@ impl Servers for SqlServers {
     }
 
     fn prepare(&self, target: &Target) {
-        self.executor.prepare(target);
+        self.shared.rank(|sessions| sessions.request(target));
     }
 
     fn forget(&self, server: &ServerId) {
+        self.shared.rank(|sessions| sessions.remove(server));
         self.executor.forget(server);
         self.executor.inherited().forget(server);
     }
@@ -180,6 +235,9 @@ struct ServerProbe {
     probe: ProbeHandle,
     inspector: Inspector,
     heartbeats: Option<HeartbeatReader>,
+    /// The priority that the prober was last given.
+    priority: Mutex<Option<Priority>>,
+    shared: Arc<Shared>,
     account: Arc<Account>,
     node: u64,
     target: ProbeTarget,
@@ -209,14 +267,34 @@ impl Probe for ServerProbe {
         self.probe.set(settings);
     }
 
+    fn set_priority(&self, priority: Priority) {
+        let mut current = self.priority.lock().unwrap_or_else(PoisonError::into_inner);
+        if *current != Some(priority) {
+            *current = self.probe.set_priority(priority).then_some(priority);
+            if let Some(server) = &self.target.server {
+                self.shared.rank(|sessions| sessions.set_priority(server, priority));
+            }
+        }
+    }
+
     fn discard(&self) {
         self.probe.discard();
     }
 
     fn measure(&mut self, lag_source: Option<&LagSource>) {
+        if let Some(server) = &self.target.server {
+            self.shared.rank(|sessions| sessions.set_measures_lag(server, lag_source.is_some()));
+        }
         self.heartbeats = lag_source.map(|source| {
             let (account, target) = (self.account.clone(), self.target.clone());
-            HeartbeatReader::start(account, self.node, target, source.clone(), self.events.clone())
+            HeartbeatReader::start(
+                self.shared.load.clone(),
+                account,
+                self.node,
+                target,
+                source.clone(),
+                self.events.clone(),
+            )
         });
     }
 }

@@ -139,9 +139,19 @@ impl Status<'_> {
     }
 
     /// Returns a semi-sync status variable under its new or its old name.
-    fn semi(&self, role: [&str; 2], suffix: &str) -> Option<&str> {
-        role.iter().find_map(|role| self.text(&format!("rpl_semi_sync_{role}_{suffix}")))
+    fn semi(&self, roles: [&str; 2], suffix: &str) -> Option<&str> {
+        let is_wanted = |name: &str| {
+            let rest = strip_prefix_in_any_case(name, "rpl_semi_sync_")?;
+            let rest = roles.iter().find_map(|role| strip_prefix_in_any_case(rest, role))?;
+            Some(rest.strip_prefix('_')?.eq_ignore_ascii_case(suffix))
+        };
+        self.0?.rows().find(|row| row.get("name").and_then(is_wanted) == Some(true))?.get("value")
     }
+}
+
+fn strip_prefix_in_any_case<'a>(text: &'a str, prefix: &str) -> Option<&'a str> {
+    let (start, rest) = text.split_at_checked(prefix.len())?;
+    start.eq_ignore_ascii_case(prefix).then_some(rest)
 }
 
 /// Parses the identity. A missing identifier would match any server, so those that the flavor always has are
