@@ -176,6 +176,7 @@ impl World {
         let Some(process) = self.process(node) else { return };
         let Some(member) = &process.member else { return };
         let (mut service, its_process) = (member.service.clone(), member.process.clone());
+        let pipelined = head.headers.contains_key("quorate-pipelined");
         let (path, sim) = (head.uri.path().to_owned(), self.handle.clone());
         let request = pieces.first().cloned();
         let work = async move {
@@ -186,6 +187,9 @@ impl World {
             };
             let Ok(pieces) = collect_frames(body).await else { return };
             sim.with(|world| {
+                if pipelined {
+                    world.counts.record("append pipelined");
+                }
                 world.inspect_response(node, &path, request.as_ref(), &pieces);
                 world.answer(no, conn, head, pieces);
             });

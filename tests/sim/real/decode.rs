@@ -4,7 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message as _;
-use quorate::{core::replicated::Command, proto::raft::v1::Frame};
+use quorate::{
+    core::replicated::Command,
+    proto::raft::v1::{Frame, PollLeaderResponse},
+};
 use serde::{Deserialize, de::IgnoredAny};
 
 use crate::raft::{Config, Entry, EntryPayload};
@@ -111,6 +114,12 @@ pub fn granted(message: &[u8]) -> Option<(u64, u64)> {
     let answer: VoteAnswer = rmp_serde::from_slice(&frame.body).expect("an answer to a request for a vote");
     let VoteAnswer { vote: Vote { leader_id, .. }, vote_granted } = answer;
     vote_granted.then_some((leader_id.term, leader_id.voted_for?))
+}
+
+/// Returns whether a polled follower reports that the leader refuses it too.
+pub fn is_refused_too(message: &[u8]) -> bool {
+    let response = message.get(PREFIX..).map(PollLeaderResponse::decode);
+    response.is_some_and(|response| response.expect("a node speaks its own protocol").refused)
 }
 
 /// Returns the term and the index up to which a follower acknowledged the leader's log.

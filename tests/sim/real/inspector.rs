@@ -16,6 +16,8 @@ use crate::{raft::Entry, trace::Event, world::World};
 const VOTE: &str = "/quorate.raft.v1.Raft/Vote";
 /// Path of the AppendEntries RPC.
 const APPEND: &str = "/quorate.raft.v1.Raft/Append";
+/// Path of the RPC with which a follower that the leader refuses polls the others.
+const POLL_LEADER: &str = "/quorate.raft.v1.Raft/PollLeader";
 /// Key of the snapshot header.
 const HEAD: &[u8] = b"h";
 
@@ -164,6 +166,9 @@ impl World {
                 if let Some(last) = decode::acknowledged(request, response) {
                     self.note_acknowledged(node, last);
                 }
+            }
+            POLL_LEADER if decode::is_refused_too(response) => {
+                self.counts.record("leader's port refused two followers")
             }
             _ => {}
         }
