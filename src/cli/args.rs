@@ -113,6 +113,7 @@ pub struct Connect {
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]
+#[allow(clippy::manual_non_exhaustive)] // the hidden variant is a released name
 pub enum Command {
     /// Show nodes, primaries, problems and cooldowns at a glance.
     #[command(after_help = STATUS_HELP)]

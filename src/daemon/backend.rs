@@ -6,7 +6,7 @@ mod checking;
 mod discovering;
 mod membership;
 mod planning;
-pub mod problem_cache;
+pub(super) mod problem_cache;
 mod problems;
 mod starting;
 mod upgrade;
@@ -258,7 +258,7 @@ impl Backend for NodeBackend {
     }
 
     fn shared_live(&self, cluster: &ClusterId) -> BTreeMap<ServerId, SharedLiveServer> {
-        let Some(snapshot) = self.views.get(cluster) else { return BTreeMap::new() };
+        let Some(snapshot) = self.views.probes(cluster) else { return BTreeMap::new() };
         let now = self.tools.now_ms();
         let replica_interval_factor = self.tools.ports.servers.probe_health().replica_interval_factor.into();
         let live = |observation: &crate::core::analysis::observation::Observation| SharedLiveServer {
@@ -267,7 +267,6 @@ impl Backend for NodeBackend {
             replica_interval_factor,
         };
         snapshot
-            .seen
             .observations
             .iter()
             .map(|(server, observation)| (server.clone(), live(observation)))
@@ -315,6 +314,14 @@ impl Backend for NodeBackend {
 
     fn problems(&self, cluster: &ClusterId) -> Vec<ProblemView> {
         self.local_problems(cluster)
+    }
+
+    fn recent_problems(&self, cluster: &ClusterId) -> Vec<ProblemView> {
+        self.recent_local_problems(cluster)
+    }
+
+    fn node_problems(&self) -> Vec<ProblemView> {
+        super::node_health::problems(&self.tools)
     }
 
     async fn problems_elsewhere(&self, cluster: &str) -> BTreeMap<u64, Vec<pb::Problem>> {

@@ -1,10 +1,14 @@
 //! A cluster's problems, as seen by this node and as reported by the other nodes.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, ops::Bound, sync::Arc, time::Duration};
 
 use futures::future::{BoxFuture, FutureExt as _};
+use tokio::time::MissedTickBehavior;
 
-use super::NodeBackend;
+use super::{
+    NodeBackend,
+    problem_cache::{Evaluation, Fingerprint},
+};
 use crate::{
     api::backend::ProblemView,
     core::{
@@ -36,35 +40,72 @@ use crate::{
 const PEER_TIMEOUT: Duration = Duration::from_millis(300);
 /// A node that has not responded for this long is not queried.
 const PEER_SILENCE_LIMIT: Duration = Duration::from_secs(2);
+/// Up to this number of clusters, every read evaluates the problems anew.
+const UNCACHED_CLUSTERS_MAX: usize = 200;
+/// The time within which the cached problems of all clusters are renewed, and the number of steps that it takes.
+const REFRESH_PERIOD: Duration = Duration::from_secs(10);
+const REFRESH_STEPS: u32 = 40;
 
 impl NodeBackend {
-    /// Returns the problems that this node sees. They are computed on demand from the observer's last
-    /// published view of the cluster, whose field `seen` holds the latest probe results.
+    /// Returns the problems that this node sees, evaluated now from the observer's latest probe results.
     pub(super) fn local_problems(&self, id: &ClusterId) -> Vec<ProblemView> {
+        self.problems_of(id, false)
+    }
+
+    /// Returns the problems that this node sees. In a large fleet, those of the members may come from the cache.
+    pub(super) fn recent_local_problems(&self, id: &ClusterId) -> Vec<ProblemView> {
+        self.problems_of(id, true)
+    }
+
+    fn problems_of(&self, id: &ClusterId, may_reuse: bool) -> Vec<ProblemView> {
         let published = self.views.get(id).unwrap_or_default();
         let me = self.raft.node_id();
         self.raft.read(|state| {
             let Some(cluster) = state.clusters.get(id) else { return Vec::new() };
-            let failover_refusal = no_candidate_refusal(state, cluster, &published.seen);
-            let view = View {
-                cluster,
-                observations: &published.seen.observations,
-                policy: state.policy_of(id),
-                downtimes: &state.downtimes,
-                orders: &state.orders,
-                now_ms: published.seen.now_ms,
-                urgent_round_done_ms: None,
-                recoveries_running: cluster.slot.is_some() || published.seen.settles,
-                moving: &published.seen.moving,
+            let (policy, snapshot) = (state.policy_of(id), &published.seen);
+            let evaluate = || member_problems(me, state, cluster, snapshot);
+            let of_members = if state.clusters.len() > UNCACHED_CLUSTERS_MAX {
+                let (cache, log_index) = (self.views.problem_cache(), state.last_change_index());
+                cache.follow_log(log_index, |since| state.changed_since(since));
+                let (fingerprint, at_ms) = (Fingerprint::new(snapshot, policy), self.tools.now_ms());
+                may_reuse.then(|| cache.get(id, fingerprint, at_ms)).flatten().unwrap_or_else(|| {
+                    let problems = evaluate();
+                    cache.insert(
+                        id.clone(),
+                        log_index,
+                        Evaluation { fingerprint, at_ms, problems: problems.clone() },
+                    );
+                    problems
+                })
+            } else {
+                evaluate()
             };
-            let member_problems = members::problems(&view, failover_refusal.as_ref());
-            published
-                .problems
-                .iter()
-                .chain(&member_problems)
-                .map(|problem| problem_view(me, state.policy_of(id), problem))
-                .collect()
+            let of_primary = published.problems.iter().map(|problem| problem_view(me, policy, problem));
+            of_primary.chain(of_members).collect()
         })
+    }
+
+    /// Evaluates the clusters of a large fleet in turn, which keeps the cache of their problems current. Never
+    /// returns.
+    pub async fn refresh_problems(self: Arc<Self>) {
+        let mut ticks = tokio::time::interval(REFRESH_PERIOD / REFRESH_STEPS);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut after: Bound<ClusterId> = Bound::Unbounded;
+        loop {
+            ticks.tick().await;
+            let due: Vec<ClusterId> = self.raft.read(|state| {
+                let total = state.clusters.len();
+                let count =
+                    if total > UNCACHED_CLUSTERS_MAX { total.div_ceil(REFRESH_STEPS as usize) } else { 0 };
+                let rest = state.clusters.range::<ClusterId, _>((after.as_ref(), Bound::Unbounded));
+                rest.chain(&state.clusters).take(count).map(|(id, _)| id.clone()).collect()
+            });
+            for id in due {
+                self.local_problems(&id);
+                after = Bound::Excluded(id);
+                tokio::task::yield_now().await;
+            }
+        }
     }
 
     /// Returns the problems that each other node sees in one cluster or in all. Nodes that do not respond in
@@ -105,6 +146,29 @@ impl NodeBackend {
         };
         futures::future::join_all(others.copied().map(query)).await.into_iter().flatten().collect()
     }
+}
+
+/// Evaluates the problem table for every member, which includes planning a failover.
+fn member_problems(
+    node: u64,
+    state: &State,
+    cluster: &Cluster,
+    snapshot: &ProbeSnapshot,
+) -> Vec<ProblemView> {
+    let policy = state.policy_of(&cluster.id);
+    let view = View {
+        cluster,
+        observations: &snapshot.observations,
+        policy,
+        downtimes: &state.downtimes,
+        orders: &state.orders,
+        now_ms: snapshot.now_ms,
+        urgent_round_done_ms: None,
+        recoveries_running: cluster.slot.is_some() || snapshot.settles,
+        moving: &snapshot.moving,
+    };
+    let problems = members::problems(&view, no_candidate_refusal(state, cluster, snapshot).as_ref());
+    problems.iter().map(|problem| problem_view(node, policy, problem)).collect()
 }
 
 fn problem_view(node: u64, policy: &Policy, problem: &Problem) -> ProblemView {
