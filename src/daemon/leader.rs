@@ -17,6 +17,7 @@ pub mod start;
 mod verdict_log;
 pub mod verdicts;
 
+pub(super) use self::recoveries::AbortOnDrop;
 pub use crate::core::structure::ownership::replication_group_reason;
 
 use std::{

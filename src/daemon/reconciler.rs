@@ -1,7 +1,8 @@
 //! Runs `core::reconcile` while this node is the leader. It schedules the passes (one evaluation of all rules
-//! for a cluster or the group), runs the tasks that they request, and feeds every outcome back. It makes no
-//! decision itself.
+//! for a cluster or the group) on the fleet thread, hands the tasks that they request to [`runner`], and feeds
+//! every outcome back. It makes no decision itself.
 
+mod runner;
 mod tasks;
 
 use std::{
@@ -11,12 +12,19 @@ use std::{
 
 use tokio::{sync::mpsc, task::JoinSet};
 
-use self::tasks::Worker;
-use super::{context::NodeContext, group::SYSTEM_USER, leader::LeaderHandle, observer::ObserverHandle};
+use self::{runner::Work, tasks::Worker};
+use super::{
+    context::NodeContext,
+    group::SYSTEM_USER,
+    leader::{AbortOnDrop, LeaderHandle},
+    observer::ObserverHandle,
+};
 use crate::{
     core::{
-        reconcile::{self, ClusterView, Failure, GroupView, Intent, Key, Memory, Outcome, rules::Report},
-        replicated::{Change, EventKind},
+        reconcile::{
+            self, ClusterView, Failure, GroupView, Intent, Key, Memory, Outcome, Task, rules::Report,
+        },
+        replicated::{Change, Changed, EventKind},
     },
     model::server::ClusterId,
 };
@@ -27,9 +35,23 @@ const GROUP_INTERVAL_MS: u64 = 500;
 const STARTUP_INTERVAL_MS: u64 = 100;
 /// How long a pass is postponed while the observer is behind the log.
 const OBSERVER_INTERVAL_MS: u64 = 10;
+/// How long a pass waits after a probe has seen a change, so that one pass covers several probes.
+const PROBE_DELAY_MS: u64 = 50;
+/// The delay of the pass after a task, whose result the probes have to show first.
+const TASK_DELAY_MS: u64 = 200;
+/// Timed passes are due at multiples of this, so that one wake-up serves many clusters.
+const GRID_MS: u64 = 25;
+/// The number of clusters that are scheduled for each millisecond when all have to be reconciled.
+const CLUSTERS_PER_MS: u64 = 2;
 
-/// A cluster, or `None` for the group.
-type Scope = Option<ClusterId>;
+/// What a pass evaluates.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Scope {
+    Group,
+    Cluster(ClusterId),
+    /// Only the rule for a cluster's probe write.
+    WriteProbe(ClusterId),
+}
 
 /// When each scope is reconciled next.
 #[derive(Default)]
@@ -51,6 +73,17 @@ impl Schedule {
         self.queue.insert((at_ms, scope));
     }
 
+    /// Schedules a pass for the first point of the grid that is not before `at_ms`.
+    fn add_timed(&mut self, scope: Scope, at_ms: u64) {
+        self.add(scope, at_ms.next_multiple_of(GRID_MS));
+    }
+
+    fn cancel(&mut self, scope: Scope) {
+        if let Some(at_ms) = self.due_ms.remove(&scope) {
+            self.queue.remove(&(at_ms, scope));
+        }
+    }
+
     fn next_ms(&self) -> Option<u64> {
         self.queue.first().map(|(at_ms, _)| *at_ms)
     }
@@ -67,69 +100,112 @@ struct Reconciler {
     worker: Worker,
     memory: Memory,
     schedule: Schedule,
-    /// The log index of the last event that was used for scheduling.
-    seen_index: u64,
+    /// The log index up to which changed clusters have been scheduled; `None` at the start of the term.
+    seen_index: Option<u64>,
+    runner: mpsc::UnboundedSender<Work>,
     outcomes: mpsc::UnboundedSender<(Key, Outcome)>,
-    running: JoinSet<()>,
+    /// The tasks that only read servers. They run on the fleet thread, because each logs in.
+    reads: JoinSet<()>,
 }
 
 /// Reconciles until the task is aborted, which the leader does when its term ends. Running intents are
 /// aborted with it.
 pub(super) async fn run(context: NodeContext, observer: ObserverHandle, leader: LeaderHandle, term: u64) {
-    let mut applied = context.ports.log.applied();
-    let (outcomes, mut ended) = mpsc::unbounded_channel();
-    let mut this = Reconciler {
-        worker: Worker::new(context.clone(), observer, leader, term),
+    let worker = Worker::new(context.clone(), observer, leader, term);
+    let (outcomes, ended) = mpsc::unbounded_channel();
+    let (runner, work) = mpsc::unbounded_channel();
+    let reconciler = Reconciler {
+        worker: worker.clone(),
         memory: Memory::default(),
         schedule: Schedule::default(),
-        seen_index: context.ports.log.applied_now(),
-        outcomes,
-        running: JoinSet::new(),
+        seen_index: None,
+        runner,
+        outcomes: outcomes.clone(),
+        reads: JoinSet::new(),
     };
-    this.schedule.add(None, 0);
-    loop {
-        while let Some(scope) = this.schedule.take_due(context.now_ms()) {
-            match scope {
-                Some(id) => this.cluster_pass(id).await,
-                None => this.group_pass(),
-            }
-        }
-        while this.running.try_join_next().is_some() {}
-        let wait_ms =
-            this.schedule.next_ms().map_or(GROUP_INTERVAL_MS, |at_ms| at_ms.saturating_sub(context.now_ms()));
-        tokio::select! {
-            biased;
-            Some((key, outcome)) = ended.recv() => this.finish(key, outcome),
-            Ok(()) = applied.changed() => this.schedule_changed(),
-            () = context.sleep(Duration::from_millis(wait_ms)) => {}
-        }
-    }
+    let _passes = AbortOnDrop(context.start_on_fleet_thread(reconciler.run(ended)).abort_handle());
+    runner::run(worker, work, outcomes).await;
 }
 
 impl Reconciler {
+    async fn run(mut self, mut ended: mpsc::UnboundedReceiver<(Key, Outcome)>) {
+        let context = self.worker.context.clone();
+        let mut applied = context.ports.log.applied();
+        let mut probed = self.worker.observer.subscribe_to_changes();
+        self.schedule.add(Scope::Group, 0);
+        self.schedule_changed();
+        loop {
+            // Passes that become due meanwhile wait for the next turn, so that outcomes are not starved.
+            let began_ms = context.now_ms();
+            while let Some(scope) = self.schedule.take_due(began_ms) {
+                match scope {
+                    Scope::Group => self.group_pass(),
+                    Scope::Cluster(id) => self.cluster_pass(id, true).await,
+                    Scope::WriteProbe(id) => self.cluster_pass(id, false).await,
+                }
+            }
+            while self.reads.try_join_next().is_some() {}
+            let next_ms = self.schedule.next_ms();
+            let wait_ms = next_ms.map_or(GROUP_INTERVAL_MS, |at_ms| at_ms.saturating_sub(context.now_ms()));
+            tokio::select! {
+                biased;
+                Ok(()) = applied.changed() => self.schedule_changed(),
+                Some((key, outcome)) = ended.recv() => self.finish(key, outcome),
+                Some(id) = probed.recv() => self.schedule_probed(id),
+                () = async { context.sleep(Duration::from_millis(wait_ms)).await } => {}
+            }
+            while let Ok((key, outcome)) = ended.try_recv() {
+                self.finish(key, outcome);
+            }
+            while let Ok(id) = probed.try_recv() {
+                self.schedule_probed(id);
+            }
+        }
+    }
+
     /// Schedules the clusters that new log entries changed. A cluster in a recovery is left alone until that
     /// ends.
     fn schedule_changed(&mut self) {
-        let (context, seen_index) = (&self.worker.context, self.seen_index);
-        let (changed, newest): (BTreeSet<ClusterId>, u64) = context.read(|state| {
-            let events = state.audit.iter().rev().take_while(|entry| entry.index > seen_index);
-            let clusters = events.filter_map(|entry| state.clusters.get(entry.cluster.as_ref()?));
-            let idle = clusters.filter(|cluster| cluster.slot.is_none()).map(|cluster| cluster.id.clone());
-            (idle.collect(), state.audit.back().map_or(0, |entry| entry.index))
-        });
-        self.seen_index = newest.max(seen_index);
+        let context = &self.worker.context;
         let now_ms = context.now_ms();
-        changed.into_iter().for_each(|id| self.schedule.add(Some(id), now_ms));
+        context.read(|state| {
+            match self.seen_index.map_or(Changed::All, |index| state.changed_since(index)) {
+                Changed::All => {
+                    for (position, id) in (0..).zip(state.clusters.keys()) {
+                        self.schedule.add(Scope::Cluster(id.clone()), now_ms + position / CLUSTERS_PER_MS);
+                    }
+                }
+                Changed::Clusters(changed) => {
+                    let is_idle = |id: &ClusterId| state.clusters.get(id).is_none_or(|c| c.slot.is_none());
+                    for id in changed.into_iter().filter(is_idle) {
+                        self.schedule.add(Scope::Cluster(id), now_ms);
+                    }
+                }
+            }
+            self.seen_index = Some(state.last_change_index());
+        });
     }
 
-    async fn cluster_pass(&mut self, id: ClusterId) {
-        let context = self.worker.context.clone();
-        let snapshot = self.worker.observer.snapshot(id.clone()).await.unwrap_or_default();
+    fn schedule_probed(&mut self, id: ClusterId) {
+        self.schedule.add(Scope::Cluster(id), self.worker.context.now_ms() + PROBE_DELAY_MS);
+    }
+
+    /// Evaluates all of a cluster's rules if `is_full`, and otherwise only its probe write.
+    async fn cluster_pass(&mut self, id: ClusterId, is_full: bool) {
+        // Waiting for the observer's turn keeps a long series of full passes from delaying the probes.
+        let observer = &self.worker.observer;
+        let snapshot = if is_full { observer.snapshot(id.clone()).await } else { observer.latest(&id) };
+        let snapshot = snapshot.unwrap_or_default();
+        let context = &self.worker.context;
         let (node, now_ms) = (context.node_id(), context.now_ms());
-        let pass = context.read(|state| {
-            let cluster = state.clusters.get(&id)?;
+        let intents = context.read(|state| {
+            let Some(cluster) = state.clusters.get(&id) else {
+                self.memory.forget(&id);
+                return Vec::new();
+            };
             if snapshot.is_behind(state, cluster) {
-                return Some((Vec::new(), OBSERVER_INTERVAL_MS));
+                self.schedule.add(Scope::Cluster(id), now_ms + OBSERVER_INTERVAL_MS);
+                return Vec::new();
             }
             let view = ClusterView {
                 cluster,
@@ -143,10 +219,17 @@ impl Reconciler {
                 term: self.worker.term,
                 own_name: SYSTEM_USER,
             };
-            Some((reconcile::reconcile(state, &view, &mut self.memory), reconcile::interval_ms(&view)))
+            let write_interval_ms = state.policy_of(&id).write_probe_interval_ms;
+            if write_interval_ms > 0 {
+                self.schedule.add_timed(Scope::WriteProbe(id.clone()), now_ms + write_interval_ms);
+            }
+            if !is_full {
+                return reconcile::reconcile_write_probe(state, &view, &mut self.memory);
+            }
+            let intents = reconcile::reconcile(state, &view, &mut self.memory);
+            self.schedule.add_timed(Scope::Cluster(id), reconcile::next_pass_ms(state, &view, &self.memory));
+            intents
         });
-        let Some((intents, interval_ms)) = pass else { return };
-        self.schedule.add(Some(id), now_ms + interval_ms);
         intents.into_iter().for_each(|intent| self.start(intent));
     }
 
@@ -164,33 +247,39 @@ impl Reconciler {
         };
         let offered_level = context.offered_level();
         let (intents, is_starting) = context.read(|state| {
-            // Schedule the clusters that existed before this term, and any whose events were trimmed before
-            // they were seen.
-            let unscheduled = state.clusters.keys().map(|id| Some(id.clone()));
-            let unscheduled: Vec<Scope> =
-                unscheduled.filter(|scope| !self.schedule.due_ms.contains_key(scope)).collect();
-            unscheduled.into_iter().for_each(|scope| self.schedule.add(scope, now_ms));
             let is_starting = state.feature_level < offered_level;
             (reconcile::reconcile_group(state, &view, &mut self.memory), is_starting)
         });
-        self.schedule.add(None, now_ms + if is_starting { STARTUP_INTERVAL_MS } else { GROUP_INTERVAL_MS });
+        self.schedule
+            .add(Scope::Group, now_ms + if is_starting { STARTUP_INTERVAL_MS } else { GROUP_INTERVAL_MS });
         intents.into_iter().for_each(|intent| self.start(intent));
     }
 
-    fn start(&mut self, Intent { key, task }: Intent) {
-        let (worker, outcomes) = (self.worker.clone(), self.outcomes.clone());
-        self.running.spawn(self.worker.context.task(async move {
-            let outcome = worker.perform(key.cluster.as_ref(), task).await;
-            let _ = outcomes.send((key, outcome));
-        }));
+    fn start(&mut self, intent: Intent) {
+        if matches!(intent.task, Task::Read(_) | Task::Query { .. } | Task::Refresh(_)) {
+            self.reads.spawn(
+                self.worker.context.task(self.worker.clone().carry_out(intent, self.outcomes.clone())),
+            );
+        } else {
+            let _ = self.runner.send(Work::Intent(intent));
+        }
     }
 
     fn finish(&mut self, key: Key, outcome: Outcome) {
         let now_ms = self.worker.context.now_ms();
-        // A rule continues with its response at once. Any other change is seen with its log entry or at the
-        // next pass.
-        if matches!(outcome, Outcome::Answered(_)) {
-            self.schedule.add(key.cluster.clone(), now_ms);
+        // A rule continues with its response at once.
+        let is_response = matches!(outcome, Outcome::Answered(_));
+        match key.cluster.clone() {
+            Some(id) if key.is_write_probe() => {
+                let interval_ms =
+                    self.worker.context.read(|state| state.policy_of(&id).write_probe_interval_ms);
+                self.schedule.cancel(Scope::WriteProbe(id.clone()));
+                self.schedule.add_timed(Scope::WriteProbe(id), now_ms + interval_ms);
+            }
+            Some(id) if is_response => self.schedule.add(Scope::Cluster(id), now_ms),
+            Some(id) => self.schedule.add_timed(Scope::Cluster(id), now_ms + TASK_DELAY_MS),
+            None if is_response => self.schedule.add(Scope::Group, now_ms),
+            None => {}
         }
         if let Some(failure) = self.memory.finish(&key, outcome, now_ms) {
             self.report(key, failure);
@@ -206,8 +295,7 @@ impl Reconciler {
         if report == Report::Alert {
             let server = Some(subject).filter(|subject| !subject.is_empty());
             let note = Change::Note { kind: EventKind::Alert, cluster, server, text };
-            let worker = self.worker.clone();
-            self.running.spawn(self.worker.context.task(async move { drop(worker.propose(note).await) }));
+            let _ = self.runner.send(Work::Alert(note));
         }
     }
 }

@@ -85,8 +85,7 @@ impl Leader {
                 drop(handle.events);
                 let _ = handle.task.await;
             }
-            let snapshot = observer.snapshot(recovery.cluster.clone()).await;
-            let inputs = snapshot.map(|s| s.sets).unwrap_or_default();
+            let inputs = observer.latest(&recovery.cluster).map(|snapshot| snapshot.sets).unwrap_or_default();
             let mut handle = driver::drive(context, recovery, (term, proposed), inputs, resumed);
             let _abort = AbortOnDrop(handle.task.abort_handle());
             loop {
@@ -275,7 +274,8 @@ impl Leader {
     }
 }
 
-struct AbortOnDrop(tokio::task::AbortHandle);
+/// Aborts a task when it is dropped.
+pub(crate) struct AbortOnDrop(pub tokio::task::AbortHandle);
 
 impl Drop for AbortOnDrop {
     fn drop(&mut self) {

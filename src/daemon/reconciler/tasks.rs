@@ -3,13 +3,13 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::future::join_all;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use crate::{
     core::{
         analysis::repairable::RepairableProblems,
         operation::{authorization::Authorization, sequence::rejoin::Rejoin},
-        reconcile::{AfterStep, Outcome, Response, Task},
+        reconcile::{AfterStep, Intent, Key, Outcome, Response, Task},
         replicated::{self, Change, StepRecord, command::StartRecovery},
         step::{Action, ServerCommand, Step, StepEnd},
     },
@@ -63,7 +63,17 @@ impl Worker {
         Self { context, observer, term, leader, queries: Arc::new(Semaphore::new(MAX_CONCURRENT_QUERIES)) }
     }
 
-    pub async fn perform(&self, cluster: Option<&ClusterId>, task: Task) -> Outcome {
+    /// Carries out an intent and sends its outcome.
+    pub async fn carry_out(
+        self,
+        Intent { key, task }: Intent,
+        outcomes: mpsc::UnboundedSender<(Key, Outcome)>,
+    ) {
+        let outcome = self.perform(key.cluster.as_ref(), task).await;
+        let _ = outcomes.send((key, outcome));
+    }
+
+    async fn perform(&self, cluster: Option<&ClusterId>, task: Task) -> Outcome {
         match task {
             Task::Propose(change) => self.propose_after_hooks(change).await,
             Task::Switchover(start) => self.switch_over(start).await,
