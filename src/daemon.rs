@@ -118,6 +118,7 @@ pub async fn run(config: Config, observe_only: bool) -> anyhow::Result<()> {
         discovery: actors.discovery.clone(),
         leads: follow_leader(&raft),
     });
+    actors.tools.start_on_fleet_thread(backend.clone().refresh_problems());
     systemd::start_notifications(&raft, &actors);
     renewal::watch_files(&raft, &actors, config.clone(), passwords, client_cert.clone());
     publisher::publish(actors.tools.clone(), sink_endpoints.clone());

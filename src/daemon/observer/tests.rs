@@ -105,9 +105,8 @@ impl Fixture {
     /// Lets `ms` pass while the fleet thread does not run. With `is_process`, the control thread does not
     /// either.
     async fn stall(&self, ms: u32, is_process: bool) {
-        let mut jump = Box::pin(advance(ms * MS));
         // The first poll moves the clock. The stall must be recorded before any task runs.
-        let _ = futures::poll!(&mut jump);
+        let _ = advance(ms * MS).now_or_never();
         self.fakes.control_stall_ms.send_modify(|total| *total += if is_process { u64::from(ms) } else { 0 });
         self.fakes.fleet_stall_ms.send_modify(|total| *total += u64::from(ms));
         settle().await;
