@@ -463,3 +463,45 @@ fn a_prober_recovers_from_protocol_violations() {
         }
     });
 }
+
+/// Starts a fake server and returns the outcome of a prober's first probe. Probers parse responses without
+/// the driver.
+async fn first_probe(script: Script) -> Outcome {
+    let server = Server::start(script).await;
+    let (events, mut received) = mpsc::channel(64);
+    let target = ProbeTarget { server: None, address: Address::new("127.0.0.1", server.address.port()) };
+    let _prober = probe::spawn(target, account().into(), 1, ProbeSettings::default(), events);
+    timeout(DEADLINE, received.recv()).await.expect("the probe returns").expect("the prober runs").outcome
+}
+
+proptest! {
+    #![proptest_config(cases(2))]
+
+    #[test]
+    fn a_probe_returns_whatever_the_server_sends(
+        scripts in prop::collection::vec(prop_oneof![faulty_script(), script_with_extreme_values()], 1..48),
+    ) {
+        for outcome in runtime().block_on(join_all(scripts.into_iter().map(first_probe))) {
+            match outcome {
+                Outcome::Answered { facts, .. } => check_facts(&facts)?,
+                Outcome::Failed(why) | Outcome::Closed(why) => check_result(Err(why))?,
+                _ => {}
+            }
+        }
+    }
+}
+
+#[test]
+fn a_prober_reads_the_same_facts_as_the_driver() {
+    runtime().block_on(async {
+        for mariadb in [false, true] {
+            let server = Server::start(replica(mariadb)).await;
+            let address = Address::new("127.0.0.1", server.address.port());
+            let by_driver = probe::read_once(&address, &account(), 1, false, DEADLINE).await.unwrap();
+            match first_probe(replica(mariadb)).await {
+                Outcome::Answered { facts, .. } => assert_eq!(*facts, by_driver.facts),
+                other => panic!("{other:?}"),
+            }
+        }
+    });
+}
