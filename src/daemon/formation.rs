@@ -51,7 +51,7 @@ pub async fn form_group(raft: Raft, backend: Arc<dyn Backend>, peers: Vec<PeerAd
     if peers.is_empty() {
         return;
     }
-    if is_settled(&raft) {
+    if !raft.membership().nodes.is_empty() {
         return warn_of_unlisted_voters(&raft, &peers);
     }
     let list = canonical(&peers);
