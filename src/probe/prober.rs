@@ -167,7 +167,8 @@ impl Prober {
         if !self.schedule.is_due(now) {
             return;
         }
-        if is_timer && self.connections.is_idle() {
+        // Probes that a command requested are punctual by definition, and must not hide the late ones.
+        if self.connections.is_idle() && (is_timer || is_late(self.schedule.next(), now)) {
             let factor = self.load.record_start(self.schedule.next(), now);
             self.schedule.stretch(if self.is_important() { 1 } else { factor }, now);
         }
