@@ -28,7 +28,7 @@ use crate::{
         ownership::OwnershipMarker,
         server::{ClusterId, Flavor, ReplicationGroup, ServerId},
     },
-    session::{FileUsage, ReadError, SessionError},
+    session::{FileUsage, ReadError},
 };
 
 pub use history::add_inherited_gtids;
@@ -368,7 +368,7 @@ impl Crawl {
         why: ReadError,
     ) -> Result<(), DiscoverError> {
         // Going on would adopt the cluster without a server that is healthy.
-        if matches!(why, ReadError::Session(SessionError::Exhausted(_))) {
+        if why.is_exhaustion() {
             return Err(DiscoverError::Seed { address, why });
         }
         let why = why.to_string();

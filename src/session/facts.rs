@@ -56,6 +56,13 @@ pub enum ReadError {
     Grant(#[from] MissingGrant),
 }
 
+impl ReadError {
+    /// Returns whether this node lacked the files or ports to connect.
+    pub(crate) fn is_exhaustion(&self) -> bool {
+        matches!(self, Self::Session(SessionError::Exhausted(_)))
+    }
+}
+
 /// Reads the facts of one server. It caches the server's [`Profile`] across sessions, so that a new session
 /// needs only one round trip after its login.
 #[derive(Debug, Clone, Default)]

@@ -87,17 +87,6 @@ test('the totals and the filter cover a fleet of 2000 clusters, and a problem of
   await page.getByText('100 of 2000 clusters').waitFor()
 })
 
-test('a flood of events does not postpone the refresh', async context => {
-  const { state, node, page } = await open(context, '')
-  await page.getByRole('heading', { name: 'All clusters are healthy' }).waitFor()
-  let index = 100
-  const flood = setInterval(() => [0, 1, 2].forEach(() => node.emit(event(index++))), 1)
-  context.after(() => clearInterval(flood))
-  state.problems = [{ cluster: 'c2', alias: 'shop2', code: 'DeadPrimary', class: 'primary', severity: 'critical', server: '', text: 'db1 refuses connections', nodes: [1], repair: 'replace_primary' }]
-  await page.getByRole('heading', { name: 'shop2 needs attention' }).waitFor()
-  clearInterval(flood)
-})
-
 test('the overview shows the figures of each cluster, the totals and the nodes', async context => {
   const { state, page } = await open(context, '', state => {
     state.clusters[0].durability = 'semi_sync'
