@@ -67,3 +67,40 @@ impl UrgentWaiters {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::{model::address::Address, probe::Silence, session::Resource};
+
+    #[test]
+    fn an_urgent_probe_without_a_new_connection_does_not_end_as_silence() {
+        let now = Instant::now();
+        let event = |seq: u64, outcome: Outcome| ProbeEvent {
+            server: None,
+            address: Address::new("db1", 3306),
+            seq,
+            began: now,
+            ended: now,
+            fresh: true,
+            outcome,
+        };
+        let silent = |seq: u64| event(seq, Outcome::Silent(Silence { greeted: true, why: String::new() }));
+        let (reply, mut result) = oneshot::channel();
+        let (mut waiters, until) = (UrgentWaiters::default(), now + Duration::from_millis(300));
+        waiters.add(UrgentWaiter {
+            deadline: Deadline::new(until),
+            seq: 1,
+            last: None,
+            silent: silent(1),
+            reply,
+        });
+        waiters.settle(&event(1, Outcome::Exhausted(Resource::Files)));
+        waiters.settle(&silent(2));
+        assert!(result.try_recv().is_err(), "the persistent connection may still respond");
+        waiters.expire(until);
+        assert_eq!(result.try_recv().unwrap().outcome, Outcome::Exhausted(Resource::Files));
+    }
+}
