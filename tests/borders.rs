@@ -323,6 +323,8 @@ fn actors_do_io_only_through_ports() {
         let mut parts = path.iter().map(|part| part.to_string_lossy());
         let in_daemon = parts.next().is_some_and(|first| first == "daemon");
         let actor = in_daemon && parts.next().is_some_and(|name| ACTORS.contains(&name.as_ref()));
+        // A test's fakes implement the ports.
+        let actor = actor && !path.ends_with("tests/fakes");
         let mut found: Vec<&str> =
             NEVER_IN_ACTORS.iter().copied().filter(|word| contains_identifier(&source.code, word)).collect();
         // Actors must use `tokio::time::Instant`, which the simulation can control.

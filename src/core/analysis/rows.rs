@@ -149,6 +149,7 @@ pub const ROWS: &[Row] = &[
                 && !d.recovery_runs
                 && !d.replicas.is_empty()
                 && d.replicating() == 0
+                && d.replicas.iter().all(|replica| !d.unseen.contains(&&replica.member.server))
         },
         says: messages::none_replicates,
     },

@@ -197,6 +197,8 @@ fn no_candidate_refusal(state: &State, cluster: &Cluster, snapshot: &ProbeSnapsh
     let primary = cluster.primary.as_ref()?;
     if snapshot.now_ms.saturating_sub(snapshot.shape_since_ms) < SETTLED_MS
         || snapshot.observations.is_empty()
+        // A server that this node has not been able to probe yet may be a good candidate.
+        || snapshot.observations.values().any(|seen| seen.last_attempt.is_none() && seen.facts.is_none())
     {
         return None;
     }

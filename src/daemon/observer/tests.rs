@@ -15,7 +15,7 @@ use self::fakes::Fakes;
 use super::{ObserverEvent, ObserverHandle, observe};
 use crate::{
     core::{
-        analysis::Finding,
+        analysis::{Code, Finding},
         replicated::State,
         samples::{self, id},
     },
@@ -233,4 +233,19 @@ async fn a_lack_of_files_is_no_silence_of_the_primary() {
         sleep(100 * MS).await;
     }
     assert_eq!(labels, ["blind"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn replicas_without_a_probe_result_are_not_reported_as_not_replicating() {
+    let fixture = Fixture::healthy().await;
+    fixture.stall(1_500, true).await;
+    fixture.result(1, answered(samples::facts(Flavor::MySql, 1))).await;
+    let is_reported = || {
+        let published = fixture.observer.views().get(&fixture.cluster).unwrap();
+        published.problems.iter().any(|problem| problem.code == Code::AllPrimaryReplicasNotReplicating)
+    };
+    assert!(!is_reported());
+    fixture.result(2, Outcome::Refused).await;
+    fixture.result(3, Outcome::Refused).await;
+    assert!(is_reported());
 }

@@ -286,6 +286,7 @@ impl Watch {
             idle.missing_since_ms.iter_mut().for_each(later);
         }
         times.into_iter().flatten().for_each(later);
+        observation.last_advance.iter_mut().for_each(|advance| later(&mut advance.at_ms));
         observation.last_attempt.iter_mut().for_each(|(at, _)| later(at));
         later(&mut self.interval_since_ms);
         self.resumed_ms = now_ms;
@@ -370,6 +371,15 @@ mod tests {
         // Timestamps are never shifted into the future.
         watch.shift_timestamps(&mut observation, 900, 2_100);
         assert_eq!(observation.answered_ms, Some(2_100));
+    }
+
+    /// A primary that looks idle gets a probe write, which needs a new login.
+    #[test]
+    fn a_stall_does_not_make_a_busy_primary_look_idle() {
+        let (mut watch, mut observation) = Watch::begun(0);
+        observation.last_advance = Some(Advance { at_ms: 1_000, added: GtidSet::empty(Flavor::MySql) });
+        watch.shift_timestamps(&mut observation, 300, 1_500);
+        assert_eq!(observation.last_advance.map(|advance| advance.at_ms), Some(1_300));
     }
 
     #[test]
