@@ -88,6 +88,8 @@ async fn the_same_refusal_is_reported_again_after_a_recovery() {
     fixture.report_dead_repeatedly().await;
     assert_eq!(fixture.leader.fakes.refusals().len(), 1);
 
+    // Keep the failover before its point of no return.
+    fixture.leader.fakes.hold("decide_promotion");
     fixture.set_recoveries(true);
     fixture.report_dead_repeatedly().await;
     let recovery = fixture.leader.fakes.active_recovery().expect("a recovery runs");
