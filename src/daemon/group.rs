@@ -121,14 +121,9 @@ impl Group {
         response.map_err(SubmitError::Unknown)
     }
 
-    /// Builds the command for a change by adding the log time, the wall time, the proposer and the term.
-    async fn stamp(
-        &self,
-        term: u64,
-        change: Change,
-        by: &str,
-        request_id: Option<String>,
-    ) -> Result<Command, ProposeError> {
+    /// Starts the log clock of a term, unless it is running. That takes a round trip, so a new leader does it
+    /// while it waits for the nodes' verdicts.
+    pub(crate) async fn start_log_clock(&self, term: u64) -> Result<(), ProposeError> {
         let known = self.clock.lock().unwrap_or_else(PoisonError::into_inner).term == term;
         if !known {
             // The last log time is known only after all entries of earlier terms are applied.
@@ -139,6 +134,18 @@ impl Group {
                 *clock = LogClock { term, base_ms, began_ms: self.ports.host.boottime_ms() };
             }
         }
+        Ok(())
+    }
+
+    /// Builds the command for a change by adding the log time, the wall time, the proposer and the term.
+    async fn stamp(
+        &self,
+        term: u64,
+        change: Change,
+        by: &str,
+        request_id: Option<String>,
+    ) -> Result<Command, ProposeError> {
+        self.start_log_clock(term).await?;
         let wall_ms = self.ports.host.wall_ms();
         let log_now_ms = match is_injected(Mutant::LogTimeFromWallClock) {
             true => Some(wall_ms),
@@ -155,8 +162,8 @@ impl Group {
         })
     }
 
-    /// Returns the current log time as the leader of `term` would stamp it, or `None` before that leader's
-    /// first proposal.
+    /// Returns the current log time as the leader of `term` would stamp it, or `None` before that leader has
+    /// started its log clock.
     pub fn log_now_ms(&self, term: u64) -> Option<u64> {
         let clock = self.clock.lock().unwrap_or_else(PoisonError::into_inner);
         let elapsed_ms = || self.ports.host.boottime_ms().saturating_sub(clock.began_ms);

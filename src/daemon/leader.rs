@@ -331,6 +331,11 @@ impl Leader {
         self.leadership = now;
         if now.is_leader {
             self.context.ports.servers.drop_busy();
+            let group = self.context.group.clone();
+            self.work.spawn(self.context.task(async move {
+                // If this fails, the first proposal tries again.
+                let _ = group.start_log_clock(now.term).await;
+            }));
             let leader = LeaderHandle { inbox: self.inbox.clone() };
             let reconcile = reconciler::run(self.context.clone(), self.observer.clone(), leader, now.term);
             self.work.spawn(self.context.task(reconcile));

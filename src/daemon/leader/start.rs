@@ -65,7 +65,8 @@ impl Leader {
 
     fn store_verdict(&mut self, verdict: Verdict, judged_ms: Option<u64>) {
         let now_ms = self.context.now_ms();
-        self.context.read(|state| self.verdict_log.note(state, &verdict, now_ms));
+        let is_starting = self.verdicts.starting.contains(&verdict.cluster);
+        self.context.read(|state| self.verdict_log.note(state, &verdict, is_starting, now_ms));
         if self.active.contains(&verdict.cluster) {
             self.concerned.insert(verdict.cluster.clone());
         }

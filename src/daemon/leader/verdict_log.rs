@@ -79,8 +79,8 @@ fn novelty(state: &State, verdict: &Verdict) -> Novelty {
 }
 
 impl VerdictLog {
-    /// Notes a verdict that has arrived.
-    pub(super) fn note(&mut self, state: &State, verdict: &Verdict, now_ms: u64) {
+    /// Notes a verdict that has arrived. `is_starting` says that a start is being committed for its cluster.
+    pub(super) fn note(&mut self, state: &State, verdict: &Verdict, is_starting: bool, now_ms: u64) {
         let newest_logged = || {
             let logged = state.verdicts.values().filter_map(|by_node| by_node.get(&verdict.node));
             logged.map(|logged| logged.sequence).max().unwrap_or(0)
@@ -103,6 +103,8 @@ impl VerdictLog {
         let delay_ms = if is_blind { BLIND_DELAY_MS } else { 0 };
         let due_ms = match (novelty(state, verdict), same_finding) {
             _ if records_sequence => now_ms,
+            // The start is about to log the node's failure, which this verdict may retract.
+            (Novelty::None, _) if is_starting => now_ms,
             (Novelty::None, _) => return,
             (Novelty::Urgent, _) => now_ms,
             (_, Some(before)) => before.due_ms,

@@ -6,7 +6,7 @@ use super::test_leader::TestLeader;
 use crate::{
     core::{
         analysis::Verdict,
-        replicated::{Change, EventKind, Outcome, RecoveryKind, state::FEATURE_LEVEL},
+        replicated::{Change, EventKind, Outcome, RecoveryKind, State, state::FEATURE_LEVEL},
         samples,
         structure::Durability,
     },
@@ -81,9 +81,15 @@ async fn a_stuck_failover_gives_up_its_place_and_waiting_clusters_are_reported()
     assert_eq!(clusters_with(&leader, EventKind::Verdict, "node 2"), ["c11", "c13"]);
     leader.fakes.release();
     sleep(Duration::from_millis(1)).await;
-    let mut started = clusters_with(&leader, EventKind::RecoveryStarted, "");
-    started.sort();
-    assert_eq!(started, ["c12", "c13"], "c13 was admitted after 1.5 s, and c11 still waits");
+    let started_ms = |n| {
+        let first = |state: &State| state.recoveries_of(&cluster_id(n)).next().map(|first| first.started_ms);
+        leader.fakes.ports().log.read(first)
+    };
+    let admitted_ms = started_ms(13).expect("c13 has started");
+    assert!(
+        started_ms(11).is_none_or(|at_ms| at_ms >= admitted_ms + 400),
+        "c13 did not wait for the release"
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,8 +1,13 @@
-//! Tests of how the leader computes the age of verdicts.
+//! Tests of how the leader dates and logs verdicts.
 
 use tokio::time::{Duration, sleep};
 
 use super::test_leader::TestLeader;
+use crate::core::{
+    analysis::{Finding, Verdict},
+    replicated::Change,
+    samples,
+};
 
 /// Reports the primary dead from `node`, and lets half a second pass.
 async fn report_and_wait(leader: &TestLeader, node: u64, sequence: u64) {
@@ -37,4 +42,23 @@ async fn a_start_whose_commit_spans_a_suspension_is_late() {
     assert_eq!(leader.fakes.started_work(), (vec![], vec![]), "one of the two verdicts is nine seconds old");
     report_and_wait(&leader, 3, 2).await;
     assert!(!leader.fakes.started_work().0.is_empty(), "both verdicts are less than a second old");
+}
+
+/// A recovery reads the logged verdicts to learn that the old primary is back (P6).
+#[tokio::test(start_paused = true)]
+async fn a_failure_that_is_retracted_during_the_commit_of_a_start_does_not_stay_in_the_log() {
+    let leader = TestLeader::new();
+    let healthy = |sequence| Verdict { sequence, finding: Finding::Healthy, ..samples::dead(2).verdict };
+    leader.fakes.commit(Change::ReportVerdict { verdict: healthy(1) });
+    leader.fakes.hold("start_recovery");
+    leader.report_dead(2, 2).await;
+    report_and_wait(&leader, 3, 2).await;
+    leader.report(healthy(3)).await;
+    sleep(Duration::from_millis(1)).await;
+    leader.fakes.release();
+    sleep(Duration::from_millis(20)).await;
+    let cluster = healthy(3).cluster;
+    let (recoveries, logged) =
+        leader.fakes.ports().log.read(|state| (state.recoveries.len(), state.verdicts[&cluster][&2].clone()));
+    assert_eq!((recoveries, logged), (1, healthy(3)));
 }
