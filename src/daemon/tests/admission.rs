@@ -81,15 +81,13 @@ async fn a_stuck_failover_gives_up_its_place_and_waiting_clusters_are_reported()
     assert_eq!(clusters_with(&leader, EventKind::Verdict, "node 2"), ["c11", "c13"]);
     leader.fakes.release();
     sleep(Duration::from_millis(1)).await;
-    let started_ms = |n| {
-        let first = |state: &State| state.recoveries_of(&cluster_id(n)).next().map(|first| first.started_ms);
-        leader.fakes.ports().log.read(first)
+    let (cluster, ports) = (cluster_id(13), leader.fakes.ports());
+    let round_of_start = |state: &State| {
+        let evidence = &state.recoveries_of(&cluster).next()?.evidence;
+        evidence.iter().find(|dated| dated.verdict.node == 2).map(|dated| dated.verdict.sequence)
     };
-    let admitted_ms = started_ms(13).expect("c13 has started");
-    assert!(
-        started_ms(11).is_none_or(|at_ms| at_ms >= admitted_ms + 400),
-        "c13 did not wait for the release"
-    );
+    let round = ports.log.read(round_of_start);
+    assert_eq!(round, Some(8), "c13 is admitted after 1.5 s, between the rounds at 1.4 s and 1.6 s");
 }
 
 #[tokio::test(start_paused = true)]
