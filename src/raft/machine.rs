@@ -6,6 +6,7 @@
 
 mod copies;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
@@ -175,6 +176,7 @@ impl Applied {
     }
 
     /// Returns a copy of the state as the content of a snapshot.
+    #[cfg(test)]
     pub fn image(&self) -> SnapshotImage {
         SnapshotImage::from_state(self.state.clone(), self.members_ever.clone())
     }
@@ -188,18 +190,26 @@ impl Applied {
             members_ever: &'a BTreeMap<u64, String>,
             state: &'a State,
         }
-        if is_injected(Mutant::BlockForgottenInSnapshot) || is_injected(Mutant::DowntimeIgnoredAfterRestart) {
-            return self.image().encode();
-        }
-        let Applied { state, members_ever, .. } = self;
+        let state = with_injected_bugs(Cow::Borrowed(&self.state));
         let image = BorrowedImage {
-            format: format_of(state),
+            format: format_of(&state),
             version: env!("CARGO_PKG_VERSION"),
-            members_ever,
-            state,
+            members_ever: &self.members_ever,
+            state: &state,
         };
         Ok(Bytes::from(rmp_serde::to_vec_named(&image).map_err(io::Error::other)?))
     }
+}
+
+/// Returns the state unchanged, unless a mutant drops a part of it from snapshots.
+fn with_injected_bugs(mut state: Cow<'_, State>) -> Cow<'_, State> {
+    if is_injected(Mutant::BlockForgottenInSnapshot) {
+        state.to_mut().blocks.clear();
+    }
+    if is_injected(Mutant::DowntimeIgnoredAfterRestart) {
+        state.to_mut().downtimes.clear();
+    }
+    state
 }
 
 /// Returns the snapshot format that is written at the state's feature level.
@@ -212,13 +222,8 @@ fn format_of(state: &State) -> u32 {
 
 impl SnapshotImage {
     /// Wraps a state with the format of its feature level and this Quorate version.
-    pub fn from_state(mut state: State, members_ever: BTreeMap<u64, String>) -> Self {
-        if is_injected(Mutant::BlockForgottenInSnapshot) {
-            state.blocks.clear();
-        }
-        if is_injected(Mutant::DowntimeIgnoredAfterRestart) {
-            state.downtimes.clear();
-        }
+    pub fn from_state(state: State, members_ever: BTreeMap<u64, String>) -> Self {
+        let state = with_injected_bugs(Cow::Owned(state)).into_owned();
         let format = format_of(&state);
         Self { format, version: env!("CARGO_PKG_VERSION").to_owned(), members_ever, state }
     }

@@ -1,7 +1,5 @@
 //! Tests the election that starts when the leader's port refuses connections.
 
-use quorate::raft::Profile;
-
 use crate::support::{Group, command, eventually};
 
 /// Stops the leader and `others` followers, and returns the next leader. Pre-votes are blocked, so no election can
@@ -15,10 +13,10 @@ async fn replace_leader(group: &mut Group, others: u64) -> u64 {
     group.leader().await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_dead_leader_is_replaced_without_a_timeout() {
     for (size, others) in [(3, 0), (5, 1)] {
-        let mut group = Group::running(size, |options| options.profile = Profile::Wan).await;
+        let mut group = Group::running_wan(size, |_| {}).await;
         let before = group.commit(1).await;
         for id in 1..=size {
             group.applied(id, before.index).await;
@@ -29,9 +27,9 @@ async fn a_dead_leader_is_replaced_without_a_timeout() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn the_follower_with_the_longer_log_takes_over_and_the_other_catches_up() {
-    let mut group = Group::running(3, |options| options.profile = Profile::Wan).await;
+    let mut group = Group::running_wan(3, |_| {}).await;
     let leader = group.leader().await;
     let followers: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
     let (behind, ahead) = (followers[0], followers[1]);
@@ -47,9 +45,9 @@ async fn the_follower_with_the_longer_log_takes_over_and_the_other_catches_up() 
     group.stop_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn one_refused_follower_does_not_depose_the_leader() {
-    let mut group = Group::running(3, |options| options.profile = Profile::Wan).await;
+    let mut group = Group::running_wan(3, |_| {}).await;
     let before = group.commit(1).await;
     let leader = group.leader().await;
     let follower = leader % 3 + 1;

@@ -1,12 +1,13 @@
 //! Tests pipelined appends, the fallback for earlier releases, and read barriers.
 
-use quorate::raft::{Profile, ReadError};
+use quorate::raft::ReadError;
 
+use crate::links::Links;
 use crate::support::{Group, command, eventually};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn proposals_reach_the_followers_before_earlier_ones_are_acknowledged() {
-    let mut group = Group::running(3, |options| options.profile = Profile::Wan).await;
+    let mut group = Group::running_wan(3, |_| {}).await;
     let first = group.commit(1).await.index;
     let leader = group.leader().await;
     let follower = leader % 3 + 1;
@@ -34,11 +35,9 @@ async fn proposals_reach_the_followers_before_earlier_ones_are_acknowledged() {
     group.stop_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_node_of_an_earlier_release_gets_one_append_at_a_time() {
-    let mut group = Group::open(3, |options| options.profile = Profile::Wan).await;
-    group.links.imitate_earlier_release();
-    group.raft(1).init(group.members()).await.expect("init");
+    let mut group = Group::running_wan(3, Links::imitate_earlier_release).await;
     let raft = group.raft(group.leader().await).clone();
     let writers = (0..8).map(|_| async {
         for at_ms in 0..10 {
@@ -54,7 +53,7 @@ async fn a_node_of_an_earlier_release_gets_one_append_at_a_time() {
     group.stop_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_read_barrier_does_not_trust_a_valid_lease() {
     let mut group = Group::running(3, |_| {}).await;
     group.commit(1).await;

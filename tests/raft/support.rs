@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use quorate::core::replicated::{Change, Command};
-use quorate::raft::{Committed, NodeInfo, Options, ProposeError, Raft};
+use quorate::raft::{Committed, NodeInfo, Options, Profile, ProposeError, Raft};
 use quorate::wire::TlsIncoming;
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
@@ -97,6 +97,19 @@ impl Group {
     /// Like [`Group::open`], but also initialises the group with all nodes as voters and waits for a leader.
     pub async fn running(size: u64, tune: impl Fn(&mut Options) + Send + Sync + 'static) -> Group {
         let group = Group::open(size, tune).await;
+        group.nodes[&1].raft.init(group.members()).await.expect("init");
+        group.leader().await;
+        group
+    }
+
+    /// Starts a group with the profile `wan`, whose long timeouts do not expire under load. Moves the clock past
+    /// the wait that precedes `init`, which needs a single-threaded runtime.
+    pub async fn running_wan(size: u64, prepare: impl FnOnce(&Links)) -> Group {
+        let group = Group::open(size, |options| options.profile = Profile::Wan).await;
+        prepare(&group.links);
+        tokio::time::pause();
+        tokio::time::advance(Profile::Wan.response_timeout()).await;
+        tokio::time::resume();
         group.nodes[&1].raft.init(group.members()).await.expect("init");
         group.leader().await;
         group
