@@ -89,9 +89,8 @@ async fn the_same_refusal_is_reported_again_after_a_recovery() {
     assert_eq!(fixture.leader.fakes.refusals().len(), 1);
 
     // Keep the failover before its point of no return.
-    fixture.leader.fakes.hold("decide_promotion");
-    fixture.set_recoveries(true);
     fixture.leader.fakes.hold("record_intent");
+    fixture.set_recoveries(true);
     fixture.report_dead_repeatedly().await;
     let recovery = fixture.leader.fakes.active_recovery().expect("a recovery runs");
     let why = "its primary answers again".to_owned();

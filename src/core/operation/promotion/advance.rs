@@ -101,7 +101,13 @@ impl PromotionMachine {
         let record = self.record_unless_repeated(&running, &end, began_ms, context);
         let server = running.step.target.server.clone();
         // Continue even if `SkipPurged` failed. Pointing the replica shows whether the skip was needed.
-        let may_continue = end.is_done() || matches!(running.step.action, Action::SkipPurged { .. });
+        // In `Verify`, clients may have written, so a channel that cannot be removed must not fail the
+        // promotion. Its receiver is stopped, and `Repoint` and the reconciler try again.
+        let may_continue = end.is_done()
+            || matches!(
+                (&running.step.action, running.purpose),
+                (Action::SkipPurged { .. }, _) | (Action::Detach { .. }, StepPurpose::Verify)
+            );
         if may_continue && !running.remaining_actions.is_empty() {
             let next = self.run_in_order(running.purpose, running.step.target, running.remaining_actions);
             return [next].into_iter().chain(record).collect();

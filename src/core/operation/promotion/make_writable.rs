@@ -183,7 +183,9 @@ impl PromotionMachine {
         if let Some(facts) = end.facts() {
             self.repoint.old_channel_removed = facts.channels.is_empty();
         }
+        // Without a test write, the step only removed the channel, which `Repoint` tries again.
         if end.is_done()
+            || !self.policy.verify_by_write
             || (self.commit.failed_attempts + 1 >= MAX_ATTEMPTS && is_injected(Mutant::PublishedUnverified))
         {
             return self.start_publish(context);

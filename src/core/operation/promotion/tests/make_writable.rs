@@ -289,3 +289,16 @@ fn switchover_detaches_first_if_the_candidate_received_more_after_its_drain() {
     assert!(world.run(false));
     assert!(world.position("detach db2") < world.position("make_writable"), "{:?}", world.trace);
 }
+
+#[test]
+fn switchover_succeeds_although_the_channel_cannot_be_removed() {
+    for verify_by_write in [true, false] {
+        let mut world = World::new(RecoveryKind::Switchover, None);
+        let policy = Policy { verify_by_write, ..Policy::default() };
+        world.machine = PromotionMachine::new(world.recovery().clone(), policy, world.now_ms);
+        world.ends.insert(("detach", id(2)), refused("the relay log cannot be purged"));
+        assert!(world.run(false));
+        assert_eq!(world.recovery().ending, Some(Ending::Succeeded), "{:?}", world.trace);
+        assert!(world.last("detach db2") > world.position("publish"), "{:?}", world.trace);
+    }
+}
