@@ -103,11 +103,7 @@ proptest! {
                 indexed.enable_indexes(index);
             }
             prop_assert_eq!(&indexed, &plain);
-            // A repeated request advances the log time and expires nothing. A backoff that ended then costs one tick.
-            let due = |state: &State| state.next_expiry().map(|at_ms| at_ms.max(state.log_time_ms));
-            let is_repeated = matches!(&entry, Entry::Command(command)
-                if command.request_id.as_ref().is_some_and(|id| before.requests.contains_key(id)));
-            prop_assert!(due(&indexed) == due(&plain) || is_repeated && due(&indexed) == Some(plain.log_time_ms));
+            prop_assert_eq!(indexed.next_expiry(), plain.next_expiry());
             prop_assert!(indexed.has_current_indexes(), "{entry:?}");
             let Changed::Clusters(changed) = indexed.changed_since(index - 1) else { continue };
             for id in before.clusters.keys().chain(plain.clusters.keys()).filter(|id| !changed.contains(id)) {

@@ -57,7 +57,14 @@ impl State {
         if let Some(outcome) = command.request_id.as_ref().and_then(|id| self.requests.get(id))
             && !is_injected(Mutant::RequestIdNotDeduplicated)
         {
-            return outcome.clone();
+            let outcome = outcome.clone();
+            // Nothing expires here, but a backoff may have ended, and the indexes list only future ones.
+            for cluster in self.clusters_with_expiries() {
+                self.indexes.touch(&cluster);
+            }
+            self.refresh_indexes();
+            self.publish_changes(index);
+            return outcome;
         }
         let mut context = Context { index, command, part: 0 };
         self.expire(&mut context);
