@@ -4,6 +4,7 @@
 use std::{
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
+    pin::pin,
     time::Duration,
 };
 
@@ -32,6 +33,10 @@ pub const REDIAL_INTERVAL_FAST: Duration = Duration::from_millis(40);
 /// The default login timeout.
 pub(super) const LOGIN_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long a dial counts the files that its login will need. A server that takes longer may be dead, and the
+/// dials to a whole dead datacenter must not look like a lack of files.
+const LOGIN_EXPECTED_FOR: Duration = Duration::from_millis(100);
+
 /// The parallel connection attempts that all servers share, so that a silent datacenter cannot use up the
 /// node's files.
 static PARALLEL_DIALS: Semaphore = Semaphore::const_new(512);
@@ -47,6 +52,21 @@ pub(super) struct Greeted {
 /// Connects and reads the greeting. The host name is resolved on every call, and its addresses share the time
 /// until `deadline`.
 pub(super) async fn dial(
+    address: &Address,
+    deadline: &mut Deadline,
+    redial_interval: Duration,
+) -> Result<Greeted, SessionError> {
+    // Without this, logins that start together would all find room, and then use up the reserve of files.
+    let driver_files = CountedFiles::new(2);
+    let mut greeted = pin!(connect_until_greeted(address, deadline, redial_interval));
+    if let Ok(result) = tokio::time::timeout(LOGIN_EXPECTED_FOR, &mut greeted).await {
+        return result;
+    }
+    drop(driver_files);
+    greeted.await
+}
+
+async fn connect_until_greeted(
     address: &Address,
     deadline: &mut Deadline,
     redial_interval: Duration,
