@@ -137,10 +137,9 @@ async fn rebooted(env: &mut TestEnv<'_>) -> Result<()> {
     // Let the last writes reach the replicas.
     tokio::time::sleep(Duration::from_millis(500)).await;
     let since = env.mark_fault();
-    primary.kill().await?;
-    for replica in &replicas {
-        replica.kill().await?;
-    }
+    // All die together. One after another, a failover could choose the last replica before it is killed.
+    let servers = std::iter::once(&primary).chain(&replicas);
+    futures::future::try_join_all(servers.map(|server| server.kill())).await?;
     env.confirm_fault();
     env.client().pause_writes(false);
     for replica in &replicas {
