@@ -77,7 +77,7 @@ impl BatchResult {
 ///
 /// If a query's future is dropped, its response stays in the stream, and the next query would read it as its
 /// own. So the connection is taken out for each query and put back only after a complete response. After a
-/// timeout, an I/O error or a dropped future, the session is closed for good.
+/// timeout, an I/O error or a dropped future, the session cannot be reused.
 pub struct Session {
     connection: Option<Box<Connection>>,
     transport: TransportHandle,

@@ -36,7 +36,7 @@ impl Deadline {
         self.at
     }
 
-    /// Returns whether the deadline has passed for good. `socket` is where the response is expected.
+    /// Returns whether the deadline has finally passed. `socket` is where the response is expected.
     pub(crate) fn has_expired(&mut self, now: Instant, socket: Option<&TransportHandle>) -> bool {
         if now < self.at || self.is_extended {
             return now >= self.at;

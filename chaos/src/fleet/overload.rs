@@ -142,7 +142,7 @@ impl CpuQuota {
 impl Drop for CpuQuota {
     fn drop(&mut self) {
         self.lifted.store(true, Ordering::Relaxed);
-        // The thread fails only if the node has exited, which the phase notices by itself.
+        // The thread fails only if the node has exited, which the phase detects anyway.
         let _ = self.thread.take().map(JoinHandle::join);
     }
 }

@@ -40,7 +40,7 @@ use crate::{
 const PEER_TIMEOUT: Duration = Duration::from_millis(300);
 /// A node that has not responded for this long is not queried.
 const PEER_SILENCE_LIMIT: Duration = Duration::from_secs(2);
-/// Up to this number of clusters, every read evaluates the problems anew.
+/// Up to this number of clusters, every read evaluates the problems again.
 const UNCACHED_CLUSTERS_MAX: usize = 200;
 /// The time within which the cached problems of all clusters are renewed, and the number of steps that it takes.
 const REFRESH_PERIOD: Duration = Duration::from_secs(10);
