@@ -19,6 +19,7 @@ const ADDED_METHODS: &[(&str, &str)] = &[
     ("quorate.raft.v1", "watch_leader"),
     (PUBLIC_PACKAGE, "confirm_hold"),
     (PUBLIC_PACKAGE, "drain_servers"),
+    (PUBLIC_PACKAGE, "export_errant"),
     (PUBLIC_PACKAGE, "finish_upgrade"),
     (PUBLIC_PACKAGE, "get_binlog_positions"),
     (PUBLIC_PACKAGE, "get_cluster_policy"),
@@ -46,6 +47,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     for (package, method) in ADDED_METHODS {
         add_default_body(&out.join(format!("{package}.rs")), method)?;
     }
+    box_stream(&out.join(format!("{PUBLIC_PACKAGE}.rs")), "ExportErrant", "ErrantExportPart")?;
     box_stream(&out.join(format!("{PUBLIC_PACKAGE}.rs")), "WatchHolds", "Hold")
 }
 

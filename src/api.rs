@@ -10,6 +10,7 @@ mod convert;
 mod dispatcher;
 mod drain;
 mod events;
+mod export;
 mod forward;
 mod limit;
 mod listener;

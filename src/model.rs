@@ -3,6 +3,7 @@
 
 pub mod access;
 pub mod address;
+pub mod binlog_export;
 pub mod binlog_transaction;
 pub mod boot;
 pub mod commits;

@@ -5,6 +5,8 @@
 
 pub mod access;
 mod account;
+mod binlog_dump;
+mod binlog_export;
 mod binlog_reader;
 mod connection;
 mod deadline;

@@ -8,6 +8,7 @@ pub mod dial;
 pub mod http;
 pub mod metrics;
 pub mod pem;
+pub(crate) mod private_file;
 
 pub use self::{
     accept::{ReloadableTls, TlsIncoming},

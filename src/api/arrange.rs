@@ -4,12 +4,13 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures::future::join_all;
 use tokio::{sync::Mutex, time::timeout};
-use tonic::Status;
+use tonic::{Request, Response, Status, codegen::BoxStream};
 
 use super::{
     convert::arrange::{operation, planned},
     dispatcher::{Dispatcher, Mutation, or_status},
     drain::{drain_servers, return_servers},
+    export::export_errant,
     forward::service,
     lists::{self, LIST_MAX},
     status::{bad_field, check_free_text, refused},
@@ -24,7 +25,10 @@ use crate::{
         refusal::Refusal,
         replicated::{Change, Outcome, State},
     },
-    model::server::{ClusterId, Flavor, ServerId},
+    model::{
+        binlog_export::ExportSelection,
+        server::{ClusterId, Flavor, ServerId},
+    },
     proto::v1::{
         self as pb, arrange_client::ArrangeClient, arrange_request::Wish, arrange_server,
         list_errant_response::Transaction,
@@ -56,7 +60,18 @@ service!(Arrange: arrange_server::Arrange, ArrangeClient<crate::api::backend::Le
     get_binlog_positions(GetBinlogPositionsRequest) -> GetBinlogPositionsResponse;
     drain_servers(DrainServersRequest) -> DrainStatus;
     return_servers(ReturnServersRequest) -> DrainStatus;
-});
+}
+    async fn export_errant(
+        &self,
+        request: Request<pb::ExportErrantRequest>,
+    ) -> Result<Response<BoxStream<pb::ErrantExportPart>>, Status> {
+        let from_leader = |channel, request| async move {
+            let parts = ArrangeClient::new(channel).export_errant(request).await?;
+            Ok(parts.map(|parts| Box::pin(parts) as BoxStream<pb::ErrantExportPart>))
+        };
+        self.dispatcher.dispatch(request, export_errant, from_leader).await
+    }
+);
 
 pub async fn arrange(dispatcher: Dispatcher, input: pb::ArrangeRequest) -> Result<pb::Operation, Status> {
     match dispatcher.replayed(&input.request_id) {
@@ -271,11 +286,11 @@ async fn list_errant(
         let why = format!("{} or its primary is not responding", member.address);
         return Err(refused(&Refusal::Invalid(why)));
     };
-    let set = arrange::rules::errant(server_facts, primary);
+    let ExportSelection { wanted: set, shared } = arrange::rules::errant_selection(server_facts, primary);
     let executed = match set.flavor() {
         Flavor::MySql => server_facts.executed.clone(),
         // The errant transactions start after those that the primary has too.
-        Flavor::MariaDb => server_facts.executed.intersection(&primary.executed_or_received()),
+        Flavor::MariaDb => shared,
     };
     let binlog_entries = match set.is_empty() {
         true => Ok(Vec::new()),

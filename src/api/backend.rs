@@ -30,6 +30,7 @@ use crate::{
     },
     model::{
         address::Address,
+        binlog_export::{ExportPart, ExportSelection},
         binlog_transaction::BinlogTransaction,
         facts::ServerFacts,
         gtid::GtidSet,
@@ -371,6 +372,15 @@ pub trait Backend: Send + Sync + 'static {
         _wanted: GtidSet,
     ) -> Result<Vec<BinlogTransaction>, String> {
         Err("this node cannot read binlogs".into())
+    }
+
+    /// Returns the selected transactions from a server's binlogs, as the parts of a binlog file.
+    fn export_transactions(
+        &self,
+        _address: &Address,
+        _selection: ExportSelection,
+    ) -> BoxStream<'static, Result<ExportPart, String>> {
+        Box::pin(futures::stream::iter([Err("this node cannot read binlogs".to_owned())]))
     }
 
     /// Returns the end of a server's binlog as `FILE:POSITION`, if it can be read.

@@ -70,6 +70,7 @@ impl CallClass {
             | "/quorate.v1.Events/WatchHolds"
             | "/quorate.v1.Recovery/WaitRecovery"
             | "/quorate.v1.Arrange/WaitOperation"
+            | "/quorate.v1.Arrange/ExportErrant"
             | "/grpc.health.v1.Health/Watch" => Self::LongRunning,
             "/quorate.v1.Nodes/Backup" => Self::Backup,
             path if path.starts_with("/grpc.reflection.") => Self::LongRunning,

@@ -31,6 +31,7 @@ use crate::{
     },
     model::{
         address::Address,
+        binlog_export::{ExportPart, ExportSelection},
         binlog_transaction::BinlogTransaction,
         facts::ServerFacts,
         gtid::GtidSet,
@@ -108,6 +109,14 @@ impl Backend for NodeClient {
         // The first caller opens the shared channel, which must belong to the node's runtime.
         let _runtime = self.runtime.enter();
         self.node.leader_channel()
+    }
+
+    fn export_transactions(
+        &self,
+        address: &Address,
+        selection: ExportSelection,
+    ) -> BoxStream<'static, Result<ExportPart, String>> {
+        self.node.export_transactions(address, selection)
     }
 
     async fn binlog_position(&self, address: &Address) -> Option<String> {

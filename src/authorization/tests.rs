@@ -95,6 +95,7 @@ fn methods_need_their_role_and_unknown_ones_need_operator() {
         ("/quorate.v1.Topology/Discover", Role::Admin),
         ("/quorate.v1.Policy/SetPolicy", Role::Admin),
         ("/quorate.v1.Policy/GetPolicy", Role::Viewer),
+        ("/quorate.v1.Arrange/ExportErrant", Role::Operator),
         ("/quorate.v1.Nodes/Backup", Role::Admin),
         ("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", Role::Viewer),
     ] {

@@ -41,6 +41,7 @@ use crate::{
     },
     model::{
         address::Address,
+        binlog_export::{ExportPart, ExportSelection},
         binlog_transaction::BinlogTransaction,
         facts::ServerFacts,
         gtid::GtidSet,
@@ -281,6 +282,14 @@ impl Backend for NodeBackend {
         wanted: GtidSet,
     ) -> Result<Vec<BinlogTransaction>, String> {
         self.tools.ports.servers.trail(address, executed, wanted).await
+    }
+
+    fn export_transactions(
+        &self,
+        address: &Address,
+        selection: ExportSelection,
+    ) -> BoxStream<'static, Result<ExportPart, String>> {
+        self.tools.ports.servers.export_transactions(address, selection)
     }
 
     async fn binlog_position(&self, address: &Address) -> Option<String> {

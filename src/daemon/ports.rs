@@ -13,9 +13,12 @@ pub mod log;
 pub mod peers;
 pub mod servers;
 
-use std::{ops::RangeInclusive, sync::Arc, time::Duration};
+use std::{ops::RangeInclusive, path::PathBuf, sync::Arc, time::Duration};
 
-use futures::future::{self, BoxFuture};
+use futures::{
+    future::{self, BoxFuture},
+    stream::{self, BoxStream},
+};
 use tokio::{
     sync::{mpsc, oneshot, watch},
     task::JoinHandle,
@@ -35,6 +38,7 @@ use crate::{
     model::{
         access::Access,
         address::Address,
+        binlog_export::{ExportPart, ExportSelection, ExportSummary},
         binlog_transaction::BinlogTransaction,
         facts::ServerFacts,
         gtid::GtidSet,
@@ -273,6 +277,25 @@ pub trait Servers: Send + Sync + 'static {
         _executed: GtidSet,
         _wanted: GtidSet,
     ) -> BoxFuture<'_, Result<Vec<BinlogTransaction>, String>> {
+        Box::pin(std::future::ready(Err("reading binlogs is not supported".to_owned())))
+    }
+    /// Returns the selected transactions from the server's binlogs, as the parts of a binlog file. The work
+    /// happens on the thread that polls the stream.
+    fn export_transactions(
+        &self,
+        _address: &Address,
+        _selection: ExportSelection,
+    ) -> BoxStream<'static, Result<ExportPart, String>> {
+        Box::pin(stream::iter([Err("reading binlogs is not supported".to_owned())]))
+    }
+    /// Saves the selected transactions in a binlog file that only this node's user may read. The file replaces
+    /// `path` once it is complete, and is not written if no transaction was found.
+    fn save_transactions(
+        &self,
+        _address: &Address,
+        _selection: ExportSelection,
+        _path: PathBuf,
+    ) -> BoxFuture<'static, Result<ExportSummary, String>> {
         Box::pin(std::future::ready(Err("reading binlogs is not supported".to_owned())))
     }
     /// Runs an operator-defined query over a new connection and returns its first row.

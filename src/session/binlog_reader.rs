@@ -11,14 +11,13 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{Session, SessionError, literal};
 use crate::model::{
+    binlog_export::READER_SERVER_ID_BASE,
     binlog_transaction::BinlogTransaction,
     gtid::GtidSet,
     server::Flavor,
     text::{redact_passwords, sanitize_text},
 };
 
-/// The base of the `server_id` under which the reader registers as a replica. Real servers use smaller ids.
-const READER_SERVER_ID_BASE: u32 = 4_294_900_000;
 /// The maximum number of transactions that are returned.
 const TRANSACTIONS_MAX: usize = 100;
 /// How many characters of a statement are kept.
@@ -28,11 +27,11 @@ const FILES_MAX: usize = 5;
 
 /// Binlog event type codes.
 const QUERY: u8 = 2;
-const ROTATE: u8 = 4;
+pub(super) const ROTATE: u8 = 4;
 const TABLE_MAP: u8 = 19;
-const GTID: u8 = 33;
-const TAGGED_GTID: u8 = 42;
-const MARIADB_GTID: u8 = 162;
+pub(super) const GTID: u8 = 33;
+pub(super) const TAGGED_GTID: u8 = 42;
+pub(super) const MARIADB_GTID: u8 = 162;
 
 impl Session {
     /// Returns the transactions of `wanted` that are in the server's binlogs. `executed` is the server's
@@ -113,7 +112,7 @@ impl Session {
     }
 
     /// Returns the names of the binlogs, oldest first.
-    async fn binlog_files(&mut self, timeout: Duration) -> Result<Vec<String>, SessionError> {
+    pub(super) async fn binlog_files(&mut self, timeout: Duration) -> Result<Vec<String>, SessionError> {
         let sets = self.run("SHOW BINARY LOGS", timeout).await?;
         let rows = sets.first().map(|set| set.rows().collect::<Vec<_>>()).unwrap_or_default();
         Ok(rows.iter().filter_map(|row| row.get("log_name").map(str::to_owned)).collect())
@@ -166,13 +165,13 @@ fn take_query(transaction: &mut BinlogTransaction, data: &[u8]) {
 }
 
 /// Reads a little-endian number of `bytes` bytes.
-fn number(data: &[u8], at: usize, bytes: usize) -> Option<u64> {
+pub(super) fn number(data: &[u8], at: usize, bytes: usize) -> Option<u64> {
     let bytes = data.get(at..at + bytes)?;
     Some(bytes.iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte)))
 }
 
 /// Returns the GTID of the transaction that starts with this event, if it is a GTID event.
-fn event_gtid(event: u8, server_id: u32, data: &[u8]) -> Option<String> {
+pub(super) fn event_gtid(event: u8, server_id: u32, data: &[u8]) -> Option<String> {
     match event {
         GTID => {
             let uuid = uuid::Uuid::from_slice(data.get(1..17)?).ok()?;
@@ -184,7 +183,7 @@ fn event_gtid(event: u8, server_id: u32, data: &[u8]) -> Option<String> {
 }
 
 /// Returns the `uuid:tag:number` of a tagged transaction (MySQL 8.3 and later).
-fn tagged_gtid(event: &Event) -> Result<String, SessionError> {
+pub(super) fn tagged_gtid(event: &Event) -> Result<String, SessionError> {
     let unreadable = |error| SessionError::Protocol(format!("a tagged GTID event cannot be read: {error}"));
     let gtid: GtidEvent = event.read_event().map_err(unreadable)?;
     let tag = gtid.tag().map(|tag| format!("{tag}:")).unwrap_or_default();

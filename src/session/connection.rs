@@ -304,6 +304,11 @@ impl Session {
         connection.take_driver().await?.consume(&mut connection.transport, work).await
     }
 
+    /// Removes the stream to the server, for a command after which the session cannot be used.
+    pub(super) fn take_transport(&mut self) -> Result<Transport, SessionError> {
+        Ok(self.take_connection()?.transport)
+    }
+
     fn take_connection(&mut self) -> Result<Box<Connection>, SessionError> {
         let why = || self.transport.close_reason().unwrap_or_else(|| "by this node".to_owned());
         self.connection.take().ok_or_else(|| SessionError::Closed(why()))

@@ -207,9 +207,11 @@ pub enum ArrangeCommand {
         #[command(flatten)]
         way: RunFlags,
     },
-    /// Show or resolve transactions that the primary lacks.
+    /// Show, save or resolve transactions that the primary lacks.
     #[command(
-        after_help = "--adopt commits empty transactions with the errant GTIDs on the primary (MySQL only). \
+        after_help = "--export saves the transactions as a binlog file for mysqlbinlog or mariadb-binlog, up to \
+             4 GiB. Only you can read the file. Quorate never replays it.\n\n\
+             --adopt commits empty transactions with the errant GTIDs on the primary (MySQL only). \
              No replica will request them afterwards, so the server can be promoted again. The rows \
              that they changed remain on that server only. Tagged GTIDs need the grant \
              TRANSACTION_GTID_TAG."
@@ -223,6 +225,12 @@ pub enum ArrangeCommand {
         /// Remove the errant GTIDs from the server's executed set; this deletes its binlogs.
         #[arg(long, conflicts_with = "adopt")]
         rebuild: bool,
+        /// Save the server's errant transactions in a new binlog file.
+        #[arg(long, value_name = "FILE", conflicts_with_all = ["adopt", "rebuild", "dry_run", "no_wait"])]
+        export: Option<PathBuf>,
+        /// Save the export even if some transactions are missing from the binlogs.
+        #[arg(long, requires = "export")]
+        allow_partial: bool,
         #[command(flatten)]
         way: RunFlags,
     },

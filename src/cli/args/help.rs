@@ -50,6 +50,7 @@ const EXAMPLES: &[&str] = &[
     "downtime db1:3306 --end",
     "drain db2:3306 --for 1h --why 'kernel upgrade'",
     "errant orders",
+    "errant db1:3306 --export db1.binlog",
     "errant db3:3306 --adopt --dry-run",
     "evacuate --datacenter dc1 --for 4h --why 'power maintenance'",
     "events --cluster orders -n 20",

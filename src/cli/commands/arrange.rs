@@ -3,6 +3,7 @@
 
 mod drain;
 mod errant;
+mod export;
 mod show;
 mod tree;
 
@@ -77,6 +78,9 @@ pub async fn run(session: &mut Session, out: &Printer, verb: ArrangeCommand) -> 
         }
         ArrangeCommand::PurgeLogs { server, before, way: flags } => {
             (server_command(server, Want::PurgeLogs(before.unwrap_or_default())), flags)
+        }
+        ArrangeCommand::Errant { target, export: Some(file), allow_partial, .. } => {
+            return export::run(session, out, target, &file, allow_partial).await;
         }
         ArrangeCommand::Errant { target, rebuild: true, way: flags, .. } => {
             (server_command(target, Want::RebuildErrant(true)), flags)

@@ -1,13 +1,18 @@
 //! Implements the `Servers` port over the MySQL protocol: probers, single readings and the executor.
 
+mod export;
 mod warm_sessions;
 
 use std::{
+    path::PathBuf,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
-use futures::future::{BoxFuture, FutureExt as _, ready};
+use futures::{
+    future::{BoxFuture, FutureExt as _, ready},
+    stream::BoxStream,
+};
 use tokio::{
     sync::{mpsc, oneshot},
     time::Instant,
@@ -27,8 +32,14 @@ use crate::{
     },
     executor::{Executor, Permit},
     model::{
-        access::Access, address::Address, binlog_transaction::BinlogTransaction, facts::ServerFacts,
-        gtid::GtidSet, lag::LagSource, server::ServerId,
+        access::Access,
+        address::Address,
+        binlog_export::{ExportPart, ExportSelection, ExportSummary},
+        binlog_transaction::BinlogTransaction,
+        facts::ServerFacts,
+        gtid::GtidSet,
+        lag::LagSource,
+        server::ServerId,
     },
     probe::{self, Priority, ProbeEvent, ProbeHandle, ProbeHealth, ProbeLoad, ProbeSettings, ProbeTarget},
     session::{Account, FileUsage, Purpose, ReadError, Session, SessionOptions},
@@ -171,6 +182,23 @@ impl Servers for SqlServers {
                 .map_err(|error| error.to_string())
         }
         .boxed()
+    }
+
+    fn export_transactions(
+        &self,
+        address: &Address,
+        selection: ExportSelection,
+    ) -> BoxStream<'static, Result<ExportPart, String>> {
+        export::stream(address.clone(), self.account.clone(), self.node, selection)
+    }
+
+    fn save_transactions(
+        &self,
+        address: &Address,
+        selection: ExportSelection,
+        path: PathBuf,
+    ) -> BoxFuture<'static, Result<ExportSummary, String>> {
+        export::save(self.export_transactions(address, selection), path).boxed()
     }
 
     fn query<'a>(

@@ -15,6 +15,7 @@ use crate::{
         structure::{Cluster, MemberState},
     },
     model::{
+        binlog_export::ExportSelection,
         facts::{Channel, ServerFacts},
         gtid::GtidSet,
         server::Flavor,
@@ -55,6 +56,12 @@ pub fn required_on_source(cluster: &Cluster, facts: &ServerFacts, source: &Serve
 pub fn errant(facts: &ServerFacts, primary: &ServerFacts) -> GtidSet {
     let more = facts.executed_or_received().subtract(&primary.executed_or_received());
     more.subtract(&more.written_by(&primary.identity))
+}
+
+/// Returns the server's errant transactions, for reading them from its binlogs.
+pub fn errant_selection(facts: &ServerFacts, primary: &ServerFacts) -> ExportSelection {
+    let shared = facts.executed.intersection(&primary.executed_or_received());
+    ExportSelection { wanted: errant(facts, primary), shared }
 }
 
 /// Checks that `replica` may replicate from `source` in the current topology.

@@ -1,0 +1,58 @@
+//! Exports transactions from a server, as a stream or into a file on this node.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use futures::{
+    StreamExt as _, TryFutureExt as _,
+    stream::{BoxStream, TryStreamExt as _},
+};
+
+use crate::{
+    api::WorkerThread,
+    model::{
+        address::Address,
+        binlog_export::{ExportPart, ExportSelection, ExportSummary},
+    },
+    session::{Account, Purpose, Session, SessionOptions},
+    wire::private_file::PrivateFile,
+};
+
+type Parts = BoxStream<'static, Result<ExportPart, String>>;
+
+/// Returns the parts of an export. All work happens on the thread that polls the stream.
+pub(super) fn stream(
+    address: Address,
+    account: Arc<Account>,
+    node: u64,
+    selection: ExportSelection,
+) -> Parts {
+    let start = async move {
+        let session = Session::open(&address, &account, &SessionOptions::new(Purpose::Probe, node)).await;
+        session.map_err(|error| error.to_string())?.export_transactions(selection).await
+    };
+    start.try_flatten_stream().boxed()
+}
+
+/// Writes an export to `path`, on a thread of its own.
+pub(super) async fn save(parts: Parts, path: PathBuf) -> Result<ExportSummary, String> {
+    let thread = WorkerThread::new("export");
+    thread.run(async move { write(parts, &path).await }).await
+}
+
+async fn write(mut parts: Parts, path: &Path) -> Result<ExportSummary, String> {
+    let unwritable = |error: io::Error| format!("{} cannot be written: {error}", path.display());
+    path.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(unwritable)?;
+    let mut file = PrivateFile::create(path).map_err(unwritable)?;
+    while let Some(part) = parts.try_next().await? {
+        match part {
+            ExportPart::Data(bytes) => file.write(&bytes).map_err(unwritable)?,
+            ExportPart::End(summary) if summary.transactions == 0 => return Ok(summary),
+            ExportPart::End(summary) => return file.replace().map(|()| summary).map_err(unwritable),
+        }
+    }
+    Err("the export ended before it was complete".to_owned())
+}

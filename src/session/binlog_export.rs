@@ -1,0 +1,115 @@
+//! Exports selected transactions from a server's binlogs as the bytes of one binlog file.
+
+mod filter;
+
+use std::time::Duration;
+
+use futures::{Stream, stream};
+
+use self::filter::EventFilter;
+use super::{Session, SessionError, binlog_dump::BinlogDump, literal};
+use crate::model::{
+    binlog_export::{EXPORT_BYTES_MAX, ExportPart, ExportSelection},
+    gtid::GtidSet,
+};
+
+/// How long the server may stay silent during an export.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// The largest part of the stream.
+const PART_BYTES: usize = 256 << 10;
+/// `ER_NO_BINARY_LOGGING`
+const NO_BINARY_LOGGING: u16 = 1381;
+
+impl Session {
+    /// Returns the selected transactions as a stream of parts of a binlog file. Errors are messages for the
+    /// operator.
+    pub async fn export_transactions(
+        mut self,
+        selection: ExportSelection,
+    ) -> Result<impl Stream<Item = Result<ExportPart, String>> + Send + use<>, String> {
+        let first = self.first_binlog(&selection).await.map_err(|error| error.to_string())?;
+        let (dump, preceding) = match first {
+            Some((file, preceding)) => {
+                let dump = BinlogDump::start(&mut self, &file, PATIENCE).await;
+                (Some(dump.map_err(|error| error.to_string())?), preceding)
+            }
+            None => (None, GtidSet::empty(self.flavor())),
+        };
+        let export = Export { dump, filter: EventFilter::new(selection, &preceding), _session: self };
+        Ok(stream::try_unfold(Some(export), |export| async move {
+            let Some(mut export) = export else { return Ok(None) };
+            let part = export.next_part().await?;
+            let rest = matches!(part, ExportPart::Data(_)).then_some(export);
+            Ok(Some((part, rest)))
+        }))
+    }
+
+    /// Returns the newest binlog that starts before all selected transactions, or else the oldest binlog,
+    /// together with the transactions that precede it. Returns `None` if the server writes no binlog.
+    async fn first_binlog(
+        &mut self,
+        selection: &ExportSelection,
+    ) -> Result<Option<(String, GtidSet)>, SessionError> {
+        let files = match self.binlog_files(PATIENCE).await {
+            Err(error) if error.code() == Some(NO_BINARY_LOGGING) => return Ok(None),
+            files => files?,
+        };
+        let Some(oldest) = files.first() else { return Ok(None) };
+        let mut first = (oldest.clone(), self.preceding_gtids(oldest).await?);
+        let (mut low, mut high) = (1, files.len());
+        while low < high {
+            let middle = low.midpoint(high);
+            let preceding = self.preceding_gtids(&files[middle]).await?;
+            if selection.within(&preceding).is_empty() {
+                (first, low) = ((files[middle].clone(), preceding), middle + 1);
+            } else {
+                high = middle;
+            }
+        }
+        Ok(Some(first))
+    }
+
+    /// Returns the transactions that were logged before a binlog, which its first events list.
+    async fn preceding_gtids(&mut self, file: &str) -> Result<GtidSet, SessionError> {
+        let sets = self.run(&format!("SHOW BINLOG EVENTS IN {} LIMIT 3", literal(file)), PATIENCE).await?;
+        let mut events = sets.iter().flat_map(|set| set.rows());
+        let list =
+            events.find(|event| matches!(event.get("event_type"), Some("Previous_gtids" | "Gtid_list")));
+        let text = list.and_then(|event| event.get("info")).unwrap_or_default();
+        GtidSet::parse(self.flavor(), text.trim_matches(['[', ']']))
+            .map_err(|error| SessionError::Protocol(error.to_string()))
+    }
+}
+
+/// A running export.
+struct Export {
+    /// `None` once no further events are needed.
+    dump: Option<BinlogDump>,
+    filter: EventFilter,
+    /// The owner of the dump's socket.
+    _session: Session,
+}
+
+impl Export {
+    async fn next_part(&mut self) -> Result<ExportPart, String> {
+        while let Some(dump) = self.dump.as_mut().filter(|_| self.filter.buffered() < PART_BYTES) {
+            let needs_more = match dump.next().await.map_err(|error| error.to_string())? {
+                Some(piece) => self.filter.push(&piece)?,
+                None => false,
+            };
+            if !needs_more {
+                self.dump = None;
+            }
+            if self.filter.bytes() > EXPORT_BYTES_MAX {
+                return Err(format!(
+                    "the transactions exceed the limit of {} GiB; copy the server's binlog files instead",
+                    EXPORT_BYTES_MAX >> 30
+                ));
+            }
+        }
+        Ok(match self.filter.buffered() {
+            0 => ExportPart::End(self.filter.summary()),
+            _ => ExportPart::Data(self.filter.take(PART_BYTES)),
+        })
+    }
+}
