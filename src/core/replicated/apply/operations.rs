@@ -5,6 +5,8 @@
 //! Stored fields keep their released names: `course` is an operation's status, `wish` its description, `deed`
 //! the kind of a job, `chore` a server command and `back` the command that rolls it back.
 
+mod conflicts;
+
 use super::{Applied, Context, members::unknown};
 use crate::{
     core::{
@@ -115,14 +117,7 @@ impl State {
                 ));
             }
         }
-        for other in self.active_operations(&cluster.id) {
-            if let Some(server) = operation.conflicting_server(other) {
-                let address = cluster.members.get(server).map(|m| m.address.to_string());
-                let server = address.unwrap_or_else(|| server.0.clone());
-                return Err(Refusal::Held { server, by: format!("operation {} ({})", other.id, other.wish) });
-            }
-        }
-        Ok(())
+        self.check_conflicts(cluster, operation)
     }
 
     /// Records finished jobs. `stage` is the number of stages that are complete.
@@ -398,6 +393,26 @@ mod tests {
 
     fn is_done(outcome: &Outcome) -> bool {
         matches!(outcome, Outcome::Done { .. })
+    }
+
+    #[test]
+    fn a_move_does_not_delay_the_repair_of_a_restarted_primary() {
+        let writable = || ServerCommand::ReadOnly { on: false };
+        for (feature_level, server, chore, each, starts) in [
+            (10, 1, writable(), true, true),
+            (9, 1, writable(), true, false),
+            (10, 1, writable(), false, false),
+            (10, 2, writable(), true, false),
+            (10, 1, ServerCommand::WaitForAcks { acks: 1 }, true, false),
+        ] {
+            let mut state = State { feature_level, ..state() };
+            assert!(is_done(&apply(&mut state, 1, start(3, 2, &[1, 2]))));
+            let Change::StartOperation(mut repair) = start(server, 2, &[]) else { unreachable!() };
+            (repair.stages[0][0].deed, repair.each) = (JobKind::Tend { chore, back: None }, each);
+            let repair = Change::StartOperation(repair);
+            assert_eq!(is_done(&apply(&mut state, 2, repair.clone())), starts, "{feature_level} {repair:?}");
+            assert!(!is_done(&apply(&mut state, 3, repair)), "only one operation may change the primary");
+        }
     }
 
     fn status_name(state: &State, id: u64) -> &'static str {

@@ -1,0 +1,49 @@
+//! Decides which operations of one cluster may run at the same time.
+
+use crate::core::{
+    refusal::Refusal,
+    replicated::{
+        operation::{Job, JobKind, Operation},
+        state::State,
+    },
+    step::ServerCommand,
+    structure::{Cluster, Durability},
+};
+
+/// The feature level from which a repair of the primary does not wait for moves of its replicas.
+const PRIMARY_REPAIR_LEVEL: u32 = 10;
+
+impl State {
+    /// Refuses an operation that needs a server which a running operation holds.
+    pub(super) fn check_conflicts(&self, cluster: &Cluster, operation: &Operation) -> Result<(), Refusal> {
+        // A move can wait a minute for its new source, and the primary must not refuse writes for that long.
+        let is_urgent = self.feature_level >= PRIMARY_REPAIR_LEVEL && restores_primary(cluster, operation);
+        let changes_primary = |other: &Operation| {
+            other.changed_servers().any(|server| cluster.primary.as_ref() == Some(server))
+        };
+        for other in self.active_operations(&cluster.id).filter(|other| !is_urgent || changes_primary(other))
+        {
+            if let Some(server) = operation.conflicting_server(other) {
+                let address = cluster.members.get(server).map(|m| m.address.to_string());
+                let server = address.unwrap_or_else(|| server.0.clone());
+                return Err(Refusal::Held { server, by: format!("operation {} ({})", other.id, other.wish) });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether the operation is an automatic repair that only gives the primary back the settings that it
+/// lost in a restart. Replicas can be moved meanwhile. Semi-sync counts only while it protects the cluster,
+/// because otherwise a move may take away the replicas that commits would wait for.
+fn restores_primary(cluster: &Cluster, operation: &Operation) -> bool {
+    let restores = |job: &Job| match &job.deed {
+        _ if cluster.primary.as_ref() != Some(&job.server) => false,
+        JobKind::Tend { chore: ServerCommand::ReadOnly { .. }, .. } => true,
+        JobKind::Tend { chore: ServerCommand::WaitForAcks { .. }, .. } => {
+            matches!(cluster.durability, Durability::SemiSync { .. })
+        }
+        _ => false,
+    };
+    operation.each && operation.through.is_empty() && operation.stages.iter().flatten().all(restores)
+}
