@@ -86,10 +86,21 @@ fn lost_its_read_only(cx: &Context<'_>, facts: &ServerFacts) -> bool {
         && cx.cluster.primary_run().is_some_and(|run| has_restarted(run, facts))
 }
 
+/// Returns the last facts of a writable primary that became unreachable before its first run was recorded.
+/// Without that record, it would stay read-only after its restart, as if an operator had set that.
+fn facts_of_unrecorded_run<'a>(cx: &Context<'a>) -> Option<&'a ServerFacts> {
+    let cluster = cx.cluster;
+    let facts = cx.observation(cluster.primary.as_ref()?)?.facts.as_deref()?;
+    let is_unrecorded =
+        cluster.primary_run().is_none() && cluster.desired.read_only_in_epoch != Some(cluster.epoch);
+    (is_unrecorded && facts.writable()).then_some(facts)
+}
+
 /// Finds that the primary restarted or that its `read_only` changed. The record lets this leader and the next
 /// one distinguish a restart from an operator's decision.
 pub(super) fn record_run(cx: &Context<'_>) -> Vec<Finding> {
-    let Some((_, facts)) = cx.primary().filter(|_| cx.state.feature_level >= DESIRED_STATE_LEVEL) else {
+    let facts = cx.primary().map(|(_, facts)| facts).or_else(|| facts_of_unrecorded_run(cx));
+    let Some(facts) = facts.filter(|_| cx.state.feature_level >= DESIRED_STATE_LEVEL) else {
         return Vec::new();
     };
     let Some(started_at_s) = facts.started_at_s.filter(|_| !lost_its_read_only(cx, facts)) else {

@@ -147,6 +147,9 @@ pub const TABLES: &[Table] = &[
     ]),
     ("record the primary's run", &[
         ("it restarted read-only", |w| { w.set_read_only(1, true); w.restart(1); }, "RestartedReadOnly"),
+        ("it died before its first record", |w| { w.cluster().starts.primary = None; w.kill(1); }, "mode: Writable"),
+        ("it died read-only before its first record", |w| { w.cluster().starts.primary = None; w.set_read_only(1, true); w.kill(1); }, NOTHING),
+        ("old facts do not replace a record", |w| { set_mode(w, WriteMode::SetReadOnly); w.kill(1); }, NOTHING),
         ("an operator set it read-only", |w| w.set_read_only(1, true), "SetReadOnly"),
         ("and then restarted it", |w| { set_mode(w, WriteMode::SetReadOnly); w.set_read_only(1, true); w.restart(1); }, "SetReadOnly"),
     ]),
