@@ -207,6 +207,26 @@ pub fn is_healthy_again(question: &VoteContext<'_>, dated_verdicts: &[DatedVerdi
     nodes.len() >= majority(question.voters.len())
 }
 
+/// Returns whether an agreed failure is over, so that the next agreement is about a new one. That holds if the
+/// latest verdicts of a majority are healthy, however old. It also holds if one voter reaches the primary now and
+/// too few voters still report the failure or are blind, as when a partition hides the primary from the others.
+pub fn is_failure_over(question: &VoteContext<'_>, dated_verdicts: &[DatedVerdict]) -> bool {
+    let of_any_age = VoteContext { fresh_for_ms: u64::MAX, newest: None, ..*question };
+    let is_reached = dated_verdicts
+        .iter()
+        .any(|dated| dated.verdict.finding == Finding::Healthy && check_verdict(question, dated) == Ok(true));
+    let may_still_agree = |dated: &&DatedVerdict| {
+        check_verdict(&of_any_age, dated) == Ok(true)
+            && matches!(
+                dated.verdict.finding,
+                Finding::Blind { .. } | Finding::Failure { class: Class::Primary, .. }
+            )
+    };
+    is_healthy_again(&of_any_age, dated_verdicts)
+        || is_reached
+            && dated_verdicts.iter().filter(may_still_agree).count() < majority(question.voters.len())
+}
+
 /// Returns the class, the code and the hardness of a verdict that counts. Returns `Ok(None)` for a verdict
 /// from a non-voter, and the reason for a voter's verdict that does not count.
 fn count_verdict(

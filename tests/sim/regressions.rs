@@ -19,6 +19,9 @@ pub fn is_bare(seed: u64) -> bool {
 
 /// Tier A seeds that run with all additions of `generate`.
 const FULL: &[(u64, &str)] = &[
+    (34001179, "a primary that dies right after its adoption and restarts read-only is made writable"),
+    (34008546, "a restarted primary is made writable while a move waits for a lagging replica"),
+    (34008570, "a second failure is refused again although only a minority saw the primary come back"),
     (23030847, "an unresponsive semi-sync replica is waited for while the old primary is seen to be back"),
     (
         23063093,

@@ -219,3 +219,30 @@ fn a_node_that_sees_stalled_commits_does_not_help_to_call_the_primary_dead() {
     let all = [verdict_of(1, stalled(3_000)), silent(2), silent(3)];
     assert!(matches!(judge(&all), Err(Refusal::StillAnswers { node: 1, .. })));
 }
+
+#[test]
+fn a_failure_is_over_once_a_voter_reaches_the_primary_and_no_majority_can_report_it() {
+    let (dead, blind) = (|| failure(true, true), || Finding::Blind { why: "stalled".into() });
+    let cut_off = || match failure(false, true) {
+        Finding::Failure { evidence, .. } => {
+            Finding::Failure { class: Class::None, code: Code::UnreachablePrimary, evidence }
+        }
+        other => other,
+    };
+    for (second, third, first_age_ms, expected) in [
+        (cut_off(), cut_off(), 5, true),
+        (cut_off(), dead(), 5, true),
+        (dead(), dead(), 5, false),
+        (dead(), blind(), 5, false),
+        (cut_off(), cut_off(), 60_000, false),
+        (Finding::Healthy, dead(), 60_000, true),
+    ] {
+        let first = DatedVerdict { age_ms: first_age_ms, ..verdict_of(1, Finding::Healthy) };
+        let verdicts = [first, verdict_of(2, second), verdict_of(3, third)];
+        assert_eq!(
+            with_context(None, |question| is_failure_over(question, &verdicts)),
+            expected,
+            "{verdicts:?}"
+        );
+    }
+}

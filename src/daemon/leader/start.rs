@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{Leader, Message, ProposalTime, StartError, StartReply};
 use crate::{
     core::{
-        agreement::{self, AgreedFailure, DatedVerdict, VoteContext},
+        agreement::{self, AgreedFailure, DatedVerdict},
         analysis::{Code, Finding, Repair, Verdict, rows},
         plan::{admission::Demand, revoked},
         refusal::Refusal,
@@ -143,17 +143,12 @@ impl Leader {
         self.on_failure_over(id);
     }
 
-    /// Returns whether the latest verdicts of a majority call the primary healthy. Their age is ignored,
-    /// because healthy verdicts are repeated too rarely to be fresh at the same time under every policy.
+    /// Returns whether the verdicts show that the primary's last failure is over.
     fn primary_is_back(&self, id: &ClusterId, dated_verdicts: &[DatedVerdict]) -> bool {
         self.context.read(|state| {
             let Some(cluster) = state.clusters.get(id) else { return false };
             cluster.primary.as_ref().is_some_and(|primary| {
-                let vote_context = state.vote_context(id, cluster.epoch, primary);
-                agreement::is_healthy_again(
-                    &VoteContext { fresh_for_ms: u64::MAX, newest: None, ..vote_context },
-                    dated_verdicts,
-                )
+                agreement::is_failure_over(&state.vote_context(id, cluster.epoch, primary), dated_verdicts)
             })
         })
     }
