@@ -19,8 +19,8 @@
 //! Stages in brackets are skipped when they do not apply. No stage starts before the previous one has ended
 //! (P5). In particular, the candidate is chosen from GTID sets that were read after the receivers stopped.
 //!
-//! - Within `Drain`, a candidate that is too slow may be replaced by a new decision, and a candidate that
-//!   lacks transactions fetches them from another replica (`catch_up`).
+//! - Within `Drain`, a candidate that is too slow or has lost its relay log may be replaced by a new
+//!   decision, and a candidate that lacks transactions fetches them from another replica (`catch_up`).
 //! - `Commit` is the point of no return. It commits the intent to the Raft log and detaches the candidate
 //!   in parallel. Both must finish before the candidate is made writable.
 //! - `Undo` lasts for as long as a fence may still take effect on the old primary.
@@ -196,6 +196,7 @@ enum StepPurpose {
     Read,
     KillWriters,
     Drain,
+    RecheckCandidate,
     CatchUp,
     Acker,
     SemiSyncSource,

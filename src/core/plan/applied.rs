@@ -32,6 +32,14 @@ pub fn is_drained(facts: &ServerFacts) -> bool {
     facts.channels.iter().all(|channel| channel.receiver == Receiver::Stopped && is_applied(facts, channel))
 }
 
+/// Returns whether a replica can no longer apply `expected`, which it had received: the transactions are not in
+/// its relay log, and no source is sending them again. MariaDB deletes the relay log in a restart, and so does
+/// MySQL with `relay_log_recovery`. A channel that replicates by binlog coordinates does not show what it has.
+pub fn has_lost_relay_log(facts: &ServerFacts, expected: &GtidSet) -> bool {
+    !facts.executed_or_received().contains(&expected.position())
+        && facts.channels.iter().all(|channel| channel.by_gtid && channel.receiver != Receiver::Running)
+}
+
 /// Returns whether starting replication would discard unapplied relay log.
 ///
 /// If both threads are stopped, MariaDB deletes the relay log at the start and fetches again from

@@ -93,6 +93,8 @@ impl PromotionMachine {
                 return self.on_unfence_step_ended(&running.step, end, began_ms, context);
             }
             StepPurpose::Undo => return self.on_undo_step_ended(&running.step, &end, began_ms, context),
+            // This read repeats while the recovery waits, so it is left out of the history.
+            StepPurpose::RecheckCandidate => return self.on_candidate_rechecked(&end, context),
             _ => {}
         }
         if running.purpose == StepPurpose::Fence {
@@ -141,8 +143,8 @@ impl PromotionMachine {
             StepPurpose::MakeCandidateReadOnly => self.on_candidate_read_only(end, context),
             StepPurpose::RemoveOldChannel => self.on_old_channel_removal_ended(&end, context),
             StepPurpose::Repoint => self.on_repoint_step_ended(&server, &running.step.action, end, context),
-            StepPurpose::Undo | StepPurpose::UnfenceOldPrimary => {
-                unreachable!("rollback steps are handled above")
+            StepPurpose::Undo | StepPurpose::UnfenceOldPrimary | StepPurpose::RecheckCandidate => {
+                unreachable!("these steps are handled above")
             }
         };
         effects.extend(record);

@@ -14,7 +14,7 @@ use crate::{
         operation::promotion::{
             Context, Effect, PromotionMachine, Stage, StepPurpose, stages::SHORT_TIMEOUT_MS,
         },
-        plan::choose,
+        plan::{applied::has_lost_relay_log, choose},
         replicated::{Change, recovery::CatchUp},
         step::{Action, Coordinates, ServerCommand, Step, StepEnd},
         structure::Target,
@@ -145,6 +145,11 @@ impl PromotionMachine {
         let (decision, donor, channel) =
             (self.current_decision(), catch_up.donor.clone(), catch_up.donor_channel.clone());
         match (done, catch_up.restore_delay_s) {
+            // The next decision must not count the donor as a replica that has all it acknowledged (P6).
+            (Action::ApplyRelayLog { .. }, _) if has_lost_relay_log(facts, &catch_up.missing) => {
+                let why = format!("{} has lost its relay log, probably in a restart", donor.address);
+                self.decide_without_donor(why, None, catch_up, context)
+            }
             (Action::ApplyRelayLog { .. }, _) if !facts.executed.contains(&catch_up.missing) => {
                 match self.overdue(&donor, context) {
                     Some(failure) => self.abandon(failure, catch_up, context),

@@ -4,6 +4,9 @@
 //! A candidate on which a lock (usually a backup's) would block writes is not promoted, even if it has
 //! applied everything. An unblocked candidate replaces it at once. If there is none, it is polled until the
 //! lock is released.
+//!
+//! A restart can cost the candidate its relay log, and no wait brings that back. The candidate is therefore
+//! read before a failed drain is repeated.
 
 use crate::{
     core::{
@@ -11,14 +14,14 @@ use crate::{
             Context, Effect, PromotionMachine, Stage, StepPurpose, catch_up::Progress,
             stages::SHORT_TIMEOUT_MS,
         },
-        plan::next_candidate,
+        plan::{applied::has_lost_relay_log, next_candidate},
         replicated::{
             Change,
             recovery::{Decision, PassedOver},
         },
         step::{Action, StepEnd},
     },
-    model::{policy::DrainPolicy, server::ServerId},
+    model::{gtid::GtidSet, policy::DrainPolicy, server::ServerId},
 };
 
 /// Delay before retrying a drain that was refused, for example because the applier is broken.
@@ -36,6 +39,8 @@ pub(super) struct DrainState {
     pub(super) catch_up: Progress,
     /// When to repeat the drain, if it was refused, blocked by a lock or followed by `TakeBack`.
     pub(super) retry_at_ms: Option<u64>,
+    /// The last drain was refused, so the candidate is read before the next one.
+    was_refused: bool,
     /// When to recheck the other replicas that were blocked by a lock.
     recheck_blocked_at_ms: u64,
     /// The last step result while waiting for the candidate, kept so that repeats are recorded only once.
@@ -52,12 +57,17 @@ impl PromotionMachine {
         self.drain.retry_at_ms = None;
         let decision = self.current_decision();
         let deadline = self.cap_to_write_pause(self.policy.drain_deadline_ms, context);
-        let until = match self.pending_catch_up() {
-            Some(_) => decision.held_without_catch_up(),
-            None => decision.must_hold.clone(),
-        };
-        let action = Action::Drain { channel: decision.channel.clone(), until };
+        let action = Action::Drain { channel: decision.channel, until: self.drain_goal() };
         self.run(StepPurpose::Drain, decision.candidate, action, deadline)
+    }
+
+    /// Returns the transactions that the candidate must apply from its own relay log.
+    fn drain_goal(&self) -> GtidSet {
+        let decision = self.current_decision();
+        match self.pending_catch_up() {
+            Some(_) => decision.held_without_catch_up(),
+            None => decision.must_hold,
+        }
     }
 
     pub(super) fn on_drain_ended(&mut self, end: StepEnd, context: &Context<'_>) -> Vec<Effect> {
@@ -97,10 +107,39 @@ impl PromotionMachine {
         }
         match end {
             StepEnd::Refused { .. } => {
-                self.drain.retry_at_ms = Some(context.now_ms + DRAIN_RETRY_MS);
+                (self.drain.retry_at_ms, self.drain.was_refused) =
+                    (Some(context.now_ms + DRAIN_RETRY_MS), true);
                 Vec::new()
             }
-            _ => vec![self.drain_step(context)],
+            _ => vec![self.recheck_step()],
+        }
+    }
+
+    fn recheck_step(&mut self) -> Effect {
+        (self.drain.retry_at_ms, self.drain.was_refused) = (None, false);
+        let candidate = self.current_decision().candidate;
+        self.run(StepPurpose::RecheckCandidate, candidate, Action::ReadFacts, SHORT_TIMEOUT_MS)
+    }
+
+    /// Repeats the drain, unless the candidate has lost its relay log. In that case a replica with the same
+    /// transactions replaces it, whatever `drain_policy` says. If there is none, the failover is rolled back, and
+    /// the next one decides from new readings whether the loss is acceptable (P6).
+    pub(super) fn on_candidate_rechecked(&mut self, end: &StepEnd, context: &Context<'_>) -> Vec<Effect> {
+        if self.stage != Stage::Drain {
+            return Vec::new();
+        }
+        let (candidate, goal) = (self.current_decision().candidate, self.drain_goal());
+        // A replica of a binlog server receives the transactions during its drain.
+        let was_received = !self.is_fed_by_intermediate_source(&candidate.server, context);
+        let Some(facts) = end.facts().filter(|facts| was_received && has_lost_relay_log(facts, &goal)) else {
+            return vec![self.drain_step(context)];
+        };
+        let lost = goal.subtract(&facts.executed_or_received());
+        let loss =
+            format!("has lost transactions that it had when it was chosen ({lost}), probably in a restart");
+        match self.propose_next_candidate(format!("it {loss}"), context) {
+            Some(next) => vec![next],
+            None => self.start_undo(format!("{} {loss}", candidate.address), context),
         }
     }
 
@@ -145,6 +184,7 @@ impl PromotionMachine {
 
     pub(super) fn retry_drain_if_due(&mut self, context: &Context<'_>) -> Vec<Effect> {
         match self.drain.retry_at_ms.is_some_and(|at| context.now_ms >= at) {
+            true if self.drain.was_refused => vec![self.recheck_step()],
             true => vec![self.drain_step(context)],
             false => Vec::new(),
         }

@@ -12,14 +12,17 @@ pub enum Interrupted {
 }
 
 impl PromotionMachine {
-    /// Notes that this node has just stalled. The wait for the fence starts again. The stall does not count as
-    /// write pause, because a rollback would now take about as long as finishing.
+    /// Notes that this node has just stalled. The wait for the fence starts again, and the wait for the
+    /// receivers is extended. The stall does not count as write pause, because a rollback would now take about
+    /// as long as finishing.
     pub fn exclude_stall(&mut self, stall_ms: u64, now_ms: u64) {
         if let Some(since_ms) = &mut self.switchover.paused_since_ms {
             *since_ms = since_ms.saturating_add(stall_ms).min(now_ms);
         }
         if self.stage == Stage::Revoke {
             self.revoke.last_stall_ms = Some(now_ms);
+            let in_stage_ms = now_ms.saturating_sub(self.stage_entered_ms);
+            self.revoke.excluded_ms = self.revoke.excluded_ms.saturating_add(stall_ms).min(in_stage_ms);
         }
     }
 
@@ -44,6 +47,8 @@ impl PromotionMachine {
         let is_fresh = context.now_ms.saturating_sub(self.started_ms) <= context.state.policy.start_within_ms;
         if is_fresh {
             self.revoke.last_stall_ms = Some(context.now_ms);
+        } else if work != Interrupted::Fence {
+            self.revoke.stop_was_interrupted = true;
         }
         is_fresh
     }

@@ -50,6 +50,10 @@ pub(super) struct RevokeState {
     pub(super) awaits_client_disconnect: bool,
     /// When this node last continued after a stall.
     pub(super) last_stall_ms: Option<u64>,
+    /// The time in this stage that does not count towards `revoke_deadline_ms`.
+    pub(super) excluded_ms: u64,
+    /// A stall interrupted the stop of a receiver, and the verdicts were too old to repeat it.
+    pub(super) stop_was_interrupted: bool,
 }
 
 /// The state of a switchover's `Fence` stage.
@@ -150,7 +154,7 @@ impl PromotionMachine {
         effects
     }
 
-    fn is_fed_by_intermediate_source(&self, server: &ServerId, context: &Context<'_>) -> bool {
+    pub(super) fn is_fed_by_intermediate_source(&self, server: &ServerId, context: &Context<'_>) -> bool {
         let cluster = context.state.clusters.get(&self.recovery.cluster);
         let member = cluster.and_then(|cluster| Some((cluster, cluster.members.get(server)?)));
         member.is_some_and(|(cluster, member)| {
@@ -242,7 +246,8 @@ impl PromotionMachine {
     }
 
     fn revocation_is_late(&self, context: &Context<'_>) -> bool {
-        context.now_ms.saturating_sub(self.stage_entered_ms) >= self.policy.revoke_deadline_ms
+        context.now_ms.saturating_sub(self.stage_entered_ms + self.revoke.excluded_ms)
+            >= self.policy.revoke_deadline_ms
     }
 
     /// Returns a reason to roll back if the fence of an automatic failover succeeded. The primary is then
@@ -335,6 +340,12 @@ impl PromotionMachine {
     // ---- Decide.
 
     fn start_decide(&mut self, context: &Context<'_>) -> Vec<Effect> {
+        // That replica may be healthy and have the most transactions, so it must not count as unreachable.
+        if self.revoke.stop_was_interrupted {
+            let why = "the leader stalled for longer than `start_within_ms` before it had stopped every IO \
+                       thread, so no replica was promoted";
+            return self.start_undo(why.into(), context);
+        }
         // The other nodes' GTID watermarks arrive after the recovery has started.
         self.inputs.marks = context.known.marks.clone();
         match choose::decide(context.state, &self.recovery, &self.inputs) {

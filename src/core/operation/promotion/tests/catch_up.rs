@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Returns a failover in which only db3, which is delayed, has received transactions 11 and 12.
-fn delayed_donor(semi_sync: bool) -> World {
+pub(super) fn delayed_donor(semi_sync: bool) -> World {
     let mut world = World::new(RecoveryKind::Failover, semi_sync.then(|| (1, vec![id(2), id(3), id(4)])));
     world.state.feature_level = DESIRED_STATE_LEVEL;
     let mut donor = facts(3, &format!("{OLD}:1-4"), &format!("{OLD}:1-12"));
@@ -165,5 +165,18 @@ fn a_switchover_is_undone_when_its_fence_finds_a_prepared_xa_transaction() {
         );
         assert!(world.run(false));
         assert_eq!(world.recovery().ending, Some(ending));
+    }
+}
+
+#[test]
+fn a_donor_that_lost_its_relay_log_is_not_awaited() {
+    for (semi_sync, ending) in [(false, Ending::Succeeded), (true, Ending::Cancelled)] {
+        let mut world = delayed_donor(semi_sync);
+        let restarted = facts(3, &format!("{OLD}:1-4"), &format!("{OLD}:1-4"));
+        let report = StepReport { facts: Some(Box::new(restarted)), ..StepReport::default() };
+        world.ends.insert(("apply_relay_log", id(3)), StepEnd::Done(report));
+        assert!(world.run(false));
+        assert_eq!(world.recovery().ending, Some(ending), "{:?}", world.trace);
+        assert_eq!(world.trace.iter().filter(|step| *step == "apply_relay_log db3").count(), 1);
     }
 }

@@ -87,3 +87,40 @@ fn next_leader_finishes_a_direct_promotion_from_any_point() {
         assert_eq!(world.recovery().ending, Some(Ending::Succeeded), "{point}: {:?}", world.trace);
     }
 }
+
+#[test]
+fn each_condition_alone_prevents_the_direct_promotion() {
+    fn channel(machine: &mut PromotionMachine) -> &mut Channel {
+        &mut machine.inputs.facts.get_mut(&id(2)).unwrap().channels[0]
+    }
+    type Arrange = fn(&mut PromotionMachine, &mut Decision);
+    let cases: [(&str, Arrange); 12] = [
+        ("none", |_, _| {}),
+        ("a switchover", |machine, _| machine.stage = Stage::Fence),
+        ("the cluster had semi-sync", |machine, _| machine.recovery.semi_sync = Some((1, vec![id(2)]))),
+        ("the candidate needs ackers", |_, decision| decision.semi_sync_acks = Some(1)),
+        ("a catch-up", |_, decision| {
+            let mut donor = super::catch_up::delayed_donor(false);
+            assert!(donor.run(false));
+            decision.special = donor.recovery().decision.clone().unwrap().special;
+        }),
+        ("an old reading", |machine, _| machine.stage_entered_ms -= 501),
+        ("a lock", |machine, _| drop(machine.inputs.held_off.insert(id(2), "a backup".into()))),
+        ("no reading", |machine, _| drop(machine.inputs.facts.remove(&id(2)))),
+        ("a running receiver", |machine, _| channel(machine).receiver = Receiver::Running),
+        ("unapplied relay log", |machine, _| channel(machine).received = set(&format!("{OLD}:1-11"))),
+        ("a stopped applier", |machine, _| channel(machine).applier_running = false),
+        ("a missing transaction", |_, decision| decision.must_hold = set(&format!("{OLD}:1-11"))),
+    ];
+    let mut world = drained(None);
+    world.dies_before = Some("decide_promotion");
+    assert!(!world.run(false));
+    let (state, known, fencers) = (&world.state, &world.known, &world.fencers);
+    let context = Context { state, known, node: 1, fencers, now_ms: world.now_ms };
+    for (obstacle, arrange) in cases {
+        let (mut machine, mut decision) = (world.machine.clone(), world.machine.current_decision());
+        machine.stage = Stage::Revoke;
+        arrange(&mut machine, &mut decision);
+        assert_eq!(machine.may_promote_directly(&decision, &context), obstacle == "none", "{obstacle}");
+    }
+}

@@ -116,6 +116,32 @@ fn refused_drain_is_retried_after_a_delay() {
     assert_eq!(promoted(&world), Some(id(2)));
 }
 
+/// The candidate db2 restarts without its relay log. db3 may replace it only with the same transactions (P6).
+#[test]
+fn candidate_that_lost_its_relay_log_is_not_awaited() {
+    let refused = StepEnd::Refused { why: "connection refused".into() };
+    for (semi_sync, drain_end) in [(false, slow()), (true, slow()), (true, refused)] {
+        for (other_has, primary) in [(12, 3), (11, 1)] {
+            let mut world = world(DrainPolicy::Wait, semi_sync);
+            world.ends.insert(("drain", id(2)), drain_end.clone());
+            world.facts.insert(id(2), received(2, 12));
+            world.facts.insert(id(3), received(3, other_has));
+            // db3 is as good as db2 at most, and db2 has the lower address.
+            run_until(&mut world, "drain db2", 12);
+            assert!(world.trace.contains(&"drain db2".to_owned()), "{:?}", world.trace);
+            let mut restarted = received(2, 10);
+            restarted.channels[0].receiver = Receiver::Connecting;
+            world.facts.insert(id(2), restarted);
+            assert!(run_to_end(&mut world), "{:?}", world.trace);
+            assert_eq!(promoted(&world), Some(id(primary)), "{:?}", world.trace);
+            let recovery = world.recovery();
+            let why = recovery.passed_over.first().map(|passed| &passed.why);
+            let why = why.or(recovery.undo.as_ref().map(|undo| &undo.why)).unwrap();
+            assert!(why.contains(&format!("when it was chosen ({OLD}:11-12)")), "{why}");
+        }
+    }
+}
+
 /// P4: the leader dies before or after the second decision is committed.
 #[test]
 fn next_leader_uses_the_last_committed_decision() {

@@ -55,3 +55,40 @@ fn stall_does_not_use_up_the_write_pause() {
     world.now_ms += 2_000;
     assert!(matches!(world.feed(Event::Tick)[0], Effect::Propose(Change::BeginUndo { .. })));
 }
+
+/// Starts a failover in which db3 has the most transactions, and carries out everything but the stop of db3.
+/// Returns that stop.
+fn all_but_the_best_replica_stopped(world: &mut World) -> (StepId, Effect) {
+    world.facts.insert(id(3), facts(3, &format!("{OLD}:1-12"), &format!("{OLD}:1-12")));
+    let mut effects = world.feed(Event::Begin { resumed: false });
+    let is_best = |effect: &Effect| matches!(effect, Effect::Run { step, .. } if step.target.server == id(3));
+    let stop = effects.remove(effects.iter().position(is_best).unwrap());
+    world.settle(effects);
+    let Effect::Run { id: step, .. } = &stop else { unreachable!() };
+    (*step, stop)
+}
+
+#[test]
+fn no_candidate_is_chosen_without_a_replica_whose_stop_a_long_stall_interrupted() {
+    let mut world = World::new(RecoveryKind::Failover, None);
+    let (step, _) = all_but_the_best_replica_stopped(&mut world);
+    world.now_ms += 1_200;
+    assert!(!repeats(&mut world, Interrupted::Step(step), Stage::Revoke));
+    let end = StepEnd::Refused { why: "the permit is no longer valid".into() };
+    let effects = world.feed(Event::StepEnded { id: step, end, began_ms: 0 });
+    world.settle(effects);
+    assert_eq!(world.recovery().decision, None);
+    assert_eq!(world.recovery().ending, Some(Ending::Cancelled), "{:?}", world.trace);
+}
+
+#[test]
+fn stall_does_not_use_up_the_wait_for_the_receivers() {
+    let mut world = World::new(RecoveryKind::Failover, None);
+    let (_, stop) = all_but_the_best_replica_stopped(&mut world);
+    world.now_ms += 2_000;
+    world.machine.exclude_stall(2_000, world.now_ms);
+    world.wait(1_000);
+    assert!(world.recovery().decision.is_none());
+    world.settle(vec![stop]);
+    assert_eq!(world.recovery().decision.as_ref().unwrap().candidate.server, id(3), "{:?}", world.trace);
+}
