@@ -27,9 +27,10 @@ type Steps = BTreeSet<(u64, &'static str, ServerId)>;
 pub struct Barriers {
     /// Steps that have started. Each either completes or has an unknown outcome at its deadline.
     begun: Steps,
-    /// When a node last tried to open a session to a server without a step starting afterwards. Every step
-    /// first opens its session, and gets no further if the server is unreachable.
-    connect_attempts: BTreeMap<(u64, ServerId), u64>,
+    /// The times at which a node tried to open a session to a server for a step that has not started. Every
+    /// step first opens its session, and gets no further if the server is unreachable. A later step, such as
+    /// one of a rollback that overtakes the commit of the decision, removes only its own attempt.
+    connect_attempts: BTreeMap<(u64, ServerId), Vec<u64>>,
     /// Start time of each recovery.
     started: BTreeMap<u64, u64>,
     /// Steps that were done.
@@ -49,7 +50,7 @@ impl Check for Barriers {
     fn on_event(&mut self, at: u64, event: &Event, world: &World) -> Result<(), String> {
         match event {
             Event::Opening { node, server } => {
-                self.connect_attempts.insert((*node, server.clone()), at);
+                self.connect_attempts.entry((*node, server.clone())).or_default().push(at);
             }
             Event::StepBegan { node, step, permit } => self.on_step_began(*node, step, permit),
             Event::StepEnded { step, permit, end: StepEnd::Done(report), .. } => {
@@ -94,7 +95,7 @@ impl Check for Barriers {
 
 impl Barriers {
     fn on_step_began(&mut self, node: u64, step: &Step, permit: &PermitInfo) {
-        self.connect_attempts.remove(&(node, step.target.server.clone()));
+        self.connect_attempts.entry((node, step.target.server.clone())).or_default().pop();
         if let Ok(recovery) = permit.recovery.parse() {
             if step.action.name() == "kill_predecessors" {
                 // Each new leader must verify again that the old sessions are gone.
@@ -107,8 +108,10 @@ impl Barriers {
     /// Returns whether the step started on the server, or connecting to the server was attempted and failed.
     fn tried(&self, recovery: u64, step: &'static str, server: &ServerId) -> bool {
         let since = self.started.get(&recovery).copied().unwrap_or(0);
-        let connect_failed =
-            self.connect_attempts.iter().any(|((_, target), at)| target == server && *at >= since);
+        let connect_failed = self
+            .connect_attempts
+            .iter()
+            .any(|((_, target), times)| target == server && times.last() >= Some(&since));
         connect_failed || self.begun.contains(&(recovery, step, server.clone()))
     }
 
