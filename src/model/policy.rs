@@ -279,7 +279,8 @@ pub struct Policy {
     /// 1500.
     pub revoke_deadline_ms: u64,
     /// How long a failover waits for the old primary to be fenced; after that, fencing continues in the
-    /// background. Default 100.
+    /// background. A failover on which all nodes agree does not wait for fences that hang, because each node
+    /// has just failed to reach the primary. A stall of the leader does not count. Default 100.
     pub fence_deadline_ms: u64,
     /// How long a candidate may take to apply its relay log. Default 10000.
     pub drain_deadline_ms: u64,
@@ -301,7 +302,8 @@ pub struct Policy {
     /// Rejoin a returning old primary as a replica, if it has no transactions that the new primary lacks.
     /// Default true.
     pub rejoin: bool,
-    /// Maximum write pause in a switchover; if it is exceeded, the switchover is rolled back. Default 2000.
+    /// Maximum write pause in a switchover; if it is exceeded, the switchover is rolled back. A stall of the
+    /// leader does not count. Default 2000.
     pub switchover_pause_ms: u64,
     /// A switchover is refused while a statement on the primary has been running for longer than this.
     /// Default 500.

@@ -5,12 +5,14 @@ use crate::{files, generated, read};
 
 const PAGE: &str = "src/model/guide/refusals.md";
 /// Reasons without an underscore, which could not otherwise be told apart from other upper-case strings.
-const SHORT: [&str; 5] = ["DOWNTIME", "MAINTENANCE", "OUTDATED", "OVERLOADED", "INTERNAL"];
+const SHORT: [&str; 6] = ["DOWNTIME", "MAINTENANCE", "OUTDATED", "OVERLOADED", "INTERNAL", "QUEUED"];
 
 /// Reasons are found as upper-case string literals in the files that create refusals.
 #[test]
 fn the_table_of_refusals_matches_the_code() {
-    let source = files("src/api", ".rs").iter().map(read).collect::<String>() + &read("src/core/refusal.rs");
+    let source = files("src/api", ".rs").iter().map(read).collect::<String>()
+        + &read("src/core/refusal.rs")
+        + &read("src/daemon/leader/admission.rs");
     let mut reasons: Vec<&str> = source
         .split('"')
         .filter(|word| word.contains('_') || SHORT.contains(word))
