@@ -23,9 +23,12 @@ const ADDED_METHODS: &[(&str, &str)] = &[
     (PUBLIC_PACKAGE, "finish_upgrade"),
     (PUBLIC_PACKAGE, "get_binlog_positions"),
     (PUBLIC_PACKAGE, "get_cluster_policy"),
+    (PUBLIC_PACKAGE, "list_drills"),
     (PUBLIC_PACKAGE, "return_servers"),
     (PUBLIC_PACKAGE, "set_cluster_policy"),
     (PUBLIC_PACKAGE, "set_server_lock"),
+    (PUBLIC_PACKAGE, "start_drill"),
+    (PUBLIC_PACKAGE, "wait_drill"),
     (PUBLIC_PACKAGE, "watch_holds"),
 ];
 

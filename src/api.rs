@@ -9,6 +9,7 @@ mod call;
 mod convert;
 mod dispatcher;
 mod drain;
+mod drill;
 mod events;
 mod export;
 mod forward;
@@ -38,11 +39,10 @@ pub use crate::wire::CertificateFiles as ClientTls;
 
 use std::sync::Arc;
 
-use tokio::{runtime::Handle, sync::watch};
+use tokio::runtime::Handle;
 use tonic::service::{Interceptor, InterceptorLayer, Routes, RoutesBuilder};
 
 use self::{backend::Backend, call::Port, dispatcher::Dispatcher, node_client::NodeClient};
-use crate::authorization::SharedRules;
 use crate::proto::v1::{
     arrange_server::ArrangeServer, events_server::EventsServer, nodes_server::NodesServer,
     operations_server::OperationsServer, policy_server::PolicyServer, recovery_server::RecoveryServer,
@@ -82,11 +82,6 @@ where
         limit::Guards { places: Some(limit::Permits::for_nodes()), ..Default::default() },
     );
     Routes::from(limited.into_axum_router().layer(InterceptorLayer::new(gate)))
-}
-
-/// Returns the client services for the client port.
-fn routes(backend: Arc<dyn Backend>, applied: watch::Receiver<u64>, rules: SharedRules) -> Routes {
-    mount_services(Dispatcher { backend, applied, port: Port::Clients, rules: Some(rules) })
 }
 
 fn mount_services(dispatcher: Dispatcher) -> Routes {

@@ -3,6 +3,7 @@
 
 pub mod args;
 mod commands;
+mod confirm;
 mod connect;
 mod duration;
 mod error;

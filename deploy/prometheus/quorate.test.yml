@@ -21,6 +21,30 @@ tests:
               summary: No Quorate node can reach the primary of shop
               runbook: quorate explain DeadPrimary
 
+  # A node that is behind, and still reports an older drill, does not make a drill overdue.
+  - interval: 10s
+    input_series:
+      - {series: 'quorate_cluster_drill_age_seconds{cluster="orders",instance="n1"}', values: '1728000x30'}
+      - {series: 'quorate_cluster_drill_age_seconds{cluster="shop",instance="n1"}', values: '1728000x30'}
+      - {series: 'quorate_cluster_drill_age_seconds{cluster="shop",instance="n2"}', values: '60x30'}
+      - {series: 'quorate_cluster_drill_failed{cluster="orders",instance="n1"}', values: '1x30'}
+      - {series: 'quorate_cluster_drill_failed{cluster="shop",instance="n1"}', values: '0x30'}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: QuorateDrillOverdue
+        exp_alerts:
+          - exp_labels: {cluster: orders, severity: warning}
+            exp_annotations:
+              summary: No drill of orders has passed for 20d 0h 0m 0s
+              runbook: docs/drills.md#schedule-drills
+      - eval_time: 1m
+        alertname: QuorateDrillFailed
+        exp_alerts:
+          - exp_labels: {cluster: orders, severity: warning}
+            exp_annotations:
+              summary: The last drill of orders failed
+              runbook: docs/drills.md#when-a-drill-fails
+
   # A problem's alert names the runbook for its code.
   - interval: 10s
     input_series:

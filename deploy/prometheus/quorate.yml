@@ -38,6 +38,19 @@ groups:
         annotations:
           summary: "Automatic recoveries{{ with $labels.cluster }} of {{ . }}{{ end }} have been disabled for over an hour"
           runbook: docs/monitoring.md#alerts-of-nodes
+      # These two are silent for a cluster that has never had a drill. The age suits weekly drills.
+      - alert: QuorateDrillOverdue
+        expr: min by (cluster) (quorate_cluster_drill_age_seconds) > 15 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "No drill of {{ $labels.cluster }} has passed for {{ $value | humanizeDuration }}"
+          runbook: docs/drills.md#schedule-drills
+      - alert: QuorateDrillFailed
+        expr: max by (cluster) (quorate_cluster_drill_failed) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "The last drill of {{ $labels.cluster }} failed"
+          runbook: docs/drills.md#when-a-drill-fails
 
   - name: quorate-nodes
     rules:

@@ -16,6 +16,7 @@ use std::collections::BTreeSet;
 
 use tonic::Status;
 
+pub(super) use self::steps::is_interruption;
 use self::tasks::Progress;
 use super::{
     call::authentication::denied,

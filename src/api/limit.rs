@@ -69,6 +69,7 @@ impl CallClass {
             "/quorate.v1.Events/WatchEvents"
             | "/quorate.v1.Events/WatchHolds"
             | "/quorate.v1.Recovery/WaitRecovery"
+            | "/quorate.v1.Recovery/WaitDrill"
             | "/quorate.v1.Arrange/WaitOperation"
             | "/quorate.v1.Arrange/ExportErrant"
             | "/grpc.health.v1.Health/Watch" => Self::LongRunning,

@@ -20,10 +20,12 @@ use tonic_health::server::HealthReporter;
 use super::{
     backend::Backend,
     bounded_listener::BoundedListener,
-    call::authentication::Authenticator,
+    call::{Port, authentication::Authenticator},
+    dispatcher::Dispatcher,
+    drill::run_drills,
     limit::{Guards, Permits, limited},
+    mount_services,
     node_client::NodeClient,
-    routes,
 };
 use crate::{
     authorization,
@@ -219,7 +221,14 @@ impl ClientThread {
         let applied = relayed(backend.applied());
         let backend = Arc::new(NodeClient::new(backend, node_client));
         let places = Permits::for_clients(limits.streams);
-        let services = routes(backend.clone(), applied, rights.clone());
+        let dispatcher = Dispatcher {
+            backend: backend.clone(),
+            applied,
+            port: Port::Clients,
+            rules: Some(rights.clone()),
+        };
+        tokio::spawn(run_drills(dispatcher.clone()));
+        let services = mount_services(dispatcher);
         if let Some(beside) = beside {
             let http = authorization::Port::Http { open: shown.is_none() };
             let entry = Some(Arc::new(Authenticator::new(http, rights.clone())));

@@ -26,6 +26,7 @@ use crate::proto::{Rpc as _, v1 as pb};
 const LISTS: [&str; 7] = [
     pb::GetSettingsRequest::PATH,
     pb::ListClustersRequest::PATH,
+    pb::ListDrillsRequest::PATH,
     pb::ListEventsRequest::PATH,
     pb::ListObservationsRequest::PATH,
     pb::ListOperationsRequest::PATH,

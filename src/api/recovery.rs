@@ -14,6 +14,7 @@ use super::{
         recovery::{observation, record, waiver_from},
     },
     dispatcher::{Dispatcher, Mutation, or_status},
+    drill::{list_drills, start_drill, wait_drill},
     forward::service,
     lists,
     status::{as_message, bad_field, check_free_text, refused, status_as_message},
@@ -45,6 +46,9 @@ service!(Recovery: recovery_server::Recovery, RecoveryClient<crate::api::backend
     switchover(SwitchoverRequest) -> OperationResponse;
     get_plan(GetPlanRequest) -> Plan;
     explain(ExplainRequest) -> ExplainResponse;
+    start_drill(StartDrillRequest) -> StartDrillResponse;
+    wait_drill(WaitDrillRequest) -> Drill;
+    list_drills(ListDrillsRequest) -> ListDrillsResponse;
 });
 
 async fn list_recoveries(

@@ -6,7 +6,8 @@ mod stalled;
 
 use tonic::Status;
 
-use self::reads::{get_cluster, list_clusters, list_problems};
+pub(super) use self::reads::list_problems;
+use self::reads::{get_cluster, list_clusters};
 use super::{
     backend::{CheckFinding, CheckReport, DiscoveryRequest, DiscoveryResult},
     convert::cluster::discovered_members,

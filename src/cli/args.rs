@@ -2,6 +2,7 @@
 
 mod applicable;
 mod arrange;
+mod drill;
 mod help;
 mod import;
 mod init;
@@ -18,6 +19,7 @@ use clap::{ArgGroup, Args, Parser, Subcommand, value_parser};
 pub(super) use self::{applicable::check_applicable, help::parser};
 pub use self::{
     arrange::{ArrangeCommand, DrainArgs, ReplicaAction, RunFlags, Switch},
+    drill::{DrillArgs, DrillsArgs},
     import::{ImportArgs, ImportCommand},
     init::{CertificateCommand, CertificateDirs, InitArgs, ServersTls},
     nodes::NodesCommand,
@@ -42,7 +44,7 @@ Exit codes:
   2  invalid usage; no change was requested
   3  no node is reachable
   4  the group has no leader or is not initialised, or the node was removed
-  5  `check` found problems
+  5  `check` found problems, or `drill` did not start because of one
 
 First steps:
   quorate init                                        # set up the nodes
@@ -247,6 +249,11 @@ pub enum Command {
         #[arg(long)]
         no_wait: bool,
     },
+    /// Rehearse a change of primary: switch over and back.
+    #[command(after_help = drill::DRILL_HELP)]
+    Drill(DrillArgs),
+    /// List drills, newest first.
+    Drills(DrillsArgs),
     /// Force a failover now.
     #[command(
         after_help = "The safety checks of an automatic failover apply, except for those named with --waive."

@@ -3,7 +3,9 @@
 mod arrange;
 mod check;
 mod discover;
+mod drill;
 mod events;
+mod follow;
 mod import;
 mod init;
 mod manpages;
@@ -127,6 +129,8 @@ pub async fn run(cli: Cli, out: &Printer) -> Result<(), CliError> {
             let response = ask!(session, recovery, failover, request).map_err(operate::with_waiver)?;
             operate::finish(session, out, response, no_wait).await
         }
+        Command::Drill(args) => drill::run(session, out, args).await,
+        Command::Drills(args) => drill::list(session, out, args).await,
         Command::Policy(PolicyCommand::Apply { file, dry_run }) => {
             policy_file::apply(session, out, &file, dry_run).await
         }

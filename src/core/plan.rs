@@ -6,6 +6,7 @@ pub mod applied;
 pub mod arrange;
 pub mod canary;
 pub mod choose;
+pub mod drill;
 pub mod durability;
 pub mod events;
 pub mod external_change;

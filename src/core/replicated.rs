@@ -5,6 +5,7 @@ pub mod apply;
 pub mod audit;
 pub mod breaker;
 pub mod command;
+pub mod drill;
 pub mod index;
 pub mod observation;
 pub mod operation;

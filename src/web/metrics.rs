@@ -6,7 +6,7 @@ mod phases;
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
-    time::Duration,
+    time::{Duration, UNIX_EPOCH},
 };
 
 use axum::{
@@ -21,7 +21,7 @@ use crate::{
     api::backend::{Backend, ProblemView, SharedLiveServer, read_state},
     core::{
         analysis::{Code, Severity, observation::ProbeResult},
-        replicated::State,
+        replicated::{State, drill::Drill},
         structure::Cluster,
     },
     model::server::ClusterId,
@@ -225,6 +225,14 @@ fn write_cluster_metrics(
     gauge("quorate_cluster_recovery_running", help, flag(cluster.slot.is_some()));
     let help = "Whether automatic recoveries of this cluster are on.";
     gauge("quorate_cluster_recoveries_enabled", help, flag(cluster.recoveries.enabled));
+    let Some(history) = state.drills.finished.get(&cluster.id) else { return };
+    let help = "Whether the cluster's last drill failed.";
+    gauge("quorate_cluster_drill_failed", help, flag(history.drills.back().is_some_and(Drill::has_failed)));
+    if let Some(passed_ms) = history.last_passed_wall_ms {
+        let age = (UNIX_EPOCH + Duration::from_millis(passed_ms)).elapsed().unwrap_or_default();
+        let help = "Time since the last drill that passed. Absent until a drill has passed.";
+        gauge("quorate_cluster_drill_age_seconds", help, age.as_secs() as f64);
+    }
 }
 
 /// Writes one series per current problem code, whose value is the number of problems with that code.

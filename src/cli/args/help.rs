@@ -10,7 +10,7 @@ use super::Cli;
 #[rustfmt::skip]
 const GROUPS: &[(&str, &[&str])] = &[
     ("Monitor clusters", &["status", "clusters", "topology", "problems", "explain", "events"]),
-    ("Prepare for a failure", &["check", "plan", "candidate", "promotion-rule", "semi-sync"]),
+    ("Prepare for a failure", &["check", "plan", "candidate", "promotion-rule", "semi-sync", "drill", "drills"]),
     ("Fail over and switch over", &["switchover", "failover", "recoveries", "recovery", "ack"]),
     ("Control automatic recovery", &["recoveries-enabled", "downtime", "maintenance", "observations", "settings", "policy"]),
     ("Change the replication topology", &["move", "regroup", "swap", "pair", "arrange", "detach", "attach", "operations"]),
@@ -49,6 +49,11 @@ const EXAMPLES: &[&str] = &[
     "downtime db1:3306 --for 2h --why 'kernel upgrade'",
     "downtime db1:3306 --end",
     "drain db2:3306 --for 1h --why 'kernel upgrade'",
+    "drill orders --dry-run",
+    "drill orders --to db2:3306",
+    "drill orders --yes --quiet",
+    "drills orders",
+    "drills orders --id 4711",
     "errant orders",
     "errant db1:3306 --export db1.binlog",
     "errant db3:3306 --adopt --dry-run",

@@ -7,8 +7,6 @@ mod export;
 mod show;
 mod tree;
 
-use std::io::{IsTerminal, Write};
-
 use tokio::time::{Duration, Instant, sleep};
 use tonic::transport::Channel;
 
@@ -17,6 +15,7 @@ use crate::{
     cli::{
         Printer,
         args::{ArrangeCommand, PageArgs, ReplicaAction, RunFlags, Switch},
+        confirm::confirm,
         connect::Session,
         error::{CliError, EXIT_FAILED, EXIT_NO_LEADER, EXIT_UNREACHABLE},
         json,
@@ -253,15 +252,5 @@ async fn desired_tree(
     }
     eprint!("{}", tree::planned_tree(&before, &planned));
     planned.notes.iter().for_each(|note| eprintln!("note: {note}"));
-    if !std::io::stdin().is_terminal() {
-        return Err(CliError::usage(
-            "cannot ask for confirmation without a terminal; use --yes to apply the change or \
-             --dry-run to preview it",
-        ));
-    }
-    eprint!("Apply these changes? [y/N] ");
-    let _ = std::io::stderr().flush();
-    let mut answer = String::new();
-    let _ = std::io::stdin().read_line(&mut answer);
-    Ok(matches!(answer.trim(), "y" | "Y" | "yes").then_some(change))
+    Ok(confirm("Apply these changes?")?.then_some(change))
 }

@@ -22,6 +22,8 @@ const SIMILAR_LINES_MAX: usize = 8;
 const SIMILAR_LINES_SHOWN: usize = 3;
 /// The extra indentation of a continuation line.
 const INDENT: usize = 4;
+/// The width to which [`wrap`] wraps.
+const MAIL_COLUMNS: usize = 80;
 
 struct Line {
     /// Each cell's text, and the width of the gap that follows its column.
@@ -135,6 +137,13 @@ fn lay_out_block(block: &[Line], max_width: Option<usize>, text: &mut String) {
 
 fn indentation(text: &str) -> usize {
     text.len() - text.trim_start_matches(' ').len()
+}
+
+/// Wraps sentences for output that is often read in a mail or a log, where no terminal gives a width.
+pub fn wrap(sentences: &str) -> String {
+    let mut text = String::new();
+    sentences.lines().for_each(|line| push_wrapped(line, Some(MAIL_COLUMNS), &mut text));
+    text
 }
 
 /// Appends a line, wrapping it at spaces if it is too wide.

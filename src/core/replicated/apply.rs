@@ -10,6 +10,7 @@ mod canary;
 mod cluster_policy;
 mod decisions;
 mod desired;
+mod drills;
 mod invariants;
 mod locks;
 mod members;
@@ -211,6 +212,7 @@ impl State {
             Change::RecordOutage { datacenter, unreachable } => {
                 self.record_outage(context, datacenter, unreachable)
             }
+            Change::RecordDrill { cluster, change } => self.record_drill(context, cluster, change),
             Change::UnlockServer { server, lock } => self.unlock_server(context, server, *lock),
         }
     }

@@ -15,6 +15,7 @@ pub use self::starts::{StartCanaryCheck, StartOperation, StartRecovery};
 use super::{
     audit::EventKind,
     breaker::UnreachableServers,
+    drill::DrillChange,
     observation::ObservedFailure,
     recovery::{Decision, Ending, StepRecord},
 };
@@ -363,6 +364,8 @@ pub enum Change {
         /// The servers of the datacenter's sample that each voter cannot reach.
         unreachable: UnreachableServers,
     },
+    /// Starts a drill, or records its progress or its end.
+    RecordDrill { cluster: ClusterId, change: Box<DrillChange> },
 }
 
 /// The result of delivering an event to a sink.

@@ -9,6 +9,7 @@ use super::{
     audit::AuditEntry,
     breaker::Outage,
     command::Outcome,
+    drill::Drills,
     index::Indexes,
     observation::Observation,
     operation::{Operation, OperationStatus},
@@ -172,6 +173,8 @@ pub struct State {
     /// The datacenters that were lost within the circuit breaker's window, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub outages: BTreeMap<String, Outage>,
+    #[serde(default, skip_serializing_if = "Drills::is_empty")]
+    pub drills: Drills,
     /// Derived data that speeds up lookups. It is no part of the replicated state.
     #[doc(hidden)]
     #[serde(skip)]
@@ -211,6 +214,7 @@ impl Default for State {
             sink_progress: BTreeMap::new(),
             locks: BTreeMap::new(),
             outages: BTreeMap::new(),
+            drills: Drills::default(),
             indexes: Indexes::default(),
         }
     }

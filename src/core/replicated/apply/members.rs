@@ -244,6 +244,7 @@ impl State {
         self.maintenance.remove(id);
         self.cluster_tags.remove(id);
         self.cluster_policies.remove(id);
+        self.drills.forget(id);
         for server in servers {
             self.downtimes.remove(&server);
             self.rules.remove(&server);

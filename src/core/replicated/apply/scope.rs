@@ -24,6 +24,7 @@ impl State {
             | Change::SetClusterPolicy { cluster, .. }
             | Change::SetDesired { cluster, .. }
             | Change::RecordStarts { cluster, .. }
+            | Change::RecordDrill { cluster, .. }
             | Change::RecordPrimaryRun { cluster, .. } => Some(cluster),
             Change::RecordTold { cluster, .. } => cluster.as_ref(),
             Change::ReportVerdict { verdict } => Some(&verdict.cluster),

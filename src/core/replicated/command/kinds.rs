@@ -2,8 +2,8 @@
 
 use super::{Change, OPERATIONS_LEVEL, TAKE_BACK_LEVEL};
 use crate::core::replicated::state::{
-    DESIRED_STATE_LEVEL, FIRST_FEATURE_LEVEL, FLEET_LEVEL, OBSERVE_LEVEL, SINKS_LEVEL, SITES_LEVEL,
-    TAGS_LEVEL,
+    DESIRED_STATE_LEVEL, FIRST_FEATURE_LEVEL, FLEET_LEVEL, OBSERVE_LEVEL, RESEED_LEVEL, SINKS_LEVEL,
+    SITES_LEVEL, TAGS_LEVEL,
 };
 use crate::model::policy::Policy;
 
@@ -35,6 +35,7 @@ impl Change {
             | Self::UnlockServer { .. }
             | Self::RecordPrimaryRun { .. } => DESIRED_STATE_LEVEL,
             Self::RecordOutage { .. } => FLEET_LEVEL,
+            Self::RecordDrill { .. } => RESEED_LEVEL,
             Self::SetTag { .. } => TAGS_LEVEL,
             Self::ObserveRecoveries { .. } | Self::RecordObservation(_) | Self::EndObservation { .. } => {
                 OBSERVE_LEVEL
@@ -109,6 +110,7 @@ impl Change {
             Self::LockServer { .. } => "lock_server",
             Self::UnlockServer { .. } => "unlock_server",
             Self::RecordOutage { .. } => "record_outage",
+            Self::RecordDrill { .. } => "record_drill",
             Self::Tick => "tick",
             Self::RaiseFeatureLevel { .. } => "raise_feature_level",
             Self::FinishUpgrade { .. } => "finish_upgrade",
