@@ -151,6 +151,11 @@ fn lost_own_text(returned: &ServerFacts, lost: &GtidSet) -> String {
 /// do not, since it may not have committed them yet.
 fn errant(returned: &ServerFacts, primary: &ServerFacts) -> GtidSet {
     let mut errant = returned.executed.subtract(&primary.executed);
+    // MySQL lists a transaction only once it is acknowledged, and replicas apply it before that. A quarantine
+    // could remove the very replica whose acknowledgement the primary is waiting for.
+    if primary.identity.flavor == Flavor::MySql && primary.semi_sync.source_waiting > Some(0) {
+        errant = errant.subtract(&errant.written_by(&primary.identity));
+    }
     let received = returned.executed_or_received().subtract(&primary.executed);
     errant.merge(&received.subtract(&received.written_by(&primary.identity)));
     errant
@@ -341,6 +346,20 @@ mod tests {
             compare(&rejoin_task(false), false, &returned, &primary),
             Comparison::Contained { .. }
         ));
+    }
+
+    #[test]
+    fn commits_that_wait_on_the_primary_are_not_errant_on_a_replica() {
+        let task = RejoinTask { cause: RejoinCause::Writable, ..rejoin_task(true) };
+        for (writer, waiting, rejoins) in [(1, 2, true), (1, 0, false), (3, 2, false)] {
+            let (mut primary, mut replica) =
+                (samples::facts(Flavor::MySql, 1), samples::facts(Flavor::MySql, 3));
+            primary.semi_sync.source_waiting = Some(waiting);
+            let uuid = samples::identity(Flavor::MySql, writer).server_uuid.expect("MySQL has one");
+            replica.executed.merge(&samples::set(&format!("{uuid}:141-145")));
+            let comparison = compare(&task, false, &replica, &primary);
+            assert_eq!(matches!(comparison, Comparison::Contained { .. }), rejoins, "{comparison:?}");
+        }
     }
 
     #[test]
