@@ -35,6 +35,12 @@ pub const ALL: &[Scenario] = &[
     )
     .with_variants(&["replication waits for a person", "replication starts by itself"])
     .with_outcomes(&[Outcome::Recovered, Outcome::Nothing, Outcome::Cancelled]),
+    Scenario::new(
+        "candidate-loses-relay-log",
+        "The chosen candidate restarts without its relay log: a replica that has the transactions is \
+         promoted instead",
+        |env| Box::pin(candidate_loses_relay_log(env)),
+    ),
 ];
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -166,6 +172,49 @@ async fn rebooted(env: &mut TestEnv<'_>) -> Result<()> {
     let row_count = root.value("SELECT COUNT(*) FROM app.writes WHERE id=-9").await?;
     if row_count.as_deref() != Some("1") {
         env.record.violations.push("a replica was promoted without applying its relay log".into());
+    }
+    Ok(())
+}
+
+/// Restarts the candidate while the failover waits for it to apply its relay log.
+async fn candidate_loses_relay_log(env: &mut TestEnv<'_>) -> Result<()> {
+    let (primary, candidate) = (env.primary(), env.topology.server(2));
+    env.group.json(&["promotion-rule", &candidate.address(), "prefer"]).await?;
+    // A gap lock on each replica keeps its applier from inserting the row.
+    let mut lock_holders = Vec::new();
+    for replica in env.topology.others(1) {
+        let lock = ["BEGIN", "SELECT id FROM app.writes WHERE id=-9 LOCK IN SHARE MODE"];
+        lock_holders.push(replica.hold(&lock).await?);
+    }
+    primary.admin(&["INSERT INTO app.writes VALUES (-9, 0)"]).await?;
+    env.client().pause_writes(true);
+    // Let the last writes reach the replicas.
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    let since = env.mark_fault();
+    primary.kill().await?;
+    env.client().pause_writes(false);
+    let chosen = wait::every(Duration::from_millis(50), "the choice of a candidate", TIMEOUT, async || {
+        let newest = env.group.recoveries().await.ok()?.into_iter().next()?;
+        newest.new_primary.filter(|address| !address.is_empty())
+    })
+    .await?;
+    if chosen != candidate.address() {
+        return Err(harness_failure(format!("{chosen} was chosen instead of the preferred {candidate}")));
+    }
+    candidate.kill().await?;
+    env.confirm_fault();
+    drop(lock_holders);
+    if env.topology.flavor == Flavor::Mysql {
+        candidate.add_options(&["--relay-log-recovery=ON"]);
+    }
+    candidate.launch_read_only(env.run_dir)?;
+    candidate.wait_until_responding().await?;
+    env.await_recovery(&[1], since).await?;
+    let mut root = env.primary().root(TIMEOUT);
+    if env.record.outcome == Outcome::Recovered
+        && root.value("SELECT COUNT(*) FROM app.writes WHERE id=-9").await?.as_deref() != Some("1")
+    {
+        env.record.violations.push("the new primary lacks the row from the lost relay log".into());
     }
     Ok(())
 }
