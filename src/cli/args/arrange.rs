@@ -227,7 +227,7 @@ pub enum ArrangeCommand {
         rebuild: bool,
         /// Save the server's errant transactions in a new binlog file.
         #[arg(long, value_name = "FILE", conflicts_with_all = ["adopt", "rebuild", "dry_run", "no_wait"])]
-        export: Option<PathBuf>,
+        export: Option<std::path::PathBuf>,
         /// Save the export even if some transactions are missing from the binlogs.
         #[arg(long, requires = "export")]
         allow_partial: bool,
