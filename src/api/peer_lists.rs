@@ -23,7 +23,7 @@ use super::WorkerThread;
 use crate::proto::{Rpc as _, v1 as pb};
 
 /// The methods whose cost grows with the fleet.
-const LISTS: [&str; 7] = [
+const LISTS: [&str; 8] = [
     pb::GetSettingsRequest::PATH,
     pb::ListClustersRequest::PATH,
     pb::ListDrillsRequest::PATH,
