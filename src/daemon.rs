@@ -32,6 +32,7 @@ mod isolation;
 pub mod leader;
 mod listed_servers;
 pub mod log_writer;
+mod lookup;
 mod node_health;
 pub mod observe_mode;
 pub mod observer;

@@ -11,6 +11,9 @@ use quorate::{
     mutant, proxy,
 };
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// The number of Tokio worker threads. In a node this is the control thread, which is idle nearly all the time,
 /// and a second worker would be woken at every event only to find no work. Probing, clients and blocking work
 /// (disk, DNS) run on separate threads.

@@ -60,7 +60,7 @@ pub struct FleetArgs {
     /// Number of changes to commit in the phase `changes`
     #[arg(long, value_parser = clap::value_parser!(u64).range(100..))]
     changes: Option<u64>,
-    /// Length of each measurement, and of the wait before the first
+    /// Length of each measurement
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=3600))]
     seconds: u64,
     /// Percentage of a core that the leader gets in the phase `throttle`
@@ -238,7 +238,7 @@ impl Fleet<'_> {
         }
         let empty = usage::of_largest(&self.group)?;
         self.adopt().await.context("adopting the fleet")?;
-        tokio::time::sleep(self.args.window()).await;
+        self.settle().await.context("waiting for the work that follows an adoption")?;
         for phase in phases {
             let started = Instant::now();
             let result = match phase {

@@ -24,6 +24,7 @@ mod starts;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use self::attention::probe_affects_rules;
 pub use self::{
     attention::affects_rules,
     context::{ClusterView, GroupView},

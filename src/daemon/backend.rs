@@ -259,7 +259,6 @@ impl Backend for NodeBackend {
     }
 
     fn shared_live(&self, cluster: &ClusterId) -> BTreeMap<ServerId, SharedLiveServer> {
-        let Some(snapshot) = self.views.probes(cluster) else { return BTreeMap::new() };
         let now = self.tools.now_ms();
         let replica_interval_factor = self.tools.ports.servers.probe_health().replica_interval_factor.into();
         let live = |observation: &crate::core::analysis::observation::Observation| SharedLiveServer {
@@ -267,11 +266,10 @@ impl Backend for NodeBackend {
             last_attempt: observation.last_attempt.clone().map(|(at, end)| (end, now.saturating_sub(at))),
             replica_interval_factor,
         };
-        snapshot
-            .observations
-            .iter()
-            .map(|(server, observation)| (server.clone(), live(observation)))
-            .collect()
+        let servers = self.views.with_observations(cluster, |observations| {
+            observations.iter().map(|(server, observation)| (server.clone(), live(observation))).collect()
+        });
+        servers.unwrap_or_default()
     }
 
     /// Reads the transactions of `wanted` from the server's binlogs.

@@ -46,7 +46,7 @@ use self::{
 };
 use crate::{
     core::analysis::repairable,
-    daemon::{context::NodeContext, leader::verdicts::RESTART_GAP},
+    daemon::{context::NodeContext, leader::verdicts::RESTART_GAP, lookup::LookupTable},
     model::{
         policy::Policy,
         server::{ClusterId, ServerId},
@@ -68,7 +68,7 @@ struct Observer {
     unsent: VecDeque<ObserverEvent>,
     watches: BTreeMap<ClusterId, SharedWatch>,
     /// The cluster of each watched server.
-    watch_by_server: BTreeMap<ServerId, SharedWatch>,
+    watch_by_server: LookupTable<ServerId, SharedWatch>,
     /// The number of clusters that were ever watched.
     watch_count: u64,
     /// The clusters by the time of their next evaluation and their serial number.
@@ -118,7 +118,7 @@ pub fn observe(context: NodeContext, out: mpsc::Sender<ObserverEvent>) -> Observ
         reporter: out,
         unsent: VecDeque::new(),
         watches: BTreeMap::new(),
-        watch_by_server: BTreeMap::new(),
+        watch_by_server: LookupTable::new(),
         watch_count: 0,
         due: BTreeMap::new(),
         views: views.clone(),

@@ -17,7 +17,7 @@ use super::{
     context::NodeContext,
     group::SYSTEM_USER,
     leader::{AbortOnDrop, LeaderHandle},
-    observer::ObserverHandle,
+    observer::{ObserverHandle, ProbeSnapshot},
 };
 use crate::{
     core::{
@@ -43,6 +43,9 @@ const TASK_DELAY_MS: u64 = 200;
 const GRID_MS: u64 = 25;
 /// The number of clusters that are scheduled for each millisecond when all have to be reconciled.
 const CLUSTERS_PER_MS: u64 = 2;
+
+/// The number of full passes that run together before the probes get their turn.
+const PASSES_PER_TURN: usize = 64;
 
 /// What a pass evaluates.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -137,11 +140,21 @@ impl Reconciler {
         loop {
             // Passes that become due meanwhile wait for the next turn, so that outcomes are not starved.
             let began_ms = context.now_ms();
+            let mut full_passes = 0;
             while let Some(scope) = self.schedule.take_due(began_ms) {
                 match scope {
                     Scope::Group => self.group_pass(),
-                    Scope::Cluster(id) => self.cluster_pass(id, true).await,
-                    Scope::WriteProbe(id) => self.cluster_pass(id, false).await,
+                    Scope::Cluster(id) => {
+                        // Waiting for the observer's turn lets the probes run. On a busy thread that takes
+                        // long, so waiting before every pass would starve the reconciler.
+                        let snapshot = match full_passes % PASSES_PER_TURN {
+                            0 => self.worker.observer.snapshot(id.clone()).await,
+                            _ => self.worker.observer.latest(&id),
+                        };
+                        full_passes += 1;
+                        self.cluster_pass(id, snapshot, true);
+                    }
+                    Scope::WriteProbe(id) => self.write_probe_pass(id),
                 }
             }
             while self.reads.try_join_next().is_some() {}
@@ -190,11 +203,20 @@ impl Reconciler {
         self.schedule.add(Scope::Cluster(id), self.worker.context.now_ms() + PROBE_DELAY_MS);
     }
 
+    /// Evaluates a cluster's probe write, unless its primary is too busy to need one.
+    fn write_probe_pass(&mut self, id: ClusterId) {
+        let (observer, now_ms) = (&self.worker.observer, self.worker.context.now_ms());
+        match observer.views().write_interval_if_busy(&id, now_ms) {
+            Some(interval_ms) => self.schedule.add_timed(Scope::WriteProbe(id), now_ms + interval_ms),
+            None => {
+                let snapshot = observer.latest(&id);
+                self.cluster_pass(id, snapshot, false);
+            }
+        }
+    }
+
     /// Evaluates all of a cluster's rules if `is_full`, and otherwise only its probe write.
-    async fn cluster_pass(&mut self, id: ClusterId, is_full: bool) {
-        // Waiting for the observer's turn keeps a long series of full passes from delaying the probes.
-        let observer = &self.worker.observer;
-        let snapshot = if is_full { observer.snapshot(id.clone()).await } else { observer.latest(&id) };
+    fn cluster_pass(&mut self, id: ClusterId, snapshot: Option<ProbeSnapshot>, is_full: bool) {
         let snapshot = snapshot.unwrap_or_default();
         let context = &self.worker.context;
         let (node, now_ms) = (context.node_id(), context.now_ms());

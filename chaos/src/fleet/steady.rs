@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 /// Timeout of `quorate discover --file`, in seconds.
 const ADOPT_WITHIN_S: u32 = 900;
+const SETTLE_WITHIN: Duration = Duration::from_secs(180);
 /// The CLI's exit code for an unknown option.
 const USAGE_ERROR: i32 = 2;
 /// Concurrent requests with which a binary without `discover --file` adopts the fleet.
@@ -48,6 +49,29 @@ impl Fleet<'_> {
         }
         self.figures.add("adoption_s", "adoption (s)", started.elapsed().as_secs_f64());
         self.wait_healthy().await
+    }
+
+    /// Waits for a second without log entries and with hardly any logins. After an adoption, the nodes still
+    /// write ownership markers, inspect grants and open the executor's sessions.
+    pub(super) async fn settle(&mut self) -> Result<()> {
+        let started = Instant::now();
+        let logins_at_rest = self.args.nodes * (10 + self.figures.servers as u64 / 200);
+        let counters = async || anyhow::Ok((self.log_index().await?, self.servers.report()?.logins));
+        let mut before = counters().await?;
+        loop {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            let (index, logins) = counters().await?;
+            if index == before.0 && logins - before.1 <= logins_at_rest {
+                break;
+            }
+            ensure!(
+                started.elapsed() < SETTLE_WITHIN,
+                "the nodes are still logging in or writing to the log"
+            );
+            before = (index, logins);
+        }
+        self.figures.add("settled_s", "at rest after another (s)", started.elapsed().as_secs_f64());
+        Ok(())
     }
 
     /// Measures the nodes while nothing happens. `empty` is their usage before the adoption.

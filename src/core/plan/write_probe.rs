@@ -2,7 +2,7 @@
 //! shows whether commits still complete.
 
 use crate::{
-    core::analysis::{members::server::ServerView, problem::View, receiver},
+    core::analysis::{members::server::ServerView, observation::Observation, problem::View, receiver},
     model::facts::{Receiver, ServerFacts},
 };
 
@@ -22,19 +22,22 @@ pub fn is_wanted(view: &View<'_>) -> bool {
         || !view.moving.is_empty()
         || primary.downtime.is_some()
         || view.cluster.recoveries.observe;
-    // Half an interval, because the previous probe write moved the position as well.
-    let moved_ms =
-        observation.last_advance.as_ref().map(|advance| advance.at_ms).or(observation.watched_since_ms);
-    let is_idle = moved_ms.is_some_and(|at| view.now_ms.saturating_sub(at) >= interval_ms / 2);
     let answers_promptly = observation
         .answered_ms
         .is_some_and(|at| view.now_ms.saturating_sub(at) < 2 * view.policy.primary_probe_interval_ms);
     !is_left_alone
-        && is_idle
+        && is_idle(observation, interval_ms, view.now_ms)
         && answers_promptly
         && observation.pending_commits.stall().is_none()
         && takes_probe_writes(facts)
         && has_enough_receivers(view, &primary, facts)
+}
+
+/// Returns whether a primary's position has stood still for half of `interval_ms`. A whole interval would be too
+/// long, because the previous probe write moved the position as well.
+pub(crate) fn is_idle(primary: &Observation, interval_ms: u64, now_ms: u64) -> bool {
+    let moved_ms = primary.last_advance.as_ref().map(|advance| advance.at_ms).or(primary.watched_since_ms);
+    moved_ms.is_some_and(|at| now_ms.saturating_sub(at) >= interval_ms / 2)
 }
 
 /// Returns whether the server's settings allow probe writes. The write tests `@@read_only`, and with

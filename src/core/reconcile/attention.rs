@@ -25,6 +25,13 @@ const SLOW_PROBE_MS: u64 = 200;
 /// Returns whether a server's response may change what the rules find. `before` holds the facts of the previous
 /// probe, or `None` if that probe failed. Positions and counters do not count.
 pub fn affects_rules(before: Option<&ServerFacts>, now: &Observation) -> bool {
+    let (Some(previous), Some(facts)) = (before, now.facts.as_deref()) else { return true };
+    probe_affects_rules(before, now)
+        || (&previous.replicas, &previous.routine) != (&facts.replicas, &facts.routine)
+}
+
+/// Returns [`affects_rules`] for a probe that has not read the lists of an inventory.
+pub(crate) fn probe_affects_rules(before: Option<&ServerFacts>, now: &Observation) -> bool {
     let (Some(before), Some(facts)) = (before, now.facts.as_deref()) else { return true };
     let is_commit_stuck = now.ack_wait_since_ms.is_some_and(|since_ms| Some(since_ms) < now.answered_ms);
     let settings = |facts: &ServerFacts| {
@@ -44,9 +51,8 @@ pub fn affects_rules(before: Option<&ServerFacts>, now: &Observation) -> bool {
         || settings(before) != settings(facts)
         || before.channels.len() != facts.channels.len()
         || !before.channels.iter().zip(&facts.channels).all(|(before, now)| is_same_channel(before, now))
-        || (&before.identity, &before.replicas, &before.claims)
-            != (&facts.identity, &facts.replicas, &facts.claims)
-        || (&before.alliance, &before.routine) != (&facts.alliance, &facts.routine)
+        || (&before.identity, &before.claims, &before.alliance)
+            != (&facts.identity, &facts.claims, &facts.alliance)
 }
 
 fn is_same_channel(before: &Channel, now: &Channel) -> bool {

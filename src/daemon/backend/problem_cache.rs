@@ -6,7 +6,7 @@
 //! errant transactions.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     hash::{DefaultHasher, Hash as _, Hasher as _},
     sync::{Mutex, MutexGuard, PoisonError},
 };
@@ -21,7 +21,11 @@ use crate::{
         replicated::Changed,
     },
     daemon::observer::{ProbeSnapshot, SETTLED_MS},
-    model::{facts::Receiver, policy::Policy, server::ClusterId},
+    model::{
+        facts::Receiver,
+        policy::Policy,
+        server::{ClusterId, ServerId},
+    },
 };
 
 /// How long the problems of a cluster whose servers all respond and replicate are reused.
@@ -40,13 +44,24 @@ pub struct Fingerprint {
 impl Fingerprint {
     /// Digests a cluster's probe results. Positions and counters are left out.
     pub fn new(snapshot: &ProbeSnapshot, policy: &Policy) -> Self {
-        let mut hasher = DefaultHasher::new();
         let is_settled =
             !snapshot.settles && snapshot.now_ms.saturating_sub(snapshot.shape_since_ms) >= SETTLED_MS;
-        (is_settled, &snapshot.moving, snapshot.observations.len()).hash(&mut hasher);
+        Self::of(&snapshot.observations, &snapshot.moving, is_settled, snapshot.now_ms, policy)
+    }
+
+    /// Digests observations that are not part of a snapshot.
+    pub(crate) fn of(
+        observations: &BTreeMap<ServerId, Observation>,
+        moving: &BTreeSet<ServerId>,
+        is_settled: bool,
+        now_ms: u64,
+        policy: &Policy,
+    ) -> Self {
+        let mut hasher = DefaultHasher::new();
+        (is_settled, moving, observations.len()).hash(&mut hasher);
         let mut is_steady = is_settled;
-        for observation in snapshot.observations.values() {
-            is_steady &= digest_server(observation, snapshot.now_ms, policy, &mut hasher);
+        for observation in observations.values() {
+            is_steady &= digest_server(observation, now_ms, policy, &mut hasher);
         }
         Self { hash: hasher.finish(), is_steady }
     }

@@ -7,7 +7,7 @@ use tokio::time::MissedTickBehavior;
 
 use super::{
     NodeBackend,
-    problem_cache::{Evaluation, Fingerprint},
+    problem_cache::{Evaluation, Fingerprint, ProblemCache},
 };
 use crate::{
     api::backend::ProblemView,
@@ -49,40 +49,41 @@ const REFRESH_STEPS: u32 = 40;
 impl NodeBackend {
     /// Returns the problems that this node sees, evaluated now from the observer's latest probe results.
     pub(super) fn local_problems(&self, id: &ClusterId) -> Vec<ProblemView> {
-        self.problems_of(id, false)
-    }
-
-    /// Returns the problems that this node sees. In a large fleet, those of the members may come from the cache.
-    pub(super) fn recent_local_problems(&self, id: &ClusterId) -> Vec<ProblemView> {
-        self.problems_of(id, true)
-    }
-
-    fn problems_of(&self, id: &ClusterId, may_reuse: bool) -> Vec<ProblemView> {
         let published = self.views.get(id).unwrap_or_default();
         let me = self.raft.node_id();
         self.raft.read(|state| {
             let Some(cluster) = state.clusters.get(id) else { return Vec::new() };
             let (policy, snapshot) = (state.policy_of(id), &published.seen);
-            let evaluate = || member_problems(me, state, cluster, snapshot);
-            let of_members = if state.clusters.len() > UNCACHED_CLUSTERS_MAX {
-                let (cache, log_index) = (self.views.problem_cache(), state.last_change_index());
-                cache.follow_log(log_index, |since| state.changed_since(since));
+            let of_members = member_problems(me, state, cluster, snapshot);
+            if let Some(cache) = self.current_cache(state) {
                 let (fingerprint, at_ms) = (Fingerprint::new(snapshot, policy), self.tools.now_ms());
-                may_reuse.then(|| cache.get(id, fingerprint, at_ms)).flatten().unwrap_or_else(|| {
-                    let problems = evaluate();
-                    cache.insert(
-                        id.clone(),
-                        log_index,
-                        Evaluation { fingerprint, at_ms, problems: problems.clone() },
-                    );
-                    problems
-                })
-            } else {
-                evaluate()
-            };
+                let evaluation = Evaluation { fingerprint, at_ms, problems: of_members.clone() };
+                cache.insert(id.clone(), state.last_change_index(), evaluation);
+            }
             let of_primary = published.problems.iter().map(|problem| problem_view(me, policy, problem));
             of_primary.chain(of_members).collect()
         })
+    }
+
+    /// Returns the problems that this node sees. In a large fleet, those of the members may come from the cache.
+    pub(super) fn recent_local_problems(&self, id: &ClusterId) -> Vec<ProblemView> {
+        self.cached_problems(id).unwrap_or_else(|| self.local_problems(id))
+    }
+
+    fn cached_problems(&self, id: &ClusterId) -> Option<Vec<ProblemView>> {
+        let ((of_primary, fingerprint), me) = (self.views.summary(id)?, self.raft.node_id());
+        self.raft.read(|state| {
+            let of_members = self.current_cache(state)?.get(id, fingerprint, self.tools.now_ms())?;
+            let of_primary = of_primary.iter().map(|problem| problem_view(me, state.policy_of(id), problem));
+            Some(of_primary.chain(of_members).collect())
+        })
+    }
+
+    /// Returns the cache without the entries that `state` outdates, or `None` in a small fleet.
+    fn current_cache(&self, state: &State) -> Option<&ProblemCache> {
+        let cache = (state.clusters.len() > UNCACHED_CLUSTERS_MAX).then(|| self.views.problem_cache())?;
+        cache.follow_log(state.last_change_index(), |since| state.changed_since(since));
+        Some(cache)
     }
 
     /// Evaluates the clusters of a large fleet in turn, which keeps the cache of their problems current. Never

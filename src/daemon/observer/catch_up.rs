@@ -75,13 +75,14 @@ impl ServerRun {
         current.uptime_s = facts.uptime_s;
         current.is_start_unambiguous |= facts.uptime_s.is_some_and(|up| up >= RESTART_DETECTABLE_UPTIME_S);
         current.known_since_ms.get_or_insert(at_ms);
-        current.has_passed_goal |= match role {
-            Role::Primary => current.is_start_unambiguous,
-            Role::Receiving => {
-                current.goal.as_ref().is_some_and(|goal| facts.executed_or_received().contains(goal))
-            }
-            Role::Other => false,
-        };
+        current.has_passed_goal = current.has_passed_goal
+            || match role {
+                Role::Primary => current.is_start_unambiguous,
+                Role::Receiving => {
+                    current.goal.as_ref().is_some_and(|goal| facts.executed_or_received().contains(goal))
+                }
+                Role::Other => false,
+            };
         *run = Some(current);
     }
 
@@ -97,8 +98,11 @@ impl ServerRun {
     /// primary itself has lost part of it, so that a replica which lags for an hour still reaches it. Returns
     /// whether the goal is new, in which case the server should be probed at once.
     pub fn set_goal(&mut self, executed: &GtidSet, began_ms: u64) -> bool {
-        let is_goal_valid = self.goal.as_ref().is_some_and(|goal| executed.contains(goal));
-        if self.has_passed_goal || is_goal_valid || self.known_since_ms.is_none_or(|since| began_ms < since) {
+        let is_valid = |goal: &GtidSet| executed.contains(goal);
+        if self.has_passed_goal
+            || self.goal.as_ref().is_some_and(is_valid)
+            || self.known_since_ms.is_none_or(|since| began_ms < since)
+        {
             return false;
         }
         self.goal = Some(executed.position());

@@ -21,11 +21,14 @@ use crate::{
             problem::{self, Problem},
             repairable::RepairableProblems,
         },
-        plan::choose::DecisionInputs,
+        plan::{choose::DecisionInputs, write_probe},
         replicated::State,
         structure::Cluster,
     },
-    daemon::{backend::problem_cache::ProblemCache, context::NodeContext},
+    daemon::{
+        backend::problem_cache::{Fingerprint, ProblemCache},
+        context::NodeContext,
+    },
     model::{
         facts::ServerFacts,
         server::{ClusterId, ServerId},
@@ -181,6 +184,37 @@ impl Snapshots {
     /// Returns a cluster's observations.
     pub fn probes(&self, cluster: &ClusterId) -> Option<ProbeSnapshot> {
         self.read(cluster, ClusterWatch::snapshot)
+    }
+
+    /// Calls `reader` with a cluster's observations, which are not copied. It must be quick, and must not read
+    /// the replicated state.
+    pub(crate) fn with_observations<T>(
+        &self,
+        cluster: &ClusterId,
+        reader: impl FnOnce(&BTreeMap<ServerId, Observation>) -> T,
+    ) -> Option<T> {
+        self.read(cluster, |watch, _| reader(&watch.observations))
+    }
+
+    /// Returns the problems of a cluster's primary, and the fingerprint of the cluster's observations.
+    pub(crate) fn summary(&self, cluster: &ClusterId) -> Option<(Vec<Problem>, Fingerprint)> {
+        self.read(cluster, |watch, now_ms| {
+            let view = watch.view(now_ms);
+            let is_settled = now_ms.saturating_sub(watch.topology_since_ms) >= SETTLED_MS;
+            let fingerprint =
+                Fingerprint::of(view.observations, view.moving, is_settled, now_ms, view.policy);
+            (problem::primary_problems(&view), fingerprint)
+        })
+    }
+
+    /// Returns the interval of a cluster's probe writes if its primary has committed so recently that none is
+    /// due.
+    pub(crate) fn write_interval_if_busy(&self, cluster: &ClusterId, now_ms: u64) -> Option<u64> {
+        self.read(cluster, |watch, _| {
+            let interval_ms = watch.record.policy.write_probe_interval_ms;
+            let is_busy = !write_probe::is_idle(watch.primary_observation()?, interval_ms, now_ms);
+            (interval_ms > 0 && is_busy).then_some(interval_ms)
+        })?
     }
 
     /// Returns the cache of the problems that readers have derived from the snapshots.

@@ -12,7 +12,12 @@ use super::{
     watch,
 };
 use crate::{
-    core::{analysis::observation::ProbeResult, plan::events, reconcile::affects_rules, structure::Cluster},
+    core::{
+        analysis::observation::ProbeResult,
+        plan::events,
+        reconcile::{affects_rules, probe_affects_rules},
+        structure::Cluster,
+    },
     model::{commits::CommitQueue, facts::ServerFacts, server::ServerId},
     mutant::{Mutant, is_injected},
     probe::{Outcome, ProbeEvent},
@@ -123,6 +128,11 @@ impl Observer {
         {
             return watched.probe.reprobe();
         }
+        // The previous facts may give up their lists only if the new facts are certain to replace them.
+        let has_same_lists = facts.as_mut().is_some_and(|facts| {
+            watched.watch.recognizes(&watched.target.identity, watched.confirmed, facts)
+                && watch::move_last_inventory(observation, facts)
+        });
         let facts = facts.map(|facts| {
             let mut facts = watch::fill_from_last_inventory(observation, *facts);
             if record.policy.lag_by.is_some()
@@ -150,6 +160,7 @@ impl Observer {
             watch.primary_probed_ms = watch.primary_probed_ms.max(began_ms);
         }
         let is_changed = match has_answered(observation) {
+            true if has_same_lists => probe_affects_rules(facts_before.as_deref(), observation),
             true => affects_rules(facts_before.as_deref(), observation),
             false => kind_before != observation.last_attempt.as_ref().map(|(_, result)| discriminant(result)),
         };

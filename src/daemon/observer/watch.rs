@@ -20,7 +20,7 @@ use crate::{
         facts::{Channel, Receiver, ServerFacts},
         gtid::GtidSet,
         inventory::FiltersAndEvents,
-        server::Identity,
+        server::{Flavor, Identity},
     },
 };
 
@@ -125,6 +125,20 @@ impl Watch {
         if self.high_water.as_ref().is_some_and(|watermark| !executed_or_received.contains(watermark)) {
             self.life = None;
         }
+    }
+
+    /// Returns whether [`Self::attempt`] will accept `facts` as those of the server that it knows. MySQL's
+    /// identity suffices for that. MariaDB's facts must also include the ownership markers.
+    pub(super) fn recognizes(
+        &self,
+        expected: &Identity,
+        confirmed: Option<u64>,
+        facts: &ServerFacts,
+    ) -> bool {
+        self.confirmed == confirmed
+            && self.expected_identity.as_ref() == Some(expected)
+            && (expected.flavor == Flavor::MySql || facts.claims.is_some())
+            && self.identity_history.identify(expected, facts) != IdentityMatch::Another
     }
 
     /// Applies a finished probe to `observation`. `expected` is the identity that the server must report, and
@@ -315,6 +329,22 @@ impl Watch {
     }
 }
 
+/// Moves the lists that only an inventory reads from the previous facts into those of a regular probe, which is
+/// much cheaper than copying them. Returns `false`, and changes nothing, if the previous facts are shared or the
+/// probe has read a list itself.
+pub(super) fn move_last_inventory(observation: &mut Observation, facts: &mut ServerFacts) -> bool {
+    let has_no_lists = facts.durability.is_none()
+        && facts.replicas.is_none()
+        && facts.dump_clients.is_none()
+        && facts.routine.is_none();
+    let before = observation.facts.as_mut().and_then(Arc::get_mut);
+    let Some(before) = before.filter(|_| has_no_lists) else { return false };
+    facts.replicas = before.replicas.take();
+    facts.dump_clients = before.dump_clients.take();
+    facts.routine = before.routine.take();
+    true
+}
+
 /// Fills in the facts that only an inventory reads from the previous observation.
 pub fn fill_from_last_inventory(observation: &Observation, mut facts: ServerFacts) -> ServerFacts {
     if let Some(before) = &observation.facts {
@@ -371,6 +401,33 @@ mod tests {
         // Timestamps are never shifted into the future.
         watch.shift_timestamps(&mut observation, 900, 2_100);
         assert_eq!(observation.answered_ms, Some(2_100));
+    }
+
+    #[test]
+    fn moving_the_last_inventory_gives_the_same_facts_as_copying_it() {
+        let probed = ServerFacts {
+            durability: None,
+            replicas: None,
+            dump_clients: None,
+            routine: None,
+            ..samples::facts(Flavor::MySql, 1)
+        };
+        let inventory = ServerFacts {
+            durability: Some((1, 1)),
+            replicas: Some(vec![]),
+            dump_clients: Some(vec![]),
+            routine: Some(FiltersAndEvents::default()),
+            ..probed.clone()
+        };
+        let mut observation =
+            Observation { facts: Some(Arc::new(inventory.clone())), ..Observation::default() };
+        let (mut facts, reader) = (probed.clone(), observation.clone());
+        assert!(!move_last_inventory(&mut observation, &mut facts), "a reader still needs them");
+        assert_eq!(fill_from_last_inventory(&observation, probed), inventory);
+        drop(reader);
+        assert!(!move_last_inventory(&mut observation, &mut inventory.clone()), "a new inventory wins");
+        assert!(move_last_inventory(&mut observation, &mut facts));
+        assert_eq!(fill_from_last_inventory(&observation, facts), inventory);
     }
 
     /// A primary that looks idle gets a probe write, which needs a new login.

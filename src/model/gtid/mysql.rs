@@ -1,8 +1,10 @@
 //! MySQL GTID sets: `uuid:1-5:7, uuid:tag:1-3` (tags since 8.3).
 
-use std::{collections::BTreeMap, fmt, str::FromStr};
+use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+use uuid::Uuid;
 
 use super::GtidError;
 use crate::model::{
@@ -10,11 +12,23 @@ use crate::model::{
     text::{is_uuid, sanitize_text},
 };
 
+/// Inclusive intervals of transaction numbers. Nearly every source has only one.
+type Intervals = SmallVec<[(u64, u64); 1]>;
+
+/// The origin of a series of transactions. Sources sort like their text.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Source {
+    uuid: Uuid,
+    /// The tag, in lower case.
+    tag: Option<Box<str>>,
+}
+
 /// A MySQL GTID set. Each source's intervals are normalized: sorted, disjoint and not adjacent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MySqlGtids {
-    /// The inclusive intervals of each source. The key is a lower-case uuid, or `uuid:tag`.
-    sources: BTreeMap<String, Vec<(u64, u64)>>,
+    /// The sources in ascending order. Every probe parses and compares several sets, so a usual set is one
+    /// small allocation.
+    sources: Vec<(Source, Intervals)>,
 }
 
 impl MySqlGtids {
@@ -22,54 +36,60 @@ impl MySqlGtids {
         self.sources.is_empty()
     }
 
+    fn intervals_of(&self, source: &Source) -> &[(u64, u64)] {
+        position(&self.sources, source).map_or(&[], |at| &self.sources[at].1)
+    }
+
     /// Returns whether every transaction of `other` is in this set.
     pub fn contains(&self, other: &Self) -> bool {
-        let mine = |source: &String| self.sources.get(source).map(Vec::as_slice).unwrap_or_default();
-        other.sources.iter().all(|(source, theirs)| covers(mine(source), theirs))
+        other.sources.iter().all(|(source, theirs)| covers(self.intervals_of(source), theirs))
     }
 
     /// Returns the transactions that are in this set but not in `other`.
     pub fn subtract(&self, other: &Self) -> Self {
-        let mut rest = Self::default();
-        for (source, mine) in &self.sources {
-            let theirs = other.sources.get(source).map(Vec::as_slice).unwrap_or_default();
-            let left = subtract(mine, theirs);
-            if !left.is_empty() {
-                rest.sources.insert(source.clone(), left);
-            }
-        }
-        rest
+        let rest = self.sources.iter().filter_map(|(source, mine)| {
+            let left = subtract(mine, other.intervals_of(source));
+            (!left.is_empty()).then(|| (source.clone(), left))
+        });
+        Self { sources: rest.collect() }
     }
 
     /// Adds every transaction of `other`.
     pub fn merge(&mut self, other: &Self) {
+        let known = self.sources.len();
         for (source, theirs) in &other.sources {
-            match self.sources.get_mut(source) {
-                Some(mine) => join(mine, theirs),
-                None => drop(self.sources.insert(source.clone(), theirs.clone())),
+            match position(&self.sources[..known], source) {
+                Some(at) => join(&mut self.sources[at].1, theirs),
+                None => self.sources.push((source.clone(), theirs.clone())),
             }
+        }
+        if self.sources.len() > known {
+            self.sources.sort_by(|(one, _), (other, _)| one.cmp(other));
         }
     }
 
     /// Returns the number of transactions.
     pub fn count(&self) -> u64 {
-        self.sources.values().flatten().fold(0, |sum, (a, b)| sum.saturating_add(b - a).saturating_add(1))
+        let intervals = self.sources.iter().flat_map(|(_, intervals)| intervals);
+        intervals.fold(0, |sum, (a, b)| sum.saturating_add(b - a).saturating_add(1))
     }
 
     /// Returns the transactions that originated on one server, with any tag.
     pub fn written_by(&self, uuid: &str) -> Self {
-        let uuid = uuid.to_ascii_lowercase();
-        let own =
-            |key: &str| key == uuid || key.strip_prefix(&uuid).is_some_and(|rest| rest.starts_with(':'));
+        let uuid = parse_uuid(uuid);
         Self {
-            sources: self
-                .sources
-                .iter()
-                .filter(|(k, _)| own(k))
-                .map(|(k, v)| (k.clone(), v.clone()))
-                .collect(),
+            sources: self.sources.iter().filter(|(source, _)| Some(source.uuid) == uuid).cloned().collect(),
         }
     }
+}
+
+fn position(sorted: &[(Source, Intervals)], source: &Source) -> Option<usize> {
+    sorted.binary_search_by(|(known, _)| known.cmp(source)).ok()
+}
+
+/// Parses a UUID in the only form that servers use: with hyphens and without braces.
+fn parse_uuid(text: &str) -> Option<Uuid> {
+    Uuid::try_parse(text).ok().filter(|_| is_uuid(text))
 }
 
 /// Returns whether `mine` contains all of `theirs`, in linear time. Both must be normalized.
@@ -84,7 +104,7 @@ fn covers(mine: &[(u64, u64)], theirs: &[(u64, u64)]) -> bool {
 
 /// Adds `theirs` to `mine`. Both must be normalized. The common case, one interval that extends the last one,
 /// takes constant time.
-fn join(mine: &mut Vec<(u64, u64)>, theirs: &[(u64, u64)]) {
+fn join(mine: &mut Intervals, theirs: &[(u64, u64)]) {
     if let ([(c, d)], Some((a, b))) = (theirs, mine.last_mut())
         && *a <= *c
         && *c <= b.saturating_add(1)
@@ -97,9 +117,9 @@ fn join(mine: &mut Vec<(u64, u64)>, theirs: &[(u64, u64)]) {
 }
 
 /// Sorts and joins overlapping or adjacent intervals.
-fn normalise(intervals: &mut Vec<(u64, u64)>) {
+fn normalise(intervals: &mut Intervals) {
     intervals.sort_unstable();
-    let mut joined: Vec<(u64, u64)> = Vec::with_capacity(intervals.len());
+    let mut joined = Intervals::with_capacity(intervals.len());
     for &(a, b) in intervals.iter() {
         match joined.last_mut() {
             Some(last) if a <= last.1.saturating_add(1) => last.1 = last.1.max(b),
@@ -111,8 +131,8 @@ fn normalise(intervals: &mut Vec<(u64, u64)>) {
 
 /// Returns `mine` without `theirs`. Both must be normalized. This takes linear time, because a set may have a
 /// million intervals.
-fn subtract(mine: &[(u64, u64)], theirs: &[(u64, u64)]) -> Vec<(u64, u64)> {
-    let mut remaining = Vec::new();
+fn subtract(mine: &[(u64, u64)], theirs: &[(u64, u64)]) -> Intervals {
+    let mut remaining = Intervals::new();
     let mut first = 0;
     for &(mut a, b) in mine {
         let mut is_covered = false;
@@ -167,36 +187,52 @@ impl FromStr for MySqlGtids {
     type Err = GtidError;
 
     fn from_str(text: &str) -> Result<Self, GtidError> {
-        let mut set = Self::default();
+        let mut sources: Vec<(Source, Intervals)> = Vec::new();
         for item in text.split(',').map(str::trim).filter(|item| !item.is_empty()) {
             let mut parts = item.split(':').map(str::trim);
-            let uuid = parts.next().unwrap_or_default().to_ascii_lowercase();
-            if !is_uuid(&uuid) {
+            let Some(uuid) = parts.next().and_then(parse_uuid) else {
                 return Err(parse_error(item, "it does not begin with a server uuid"));
-            }
-            let mut key = uuid.clone();
+            };
+            let mut source = Source { uuid, tag: None };
             let mut any = false;
             for part in parts {
                 if is_tag(part) {
-                    key = format!("{uuid}:{}", part.to_ascii_lowercase());
+                    source.tag = Some(part.to_ascii_lowercase().into());
                     continue;
                 }
-                set.sources.entry(key.clone()).or_default().push(interval(part)?);
+                let interval = interval(part)?;
+                match sources.last_mut() {
+                    Some((last, intervals)) if *last == source => intervals.push(interval),
+                    _ => {
+                        // The first allocation of a vector would have room for four sources.
+                        sources.reserve_exact(usize::from(sources.is_empty()));
+                        sources.push((source.clone(), Intervals::from_buf([interval])));
+                    }
+                }
                 any = true;
             }
             if !any {
                 return Err(parse_error(item, "no transaction numbers after the uuid"));
             }
         }
-        set.sources.values_mut().for_each(normalise);
-        Ok(set)
+        sources.sort_by(|(one, _), (other, _)| one.cmp(other));
+        sources.dedup_by(|(source, repeated), (kept_source, kept)| {
+            let is_repeated = source == kept_source;
+            if is_repeated {
+                kept.append(repeated);
+            }
+            is_repeated
+        });
+        sources.iter_mut().for_each(|(_, intervals)| normalise(intervals));
+        Ok(Self { sources })
     }
 }
 
 impl fmt::Display for MySqlGtids {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (i, (source, intervals)) in self.sources.iter().enumerate() {
-            write!(f, "{}{source}", if i == 0 { "" } else { "," })?;
+        for (i, (Source { uuid, tag }, intervals)) in self.sources.iter().enumerate() {
+            write!(f, "{}{uuid}", if i == 0 { "" } else { "," })?;
+            tag.iter().try_for_each(|tag| write!(f, ":{tag}"))?;
             for (a, b) in intervals {
                 if a == b { write!(f, ":{a}")? } else { write!(f, ":{a}-{b}")? }
             }
