@@ -45,6 +45,11 @@ pub fn issue(dir: &Path, name: &str, known_as: &[String]) -> Result<CertFiles> {
     Ok(files)
 }
 
+/// Returns the CA's certificate.
+pub fn ca_pem() -> Result<String> {
+    Ok(ISSUER.as_ref().context("could not create the CA")?.pem())
+}
+
 /// Returns the `[tls]` section of a node's configuration file, with certificates for both ports.
 pub fn section(dir: &Path, id: u64, group: &str, ip: IpAddr) -> Result<String> {
     let mut lines = String::new();

@@ -6,6 +6,7 @@ use crate::{
     cases::{self, CaseArgs},
     cost::Cost,
     demo::Demo,
+    drivers::mysql_async_load::{self, LoadArgs},
     flavor::Flavor,
     fleet::{self, FleetArgs, servers::ServeArgs},
     harness_error::HarnessError,
@@ -24,7 +25,7 @@ use crate::{
     run_dir::RunDir,
     scenario::Scenario,
     selftest,
-    server::options::Settings,
+    server::options::{Settings, Tls},
     sim::{self, SimArgs},
     suite::{self, SuiteArgs},
     topology::TopologySpec,
@@ -51,7 +52,7 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum ChaosCommand {
-    /// Install MySQL, MariaDB and the network tools under target/, without root
+    /// Install MySQL, MariaDB, client drivers and network tools under target/, without root
     Install {
         /// Install only this flavor
         #[arg(long, conflicts_with = "servers")]
@@ -79,7 +80,7 @@ enum ChaosCommand {
     Report(ReportArgs),
     /// Start servers and Quorate nodes, print commands to try, and wait for Ctrl-C
     Up(EnvArgs),
-    /// Demonstrate one failover from beginning to end
+    /// Demonstrate a switchover, a failover and a reseed
     Demo {
         #[command(flatten)]
         stage: EnvArgs,
@@ -106,6 +107,9 @@ enum ChaosCommand {
     /// Run one process of the simulated servers of `fleet`
     #[command(hide = true)]
     SimulatedServers(ServeArgs),
+    /// Write rows with mysql_async until interrupted (chaos/drivers/README.md)
+    #[command(hide = true)]
+    MysqlAsyncLoad(LoadArgs),
     /// Overload a node with streams, misbehaving clients and floods, and fail over meanwhile
     Load {
         #[command(flatten)]
@@ -153,6 +157,9 @@ pub struct EnvArgs {
     /// Servers flush on each commit and have performance_schema on
     #[arg(long)]
     durable: bool,
+    /// Servers offer TLS, with certificates from a temporary CA
+    #[arg(long)]
+    server_tls: bool,
     /// Replication heartbeat period in seconds (the server's own default is 30)
     #[arg(long, default_value_t = 0.5)]
     heartbeat: f64,
@@ -169,6 +176,7 @@ impl EnvArgs {
             semi_sync: self.semi_sync,
             durable: self.durable,
             net_timeout: self.net_timeout,
+            tls: if self.server_tls { Tls::Offered } else { Tls::ServerDefault },
             ..Settings::default()
         };
         // Servers accept a heartbeat period of 0.001 to 4294967 seconds.
@@ -244,6 +252,7 @@ fn dispatch(verb: ChaosCommand) -> Result<u8> {
         }
         ChaosCommand::Fleet(args) => fleet::command(&args),
         ChaosCommand::SimulatedServers(args) => fleet::servers::serve(&args),
+        ChaosCommand::MysqlAsyncLoad(args) => mysql_async_load::command(&args),
         ChaosCommand::Sim(args) => sim::run(&args),
         ChaosCommand::Mutants(args) => mutants::run(&args),
         ChaosCommand::Case(args) => cases::run(&args),

@@ -1,6 +1,7 @@
 //! `cargo chaos up` and `cargo chaos demo`: the scenarios' test environment, for interactive use.
 
 use crate::{
+    certificates::{self, CertFiles},
     evidence_level::EvidenceLevel,
     flavor::Flavor,
     gather, install,
@@ -10,6 +11,7 @@ use crate::{
     proxy_app::{App, Proxy},
     record::{Outcome, Record},
     run_dir::RunDir,
+    server::options::Tls,
     test_env::{Setup, TestEnv},
     topology::TopologySpec,
     wait,
@@ -170,6 +172,14 @@ impl Demo {
         print_heading("Everything is running. Each node serves the web UI:");
         for node in &env.group.nodes {
             println!("  http://{}/", node.http_endpoint());
+        }
+        if env.topology.settings().tls != Tls::ServerDefault {
+            let CertFiles { ca, cert, key } =
+                certificates::issue(env.run_dir.path(), "proxy", &["127.0.0.1".into()])?;
+            print_heading("The CA of the servers, and a certificate and key for a proxy:");
+            for file in [ca, cert, key] {
+                println!("  {}", file.display());
+            }
         }
         print_heading("Things to try in another shell:");
         if let Some(dir) = self.product.program.parent() {

@@ -8,11 +8,12 @@
 pub mod apt;
 pub mod bundle;
 mod conda;
+pub mod drivers;
 pub mod fetch;
 pub mod lock;
 pub mod version;
 
-use crate::{flavor::Flavor, harness_error::harness_failure, paths, release::Release};
+use crate::{drivers::Driver, flavor::Flavor, harness_error::harness_failure, paths, release::Release};
 use anyhow::Result;
 use bundle::Bundle;
 use std::path::{Path, PathBuf};
@@ -130,7 +131,7 @@ fn release_of(flavor: Flavor, program: &Path) -> Option<Release> {
     (release.is_mariadb == (flavor == Flavor::Mariadb)).then_some(release)
 }
 
-/// Implements `cargo chaos install`: installs the requested flavors and the tools, and prints their paths.
+/// Implements `cargo chaos install`: installs the requested flavors, the tools and the client drivers.
 pub fn command(flavors: &[Flavor], write_lock: bool) -> Result<()> {
     if write_lock {
         let all = [
@@ -142,6 +143,7 @@ pub fn command(flavors: &[Flavor], write_lock: bool) -> Result<()> {
             Bundle::prometheus(),
             Bundle::etcd(),
             Bundle::mariadb_10_5(),
+            Bundle::jdbc(),
         ];
         return lock::write(&all);
     }
@@ -156,6 +158,9 @@ pub fn command(flavors: &[Flavor], write_lock: bool) -> Result<()> {
     {
         println!("{name} ({})", relative(&program(bundle, name)?));
     }
+    let (installed, skipped) = Driver::install_all()?;
+    installed.iter().for_each(|driver| println!("driver {driver}"));
+    skipped.iter().for_each(|why| println!("skipped: driver {why}"));
     Ok(())
 }
 

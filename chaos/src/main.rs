@@ -12,6 +12,7 @@ mod cli;
 mod client;
 mod cost;
 mod demo;
+mod drivers;
 mod evidence_level;
 mod flavor;
 mod fleet;

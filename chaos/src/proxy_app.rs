@@ -1,17 +1,26 @@
 //! `quorate proxy`, and a test application that knows only the proxy's address.
 
 use crate::{
+    certificates::{self, CertFiles},
     net::Net,
     process::{Proc, ProcessSpec},
-    sql::Db,
+    server::options::Tls,
+    sql::{Account, Db},
+    template,
     test_env::{TestEnv, millis},
     wait,
 };
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
-use tokio::task::JoinSet;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::{net::TcpStream, task::JoinSet};
 
 /// Interval between two writes of one session.
 const WRITE_INTERVAL: Duration = Duration::from_millis(5);
@@ -27,20 +36,106 @@ pub struct Proxy {
     process: Proc,
     /// The port on which it listens.
     pub port: u16,
+    http_port: u16,
+    log: PathBuf,
+}
+
+/// What a proxy did with the sessions of replaced primaries, according to its metrics.
+#[derive(Debug, Default)]
+pub struct SessionCounts {
+    pub moved: u64,
+    /// Closed sessions by reason, without the reasons that never applied.
+    pub closed: BTreeMap<String, u64>,
+}
+
+/// Returns the path of a file that belongs to this run. If the name ends in `.log`, a failed run keeps the file.
+pub fn run_file(env: &TestEnv<'_>, name: &str) -> PathBuf {
+    let node_log = env.group.nodes[0].log();
+    let mut path = node_log.parent().unwrap_or(env.run_dir.path()).as_os_str().to_owned();
+    path.push(format!("-{name}"));
+    path.into()
 }
 
 impl Proxy {
-    /// Starts the proxy as an operator would, without waiting for it to listen.
+    /// Starts a proxy that forwards bytes, without waiting for it to listen.
     pub fn start(env: &TestEnv<'_>) -> Result<Proxy> {
+        Self::start_with(env, "proxy", "")
+    }
+
+    /// Starts a proxy that moves the sessions of these accounts, and waits until it is ready. It offers TLS if
+    /// the servers have certificates from the run's CA.
+    pub async fn start_moving_sessions(env: &TestEnv<'_>, name: &str, accounts: &[Account]) -> Result<Proxy> {
+        let dir = run_file(env, name);
+        std::fs::create_dir_all(&dir)?;
+        let passwords = dir.join("passwords");
+        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&passwords)?;
+        for Account { user, password } in accounts {
+            writeln!(file, "{user}:{password}")?;
+        }
+        let mut options = format!(",move-sessions,passwords={}", passwords.display());
+        if env.topology.settings().tls != Tls::ServerDefault {
+            let CertFiles { ca, cert, key } = certificates::issue(&dir, "proxy", &["127.0.0.1".into()])?;
+            for (option, file) in [("tls-cert", cert), ("tls-key", key), ("server-ca", ca)] {
+                options += &format!(",{option}={}", file.display());
+            }
+        }
+        let proxy = Self::start_with(env, name, &options)?;
+        proxy.wait_ready().await?;
+        Ok(proxy)
+    }
+
+    fn start_with(env: &TestEnv<'_>, name: &str, options: &str) -> Result<Proxy> {
         // The proxy runs in the harness's own network namespace, wherever the servers run.
-        let port = Net::loopback().port(0)?;
+        let net = Net::loopback();
+        let (port, http_port) = (net.port(0)?, net.port(0)?);
         let (program, mut args) = env.group.client();
-        let listen = format!("127.0.0.1:{port}={}", env.topology.server(1).address());
-        args.extend(["proxy", "--listen", &listen].map(Into::into));
-        let log = env.group.nodes[0].log().with_file_name("proxy.log");
-        let start =
-            ProcessSpec { name: "proxy".into(), program, args, env: Vec::new(), log, namespace: None };
-        Ok(Proxy { process: Proc::start(env.run_dir, start)?, port })
+        let listen = format!("127.0.0.1:{port}={}{options}", env.topology.server(1).address());
+        let http = format!("127.0.0.1:{http_port}");
+        args.extend(["proxy", "--listen", &listen, "--http", &http].map(Into::into));
+        let log = run_file(env, &format!("{name}.log"));
+        let spec = ProcessSpec {
+            name: name.into(),
+            program,
+            args,
+            env: Vec::new(),
+            log: log.clone(),
+            namespace: None,
+        };
+        Ok(Proxy { process: Proc::start(env.run_dir, spec)?, port, http_port, log })
+    }
+
+    /// Waits until the proxy listens and knows the primary.
+    pub async fn wait_ready(&self) -> Result<()> {
+        let ready = wait::until("the proxy to be ready", PROXY_TIMEOUT, async || {
+            (self.ended() || self.get("/health/ready").await.is_ok()).then_some(())
+        });
+        ready.await?;
+        ensure!(!self.ended(), "the proxy has exited:\n{}", template::tail(&self.log));
+        Ok(())
+    }
+
+    /// Reads the counts of moved and closed sessions.
+    pub async fn session_counts(&self) -> Result<SessionCounts> {
+        let mut counts = SessionCounts::default();
+        for (series, value) in self.get("/metrics").await?.lines().filter_map(|line| line.rsplit_once(' ')) {
+            if series.starts_with("quorate_proxy_moved_sessions_total") {
+                counts.moved = value.parse()?;
+            } else if series.starts_with("quorate_proxy_unmoved_sessions_total") && value != "0" {
+                let reason = series.split_once("reason=\"").and_then(|(_, rest)| rest.split_once('"'));
+                counts.closed.insert(reason.context("a count without a reason")?.0.into(), value.parse()?);
+            }
+        }
+        Ok(counts)
+    }
+
+    /// Returns the whole HTTP response, if its status is 200.
+    async fn get(&self, path: &str) -> Result<String> {
+        let mut stream = TcpStream::connect(("127.0.0.1", self.http_port)).await?;
+        stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: 127.0.0.1\r\n\r\n").as_bytes()).await?;
+        let mut response = String::new();
+        tokio::time::timeout(PROXY_TIMEOUT, stream.read_to_string(&mut response)).await??;
+        ensure!(response.split(' ').nth(1) == Some("200"), "{path}: {response}");
+        Ok(response)
     }
 
     /// Sends a signal to the proxy.
@@ -156,16 +251,13 @@ impl Drop for App {
 async fn write(shared: Arc<Shared>, mut connections: Vec<Db>) {
     let mut ticks = tokio::time::interval(WRITE_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut server = None;
     while !shared.stop.load(Ordering::Relaxed) {
         ticks.tick().await;
-        match write_row(&shared, &mut connections[0], server).await {
+        match write_row(&shared, &mut connections[0]).await {
             Ok(server_id) => {
-                server = Some(server_id);
                 lock(&shared.acks).push(AppWrite { server: server_id, at: Instant::now() });
             }
             Err(error) => {
-                server = None;
                 connections.rotate_left(1);
                 lock(&shared.errors).push((Instant::now(), format!("{error:#}")));
             }
@@ -173,14 +265,11 @@ async fn write(shared: Arc<Shared>, mut connections: Vec<Db>) {
     }
 }
 
-/// Inserts one row and returns the `server_id` of the server that accepted it. The id is queried once per
-/// connection.
-async fn write_row(shared: &Shared, db: &mut Db, server: Option<u32>) -> Result<u32> {
-    let server = match server {
-        Some(server) => server,
-        None => db.value("SELECT @@server_id").await?.context("no id")?.parse()?,
-    };
+/// Inserts one row and returns the `server_id` of the session's server just before. The id is queried each time,
+/// because a proxy may move the session.
+async fn write_row(shared: &Shared, db: &mut Db) -> Result<u32> {
+    let server = db.value("SELECT @@server_id").await?.context("no id")?.parse()?;
     let id = shared.next_id.fetch_add(1, Ordering::Relaxed);
-    db.exec(&format!("INSERT INTO app.led (id, server) VALUES ({id}, {server})")).await?;
+    db.exec(&format!("INSERT INTO app.led (id, server) VALUES ({id}, @@server_id)")).await?;
     Ok(server)
 }

@@ -34,6 +34,8 @@ mod partitions;
 mod planned;
 mod primary_faults;
 mod proxies;
+mod proxy_drivers;
+mod proxy_sessions;
 mod races;
 mod real_servers;
 mod repairs;
@@ -89,6 +91,8 @@ const MODULES: &[&[Scenario]] = &[
     roles::ALL,
     access::ALL,
     proxies::ALL,
+    proxy_drivers::ALL,
+    proxy_sessions::ALL,
     haproxy::ALL,
     sinks::ALL,
     imported::ALL,

@@ -70,6 +70,11 @@ pub struct Topology {
 const READY_WITHIN: Duration = Duration::from_secs(60);
 
 impl Topology {
+    /// Returns the settings with which the servers were started.
+    pub fn settings(&self) -> &Settings {
+        &self.spec.settings
+    }
+
     /// Scales an interval chosen for four servers to this run. All servers apply every write on the same
     /// cores, and even idle servers cost CPU, so twenty servers at the rate meant for four would starve the
     /// nodes on a slow machine.

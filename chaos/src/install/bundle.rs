@@ -134,6 +134,17 @@ impl Bundle {
         }
     }
 
+    /// Returns the bundle with a JDBC driver and HikariCP, which the host's Java runs.
+    pub fn jdbc() -> Bundle {
+        Bundle {
+            name: "jdbc",
+            packages: &["libmariadb-java", "libhikaricp-java"],
+            suites: &[("debian", "bookworm"), ("debian-security", "bookworm-security")],
+            programs: &[],
+            argv0: REAL_PATH,
+        }
+    }
+
     fn dir(&self) -> PathBuf {
         paths::servers().join(self.name)
     }

@@ -7,7 +7,6 @@ use crate::{
     test_env::TestEnv,
 };
 use anyhow::{Context, Result};
-use rustix::process::Signal;
 use std::time::{Duration, Instant};
 
 pub const ALL: &[Scenario] = &[
@@ -27,11 +26,6 @@ pub const ALL: &[Scenario] = &[
     .with_variants(FAULTS)
     .with_two_writers(),
     Scenario::new(
-        "proxy-switchovers",
-        "Clients of `quorate proxy` get no read-only error in switchovers, and a frozen proxy does not stop one",
-        |env| Box::pin(switchovers(env)),
-    ),
-    Scenario::new(
         "proxy-without-nodes",
         "The proxy keeps routing while all nodes are down; they restart, the primary dies, and the \
          proxy routes to the new one",
@@ -49,33 +43,6 @@ async fn follows(env: &mut TestEnv<'_>) -> Result<()> {
     let since = Instant::now();
     replace_primary(env).await?;
     check_routing(env, &proxy, &app, since).await
-}
-
-async fn switchovers(env: &mut TestEnv<'_>) -> Result<()> {
-    let proxy = Proxy::start(env)?;
-    let app = App::start(env, &proxy).await?;
-    env.mark_fault();
-    env.confirm_fault();
-    for number in [2, 1] {
-        let since = Instant::now();
-        planned::switch_to(env, number).await?;
-        app.wait_writes(env.primary().server_id(), since).await?;
-        env.record.notes.push(app.summary(since));
-    }
-    // On an overloaded machine the proxy may miss its deadline, and the leader then logs that the promise
-    // does not hold.
-    let was_late = env.group.nodes.iter().any(|node| {
-        std::fs::read_to_string(node.log()).is_ok_and(|log| log.contains("did not confirm the hold in time"))
-    });
-    let read_only = app.errors().iter().filter(|(_, error)| error.contains("server error 1290")).count();
-    if read_only > 0 && !was_late {
-        env.record.violations.push(format!("clients of the proxy got error 1290 {read_only} times"));
-    }
-    proxy.signal(Signal::STOP)?;
-    let since = Instant::now();
-    planned::switch_to(env, 2).await?;
-    proxy.signal(Signal::CONT)?;
-    app.wait_writes(env.topology.server(2).server_id(), since).await
 }
 
 async fn tries_each(env: &mut TestEnv<'_>) -> Result<()> {

@@ -1,0 +1,8 @@
+CREATE TABLE app.driver_rows (
+  id BIGINT AUTO_INCREMENT PRIMARY KEY,
+  worker VARCHAR(60) NOT NULL,
+  seq INT NOT NULL,
+  zone VARCHAR(10) NOT NULL,
+  server INT NOT NULL,
+  at TIMESTAMP(6) NULL
+)
