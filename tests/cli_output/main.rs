@@ -2,6 +2,7 @@
 //! To regenerate the golden files, run `UPDATE_GOLDENS=1 cargo test --test cli_output` and review the diff.
 #![allow(clippy::unwrap_used)] // a panic is how a test fails
 
+mod drill;
 mod failures;
 #[path = "../api_grpc/fake.rs"]
 #[allow(dead_code)]

@@ -92,3 +92,18 @@ async fn metrics_have_the_expected_series_and_pass_promtool() {
     }
     crate::deploy_files::promtool(&["check", "metrics"], &metrics.body);
 }
+
+#[tokio::test]
+async fn the_age_of_the_last_good_drill_is_exported_once_there_is_one() {
+    let mut log = Log::with_orders();
+    let (http, _) = serve(&Fake::leading(Log::with_orders()), Default::default()).await;
+    assert!(!get(http, "/metrics").await.body.contains("drill"));
+    let day_ago = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() - 86_400;
+    log.state.drills.finished.entry(cluster_id()).or_default().last_passed_wall_ms = Some(day_ago * 1_000);
+    let (http, _) = serve(&Fake::leading(log), Default::default()).await;
+    let body = get(http, "/metrics").await.body;
+    let age = body
+        .lines()
+        .find_map(|line| line.strip_prefix("quorate_cluster_drill_age_seconds{cluster=\"orders\"} "));
+    assert!(age.is_some_and(|age| (86_400.0..90_000.0).contains(&age.parse::<f64>().unwrap())), "{body}");
+}
