@@ -15,6 +15,7 @@ mod datacenter_loss;
 mod datacenters;
 mod desired_state;
 mod disks;
+mod drills;
 mod frozen;
 mod group;
 mod haproxy;
@@ -108,6 +109,7 @@ const MODULES: &[&[Scenario]] = &[
     real_servers::ALL,
     desired_state::ALL,
     maintenance::ALL,
+    drills::ALL,
     server_upgrade::ALL,
 ];
 
