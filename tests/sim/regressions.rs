@@ -20,6 +20,7 @@ pub fn is_bare(seed: u64) -> bool {
 /// Tier A seeds that run with all additions of `generate`.
 const FULL: &[(u64, &str)] = &[
     (36001882, "a replica is not quarantined for commits that wait on the primary for its acknowledgement"),
+    (36005833, "a replica that an operator moved below another is not expected to acknowledge (checker bug)"),
     (34001179, "a primary that dies right after its adoption and restarts read-only is made writable"),
     (34008546, "a restarted primary is made writable while a move waits for a lagging replica"),
     (34008570, "a second failure is refused again although only a minority saw the primary come back"),

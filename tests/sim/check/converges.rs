@@ -5,7 +5,7 @@
 use quorate::{
     core::{
         plan::rejoin::FATAL_SOURCE_ERRORS,
-        replicated::{Ending, Operation, OperationStatus, Recovery},
+        replicated::{Ending, Job, Operation, OperationStatus, Recovery},
         structure::{Durability, Member, MemberState},
     },
     model::server::ServerId,
@@ -140,7 +140,18 @@ fn has_too_few_ackers(world: &World, primary: ServerNo) -> bool {
                 .operations
                 .values()
                 .any(|operation| operation.changed_servers().any(|changed| *changed == member.server));
-        let chained = (moved || world.chained.contains(&server_no)) && !channels.is_empty();
+        // Quorate does not undo an operator's move to gain a semi-sync replica.
+        let requested = state.operations.values().filter(|op| !op.each && op.course == OperationStatus::Done);
+        let last_move = requested
+            .flat_map(|operation| operation.stages.iter().flatten())
+            .filter(|job| job.server == member.server)
+            .filter_map(Job::source)
+            .next_back();
+        let is_where_requested = last_move
+            .and_then(|source| cluster.members.get(source))
+            .is_some_and(|source| channels.iter().any(|channel| channel.options.source == source.address));
+        let chained =
+            (moved || is_where_requested || world.chained.contains(&server_no)) && !channels.is_empty();
         chained || channels.iter().any(|channel| channel.options.source == server.spec.address)
     };
     let is_primary = |member: &Member| cluster.primary.as_ref() == Some(&member.server);
