@@ -23,6 +23,7 @@ mod pages;
 mod peer_lists;
 mod policy;
 mod recovery;
+mod reseeds;
 mod status;
 mod topology;
 mod worker_thread;
@@ -46,7 +47,7 @@ use self::{backend::Backend, call::Port, dispatcher::Dispatcher, node_client::No
 use crate::proto::v1::{
     arrange_server::ArrangeServer, events_server::EventsServer, nodes_server::NodesServer,
     operations_server::OperationsServer, policy_server::PolicyServer, recovery_server::RecoveryServer,
-    topology_server::TopologyServer,
+    reseeds_server::ReseedsServer, topology_server::TopologyServer,
 };
 
 /// The maximum size of a request.
@@ -96,6 +97,7 @@ fn mount_services(dispatcher: Dispatcher) -> Routes {
         NodesServer: nodes::Nodes,
         EventsServer: events::Events,
         ArrangeServer: arrange::Arrange,
+        ReseedsServer: reseeds::Reseeds,
     );
     routes.routes()
 }

@@ -84,6 +84,9 @@ pub struct Config {
     /// Roles for the client port and the HTTP port.
     #[serde(default)]
     pub rights: Rights,
+    /// How the data of a MariaDB server is replaced.
+    #[serde(default)]
+    pub reseed: Reseed,
     /// Hook programs that policy can refer to by name (docs/publishing.md), each as a list of its path and
     /// arguments. Must be the same on all nodes. Default none.
     #[serde(default)]
@@ -137,6 +140,16 @@ pub struct Rights {
     /// Reverse proxies that are trusted to set `proxy_header`, as IP addresses or certificate names. Default
     /// none.
     pub proxies: Vec<String>,
+}
+
+/// How the data of a MariaDB server is replaced.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Reseed {
+    /// The program that copies a MariaDB server's data to another server (docs/reseed.md), as a list of its
+    /// path and arguments. Must be the same on all nodes. A change needs a restart. Default none: MariaDB
+    /// servers cannot be reseeded.
+    pub command: Vec<String>,
 }
 
 /// Raft timing profile.

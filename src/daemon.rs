@@ -8,6 +8,7 @@
 //! - `reconciler` keeps the cluster records up to date and enforces the desired state.
 //! - `fencer` fences old primaries that come back.
 //! - `peer` handles requests from other nodes.
+//! - `reseeder` replaces the data of servers on an operator's request.
 //!
 //! `backend` implements the client API on top of them.
 //!
@@ -45,6 +46,7 @@ mod reconciler;
 mod reload;
 mod renewal;
 pub mod reporter;
+mod reseeder;
 mod systemd;
 mod watermarks;
 
@@ -62,7 +64,10 @@ use tonic::{service::RoutesBuilder, transport::Server};
 use self::{
     backend::NodeBackend,
     peer::{PeerHandler, service::PeerApi},
-    ports::{Ports, fleet_thread::FleetThread, host::SystemHost, peers::GrpcPeers, servers::SqlServers},
+    ports::{
+        Ports, copier::CopySettings, fleet_thread::FleetThread, host::SystemHost, peers::GrpcPeers,
+        servers::SqlServers,
+    },
 };
 use crate::{
     api, authorization,
@@ -123,6 +128,7 @@ pub async fn run(config: Config, observe_only: bool) -> anyhow::Result<()> {
     systemd::start_notifications(&raft, &actors);
     renewal::watch_files(&raft, &actors, config.clone(), passwords, client_cert.clone());
     publisher::publish(actors.tools.clone(), sink_endpoints.clone());
+    reseeder::start(actors.tools.clone());
     if observe_only {
         tracing::warn!("started with --observe-only: this node will not change any server");
     }
@@ -197,7 +203,10 @@ fn ports(
     Ok(Ports {
         log: Arc::new(raft.clone()),
         peers: Arc::new(GrpcPeers::new(raft.clone())),
-        servers: Arc::new(SqlServers::new(executor, account, config.node_id, observe_only)),
+        servers: Arc::new(
+            SqlServers::new(executor, account, config.node_id, observe_only)
+                .with_copier(CopySettings::from_config(config)),
+        ),
         host: Arc::new(host),
     })
 }

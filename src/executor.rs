@@ -9,6 +9,7 @@
 mod actions;
 mod admin;
 mod batch;
+mod copy;
 mod hung_reads;
 mod inspect;
 mod keepalive;
@@ -35,7 +36,7 @@ use self::{
     session_lock::SessionLocks,
     write_probe::{WriteProbe, WriteProbes},
 };
-pub use self::{inspect::ChannelConfig, permit::Permit, stall_detector::StallDetector};
+pub use self::{copy::CloneSession, inspect::ChannelConfig, permit::Permit, stall_detector::StallDetector};
 use crate::{
     core::{
         step::{Action, ServerCommand, Step, StepEnd},

@@ -7,6 +7,7 @@ pub mod binlog_export;
 pub mod binlog_transaction;
 pub mod boot;
 pub mod commits;
+pub mod copy;
 pub mod datetime;
 pub mod duration;
 pub mod facts;

@@ -23,6 +23,7 @@ use crate::{
     core::{
         agreement::DatedVerdict,
         analysis::{Class, Code, Severity, observation::ProbeResult},
+        plan::reseed::Readings,
         refusal::{Considered, Refusal},
         replicated::{Change, Outcome, RecoveryKind, State, recovery::Waiver},
         step::Step,
@@ -381,6 +382,11 @@ pub trait Backend: Send + Sync + 'static {
         _selection: ExportSelection,
     ) -> BoxStream<'static, Result<ExportPart, String>> {
         Box::pin(futures::stream::iter([Err("this node cannot read binlogs".to_owned())]))
+    }
+
+    /// Reads the members of a cluster and the server at `recipient`, for the plan of a reseed.
+    async fn read_for_reseed(&self, _cluster: &ClusterId, _recipient: &Address) -> Result<Readings, Failure> {
+        Err(Failure::NotYet("a reseed"))
     }
 
     /// Returns the end of a server's binlog as `FILE:POSITION`, if it can be read.

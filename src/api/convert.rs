@@ -8,6 +8,7 @@ pub mod health;
 pub mod plan;
 pub mod reach;
 pub mod recovery;
+pub mod reseed;
 
 use std::collections::BTreeMap;
 

@@ -71,6 +71,7 @@ impl CallClass {
             | "/quorate.v1.Recovery/WaitRecovery"
             | "/quorate.v1.Recovery/WaitDrill"
             | "/quorate.v1.Arrange/WaitOperation"
+            | "/quorate.v1.Reseeds/WaitReseed"
             | "/quorate.v1.Arrange/ExportErrant"
             | "/grpc.health.v1.Health/Watch" => Self::LongRunning,
             "/quorate.v1.Nodes/Backup" => Self::Backup,

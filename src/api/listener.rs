@@ -43,9 +43,10 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
 /// A connection is closed if a ping gets no response within this time.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The services that are reported as healthy only while there is a leader.
-const NEEDS_LEADER: [&str; 5] = [
+const NEEDS_LEADER: [&str; 6] = [
     "quorate.v1.Arrange",
     "quorate.v1.Recovery",
+    "quorate.v1.Reseeds",
     "quorate.v1.Operations",
     "quorate.v1.Policy",
     "quorate.v1.Topology",

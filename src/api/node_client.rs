@@ -27,6 +27,7 @@ use super::{
 use crate::{
     core::{
         agreement::DatedVerdict,
+        plan::reseed::Readings,
         replicated::{Change, Outcome, State},
     },
     model::{
@@ -164,6 +165,11 @@ impl Backend for NodeClient {
     ) -> Result<Vec<BinlogTransaction>, String> {
         let address = address.clone();
         self.run_on_node(|node| async move { node.trail(&address, executed, wanted).await }).await
+    }
+
+    async fn read_for_reseed(&self, cluster: &ClusterId, recipient: &Address) -> Result<Readings, Failure> {
+        let (cluster, recipient) = (cluster.clone(), recipient.clone());
+        self.run_on_node(|node| async move { node.read_for_reseed(&cluster, &recipient).await }).await
     }
 
     fn problems(&self, cluster: &ClusterId) -> Vec<ProblemView> {

@@ -116,10 +116,12 @@ fn check_rights(config: &Config, source: &ConfigSource<'_>) -> Checked {
 
 fn check_commands(config: &Config, source: &ConfigSource<'_>) -> Checked {
     let is_path = |argv: &Vec<String>| argv.first().is_some_and(|path| path.starts_with('/'));
-    match config.commands.iter().find(|(_, argv)| !is_path(argv)) {
-        Some((name, _)) => {
-            let what = "must be a list that starts with the absolute path of a program";
-            Err(source.invalid(&format!("commands.{name}"), what))
+    let hooks = config.commands.iter().map(|(name, argv)| (format!("commands.{name}"), argv));
+    let copy =
+        Some(("reseed.command".to_owned(), &config.reseed.command)).filter(|(_, argv)| !argv.is_empty());
+    match hooks.chain(copy).find(|(_, argv)| !is_path(argv)) {
+        Some((key, _)) => {
+            Err(source.invalid(&key, "must be a list that starts with the absolute path of a program"))
         }
         None => Ok(()),
     }

@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// The sections, with their keys; `""` is the part above the first section.
-const KEYS: [(&str, &[&str]); 10] = [
+const KEYS: [(&str, &[&str]); 11] = [
     (
         "",
         &[
@@ -41,6 +41,7 @@ const KEYS: [(&str, &[&str]); 10] = [
             "replication",
             "limits",
             "rights",
+            "reseed",
             "commands",
             "commands_inherit",
             "webhooks",
@@ -71,6 +72,7 @@ const KEYS: [(&str, &[&str]); 10] = [
     ),
     ("limits", &["client_connections", "client_streams"]),
     ("rights", &["admins", "operators", "viewers", "operators_of", "users_file", "proxy_header", "proxies"]),
+    ("reseed", &["command"]),
     // The keys of these sections are names that the user chooses.
     ("commands", &[]),
     ("webhooks", &[]),

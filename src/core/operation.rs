@@ -3,6 +3,7 @@
 
 pub mod authorization;
 pub mod promotion;
+pub mod reseed;
 pub mod sequence;
 pub mod stages;
 

@@ -16,6 +16,7 @@ pub mod placement;
 pub mod preview;
 pub mod rejoin;
 pub mod repair;
+pub mod reseed;
 pub mod revoked;
 pub mod second_step;
 pub mod starved;

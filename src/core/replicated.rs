@@ -11,6 +11,7 @@ pub mod observation;
 pub mod operation;
 pub mod query;
 pub mod recovery;
+pub mod reseed;
 pub mod state;
 
 pub use self::{

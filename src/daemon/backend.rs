@@ -27,6 +27,8 @@ use crate::{
     },
     core::{
         agreement::DatedVerdict,
+        operation::reseed::ReadScope,
+        plan::reseed::Readings,
         refusal::Refusal,
         replicated::{Change, Outcome, State},
         structure::Cluster,
@@ -38,6 +40,7 @@ use crate::{
         group::SubmitError,
         leader::LeaderHandle,
         observer::{ObserverHandle, Snapshots},
+        reseeder::readings,
     },
     model::{
         address::Address,
@@ -246,8 +249,18 @@ impl Backend for NodeBackend {
         request_id: Option<&str>,
     ) -> Result<(u64, Outcome), Failure> {
         match &change {
-            Change::ConfirmMember { cluster, server } => self.rebind_identity(cluster, server, by).await?,
-            Change::ForgetCluster { cluster } => self.remove_ownership_marker(cluster).await,
+            Change::ConfirmMember { cluster, server } => {
+                self.raft.read(|state| state.confirm_refusal(server)).map_or(Ok(()), Err)?;
+                self.rebind_identity(cluster, server, by).await?;
+            }
+            // A cluster with a running reseed cannot be forgotten, so it keeps its marker.
+            Change::ForgetCluster { cluster }
+                if self
+                    .raft
+                    .read(|state| state.running_reseeds().all(|reseed| reseed.cluster != *cluster)) =>
+            {
+                self.remove_ownership_marker(cluster).await;
+            }
             _ => {}
         }
         let submitted = self.tools.group.submit(change, by, request_id.map(str::to_owned)).await;
@@ -288,6 +301,12 @@ impl Backend for NodeBackend {
         selection: ExportSelection,
     ) -> BoxStream<'static, Result<ExportPart, String>> {
         self.tools.ports.servers.export_transactions(address, selection)
+    }
+
+    async fn read_for_reseed(&self, cluster: &ClusterId, recipient: &Address) -> Result<Readings, Failure> {
+        let (cluster, servers) = (self.cluster(cluster)?, &self.tools.ports.servers);
+        let copier = servers.copier().ok_or(Failure::NotYet("a reseed"))?;
+        Ok(readings::read(&**servers, &copier, &cluster, (recipient, None), ReadScope::Cluster).await)
     }
 
     async fn binlog_position(&self, address: &Address) -> Option<String> {

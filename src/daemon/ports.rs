@@ -5,6 +5,7 @@
 //! Given the same ports, a task behaves deterministically: it reads no other clock, spawns no task elsewhere,
 //! takes ids from [`Host::unique`], and polls its futures in a fixed order.
 
+pub mod copier;
 pub mod fleet_thread;
 mod heartbeats;
 pub mod host;
@@ -324,6 +325,10 @@ pub trait Servers: Send + Sync + 'static {
     fn set_nodes(&self, nodes: Vec<u64>);
     /// Opens the executor session to a server if needed, and returns when that session was established.
     fn open(&self, target: &Target, deadline: Duration) -> BoxFuture<'static, Result<Instant, String>>;
+    /// Returns the means to copy data between servers, or `None` if the implementation cannot reseed them.
+    fn copier(&self) -> Option<Arc<copier::Copier>> {
+        None
+    }
     /// Returns whether this node refuses every step that would change a server (`--observe-only`).
     fn only_observed(&self) -> bool {
         false

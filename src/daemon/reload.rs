@@ -67,6 +67,7 @@ fn needs_restart(old: &Config, new: &Config) -> Vec<&'static str> {
             ("`[servers]`", format!("{:?}", config.servers)),
             ("`[replication]`", format!("{:?}", config.replication)),
             ("`[limits]`", format!("{:?}", config.limits)),
+            ("`[reseed]`", format!("{:?}", config.reseed)),
         ]
     };
     fixed(old).into_iter().zip(fixed(new)).filter(|(old, new)| old != new).map(|((key, _), _)| key).collect()

@@ -22,6 +22,7 @@ mod pseudo_gtid;
 mod purge;
 mod rebuild;
 mod receiver;
+pub(super) mod reseed;
 mod semi_sync;
 mod server_command;
 mod sessions;

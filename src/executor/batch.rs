@@ -441,7 +441,7 @@ fn is_change(statement: &str) -> bool {
 
 /// Formats a server error for the history. The text of a syntax error is dropped, because it quotes the
 /// statement, which may contain a password.
-fn describe_error(error: &SessionError) -> String {
+pub(super) fn describe_error(error: &SessionError) -> String {
     match error.code() {
         Some(SYNTAX_ERROR) => {
             "the server rejected a statement of this step with a syntax error (1064)".to_owned()

@@ -1,6 +1,8 @@
 //! Runs the programs that are defined in the node's configuration file. No shell is involved, so an event's
 //! value stays within one argument, whatever it contains.
 
+pub mod supervised;
+
 use std::{
     fmt::Display,
     io::{PipeReader, PipeWriter, pipe},

@@ -155,6 +155,7 @@ async fn reflection_tells_the_public_services() {
         "quorate.v1.Operations",
         "quorate.v1.Policy",
         "quorate.v1.Recovery",
+        "quorate.v1.Reseeds",
         "quorate.v1.Topology",
     ];
     assert_eq!(names, wanted);

@@ -36,7 +36,7 @@ enum Content {
 fn content_of(field: &str) -> Option<Content> {
     match field {
         "cluster" | ALLOWED_CLUSTERS => Some(Content::Cluster),
-        "server" | "servers" | "source" | "target" | "of" | "to" | "regroup" | "swap" => {
+        "server" | "servers" | "source" | "target" | "of" | "to" | "regroup" | "swap" | "donor" => {
             Some(Content::Server)
         }
         "targets" => Some(Content::ServerOrCluster),
@@ -47,15 +47,21 @@ fn content_of(field: &str) -> Option<Content> {
 }
 
 /// Refuses a request that names a cluster outside the grant, no cluster at all, or something unknown.
-/// Requests of callers whose role covers all clusters are left as they are.
+/// Requests of callers whose role covers all clusters are left as they are, except for a reseed: a new server
+/// receives all data and Quorate's password, so only an admin may name one.
 pub fn resolve_and_authorize<R: Rpc>(grant: &Grant, request: &mut R, state: &State) -> Result<(), Status> {
-    if grant.role >= Role::needed(R::PATH) {
+    let may_add_server = R::PATH == proto::v1::StartReseedRequest::PATH;
+    if grant.role >= if may_add_server { Some(Role::Admin) } else { Role::needed(R::PATH) } {
         return Ok(());
     }
     let internal = |error: prost::DecodeError| Status::from(Failure::Internal(error.to_string()));
     let method = proto::method(R::PATH).expect("the path was generated from the descriptors");
     let mut message = DynamicMessage::new(method.input());
     message.transcode_from(request).map_err(internal)?;
+    let server = message.get_field_by_name("server").filter(|_| may_add_server);
+    if let Some(Err(unknown)) = server.and_then(|name| Some(state.find_server(name.as_str()?))) {
+        return Err(denied(format!("only an admin may reseed a server that is not a member: {unknown}")));
+    }
     limit_datacenter(&mut message, grant, state);
     let mut clusters = Vec::new();
     resolve_message(&mut message, state, &mut clusters)?;
@@ -159,6 +165,33 @@ mod tests {
         assert_eq!(authorize("mine", vec!["other".into()]), None);
         assert_eq!(authorize("mine", vec![String::new()]), None);
         assert_eq!(authorize("unknown", vec![]), None);
+    }
+
+    #[test]
+    fn only_an_admin_can_reseed_a_server_that_is_not_a_member() {
+        let cluster = samples::cluster(Flavor::MySql, 2);
+        let state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..State::default() };
+        for (role, granted, server, is_allowed) in [
+            (Role::Admin, None, "db9:3306", true),
+            (Role::Operator, None, "db2:3306", true),
+            (Role::Operator, None, "db9:3306", false),
+            (Role::Viewer, Some("c"), "db2:3306", true),
+            (Role::Viewer, Some("c"), "db9:3306", false),
+            (Role::Viewer, Some("other"), "db2:3306", false),
+        ] {
+            let grant = Grant {
+                name: None,
+                role: Some(role),
+                clusters: granted.into_iter().map(Into::into).collect(),
+            };
+            let mut request = proto::v1::StartReseedRequest {
+                server: server.into(),
+                cluster: "c".into(),
+                ..Default::default()
+            };
+            let result = resolve_and_authorize(&grant, &mut request, &state);
+            assert_eq!(result.is_ok(), is_allowed, "{role:?} {granted:?} {server}");
+        }
     }
 
     #[test]

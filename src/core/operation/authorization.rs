@@ -5,7 +5,10 @@ use std::fmt;
 
 use super::stages::{self, NextWork};
 use crate::{
-    core::{replicated::State, structure::Cluster},
+    core::{
+        replicated::{State, reseed::ReseedStage},
+        structure::Cluster,
+    },
     model::server::{ClusterId, ServerId},
 };
 
@@ -28,6 +31,9 @@ pub enum Authorization {
     Member(ClusterId, ServerId),
     /// Enforcing the cluster's desired state on this member, for as long as it is not the primary.
     Replica(ClusterId, ServerId),
+    /// The reseed with this id, for as long as it runs. Once its server is out of service, no recovery uses
+    /// that server, so the two may run at the same time.
+    Reseed(u64),
 }
 
 impl Authorization {
@@ -68,6 +74,13 @@ impl Authorization {
             Self::Replica(cluster, server) => {
                 without_recovery(cluster).is_some() && !is_primary(without_recovery(cluster), server)
             }
+            Self::Reseed(id) => state.reseeds.get(id).is_some_and(|reseed| {
+                let cluster = match reseed.stage {
+                    ReseedStage::LeavingSemiSync => without_recovery(&reseed.cluster),
+                    _ => state.clusters.get(&reseed.cluster),
+                };
+                reseed.is_running() && cluster.is_some() && !is_primary(cluster, &reseed.server)
+            }),
         }
     }
 
@@ -79,7 +92,8 @@ impl Authorization {
             | Self::Fence(id)
             | Self::Rejoin(id, _)
             | Self::Witness(_, id)
-            | Self::Promoted(id) => Some(*id),
+            | Self::Promoted(id)
+            | Self::Reseed(id) => Some(*id),
             Self::Primary(..) | Self::Member(..) | Self::Replica(..) => None,
         }
     }
@@ -91,10 +105,11 @@ impl Authorization {
 
     /// Returns whether a running step is cancelled when this authorization is revoked.
     ///
-    /// Only a rejoin is: it may be waiting to connect to a primary that has since been replaced. The restart
-    /// of a canary replica must finish, or it could start a receiver that a recovery has just stopped.
+    /// A rejoin is, because it may be waiting to connect to a primary that has since been replaced. So is a
+    /// reseed, for which no recovery may wait. The restart of a canary replica must finish, or it could start a
+    /// receiver that a recovery has just stopped.
     pub fn cancels_on_revoke(&self) -> bool {
-        matches!(self, Self::Rejoin(..))
+        matches!(self, Self::Rejoin(..) | Self::Reseed(_))
     }
 }
 
@@ -103,6 +118,7 @@ impl fmt::Display for Authorization {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Operation(id) => write!(f, "operation {id}"),
+            Self::Reseed(id) => write!(f, "reseed {id}"),
             Self::Fence(id) | Self::Rejoin(id, _) => write!(f, "order {id}"),
             Self::Witness(_, id) => write!(f, "witness {id}"),
             Self::Promoted(id) => write!(f, "sequel of recovery {id}"),

@@ -206,6 +206,7 @@ pub(super) fn source_side_on_replica(cx: &Context<'_>) -> Vec<Finding> {
             && facts.read_only
             && !facts.channels.is_empty()
             && desired::waits_without_ackers(&without_unreachable_ackers(cx, member, facts))
+            && cx.state.reseed_holding(&member.server).is_none()
     };
     let finding = |(member, _): (&Member, _)| {
         let task = cx.run(member, Action::Tend(ServerCommand::DisableSourceSide), AfterStep::Refresh);

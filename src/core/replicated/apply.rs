@@ -21,6 +21,7 @@ mod outages;
 mod publish;
 mod recoveries;
 mod rejoin_tasks;
+mod reseeds;
 mod retention;
 mod rollback;
 mod scope;
@@ -213,6 +214,8 @@ impl State {
                 self.record_outage(context, datacenter, unreachable)
             }
             Change::RecordDrill { cluster, change } => self.record_drill(context, cluster, change),
+            Change::StartReseed(start) => self.start_reseed(context, start),
+            Change::UpdateReseed { reseed, update } => self.update_reseed(context, *reseed, update),
             Change::UnlockServer { server, lock } => self.unlock_server(context, server, *lock),
         }
     }

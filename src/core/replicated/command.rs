@@ -18,6 +18,7 @@ use super::{
     drill::DrillChange,
     observation::ObservedFailure,
     recovery::{Decision, Ending, StepRecord},
+    reseed::{ReseedUpdate, StartReseed},
 };
 use crate::{
     core::{
@@ -366,6 +367,10 @@ pub enum Change {
     },
     /// Starts a drill, or records its progress or its end.
     RecordDrill { cluster: ClusterId, change: Box<DrillChange> },
+    /// Starts replacing the data of a server by a copy of another's.
+    StartReseed(Box<StartReseed>),
+    /// Records the progress or the end of a reseed.
+    UpdateReseed { reseed: u64, update: Box<ReseedUpdate> },
 }
 
 /// The result of delivering an event to a sink.

@@ -14,6 +14,7 @@ use super::{
     observation::Observation,
     operation::{Operation, OperationStatus},
     recovery::Recovery,
+    reseed::Reseed,
 };
 use crate::{
     core::{
@@ -175,6 +176,9 @@ pub struct State {
     pub outages: BTreeMap<String, Outage>,
     #[serde(default, skip_serializing_if = "Drills::is_empty")]
     pub drills: Drills,
+    /// Reseeds, by id.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub reseeds: BTreeMap<u64, Reseed>,
     /// Derived data that speeds up lookups. It is no part of the replicated state.
     #[doc(hidden)]
     #[serde(skip)]
@@ -215,6 +219,7 @@ impl Default for State {
             locks: BTreeMap::new(),
             outages: BTreeMap::new(),
             drills: Drills::default(),
+            reseeds: BTreeMap::new(),
             indexes: Indexes::default(),
         }
     }
@@ -251,6 +256,7 @@ impl State {
                 OperationStatus::Running | OperationStatus::Done => {}
             }
         }
+        state.clear_reseed_sentences();
         for outcome in state.requests.values_mut() {
             if let Outcome::Refused(refusal) = outcome {
                 *refusal = Refusal::Invalid(refusal.reason().to_owned());

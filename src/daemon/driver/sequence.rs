@@ -13,6 +13,7 @@ use crate::{
         },
         replicated::{Change, Outcome},
         step::{Action, Step, StepEnd, StepReport},
+        structure::Target,
     },
     daemon::{context::NodeContext, group::SYSTEM_USER},
     executor::Permit,
@@ -110,7 +111,7 @@ impl Driver {
 
     /// Runs one step. An error means that nothing was sent to the server.
     pub async fn step(&self, step: Step, within: Duration) -> Result<StepEnd, StepError> {
-        let permit = self.acquire_permit(&step, within).await?;
+        let permit = self.acquire_permit(&step.target, step.action.changes(), within).await?;
         let end = self.context.ports.servers.run(permit, step, within);
         Ok(tokio::select! {
             biased;
@@ -119,14 +120,28 @@ impl Driver {
         })
     }
 
+    /// Returns a permit for changes that are not an ordinary step.
+    pub(crate) async fn permit_to_change(
+        &self,
+        target: &Target,
+        within: Duration,
+    ) -> Result<Permit, StepError> {
+        self.acquire_permit(target, true, within).await
+    }
+
     /// Opens the session first and confirms leadership afterwards. In the other order, a node that stalls
     /// between the two could connect after the next leader has verified that none of this node's sessions
     /// remain on the server.
-    async fn acquire_permit(&self, step: &Step, within: Duration) -> Result<Permit, StepError> {
+    async fn acquire_permit(
+        &self,
+        target: &Target,
+        changes: bool,
+        within: Duration,
+    ) -> Result<Permit, StepError> {
         let log = &self.context.ports.log;
-        self.context.ports.servers.open(&step.target, within).await.map_err(StepError::There)?;
+        self.context.ports.servers.open(target, within).await.map_err(StepError::There)?;
         let confirmed = Instant::now();
-        if step.action.changes() {
+        if changes {
             log.read_barrier().await.map_err(|error| StepError::Here(error.to_string()))?;
         }
         let leadership = self.context.leadership();

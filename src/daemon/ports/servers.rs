@@ -21,6 +21,7 @@ use tokio::{
 use self::warm_sessions::WarmSessions;
 use super::{
     Probe, Servers,
+    copier::{Copier, CopySettings},
     heartbeats::HeartbeatReader,
     inspector::{Inspections, Inspector},
 };
@@ -57,6 +58,7 @@ pub struct SqlServers {
     account: Arc<Account>,
     node: u64,
     only_observed: bool,
+    copier: Option<Arc<Copier>>,
 }
 
 /// What the probers, inspectors and heartbeat readers of all servers share.
@@ -90,7 +92,12 @@ impl SqlServers {
             inspections: Arc::default(),
             warm_sessions: Mutex::default(),
         });
-        Self { executor, shared, account, node, only_observed }
+        Self { executor, shared, account, node, only_observed, copier: None }
+    }
+
+    /// Enables reseeds.
+    pub fn with_copier(self, settings: CopySettings) -> Self {
+        Self { copier: Some(Arc::new(Copier { executor: self.executor.clone(), settings })), ..self }
     }
 }
 
@@ -243,6 +250,10 @@ impl Servers for SqlServers {
     fn open(&self, target: &Target, deadline: Duration) -> BoxFuture<'static, Result<Instant, String>> {
         let (executor, target) = (self.executor.clone(), target.clone());
         async move { executor.open(&target, deadline).await }.boxed()
+    }
+
+    fn copier(&self) -> Option<Arc<Copier>> {
+        self.copier.clone()
     }
 
     fn only_observed(&self) -> bool {

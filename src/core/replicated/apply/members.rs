@@ -206,6 +206,7 @@ impl State {
                 "the primary cannot be forgotten; forget the cluster, or switch over first".into(),
             ));
         }
+        self.forget_reseeded(id, Some(server))?;
         let cluster = self.cluster_mut(id)?;
         let Some(member) = cluster.members.remove(server) else {
             return Err(unknown("server", &server.0));
@@ -238,6 +239,7 @@ impl State {
         }
         let text = format!("removed cluster {} and its {} members", cluster.name(), cluster.members.len());
         let servers: Vec<ServerId> = cluster.members.keys().cloned().collect();
+        self.forget_reseeded(id, None)?;
         self.clusters.remove(id);
         self.remove_records(id);
         self.verdicts.remove(id);
@@ -308,6 +310,7 @@ impl State {
         id: &ClusterId,
         server: &ServerId,
     ) -> Result<Applied, Refusal> {
+        self.confirm_refusal(server).map_or(Ok(()), Err)?;
         let cluster = self.cluster_mut(id)?;
         let Some(member) = cluster.members.get_mut(server) else {
             return Err(unknown("server", &server.0));

@@ -31,6 +31,7 @@ impl State {
             Change::StartRecovery(start) => Some(&start.cluster),
             Change::CallWitness(start) => Some(&start.cluster),
             Change::StartOperation(start) => Some(&start.cluster),
+            Change::StartReseed(start) => Some(&start.cluster),
             Change::RecordObservation(failure) => Some(&failure.cluster),
             Change::TakeOver { recovery, .. }
             | Change::DecidePromotion { recovery, .. }
@@ -60,6 +61,7 @@ impl State {
             | Change::LockServer { .. }
             | Change::UnlockServer { .. }
             | Change::RecordOutage { .. }
+            | Change::UpdateReseed { .. }
             | Change::Tick => None,
         };
         if let Some(cluster) = cluster.cloned() {

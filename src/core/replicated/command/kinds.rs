@@ -35,7 +35,7 @@ impl Change {
             | Self::UnlockServer { .. }
             | Self::RecordPrimaryRun { .. } => DESIRED_STATE_LEVEL,
             Self::RecordOutage { .. } => FLEET_LEVEL,
-            Self::RecordDrill { .. } => RESEED_LEVEL,
+            Self::RecordDrill { .. } | Self::StartReseed(_) | Self::UpdateReseed { .. } => RESEED_LEVEL,
             Self::SetTag { .. } => TAGS_LEVEL,
             Self::ObserveRecoveries { .. } | Self::RecordObservation(_) | Self::EndObservation { .. } => {
                 OBSERVE_LEVEL
@@ -55,7 +55,11 @@ impl Change {
     pub fn starts_server_changes(&self) -> bool {
         matches!(
             self,
-            Self::StartRecovery(_) | Self::CallWitness(_) | Self::StartOperation(_) | Self::IssueOrder { .. }
+            Self::StartRecovery(_)
+                | Self::CallWitness(_)
+                | Self::StartOperation(_)
+                | Self::StartReseed(_)
+                | Self::IssueOrder { .. }
         )
     }
 
@@ -111,6 +115,8 @@ impl Change {
             Self::UnlockServer { .. } => "unlock_server",
             Self::RecordOutage { .. } => "record_outage",
             Self::RecordDrill { .. } => "record_drill",
+            Self::StartReseed(_) => "start_reseed",
+            Self::UpdateReseed { .. } => "update_reseed",
             Self::Tick => "tick",
             Self::RaiseFeatureLevel { .. } => "raise_feature_level",
             Self::FinishUpgrade { .. } => "finish_upgrade",

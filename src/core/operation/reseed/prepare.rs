@@ -1,0 +1,81 @@
+//! The stages of a reseed in which the recipient still has its data: it leaves semi-sync, is isolated, and its
+//! errant transactions are saved.
+
+use super::{Decision, NextAction, ReseedMachine, ReseedStep, Turn, ensure_fenced, fail, wait};
+use crate::{
+    core::{
+        agreement::majority,
+        plan::{
+            arrange::rules,
+            durability,
+            reseed::{listed_replicas, unsaved_text},
+        },
+        replicated::reseed::ReseedUpdate,
+        step::{Action, ServerCommand},
+    },
+    model::facts::{Receiver, ServerFacts},
+};
+
+pub(super) fn leave_semi_sync(turn: &Turn<'_>) -> Decision {
+    turn.check_role()?;
+    turn.without_recovery()?;
+    if durability::has_replica_side(turn.recipient()?) {
+        let channel = turn.member.channel.clone();
+        return Ok(NextAction::Run(Action::Tend(ServerCommand::Acknowledge { channel, on: false })));
+    }
+    turn.without_acknowledged_writes()?;
+    Ok(NextAction::Commit(ReseedUpdate::Isolate))
+}
+
+/// Makes sure that the recipient has no replicas, and gains no transactions from clients or from a source.
+pub(super) fn ensure_isolated(turn: &Turn<'_>, facts: &ServerFacts) -> Decision<()> {
+    listed_replicas(&turn.member.address, facts).map_or(Ok(()), |why| Err(fail(why)))?;
+    ensure_fenced(facts)?;
+    let receives = facts.channels.iter().any(|channel| channel.receiver != Receiver::Stopped);
+    match receives || durability::has_replica_side(facts) {
+        true => Err(NextAction::Change(ReseedStep::StopReceiving)),
+        false => Ok(()),
+    }
+}
+
+impl ReseedMachine {
+    pub(super) fn isolate(&self, turn: &Turn<'_>) -> Decision {
+        turn.check_role()?;
+        let Some(facts) = turn.recipient_unless_stopped_by_command()? else {
+            let (errant, shared) = (turn.reseed.errant.clone(), turn.reseed.shared.clone());
+            return Ok(NextAction::Commit(ReseedUpdate::Save { errant, shared }));
+        };
+        ensure_isolated(turn, facts)?;
+        let selection = rules::errant_selection(facts, turn.primary()?.1);
+        // Transactions in the relay log reach the binlog, from which they are saved, only when they are applied.
+        let unapplied = selection.wanted.subtract(&facts.executed);
+        match facts.channels.first().filter(|_| !unapplied.is_empty()) {
+            Some(channel) if channel.applier_error.is_none() && self.failure.is_none() => {
+                Ok(NextAction::Run(Action::ApplyRelayLog { channel: channel.name.clone(), until: unapplied }))
+            }
+            _ => Ok(NextAction::Commit(ReseedUpdate::Save {
+                errant: selection.wanted,
+                shared: selection.shared,
+            })),
+        }
+    }
+}
+
+/// Waits until a majority of the nodes has saved the errant transactions, and fails if that cannot happen.
+pub(super) fn wait_for_files(turn: &Turn<'_>) -> Decision<()> {
+    let (reseed, voters) = (turn.reseed, turn.state.voters.len());
+    if turn.state.has_saved_errant(reseed) {
+        return Ok(());
+    }
+    let missing = reseed.files().map(|(_, file)| &file.missing).find(|missing| !missing.is_empty());
+    if let Some(missing) = missing.filter(|_| !reseed.options.discard_unsaved) {
+        return Err(fail(unsaved_text(&reseed.address, missing)));
+    }
+    let errors: Vec<&String> = reseed.saved.values().filter_map(|result| result.as_ref().err()).collect();
+    Err(match errors.first() {
+        Some(why) if errors.len() + majority(voters) > voters => {
+            fail(format!("the errant transactions could not be saved on a majority of the nodes: {why}"))
+        }
+        _ => wait("waiting for a majority of the nodes to save the errant transactions"),
+    })
+}

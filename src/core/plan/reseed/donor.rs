@@ -1,0 +1,199 @@
+//! Chooses the member whose data a reseed copies. A replica is preferred, to keep the load off the primary.
+
+use std::iter::successors;
+
+use super::Readings;
+use crate::{
+    core::{
+        plan::arrange::rules,
+        refusal::Considered,
+        replicated::State,
+        structure::{Cluster, Member, MemberState},
+    },
+    model::{
+        copy::CopyAccess,
+        facts::ServerFacts,
+        server::{Flavor, ServerId, Version},
+    },
+};
+
+pub(super) const NO_CLONE_PLUGIN: &str =
+    "the CLONE plugin is not loaded; set `plugin_load_add=mysql_clone.so` and restart the server";
+/// A replica that lags by more than this is not chosen automatically.
+const LAG_MAX_S: u64 = 300;
+/// From this release on, CLONE works between all releases of one series.
+const SERIES_CLONE_VERSION: (u16, u16, u16) = (8, 0, 37);
+/// After this many failed copies from one replica, even the primary is preferred to it.
+const FAILURES_MAX: usize = 2;
+
+/// The constraints on the donor.
+pub struct DonorRequest<'a> {
+    pub recipient: &'a Member,
+    /// The donor that the operator named.
+    pub only: Option<&'a ServerId>,
+    /// The donor of each failed attempt.
+    pub failed: Vec<&'a ServerId>,
+}
+
+/// The chosen donor, and the reasons for and against each member.
+pub struct DonorChoice<'a> {
+    pub donor: &'a Member,
+    pub considered: Vec<Considered>,
+}
+
+/// Returns the best donor, or why there is none.
+pub fn choose<'a>(
+    state: &State,
+    cluster: &'a Cluster,
+    request: &DonorRequest<'_>,
+    readings: &Readings,
+) -> Result<DonorChoice<'a>, String> {
+    let recipient = request.recipient;
+    if request.only == Some(&recipient.server) {
+        return Err(format!("{} cannot be its own donor", recipient.address));
+    }
+    let is_primary = |member: &Member| cluster.primary.as_ref() == Some(&member.server);
+    let candidates = cluster.members.values().filter(|member| {
+        member.server != recipient.server && request.only.is_none_or(|only| *only == member.server)
+    });
+    let checked: Vec<(&Member, Result<(), String>)> =
+        candidates.map(|member| (member, check(state, cluster, request, member, readings))).collect();
+    let rank = |member: &&Member| {
+        let failures = request.failed.iter().filter(|failed| ***failed == member.server).count();
+        let lag_s = readings.members.get(&member.server).and_then(|facts| facts.channels.first()?.lag_s);
+        let is_remote = member.datacenter != recipient.datacenter;
+        (failures >= FAILURES_MAX, is_primary(member), failures, is_remote, lag_s, member.address.clone())
+    };
+    let usable = checked.iter().filter(|(_, result)| result.is_ok()).map(|(member, _)| *member);
+    let Some(donor) = usable.min_by_key(rank) else {
+        let reasons = checked.iter().filter_map(|(member, result)| {
+            Some(format!("{} cannot be the donor: {}", member.address, result.as_ref().err()?))
+        });
+        let reasons = reasons.reduce(|all, more| format!("{all}. {more}"));
+        return Err(reasons.unwrap_or_else(|| "the cluster has no member that could be the donor".into()));
+    };
+    let describe = |(member, result): (&Member, Result<(), String>)| {
+        let chosen = member.server == donor.server;
+        let preference = match (chosen, is_primary(member)) {
+            (true, _) if request.only.is_some() => "it was requested",
+            (true, true) => "no replica can be the donor",
+            (true, false) => "it is a healthy replica",
+            (false, true) => "it is the primary",
+            (false, false) => "another replica was preferred, by datacenter, lag or address",
+        };
+        let why = result.err().unwrap_or_else(|| preference.to_owned());
+        Considered { server: member.server.clone(), address: member.address.to_string(), chosen, why }
+    };
+    Ok(DonorChoice { donor, considered: checked.into_iter().map(describe).collect() })
+}
+
+fn check(
+    state: &State,
+    cluster: &Cluster,
+    request: &DonorRequest<'_>,
+    member: &Member,
+    readings: &Readings,
+) -> Result<(), String> {
+    let server = &member.server;
+    let is_out_of_service = member.state != MemberState::Normal
+        || state.rejoin_task_of(server).is_some()
+        || state.reseed_holding(server).is_some();
+    if is_out_of_service {
+        return Err("it is not in service".into());
+    }
+    if member.is_binlog_server() {
+        return Err("it is a binlog server, which holds no data".into());
+    }
+    let facts = readings.members.get(server).ok_or("it does not respond")?;
+    let (primary, primary_facts) = readings.primary(cluster).ok_or("the primary does not respond")?;
+    if primary.server != *server {
+        if request.only.is_none() && state.downtimes.contains_key(server) {
+            return Err("it is in downtime".into());
+        }
+        check_replica(request, facts, primary_facts)?;
+        check_sources(cluster, member, readings)?;
+    }
+    let recipient = match &readings.recipient {
+        Ok(recipient) => Some(recipient.version.clone()),
+        Err(_) => request.recipient.version.parse().ok(),
+    };
+    if recipient.as_ref().is_none_or(|version| !is_compatible(cluster.flavor, &facts.version, version)) {
+        let recipient = recipient.map_or_else(|| "an unknown version".to_owned(), |version| version.text);
+        return Err(format!("it runs {}, whose data files {recipient} cannot use", facts.version));
+    }
+    match cluster.flavor {
+        Flavor::MySql => check_clone(readings.access.get(&member.address)),
+        Flavor::MariaDb => Ok(()),
+    }
+}
+
+/// Checks that a replica has the same data as the primary, and that a copy of it can catch up.
+fn check_replica(
+    request: &DonorRequest<'_>,
+    facts: &ServerFacts,
+    primary: &ServerFacts,
+) -> Result<(), String> {
+    let channel = match &facts.channels[..] {
+        [channel] if channel.replicates() && channel.by_gtid => channel,
+        [] | [_] => return Err("it is not replicating by GTID".into()),
+        _ => return Err("it has several sources".into()),
+    };
+    let errant = rules::errant(facts, primary);
+    let own = facts.executed.missing_own_writes(&request.recipient.identity, &primary.executed);
+    Err(if channel.filtered {
+        "it has replication filters".to_owned()
+    } else if channel.delay_s > 0 {
+        "it is a delayed replica".to_owned()
+    } else if !errant.is_empty() {
+        format!("it has errant transactions ({errant})")
+    } else if let Some(lag_s) = channel.lag_s.filter(|lag_s| *lag_s > LAG_MAX_S && request.only.is_none()) {
+        format!("it lags by {lag_s} s")
+    } else if let Some(purged) = primary.has_purged_for(&facts.executed) {
+        format!("it has not applied {purged}, which the primary has purged")
+    } else if !own.is_empty() {
+        format!("it has not applied {own}, which a source would never send to the server that wrote them")
+    } else {
+        return Ok(());
+    })
+}
+
+/// Checks that no intermediate source filters what reaches the member.
+fn check_sources(cluster: &Cluster, member: &Member, readings: &Readings) -> Result<(), String> {
+    let source_of = |member: &&Member| cluster.members.get(member.source.as_ref()?);
+    let sources = successors(source_of(&member), source_of).take(cluster.members.len());
+    for source in sources.take_while(|source| cluster.primary.as_ref() != Some(&source.server)) {
+        let filters = |facts: &ServerFacts| {
+            facts.channels.iter().any(|channel| channel.filtered)
+                || facts.routine.as_ref().is_some_and(|routine| !routine.unlogged.is_empty())
+        };
+        if readings.members.get(&source.server).is_none_or(filters) {
+            return Err(format!("its source {} has filters or does not respond", source.address));
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether one version can run on a physical copy of the other's data.
+fn is_compatible(flavor: Flavor, one: &Version, other: &Version) -> bool {
+    let is_same_series = (one.number.0, one.number.1) == (other.number.0, other.number.1);
+    let allows_series = flavor == Flavor::MariaDb
+        || one.at_least(SERIES_CLONE_VERSION) && other.at_least(SERIES_CLONE_VERSION);
+    one.number == other.number || is_same_series && allows_series
+}
+
+fn check_clone(access: Option<&CopyAccess>) -> Result<(), String> {
+    let access = access.ok_or("its plugins and tables could not be read")?;
+    if !access.has_clone_plugin {
+        return Err(NO_CLONE_PLUGIN.into());
+    }
+    if !access.grants.has("BACKUP_ADMIN") || !access.sees_all_tables() {
+        return Err("Quorate's account needs `GRANT BACKUP_ADMIN, CLONE_ADMIN, REFERENCES ON *.*`".into());
+    }
+    match access.non_innodb_tables.is_empty() {
+        true => Ok(()),
+        false => Err(format!(
+            "CLONE copies only InnoDB tables, so {} would arrive empty; convert them to InnoDB",
+            access.non_innodb_tables.join(", ")
+        )),
+    }
+}

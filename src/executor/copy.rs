@@ -1,0 +1,233 @@
+//! The SQL of a reseed: reads what a copy needs, runs the reseed's steps, and runs MySQL's CLONE.
+//!
+//! CLONE can take hours, so it has a session of its own. That session holds [`CLONE_LOCK`], by which any node
+//! can find and kill it. The statement continues on the server when its client disconnects.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::Instant;
+
+use super::{
+    Executor, ExecutorOptions, Permit, StallDetector, actions,
+    batch::{GUARD_ERROR, StepRun, describe_error},
+    session_cache::invalid_permit_reason,
+};
+use crate::{
+    core::{
+        operation::reseed::ReseedStep,
+        step::{Action, Step, StepEnd},
+        structure::Target,
+    },
+    model::{
+        address::Address,
+        copy::{CloneState, CloneStatus, CopyAccess, CopyProgress},
+        grants::Grants,
+        gtid::GtidSet,
+    },
+    session::{Purpose, ResultSet, Session, SessionError, SessionOptions, Tls, identity_condition, literal},
+};
+
+/// The user-level lock of the session that runs CLONE on a recipient.
+pub(super) const CLONE_LOCK: &str = "quorate/clone";
+
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+/// The timeout for listing tables, of which a server may have very many.
+const TABLES_TIMEOUT: Duration = Duration::from_secs(20);
+/// CLONE has no time limit of its own. The leader watches its progress instead.
+const CLONE_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
+/// How long CLONE waits for readers to release the tables that it drops.
+const CLONE_LOCK_WAIT_S: u32 = 60;
+/// The copy is complete, but no supervisor will restart the server, which now shuts down.
+const RESTART_FAILED: u16 = 3707;
+/// The longest table name or error message that is kept.
+const TEXT_MAX: usize = 300;
+
+const USER_TABLES: &str = "SELECT CONCAT(TABLE_SCHEMA,'.',TABLE_NAME) AS name, ENGINE AS engine \
+    FROM information_schema.TABLES WHERE TABLE_TYPE<>'VIEW' \
+    AND TABLE_SCHEMA NOT IN ('mysql','sys','information_schema','performance_schema','quorate')";
+/// Selects the tables whose rows CLONE does not copy. BLACKHOLE and FEDERATED tables store none.
+const NOT_CLONED: &str = "AND ENGINE NOT IN ('InnoDB','BLACKHOLE','FEDERATED')";
+
+/// A session on a recipient that holds the CLONE lock.
+pub struct CloneSession {
+    session: Session,
+    recipient: Target,
+    options: Arc<ExecutorOptions>,
+    stall_detector: Arc<StallDetector>,
+    /// The variable that enables the replica side of semi-sync, if its plugin is loaded.
+    replica_side: Option<String>,
+}
+
+impl Executor {
+    /// Runs one step of a reseed, under the same conditions as [`Executor::run`].
+    pub async fn run_reseed_step(
+        &self,
+        permit: &Permit,
+        target: &Target,
+        step: ReseedStep,
+        deadline: Duration,
+    ) -> StepEnd {
+        let (until, cache) = (Instant::now() + deadline, self.session_cache(target));
+        let session = match cache.lend(permit, &self.stall_detector, until).await {
+            Ok(session) => session,
+            Err(end) => return end,
+        };
+        // Every step of a reseed begins with this action.
+        let first = Step::new(target.clone(), Action::KillPredecessors);
+        let mut run = StepRun::new(session, self.options(), permit, &self.stall_detector, &first, until);
+        let end = actions::reseed::run(&mut run, step).await.unwrap_or_else(|end| end);
+        run.finish(end)
+    }
+
+    /// Reads the plugins, privileges and tables that decide whether a server can send or receive a copy.
+    pub async fn copy_access(&self, address: &Address) -> Result<CopyAccess, SessionError> {
+        let sql = format!(
+            "SELECT @@performance_schema AS performance_schema, (SELECT COUNT(*) FROM information_schema.PLUGINS \
+             WHERE PLUGIN_NAME='clone' AND PLUGIN_STATUS='ACTIVE') AS plugin; \
+             SHOW GRANTS; {USER_TABLES} LIMIT 3; {USER_TABLES} {NOT_CLONED} LIMIT 5"
+        );
+        let [settings, grants, tables, not_cloned] =
+            self.query_once::<4>(address, &sql, TABLES_TIMEOUT).await?;
+        let is_on = |name| settings.first().and_then(|row| row.switch(name)) == Some(true);
+        Ok(CopyAccess {
+            has_clone_plugin: is_on("plugin"),
+            has_performance_schema: is_on("performance_schema"),
+            grants: Grants::parse(grants.rows().filter_map(|row| row.only())),
+            user_tables: tables.rows().map(|row| row.sanitized("name", TEXT_MAX)).collect(),
+            non_innodb_tables: not_cloned
+                .rows()
+                .map(|row| {
+                    format!("{} ({})", row.sanitized("name", TEXT_MAX), row.sanitized("engine", TEXT_MAX))
+                })
+                .collect(),
+        })
+    }
+
+    /// Reads the state of the last CLONE on a recipient.
+    pub async fn clone_status(&self, recipient: &Target) -> Result<CloneStatus, SessionError> {
+        // The session is read first. If it has ended, the status that follows is final.
+        let sql = format!(
+            "{}; SELECT COMMAND AS command FROM information_schema.PROCESSLIST WHERE ID=IS_USED_LOCK({}); \
+             SELECT STATE AS state, BEGIN_TIME AS began, ERROR_MESSAGE AS error FROM performance_schema.clone_status; \
+             SELECT SUM(DATA) AS copied, SUM(ESTIMATE) AS total FROM performance_schema.clone_progress",
+            guard(&identity_condition(&recipient.identity)),
+            literal(CLONE_LOCK)
+        );
+        let [_, session, status, progress] =
+            self.query_once::<4>(&recipient.address, &sql, QUERY_TIMEOUT).await?;
+        let (session, status) = (session.first(), status.first());
+        let bytes = |name| progress.first().and_then(|row| row.number(name)).unwrap_or(0);
+        let state = status.as_ref().map_or(CloneState::NotStarted, |row| match row.get("state") {
+            Some("Completed") => CloneState::Completed,
+            Some("In Progress") => CloneState::InProgress,
+            Some("Failed") => CloneState::Failed(row.redacted("error", TEXT_MAX)),
+            _ => CloneState::NotStarted,
+        });
+        Ok(CloneStatus {
+            state,
+            began: status.map(|row| row.sanitized("began", TEXT_MAX)).unwrap_or_default(),
+            progress: CopyProgress { bytes_copied: bytes("copied"), bytes_total: bytes("total") },
+            has_session: session.is_some(),
+            is_running: session.is_some_and(|row| row.get("command") == Some("Query")),
+        })
+    }
+
+    /// Opens the session for a CLONE. The permit must be confirmed afterwards: then every later leader finds
+    /// the session, and kills it before the recipient can return to service.
+    pub async fn open_clone(&self, recipient: &Target) -> Result<CloneSession, String> {
+        let options = self.options();
+        let settings = SessionOptions {
+            lock_wait_s: CLONE_LOCK_WAIT_S,
+            ..SessionOptions::new(Purpose::Executor, options.node)
+        };
+        let opened = Session::open(&recipient.address, &options.account, &settings).await;
+        let mut session = opened.map_err(|error| error.to_string())?;
+        let sql = format!(
+            "SELECT GET_LOCK({},0) AS got; SHOW GLOBAL VARIABLES WHERE Variable_name IN \
+             ('rpl_semi_sync_replica_enabled','rpl_semi_sync_slave_enabled')",
+            literal(CLONE_LOCK)
+        );
+        let sets = session.run(&sql, QUERY_TIMEOUT).await.map_err(|error| error.to_string())?;
+        if sets.first().and_then(|set| set.first()?.switch("got")) != Some(true) {
+            return Err("another session may be running CLONE on the server".into());
+        }
+        let reported = sets.get(1).and_then(|set| set.first()?.get("variable_name"));
+        let replica_side = reported.map(|name| match name.contains("slave") {
+            true => "rpl_semi_sync_slave_enabled".to_owned(),
+            false => "rpl_semi_sync_replica_enabled".to_owned(),
+        });
+        let (recipient, stall_detector) = (recipient.clone(), self.stall_detector.clone());
+        Ok(CloneSession { session, recipient, options, stall_detector, replica_side })
+    }
+
+    /// Runs `N` read-only statements over a new connection.
+    async fn query_once<const N: usize>(
+        &self,
+        address: &Address,
+        sql: &str,
+        timeout: Duration,
+    ) -> Result<[ResultSet; N], SessionError> {
+        let options = self.options();
+        let settings = SessionOptions::new(Purpose::Probe, options.node);
+        let mut session = Session::open(address, &options.account, &settings).await?;
+        let sets = session.run(sql, timeout).await;
+        session.close().await;
+        sets?.try_into().map_err(|_| SessionError::Protocol("a query returned no result".into()))
+    }
+}
+
+impl CloneSession {
+    /// Replaces the recipient's data by the donor's, provided that it is still read-only and has no
+    /// transactions beyond `executed`. An error means that the copy has failed. `Ok` proves nothing: only
+    /// [`Executor::clone_status`] knows the result, after the recipient has restarted.
+    pub async fn run(mut self, permit: &Permit, donor: &Address, executed: &GtidSet) -> Result<(), String> {
+        let sql = self.statements(donor, executed).join("; ");
+        if let Some(why) = invalid_permit_reason(permit, &self.stall_detector) {
+            return Err(why.to_owned());
+        }
+        match self.session.run(&sql, CLONE_TIMEOUT).await {
+            Err(error) if error.code() == Some(GUARD_ERROR) => {
+                Err("the recipient has changed since it was checked".to_owned())
+            }
+            Err(error) if error.keeps_session() && error.code() != Some(RESTART_FAILED) => {
+                Err(describe_error(&error))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn statements(&self, donor: &Address, executed: &GtidSet) -> Vec<String> {
+        let account = &self.options.account;
+        let is_unchanged = format!(
+            "({}) AND @@GLOBAL.super_read_only AND GTID_SUBSET(@@GLOBAL.gtid_executed,{})",
+            identity_condition(&self.recipient.identity),
+            literal(&executed.to_string())
+        );
+        let mut statements = vec![guard(&is_unchanged)];
+        // The copy includes the donor's channel, which starts with the server. It must not acknowledge commits.
+        statements
+            .extend(self.replica_side.iter().map(|variable| format!("SET PERSIST_ONLY {variable}=OFF")));
+        statements.extend([
+            format!(
+                "SET GLOBAL clone_valid_donor_list={}",
+                literal(&format!("{}:{}", donor.host, donor.port))
+            ),
+            // CLONE is refused under `super_read_only`. `read_only` stays on.
+            "SET GLOBAL super_read_only=OFF".to_owned(),
+            format!(
+                "CLONE INSTANCE FROM {}@{}:{} IDENTIFIED BY {}{}",
+                literal(&account.user),
+                literal(&donor.host),
+                donor.port,
+                literal(&account.password.expose()),
+                if matches!(account.tls, Tls::Off) { "" } else { " REQUIRE SSL" }
+            ),
+        ]);
+        statements
+    }
+}
+
+/// Returns a statement that ends its batch with [`GUARD_ERROR`] unless `condition` holds.
+fn guard(condition: &str) -> String {
+    format!("SELECT ~0 + IF({condition},0,1) AS quorate_identity")
+}

@@ -1,0 +1,86 @@
+//! Runs a long-lived program whose output is read line by line, and which can be asked to stop.
+
+use std::{io::pipe, os::fd::OwnedFd, pin::pin, process::ExitStatus, time::Duration};
+
+use rustix::process::{Signal, kill_process_group};
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader},
+    net::unix::pipe::Receiver,
+    task::spawn_blocking,
+    time::{sleep, timeout},
+};
+
+use super::{
+    Inheritance, KillOnDrop, OUTPUT_GRACE_PERIOD, OUTPUT_MAX, Program, error_text, lock, spawn_and_wait,
+};
+
+/// The time between SIGTERM and SIGKILL.
+const STOP_GRACE_PERIOD: Duration = Duration::from_secs(5);
+
+/// Runs a program until it exits, and passes each line of its output to `on_line`. When `stop` completes, the
+/// program's process group is terminated. Dropping the future kills the group.
+///
+/// The program's standard input stays open and silent, so the program reads its end when this process dies.
+pub async fn run(
+    program: Program,
+    mut on_line: impl FnMut(&str),
+    stop: impl Future<Output = ()>,
+) -> Result<ExitStatus, String> {
+    let (child_stdin, _input) = pipe().map_err(error_text)?;
+    let (output, child_output) = pipe().map_err(error_text)?;
+    let mut output = BufReader::new(Receiver::from_owned_fd(OwnedFd::from(output)).map_err(error_text)?);
+    let kill_guard = KillOnDrop::default();
+    let process = kill_guard.0.clone();
+    let mut ended = spawn_blocking(move || {
+        spawn_and_wait(&program, &Inheritance::Minimal, child_stdin, child_output, &process)
+    });
+    let mut read = pin!(async {
+        let mut line = Vec::new();
+        while let Ok(1..) = (&mut output).take(OUTPUT_MAX as u64).read_until(b'\n', &mut line).await {
+            on_line(String::from_utf8_lossy(&line).trim());
+            line.clear();
+        }
+    });
+    let mut terminate = pin!(async {
+        stop.await;
+        let group = lock(&kill_guard.0).group;
+        if let Some(group) = group {
+            let _ = kill_process_group(group, Signal::TERM);
+        }
+        sleep(STOP_GRACE_PERIOD).await;
+    });
+    let mut is_read = false;
+    let status = loop {
+        tokio::select! {
+            biased;
+            status = &mut ended => break status,
+            () = &mut terminate => return Err("the command ignored SIGTERM and was killed".into()),
+            () = &mut read, if !is_read => is_read = true,
+        }
+    };
+    if !is_read {
+        let _ = timeout(OUTPUT_GRACE_PERIOD, read).await;
+    }
+    status.map_err(error_text)?
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::Notify;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn lines_arrive_while_the_program_runs_and_it_can_clean_up_when_stopped() {
+        let script = "trap 'echo stopped >&2; exit 7' TERM; printf 'one \\r\\n'; read line";
+        let arguments = vec!["-c".to_owned(), script.to_owned()];
+        let program = Program { path: "/bin/sh".into(), arguments, ..Program::default() };
+        let (mut lines, has_started) = (Vec::new(), Notify::new());
+        let on_line = |line: &str| {
+            lines.push(line.to_owned());
+            has_started.notify_one();
+        };
+        let status = run(program, on_line, has_started.notified()).await.unwrap();
+        assert_eq!((status.code(), lines), (Some(7), vec!["one".to_owned(), "stopped".to_owned()]));
+    }
+}
