@@ -5,6 +5,8 @@
 mod copy;
 mod join;
 mod prepare;
+#[cfg(test)]
+mod tests;
 
 use crate::{
     core::{

@@ -1,6 +1,8 @@
 //! Plans a reseed: checks that a server's data may be overwritten, chooses the donor, and describes the steps.
 
 pub mod donor;
+#[cfg(test)]
+pub(crate) mod tests;
 
 use std::collections::BTreeMap;
 
@@ -11,7 +13,7 @@ use crate::{
         refusal::{Considered, Refusal, format_seconds},
         replicated::{
             State,
-            reseed::{ReseedOptions, StartReseed},
+            reseed::{ReseedEnding, ReseedOptions, StartReseed},
             state::RESEED_LEVEL,
         },
         structure::{Cluster, Member, MemberState, listing::member_of, recognise},
@@ -104,12 +106,15 @@ pub fn plan(
     let DonorChoice { donor, considered } =
         donor::choose(state, cluster, &wanted, readings).map_err(Refusal::Invalid)?;
     let earlier = state.reseeds.values().rev().find(|earlier| earlier.server == member.server);
-    let kept_delay_s = earlier.filter(|_| member.state != MemberState::Normal).map(|e| e.options.delay_s);
+    // After an unfinished reseed the server has no channel, or that of its donor.
+    let earlier = earlier
+        .filter(|earlier| earlier.ending != Some(ReseedEnding::Done) && member.state != MemberState::Normal);
+    let current_delay_s = facts.and_then(|facts| facts.channels.first()).map(|channel| channel.delay_s);
     let has_replica_side = facts.is_some_and(durability::has_replica_side);
     let options = ReseedOptions {
         is_donor_fixed: request.donor.is_some(),
         discard_unsaved: request.discard_unsaved,
-        delay_s: facts.and_then(|f| f.channels.first()).map(|c| c.delay_s).or(kept_delay_s).unwrap_or(0),
+        delay_s: earlier.map(|earlier| earlier.options.delay_s).or(current_delay_s).unwrap_or(0),
         acknowledges: cluster.desired.ackers.get(&member.server).copied().unwrap_or(has_replica_side),
     };
     let start = StartReseed {
