@@ -207,7 +207,7 @@ mod tests {
             &mariadb(0, 1, 8),
             &[event(BINLOG_CHECKPOINT, 1, b"x"), event(ROTATE, 1, b"y"), unused],
             &mariadb(0, 2, 9),
-            &[new.clone()],
+            std::slice::from_ref(&new),
             &mariadb(5, 1, 1),
             &mariadb(0, 2, 10),
         ];
