@@ -21,6 +21,8 @@ pub fn is_bare(seed: u64) -> bool {
 const FULL: &[(u64, &str)] = &[
     (36001882, "a replica is not quarantined for commits that wait on the primary for its acknowledgement"),
     (36005833, "a replica that an operator moved below another is not expected to acknowledge (checker bug)"),
+    (36011943, "a primary that dies before its first record is made writable after a cancelled failover"),
+    (36018477, "a primary that restarts twice within three seconds is made writable again"),
     (34001179, "a primary that dies right after its adoption and restarts read-only is made writable"),
     (34008546, "a restarted primary is made writable while a move waits for a lagging replica"),
     (34008570, "a second failure is refused again although only a minority saw the primary come back"),

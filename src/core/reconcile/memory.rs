@@ -223,6 +223,8 @@ pub(super) struct History {
     pub seen_down: BTreeSet<ServerId>,
     /// The members that were already down when the primary was last seen writable.
     pub down_before_primary: BTreeSet<ServerId>,
+    /// Whether the primary was seen down since it was last seen writable.
+    pub was_primary_down: bool,
     /// The replicas that no longer receive transactions from their binlog server, each with that server.
     pub starved: Vec<(ServerId, ServerId)>,
     starvation: StarvationTracker,
@@ -243,6 +245,8 @@ impl History {
             // Down at two passes in a row: the primary has answered in between.
             self.down_before_primary = &unreachable & &self.unreachable;
         }
+        let is_primary_down = cluster.primary.as_ref().is_some_and(|primary| unreachable.contains(primary));
+        self.was_primary_down = !is_writable && (self.was_primary_down || is_primary_down);
         self.seen_down.retain(|server| cluster.members.contains_key(server));
         self.seen_down.extend(unreachable.iter().cloned());
         self.unreachable = unreachable;

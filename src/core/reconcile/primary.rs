@@ -21,7 +21,7 @@ use crate::{
         },
     },
     model::{
-        facts::{ServerFacts, is_same_start},
+        facts::{RESTART_DETECTABLE_UPTIME_S, ServerFacts, is_same_start},
         gtid::GtidSet,
         server::ServerId,
     },
@@ -108,9 +108,12 @@ pub(super) fn record_run(cx: &Context<'_>) -> Vec<Finding> {
     };
     let before = cx.cluster.primary_run();
     let restarted = before.is_some_and(|run| has_restarted(run, facts));
+    // Two starts in quick succession have the same start time, so the outage between them has to tell.
+    let restarted_quickly =
+        cx.history.was_primary_down && facts.uptime_s.is_some_and(|up| up < RESTART_DETECTABLE_UPTIME_S);
     let mode = match before.map(|run| run.mode) {
         _ if facts.writable() => WriteMode::Writable,
-        Some(WriteMode::Writable) if restarted => WriteMode::RestartedReadOnly,
+        Some(WriteMode::Writable) if restarted || restarted_quickly => WriteMode::RestartedReadOnly,
         Some(WriteMode::RestartedReadOnly) => WriteMode::RestartedReadOnly,
         Some(WriteMode::Writable | WriteMode::SetReadOnly) | None => WriteMode::SetReadOnly,
     };
