@@ -10,6 +10,7 @@ mod nodes;
 mod pages;
 mod policy;
 mod proxy;
+mod reseed;
 mod values;
 
 use std::path::PathBuf;
@@ -26,6 +27,7 @@ pub use self::{
     pages::PageArgs,
     policy::PolicyCommand,
     proxy::ProxyArgs,
+    reseed::{ReseedArgs, ReseedsArgs},
     values::{Color, RecoveryMode, Rule, SwitchoverWaive, Waive},
 };
 use super::duration::{DurationArg, parse_duration};
@@ -342,6 +344,11 @@ pub enum Command {
         #[arg(long)]
         remove: bool,
     },
+    /// Replace a server's data by a copy from another member.
+    #[command(after_help = reseed::RESEED_HELP)]
+    Reseed(ReseedArgs),
+    /// List reseeds, newest first.
+    Reseeds(ReseedsArgs),
     /// Accept a replaced server, or end a quarantine.
     Confirm {
         /// Server whose identity changed, or which is quarantined.

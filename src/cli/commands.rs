@@ -13,6 +13,7 @@ mod nodes;
 mod operate;
 mod pages;
 mod policy_file;
+mod reseed;
 mod settings;
 mod status;
 
@@ -131,6 +132,8 @@ pub async fn run(cli: Cli, out: &Printer) -> Result<(), CliError> {
         }
         Command::Drill(args) => drill::run(session, out, args).await,
         Command::Drills(args) => drill::list(session, out, args).await,
+        Command::Reseed(args) => reseed::run(session, out, args).await,
+        Command::Reseeds(args) => reseed::list(session, out, args).await,
         Command::Policy(PolicyCommand::Apply { file, dry_run }) => {
             policy_file::apply(session, out, &file, dry_run).await
         }

@@ -95,7 +95,7 @@ macro_rules! json_messages {
 json_messages! {
     AcknowledgeResponse, Changed, CheckResponse, Cluster, ClusterSummary, DiscoverResponse, Drill, Event, ExplainResponse, GroupStatus,
     InitResponse, ListErrantResponse, NodesChanged, Observation, Operation, Plan, PolicyDocument, Problem, RecoveryRecord,
-    Settings, Switch
+    Reseed, Settings, Switch
 }
 
 /// Converts a message, with all of its fields.

@@ -5,6 +5,7 @@ pub mod group;
 pub mod layout;
 pub mod lists;
 pub mod recovery;
+pub mod reseed;
 pub mod servers;
 pub mod status;
 pub mod style;

@@ -205,9 +205,10 @@ impl CloneSession {
         );
         let mut statements = vec![guard(&is_unchanged)];
         // The copy includes the donor's channel, which starts with the server. It must not acknowledge commits.
-        statements
-            .extend(self.replica_side.iter().map(|variable| format!("SET PERSIST_ONLY {variable}=OFF")));
+        statements.extend(self.replica_side.iter().map(|variable| format!("SET PERSIST {variable}=OFF")));
         statements.extend([
+            // Clients may still use this address, and must not write to the copy when the server restarts.
+            "SET PERSIST read_only=ON".to_owned(),
             format!(
                 "SET GLOBAL clone_valid_donor_list={}",
                 literal(&format!("{}:{}", donor.host, donor.port))

@@ -44,7 +44,8 @@ const FIRST_MODULES: &[File] = &modules![
 const LATER_MODULES: &[File] = &modules![
     "audit.js" "cluster.js" "commands.js" "dialog.js" "drag.js" "events.js" "failover-plan.js" "fields.js"
     "graph.js" "guide.js" "health.js" "layout.js" "nodes.js" "operations.js" "outcome.js" "palette.js"
-    "plan.js" "policy-keys.js" "policy.js" "recovery.js" "server.js" "tree.js" "views.js" "work.js"
+    "plan.js" "policy-keys.js" "policy.js" "recovery.js" "reseed.js" "server.js" "tree.js" "views.js"
+    "work.js"
 ];
 
 /// The other files that the first view loads.

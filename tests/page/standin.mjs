@@ -59,9 +59,9 @@ export function fleet({ clusters = 12, servers = 6 } = {}) {
       blocks: [], recoveries: { enabled: true, by: 'default', why: '' }, paused: [], log_index: 1,
     }
   }
-  /** @type {{ clusters: any[], members: any[], problems: any[], recoveries: any[], events: any[], figures: Record<string, object>, group: any, caller: object, methods: Record<string, (incoming: any) => any> }} */
+  /** @type {{ clusters: any[], members: any[], problems: any[], recoveries: any[], reseeds: any[], events: any[], figures: Record<string, object>, group: any, caller: object, methods: Record<string, (incoming: any) => any> }} */
   const state = {
-    clusters: all, members: members(servers), problems: [], recoveries: [], figures: {},
+    clusters: all, members: members(servers), problems: [], recoveries: [], reseeds: [], figures: {},
     group: {
       group: 'production', leader: 1, term: 4, log_index: 1815, answered_by: 1, initialised: true, wiped: '',
       nodes: ['north', 'south', 'west'].map((datacenter, index) => ({
@@ -83,6 +83,7 @@ export function fleet({ clusters = 12, servers = 6 } = {}) {
         if (!found) throw { status: 404, reason: 'NOT_FOUND', text: `no recovery \`${id}\`` }
         return found
       },
+      'Reseeds/ListReseeds': () => ({ reseeds: state.reseeds }),
       'Nodes/Status': () => state.group,
       'Policy/GetPolicy': () => ({ version: 3, settings: SETTINGS.map(([key, value, defaultValue = value]) => ({ key, value, default_value: defaultValue })) }),
       'caller': () => state.caller,

@@ -266,7 +266,16 @@ impl MemberView<'_> {
             last_attempt: attempt.map(|(end, _)| attempt_text(end)).unwrap_or_default(),
             last_attempt_age_ms: attempt.map(|(_, age)| *age),
             fence_unknown: self.fence_unknown(member),
-            standing_order: order.map(|o| stage_name(&o.stage).to_owned()).unwrap_or_default(),
+            standing_order: order.map_or("", |task| self.task_stage(member, &task.stage)).to_owned(),
+        }
+    }
+
+    /// Returns the stable name of the stage of a member's rejoin task. A reseed refines the stage `quarantined`.
+    fn task_stage(&self, member: &Member, stage: &RejoinTaskStage) -> &'static str {
+        match self.state.and_then(|state| state.reseed_holding(&member.server)) {
+            Some(reseed) if reseed.is_running() => "reseeding",
+            Some(_) => "half_copied",
+            None => stage_name(stage),
         }
     }
 

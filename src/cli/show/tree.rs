@@ -151,6 +151,8 @@ pub fn extras(member: &pb::Member, paint: Style) -> Vec<String> {
         extras.push(paint.warn("multi-source"));
     }
     match member.state() {
+        _ if member.standing_order == "reseeding" => extras.push(paint.warn("reseeding")),
+        _ if member.standing_order == "half_copied" => extras.push(paint.bad("half-copied")),
         pb::MemberState::Quarantined => extras.push(paint.bad("quarantined")),
         pb::MemberState::Replaced => extras.push(paint.warn("replaced")),
         pb::MemberState::Changed => extras.push(paint.bad("changed")),

@@ -13,7 +13,7 @@ use crate::{
         refusal::{Considered, Refusal, format_seconds},
         replicated::{
             State,
-            reseed::{ReseedEnding, ReseedOptions, StartReseed},
+            reseed::{ReseedEnding, ReseedOptions, ReseedStage, StartReseed},
             state::RESEED_LEVEL,
         },
         structure::{Cluster, Member, MemberState, listing::member_of, recognise},
@@ -139,7 +139,12 @@ fn recipient<'a>(
     readings: &'a Readings,
 ) -> Result<(Member, Option<&'a ServerFacts>), String> {
     let (address, known) = (&request.address, cluster.member_at(&request.address));
-    let is_incomplete = known.is_some_and(|member| state.reseed_holding(&member.server).is_some());
+    let earlier = known.and_then(|member| state.reseed_holding(&member.server));
+    // A finished copy may hold transactions that a failover has since lost, so it must be read before it is erased.
+    let may_be_stopped = earlier.is_some_and(|earlier| {
+        earlier.stage == ReseedStage::Copying
+            || earlier.stage < ReseedStage::Copying && earlier.errant.is_empty()
+    });
     if cluster.flavor == Flavor::MariaDb && !readings.has_command {
         return Err(
             "MariaDB cannot copy its data by SQL, and no copy command is configured; set `command` in \
@@ -149,7 +154,7 @@ fn recipient<'a>(
     }
     let facts = match (&readings.recipient, known) {
         (Ok(facts), _) => facts,
-        (Err(_), Some(member)) if is_incomplete && cluster.flavor == Flavor::MariaDb => {
+        (Err(_), Some(member)) if may_be_stopped && cluster.flavor == Flavor::MariaDb => {
             return Ok((member.clone(), None));
         }
         (Err(why), Some(_)) => return Err(format!("{address} cannot be read ({why}); start it first")),

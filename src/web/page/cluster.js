@@ -4,12 +4,14 @@ import { openDialog } from './dialog.js'
 import { EventList } from './events.js'
 import { HealthIcon } from './graph.js'
 import { Runbook } from './guide.js'
+import { isHeldByReseed, isReseeding } from './health.js'
 import { ClusterLag } from './lag.js'
 import { branchesOf } from './layout.js'
 import { useLive } from './live.js'
 import { operations } from './operations.js'
 import { html, useMemo, useRef, useState } from './preact.js'
 import { useRead } from './reads.js'
+import { ReseedCard } from './reseed.js'
 import { navigate, routeTo } from './routes.js'
 import { describeRecovery, LEVEL_LABELS, needsAcknowledgement } from './status.js'
 import { Topology } from './tree.js'
@@ -21,6 +23,7 @@ import { formatAgo, formatDuration, nameOf, pluralize, withCode } from './words.
 
 const PROBLEMS_SHOWN = 2
 const EVENTS_SHOWN = 30
+const RECENT_RESEED_MS = 3_600_000
 
 /** @param {{ problem: Problem }} props */
 export const ProblemCard = ({ problem }) => html`<article class="card problem-card ${problem.severity === 'critical' ? 'bad' : problem.severity === 'warning' ? 'warn' : 'note'}">
@@ -47,6 +50,22 @@ function RecoveryCard({ record, info }) {
       <a class="button" href=${routeTo('recovery', record.id)}>View details</a>
     </p>
   </article>`
+}
+
+/**
+ * Shows the latest reseed of each of these members while it keeps the member out of service. With `recent`, it also shows
+ * one that has ended within the last hour.
+ * @param {{ cluster: string, members: Member[], recent?: boolean }} props
+ */
+export function ReseedCards({ cluster, members, recent = false }) {
+  const every = members.some(isReseeding) ? 1000 : undefined
+  const { value } = useRead('Reseeds', 'ListReseeds', { cluster }, { every, on: event => event.cluster === cluster })
+  return members.map(member => {
+    const reseed = value?.reseeds.find(one => one.server === member.server)
+    const isShown = reseed && (isHeldByReseed(member) || (recent && Date.now() - reseed.started_unix_ms - reseed.took_ms < RECENT_RESEED_MS))
+    return isShown && html`<${ReseedCard} key=${reseed.id} reseed=${reseed}
+      cancel=${() => openDialog(operations.reseedCancel({ server: reseed.address, id: reseed.id }))} />`
+  })
 }
 
 /** Shows the settings and conditions that prevent automatic recovery. @param {{ info: ClusterInfo, name: string }} props */
@@ -131,6 +150,7 @@ export function Cluster({ name: requested }) {
   const name = nameOf(info)
   const scope = { cluster: info.cluster, name }
   const level = clusterLevel(info, branches, last)
+  const reseeded = info.members.filter(isHeldByReseed)
   const addresses = (/** @type {Member[]} */ members) => members.map(member => member.address)
 
   return html`
@@ -147,6 +167,7 @@ export function Cluster({ name: requested }) {
     </header>
     <${Summary} info=${info} branches=${branches} />
     ${last && html`<${RecoveryCard} record=${last} info=${info} />`}
+    ${reseeded.length > 0 && html`<${ReseedCards} cluster=${info.cluster} members=${reseeded} />`}
     <${Problems} problems=${info.problems} />
     <${SuspensionCards} info=${info} name=${name} />
     <${Topology} branches=${branches} label=${`Servers of ${name}`} hold=${hold}

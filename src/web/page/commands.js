@@ -39,6 +39,7 @@ export const commands = [
   { name: 'maintenance', takes: 'cluster', usage: 'CLUSTER [--for 1h] [--why TEXT] [--end]', about: 'suspend automatic recovery of a cluster', run: parsed => opensDialog(parsed.options.end ? 'maintenanceEnd' : 'maintenance', ({ words: [cluster] }) => ({ cluster }))(parsed) },
   { name: 'recoveries-enabled', usage: 'on | off [--cluster CLUSTER] [--why TEXT]', about: 'enable or disable automatic recovery', run: opensDialog('recoveries', ({ words: [state] }) => ({ enabled: state !== 'off' })) },
   { name: 'promotion-rule', takes: 'server', usage: 'SERVER prefer | must-not | ... [--for 1h]', about: 'prefer or avoid a server as primary', run: opensDialog('rule', ({ words: [server, rule] }) => ({ server, rule: rule?.replace('-', '_') })) },
+  { name: 'reseed', takes: 'server', usage: 'SERVER [--from DONOR] [--cluster CLUSTER] [--cancel]', about: 'replace the data of a server with a copy', run: parsed => opensDialog(parsed.options.cancel ? 'reseedCancel' : 'reseed', ({ words: [server] }) => ({ server }))(parsed) },
   { name: 'confirm', takes: 'server', usage: 'SERVER', about: 'confirm a changed or quarantined server', run: opensDialog('confirm', ({ words: [server] }) => ({ server })) },
   { name: 'discover', usage: 'ADDRESS [--alias NAME]', about: 'add a cluster', run: opensDialog('discover', ({ words: [address] }) => ({ address })) },
   { name: 'alias', takes: 'cluster', usage: 'CLUSTER NAME', about: 'name a cluster', run: opensDialog('alias', ({ words: [cluster, alias] }) => ({ cluster, alias })) },
@@ -61,7 +62,7 @@ function policy({ words }) {
 }
 
 /** Options that take no value. */
-const FLAGS = ['end', 'all', 'kill_writers', 'take_over']
+const FLAGS = ['end', 'all', 'kill_writers', 'take_over', 'cancel', 'discard_unsaved']
 
 /** Splits a command line into subcommand, arguments and options, with shell-style quoting. @param {string} text @returns {{ command: string } & ParsedCommand} */
 export function parse(text) {

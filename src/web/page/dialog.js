@@ -5,6 +5,7 @@ import { change, Refused as Refusal, requestId, Unreachable } from './api.js'
 import { connectionLost } from './live.js'
 import { Jobs, PlanView, Refused, unbroken } from './plan.js'
 import { html, useEffect, useRef, useState } from './preact.js'
+import { ReseedPlan } from './reseed.js'
 import { navigate } from './routes.js'
 import { store } from './store.js'
 import { parseSpan, withCode } from './words.js'
@@ -121,7 +122,7 @@ function OperationDialog({ operation }) {
     try {
       const answer = await execute(operation, values, { id: id.current, by, onProgress: setProgress })
       frame.current?.close()
-      showToast(operation.ended ? `Started: ${operation.title}` : `Done: ${answer.effects?.join('; ') || answer.text || operation.title}`)
+      showToast(operation.ended || operation.started ? `Started: ${operation.title}` : `Done: ${answer.effects?.join('; ') || answer.text || operation.title}`)
       operation.ended?.(answer).then(showToast, error => showToast(`The outcome is unknown: ${error.message}`))
       const next = operation.after?.(answer)
       if (next) navigate(next)
@@ -194,6 +195,7 @@ const Parts = ({ parts }) => html`
 /** @param {{ answer: any }} props */
 function Outcome({ answer }) {
   if (answer.parts) return html`<${Parts} parts=${answer.parts} />`
+  if (answer.donors) return html`<${ReseedPlan} plan=${answer} />`
   if (answer.jobs) return html`<${Jobs} operation=${answer} />`
   if (answer.plan || answer.steps) return html`<${PlanView} plan=${answer.plan ?? answer} />`
   const effects = [

@@ -15,12 +15,19 @@ export const FENCE_STAGES = {
   waiting: ['bad', 'fence pending'], fenced: ['warn', 'fenced'], rejoining: ['busy', 'rejoining'], quarantined: ['bad', 'quarantined'],
 }
 
+/** @param {Member} member */
+export const isReseeding = member => member.standing_order === 'reseeding'
+
+/** Returns whether a running or an unfinished reseed keeps the server out of service. @param {Member} member */
+export const isHeldByReseed = member => isReseeding(member) || member.standing_order === 'half_copied'
+
 /** Returns the last probe, unless it is too old to say anything about the current state. @param {Member} member */
 const freshProbe = member => member.live?.fresh ? member.live : undefined
 
 /** @param {Member} member */
 export function roleLabel(member) {
   if (member.role === 'ROLE_PRIMARY') return 'primary'
+  if (isHeldByReseed(member)) return 'out of service'
   if (member.standing_order || ['MEMBER_STATE_REPLACED', 'MEMBER_STATE_QUARANTINED'].includes(member.state)) return 'former primary'
   return { ROLE_REPLICA: 'replica', ROLE_INTERMEDIATE: 'intermediate source', ROLE_DETACHED: 'detached', ROLE_UNSPECIFIED: '' }[member.role]
 }
@@ -36,9 +43,12 @@ export function healthOf(member, recovery) {
   const promoting = replacing && recovery.new_primary === member.address
   /** @type {[Level, string][]} */
   const notes = []
+  // A server restarts while it is reseeded.
+  if (isReseeding(member)) return { level: 'busy', text: 'reseeding' }
   if (member.status === 'invalid') notes.push(['bad', 'unreachable'])
   if (member.status === 'unchecked') notes.push(['bad', 'never reached'])
-  if (quarantined) notes.push(FENCE_STAGES.quarantined)
+  if (isHeldByReseed(member)) notes.push(['bad', 'half-copied'])
+  else if (quarantined) notes.push(FENCE_STAGES.quarantined)
   else if (member.fence_unknown) notes.push(['bad', 'fence unconfirmed'])
   else if (member.standing_order) notes.push(FENCE_STAGES[member.standing_order] ?? ['warn', member.standing_order])
   else if (member.state === 'MEMBER_STATE_REPLACED') notes.push(['warn', 'replaced'])

@@ -2,6 +2,7 @@
 // dialog.js runs them.
 
 import { FOR, source, successor, WHY } from './fields.js'
+import { reseeds } from './reseed.js'
 import { routeTo } from './routes.js'
 import { waitForOperation, work } from './work.js'
 import { pluralize, parseSpan } from './words.js'
@@ -11,14 +12,14 @@ import { pluralize, parseSpan } from './words.js'
 /** @typedef {Record<string, any>} Values */
 /** @typedef {{ id: string, by: string, onProgress: (text: string) => void }} RunContext The request id, the user's name, and a callback that shows progress. */
 /**
- * @typedef {{ title: string, about: string, confirm: string, destructive?: boolean, fields: Field[], values: Values, unchecked?: boolean,
+ * @typedef {{ title: string, about: string, confirm: string, destructive?: boolean, fields: Field[], values: Values, unchecked?: boolean, started?: boolean,
  *   call?: [service: keyof Services, method: string], body?: (values: Values) => object,
  *   dryRun?: (values: Values, by: string) => Promise<any>, execute?: (values: Values, context: RunContext) => Promise<any>,
  *   after?: (answer: any) => string, ended?: (answer: any) => Promise<string> }} Operation
  *   An operation is either one API call (`call` and `body`), or has its own dry run (`dryRun`) and action (`execute`).
  *   `about` is the description and `confirm` the button label. `destructive` makes the button red. `unchecked` means that
  *   there is no dry run. `after` returns the route to open on success. `ended` waits for work that continues after the
- *   response, and returns a message about its outcome.
+ *   response, and returns a message about its outcome. `started` marks such work if a view shows its outcome instead.
  */
 
 /** @import { Operation as TopologyOperation } from 'api' */
@@ -35,6 +36,7 @@ const topologyChange = body => ({ call: ['Arrange', 'Arrange'], body, ended: awa
 /** @type {Record<string, (subject: Values) => Operation>} */
 export const operations = {
   ...work,
+  ...reseeds,
 
   switchover: ({ cluster, name = cluster, to: candidate = '', kill_writers = false }) => ({
     title: `Switch over ${name}`,
@@ -194,7 +196,7 @@ export const operations = {
 
   confirm: ({ server }) => ({
     title: `Confirm ${server}`,
-    about: 'The identity of this server changed, or it is quarantined with transactions that the cluster lacks. Confirming accepts it as a normal member again, with its current data.',
+    about: 'The identity of this server changed, or it is quarantined with transactions that the cluster lacks. Confirming accepts it as a normal member again, with its current data. To replace that data, reseed it instead.',
     confirm: 'Confirm',
     destructive: true,
     fields: [], values: {},

@@ -1,5 +1,6 @@
 // The three questions about a recovery: was anything lost, how long were writes down, and what is left to do.
 
+import { isHeldByReseed, isReseeding } from './health.js'
 import { lostData, needsAcknowledgement, wasProtected } from './status.js'
 import { formatDuration, pluralize } from './words.js'
 
@@ -30,7 +31,7 @@ export function dataLoss(record, cluster) {
   }
   // After a later change of the primary, a quarantine may have another cause.
   const returned = cluster?.primary_epoch === record.epoch + 1 ? cluster.members.find(member => member.address === old) : undefined
-  if (returned?.state === 'MEMBER_STATE_QUARANTINED') return { level: 'bad', answer: 'Probably', detail: `${old} came back with transactions that the new primary lacks.` }
+  if (returned?.state === 'MEMBER_STATE_QUARANTINED' && !isHeldByReseed(returned)) return { level: 'bad', answer: 'Probably', detail: `${old} came back with transactions that the new primary lacks.` }
   const cause = record.semi_sync_acks > 0 ? 'The check for data loss was waived' : 'Replication was asynchronous'
   return { level: 'warn', answer: 'Unknown', detail: `No loss was seen. ${cause}, so ${old} may have committed transactions that no replica received.` }
 }
@@ -79,7 +80,8 @@ export function remainingTasks(record, cluster) {
   }
   const former = record.state === 'RECOVERY_STATE_SUCCEEDED' ? memberAt(old) : undefined
   const isReported = former?.state === 'MEMBER_STATE_QUARANTINED' || former?.state === 'MEMBER_STATE_REPLACED'
-  if (former?.state === 'MEMBER_STATE_QUARANTINED') tasks.push({ level: 'bad', server: old, text: `${old} is quarantined. Inspect its extra transactions with \`quorate errant ${old}\`.` })
+  if (former && isHeldByReseed(former)) tasks.push({ level: isReseeding(former) ? 'busy' : 'bad', server: old, text: isReseeding(former) ? `Wait for the reseed of ${old}.` : `${old} is half-copied. Reseed it again.` })
+  else if (former?.state === 'MEMBER_STATE_QUARANTINED') tasks.push({ level: 'bad', server: old, text: `${old} is quarantined. Save its extra transactions with \`quorate errant ${old} --export FILE\`, then reseed it.` })
   if (former?.state === 'MEMBER_STATE_REPLACED') tasks.push({ level: 'warn', server: old, text: `Bring ${old} back, or forget it. It is fenced as soon as it responds.` })
   for (const { address, why } of record.left_behind) {
     const member = memberAt(address)

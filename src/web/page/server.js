@@ -1,9 +1,9 @@
 // The server view: its properties, its recent events and the available actions.
 
-import { HealthBadge, ProblemCard } from './cluster.js'
+import { HealthBadge, ProblemCard, ReseedCards } from './cluster.js'
 import { openDialog } from './dialog.js'
 import { EventList } from './events.js'
-import { formatLag, healthOf, lagSeconds, roleLabel } from './health.js'
+import { formatLag, healthOf, isHeldByReseed, isReseeding, lagSeconds, roleLabel } from './health.js'
 import { useLive } from './live.js'
 import { operations } from './operations.js'
 import { html } from './preact.js'
@@ -60,13 +60,13 @@ export function Server({ cluster, address }) {
 
   const server = member.address, replicas = value.members.filter(other => other.source_server === member.server).length
   const scope = { cluster: value.cluster, name: nameOf(value) }
-  const changed = ['MEMBER_STATE_CHANGED', 'MEMBER_STATE_QUARANTINED'].includes(member.state)
+  const changed = !isHeldByReseed(member) && ['MEMBER_STATE_CHANGED', 'MEMBER_STATE_QUARANTINED'].includes(member.state)
   return html`${back}
     <header class="subject stacked">
       <h1 class="name host">${wrapAtDots(server)}</h1>
       <${HealthBadge} ...${healthOf(member)} />
       <p class="actions">
-        ${member.role !== 'ROLE_PRIMARY' && html`
+        ${member.role !== 'ROLE_PRIMARY' && !isHeldByReseed(member) && html`
           <button onClick=${() => openDialog(operations.switchover({ ...scope, to: server }))}>Promote to primary</button>
           <button onClick=${() => openDialog(operations.move({ ...scope, servers: [server] }))}>Move below …</button>
           ${member.role === 'ROLE_DETACHED'
@@ -78,6 +78,7 @@ export function Server({ cluster, address }) {
         ${member.downtime
           ? html`<button onClick=${() => openDialog(operations.return({ servers: [server] }))}>Return to service</button>`
           : html`<button onClick=${() => openDialog(operations.drain({ servers: [server] }))}>Drain</button>`}
+        ${member.role !== 'ROLE_PRIMARY' && !isReseeding(member) && html`<button class="destructive" onClick=${() => openDialog(operations.reseed({ server }))}>Reseed</button>`}
         ${changed && html`<button class="destructive" onClick=${() => openDialog(operations.confirm({ server }))}>Confirm</button>`}
         ${member.downtime
           ? html`<button onClick=${() => openDialog(operations.downtimeEnd({ server }))}>End downtime</button>`
@@ -87,6 +88,7 @@ export function Server({ cluster, address }) {
       </p>
     </header>
     ${member.standing_order === 'waiting' && html`<p class="card bad"><strong>Fence pending.</strong> This former primary has not been made read-only yet, and may still accept writes. The first node that reaches it fences it.</p>`}
+    <${ReseedCards} cluster=${value.cluster} members=${[member]} recent />
     ${changed && member.state_text && html`<p class="card warn"><strong>Why it is ${member.state === 'MEMBER_STATE_CHANGED' ? 'not trusted' : enumLabel(member.state)}:</strong> ${withCode(member.state_text)}</p>`}
     ${member.downtime && html`<article class="card note"><p><strong>In downtime for another ${formatDuration(member.downtime.left_ms)}.</strong> ${member.downtime.by}: ${member.downtime.why}</p></article>`}
     ${value.problems.filter(problem => problem.server === server).map(problem => html`<${ProblemCard} problem=${problem} />`)}

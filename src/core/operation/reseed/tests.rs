@@ -53,7 +53,7 @@ impl World {
         self.index += 1;
         let command = Command {
             at_ms: self.now_ms,
-            wall_ms: 0,
+            wall_ms: self.now_ms,
             node: 1,
             term: 1,
             by: "t".into(),
@@ -341,6 +341,32 @@ fn the_log_refuses_a_copy_before_the_transactions_are_saved_or_while_the_recipie
     assert_eq!(world.update(copy.clone()), Ok(()));
     assert!(world.update(copy).is_err(), "one attempt runs at a time");
     assert!(world.update(ReseedUpdate::Copied { token: 1 }).is_err(), "a superseded attempt cannot finish");
+}
+
+#[test]
+fn a_reseed_erases_nothing_after_all_nodes_were_down_for_long() {
+    for flavor in FLAVORS {
+        let mut world = World::at(flavor, ReseedStage::Saving);
+        world.now_ms += 3_600_000;
+        let message = world.finish();
+        assert!(
+            message.contains("more than 30 minutes ago") && message.contains("keeps its data"),
+            "{message}"
+        );
+        assert!(world.reseed().attempts.is_empty());
+    }
+}
+
+#[test]
+fn a_stopped_mariadb_server_is_copied_again_only_if_its_last_copy_did_not_finish() {
+    for (stage, is_planned) in [(ReseedStage::Copying, true), (ReseedStage::Checking, false)] {
+        let mut world = World::at(Flavor::MariaDb, stage);
+        world.update(ReseedUpdate::Cancel).unwrap();
+        world.finish();
+        world.fixture.member(4).version = world.fixture.facts(2).version.text.clone();
+        world.fixture.readings.recipient = Err("refused".into());
+        assert_eq!(world.fixture.plan().is_ok(), is_planned, "{stage:?}");
+    }
 }
 
 #[test]
