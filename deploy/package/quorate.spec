@@ -96,6 +96,7 @@ fi
 /usr/lib/systemd/system/quorate-proxy.service
 /usr/share/bash-completion/completions/quorate
 /usr/share/fish/vendor_completions.d/quorate.fish
+/usr/share/quorate
 /usr/share/zsh/site-functions/_quorate
 %doc /usr/share/man/man1/quorate*.1.gz
 %doc /usr/share/doc/quorate
