@@ -22,6 +22,7 @@ use crate::{
     process,
     product::Build,
     report::{self, ReportArgs},
+    reseed,
     run_dir::RunDir,
     scenario::Scenario,
     selftest,
@@ -233,7 +234,9 @@ fn dispatch(verb: ChaosCommand) -> Result<u8> {
             run_interruptible(&run, demo.up(&run)).map(|()| 0)
         }
         ChaosCommand::Demo { stage, fetch_only: true, .. } => {
-            prepare(&[stage.flavor.unwrap_or(Flavor::Mysql)], false).map(|()| 0)
+            let flavor = stage.flavor.unwrap_or(Flavor::Mysql);
+            prepare(&[flavor], false)?;
+            reseed::install_tools(flavor).map(|_| 0)
         }
         ChaosCommand::Demo { stage: env_args, keep, .. } => {
             let (demo, run) = prepare_demo(&env_args)?;

@@ -10,15 +10,20 @@ use crate::{
     product::Product,
     proxy_app::{App, Proxy},
     record::{Outcome, Record},
+    reseed::{self, DatabaseHosts},
     run_dir::RunDir,
-    server::options::Tls,
-    test_env::{Setup, TestEnv},
+    server::{Server, options::Tls},
+    sql::APP,
+    test_env::{RECOVER_WITHIN, Setup, TestEnv},
     topology::TopologySpec,
     wait,
 };
 use anyhow::{Context, Result};
 use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+/// The name of the run, with which its directories begin.
+const NAME: &str = "demo";
 
 /// The parameters of `up` and `demo`.
 pub struct Demo {
@@ -37,16 +42,22 @@ impl Demo {
         run_dir: &'a RunDir,
         install: &'a install::Install,
         net: &'a Net,
+        database_hosts: Option<DatabaseHosts>,
     ) -> Result<TestEnv<'a>> {
-        let mut record = Record::begin("demo", self.flavor, self.nodes, 1, 1);
+        let mut record = Record::begin(NAME, self.flavor, self.nodes, 1, 1);
+        let mut shape = self.shape.clone();
+        if database_hosts.is_some() {
+            reseed::add_server_options(self.flavor, &mut shape);
+            shape.settings.loads_persisted = true;
+        }
         let setup = Setup {
             run_dir,
             install,
             net,
-            node_spec: NodeSpec { http: true, ..NodeSpec::plain(&self.product) },
-            shape: self.shape.clone(),
+            node_spec: NodeSpec { http: true, database_hosts, ..NodeSpec::plain(&self.product) },
+            shape,
             nodes: self.nodes,
-            name: "demo".into(),
+            name: NAME.into(),
             seed: u64::from(std::process::id()),
             pause_dir: None,
             evidence_level: EvidenceLevel::Light,
@@ -58,13 +69,14 @@ impl Demo {
     /// Starts everything, prints the commands to try, and waits to be interrupted.
     pub async fn up(&self, run_dir: &RunDir) -> Result<()> {
         let (install, net) = (install::ensure(self.flavor)?, Net::loopback());
-        let env = self.start_env(run_dir, &install, &net).await?;
+        let env = self.start_env(run_dir, &install, &net, None).await?;
         self.leave_running(&env).await
     }
 
-    /// Runs one failover from beginning to end and prints what happens.
+    /// Runs a switchover, a failover and a reseed, and prints what happens.
     pub async fn demo(&self, run_dir: &RunDir, keep: bool) -> Result<()> {
         let (install, net) = (install::ensure(self.flavor)?, Net::loopback());
+        let hosts = DatabaseHosts::create(run_dir, NAME, self.flavor)?;
         print_heading(&format!(
             "Starting {} Quorate nodes and a {} {} cluster: one primary, {} replicas.",
             self.nodes,
@@ -72,24 +84,54 @@ impl Demo {
             install.release,
             self.shape.replicas + self.shape.second_tier_replicas
         ));
-        let mut env = self.start_env(run_dir, &install, &net).await?;
-        let cluster = env.primary().address();
-        let proxy = Proxy::start(&env)?;
+        let mut env = self.start_env(run_dir, &install, &net, Some(hosts.clone())).await?;
+        hosts.prepare(&env).await?;
+        let proxy = Proxy::start_moving_sessions(&env, "proxy", &[APP]).await?;
         let app = App::start(&env, &proxy).await?;
         print_heading(
-            "The topology as Quorate sees it. Two clients write every 5 ms. One finds the\n   primary by trying each server; the other knows only the address of",
+            "The topology as Quorate sees it. An application writes through\n   `quorate proxy`, which moves its sessions to each new primary.",
         );
-        println!("   `quorate proxy --listen 127.0.0.1:{}={cluster}`.", proxy.port);
-        self.print(&env, &["topology", &cluster])?;
+        self.print(&env, &["topology", &env.primary().address()]).await?;
+        self.switch_over(&mut env, &proxy, &app).await?;
+        let old = env.primary();
+        self.fail_over(&mut env, &app).await?;
+        self.rebuild(&mut env, &hosts, &old).await?;
+        for violation in &env.record.violations {
+            println!("  VIOLATION: {violation}");
+        }
+        if keep {
+            return self.leave_running(&env).await;
+        }
+        print_heading("Done. All servers and nodes are stopped and removed.");
+        anyhow::ensure!(env.record.violations.is_empty(), "the demo ended with violations");
+        Ok(())
+    }
 
-        print_heading(&format!("Killing the primary {cluster} (kill -9).",));
+    async fn switch_over(&self, env: &mut TestEnv<'_>, proxy: &Proxy, app: &App) -> Result<()> {
+        let (cluster, next) = (env.primary().address(), env.topology.server(2));
+        print_heading(&format!("A planned switchover to {}, under load.", next.address()));
+        let since = Instant::now();
+        self.print(env, &["switchover", &cluster, "--to", &next.address()]).await?;
+        app.wait_writes(next.server_id(), since).await?;
+        env.primary = next.number;
+        print_heading(&format!("The application saw {}.", app.summary(since)));
+        println!("   The proxy moved {} sessions to the new primary.", proxy.session_counts().await?.moved);
+        let errors = app.errors().into_iter().filter(|(at, _)| *at >= since);
+        env.record
+            .violations
+            .extend(errors.map(|(_, error)| format!("the switchover caused an error: {error}")));
+        env.group.wait_settled(&next.address(), env.topology.servers.len()).await
+    }
+
+    async fn fail_over(&self, env: &mut TestEnv<'_>, app: &App) -> Result<()> {
+        let old = env.primary();
+        print_heading(&format!("Killing the primary {} (kill -9).", old.address()));
         let newest = env.group.events().await?.iter().filter_map(|e| e["index"].as_u64()).max().unwrap_or(0);
         let from = (newest + 1).to_string();
-        let follow =
-            self.command(&env, &["events", "--follow", "--from", &from]).stdin(Stdio::null()).spawn();
+        let follow = self.command(env, &["events", "--follow", "--from", &from]).stdin(Stdio::null()).spawn();
         let since = env.mark_fault();
-        env.primary().kill().await?;
-        env.await_recovery(&[1], since).await?;
+        old.kill().await?;
+        env.await_recovery(&[old.number], since).await?;
         env.read_event_times(&gather::events(&env.group).await.unwrap_or_default());
         if let Ok(mut follow) = follow {
             // Give the last event time to be printed.
@@ -110,42 +152,39 @@ impl Demo {
         println!("  all replicas repointed        {}", at(record.repointed_ms));
         let new_primary = env.primary().address();
         app.wait_writes(env.primary().server_id(), since).await?;
-        println!("The proxy now routes to {new_primary}. Its client saw {}.", app.summary(since));
-        self.wait_for_no_problems(&env).await;
-        self.print(&env, &["topology", &new_primary])?;
+        println!("The application saw {}.", app.summary(since));
+        self.wait_for_no_problems(env).await;
+        self.print(env, &["topology", &new_primary]).await?;
 
         print_heading("A cooldown now blocks further automatic failovers of this cluster.");
-        self.print(&env, &["clusters"])?;
+        self.print(env, &["clusters"]).await?;
         print_heading("Acknowledging the failover, which ends the cooldown.");
-        self.print(&env, &["ack", "--cluster", &new_primary, "--comment", "demo"])?;
+        self.print(env, &["ack", "--cluster", &new_primary, "--comment", "demo"]).await
+    }
 
+    async fn rebuild(&self, env: &mut TestEnv<'_>, hosts: &DatabaseHosts, old: &Server) -> Result<()> {
         print_heading("Restarting the old primary, with read_only=ON as the manual recommends.");
-        env.old_primary_returns(1, async |env| {
-            let old = env.topology.server(1);
+        env.old_primary_returns(old.number, async |env| {
             old.add_options(&["--read-only=ON"]);
-            old.launch(env.run_dir)?;
-            old.wait_until_responding().await.map(|()| None)
+            old.boot(env.run_dir).await.map(|()| None)
         })
         .await?;
-        if env.topology.server(1).replica_status().await.is_some_and(|s| s.source == new_primary) {
-            println!("  It has no write that the new primary lacks, and has rejoined as a replica.");
-        } else {
+        let (address, primary) = (old.address(), env.primary());
+        if env.is_quarantined(old).await {
             println!("  It is quarantined: it died with writes that no replica had received yet.");
-        }
-        self.wait_for_no_problems(&env).await;
-        self.print(&env, &["topology", &new_primary])?;
-        for violation in &env.record.violations {
-            println!("  VIOLATION: {violation}");
-        }
-        if keep {
-            return self.leave_running(&env).await;
-        }
-        print_heading("Done. All servers and nodes are stopped and removed.");
-        if env.record.violations.is_empty() {
-            Ok(())
+            print_heading("One command saves those writes, and rebuilds the server from a replica.");
         } else {
-            anyhow::bail!("the demo ended with violations")
+            println!("  It has no write that the new primary lacks, and has rejoined as a replica.");
+            print_heading(
+                "Otherwise one command would save such writes and rebuild the server.\n   Running it anyway.",
+            );
         }
+        self.wait_for_no_problems(env).await;
+        hosts.supervise(env.run_dir, old, self.print(env, &["reseed", &address, "--yes"])).await?;
+        env.topology.wait_follows(old, &primary, RECOVER_WITHIN).await?;
+        env.group.wait_settled(&primary.address(), env.topology.servers.len()).await?;
+        print_heading("The old primary is rebuilt and replicating.");
+        self.print(env, &["topology", &primary.address()]).await
     }
 
     /// Waits briefly until the group has probed every server again, so that the printed topology is current.
@@ -223,9 +262,11 @@ impl Demo {
         command
     }
 
-    fn print(&self, env: &TestEnv<'_>, args: &[&str]) -> Result<()> {
+    async fn print(&self, env: &TestEnv<'_>, args: &[&str]) -> Result<()> {
         println!("$ quorate {}", args.join(" "));
-        let status = self.command(env, args).stdin(Stdio::null()).status().context("run quorate")?;
+        let mut command = self.command(env, args);
+        let status = tokio::task::spawn_blocking(move || command.stdin(Stdio::null()).status());
+        let status = status.await?.context("run quorate")?;
         anyhow::ensure!(status.success(), "quorate {}: {status}", args.join(" "));
         Ok(())
     }

@@ -94,6 +94,11 @@ impl Group {
         Group::start(run, net, self.node_spec.clone(), count, &format!("{}-{name}", self.name)).await
     }
 
+    /// Returns the settings that the nodes share.
+    pub fn node_spec(&self) -> &NodeSpec {
+        &self.node_spec
+    }
+
     /// Returns the node with this id.
     pub fn node(&self, id: u64) -> Arc<Node> {
         self.nodes[id as usize - 1].clone()

@@ -75,6 +75,11 @@ pub fn program(bundle: &Bundle, name: &str) -> Result<PathBuf> {
     if let Some(found) = on_path(name) {
         return Ok(found);
     }
+    unpacked_program(bundle, name)
+}
+
+/// Returns the unpacked program of a bundle, which is installed now if necessary.
+pub fn unpacked_program(bundle: &Bundle, name: &str) -> Result<PathBuf> {
     if !bundle.is_current() {
         bundle.install().map_err(|e| {
             harness_failure(format!("{name} was not found and could not be installed: {e:#}"))
@@ -144,12 +149,14 @@ pub fn command(flavors: &[Flavor], write_lock: bool) -> Result<()> {
             Bundle::etcd(),
             Bundle::mariadb_10_5(),
             Bundle::jdbc(),
+            Bundle::mariadb_backup(),
         ];
         return lock::write(&all);
     }
     for flavor in flavors {
         let found = ensure(*flavor)?;
         println!("{flavor} {} ({})", found.release, relative(&found.program));
+        println!("{flavor} tools for reseeds ({})", relative(&crate::reseed::install_tools(*flavor)?));
     }
     let (tools, haproxy) = (Bundle::tools(), Bundle::haproxy());
     let (prometheus, etcd) = (Bundle::prometheus(), Bundle::etcd());

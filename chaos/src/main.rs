@@ -36,6 +36,7 @@ mod proxy_app;
 mod record;
 mod release;
 mod report;
+mod reseed;
 mod run_dir;
 mod runner;
 mod scenario;

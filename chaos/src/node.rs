@@ -6,6 +6,7 @@ use crate::{
     preload::{self, FaultControls},
     process::{Proc, ProcessSpec},
     product::Product,
+    reseed::DatabaseHosts,
     run_dir::RunDir,
     sql::{QUORATE, REPL},
 };
@@ -33,6 +34,8 @@ pub struct NodeSpec {
     pub rtt: Option<Duration>,
     /// Extra environment variables.
     pub env: Vec<(String, String)>,
+    /// The hosts that the copy command works on, if the run reseeds a server.
+    pub database_hosts: Option<DatabaseHosts>,
 }
 
 impl NodeSpec {
@@ -46,6 +49,7 @@ impl NodeSpec {
             http: false,
             rtt: None,
             env: Vec::new(),
+            database_hosts: None,
         }
     }
 }
@@ -170,6 +174,10 @@ impl Node {
             true => format!("http = \"{}\"\n", self.http_endpoint()),
             false => String::new(),
         };
+        let reseed = match self.spec.database_hosts.as_ref().map(DatabaseHosts::copy_command) {
+            Some(command) if !command.is_empty() => format!("\n[reseed]\ncommand = {command:?}\n"),
+            _ => String::new(),
+        };
         let Node { id, host: place, node_port, client_port, dir, .. } = self;
         let (ip, dir) = (place.ip, dir.display());
         let profile = if self.spec.rtt.is_some_and(|rtt| rtt >= WAN_FROM) { "wan" } else { "lan" };
@@ -179,7 +187,7 @@ impl Node {
              [listen]\nnode = \"{ip}:{node_port}\"\nclient = \"{ip}:{client_port}\"\n{http}\n\
              [tls]\n{tls}\n\
              [servers]\nuser = \"{servers}\"\npassword_file = \"{dir}/servers.password\"\n{servers_tls}\n\
-             [replication]\nuser = \"{replication}\"\npassword_file = \"{dir}/replication.password\"\n"
+             [replication]\nuser = \"{replication}\"\npassword_file = \"{dir}/replication.password\"\n{reseed}"
         ))
     }
 

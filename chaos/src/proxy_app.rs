@@ -62,6 +62,13 @@ impl Proxy {
         Self::start_with(env, "proxy", "")
     }
 
+    /// Starts a proxy that routes to the replicas, and waits until it is ready.
+    pub async fn start_for_readers(env: &TestEnv<'_>) -> Result<Proxy> {
+        let proxy = Self::start_with(env, "readers", ":replicas")?;
+        proxy.wait_ready().await?;
+        Ok(proxy)
+    }
+
     /// Starts a proxy that moves the sessions of these accounts, and waits until it is ready. It offers TLS if
     /// the servers have certificates from the run's CA.
     pub async fn start_moving_sessions(env: &TestEnv<'_>, name: &str, accounts: &[Account]) -> Result<Proxy> {

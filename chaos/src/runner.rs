@@ -11,6 +11,7 @@ use crate::{
     preload,
     product::{self, Build, Product},
     record::{Outcome, Record},
+    reseed::{self, DatabaseHosts},
     run_dir::RunDir,
     server::options::Tls,
     test_case::TestCase,
@@ -308,6 +309,11 @@ async fn execute(
     if test_case.spans_datacenters() {
         shape.clusters = options.clusters;
     }
+    let database_hosts =
+        test_case.needs_reseeds().then(|| DatabaseHosts::create(run_dir, name, plan.flavor)).transpose()?;
+    if database_hosts.is_some() {
+        reseed::add_server_options(plan.flavor, &mut shape);
+    }
     let setup = Setup {
         run_dir,
         install: &install,
@@ -320,6 +326,7 @@ async fn execute(
             http: test_case.needs_http(),
             rtt,
             env: variables,
+            database_hosts,
         },
         shape,
         nodes: options.nodes,

@@ -42,6 +42,7 @@ mod real_servers;
 mod repairs;
 mod replica_commands;
 mod replica_faults;
+mod reseeds;
 mod roles;
 mod sent_statements;
 mod server_configs;
@@ -110,6 +111,7 @@ const MODULES: &[&[Scenario]] = &[
     desired_state::ALL,
     maintenance::ALL,
     drills::ALL,
+    reseeds::ALL,
     server_upgrade::ALL,
 ];
 
@@ -160,6 +162,8 @@ pub struct Needs {
     pub server_upgrade: bool,
     /// Several clusters, and a network delay between datacenters.
     pub datacenters: bool,
+    /// The CLONE plugin on MySQL, and a copy command for MariaDB.
+    pub reseeds: bool,
 }
 
 impl Scenario {
@@ -178,6 +182,7 @@ impl Scenario {
                 maxscale: false,
                 server_upgrade: false,
                 datacenters: false,
+                reseeds: false,
             },
             guarantees: Guarantees { lossless: false, may_overlap: false },
             flavor: None,
@@ -224,6 +229,12 @@ impl Scenario {
     /// Enables fault injection into each node's clocks and fsync calls.
     pub const fn with_preload(mut self) -> Scenario {
         self.needs.preload = true;
+        self
+    }
+
+    /// Prepares the servers and the nodes for `quorate reseed`.
+    pub const fn with_reseeds(mut self) -> Scenario {
+        self.needs.reseeds = true;
         self
     }
 

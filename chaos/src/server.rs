@@ -21,7 +21,7 @@ use options::{Settings, Tls};
 use rustix::process::Signal;
 use std::ffi::OsString;
 use std::net::Ipv4Addr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -190,6 +190,11 @@ impl Server {
     pub fn root(&self, deadline: Duration) -> Db {
         Db::new(&Address::Socket(self.socket.clone()), ROOT, deadline, self.install().release)
             .with_init_statement(self.settings.init_statement)
+    }
+
+    /// Returns the path of the Unix socket.
+    pub fn socket(&self) -> &Path {
+        &self.socket
     }
 
     /// Returns the server's `server_id`.

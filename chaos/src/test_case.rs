@@ -99,6 +99,11 @@ impl TestCase {
         matches!(self, TestCase::Scenario(scenario) if scenario.needs.http)
     }
 
+    /// Returns whether the case reseeds a server.
+    pub fn needs_reseeds(self) -> bool {
+        matches!(self, TestCase::Scenario(scenario) if scenario.needs.reseeds)
+    }
+
     /// Returns whether the case needs an earlier release.
     pub fn needs_previous(self) -> bool {
         matches!(self, TestCase::Scenario(scenario) if scenario.needs.previous)

@@ -8,6 +8,7 @@
 //! - A rejoin task for a server. Any node may act, from the publication or failure that created the task
 //!   until the server has rejoined or becomes a candidate.
 //! - A topology operation, such as moving a replica, from its start to its end.
+//! - A reseed, on its recipient, from its start to its end.
 //! - The restart of a canary replica, by a single node.
 //! - The adoption of the cluster, for the reconciler's own statements (`grants/reconciler.rs`).
 //! - A step whose recorded outcome is *unknown*. Its statement may arrive late, after a partition or on a
@@ -26,6 +27,7 @@ use super::{
 use grants::{
     Grant, grants, is_housekeeping,
     reconciler::{is_persisting, is_probe_write},
+    reseeds::is_clone,
 };
 
 /// Tolerance for event times, which are whole milliseconds.
@@ -70,8 +72,10 @@ fn late_arrival_note(statement: &Statement, grants: &[Grant]) -> Option<String> 
 
 fn find_violation(statement: &Statement, grants: &[Grant]) -> Option<String> {
     let Statement { server, node, sql, .. } = statement;
-    // A probe write may hang, so it has a session of its own, which does not hold a node's session lock.
-    if (node.is_some() || is_probe_write(sql)) && grants.iter().any(|grant| grant.allows(statement)) {
+    // A probe write may hang and a CLONE takes long, so each has a session without a node's session lock.
+    if (node.is_some() || is_probe_write(sql) || is_clone(sql))
+        && grants.iter().any(|grant| grant.allows(statement))
+    {
         return None;
     }
     let Some(node) = node else {
@@ -294,6 +298,21 @@ mod tests {
         ] {
             assert_eq!(servers(sql, 5000.0), [false; 3], "{sql}");
         }
+    }
+
+    #[test]
+    fn a_reseed_may_change_only_its_recipient_and_only_while_it_runs() {
+        let clone = |server, at_ms| {
+            let sent =
+                Statement { node: None, ..statement(server, 1, at_ms, "CLONE INSTANCE FROM 'q'@'a':1") };
+            let reseed = |index, at_ms, text: &str| Event {
+                text: format!("reseed 7: {text}: ..."),
+                ..event(index, at_ms, "maintenance", Some(C), None)
+            };
+            let events = Some(vec![reseed(7, 2000.0, "started"), reseed(9, 3000.0, "cancelled")]);
+            violation_count(&Evidence { statements: Some(vec![sent]), events, ..Evidence::quiet() })
+        };
+        assert_eq!([clone(3, 2500.0), clone(2, 2500.0), clone(3, 1900.0), clone(3, 3100.0)], [0, 1, 1, 1]);
     }
 
     #[test]

@@ -14,7 +14,7 @@ const STAMP: &str = "/* rig ";
 pub const OWN_SESSION_COMMENT: &str = "/* Quorate's own */";
 
 /// Statements that change a server or its data.
-const CHANGING: [&str; 21] = [
+const CHANGING: [&str; 22] = [
     "SET GLOBAL",
     "SET PERSIST",
     "SET PERSIST_ONLY",
@@ -36,6 +36,7 @@ const CHANGING: [&str; 21] = [
     "FLUSH",
     "PURGE",
     "INSTALL",
+    "CLONE",
 ];
 
 /// Appends the send time to a query, so that neighboring lines of the general log can be dated.
@@ -142,7 +143,8 @@ impl GeneralLogParser {
         }
         // Cut the text off before any password.
         let sql = parts.iter().map(|part| self.annotate_kill(part.trim())).collect::<Vec<_>>().join("; ");
-        let sql = sql.split("PASSWORD").next().unwrap_or_default().to_owned();
+        let end = ["PASSWORD", "IDENTIFIED"].iter().filter_map(|word| sql.find(word)).min();
+        let sql = sql[..end.unwrap_or(sql.len())].to_owned();
         let statement = Statement {
             server: self.server,
             thread: entry.thread,

@@ -53,7 +53,7 @@ impl Bundle {
                 name: "mysql",
                 packages: &["mysql-server-core", "mysql-client-core"],
                 suites: &[("debian", "sid")],
-                programs: &["mysqld", "mysql"],
+                programs: &["mysqld", "mysql", "mysqlbinlog"],
                 argv0: REAL_PATH,
             },
             Flavor::Mariadb => Bundle {
@@ -63,6 +63,16 @@ impl Bundle {
                 programs: &["mariadbd", "mariadb"],
                 argv0: REAL_PATH,
             },
+        }
+    }
+
+    /// Returns the bundle with the programs that copy the default MariaDB and read its binlogs.
+    pub fn mariadb_backup() -> Bundle {
+        Bundle {
+            name: "mariadb-backup",
+            packages: &["mariadb-backup", "mariadb-client"],
+            programs: &["mariadb", "mariadb-backup", "mariadb-binlog", "mbstream"],
+            ..Bundle::of(Flavor::Mariadb)
         }
     }
 
@@ -164,7 +174,7 @@ impl Bundle {
         let Ok(mark) = std::fs::read_to_string(self.dir().join(".complete")) else { return false };
         // A bundle built from fallback versions also counts, until `cargo clean` or a change of the lock
         // file.
-        mark.ends_with(&self.fingerprint())
+        mark.ends_with(&self.fingerprint()) && self.programs.iter().all(|name| self.program(name).exists())
     }
 
     /// Resolves the current versions of the packages and their dependencies.
@@ -257,6 +267,7 @@ fn version_flag(program: &str) -> &'static str {
     match program {
         "ip" => "-V",
         "haproxy" => "-v",
+        "mbstream" => "--help",
         // Its `--version` and `--help` exit with code 1.
         "mariadb-upgrade" => "--print-defaults",
         _ => "--version",

@@ -123,7 +123,8 @@ async fn waits_for_acks(server: &Server) -> Option<bool> {
     semi_sync_status(server, ["source", "master"]).await
 }
 
-async fn acknowledges(server: &Server) -> Option<bool> {
+/// Returns whether the replica side of semi-sync is in effect, or `None` if the server does not respond.
+pub async fn acknowledges(server: &Server) -> Option<bool> {
     semi_sync_status(server, ["replica", "slave"]).await
 }
 

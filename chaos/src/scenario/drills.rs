@@ -9,6 +9,7 @@ use crate::{
     group::Group,
     pause,
     record::Outcome,
+    reseed::wait_for_feature_level,
     test_env::{RECOVER_WITHIN, TestEnv},
     topology::TopologySpec,
     wait,
@@ -44,8 +45,6 @@ pub const ALL: &[Scenario] = &[
 const TEMPORARY: usize = 2;
 const BELOW_TEMPORARY: usize = 4;
 const SIBLING: usize = 3;
-/// The feature level that drills need.
-const DRILL_LEVEL: u64 = 10;
 const EXIT_NOT_READY: i32 = 5;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -56,11 +55,7 @@ fn shape(shape: &mut TopologySpec) {
 
 /// Returns the address of the first primary, which names the cluster, and that of the temporary primary.
 async fn prepare(env: &mut TestEnv<'_>) -> Result<(String, String)> {
-    wait::every(POLL_INTERVAL, "the feature level of drills", RECOVER_WITHIN, async || {
-        (env.group.json(&["nodes", "status"]).await.ok()?["feature_level"].as_u64()? >= DRILL_LEVEL)
-            .then_some(())
-    })
-    .await?;
+    wait_for_feature_level(env).await?;
     turn_semi_sync_on(env).await?;
     Ok((env.primary().address(), env.topology.server(TEMPORARY).address()))
 }

@@ -2,6 +2,7 @@
 
 mod operations;
 pub mod reconciler;
+pub mod reseeds;
 
 use super::{Event, Evidence, ROUNDING_MS, Statement};
 use crate::gather::general_log::OWN_SESSION_COMMENT;
@@ -86,6 +87,7 @@ pub fn grants(
     grants.extend(rejoin_grants(evidence, recoveries, events));
     grants.extend(canary_grants(evidence, events));
     grants.extend(operations::operations(events));
+    grants.extend(reseeds::grants(evidence, events));
     grants.extend(ownership_grant(events));
     grants.extend(reconciler::grants(evidence, events));
     grants.extend(self_demotion_grant(events));
