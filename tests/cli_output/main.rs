@@ -14,6 +14,7 @@ mod link;
 mod policy_file;
 mod prints;
 mod released;
+mod reseed;
 mod status;
 mod tls;
 #[path = "../api_grpc/tls.rs"]

@@ -46,7 +46,9 @@ pub fn details(reseed: &pb::Reseed, with_history: bool, paint: Style) -> String 
     }
     let (status, took) = (status(reseed, paint), format_duration(reseed.took_ms));
     let mut text = format!("reseed {id} of {address} from {donor}: {status} after {took}\n");
-    text += &format!("  {}\n", current_activity(reseed));
+    let activity = current_activity(reseed);
+    // The last message repeats the status.
+    text += &format!("  {}\n", activity.strip_prefix(&format!("{}: ", reseed.status)).unwrap_or(&activity));
     if reseed.status == "running" && reseed.cancel_requested {
         text += "  a cancellation has been requested\n";
     }
@@ -60,10 +62,10 @@ pub fn details(reseed: &pb::Reseed, with_history: bool, paint: Style) -> String 
         text += &format!("  transactions that could not be saved: {}\n", reseed.unsaved);
     }
     if !reseed.saved.is_empty() {
-        text += &format!("the errant transactions ({}) are saved on:\n", reseed.errant);
+        text += &format!("errant transactions: {}\n", reseed.errant);
     }
     let mut text = wrap(&text);
-    reseed.saved.iter().for_each(|file| text += &format!("  node {}: {}\n", file.node, file.path));
+    reseed.saved.iter().for_each(|file| text += &format!("  saved on node {}: {}\n", file.node, file.path));
     if with_history {
         text += &format!("started at {} UTC by {}\n", format_utc(reseed.started_unix_ms), reseed.by);
         reseed.events.iter().for_each(|event| text += &event_line(event));
