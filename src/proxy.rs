@@ -3,7 +3,8 @@
 //! The proxy watches the nodes through the client API (`watch`) and caches what they last reported (`state`),
 //! so it keeps routing to the last known primary when all nodes are down. A connection is routed once
 //! (`connection`), and its bytes are then forwarded unchanged (`forward`). The proxy closes a connection only
-//! when its server is replaced, taken out of service or dead.
+//! when its server is replaced, taken out of service or dead. A listener with the option `move-sessions` follows
+//! the MySQL protocol instead (`protocol`), and continues its sessions on the next primary (`session`).
 
 mod accept;
 mod connection;
@@ -22,7 +23,10 @@ mod keepalive;
 mod listener;
 mod node;
 mod packet;
+#[doc(hidden)]
+pub mod protocol;
 mod route;
+mod session;
 mod snapshot;
 mod socket_activation;
 mod spec;

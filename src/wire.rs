@@ -4,6 +4,7 @@
 
 pub mod accept;
 pub mod certificates;
+pub(crate) mod client_tls;
 pub mod dial;
 pub mod http;
 pub mod metrics;

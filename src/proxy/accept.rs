@@ -1,6 +1,7 @@
 //! The listening sockets. On a reload, a socket that is still configured stays open and keeps its backlog.
 
 use std::{
+    collections::HashMap,
     fs, io,
     net::TcpListener,
     os::{
@@ -29,7 +30,12 @@ use super::{
     files::FilePermit,
     keepalive,
     listener::{Listener, SharedResources},
-    packet, socket_activation,
+    packet,
+    session::{
+        ids::Ids,
+        settings::{Sessions, Settings},
+    },
+    socket_activation,
     spec::{ListenAddress, ListenerSpec},
     state::ProxyState,
     workers::Workers,
@@ -51,10 +57,13 @@ pub struct ListenerSet {
     workers: Arc<Workers>,
     shared: Arc<SharedResources>,
     open: Vec<BoundListener>,
+    /// The ids of movable sessions by cluster. A `KILL` may arrive through another listener than its target.
+    ids: HashMap<String, Arc<Ids>>,
 }
 
 struct BoundListener {
     spec: ListenerSpec,
+    sessions: Option<Arc<Sessions>>,
     socket: Arc<Socket>,
     accept_task: JoinHandle<()>,
 }
@@ -67,11 +76,14 @@ impl Drop for BoundListener {
 
 impl ListenerSet {
     pub fn new(state: Arc<ProxyState>, workers: Workers, shared: Arc<SharedResources>) -> Self {
-        Self { state, workers: Arc::new(workers), shared, open: Vec::new() }
+        Self { state, workers: Arc::new(workers), shared, open: Vec::new(), ids: HashMap::new() }
     }
 
-    /// Starts the given listeners and closes all others. If any socket cannot be bound, nothing changes.
+    /// Starts the given listeners and closes all others. If any file cannot be read or any socket cannot
+    /// be bound, nothing changes.
     pub async fn configure(&mut self, specs: Vec<ListenerSpec>) -> anyhow::Result<()> {
+        let load = |spec: &ListenerSpec| spec.sessions.as_ref().map(Settings::load).transpose();
+        let settings = specs.iter().map(load).collect::<anyhow::Result<Vec<_>>>()?;
         let mut sockets = Vec::new();
         for spec in &specs {
             let old = self.open.iter().find(|bound| bound.spec.address == spec.address);
@@ -86,11 +98,17 @@ impl ListenerSet {
             });
         }
         let mut previous = std::mem::take(&mut self.open);
-        for (spec, socket) in specs.into_iter().zip(sockets) {
-            let unchanged = previous.iter().position(|bound| bound.spec == spec);
-            let bound = unchanged
-                .map(|index| previous.swap_remove(index))
-                .unwrap_or_else(|| self.start_listener(spec, socket));
+        for ((spec, socket), settings) in specs.into_iter().zip(sockets).zip(settings) {
+            let bound = match previous.iter().position(|bound| bound.spec == spec) {
+                Some(index) => {
+                    let unchanged = previous.swap_remove(index);
+                    if let Some((sessions, settings)) = unchanged.sessions.as_ref().zip(settings) {
+                        sessions.replace_settings(settings);
+                    }
+                    unchanged
+                }
+                None => self.start_listener(spec, socket, settings),
+            };
             self.open.push(bound);
         }
         for removed in
@@ -101,12 +119,20 @@ impl ListenerSet {
         Ok(())
     }
 
-    fn start_listener(&self, spec: ListenerSpec, socket: Arc<Socket>) -> BoundListener {
+    fn start_listener(
+        &mut self,
+        spec: ListenerSpec,
+        socket: Arc<Socket>,
+        settings: Option<Settings>,
+    ) -> BoundListener {
         tracing::info!(at = %spec.address, cluster = spec.cluster, to = %spec.target, "listening");
-        let listener = Arc::new(Listener::new(spec.clone(), self.shared.clone()));
+        let sessions = settings.map(|settings| {
+            Arc::new(Sessions::new(settings, self.ids.entry(spec.cluster.clone()).or_default().clone()))
+        });
+        let listener = Arc::new(Listener::new(spec.clone(), self.shared.clone(), sessions.clone()));
         self.state.register(&listener);
         let accept_task = tokio::spawn(accept(socket.clone(), listener, self.workers.clone()));
-        BoundListener { spec, socket, accept_task }
+        BoundListener { spec, sessions, socket, accept_task }
     }
 
     /// Closes all listeners and removes their Unix socket files.

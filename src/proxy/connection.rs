@@ -24,6 +24,7 @@ use super::{
     listener::{ConnectionGuard, Listener},
     packet,
     route::Route,
+    session,
     spec::Target,
 };
 use crate::model::address::Address;
@@ -32,8 +33,8 @@ use crate::model::address::Address;
 const HOLD_AFTER: Duration = Duration::from_millis(50);
 /// The initial delay before failed servers are retried. It doubles, because many clients may be waiting for
 /// one dead server.
-const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(1);
+pub const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+pub const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// How long to wait for a replica's greeting before trying another replica.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a connection to the candidate is kept ready. A server closes it after `connect_timeout`, which is
@@ -69,10 +70,11 @@ impl ClientStream for UnixStream {
 }
 
 /// A server connection that has been registered for a client.
-struct Routed {
-    server: TcpStream,
-    guard: ConnectionGuard,
-    registration: AbortRegistration,
+pub struct Routed {
+    pub address: Address,
+    pub server: TcpStream,
+    pub guard: ConnectionGuard,
+    pub registration: AbortRegistration,
 }
 
 /// The reason why a client was not routed.
@@ -86,11 +88,19 @@ enum RouteError {
 }
 
 /// Routes a client and forwards its traffic until the connection closes.
-pub async fn serve_client<C: ClientStream>(mut client: C, listener: Arc<Listener>, permit: FilePermit) {
+pub async fn serve_client<C: ClientStream + 'static>(
+    mut client: C,
+    listener: Arc<Listener>,
+    permit: FilePermit,
+) {
     let (mut last_error, permit) = (String::new(), Arc::new(permit));
     match route_client(&client, &listener, &permit, &mut last_error).await {
-        Ok(Routed { mut server, guard, registration }) => {
+        Ok(routed) => {
             listener.counts.routed.fetch_add(1, Relaxed);
+            if let Some(sessions) = listener.sessions.clone() {
+                return Box::pin(session::serve(client, routed, listener, sessions, permit)).await;
+            }
+            let Routed { mut server, guard, registration, .. } = routed;
             let forwarding = forward(&mut client, &mut server, &guard.traffic);
             if matches!(Abortable::new(forwarding, registration).await, Err(_) | Ok(Ok(End::Drained))) {
                 listener.counts.ended.fetch_add(1, Relaxed);
@@ -218,11 +228,11 @@ async fn find_server(
 
 /// Registers the connection, unless the route has changed since the server was chosen.
 fn register(listener: &Arc<Listener>, server: Address, stream: TcpStream) -> Option<Routed> {
-    let Some((guard, registration)) = listener.register(server) else {
+    let Some((guard, registration)) = listener.register(server.clone()) else {
         tokio::spawn(handshake::finish(stream));
         return None;
     };
-    Some(Routed { server: stream, guard, registration })
+    Some(Routed { address: server, server: stream, guard, registration })
 }
 
 /// Keeps a connection to the promotion candidate ready, and returns it once the candidate is the primary.
@@ -241,7 +251,7 @@ async fn stand_by(route: &mut watch::Receiver<Route>, candidate: &Address, dial:
 }
 
 /// Returns when the route no longer allows new connections to this server.
-async fn wait_until_unrouted(route: &mut watch::Receiver<Route>, server: &Address) {
+pub async fn wait_until_unrouted(route: &mut watch::Receiver<Route>, server: &Address) {
     if route.wait_for(|route| !route.routes_to(server)).await.is_err() {
         std::future::pending().await
     }

@@ -6,11 +6,17 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic::{Code, Status};
 
-use super::{facts::PrimaryEvent, forward::REQUEST_STARTS_WITHIN, node::Node, state::ProxyState};
+use super::{
+    facts::PrimaryEvent, forward::REQUEST_STARTS_WITHIN, node::Node, session::BOUNDARY_DEADLINE,
+    state::ProxyState,
+};
 use crate::proto::v1 as pb;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// How long movable sessions have for their examination after [`BOUNDARY_DEADLINE`]. The sum must stay well
+/// below the 500 ms that a node waits for the confirmation.
+const EXAMINATION_TIMEOUT: Duration = Duration::from_millis(70);
 /// How long clients keep waiting for a decided switchover after its hold has expired.
 const ABANDON_AFTER: Duration = Duration::from_secs(10);
 
@@ -51,11 +57,16 @@ async fn subscribe(node: &Node, state: &Arc<ProxyState>) -> Result<(), Status> {
     }
 }
 
-/// Confirms the hold once no request is in flight to the primary.
+/// Confirms the hold once no request is in flight to the primary, and movable sessions are at a boundary.
 async fn confirm(hold: pb::Hold, node: Node, state: Arc<ProxyState>) {
-    let deadline = Instant::now() + REQUEST_STARTS_WITHIN;
-    while !state.is_drained(&hold.cluster) && Instant::now() < deadline {
-        sleep_until(deadline.min(Instant::now() + DRAIN_POLL_INTERVAL)).await;
+    let start = Instant::now();
+    for (sessions_only, limit) in
+        [(false, REQUEST_STARTS_WITHIN), (true, BOUNDARY_DEADLINE + EXAMINATION_TIMEOUT)]
+    {
+        let deadline = start + limit;
+        while !state.is_drained(&hold.cluster, sessions_only) && Instant::now() < deadline {
+            sleep_until(deadline.min(Instant::now() + DRAIN_POLL_INTERVAL)).await;
+        }
     }
     if let Err(status) = node.confirm_hold(hold.ticket).await {
         tracing::warn!(node = node.name, "the hold could not be confirmed: {}", status.message());

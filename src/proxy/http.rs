@@ -11,6 +11,7 @@ use tokio::{net::TcpListener, task::JoinHandle};
 
 use super::{
     listener::Listener,
+    protocol::Reason,
     state::{NodeHealth, ProxyState},
 };
 use crate::{
@@ -61,6 +62,9 @@ struct Totals {
     sent: u64,
     waiting: usize,
     open: BTreeMap<String, usize>,
+    /// `None` if the listeners only forward bytes.
+    moved: Option<u64>,
+    unmoved: BTreeMap<&'static str, u64>,
 }
 
 impl Totals {
@@ -72,6 +76,12 @@ impl Totals {
         self.received += received;
         self.sent += sent;
         self.waiting += listener.waiting();
+        if let Some(sessions) = &listener.sessions {
+            *self.moved.get_or_insert(0) += sessions.moved.load(Relaxed);
+            for reason in Reason::ALL {
+                *self.unmoved.entry(reason.label()).or_default() += sessions.unmoved(reason);
+            }
+        }
         for (server, count) in listener.connections.servers() {
             *self.open.entry(server.to_string()).or_default() += count;
         }
@@ -99,6 +109,15 @@ fn scrape(state: &ProxyState) -> Scrape {
         counter("quorate_proxy_ended_connections_total", help, totals.ended);
         counter("quorate_proxy_received_bytes_total", "Bytes from clients.", totals.received);
         counter("quorate_proxy_sent_bytes_total", "Bytes to clients.", totals.sent);
+        if let Some(moved) = totals.moved {
+            let help = "Sessions that continued on a new connection.";
+            counter("quorate_proxy_moved_sessions_total", help, moved);
+        }
+        for (reason, count) in &totals.unmoved {
+            let help = "Sessions closed because they could not be moved whole, by reason.";
+            let labels = [labels[0], labels[1], ("reason", *reason)];
+            scrape.counter("quorate_proxy_unmoved_sessions_total", help, &labels, *count);
+        }
         let help = "Connections waiting for a server.";
         scrape.gauge("quorate_proxy_waiting_connections", help, &labels, totals.waiting as f64);
         for (server, count) in &totals.open {

@@ -17,6 +17,7 @@ use super::{
     files::FileBudget,
     health::FailingReplicas,
     route::Route,
+    session::settings::Sessions,
     spec::{ListenerSpec, Target},
 };
 use crate::model::address::Address;
@@ -73,19 +74,22 @@ pub struct Listener {
     /// Open connections.
     pub connections: ConnectionTable,
     pub counts: Counts,
+    /// `None` if the listener only forwards bytes.
+    pub sessions: Option<Arc<Sessions>>,
     route: watch::Sender<Route>,
     waiting: AtomicUsize,
 }
 
 impl Listener {
     /// Creates a listener with an empty route.
-    pub fn new(spec: ListenerSpec, shared: Arc<SharedResources>) -> Self {
+    pub fn new(spec: ListenerSpec, shared: Arc<SharedResources>, sessions: Option<Arc<Sessions>>) -> Self {
         let (connections, counts) = (ConnectionTable::default(), Counts::default());
         Self {
             spec,
             shared,
             connections,
             counts,
+            sessions,
             route: watch::Sender::default(),
             waiting: AtomicUsize::new(0),
         }

@@ -2,6 +2,7 @@
 //! file.
 
 use std::{
+    collections::BTreeMap,
     fmt,
     path::{Path, PathBuf},
     str::FromStr,
@@ -44,6 +45,54 @@ pub struct ListenerSpec {
     pub target: Target,
     /// Whether to send servers a PROXY protocol header with the client's address.
     pub proxy_protocol: bool,
+    /// The options of `move-sessions`. `None` means that bytes are forwarded unchanged.
+    pub sessions: Option<SessionSpec>,
+}
+
+/// The files of a listener that moves sessions.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SessionSpec {
+    pub passwords: PathBuf,
+    pub tls: Option<TlsSpec>,
+}
+
+/// The certificate that clients see, and how the certificates of servers are verified.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TlsSpec {
+    pub cert: PathBuf,
+    pub key: PathBuf,
+    pub server: ServerVerification,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ServerVerification {
+    None,
+    Ca { file: PathBuf, check_name: bool },
+}
+
+/// The options that belong to `move-sessions`.
+const SESSION_OPTIONS: [&str; 5] = ["passwords", "tls-cert", "tls-key", "server-ca", "server-verify"];
+
+impl SessionSpec {
+    fn from_options(options: &BTreeMap<&str, &str>) -> Result<Self, &'static str> {
+        let [passwords, cert, key, ca, verify] = SESSION_OPTIONS.map(|name| options.get(name).copied());
+        let passwords = passwords.ok_or("`move-sessions` requires passwords=FILE")?.into();
+        let (cert, key) = match (cert, key, ca.or(verify)) {
+            (None, None, None) => return Ok(Self { passwords, tls: None }),
+            (Some(cert), Some(key), _) => (cert.into(), key.into()),
+            _ => return Err("TLS requires both tls-cert=FILE and tls-key=FILE"),
+        };
+        let server = match (verify.unwrap_or("identity"), ca) {
+            ("none", None) => ServerVerification::None,
+            ("none", Some(_)) => return Err("`server-verify=none` would ignore `server-ca`"),
+            (mode @ ("identity" | "ca"), Some(file)) => {
+                ServerVerification::Ca { file: file.into(), check_name: mode == "identity" }
+            }
+            ("identity" | "ca", None) => return Err("TLS requires server-ca=FILE, or server-verify=none"),
+            _ => return Err("`server-verify` must be identity, ca or none"),
+        };
+        Ok(Self { passwords, tls: Some(TlsSpec { cert, key, server }) })
+    }
 }
 
 /// Returns the listeners from the command line and from the file. Fails if two have the same address.
@@ -89,9 +138,19 @@ impl FromStr for ListenerSpec {
             return Err(invalid("the cluster is missing"));
         }
         let (mut max_lag_s, mut datacenter, mut or_primary, mut proxy_protocol) = (None, None, false, false);
+        let (mut moves_sessions, mut session_options) = (false, BTreeMap::new());
         for option in items {
             match option.split_once('=').unwrap_or((option, "")) {
                 ("proxy-protocol", "") => proxy_protocol = true,
+                ("move-sessions", "") if replicas => {
+                    return Err(invalid("`move-sessions` is only for a primary"));
+                }
+                ("move-sessions", "") => moves_sessions = true,
+                (name, value) if SESSION_OPTIONS.contains(&name) => {
+                    if value.is_empty() || session_options.insert(name, value).is_some() {
+                        return Err(invalid(&format!("`{name}` needs exactly one value")));
+                    }
+                }
                 ("or-primary", "") if replicas => or_primary = true,
                 ("datacenter", name) if replicas && !name.is_empty() => datacenter = Some(name.to_owned()),
                 ("max-lag", lag) if replicas => {
@@ -107,11 +166,17 @@ impl FromStr for ListenerSpec {
                 _ => {
                     return Err(invalid(&format!(
                         "unknown option `{option}`; valid options are max-lag=TIME, datacenter=NAME, \
-                         or-primary and proxy-protocol"
+                         or-primary, proxy-protocol, move-sessions, passwords=FILE, tls-cert=FILE, \
+                         tls-key=FILE, server-ca=FILE and server-verify=MODE"
                     )));
                 }
             }
         }
+        let sessions = match (moves_sessions, session_options.keys().next()) {
+            (true, _) => Some(SessionSpec::from_options(&session_options).map_err(invalid)?),
+            (false, Some(name)) => return Err(invalid(&format!("`{name}` requires move-sessions"))),
+            (false, None) => None,
+        };
         let to = match replicas {
             true => Target::Replicas { max_lag_s, datacenter, or_primary },
             false => Target::Primary,
@@ -121,6 +186,7 @@ impl FromStr for ListenerSpec {
             cluster: cluster.to_owned(),
             target: to,
             proxy_protocol,
+            sessions,
         })
     }
 }
@@ -191,6 +257,11 @@ mod tests {
             ("127.0.0.1:1=orders,max-lag=5s", "requires :replicas"),
             ("127.0.0.1:1=orders:replicas,max-lag=5", "whole seconds"),
             ("127.0.0.1:1=orders,fast", "unknown option `fast`"),
+            ("127.0.0.1:1=orders,move-sessions", "requires passwords=FILE"),
+            ("127.0.0.1:1=orders,passwords=p", "requires move-sessions"),
+            ("127.0.0.1:1=orders:replicas,move-sessions", "only for a primary"),
+            ("127.0.0.1:1=orders,move-sessions,passwords=p,server-ca=c", "both tls-cert"),
+            ("127.0.0.1:1=orders,move-sessions,passwords=p,tls-cert=c,tls-key=k", "requires server-ca"),
         ] {
             let error = text.parse::<ListenerSpec>().unwrap_err().to_string();
             assert!(error.contains(why), "{text}: {error}");

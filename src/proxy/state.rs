@@ -120,8 +120,9 @@ impl ProxyState {
         all.into_iter().cloned().collect()
     }
 
-    /// Returns whether no request is in flight to the primary of the cluster with this id.
-    pub fn is_drained(&self, cluster: &str) -> bool {
+    /// Returns whether no request is in flight to the primary of the cluster with this id. With `sessions_only`,
+    /// listeners that only forward bytes are ignored.
+    pub fn is_drained(&self, cluster: &str, sessions_only: bool) -> bool {
         let inner = self.lock();
         let is_of_cluster =
             |name: &String| inner.clusters.get(name).is_some_and(|view| view.cluster == cluster);
@@ -129,6 +130,7 @@ impl ProxyState {
             inner.listeners.iter().filter(|listener| listener.spec.target == Target::Primary);
         primary_listeners
             .filter(|listener| is_of_cluster(&listener.spec.cluster))
+            .filter(|listener| !sessions_only || listener.sessions.is_some())
             .all(|listener| listener.connections.is_drained())
     }
 

@@ -19,6 +19,7 @@ const LABELS: &[(&str, &str)] = &[
     ("quorate_proxy_connections", "`listener`, `cluster`, `server`"),
     ("quorate_proxy_node_", "`node`"),
     ("quorate_proxy_primary_epoch", "`cluster`"),
+    ("quorate_proxy_unmoved_", "`listener`, `cluster`, `reason`"),
     ("quorate_proxy_", "`listener`, `cluster`"),
 ];
 

@@ -16,6 +16,7 @@ mod log;
 mod messages;
 mod mutate;
 mod mysql;
+mod proxy;
 mod servers;
 mod texts;
 #[path = "../state_properties/world.rs"]

@@ -12,7 +12,13 @@ use std::time::{Duration, Instant};
 /// can be refused or rolled back for a transient reason, such as a slow statement on a busy machine or a
 /// slightly lagging replica.
 pub async fn switch_to(env: &mut TestEnv<'_>, number: usize) -> Result<()> {
+    switch_with_flags(env, number, &[]).await
+}
+
+/// Runs [`switch_to`] with further flags for `quorate switchover`.
+pub async fn switch_with_flags(env: &mut TestEnv<'_>, number: usize, flags: &[&str]) -> Result<()> {
     let (from, to) = (env.primary().address(), env.topology.server(number).address());
+    let args = [&["switchover", &from, "--to", &to], flags].concat();
     let mut since = Instant::now();
     let mut last = String::new();
     let accepted = wait::every(
@@ -21,7 +27,7 @@ pub async fn switch_to(env: &mut TestEnv<'_>, number: usize) -> Result<()> {
         RECOVER_WITHIN,
         async || {
             since = Instant::now();
-            let (code, output) = env.group.run_json(&["switchover", &from, "--to", &to]).await.ok()?;
+            let (code, output) = env.group.run_json(&args).await.ok()?;
             last = output;
             (code == 0).then_some(())
         },

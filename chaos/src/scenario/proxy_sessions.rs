@@ -277,7 +277,8 @@ async fn check_subjects(
 }
 
 async fn switch_to(env: &mut TestEnv<'_>, number: usize) -> Result<()> {
-    planned::switch_to(env, number).await?;
+    // Without the flag, the sessions' open transactions and locks make Quorate refuse the switchover.
+    planned::switch_with_flags(env, number, &["--kill-writers"]).await?;
     ensure!(env.record.outcome == Outcome::Recovered, "{}", env.record.reason);
     Ok(())
 }

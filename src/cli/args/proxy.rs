@@ -17,7 +17,14 @@ A listener is written ADDRESS=CLUSTER[:replicas][,OPTION...]
                    the policy's limit)
   datacenter=NAME  prefer usable replicas in this datacenter
   or-primary       fall back to the primary if no replica is usable
-  proxy-protocol   send the client's address to the server (PROXY protocol)";
+  proxy-protocol   send the client's address to the server (PROXY protocol)
+  move-sessions    keep sessions open when the primary changes, by moving
+                   them between transactions; takes these options:
+    passwords=FILE      USER:PASSWORD lines for the accounts that may move
+    tls-cert=FILE       certificate that clients see
+    tls-key=FILE        private key of that certificate
+    server-ca=FILE      CA of the servers' certificates
+    server-verify=MODE  identity (default), ca or none";
 
 /// Arguments of `quorate proxy`.
 #[derive(Debug, Clone, Args)]

@@ -168,6 +168,11 @@ pub const PROMISED: &[Case] = &[
     continues("role", &[Sql("SET ROLE reader")], RESTRICTED),
     continues("default role", &[], RESTRICTED).with_account(ANALYST),
     continues("default role given up", &[Sql("SET ROLE NONE")], RESTRICTED).with_account(ANALYST),
+    continues(
+        "one inserted row",
+        &[Sql("INSERT INTO notes (note) VALUES ('only')")],
+        "SELECT ROW_COUNT(), note FROM notes WHERE id = LAST_INSERT_ID()",
+    ),
     continues("last insert id", &[Sql("INSERT INTO notes (note) VALUES ('first'), ('second')")], LAST_NOTE)
         .unknown_in_failover(),
     continues(

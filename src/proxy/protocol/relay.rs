@@ -1,0 +1,443 @@
+//! Passes a client's commands to the server one at a time, and the responses back.
+//!
+//! A command that a client sends early waits until the response to the previous one is complete, so the
+//! session's state is exact between any two commands.
+
+use std::sync::Arc;
+
+use bytes::{Buf as _, BytesMut};
+use mysql_common::constants::StatusFlags;
+
+use super::{
+    HEADER, PAYLOAD_MAX, Reason, command,
+    effects::{Analyzer, Effects, Kill, Results},
+    handshake::Login,
+    header, put_error, put_header, put_packet,
+    response::{Response, Shape, Summary},
+    state::SessionState,
+    statements::{Statements, TEXT_MAX},
+};
+
+/// How much of a command is read before any of it is passed on. It covers the types of 65,535 parameters.
+pub const HEAD_MAX: usize = 256 << 10;
+const ER_NO_SUCH_THREAD: u16 = 1094;
+
+/// The buffers of one side of the relay.
+#[derive(Debug, Default)]
+pub struct Buffers {
+    /// Bytes that were received and not handled yet.
+    pub inbox: BytesMut,
+    /// Bytes to send.
+    pub outbox: Vec<u8>,
+}
+
+/// The circumstances under which the next command may begin.
+pub struct Admission<'a> {
+    /// Only a question about the previous statement may begin.
+    pub follow_ups_only: bool,
+    /// The proxy may delay the command to take a snapshot.
+    pub allows_snapshot: bool,
+    /// Returns the server's id for the connection id in a `KILL`, or why the `KILL` is refused. The argument is
+    /// `None` for a computed id, and the result is then ignored unless it is an error.
+    pub translate_kill: &'a dyn Fn(Option<u64>) -> Result<u64, String>,
+}
+
+/// The outcome of an attempt to begin the next command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Step {
+    /// More input is needed.
+    Incomplete,
+    /// The command has begun, or the proxy has answered it.
+    Begun,
+    /// The command is not a follow-up, and stays in the inbox like those of the next three.
+    Held,
+    NeedsSnapshot,
+    ChangeUser,
+    /// The proxy cannot follow the command, such as a request for the binlog.
+    Opaque,
+    Quit,
+    Close(Reason),
+}
+
+/// What must be recorded when a command's response is complete.
+#[derive(Debug)]
+enum Kind {
+    Statement,
+    Prepare { id: u32, text: Option<Vec<u8>> },
+    Execute { id: u32, switches_schema: bool },
+    Fetch(u32),
+    ResetStatement(u32),
+    SetMultiStatements(bool),
+    ResetConnection,
+    Other,
+}
+
+/// The part of a command, or of the file of `LOAD DATA LOCAL`, that the client has yet to send.
+#[derive(Debug, Default)]
+struct Upload {
+    /// The bytes that are left of the current packet.
+    remaining: usize,
+    /// The next packet continues the current one.
+    is_continued: bool,
+    /// Packets follow up to an empty one.
+    is_file: bool,
+}
+
+impl Upload {
+    fn is_complete(&self) -> bool {
+        self.remaining == 0 && !self.is_continued && !self.is_file
+    }
+}
+
+/// The SQL text of a command.
+#[derive(Debug)]
+enum Text {
+    None,
+    Partial(Box<Analyzer>),
+    Analyzed(Arc<Effects>),
+}
+
+impl Text {
+    fn effects(&self) -> Option<&Effects> {
+        match self {
+            Self::None => None,
+            Self::Partial(analyzer) => Some(analyzer.effects()),
+            Self::Analyzed(effects) => Some(effects),
+        }
+    }
+}
+
+/// A command and its response.
+#[derive(Debug)]
+struct Exchange {
+    kind: Kind,
+    text: Text,
+    upload: Upload,
+    response: Response,
+}
+
+/// The protocol state of a session after its login.
+#[derive(Debug)]
+pub struct Relay {
+    pub login: Login,
+    pub state: SessionState,
+    pub statements: Statements,
+    /// The server's state tracker is off, as it is after a login or a reset.
+    pub needs_tracker: bool,
+    /// The client has asked for `CONNECTION_ID()`.
+    pub has_read_connection_id: bool,
+    /// The number of commands that have begun.
+    pub commands: u64,
+    exchange: Option<Exchange>,
+}
+
+impl Relay {
+    /// Creates the relay for a login that ended with this status.
+    pub fn new(login: Login, status: StatusFlags) -> Self {
+        Self {
+            login,
+            state: SessionState::new(status),
+            statements: Statements::default(),
+            needs_tracker: true,
+            has_read_connection_id: false,
+            commands: 0,
+            exchange: None,
+        }
+    }
+
+    pub fn is_busy(&self) -> bool {
+        self.exchange.is_some()
+    }
+
+    /// Returns whether the server has the whole command and has sent nothing yet.
+    pub fn is_executing(&self) -> bool {
+        self.exchange
+            .as_ref()
+            .is_some_and(|exchange| exchange.upload.is_complete() && !exchange.response.has_begun())
+    }
+
+    /// Returns whether the client has yet to send a part of the current command.
+    pub fn is_uploading(&self) -> bool {
+        self.exchange.as_ref().is_some_and(|exchange| !exchange.upload.is_complete())
+    }
+
+    /// Returns what keeps the session from being at a boundary at which it could move.
+    pub fn open_work(&self) -> Option<Reason> {
+        let running = self.is_busy().then_some(Reason::RunningStatement);
+        self.state
+            .open_work()
+            .or(running)
+            .or_else(|| self.statements.has_unfinished().then_some(Reason::Cursor))
+    }
+
+    /// Records that the server has reset the session.
+    pub fn on_reset(&mut self, status: Option<StatusFlags>, is_new_login: bool) {
+        self.state.on_reset(status, is_new_login);
+        self.statements.clear();
+        self.needs_tracker = true;
+    }
+
+    /// Begins the command at the start of the client's inbox. The relay must not be busy.
+    pub fn begin(&mut self, client: &mut Buffers, server: &mut Buffers, admission: &Admission<'_>) -> Step {
+        let Some((length, sequence)) = header(&client.inbox) else { return Step::Incomplete };
+        let Some(head) = client.inbox.get(HEADER..HEADER + length.min(HEAD_MAX)) else {
+            return Step::Incomplete;
+        };
+        let (Some(&code), 0) = (head.first(), sequence) else { return Step::Opaque };
+        let number = head.get(1..).and_then(<[u8]>::first_chunk).map(|bytes| u32::from_le_bytes(*bytes));
+        let id = self.statements.resolve(number.unwrap_or(0));
+        let text = self.read_text(code, &head[1..], head.len() == length, id);
+        if let Some(step) = self.admit(code, text.effects(), admission) {
+            return step;
+        }
+        let Some((kind, shape)) = self.classify(code, head, id) else { return Step::Opaque };
+        let kill = match code {
+            command::QUERY if head.len() == length => text.effects().and_then(|effects| effects.kill),
+            command::EXECUTE => text.effects().and_then(|effects| effects.kill).map(|_| Kill::Computed),
+            command::PROCESS_KILL => number.map(|id| Kill::Id { id: id.into(), query: false, soft: false }),
+            _ => None,
+        };
+        let used = HEADER + head.len();
+        match kill.map(|kill| translate(kill, admission)).transpose() {
+            Ok(Some(Some(kill))) if head.len() == length => put_packet(&mut server.outbox, 0, &[&kill]),
+            Ok(_) => {
+                if let Err(reason) = self.put_head(head, length, id, &mut server.outbox) {
+                    return Step::Close(reason);
+                }
+            }
+            Err(_) if head.len() < length => return Step::Close(Reason::Protocol),
+            Err(refusal) => {
+                put_error(&mut client.outbox, 1, ER_NO_SUCH_THREAD, &refusal);
+                client.inbox.advance(used);
+                return Step::Begun;
+            }
+        }
+        let upload =
+            Upload { remaining: length - head.len(), is_continued: length == PAYLOAD_MAX, is_file: false };
+        self.exchange =
+            Some(Exchange { kind, text, upload, response: Response::new(shape, self.login.format) });
+        self.commands += 1;
+        client.inbox.advance(used);
+        Step::Begun
+    }
+
+    fn read_text(&mut self, code: u8, body: &[u8], is_whole: bool, id: u32) -> Text {
+        match code {
+            command::QUERY | command::PREPARE => {
+                let mut analyzer = Analyzer::new(self.state.backslash_escapes());
+                analyzer.feed(body);
+                match is_whole {
+                    true => Text::Analyzed(Arc::new(analyzer.finish())),
+                    false => Text::Partial(Box::new(analyzer)),
+                }
+            }
+            command::EXECUTE => self
+                .statements
+                .get(id)
+                .map_or(Text::None, |statement| Text::Analyzed(statement.effects.clone())),
+            command::INIT_DB => Text::Analyzed(Arc::new(Effects::of_schema_change())),
+            _ => Text::None,
+        }
+    }
+
+    /// Returns the reason why the command cannot begin now.
+    fn admit(&self, code: u8, effects: Option<&Effects>, admission: &Admission<'_>) -> Option<Step> {
+        let is_follow_up = effects.is_some_and(|effects| effects.reads.intersects(Results::DIAGNOSTICS));
+        let effects = match code {
+            command::QUIT => return Some(Step::Quit),
+            // A driver may close a statement before it asks for the warnings.
+            command::CLOSE_STATEMENT => return None,
+            _ if admission.follow_ups_only && !is_follow_up => return Some(Step::Held),
+            command::CHANGE_USER => return Some(Step::ChangeUser),
+            command::PREPARE => return None,
+            _ => effects?,
+        };
+        let state = &self.state;
+        let ends_context =
+            effects.changes_context && self.statements.needs_context() && state.obstacle().is_none();
+        if ends_context && !is_follow_up || admission.allows_snapshot && state.wants_snapshot_before(effects)
+        {
+            return Some(Step::NeedsSnapshot);
+        }
+        state.reads_lost_result(effects).then_some(Step::Close(Reason::PreviousResult))
+    }
+
+    fn classify(&mut self, code: u8, head: &[u8], id: u32) -> Option<(Kind, Shape)> {
+        Some(match code {
+            command::QUERY | command::INIT_DB => (Kind::Statement, Shape::Results),
+            command::PREPARE => {
+                let id = self.statements.next_id();
+                (Kind::Prepare { id, text: Some(head[1..].to_vec()) }, Shape::Prepared(id))
+            }
+            command::EXECUTE => {
+                let current = self.state.snapshot();
+                let switches_schema =
+                    self.statements.get(id).is_some_and(|known| known.may_switch_schema(current));
+                (Kind::Execute { id, switches_schema }, Shape::Results)
+            }
+            command::FETCH => (Kind::Fetch(id), Shape::Rows),
+            command::RESET_STATEMENT => (Kind::ResetStatement(id), Shape::Results),
+            command::SEND_LONG_DATA | command::CLOSE_STATEMENT if head.len() > 4 => {
+                (Kind::Other, Shape::Nothing)
+            }
+            command::SET_OPTION => (Kind::SetMultiStatements(head.get(1) == Some(&0)), Shape::Results),
+            command::RESET_CONNECTION => (Kind::ResetConnection, Shape::Results),
+            command::PING | command::PROCESS_KILL | command::PROCESS_INFO | command::DEBUG => {
+                (Kind::Other, Shape::Results)
+            }
+            // The flag `REFRESH_READ_LOCK` does not fit into this command's one byte.
+            command::REFRESH => (Kind::Other, Shape::Results),
+            command::FIELD_LIST => (Kind::Other, Shape::Rows),
+            command::STATISTICS => (Kind::Other, Shape::Text),
+            _ => return None,
+        })
+    }
+
+    /// Appends the start of a command, with the server's statement id and the parameter types that it lacks.
+    fn put_head(&mut self, head: &[u8], length: usize, id: u32, out: &mut Vec<u8>) -> Result<(), Reason> {
+        use command::{CLOSE_STATEMENT, EXECUTE, FETCH, RESET_STATEMENT, SEND_LONG_DATA};
+        let code = head[0];
+        let start = out.len() + HEADER;
+        put_header(out, length, 0);
+        out.extend_from_slice(head);
+        if !matches!(code, EXECUTE | FETCH | RESET_STATEMENT | SEND_LONG_DATA | CLOSE_STATEMENT)
+            || head.len() < 5
+        {
+            return Ok(());
+        }
+        // No statement has the id 0, so the server gives its usual error for an unknown one.
+        let statement = self.statements.get(id);
+        let server_id = statement.as_ref().map_or(0, |statement| statement.server_id);
+        out[start + 1..start + 5].copy_from_slice(&server_id.to_le_bytes());
+        match (code, statement) {
+            (CLOSE_STATEMENT, _) => self.statements.remove(id),
+            (SEND_LONG_DATA, Some(statement)) => statement.is_unfinished = true,
+            (EXECUTE, Some(statement)) => {
+                let Some((flag_at, types)) = statement.missing_types(head) else { return Ok(()) };
+                // Growing a command of several packets would shift all of them.
+                if length + types.len() >= PAYLOAD_MAX {
+                    out.truncate(start - HEADER);
+                    return Err(Reason::PreparedStatements);
+                }
+                out[start - HEADER..start - 1].copy_from_slice(&(length + types.len()).to_le_bytes()[..3]);
+                out.splice(start + flag_at..=start + flag_at, [1].iter().chain(types).copied());
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Passes on what has arrived of the current command and its response.
+    pub fn advance(&mut self, client: &mut Buffers, server: &mut Buffers) -> Result<(), Reason> {
+        let Some(exchange) = &mut self.exchange else { return Ok(()) };
+        let used = exchange.response.scan(&server.inbox, &mut client.outbox).map_err(|_| Reason::Protocol)?;
+        server.inbox.advance(used);
+        exchange.upload.is_file |= exchange.response.take_file_request();
+        if !exchange.upload.is_complete() {
+            let used = exchange.scan_upload(&client.inbox);
+            // The server runs nothing before it has the last byte, so it is not too late to refuse.
+            let is_query = matches!(exchange.kind, Kind::Statement) && !exchange.response.has_begun();
+            match exchange.text.effects().filter(|_| is_query) {
+                Some(effects) if self.state.reads_lost_result(effects) => return Err(Reason::PreviousResult),
+                // The start of the command has been passed on, so the id can no longer be translated.
+                Some(effects) if effects.kill.is_some() => return Err(Reason::Protocol),
+                _ => {}
+            }
+            server.outbox.extend_from_slice(&client.inbox[..used]);
+            client.inbox.advance(used);
+        }
+        if let Some(done) =
+            self.exchange.take_if(|done| done.upload.is_complete() && done.response.is_complete())
+        {
+            self.record(done.kind, done.text, &done.response.summary);
+        }
+        Ok(())
+    }
+
+    fn record(&mut self, kind: Kind, text: Text, summary: &Summary) {
+        let has_failed = summary.error.is_some();
+        let has_status = |flag| summary.status.is_some_and(|status| status.contains(flag));
+        let has_open_cursor = has_status(StatusFlags::SERVER_STATUS_CURSOR_EXISTS)
+            && !has_status(StatusFlags::SERVER_STATUS_LAST_ROW_SENT);
+        if let Kind::Execute { id, .. } | Kind::Fetch(id) | Kind::ResetStatement(id) = kind
+            && let Some(statement) = self.statements.get(id)
+        {
+            // After an error, only a reset of the statement is sure to discard a cursor or long data.
+            statement.is_unfinished = has_open_cursor || has_failed && statement.is_unfinished;
+            if has_failed {
+                statement.on_failure();
+            }
+        }
+        match (kind, text) {
+            (Kind::Statement, Text::Analyzed(effects)) => self.record_statement(&effects, summary, false),
+            (Kind::Execute { switches_schema, .. }, Text::Analyzed(effects)) => {
+                self.record_statement(&effects, summary, switches_schema);
+            }
+            (Kind::Prepare { id, text }, Text::Analyzed(effects)) => {
+                self.state.on_command(summary);
+                if let Some(prepared) = summary.prepared.filter(|_| !has_failed) {
+                    self.statements.insert(id, prepared, text, effects, self.state.snapshot().cloned());
+                }
+            }
+            (Kind::ResetConnection, _) if !has_failed => self.on_reset(summary.status, false),
+            (Kind::SetMultiStatements(enabled), _) if !has_failed => {
+                self.state.on_command(summary);
+                self.login.set_multi_statements(enabled);
+            }
+            _ => self.state.on_command(summary),
+        }
+    }
+
+    fn record_statement(&mut self, effects: &Effects, summary: &Summary, switches_schema: bool) {
+        if effects.changes_context && self.statements.needs_context() {
+            self.state.obstruct(Reason::PreparedStatements);
+        }
+        self.has_read_connection_id |= effects.reads_connection_id;
+        self.state.on_statement(effects, summary, switches_schema);
+    }
+}
+
+/// Returns the `KILL` to send in place of the client's, `None` to send the client's, or a refusal.
+fn translate(kill: Kill, admission: &Admission<'_>) -> Result<Option<Vec<u8>>, String> {
+    let Kill::Id { id, query, soft } = kill else { return (admission.translate_kill)(None).map(|_| None) };
+    let server_id = (admission.translate_kill)(Some(id))?;
+    let (soft, query) = (if soft { " SOFT" } else { "" }, if query { " QUERY" } else { "" });
+    let text = format!("KILL{soft}{query} {server_id}");
+    Ok((server_id != id).then(|| [&[command::QUERY], text.as_bytes()].concat()))
+}
+
+impl Exchange {
+    /// Follows the client's packets, and returns how much of `input` belongs to this exchange.
+    fn scan_upload(&mut self, input: &[u8]) -> usize {
+        let mut at = 0;
+        loop {
+            let piece = &input[at..][..self.upload.remaining.min(input.len() - at)];
+            at += piece.len();
+            self.upload.remaining -= piece.len();
+            self.read_more_text(piece);
+            let next = header(&input[at..]).filter(|_| !self.upload.is_complete());
+            let Some((length, _)) = next else { return at };
+            at += HEADER;
+            self.upload.is_file &= length > 0 || self.upload.is_continued;
+            (self.upload.remaining, self.upload.is_continued) = (length, length == PAYLOAD_MAX);
+        }
+    }
+
+    fn read_more_text(&mut self, piece: &[u8]) {
+        let Text::Partial(analyzer) = &mut self.text else { return };
+        analyzer.feed(piece);
+        if let Kind::Prepare { text, .. } = &mut self.kind {
+            text.take_if(|text| text.len() + piece.len() > TEXT_MAX);
+            text.iter_mut().for_each(|text| text.extend_from_slice(piece));
+        }
+        if self.upload.remaining == 0
+            && !self.upload.is_continued
+            && let Text::Partial(analyzer) = std::mem::replace(&mut self.text, Text::None)
+        {
+            self.text = Text::Analyzed(Arc::new(analyzer.finish()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,294 @@
+//! A session's settings, and the commands that read them from one server and recreate them on another.
+
+use std::fmt::Write as _;
+
+use mysql_common::io::ParseBuf;
+
+use super::command;
+
+/// The largest `FOUND_ROWS()` that is recreated, by selecting that many rows.
+pub const FOUND_ROWS_MAX: u64 = 1_000;
+/// Makes the server report every change of the session's state that it tracks.
+pub const ENABLE_TRACKER: &str = "SET SESSION session_track_state_change=ON";
+/// Counts the session's named locks. No account-level query counts them without releasing them.
+pub const RELEASE_LOCKS: &str = "SELECT CAST(CONVERT(RELEASE_ALL_LOCKS() USING utf8mb4) AS BINARY) LIMIT 1";
+/// Makes `ROW_COUNT()` 1 without changing data. A user variable that is `NULL` is the same as none.
+pub const AFFECT_ONE_ROW: &str = "SELECT NULL INTO @quorate_proxy FROM DUAL LIMIT 1";
+/// The variables under which a statement is prepared.
+const CONTEXT: [&str; 3] = ["character_set_client", "collation_connection", "sql_mode"];
+
+/// A command that the proxy sends for itself.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Request {
+    pub code: u8,
+    pub body: Vec<u8>,
+}
+
+impl Request {
+    pub fn query(text: impl Into<Vec<u8>>) -> Self {
+        Self { code: command::QUERY, body: text.into() }
+    }
+
+    pub fn ping() -> Self {
+        Self { code: command::PING, body: Vec::new() }
+    }
+}
+
+/// The differences between servers that matter for a session's settings.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Dialect {
+    pub is_mariadb: bool,
+    version: (u16, u16),
+}
+
+impl Dialect {
+    pub fn of_version(text: &str) -> Self {
+        let mut numbers = text.trim_start_matches("5.5.5-").split('.').map(|part| part.parse().unwrap_or(0));
+        let version = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
+        Self { is_mariadb: text.to_ascii_lowercase().contains("mariadb"), version }
+    }
+
+    /// Returns the query that counts the session's user variables. MySQL denies it to most accounts.
+    pub fn count_user_variables(self) -> Request {
+        Request::query(match self.is_mariadb {
+            true => format!(
+                "SELECT {} FROM information_schema.USER_VARIABLES LIMIT 1",
+                as_bytes("COUNT(VARIABLE_VALUE)")
+            ),
+            false => format!(
+                "SELECT {} FROM performance_schema.user_variables_by_thread \
+                 WHERE THREAD_ID = PS_CURRENT_THREAD_ID() LIMIT 1",
+                as_bytes("IF(PS_CURRENT_THREAD_ID() > 0, COUNT(VARIABLE_VALUE), NULL)")
+            ),
+        })
+    }
+}
+
+/// Wraps an expression so that its value arrives in UTF-8, whatever the session's character sets are.
+fn as_bytes(expression: &str) -> String {
+    format!("CAST(CONVERT({expression} USING utf8mb4) AS BINARY)")
+}
+
+/// Returns the values of a row in the text protocol.
+pub fn parse_row(payload: &[u8]) -> Option<Vec<Option<String>>> {
+    let (mut rest, mut values) = (ParseBuf(payload), Vec::new());
+    while let Some(first) = rest.0.first() {
+        values.push(match first {
+            0xfb => rest.checked_eat_u8().and(None),
+            _ => Some(String::from_utf8(rest.checked_eat_lenenc_str()?.to_vec()).ok()?),
+        });
+    }
+    Some(values)
+}
+
+/// The query that reads a snapshot.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Question {
+    dialect: Dialect,
+    variables: Vec<String>,
+}
+
+impl Question {
+    /// Asks for the variables that the client has set, and for those that drivers rely on without setting them.
+    pub fn new(dialect: Dialect, set_by_client: &[String]) -> Self {
+        let transaction = match dialect.is_mariadb && dialect.version < (11, 1) {
+            true => ["tx_isolation", "tx_read_only"],
+            false => ["transaction_isolation", "transaction_read_only"],
+        };
+        let always = CONTEXT.into_iter().chain(["character_set_results", "time_zone"]).chain(transaction);
+        Self { dialect, variables: always.map(str::to_owned).chain(set_by_client.iter().cloned()).collect() }
+    }
+
+    fn has_roles(&self) -> bool {
+        self.dialect.version >= (8, 0)
+    }
+
+    pub fn request(&self) -> Request {
+        let role = if self.has_roles() { "CURRENT_ROLE()" } else { "NULL" };
+        let functions =
+            ["FOUND_ROWS()", "LAST_INSERT_ID()", "CURRENT_USER()", role, "DATABASE()"].map(as_bytes);
+        let variables = self.variables.iter().map(|name| as_bytes(&format!("@@SESSION.{name}")));
+        let columns: Vec<String> =
+            functions.into_iter().chain(variables).map(|column| column + " v").collect();
+        // An explicit limit overrides `sql_select_limit`.
+        Request::query(format!("SELECT {} LIMIT 1", columns.join(",")))
+    }
+
+    /// Returns the snapshot and `FOUND_ROWS()`.
+    pub fn parse_answer(&self, row: &[Option<String>]) -> Option<(Snapshot, u64)> {
+        let ([found_rows, insert_id, account, role, schema], values) = row.split_first_chunk()?;
+        let snapshot = Snapshot {
+            question: self.clone(),
+            insert_id: insert_id.as_ref()?.parse().ok()?,
+            account: account.clone()?,
+            role: role.clone(),
+            schema: schema.clone(),
+            values: values.to_vec(),
+        };
+        (values.len() == self.variables.len()).then_some((snapshot, found_rows.as_ref()?.parse().ok()?))
+    }
+}
+
+/// A session's settings at one moment.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Snapshot {
+    pub question: Question,
+    insert_id: u64,
+    account: String,
+    role: Option<String>,
+    schema: Option<String>,
+    /// The values of the question's variables.
+    values: Vec<Option<String>>,
+}
+
+/// The schema and the values of [`CONTEXT`]. A context without a schema sorts first, because a session cannot
+/// return to having none.
+pub type Context<'a> = (Option<&'a str>, &'a [Option<String>]);
+
+impl Snapshot {
+    pub fn context(&self) -> Context<'_> {
+        (self.schema.as_deref(), &self.values[..CONTEXT.len().min(self.values.len())])
+    }
+
+    /// Returns whether the client's character set has characters whose second byte is a backslash or a backtick.
+    pub fn has_ambiguous_charset(&self) -> bool {
+        let charset = self.values.first().and_then(Option::as_deref);
+        matches!(charset, Some("big5" | "cp932" | "gb18030" | "gbk" | "sjis"))
+    }
+
+    /// Returns the commands that activate the roles, or `None` if the server's list of them is not understood.
+    pub fn restore_role(&self) -> Option<Vec<Request>> {
+        let roles = match (self.role.as_deref(), self.question.dialect.is_mariadb) {
+            _ if !self.question.has_roles() => return Some(Vec::new()),
+            (None, _) | (Some("NONE"), false) => "NONE".to_owned(),
+            (Some(name), true) => quote_name(name),
+            (Some(list), false) => quote_roles(list)?,
+        };
+        Some(vec![Request::query("SET NAMES utf8mb4"), Request::query(format!("SET ROLE {roles}"))])
+    }
+
+    /// Returns the commands that set the schema and every variable.
+    pub fn restore_settings(&self, autocommit: bool) -> Vec<Request> {
+        let names = self.question.variables.iter().map(String::as_str);
+        let more = format!(
+            ",last_insert_id={},autocommit={},session_track_state_change=ON",
+            self.insert_id,
+            u8::from(autocommit)
+        );
+        restore(self.schema.as_deref(), names, &self.values, &more)
+    }
+
+    /// Returns the name of the first setting in which the snapshots differ.
+    pub fn difference<'a>(&'a self, other: &Self) -> Option<&'a str> {
+        let fixed = [
+            ("the account", self.account == other.account),
+            ("the role", self.role == other.role),
+            ("the schema", self.schema == other.schema),
+            ("the last insert id", self.insert_id == other.insert_id),
+        ];
+        let names = self.question.variables.iter().map(String::as_str);
+        let variables = names.zip(self.values.iter().zip(&other.values).map(|(own, other)| own == other));
+        fixed.into_iter().chain(variables).find(|(_, is_equal)| !is_equal).map(|(name, _)| name)
+    }
+}
+
+/// Returns the commands that enter a context.
+pub fn restore_context((schema, values): Context<'_>) -> Vec<Request> {
+    restore(schema, CONTEXT.into_iter(), values, "")
+}
+
+fn restore<'a>(
+    schema: Option<&str>,
+    names: impl Iterator<Item = &'a str>,
+    values: &[Option<String>],
+    more: &str,
+) -> Vec<Request> {
+    let mut requests = Vec::new();
+    if let Some(schema) = schema {
+        if !schema.is_ascii() {
+            requests.push(Request::query("SET NAMES utf8mb4"));
+        }
+        requests.push(Request { code: command::INIT_DB, body: schema.into() });
+    }
+    let assignments: Vec<String> =
+        names.zip(values).map(|(name, value)| format!("{name}={}", literal(value.as_deref()))).collect();
+    requests.push(Request::query(format!("SET SESSION {}{more}", assignments.join(","))));
+    requests
+}
+
+/// Returns a literal that has the same meaning in every character set and SQL mode.
+fn literal(value: Option<&str>) -> String {
+    let Some(value) = value else { return "NULL".to_owned() };
+    let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
+    if value.strip_prefix('-').unwrap_or(value).splitn(2, '.').all(is_digits) {
+        return value.to_owned();
+    }
+    value.bytes().fold("_utf8mb4 X'".to_owned(), |mut text, byte| {
+        let _ = write!(text, "{byte:02x}");
+        text
+    }) + "'"
+}
+
+fn quote_name(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
+}
+
+/// Rewrites MySQL's list of roles, such as `` `a`@`%`,`b`@`%` ``, with backticks. `ANSI_QUOTES` makes the server
+/// use double quotes.
+fn quote_roles(list: &str) -> Option<String> {
+    let (mut quoted, mut chars) = (String::new(), list.chars().peekable());
+    loop {
+        let (quote, mut name) = (chars.next().filter(|c| matches!(c, '`' | '"'))?, String::new());
+        loop {
+            match chars.next()? {
+                c if c == quote && chars.next_if_eq(&quote).is_none() => break,
+                c => name.push(c),
+            }
+        }
+        quoted += &quote_name(&name);
+        match chars.next() {
+            None => return Some(quoted),
+            Some(separator @ ('@' | ',')) => quoted.push(separator),
+            Some(_) => return None,
+        }
+    }
+}
+
+/// Returns a query after which `FOUND_ROWS()` is `count`, which is at most [`FOUND_ROWS_MAX`].
+pub fn select_rows(count: u64) -> Request {
+    let ten = format!("(SELECT 1{})", " UNION ALL SELECT 1".repeat(9));
+    let tables = match count {
+        0 | 1 => String::new(),
+        2..=10 => format!(" FROM {ten} a"),
+        11..=100 => format!(" FROM {ten} a,{ten} b"),
+        _ => format!(" FROM {ten} a,{ten} b,{ten} c"),
+    };
+    Request::query(format!("SELECT 1{tables} LIMIT {count}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_from_the_server_stay_text() {
+        assert_eq!(literal(None), "NULL");
+        assert_eq!(literal(Some("-1.50")), "-1.50");
+        assert_eq!(literal(Some("")), "_utf8mb4 X''");
+        assert_eq!(literal(Some("1.';")), "_utf8mb4 X'312e273b'");
+        assert_eq!(quote_roles("`a``b`@`%`,\"c`\"@\"h\"").unwrap(), "`a``b`@`%`,`c```@`h`");
+        for list in ["", "a", "`a", "`a`@", "`a`; DO 1"] {
+            assert_eq!(quote_roles(list), None, "{list}");
+        }
+    }
+
+    #[test]
+    fn the_question_fits_the_version() {
+        let text =
+            |version| String::from_utf8(Question::new(Dialect::of_version(version), &[]).request().body);
+        assert!(text("5.5.5-10.11.19-MariaDB-log").unwrap().contains(".tx_isolation"));
+        assert!(text("11.8.2-MariaDB").unwrap().contains(".transaction_isolation"));
+        assert!(text("8.4.0").unwrap().contains("CURRENT_ROLE"));
+        assert!(!text("5.7.44-log").unwrap().contains("CURRENT_ROLE"));
+    }
+}

@@ -1,0 +1,236 @@
+//! A client session on a `move-sessions` listener, from its login through any number of primaries.
+//!
+//! A session relays commands (`pump`) until a switchover holds it at a transaction boundary or its server is
+//! lost. If its whole state is known, it then continues on the next primary (`relocate`). Otherwise it is closed.
+
+pub mod ids;
+mod link;
+mod login;
+mod pump;
+mod queries;
+mod relocate;
+pub mod settings;
+
+use std::{
+    future::{Pending, pending, poll_fn},
+    io,
+    pin::Pin,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use futures::future::{AbortRegistration, Abortable};
+
+use self::{
+    ids::SessionId,
+    link::Link,
+    pump::{Event, Timers},
+    settings::Sessions,
+};
+use super::{
+    connection::{ClientStream, Routed},
+    files::FilePermit,
+    listener::{ConnectionGuard, Listener},
+    protocol::{
+        Reason,
+        handshake::Greeting,
+        relay::Relay,
+        snapshot::{Dialect, Request},
+        state::Checks,
+    },
+};
+use crate::model::address::Address;
+
+/// How long after the start of a hold a session may take to reach a transaction boundary.
+pub const BOUNDARY_DEADLINE: Duration = Duration::from_millis(350);
+/// How long a client that is being closed has to take its last response.
+const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A session's entry in the listener's table of connections.
+struct Registration {
+    address: Address,
+    guard: ConnectionGuard,
+    replaced: Abortable<Pending<()>>,
+}
+
+impl Registration {
+    fn new(address: Address, guard: ConnectionGuard, abort: AbortRegistration) -> Self {
+        Self { address, guard, replaced: Abortable::new(pending(), abort) }
+    }
+
+    /// Returns whether the route has dropped the server, and wakes the task when it does.
+    fn is_replaced(&mut self, context: &mut Context<'_>) -> bool {
+        Pin::new(&mut self.replaced).poll(context).is_ready()
+    }
+
+    /// Runs `work` unless the server is replaced first. A frozen server would never let it end.
+    async fn unless_replaced<T>(&mut self, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+        tokio::select! {
+            biased;
+            result = work => result,
+            _ = &mut self.replaced => Err(io::Error::other("the server was replaced")),
+        }
+    }
+}
+
+/// A session's connection to its current server.
+struct Server {
+    link: Link,
+    registration: Registration,
+    dialect: Dialect,
+}
+
+struct Session {
+    listener: Arc<Listener>,
+    sessions: Arc<Sessions>,
+    permit: Arc<FilePermit>,
+    proxy_header: String,
+    client: Link,
+    relay: Relay,
+    id: SessionId,
+    has_moved: bool,
+}
+
+/// Why a session stopped using its server.
+enum Departure {
+    /// The client has left, and nothing remains to be done.
+    ClientLeft,
+    Close(Reason),
+    /// The server is replaced, or the connection to it has failed.
+    Move(Checks),
+}
+
+impl From<io::Error> for Departure {
+    fn from(_: io::Error) -> Self {
+        Self::Move(Checks::default())
+    }
+}
+
+/// Serves a client whose server has sent its greeting.
+pub async fn serve(
+    client: impl ClientStream + 'static,
+    routed: Routed,
+    listener: Arc<Listener>,
+    sessions: Arc<Sessions>,
+    permit: Arc<FilePermit>,
+) {
+    let proxy_header = if listener.spec.proxy_protocol { client.introduction() } else { String::new() };
+    let Routed { address, server, guard, registration } = routed;
+    let mut registration = Registration::new(address.clone(), guard, registration);
+    let (mut id, settings) = (sessions.ids.register(), sessions.settings());
+    let logging_in =
+        login::relay_first(Link::new(client), Link::new(server), &address, id.value(), &settings);
+    let login::LoggedIn { client, server: link, greeting, relay } =
+        match registration.unless_replaced(Box::pin(logging_in)).await {
+            Ok(logged_in) => logged_in,
+            Err(error) => return tracing::debug!(server = %address, "a client's login ended: {error}"),
+        };
+    id.attach(&address, greeting.connection_id);
+    let session = Session { listener, sessions, permit, proxy_header, client, relay, id, has_moved: false };
+    session.run(Server::new(link, registration, &greeting)).await;
+}
+
+impl Server {
+    fn new(link: Link, registration: Registration, greeting: &Greeting) -> Self {
+        Self { link, registration, dialect: greeting.dialect }
+    }
+}
+
+impl Session {
+    async fn run(mut self, mut server: Server) {
+        loop {
+            let Err(departure) = self.use_server(&mut server).await;
+            let checks = match departure {
+                Departure::ClientLeft => return server.link.quit(self.relay.is_busy()),
+                Departure::Close(reason) => {
+                    self.id.leave(self.relay.has_read_connection_id);
+                    self.count_unmoved(reason);
+                    server.link.quit(self.relay.is_busy());
+                    drop(server.registration);
+                    return self.client.close(LAST_RESPONSE_TIMEOUT).await;
+                }
+                Departure::Move(checks) => checks,
+            };
+            match Box::pin(self.relocate(server, checks)).await {
+                Some(next) => server = next,
+                None => return,
+            }
+        }
+    }
+
+    /// Relays commands until the session must leave the server.
+    async fn use_server(&mut self, server: &mut Server) -> Result<std::convert::Infallible, Departure> {
+        let mut timers = Timers::new();
+        loop {
+            match poll_fn(|context| self.poll_event(context, server, &mut timers)).await? {
+                Event::NeedsTracker => self.enable_tracker(server).await?,
+                Event::NeedsSnapshot => Box::pin(self.take_snapshot(server)).await?,
+                Event::NeedsStatus => {
+                    let replies = self.ask(server, &[Request::ping()]).await?;
+                    self.relay.state.on_response(&replies[0].summary, 0);
+                    if self.relay.state.is_status_outdated() {
+                        return Err(Departure::Close(Reason::UnknownState));
+                    }
+                }
+                Event::ChangeUser => Box::pin(self.change_user(server)).await?,
+                Event::Opaque => return Err(Box::pin(self.forward_opaque(server)).await),
+                Event::Boundary => {
+                    Box::pin(self.park(server)).await?;
+                    timers = Timers::new();
+                }
+            }
+        }
+    }
+
+    /// Waits at a boundary for the outcome of a switchover. Returns `Ok` if the server stays the primary.
+    async fn park(&mut self, server: &mut Server) -> Result<(), Departure> {
+        let checks = self.examine(server).await?;
+        self.plan(checks).map_err(Departure::Close)?;
+        poll_fn(|context| {
+            // A promotion drops the server before it ends the hold, so the hold is read first.
+            let drain = &server.registration.guard.traffic.drain;
+            let is_held = drain.is_requested(context);
+            drain.set_quiet();
+            // MariaDB's fence closes every client session.
+            if server.registration.is_replaced(context) || server.link.poll_receive(context).is_ready() {
+                return Poll::Ready(Err(Departure::Move(checks)));
+            }
+            if self.client.poll_disconnect(context).is_ready() {
+                return Poll::Ready(Err(Departure::ClientLeft));
+            }
+            if is_held { Poll::Pending } else { Poll::Ready(Ok(())) }
+        })
+        .await?;
+        self.restore_diagnostics(server).await.map_err(|_| Departure::Move(checks))
+    }
+
+    /// Forwards bytes for a client whose commands the proxy cannot follow, until the next hold.
+    async fn forward_opaque(&mut self, server: &mut Server) -> Departure {
+        self.relay.state.obstruct(Reason::Protocol);
+        poll_fn(|context| {
+            let registration = &mut server.registration;
+            if registration.guard.traffic.drain.is_requested(context) || registration.is_replaced(context) {
+                return Poll::Ready(Departure::Close(Reason::Protocol));
+            }
+            let traffic = &registration.guard.traffic;
+            if server.link.poll_forward(context, &mut self.client, &traffic.down).is_ready() {
+                return Poll::Ready(Departure::Move(Checks::default()));
+            }
+            self.client.poll_forward(context, &mut server.link, &traffic.up).map(|_| Departure::ClientLeft)
+        })
+        .await
+    }
+
+    fn count_unmoved(&self, reason: Reason) {
+        let user = String::from_utf8_lossy(&self.relay.login.user);
+        tracing::debug!(
+            id = self.id.value(),
+            ?user,
+            reason = reason.label(),
+            "closed a session that cannot move"
+        );
+        self.sessions.count_unmoved(reason);
+        self.listener.counts.ended.fetch_add(1, Relaxed);
+    }
+}

@@ -1,0 +1,206 @@
+//! What the sessions of one listener share: the passwords, the TLS settings and the counters.
+
+use std::{
+    collections::HashMap,
+    fmt,
+    fs::File,
+    io::{self, Read as _},
+    path::Path,
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use rustls_pki_types::ServerName;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+use super::ids::Ids;
+use crate::{
+    model::address::Address,
+    proxy::{
+        protocol::Reason,
+        spec::{ServerVerification, SessionSpec, TlsSpec},
+    },
+    wire::{
+        certificates::{self, CertificateFiles},
+        client_tls::{ANY_NAME, Material, Verification},
+        pem,
+    },
+};
+
+/// The size of the largest passwords file.
+const FILE_MAX: u64 = 4 << 20;
+/// The shortest time between two warnings about sessions of one listener, because many tend to fail together.
+const WARNING_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The contents of a listener's files. They are read again on SIGHUP.
+pub struct Settings {
+    passwords: HashMap<Vec<u8>, Arc<str>>,
+    pub tls: Option<Tls>,
+}
+
+/// The TLS configuration of both sides of a session.
+pub struct Tls {
+    pub for_clients: TlsAcceptor,
+    pub for_servers: TlsConnector,
+    verification: Verification,
+}
+
+impl Tls {
+    /// Returns the name that the server's certificate must have.
+    pub fn server_name(&self, server: &Address) -> io::Result<ServerName<'static>> {
+        let name = if self.verification == Verification::AuthorityAndName { &server.host } else { ANY_NAME };
+        ServerName::try_from(name.to_owned()).map_err(io::Error::other)
+    }
+}
+
+impl fmt::Debug for Settings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Settings").finish_non_exhaustive()
+    }
+}
+
+impl Settings {
+    pub fn load(spec: &SessionSpec) -> anyhow::Result<Self> {
+        let tls = spec.tls.as_ref().map(load_tls).transpose()?;
+        Ok(Self { passwords: load_passwords(&spec.passwords)?, tls })
+    }
+
+    pub fn password(&self, user: &[u8]) -> Option<Arc<str>> {
+        self.passwords.get(user).cloned()
+    }
+}
+
+fn load_tls(spec: &TlsSpec) -> anyhow::Result<Tls> {
+    let files = CertificateFiles { ca: None, cert: spec.cert.clone(), key: spec.key.clone() };
+    let config = files.read()?.listener().map_err(|error| {
+        anyhow!(
+            "cannot use the certificate {} with the key {}: {error}",
+            spec.cert.display(),
+            spec.key.display()
+        )
+    })?;
+    let mut config = Arc::unwrap_or_clone(config);
+    config.alpn_protocols.clear();
+    let (verification, ca) = match &spec.server {
+        ServerVerification::None => (Verification::Nothing, None),
+        ServerVerification::Ca { file, check_name } => {
+            let text = pem::read(file).with_context(|| format!("cannot read {}", file.display()))?;
+            let chain = certificates::chain(&text).map_err(|error| anyhow!("{}: {error}", file.display()))?;
+            ensure!(!chain.is_empty(), "{} has no PEM certificate", file.display());
+            (if *check_name { Verification::AuthorityAndName } else { Verification::Authority }, Some(text))
+        }
+    };
+    let for_servers =
+        Material { verification, ca, identity: None }.config().context("cannot use `server-ca`")?;
+    Ok(Tls { for_clients: Arc::new(config).into(), for_servers: Arc::new(for_servers).into(), verification })
+}
+
+fn load_passwords(file: &Path) -> anyhow::Result<HashMap<Vec<u8>, Arc<str>>> {
+    let (name, mut bytes) = (file.display(), Vec::new());
+    let read = File::open(file).and_then(|file| file.take(FILE_MAX + 1).read_to_end(&mut bytes));
+    ensure!(
+        read.with_context(|| format!("cannot read {name}"))? as u64 <= FILE_MAX,
+        "{name} is larger than 4 MiB"
+    );
+    let text = String::from_utf8(pem::normalize(bytes)).map_err(|_| anyhow!("{name} is not valid UTF-8"))?;
+    parse_passwords(&text).map_err(|error| anyhow!("{name}: {error}"))
+}
+
+/// Parses lines of `USER:PASSWORD`. An error never quotes the text, which may be a password.
+fn parse_passwords(text: &str) -> anyhow::Result<HashMap<Vec<u8>, Arc<str>>> {
+    let mut passwords = HashMap::new();
+    for (index, line) in text.replace("\r\n", "\n").split(['\n', '\r']).enumerate() {
+        let (number, line) = (index + 1, line.trim_start_matches('\u{feff}').trim());
+        if line.is_empty() || line.starts_with('#') {
+            continue;
+        }
+        ensure!(
+            !line.contains(|c: char| c.is_control() && c != '\t'),
+            "line {number} has a control character"
+        );
+        let Some((user, password)) = line.split_once(':').filter(|(user, _)| !user.is_empty()) else {
+            bail!("line {number} is not USER:PASSWORD");
+        };
+        let password = password.trim_start();
+        let password = password.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(password);
+        let earlier = passwords.insert(user.trim_end().into(), password.into());
+        ensure!(earlier.is_none(), "line {number} repeats the user of an earlier line");
+    }
+    ensure!(!passwords.is_empty(), "the file names no user; write one USER:PASSWORD per line");
+    Ok(passwords)
+}
+
+/// The shared state of a `move-sessions` listener.
+#[derive(Debug)]
+pub struct Sessions {
+    settings: Mutex<Arc<Settings>>,
+    pub ids: Arc<Ids>,
+    pub moved: AtomicU64,
+    /// The closed sessions, in the order of [`Reason::ALL`].
+    unmoved: [AtomicU64; Reason::ALL.len()],
+    warned_at: Mutex<Option<Instant>>,
+}
+
+impl Sessions {
+    pub fn new(settings: Settings, ids: Arc<Ids>) -> Self {
+        let (moved, unmoved, warned_at) = Default::default();
+        Self { settings: Mutex::new(Arc::new(settings)), ids, moved, unmoved, warned_at }
+    }
+
+    pub fn settings(&self) -> Arc<Settings> {
+        self.settings.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub fn replace_settings(&self, settings: Settings) {
+        *self.settings.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(settings);
+    }
+
+    pub fn count_unmoved(&self, reason: Reason) {
+        self.unmoved[reason as usize].fetch_add(1, Relaxed);
+    }
+
+    /// Returns the number of sessions that were closed for this reason.
+    pub fn unmoved(&self, reason: Reason) -> u64 {
+        self.unmoved[reason as usize].load(Relaxed)
+    }
+
+    /// Returns whether a warning may be logged now.
+    pub fn may_warn(&self) -> bool {
+        let mut warned_at = self.warned_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_due = warned_at.is_none_or(|then| then.elapsed() >= WARNING_INTERVAL);
+        if is_due {
+            *warned_at = Some(Instant::now());
+        }
+        is_due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn passwords_are_read_from_untidy_lines() {
+        let passwords = parse_passwords("# shop\r\n\r\n app : a:b#c \r\nblank:\" x \"\rnone:").unwrap();
+        let of = |user: &str| &*passwords[user.as_bytes()];
+        assert_eq!((of("app"), of("blank"), of("none"), passwords.len()), ("a:b#c", " x ", "", 3));
+    }
+
+    #[test]
+    fn errors_name_the_line_but_not_its_text() {
+        for (text, expected) in [
+            ("\nsecret", "line 2 is not USER:PASSWORD"),
+            (":secret", "line 1 is not USER:PASSWORD"),
+            ("a:secret\na:secret", "line 2 repeats"),
+            ("a:sec\0ret", "control character"),
+            ("# nothing", "names no user"),
+        ] {
+            let error = parse_passwords(text).unwrap_err().to_string();
+            assert!(error.contains(expected) && !error.contains("secret"), "{error}");
+        }
+    }
+}
