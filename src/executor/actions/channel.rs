@@ -88,7 +88,7 @@ pub(super) async fn delay(run: &mut StepRun<'_>, name: &str, seconds: u64) -> Re
     {
         delay::check_can_resend(run, &found.source, &facts, found).await?;
     }
-    let (syntax, change) = (run.syntax()?, delay::set_delay(run, name, seconds)?);
+    let (syntax, change) = (run.syntax()?, delay::set_delay(run, found, seconds)?);
     // MariaDB allows the change only with both threads stopped.
     let thread = if run.flavor() == Flavor::MySql { "SQL_THREAD" } else { "" };
     let was_running = found.applier_running;

@@ -55,7 +55,7 @@ pub(super) async fn apply_relay_log(
         if run.flavor() == Flavor::MariaDb {
             check_one_relay_log_position(run, &facts).await?;
         }
-        let change = stop_and_keep_relay_log(run, name, 0).await?;
+        let change = stop_and_keep_relay_log(run, found, 0).await?;
         run.change_all(&[change, start]).await?;
         if found.delay_s > 0 {
             run.note(format!("suspended its replication delay of {} s", found.delay_s));
@@ -87,9 +87,9 @@ pub(super) async fn restore(run: &mut StepRun<'_>, name: &str, seconds: u64) -> 
     // If the receiver is connected, the source can send the relay log again.
     if facts.executed.contains(&found.received) || found.receiver == Receiver::Running {
         let change = format!("{}, {}", delay_option(run, seconds)?, gtid_option(run, true)?);
-        statements.extend([syntax.control("STOP", "", name), change_statement(run, name, &change)?]);
+        statements.extend([syntax.control("STOP", "", name), change_statement(run, &found, &change)?]);
     } else {
-        statements.push(stop_and_keep_relay_log(run, name, seconds).await?);
+        statements.push(stop_and_keep_relay_log(run, &found, seconds).await?);
         run.note(
             "it replicates by binlog coordinates, because going back to GTID would delete its relay log",
         );
@@ -103,12 +103,13 @@ pub(super) async fn restore(run: &mut StepRun<'_>, name: &str, seconds: u64) -> 
 }
 
 /// Returns the statement that sets a channel's delay.
-pub(super) fn set_delay(run: &StepRun<'_>, name: &str, seconds: u64) -> Result<String, StepEnd> {
-    change_statement(run, name, &delay_option(run, seconds)?)
+pub(super) fn set_delay(run: &StepRun<'_>, channel: &Channel, seconds: u64) -> Result<String, StepEnd> {
+    change_statement(run, channel, &delay_option(run, seconds)?)
 }
 
-fn change_statement(run: &StepRun<'_>, name: &str, options: &str) -> Result<String, StepEnd> {
-    Ok(change::statement(&run.profile()?, name, &[options.to_owned()]))
+fn change_statement(run: &StepRun<'_>, channel: &Channel, options: &str) -> Result<String, StepEnd> {
+    let (profile, options) = (run.profile()?, vec![options.to_owned()]);
+    Ok(change::partial_statement(&profile, &channel.name, options, channel.heartbeat_period_ms))
 }
 
 fn delay_option(run: &StepRun<'_>, seconds: u64) -> Result<String, StepEnd> {
@@ -123,8 +124,12 @@ fn gtid_option(run: &StepRun<'_>, on: bool) -> Result<String, StepEnd> {
 }
 
 /// Stops both threads, and returns the statement that sets the delay without deleting the relay log.
-async fn stop_and_keep_relay_log(run: &mut StepRun<'_>, name: &str, seconds: u64) -> Result<String, StepEnd> {
-    let syntax = run.syntax()?;
+async fn stop_and_keep_relay_log(
+    run: &mut StepRun<'_>,
+    channel: &Channel,
+    seconds: u64,
+) -> Result<String, StepEnd> {
+    let (syntax, name) = (run.syntax()?, channel.name.as_str());
     let stopped = run.change_and_query(&[syntax.control("STOP", "", name)], &syntax.status(name)).await;
     let (_, status) = stopped.map_err(|failure| run.fail(failure))?;
     let position = status
@@ -134,7 +139,11 @@ async fn stop_and_keep_relay_log(run: &mut StepRun<'_>, name: &str, seconds: u64
         return Err(run.refuse("the server does not report its position in the relay log"));
     };
     let (delay, gtid, file) = (delay_option(run, seconds)?, gtid_option(run, false)?, literal(file));
-    change_statement(run, name, &format!("{delay}, {gtid}, RELAY_LOG_FILE={file}, RELAY_LOG_POS={position}"))
+    change_statement(
+        run,
+        channel,
+        &format!("{delay}, {gtid}, RELAY_LOG_FILE={file}, RELAY_LOG_POS={position}"),
+    )
 }
 
 /// Refuses a parallel MariaDB applier with several domains. It stops at another position in each domain, and

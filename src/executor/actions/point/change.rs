@@ -201,7 +201,7 @@ impl ChannelSettings {
 
     /// Returns the statement that changes only the TLS and credential options of an existing channel.
     pub(super) fn change_security_options(&self, profile: &Profile, name: &str) -> String {
-        statement(profile, name, &self.security_options(profile))
+        partial_statement(profile, name, self.security_options(profile), Some(self.source.heartbeat_ms))
     }
 }
 
@@ -214,8 +214,21 @@ pub(in crate::executor::actions) fn option_prefix(profile: &Profile) -> &'static
     if has_source_keywords(profile) { "SOURCE" } else { "MASTER" }
 }
 
+/// Returns the statement that changes some options of a channel. On MariaDB it also names the heartbeat period,
+/// which would otherwise return to its default.
+pub(in crate::executor::actions) fn partial_statement(
+    profile: &Profile,
+    name: &str,
+    mut parts: Vec<String>,
+    heartbeat_ms: Option<u64>,
+) -> String {
+    let heartbeat_ms = heartbeat_ms.filter(|_| profile.flavor == Flavor::MariaDb);
+    parts.extend(heartbeat_ms.map(|ms| format!("MASTER_HEARTBEAT_PERIOD={:.3}", ms as f64 / 1000.0)));
+    statement(profile, name, &parts)
+}
+
 /// Returns the statement that changes a channel.
-pub(in crate::executor::actions) fn statement(profile: &Profile, name: &str, parts: &[String]) -> String {
+fn statement(profile: &Profile, name: &str, parts: &[String]) -> String {
     let (list, name) = (parts.join(", "), literal(name));
     match profile.flavor {
         Flavor::MySql if has_source_keywords(profile) => {
