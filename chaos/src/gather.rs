@@ -120,7 +120,7 @@ pub async fn ids(server: &Server) -> Result<BTreeSet<i64>> {
 pub fn commits(topology: &Topology) -> Result<Vec<Commit>> {
     let mut all = Vec::new();
     for server in &topology.servers {
-        for file in server.binlogs() {
+        for file in [server.deleted_binlogs(), server.binlogs()].concat() {
             let bytes = std::fs::read(&file).with_context(|| file.display().to_string())?;
             all.extend(binlog::commits(&bytes, server.server_id(), server.number));
         }

@@ -18,6 +18,7 @@ use super::{
 };
 use crate::{
     core::{
+        analysis::checks::NO_START_SEEN,
         plan::drill::{delays, obstacles},
         refusal::Refusal,
         replicated::{
@@ -68,7 +69,7 @@ pub async fn start_drill(
         return Ok(pb::StartDrillResponse { drill: None, plan: Some(plan) });
     }
     let mutation = Mutation { request_id: &input.request_id, validate_only: false, by: &input.by };
-    started(dispatcher.mutate(mutation, |_| Ok(change)).await?.index)
+    started(lists::start_record(&dispatcher, mutation, change).await?)
 }
 
 fn refuse_if_busy(dispatcher: &Dispatcher, id: &ClusterId) -> Result<(), Status> {
@@ -93,7 +94,10 @@ async fn check(
     );
     let mut found: Vec<String> =
         problems?.problems.iter().map(|problem| format!("{}: {}", problem.code, problem.text)).collect();
-    found.extend(report?.findings.iter().map(|finding| match finding.server.as_str() {
+    let mut findings = report?.findings;
+    // Only a restart could clear this finding, and a drill restarts no server.
+    findings.retain(|finding| !finding.text.starts_with(NO_START_SEEN));
+    found.extend(findings.iter().map(|finding| match finding.server.as_str() {
         "" => format!("check {}: {}", finding.check, finding.text),
         server => format!("check {} on {server}: {}", finding.check, finding.text),
     }));

@@ -6,11 +6,15 @@ use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
 use super::{
-    dispatcher::{Dispatcher, or_status},
+    backend::Failure,
+    dispatcher::{Dispatcher, Mutation, or_status},
     pages::{Page, PageRequest},
     status::bad_field,
 };
-use crate::{core::replicated::State, model::server::ClusterId};
+use crate::{
+    core::replicated::{Change, Outcome, State},
+    model::server::ClusterId,
+};
 
 /// The maximum number of records in one response.
 pub const LIST_MAX: u32 = 1_000;
@@ -82,6 +86,28 @@ pub async fn wait(
             || !matches!(timeout_at(deadline, applied.changed()).await, Ok(Ok(())))
         {
             return Ok(());
+        }
+    }
+}
+
+/// Commits a change that starts a record, and returns the record's id once this node has it. A node that has just
+/// lost its leadership learns the outcome from the next leader before it applies the entry.
+pub async fn start_record(
+    dispatcher: &Dispatcher,
+    mutation: Mutation<'_>,
+    change: Change,
+) -> Result<u64, Status> {
+    let request_id = mutation.request_id;
+    let index = dispatcher.mutate(mutation, |_| Ok(change)).await?.index;
+    let applied = dispatcher.backend.applied();
+    wait(dispatcher, 0, |_| *applied.borrow() >= index).await?;
+    match dispatcher.replayed(request_id) {
+        // A repeated request may have been committed under an earlier index.
+        Some(Outcome::Done { id, .. }) => Ok(id),
+        _ if *applied.borrow() >= index => Ok(index),
+        _ => {
+            Err(Failure::Unknown("the request was committed, but this node has not received it".into())
+                .into())
         }
     }
 }

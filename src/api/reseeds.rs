@@ -43,13 +43,10 @@ async fn start_reseed(dispatcher: Dispatcher, input: pb::StartReseedRequest) -> 
     })?;
     let mutation =
         Mutation { request_id: &input.request_id, validate_only: input.validate_only, by: &input.by };
-    let effect = dispatcher.mutate(mutation, |_| Ok(Change::StartReseed(Box::new(plan.start)))).await?;
+    let change = Change::StartReseed(Box::new(plan.start));
     match input.validate_only {
-        true => Ok(as_planned),
-        // A repeated request may have been committed meanwhile, under an earlier index.
-        false => {
-            replay(&dispatcher, &input.request_id).unwrap_or_else(|| find_reseed(&dispatcher, effect.index))
-        }
+        true => dispatcher.mutate(mutation, |_| Ok(change)).await.map(|_| as_planned),
+        false => find_reseed(&dispatcher, lists::start_record(&dispatcher, mutation, change).await?),
     }
 }
 
@@ -140,15 +137,17 @@ async fn list_reseeds(
 }
 
 async fn wait_reseed(dispatcher: Dispatcher, input: pb::WaitReseedRequest) -> Result<pb::Reseed, Status> {
+    // This node may not have applied the start yet. If it has passed that log index, there is no such reseed.
     let applied = dispatcher.backend.applied();
+    let is_behind = || *applied.borrow() < input.reseed;
     let has_changed = |state: &State| match state.reseeds.get(&input.reseed) {
         Some(found) => !found.is_running() || found.revision > input.revision,
-        None => false,
+        None => !is_behind(),
     };
-    // This node may not have applied the start yet. If it has passed that log index, there is no such reseed.
-    let is_decided = *applied.borrow() >= input.reseed;
-    if !is_decided || dispatcher.read_state(|state| state.reseeds.contains_key(&input.reseed)) {
-        lists::wait(&dispatcher, input.timeout_ms, has_changed).await?;
+    lists::wait(&dispatcher, input.timeout_ms, has_changed).await?;
+    if is_behind() {
+        // Only the leader can say that the reseed does not exist.
+        dispatcher.backend.barrier().await?;
     }
     find_reseed(&dispatcher, input.reseed)
 }

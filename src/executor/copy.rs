@@ -54,8 +54,8 @@ pub struct CloneSession {
     recipient: Target,
     options: Arc<ExecutorOptions>,
     stall_detector: Arc<StallDetector>,
-    /// The variable that enables the replica side of semi-sync, if its plugin is loaded.
-    replica_side: Option<String>,
+    /// The statements that keep the server from acknowledging commits when it restarts on the copy.
+    without_acknowledgements: Vec<String>,
 }
 
 impl Executor {
@@ -108,7 +108,9 @@ impl Executor {
         // The session is read first. If it has ended, the status that follows is final.
         let sql = format!(
             "{}; SELECT COMMAND AS command FROM information_schema.PROCESSLIST WHERE ID=IS_USED_LOCK({}); \
-             SELECT STATE AS state, BEGIN_TIME AS began, ERROR_MESSAGE AS error FROM performance_schema.clone_status; \
+             SELECT STATE AS state, BEGIN_TIME AS began, ERROR_MESSAGE AS error, TIMESTAMPDIFF(SECOND,BEGIN_TIME,NOW()) > \
+             (SELECT VARIABLE_VALUE+0 FROM performance_schema.global_status WHERE VARIABLE_NAME='Uptime') AS restarted \
+             FROM performance_schema.clone_status; \
              SELECT SUM(DATA) AS copied, SUM(ESTIMATE) AS total FROM performance_schema.clone_progress",
             guard(&identity_condition(&recipient.identity)),
             literal(CLONE_LOCK)
@@ -119,6 +121,7 @@ impl Executor {
         let bytes = |name| progress.first().and_then(|row| row.number(name)).unwrap_or(0);
         let state = status.as_ref().map_or(CloneState::NotStarted, |row| match row.get("state") {
             Some("Completed") => CloneState::Completed,
+            Some("In Progress") if row.switch("restarted") == Some(true) => CloneState::Interrupted,
             Some("In Progress") => CloneState::InProgress,
             Some("Failed") => CloneState::Failed(row.redacted("error", TEXT_MAX)),
             _ => CloneState::NotStarted,
@@ -144,20 +147,28 @@ impl Executor {
         let mut session = opened.map_err(|error| error.to_string())?;
         let sql = format!(
             "SELECT GET_LOCK({},0) AS got; SHOW GLOBAL VARIABLES WHERE Variable_name IN \
-             ('rpl_semi_sync_replica_enabled','rpl_semi_sync_slave_enabled')",
+             ('rpl_semi_sync_replica_enabled','rpl_semi_sync_slave_enabled','skip_replica_start'); SHOW GRANTS",
             literal(CLONE_LOCK)
         );
         let sets = session.run(&sql, QUERY_TIMEOUT).await.map_err(|error| error.to_string())?;
         if sets.first().and_then(|set| set.first()?.switch("got")) != Some(true) {
             return Err("another session may be running CLONE on the server".into());
         }
-        let reported = sets.get(1).and_then(|set| set.first()?.get("variable_name"));
-        let replica_side = reported.map(|name| match name.contains("slave") {
-            true => "rpl_semi_sync_slave_enabled".to_owned(),
-            false => "rpl_semi_sync_replica_enabled".to_owned(),
-        });
+        let rows = |index: usize| sets.get(index).into_iter().flat_map(|set| set.rows());
+        let has = |variable: &str| rows(1).any(|row| row.get("variable_name") == Some(variable));
+        let replica_side = ["rpl_semi_sync_replica_enabled", "rpl_semi_sync_slave_enabled"]
+            .into_iter()
+            .find(|name| has(name));
+        let mut without_acknowledgements =
+            Vec::from_iter(replica_side.map(|name| format!("SET PERSIST {name}=OFF")));
+        // The copy includes the donor's channel, which would start before that setting is applied.
+        let may_persist =
+            Grants::parse(rows(2).filter_map(|row| row.only())).has("PERSIST_RO_VARIABLES_ADMIN");
+        if replica_side.is_some() && has("skip_replica_start") && may_persist {
+            without_acknowledgements.push("SET PERSIST_ONLY skip_replica_start=ON".to_owned());
+        }
         let (recipient, stall_detector) = (recipient.clone(), self.stall_detector.clone());
-        Ok(CloneSession { session, recipient, options, stall_detector, replica_side })
+        Ok(CloneSession { session, recipient, options, stall_detector, without_acknowledgements })
     }
 
     /// Runs `N` read-only statements over a new connection.
@@ -204,8 +215,7 @@ impl CloneSession {
             literal(&executed.to_string())
         );
         let mut statements = vec![guard(&is_unchanged)];
-        // The copy includes the donor's channel, which starts with the server. It must not acknowledge commits.
-        statements.extend(self.replica_side.iter().map(|variable| format!("SET PERSIST {variable}=OFF")));
+        statements.extend(self.without_acknowledgements.iter().cloned());
         statements.extend([
             // Clients may still use this address, and must not write to the copy when the server restarts.
             "SET PERSIST read_only=ON".to_owned(),

@@ -43,6 +43,8 @@ pub enum CloneState {
     NotStarted,
     /// Data is being copied, or the server has not restarted on the copy yet.
     InProgress,
+    /// The server has restarted since the copy began, and still reports it as in progress.
+    Interrupted,
     /// The server has restarted on the complete copy.
     Completed,
     /// The copy failed with this error message.

@@ -153,6 +153,10 @@ impl GeneralLogParser {
             to_ms: entry.at_ms.unwrap_or(f64::INFINITY),
             sql,
         };
+        // The server logs what CLONE does, such as dropping every table, as statements of the same session.
+        if statement.sql.starts_with("CLONE ") {
+            self.quorate_sessions.remove(&entry.thread);
+        }
         self.found.push((line, statement));
     }
 

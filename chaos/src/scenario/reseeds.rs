@@ -206,7 +206,11 @@ async fn reseed_delayed(env: &TestEnv<'_>, delayed: &Server) -> Result<()> {
     let status = delayed.root(QUERY_TIMEOUT).named_rows(env.topology.flavor.replica_status()).await?;
     let delay = status.first().and_then(|row| row.get("SQL_Delay")?.clone());
     ensure!(delay.as_deref() == Some("3600"), "the delay of {delayed} is now {delay:?}");
-    env.group.json(&["delay", &address, "0s"]).await?;
+    // An operation holds the server while it enables semi-sync again.
+    wait::every(POLL_INTERVAL, "the delay to be removed", RECOVER_WITHIN, async || {
+        env.group.json(&["delay", &address, "0s"]).await.ok().map(drop)
+    })
+    .await?;
     ensure_restored(env, delayed).await
 }
 

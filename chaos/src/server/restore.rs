@@ -4,6 +4,8 @@ use super::Server;
 use crate::{run_dir::RunDir, template};
 use anyhow::Result;
 use rustix::process::Signal;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// How long an init system waits for a clean shutdown before it kills the process.
@@ -43,6 +45,28 @@ impl Server {
         // MariaDB has no such file.
         let _ = std::fs::remove_file(self.data.join("auto.cnf"));
         Ok(())
+    }
+
+    /// Links the binlogs into another directory, where the checks find them after a reseed has deleted them.
+    pub fn preserve_binlogs(&self) -> Result<()> {
+        let dir = self.data.with_extension("binlogs");
+        std::fs::create_dir_all(&dir)?;
+        for binlog in self.binlogs() {
+            let link = dir.join(binlog.metadata()?.ino().to_string());
+            if !link.exists() {
+                std::fs::hard_link(binlog, link)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the preserved binlogs that the server has deleted since.
+    pub fn deleted_binlogs(&self) -> Vec<PathBuf> {
+        let entries = std::fs::read_dir(self.data.with_extension("binlogs")).into_iter().flatten().flatten();
+        entries
+            .filter(|entry| entry.metadata().is_ok_and(|file| file.nlink() == 1))
+            .map(|entry| entry.path())
+            .collect()
     }
 
     /// Returns the contents of the file in which MySQL keeps what `SET PERSIST` wrote; empty if there is none.

@@ -16,6 +16,9 @@ use crate::{
     model::{access::Access, facts::ServerFacts, server::Flavor},
 };
 
+/// The beginning of the finding for a server that may well start read-only, but has not restarted to prove it.
+pub(crate) const NO_START_SEEN: &str = "it has not been seen to start read-only";
+
 /// One unmet prerequisite of a failover.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {

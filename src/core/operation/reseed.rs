@@ -42,7 +42,7 @@ pub enum ReseedStep {
     RemoveChannels,
     /// Kills the session that may be running CLONE, and restores `super_read_only`.
     StopClone,
-    /// Removes the persisted setting that kept the server from acknowledging commits after CLONE's restart.
+    /// Removes the persisted settings that kept the server from acknowledging commits after CLONE's restart.
     ResetPersisted,
 }
 

@@ -176,7 +176,7 @@ fn recipient<'a>(
     let access = readings.access.get(address);
     let obstacle = unfit_recipient(state, cluster, &member, facts)
         .or_else(|| listed_replicas(address, facts))
-        .or_else(|| unfit_for_clone(address, facts, access))
+        .or_else(|| unfit_for_clone(cluster, address, facts, access))
         .or_else(|| not_empty(address, facts, access).filter(|_| !is_same_server));
     obstacle.map_or(Ok((member, Some(facts))), Err)
 }
@@ -231,10 +231,16 @@ pub fn listed_replicas(address: &Address, facts: &ServerFacts) -> Option<String>
 }
 
 /// Returns why a MySQL server cannot receive a CLONE.
-fn unfit_for_clone(address: &Address, facts: &ServerFacts, access: Option<&CopyAccess>) -> Option<String> {
+fn unfit_for_clone(
+    cluster: &Cluster,
+    address: &Address,
+    facts: &ServerFacts,
+    access: Option<&CopyAccess>,
+) -> Option<String> {
     if facts.identity.flavor != Flavor::MySql {
         return None;
     }
+    let is_semi_sync = !cluster.durability.ackers().is_empty();
     let why = match access {
         _ if !facts.version.at_least(FIRST_CLONE_VERSION) => "it needs MySQL 8.0.17 or later",
         None => "its plugins and grants could not be read",
@@ -244,6 +250,10 @@ fn unfit_for_clone(address: &Address, facts: &ServerFacts, access: Option<&CopyA
         }
         Some(access) if !access.grants.has("CLONE_ADMIN") => {
             "Quorate's account needs `GRANT CLONE_ADMIN ON *.*` on it"
+        }
+        Some(access) if is_semi_sync && !access.grants.has("PERSIST_RO_VARIABLES_ADMIN") => {
+            "Quorate's account needs `GRANT PERSIST_RO_VARIABLES_ADMIN ON *.*` on it, to keep it from \
+             acknowledging commits when it restarts"
         }
         Some(_) => return None,
     };

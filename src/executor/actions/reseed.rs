@@ -28,7 +28,9 @@ pub(in crate::executor) async fn run(run: &mut StepRun<'_>, step: ReseedStep) ->
             vec!["SET GLOBAL super_read_only=ON".to_owned()]
         }
         ReseedStep::ResetPersisted => {
-            replica_side.map(|variable| format!("RESET PERSIST IF EXISTS {variable}")).into_iter().collect()
+            let variables =
+                replica_side.into_iter().flat_map(|variable| [variable, "skip_replica_start".to_owned()]);
+            variables.map(|variable| format!("RESET PERSIST IF EXISTS {variable}")).collect()
         }
     };
     Ok(done(run.change_all(&statements).await?))

@@ -24,17 +24,17 @@ const RESEED_WITHIN: Duration = Duration::from_secs(90);
 const READERS: usize = 12;
 
 /// Waits until `condition` holds for the newest reseed, and returns its record. The recipient must not
-/// acknowledge commits while its data is incomplete.
+/// replicate before its copy is checked, nor acknowledge commits before it is back in service.
 async fn wait_for(env: &TestEnv<'_>, what: &str, condition: impl Fn(&Value) -> bool) -> Result<Value> {
     let (recipient, mut last) = (env.topology.server(RECIPIENT), Value::Null);
     let reached = wait::every(POLL_INTERVAL, what, RESEED_WITHIN, async || {
-        let is_acker = acknowledges(&recipient).await == Some(true)
-            && recipient.channels().await.iter().any(|channel| channel.receiver == "Yes");
+        let receives = recipient.channels().await.iter().any(|channel| channel.receiver != "No");
+        let is_acker = receives && acknowledges(&recipient).await == Some(true);
         let record = env.group.json(&["reseeds"]).await.ok()?.get(0)?.clone();
         let was_incomplete = last["incomplete"] == true && record["incomplete"] == true;
         last = record;
-        if is_acker && was_incomplete {
-            return Some(Err(anyhow::anyhow!("{recipient} acknowledges commits")));
+        if was_incomplete && (is_acker || receives && last["stage"] != "catching_up") {
+            return Some(Err(anyhow::anyhow!("{recipient} replicates or acknowledges too early")));
         }
         match condition(&last) {
             true => Some(Ok(())),

@@ -43,6 +43,7 @@ pub async fn ensure_refused(env: &TestEnv<'_>, arguments: &[&str], expected: &st
 
 /// Waits until a dry run accepts the reseed. It is refused while an operation or a recovery runs.
 pub async fn wait_until_possible(env: &TestEnv<'_>, recipient: &Server, flags: &[&str]) -> Result<()> {
+    recipient.preserve_binlogs()?;
     let (address, mut last) = (recipient.address(), String::new());
     let arguments = [&["reseed", &address, "--dry-run"], flags].concat();
     let planned = wait::every(POLL_INTERVAL, "a plan for the reseed", RECOVER_WITHIN, async || {
@@ -93,5 +94,10 @@ pub async fn ensure_restored(env: &TestEnv<'_>, server: &Server) -> Result<()> {
         .await;
     env.client().pause_writes(false);
     equal?;
+    let persisted = server.persisted_settings();
+    ensure!(
+        !persisted.contains("skip_replica_start"),
+        "{server} would not replicate after a restart: {persisted}"
+    );
     server.app(QUERY_TIMEOUT).exec("SELECT 1").await.context("a reader cannot log in")
 }

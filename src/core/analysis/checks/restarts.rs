@@ -23,7 +23,7 @@ pub(super) fn starts_writable(server: &ServerView<'_>) -> Issues {
             "it started writable although read_only=ON is persisted (--no-defaults ignores that)"
         }
         Some(false) => "it was writable at its last start",
-        _ => "it has not been seen to start read-only",
+        _ => super::NO_START_SEEN,
     };
     let what = format!(
         "{evidence}. If it restarts writable as a former primary, it may acknowledge writes that are then lost, so the cluster \

@@ -70,6 +70,10 @@ impl ReseedMachine {
             let command = ServerCommand::Delay { channel: channel.name.clone(), seconds: delay_s };
             return Ok(NextAction::Run(Action::Tend(command)));
         }
+        // Otherwise a probe from before the channel existed would record the server as detached again.
+        if turn.member.source.as_ref() != Some(&primary.server) {
+            return Err(wait(""));
+        }
         if turn.cluster.flavor == Flavor::MySql {
             self.once(NextAction::Change(ReseedStep::ResetPersisted))?;
         }

@@ -95,6 +95,9 @@ impl World {
             self.fixture.cluster().durability = Durability::SemiSync { acks: 1, ackers: vec![id(3)] };
         }
         let reseed = self.reseed().clone();
+        if reseed.stage == ReseedStage::CatchingUp {
+            self.fixture.member(4).source = self.fixture.cluster().primary.clone();
+        }
         if self.saves && reseed.stage == ReseedStage::Saving && reseed.saved.len() < 3 {
             self.save(reseed.saved.len() as u64 + 1, GtidSet::empty(self.flavor));
         }
@@ -392,6 +395,11 @@ fn a_copy_that_dies_is_repeated_with_another_donor() {
             "crashed",
         ),
         (Flavor::MySql, |w, token| w.set_clone(CloneState::InProgress, token, false), "CLONE is not running"),
+        (
+            Flavor::MySql,
+            |w, token| w.set_clone(CloneState::Interrupted, token, false),
+            "CLONE is not running",
+        ),
         (
             Flavor::MySql,
             |w, token| {

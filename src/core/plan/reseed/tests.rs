@@ -44,7 +44,7 @@ impl Fixture {
         let access = CopyAccess {
             has_clone_plugin: true,
             has_performance_schema: true,
-            grants: grants("BACKUP_ADMIN, CLONE_ADMIN, REFERENCES"),
+            grants: grants("BACKUP_ADMIN, CLONE_ADMIN, REFERENCES, PERSIST_RO_VARIABLES_ADMIN"),
             ..CopyAccess::default()
         };
         let readings = Readings {
@@ -165,6 +165,14 @@ fn clone_needs_its_plugin_its_grants_and_innodb() {
         (|s| s.access(4).has_clone_plugin = false, "plugin_load_add"),
         (|s| s.access(4).has_performance_schema = false, "performance_schema is off"),
         (|s| s.access(4).grants = grants("BACKUP_ADMIN"), "GRANT CLONE_ADMIN"),
+        (|s| s.access(4).grants = grants("CLONE_ADMIN"), "planned"),
+        (
+            |s| {
+                s.semi_sync(&[2, 3]);
+                s.access(4).grants = grants("CLONE_ADMIN");
+            },
+            "GRANT PERSIST_RO_VARIABLES_ADMIN",
+        ),
         (|s| s.facts(4).version = "5.7.44".parse().unwrap(), "8.0.17"),
         (|s| (1..=3).for_each(|n| s.access(n).grants = grants("BACKUP_ADMIN")), "REFERENCES"),
         (

@@ -5,8 +5,9 @@ use super::{Event, Evidence, Grant, is_fence};
 
 /// Returns whether `sql` belongs to a CLONE, whose session holds a lock of its own instead of a node's.
 pub fn is_clone(sql: &str) -> bool {
-    const PREFIXES: [&str; 5] = [
+    const PREFIXES: [&str; 6] = [
         "SET PERSIST RPL_SEMI_SYNC_",
+        "SET PERSIST_ONLY SKIP_REPLICA_START=ON",
         "SET PERSIST READ_ONLY=ON",
         "SET GLOBAL CLONE_VALID_DONOR_LIST=",
         "SET GLOBAL SUPER_READ_ONLY=OFF",
