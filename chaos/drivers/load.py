@@ -1,5 +1,6 @@
 """Writes rows with PyMySQL and SQLAlchemy's pool until SIGTERM. README.md describes the arguments and the output."""
 
+import gc
 import itertools
 import os
 import signal
@@ -46,11 +47,12 @@ def open_pool(name: str, port: int, ca_file: str | None) -> Engine:
         output(f"connect {name}")
         return connection
 
-    return create_engine("mysql+pymysql://", creator=connect, pool_size=POOL_SIZE, max_overflow=0)
+    return create_engine("mysql+pymysql://", creator=connect, pool_size=POOL_SIZE, max_overflow=0, pool_timeout=5)
 
 
 def use_all_connections(pool: Engine) -> None:
     """Runs a query on every connection, which fills the pool and reveals idle connections that were closed."""
+    gc.collect()
     for connection in [pool.connect() for _ in range(POOL_SIZE)]:
         with connection:
             connection.execute(text("SELECT 1"))
@@ -72,6 +74,8 @@ def work(pool: Engine, worker: str, stopping: threading.Event) -> None:
             delay = INTERVAL_S
         except (SQLAlchemyError, pymysql.MySQLError) as error:
             output(f"error {worker} {error_code(error)} {error}")
+            # If a connection fails while SQLAlchemy sets its isolation level, only a collection returns it to the pool.
+            gc.collect()
             delay = RETRY_S
         if stopping.wait(delay):
             break

@@ -90,6 +90,8 @@ struct Session {
     relay: Relay,
     id: SessionId,
     has_moved: bool,
+    /// The number of the command that waited during the last move, and was thus meant for the previous server.
+    held_command: Option<u64>,
 }
 
 /// Why a session stopped using its server.
@@ -127,7 +129,17 @@ pub async fn serve(
             Err(error) => return tracing::debug!(server = %address, "a client's login ended: {error}"),
         };
     id.attach(&address, greeting.connection_id);
-    let session = Session { listener, sessions, permit, proxy_header, client, relay, id, has_moved: false };
+    let session = Session {
+        listener,
+        sessions,
+        permit,
+        proxy_header,
+        client,
+        relay,
+        id,
+        has_moved: false,
+        held_command: None,
+    };
     session.run(Server::new(link, registration, &greeting)).await;
 }
 
@@ -144,7 +156,7 @@ impl Session {
             let checks = match departure {
                 Departure::ClientLeft => return server.link.quit(self.relay.is_busy()),
                 Departure::Close(reason) => {
-                    self.id.leave(self.relay.has_read_connection_id);
+                    self.id.leave();
                     self.count_unmoved(reason);
                     server.link.quit(self.relay.is_busy());
                     drop(server.registration);

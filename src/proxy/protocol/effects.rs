@@ -91,13 +91,12 @@ pub struct Effects {
     pub takes_named_locks: bool,
     pub uses_user_variables: bool,
     pub runs_stored_programs: bool,
-    /// The request may use a table, and thus a trigger or a view.
+    /// The request may use a table, and thus a trigger, a view or a sequence.
     pub uses_tables: bool,
     pub inserts: bool,
     /// The request calls `LAST_INSERT_ID` with an argument.
     pub sets_insert_id: bool,
     pub calculates_found_rows: bool,
-    pub reads_connection_id: bool,
     /// The results of earlier requests that this request asks for.
     pub reads: Results,
     /// The results that this request replaces.
@@ -395,7 +394,7 @@ impl Parser {
             (_, b"from" | b"table") => effects.uses_tables = true,
             (_, b"select") => statement.has_select = true,
             (_, b"sql_calc_found_rows") => effects.calculates_found_rows = true,
-            (_, b"value") if statement.follows(b"next") => effects.replaces |= Results::SEQUENCES,
+            (_, b"value") if statement.follows(b"next") => effects.uses_tables = true,
             (_, b"value") if statement.follows(b"previous") => effects.read(Results::SEQUENCES),
             _ => {}
         }
@@ -410,8 +409,8 @@ impl Parser {
                 self.effects.replaces |= Results::NAMED_LOCKS;
             }
             b"release_lock" | b"release_all_locks" => self.effects.read(Results::NAMED_LOCKS),
-            b"nextval" => self.effects.replaces |= Results::SEQUENCES,
-            b"lastval" | b"currval" => self.effects.read(Results::SEQUENCES),
+            b"nextval" => self.effects.uses_tables = true,
+            b"currval" if self.statement.previous == Previous::Dot => self.effects.read(Results::SEQUENCES),
             b"warning_count" | b"error_count" if is_variable => self.effects.read(Results::WARNINGS),
             _ => {}
         }
@@ -423,7 +422,7 @@ impl Parser {
             _ if statement.is_table_name || !statement.evaluates() => {}
             b"row_count" => effects.read(Results::ROW_COUNT),
             b"found_rows" => effects.read(Results::FOUND_ROWS),
-            b"connection_id" => effects.reads_connection_id = true,
+            b"lastval" => effects.read(Results::SEQUENCES),
             b"last_insert_id" => return Previous::InsertIdCall,
             name => {
                 effects.runs_stored_programs |=

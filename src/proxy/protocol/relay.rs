@@ -124,8 +124,6 @@ pub struct Relay {
     pub statements: Statements,
     /// The server's state tracker is off, as it is after a login or a reset.
     pub needs_tracker: bool,
-    /// The client has asked for `CONNECTION_ID()`.
-    pub has_read_connection_id: bool,
     /// The number of commands that have begun.
     pub commands: u64,
     exchange: Option<Exchange>,
@@ -139,7 +137,6 @@ impl Relay {
             state: SessionState::new(status),
             statements: Statements::default(),
             needs_tracker: true,
-            has_read_connection_id: false,
             commands: 0,
             exchange: None,
         }
@@ -208,6 +205,7 @@ impl Relay {
             Err(_) if head.len() < length => return Step::Close(Reason::Protocol),
             Err(refusal) => {
                 put_error(&mut client.outbox, 1, ER_NO_SUCH_THREAD, &refusal);
+                self.commands += 1;
                 client.inbox.advance(used);
                 return Step::Begun;
             }
@@ -392,7 +390,6 @@ impl Relay {
         if effects.changes_context && self.statements.needs_context() {
             self.state.obstruct(Reason::PreparedStatements);
         }
-        self.has_read_connection_id |= effects.reads_connection_id;
         self.state.on_statement(effects, summary, switches_schema);
     }
 }

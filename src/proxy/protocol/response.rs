@@ -57,6 +57,8 @@ pub struct Summary {
     pub has_insert_id: bool,
     /// The number of results for which the server's state tracker reported a change.
     pub changes: u32,
+    /// The last result ended with an OK packet. Any other packet leaves the tracker's report for a later one.
+    pub ends_with_ok: bool,
     /// The server's id of the prepared statement, and its number of parameters.
     pub prepared: Option<(u32, u16)>,
 }
@@ -236,6 +238,7 @@ impl Response {
             self.summary.has_insert_id |= ok.insert_id != 0;
         }
         self.end_result(ok.status, ok.warnings, ok.reports_change);
+        self.summary.ends_with_ok = self.stage == Stage::Complete;
         Ok(ok.for_client)
     }
 

@@ -55,10 +55,11 @@ impl Dialect {
                 "SELECT {} FROM information_schema.USER_VARIABLES LIMIT 1",
                 as_bytes("COUNT(VARIABLE_VALUE)")
             ),
+            // This table shows an empty string as `NULL`, so names are counted, except that of `AFFECT_ONE_ROW`.
             false => format!(
                 "SELECT {} FROM performance_schema.user_variables_by_thread \
-                 WHERE THREAD_ID = PS_CURRENT_THREAD_ID() LIMIT 1",
-                as_bytes("IF(PS_CURRENT_THREAD_ID() > 0, COUNT(VARIABLE_VALUE), NULL)")
+                 WHERE THREAD_ID = PS_CURRENT_THREAD_ID() AND VARIABLE_NAME <> 'quorate_proxy' LIMIT 1",
+                as_bytes("IF(PS_CURRENT_THREAD_ID() > 0, COUNT(*), NULL)")
             ),
         })
     }
@@ -148,6 +149,10 @@ pub type Context<'a> = (Option<&'a str>, &'a [Option<String>]);
 impl Snapshot {
     pub fn context(&self) -> Context<'_> {
         (self.schema.as_deref(), &self.values[..CONTEXT.len().min(self.values.len())])
+    }
+
+    pub fn is_of_mariadb(&self) -> bool {
+        self.question.dialect.is_mariadb
     }
 
     /// Returns whether the client's character set has characters whose second byte is a backslash or a backtick.

@@ -44,6 +44,8 @@ pub struct SessionState {
     may_have_user_variables: bool,
     ran_stored_programs: bool,
     has_used_tables: bool,
+    /// The tracker has yet to report on a stored program, so no change can be attributed to the text.
+    awaits_report: bool,
     depends_on_charset: bool,
     /// The variables that the client has set, in the order of their last assignment.
     variables: Vec<String>,
@@ -103,9 +105,10 @@ impl SessionState {
             (self.status, self.is_status_outdated) = (Some(status), false);
             self.has_next_transaction_settings &= !status.contains(StatusFlags::SERVER_STATUS_IN_TRANS);
         }
-        if summary.changes > expected_changes {
+        if summary.changes > if self.awaits_report { 0 } else { expected_changes } {
             self.obstruct(Reason::UnknownState);
         }
+        self.awaits_report &= !summary.ends_with_ok;
     }
 
     /// Records a command that is not a statement, such as a ping.
@@ -131,6 +134,11 @@ impl SessionState {
         {
             self.obstruct(Reason::UnknownState);
         }
+        // An error packet has no report of the tracker, and MariaDB does not deliver it later.
+        if has_failed && effects.runs_stored_programs {
+            self.obstruct(Reason::StoredPrograms);
+        }
+        self.awaits_report |= effects.runs_stored_programs;
         self.has_next_transaction_settings |= effects.sets_next_transaction;
         self.on_response(summary, effects.expected_changes.saturating_add(switches_schema.into()));
         if has_failed {
@@ -313,7 +321,9 @@ impl SessionState {
                 return Err(reason);
             }
         }
-        if self.ran_stored_programs && checks.named_locks.and(checks.user_variables).is_none() {
+        if self.awaits_report
+            || self.ran_stored_programs && checks.named_locks.and(checks.user_variables).is_none()
+        {
             return Err(Reason::StoredPrograms);
         }
         let may_be_misread = |known: &Snapshot| self.depends_on_charset && known.has_ambiguous_charset();
@@ -326,7 +336,9 @@ impl SessionState {
     pub fn on_leaving(&mut self, checks: Checks) {
         let unchecked = Results::NAMED_LOCKS.when(checks.named_locks.is_none())
             | Results::USER_VARIABLES.when(checks.user_variables.is_none());
-        self.lost |= Results::SEQUENCES | unchecked.when(std::mem::take(&mut self.has_used_tables));
+        let sequences =
+            Results::SEQUENCES.when(self.snapshot.as_ref().is_some_and(|known| known.is_of_mariadb()));
+        self.lost |= (unchecked | sequences).when(std::mem::take(&mut self.has_used_tables));
         (self.may_hold_named_locks, self.may_have_user_variables, self.ran_stored_programs) =
             (false, false, false);
         (self.snapshot_after_reset, self.is_freshly_reset) = (None, false);

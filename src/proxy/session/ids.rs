@@ -1,11 +1,11 @@
 //! Connection ids, so that a `KILL` never hits another session than the one that its sender means.
 //!
 //! A driver cancels a statement by the id in its greeting. That id is the proxy's own, and stays valid across
-//! moves. An id that came from a server is refused once its session has left that server, because the next
-//! primary may have given the same number to another session.
+//! moves. An id that came from an earlier primary is refused, because the current one may have given the same
+//! number to another session.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, VecDeque},
     ops::Range,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
@@ -20,6 +20,8 @@ const OWN_IDS: Range<u32> = 1 << 30..1 << 31;
 const REFUSE_AFTER_END: Duration = Duration::from_secs(600);
 /// The maximum number of former ids that one session keeps refused.
 const FORMER_IDS_MAX: usize = 64;
+/// The maximum number of ids of ended sessions that are kept for one server.
+const ENDED_MAX: usize = 50_000;
 
 /// The ids of the sessions to one cluster.
 #[derive(Debug, Default)]
@@ -27,32 +29,20 @@ pub struct Ids(Mutex<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// The place of each session, which is `None` while it has no server.
-    sessions: HashMap<u32, Option<Place>>,
-    former: HashMap<u32, Former>,
-    pruned_at: Option<Instant>,
+    sessions: HashMap<u32, History>,
+    /// For each server, the ids that ended sessions had there and the time of their end, oldest first.
+    ended: HashMap<Address, VecDeque<(u32, Instant)>>,
 }
 
-#[derive(Debug)]
-struct Place {
-    server: Address,
-    id: u32,
-    /// The client has asked this server for `CONNECTION_ID()`.
-    was_read: bool,
-}
+/// A session's server and its id there.
+type Place = (Address, u32);
 
-/// An id that sessions had on an earlier primary.
-#[derive(Debug)]
-struct Former {
-    sessions: usize,
-    was_read: bool,
-    refused_until: Instant,
-}
-
-impl Former {
-    fn is_refused(&self, now: Instant) -> bool {
-        self.sessions > 0 || now < self.refused_until
-    }
+#[derive(Debug, Default)]
+struct History {
+    /// `None` while the session has no server.
+    current: Option<Place>,
+    /// The oldest comes first.
+    former: VecDeque<Place>,
 }
 
 impl Ids {
@@ -65,39 +55,52 @@ impl Ids {
         let mut inner = self.lock();
         let mut drawn = std::iter::repeat_with(|| rand::random_range(OWN_IDS));
         let value = drawn.find(|id| !inner.sessions.contains_key(id)).unwrap_or_default();
-        inner.sessions.insert(value, None);
-        SessionId { ids: self.clone(), value, former: Vec::new(), is_marked_as_read: false }
+        inner.sessions.insert(value, History::default());
+        SessionId { ids: self.clone(), value }
     }
 
     /// Returns the id on `server` of the session that a `KILL` means, or why the `KILL` is refused. `None` stands
-    /// for an id that the server would compute.
-    pub fn translate_kill(&self, id: Option<u64>, server: &Address) -> Result<u64, String> {
-        let (inner, now) = (self.lock(), Instant::now());
+    /// for an id that the server would compute. `was_held` says that the `KILL` was sent before its session
+    /// reached `server`.
+    pub fn translate_kill(&self, id: Option<u64>, server: &Address, was_held: bool) -> Result<u64, String> {
+        let inner = self.lock();
         let Some(id) = id else {
-            return match inner.former.values().any(|former| former.is_refused(now)) {
+            return match was_held || inner.ids_elsewhere(server).next().is_some() {
                 true => {
                     Err("the primary has changed, so KILL needs a plain number and no other statement".into())
                 }
                 false => Ok(0),
             };
         };
-        let Ok(short) = u32::try_from(id) else { return Ok(id) };
-        if let Some(place) = inner.sessions.get(&short) {
-            let place = place.as_ref().filter(|place| place.server == *server);
-            return place.map(|place| place.id.into()).ok_or_else(|| format!("session {id} is being moved"));
+        match u32::try_from(id).ok().and_then(|id| inner.sessions.get(&id)) {
+            Some(History { current: Some((address, id)), .. }) if address == server => Ok((*id).into()),
+            Some(_) => Err(format!("session {id} is being moved")),
+            None if was_held || inner.ids_elsewhere(server).any(|other| u64::from(other) == id) => {
+                Err(format!(
+                    "thread id {id} may be from an earlier primary; to kill this id on {server}, connect directly"
+                ))
+            }
+            None => Ok(id),
         }
-        let Some(former) = inner.former.get(&short).filter(|former| former.is_refused(now)) else {
-            return Ok(id);
-        };
-        let mut places = inner.sessions.values().flatten();
-        match !former.was_read
-            && places.any(|place| place.id == short && place.was_read && place.server == *server)
-        {
-            true => Ok(id),
-            false => Err(format!(
-                "thread id {id} was in use on an earlier primary; to kill this id on {server}, connect directly"
-            )),
+    }
+}
+
+impl Inner {
+    /// Returns the ids that current and recently ended sessions have had on other servers.
+    fn ids_elsewhere(&self, server: &Address) -> impl Iterator<Item = u32> {
+        let places = self.sessions.values().flat_map(|history| history.former.iter().chain(&history.current));
+        let of_current = places.filter(move |(address, _)| address != server).map(|(_, id)| *id);
+        let ended = self.ended.iter().filter(move |(address, _)| *address != server).flat_map(|(_, ids)| ids);
+        let now = Instant::now();
+        of_current.chain(ended.filter(move |(_, at)| now - *at < REFUSE_AFTER_END).map(|(id, _)| *id))
+    }
+
+    fn record_end(&mut self, (server, id): Place) {
+        let (ended, now) = (self.ended.entry(server).or_default(), Instant::now());
+        while ended.len() >= ENDED_MAX || ended.front().is_some_and(|(_, at)| now - *at >= REFUSE_AFTER_END) {
+            ended.pop_front();
         }
+        ended.push_back((id, now));
     }
 }
 
@@ -105,9 +108,6 @@ impl Ids {
 pub struct SessionId {
     ids: Arc<Ids>,
     value: u32,
-    /// The ids that the session had on servers, oldest first.
-    former: Vec<u32>,
-    is_marked_as_read: bool,
 }
 
 impl SessionId {
@@ -117,53 +117,18 @@ impl SessionId {
 
     /// Records the session's id on its server.
     pub fn attach(&mut self, server: &Address, id: u32) {
-        self.is_marked_as_read = false;
-        self.ids
-            .lock()
-            .sessions
-            .insert(self.value, Some(Place { server: server.clone(), id, was_read: false }));
-    }
-
-    /// Records that the client has asked its server for `CONNECTION_ID()`.
-    pub fn mark_as_read(&mut self) {
-        if !std::mem::replace(&mut self.is_marked_as_read, true)
-            && let Some(Some(place)) = self.ids.lock().sessions.get_mut(&self.value)
-        {
-            place.was_read = true;
-        }
+        self.ids.lock().sessions.entry(self.value).or_default().current = Some((server.clone(), id));
     }
 
     /// Records that the session has left its server.
-    pub fn leave(&mut self, was_read: bool) {
-        let (mut inner, now) = (self.ids.lock(), Instant::now());
-        let Some(place) = inner.sessions.insert(self.value, None).flatten() else { return };
-        if inner.pruned_at.is_none_or(|then| now - then > REFUSE_AFTER_END) {
-            inner.former.retain(|_, former| former.is_refused(now));
-            inner.pruned_at = Some(now);
-        }
-        let former =
-            inner.former.entry(place.id).or_insert(Former { sessions: 0, was_read, refused_until: now });
-        former.sessions += 1;
-        former.was_read |= was_read;
-        self.former.push(place.id);
-        if self.former.len() > FORMER_IDS_MAX {
-            inner.release(self.former.remove(0), REFUSE_AFTER_END);
-        }
-    }
-
-    /// Undoes the last [`Self::leave`], because the server is still the primary.
-    pub fn forget_last_server(&mut self) {
-        if let Some(id) = self.former.pop() {
-            self.ids.lock().release(id, Duration::ZERO);
-        }
-    }
-}
-
-impl Inner {
-    fn release(&mut self, id: u32, refuse_for: Duration) {
-        if let Some(former) = self.former.get_mut(&id) {
-            former.sessions -= 1;
-            former.refused_until = former.refused_until.max(Instant::now() + refuse_for);
+    pub fn leave(&mut self) {
+        let mut inner = self.ids.lock();
+        let history = inner.sessions.entry(self.value).or_default();
+        history.former.extend(history.current.take());
+        if history.former.len() > FORMER_IDS_MAX
+            && let Some(oldest) = history.former.pop_front()
+        {
+            inner.record_end(oldest);
         }
     }
 }
@@ -171,8 +136,8 @@ impl Inner {
 impl Drop for SessionId {
     fn drop(&mut self) {
         let mut inner = self.ids.lock();
-        inner.sessions.remove(&self.value);
-        self.former.iter().for_each(|id| inner.release(*id, REFUSE_AFTER_END));
+        let History { current, former } = inner.sessions.remove(&self.value).unwrap_or_default();
+        former.into_iter().chain(current).for_each(|place| inner.record_end(place));
     }
 }
 
@@ -184,34 +149,36 @@ mod tests {
     #[test]
     fn a_kill_never_reaches_the_session_that_has_an_old_id_now() {
         let ids = Arc::new(Ids::default());
+        let kill = |id, server| ids.translate_kill(id, &db(server), false).ok();
         let (mut first, mut second) = (ids.register(), ids.register());
         let own = Some(first.value().into());
         first.attach(&db(1), 7);
-        assert_eq!((ids.translate_kill(own, &db(1)), ids.translate_kill(Some(7), &db(1))), (Ok(7), Ok(7)));
-        assert!(ids.translate_kill(None, &db(1)).is_ok());
-        assert!(ids.translate_kill(own, &db(2)).is_err());
+        assert_eq!([kill(own, 1), kill(Some(7), 1), kill(None, 1)], [Some(7), Some(7), Some(0)]);
+        assert_eq!([kill(own, 2), kill(Some(7), 2)], [None, None]);
 
-        first.leave(true);
-        assert!(ids.translate_kill(own, &db(2)).is_err());
+        first.leave();
         first.attach(&db(2), 8);
         second.attach(&db(2), 7);
-        second.mark_as_read();
-        assert_eq!(ids.translate_kill(own, &db(2)), Ok(8));
-        assert_eq!(ids.translate_kill(Some(second.value().into()), &db(2)), Ok(7));
-        assert!(ids.translate_kill(None, &db(2)).is_err());
+        assert_eq!([kill(own, 2), kill(Some(second.value().into()), 2)], [Some(8), Some(7)]);
+        assert_eq!([kill(Some(7), 2), kill(None, 2), kill(Some(8), 2)], [None, None, Some(8)]);
         drop(first);
-        assert!(ids.translate_kill(Some(7), &db(2)).is_err());
+        assert_eq!(kill(Some(7), 2), None);
     }
 
     #[test]
-    fn an_id_that_only_its_present_session_has_read_is_not_ambiguous() {
+    fn the_id_of_a_session_that_ended_before_the_move_is_refused() {
+        let ids = Arc::new(Ids::default());
+        ids.register().attach(&db(1), 7);
+        assert!(ids.translate_kill(Some(7), &db(1), false).is_ok());
+        assert!(ids.translate_kill(Some(7), &db(2), false).is_err());
+    }
+
+    #[test]
+    fn a_kill_that_waited_during_a_move_needs_an_id_of_the_proxy() {
         let ids = Arc::new(Ids::default());
         let mut session = ids.register();
-        session.attach(&db(1), 7);
-        session.leave(false);
-        session.attach(&db(2), 7);
-        assert!(ids.translate_kill(Some(7), &db(2)).is_err());
-        session.mark_as_read();
-        assert_eq!(ids.translate_kill(Some(7), &db(2)), Ok(7));
+        session.attach(&db(2), 8);
+        assert_eq!(ids.translate_kill(Some(session.value().into()), &db(2), true), Ok(8));
+        assert!(ids.translate_kill(Some(99), &db(2), true).is_err());
     }
 }

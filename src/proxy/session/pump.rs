@@ -196,7 +196,9 @@ impl Session {
                 None => return Ok(Idle::Interrupted(Event::Boundary)),
             }
         }
-        let translate_kill = |id| self.sessions.ids.translate_kill(id, &server.registration.address);
+        let was_held = self.held_command == Some(self.relay.commands);
+        let translate_kill =
+            |id| self.sessions.ids.translate_kill(id, &server.registration.address, was_held);
         let allows_snapshot = timers.allows_snapshot && hold == Hold::None;
         let admission = Admission { follow_ups_only, allows_snapshot, translate_kill: &translate_kill };
         let event = match self.relay.begin(&mut self.client.buffers, &mut server.link.buffers, &admission) {
@@ -213,9 +215,6 @@ impl Session {
                 Event::NeedsSnapshot
             }
             Step::Incomplete => {
-                if self.relay.has_read_connection_id {
-                    self.id.mark_as_read();
-                }
                 self.client.shrink();
                 server.link.shrink();
                 return Ok(Idle::Waiting);

@@ -103,14 +103,13 @@ impl Session {
             self.client.close(LAST_RESPONSE_TIMEOUT).await;
             return None;
         }
-        self.id.leave(self.relay.has_read_connection_id);
+        self.id.leave();
         let plan = self.plan(checks);
         if plan.is_err() {
             self.close(&last_words).await;
         }
         if !is_expected && timeout_at(deadline, self.is_running(&old)).await == Ok(true) {
             // An operator killed the session, or it was idle for too long.
-            self.id.forget_last_server();
             self.close(&last_words).await;
             return None;
         }
@@ -120,6 +119,8 @@ impl Session {
         match timeout_at(deadline, self.find_primary(&plan, dialect.is_mariadb, &mut failure)).await {
             Ok(Some(server)) => {
                 self.has_moved = true;
+                let _ = poll_fn(|context| Poll::Ready(self.client.poll_disconnect(context))).await;
+                self.held_command = (!self.client.buffers.inbox.is_empty()).then_some(self.relay.commands);
                 self.sessions.moved.fetch_add(1, Relaxed);
                 return Some(server);
             }
@@ -255,7 +256,7 @@ impl Session {
         // This also shows that the connection has outlived the promotion.
         self.restore_diagnostics(&mut server).await?;
         self.id.attach(address, greeting.connection_id);
-        (self.relay.needs_tracker, self.relay.has_read_connection_id) = (false, false);
+        self.relay.needs_tracker = false;
         Ok(server)
     }
 

@@ -104,6 +104,7 @@ pub fn fixtures(flavor: Flavor) -> Vec<String> {
         "CREATE FUNCTION app.assign() RETURNS INT NO SQL RETURN @a := 5",
         "CREATE VIEW app.assigning AS SELECT app.assign()",
         "CREATE PROCEDURE app.make_table() CREATE TEMPORARY TABLE scratch (n INT)",
+        "CREATE PROCEDURE app.make_table_and_fail() BEGIN CALL make_table(); SIGNAL SQLSTATE '45000'; END",
         "CREATE PROCEDURE app.set_zone() SET time_zone = '+05:00'",
     ];
     let own: &[&str] = match flavor {
@@ -233,6 +234,12 @@ pub const HIDDEN: &[Case] = &[
     hidden("variable from a view", &[Sql("SELECT * FROM assigning")], VARIABLE),
     hidden("lock from a function", &[Sql("SELECT take_lock()")], LOCKS),
     hidden("temporary table from a procedure", &[Sql("CALL make_table()")], "SELECT * FROM scratch"),
+    hidden(
+        "temporary table from a failed procedure",
+        &[Failing("CALL make_table_and_fail()"), Sql("SET autocommit = 1")],
+        "SELECT * FROM scratch",
+    ),
+    hidden("empty variable", &[Sql("SET @a = ''")], VARIABLE),
     hidden("time zone from a procedure", &[Sql("CALL set_zone()")], ZONE),
     hidden("variable in a versioned comment", &[Sql("SELECT 1 /*!50000 , @a := 1 */")], VARIABLE),
     hidden("variable after two minus signs", &[Sql("SELECT 1--(@a := 1)")], VARIABLE),

@@ -121,6 +121,25 @@ fn a_change_that_the_text_does_not_explain_prevents_a_move() {
 }
 
 #[test]
+fn an_expected_change_does_not_hide_one_by_a_stored_program() {
+    let set: (&[u8], &[&[u8]]) = (b"\x03SET autocommit = 1", &[CHANGED]);
+    let without_report: &[&[u8]] = &[b"\x01", b"\x03def", b"\xfe\0\0\x02\0", b"\xfe\0\0\x02\0"];
+    for exchanges in [
+        vec![(&b"\x03SET STATEMENT max_statement_time = 5 FOR CALL p()"[..], &[CHANGED][..])],
+        vec![(b"\x03CALL p()", &[ERROR]), set],
+        vec![(b"\x03SELECT f()", without_report), set],
+    ] {
+        let mut session = Session::new();
+        session.relay.login.format.deprecates_eof = false;
+        for (command, response) in exchanges {
+            session.run(command, response);
+        }
+        session.take_snapshot();
+        assert!(matches!(session.obstacle(CLEAN), Some(Reason::UnknownState | Reason::StoredPrograms)));
+    }
+}
+
+#[test]
 fn a_failover_moves_only_a_session_whose_whole_state_is_known() {
     for (text, response, reason) in [
         ("SET time_zone = '+01:00'", CHANGED, Reason::UnknownState),
