@@ -1,6 +1,5 @@
 """Writes rows with PyMySQL and SQLAlchemy's pool until SIGTERM. README.md describes the arguments and the output."""
 
-import gc
 import itertools
 import os
 import signal
@@ -18,6 +17,7 @@ INSERT = text(
     "INSERT INTO driver_rows (worker, seq, zone, server, at)"
     " VALUES (:worker, :seq, @@session.time_zone, @@server_id, NOW(6))"
 )
+AUTOCOMMIT = text("SET autocommit = :enabled")
 READ_BACK = text("SELECT seq FROM driver_rows WHERE id = LAST_INSERT_ID() AND worker = :worker")
 
 
@@ -47,12 +47,11 @@ def open_pool(name: str, port: int, ca_file: str | None) -> Engine:
         output(f"connect {name}")
         return connection
 
-    return create_engine("mysql+pymysql://", creator=connect, pool_size=POOL_SIZE, max_overflow=0, pool_timeout=5)
+    return create_engine("mysql+pymysql://", creator=connect, pool_size=POOL_SIZE, max_overflow=0)
 
 
 def use_all_connections(pool: Engine) -> None:
     """Runs a query on every connection, which fills the pool and reveals idle connections that were closed."""
-    gc.collect()
     for connection in [pool.connect() for _ in range(POOL_SIZE)]:
         with connection:
             connection.execute(text("SELECT 1"))
@@ -60,6 +59,8 @@ def use_all_connections(pool: Engine) -> None:
 
 def write_row(pool: Engine, worker: str, seq: int) -> None:
     with pool.begin() as connection:
+        # With SQLAlchemy's own option, the pool loses a slot if a connection fails while the option is reset.
+        connection.execute(AUTOCOMMIT, {"enabled": int(worker.endswith("/autocommit"))})
         connection.execute(INSERT, {"worker": worker, "seq": seq})
         if connection.scalar(READ_BACK, {"worker": worker}) != seq:
             raise SQLAlchemyError(f"LAST_INSERT_ID() does not identify row {seq}")
@@ -74,8 +75,6 @@ def work(pool: Engine, worker: str, stopping: threading.Event) -> None:
             delay = INTERVAL_S
         except (SQLAlchemyError, pymysql.MySQLError) as error:
             output(f"error {worker} {error_code(error)} {error}")
-            # If a connection fails while SQLAlchemy sets its isolation level, only a collection returns it to the pool.
-            gc.collect()
             delay = RETRY_S
         if stopping.wait(delay):
             break
@@ -92,9 +91,8 @@ def main() -> None:
     workers: list[threading.Thread] = []
     for name, pool in pools.items():
         use_all_connections(pool)
-        modes = {"autocommit": pool.execution_options(isolation_level="AUTOCOMMIT"), "transactions": pool}
-        for mode, engine in modes.items():
-            workers.append(threading.Thread(target=work, args=(engine, f"{name}/{mode}", stopping)))
+        for mode in ("autocommit", "transactions"):
+            workers.append(threading.Thread(target=work, args=(pool, f"{name}/{mode}", stopping)))
     for worker in workers:
         worker.start()
     signal.sigwait(stop_signals)
