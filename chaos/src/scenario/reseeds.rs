@@ -3,7 +3,9 @@
 mod interrupted;
 mod steps;
 
-use self::steps::{add_errant_transaction, ensure_refused, ensure_restored, hosts, prepare, reseed};
+use self::steps::{
+    add_errant_transaction, ensure_refused, ensure_restored, hosts, prepare, reseed, supervise,
+};
 use super::{
     Scenario,
     desired_state::{acknowledges, make_primary_writable},
@@ -201,7 +203,7 @@ async fn reseed_delayed(env: &TestEnv<'_>, delayed: &Server) -> Result<()> {
     delayed.admin(&["USE errant"]).await.context("the refused reseed has destroyed data")?;
 
     let arguments = ["reseed", &address, "--discard-unsaved", "--yes"];
-    let record = hosts(env)?.supervise(env.run_dir, delayed, env.group.json(&arguments)).await?;
+    let record = supervise(env, delayed, env.group.json(&arguments)).await?;
     ensure!(record["status"] == "done" && record["unsaved"].is_string(), "{record}");
     let status = delayed.root(QUERY_TIMEOUT).named_rows(env.topology.flavor.replica_status()).await?;
     let delay = status.first().and_then(|row| row.get("SQL_Delay")?.clone());

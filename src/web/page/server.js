@@ -78,7 +78,7 @@ export function Server({ cluster, address }) {
         ${member.downtime
           ? html`<button onClick=${() => openDialog(operations.return({ servers: [server] }))}>Return to service</button>`
           : html`<button onClick=${() => openDialog(operations.drain({ servers: [server] }))}>Drain</button>`}
-        ${member.role !== 'ROLE_PRIMARY' && !isReseeding(member) && html`<button class="destructive" onClick=${() => openDialog(operations.reseed({ server }))}>Reseed</button>`}
+        ${member.role !== 'ROLE_PRIMARY' && !isReseeding(member) && html`<button class="destructive" onClick=${() => openDialog(operations.reseed({ server, cluster: value.cluster }))}>Reseed</button>`}
         ${changed && html`<button class="destructive" onClick=${() => openDialog(operations.confirm({ server }))}>Confirm</button>`}
         ${member.downtime
           ? html`<button onClick=${() => openDialog(operations.downtimeEnd({ server }))}>End downtime</button>`

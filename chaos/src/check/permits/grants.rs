@@ -22,6 +22,8 @@ pub struct Grant {
     only: Option<fn(&str) -> bool>,
     /// Whether the grant is for a step whose statement may arrive after the step ended.
     pub late: bool,
+    /// Whether the grant is also for sessions that hold no node's session lock.
+    pub without_lock: bool,
     from_ms: f64,
     to_ms: f64,
     /// Per server, the time at which the grant ends early, regardless of `to_ms`.
@@ -53,6 +55,7 @@ impl Grant {
             node: None,
             only: None,
             late: false,
+            without_lock: false,
             from_ms,
             to_ms,
             revoked_at: BTreeMap::new(),

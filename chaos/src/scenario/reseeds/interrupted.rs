@@ -2,7 +2,9 @@
 
 use super::{
     POLL_INTERVAL,
-    steps::{add_errant_transaction, ensure_restored, hosts, member, prepare, wait_until_possible},
+    steps::{
+        add_errant_transaction, ensure_restored, hosts, member, prepare, supervise, wait_until_possible,
+    },
 };
 use crate::{
     flavor::Flavor,
@@ -63,13 +65,12 @@ async fn start_slow_copy(env: &TestEnv<'_>, recipient: &Server) -> Result<Value>
 
 /// Lets the copy run, and checks that the reseed succeeds after this many attempts.
 async fn finish(env: &TestEnv<'_>, recipient: &Server, attempts: u64) -> Result<Value> {
-    let hosts = hosts(env)?;
     // A restart resets the limit of CLONE.
     if recipient.is_running() || recipient.flavor() == Flavor::Mariadb {
-        hosts.hold_copies(recipient, false).await?;
+        hosts(env)?.hold_copies(recipient, false).await?;
     }
     let done = wait_for(env, "the reseed to succeed", |record| record["status"] == "done");
-    let record = hosts.supervise(env.run_dir, recipient, done).await?;
+    let record = supervise(env, recipient, done).await?;
     ensure!(record["attempts"] == attempts, "expected {attempts} attempts: {record}");
     ensure_restored(env, recipient).await?;
     wait::every(POLL_INTERVAL, "the recipient to acknowledge again", RECOVER_WITHIN, async || {

@@ -1,10 +1,10 @@
 //! Grants for reseeds. The leader may change the recipient, and no other server, from a reseed's start to its
 //! end.
 
-use super::{Event, Evidence, Grant, is_fence};
+use super::{Event, Evidence, Grant, OWN_SESSION_COMMENT, is_fence};
 
 /// Returns whether `sql` belongs to a CLONE, whose session holds a lock of its own instead of a node's.
-pub fn is_clone(sql: &str) -> bool {
+fn is_clone(sql: &str) -> bool {
     const PREFIXES: [&str; 6] = [
         "SET PERSIST RPL_SEMI_SYNC_",
         "SET PERSIST_ONLY SKIP_REPLICA_START=ON",
@@ -30,7 +30,17 @@ pub fn grants(evidence: &Evidence, events: &[Event]) -> Vec<Grant> {
         let end =
             events.iter().find(|event| ["done", "failed", "cancelled"].iter().any(|word| says(event, word)));
         let end_ms = end.map_or(f64::INFINITY, |end| end.time_ms);
-        grants.push(Grant { server, ..Grant::any(name.clone(), start.time_ms, end_ms) });
+        let during = Grant::any(name.clone(), start.time_ms, end_ms);
+        grants.extend([
+            Grant { server, only: Some(is_clone), without_lock: true, ..during.clone() },
+            // A recipient that stops a CLONE kills its own session on the donor.
+            Grant {
+                only: Some(|sql| sql.ends_with(OWN_SESSION_COMMENT)),
+                without_lock: true,
+                ..during.clone()
+            },
+            Grant { server, ..during },
+        ]);
         let was_isolated =
             events.iter().any(|e| e.kind == "quarantined" && e.text.starts_with(&format!("{name}: ")));
         if was_isolated && end.is_some_and(|end| !says(end, "done")) {
