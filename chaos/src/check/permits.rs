@@ -72,10 +72,9 @@ fn late_arrival_note(statement: &Statement, grants: &[Grant]) -> Option<String> 
 
 fn find_violation(statement: &Statement, grants: &[Grant]) -> Option<String> {
     let Statement { server, node, sql, .. } = statement;
-    // A probe write may hang and a CLONE takes long, so each has a session without a node's session lock.
-    if (node.is_some() || is_probe_write(sql) || is_clone(sql))
-        && grants.iter().any(|grant| grant.allows(statement))
-    {
+    // A probe write may hang, so it has a session of its own, which does not hold a node's session lock.
+    let is_identified = node.is_some() || is_probe_write(sql);
+    if grants.iter().any(|grant| (is_identified || grant.without_lock) && grant.allows(statement)) {
         return None;
     }
     let Some(node) = node else {
