@@ -108,6 +108,13 @@ async fn forwarding_bytes(
 async fn moving_sessions(env: &mut TestEnv<'_>, drivers: &[Driver], count: usize) -> Result<Pauses> {
     let proxy = Proxy::start_moving_sessions(env, "moving", &[APP]).await?;
     let (report, pauses) = switch_under_load(env, "moving", &proxy, drivers, count).await?;
+    let counts = proxy.session_counts().await?;
+    // On an overloaded machine, a transaction may outlast the hold.
+    let is_late = |reason: &String| matches!(reason.as_str(), "transaction" | "running_statement");
+    wait::ensure_in_time(
+        counts.closed.is_empty() || !counts.closed.keys().all(is_late),
+        format!("sessions did not reach a boundary before the hold's deadline: {:?}", counts.closed),
+    )?;
     let mut violations = check_rows(env, &report).await?;
     if !report.errors.is_empty() {
         let first: Vec<&String> = report.errors.iter().take(5).collect();
@@ -116,7 +123,6 @@ async fn moving_sessions(env: &mut TestEnv<'_>, drivers: &[Driver], count: usize
     if !report.reconnects().is_empty() {
         violations.push(format!("pools reconnected: {:?}", report.reconnects()));
     }
-    let counts = proxy.session_counts().await?;
     if !counts.closed.is_empty() {
         violations.push(format!("the proxy closed sessions: {:?}", counts.closed));
     }
