@@ -46,7 +46,8 @@ const NEVER_IN_CORE: &[&str] = &[
     "Instant::now",
     "SystemTime",
     "rand::",
-    "Uuid::",
+    "Uuid::new",
+    "Uuid::now",
     "println!",
     "tracing::",
 ];

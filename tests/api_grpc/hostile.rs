@@ -38,8 +38,9 @@ fn check_error(
     status: &Status,
     is_well_formed: bool,
 ) -> Result<(), proptest::test_runner::TestCaseError> {
-    let waits = ["WaitRecovery", "WaitOperation"].iter().any(|call| path.ends_with(call))
-        && matches!(status.code(), Code::Cancelled | Code::DeadlineExceeded);
+    let waits =
+        ["WaitRecovery", "WaitOperation", "WaitReseed", "WaitDrill"].iter().any(|call| path.ends_with(call))
+            && matches!(status.code(), Code::Cancelled | Code::DeadlineExceeded);
     let too_long = status.code() == Code::OutOfRange && status.message().contains("length too large");
     let by_transport =
         too_long || !is_well_formed && status.code() == Code::Internal && status.message().contains("decode");
