@@ -27,7 +27,6 @@ use super::{
 use grants::{
     Grant, grants, is_housekeeping,
     reconciler::{is_persisting, is_probe_write},
-    reseeds::is_clone,
 };
 
 /// Tolerance for event times, which are whole milliseconds.

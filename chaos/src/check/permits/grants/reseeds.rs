@@ -4,7 +4,7 @@
 use super::{Event, Evidence, Grant, OWN_SESSION_COMMENT, is_fence};
 
 /// Returns whether `sql` belongs to a CLONE, whose session holds a lock of its own instead of a node's.
-pub fn is_clone(sql: &str) -> bool {
+fn is_clone(sql: &str) -> bool {
     const PREFIXES: [&str; 6] = [
         "SET PERSIST RPL_SEMI_SYNC_",
         "SET PERSIST_ONLY SKIP_REPLICA_START=ON",
