@@ -95,6 +95,8 @@ impl Demo {
         self.switch_over(&mut env, &proxy, &app).await?;
         let old = env.primary();
         self.fail_over(&mut env, &app).await?;
+        // Two cores cannot apply the writes of the application on all servers and catch up with them too.
+        drop(app);
         self.rebuild(&mut env, &hosts, &old).await?;
         for violation in &env.record.violations {
             println!("  VIOLATION: {violation}");
@@ -180,7 +182,7 @@ impl Demo {
             );
         }
         self.wait_for_no_problems(env).await;
-        hosts.supervise(env.run_dir, old, self.print(env, &["reseed", &address, "--yes"])).await?;
+        hosts.supervise(env, old, self.print(env, &["reseed", &address, "--yes"])).await?;
         env.topology.wait_follows(old, &primary, RECOVER_WITHIN).await?;
         env.group.wait_settled(&primary.address(), env.topology.servers.len()).await?;
         print_heading("The old primary is rebuilt and replicating.");

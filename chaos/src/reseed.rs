@@ -8,7 +8,7 @@ use crate::{
     paths, process,
     run_dir::RunDir,
     server::Server,
-    sql::ROOT,
+    sql::{NamedRow, ROOT},
     test_env::{RECOVER_WITHIN, TestEnv},
     topology::TopologySpec,
     wait,
@@ -24,7 +24,9 @@ pub const CLONE_GRANT: &str = "GRANT BACKUP_ADMIN, CLONE_ADMIN, REFERENCES ON *.
 /// The feature level that reseeds and drills need.
 const FEATURE_LEVEL: u64 = 10;
 const SSH: &str = include_str!("../reseed/ssh");
-const SUPERVISE_INTERVAL: Duration = Duration::from_millis(20);
+const SUPERVISE_INTERVAL: Duration = Duration::from_millis(100);
+/// The lag of a recipient above which the clients wait for it.
+const LAG_MAX_S: u64 = 2;
 
 /// Adds the options that the servers of a topology need.
 pub fn add_server_options(flavor: Flavor, shape: &mut TopologySpec) {
@@ -138,23 +140,33 @@ impl DatabaseHosts {
     }
 
     /// Runs `work`, and meanwhile starts the recipient whenever systemd would: on MySQL when it has exited, and
-    /// on MariaDB when the copy command asks for it.
+    /// on MariaDB when the copy command asks for it. The clients pause while the recipient is down or lags,
+    /// because on a busy machine it could never catch up with them.
     pub async fn supervise<T>(
         &self,
-        run_dir: &RunDir,
+        env: &TestEnv<'_>,
         recipient: &Server,
         work: impl Future<Output = Result<T>>,
     ) -> Result<T> {
-        let request = self.file_of(recipient, "start");
+        let (request, mut db) = (self.file_of(recipient, "start"), recipient.root(Duration::from_secs(2)));
         let mut work = std::pin::pin!(work);
         loop {
             if let Ok(result) = tokio::time::timeout(SUPERVISE_INTERVAL, &mut work).await {
+                env.client().pause_writes(false);
                 return result;
             }
             let has_exited = recipient.process().is_none_or(|process| process.ended());
             if has_exited && (self.flavor == Flavor::Mysql || std::fs::remove_file(&request).is_ok()) {
-                recipient.launch(run_dir)?;
+                recipient.launch(env.run_dir)?;
             }
+            let status = db.named_rows(self.flavor.replica_status()).await.ok();
+            env.client().pause_writes(status.is_none_or(|channels| channels.iter().any(lags)));
         }
     }
+}
+
+fn lags(channel: &NamedRow) -> bool {
+    let lag = channel.iter().find(|(name, _)| name.starts_with("Seconds_Behind_"));
+    lag.and_then(|(_, seconds)| seconds.as_ref()?.parse::<u64>().ok())
+        .is_some_and(|seconds| seconds > LAG_MAX_S)
 }

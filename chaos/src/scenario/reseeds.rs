@@ -203,7 +203,7 @@ async fn reseed_delayed(env: &TestEnv<'_>, delayed: &Server) -> Result<()> {
     delayed.admin(&["USE errant"]).await.context("the refused reseed has destroyed data")?;
 
     let arguments = ["reseed", &address, "--discard-unsaved", "--yes"];
-    let record = supervise(env, delayed, env.group.json(&arguments)).await?;
+    let record = hosts(env)?.supervise(env, delayed, env.group.json(&arguments)).await?;
     ensure!(record["status"] == "done" && record["unsaved"].is_string(), "{record}");
     let status = delayed.root(QUERY_TIMEOUT).named_rows(env.topology.flavor.replica_status()).await?;
     let delay = status.first().and_then(|row| row.get("SQL_Delay")?.clone());

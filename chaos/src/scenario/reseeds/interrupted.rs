@@ -2,9 +2,7 @@
 
 use super::{
     POLL_INTERVAL,
-    steps::{
-        add_errant_transaction, ensure_restored, hosts, member, prepare, supervise, wait_until_possible,
-    },
+    steps::{add_errant_transaction, ensure_restored, hosts, member, prepare, wait_until_possible},
 };
 use crate::{
     flavor::Flavor,
@@ -70,7 +68,7 @@ async fn finish(env: &TestEnv<'_>, recipient: &Server, attempts: u64) -> Result<
         hosts(env)?.hold_copies(recipient, false).await?;
     }
     let done = wait_for(env, "the reseed to succeed", |record| record["status"] == "done");
-    let record = supervise(env, recipient, done).await?;
+    let record = hosts(env)?.supervise(env, recipient, done).await?;
     ensure!(record["attempts"] == attempts, "expected {attempts} attempts: {record}");
     ensure_restored(env, recipient).await?;
     wait::every(POLL_INTERVAL, "the recipient to acknowledge again", RECOVER_WITHIN, async || {

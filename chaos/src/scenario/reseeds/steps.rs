@@ -5,7 +5,6 @@ use crate::{
     gather,
     reseed::DatabaseHosts,
     server::Server,
-    sql::NamedRow,
     test_env::{RECOVER_WITHIN, TestEnv},
     wait,
 };
@@ -53,36 +52,12 @@ pub async fn wait_until_possible(env: &TestEnv<'_>, recipient: &Server, flags: &
     planned.await.with_context(|| last.clone())
 }
 
-/// Runs `work`, and starts the recipient when it has to be started. The clients pause while the recipient is
-/// down or lags, because on a busy machine it could never catch up with them.
-pub async fn supervise<T>(
-    env: &TestEnv<'_>,
-    recipient: &Server,
-    work: impl Future<Output = Result<T>>,
-) -> Result<T> {
-    let mut db = recipient.root(QUERY_TIMEOUT);
-    let lags = |row: &NamedRow| {
-        let lag = row.iter().find(|(name, _)| name.starts_with("Seconds_Behind_"));
-        lag.and_then(|(_, seconds)| seconds.as_ref()?.parse::<u64>().ok()).is_some_and(|seconds| seconds > 2)
-    };
-    let mut work = std::pin::pin!(hosts(env)?.supervise(env.run_dir, recipient, work));
-    let result = loop {
-        if let Ok(result) = tokio::time::timeout(POLL_INTERVAL, &mut work).await {
-            break result;
-        }
-        let status = db.named_rows(recipient.flavor().replica_status()).await.ok();
-        env.client().pause_writes(status.is_none_or(|channels| channels.iter().any(lags)));
-    };
-    env.client().pause_writes(false);
-    result
-}
-
 /// Runs `quorate reseed` to its end, checks the result on the servers, and returns the record.
 pub async fn reseed(env: &TestEnv<'_>, recipient: &Server, flags: &[&str]) -> Result<Value> {
     wait_until_possible(env, recipient, flags).await?;
     let address = recipient.address();
     let arguments = [&["reseed", &address, "--yes"], flags].concat();
-    let record = supervise(env, recipient, env.group.json(&arguments)).await?;
+    let record = hosts(env)?.supervise(env, recipient, env.group.json(&arguments)).await?;
     ensure!(record["status"] == "done" && record["incomplete"] == false, "{record}");
     ensure_restored(env, recipient).await?;
     Ok(record)
