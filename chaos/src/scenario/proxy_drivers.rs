@@ -109,13 +109,15 @@ async fn moving_sessions(env: &mut TestEnv<'_>, drivers: &[Driver], count: usize
     let proxy = Proxy::start_moving_sessions(env, "moving", &[APP]).await?;
     let (report, pauses) = switch_under_load(env, "moving", &proxy, drivers, count).await?;
     let counts = proxy.session_counts().await?;
+    let wrong_rows = check_rows(env, &report).await?;
+    env.record.violations.extend(wrong_rows);
     // On an overloaded machine, a transaction may outlast the hold.
     let is_late = |reason: &String| matches!(reason.as_str(), "transaction" | "running_statement");
     wait::ensure_in_time(
         counts.closed.is_empty() || !counts.closed.keys().all(is_late),
         format!("sessions did not reach a boundary before the hold's deadline: {:?}", counts.closed),
     )?;
-    let mut violations = check_rows(env, &report).await?;
+    let mut violations = Vec::new();
     if !report.errors.is_empty() {
         let first: Vec<&String> = report.errors.iter().take(5).collect();
         violations.push(format!("the drivers got {} errors, first {first:?}", report.errors.len()));
