@@ -3,9 +3,7 @@
 mod interrupted;
 mod steps;
 
-use self::steps::{
-    add_errant_transaction, ensure_refused, ensure_restored, hosts, prepare, reseed, supervise,
-};
+use self::steps::{add_errant_transaction, ensure_refused, ensure_restored, hosts, prepare, reseed};
 use super::{
     Scenario,
     desired_state::{acknowledges, make_primary_writable},
