@@ -36,13 +36,13 @@ pub enum Shape {
     Prepared(u32),
     /// Packets up to an EOF packet.
     Rows,
-    /// One packet of text.
+    /// A single packet that holds a string.
     Text,
     /// No response.
     Nothing,
 }
 
-/// What a response said.
+/// The information that the proxy extracts from a response.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Summary {
     /// The last status. An error packet has none.

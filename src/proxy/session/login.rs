@@ -193,7 +193,7 @@ impl Session {
     }
 }
 
-/// Logs in as the client did. An error of the kind `PermissionDenied` will not pass by itself.
+/// Logs in as the client did. An error of the kind `PermissionDenied` is permanent.
 pub async fn repeat(
     server: Link,
     greeting: &Greeting,

@@ -21,7 +21,7 @@ const SNAPSHOT_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a held session waits for a question such as `SHOW WARNINGS`, if one is likely.
 const FOLLOW_UP_WAIT: Duration = Duration::from_millis(10);
 
-/// What interrupts the relaying of commands.
+/// An event that interrupts the relaying of commands.
 pub enum Event {
     NeedsTracker,
     NeedsSnapshot,
@@ -64,7 +64,7 @@ fn has_expired(timer: &mut Option<Timer>, duration: Duration, context: &mut Cont
     timer.get_or_insert_with(|| Box::pin(sleep(duration))).as_mut().poll(context).is_ready()
 }
 
-/// How far a switchover has got.
+/// The stage of a switchover, as this session sees it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Hold {
     None,

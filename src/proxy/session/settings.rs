@@ -33,7 +33,7 @@ use crate::{
 
 /// The size of the largest passwords file.
 const FILE_MAX: u64 = 4 << 20;
-/// The shortest time between two warnings about sessions of one listener, because many tend to fail together.
+/// The minimum interval between a listener's warnings about sessions, which often fail together.
 const WARNING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The contents of a listener's files. They are read again on SIGHUP.
