@@ -32,7 +32,7 @@ use crate::{
 
 /// The highest feature level that this build supports. A feature level is a version of the log's format: a
 /// command may be proposed only once every voter supports the level that introduced it.
-pub const FEATURE_LEVEL: u32 = 10;
+pub const FEATURE_LEVEL: u32 = 11;
 
 /// The initial level of every group. It must not depend on the build, because the same log must produce the
 /// same state on all nodes.
@@ -63,6 +63,10 @@ pub const FLEET_LEVEL: u32 = 9;
 
 /// From this level on servers can be reseeded, and drills are recorded.
 pub const RESEED_LEVEL: u32 = 10;
+
+/// From this level on a refused failover causes no backoff, and replicas that are out of service leave the
+/// record of ackers.
+pub const READINESS_LEVEL: u32 = 11;
 
 /// Tag names with their values. A tag without a value has an empty string.
 pub type Tags = BTreeMap<String, String>;
