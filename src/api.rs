@@ -22,6 +22,7 @@ mod operations;
 mod pages;
 mod peer_lists;
 mod policy;
+mod readiness;
 mod recovery;
 mod reseeds;
 mod status;

@@ -42,6 +42,7 @@ pub mod peer;
 pub mod ports;
 mod pre_hooks;
 pub mod publisher;
+mod readiness;
 mod reconciler;
 mod reload;
 mod renewal;

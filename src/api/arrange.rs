@@ -13,6 +13,7 @@ use super::{
     export::export_errant,
     forward::service,
     lists::{self, LIST_MAX},
+    readiness,
     status::{bad_field, check_free_text, refused},
 };
 use crate::{
@@ -83,9 +84,11 @@ pub async fn arrange(dispatcher: Dispatcher, input: pb::ArrangeRequest) -> Resul
     let (cluster, request) = dispatcher.read_state(|state| NameResolver::new(state).resolve(requested))?;
     let reading = read_servers(&dispatcher, &cluster).await?;
     let _planning = PLANNING.lock().await;
-    let (start, notes) = dispatcher
+    let (start, mut notes) = dispatcher
         .read_state(|state| change_request::start(state, &reading, &request))
         .map_err(|why| refused(&why))?;
+    let warnings = readiness::warnings_for_operation(&dispatcher, &start);
+    notes.extend(warnings.iter().cloned());
     let as_planned = pb::Operation { notes, ..dispatcher.read_state(|state| planned(state, &start)) };
     if start.stages.is_empty() {
         return Ok(as_planned);
@@ -95,7 +98,7 @@ pub async fn arrange(dispatcher: Dispatcher, input: pb::ArrangeRequest) -> Resul
     let effect = dispatcher.mutate(mutation, |_| Ok(Change::StartOperation(Box::new(start)))).await?;
     match input.validate_only {
         true => Ok(as_planned),
-        false => find_operation(&dispatcher, effect.index),
+        false => Ok(pb::Operation { notes: warnings, ..find_operation(&dispatcher, effect.index)? }),
     }
 }
 

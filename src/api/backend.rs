@@ -23,7 +23,10 @@ use crate::{
     core::{
         agreement::DatedVerdict,
         analysis::{Class, Code, Severity, observation::ProbeResult},
-        plan::reseed::Readings,
+        plan::{
+            readiness::{Probes, Readiness},
+            reseed::Readings,
+        },
         refusal::{Considered, Refusal},
         replicated::{Change, Outcome, RecoveryKind, State, recovery::Waiver},
         step::Step,
@@ -414,6 +417,17 @@ pub trait Backend: Send + Sync + 'static {
     /// recent evaluation if no server of the cluster has changed its status since.
     fn recent_problems(&self, cluster: &ClusterId) -> Vec<ProblemView> {
         self.problems(cluster)
+    }
+
+    /// Returns whether a cluster's primary would be replaced if it failed now. In a large fleet, the answer is as
+    /// recent as the problems that were last returned for the cluster.
+    fn readiness(&self, _cluster: &ClusterId) -> Option<Readiness> {
+        None
+    }
+
+    /// Returns this node's inputs for evaluating a cluster's readiness after a planned change.
+    fn probes(&self, _cluster: &ClusterId) -> Option<Probes> {
+        None
     }
 
     /// Returns the problems of this node itself, which belong to no cluster.

@@ -16,6 +16,7 @@ use tonic::{Code, Request, Response, Status};
 use super::{
     backend::{Backend, Failure, GroupErrorKind, LeaderChannel, read_state},
     call::{Caller, Input, Port, Route},
+    readiness,
     status::{bad_field, error_info, no_leader, refused, status},
 };
 use crate::{
@@ -54,7 +55,7 @@ pub struct Effect {
     pub index: u64,
     /// The recoveries that were acknowledged.
     pub acknowledged: Vec<u64>,
-    /// The audit log entries of the mutation.
+    /// The audit log entries of the mutation, followed by any warning about it.
     pub texts: Vec<String>,
 }
 
@@ -256,15 +257,20 @@ impl Dispatcher {
             return self.effect(None, outcome);
         }
         let change = self.read_state(build)?;
+        let warnings = readiness::warnings_for_change(self, &change);
+        let with_warnings = |mut effect: Effect| {
+            effect.texts.extend(warnings.iter().map(|warning| format!("warning: {warning}")));
+            effect
+        };
         if mutation.validate_only && !is_injected(Mutant::DryRunThatActs) {
-            return self.validate(change, mutation.by);
+            return self.validate(change, mutation.by).map(with_warnings);
         }
         let (index, outcome) = self
             .backend
             .submit(change, mutation.by, Some(mutation.request_id))
             .await
             .map_err(Status::from)?;
-        self.effect(Some(index), outcome)
+        self.effect(Some(index), outcome).map(with_warnings)
     }
 
     fn effect(&self, index: Option<u64>, outcome: Outcome) -> Result<Effect, Status> {

@@ -476,8 +476,10 @@ DURABILITY
   semi-sync K/N  each commit waits for K of N replicas; `conditional` means
                  that a server could restart writable (see `quorate check`)
   unprotected    semi-sync is configured, but does not protect commits now
-AUTO-RECOVERY is `on`, or the reason why no automatic failover would start:
-  running, observe, off, maintenance, downtime, cooldown, backoff, rate-limited";
+AUTO-RECOVERY is `on` if a dead primary would be replaced now, `not ready` if
+its failover would be refused, or the reason why none would start:
+  running, observe, off, maintenance, downtime, cooldown, backoff, rate-limited
+The lines under `failover` give each reason and what to do.";
 
 const TREE_HELP: &str = "\
 Each line of the tree: sign, server, [lag,status,version,mode,format,extras]

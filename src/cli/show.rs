@@ -49,8 +49,10 @@ pub fn table(head: &[&str], rows: &[Vec<String>]) -> String {
 pub fn changed(changed: &pb::Changed) -> String {
     let prefix =
         if changed.log_index == 0 { "dry run, nothing was changed; the result would be: " } else { "" };
+    let line =
+        |effect: &String| format!("{}{effect}\n", if effect.starts_with("warning: ") { "" } else { prefix });
     match changed.effects.is_empty() {
         true => format!("{prefix}done (log index {})\n", changed.log_index),
-        false => changed.effects.iter().map(|effect| format!("{prefix}{effect}\n")).collect(),
+        false => changed.effects.iter().map(line).collect(),
     }
 }

@@ -14,6 +14,7 @@ pub mod next_candidate;
 pub mod outage;
 pub mod placement;
 pub mod preview;
+pub mod readiness;
 pub mod rejoin;
 pub mod repair;
 pub mod reseed;

@@ -8,6 +8,7 @@ mod membership;
 mod planning;
 pub(super) mod problem_cache;
 mod problems;
+mod readiness;
 mod starting;
 mod upgrade;
 mod warnings;
@@ -28,7 +29,10 @@ use crate::{
     core::{
         agreement::DatedVerdict,
         operation::reseed::ReadScope,
-        plan::reseed::Readings,
+        plan::{
+            readiness::{Probes, Readiness},
+            reseed::Readings,
+        },
         refusal::Refusal,
         replicated::{Change, Outcome, State},
         structure::Cluster,
@@ -344,6 +348,14 @@ impl Backend for NodeBackend {
 
     fn recent_problems(&self, cluster: &ClusterId) -> Vec<ProblemView> {
         self.recent_local_problems(cluster)
+    }
+
+    fn readiness(&self, cluster: &ClusterId) -> Option<Readiness> {
+        self.local_readiness(cluster)
+    }
+
+    fn probes(&self, cluster: &ClusterId) -> Option<Probes> {
+        Some(self.local_probes(cluster))
     }
 
     fn node_problems(&self) -> Vec<ProblemView> {

@@ -6,6 +6,7 @@
 //! is committed to the log first, where it may be refused.
 
 mod admission;
+mod backoff;
 mod canary;
 mod hooks;
 mod operations;
@@ -33,6 +34,7 @@ use tokio::{
 };
 
 use self::{
+    backoff::UndecidedFailovers,
     outages::OutageChecks,
     refusals::Refusals,
     verdict_log::VerdictLog,
@@ -218,6 +220,7 @@ pub fn lead(context: NodeContext, observer: ObserverHandle, _discovery: Arc<Disc
         operations: BTreeMap::new(),
         canary_tasks: BTreeSet::new(),
         refusals: Refusals::default(),
+        undecided: UndecidedFailovers::default(),
         hook_runs: hooks::HookRuns::default(),
         verdict_log: VerdictLog::default(),
         admission: Admission::default(),
@@ -249,6 +252,7 @@ struct Leader {
     /// Clusters with a running task for their canary replica.
     canary_tasks: BTreeSet<ClusterId>,
     refusals: Refusals,
+    undecided: UndecidedFailovers,
     hook_runs: hooks::HookRuns,
     verdict_log: VerdictLog,
     admission: Admission,
@@ -321,6 +325,7 @@ impl Leader {
         self.operations.clear();
         self.canary_tasks.clear();
         self.refusals = Refusals::default();
+        self.undecided = UndecidedFailovers::default();
         self.clear_hook_runs();
         self.verdict_log = VerdictLog::default();
         self.admission = Admission::default();
@@ -399,6 +404,7 @@ impl Leader {
     fn reconcile_cluster(&mut self, id: ClusterId) {
         self.stop_operations(&id);
         self.reconcile_recovery(&id);
+        self.follow_undecided_failover(&id);
         self.start_operation_workers(&id);
         self.reconcile_canary(&id);
         self.release_place_if_done(&id);

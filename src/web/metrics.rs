@@ -21,6 +21,7 @@ use crate::{
     api::backend::{Backend, ProblemView, SharedLiveServer, read_state},
     core::{
         analysis::{Code, Severity, observation::ProbeResult},
+        plan::readiness::Readiness,
         replicated::{State, drill::Drill},
         structure::Cluster,
     },
@@ -164,11 +165,13 @@ async fn write_clusters_metrics(text: &mut Scrape, node: &dyn Backend) {
             tokio::task::yield_now().await;
         }
         let (live, problems) = (node.shared_live(id), node.recent_problems(id));
+        let readiness = node.readiness(id);
         read_state(node, |state| {
             let Some(cluster) = state.clusters.get(id) else { return };
             let name = cluster.alias.as_ref().unwrap_or(&id.0);
             write_cluster_metrics(text, state, cluster, name, &live);
             write_problem_metrics(text, name, &problems);
+            readiness.iter().for_each(|readiness| write_readiness_metrics(text, name, readiness));
             probes_late_ms = live.iter().fold(probes_late_ms, |worst, (server, live)| {
                 let interval = match cluster.primary.as_ref() == Some(server) {
                     true => state.policy_of(id).primary_probe_interval_ms,
@@ -235,16 +238,36 @@ fn write_cluster_metrics(
     }
 }
 
+fn write_readiness_metrics(text: &mut Scrape, cluster: &str, readiness: &Readiness) {
+    let (flag, answer) = (|is: bool| f64::from(u8::from(is)), &readiness.primary_loss);
+    let help = "Whether the primary would be replaced automatically if it died now.";
+    text.gauge("quorate_cluster_failover_ready", help, &[("cluster", cluster)], flag(answer.is_ready()));
+    for obstacle in &answer.obstacles {
+        let help = "Reasons why the primary would not be replaced. Absent while it would.";
+        let severity = severity_label(answer.severity(obstacle));
+        let labels = [("cluster", cluster), ("reason", obstacle.cause.reason()), ("severity", severity)];
+        text.gauge("quorate_cluster_failover_obstacles", help, &labels, 1.0);
+    }
+    if let Some((_, answer)) = &readiness.datacenter_loss {
+        let help = "Whether the primary would be replaced if its datacenter were lost. Absent within one datacenter.";
+        let ready = flag(answer.is_ready());
+        text.gauge("quorate_cluster_datacenter_failover_ready", help, &[("cluster", cluster)], ready);
+    }
+}
+
+fn severity_label(severity: Severity) -> &'static str {
+    match severity {
+        Severity::Critical => "critical",
+        Severity::Warning => "warning",
+        Severity::Info => "info",
+    }
+}
+
 /// Writes one series per current problem code, whose value is the number of problems with that code.
 fn write_problem_metrics(text: &mut Scrape, cluster: &str, problems: &[ProblemView]) {
     let mut counted = std::collections::BTreeMap::<(String, &str), u32>::new();
     for problem in problems {
-        let severity = match problem.severity {
-            Severity::Critical => "critical",
-            Severity::Warning => "warning",
-            Severity::Info => "info",
-        };
-        *counted.entry((problem.code.to_string(), severity)).or_default() += 1;
+        *counted.entry((problem.code.to_string(), severity_label(problem.severity))).or_default() += 1;
     }
     for ((code, severity), count) in counted {
         let help = "Problems that this node detects, by code. See docs/problems.md.";

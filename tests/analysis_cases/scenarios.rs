@@ -56,9 +56,9 @@ use crate::{
 
 #[test]
 fn every_scenario_table_matches() {
-    // A node's own problems do not come from the analysis of a cluster.
+    // A node's own problems do not come from the analysis of a cluster, and neither does readiness.
     let of_node = quorate::core::analysis::node::CODES.map(|info| info.code);
-    for code in Code::ALL.iter().filter(|code| !of_node.contains(code)) {
+    for code in Code::ALL.iter().filter(|code| !of_node.contains(code) && **code != Code::CannotFailOver) {
         check(*code);
     }
 }

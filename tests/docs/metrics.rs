@@ -10,6 +10,7 @@ const PAGE: &str = "docs/metrics.md";
 const LABELS: &[(&str, &str)] = &[
     ("quorate_build_info", "`version`"),
     ("quorate_certificate_", "`port`"),
+    ("quorate_cluster_failover_obstacles", "`cluster`, `reason`, `severity`"),
     ("quorate_cluster_problems", "`cluster`, `code`, `severity`"),
     ("quorate_cluster_", "`cluster`"),
     ("quorate_raft_peer_", "`node`"),

@@ -87,6 +87,19 @@ test('the totals and the filter cover a fleet of 2000 clusters, and a problem of
   await page.getByText('100 of 2000 clusters').waitFor()
 })
 
+test('the overview never calls a cluster healthy that would not fail over', async context => {
+  const unready = (/** @type {string} */ severity, datacenter = '') => ({ ready: false, datacenter, obstacles: [{ reason: 'POSSIBLE_DATA_LOSS', text: 'db3 is down', fix: 'Bring it back', severity }] })
+  const { state, page } = await open(context, '', state => state.clusters[0].readiness = unready('warning'))
+  const headline = page.locator('.verdict').first()
+  await headline.getByText('orders cannot fail over').waitFor()
+  assert.match(await page.locator('#cluster-c1').innerText(), /db3 is down\. Bring it back[^]*not ready/)
+  state.clusters[0].readiness = unready('info')
+  await headline.getByText('orders would not fail over automatically now').waitFor()
+  Object.assign(state.clusters[0], { readiness: state.clusters[1].readiness, datacenter_readiness: unready('warning', 'east') })
+  await headline.getByText('whole datacenter were lost').waitFor()
+  await page.locator('#cluster-c1').getByText('not without east').waitFor()
+})
+
 test('the overview shows the figures of each cluster, the totals and the nodes', async context => {
   const { state, page } = await open(context, '', state => {
     state.clusters[0].durability = 'semi_sync'

@@ -49,6 +49,7 @@ export function fleet({ clusters = 12, servers = 6 } = {}) {
   const now = Date.now()
   const summary = (/** @type {number} */ n) => ({
     cluster: `c${n}`, alias: n === 1 ? 'orders' : `shop${n}`, flavor: n % 2 ? 'mysql' : 'mariadb', primary: 'db1.example:3306', primary_epoch: 1, members: servers, problems: [], blocked: false, recoveries_enabled: true, durability: 'async',
+    readiness: { ready: true, obstacles: [], datacenter: '' },
   })
   const all = Array.from({ length: clusters }, (_, index) => summary(index + 1))
   const facts = (/** @type {any} */ { cluster }) => {

@@ -123,7 +123,7 @@ pub fn node_problem(problem: &ProblemView) -> pb::Problem {
     }
 }
 
-/// Returns a cluster's entry in the cluster list. `problems` are the codes of its problems.
+/// Returns a cluster's entry in the cluster list, except for its readiness. `problems` are the codes of its problems.
 pub fn summary(state: &State, cluster: &Cluster, problems: Vec<String>) -> pb::ClusterSummary {
     pb::ClusterSummary {
         cluster: cluster.id.0.clone(),
@@ -137,10 +137,12 @@ pub fn summary(state: &State, cluster: &Cluster, problems: Vec<String>) -> pb::C
         recovery: cluster.slot,
         recoveries_enabled: state.recovers_primary(cluster),
         durability: durability_mode(&cluster.durability).to_owned(),
+        readiness: None,
+        datacenter_readiness: None,
     }
 }
 
-/// Returns the full description of a cluster, except for its problems.
+/// Returns the full description of a cluster, except for its problems and its readiness.
 pub fn cluster_details(
     state: &State,
     cluster: &Cluster,
@@ -168,6 +170,8 @@ pub fn cluster_details(
         paused: failover_obstacles(state, cluster, now_ms),
         log_index,
         tags: state.cluster_tags.get(&cluster.id).cloned().unwrap_or_default().into_iter().collect(),
+        readiness: None,
+        datacenter_readiness: None,
     }
 }
 

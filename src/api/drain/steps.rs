@@ -19,7 +19,7 @@ use crate::{
         arrange,
         backend::Failure,
         dispatcher::{Dispatcher, Mutation, request_id::fingerprint},
-        lists, recovery,
+        lists, readiness, recovery,
         status::{error_info, status_as_message},
     },
     core::replicated::{Change, EventKind, Outcome, RecoveryKind, State},
@@ -177,6 +177,9 @@ impl Attempt<'_> {
         let Some(primary) = self.run.selected_primary() else { return self.plan_move().await };
         self.run.report(|cluster| cluster.primary = primary);
         self.check_semi_sync().await?;
+        let Target { cluster, servers, .. } = self.run.target;
+        let notes = readiness::warnings_for_drain_of_primary(self.run.dispatcher, cluster, servers);
+        self.run.report(|cluster| cluster.notes = notes);
         match self.request_switchover(options, true).await {
             // With several servers, the plan might promote one that the real drain puts in downtime first.
             Ok(response) => self.run.report(|cluster| {
@@ -388,7 +391,9 @@ impl Attempt<'_> {
     async fn move_replicas(&self) -> Result<(), Status> {
         let dispatcher = self.run.dispatcher;
         let mut operation = self.request_move(false).await?;
+        let notes = operation.notes.clone();
         loop {
+            operation.notes.clone_from(&notes);
             self.run.report(|cluster| cluster.operation = Some(operation.clone()));
             let aborted = |how: &str| {
                 let text = format!("operation {} was aborted and {how}: {}", operation.id, operation.why);

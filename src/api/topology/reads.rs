@@ -17,6 +17,7 @@ use crate::{
         dispatcher::{Dispatcher, or_status},
         lists::cluster_filter,
         pages::PageRequest,
+        readiness,
     },
     model::server::ClusterId,
     proto::v1 as pb,
@@ -59,23 +60,34 @@ fn append_cluster(
     let live =
         if input.whole || input.figures { dispatcher.backend.shared_live(id) } else { Default::default() };
     let index = *dispatcher.backend.applied().borrow();
-    let now_ms = input.whole.then(|| dispatcher.backend.log_now_ms()).flatten().unwrap_or(0);
+    let (now_ms, answers) = (dispatcher.backend.log_now_ms().unwrap_or(0), dispatcher.backend.readiness(id));
     dispatcher.read_state(|state| {
         let Some(cluster) = state.clusters.get(id) else { return };
-        response.clusters.push(summary(state, cluster, problems::codes(&problems)));
+        let now_ms = now_ms.max(state.log_time_ms);
+        let (readiness, datacenter_readiness) = readiness::messages(answers.as_ref(), state, now_ms);
+        let summary = summary(state, cluster, problems::codes(&problems));
+        response.clusters.push(pb::ClusterSummary { readiness, datacenter_readiness, ..summary });
         if input.figures {
             let is_stalled = |member: &_| stalled::is_stalled(cluster, member, &problems);
             response.figures.push(cluster_figures(state, cluster, &live, is_stalled));
         }
         if input.whole {
-            let details = cluster_details(state, cluster, &live, index, now_ms.max(state.log_time_ms));
-            response.whole.push(with_problems(details, problems));
+            let details = cluster_details(state, cluster, &live, index, now_ms);
+            response.whole.push(with_findings(
+                details,
+                problems,
+                readiness::messages(answers.as_ref(), state, now_ms),
+            ));
         }
     });
 }
 
-fn with_problems(details: pb::Cluster, problems: Vec<pb::Problem>) -> pb::Cluster {
-    let mut cluster = pb::Cluster { problems, ..details };
+fn with_findings(
+    details: pb::Cluster,
+    problems: Vec<pb::Problem>,
+    (readiness, datacenter_readiness): (Option<pb::Readiness>, Option<pb::Readiness>),
+) -> pb::Cluster {
+    let mut cluster = pb::Cluster { problems, readiness, datacenter_readiness, ..details };
     stalled::correct_status(&mut cluster);
     cluster
 }
@@ -89,11 +101,12 @@ pub async fn get_cluster(
     // Proxies poll each of their clusters with stale reads, which therefore cost no more than a list.
     let scope = if input.stale { Scope::List(std::slice::from_ref(&id)) } else { Scope::Cluster(&id) };
     let problems = problems::collect(&dispatcher, scope, input.stale).await.remove(&id.0).unwrap_or_default();
-    let live = dispatcher.backend.shared_live(&id);
+    let (live, answers) = (dispatcher.backend.shared_live(&id), dispatcher.backend.readiness(&id));
     let index = *dispatcher.backend.applied().borrow();
     dispatcher.read_with_time(|state, now_ms| {
         let cluster = or_status(state.find_cluster(&id.0))?;
-        Ok(with_problems(cluster_details(state, cluster, &live, index, now_ms), problems))
+        let details = cluster_details(state, cluster, &live, index, now_ms);
+        Ok(with_findings(details, problems, readiness::messages(answers.as_ref(), state, now_ms)))
     })
 }
 

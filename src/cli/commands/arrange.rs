@@ -168,7 +168,9 @@ async fn execute(
 ) -> Result<(), CliError> {
     let started = ask!(session, client, arrange, request(session, change, flags.dry_run))?;
     let waits = started.id != 0 && !flags.no_wait;
-    let operation = if waits { wait(session, out, started).await? } else { started };
+    let notes = started.notes.clone();
+    let operation =
+        if waits { pb::Operation { notes, ..wait(session, out, started).await? } } else { started };
     out.print(|| json::operation(&operation), |paint| show::details(&operation, paint))?;
     succeeded(&operation)
 }

@@ -28,6 +28,9 @@ pub fn clusters(list: &[pb::ClusterSummary], settings: &pb::Settings, paint: Sty
         if let Some(id) = cluster.recovery {
             notes.push(paint.warn(&format!("recovery {id} running")));
         }
+        if cluster.readiness.as_ref().is_some_and(super::status::has_fault) {
+            notes.push(paint.bad("cannot fail over"));
+        }
         if cluster.durability == "unprotected" {
             notes.push(paint.warn("unprotected"));
         }

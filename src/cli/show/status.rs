@@ -33,11 +33,12 @@ pub fn text(status: &Status<'_>, paint: Style) -> String {
     if status.lists_servers {
         sections.extend(status.clusters.iter().map(|cluster| servers::table(&cluster.members, paint)));
     }
-    sections.push(problems(status, paint) + &cooldowns(status.clusters) + &suspensions(status.clusters));
+    let settings = cooldowns(status.clusters) + &suspensions(status.clusters);
+    sections.push(failover(status.clusters, paint) + &problems(status, paint) + &settings);
     sections.join("\n")
 }
 
-/// Returns whether a failure of the primary would be recovered automatically now: `on`, or the reason why not
+/// Returns whether a failure of the primary would start an automatic failover now: `on`, or the reason why not
 /// (`running`, `observe`, `off`, `maintenance`, `downtime`, `cooldown`, `backoff` or `rate-limited`).
 pub fn recovery_mode(cluster: &pb::Cluster, settings: &pb::Settings) -> &'static str {
     match cluster.paused.first().map(|refusal| refusal.reason.as_str()) {
@@ -51,6 +52,16 @@ pub fn recovery_mode(cluster: &pb::Cluster, settings: &pb::Settings) -> &'static
         Some("FLEET_BREAKER") => "rate-limited",
         Some(_) => "off",
     }
+}
+
+/// Returns whether a fault, and not an operator's choice, keeps a cluster from failing over.
+pub(super) fn has_fault(readiness: &pb::Readiness) -> bool {
+    readiness.obstacles.iter().any(|obstacle| obstacle.severity == "warning")
+}
+
+/// Returns whether a cluster's primary would not be replaced. A node of an earlier release does not say.
+fn is_unready(cluster: &pb::Cluster) -> bool {
+    cluster.readiness.as_ref().is_some_and(|readiness| !readiness.ready)
 }
 
 fn name(cluster: &pb::Cluster) -> &str {
@@ -82,7 +93,7 @@ fn clusters(status: &Status<'_>, paint: Style) -> String {
     let mut clusters: Vec<&pb::Cluster> = status.clusters.iter().collect();
     clusters.sort_by_cached_key(|cluster| {
         let worst = cluster.problems.iter().map(severity_rank).min();
-        (worst.unwrap_or(u8::MAX), recovery_mode(cluster, status.settings) == "on")
+        (worst.unwrap_or(u8::MAX), recovery_mode(cluster, status.settings) == "on" && !is_unready(cluster))
     });
     let row = |cluster: &&pb::Cluster| {
         let replicas = || cluster.members.iter().filter(|member| member.role() != pb::Role::Primary);
@@ -96,6 +107,7 @@ fn clusters(status: &Status<'_>, paint: Style) -> String {
             durability(cluster, paint),
             match recovery_mode(cluster, status.settings) {
                 "on" if status.group.leader == 0 => paint.bad("no leader"),
+                "on" if is_unready(cluster) => paint.bad("not ready"),
                 "on" => paint.good("on"),
                 mode => paint.warn(mode),
             },
@@ -129,6 +141,40 @@ fn durability(cluster: &pb::Cluster, paint: Style) -> String {
     }
 }
 
+/// Formats the clusters whose primary would not be replaced, faults first.
+fn failover(clusters: &[pb::Cluster], paint: Style) -> String {
+    if clusters.iter().any(|cluster| cluster.readiness.is_none()) {
+        return String::new();
+    }
+    let mut lines = Vec::new();
+    for cluster in clusters {
+        let of_datacenter = cluster.datacenter_readiness.as_ref().filter(|_| !is_unready(cluster));
+        let Some(readiness) = of_datacenter.or(cluster.readiness.as_ref()).filter(|answer| !answer.ready)
+        else {
+            continue;
+        };
+        let verdict = match readiness.datacenter.as_str() {
+            "" if has_fault(readiness) => paint.bad("not ready"),
+            "" => paint.warn("not ready"),
+            datacenter => paint.warn(&format!("ready, but not for the loss of {datacenter}")),
+        };
+        let describe = |obstacle: &pb::FailoverObstacle| match obstacle.fix.as_str() {
+            "" => obstacle.text.clone(),
+            fix => format!("{}. {fix}", obstacle.text),
+        };
+        let reasons: Vec<String> = readiness.obstacles.iter().map(describe).collect();
+        let rank = (of_datacenter.is_some(), !has_fault(readiness));
+        lines.push((rank, format!("{}: {verdict}: {}", name(cluster), reasons.join(". Also, "))));
+    }
+    if lines.is_empty() {
+        let spans_datacenters = clusters.iter().any(|cluster| cluster.datacenter_readiness.is_some());
+        let also = if spans_datacenters { ", also for the loss of a primary's datacenter" } else { "" };
+        return format!("failover: ready{also}\n");
+    }
+    lines.sort_by_key(|(rank, _)| *rank);
+    section("failover", lines.into_iter().map(|(_, line)| line).collect(), "--json status")
+}
+
 fn severity_rank(problem: &pb::Problem) -> u8 {
     match problem.severity.as_str() {
         "critical" => 0,
@@ -141,10 +187,15 @@ fn problems(status: &Status<'_>, paint: Style) -> String {
     let of_clusters = status.clusters.iter().flat_map(|cluster| &cluster.problems);
     let mut problems: Vec<&pb::Problem> = status.node_problems.iter().chain(of_clusters).collect();
     problems.sort_by_key(|problem| severity_rank(problem));
+    let is_explained = |problem: &pb::Problem| {
+        problem.code == "CannotFailOver"
+            && status.clusters.iter().any(|cluster| cluster.cluster == problem.cluster && is_unready(cluster))
+    };
     let line = |problem: &pb::Problem| {
         let code = paint.severity(&problem.severity, &format!("{} {}", problem.severity, problem.code));
         match cluster_name(&problem.alias, &problem.cluster) {
             "" => format!("{code}: {}", problem.text),
+            cluster if is_explained(problem) => format!("{cluster}: {code}: see `failover` above"),
             cluster => format!("{cluster}: {code}: {}", problem.text),
         }
     };
@@ -202,6 +253,43 @@ fn omitted(total: usize, command: &str) -> String {
 mod tests {
     use super::*;
     use crate::cli::show::layout::render;
+
+    #[test]
+    fn a_cluster_that_cannot_fail_over_says_why_within_80_columns() {
+        let answer = |ready: bool, datacenter: &str| {
+            let obstacle = pb::FailoverObstacle {
+                text: "a semi-sync replica is down, and may be the only server with a write".into(),
+                fix: "Bring it back".into(),
+                severity: "warning".into(),
+                ..Default::default()
+            };
+            let obstacles = if ready { Vec::new() } else { vec![obstacle] };
+            Some(pb::Readiness { ready, obstacles, datacenter: datacenter.into() })
+        };
+        let show = |readiness, datacenter_readiness| {
+            let clusters =
+                [pb::Cluster { alias: "c".into(), readiness, datacenter_readiness, ..Default::default() }];
+            let (group, settings) =
+                (pb::GroupStatus { leader: 1, ..Default::default() }, pb::Settings::default());
+            assert_eq!(recovery_mode(&clusters[0], &settings), "on");
+            let status = Status {
+                group: &group,
+                node_problems: &[],
+                clusters: &clusters,
+                settings: &settings,
+                stale: false,
+                lists_servers: false,
+            };
+            render(&text(&status, Style(false)), Some(80))
+        };
+        let output = show(answer(false, ""), answer(false, "east"));
+        assert!(output.contains("not ready\n") && output.contains("c: not ready: a semi-sync"), "{output}");
+        assert!(output.contains("Bring it back") && output.lines().all(|line| line.len() <= 80), "{output}");
+        assert!(
+            show(answer(true, ""), answer(false, "east")).contains("c: ready, but not for the loss of east")
+        );
+        assert!(show(answer(true, ""), None).contains("failover: ready\n"));
+    }
 
     #[test]
     fn a_large_fleet_is_cut_short_with_its_worst_cluster_first() {

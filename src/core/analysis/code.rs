@@ -117,6 +117,8 @@ codes! {
     UnclearPrimary,
     /// None of the replicas could be promoted.
     NobodyToPromote,
+    /// The primary would not be replaced automatically. It comes from `core::plan::readiness`.
+    CannotFailOver,
 
     // ---- Compatibility among replicas: `members::compatibility`.
     /// No replica of the primary logs what it applies.

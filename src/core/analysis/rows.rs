@@ -206,6 +206,15 @@ pub struct CodeInfo {
     pub describes: &'static str,
 }
 
+/// The code that reports a cluster's readiness. It has no row, because it needs the plan of a failover.
+const CANNOT_FAIL_OVER: CodeInfo = CodeInfo {
+    code: Code::CannotFailOver,
+    class: Class::None,
+    severity: Severity::Warning,
+    repair: Repair::Nothing,
+    describes: "the primary would not be replaced automatically if it failed now",
+};
+
 /// Returns the properties of every code.
 pub fn all_code_info() -> impl Iterator<Item = CodeInfo> {
     macro_rules! meaning {
@@ -223,6 +232,7 @@ pub fn all_code_info() -> impl Iterator<Item = CodeInfo> {
         .chain(STRUCTURE_ROWS)
         .map(meaning!())
         .chain(members::rows().map(meaning!()))
+        .chain([CANNOT_FAIL_OVER])
         .chain(node::CODES)
 }
 

@@ -2,17 +2,22 @@
 //! observations, and the steps that would follow. The real decision may differ, because it reads the replicas
 //! after their receivers have stopped.
 
-use super::choose::{self, DecisionInputs};
+use super::{
+    choose::{self, DecisionInputs},
+    revoked,
+};
 use crate::{
     core::{
+        agreement::{AgreedFailure, DatedVerdict},
         analysis::Class,
         refusal::Refusal,
         replicated::{
             Decision, Phase, Recovery, RecoveryKind, State,
+            command::StartRecovery,
             recovery::{Revoked, Waiver},
         },
         step::{Action, ServerCommand, SourceOptions, Step},
-        structure::{Cluster, Member, Target},
+        structure::{Cluster, Durability, Member, Target},
     },
     model::server::{Flavor, ServerId},
 };
@@ -31,6 +36,40 @@ pub struct PreviewRequest {
     pub revoked: Vec<Revoked>,
     /// The required number of acknowledgements and the ackers, if semi-sync protects the cluster.
     pub semi_sync: Option<(u32, Vec<ServerId>)>,
+}
+
+/// Builds the command that starts a recovery for an agreed failure, including the replicas to stop and the
+/// semi-sync configuration.
+pub fn start_command(
+    cluster: &Cluster,
+    agreed: &AgreedFailure,
+    kind: RecoveryKind,
+    evidence: Vec<DatedVerdict>,
+) -> StartRecovery {
+    StartRecovery {
+        kind,
+        cluster: cluster.id.clone(),
+        class: agreed.class,
+        code: Some(agreed.code),
+        epoch: cluster.epoch,
+        generation: cluster.generation,
+        subject: cluster.primary.clone().expect("agreement is about a primary"),
+        revoked: revoked::by_verdicts(cluster, &evidence),
+        evidence,
+        semi_sync: semi_sync(cluster),
+        waived: Vec::new(),
+        to: None,
+        kill_writers: false,
+    }
+}
+
+/// Returns the required number of acknowledgements and the semi-sync replicas, if semi-sync protects the
+/// cluster.
+pub fn semi_sync(cluster: &Cluster) -> Option<(u32, Vec<ServerId>)> {
+    match &cluster.durability {
+        Durability::SemiSync { acks, ackers } => Some((*acks, ackers.clone())),
+        _ => None,
+    }
 }
 
 /// Returns the decision that would be made from these inputs.

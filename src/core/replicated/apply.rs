@@ -130,6 +130,8 @@ impl State {
             Change::BeginUndo { recovery, why, fence_unknown } => {
                 self.begin_undo(context, *recovery, why, *fence_unknown)
             }
+            Change::RecordRefusal { recovery } => self.record_refusal(*recovery),
+            Change::LiftBackoff { recovery } => self.lift_backoff(*recovery),
             Change::RecordIntent { recovery } => self.record_intent(context, *recovery),
             Change::TakeBack { recovery, why } => self.roll_back_intent(context, *recovery, why),
             Change::Publish { recovery } => {

@@ -157,6 +157,10 @@ pub enum Change {
         /// Whether a fence of the old primary may have taken effect, or still may.
         fence_unknown: bool,
     },
+    /// Records that an aborted failover was refused, so that the circuit breaker does not count it.
+    RecordRefusal { recovery: u64 },
+    /// Ends the backoff after a refused failover, because the reason for the refusal is gone.
+    LiftBackoff { recovery: u64 },
     /// Records the point of no return, after which the candidate may be made writable.
     RecordIntent { recovery: u64 },
     /// Returns a recovery to before its point of no return. The candidate could not be made writable or

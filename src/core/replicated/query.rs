@@ -1,8 +1,10 @@
 //! Read-only queries on the replicated state.
 
+use std::collections::BTreeMap;
+
 use super::{
     operation::Operation,
-    recovery::{Ending, RecoveryKind, Waiver},
+    recovery::{Ending, Recovery, RecoveryKind, Waiver},
     state::State,
 };
 use crate::{
@@ -85,6 +87,46 @@ impl State {
         let mut ended = self.recoveries_of(cluster).rev().filter(|r| !r.running());
         let recovery = ended.find(|r| r.ending == Some(Ending::Succeeded) && r.epoch + 1 == epoch)?;
         recovery.left_behind.iter().any(|(listed, _)| listed == server).then_some(recovery.id)
+    }
+
+    /// Returns a cluster's latest recovery if that is an automatic failover of the current primary which has not
+    /// chosen a candidate.
+    pub(crate) fn undecided_failover(&self, cluster: &Cluster) -> Option<&Recovery> {
+        self.recoveries_of(&cluster.id).next_back().filter(|recovery| {
+            recovery.kind == RecoveryKind::Failover
+                && recovery.epoch == cluster.epoch
+                && recovery.decision.is_none()
+        })
+    }
+
+    /// Returns a state with one cluster and the settings that its failover depends on, on which a plan can be
+    /// tried out. Cooldowns and the circuit breaker's count are left out.
+    pub(crate) fn excerpt(&self, id: &ClusterId) -> Self {
+        fn entries<'a, K: Ord + Clone + 'a, V: Clone>(
+            map: &BTreeMap<K, V>,
+            keys: impl IntoIterator<Item = &'a K>,
+        ) -> BTreeMap<K, V> {
+            keys.into_iter().filter_map(|key| Some((key.clone(), map.get(key)?.clone()))).collect()
+        }
+        let members = || self.clusters.get(id).into_iter().flat_map(|cluster| cluster.members.values());
+        let servers = || members().map(|member| &member.server);
+        let addresses: Vec<String> = members().map(|member| member.address.to_string()).collect();
+        Self {
+            feature_level: self.feature_level,
+            log_time_ms: self.log_time_ms,
+            voters: self.voters.clone(),
+            recoveries_switch: self.recoveries_switch.clone(),
+            policy: self.policy.clone(),
+            cluster_policies: entries(&self.cluster_policies, [id]),
+            clusters: entries(&self.clusters, [id]),
+            maintenance: entries(&self.maintenance, [id]),
+            recoveries: self.recoveries_of(id).map(|recovery| (recovery.id, recovery.clone())).collect(),
+            downtimes: entries(&self.downtimes, servers()),
+            rules: entries(&self.rules, servers()),
+            sites: entries(&self.sites, &addresses),
+            outages: self.outages.clone(),
+            ..Self::default()
+        }
     }
 
     /// Finds a cluster by id, by alias, or by the address or host name of a member. The refusal suggests

@@ -10,7 +10,7 @@ use crate::{
     api::backend::{Failure, PlanView, RoleChange},
     core::{
         analysis::checks,
-        plan::{choose::DecisionInputs, preview, revoked},
+        plan::{choose::DecisionInputs, preview, readiness::outlook::Outlook, revoked},
         refusal::Refusal,
         replicated::{RecoveryKind, State, recovery::Waiver},
         step::{Action, Blocker, PREPARED_XA, Step, StepEnd, UNSEEN_EVENTS},
@@ -88,6 +88,13 @@ impl NodeBackend {
         warnings.extend(conditional_protection(&cluster));
         warnings.extend(decision.as_ref().ok().and_then(|d| d.unprotected.clone()));
         warnings.extend(checking::recovery_obstacles(&problems));
+        if let (RecoveryKind::Switchover, Ok(decision)) = (request.kind, &decision) {
+            let probes = self.local_probes(&cluster.id);
+            if let Some(mut outlook) = self.raft.read(|state| Outlook::new(state, &cluster.id, probes)) {
+                outlook.switch_over(decision);
+                warnings.extend(outlook.warnings());
+            }
+        }
         let (candidate, considered, lost) = match decision {
             Ok(d) => (Some(d.candidate.server.clone()), d.considered, Some(d.lost)),
             Err(refusal) => {

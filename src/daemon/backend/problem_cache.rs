@@ -1,4 +1,4 @@
-//! Remembers the problems of each cluster, so that a list of a large fleet does not evaluate every problem row
+//! Remembers the problems and the readiness of each cluster, so that a list of a large fleet does not evaluate every problem row
 //! and plan a failover for every cluster. No decision reads this cache.
 //!
 //! An entry is reused while no log entry has touched the cluster and the [`Fingerprint`] of its probe results
@@ -18,9 +18,13 @@ use crate::{
             observation::{Observation, ProbeResult},
             receiver,
         },
+        plan::readiness::Readiness,
         replicated::Changed,
     },
-    daemon::observer::{ProbeSnapshot, SETTLED_MS},
+    daemon::{
+        observer::{ProbeSnapshot, SETTLED_MS},
+        readiness::PeerWatermarks,
+    },
     model::{
         facts::Receiver,
         policy::Policy,
@@ -108,6 +112,8 @@ struct Entries {
     /// The log index up to which the entries of changed clusters have been removed.
     log_index: u64,
     by_cluster: BTreeMap<ClusterId, Evaluation>,
+    /// The other voters' watermarks, for the clusters with an acker that this node has not seen caught up.
+    peer_watermarks: BTreeMap<ClusterId, PeerWatermarks>,
 }
 
 /// The problems of a cluster, and what they were derived from.
@@ -116,6 +122,7 @@ pub struct Evaluation {
     /// The time of the evaluation, on this node's monotonic clock.
     pub at_ms: u64,
     pub problems: Vec<ProblemView>,
+    pub readiness: Readiness,
 }
 
 impl ProblemCache {
@@ -140,6 +147,20 @@ impl ProblemCache {
         let entry = entries.by_cluster.get(id)?;
         let is_valid = entry.fingerprint == fingerprint && now_ms.saturating_sub(entry.at_ms) <= age_max_ms;
         is_valid.then(|| entry.problems.clone())
+    }
+
+    /// Returns a cluster's readiness as of its last evaluation.
+    pub(super) fn readiness(&self, id: &ClusterId) -> Option<Readiness> {
+        self.lock().by_cluster.get(id).map(|entry| entry.readiness.clone())
+    }
+
+    /// Returns the store of the other voters' watermarks for a cluster while it `is_needed`, and drops it afterwards.
+    pub(super) fn peer_watermarks(&self, id: &ClusterId, is_needed: bool) -> Option<PeerWatermarks> {
+        let stores = &mut self.lock().peer_watermarks;
+        if !is_needed {
+            stores.remove(id);
+        }
+        is_needed.then(|| stores.entry(id.clone()).or_default().clone())
     }
 
     /// Stores an evaluation of the state at `log_index`. The evaluation is dropped if the cache has followed the
@@ -207,7 +228,8 @@ mod tests {
         let (healthy, stopped) =
             (fingerprint(|_, _| {}), fingerprint(|_, facts| facts.channels[0].applier_running = false));
         let insert = |log_index, fingerprint| {
-            cache.insert(id.clone(), log_index, Evaluation { fingerprint, at_ms: 0, problems: Vec::new() });
+            let (problems, readiness) = Default::default();
+            cache.insert(id.clone(), log_index, Evaluation { fingerprint, at_ms: 0, problems, readiness });
         };
         let has = |fingerprint, now_ms| cache.get(&id, fingerprint, now_ms).is_some();
         insert(0, stopped);

@@ -8,27 +8,23 @@ use tokio::time::MissedTickBehavior;
 use super::{
     NodeBackend,
     problem_cache::{Evaluation, Fingerprint, ProblemCache},
+    readiness::readiness_problem,
 };
 use crate::{
     api::backend::ProblemView,
     core::{
         analysis::{
             Repair, members,
-            observation::ProbeResult,
             problem::{Problem, View},
             repairable,
         },
-        plan::{preview, revoked},
+        plan::readiness::{self, Answer, Cause},
         refusal::Refusal,
-        replicated::{RecoveryKind, State},
+        replicated::State,
         structure::Cluster,
     },
-    daemon::{
-        leader::start,
-        observer::{ProbeSnapshot, SETTLED_MS},
-    },
+    daemon::observer::{ProbeSnapshot, SETTLED_MS},
     model::{
-        facts::ServerFacts,
         policy::{Ackers, Policy},
         server::ClusterId,
     },
@@ -50,14 +46,23 @@ impl NodeBackend {
     /// Returns the problems that this node sees, evaluated now from the observer's latest probe results.
     pub(super) fn local_problems(&self, id: &ClusterId) -> Vec<ProblemView> {
         let published = self.views.get(id).unwrap_or_default();
-        let me = self.raft.node_id();
+        let (me, probes) = (self.raft.node_id(), self.probes_from(id, published.seen.clone()));
         self.raft.read(|state| {
             let Some(cluster) = state.clusters.get(id) else { return Vec::new() };
             let (policy, snapshot) = (state.policy_of(id), &published.seen);
-            let of_members = member_problems(me, state, cluster, snapshot);
+            let readiness = readiness::evaluate(state, cluster, &probes);
+            let is_settled = snapshot.now_ms.saturating_sub(snapshot.shape_since_ms) >= SETTLED_MS;
+            let answer = Some(&readiness.primary_loss).filter(|_| is_settled);
+            let mut of_members = member_problems(me, state, cluster, snapshot, answer);
+            let of_readiness = answer.and_then(|answer| {
+                let others = published.problems.iter().map(|problem| (problem.code, problem.severity));
+                let others = others.chain(of_members.iter().map(|problem| (problem.code, problem.severity)));
+                readiness_problem(me, cluster, answer, others)
+            });
+            of_members.extend(of_readiness);
             if let Some(cache) = self.current_cache(state) {
                 let (fingerprint, at_ms) = (Fingerprint::new(snapshot, policy), self.tools.now_ms());
-                let evaluation = Evaluation { fingerprint, at_ms, problems: of_members.clone() };
+                let evaluation = Evaluation { fingerprint, at_ms, problems: of_members.clone(), readiness };
                 cache.insert(id.clone(), state.last_change_index(), evaluation);
             }
             let of_primary = published.problems.iter().map(|problem| problem_view(me, policy, problem));
@@ -80,7 +85,7 @@ impl NodeBackend {
     }
 
     /// Returns the cache without the entries that `state` outdates, or `None` in a small fleet.
-    fn current_cache(&self, state: &State) -> Option<&ProblemCache> {
+    pub(super) fn current_cache(&self, state: &State) -> Option<&ProblemCache> {
         let cache = (state.clusters.len() > UNCACHED_CLUSTERS_MAX).then(|| self.views.problem_cache())?;
         cache.follow_log(state.last_change_index(), |since| state.changed_since(since));
         Some(cache)
@@ -149,12 +154,13 @@ impl NodeBackend {
     }
 }
 
-/// Evaluates the problem table for every member, which includes planning a failover.
+/// Evaluates the problem table for every member. `answer` is the cluster's readiness, once its topology has settled.
 fn member_problems(
     node: u64,
     state: &State,
     cluster: &Cluster,
     snapshot: &ProbeSnapshot,
+    answer: Option<&Answer>,
 ) -> Vec<ProblemView> {
     let policy = state.policy_of(&cluster.id);
     let view = View {
@@ -168,7 +174,14 @@ fn member_problems(
         recoveries_running: cluster.slot.is_some() || snapshot.settles,
         moving: &snapshot.moving,
     };
-    let problems = members::problems(&view, no_candidate_refusal(state, cluster, snapshot).as_ref());
+    let mut obstacles = answer.into_iter().flat_map(|answer| &answer.obstacles);
+    let no_candidate = obstacles.find_map(|obstacle| match &obstacle.cause {
+        Cause::Refused(refusal @ (Refusal::NoSafeCandidate { .. } | Refusal::TooFewAckers { .. })) => {
+            Some(refusal)
+        }
+        _ => None,
+    });
+    let problems = members::problems(&view, no_candidate);
     problems.iter().map(|problem| problem_view(node, policy, problem)).collect()
 }
 
@@ -190,34 +203,4 @@ fn problem_view(node: u64, policy: &Policy, problem: &Problem) -> ProblemView {
         text: problem.text.clone(),
         nodes: vec![node],
     }
-}
-
-/// Returns the reason why no replica could be promoted if the primary died now. A refusal because of lost
-/// transactions is ignored, since on a busy primary some are always in flight.
-fn no_candidate_refusal(state: &State, cluster: &Cluster, snapshot: &ProbeSnapshot) -> Option<Refusal> {
-    let primary = cluster.primary.as_ref()?;
-    if snapshot.now_ms.saturating_sub(snapshot.shape_since_ms) < SETTLED_MS
-        || snapshot.observations.is_empty()
-        // A server that this node has not been able to probe yet may be a good candidate.
-        || snapshot.observations.values().any(|seen| seen.last_attempt.is_none() && seen.facts.is_none())
-    {
-        return None;
-    }
-    let mut inputs = snapshot.sets.clone();
-    for (server, observation) in snapshot.observations.iter().filter(|(server, _)| *server != primary) {
-        let responds = matches!(observation.last_attempt, None | Some((_, ProbeResult::Answered)));
-        if let (true, Some(facts)) = (responds, &observation.facts) {
-            inputs.facts.insert(server.clone(), ServerFacts::clone(facts));
-        }
-    }
-    let request = preview::PreviewRequest {
-        kind: RecoveryKind::Failover,
-        to: None,
-        waived: vec![],
-        kill_writers: false,
-        revoked: revoked::select(cluster, |server| !inputs.facts.contains_key(server)),
-        semi_sync: start::semi_sync(cluster),
-    };
-    let refusal = preview::decide(state, cluster, &request, &inputs).err()?;
-    matches!(refusal, Refusal::NoSafeCandidate { .. } | Refusal::TooFewAckers { .. }).then_some(refusal)
 }

@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use super::{Leader, Message, ProposalTime, StartError, StartReply};
+pub use crate::core::plan::preview::{semi_sync, start_command};
 use crate::{
     core::{
         agreement::{self, AgreedFailure, DatedVerdict},
         analysis::{Code, Finding, Repair, Verdict, rows},
-        plan::{admission::Demand, revoked},
+        plan::admission::Demand,
         refusal::Refusal,
         replicated::{Change, Outcome, Recovery, RecoveryKind, State, command::StartRecovery},
-        structure::{Cluster, Durability},
+        structure::Cluster,
     },
     daemon::{context::NodeContext, group::SYSTEM_USER, observer::ObserverHandle, pause_point},
     model::server::ClusterId,
@@ -54,6 +55,9 @@ impl Leader {
             return;
         }
         self.queue_if_agreed(&cluster);
+        if !is_healthy {
+            self.follow_undecided_failover(&cluster);
+        }
         self.start_canary_if_agreed(&cluster);
         if needs_canary {
             self.check_for_outage(&cluster);
@@ -141,6 +145,7 @@ impl Leader {
     pub(super) fn on_primary_back(&mut self, id: &ClusterId) {
         self.refusals.forget(id);
         self.on_failure_over(id);
+        self.on_refused_failure_over(id);
     }
 
     /// Returns whether the verdicts show that the primary's last failure is over.
@@ -286,40 +291,6 @@ async fn request_urgent_verdict(
         return None;
     }
     Some(verdict)
-}
-
-/// Builds the command that starts a recovery for an agreed failure, including the replicas to stop and the
-/// semi-sync configuration.
-pub fn start_command(
-    cluster: &Cluster,
-    agreed: &AgreedFailure,
-    kind: RecoveryKind,
-    evidence: Vec<DatedVerdict>,
-) -> StartRecovery {
-    StartRecovery {
-        kind,
-        cluster: cluster.id.clone(),
-        class: agreed.class,
-        code: Some(agreed.code),
-        epoch: cluster.epoch,
-        generation: cluster.generation,
-        subject: cluster.primary.clone().expect("agreement is about a primary"),
-        revoked: revoked::by_verdicts(cluster, &evidence),
-        evidence,
-        semi_sync: semi_sync(cluster),
-        waived: Vec::new(),
-        to: None,
-        kill_writers: false,
-    }
-}
-
-/// Returns the required number of acknowledgements and the semi-sync replicas, if semi-sync protects the
-/// cluster.
-pub fn semi_sync(cluster: &Cluster) -> Option<(u32, Vec<crate::model::server::ServerId>)> {
-    match &cluster.durability {
-        Durability::SemiSync { acks, ackers } => Some((*acks, ackers.clone())),
-        _ => None,
-    }
 }
 
 // Released names, kept for compatibility.

@@ -13,7 +13,7 @@ import { html, useMemo, useRef, useState } from './preact.js'
 import { useRead } from './reads.js'
 import { ReseedCard } from './reseed.js'
 import { navigate, routeTo } from './routes.js'
-import { describeRecovery, LEVEL_LABELS, needsAcknowledgement } from './status.js'
+import { describeReadiness, describeRecovery, hasFault, isUnready, LEVEL_LABELS, needsAcknowledgement } from './status.js'
 import { Topology } from './tree.js'
 import { formatAgo, formatDuration, nameOf, pluralize, withCode } from './words.js'
 
@@ -89,8 +89,8 @@ function clusterLevel(info, branches, last) {
   const has = (/** @type {string} */ severity) => info.problems.some(problem => problem.severity === severity)
   if (info.recovery !== undefined) return last?.fence_unknown ? 'bad' : 'busy'
   if (has('critical') || (last?.state === 'RECOVERY_STATE_FAILED' && needsAcknowledgement(last))) return 'bad'
-  if (has('warning') || info.blocks.length || branches.some(({ health }) => ['bad', 'warn'].includes(health.level))) return 'warn'
-  return info.problems.length || info.paused.length ? 'note' : 'good'
+  if (has('warning') || hasFault(info.readiness) || info.blocks.length || branches.some(({ health }) => ['bad', 'warn'].includes(health.level))) return 'warn'
+  return info.problems.length || info.paused.length || isUnready(info.readiness) || isUnready(info.datacenter_readiness) ? 'note' : 'good'
 }
 
 /** @param {{ info: ClusterInfo, branches: Branch[] }} props */
@@ -102,6 +102,7 @@ function Summary({ info, branches }) {
     <div><dt>Primary</dt><dd class=${info.primary ? 'name' : 'bad'}>${info.primary || 'None'}</dd></div>
     <div><dt>${info.flavor === 'mariadb' ? 'MariaDB' : 'MySQL'} servers</dt><dd>${healthy} of ${branches.length} healthy</dd></div>
     <div><dt>Durability</dt><dd class=${mode === 'unprotected' ? 'warn' : ''}>${durability}${may_start_writable.length > 0 && ' (conditionally protected)'}</dd></div>
+    ${info.readiness && html`<div><dt>Failover</dt><dd class=${info.readiness.ready ? '' : hasFault(info.readiness) ? 'bad' : 'warn'}>${info.readiness.ready ? 'Ready' : 'Not ready'}</dd></div>`}
     <div><dt>Worst lag</dt><dd><${ClusterLag} info=${info} /></dd></div>
   </dl>`
 }
@@ -169,6 +170,7 @@ export function Cluster({ name: requested }) {
     ${last && html`<${RecoveryCard} record=${last} info=${info} />`}
     ${reseeded.length > 0 && html`<${ReseedCards} cluster=${info.cluster} members=${reseeded} />`}
     <${Problems} problems=${info.problems} />
+    ${info.readiness?.ready && isUnready(info.datacenter_readiness) && html`<article class="card note"><p>${withCode(describeReadiness(info.datacenter_readiness))}</p></article>`}
     <${SuspensionCards} info=${info} name=${name} />
     <${Topology} branches=${branches} label=${`Servers of ${name}`} hold=${hold}
       open=${(/** @type {Member} */ member) => navigate(routeTo('server', name, member.address))}

@@ -7,11 +7,11 @@ import { html, useMemo, useRef, useState } from './preact.js'
 import { Pending, useRead } from './reads.js'
 import { navigate, routeTo } from './routes.js'
 import { scrollToRow, Rows } from './rows.js'
-import { LEVEL_LABELS, clusterStatuses, headline, lostData, withNodes } from './status.js'
+import { LEVEL_LABELS, clusterStatuses, describeReadiness, hasFault, headline, lostData, withNodes } from './status.js'
 import { Totals } from './totals.js'
 import { formatAgo, formatTime, pluralize, withCode } from './words.js'
 
-/** @import { ClusterFigures, GroupStatus, RecoveryRecord } from 'api' */
+/** @import { ClusterFigures, ClusterSummary, GroupStatus, RecoveryRecord } from 'api' */
 /** @import { ClusterStatus } from './status.js' */
 
 /** The number of recent recoveries in which the last failover of each cluster is looked up. */
@@ -26,6 +26,14 @@ function Durability({ mode, figures }) {
   if (mode === 'async') return html`<span title="A failover loses the writes that no replica had received.">asynchronous</span>`
   if (mode !== 'semi_sync') return html`<span class="toned warn" title="Semi-sync is configured but gives no guarantee at the moment.">unprotected</span>`
   return html`<span>semi-sync</span> ${figures?.conditionally_protected && html`<small title="Some servers are not known to start read-only.">conditional</small>`}`
+}
+
+/** Shows whether the primary would be replaced now. @param {{ cluster: ClusterSummary }} props */
+function Readiness({ cluster: { readiness, datacenter_readiness: wider } }) {
+  if (!readiness) return html`<span class="quiet">unknown</span>`
+  if (!readiness.ready) return html`<span class="toned ${hasFault(readiness) ? 'bad' : 'warn'}" title=${describeReadiness(readiness)}>not ready</span>`
+  if (wider && !wider.ready) return html`<span>ready</span> <small class="toned warn" title=${describeReadiness(wider)}>not without ${wider.datacenter}</small>`
+  return html`<span>ready</span> ${wider && html`<small>also without ${wider.datacenter}</small>`}`
 }
 
 /** @param {{ record?: RecoveryRecord, isComplete: boolean }} props */
@@ -46,6 +54,7 @@ function Cluster({ status: { cluster, name, level, text, lastFailover }, figures
     <span class="cell-health"><span class="badge ${level}">${LEVEL_LABELS[level]}</span></span>
     <span class="cell-name"><strong>${name}</strong>
       <small class=${text && 'toned'} title=${text}>${text ? withCode(text) : `${cluster.flavor === 'mariadb' ? 'MariaDB' : 'MySQL'}, ${cluster.primary ? `primary ${cluster.primary}` : 'no primary'}`}</small></span>
+    <${Cell} name="readiness" label="Failover"><${Readiness} cluster=${cluster} /><//>
     <${Cell} name="durability" label="Durability"><${Durability} mode=${cluster.durability} figures=${figures} /><//>
     <${Cell} name="lag" label="Worst lag"><${Lag} cluster=${cluster.cluster} seconds=${figures?.worst_lag_s} response=${cluster} /><//>
     <${Cell} name="servers" label="Servers"><span>${cluster.members}</span> ${!!figures?.unhealthy_members && html`<small class="toned warn">${figures.unhealthy_members} unhealthy</small>`}<//>
@@ -54,7 +63,7 @@ function Cluster({ status: { cluster, name, level, text, lastFailover }, figures
   </a>`
 }
 
-const COLUMNS = { health: 'Health', name: 'Cluster', durability: 'Durability', lag: 'Worst lag', servers: 'Servers', datacenters: 'Datacenters', failover: 'Last failover' }
+const COLUMNS = { health: 'Health', name: 'Cluster', readiness: 'Failover', durability: 'Durability', lag: 'Worst lag', servers: 'Servers', datacenters: 'Datacenters', failover: 'Last failover' }
 
 /** @param {{ statuses: ClusterStatus[], figures: Map<string, ClusterFigures>, isComplete: boolean }} props */
 function ClusterList({ statuses, figures, isComplete }) {

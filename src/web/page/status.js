@@ -3,7 +3,7 @@
 
 import { pluralize, listed, nameOf, enumLabel, formatDuration } from './words.js'
 
-/** @import { ClusterSummary, GroupStatus, Problem, RecoveryRecord } from 'api' */
+/** @import { ClusterSummary, GroupStatus, Problem, Readiness, RecoveryRecord } from 'api' */
 
 /**
  * `bad`: needs an operator now. `busy`: a recovery is running. `warn`: available, but should be reviewed. `note`: informational,
@@ -41,6 +41,18 @@ export const isFailover = r => r.kind !== 'KIND_SWITCHOVER' && r.state !== 'RECO
 /** Returns whether a finished failover has not been acknowledged yet. @param {RecoveryRecord} r */
 export const needsAcknowledgement = r => !r.acknowledged && r.state !== 'RECOVERY_STATE_RUNNING' && r.kind !== 'KIND_SWITCHOVER'
 
+/** Returns whether a primary would not be replaced. A node of an earlier release does not say. @param {Readiness | undefined} readiness */
+export const isUnready = readiness => readiness?.ready === false
+
+/** Returns whether a fault, and not an operator's choice, prevents a failover. @param {Readiness | undefined} readiness */
+export const hasFault = readiness => Boolean(readiness?.obstacles.some(obstacle => obstacle.severity === 'warning'))
+
+/** Says why a primary would not be replaced, and what to do. @param {Readiness | undefined} readiness */
+export function describeReadiness(readiness) {
+  const { text = '', fix = '' } = readiness?.obstacles[0] ?? {}
+  return `Cannot fail over${readiness?.datacenter ? ` if ${readiness.datacenter} is lost` : ''}: ${text}.${fix && ` ${fix}.`}`
+}
+
 /**
  * @param {ClusterSummary} cluster @param {Problem[]} problems The cluster's problems, most severe first. @param {RecoveryRecord | undefined} last Its latest recovery.
  * @returns {{ level: Level, text: string }}
@@ -53,9 +65,12 @@ export function assess(cluster, problems, last) {
   const worst = problems[0]
   if (worst?.severity === 'critical') return { level: 'bad', text: worst.text }
   if (last && needsAcknowledgement(last) && last.state === 'RECOVERY_STATE_FAILED') return { level: 'bad', text: describeRecovery(last) }
+  if (hasFault(cluster.readiness)) return { level: 'warn', text: describeReadiness(cluster.readiness) }
   if (cluster.blocked) return { level: 'warn', text: `In cooldown until acknowledged${last ? `: ${describeRecovery(last)}` : ''}` }
   if (worst?.severity === 'warning') return { level: 'warn', text: worst.text }
   if (!cluster.recoveries_enabled) return { level: 'note', text: 'Automatic recovery is disabled' }
+  const unready = [cluster.readiness, cluster.datacenter_readiness].find(isUnready)
+  if (unready) return { level: 'note', text: describeReadiness(unready) }
   if (worst) return { level: 'note', text: worst.text }
   return { level: 'good', text: '' }
 }
@@ -97,6 +112,8 @@ export function headline(clusterStatuses) {
   const verb = (/** @type {ClusterStatus[]} */ some, /** @type {string} */ one, /** @type {string} */ many) => some.length === 1 ? one : many
   if (bad.length) return { level: 'bad', title: `${names(bad)} ${verb(bad, 'needs', 'need')} attention`, text: bad.length === 1 ? bad[0].text : '' }
   if (busy.length) return { level: 'busy', title: `${names(busy)} ${verb(busy, 'is', 'are')} recovering`, text: 'A failover or switchover is in progress.' }
+  const broken = warn.filter(status => hasFault(status.cluster.readiness))
+  if (broken.length) return { level: 'warn', title: `${names(broken)} cannot fail over`, text: broken.length === 1 ? broken[0].text : 'Their primaries would not be replaced if they failed now.' }
   const waiting = warn.filter(status => status.cluster.blocked)
   if (waiting.length) {
     return {
@@ -105,8 +122,15 @@ export function headline(clusterStatuses) {
       text: `${names(waiting)} ${verb(waiting, 'was', 'were')} recovered. Automatic failover is blocked there until you acknowledge the recovery or its cooldown expires.`,
     }
   }
+  const unready = clusterStatuses.filter(({ cluster }) => isUnready(cluster.readiness) || !cluster.recoveries_enabled)
+  if (unready.length) {
+    const warnings = warn.length ? ` ${names(warn)} ${verb(warn, 'has', 'have')} warnings.` : ''
+    return { level: warn.length ? 'warn' : 'note', title: 'No critical problems', text: `${names(unready)} would not fail over automatically now.${warnings}` }
+  }
   if (warn.length) return { level: 'warn', title: 'No critical problems', text: `${names(warn)} ${verb(warn, 'has', 'have')} warnings.` }
   if (!clusterStatuses.length) return { level: 'note', title: 'No clusters yet', text: 'Give Quorate the address of any one server, and it discovers the rest of the cluster.' }
+  const exposed = clusterStatuses.filter(({ cluster }) => isUnready(cluster.datacenter_readiness))
+  if (exposed.length) return { level: 'note', title: 'No critical problems', text: `${names(exposed)} would not fail over if the primary's whole datacenter were lost.` }
   return { level: 'good', title: 'All clusters are healthy', text: `${pluralize(clusterStatuses.length, 'cluster')} monitored. No action is needed.` }
 }
 
@@ -128,6 +152,7 @@ export function withNodes(summary, group) {
   const quorum = group && quorumStatus(group)
   if (!quorum || quorum.level === 'good') return summary
   if (!group.leader) return quorum
+  if (summary.level === 'note') return { ...summary, level: 'warn', text: `${summary.text} ${quorum.title}.` }
   return summary.level === 'good' ? { ...summary, level: 'warn', text: `${quorum.title}. ${quorum.text}` } : summary
 }
 

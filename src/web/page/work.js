@@ -57,6 +57,7 @@ function preview(method, cluster) {
   if (error) return { name, notes: [], error }
   const notes = [method === 'DrainServers' ? 'Drained servers are in downtime and cannot be promoted.' : 'The downtime ends, and the servers can be promoted again.']
   if (cluster.primary && !cluster.switchover_plan) notes.unshift(`${cluster.primary} is the primary: it is first switched over to a server that stays in service.`)
+  notes.push(...cluster.notes ?? [])
   return { name, notes, answer: cluster.switchover_plan ?? cluster.operation }
 }
 

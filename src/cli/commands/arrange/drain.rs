@@ -211,6 +211,7 @@ fn drain_json(cluster: &pb::ClusterDrain) -> Value {
         "primary": Some(&cluster.primary).filter(|primary| !primary.is_empty()),
         "switchover": cluster.switchover.as_ref().map(json::recovery),
         "operation": operation_json(cluster),
+        "notes": cluster.operation.as_ref().map_or(&cluster.notes, |operation| &operation.notes),
     })
 }
 
@@ -228,7 +229,7 @@ fn drain_text(cluster: &pb::ClusterDrain, paint: Style) -> String {
     for refusal in blocked_by.chain(&cluster.switchover_refusal) {
         text += &format!("{}: the switchover would be refused now: {}\n", paint.warn("note"), refusal.text);
     }
-    text + &operation_text(cluster, paint)
+    text + &show::notes(&cluster.notes, paint) + &operation_text(cluster, paint)
 }
 
 fn operation_json(cluster: &pb::ClusterDrain) -> Value {
@@ -239,7 +240,7 @@ fn operation_text(cluster: &pb::ClusterDrain, paint: Style) -> String {
     match &cluster.operation {
         // Downtimes and promotion rules change even then, so "nothing to do" would be untrue.
         Some(operation) if operation.jobs.is_empty() => {
-            format!("{}: no replica needs to move\n", operation.wish)
+            format!("{}: no replica needs to move\n{}", operation.wish, show::notes(&operation.notes, paint))
         }
         Some(operation) => show::details(operation, paint),
         None => String::new(),

@@ -39,6 +39,11 @@ pub fn list(operations: &[pb::Operation], paint: Style) -> String {
     table(&["ID", "STARTED (UTC)", "CLUSTER", "STATE", "TOOK", "BY", "REQUEST"], &rows)
 }
 
+/// Formats the warnings of a plan, one on each line.
+pub fn notes(notes: &[String], paint: Style) -> String {
+    notes.iter().map(|note| format!("{}: {note}\n", paint.warn("note"))).collect()
+}
+
 /// Formats one operation in full: its plan if it has not started, and otherwise its result.
 pub fn details(operation: &pb::Operation, paint: Style) -> String {
     if operation.jobs.is_empty() {
@@ -69,7 +74,7 @@ pub fn details(operation: &pb::Operation, paint: Style) -> String {
         let rows: Vec<Vec<String>> = operation.jobs.iter().map(row).collect();
         text.push_str(&table(&["  STAGE", "SERVER", "CHANGE"], &rows));
     }
-    operation.notes.iter().for_each(|note| text.push_str(&format!("{}: {note}\n", paint.warn("note"))));
+    text.push_str(&notes(&operation.notes, paint));
     if !operation.why.is_empty() {
         text.push_str(&format!("aborted: {}\n", operation.why));
     }

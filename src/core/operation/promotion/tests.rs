@@ -10,6 +10,7 @@ mod fence_wait;
 mod fences;
 mod forced;
 mod make_writable;
+mod readiness;
 mod repeat;
 mod stalled;
 mod too_few_ackers;

@@ -6,7 +6,7 @@ use super::{Applied, Context, members::unknown};
 use crate::{
     core::{
         agreement::DatedVerdict,
-        analysis::{Finding, Verdict},
+        analysis::{Code, Finding, Verdict},
         refusal::{Refusal, format_seconds},
         replicated::{
             audit::EventKind,
@@ -70,13 +70,9 @@ impl State {
         }
     }
 
-    /// Starts a recovery if it has a quorum (P2) and no lock, suspension or rate limit prevents it (P3).
-    /// Every node runs these checks and reaches the same result.
-    pub(super) fn start_recovery(
-        &mut self,
-        context: &mut Context<'_>,
-        start: &StartRecovery,
-    ) -> Result<Applied, Refusal> {
+    /// Checks that a start has a quorum (P2) and that no lock, suspension or rate limit prevents it (P3).
+    /// Returns the code of the failure.
+    pub(crate) fn check_start(&self, start: &StartRecovery) -> Result<Option<Code>, Refusal> {
         let cluster = self.cluster_at_generation(&start.cluster, start.generation)?;
         self.check_subject(cluster, start)?;
         self.check_recovery_lock(cluster, start)?;
@@ -86,6 +82,17 @@ impl State {
             code = Some(self.check_evidence(start)?);
         }
         self.check_rate(cluster, start)?;
+        Ok(code)
+    }
+
+    /// Starts a recovery. Every node runs the checks and reaches the same result.
+    pub(super) fn start_recovery(
+        &mut self,
+        context: &mut Context<'_>,
+        start: &StartRecovery,
+    ) -> Result<Applied, Refusal> {
+        let code = self.check_start(start)?;
+        let cluster = &self.clusters[&start.cluster];
         let member = cluster.primary_member().ok_or_else(|| unknown("server", &start.subject.0))?;
         let old_primary = member.target();
         for dated in &start.evidence {

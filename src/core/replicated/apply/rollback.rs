@@ -1,6 +1,7 @@
-//! Rolls back a promotion, aborts a recovery, and lets a new failover supersede an aborted one.
+//! Rolls back a promotion, aborts a recovery, settles a refused failover, and lets a new failover supersede an
+//! aborted one.
 
-use super::{Applied, Context, recoveries::wrong_phase};
+use super::{Applied, Context, members::unknown, recoveries::wrong_phase};
 use crate::core::{
     refusal::Refusal,
     replicated::{
@@ -8,6 +9,7 @@ use crate::core::{
         recovery::{Ending, Phase, Recovery, Undo},
         state::State,
     },
+    structure::Cluster,
 };
 
 impl State {
@@ -56,6 +58,36 @@ impl State {
         let server = aborted.old_primary.address.to_string();
         self.audit(context, EventKind::Undoing, Some(&aborted.cluster), Some(server), Some(id), text);
         Ok(Applied { id: Some(id), ..Applied::default() })
+    }
+
+    /// Takes a refused failover out of the circuit breaker's count.
+    pub(super) fn record_refusal(&mut self, id: u64) -> Result<Applied, Refusal> {
+        let (cluster, recovery) = self.aborted_without_candidate(id)?;
+        let counted = self.starts.iter().position(|at_ms| *at_ms == recovery.started_ms);
+        if let Some(position) = counted.filter(|_| !self.is_exempt_from_breaker(cluster)) {
+            self.starts.remove(position);
+        }
+        Ok(Applied { id: Some(id), ..Applied::default() })
+    }
+
+    /// Ends the backoff after a refused failover.
+    pub(super) fn lift_backoff(&mut self, id: u64) -> Result<Applied, Refusal> {
+        let cluster = self.aborted_without_candidate(id)?.0.id.clone();
+        let cluster = self.cluster_mut(&cluster)?;
+        (cluster.failed_attempts, cluster.retry_not_before_ms) = (0, 0);
+        Ok(Applied { id: Some(id), ..Applied::default() })
+    }
+
+    /// Returns a failover with its cluster, if it is the cluster's latest and was aborted before it chose a
+    /// candidate. Any other attempt has failed, and keeps its backoff.
+    fn aborted_without_candidate(&self, id: u64) -> Result<(&Cluster, &Recovery), Refusal> {
+        let recovery = self.recoveries.get(&id).ok_or_else(|| unknown("recovery", &id.to_string()))?;
+        let is_latest =
+            |cluster: &&Cluster| self.undecided_failover(cluster).is_some_and(|latest| latest.id == id);
+        match self.clusters.get(&recovery.cluster).filter(is_latest) {
+            Some(cluster) if recovery.undo.is_some() => Ok((cluster, recovery)),
+            _ => Err(wrong_phase(recovery, "its cluster's latest failover, aborted without a candidate")),
+        }
     }
 
     /// Ends the recovery `holder`, which holds the recovery lock, as part of starting recovery `successor`.

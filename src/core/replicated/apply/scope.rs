@@ -37,6 +37,8 @@ impl State {
             | Change::DecidePromotion { recovery, .. }
             | Change::NextCandidate { recovery, .. }
             | Change::BeginUndo { recovery, .. }
+            | Change::RecordRefusal { recovery }
+            | Change::LiftBackoff { recovery }
             | Change::RecordIntent { recovery }
             | Change::TakeBack { recovery, .. }
             | Change::Publish { recovery }

@@ -2,8 +2,8 @@
 
 use super::{Change, OPERATIONS_LEVEL, TAKE_BACK_LEVEL};
 use crate::core::replicated::state::{
-    DESIRED_STATE_LEVEL, FIRST_FEATURE_LEVEL, FLEET_LEVEL, OBSERVE_LEVEL, RESEED_LEVEL, SINKS_LEVEL,
-    SITES_LEVEL, TAGS_LEVEL,
+    DESIRED_STATE_LEVEL, FIRST_FEATURE_LEVEL, FLEET_LEVEL, OBSERVE_LEVEL, READINESS_LEVEL, RESEED_LEVEL,
+    SINKS_LEVEL, SITES_LEVEL, TAGS_LEVEL,
 };
 use crate::model::policy::Policy;
 
@@ -22,6 +22,7 @@ impl Change {
         match self {
             Self::SetPolicy { policy, .. } => policy.level(),
             Self::TakeBack { .. } => TAKE_BACK_LEVEL,
+            Self::RecordRefusal { .. } | Self::LiftBackoff { .. } => READINESS_LEVEL,
             Self::IssueOrder { .. } => 2,
             Self::RecordTold { .. } => SINKS_LEVEL,
             Self::StartOperation(start) => start.level(),
@@ -82,6 +83,8 @@ impl Change {
             Self::DecidePromotion { .. } => "decide_promotion",
             Self::NextCandidate { .. } => "next_candidate",
             Self::BeginUndo { .. } => "begin_undo",
+            Self::RecordRefusal { .. } => "record_refusal",
+            Self::LiftBackoff { .. } => "lift_backoff",
             Self::RecordIntent { .. } => "record_intent",
             Self::TakeBack { .. } => "take_back",
             Self::Publish { .. } => "publish",

@@ -1,0 +1,214 @@
+//! Readiness: whether a cluster's primary would be replaced automatically if it died now.
+//!
+//! Nothing here decides whether a failover is allowed. `aftermath` predicts what the probes would show after the
+//! failure. That prediction then goes through the functions of a real failover: the analysis, the checks of
+//! `apply`, and the choice of the candidate.
+
+mod aftermath;
+mod obstacle;
+pub(crate) mod outlook;
+#[cfg(test)]
+pub(crate) mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use self::aftermath::Aftermath;
+pub use self::obstacle::{Cause, Nature, Obstacle};
+use super::{
+    choose::DecisionInputs,
+    preview::{self, PreviewRequest},
+};
+use crate::{
+    core::{
+        agreement::{AgreedFailure, DatedVerdict},
+        analysis::{Class, Code, Finding, Severity, Verdict, checks::grants, observation::Observation},
+        refusal::Refusal,
+        replicated::{Decision, RecoveryKind, State, command::StartRecovery},
+        structure::{Cluster, Member},
+    },
+    model::server::ServerId,
+};
+
+/// One node's knowledge of a cluster, beyond the replicated state.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Probes {
+    pub observations: BTreeMap<ServerId, Observation>,
+    /// The present time on the clock of the observations.
+    pub now_ms: u64,
+    /// The inputs of a decision that come from earlier probes, such as the GTID watermarks.
+    pub known: DecisionInputs,
+    /// Whether some observations may predate the last change of the topology.
+    pub is_settling: bool,
+    /// The datacenter of each node that has one.
+    pub node_datacenters: BTreeMap<u64, String>,
+    /// Whether the node runs with `--observe-only`.
+    pub only_observes: bool,
+}
+
+/// The readiness of one cluster.
+#[derive(Debug, Clone, Default, PartialEq)]
+#[non_exhaustive]
+pub struct Readiness {
+    /// The answer for the death of the primary.
+    pub primary_loss: Answer,
+    /// The primary's datacenter and the answer for its loss, if the cluster has servers in another one.
+    pub datacenter_loss: Option<(String, Answer)>,
+}
+
+/// The answer for one kind of failure.
+#[derive(Debug, Clone, Default, PartialEq)]
+#[non_exhaustive]
+pub struct Answer {
+    /// The reasons why the primary would not be replaced, faults first.
+    pub obstacles: Vec<Obstacle>,
+}
+
+impl Answer {
+    /// Returns whether the primary would be replaced.
+    pub fn is_ready(&self) -> bool {
+        self.obstacles.is_empty()
+    }
+
+    /// Returns the severity of one of the obstacles. Only a fault needs an operator, and only while automatic
+    /// failovers are wanted.
+    pub fn severity(&self, obstacle: &Obstacle) -> Severity {
+        let is_disabled = self.obstacles.iter().any(|other| other.cause.nature() == Nature::Disabled);
+        match obstacle.cause.nature() {
+            Nature::Fault if !is_disabled => Severity::Warning,
+            _ => Severity::Info,
+        }
+    }
+}
+
+impl Readiness {
+    /// Records that the group has no leader, without which no failover starts.
+    pub(crate) fn note_no_leader(&mut self) {
+        let of_datacenter = self.datacenter_loss.iter_mut().map(|(_, answer)| answer);
+        for answer in of_datacenter.chain([&mut self.primary_loss]) {
+            answer.obstacles.push(Obstacle::no_leader());
+        }
+    }
+}
+
+/// Returns the readiness of a cluster.
+pub fn evaluate(state: &State, cluster: &Cluster, probes: &Probes) -> Readiness {
+    let Some(primary) = cluster.primary_member() else {
+        let obstacles = vec![Obstacle::new(Cause::NoPrimary, state, cluster, probes, None)];
+        return Readiness { primary_loss: Answer { obstacles }, datacenter_loss: None };
+    };
+    let is_elsewhere = |member: &Member, datacenter: &String| {
+        state.datacenter_of_member(member).is_some_and(|other| other != *datacenter)
+    };
+    let datacenter = state
+        .datacenter_of_member(primary)
+        .filter(|datacenter| cluster.members.values().any(|member| is_elsewhere(member, datacenter)));
+    Readiness {
+        primary_loss: answer(state, cluster, primary, probes, None),
+        datacenter_loss: datacenter.map(|name| {
+            let answer = answer(state, cluster, primary, probes, Some(&name));
+            (name, answer)
+        }),
+    }
+}
+
+/// Returns why a failover that started now would find no replica that it may promote.
+pub(crate) fn promotion_refusal(state: &State, cluster: &Cluster, probes: &Probes) -> Option<Refusal> {
+    let primary = cluster.primary_member()?;
+    let aftermath = Aftermath::predict(state, cluster, primary, probes, None);
+    let start = start_after(state, cluster, primary, &aftermath.finding(), |_| true);
+    decide(state, cluster, start, aftermath).err()
+}
+
+/// Returns the answer for the death of the primary, or for the loss of `datacenter` with its servers and nodes.
+fn answer(
+    state: &State,
+    cluster: &Cluster,
+    primary: &Member,
+    probes: &Probes,
+    datacenter: Option<&str>,
+) -> Answer {
+    let aftermath = Aftermath::predict(state, cluster, primary, probes, datacenter);
+    let finding = aftermath.finding();
+    let survives = |node: u64| {
+        datacenter.is_none() || probes.node_datacenters.get(&node).map(String::as_str) != datacenter
+    };
+    let start = start_after(state, cluster, primary, &finding, survives);
+    let undetected = match finding {
+        Finding::Failure { class: Class::Primary, .. } => None,
+        Finding::Failure { code: Code::DeadPrimaryWithoutReplicas, .. } => Some(Cause::NoReplica),
+        Finding::Failure { code: Code::DeadPrimaryAndReplicas, .. } => Some(Cause::NoReachableReplica),
+        Finding::Failure { .. } | Finding::Blind { .. } | Finding::Healthy => Some(Cause::FailureNotProven),
+    };
+    // If no node would report the failure, the lack of a quorum is only a consequence.
+    let is_consequence =
+        |refusal: &Refusal| undetected.is_some() && matches!(refusal, Refusal::NoMajority { .. });
+    let of_start = match probes.only_observes {
+        true => Some(Refusal::OnlyObserves),
+        false => state.check_start(&start).err().filter(|refusal| !is_consequence(refusal)),
+    };
+    let of_promotion = match decide(state, cluster, start, aftermath) {
+        Ok(decision) => missing_grant(&decision, probes),
+        Err(refusal) => Some(Cause::Refused(refusal)),
+    };
+    let mut causes: Vec<Cause> = undetected.into_iter().chain(of_promotion).collect();
+    let is_unprobed = |server: &ServerId| {
+        probes.observations.get(server).is_none_or(|seen| seen.last_attempt.is_none() && seen.facts.is_none())
+    };
+    if matches!(of_start, Some(Refusal::SlotHeld { .. })) {
+        // The running recovery is changing the servers.
+        causes.clear();
+    } else if !causes.is_empty() && (probes.is_settling || cluster.members.keys().any(is_unprobed)) {
+        causes = vec![Cause::NotProbed];
+    }
+    causes.extend(of_start.map(Cause::Refused));
+    causes.sort_by_key(Cause::nature);
+    let obstacle = |cause| Obstacle::new(cause, state, cluster, probes, datacenter);
+    Answer { obstacles: causes.into_iter().map(obstacle).collect() }
+}
+
+/// Returns the command that the leader would propose if every voter that `survives` reported `finding`.
+fn start_after(
+    state: &State,
+    cluster: &Cluster,
+    primary: &Member,
+    finding: &Finding,
+    survives: impl Fn(u64) -> bool,
+) -> StartRecovery {
+    let verdict = |(node, incarnation): (&u64, &String)| Verdict {
+        node: *node,
+        incarnation: incarnation.clone(),
+        sequence: u64::MAX,
+        cluster: cluster.id.clone(),
+        epoch: cluster.epoch,
+        subject: primary.server.clone(),
+        finding: finding.clone(),
+    };
+    let verdicts = state.voters.iter().filter(|(node, _)| survives(**node)).map(verdict);
+    let evidence = verdicts.map(|verdict| DatedVerdict { verdict, age_ms: 0 }).collect();
+    let agreed =
+        AgreedFailure { class: Class::Primary, code: Code::DeadPrimary, hard: true, nodes: BTreeSet::new() };
+    preview::start_command(cluster, &agreed, RecoveryKind::Failover, evidence)
+}
+
+fn decide(
+    state: &State,
+    cluster: &Cluster,
+    start: StartRecovery,
+    aftermath: Aftermath<'_>,
+) -> Result<Decision, Refusal> {
+    let StartRecovery { kind, to, waived, kill_writers, revoked, semi_sync, .. } = start;
+    let inputs = aftermath.into_inputs(&revoked);
+    preview::decide(
+        state,
+        cluster,
+        &PreviewRequest { kind, to, waived, kill_writers, revoked, semi_sync },
+        &inputs,
+    )
+}
+
+fn missing_grant(decision: &Decision, probes: &Probes) -> Option<Cause> {
+    let access = probes.observations.get(&decision.candidate.server)?.access.as_ref()?;
+    let why = grants::fails_promotion(access)?;
+    Some(Cause::MissingGrant { candidate: decision.candidate.address.clone(), why })
+}

@@ -1,0 +1,193 @@
+//! Predicts what a node's probes would show shortly after the primary, or its whole datacenter, has died.
+//!
+//! The servers of a busy cluster are probed at different times, so their GTID sets always differ. The prediction
+//! therefore assumes that a connected replica has received everything. Otherwise readiness would change with
+//! every probe.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::Probes;
+use crate::{
+    core::{
+        analysis::{
+            Finding,
+            observation::{Observation, ProbeResult},
+            problem::{self, NO_SERVERS, View},
+            receiver,
+        },
+        plan::choose::DecisionInputs,
+        replicated::{State, recovery::Revoked},
+        structure::{Cluster, Member},
+    },
+    model::{
+        facts::{Receiver, ServerFacts},
+        gtid::GtidSet,
+        policy::Policy,
+        server::ServerId,
+    },
+};
+
+/// The error of an IO thread whose source refuses connections.
+const CANNOT_CONNECT: u32 = 2003;
+/// The highest lag at which a replica counts as having applied what it has received.
+const APPLIED_LAG_S: u64 = 1;
+
+/// The predicted probe results.
+pub(super) struct Aftermath<'a> {
+    state: &'a State,
+    cluster: &'a Cluster,
+    probes: &'a Probes,
+    observations: BTreeMap<ServerId, Observation>,
+    /// The time by which the failure has lasted long enough for any verdict.
+    at_ms: u64,
+    /// The transactions of the primary, if it responds now.
+    written: Option<GtidSet>,
+}
+
+impl<'a> Aftermath<'a> {
+    /// Predicts the death of `primary`, together with all servers in `datacenter` if that is given.
+    pub(super) fn predict(
+        state: &'a State,
+        cluster: &'a Cluster,
+        primary: &Member,
+        probes: &'a Probes,
+        datacenter: Option<&str>,
+    ) -> Self {
+        let policy = state.policy_of(&cluster.id);
+        let present = Present { cluster, policy, probes };
+        let waits = [policy.silence_ms, policy.soft_confirm_for_ms, policy.hard_confirm_for_ms, 1];
+        let at_ms = waits.into_iter().fold(probes.now_ms, u64::saturating_add);
+        let dies = |member: &Member| {
+            member.server == primary.server
+                || datacenter.is_some() && state.datacenter_of_member(member).as_deref() == datacenter
+        };
+        let written = present.written_by_primary(primary);
+        let predict = |member: &Member| {
+            let seen = probes.observations.get(&member.server);
+            let mut after = Observation {
+                watched_since_ms: seen.and_then(|seen| seen.watched_since_ms).or(Some(probes.now_ms)),
+                answered_ms: seen.and_then(|seen| seen.answered_ms),
+                source_lost_ms: seen.and_then(|seen| seen.source_lost_ms),
+                last_attempt: Some((at_ms, ProbeResult::Refused)),
+                ..Observation::default()
+            };
+            let Some(mut facts) = present.facts(member).filter(|_| !dies(member)).cloned() else {
+                return after;
+            };
+            if let Some(written) = written.as_ref().filter(|_| present.receives_everything(member)) {
+                catch_up(cluster, member, &mut facts, written);
+            }
+            for channel in &mut facts.channels {
+                if channel.receiver == Receiver::Running && cluster.source_of(channel).is_some_and(dies) {
+                    channel.receiver = Receiver::Connecting;
+                    channel.receiver_error = Some((CANNOT_CONNECT, String::new()));
+                    after.source_lost_ms = Some(probes.now_ms);
+                }
+            }
+            (after.answered_ms, after.last_attempt) = (Some(at_ms), Some((at_ms, ProbeResult::Answered)));
+            after.facts = Some(Arc::new(facts));
+            after
+        };
+        let observations = cluster.members.values().map(|m| (m.server.clone(), predict(m))).collect();
+        Self { state, cluster, probes, observations, at_ms, written }
+    }
+
+    /// Returns the verdict that a node would reach.
+    pub(super) fn finding(&self) -> Finding {
+        problem::finding(&View {
+            cluster: self.cluster,
+            observations: &self.observations,
+            policy: self.state.policy_of(&self.cluster.id),
+            downtimes: &self.state.downtimes,
+            orders: &self.state.orders,
+            now_ms: self.at_ms,
+            urgent_round_done_ms: Some(self.at_ms),
+            recoveries_running: false,
+            moving: &NO_SERVERS,
+        })
+    }
+
+    /// Returns the inputs that a failover would have after it has read the replicas `read`.
+    pub(super) fn into_inputs(mut self, read: &[Revoked]) -> DecisionInputs {
+        let mut inputs = self.probes.known.clone();
+        inputs.old_primary = self.written.or(inputs.old_primary);
+        for server in read.iter().map(|replica| &replica.target.server) {
+            let facts = self.observations.remove(server).and_then(|observation| observation.facts);
+            inputs.facts.extend(facts.map(|facts| (server.clone(), Arc::unwrap_or_clone(facts))));
+        }
+        inputs
+    }
+}
+
+/// Gives a connected replica the transactions that are on their way to it.
+fn catch_up(cluster: &Cluster, member: &Member, facts: &mut ServerFacts, written: &GtidSet) {
+    let name = cluster.channel_of(member, facts).map(|channel| channel.name.clone());
+    let Some(channel) = facts.channels.iter_mut().find(|channel| Some(&channel.name) == name.as_ref()) else {
+        return;
+    };
+    // A source never sends a replica's own transactions back.
+    let sent = written.subtract(&written.written_by(&facts.identity));
+    channel.received.merge(&sent);
+    if channel.applier_running && channel.delay_s == 0 && channel.lag_s <= Some(APPLIED_LAG_S) {
+        facts.executed.merge(&sent);
+    }
+}
+
+/// A cluster as the probes show it now.
+pub(super) struct Present<'a> {
+    pub cluster: &'a Cluster,
+    pub policy: &'a Policy,
+    pub probes: &'a Probes,
+}
+
+impl<'a> Present<'a> {
+    /// Returns a server's facts if it responds. One late response does not make it unreachable.
+    pub(super) fn facts(&self, member: &Member) -> Option<&'a ServerFacts> {
+        let seen = self.probes.observations.get(&member.server)?;
+        let interval_ms = match self.cluster.primary.as_ref() == Some(&member.server) {
+            true => self.policy.primary_probe_interval_ms,
+            false => self.policy.replica_probe_interval_ms,
+        };
+        let age_ms = |at_ms: u64| self.probes.now_ms.saturating_sub(at_ms);
+        let is_overdue = age_ms(seen.answered_ms?) >= interval_ms.saturating_add(self.policy.silence_ms);
+        let hangs = seen.waiting_since_ms.is_some_and(|since| age_ms(since) >= self.policy.silence_ms);
+        let responds = match seen.last_attempt.as_ref().map(|(_, result)| result) {
+            None | Some(ProbeResult::Answered) => !(is_overdue && hangs),
+            Some(ProbeResult::Silent { .. } | ProbeResult::Closed) => !is_overdue,
+            Some(_) => false,
+        };
+        seen.facts.as_deref().filter(|_| responds)
+    }
+
+    /// Returns the primary's transactions, including those that a replica was seen with after the primary's last
+    /// probe. Returns `None` if the primary does not respond.
+    fn written_by_primary(&self, primary: &Member) -> Option<GtidSet> {
+        let mut written = self.facts(primary)?.executed.clone();
+        for facts in self.cluster.members.values().filter_map(|member| self.facts(member)) {
+            let sets = facts.channels.iter().map(|channel| &channel.received).chain([&facts.executed]);
+            sets.for_each(|set| written.merge(&set.written_by(&primary.identity)));
+        }
+        Some(written)
+    }
+
+    /// Returns whether the primary's transactions reach a replica without a stop or a delay on the way.
+    pub(super) fn receives_everything(&self, replica: &Member) -> bool {
+        let mut member = replica;
+        // The limit ends the walk in a replication loop.
+        for depth in 0..self.cluster.members.len() {
+            let Some(channel) = self.facts(member).and_then(|facts| self.cluster.channel_of(member, facts))
+            else {
+                return false;
+            };
+            let is_connected = channel.receiver == Receiver::Running
+                && receiver::silent_for_ms(&self.probes.observations[&member.server], channel).is_none();
+            let passes_on = depth == 0 || channel.applier_running && channel.delay_s == 0;
+            match self.cluster.source_of(channel).filter(|_| is_connected && passes_on) {
+                Some(source) if self.cluster.primary.as_ref() == Some(&source.server) => return true,
+                Some(source) => member = source,
+                None => return false,
+            }
+        }
+        false
+    }
+}

@@ -1,0 +1,218 @@
+//! The reasons why a primary would not be replaced, and what an operator can do about each.
+
+use super::{Probes, aftermath::Present};
+use crate::{
+    core::{
+        refusal::{Considered, Refusal},
+        replicated::State,
+        structure::{Cluster, Durability, Member},
+    },
+    model::address::Address,
+};
+
+/// The number of ruled-out candidates that a message lists. `quorate plan` lists all.
+const CANDIDATES_LISTED: usize = 4;
+
+/// The reason why a primary would not be replaced.
+#[derive(Debug, Clone, PartialEq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Cause {
+    #[error("the cluster has no single primary")]
+    NoPrimary,
+    #[error("the Quorate nodes have no leader")]
+    NoLeader,
+    #[error("this node has no current probe results for some of the servers")]
+    NotProbed,
+    #[error("the primary has no replica in service")]
+    NoReplica,
+    #[error("none of the primary's replicas would respond")]
+    NoReachableReplica,
+    /// The analysis would not call the primary dead.
+    #[error("the replicas would not confirm the primary's failure")]
+    FailureNotProven,
+    /// The promotion would fail for lack of a privilege.
+    #[error("{candidate} could not be promoted: {why}")]
+    MissingGrant { candidate: Address, why: String },
+    /// The start of the failover, or the choice of its candidate, would be refused.
+    #[error("{}", refusal_text(.0))]
+    Refused(Refusal),
+}
+
+/// The origin of an obstacle, which determines whether an operator must act.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Nature {
+    /// Something is broken, missing or misconfigured.
+    Fault,
+    /// An operator has switched automatic failovers off.
+    Disabled,
+    /// An operator has suspended automatic failovers for a limited time.
+    Suspended,
+    /// The obstacle ends without an operator, or the nodes' own alerts cover it.
+    Temporary,
+}
+
+impl Cause {
+    /// Returns the stable upper-case name that clients see.
+    pub fn reason(&self) -> &'static str {
+        match self {
+            Self::NoPrimary => "NO_PRIMARY",
+            Self::NoLeader => "NO_LEADER",
+            Self::NotProbed => "NOT_PROBED",
+            Self::NoReplica => "NO_REPLICA",
+            Self::NoReachableReplica => "NO_REACHABLE_REPLICA",
+            Self::FailureNotProven => "FAILURE_NOT_PROVEN",
+            Self::MissingGrant { .. } => "MISSING_GRANT",
+            Self::Refused(refusal) => refusal.reason(),
+        }
+    }
+
+    pub fn nature(&self) -> Nature {
+        match self {
+            Self::Refused(Refusal::RecoveriesDisabled { .. } | Refusal::OnlyObserves) => Nature::Disabled,
+            Self::Refused(Refusal::Downtime { .. } | Refusal::Maintenance { .. }) => Nature::Suspended,
+            Self::Refused(
+                Refusal::SlotHeld { .. } | Refusal::ClusterBlocked { .. } | Refusal::BackOff { .. },
+            )
+            | Self::NoLeader
+            | Self::NotProbed => Nature::Temporary,
+            _ => Nature::Fault,
+        }
+    }
+}
+
+/// A reason why a primary would not be replaced, with its fix.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub struct Obstacle {
+    pub cause: Cause,
+    /// What to do, as a sentence without its full stop. Empty if the text of the cause says it.
+    pub fix: String,
+}
+
+impl Obstacle {
+    /// Adds the fix to a cause. `datacenter` is the datacenter whose loss is assumed, if any.
+    pub(super) fn new(
+        cause: Cause,
+        state: &State,
+        cluster: &Cluster,
+        probes: &Probes,
+        datacenter: Option<&str>,
+    ) -> Self {
+        let present = Present { cluster, policy: state.policy_of(&cluster.id), probes };
+        let of_datacenter = datacenter.and_then(|name| datacenter_fix(&cause, state, cluster, name));
+        Self { fix: of_datacenter.unwrap_or_else(|| fix(&cause, state, &present)), cause }
+    }
+
+    pub(super) fn no_leader() -> Self {
+        let fix = "Start or reconnect a majority of the nodes; `quorate nodes status` lists them".into();
+        Self { cause: Cause::NoLeader, fix }
+    }
+
+    /// Returns the cause, followed by the fix.
+    pub fn text(&self) -> String {
+        match self.fix.as_str() {
+            "" => self.cause.to_string(),
+            fix => format!("{}. {fix}", self.cause),
+        }
+    }
+}
+
+fn refusal_text(refusal: &Refusal) -> String {
+    match refusal {
+        Refusal::NoSafeCandidate { considered } if considered.len() > CANDIDATES_LISTED => {
+            let listed: Vec<Considered> = considered[..CANDIDATES_LISTED].to_vec();
+            let more = considered.len() - CANDIDATES_LISTED;
+            format!("{}; and {more} more", Refusal::NoSafeCandidate { considered: listed })
+        }
+        other => other.to_string(),
+    }
+}
+
+/// Returns the fix of an obstacle that the loss of the datacenter itself causes.
+fn datacenter_fix(cause: &Cause, state: &State, cluster: &Cluster, datacenter: &str) -> Option<String> {
+    let name = cluster.name();
+    let is_inside = |member: &Member| state.datacenter_of_member(member).as_deref() == Some(datacenter);
+    let mut ackers = cluster.durability.ackers().iter().filter_map(|acker| cluster.members.get(acker));
+    Some(match cause {
+        Cause::Refused(Refusal::NoMajority { .. }) => {
+            "Spread the Quorate nodes over three datacenters, so that a majority of them survives".into()
+        }
+        Cause::Refused(Refusal::PossibleDataLoss { .. }) if ackers.any(is_inside) => format!(
+            "Let only replicas outside {datacenter} acknowledge: `quorate semi-sync on {name} --across-datacenters`"
+        ),
+        Cause::NoReachableReplica | Cause::Refused(Refusal::NoSafeCandidate { .. }) => format!(
+            "Keep a replica that may be promoted outside {datacenter}; `quorate plan {name}` shows what rules each one out"
+        ),
+        _ => return None,
+    })
+}
+
+fn fix(cause: &Cause, state: &State, present: &Present<'_>) -> String {
+    let (cluster, name) = (present.cluster, present.cluster.name());
+    let refusal = match cause {
+        Cause::Refused(refusal) => refusal,
+        Cause::NoPrimary => return "Make every server but one a read-only replica".into(),
+        Cause::NoReplica => return "Add a replica, or bring one back into service".into(),
+        Cause::NoReachableReplica => return "Start a replica, or make it reachable".into(),
+        Cause::FailureNotProven => {
+            return format!("Fix the replication that `quorate problems {name}` names");
+        }
+        Cause::NotProbed => return "Ask again in a few seconds".into(),
+        Cause::NoLeader | Cause::MissingGrant { .. } => return String::new(),
+    };
+    match refusal {
+        Refusal::PossibleDataLoss { .. } => loss_fix(present),
+        Refusal::NoSafeCandidate { .. } => {
+            format!("Make one replica eligible; `quorate plan {name}` shows what rules each one out")
+        }
+        Refusal::TooFewAckers { .. } => {
+            "Add a semi-sync replica, or set policy `on_too_few_ackers` to `promote_unprotected`".into()
+        }
+        Refusal::RecoveriesDisabled { .. } if !state.recoveries_switch.enabled => {
+            "To allow failovers, run `quorate recoveries-enabled on`".into()
+        }
+        Refusal::RecoveriesDisabled { .. } if !cluster.recoveries.enabled => {
+            format!("To allow failovers, run `quorate recoveries-enabled on --cluster {name}`")
+        }
+        Refusal::RecoveriesDisabled { .. } => {
+            "To allow failovers, change that key with `quorate policy set`".into()
+        }
+        Refusal::OnlyObserves => "To allow failovers, restart the nodes without that option".into(),
+        Refusal::Maintenance { .. } => format!("To end it now, run `quorate maintenance {name} --end`"),
+        Refusal::Downtime { server, .. } => {
+            let primary = cluster.members.get(server).map(|member| member.address.to_string());
+            format!("To end it now, run `quorate downtime {} --end`", primary.unwrap_or_default())
+        }
+        Refusal::BackOff { .. } => format!("`quorate recoveries {name}` shows why they did not succeed"),
+        _ => String::new(),
+    }
+}
+
+/// Returns the fix for a failover that could lose transactions.
+fn loss_fix(present: &Present<'_>) -> String {
+    let (cluster, name) = (present.cluster, present.cluster.name());
+    let ackers = cluster.durability.ackers();
+    let members = || ackers.iter().filter_map(|acker| cluster.members.get(acker));
+    let is_primary_up = cluster.primary_member().is_some_and(|primary| present.facts(primary).is_some());
+    let max_lag_s = present.policy.failover_lag_max_s;
+    let lags = |member: &Member| {
+        let reported = present.facts(member).and_then(|facts| cluster.channel_of(member, facts)?.lag_s);
+        max_lag_s > 0 && present.probes.known.lags.get(&member.server).copied().or(reported) > Some(max_lag_s)
+    };
+    let accept = format!("accept the risk with `quorate failover {name} --waive loss`");
+    match members().find(|acker| present.facts(acker).is_none()).map(|acker| &acker.address) {
+        Some(down) if is_primary_up => {
+            format!("Bring {down} back. If it will stay down, run `quorate semi-sync retire {down}`")
+        }
+        Some(down) => format!("Bring {down} back, or {accept}"),
+        None if ackers.iter().any(Durability::is_unknown_acker) => {
+            "Find the unknown semi-sync replica, and discover it or switch its semi-sync off".into()
+        }
+        None if cluster.members.values().any(lags) => {
+            "Let a replica catch up, or raise policy `failover_lag_max_s`".into()
+        }
+        None if !is_primary_up => format!("Bring the primary back, or {accept}"),
+        None => "Start replication where it is stopped, and let the replicas catch up".into(),
+    }
+}

@@ -1,0 +1,260 @@
+//! Cases of readiness and of the warnings in plans. `core::operation::promotion` tests that readiness agrees with
+//! real failovers.
+
+use std::sync::Arc;
+
+use super::{outlook::Outlook, *};
+use crate::{
+    core::{
+        analysis::observation::ProbeResult,
+        plan::watermarks::Watermark,
+        replicated::{Change, Job, JobKind, state::FEATURE_LEVEL},
+        samples::{self, id},
+        step::ServerCommand,
+        structure::Durability,
+    },
+    model::{
+        facts::{Receiver, ServerFacts},
+        gtid::GtidSet,
+        policy::PromotionRule,
+        server::{ClusterId, Flavor},
+    },
+};
+
+pub(crate) const NOW_MS: u64 = 100_000;
+
+/// A healthy cluster in which every server has the primary's first ten transactions.
+pub(crate) struct Fixture {
+    pub state: State,
+    pub probes: Probes,
+}
+
+/// Returns the first transactions of server 1.
+pub(crate) fn written(flavor: Flavor, count: u64) -> GtidSet {
+    let text = match flavor {
+        Flavor::MySql => format!("{}:1-{count}", id(1)),
+        Flavor::MariaDb => format!("0-1-{count}"),
+    };
+    GtidSet::parse(flavor, &text).unwrap()
+}
+
+impl Fixture {
+    pub(crate) fn new(flavor: Flavor, servers: u32) -> Self {
+        let cluster = samples::cluster(flavor, servers);
+        let state = State {
+            feature_level: FEATURE_LEVEL,
+            voters: (1..=3).map(|n| (n, format!("i{n}"))).collect(),
+            clusters: [(cluster.id.clone(), cluster)].into(),
+            ..State::default()
+        };
+        let mut fixture = Self { state, probes: Probes { now_ms: NOW_MS, ..Probes::default() } };
+        for n in 1..=servers {
+            let observation = Observation {
+                answered_ms: Some(NOW_MS - 100),
+                last_attempt: Some((NOW_MS - 100, ProbeResult::Answered)),
+                facts: Some(Arc::new(samples::facts(flavor, n))),
+                ..Observation::default()
+            };
+            fixture.probes.observations.insert(id(n), observation);
+            fixture.probes.known.passing_all.insert(id(n));
+            fixture.set_position(n, 10);
+        }
+        fixture
+    }
+
+    /// Returns a MySQL cluster in which a commit waits for one of the replicas.
+    pub(crate) fn semi_sync(servers: u32) -> Self {
+        let mut fixture = Self::new(Flavor::MySql, servers);
+        fixture.cluster_mut().durability =
+            Durability::SemiSync { acks: 1, ackers: (2..=servers).map(id).collect() };
+        (2..=servers).for_each(|n| fixture.facts(n).semi_sync.replica_enabled = Some(true));
+        fixture
+    }
+
+    pub(crate) fn cluster(&self) -> &Cluster {
+        self.state.clusters.values().next().unwrap()
+    }
+
+    pub(crate) fn cluster_mut(&mut self) -> &mut Cluster {
+        self.state.clusters.values_mut().next().unwrap()
+    }
+
+    pub(crate) fn facts(&mut self, n: u32) -> &mut ServerFacts {
+        Arc::make_mut(self.probes.observations.get_mut(&id(n)).unwrap().facts.as_mut().unwrap())
+    }
+
+    /// Lets the last probe of server `n` show this many transactions.
+    pub(crate) fn set_position(&mut self, n: u32, count: u64) {
+        let held = written(self.cluster().flavor, count);
+        let facts = self.facts(n);
+        facts.executed = held.clone();
+        facts.channels.iter_mut().for_each(|channel| channel.received = held.clone());
+        if n == 1 {
+            self.probes.known.old_primary = Some(held.clone());
+        }
+        self.probes.known.marks.insert(id(n), Watermark { held, caught_up: [1].into() });
+    }
+
+    pub(crate) fn kill(&mut self, n: u32) {
+        self.probes.observations.get_mut(&id(n)).unwrap().last_attempt = Some((NOW_MS, ProbeResult::Refused));
+    }
+
+    /// Puts the servers into these datacenters, in order.
+    pub(crate) fn place(&mut self, datacenters: &[&str]) {
+        let placed = (1..).zip(datacenters).map(|(n, name)| (format!("db{n}"), (*name).to_owned()));
+        self.state.policy.datacenters = placed.collect();
+    }
+
+    pub(crate) fn readiness(&self) -> Readiness {
+        evaluate(&self.state, self.cluster(), &self.probes)
+    }
+
+    fn warning(&self, plan: impl FnOnce(&mut Outlook)) -> String {
+        let mut outlook = Outlook::new(&self.state, &ClusterId("c".into()), self.probes.clone()).unwrap();
+        plan(&mut outlook);
+        outlook.warnings().concat()
+    }
+}
+
+fn reasons(answer: &Answer) -> Vec<&'static str> {
+    answer.obstacles.iter().map(|obstacle| obstacle.cause.reason()).collect()
+}
+
+#[test]
+fn each_obstacle_has_its_reason() {
+    type Case = (fn(&mut Fixture), &'static [&'static str]);
+    let cases: [Case; 9] = [
+        (|_| {}, &[]),
+        (|f| f.kill(3), &["POSSIBLE_DATA_LOSS"]),
+        (|f| f.kill(1), &[]),
+        (|f| (2..=3).for_each(|n| f.kill(n)), &["NO_REACHABLE_REPLICA", "POSSIBLE_DATA_LOSS"]),
+        (|f| (2..=3).for_each(|n| f.facts(n).gtid_on = false), &["NO_SAFE_CANDIDATE"]),
+        (|f| f.cluster_mut().primary = None, &["NO_PRIMARY"]),
+        (|f| drop(f.probes.observations.remove(&id(3))), &["NOT_PROBED"]),
+        (|f| f.probes.only_observes = true, &["ONLY_OBSERVES"]),
+        (
+            |f| {
+                f.state.recoveries_switch.enabled = false;
+                f.kill(2);
+            },
+            &["POSSIBLE_DATA_LOSS", "RECOVERIES_DISABLED"],
+        ),
+    ];
+    for (number, (change, expected)) in cases.into_iter().enumerate() {
+        let mut fixture = Fixture::semi_sync(3);
+        change(&mut fixture);
+        assert_eq!(reasons(&fixture.readiness().primary_loss), expected, "case {number}");
+    }
+    assert_eq!(reasons(&Fixture::new(Flavor::MySql, 1).readiness().primary_loss)[0], "NO_REPLICA");
+}
+
+#[test]
+fn a_frozen_acker_counts_once_it_is_overdue_and_the_fix_names_it() {
+    let mut fixture = Fixture::semi_sync(3);
+    let mut freeze = |for_ms: u64| {
+        let observation = fixture.probes.observations.get_mut(&id(3)).unwrap();
+        (observation.answered_ms, observation.waiting_since_ms) =
+            (Some(NOW_MS - for_ms - 1_000), Some(NOW_MS - for_ms));
+        fixture.readiness().primary_loss
+    };
+    assert!(freeze(500).is_ready());
+    assert!(freeze(1_500).obstacles[0].fix.contains("`quorate semi-sync retire db3:3306`"));
+}
+
+#[test]
+fn probes_of_different_ages_do_not_change_the_answer() {
+    for flavor in [Flavor::MySql, Flavor::MariaDb] {
+        for positions in [[500, 100, 300], [100, 500, 300], [300, 100, 500]] {
+            let mut fixture = Fixture::new(flavor, 3);
+            fixture.state.policy.allow_known_loss = false;
+            fixture.facts(3).log_replica_updates = false;
+            (1..).zip(positions).for_each(|(n, count)| fixture.set_position(n, count));
+            assert_eq!(reasons(&fixture.readiness().primary_loss), [""; 0], "{flavor} {positions:?}");
+            fixture.facts(2).channels[0].receiver = Receiver::Stopped;
+            assert_eq!(
+                fixture.readiness().primary_loss.is_ready(),
+                positions[1] == 500,
+                "{flavor} {positions:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_loss_of_a_datacenter_has_its_own_answer() {
+    let of_datacenter = |fixture: &Fixture| fixture.readiness().datacenter_loss.map(|(_, answer)| answer);
+    let mut fixture = Fixture::semi_sync(4);
+    fixture.place(&["east"; 4]);
+    assert_eq!(of_datacenter(&fixture), None);
+    fixture.place(&["east", "east", "west", "north"]);
+    let answer = of_datacenter(&fixture).unwrap();
+    assert!(fixture.readiness().primary_loss.is_ready());
+    assert_eq!(reasons(&answer), ["POSSIBLE_DATA_LOSS"]);
+    assert!(answer.obstacles[0].fix.contains("`quorate semi-sync on c --across-datacenters`"));
+    fixture.cluster_mut().durability = Durability::SemiSync { acks: 1, ackers: vec![id(3), id(4)] };
+    assert!(of_datacenter(&fixture).unwrap().is_ready());
+    fixture.probes.node_datacenters = [(1, "east".into()), (2, "east".into())].into();
+    assert_eq!(reasons(&of_datacenter(&fixture).unwrap()), ["NO_MAJORITY_VERDICT"]);
+}
+
+fn job(n: u32, deed: JobKind) -> Vec<Vec<Job>> {
+    vec![vec![Job { server: id(n), deed }]]
+}
+
+fn command(n: u32, chore: ServerCommand) -> Vec<Vec<Job>> {
+    job(n, JobKind::Tend { chore, back: None })
+}
+
+#[test]
+fn a_plan_warns_if_it_takes_away_the_last_candidate() {
+    type Plan = fn(&mut Outlook);
+    let plans: [Plan; 6] = [
+        |o| o.drain([&id(2)]),
+        |o| o.run(&job(2, JobKind::Leave { channel: String::new(), from: id(1) })),
+        |o| o.run(&command(2, ServerCommand::Delay { channel: String::new(), seconds: 60 })),
+        |o| o.apply(Change::SetPromotionRule { server: id(2), rule: PromotionRule::MustNot, for_ms: None }),
+        |o| o.apply(Change::ForgetServer { cluster: ClusterId("c".into()), server: id(2) }),
+        |o| o.apply(Change::SetDowntime { server: id(2), for_ms: Some(1_000), why: "patch".into() }),
+    ];
+    for (number, plan) in plans.into_iter().enumerate() {
+        let warning = Fixture::new(Flavor::MariaDb, 2).warning(plan);
+        assert!(warning.contains("cluster c cannot fail over"), "plan {number}: {warning}");
+        assert_eq!(Fixture::new(Flavor::MariaDb, 3).warning(plan), "", "plan {number}");
+    }
+}
+
+#[test]
+fn a_plan_warns_about_stops_moves_and_the_downtime_of_the_primary() {
+    for flavor in [Flavor::MySql, Flavor::MariaDb] {
+        let mut fixture = Fixture::new(flavor, 2);
+        let stop = command(2, ServerCommand::Replicate { channel: String::new(), on: false });
+        assert_eq!(fixture.warning(|o| o.run(&stop)), "", "the policy accepts the loss");
+        fixture.state.policy.allow_known_loss = false;
+        assert!(fixture.warning(|o| o.run(&stop)).contains("allow_known_loss"));
+    }
+    let mut fixture = Fixture::new(Flavor::MySql, 3);
+    let below = job(3, JobKind::Follow { channel: String::new(), from: Some(id(1)), to: id(2) });
+    assert_eq!(fixture.warning(|o| o.run(&below)), "");
+    fixture.facts(2).log_replica_updates = false;
+    assert!(fixture.warning(|o| o.run(&below)).contains("no server can be promoted"));
+    let downtime = Change::SetDowntime { server: id(1), for_ms: Some(1_000), why: "patch".into() };
+    assert!(fixture.warning(|o| o.apply(downtime)).contains("the primary is in downtime"));
+}
+
+#[test]
+fn the_drain_of_a_primary_is_judged_after_its_switchover() {
+    let drain: fn(&mut Outlook) = |outlook| {
+        outlook.drain([&id(1)]);
+        outlook.switch_over_to_best();
+    };
+    assert_eq!(Fixture::new(Flavor::MySql, 3).warning(drain), "");
+    assert!(
+        Fixture::new(Flavor::MySql, 2).warning(drain).contains("db1:3306: its promotion rule is must_not")
+    );
+}
+
+#[test]
+fn a_drain_warns_about_the_shutdown_of_an_acker() {
+    let warning = Fixture::semi_sync(3).warning(|outlook| outlook.drain([&id(3)]));
+    assert!(warning.starts_with("while db3:3306 is shut down, cluster c cannot fail over"), "{warning}");
+}
