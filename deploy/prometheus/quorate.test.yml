@@ -61,6 +61,45 @@ tests:
       - eval_time: 1m
         alertname: QuorateWarning
 
+  # Only `orders` has a fault that all nodes see. `shop` is ready for one node, `billing` is in maintenance, and
+  # `stock` depends on one datacenter.
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_cluster_failover_ready{cluster="orders",instance="n1"}', values: '0x300'}
+      - {series: 'quorate_cluster_failover_obstacles{cluster="orders",reason="POSSIBLE_DATA_LOSS",severity="warning",instance="n1"}', values: '1x300'}
+      - {series: 'quorate_cluster_datacenter_failover_ready{cluster="orders",instance="n1"}', values: '0x300'}
+      - {series: 'quorate_cluster_failover_ready{cluster="shop",instance="n1"}', values: '0x300'}
+      - {series: 'quorate_cluster_failover_obstacles{cluster="shop",reason="POSSIBLE_DATA_LOSS",severity="warning",instance="n1"}', values: '1x300'}
+      - {series: 'quorate_cluster_failover_ready{cluster="shop",instance="n2"}', values: '1x300'}
+      - {series: 'quorate_cluster_failover_ready{cluster="billing",instance="n1"}', values: '0x300'}
+      - {series: 'quorate_cluster_failover_obstacles{cluster="billing",reason="MAINTENANCE",severity="info",instance="n1"}', values: '1x300'}
+      - {series: 'quorate_cluster_failover_ready{cluster="stock",instance="n1"}', values: '1x300'}
+      - {series: 'quorate_cluster_datacenter_failover_ready{cluster="stock",instance="n1"}', values: '0x300'}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: QuorateCannotFailOver
+        exp_alerts:
+          - exp_labels: {cluster: orders, severity: warning}
+            exp_annotations:
+              summary: The primary of orders would not be replaced if it failed now; `quorate status` says why
+              runbook: quorate explain CannotFailOver
+      - eval_time: 3h
+        alertname: QuorateFailoverSuspended
+      - eval_time: 250m
+        alertname: QuorateFailoverSuspended
+        exp_alerts:
+          - exp_labels: {cluster: billing, reason: MAINTENANCE, severity: warning}
+            exp_annotations:
+              summary: Failovers of billing have been suspended for over four hours (MAINTENANCE)
+              runbook: quorate explain CannotFailOver
+      - eval_time: 2h
+        alertname: QuorateCannotLoseDatacenter
+        exp_alerts:
+          - exp_labels: {cluster: stock, severity: warning}
+            exp_annotations:
+              summary: The primary of stock would not be replaced if its datacenter were lost
+              runbook: docs/concepts.md#readiness
+
   # One node has lost the leader, and one certificate is about to expire.
   - interval: 10s
     input_series:

@@ -25,6 +25,28 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.code }}"
           runbook: quorate explain {{ $labels.code }}
+      # A node that alone cannot reach a replica does not raise this alert. Nor does a state that an operator chose.
+      - alert: QuorateCannotFailOver
+        expr: max by (cluster) (quorate_cluster_failover_obstacles{severity="warning"}) and max by (cluster) (quorate_cluster_failover_ready) == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The primary of {{ $labels.cluster }} would not be replaced if it failed now; `quorate status` says why"
+          runbook: quorate explain CannotFailOver
+      - alert: QuorateFailoverSuspended
+        expr: max by (cluster, reason) (quorate_cluster_failover_obstacles{reason=~"DOWNTIME|MAINTENANCE"})
+        for: 4h
+        labels: {severity: warning}
+        annotations:
+          summary: "Failovers of {{ $labels.cluster }} have been suspended for over four hours ({{ $labels.reason }})"
+          runbook: quorate explain CannotFailOver
+      - alert: QuorateCannotLoseDatacenter
+        expr: max by (cluster) (quorate_cluster_datacenter_failover_ready) == 0 and max by (cluster) (quorate_cluster_failover_ready) == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The primary of {{ $labels.cluster }} would not be replaced if its datacenter were lost"
+          runbook: docs/concepts.md#readiness
       - alert: QuorateFailedOver
         expr: max by (cluster) (quorate_cluster_blocked) == 1
         labels: {severity: warning}
