@@ -116,15 +116,23 @@ impl NodeBackend {
     /// whatever it reported before.
     async fn read_decision_inputs(&self, cluster: &Cluster, snapshot: &ProbeSnapshot) -> DecisionInputs {
         let mut inputs = DecisionInputs { facts: BTreeMap::new(), ..snapshot.sets.clone() };
-        let read_primary = async { self.read_now(cluster.primary_member()?).await };
-        let (primary, peer_watermarks) =
-            tokio::join!(read_primary, watermarks::fetch_from_peers(&self.tools, &cluster.id));
-        peer_watermarks.into_iter().for_each(|node_watermarks| inputs.merge_watermarks(node_watermarks));
+        // A watermark that is newer than a reading would look like lost transactions.
+        for watermarks in watermarks::fetch_from_peers(&self.tools, &cluster.id).await {
+            inputs.merge_watermarks(watermarks);
+        }
+        let primary = match cluster.primary_member() {
+            Some(primary) => self.read_now(primary).await,
+            None => None,
+        };
         let replicas = cluster.members.values().filter(|m| cluster.primary.as_ref() != Some(&m.server));
         let read = replicas.map(async |member| Some((member.server.clone(), self.read_now(member).await?)));
         for (server, mut facts) in futures::future::join_all(read).await.into_iter().flatten() {
             if let Some(primary) = &primary {
-                truncate_to_primary_reading(primary, &mut facts);
+                truncate_to_primary_reading(
+                    primary,
+                    inputs.marks.get(&server).map(|watermark| &watermark.held),
+                    &mut facts,
+                );
             }
             inputs.facts.insert(server, facts);
         }
@@ -297,8 +305,11 @@ fn no_primary(cluster: &Cluster) -> Failure {
 /// Removes from a replica's facts the transactions that the primary wrote after it was read. Replicas are
 /// read slightly later and at different times, so they would otherwise seem to lack transactions that only
 /// the last one read had received.
-fn truncate_to_primary_reading(primary: &ServerFacts, facts: &mut ServerFacts) {
-    let until = primary.executed.written_by(&primary.identity);
+///
+/// The replica's `watermark` is kept, because a replica has a commit before a semi-sync primary lists it.
+fn truncate_to_primary_reading(primary: &ServerFacts, watermark: Option<&GtidSet>, facts: &mut ServerFacts) {
+    let mut until = primary.executed.clone();
+    watermark.into_iter().for_each(|watermark| until.merge(watermark));
     let cut = |set: &mut GtidSet| {
         let of_primary = set.written_by(&primary.identity);
         let mut kept = set.subtract(&of_primary);
@@ -340,7 +351,10 @@ mod tests {
         let mut facts = samples::facts(Flavor::MySql, 2);
         facts.executed = gtids(&format!("{one}:1-9:12,{two}:1-3"));
         facts.channels[0].received = gtids(&format!("{one}:1-14"));
-        truncate_to_primary_reading(&primary, &mut facts);
+        let mut acknowledged = facts.clone();
+        truncate_to_primary_reading(&primary, Some(&facts.executed_or_received()), &mut acknowledged);
+        assert_eq!(acknowledged, facts);
+        truncate_to_primary_reading(&primary, None, &mut facts);
         assert_eq!(facts.executed, gtids(&format!("{one}:1-9,{two}:1-3")));
         assert_eq!(facts.channels[0].received, gtids(&format!("{one}:1-10")));
     }
