@@ -24,6 +24,7 @@ const ADDED_METHODS: &[(&str, &str)] = &[
     (PUBLIC_PACKAGE, "get_binlog_positions"),
     (PUBLIC_PACKAGE, "get_cluster_policy"),
     (PUBLIC_PACKAGE, "list_drills"),
+    (PUBLIC_PACKAGE, "retire_replica"),
     (PUBLIC_PACKAGE, "return_servers"),
     (PUBLIC_PACKAGE, "set_cluster_policy"),
     (PUBLIC_PACKAGE, "set_server_lock"),

@@ -25,6 +25,7 @@ mod policy;
 mod readiness;
 mod recovery;
 mod reseeds;
+mod retirement;
 mod status;
 mod topology;
 mod worker_thread;

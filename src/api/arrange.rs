@@ -14,6 +14,7 @@ use super::{
     forward::service,
     lists::{self, LIST_MAX},
     readiness,
+    retirement::retire_replica,
     status::{bad_field, check_free_text, refused},
 };
 use crate::{
@@ -61,6 +62,7 @@ service!(Arrange: arrange_server::Arrange, ArrangeClient<crate::api::backend::Le
     get_binlog_positions(GetBinlogPositionsRequest) -> GetBinlogPositionsResponse;
     drain_servers(DrainServersRequest) -> DrainStatus;
     return_servers(ReturnServersRequest) -> DrainStatus;
+    retire_replica(RetireReplicaRequest) -> Changed;
 }
     async fn export_errant(
         &self,
@@ -98,7 +100,14 @@ pub async fn arrange(dispatcher: Dispatcher, input: pb::ArrangeRequest) -> Resul
     let effect = dispatcher.mutate(mutation, |_| Ok(Change::StartOperation(Box::new(start)))).await?;
     match input.validate_only {
         true => Ok(as_planned),
-        false => Ok(pb::Operation { notes: warnings, ..find_operation(&dispatcher, effect.index)? }),
+        false => {
+            let advice = dispatcher
+                .read_state(|state| change_request::advice(state, state.clusters.get(&cluster)?, &request));
+            Ok(pb::Operation {
+                notes: warnings.into_iter().chain(advice).collect(),
+                ..find_operation(&dispatcher, effect.index)?
+            })
+        }
     }
 }
 
@@ -205,6 +214,10 @@ impl<'a> NameResolver<'a> {
             Wish::SemiSync(semi) => {
                 let cluster = or_status(self.state.find_cluster(&semi.cluster))?;
                 return Ok((cluster.id.clone(), Resolved::SemiSync(semi.acks)));
+            }
+            Wish::SemiSyncAcrossDatacenters(semi) => {
+                let cluster = or_status(self.state.find_cluster(&semi.cluster))?;
+                return Ok((cluster.id.clone(), Resolved::SemiSyncAcrossDatacenters(semi.acks)));
             }
             Wish::Tree(tree) => {
                 check_length(tree.edges.len())?;

@@ -1,6 +1,7 @@
 //! Pure planning: which replica to promote and why, and the exact steps that the executor runs to change
 //! servers.
 
+pub(crate) mod acker_placement;
 pub mod admission;
 pub mod applied;
 pub mod arrange;
@@ -18,6 +19,7 @@ pub mod readiness;
 pub mod rejoin;
 pub mod repair;
 pub mod reseed;
+pub(crate) mod retirement;
 pub mod revoked;
 pub mod second_step;
 pub mod starved;

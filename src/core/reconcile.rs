@@ -11,6 +11,7 @@ mod aliases;
 mod attention;
 mod context;
 mod datacenters;
+mod duplicates;
 mod group;
 mod housekeeping;
 mod intent;
@@ -18,6 +19,7 @@ mod members;
 mod memory;
 mod primary;
 mod repairs;
+mod retirement;
 pub mod rules;
 mod semi_sync;
 mod starts;
@@ -34,7 +36,7 @@ pub use self::{
 use self::{
     context::{Context, GroupContext},
     memory::ClusterMemory,
-    rules::{Gate, Rule},
+    rules::Rule,
 };
 use crate::core::replicated::State;
 
@@ -62,7 +64,7 @@ fn run_rules(
     let mut intents = Vec::new();
     for rule in rules {
         // No rule acts on a cluster while a recovery runs there (`slot` is the active recovery).
-        let is_allowed = view.cluster.slot.is_none() && (rule.gate == Gate::Always || context.may_repair());
+        let is_allowed = view.cluster.slot.is_none() && rule.gate.is_open(&context);
         let findings = if is_allowed { (rule.find)(&context) } else { Vec::new() };
         let resume =
             |subject: &str, response| rule.resume.and_then(|resume| resume(&context, subject, response));

@@ -125,6 +125,18 @@ pub fn order(n: u32) -> RejoinTask {
     }
 }
 
+/// Returns the settings of a primary whose commits wait for one acknowledgement, without a time limit.
+pub fn lossless_source() -> SemiSync {
+    SemiSync {
+        source_enabled: Some(true),
+        source_status: Some(true),
+        source_timeout_ms: Some(crate::core::structure::desired::FOREVER_MS),
+        source_wait_no_replica: Some(true),
+        source_wait_for: Some(1),
+        ..SemiSync::default()
+    }
+}
+
 /// Returns a running, up-to-date channel from `source`.
 pub fn channel(flavor: Flavor, source: u32) -> Channel {
     Channel {

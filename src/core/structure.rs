@@ -3,10 +3,12 @@
 
 pub mod boot_settings;
 pub mod desired;
+pub mod duplicates;
 pub mod listing;
 pub mod ownership;
 pub mod recognise;
 pub mod rejoin_tasks;
+pub mod retirement;
 pub mod starts;
 
 use std::{
@@ -16,7 +18,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use self::{desired::Desired, starts::Starts};
+use self::{desired::Desired, duplicates::Duplicate, retirement::RetirementCause, starts::Starts};
 use crate::model::{
     address::Address,
     facts::{Channel, ServerFacts},
@@ -229,6 +231,12 @@ pub struct Cluster {
     /// The recorded starts of the cluster's servers.
     #[serde(default, skip_serializing_if = "Starts::is_empty")]
     pub starts: Starts,
+    /// The unreachable replicas that no longer count as ackers.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub retired: BTreeMap<ServerId, RetirementCause>,
+    /// The members whose identity another server uses too, each with that server.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub duplicates: BTreeMap<ServerId, Duplicate>,
 }
 
 /// A canary check: one replica's IO thread is restarted to test whether an unresponsive primary still accepts
@@ -271,6 +279,8 @@ impl Cluster {
             untold: BTreeMap::new(),
             desired: Desired::default(),
             starts: Starts::default(),
+            retired: BTreeMap::new(),
+            duplicates: BTreeMap::new(),
         }
     }
 

@@ -12,7 +12,10 @@ use std::{
 use crate::{
     core::{
         operation::authorization::Authorization,
-        plan::placement::{self, WritableReplica},
+        plan::{
+            durability,
+            placement::{self, WritableReplica},
+        },
         replicated::{Change, StepRecord},
         step::{Action, Step, StepEnd},
         structure::rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
@@ -57,6 +60,13 @@ impl Fencer {
         {
             return;
         }
+        if writable
+            && task.semi_sync
+            && task.cause == RejoinCause::Replaced
+            && durability::weakness(&facts.semi_sync).is_some()
+        {
+            self.record_unprotected_writes(task.id);
+        }
         // A read-only replica has readers, which a fence would disconnect. A server that is only in
         // `offline_mode` has none: it is halfway through a fence that may have been aborted.
         let needs_fence = !facts.read_only || task.cause == RejoinCause::Replaced;
@@ -64,6 +74,16 @@ impl Fencer {
             match needs_fence {
                 true => this.fence(task).await,
                 false => this.record_fenced(&task).await,
+            }
+        });
+    }
+
+    /// Records that a replaced primary can confirm writes that no replica has. The fence does not wait for this.
+    fn record_unprotected_writes(&self, order: u64) {
+        let group = self.context.group.clone();
+        self.context.start(async move {
+            if let Err(error) = group.submit(Change::RecordUnprotectedWrites { order }, SYSTEM_USER, None).await {
+                tracing::warn!(order, %error, "could not record that the old primary is writable without semi-sync");
             }
         });
     }

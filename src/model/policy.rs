@@ -233,6 +233,7 @@ const ADDED_KEYS: &[(&str, &str, u32)] = &[
     ("recovery_priority", "0", 9),
     ("breaker_percent", "null", 9),
     ("breaker_datacenters", "null", 9),
+    ("retire_silent_ackers_ms", "0", 11),
 ];
 
 /// The policy keys. Durations that the replicated state measures are in log time. The field comments are user
@@ -447,6 +448,11 @@ pub struct Policy {
     /// count; null: 1 while `breaker_recoveries` is 5, and otherwise 0. Default null.
     #[serde(skip_serializing_if = "is_default")]
     pub breaker_datacenters: Option<u32>,
+    /// [Retire](semi-sync.md#a-replica-that-is-silent) a semi-sync replica that a majority of the nodes has not
+    /// reached for this long, so that it no longer blocks a failover. This adds a risk of data loss; 0: never.
+    /// Default 0.
+    #[serde(skip_serializing_if = "is_default")]
+    pub retire_silent_ackers_ms: u64,
 }
 
 impl Default for Policy {
@@ -519,6 +525,7 @@ impl Default for Policy {
             recovery_priority: 0,
             breaker_percent: None,
             breaker_datacenters: None,
+            retire_silent_ackers_ms: 0,
         }
     }
 }

@@ -13,7 +13,10 @@ use quorate::{
             command::{AckScope, StartCanaryCheck, StartRecovery},
             recovery::{Revoked, Waiver},
         },
-        structure::{Cluster, Durability, Member, MemberState, rejoin_tasks::RejoinTaskStage},
+        structure::{
+            Cluster, Durability, Member, MemberState, rejoin_tasks::RejoinTaskStage,
+            retirement::RetirementCause,
+        },
     },
     model::{
         gtid::GtidSet,
@@ -484,7 +487,20 @@ impl Draw {
         let any =
             state.recoveries.keys().nth(usize::from(self.extra) % state.recoveries.len().max(1)).copied();
         let recovery = any.unwrap_or(id);
-        match self.sort % 8 {
+        let (name, server_id) =
+            (cluster.id.clone(), cluster.members.keys().next_back().cloned().unwrap_or_else(|| server(9, 9)));
+        match self.sort % 12 {
+            8 => Change::RetireAcker {
+                cluster: name,
+                epoch: cluster.epoch,
+                server: server_id,
+                cause: RetirementCause::Silent,
+            },
+            9 => Change::EndRetirement { cluster: name, server: server_id },
+            10 => Change::RecordDuplicate { cluster: name, server: server_id, duplicate: None },
+            11 => {
+                Change::RecordUnprotectedWrites { order: state.orders.keys().next().copied().unwrap_or(id) }
+            }
             0 => Change::Publish { recovery },
             1 => Change::RecordIntent { recovery },
             2 => self.finish(cluster, recovery),

@@ -80,19 +80,21 @@ fn durability_mode(durability: &Durability) -> &'static str {
 fn durability(cluster: &Cluster, addresses: &Addresses) -> pb::Durability {
     let durability = &cluster.durability;
     let mode = durability_mode(durability).to_owned();
+    let common =
+        pb::Durability { mode, across_datacenters: cluster.desired.across_datacenters, ..Default::default() };
     match durability {
-        Durability::Async => pb::Durability { mode, ..Default::default() },
+        Durability::Async => common,
         Durability::SemiSync { acks, ackers } => pb::Durability {
-            mode,
             acks: *acks,
             ackers: ackers.iter().map(|server| addresses.name(server)).collect(),
-            why: String::new(),
             may_start_writable: cluster
                 .may_start_writable()
                 .map(|member| member.address.to_string())
                 .collect(),
+            retired: cluster.silent_retired().map(|member| member.address.to_string()).collect(),
+            ..common
         },
-        Durability::Unprotected { why } => pb::Durability { mode, why: why.clone(), ..Default::default() },
+        Durability::Unprotected { why } => pb::Durability { why: why.clone(), ..common },
     }
 }
 

@@ -63,6 +63,9 @@ pub fn record(state: &State, recovery: &Recovery, now_ms: u64) -> pb::RecoveryRe
         }),
         owner_node: recovery.owner.0,
         semi_sync_acks: recovery.semi_sync.as_ref().map(|(acks, _)| *acks).unwrap_or_default(),
+        unread_retired: (recovery.decision.iter())
+            .flat_map(|decision| decision.special.unread_retired.iter().map(ToString::to_string))
+            .collect(),
         given_up: recovery.undo.as_ref().map(|undo| undo.why.clone()).unwrap_or_default(),
         fence_unknown: recovery.fence_unknown(),
         supersedes: recovery.supersedes.unwrap_or_default(),

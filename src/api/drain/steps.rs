@@ -22,8 +22,11 @@ use crate::{
         lists, readiness, recovery,
         status::{error_info, status_as_message},
     },
-    core::replicated::{Change, EventKind, Outcome, RecoveryKind, State},
-    model::{policy::PromotionRule, server::ServerId},
+    core::{
+        plan::acker_placement,
+        replicated::{Change, EventKind, Outcome, RecoveryKind, State},
+    },
+    model::{facts::RESTART_DETECTABLE_UPTIME_S, policy::PromotionRule, server::ServerId},
     proto::v1::{
         self as pb,
         arrange_request::{Servers, Wish},
@@ -37,6 +40,8 @@ const RESUME_INTERVAL: Duration = Duration::from_millis(500);
 const WAIT_MS: u32 = 2_000;
 /// How long a request waits for the switchover or operation of an interrupted predecessor.
 const PREDECESSOR_WAIT_MS: u32 = 30_000;
+/// How long a drain waits for its servers to leave the record of semi-sync replicas.
+const LEAVE_RECORD_WAIT_MS: u32 = 5_000;
 
 /// Returns whether an error leaves the outcome of a step open, so that the step must be resumed and not
 /// rolled back.
@@ -242,10 +247,43 @@ impl Attempt<'_> {
             self.switch_over(options).await?;
         }
         self.move_replicas().await?;
+        self.await_leaving_the_record().await?;
         self.note("finish", "done".into()).await
     }
 
+    /// Waits until the drained servers no longer count as semi-sync replicas. A host that is switched off before
+    /// that would block a failover.
+    async fn await_leaving_the_record(&self) -> Result<(), Status> {
+        let Target { cluster, servers, .. } = self.run.target;
+        let have_left = |state: &State| {
+            state.clusters.get(cluster).is_none_or(|cluster| {
+                let mut recorded =
+                    servers.iter().filter(|server| cluster.durability.ackers().contains(server));
+                !recorded.any(|server| acker_placement::leaves_when_drained(state, cluster, server))
+            })
+        };
+        lists::wait(self.run.dispatcher, LEAVE_RECORD_WAIT_MS, have_left).await
+    }
+
+    /// Waits until the servers have been up for long enough to be trusted as semi-sync replicas. One that is
+    /// recorded earlier would delay a failover (`core::plan::watermarks`).
+    async fn await_trusted_uptime(&self) {
+        let ClusterRun { dispatcher, target, .. } = self.run;
+        let is_protected = |state: &State| {
+            state.clusters.get(&target.cluster).is_some_and(|cluster| !cluster.durability.ackers().is_empty())
+        };
+        if !dispatcher.read_state(is_protected) {
+            return;
+        }
+        let facts = dispatcher.backend.facts(&target.cluster).await;
+        let uptimes_s = target.servers.iter().filter_map(|server| facts.get(server)?.uptime_s);
+        if let Some(uptime_s) = uptimes_s.min() {
+            sleep(Duration::from_secs(RESTART_DETECTABLE_UPTIME_S.saturating_sub(uptime_s))).await;
+        }
+    }
+
     async fn return_to_service(&self) -> Result<(), Status> {
+        self.await_trusted_uptime().await;
         self.move_replicas().await?;
         for server in &self.run.target.servers {
             self.end_downtime(server).await?;

@@ -75,6 +75,9 @@ pub fn check_applicable(cli: &Cli, matches: &ArgMatches) -> Result<(), String> {
         Command::Arrange(ArrangeCommand::SemiSync { switch: Switch::Off, .. }) if is_typed("acks") => {
             "--acks cannot be used with `semi-sync off`"
         }
+        Command::Arrange(ArrangeCommand::SemiSync {
+            switch: Switch::Off, across_datacenters: true, ..
+        }) => "--across-datacenters cannot be used with `semi-sync off`",
         _ => return Ok(()),
     };
     Err(why.to_owned())

@@ -151,8 +151,8 @@ pub enum ArrangeCommand {
              and then the source side on the primary. It raises the timeout to its maximum (49 days), \
              makes commits wait even while no replica is connected, and sets the wait point to \
              AFTER_SYNC. Quorate restores these settings after restarts and failovers. On MySQL 8.0 and later it \
-             also persists them, with read_only and super_read_only, for the next start of every \
-             member, if its account has PERSIST_RO_VARIABLES_ADMIN."
+             also persists read_only and super_read_only for the next start of every member, if its \
+             account has PERSIST_RO_VARIABLES_ADMIN."
     )]
     SemiSync {
         /// Whether commits wait for replicas to acknowledge them.
@@ -163,8 +163,28 @@ pub enum ArrangeCommand {
         /// Number of replicas that must acknowledge each commit.
         #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
         acks: u32,
+        /// Let only replicas outside the primary's datacenter acknowledge, so that its loss loses no write.
+        #[arg(long)]
+        across_datacenters: bool,
         #[command(flatten)]
         way: RunFlags,
+    },
+    /// Stop a silent semi-sync replica from blocking a failover.
+    #[command(
+        after_help = "The replica stays a member, and counts again as soon as it responds. Until then, a failover \
+             does not wait for it. If it is alive and still reaches the primary, that failover can lose writes \
+             that only it has acknowledged. There is no such risk if its host is off. A replica that was drained, \
+             or whose process has ended, is retired automatically."
+    )]
+    Retire {
+        /// Replica that does not respond.
+        server: String,
+        /// Do not ask for confirmation.
+        #[arg(long, short)]
+        yes: bool,
+        /// Check the request; change nothing.
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Make a server read-only or writable.
     ReadOnly {

@@ -4,6 +4,7 @@
 mod drain;
 mod errant;
 mod export;
+mod retire;
 mod show;
 mod tree;
 
@@ -92,9 +93,13 @@ pub async fn run(session: &mut Session, out: &Printer, verb: ArrangeCommand) -> 
         }
         ArrangeCommand::Detach { servers, way: flags } => (Wish::Detach(Servers { servers }), flags),
         ArrangeCommand::Attach { servers, way: flags } => (Wish::Attach(Servers { servers }), flags),
-        ArrangeCommand::SemiSync { switch, cluster, acks, way: flags } => {
+        ArrangeCommand::SemiSync { switch, cluster, acks, across_datacenters, way: flags } => {
             let acks = if switch == Switch::On { acks } else { 0 };
-            (Wish::SemiSync(SemiSync { cluster, acks }), flags)
+            let change = if across_datacenters { Wish::SemiSyncAcrossDatacenters } else { Wish::SemiSync };
+            (change(SemiSync { cluster, acks }), flags)
+        }
+        ArrangeCommand::Retire { server, yes, dry_run } => {
+            return retire::run(session, out, server, yes, dry_run).await;
         }
         ArrangeCommand::Arrange { cluster, file, yes, way: flags, .. } => {
             let Some(change) = desired_tree(session, cluster, file.as_deref(), yes || flags.dry_run).await?

@@ -56,6 +56,9 @@ impl DataLoss {
         match record.state() {
             pb::RecoveryState::Running => Self::Pending,
             pb::RecoveryState::Cancelled => Self::NotPromoted,
+            pb::RecoveryState::Succeeded if is_protected && !record.unread_retired.is_empty() => {
+                Self::Unknown
+            }
             // Under semi-sync, `lost` holds only transactions that no client saw commit.
             pb::RecoveryState::Succeeded if is_protected => Self::None,
             pb::RecoveryState::Succeeded if !record.lost.is_empty() => Self::Known,

@@ -51,6 +51,12 @@ fn summary_line(cluster: &pb::Cluster, paint: Style) -> String {
         "unprotected" => paint.warn(&format!("unprotected: {}", durability.why)),
         _ => "asynchronous".to_owned(),
     };
+    let across = if durability.across_datacenters { ", across datacenters" } else { "" };
+    let retired = match durability.retired.join(", ") {
+        retired if retired.is_empty() => retired,
+        retired => paint.warn(&format!(", retired: {retired}")),
+    };
+    let durable = format!("{durable}{across}{retired}");
     let running = cluster.recovery.map(|id| format!(", recovery {id} is running")).unwrap_or_default();
     let name = paint.bold(cluster_name(&cluster.alias, &cluster.cluster));
     let epoch = cluster.primary_epoch;

@@ -176,7 +176,8 @@ pub fn run_all(server: &ServerView<'_>) -> Vec<Finding> {
 /// Returns the limits of a failover that apply to a server. `check` shows them as warnings, which do not
 /// change its exit code.
 pub fn limits(server: &ServerView<'_>) -> Vec<Finding> {
-    let found = limits::stalled_commits(server).into_iter().chain(limits::stalled_acker(server));
+    let found = [limits::stalled_commits, limits::stalled_acker, restarts::starts_acknowledging];
+    let found = found.into_iter().flat_map(|check| check(server));
     found.map(|(what, fix)| Finding { check: Check::Durability, what, mend: fix }).collect()
 }
 

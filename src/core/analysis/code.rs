@@ -153,6 +153,8 @@ codes! {
     // ---- Identity and ownership: `members::identity`.
     /// A different server responds at a replica's address.
     ChangedReplica,
+    /// Two servers replicate with the same `server_id` or `server_uuid`.
+    DuplicateServerIdentity,
     /// The primary has the ownership marker of another Quorate group.
     AnotherGroupsCluster,
     /// The server belongs to Group Replication or Galera, which handles its failure.

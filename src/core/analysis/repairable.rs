@@ -1,6 +1,6 @@
 //! The problems other than a dead primary that are repaired automatically, as one node sees them. The leader
 //! starts a repair once a majority reports the same problem. The set also lists unreachable members, which
-//! are not repaired but used to report the outage of a datacenter.
+//! are not repaired but used to report the outage of a datacenter and to retire silent ackers.
 
 use std::collections::BTreeSet;
 
@@ -37,7 +37,7 @@ pub fn repairs_sources(policy: &Policy, cluster: &Cluster) -> bool {
 }
 
 /// Returns the problems that this node sees and that policy allows to be repaired. Also adds an
-/// `UnreachableReplica` entry for each unreachable member, which only serves to report datacenter outages.
+/// `UnreachableReplica` entry for each unreachable member.
 pub fn find(view: &View<'_>) -> RepairableProblems {
     let mut problems = RepairableProblems::new();
     if repairs_sources(view.policy, view.cluster) {
@@ -67,17 +67,20 @@ pub fn find(view: &View<'_>) -> RepairableProblems {
     problems
 }
 
-/// Returns the members that this node cannot reach, including the primary, if servers have datacenters. They
-/// are used to report the outage of a whole datacenter.
+/// Returns the members that this node cannot reach, including the primary, if that is needed to report the outage
+/// of a whole datacenter or to retire a silent acker.
 fn unreachable_members<'a>(view: &'a View<'_>) -> impl Iterator<Item = ServerId> + 'a {
-    let has_datacenter =
-        move |member: &&Member| member.datacenter.is_some() || view.policy.knows_datacenters();
+    let is_needed = move |member: &&Member| {
+        member.datacenter.is_some()
+            || view.policy.knows_datacenters()
+            || view.policy.retire_silent_ackers_ms > 0
+    };
     let is_down = move |member: &&Member| {
         let last =
             view.observations.get(&member.server).and_then(|observation| observation.last_attempt.as_ref());
         last.is_some_and(|(_, result)| is_unreachable(result))
     };
-    view.cluster.members.values().filter(has_datacenter).filter(is_down).map(|member| member.server.clone())
+    view.cluster.members.values().filter(is_needed).filter(is_down).map(|member| member.server.clone())
 }
 
 /// Returns whether the result means that the probe did not reach the server.

@@ -49,6 +49,7 @@ pub fn why(code: Code) -> Option<&'static str> {
         LaggingReplica => "it is already catching up",
         MemberOfServerGroup => "its own replication group repairs it",
         FailingSink => "the delivery is retried",
+        Code::DuplicateServerIdentity => "only an operator knows which server should stay",
         Code::UnknownSemiSyncReplica => "Quorate cannot read it",
         Code::CannotFailOver => "the fix depends on the reason",
         Code::StalledReplica => "the cause is on its host",

@@ -68,6 +68,7 @@ impl Plan {
             drained: BTreeSet::new(),
             each: false,
             agreed: Vec::new(),
+            across_datacenters: None,
         }
     }
 }

@@ -11,6 +11,7 @@
 //!
 //! The decision includes, for every member, a sentence that says why it was or was not chosen.
 
+mod ackers;
 pub mod ahead;
 mod catch_up;
 mod eligibility;
@@ -28,7 +29,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use self::{eligibility::eligible, explain::explain, last_resort::Drawbacks};
+use self::{ackers::is_acker, eligibility::eligible, explain::explain, last_resort::Drawbacks};
 use super::watermarks::{self, Watermarks};
 use crate::{
     core::{
@@ -43,7 +44,7 @@ use crate::{
     model::{
         facts::{Channel, ServerFacts},
         gtid::GtidSet,
-        policy::{Ackers, PromotionRule, TooFewAckers},
+        policy::PromotionRule,
         server::ServerId,
     },
     mutant::{Mutant, is_injected},
@@ -267,48 +268,12 @@ pub fn decide(state: &State, recovery: &Recovery, inputs: &DecisionInputs) -> Re
             ahead: Vec::new(),
             purged_errant: best.purged_errant.clone(),
             candidate_in_downtime: state.downtimes.contains_key(&best.member.server),
+            ..SpecialCases::default()
         };
         ahead::record(recovery, inputs, &mut decision);
     }
-    let follows = |m: &&&Member| is_acker(recovery, inputs, m) && !decision.special.ahead.contains(&m.server);
-    let mut ackers: Vec<Revoked> = others.iter().filter(follows).map(|m| revoked(m, recovery)).collect();
-    let missing =
-        recovery.semi_sync.as_ref().map_or(0, |(acks, _)| (*acks as usize).saturating_sub(ackers.len()));
-    let spare = others.iter().filter(|m| is_spare_acker(state, recovery, inputs, m));
-    ackers.extend(spare.take(missing).map(|m| revoked(m, recovery)));
-    decision.unprotected = too_few_ackers(state, recovery, best.member, ackers.len())?;
-    if let Some((acks, _)) = recovery.semi_sync.as_ref().filter(|_| decision.unprotected.is_none()) {
-        (decision.semi_sync_acks, decision.ackers) = (Some(*acks), ackers);
-    }
+    ackers::assign(state, cluster, recovery, inputs, (best, &others), &mut decision)?;
     Ok(decision)
-}
-
-/// Returns a warning if the `left` remaining ackers are too few for semi-sync to stay on, or a refusal if
-/// policy forbids that. The `loss` waiver overrides the policy, because what is at risk is the loss of later
-/// writes.
-fn too_few_ackers(
-    state: &State,
-    recovery: &Recovery,
-    candidate: &Member,
-    left: usize,
-) -> Result<Option<String>, Refusal> {
-    let Some((acks, _)) = recovery.semi_sync.as_ref().filter(|(acks, _)| left < *acks as usize) else {
-        return Ok(None);
-    };
-    let accepted = recovery.waived.contains(&Waiver::Loss);
-    if state.policy_of(&recovery.cluster).on_too_few_ackers == TooFewAckers::Refuse && !accepted {
-        return Err(Refusal::TooFewAckers {
-            candidate: candidate.address.to_string(),
-            acks: *acks,
-            left: left as u32,
-        });
-    }
-    Ok(Some(format!(
-        "new writes may be lost in a later failover: semi-sync is off on the new primary, because \
-         commits need {acks} acknowledgements and only {left} semi-sync replicas are left for {}. Add \
-         replicas, then switch semi-sync on again",
-        candidate.address
-    )))
 }
 
 fn not_chosen(member: &Member, why: String) -> Considered {
@@ -467,28 +432,6 @@ fn is_sibling(cluster: &Cluster, recovery: &Recovery, member: &Member) -> bool {
     let is_old_primary =
         recovery.kind == RecoveryKind::Switchover && member.server == recovery.old_primary.server;
     (follows || is_old_primary && member.channels <= 1) && member.state == MemberState::Normal
-}
-
-fn is_acker(recovery: &Recovery, inputs: &DecisionInputs, member: &Member) -> bool {
-    let listed = recovery.semi_sync.as_ref().is_some_and(|(_, ackers)| ackers.contains(&member.server));
-    listed && inputs.facts.contains_key(&member.server) && member.server != recovery.old_primary.server
-}
-
-/// Returns whether a switchover may enable semi-sync on this replica, to replace an acker that it promotes. A
-/// failover does not, because it would be rolled back if the replica then failed to replicate.
-fn is_spare_acker(state: &State, recovery: &Recovery, inputs: &DecisionInputs, member: &Member) -> bool {
-    let server = &member.server;
-    let is_switched_off = |cluster: &Cluster| cluster.desired.ackers.get(server) == Some(&false);
-    recovery.kind == RecoveryKind::Switchover
-        && state.feature_level >= DESIRED_STATE_LEVEL
-        && state.policy_of(&recovery.cluster).semi_sync_ackers != Ackers::AsTheyAre
-        && !state.clusters.get(&recovery.cluster).is_some_and(is_switched_off)
-        && !state.downtimes.contains_key(server)
-        && !is_acker(recovery, inputs, member)
-        && *server != recovery.old_primary.server
-        && member.channels <= 1
-        && !member.is_binlog_server()
-        && inputs.facts.get(server).is_some_and(|facts| facts.semi_sync.replica_enabled.is_some())
 }
 
 /// Returns the member and its replication channel, in the form in which a recovery lists a replica.

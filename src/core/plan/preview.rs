@@ -218,12 +218,12 @@ pub fn stages(
         let verify = Action::VerifyWrite { recovery: "new".into(), epoch: cluster.epoch + 1 };
         stages.push(("verify".into(), vec![step(candidate, verify)]));
     }
-    let acker = decision.semi_sync_acks.map(|_| true);
     let steps = |sibling: &Revoked| {
         // If the old primary kept the source side of semi-sync on, its applier would hang waiting for
         // acknowledgements.
         let needs_disable = request.semi_sync.is_some() && sibling.target.server == old.server;
         let disable = needs_disable.then(|| step(&sibling.target, Action::DisableSemiSyncSource));
+        let acker = decision.replica_side_of(&sibling.target.server);
         disable.into_iter().chain(follow(acker, sibling)).collect::<Vec<_>>()
     };
     let following = decision.siblings.iter().filter(|s| !decision.special.ahead.contains(&s.target.server));

@@ -4,6 +4,9 @@
 //! has lost transactions of its own (which a source never sends back), or if it needs some that the primary
 //! has purged.
 
+pub(crate) mod origin;
+
+use self::origin::Circumstances;
 use super::applied::{has_delayed_relay_log, is_applied};
 use crate::{
     core::{
@@ -82,14 +85,13 @@ pub fn compare(
             .then(|| returned.executed.position().to_string());
         return Comparison::Contained { gtid_slave_pos: position };
     }
-    Comparison::Errant { errant, why: errant_origin(task, left_behind, returned).into() }
+    let known = Circumstances { missed_an_acker: left_behind, ..Circumstances::default() };
+    Comparison::Errant { errant, why: origin::explain(task, &known, returned).into() }
 }
 
 /// Returns whether a recovery failed, even temporarily, to repoint some replica away from the `old` primary.
 pub fn missed_a_replica(recovery: &Recovery, old: &Target) -> bool {
-    let mut pointed = recovery.steps.iter().filter(|step| step.step == "point");
-    recovery.left_behind.iter().any(|(server, _)| *server != old.server)
-        || pointed.any(|step| !step.outcome.starts_with("done"))
+    origin::missed_a_replica(recovery, old, &[])
 }
 
 /// Returns the reason for a quarantine if the server needs transactions that the primary has purged. This
@@ -161,42 +163,6 @@ fn errant(returned: &ServerFacts, primary: &ServerFacts) -> GtidSet {
     errant
 }
 
-/// Says whether clients may have seen the errant transactions commit, and where they came from. A restarted
-/// server takes writes according to its configuration until it is fenced; if that leaves semi-sync off, such
-/// writes were acknowledged to clients.
-fn errant_origin(task: &RejoinTask, left_behind: bool, returned: &ServerFacts) -> &'static str {
-    match task.cause {
-        RejoinCause::Replaced => {}
-        RejoinCause::Writable => {
-            return "client writes may be lost: they were written directly on this replica, by clients \
-                 while it was writable or by a tool that runs FLUSH, ANALYZE or OPTIMIZE";
-        }
-        RejoinCause::LeftBehind if returned.channels.is_empty() => {
-            return "client writes may be lost: they were written on this old primary after the switchover";
-        }
-        RejoinCause::LeftBehind => {
-            return "client writes may be lost: it received them from the old primary, and the new primary did not";
-        }
-    }
-    match (task.semi_sync, returned.semi_sync.source_enabled) {
-        (true, _) if left_behind => {
-            "client writes may be lost: they may have been acknowledged by a replica that the \
-             failover could not repoint"
-        }
-        (true, Some(true)) => {
-            "no confirmed write was lost: they were never acknowledged to a client under semi-sync"
-        }
-        (true, _) => {
-            "client writes may be lost: semi-sync is now off on this server, so if it restarted, \
-             writes that it took before it was fenced may have been acknowledged"
-        }
-        (false, _) => {
-            "client writes may be lost: without semi-sync, clients may have seen them commit before \
-             or after the failover"
-        }
-    }
-}
-
 // Released names, kept for compatibility.
 #[doc(hidden)]
 #[deprecated = "renamed"]
@@ -211,7 +177,7 @@ mod tests {
     use super::*;
     use crate::{
         core::{samples, structure::rejoin_tasks::RejoinTaskStage},
-        model::server::Flavor,
+        model::{facts::SemiSync, server::Flavor},
     };
 
     fn rejoin_task(semi_sync: bool) -> RejoinTask {
@@ -241,7 +207,7 @@ mod tests {
         let primary = samples::facts(Flavor::MySql, 2);
         let mut returned = samples::facts(Flavor::MySql, 1);
         returned.executed.merge(&samples::set("99999999-9999-9999-9999-999999999999:1"));
-        returned.semi_sync.source_enabled = now;
+        returned.semi_sync = SemiSync { source_enabled: now, ..samples::lossless_source() };
         match compare(&rejoin_task(semi_sync), left_behind, &returned, &primary) {
             Comparison::Errant { why, .. } => why,
             contained => panic!("{contained:?}"),

@@ -3,7 +3,7 @@
 //!
 //! The record may contain too many replicas, but never too few. A replica is added on any evidence that it
 //! may acknowledge, whatever is unknown about the others. It is removed only when enough of the others have
-//! everything that it may have acknowledged.
+//! everything that it may have acknowledged. `retirement` does the same for replicas that cannot be reached.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -11,11 +11,12 @@ use super::{
     context::Context,
     intent::{Response, Task},
     rules::Finding,
+    semi_sync,
 };
 use crate::{
     core::{
-        analysis::observation::ProbeResult,
-        plan::durability,
+        analysis::{observation::ProbeResult, replica_evidence::is_connection_error},
+        plan::{acker_placement, durability},
         replicated::Change,
         structure::{Durability, Member, desired::SemiSyncGoal, rejoin_tasks::RejoinTaskStage},
     },
@@ -26,7 +27,8 @@ use crate::{
     },
 };
 
-/// Returns the members whose last facts, however old, show that they may acknowledge the primary's commits.
+/// Returns the members whose last facts, however old, show that they may acknowledge the primary's commits. The
+/// old facts of a retired replica do not count.
 fn possible_ackers(cx: &Context<'_>) -> BTreeSet<ServerId> {
     let Some(primary) = cx.cluster.primary_member() else { return BTreeSet::new() };
     let may_acknowledge = |member: &&Member| {
@@ -39,7 +41,9 @@ fn possible_ackers(cx: &Context<'_>) -> BTreeSet<ServerId> {
         let has_channel = cx.fresh.contains_key(&member.server)
             && facts.channel_from(&primary.identity, &primary.address, "").is_some();
         let is_direct = has_channel || member.source.as_ref() == Some(&primary.server);
-        member.server != primary.server && is_direct && durability::has_replica_side(facts)
+        let is_retired =
+            cx.cluster.retired.contains_key(&member.server) && !cx.fresh.contains_key(&member.server);
+        member.server != primary.server && is_direct && !is_retired && durability::has_replica_side(facts)
     };
     cx.cluster.members.values().filter(may_acknowledge).map(|member| member.server.clone()).collect()
 }
@@ -75,7 +79,8 @@ fn observed(cx: &Context<'_>) -> Durability {
         acks = acks.min(*before);
     }
     ackers.extend(recorded.ackers().iter().filter(|server| !Durability::is_unknown_acker(server)).cloned());
-    let unknown = (semi.source_clients.unwrap_or(0) as usize).saturating_sub(ackers.len());
+    let known = ackers.len() + connected_retired(cx, primary, |server| ackers.contains(server));
+    let unknown = (semi.source_clients.unwrap_or(0) as usize).saturating_sub(known);
     let binlog_server = cx.cluster.replicas_of(&primary.server).find(|member| member.is_binlog_server());
     let why = weakness
         .or_else(|| {
@@ -92,7 +97,8 @@ fn observed(cx: &Context<'_>) -> Durability {
 
 /// Finds that the recorded durability lacks an acker or has the wrong mode.
 pub(super) fn record(cx: &Context<'_>) -> Vec<Finding> {
-    let durability = observed(cx);
+    let duplicates = (1..=cx.cluster.acknowledging_duplicates()).map(Durability::unknown_acker);
+    let durability = observed(cx).with_ackers(duplicates);
     if durability == cx.cluster.durability {
         return Vec::new();
     }
@@ -107,19 +113,37 @@ pub(super) fn record(cx: &Context<'_>) -> Vec<Finding> {
 /// stays connected.
 fn may_be_connected(cx: &Context<'_>, primary: &Member, server: &ServerId) -> bool {
     match (cx.fresh.get(server), cx.observation(server)) {
-        (Some(facts), _) => durability::acknowledges(facts, primary),
+        (Some(facts), _) => durability::acknowledges(facts, primary) && !is_displaced(facts, primary),
         (None, Some(observation)) => !matches!(observation.last_attempt, Some((_, ProbeResult::Refused))),
         (None, None) => cx.cluster.members.contains_key(server),
     }
 }
 
-/// Returns how many of the primary's semi-sync clients cannot be one of these ackers.
-fn unexplained_clients(
+/// Returns whether a replica waits to reconnect although it has not failed to reach the primary. Another server
+/// may then be connected under its identity. After a network failure, in contrast, the primary keeps counting the
+/// replica's own dead connection.
+fn is_displaced(facts: &ServerFacts, primary: &Member) -> bool {
+    facts.channel_from(&primary.identity, &primary.address, "").is_some_and(|channel| {
+        channel.receiver == Receiver::Connecting
+            && !channel.receiver_error.as_ref().is_some_and(|(code, _)| is_connection_error(*code))
+    })
+}
+
+/// Returns how many retired replicas may still be among the primary's semi-sync clients, apart from those that are
+/// `counted` already.
+fn connected_retired(cx: &Context<'_>, primary: &Member, counted: impl Fn(&ServerId) -> bool) -> usize {
+    let retired = cx.cluster.silent_retired().map(|member| &member.server);
+    retired.filter(|server| !counted(server) && may_be_connected(cx, primary, server)).count()
+}
+
+/// Returns how many of the primary's semi-sync clients cannot be one of these ackers, or a retired replica.
+pub(super) fn unexplained_clients(
     cx: &Context<'_>,
     (primary, facts): (&Member, &ServerFacts),
     ackers: &[ServerId],
 ) -> usize {
-    let connected = ackers.iter().filter(|server| may_be_connected(cx, primary, server)).count();
+    let connected = ackers.iter().filter(|server| may_be_connected(cx, primary, server)).count()
+        + connected_retired(cx, primary, |server| ackers.contains(server));
     (facts.semi_sync.source_clients.unwrap_or(0) as usize).saturating_sub(connected)
 }
 
@@ -173,17 +197,21 @@ fn retirement(cx: &Context<'_>) -> Option<Retirement> {
         cx.cluster.desired.ackers.get(&member.server) == Some(&true)
             && cx.policy.semi_sync_ackers != Ackers::Exact
             && member.source.as_ref() == Some(&primary.server)
+            && acker_placement::is_allowed(cx.state, cx.cluster, primary, member)
+            && !semi_sync::is_held_back(cx, &member.server)
     };
     let stays = |server: &ServerId| {
         // Placeholders and forgotten servers are not members.
-        let Some(member) = cx.cluster.members.get(server) else { return false };
+        let Some(member) = cx.cluster.members.get(server) else {
+            return Durability::is_unknown_acker(server) && cx.cluster.acknowledging_duplicates() > 0;
+        };
         let is_rejoining =
             cx.state.rejoin_task_of(server).is_some_and(|task| task.stage == RejoinTaskStage::Rejoining);
         let is_changing = cx
             .state
             .active_operations(&cx.cluster.id)
             .any(|operation| operation.changed_servers().any(|held| held == server));
-        // A server that is down may start acknowledging again before any node sees it.
+        // A server that cannot be read may still acknowledge, so `retirement` decides on it.
         possible.contains(server)
             || !cx.fresh.contains_key(server)
             || is_rejoining

@@ -12,12 +12,13 @@ use crate::{
         replicated::State,
         structure::Member,
     },
-    model::facts::{Channel, SemiSync, ServerFacts},
+    model::facts::{Channel, RESTART_DETECTABLE_UPTIME_S, SemiSync, ServerFacts},
 };
 
 /// The interval for a cluster in which nothing is wrong.
 const QUIET_INTERVAL_MS: u64 = 5_000;
-/// The interval for a cluster with an unreachable member or an intermediate source.
+/// The interval for a cluster with an unreachable member, an intermediate source, or a replica that may soon
+/// acknowledge again.
 const WATCHFUL_INTERVAL_MS: u64 = 1_000;
 /// A probe that has been waiting for this long may be the first sign of a frozen server.
 const SLOW_PROBE_MS: u64 = 200;
@@ -87,9 +88,15 @@ pub(super) fn idle_interval_ms(state: &State, view: &ClusterView<'_>) -> u64 {
     let needs_polling = !intermediates.all(responds)
         || cluster.members.values().any(Member::is_binlog_server)
         || view.observations.values().any(|observation| observation.ack_wait_since_ms.is_some());
+    let has_just_started = |observation: &Observation| {
+        let uptime_s = observation.facts.as_ref().and_then(|facts| facts.uptime_s);
+        uptime_s.is_some_and(|uptime_s| uptime_s <= 2 * RESTART_DETECTABLE_UPTIME_S)
+    };
+    let awaits_acker =
+        cluster.desired.semi_sync.acks().is_some() && view.observations.values().any(has_just_started);
     if is_changing || needs_polling {
         interval_ms(view)
-    } else if has_intermediates || !cluster.members.values().all(responds) {
+    } else if has_intermediates || awaits_acker || !cluster.members.values().all(responds) {
         WATCHFUL_INTERVAL_MS
     } else {
         QUIET_INTERVAL_MS

@@ -167,6 +167,12 @@ impl<'a> Context<'a> {
             && !self.state.maintenance.contains_key(&self.cluster.id)
     }
 
+    /// Returns whether semi-sync may be set up again on a server that has restarted. Servers start without it,
+    /// so that is allowed even while repairs are not, except in observe mode.
+    pub fn may_complete_restarts(&self) -> bool {
+        self.may_repair() || !self.state.recoveries_switch.observe && !self.cluster.recoveries.observe
+    }
+
     /// Returns the desired state if it can be compared with the facts: the group has one, no running
     /// operation is about to change it, and the facts show the result of the last one.
     pub fn desired(&self) -> Option<&'a Desired> {

@@ -163,6 +163,8 @@ struct Listed<'a> {
     moved: Option<&'a Member>,
 }
 
+/// Returns the listed replicas that are new or have moved. An entry that contradicts a member which still responds
+/// is left to `duplicates`.
 fn all_listed<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = Listed<'a>> {
     let entries = cx
         .members()

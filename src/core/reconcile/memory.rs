@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{
     ClusterView,
     datacenters::Datacenters,
+    duplicates::Disconnects,
     intent::{Key, Outcome, Response, Task},
     rules::{Finding, Pacing, Report, WRITE_PROBE},
 };
@@ -227,6 +228,8 @@ pub(super) struct History {
     pub was_primary_down: bool,
     /// The replicas that no longer receive transactions from their binlog server, each with that server.
     pub starved: Vec<(ServerId, ServerId)>,
+    /// The replicas that recently lost the connection to a source that kept responding.
+    pub disconnects: Disconnects,
     starvation: StarvationTracker,
 }
 
@@ -250,6 +253,7 @@ impl History {
         self.seen_down.retain(|server| cluster.members.contains_key(server));
         self.seen_down.extend(unreachable.iter().cloned());
         self.unreachable = unreachable;
+        self.disconnects.update(view);
         self.starved = match cluster.members.values().any(|member| member.is_binlog_server()) {
             true => self.starvation.starved(cluster, &view.answering(), view.now_ms),
             false => Vec::new(),

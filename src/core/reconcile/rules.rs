@@ -3,9 +3,9 @@
 use super::{
     ackers_record, aliases,
     context::{Context, FRESH_MS, GroupContext},
-    group, housekeeping,
+    duplicates, group, housekeeping,
     intent::{Response, Task},
-    members, primary, repairs, semi_sync, starts,
+    members, primary, repairs, retirement, semi_sync, starts,
 };
 
 /// One place where a rule applies.
@@ -107,6 +107,19 @@ pub(super) enum Gate {
     Always,
     /// The rule does not run while recoveries are disabled or the cluster is in maintenance.
     Repairs,
+    /// The rule runs except in observe mode. While repairs are not allowed, it only undoes what a restart did to
+    /// semi-sync.
+    Restarts,
+}
+
+impl Gate {
+    pub fn is_open(self, cx: &Context<'_>) -> bool {
+        match self {
+            Self::Always => true,
+            Self::Repairs => cx.may_repair(),
+            Self::Restarts => cx.may_complete_restarts(),
+        }
+    }
 }
 
 type Resume = fn(&Context<'_>, &str, Response) -> Option<Task>;
@@ -129,6 +142,10 @@ impl Rule {
 
     const fn repairs(pacing: Pacing, find: fn(&Context<'_>) -> Vec<Finding>) -> Self {
         Self { gate: Gate::Repairs, ..Self::always(pacing, find) }
+    }
+
+    const fn restarts(pacing: Pacing, find: fn(&Context<'_>) -> Vec<Finding>) -> Self {
+        Self { gate: Gate::Restarts, ..Self::always(pacing, find) }
     }
 
     /// Sets the function that continues with the response to a read task.
@@ -164,6 +181,20 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
         Pacing::record("look for an unknown semi-sync replica").backoff(500, 30_000),
         ackers_record::uncounted_clients,
     ),
+    Rule::always(
+        Pacing { recheck_ms: 1_000, ..Pacing::record("look for a server with a member's identity") },
+        duplicates::suspect,
+    )
+    .then(duplicates::record),
+    // Ackers that cannot be reached.
+    Rule::always(Pacing::record("retire a semi-sync replica that has stopped"), retirement::stopped)
+        .then(retirement::retire_stopped),
+    Rule::repairs(
+        Pacing { recheck_ms: 1_000, ..Pacing::record("retire a silent semi-sync replica") },
+        retirement::silent,
+    )
+    .then(retirement::retire_silent),
+    Rule::always(Pacing::record("end the retirement of a replica"), retirement::returned),
     // Servers that a recovery left behind or fenced.
     Rule::always(Pacing::record("order a replica to follow the new primary"), repairs::left_behind),
     Rule::always(
@@ -182,13 +213,13 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
         .then(primary::reopen),
     // Differences from the desired state.
     Rule::always(Pacing::record("adopt the observed settings").after(GRACE_MS), semi_sync::adopt),
-    Rule::repairs(Pacing::repair("restore semi-sync on the primary"), semi_sync::source_side),
-    Rule::repairs(Pacing::repair("restore semi-sync on replicas"), semi_sync::replica_side),
-    Rule::repairs(
+    Rule::restarts(Pacing::repair("restore semi-sync on the primary"), semi_sync::source_side),
+    Rule::restarts(Pacing::repair("restore semi-sync on replicas"), semi_sync::replica_side),
+    Rule::restarts(
         Pacing::repair("disable the source side of semi-sync on a replica"),
         semi_sync::source_side_on_replica,
     ),
-    Rule::repairs(
+    Rule::restarts(
         Pacing::repair("release waiting commits").after(500).backoff(1_000, 30_000),
         semi_sync::waiting_commits,
     ),

@@ -7,9 +7,12 @@ use super::{
 };
 use crate::{
     core::{
-        plan::arrange::{
-            TopologyEntry,
-            acks::enough::{self, ConnectedReplicas},
+        plan::{
+            acker_placement,
+            arrange::{
+                ClusterTopology, TopologyEntry,
+                acks::enough::{self, ConnectedReplicas},
+            },
         },
         replicated::{Change, Job, state::DESIRED_STATE_LEVEL},
         step::{Action, ServerCommand},
@@ -19,7 +22,7 @@ use crate::{
         },
     },
     model::{
-        facts::{SemiSync, ServerFacts},
+        facts::{SemiSync, ServerFacts, is_same_start},
         gtid::GtidSet,
         policy::Ackers,
         server::ServerId,
@@ -85,7 +88,7 @@ fn adopt_ackers(cx: &Context<'_>, desired: &mut Desired) {
     for (member, facts) in cx.members() {
         let (server, is_enabled) = (&member.server, facts.semi_sync.replica_enabled == Some(true));
         // The primary is listed too, so that it acknowledges if it becomes a replica.
-        if is_enabled || cx.is_primary(server) && policy == Ackers::Enough {
+        if is_enabled || cx.is_primary(server) && (policy == Ackers::Enough || desired.across_datacenters) {
             desired.ackers.entry(server.clone()).or_insert(true);
         }
         let started_enabled = cx
@@ -93,6 +96,7 @@ fn adopt_ackers(cx: &Context<'_>, desired: &mut Desired) {
             .and_then(|observation| observation.boot)
             .is_some_and(|boot| boot.semi_sync_replica);
         if policy == Ackers::AsTheyAre
+            && !desired.across_datacenters
             && started_enabled
             && !is_enabled
             && desired.ackers.get(server) == Some(&true)
@@ -124,6 +128,9 @@ pub(super) fn source_side(cx: &Context<'_>) -> Vec<Finding> {
     // Otherwise the settings return only when that makes no commit hang.
     let is_still_protected =
         !facts.writable() && matches!(cx.cluster.durability, Durability::SemiSync { .. });
+    if !(cx.may_repair() || is_still_protected && goal.acks().is_some()) {
+        return Vec::new();
+    }
     let topology = cx.topology();
     let connected = ConnectedReplicas::collect(cx.state, &topology).acknowledging.into_iter();
     let ready = connected.filter(|replica| {
@@ -139,47 +146,94 @@ pub(super) fn source_side(cx: &Context<'_>) -> Vec<Finding> {
     ]
 }
 
+/// Returns whether a replica that should acknowledge is left off while the others suffice. As a recorded acker it
+/// would block a failover: a drained one once it is shut down, and a restarted one until it has caught up.
+pub(super) fn is_held_back(cx: &Context<'_>, server: &ServerId) -> bool {
+    let started_at_s = cx.fresh.get(server).and_then(|facts| facts.started_at_s);
+    let has_caught_up =
+        cx.view.watermarks.get(server).zip(started_at_s).is_some_and(|(watermark, started)| {
+            watermark.caught_up.iter().any(|caught_up| is_same_start(*caught_up, started))
+        });
+    let is_protected = matches!(cx.cluster.durability, Durability::SemiSync { .. });
+    is_protected && !has_caught_up || acker_placement::is_drained(cx.state, cx.cluster, server)
+}
+
+type Replicas<'a, 'b> = Vec<&'b TopologyEntry<'a>>;
+
+/// Returns the connected replicas to switch on, so that `acks` of them acknowledge and the desired state holds.
+fn replicas_to_enable<'a, 'b>(
+    cx: &Context<'_>,
+    topology: &'b ClusterTopology<'a>,
+    (acknowledging, silent): (&[&'b TopologyEntry<'a>], Replicas<'a, 'b>),
+    (acks, source): (usize, &SemiSync),
+) -> Replicas<'a, 'b> {
+    let (desired, policy) = (&cx.cluster.desired, cx.policy.semi_sync_ackers);
+    let wanted = |replica: &TopologyEntry<'_>| desired.ackers.get(&replica.member.server).copied();
+    let started_off = |replica: &TopologyEntry<'_>| {
+        let boot = cx.observation(&replica.member.server).and_then(|observation| observation.boot);
+        boot.is_some_and(|boot| !boot.semi_sync_replica)
+    };
+    // The number of further ackers without which commits hang.
+    let lacking = |enabled: usize| match source.source_enabled {
+        Some(true) => acks.saturating_sub(acknowledging.len() + enabled),
+        _ => 0,
+    };
+    if !cx.may_repair() {
+        let restarted =
+            silent.into_iter().filter(|replica| wanted(replica) == Some(true) && started_off(replica));
+        return restarted.take(lacking(0)).collect();
+    }
+    let is_restored = |replica: &&TopologyEntry<'_>| {
+        wanted(replica) == Some(true)
+            && match policy {
+                Ackers::Enough => true,
+                Ackers::AsTheyAre => started_off(replica) || desired.across_datacenters,
+                Ackers::Exact => false,
+            }
+    };
+    let (restored, spare): (Replicas<'_, '_>, Replicas<'_, '_>) = silent.into_iter().partition(is_restored);
+    let (mut reserve, mut to_enable): (Replicas<'_, '_>, Replicas<'_, '_>) =
+        restored.into_iter().partition(|replica| is_held_back(cx, &replica.member.server));
+    let is_dependable = |replica: &&TopologyEntry<'_>| enough::is_dependable(cx.state, topology, replica);
+    let has_downtime =
+        acknowledging.iter().any(|replica| cx.state.downtimes.contains_key(&replica.member.server));
+    if policy != Ackers::AsTheyAre && (has_downtime || !desired.semi_sync.is_met_by(source)) {
+        let is_usable = |replica: &&TopologyEntry<'_>| {
+            is_dependable(replica) && replica.member.channels <= 1 && wanted(replica) != Some(false)
+        };
+        reserve.extend(spare.into_iter().filter(is_usable));
+    }
+    let dependable = acknowledging.iter().chain(&to_enable).copied().filter(is_dependable).count();
+    let (ready, last_resort): (Replicas<'_, '_>, Replicas<'_, '_>) =
+        reserve.into_iter().partition(is_dependable);
+    to_enable.extend(ready.into_iter().take(acks.saturating_sub(dependable)));
+    let lacking = lacking(to_enable.len());
+    to_enable.extend(last_resort.into_iter().take(lacking));
+    to_enable
+}
+
 /// Finds replicas that should acknowledge and do not, or the reverse. The number of ackers that a primary
 /// lacks because of a failure is repaired by another rule, with the agreement of a majority.
 pub(super) fn replica_side(cx: &Context<'_>) -> Vec<Finding> {
     let (Some(desired), Some((_, primary_facts))) = (cx.desired(), cx.primary()) else { return Vec::new() };
-    let Some(acks) = desired.semi_sync.acks() else { return Vec::new() };
-    let (topology, policy) = (cx.topology(), cx.policy.semi_sync_ackers);
+    let Some(acks) = desired.semi_sync.acks().map(|acks| acks as usize) else { return Vec::new() };
+    let (topology, source) = (cx.topology(), &primary_facts.semi_sync);
     let ConnectedReplicas { mut acknowledging, mut silent } = ConnectedReplicas::collect(cx.state, &topology);
-    for replicas in [&mut acknowledging, &mut silent] {
+    let mut too_close = ConnectedReplicas::too_close(cx.state, &topology).acknowledging;
+    for replicas in [&mut acknowledging, &mut silent, &mut too_close] {
         replicas.retain(|replica| cx.fresh.contains_key(&replica.member.server));
     }
-    let wanted = |replica: &TopologyEntry<'_>| desired.ackers.get(&replica.member.server).copied();
-    let is_restored = |replica: &&TopologyEntry<'_>| {
-        let boot = cx.observation(&replica.member.server).and_then(|observation| observation.boot);
-        wanted(replica) == Some(true)
-            && match policy {
-                Ackers::Enough => true,
-                Ackers::AsTheyAre => boot.is_some_and(|boot| !boot.semi_sync_replica),
-                Ackers::Exact => false,
-            }
-    };
-    let (mut to_enable, spare): (Vec<&TopologyEntry<'_>>, Vec<&TopologyEntry<'_>>) =
-        silent.into_iter().partition(is_restored);
-    let is_dependable = |replica: &&&TopologyEntry<'_>| enough::is_dependable(cx.state, &topology, replica);
-    let dependable = acknowledging.iter().chain(&to_enable).filter(is_dependable).count();
-    let has_downtime =
-        acknowledging.iter().any(|replica| cx.state.downtimes.contains_key(&replica.member.server));
-    if policy != Ackers::AsTheyAre && (has_downtime || !desired.semi_sync.is_met_by(&primary_facts.semi_sync))
-    {
-        let spare = spare
-            .iter()
-            .filter(is_dependable)
-            .filter(|replica| replica.member.channels <= 1 && wanted(replica) != Some(false));
-        to_enable.extend(spare.take((acks as usize).saturating_sub(dependable)));
-    }
-    let (to_disable, kept): (Vec<&TopologyEntry<'_>>, Vec<&TopologyEntry<'_>>) =
-        acknowledging.iter().partition(|replica| wanted(replica) == Some(false));
+    let to_enable = replicas_to_enable(cx, &topology, (&acknowledging, silent), (acks, source));
+    let (mut to_disable, kept): (Replicas<'_, '_>, Replicas<'_, '_>) =
+        acknowledging.iter().partition(|replica| desired.ackers.get(&replica.member.server) == Some(&false));
+    to_disable.extend(too_close);
+    let dependable =
+        kept.iter().filter(|replica| enough::is_dependable(cx.state, &topology, replica)).count();
+    let is_dispensable =
+        dependable >= acks || desired.across_datacenters && source.source_enabled != Some(true);
     let (replicas, enable) = match to_enable.is_empty() {
         false => (to_enable, true),
-        true if !to_disable.is_empty() && kept.iter().filter(is_dependable).count() >= acks as usize => {
-            (to_disable, false)
-        }
+        true if !to_disable.is_empty() && is_dispensable && cx.may_repair() => (to_disable, false),
         true => return Vec::new(),
     };
     let names: Vec<String> = replicas.iter().map(|replica| replica.member.address.to_string()).collect();
@@ -206,7 +260,6 @@ pub(super) fn source_side_on_replica(cx: &Context<'_>) -> Vec<Finding> {
             && facts.read_only
             && !facts.channels.is_empty()
             && desired::waits_without_ackers(&without_unreachable_ackers(cx, member, facts))
-            && cx.state.reseed_holding(&member.server).is_none()
     };
     let finding = |(member, _): (&Member, _)| {
         let task = cx.run(member, Action::Tend(ServerCommand::DisableSourceSide), AfterStep::Refresh);

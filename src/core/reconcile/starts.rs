@@ -9,7 +9,10 @@ use super::{
 };
 use crate::{
     core::{
-        replicated::{Change, EventKind, state::DESIRED_STATE_LEVEL},
+        replicated::{
+            Change, EventKind,
+            state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
+        },
         step::{Action, ServerCommand},
         structure::{
             Member, MemberState, boot_settings::BootSettings, desired::SemiSyncGoal, starts::ServerStart,
@@ -55,19 +58,40 @@ fn observed(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Option<Se
     let observation = cx.observation(&member.server)?;
     let boot = observation.boot?;
     let first = ServerStart { started_at_s: boot.started_at_s, ..ServerStart::default() };
-    let mut start = cx.cluster.starts.servers.get(&member.server).copied().unwrap_or(first);
-    if !is_same_start(start.started_at_s, boot.started_at_s) {
+    let recorded = cx.cluster.starts.servers.get(&member.server).copied();
+    let mut start = recorded.unwrap_or(first);
+    let has_restarted = !is_same_start(start.started_at_s, boot.started_at_s);
+    if has_restarted {
         start.started_at_s = boot.started_at_s;
         if let Some(read_only) = started_read_only(cx, member, facts, boot) {
             (start.read_only, start.ignores_persisted) = (Some(read_only), start.persisted && !read_only);
         }
     }
+    let records_replica_side = cx.state.feature_level >= READINESS_LEVEL;
+    // The replica side proves something only while Quorate cannot have changed it in this run.
+    let is_untouched =
+        has_restarted || recorded.is_none() || cx.cluster.desired.semi_sync == SemiSyncGoal::Unset;
+    if records_replica_side && has_restarted && boot.semi_sync_replica {
+        start.replica_side = is_early(cx, member, boot).then_some(true);
+        start.ignores_persisted |=
+            start.replica_side.is_some() && start.persisted_replica_side == Some(false);
+    } else if records_replica_side && is_untouched && !boot.semi_sync_replica {
+        start.replica_side = Some(false);
+    }
     if let Some(access) = &observation.access {
-        start.persisted = access.persisted("read_only") == Some("ON")
-            && access.setting("persisted_globals_load") != Some("OFF");
+        let persisted =
+            |name| access.persisted(name).filter(|_| access.setting("persisted_globals_load") != Some("OFF"));
+        start.persisted = persisted("read_only") == Some("ON");
         start.read_only = start.read_only.or(access.is_configured_read_only().then_some(true));
+        let replica_side = persisted("rpl_semi_sync_replica_enabled").filter(|_| records_replica_side);
+        start.persisted_replica_side = replica_side.map(|value| value != "OFF");
     }
     Some(start)
+}
+
+/// Returns whether the first reading of a server's run is early enough to show its own configuration.
+fn is_early(cx: &Context<'_>, member: &Member, boot: BootObservation) -> bool {
+    boot.uptime_s <= EARLY_READING_S || cx.history.seen_down.contains(&member.server)
 }
 
 /// Returns whether a server that has just restarted came up read-only; `None` if the first reading does not
@@ -78,7 +102,7 @@ fn started_read_only(
     facts: &ServerFacts,
     boot: BootObservation,
 ) -> Option<bool> {
-    if boot.uptime_s > EARLY_READING_S && !cx.history.seen_down.contains(&member.server) {
+    if !is_early(cx, member, boot) {
         return None;
     }
     if !boot.read_only {
@@ -108,11 +132,11 @@ pub(super) fn persist(cx: &Context<'_>) -> Vec<Finding> {
     };
     let finding = |(member, facts): (&Member, &ServerFacts)| {
         let access = cx.observation(&member.server)?.access.as_deref()?;
+        // A reseed has persisted settings of its own.
         let is_allowed = access.may_persist()
-            && member.state == MemberState::Normal
-            && cx.state.rejoin_task_of(&member.server).is_none();
-        let settings =
-            desired_boot_settings(cx, desired.semi_sync, member, facts, access).filter(|_| is_allowed)?;
+            && !matches!(member.state, MemberState::Changed { .. })
+            && cx.state.reseed_holding(&member.server).is_none();
+        let settings = desired_boot_settings(desired.semi_sync, facts, access).filter(|_| is_allowed)?;
         let differs = settings.variables().iter().any(|(name, value)| access.persisted(name) != Some(value));
         let task = cx.run(member, Action::Tend(ServerCommand::Persist { settings }), AfterStep::Refresh);
         differs
@@ -121,29 +145,23 @@ pub(super) fn persist(cx: &Context<'_>) -> Vec<Finding> {
     cx.members().filter_map(finding).collect()
 }
 
-/// Returns the settings that the member should have at its next start, or `None` if nothing is to be
-/// persisted.
-fn desired_boot_settings(
-    cx: &Context<'_>,
-    goal: SemiSyncGoal,
-    member: &Member,
-    facts: &ServerFacts,
-    access: &Access,
-) -> Option<BootSettings> {
+/// Returns the settings that a member should have at its next start, or `None` if nothing is to be persisted.
+///
+/// Both sides of semi-sync start off, whatever the member's role, because that role may be another by then. The
+/// source side would block the applier of a former primary. The replica side would acknowledge before the
+/// replica is on record.
+fn desired_boot_settings(goal: SemiSyncGoal, facts: &ServerFacts, access: &Access) -> Option<BootSettings> {
+    let acks = match goal {
+        SemiSyncGoal::On { acks } => Some(acks),
+        // What was persisted while semi-sync was on must not switch it on again.
+        SemiSyncGoal::Off if access.persisted("read_only").is_some() => None,
+        SemiSyncGoal::Unset | SemiSyncGoal::Off | SemiSyncGoal::BestEffort { .. } => return None,
+    };
     // A variable can be persisted only while its plugin is loaded.
     let semi = &facts.semi_sync;
-    match goal {
-        SemiSyncGoal::On { acks } => Some(BootSettings {
-            source: semi.source_enabled.map(|_| cx.is_primary(&member.server) && goal.is_met_by(semi)),
-            replica: semi.replica_enabled,
-            acks: semi.source_enabled.map(|_| acks),
-        }),
-        // What was persisted while semi-sync was on must not switch it on again.
-        SemiSyncGoal::Off if access.persisted("read_only").is_some() => Some(BootSettings {
-            source: semi.source_enabled.map(|_| false),
-            replica: semi.replica_enabled.map(|_| false),
-            acks: None,
-        }),
-        SemiSyncGoal::Unset | SemiSyncGoal::Off | SemiSyncGoal::BestEffort { .. } => None,
-    }
+    Some(BootSettings {
+        source: semi.source_enabled.map(|_| false),
+        replica: semi.replica_enabled.map(|_| false),
+        acks: semi.source_enabled.and(acks),
+    })
 }

@@ -2,9 +2,11 @@
 //! must then produce.
 
 mod aliases;
+mod duplicates;
 mod pacing;
 mod records;
 mod repairs;
+mod retirement;
 mod semi_sync;
 mod world;
 
@@ -20,7 +22,16 @@ type Table = (&'static str, &'static [Case]);
 const NOTHING: &str = "no task";
 
 fn tables() -> impl Iterator<Item = &'static Table> {
-    [semi_sync::TABLES, repairs::TABLES, records::TABLES, aliases::TABLES].into_iter().flatten()
+    [
+        semi_sync::TABLES,
+        retirement::TABLES,
+        duplicates::TABLES,
+        repairs::TABLES,
+        records::TABLES,
+        aliases::TABLES,
+    ]
+    .into_iter()
+    .flatten()
 }
 
 #[test]

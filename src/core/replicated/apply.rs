@@ -6,6 +6,7 @@
 //! refer to them. Two kinds of text do affect decisions and must stay as they are: the `operation ID` prefix
 //! of an operation's events, and the reasons in `Durability::Unprotected`, which are compared.
 
+mod ackers;
 mod canary;
 mod cluster_policy;
 mod decisions;
@@ -219,6 +220,14 @@ impl State {
             Change::StartReseed(start) => self.start_reseed(context, start),
             Change::UpdateReseed { reseed, update } => self.update_reseed(context, *reseed, update),
             Change::UnlockServer { server, lock } => self.unlock_server(context, server, *lock),
+            Change::RetireAcker { cluster, epoch, server, cause } => {
+                self.retire_acker(context, (cluster, *epoch), server, *cause)
+            }
+            Change::EndRetirement { cluster, server } => self.end_retirement(context, cluster, server),
+            Change::RecordDuplicate { cluster, server, duplicate } => {
+                self.record_duplicate(context, cluster, server, duplicate.as_ref())
+            }
+            Change::RecordUnprotectedWrites { order } => self.record_unprotected_writes(context, *order),
         }
     }
 

@@ -28,7 +28,9 @@ use crate::{
         structure::{
             Durability, Member,
             desired::Desired,
+            duplicates::Duplicate,
             rejoin_tasks::{RejoinCause, RejoinTaskStage},
+            retirement::RetirementCause,
             starts::{PrimaryRun, ServerStart},
         },
     },
@@ -375,6 +377,21 @@ pub enum Change {
     StartReseed(Box<StartReseed>),
     /// Records the progress or the end of a reseed.
     UpdateReseed { reseed: u64, update: Box<ReseedUpdate> },
+    /// Takes an unreachable replica out of the record of ackers. The proposer has seen that enough other ackers
+    /// hold everything that the primary had executed.
+    RetireAcker {
+        cluster: ClusterId,
+        /// The primary epoch in which the servers were read.
+        epoch: u64,
+        server: ServerId,
+        cause: RetirementCause,
+    },
+    /// Records that a retired replica responds again.
+    EndRetirement { cluster: ClusterId, server: ServerId },
+    /// Records that another server uses a member's identity, or with `None` that it no longer does.
+    RecordDuplicate { cluster: ClusterId, server: ServerId, duplicate: Option<Duplicate> },
+    /// Records that the replaced primary of a rejoin task was found writable without semi-sync.
+    RecordUnprotectedWrites { order: u64 },
 }
 
 /// The result of delivering an event to a sink.

@@ -181,6 +181,9 @@ pub struct Operation {
     /// The evidence for an automatic repair; empty if an operator requested the operation.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub agreed: Vec<Agreement>,
+    /// See [`StartOperation::across_datacenters`](super::command::StartOperation::across_datacenters).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub across_datacenters: Option<bool>,
     /// The number of finished stages.
     pub stage: usize,
     /// The operation's status.

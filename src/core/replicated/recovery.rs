@@ -293,10 +293,18 @@ impl Recovery {
 
     /// Returns a short statement of whether the promotion loses data, or `None` before a candidate is chosen.
     pub fn loss_summary(&self) -> Option<String> {
-        let lost = &self.decision.as_ref()?.lost;
+        let Decision { lost, special, .. } = self.decision.as_ref()?;
         let is_protected = self.semi_sync.is_some() && !self.waived.contains(&Waiver::Loss);
         Some(match (lost.is_empty(), is_protected) {
             (true, _) if self.kind == RecoveryKind::Switchover => "no data was lost".to_owned(),
+            (_, true) if !special.unread_retired.is_empty() => {
+                let retired: Vec<String> = special.unread_retired.iter().map(ToString::to_string).collect();
+                format!(
+                    "no data loss is known, but writes that only a retired replica ({}) acknowledged would be \
+                     missing",
+                    retired.join(", ")
+                )
+            }
             (true, true) => "no acknowledged writes were lost".to_owned(),
             (true, false) => {
                 "no data loss is known, but writes that reached no replica would be missing".to_owned()

@@ -28,6 +28,9 @@ pub struct Desired {
     pub read_only_in_epoch: Option<u64>,
     /// Two members that replicate from each other while one of them is the primary.
     pub pair: Option<[ServerId; 2]>,
+    /// Whether only replicas outside the primary's datacenter acknowledge.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub across_datacenters: bool,
 }
 
 /// How commits on the primary wait for replicas.

@@ -101,8 +101,8 @@ pub struct RejoinTask {
     pub epoch: u64,
     /// The recovery that caused the task, or 0.
     pub recovery: u64,
-    /// Whether semi-sync protected the cluster at the time. If so, transactions that no replica received were
-    /// never acknowledged.
+    /// Whether semi-sync protected the cluster at the time, and the server has not been found writable without it
+    /// since. If so, transactions that no replica received were never acknowledged.
     pub semi_sync: bool,
     pub stage: RejoinTaskStage,
     /// The log time at which the task was created.

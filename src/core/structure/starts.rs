@@ -2,6 +2,9 @@
 //!
 //! A former primary that restarts writable can acknowledge writes before any node reaches it. Acknowledged
 //! writes are therefore fully protected only if every server starts read-only.
+//!
+//! A replica that starts with the replica side of semi-sync on can acknowledge before any node reaches it. Only
+//! one that starts with it off can therefore leave the record of ackers while it is down.
 
 use std::collections::BTreeMap;
 
@@ -30,14 +33,25 @@ pub struct ServerStart {
     pub read_only: Option<bool>,
     /// Whether `read_only=ON` is among its persisted variables (MySQL).
     pub persisted: bool,
-    /// Whether it started writable although `read_only=ON` was persisted, as it does with `--no-defaults`.
+    /// Whether its last start contradicted its persisted variables, as a start with `--no-defaults` does.
     pub ignores_persisted: bool,
+    /// Whether the replica side of semi-sync was on when this run started; `None` if that is not known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replica_side: Option<bool>,
+    /// The persisted value of the replica side of semi-sync (MySQL).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub persisted_replica_side: Option<bool>,
 }
 
 impl ServerStart {
     /// Returns whether the server can be expected to start read-only.
     pub fn starts_read_only(&self) -> bool {
         self.read_only == Some(true) || self.persisted && !self.ignores_persisted
+    }
+
+    /// Returns whether the replica side of semi-sync will be on at the next start; `None` if that is not known.
+    pub(crate) fn next_replica_side(&self) -> Option<bool> {
+        self.persisted_replica_side.filter(|_| !self.ignores_persisted).or(self.replica_side)
     }
 }
 
@@ -75,6 +89,11 @@ impl Cluster {
     /// Returns the record of the primary's run, if it belongs to the current primary.
     pub fn primary_run(&self) -> Option<PrimaryRun> {
         self.starts.primary.filter(|run| run.epoch == self.epoch)
+    }
+
+    /// Returns whether a member is known to acknowledge nothing after a start, until Quorate enables it.
+    pub(crate) fn starts_without_acknowledging(&self, server: &ServerId) -> bool {
+        self.starts.servers.get(server).and_then(ServerStart::next_replica_side) == Some(false)
     }
 
     /// Returns the members that are not known to start read-only.

@@ -3,7 +3,14 @@
 use super::NodeBackend;
 use crate::{
     api::backend::CheckFinding,
-    core::analysis::{checks, members::server::ServerView, problem::View},
+    core::{
+        analysis::{
+            checks::{self, Check, Finding},
+            members::server::ServerView,
+            problem::View,
+        },
+        plan::acker_placement,
+    },
     model::server::{ClusterId, ServerId},
 };
 
@@ -29,7 +36,14 @@ impl NodeBackend {
             for member in
                 cluster.members.values().filter(|member| only.is_none_or(|only| *only == member.server))
             {
-                let limits = checks::limits(&ServerView::new(&view, None, member));
+                let server = ServerView::new(&view, None, member);
+                let mut limits = checks::limits(&server);
+                let advice = server.is_primary.then(|| acker_placement::standing_advice(state, &cluster));
+                limits.extend(advice.flatten().map(|(what, mend)| Finding {
+                    check: Check::Durability,
+                    what,
+                    mend,
+                }));
                 warnings.extend(limits.into_iter().map(|limit| CheckFinding {
                     check: limit.check.name().to_owned(),
                     server: member.address.to_string(),

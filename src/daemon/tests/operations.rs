@@ -31,6 +31,7 @@ async fn a_pause_of_this_node_takes_nothing_back() {
         drained: [].into(),
         each: false,
         agreed: Vec::new(),
+        across_datacenters: None,
     })));
     let Outcome::Done { id, .. } = started else { panic!("not started: {started:?}") };
     let status = fakes.wait_for_operation(id).await;

@@ -116,7 +116,7 @@ impl Policy {
         Ok(())
     }
 
-    fn times_ms(&self) -> [(&'static str, u64); 26] {
+    fn times_ms(&self) -> [(&'static str, u64); 27] {
         [
             ("primary_probe_interval_ms", self.primary_probe_interval_ms),
             ("replica_probe_interval_ms", self.replica_probe_interval_ms),
@@ -144,6 +144,7 @@ impl Policy {
             ("binlog_marks_ms", self.binlog_marks_ms),
             ("write_probe_interval_ms", self.write_probe_interval_ms),
             ("failover_stalled_commits_ms", self.failover_stalled_commits_ms),
+            ("retire_silent_ackers_ms", self.retire_silent_ackers_ms),
         ]
     }
 }

@@ -97,7 +97,7 @@ function clusterLevel(info, branches, last) {
 function Summary({ info, branches }) {
   const { mode = '', acks = 0, may_start_writable = [] } = info.durability ?? {}
   const healthy = branches.filter(({ health }) => health.level === 'good').length
-  const durability = mode === 'semi_sync' ? `Semi-sync, waits for ${pluralize(acks, 'replica')}` : mode === 'unprotected' ? 'Semi-sync degraded' : 'Asynchronous'
+  const durability = mode === 'semi_sync' ? `Semi-sync, waits for ${pluralize(acks, 'replica')}${info.durability?.across_datacenters ? ' in other datacenters' : ''}` : mode === 'unprotected' ? 'Semi-sync degraded' : 'Asynchronous'
   return html`<dl class="cluster-summary">
     <div><dt>Primary</dt><dd class=${info.primary ? 'name' : 'bad'}>${info.primary || 'None'}</dd></div>
     <div><dt>${info.flavor === 'mariadb' ? 'MariaDB' : 'MySQL'} servers</dt><dd>${healthy} of ${branches.length} healthy</dd></div>
@@ -160,7 +160,7 @@ export function Cluster({ name: requested }) {
       <${HealthBadge} level=${level} text=${LEVEL_LABELS[level]} />
       <p class="actions">
         <a class="button" href=${routeTo('plan', name)}>Failover plan</a>
-        <button onClick=${() => openDialog(operations.semiSync({ ...scope, acks: info.durability?.acks || 1 }))}>Semi-sync</button>
+        <button onClick=${() => openDialog(operations.semiSync({ ...scope, acks: info.durability?.acks || 1, across_datacenters: info.durability?.across_datacenters }))}>Semi-sync</button>
         ${!info.maintenance && html`<button onClick=${() => openDialog(operations.maintenance(scope))}>Maintenance</button>`}
         <button onClick=${() => openDialog(operations.switchover(scope))}>Switch over</button>
         <button class="destructive" onClick=${() => openDialog(operations.failover(scope))}>Force failover</button>

@@ -31,7 +31,7 @@ export const commands = [
   { name: 'drain', takes: 'server', usage: 'SERVER ... [--for 1h] [--why TEXT]', about: 'take servers out of service', run: opensDialog('drain', ({ words: servers }) => ({ servers })) },
   { name: 'return', takes: 'server', usage: 'SERVER ... | --datacenter DC', about: 'return drained servers to service', run: parsed => opensDialog(parsed.options.datacenter ? 'refill' : 'return', ({ words: servers }) => ({ servers }))(parsed) },
   { name: 'evacuate', usage: '[--datacenter DC] [--for 1h] [--why TEXT]', about: 'drain all servers of a datacenter', run: opensDialog('evacuate', () => ({})) },
-  { name: 'semi-sync', takes: 'cluster', usage: 'on | off CLUSTER [--acks N]', about: 'enable or disable semi-sync replication', run: semiSync },
+  { name: 'semi-sync', takes: 'cluster', usage: 'on | off CLUSTER [--acks N] [--across-datacenters]', about: 'enable or disable semi-sync replication', run: semiSync },
   { name: 'detach', takes: 'server', usage: 'SERVER', about: 'detach a replica from its source', run: opensDialog('detach', ({ words: [server] }) => ({ server })) },
   { name: 'attach', takes: 'server', usage: 'SERVER', about: 'resume replication of a detached replica', run: opensDialog('attach', ({ words: [server] }) => ({ server })) },
   { name: 'ack', usage: 'RECOVERY | --cluster CLUSTER | --all [--comment TEXT]', about: 'acknowledge recoveries', run: opensDialog('acknowledge', ({ words: [recovery] }) => recovery ? { recovery: Number(recovery) } : {}) },
@@ -51,7 +51,7 @@ export const commands = [
 /** @param {ParsedCommand} parsed */
 function semiSync({ words, options }) {
   const cluster = words.find(word => !['on', 'off'].includes(word))
-  openDialog(operations.semiSync({ cluster, acks: words.includes('off') ? '0' : options.acks ?? '1' }))
+  openDialog(operations.semiSync({ cluster, acks: words.includes('off') ? '0' : options.acks ?? '1', across_datacenters: !!options.across_datacenters }))
 }
 
 /** Handles `policy`, `policy get` and `policy set KEY=VALUE`. @param {ParsedCommand} parsed */
@@ -62,7 +62,7 @@ function policy({ words }) {
 }
 
 /** Options that take no value. */
-const FLAGS = ['end', 'all', 'kill_writers', 'take_over', 'cancel', 'discard_unsaved']
+const FLAGS = ['end', 'all', 'kill_writers', 'take_over', 'cancel', 'discard_unsaved', 'across_datacenters']
 
 /** Splits a command line into subcommand, arguments and options, with shell-style quoting. @param {string} text @returns {{ command: string } & ParsedCommand} */
 export function parse(text) {

@@ -100,13 +100,14 @@ export const operations = {
     fields: [], values: {},
     ...topologyChange(() => ({ regroup: server })),
   }),
-  semiSync: ({ cluster, name = cluster, acks = '1' }) => ({
+  semiSync: ({ cluster, name = cluster, acks = '1', across_datacenters = false }) => ({
     title: `Semi-sync of ${name}`,
     about: 'Each commit waits until this number of replicas has received it.',
     confirm: 'Apply',
-    fields: [{ name: 'acks', label: 'Replicas that each commit waits for', kind: 'choice', options: async () => ['0', '1', '2', '3'].map(value => ({ value, label: value === '0' ? 'none: semi-sync off' : value })) }],
-    values: { acks: String(acks) },
-    ...topologyChange(({ acks }) => ({ semi_sync: { cluster, acks: Number(acks) } })),
+    fields: [{ name: 'acks', label: 'Replicas that each commit waits for', kind: 'choice', options: async () => ['0', '1', '2', '3'].map(value => ({ value, label: value === '0' ? 'none: semi-sync off' : value })) },
+      { name: 'across_datacenters', label: 'Only replicas outside the primary’s datacenter acknowledge', kind: 'check' }],
+    values: { acks: String(acks), across_datacenters },
+    ...topologyChange(({ acks, across_datacenters }) => ({ [across_datacenters && acks !== '0' ? 'semi_sync_across_datacenters' : 'semi_sync']: { cluster, acks: Number(acks) } })),
   }),
   detach: ({ server }) => ({
     title: `Detach ${server}`,

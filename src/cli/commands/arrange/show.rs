@@ -47,7 +47,11 @@ pub fn notes(notes: &[String], paint: Style) -> String {
 /// Formats one operation in full: its plan if it has not started, and otherwise its result.
 pub fn details(operation: &pb::Operation, paint: Style) -> String {
     if operation.jobs.is_empty() {
-        return format!("{}: nothing to do, this is already the case\n", operation.wish);
+        return format!(
+            "{}: nothing to do, this is already the case\n{}",
+            operation.wish,
+            notes(&operation.notes, paint)
+        );
     }
     let mut text = match operation.id {
         0 => format!(

@@ -1,4 +1,4 @@
-//! Checks whether a server of a semi-sync cluster would start read-only after a restart.
+//! Checks how a server of a semi-sync cluster would start: read-only, and without acknowledging.
 
 use super::advice::Advice;
 use crate::{
@@ -19,7 +19,7 @@ pub(super) fn starts_writable(server: &ServerView<'_>) -> Issues {
     }
     let start = cluster.starts.servers.get(id).copied().unwrap_or_default();
     let evidence = match start.read_only {
-        _ if start.ignores_persisted => {
+        Some(false) if start.ignores_persisted => {
             "it started writable although read_only=ON is persisted (--no-defaults ignores that)"
         }
         Some(false) => "it was writable at its last start",
@@ -31,14 +31,13 @@ pub(super) fn starts_writable(server: &ServerView<'_>) -> Issues {
     );
     let fix = match cluster.flavor {
         Flavor::MariaDb => format!(
-            "in my.cnf: read_only=ON rpl_semi_sync_slave_enabled=ON rpl_semi_sync_master_timeout={TIMEOUT_MAX_MS} \
+            "in my.cnf: read_only=ON rpl_semi_sync_master_timeout={TIMEOUT_MAX_MS} \
              rpl_semi_sync_master_wait_point=AFTER_SYNC"
         ),
         Flavor::MySql => {
             let advice = Advice::of(server);
             let lines = format!(
-                "in my.cnf: super_read_only=ON {}=ON {}={TIMEOUT_MAX_MS} {}={acks}",
-                advice.variable("rpl_semi_sync_replica_enabled"),
+                "in my.cnf: super_read_only=ON {}={TIMEOUT_MAX_MS} {}={acks}",
                 advice.variable("rpl_semi_sync_source_timeout"),
                 advice.variable("rpl_semi_sync_source_wait_for_replica_count")
             );
@@ -55,4 +54,30 @@ pub(super) fn starts_writable(server: &ServerView<'_>) -> Issues {
         }
     };
     vec![(what, fix)]
+}
+
+/// Finds a replica that is not known to start with the replica side of semi-sync off. It cannot leave the record of
+/// ackers while it is down.
+pub(super) fn starts_acknowledging(server: &ServerView<'_>) -> Issues {
+    let (cluster, id) = (server.cluster, &server.member.server);
+    let is_protected = matches!(cluster.desired.semi_sync, SemiSyncGoal::On { .. });
+    let has_plugin = server.facts.is_some_and(|facts| facts.semi_sync.replica_enabled.is_some());
+    let start = cluster.starts.servers.get(id).copied().unwrap_or_default();
+    // Quorate persists the setting itself where it may.
+    let is_persisted = !start.ignores_persisted && server.access.is_some_and(|access| access.may_persist());
+    if !is_protected || !has_plugin || is_persisted || cluster.starts_without_acknowledging(id) {
+        return Vec::new();
+    }
+    let evidence = match start.next_replica_side() {
+        Some(_) => "it starts with the replica side of semi-sync on",
+        None => "it has not been seen to start with the replica side of semi-sync off",
+    };
+    let variable = match cluster.flavor {
+        Flavor::MariaDb => "rpl_semi_sync_slave_enabled".to_owned(),
+        Flavor::MySql => Advice::of(server).variable("rpl_semi_sync_replica_enabled").to_string(),
+    };
+    vec![(
+        format!("{evidence}. While it is down as a replica, even after a drain, it can block a failover"),
+        format!("remove {variable} from my.cnf if it is there, and restart the server"),
+    )]
 }

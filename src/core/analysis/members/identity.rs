@@ -5,7 +5,10 @@ use super::{
     server::{ServerReachability, ServerView},
 };
 use crate::{
-    core::analysis::{Class, Code, Repair, Severity},
+    core::{
+        analysis::{Class, Code, Repair, Severity},
+        structure::{Member, MemberState},
+    },
     model::ownership::OwnershipMarker,
 };
 
@@ -18,6 +21,15 @@ pub(super) const ROWS: &[MemberRow] = &[
         describes: "a different server responds at a replica's address; Quorate neither changes nor promotes it",
         applies: |s| !s.is_primary && matches!(s.presence, ServerReachability::Stranger { .. }),
         says: changed,
+    },
+    MemberRow {
+        code: Code::DuplicateServerIdentity,
+        class: Class::None,
+        severity: Severity::Warning,
+        repair: Repair::Nothing,
+        describes: "two servers replicate with the same `server_id` or `server_uuid`",
+        applies: |s| s.cluster.duplicates.contains_key(&s.member.server) || twin(s).is_some(),
+        says: duplicated,
     },
     MemberRow {
         code: Code::AnotherGroupsCluster,
@@ -62,6 +74,33 @@ fn changed(s: &ServerView<'_>) -> String {
     format!(
         "a different server ({seen}) responds at the address of replica {address}; if that is \
          intended, run `quorate confirm {address}`"
+    )
+}
+
+/// Returns another member in service that has the same `server_id`.
+fn twin<'a>(s: &ServerView<'a>) -> Option<&'a Member> {
+    let is_in_service = |member: &Member| member.state == MemberState::Normal && !member.is_binlog_server();
+    s.cluster.members.values().find(|other| {
+        other.identity.server_id == s.member.identity.server_id
+            && other.server != s.member.server
+            && is_in_service(other)
+            && is_in_service(s.member)
+    })
+}
+
+fn duplicated(s: &ServerView<'_>) -> String {
+    let (title, server_id) = (s.title(), s.member.identity.server_id);
+    let Some(duplicate) = s.cluster.duplicates.get(&s.member.server) else {
+        let other = twin(s).map(|other| other.address.to_string()).unwrap_or_default();
+        return format!("{title} has the same server_id ({server_id}) as {other}; give one of them its own");
+    };
+    let risk = match s.cluster.acknowledging_duplicates() > 0 && !s.cluster.durability.ackers().is_empty() {
+        true => ". It may hold the only copy of an acknowledged write, so a failover may be refused",
+        false => "",
+    };
+    format!(
+        "{} (server_id {server_id}){risk}. Stop it, or give it an identity of its own",
+        duplicate.describe(&title)
     )
 }
 

@@ -162,8 +162,12 @@ fn replica_drift(s: &ServerView<'_>) -> Option<bool> {
         && !s.recovery_runs
         && s.channel.is_some_and(|channel| channel.receiver == Receiver::Running);
     let acknowledges = semi.replica_enabled == Some(true) && semi.replica_status != Some(false);
-    // Under `exact`, policy chooses the ackers.
-    let differs = acknowledges != wanted && !(wanted && s.policy.semi_sync_ackers == Ackers::Exact);
+    // A replica is also off on purpose if policy chooses the ackers, or because of its downtime or its location.
+    let is_recorded = s.cluster.durability.ackers().contains(&s.member.server);
+    let may_be_off = s.policy.semi_sync_ackers == Ackers::Exact
+        || s.downtime.is_some()
+        || desired.across_datacenters && !is_recorded;
+    let differs = acknowledges != wanted && !(wanted && may_be_off);
     (applies && differs).then_some(wanted)
 }
 

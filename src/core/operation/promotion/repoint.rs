@@ -104,12 +104,12 @@ impl PromotionMachine {
 
     fn repoint_step(&mut self, decision: &Decision, sibling: &Revoked) -> Effect {
         let old = sibling.target.server == self.recovery.old_primary.server;
-        let acker = decision.semi_sync_acks.is_some();
+        let replica_side = decision.replica_side_of(&sibling.target.server);
         // A former MariaDB primary has no `gtid_slave_pos`, or a stale one, so it resumes from the end of its
         // own binlog.
         let position = old.then(|| decision.must_hold.position().to_string());
         let channel = if old { String::new() } else { sibling.channel.clone() };
-        let action = self.point_at(&decision.candidate, &channel, acker.then_some(true), position);
+        let action = self.point_at(&decision.candidate, &channel, replica_side, position);
         let actions = decision.preparations(&sibling.target.server, &channel).into_iter().chain([action]);
         self.run_in_order(
             StepPurpose::Repoint,

@@ -6,8 +6,14 @@ use std::{collections::VecDeque, mem};
 use super::{ActionResult, NextAction, POINT_TIMEOUT_MS, STEP_TIMEOUT_MS, Sequence, SequenceContext, facts};
 use crate::{
     core::{
-        plan::rejoin::{self, Comparison},
-        replicated::{Change, Decision, State, recovery::Waiver},
+        plan::{
+            acker_placement,
+            rejoin::{
+                self, Comparison,
+                origin::{self, Circumstances},
+            },
+        },
+        replicated::{Change, Decision, State},
         step::{Action, SourceOptions},
         structure::{
             Target,
@@ -110,11 +116,7 @@ impl Rejoin {
     }
 
     fn decide(&self, state: &State, returned: &ServerFacts, primary: &ServerFacts) -> (Phase, NextAction) {
-        // If the recovery's record is gone, assume the worst.
-        let recovery = state.recoveries.get(&self.order.recovery);
-        let left_behind =
-            recovery.is_none_or(|recovery| rejoin::missed_a_replica(recovery, &self.order.target));
-        let is_loss_waived = recovery.is_some_and(|recovery| recovery.waived.contains(&Waiver::Loss));
+        let known = Circumstances::of(state, &self.order, returned);
         let mut primary = primary.clone();
         if let Some(errant) =
             self.promotion(state).and_then(|decision| decision.special.purged_errant.as_ref())
@@ -122,13 +124,10 @@ impl Rejoin {
             // The server skips these transactions when it rejoins.
             primary.purged = primary.purged.map(|purged| purged.subtract(errant));
         }
-        match rejoin::compare(&self.order, left_behind, returned, &primary) {
-            // The waiver allowed a promotion without every acknowledged write, so semi-sync proves nothing.
-            Comparison::Errant { errant, .. } if is_loss_waived => self.quarantine(
-                errant.to_string(),
-                "client writes may be lost: the failover was forced with `--waive loss`".into(),
-            ),
-            Comparison::Errant { errant, why } => self.quarantine(errant.to_string(), why),
+        match rejoin::compare(&self.order, known.missed_an_acker, returned, &primary) {
+            Comparison::Errant { errant, .. } => {
+                self.quarantine(errant.to_string(), origin::explain(&self.order, &known, returned).into())
+            }
             Comparison::Lost { why } | Comparison::Purged { why } => self.quarantine(String::new(), why),
             Comparison::Contained { .. } if self.keeps_its_source() => self.join(VecDeque::new()),
             Comparison::Contained { gtid_slave_pos } => {
@@ -175,10 +174,24 @@ impl Rejoin {
             gtid_slave_pos: position.filter(|_| !was_replica),
             ..SourceOptions::for_address(&self.primary.address, state.policy_of(&self.order.cluster))
         };
-        let semi_sync_replica = (was_source && self.order.semi_sync).then_some(true);
+        let semi_sync_replica = match self.is_too_close(state) {
+            true => returned.semi_sync.replica_enabled.map(|_| false),
+            false => (was_source && self.order.semi_sync).then_some(true),
+        };
         let point = Action::Point { channel, options, semi_sync_replica, wait: true };
         actions.push_back(NextAction::run(server, point, POINT_TIMEOUT_MS));
         actions
+    }
+
+    /// Returns whether the server must not acknowledge, because it may be in the primary's datacenter.
+    fn is_too_close(&self, state: &State) -> bool {
+        state.clusters.get(&self.order.cluster).is_some_and(|cluster| {
+            let members =
+                cluster.members.get(&self.primary.server).zip(cluster.members.get(&self.order.target.server));
+            members.is_some_and(|(primary, member)| {
+                !acker_placement::is_allowed(state, cluster, primary, member)
+            })
+        })
     }
 
     fn join(&self, mut actions: VecDeque<NextAction>) -> (Phase, NextAction) {

@@ -283,12 +283,17 @@ fn a_quarantine_after_a_waived_loss_does_not_claim_that_nothing_was_lost() {
         [(None, "no confirmed write was lost"), (Some(Waiver::Loss), "client writes may be lost")]
     {
         let mut state = state();
-        let recovery = Recovery { waived: waived.into_iter().collect(), ..samples::recovery(Flavor::MySql) };
+        let old_primary = samples::order(3).target;
+        let recovery = Recovery {
+            waived: waived.into_iter().collect(),
+            old_primary,
+            ..samples::recovery(Flavor::MySql)
+        };
         state.recoveries.insert(recovery.id, recovery);
         let mut returned = facts_up_to(3, 1);
         returned.channels.clear();
         returned.executed = samples::set(&format!("{}:1", id(3)));
-        returned.semi_sync.source_enabled = Some(true);
+        returned.semi_sync = samples::lossless_source();
         let task = RejoinTask { semi_sync: true, ..samples::order(3) };
         let mut rejoin = Rejoin::new(task, samples::member(Flavor::MySql, 1).target());
         let mut last = Ok(StepReport::default());

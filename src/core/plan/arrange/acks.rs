@@ -1,5 +1,6 @@
 //! Plans switching semi-sync on or off for a whole cluster. The replicas are switched on before the primary
-//! starts to wait for them; switching off uses the reverse order.
+//! starts to wait for them; switching off uses the reverse order. Replicas that are too close to the primary are
+//! switched off last.
 
 pub mod enough;
 
@@ -24,13 +25,16 @@ pub fn plan(topology: &ClusterTopology<'_>, acks: u32) -> Result<Plan, Refusal> 
     let Some((primary, facts)) = topology.cluster.primary_member().zip(topology.primary()) else {
         return invalid(format!("the primary of {name} is unknown or unreachable"));
     };
-    let replicas: Vec<&TopologyEntry<'_>> =
-        topology.replicas_of(&primary.server).filter(|replica| may_acknowledge(replica)).collect();
+    let (local, replicas): (Vec<&TopologyEntry<'_>>, Vec<&TopologyEntry<'_>>) = topology
+        .replicas_of(&primary.server)
+        .filter(|replica| may_acknowledge(replica))
+        .partition(|replica| topology.is_too_close(&replica.member.server));
     if replicas.len() < acks as usize {
         let available = replicas.len();
+        let location = if topology.is_across_datacenters() { " outside its datacenter" } else { "" };
         return invalid(format!(
-            "commits on {} would wait for {acks} acknowledgements, but only {available} replicas can \
-             acknowledge",
+            "commits on {} would wait for {acks} acknowledgements, but only {available} replicas{location} \
+             can acknowledge",
             primary.address
         ));
     }
@@ -38,15 +42,24 @@ pub fn plan(topology: &ClusterTopology<'_>, acks: u32) -> Result<Plan, Refusal> 
         return invalid(format!("MariaDB waits for one acknowledgement and cannot wait for {acks}"));
     }
     let on = acks > 0;
-    let needs_change = |replica: &&TopologyEntry<'_>| topology.acknowledges(&replica.member.server) != on;
-    let replica_job = |replica: &TopologyEntry<'_>| {
-        let chore = |on| ServerCommand::Acknowledge { channel: replica.member.channel.clone(), on };
-        Job {
-            server: replica.member.server.clone(),
-            deed: JobKind::Tend { chore: chore(on), back: Some(chore(!on)) },
-        }
+    let switch = |replicas: Vec<&TopologyEntry<'_>>, on: bool| -> Vec<Job> {
+        let needs_change = |replica: &&TopologyEntry<'_>| {
+            let server = &replica.member.server;
+            // A drained replica acknowledges again when it returns.
+            let is_drained = topology.in_downtime.contains(server)
+                && topology.cluster.desired.ackers.get(server) == Some(&true);
+            topology.acknowledges(server) != on && !(on && is_drained)
+        };
+        let job = |replica: &TopologyEntry<'_>| {
+            let chore = |on| ServerCommand::Acknowledge { channel: replica.member.channel.clone(), on };
+            Job {
+                server: replica.member.server.clone(),
+                deed: JobKind::Tend { chore: chore(on), back: Some(chore(!on)) },
+            }
+        };
+        replicas.into_iter().filter(needs_change).map(job).collect()
     };
-    let replicas: Vec<Job> = replicas.into_iter().filter(needs_change).map(replica_job).collect();
+    let (replicas, local) = (switch(replicas, on), switch(local, false));
     let semi = &facts.semi_sync;
     let current_acks = if semi.source_enabled == Some(true) { semi.source_wait_for.unwrap_or(1) } else { 0 };
     let chore = ServerCommand::WaitForAcks { acks };
@@ -55,10 +68,12 @@ pub fn plan(topology: &ClusterTopology<'_>, acks: u32) -> Result<Plan, Refusal> 
     // The job also records the request as the desired state, so it runs whenever that differs.
     let goal = if on { SemiSyncGoal::On { acks } } else { SemiSyncGoal::Off };
     let is_set = goal.is_met_by(semi) && !(on && semi.source_after_sync == Some(false));
-    let is_desired = topology.cluster.desired.semi_sync == goal
-        || !on && topology.cluster.desired.semi_sync.acks().is_none();
+    let desired = &topology.cluster.desired;
+    let is_desired = desired.semi_sync == goal
+        && desired.across_datacenters == topology.is_across_datacenters()
+        || !on && desired.semi_sync.acks().is_none();
     let source = if is_set && is_desired { Vec::new() } else { vec![source] };
-    let stages = if on { [replicas, source] } else { [source, replicas] };
+    let stages = if on { [replicas, source, local] } else { [source, replicas, local] };
     Ok(Plan { stages: stages.into_iter().filter(|jobs| !jobs.is_empty()).collect(), ..Plan::default() })
 }
 

@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{
     core::{
+        plan::acker_placement,
         refusal::{EPOCH, Refusal},
         replicated::{Operation, State, command::StartOperation},
         structure::Cluster,
@@ -29,6 +30,8 @@ pub enum ChangeRequest {
     Detach(Vec<ServerId>),
     /// Sets how many acknowledgements a commit waits for.
     SemiSync(u32),
+    /// Sets how many acknowledgements a commit waits for, all from outside the primary's datacenter.
+    SemiSyncAcrossDatacenters(u32),
 }
 
 /// The facts read from a cluster's servers to plan one request. Reading waits for unresponsive servers, so
@@ -85,7 +88,11 @@ pub fn start(
     reading: &ClusterReading,
     request: &ChangeRequest,
 ) -> Result<(StartOperation, Vec<String>), Refusal> {
-    let topology = reading.topology(state)?;
+    let mut topology = reading.topology(state)?;
+    let across_datacenters = requested_mode(state, topology.cluster, request)?;
+    if let Some(across_datacenters) = across_datacenters {
+        topology = topology.with_mode(state, across_datacenters);
+    }
     let drained = match request {
         ChangeRequest::Edges(MoveRequest::Drain { servers }) => servers.as_slice(),
         _ => &[],
@@ -97,15 +104,50 @@ pub fn start(
     }
     let (mut plan, description) = plan_request(state, &topology, request)?;
     match request {
-        ChangeRequest::SemiSync(acks) => enough::check_raise(state, &topology, &mut plan, *acks)?,
+        ChangeRequest::SemiSync(acks) | ChangeRequest::SemiSyncAcrossDatacenters(acks) => {
+            enough::check_raise(state, &topology, &mut plan, *acks)?
+        }
         _ => enough::check(state, &topology, &mut plan, drained)?,
     }
+    enough::release_drained(state, &topology, &mut plan, drained);
     if let ChangeRequest::Edges(MoveRequest::Return { servers }) = request {
         enough::restore(state, &topology, &mut plan, servers);
     }
     let drained: BTreeSet<ServerId> = drained.iter().cloned().collect();
-    let notes = notes::for_plan(&topology, &plan);
-    Ok((StartOperation { drained, ..plan.into_operation(topology.cluster, description) }, notes))
+    let mut notes = notes::for_plan(&topology, &plan);
+    notes.extend(advice(state, topology.cluster, request));
+    let operation = plan.into_operation(topology.cluster, description);
+    Ok((StartOperation { drained, across_datacenters, ..operation }, notes))
+}
+
+/// Returns the recommendation that is shown with a request, whether or not it is a dry run.
+pub(crate) fn advice(state: &State, cluster: &Cluster, request: &ChangeRequest) -> Option<String> {
+    let ChangeRequest::SemiSync(acks @ 1..) = request else { return None };
+    acker_placement::advice(state, cluster, *acks).map(|(what, fix)| format!("{what}. Recommended: {fix}"))
+}
+
+/// Returns whether only replicas outside the primary's datacenter are to acknowledge, if the request sets that.
+fn requested_mode(
+    state: &State,
+    cluster: &Cluster,
+    request: &ChangeRequest,
+) -> Result<Option<bool>, Refusal> {
+    let is_unplaced = |primary| state.datacenter_of_member(primary).is_none();
+    match request {
+        ChangeRequest::SemiSyncAcrossDatacenters(0) => {
+            Err(Refusal::Invalid("semi-sync across datacenters needs at least one acknowledgement".into()))
+        }
+        ChangeRequest::SemiSyncAcrossDatacenters(_) if cluster.primary_member().is_some_and(is_unplaced) => {
+            Err(Refusal::Invalid(format!(
+                "the datacenter of the primary of {} is not known; set the policy `datacenters` or \
+                 `datacenter_query` first",
+                cluster.name()
+            )))
+        }
+        ChangeRequest::SemiSyncAcrossDatacenters(_) => Ok(Some(true)),
+        ChangeRequest::SemiSync(1..) if cluster.desired.across_datacenters => Ok(Some(false)),
+        _ => Ok(None),
+    }
 }
 
 fn plan_request(
@@ -128,6 +170,10 @@ fn plan_request(
         ChangeRequest::SemiSync(acks) => {
             (acks::plan(topology, *acks)?, format!("semi-sync with {acks} acknowledgements"))
         }
+        ChangeRequest::SemiSyncAcrossDatacenters(acks) => (
+            acks::plan(topology, *acks)?,
+            format!("semi-sync with {acks} acknowledgements from other datacenters"),
+        ),
     })
 }
 

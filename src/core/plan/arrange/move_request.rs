@@ -53,8 +53,11 @@ fn moved_away<'a>(
     server: &'a ServerId,
 ) -> impl Iterator<Item = &'a ServerId> {
     let mut newest = state.operations.values().rev();
-    let last_drain = newest
-        .find(|operation| operation.drained.contains(server) && operation.course == OperationStatus::Done);
+    let last_drain = newest.find(|operation| {
+        operation.drained.contains(server)
+            && operation.course == OperationStatus::Done
+            && operation.stages.iter().flatten().any(|job| job.source().is_some())
+    });
     let jobs = last_drain.into_iter().flat_map(|operation| operation.stages.iter().flatten());
     let drain_id = last_drain.map_or(u64::MAX, |operation| operation.id);
     let moved_since = move |replica: &ServerId| {

@@ -97,7 +97,8 @@ fn after_restarts(topology: &ClusterTopology<'_>, plan: &Plan) -> Option<String>
     };
     plan.stages.iter().flatten().any(switches_on).then(|| match cannot_persist {
         None => "read_only=ON, super_read_only=ON and the semi-sync settings are persisted for the next start of every \
-                 member (SET PERSIST_ONLY), if Quorate's account has PERSIST_RO_VARIABLES_ADMIN"
+                 member (SET PERSIST_ONLY), if Quorate's account has PERSIST_RO_VARIABLES_ADMIN. Semi-sync itself \
+                 starts off, and Quorate enables it after each restart"
             .to_owned(),
         Some(name) => format!(
             "{name} cannot persist settings, so Quorate sets them again after each restart. Every member must start \

@@ -337,6 +337,7 @@ fn return_and_attach_restore_the_former_sources() {
             each: false,
             drained: ids(drained).into_iter().collect(),
             agreed: Vec::new(),
+            across_datacenters: None,
             stage: 1,
             course: OperationStatus::Done,
             by: String::new(),

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     core::{
+        plan::acker_placement,
         refusal::Refusal,
         replicated::{Operation, State},
         structure::{Cluster, Member},
@@ -48,6 +49,8 @@ pub struct ClusterTopology<'a> {
     pub in_work: BTreeSet<&'a ServerId>,
     /// Servers in downtime. They become a new source only if no other server is eligible.
     pub in_downtime: BTreeSet<&'a ServerId>,
+    /// If only replicas outside the primary's datacenter acknowledge: the servers that may be inside it.
+    local: Option<BTreeSet<&'a ServerId>>,
 }
 
 impl<'a> ClusterTopology<'a> {
@@ -65,6 +68,7 @@ impl<'a> ClusterTopology<'a> {
             closes_replicas: false,
             in_work: BTreeSet::new(),
             in_downtime: BTreeSet::new(),
+            local: None,
         }
     }
 
@@ -83,13 +87,34 @@ impl<'a> ClusterTopology<'a> {
         let running = state.active_operations(&self.cluster.id);
         let members = self.cluster.members.keys();
         let policy = state.policy_of(&self.cluster.id);
+        let across_datacenters = self.cluster.desired.across_datacenters;
         Self {
             in_downtime: members.filter(|server| state.downtimes.contains_key(*server)).collect(),
             marked: policy.binlog_marks_ms > 0,
             closes_replicas: policy.on_writable_replica == OnWritableReplica::Close,
             in_work: running.flat_map(Operation::changed_servers).collect(),
-            ..self
+            ..self.with_mode(state, across_datacenters)
         }
+    }
+
+    /// Sets whether only replicas outside the primary's datacenter acknowledge.
+    pub(crate) fn with_mode(self, state: &State, across_datacenters: bool) -> Self {
+        let (cluster, primary) = (self.cluster, self.cluster.primary_member());
+        let is_local = |member: &&Member| {
+            primary.is_some_and(|primary| acker_placement::may_be_local(state, primary, member))
+        };
+        let local = || cluster.members.values().filter(is_local).map(|member| &member.server).collect();
+        Self { local: across_datacenters.then(local), ..self }
+    }
+
+    /// Returns whether only replicas outside the primary's datacenter acknowledge.
+    pub(crate) fn is_across_datacenters(&self) -> bool {
+        self.local.is_some()
+    }
+
+    /// Returns whether the server must not acknowledge, because it may be in the primary's datacenter.
+    pub(crate) fn is_too_close(&self, server: &ServerId) -> bool {
+        self.local.as_ref().is_some_and(|local| local.contains(server))
     }
 
     pub fn len(&self) -> usize {

@@ -1,6 +1,7 @@
 //! Tests every rule for choosing a new primary: which servers are excluded and why, how the rest are ranked,
 //! and when the promotion is refused.
 
+mod ackers;
 mod catch_up;
 mod mariadb;
 mod second_tier;
@@ -12,7 +13,12 @@ use crate::{
         samples::{self, id, set},
         structure::Suspension,
     },
-    model::{address::Address, facts::Receiver, policy::PromotionRule, server::Flavor},
+    model::{
+        address::Address,
+        facts::Receiver,
+        policy::{Ackers, PromotionRule, TooFewAckers},
+        server::Flavor,
+    },
 };
 
 const PRIMARY: &str = "00000000-0000-0000-0000-000000000001";

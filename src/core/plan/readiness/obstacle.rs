@@ -203,9 +203,12 @@ fn loss_fix(present: &Present<'_>) -> String {
     let accept = format!("accept the risk with `quorate failover {name} --waive loss`");
     match members().find(|acker| present.facts(acker).is_none()).map(|acker| &acker.address) {
         Some(down) if is_primary_up => {
-            format!("Bring {down} back. If it will stay down, run `quorate semi-sync retire {down}`")
+            format!("Bring {down} back. If it will stay down, run `quorate retire {down}`")
         }
         Some(down) => format!("Bring {down} back, or {accept}"),
+        None if cluster.acknowledging_duplicates() > 0 => {
+            format!("Stop the server that uses a replica's identity; `quorate problems {name}` names it")
+        }
         None if ackers.iter().any(Durability::is_unknown_acker) => {
             "Find the unknown semi-sync replica, and discover it or switch its semi-sync off".into()
         }

@@ -117,6 +117,11 @@ impl Outlook {
         if let (Some(facts), Some(written)) = (self.facts_mut(new), written) {
             facts.executed.merge(&written);
         }
+        let siblings = decision.siblings.iter().map(|sibling| &sibling.target.server);
+        for (server, on) in siblings.filter_map(|server| Some((server, decision.replica_side_of(server)?))) {
+            self.run_command(server, &ServerCommand::Acknowledge { channel: String::new(), on });
+        }
+        let old = old.filter(|old| decision.replica_side_of(old) == Some(true));
         let ackers = decision.ackers.iter().map(|acker| acker.target.server.clone()).chain(old);
         let cluster = self.cluster_mut();
         cluster.primary = Some(new.clone());
@@ -246,11 +251,19 @@ impl Outlook {
     fn update_ackers(&mut self) {
         let (cluster, present) = (self.cluster(), self.present());
         let Durability::SemiSync { acks, ackers } = &cluster.durability else { return };
+        let responding = ackers.iter().filter_map(|acker| present.facts(cluster.members.get(acker)?)).count();
+        let is_retired = |server: &ServerId| {
+            let last_attempt =
+                self.probes.observations.get(server).and_then(|seen| seen.last_attempt.as_ref());
+            matches!(last_attempt, Some((_, ProbeResult::Refused)))
+                && cluster.starts_without_acknowledging(server)
+                && responding >= *acks as usize
+        };
         let may_acknowledge = |server: &&ServerId| {
             let Some(member) = cluster.members.get(*server) else { return true };
             match present.facts(member) {
                 Some(facts) => member.source == cluster.primary && durability::has_replica_side(facts),
-                None => ackers.contains(server),
+                None => ackers.contains(server) && !is_retired(server),
             }
         };
         let replicas = cluster.members.keys().filter(|server| cluster.primary.as_ref() != Some(server));

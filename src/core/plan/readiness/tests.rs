@@ -158,7 +158,7 @@ fn a_frozen_acker_counts_once_it_is_overdue_and_the_fix_names_it() {
         fixture.readiness().primary_loss
     };
     assert!(freeze(500).is_ready());
-    assert!(freeze(1_500).obstacles[0].fix.contains("`quorate semi-sync retire db3:3306`"));
+    assert!(freeze(1_500).obstacles[0].fix.contains("`quorate retire db3:3306`"));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use crate::{
         analysis::Code,
         samples::id,
         structure::{
-            Durability,
+            Durability, MemberState,
             desired::SemiSyncGoal,
             starts::{PrimaryRun, WriteMode},
         },
@@ -49,6 +49,21 @@ fn crashed(w: &mut World) {
     w.peer_problems.insert((Code::ReadOnlyPrimary, id(1)));
 }
 
+/// Kills server 2, and restarts server 3 with the replica side off.
+fn last_acker_restarted(w: &mut World) {
+    w.kill(2);
+    w.disable_acks(3);
+    w.restart(3);
+}
+
+/// Puts server 2 beside the primary and server 3 elsewhere, and lets only other datacenters acknowledge.
+fn across_datacenters(w: &mut World) {
+    for (n, datacenter) in [(1, "east"), (2, "east"), (3, "north")] {
+        w.member(n).datacenter = Some(datacenter.into());
+    }
+    w.cluster().desired.across_datacenters = true;
+}
+
 fn set_mode(w: &mut World, mode: WriteMode) {
     w.cluster().starts.primary.as_mut().unwrap().mode = mode;
 }
@@ -83,6 +98,9 @@ pub const TABLES: &[Table] = &[
         ("the primary still counts it", |w| w.follow(3, 2), NOTHING),
         ("it is down", |w| { moved_away(w); w.kill(3); }, NOTHING),
         ("its replica side is about to be restored", |w| w.disable_acks(3), NOTHING),
+        ("it is drained", |w| { w.disable_acks(3); w.downtime(3); }, "ackers: [ServerId(\"00000000-0000-0000-0000-000000000002\")]"),
+        ("it is drained, and may start with the replica side on", |w| { w.disable_acks(3); w.downtime(3); w.start(3).replica_side = None; }, NOTHING),
+        ("it is beside the primary", |w| { across_datacenters(w); w.disable_acks(2); }, "ackers: [ServerId(\"00000000-0000-0000-0000-000000000003\")]"),
         ("the unknown replica is gone", with_unknown_acker, "SetDurability"),
         ("the unknown replica is still counted", |w| { with_unknown_acker(w); w.semi_sync_of(1).source_clients = Some(3); }, NOTHING),
     ]),
@@ -105,6 +123,8 @@ pub const TABLES: &[Table] = &[
         ("commits would hang", |w| { w.set_semi_sync_source(1, false); w.kill(2); w.disable_acks(3); }, NOTHING),
         ("it is still read-only", |w| { w.set_semi_sync_source(1, false); w.kill(2); w.kill(3); w.set_read_only(1, true); }, "WaitForAcks"),
         ("recoveries are disabled", |w| { w.set_semi_sync_source(1, false); w.cluster().recoveries.enabled = false; }, NOTHING),
+        ("it restarted while they are", |w| { crashed(w); w.set_semi_sync_source(1, false); w.cluster().recoveries.enabled = false; }, "WaitForAcks"),
+        ("only a replica beside it acknowledges", |w| { across_datacenters(w); w.set_semi_sync_source(1, false); w.kill(3); }, NOTHING),
         ("its configuration undoes `semi-sync off`", |w| w.cluster().desired.semi_sync = SemiSyncGoal::Off, "WaitForAcks { acks: 0 }"),
         ("it was adopted with a timeout", |w| {
             w.set_semi_sync_source(1, false);
@@ -118,10 +138,22 @@ pub const TABLES: &[Table] = &[
         ("the only acker is in downtime", |w| { w.disable_acks(3); w.state.policy.semi_sync_ackers = Ackers::Exact; w.downtime(2); }, "on db3"),
         ("it was switched off by hand", |w| { w.disable_acks(3); w.state.policy.semi_sync_ackers = Ackers::AsTheyAre; }, NOTHING),
         ("an operator switched it off", |w| { w.cluster().desired.ackers.insert(id(3), false); }, "disable the replica side"),
+        ("it has not caught up since its restart", |w| { w.disable_acks(3); w.restart(3); }, NOTHING),
+        ("but commits need it", |w| { w.disable_acks(3); w.restart(3); w.kill(2); }, "on db3"),
+        ("it is drained", |w| { w.disable_acks(3); w.downtime(3); }, NOTHING),
+        ("it is drained, and commits hang without it", |w| { w.disable_acks(3); w.downtime(3); w.kill(2); }, "on db3"),
+        ("recoveries are disabled", |w| { w.disable_acks(3); w.restart(3); w.cluster().recoveries.enabled = false; }, NOTHING),
+        ("recoveries are disabled, and the last acker restarted", |w| { last_acker_restarted(w); w.cluster().recoveries.enabled = false; }, "on db3"),
+        ("the cluster is only observed", |w| { last_acker_restarted(w); w.cluster().recoveries.enabled = false; w.cluster().recoveries.observe = true; }, NOTHING),
+        ("it is beside the primary", across_datacenters, "disable the replica side of semi-sync on db2"),
+        ("it is beside the primary and off", |w| { across_datacenters(w); w.disable_acks(2); }, NOTHING),
+        ("it stays off when the remote replica dies", |w| { across_datacenters(w); w.disable_acks(2); w.kill(3); }, NOTHING),
+        ("the primary has moved away from it", |w| { across_datacenters(w); w.disable_acks(2); w.member(1).datacenter = Some("west".into()); }, "enable the replica side of semi-sync on db2"),
         ("but it is the last one", |w| { w.cluster().desired.ackers.insert(id(3), false); w.kill(2); }, NOTHING),
     ]),
     ("disable the source side of semi-sync on a replica", &[
         ("its configuration enables it", |w| w.set_semi_sync_source(3, true), "DisableSourceSide"),
+        ("recoveries are disabled", |w| { w.set_semi_sync_source(3, true); w.cluster().recoveries.enabled = false; }, "DisableSourceSide"),
         ("its own replicas acknowledge", |w| { w.set_semi_sync_source(3, true); w.semi_sync_of(3).source_clients = Some(1); }, NOTHING),
         ("its own acker is frozen", |w| {
             w.set_semi_sync_source(3, true); w.semi_sync_of(3).source_clients = Some(1);
@@ -135,6 +167,10 @@ pub const TABLES: &[Table] = &[
         ("no replica acknowledges", |w| { w.semi_sync_of(1).source_waiting = Some(1); w.disable_acks(2); w.disable_acks(3); }, NOTHING),
     ]),
     ("adjust the number of semi-sync replicas", &[
+        ("the only other replica is beside the primary", |w| {
+            across_datacenters(w); w.disable_acks(2); w.disable_acks(3); w.kill(3);
+            w.peer_problems.insert((Code::PrimaryWithTooFewAckers, id(1)));
+        }, NOTHING),
         ("the only acker died", |w| {
             w.disable_acks(2); w.disable_acks(3); w.kill(2);
             w.peer_problems.insert((Code::PrimaryWithTooFewAckers, id(1)));
@@ -182,11 +218,18 @@ pub const TABLES: &[Table] = &[
         ("it started writable", |w| w.restart(1), "read_only: Some(false)"),
         ("it was first read long after its start", |w| { w.restart(2); w.observation(2).boot.as_mut().unwrap().uptime_s = 600; }, "read_only: None"),
         ("read-only was persisted", |w| w.inspect(2, "USAGE", &[("persisted_value_of_read_only", "ON")]), "persisted: true"),
+        ("it started with the replica side on", |w| w.restart(2), "replica_side: Some(true)"),
+        ("it started with the replica side off", |w| { w.start(2).replica_side = Some(true); w.disable_acks(2); w.restart(2); }, "replica_side: Some(false)"),
+        ("a late reading leaves the replica side open", |w| { w.restart(2); w.observation(2).boot.as_mut().unwrap().uptime_s = 600; }, " replica_side: None"),
+        ("Quorate may have switched the replica side off", |w| w.start(1).replica_side = None, NOTHING),
+        ("the replica side was persisted", |w| w.inspect(2, "USAGE", &[("persisted_value_of_rpl_semi_sync_replica_enabled", "ON")]), "persisted_replica_side: Some(true)"),
+        ("the persisted replica side is ignored", |w| { w.start(2).persisted_replica_side = Some(false); w.restart(2); }, "ignores_persisted: true"),
         ("and is ignored", |w| { w.cluster().starts.servers.get_mut(&id(1)).unwrap().persisted = true; w.restart(1); }, "ignores_persisted: true"),
     ]),
     ("persist the settings for the next start", &[
-        ("on the primary", |w| w.inspect(1, MAY_PERSIST, &[]), "source: Some(true), replica: Some(false), acks: Some(1)"),
-        ("on a replica", |w| w.inspect(2, MAY_PERSIST, &[]), "source: Some(false), replica: Some(true)"),
+        ("on the primary", |w| w.inspect(1, MAY_PERSIST, &[]), "source: Some(false), replica: Some(false), acks: Some(1)"),
+        ("on a replica", |w| w.inspect(2, MAY_PERSIST, &[]), "source: Some(false), replica: Some(false)"),
+        ("on a former primary that is out of service", |w| { w.inspect(2, MAY_PERSIST, &[]); w.member(2).state = MemberState::Replaced; }, "source: Some(false)"),
         ("the grant is missing", |w| w.inspect(1, "SYSTEM_VARIABLES_ADMIN", &[]), NOTHING),
         ("the cluster is asynchronous", |w| { w.inspect(1, MAY_PERSIST, &[]); w.cluster().desired.semi_sync = SemiSyncGoal::Unset; }, NOTHING),
         ("semi-sync was switched off", |w| {

@@ -17,7 +17,7 @@ use crate::{
             ClusterView, GroupView, Response, Task,
             context::{Context, GroupContext},
             memory::History,
-            rules::{CLUSTER_RULES, GROUP_RULES, Gate},
+            rules::{CLUSTER_RULES, GROUP_RULES},
         },
         replicated::{Decision, Ending, Phase, Recovery, State, state::FEATURE_LEVEL},
         samples::{self, id},
@@ -118,11 +118,12 @@ impl World {
             ..Observation::default()
         };
         self.observations.insert(id(n), observation);
+        self.watermarks.extend(samples::caught_up([n]));
         self.cluster().members.insert(id(n), samples::member(Flavor::MySql, n));
-        self.cluster()
-            .starts
-            .servers
-            .insert(id(n), ServerStart { started_at_s: 1, ..ServerStart::default() });
+        self.cluster().starts.servers.insert(
+            id(n),
+            ServerStart { started_at_s: 1, replica_side: Some(false), ..ServerStart::default() },
+        );
     }
 
     pub fn cluster(&mut self) -> &mut Cluster {
@@ -131,6 +132,10 @@ impl World {
 
     pub fn member(&mut self, n: u32) -> &mut Member {
         self.cluster().members.get_mut(&id(n)).unwrap()
+    }
+
+    pub fn start(&mut self, n: u32) -> &mut ServerStart {
+        self.cluster().starts.servers.get_mut(&id(n)).unwrap()
     }
 
     pub fn observation(&mut self, n: u32) -> &mut Observation {
@@ -277,20 +282,18 @@ impl World {
         })
     }
 
-    /// Runs the named rule and returns the task of its first finding. If that task only reads, answers it and
-    /// returns the task that the rule produces from the response.
+    /// Runs the named rule and returns the task of its first finding. Tasks that only read are answered,
+    /// until the rule produces another kind.
     pub fn task_of(&self, name: &str) -> Option<Task> {
         if let Some(rule) = CLUSTER_RULES.iter().find(|rule| rule.pacing.name == name) {
             let view = self.view(NOW_MS);
             let cx = Context::new(&self.state, &view, &self.history);
-            let found = (rule.find)(&cx)
-                .into_iter()
-                .next()
-                .filter(|_| rule.gate == Gate::Always || cx.may_repair())?;
-            return match self.respond(&found.task) {
-                Some(response) => rule.resume.unwrap()(&cx, &found.subject, response),
-                None => Some(found.task),
-            };
+            let found = (rule.find)(&cx).into_iter().next().filter(|_| rule.gate.is_open(&cx))?;
+            let mut task = found.task;
+            while let Some(response) = self.respond(&task) {
+                task = rule.resume.unwrap()(&cx, &found.subject, response)?;
+            }
+            return Some(task);
         }
         let rule = GROUP_RULES
             .iter()

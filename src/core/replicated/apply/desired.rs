@@ -174,6 +174,9 @@ fn apply_operation_to_desired(desired: &mut Desired, cluster: &Cluster, operatio
         match command {
             ServerCommand::WaitForAcks { acks: 0 } => desired.semi_sync = SemiSyncGoal::Off,
             ServerCommand::WaitForAcks { acks } => desired.semi_sync = SemiSyncGoal::On { acks: *acks },
+            // These replicas are off only while they are drained, or are in the primary's datacenter.
+            ServerCommand::Acknowledge { on: false, .. }
+                if operation.drained.contains(server) || operation.across_datacenters == Some(true) => {}
             ServerCommand::Acknowledge { on, .. } => drop(desired.ackers.insert(server.clone(), *on)),
             ServerCommand::ReadOnly { on } if cluster.primary.as_ref() == Some(server) => {
                 desired.read_only_in_epoch = on.then_some(cluster.epoch);
@@ -190,6 +193,14 @@ fn apply_operation_to_desired(desired: &mut Desired, cluster: &Cluster, operatio
         .any(|job| matches!(job.deed, JobKind::Tend { chore: ServerCommand::WaitForAcks { acks: 0 }, .. }))
     {
         desired.ackers.clear();
+        desired.across_datacenters = false;
+    }
+    if let Some(across_datacenters) = operation.across_datacenters {
+        desired.across_datacenters = across_datacenters;
+        // A replica that is beside the primary now acknowledges once the primary is elsewhere.
+        for replica in cluster.primary.iter().flat_map(|primary| cluster.replicas_of(primary)) {
+            desired.ackers.insert(replica.server.clone(), true);
+        }
     }
 }
 
@@ -250,7 +261,7 @@ mod tests {
             semi_sync: SemiSyncGoal::On { acks: 1 },
             ackers: [(id(2), true), (id(3), false)].into(),
             read_only_in_epoch: Some(1),
-            pair: None,
+            ..Desired::default()
         };
         assert_eq!(cluster(&state).desired, asked);
         run(&mut state, 3, acknowledge(true), true);

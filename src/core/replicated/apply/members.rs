@@ -214,6 +214,8 @@ impl State {
         cluster.generation += 1;
         cluster.desired.forget(server);
         cluster.starts.servers.remove(server);
+        cluster.retired.remove(server);
+        cluster.duplicates.remove(server);
         if cluster.witness.as_ref().is_some_and(|check| check.target.server == *server) {
             cluster.witness = None;
         }

@@ -55,6 +55,7 @@ impl State {
             drained: start.drained.clone(),
             each: start.each,
             agreed: start.agreed.clone(),
+            across_datacenters: start.across_datacenters,
             stage: 0,
             course: OperationStatus::Running,
             by: context.command.by.clone(),
@@ -388,6 +389,7 @@ mod tests {
             drained: BTreeSet::new(),
             each: false,
             agreed: Vec::new(),
+            across_datacenters: None,
         }))
     }
 

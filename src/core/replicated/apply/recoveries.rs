@@ -562,7 +562,8 @@ fn durability_of(recovery: &Recovery, decision: &Decision) -> Option<Durability>
     };
     let ackers = decision.ackers.iter().map(|acker| acker.target.server.clone());
     // A switchover points the old primary at the new one.
-    let old_primary =
-        (recovery.kind == RecoveryKind::Switchover).then(|| recovery.old_primary.server.clone());
+    let old_primary = Some(recovery.old_primary.server.clone()).filter(|server| {
+        recovery.kind == RecoveryKind::Switchover && decision.replica_side_of(server) == Some(true)
+    });
     Some(Durability::SemiSync { acks, ackers: Vec::new() }.with_ackers(ackers.chain(old_primary)))
 }

@@ -355,6 +355,7 @@ impl State {
             drained: Default::default(),
             each: false,
             agreed: Vec::new(),
+            across_datacenters: None,
         };
         let _ = self.start_operation(context, &start);
     }

@@ -25,6 +25,9 @@ impl State {
             | Change::SetDesired { cluster, .. }
             | Change::RecordStarts { cluster, .. }
             | Change::RecordDrill { cluster, .. }
+            | Change::RetireAcker { cluster, .. }
+            | Change::EndRetirement { cluster, .. }
+            | Change::RecordDuplicate { cluster, .. }
             | Change::RecordPrimaryRun { cluster, .. } => Some(cluster),
             Change::RecordTold { cluster, .. } => cluster.as_ref(),
             Change::ReportVerdict { verdict } => Some(&verdict.cluster),
@@ -47,7 +50,9 @@ impl State {
             Change::AdvanceOperation { operation, .. }
             | Change::UndoOperation { operation, .. }
             | Change::FinishOperation { operation, .. } => self.operations.get(operation).map(|o| &o.cluster),
-            Change::AdvanceOrder { order, .. } => self.orders.get(order).map(|task| &task.cluster),
+            Change::AdvanceOrder { order, .. } | Change::RecordUnprotectedWrites { order } => {
+                self.orders.get(order).map(|task| &task.cluster)
+            }
             Change::SetRecoveries { cluster: None, .. }
             | Change::ObserveRecoveries { cluster: None, .. }
             | Change::SetPolicy { .. }

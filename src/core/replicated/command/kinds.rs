@@ -37,6 +37,10 @@ impl Change {
             | Self::RecordPrimaryRun { .. } => DESIRED_STATE_LEVEL,
             Self::RecordOutage { .. } => FLEET_LEVEL,
             Self::RecordDrill { .. } | Self::StartReseed(_) | Self::UpdateReseed { .. } => RESEED_LEVEL,
+            Self::RetireAcker { .. }
+            | Self::EndRetirement { .. }
+            | Self::RecordDuplicate { .. }
+            | Self::RecordUnprotectedWrites { .. } => READINESS_LEVEL,
             Self::SetTag { .. } => TAGS_LEVEL,
             Self::ObserveRecoveries { .. } | Self::RecordObservation(_) | Self::EndObservation { .. } => {
                 OBSERVE_LEVEL
@@ -120,6 +124,10 @@ impl Change {
             Self::RecordDrill { .. } => "record_drill",
             Self::StartReseed(_) => "start_reseed",
             Self::UpdateReseed { .. } => "update_reseed",
+            Self::RetireAcker { .. } => "retire_acker",
+            Self::EndRetirement { .. } => "end_retirement",
+            Self::RecordDuplicate { .. } => "record_duplicate",
+            Self::RecordUnprotectedWrites { .. } => "record_unprotected_writes",
             Self::Tick => "tick",
             Self::RaiseFeatureLevel { .. } => "raise_feature_level",
             Self::FinishUpgrade { .. } => "finish_upgrade",

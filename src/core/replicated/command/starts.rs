@@ -12,7 +12,7 @@ use crate::{
         replicated::{
             operation::{Agreement, Job, JobKind},
             recovery::{RecoveryKind, Revoked, Waiver},
-            state::DESIRED_STATE_LEVEL,
+            state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
         },
         step::ServerCommand,
     },
@@ -89,12 +89,17 @@ pub struct StartOperation {
     /// The evidence for an automatic repair; empty if an operator requested the operation.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub agreed: Vec<Agreement>,
+    /// The choice of ackers that becomes the desired state when the operation is done: whether only replicas
+    /// outside the primary's datacenter acknowledge. `None` leaves it unchanged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub across_datacenters: Option<bool>,
 }
 
 impl StartOperation {
     /// Returns the highest feature level that any part of the command needs.
     pub(super) fn level(&self) -> u32 {
         let level = |job: &Job| match &job.deed {
+            _ if self.across_datacenters.is_some() => READINESS_LEVEL,
             JobKind::Tend { chore: ServerCommand::WaitForAcksBestEffort { .. }, .. } => DESIRED_STATE_LEVEL,
             _ if !self.agreed.is_empty() => AGREEMENT_LEVEL,
             JobKind::Tend {

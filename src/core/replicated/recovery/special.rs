@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::Decision;
 use crate::{
     core::{step::Action, structure::Target},
-    model::{gtid::GtidSet, server::ServerId},
+    model::{address::Address, gtid::GtidSet, server::ServerId},
 };
 
 /// The special cases of one decision.
@@ -27,6 +27,14 @@ pub struct SpecialCases {
     pub purged_errant: Option<GtidSet>,
     /// Whether the candidate was in downtime. The promotion ends the downtime, so only this field remembers it.
     pub candidate_in_downtime: bool,
+    /// Replicas that are repointed with the replica side of semi-sync off, because the promotion does not record
+    /// them as ackers.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub non_ackers: Vec<ServerId>,
+    /// Replicas that were retired while they were silent, and that the failover could not read. They may hold
+    /// the only copy of an acknowledged write.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unread_retired: Vec<Address>,
 }
 
 /// A candidate fetches transactions from another replica, the donor, before it is promoted.
@@ -70,6 +78,12 @@ impl Decision {
     pub fn catch_up(&self) -> Option<&CatchUp> {
         let last = self.special.catch_ups.last();
         last.filter(|catch_up| catch_up.abandoned.is_none() && catch_up.recipient == self.candidate.server)
+    }
+
+    /// Returns the setting of the replica side of semi-sync with which `server` is repointed; `None` leaves it
+    /// unchanged.
+    pub(crate) fn replica_side_of(&self, server: &ServerId) -> Option<bool> {
+        self.semi_sync_acks.map(|_| !self.special.non_ackers.contains(server))
     }
 
     /// Returns the part of `must_hold` that the candidate has without a catch-up.

@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 
 use crate::{
     core::{
-        plan::arrange::{ClusterTopology, Plan, TopologyEntry},
+        plan::{
+            acker_placement,
+            arrange::{ClusterTopology, Plan, TopologyEntry},
+        },
         refusal::Refusal,
         replicated::{Job, JobKind, State},
         step::ServerCommand,
@@ -38,11 +41,21 @@ pub struct ConnectedReplicas<'a, 'b> {
 
 impl<'a, 'b> ConnectedReplicas<'a, 'b> {
     /// Collects the connected replicas. A replica that another operation, a pending fence or a rejoin task is
-    /// changing is left out.
+    /// changing is left out, and so is one that is too close to the primary to acknowledge.
     pub fn collect(state: &State, topology: &'b ClusterTopology<'a>) -> Self {
+        Self::select(state, topology, |server| !topology.is_too_close(server))
+    }
+
+    /// Collects the connected replicas that are too close to the primary to acknowledge.
+    pub(crate) fn too_close(state: &State, topology: &'b ClusterTopology<'a>) -> Self {
+        Self::select(state, topology, |server| topology.is_too_close(server))
+    }
+
+    fn select(state: &State, topology: &'b ClusterTopology<'a>, include: impl Fn(&ServerId) -> bool) -> Self {
         let is_connected = |replica: &&TopologyEntry<'_>| {
             let server = &replica.member.server;
-            replica.member.state == MemberState::Normal
+            include(server)
+                && replica.member.state == MemberState::Normal
                 && !replica.member.is_binlog_server()
                 && !topology.in_work.contains(server)
                 && state.rejoin_task_of(server).is_none()
@@ -71,12 +84,13 @@ impl<'a, 'b> ConnectedReplicas<'a, 'b> {
 /// Returns whether commits can count on a connected replica: it is not in downtime, and not far behind in
 /// receiving.
 pub fn is_dependable(state: &State, topology: &ClusterTopology<'_>, replica: &TopologyEntry<'_>) -> bool {
-    let backlog = replica
-        .facts
-        .zip(topology.primary())
-        .map(|(own, primary)| own.executed_or_received().count_missing(&primary.executed.position()));
-    !state.downtimes.contains_key(&replica.member.server)
-        && backlog.is_none_or(|count| count <= RECEIVE_BACKLOG_MAX)
+    !state.downtimes.contains_key(&replica.member.server) && !is_far_behind(topology, replica)
+}
+
+fn is_far_behind(topology: &ClusterTopology<'_>, replica: &TopologyEntry<'_>) -> bool {
+    replica.facts.zip(topology.primary()).is_some_and(|(own, primary)| {
+        own.executed_or_received().count_missing(&primary.executed.position()) > RECEIVE_BACKLOG_MAX
+    })
 }
 
 /// Returns the job that switches a replica's acknowledgements on or off.
@@ -137,15 +151,32 @@ fn fewest_left(
         left.retain(|server| !leaving.contains(server));
         counts.extend(leaving.into_iter().any(acknowledges).then_some(left.len()));
         let arriving = stage.iter().filter(|job| job.source() == Some(primary)).map(|job| &job.server);
-        left.extend(
-            arriving.filter(|server| topology.acknowledges(server) && !state.downtimes.contains_key(*server)),
-        );
+        left.extend(arriving.filter(|server| {
+            topology.acknowledges(server)
+                && !topology.is_too_close(server)
+                && !state.downtimes.contains_key(*server)
+        }));
     }
-    // A drained server keeps acknowledging, but the operator is about to shut it down.
+    // The operator is about to shut a drained server down.
     left.retain(|server| !drained.contains(server));
     counts
         .extend(drained.iter().any(|server| server == primary || acknowledges(server)).then_some(left.len()));
     counts.into_iter().min()
+}
+
+/// Returns how many replicas could acknowledge from other datacenters once the best placed one has replaced the
+/// drained primary.
+fn left_after_promotion(state: &State, topology: &ClusterTopology<'_>, drained: &[ServerId]) -> usize {
+    let ConnectedReplicas { acknowledging, silent } = ConnectedReplicas::select(state, topology, |server| {
+        !drained.contains(server) && topology.cluster.desired.ackers.get(server) != Some(&false)
+    });
+    let mut replicas = [acknowledging, silent].concat();
+    replicas.retain(|replica| is_dependable(state, topology, replica));
+    let remote = |successor: &&TopologyEntry<'_>| {
+        let others = replicas.iter().filter(|other| other.member.server != successor.member.server);
+        others.filter(|other| !acker_placement::may_be_local(state, successor.member, other.member)).count()
+    };
+    replicas.iter().map(remote).max().unwrap_or(0)
 }
 
 /// Checks a plan. If it would leave too few ackers, other replicas are switched on first where policy allows
@@ -160,8 +191,13 @@ pub fn check(
         return Ok(());
     };
     let Some(primary) = topology.cluster.primary_member() else { return Ok(()) };
-    // Draining the primary promotes one of the replicas.
-    let promoted = usize::from(drained.contains(&primary.server));
+    // Draining the primary promotes one of the replicas. Across datacenters, that changes which ones count, and
+    // the switchover enables them itself.
+    let is_relocated = drained.contains(&primary.server) && topology.is_across_datacenters();
+    let (left, promoted) = match is_relocated {
+        true => (left_after_promotion(state, topology, drained), 0),
+        false => (left, usize::from(drained.contains(&primary.server))),
+    };
     let missing = (acks + promoted).saturating_sub(left);
     if missing == 0 {
         return Ok(());
@@ -170,6 +206,7 @@ pub fn check(
     // No job may be inserted before a `RebuildWithout` job (a GTID reset), because such an operation is
     // recognised by its first job.
     let may_enlist = state.policy_of(&topology.cluster.id).semi_sync_ackers != Ackers::AsTheyAre
+        && !is_relocated
         && !jobs()
             .any(|job| matches!(job.deed, JobKind::Tend { chore: ServerCommand::RebuildWithout { .. }, .. }));
     let is_spare = |replica: &&TopologyEntry<'_>| {
@@ -194,7 +231,12 @@ pub fn check(
          acknowledge them. Bring another replica back first, or change the setting: quorate semi-sync \
          {}",
         primary.address,
-        if left == 0 { format!("off {name}") } else { format!("on {name} --acks {left}") }
+        match (left, topology.is_across_datacenters()) {
+            (0, false) => format!("off {name}"),
+            (0, true) => format!("on {name} (any replica acknowledges)"),
+            (_, false) => format!("on {name} --acks {left}"),
+            (_, true) => format!("on {name} --acks {left} --across-datacenters"),
+        }
     );
     Err(match drained.is_empty() {
         true => Refusal::CannotFollow { each: vec![why] },
@@ -202,8 +244,8 @@ pub fn check(
     })
 }
 
-/// Checks a plan that makes commits wait for `acks` replicas. If that is more than now, at least `acks`
-/// replicas must be ready to acknowledge. They are added to `plan.through`, so that no other operation takes
+/// Checks a plan that makes commits wait for `acks` replicas. If that is more than now, or local replicas no
+/// longer count, at least `acks` replicas must be ready to acknowledge. They are added to `plan.through`, so that no other operation takes
 /// them away meanwhile.
 pub fn check_raise(
     state: &State,
@@ -216,12 +258,14 @@ pub fn check_raise(
     };
     let current_acks =
         if let SemiSyncGoal::On { acks } = SemiSyncGoal::observed(&facts.semi_sync) { acks } else { 0 };
-    if acks <= current_acks {
+    let excludes_local = topology.is_across_datacenters() && !topology.cluster.desired.across_datacenters;
+    if acks <= current_acks && !excludes_local {
         return Ok(());
     }
     let is_ready = |replica: &&TopologyEntry<'_>| {
         replica.member.state == MemberState::Normal
             && !replica.member.is_binlog_server()
+            && !topology.is_too_close(&replica.member.server)
             && replica.cluster_channel().is_some_and(|channel| channel.receiver == Receiver::Running)
             && is_dependable(state, topology, replica)
     };
@@ -244,8 +288,33 @@ pub fn check_raise(
     Ok(())
 }
 
+/// Adds the jobs that make drained replicas stop acknowledging. They then leave the record of ackers, and no
+/// longer block a failover while they are down. [`check`] must have accepted the plan.
+pub(crate) fn release_drained(
+    state: &State,
+    topology: &ClusterTopology<'_>,
+    plan: &mut Plan,
+    drained: &[ServerId],
+) {
+    let is_released = |replica: &&TopologyEntry<'_>| {
+        let server = &replica.member.server;
+        drained.contains(server)
+            && replica.member.channels <= 1
+            && topology.cluster.durability.ackers().contains(server)
+            && acker_placement::leaves_when_drained(state, topology.cluster, server)
+    };
+    let acknowledging = ConnectedReplicas::collect(state, topology).acknowledging.into_iter();
+    let jobs: Vec<Job> =
+        acknowledging.filter(is_released).map(|replica| acknowledge(replica, false)).collect();
+    if !jobs.is_empty() {
+        plan.through.retain(|server| jobs.iter().all(|job| job.server != *server));
+        plan.stages.push(jobs);
+    }
+}
+
 /// Adds the jobs that let servers which return from a drain acknowledge again, so that the next server can be
-/// drained right away.
+/// drained right away. One that is far behind is left to the reconciler, because it would block a failover until
+/// it has caught up.
 pub fn restore(state: &State, topology: &ClusterTopology<'_>, plan: &mut Plan, returning: &[ServerId]) {
     let desired = &topology.cluster.desired;
     let is_exact = state.policy_of(&topology.cluster.id).semi_sync_ackers == Ackers::Exact;
@@ -256,7 +325,7 @@ pub fn restore(state: &State, topology: &ClusterTopology<'_>, plan: &mut Plan, r
     let silent = ConnectedReplicas::collect(state, topology)
         .silent
         .into_iter()
-        .filter(|replica| is_due(&replica.member.server));
+        .filter(|replica| is_due(&replica.member.server) && !is_far_behind(topology, replica));
     let jobs: Vec<Job> = silent.map(|replica| acknowledge(replica, true)).collect();
     if !jobs.is_empty() {
         plan.stages.insert(0, jobs);
@@ -264,122 +333,4 @@ pub fn restore(state: &State, topology: &ClusterTopology<'_>, plan: &mut Plan, r
 }
 
 #[cfg(test)]
-mod tests {
-    use std::collections::BTreeMap;
-
-    use super::*;
-    use crate::{
-        core::{
-            plan::arrange::{
-                MoveRequest, ServerRequest,
-                change_request::{self, ChangeRequest, ClusterReading},
-            },
-            samples::{self, id},
-            structure::Suspension,
-        },
-        model::{facts::ServerFacts, server::Flavor},
-    };
-
-    type Facts = BTreeMap<ServerId, ServerFacts>;
-
-    /// Plans on a cluster whose commits wait for two of the three replicas 2, 3 and 4. Returns the first
-    /// stage or the refusal, as text.
-    fn plan_as_text(request: &ChangeRequest, change: fn(&mut State, &mut Facts)) -> String {
-        let mut cluster = samples::cluster(Flavor::MySql, 4);
-        cluster.desired.semi_sync = SemiSyncGoal::On { acks: 2 };
-        cluster.desired.ackers = (2..=4).map(|n| (id(n), true)).collect();
-        let mut facts: Facts = (1..=4).map(|n| (id(n), samples::facts(Flavor::MySql, n))).collect();
-        facts.values_mut().for_each(|facts| facts.semi_sync.replica_enabled = Some(true));
-        let mut reading = ClusterReading::begin(&cluster);
-        let mut state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..State::default() };
-        change(&mut state, &mut facts);
-        reading.facts = facts;
-        match change_request::start(&state, &reading, request) {
-            Ok((start, _)) => format!("planned {:?}", start.stages.first()),
-            Err(refusal) => refusal.to_string(),
-        }
-    }
-
-    fn facts_of_server_4(facts: &mut Facts) -> &mut ServerFacts {
-        facts.get_mut(&id(4)).unwrap()
-    }
-
-    fn requests_that_remove_an_acker() -> [ChangeRequest; 5] {
-        [
-            ChangeRequest::Edges(MoveRequest::Drain { servers: vec![id(3)] }),
-            ChangeRequest::Edges(MoveRequest::Below { servers: vec![id(3)], target: id(2) }),
-            ChangeRequest::Detach(vec![id(3)]),
-            ChangeRequest::Tend(id(3), ServerRequest::Stop),
-            ChangeRequest::Tend(id(3), ServerRequest::Acknowledge(false)),
-        ]
-    }
-
-    #[test]
-    fn no_command_counts_on_a_replica_that_is_down_stopped_drained_or_far_behind() {
-        let cases: [fn(&mut State, &mut Facts); 4] = [
-            |_, facts| drop(facts.remove(&id(4))),
-            |_, facts| facts_of_server_4(facts).channels[0].receiver = Receiver::Stopped,
-            |state, _| {
-                drop(
-                    state
-                        .downtimes
-                        .insert(id(4), Suspension { by: "t".into(), why: "t".into(), until_ms: 9 }),
-                )
-            },
-            |_, facts| {
-                let all = samples::set("00000000-0000-0000-0000-000000000001:1-50000");
-                (1..=3).for_each(|n| facts.get_mut(&id(n)).unwrap().executed = all.clone());
-            },
-        ];
-        assert!(plan_as_text(&ChangeRequest::SemiSync(3), |_, _| {}).starts_with("planned"));
-        for (n, change) in cases.into_iter().enumerate() {
-            let result = plan_as_text(&ChangeRequest::SemiSync(3), change);
-            assert!(result.contains("would wait for 3 acknowledgements"), "{n}: {result}");
-        }
-        for request in requests_that_remove_an_acker() {
-            assert!(plan_as_text(&request, |_, _| {}).starts_with("planned"), "{request:?}");
-            for (n, change) in cases.into_iter().enumerate() {
-                let result = plan_as_text(&request, change);
-                assert!(
-                    result.contains("2 acknowledgements, and 1 servers would be left"),
-                    "{request:?} {n}: {result}"
-                );
-            }
-        }
-    }
-
-    #[test]
-    fn a_spare_replica_is_switched_on_first_unless_policy_forbids_it() {
-        for request in requests_that_remove_an_acker() {
-            let result = plan_as_text(&request, |_, facts| {
-                facts_of_server_4(facts).semi_sync.replica_enabled = Some(false)
-            });
-            assert!(result.contains(&id(4).0) && result.contains("on: true"), "{request:?}: {result}");
-            let result = plan_as_text(&request, |state, facts| {
-                state.policy.semi_sync_ackers = Ackers::AsTheyAre;
-                facts_of_server_4(facts).semi_sync.replica_enabled = Some(false);
-            });
-            assert!(result.contains("would be left"), "{request:?}: {result}");
-        }
-    }
-
-    #[test]
-    fn draining_the_primary_needs_one_more_replica_for_the_promotion() {
-        let request = ChangeRequest::Edges(MoveRequest::Drain { servers: vec![id(1)] });
-        assert!(!plan_as_text(&request, |_, _| {}).contains("would be left"));
-        assert!(
-            plan_as_text(&request, |_, facts| drop(facts.remove(&id(4)))).contains("1 servers would be left")
-        );
-    }
-
-    #[test]
-    fn a_returning_server_acknowledges_again() {
-        let request = ChangeRequest::Edges(MoveRequest::Return { servers: vec![id(4)] });
-        assert_eq!(plan_as_text(&request, |_, _| {}), "planned None");
-        assert!(
-            plan_as_text(&request, |_, facts| facts_of_server_4(facts).semi_sync.replica_enabled =
-                Some(false))
-            .contains("on: true")
-        );
-    }
-}
+mod tests;

@@ -1,0 +1,52 @@
+//! Retires a silent semi-sync replica at an operator's request.
+
+use tonic::Status;
+
+use super::{
+    dispatcher::{Dispatcher, Mutation, or_status},
+    status::refused,
+};
+use crate::{
+    core::{
+        analysis::observation::ProbeResult, plan::retirement, refusal::Refusal, replicated::Change,
+        structure::retirement::RetirementCause,
+    },
+    proto::v1 as pb,
+};
+
+pub async fn retire_replica(
+    dispatcher: Dispatcher,
+    input: pb::RetireReplicaRequest,
+) -> Result<pb::Changed, Status> {
+    let pb::RetireReplicaRequest { server, request_id, validate_only, by } = input;
+    // A repeated request gets its first outcome, whatever the change.
+    let change = match dispatcher.replayed(&request_id) {
+        Some(_) => Change::Tick,
+        None => plan(&dispatcher, &server).await?,
+    };
+    let mutation = Mutation { request_id: &request_id, validate_only, by: &by };
+    Ok(dispatcher.mutate(mutation, |_| Ok(change)).await?.changed())
+}
+
+async fn plan(dispatcher: &Dispatcher, name: &str) -> Result<Change, Status> {
+    let (cluster, member) = dispatcher.read_state(|state| {
+        let (cluster, member) = or_status(state.find_server(name))?;
+        or_status(state.retirement_refusal(cluster, member).map_or(Ok(()), Err))?;
+        Ok::<_, Status>((cluster.clone(), member.clone()))
+    })?;
+    // The first reading gives the primary's position, and the second shows which ackers have reached it.
+    let before = dispatcher.backend.facts(&cluster.id).await;
+    let after = dispatcher.backend.facts(&cluster.id).await;
+    let last_attempt =
+        dispatcher.backend.shared_live(&cluster.id).remove(&member.server).and_then(|live| live.last_attempt);
+    if before.contains_key(&member.server) || matches!(last_attempt, Some((ProbeResult::Answered, _))) {
+        let address = &member.address;
+        let why = format!("{address} responds. To take it out of service, run `quorate drain {address}`");
+        return Err(refused(&Refusal::Invalid(why)));
+    }
+    let primary = cluster.primary.as_ref().and_then(|primary| before.get(primary));
+    let request = (&member, RetirementCause::Silent);
+    or_status(dispatcher.read_state(|state| {
+        retirement::plan(state, &cluster, request, primary, |other| after.get(&other.server))
+    }))
+}

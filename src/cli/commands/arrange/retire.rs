@@ -1,0 +1,36 @@
+//! `quorate retire`: stops a silent semi-sync replica from blocking a failover.
+
+use super::client;
+use crate::{
+    cli::{
+        Printer,
+        commands::ask,
+        confirm::{confirm, declined},
+        connect::Session,
+        error::CliError,
+        json, show,
+    },
+    proto::v1 as pb,
+};
+
+const RISK: &str = "\
+If the replica is alive and still reaches the primary, it keeps acknowledging
+commits. A failover can then lose the writes that only it has acknowledged.
+There is no such risk if its host is off.";
+
+pub async fn run(
+    session: &mut Session,
+    out: &Printer,
+    server: String,
+    yes: bool,
+    dry_run: bool,
+) -> Result<(), CliError> {
+    if !yes && !dry_run && !confirm(&format!("{RISK}\nRetire {server}?"))? {
+        return Err(declined());
+    }
+    let (request_id, by) = (session.request_id.clone(), session.by.clone());
+    let request = pb::RetireReplicaRequest { server, request_id, validate_only: dry_run, by };
+    let changed = ask!(session, client, retire_replica, request)?;
+    let heading = if dry_run { "dry run; nothing has been changed. The result would be:\n" } else { "" };
+    out.print(|| json::derive(&changed), |_| format!("{heading}{}", show::changed(&changed)))
+}

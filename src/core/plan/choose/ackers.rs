@@ -1,0 +1,132 @@
+//! Chooses the replicas that acknowledge the new primary's commits from its first write on.
+
+use super::{Candidate, DecisionInputs, revoked};
+use crate::{
+    core::{
+        plan::acker_placement,
+        refusal::Refusal,
+        replicated::{
+            recovery::{Decision, Recovery, RecoveryKind, Waiver},
+            state::{DESIRED_STATE_LEVEL, READINESS_LEVEL, State},
+        },
+        structure::{Cluster, Member},
+    },
+    model::{
+        facts::ServerFacts,
+        policy::{Ackers, TooFewAckers},
+    },
+};
+
+/// Returns whether the member is a recorded acker of the old primary, and was read.
+pub(super) fn is_acker(recovery: &Recovery, inputs: &DecisionInputs, member: &Member) -> bool {
+    let listed = recovery.semi_sync.as_ref().is_some_and(|(_, ackers)| ackers.contains(&member.server));
+    listed && inputs.facts.contains_key(&member.server) && member.server != recovery.old_primary.server
+}
+
+/// Completes the semi-sync part of a decision. `siblings` are the members that are pointed at the candidate.
+pub(super) fn assign(
+    state: &State,
+    cluster: &Cluster,
+    recovery: &Recovery,
+    inputs: &DecisionInputs,
+    (candidate, siblings): (&Candidate<'_>, &[&Member]),
+    decision: &mut Decision,
+) -> Result<(), Refusal> {
+    let Some((acks, _)) = recovery.semi_sync else { return Ok(()) };
+    if recovery.kind != RecoveryKind::Switchover {
+        let unread = cluster.silent_retired().filter(|member| !inputs.facts.contains_key(&member.server));
+        decision.special.unread_retired = unread.map(|member| member.address.clone()).collect();
+    }
+    let is_placed = |member: &Member| acker_placement::is_allowed(state, cluster, candidate.member, member);
+    let usable = siblings.iter().filter(|m| is_placed(m) && !decision.special.ahead.contains(&m.server));
+    let (mut ackers, others): (Vec<&Member>, Vec<&Member>) =
+        usable.copied().partition(|member| is_acker(recovery, inputs, member));
+    let spare = others.into_iter().filter(|member| {
+        let facts = inputs.facts.get(&member.server);
+        facts.is_some_and(|facts| is_spare(state, cluster, recovery, candidate, (member, facts)))
+    });
+    let missing = (acks as usize).saturating_sub(ackers.len());
+    ackers.extend(spare.take(missing));
+    decision.unprotected = too_few_ackers(state, recovery, candidate.member, ackers.len())?;
+    if decision.unprotected.is_some() {
+        return Ok(());
+    }
+    if state.feature_level >= READINESS_LEVEL {
+        // The promotion records the ackers and a switchover's old primary. The reconciler enables other
+        // replicas afterwards, and records each first (P6).
+        let acknowledges = |member: &Member| match member.server == recovery.old_primary.server {
+            true => is_placed(member) && !acker_placement::is_drained(state, cluster, &member.server),
+            false => ackers.iter().any(|acker| acker.server == member.server),
+        };
+        let non_ackers = siblings.iter().filter(|member| !acknowledges(member));
+        decision.special.non_ackers = non_ackers.map(|member| member.server.clone()).collect();
+    }
+    decision.semi_sync_acks = Some(acks);
+    decision.ackers = ackers.into_iter().map(|member| revoked(member, recovery)).collect();
+    Ok(())
+}
+
+/// Returns whether the promotion may enable semi-sync on a replica that did not acknowledge, because too few
+/// others remain.
+///
+/// The promotion is rolled back if that replica fails to replicate. So a failover takes only a healthy one that
+/// is meant to acknowledge, and did not because of its location or a recent restart.
+fn is_spare(
+    state: &State,
+    cluster: &Cluster,
+    recovery: &Recovery,
+    candidate: &Candidate<'_>,
+    (member, facts): (&Member, &ServerFacts),
+) -> bool {
+    let (server, policy) = (&member.server, state.policy_of(&cluster.id).semi_sync_ackers);
+    let wanted = cluster.desired.ackers.get(server).copied();
+    let is_across = cluster.desired.across_datacenters;
+    let is_allowed = match recovery.kind {
+        RecoveryKind::Switchover => {
+            state.feature_level >= DESIRED_STATE_LEVEL
+                && (is_across || policy != Ackers::AsTheyAre)
+                && wanted != Some(false)
+        }
+        RecoveryKind::Failover | RecoveryKind::Forced => {
+            state.feature_level >= READINESS_LEVEL
+                && (is_across || policy == Ackers::Enough)
+                && wanted == Some(true)
+                && facts.channels.first().is_some_and(|channel| channel.applier_running && channel.by_gtid)
+                && !candidate.stranded.contains(&member.address.to_string())
+        }
+    };
+    is_allowed
+        && !state.downtimes.contains_key(server)
+        && *server != recovery.old_primary.server
+        && member.channels <= 1
+        && !member.is_binlog_server()
+        && facts.semi_sync.replica_enabled.is_some()
+}
+
+/// Returns a warning if the `left` remaining ackers are too few for semi-sync to stay on, or a refusal if
+/// policy forbids that. The `loss` waiver overrides the policy, because what is at risk is the loss of later
+/// writes.
+fn too_few_ackers(
+    state: &State,
+    recovery: &Recovery,
+    candidate: &Member,
+    left: usize,
+) -> Result<Option<String>, Refusal> {
+    let Some((acks, _)) = recovery.semi_sync.as_ref().filter(|(acks, _)| left < *acks as usize) else {
+        return Ok(None);
+    };
+    let accepted = recovery.waived.contains(&Waiver::Loss);
+    if state.policy_of(&recovery.cluster).on_too_few_ackers == TooFewAckers::Refuse && !accepted {
+        return Err(Refusal::TooFewAckers {
+            candidate: candidate.address.to_string(),
+            acks: *acks,
+            left: left as u32,
+        });
+    }
+    Ok(Some(format!(
+        "new writes may be lost in a later failover: semi-sync is off on the new primary, because \
+         commits need {acks} acknowledgements and only {left} semi-sync replicas are left for {}. Add \
+         replicas, then switch semi-sync on again",
+        candidate.address
+    )))
+}

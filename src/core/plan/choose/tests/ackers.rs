@@ -1,0 +1,80 @@
+//! Tests which replicas acknowledge the new primary's commits.
+
+use super::*;
+use crate::core::{replicated::state::READINESS_LEVEL, structure::retirement::RetirementCause};
+
+/// Returns a case in which `db1` and `db2` are in one datacenter, and only `db3` and `db4` acknowledge, each from
+/// a datacenter of its own.
+fn across_datacenters(kind: RecoveryKind) -> Case {
+    let mut case = Case::with_kind(kind);
+    case.state.feature_level = READINESS_LEVEL;
+    case.recovery.semi_sync = Some((1, vec![id(3), id(4)]));
+    case.inputs.facts.values_mut().for_each(|facts| facts.semi_sync.replica_enabled = Some(false));
+    let cluster = cluster_of(&mut case);
+    cluster.desired.across_datacenters = true;
+    cluster.desired.ackers = (1..=4).map(|n| (id(n), true)).collect();
+    for (member, datacenter) in cluster.members.values_mut().zip(["a", "a", "b", "c"]) {
+        member.datacenter = Some(datacenter.into());
+    }
+    case
+}
+
+fn cluster_of(case: &mut Case) -> &mut Cluster {
+    case.state.clusters.values_mut().next().unwrap()
+}
+
+/// Promotes server `n`, and returns the numbers of the servers that are pointed at it with the replica side on.
+fn acknowledging_after(case: &mut Case, n: u32) -> Vec<u32> {
+    case.recovery.to = Some(id(n));
+    let decision = decide(&case.state, &case.recovery, &case.inputs).unwrap();
+    let siblings = decision.siblings.iter().map(|sibling| &sibling.target);
+    let enabled = siblings.filter(|target| decision.replica_side_of(&target.server) == Some(true));
+    enabled.map(|target| target.identity.server_id).collect()
+}
+
+#[test]
+fn the_primarys_datacenter_can_be_lost_with_the_replica_in_it() {
+    let mut case = across_datacenters(RecoveryKind::Failover);
+    case.inputs.facts.remove(&id(2));
+    assert_eq!(acknowledging_after(&mut case, 3), [4]);
+}
+
+#[test]
+fn no_server_beside_the_new_primary_acknowledges() {
+    assert_eq!(acknowledging_after(&mut across_datacenters(RecoveryKind::Switchover), 2), [3, 4]);
+    assert_eq!(acknowledging_after(&mut across_datacenters(RecoveryKind::Switchover), 3), [1, 4]);
+}
+
+#[test]
+fn a_failover_enables_a_healthy_replica_that_was_beside_the_old_primary() {
+    for (is_applying, expected) in [(true, vec![2]), (false, vec![])] {
+        let mut case = across_datacenters(RecoveryKind::Failover);
+        cluster_of(&mut case).members.get_mut(&id(4)).unwrap().datacenter = Some("b".into());
+        case.inputs.facts.get_mut(&id(2)).unwrap().channels[0].applier_running = is_applying;
+        assert_eq!(acknowledging_after(&mut case, 3), expected);
+    }
+}
+
+#[test]
+fn a_drained_primary_does_not_acknowledge_unless_it_may_start_doing_so() {
+    for (replica_side, expected) in [(Some(false), vec![4]), (None, vec![1, 4])] {
+        let mut case = across_datacenters(RecoveryKind::Switchover);
+        cluster_of(&mut case).starts.servers.entry(id(1)).or_default().replica_side = replica_side;
+        case.state.downtimes.insert(id(1), Suspension { by: "t".into(), why: "t".into(), until_ms: 9 });
+        assert_eq!(acknowledging_after(&mut case, 3), expected);
+    }
+}
+
+#[test]
+fn a_failover_past_a_silent_retired_replica_does_not_claim_that_nothing_was_lost() {
+    for (cause, claim) in
+        [(RetirementCause::Stopped, "no acknowledged"), (RetirementCause::Silent, "no data loss is known")]
+    {
+        let mut case = across_datacenters(RecoveryKind::Failover);
+        case.inputs.facts.remove(&id(2));
+        cluster_of(&mut case).retired.insert(id(2), cause);
+        case.recovery.decision = decide(&case.state, &case.recovery, &case.inputs).ok();
+        let summary = case.recovery.loss_summary().unwrap();
+        assert!(summary.starts_with(claim), "{summary}");
+    }
+}

@@ -1,0 +1,230 @@
+//! Says whether clients may have seen the errant transactions of a quarantined server commit.
+//!
+//! Operators decide by this sentence whether to recover the transactions, so "no confirmed write was lost" needs
+//! evidence for the whole time from the failure to the fence.
+
+use crate::{
+    core::{
+        plan::durability,
+        replicated::{Recovery, State, recovery::Waiver, state::READINESS_LEVEL},
+        structure::{
+            Member, Target,
+            rejoin_tasks::{RejoinCause, RejoinTask},
+            starts::ServerStart,
+        },
+    },
+    model::facts::{RESTART_DETECTABLE_UPTIME_S, ServerFacts},
+};
+
+/// What the log shows about a replaced server.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Circumstances {
+    /// The failover was forced with `--waive loss`.
+    pub is_loss_waived: bool,
+    /// The server was the candidate of a failed recovery, and had ackers of its own.
+    pub was_candidate: bool,
+    /// A replica that can acknowledge was not cut off from the server.
+    pub missed_an_acker: bool,
+    /// Semi-sync is off on the server for a harmless reason: it restarted read-only, or the fence switched
+    /// semi-sync off after it had disconnected the clients.
+    pub is_off_harmlessly: bool,
+}
+
+impl Circumstances {
+    /// Reads the circumstances from the log. If the recovery's record is gone, it assumes the worst.
+    pub fn of(state: &State, task: &RejoinTask, returned: &ServerFacts) -> Self {
+        let (Some(recovery), Some(cluster)) =
+            (state.recoveries.get(&task.recovery), state.clusters.get(&task.cluster))
+        else {
+            return Self { missed_an_acker: true, ..Self::default() };
+        };
+        let unread_retired = recovery.decision.iter().flat_map(|decision| &decision.special.unread_retired);
+        let cannot_acknowledge = |member: &&Member| {
+            recovery.semi_sync.as_ref().is_some_and(|(_, ackers)| !ackers.contains(&member.server))
+                && cluster.starts_without_acknowledging(&member.server)
+        };
+        let harmless: Vec<&Member> = cluster.members.values().filter(cannot_acknowledge).collect();
+        let start = cluster.starts.servers.get(&task.target.server);
+        Self {
+            is_loss_waived: recovery.waived.contains(&Waiver::Loss),
+            was_candidate: recovery.old_primary.server != task.target.server,
+            missed_an_acker: unread_retired.count() > 0
+                || missed_a_replica(recovery, &task.target, &harmless),
+            is_off_harmlessly: is_off_harmlessly(state, recovery, start, returned),
+        }
+    }
+}
+
+/// Returns whether a recovery failed, even temporarily, to repoint a replica away from the `old` primary. The
+/// `harmless` ones do not count.
+pub(super) fn missed_a_replica(recovery: &Recovery, old: &Target, harmless: &[&Member]) -> bool {
+    let mut failed =
+        recovery.steps.iter().filter(|step| step.step == "point" && !step.outcome.starts_with("done"));
+    let mut left =
+        recovery.left_behind.iter().map(|(server, _)| server).filter(|server| **server != old.server);
+    left.any(|server| harmless.iter().all(|member| member.server != *server))
+        || failed.any(|step| harmless.iter().all(|member| member.address.to_string() != step.server))
+}
+
+/// Returns whether the server took no write while semi-sync was off, given that no node has recorded finding it
+/// writable in that state (`Change::RecordUnprotectedWrites`).
+fn is_off_harmlessly(
+    state: &State,
+    recovery: &Recovery,
+    start: Option<&ServerStart>,
+    returned: &ServerFacts,
+) -> bool {
+    let Some(uptime_s) = returned.uptime_s.filter(|_| state.feature_level >= READINESS_LEVEL) else {
+        return false;
+    };
+    // The log time lags behind the present, so the server started no earlier than this.
+    let started_ms = state.log_time_ms.saturating_sub(uptime_s.saturating_add(1).saturating_mul(1_000));
+    if started_ms + RESTART_DETECTABLE_UPTIME_S * 1_000 < recovery.started_ms {
+        // Only the fence leaves `offline_mode` on.
+        return returned.offline_mode == Some(true);
+    }
+    // A server that restarted during the recovery may have been fenced by it, which records nothing.
+    recovery.ended_ms.is_some_and(|ended_ms| started_ms >= ended_ms)
+        || start.is_some_and(ServerStart::starts_read_only)
+}
+
+/// Returns the sentence that says whether clients may have seen the errant transactions commit, and why.
+pub(crate) fn explain(task: &RejoinTask, known: &Circumstances, returned: &ServerFacts) -> &'static str {
+    match task.cause {
+        _ if known.is_loss_waived => "client writes may be lost: the failover was forced with `--waive loss`",
+        RejoinCause::Writable => {
+            "client writes may be lost: they were written directly on this replica, by clients while it was \
+             writable or by a tool that runs FLUSH, ANALYZE or OPTIMIZE"
+        }
+        RejoinCause::LeftBehind if returned.channels.is_empty() => {
+            "client writes may be lost: they were written on this old primary after the switchover"
+        }
+        RejoinCause::LeftBehind => {
+            "client writes may be lost: it received them from the old primary, and the new primary did not"
+        }
+        RejoinCause::Replaced if !task.semi_sync => {
+            "client writes may be lost: without semi-sync, clients may have seen them commit before or after \
+             the failover"
+        }
+        RejoinCause::Replaced if known.was_candidate => {
+            "client writes may be lost: a recovery may have made this server writable before it failed"
+        }
+        RejoinCause::Replaced if known.missed_an_acker => {
+            "client writes may be lost: they may have been acknowledged by a replica that the failover could \
+             not repoint"
+        }
+        RejoinCause::Replaced
+            if known.is_off_harmlessly || durability::weakness(&returned.semi_sync).is_none() =>
+        {
+            "no confirmed write was lost: they were never acknowledged to a client under semi-sync"
+        }
+        RejoinCause::Replaced => {
+            "client writes may be lost: semi-sync is not in effect on this server, so writes that it took \
+             before it was fenced may have been acknowledged"
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        core::samples::{self, id},
+        model::{facts::SemiSync, server::Flavor},
+    };
+
+    /// Server 1 was replaced by a failover that ran from 100 s to 101 s, and is compared at 200 s. It has run for
+    /// a day, and its commits still wait for an acknowledgement.
+    struct Case {
+        state: State,
+        task: RejoinTask,
+        returned: ServerFacts,
+    }
+
+    impl Case {
+        fn recovery(&mut self) -> &mut Recovery {
+            self.state.recoveries.get_mut(&0).unwrap()
+        }
+
+        fn start(&mut self, n: u32) -> &mut ServerStart {
+            self.state.clusters.values_mut().next().unwrap().starts.servers.entry(id(n)).or_default()
+        }
+
+        fn restart(&mut self, uptime_s: u64) {
+            (self.returned.uptime_s, self.returned.semi_sync) = (Some(uptime_s), SemiSync::default());
+        }
+
+        fn fence(&mut self) {
+            (self.returned.offline_mode, self.returned.semi_sync.source_enabled) = (Some(true), Some(false));
+        }
+
+        fn leave_behind(&mut self, n: u32) {
+            self.recovery().left_behind.push((id(n), String::new()));
+        }
+    }
+
+    fn says_nothing_was_lost(change: fn(&mut Case)) -> bool {
+        let cluster = samples::cluster(Flavor::MySql, 4);
+        let recovery = Recovery {
+            started_ms: 100_000,
+            ended_ms: Some(101_000),
+            semi_sync: Some((1, vec![id(2), id(3)])),
+            ..samples::recovery(Flavor::MySql)
+        };
+        let state = State {
+            feature_level: READINESS_LEVEL,
+            log_time_ms: 200_000,
+            clusters: [(cluster.id.clone(), cluster)].into(),
+            recoveries: [(0, recovery)].into(),
+            ..State::default()
+        };
+        let returned =
+            ServerFacts { semi_sync: samples::lossless_source(), ..samples::facts(Flavor::MySql, 1) };
+        let mut case = Case { state, task: RejoinTask { semi_sync: true, ..samples::order(1) }, returned };
+        change(&mut case);
+        let known = Circumstances::of(&case.state, &case.task, &case.returned);
+        explain(&case.task, &known, &case.returned).starts_with("no confirmed write was lost")
+    }
+
+    #[test]
+    fn nothing_was_lost_if_semi_sync_is_off_only_because_of_the_fence_or_a_read_only_restart() {
+        assert!(says_nothing_was_lost(|_| {}));
+        assert!(says_nothing_was_lost(Case::fence));
+        assert!(says_nothing_was_lost(|case| case.restart(10)));
+        assert!(says_nothing_was_lost(|case| {
+            case.restart(99);
+            case.start(1).read_only = Some(true);
+        }));
+        assert!(says_nothing_was_lost(|case| {
+            case.leave_behind(4);
+            case.start(4).replica_side = Some(false);
+        }));
+    }
+
+    #[test]
+    fn writes_may_be_lost_whenever_the_evidence_has_a_gap() {
+        let cases: [fn(&mut Case); 9] = [
+            |case| case.returned.semi_sync.source_enabled = Some(false),
+            |case| case.returned.semi_sync.source_status = Some(false),
+            |case| case.returned.semi_sync.source_timeout_ms = Some(10_000),
+            |case| case.restart(99),
+            |case| {
+                case.restart(10);
+                case.task.semi_sync = false;
+            },
+            |case| {
+                case.restart(10);
+                case.state.feature_level -= 1;
+            },
+            |case| case.leave_behind(4),
+            |case| {
+                case.leave_behind(3);
+                case.start(3).replica_side = Some(false);
+            },
+            |case| case.task.target = samples::member(Flavor::MySql, 2).target(),
+        ];
+        for (n, change) in cases.into_iter().enumerate() {
+            assert!(!says_nothing_was_lost(change), "case {n}");
+        }
+    }
+}

@@ -1,0 +1,218 @@
+//! Finds servers that replicate under the identity of a member, as the copy of a replica's machine does.
+//!
+//! A source serves one replica of an identity at a time, so its count of semi-sync clients does not reveal such
+//! a server. The evidence is one of these:
+//!
+//! - The source lists the identity at another address, and a second server with that identity responds there.
+//! - The source lists the member's `server_id` with another `server_uuid`.
+//! - The source has ended the member's connection for good, and still lists the identity.
+//! - The member keeps losing its connection although the source responds, because the two take turns.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{
+    ClusterView,
+    context::Context,
+    intent::{Response, Task},
+    rules::Finding,
+};
+use crate::{
+    core::{
+        analysis::observation::ProbeResult,
+        plan::{durability, rejoin::FATAL_SOURCE_ERRORS},
+        replicated::{Change, state::READINESS_LEVEL},
+        structure::{Member, duplicates::Duplicate, listing::externally_reachable},
+    },
+    model::{
+        address::Address,
+        facts::{Channel, ListedReplica, Receiver, ServerFacts, is_same_start},
+        server::{Identity, ServerId},
+    },
+};
+
+/// How long a lost connection is remembered.
+const WINDOW_MS: u64 = 15_000;
+/// The number of lost connections within [`WINDOW_MS`] that shows two servers taking turns.
+const TURNS: usize = 3;
+/// The receiver's error when the source's host cannot be reached.
+const CANNOT_CONNECT: u32 = 2003;
+/// MariaDB's error for a replica whose `server_id` another replica has taken.
+const SAME_SERVER_ID: u32 = 4052;
+
+/// The connections that replicas have recently lost to a source that kept responding.
+#[derive(Debug, Default)]
+pub(super) struct Disconnects {
+    /// The replicas that were not connected at the last pass.
+    disconnected: BTreeSet<ServerId>,
+    /// When each replica lost its connection.
+    times_ms: BTreeMap<ServerId, Vec<u64>>,
+}
+
+impl Disconnects {
+    pub fn update(&mut self, view: &ClusterView<'_>) {
+        let cluster = view.cluster;
+        let facts_of = |server: &ServerId| {
+            let observation = view.observations.get(server)?;
+            let responds = matches!(observation.last_attempt, Some((_, ProbeResult::Answered)));
+            observation.facts.as_deref().filter(|_| responds)
+        };
+        for member in cluster.members.values() {
+            let server = &member.server;
+            let Some(channel) = facts_of(server).and_then(|facts| cluster.channel_of(member, facts)) else {
+                continue;
+            };
+            if channel.receiver == Receiver::Running {
+                self.disconnected.remove(server);
+                continue;
+            }
+            let is_new = self.disconnected.insert(server.clone());
+            let is_own_doing = cluster.slot.is_some() || view.is_settling || view.moving.contains(server);
+            let source_responds = member.source.as_ref().and_then(facts_of).is_some();
+            if is_new && !is_own_doing && source_responds && was_cut_by_source(channel) {
+                self.times_ms.entry(server.clone()).or_default().push(view.now_ms);
+            }
+        }
+        self.times_ms.retain(|_, times_ms| {
+            times_ms.retain(|at_ms| view.now_ms.saturating_sub(*at_ms) < WINDOW_MS);
+            !times_ms.is_empty()
+        });
+    }
+
+    fn of(&self, server: &ServerId) -> &[u64] {
+        self.times_ms.get(server).map_or(&[], Vec::as_slice)
+    }
+}
+
+/// Returns whether a receiver that is not connected may have been disconnected by its source.
+fn was_cut_by_source(channel: &Channel) -> bool {
+    let code = channel.receiver_error.as_ref().map(|(code, _)| *code);
+    channel.receiver == Receiver::Connecting && code != Some(CANNOT_CONNECT) || is_rejected(channel)
+}
+
+/// Returns whether the source has ended the receiver's connection with an error that stops it.
+fn is_rejected(channel: &Channel) -> bool {
+    let code = channel.receiver_error.as_ref().map(|(code, _)| *code);
+    channel.receiver == Receiver::Stopped
+        && code.is_some_and(|code| FATAL_SOURCE_ERRORS.contains(&code) || code == SAME_SERVER_ID)
+}
+
+/// Returns the entry of a source's list of replicas that has the member's `server_id` or `server_uuid`.
+fn entry_of<'a>(source: &'a ServerFacts, identity: &Identity) -> Option<&'a ListedReplica> {
+    source.replicas.as_ref()?.iter().find(|entry| {
+        entry.server_id == identity.server_id
+            || entry.server_uuid.is_some() && entry.server_uuid == identity.server_uuid
+    })
+}
+
+/// Returns whether a listed replica has the member's `server_id`, and a UUID that is no member's.
+fn has_other_uuid(cx: &Context<'_>, entry: &ListedReplica) -> bool {
+    let is_member = |member: &Member| member.identity.server_uuid == entry.server_uuid;
+    entry.server_uuid.is_some() && !cx.cluster.members.values().any(is_member)
+}
+
+/// Returns the listed address, unless it is one of the member's own or another member's.
+fn other_address(
+    cx: &Context<'_>,
+    entry: &ListedReplica,
+    member: &Member,
+    source: &Member,
+) -> Option<Address> {
+    let reported = cx.fresh.get(&member.server).and_then(|facts| facts.reports_as.as_ref());
+    let listed = entry.address.as_ref().filter(|listed| reported != Some(listed))?;
+    Some(externally_reachable(listed, &source.address))
+        .filter(|address| cx.cluster.member_at(address).is_none())
+}
+
+/// Returns the source from which a duplicate of the member may replicate, if there is a reason to look for one.
+fn suspected_source<'a>(cx: &Context<'a>, member: &Member) -> Option<&'a Member> {
+    let cluster = cx.cluster;
+    if let Some(known) = cluster.duplicates.get(&member.server) {
+        return cluster.members.get(&known.source).or(cluster.primary_member());
+    }
+    let channel = cluster.channel_of(member, cx.fresh.get(&member.server)?);
+    let was_disconnected = !cx.history.disconnects.of(&member.server).is_empty();
+    let is_suspected = |(source, facts): &(&Member, &ServerFacts)| {
+        let is_own_source = member.source.as_ref() == Some(&source.server);
+        let is_connected =
+            is_own_source && channel.is_some_and(|channel| channel.receiver == Receiver::Running);
+        // The list may be a minute old, so it only raises the suspicion.
+        let is_contradicted = |entry: &ListedReplica| {
+            has_other_uuid(cx, entry)
+                || !is_connected && other_address(cx, entry, member, source).is_some()
+                || is_own_source && channel.is_some_and(is_rejected)
+        };
+        is_own_source && was_disconnected || entry_of(facts, &member.identity).is_some_and(is_contradicted)
+    };
+    cx.members().find(is_suspected).map(|(source, _)| source)
+}
+
+/// Finds members that may have a duplicate, or that have one on record. The source's list of replicas is read
+/// again.
+pub(super) fn suspect(cx: &Context<'_>) -> Vec<Finding> {
+    if cx.state.feature_level < READINESS_LEVEL {
+        return Vec::new();
+    }
+    let finding = |member: &Member| {
+        let read = Task::Read(vec![vec![suspected_source(cx, member)?.address.clone()]]);
+        // The list shows the other server while the member is disconnected, so each disconnect starts a reading.
+        Some(
+            Finding::new(read)
+                .about(&member.server)
+                .version(cx.history.disconnects.of(&member.server).last()),
+        )
+    };
+    cx.cluster.members.values().filter_map(finding).collect()
+}
+
+/// Records or clears a member's duplicate. If there is an address for it, the servers are read once more first.
+pub(super) fn record(cx: &Context<'_>, subject: &str, response: Response) -> Option<Task> {
+    let member = cx.cluster.members.get(&ServerId(subject.to_owned()))?;
+    let (source, recorded) = (suspected_source(cx, member)?, cx.cluster.duplicates.get(&member.server));
+    let read = |address: &Address| response.facts_at(address)?.as_ref().ok();
+    let entry = read(&source.address).and_then(|facts| entry_of(facts, &member.identity));
+    let channel = cx.fresh.get(&member.server).and_then(|facts| cx.cluster.channel_of(member, facts));
+    let disconnects = cx.history.disconnects.of(&member.server).len();
+    let is_contested = disconnects >= TURNS
+        || entry.is_some_and(|entry| has_other_uuid(cx, entry) || channel.is_some_and(is_rejected));
+    let address = entry
+        .and_then(|entry| other_address(cx, entry, member, source))
+        .or_else(|| recorded?.address.clone())
+        .filter(|address| cx.cluster.member_at(address).is_none());
+    // Reading an unreachable address takes seconds, so evidence that is sufficient is recorded first.
+    let unread = address.as_ref().filter(|address| response.facts_at(address).is_none());
+    if let Some(unread) = unread.filter(|_| recorded.is_some() || !is_contested) {
+        return Some(Task::Read(vec![vec![source.address.clone(), member.address.clone(), unread.clone()]]));
+    }
+    let other = address.as_ref().and_then(read).filter(|other| {
+        let is_second =
+            read(&member.address).map_or(recorded.is_some(), |own| is_another_process(own, other));
+        is_second && replicates_as(other, &member.identity, source)
+    });
+    // Without the primary's list, nothing shows that the other server has gone.
+    let is_unclear = disconnects > 0 || read(&source.address).is_none() && cx.is_primary(&source.server);
+    let duplicate = match other.is_some() || is_contested {
+        true => Some(Duplicate {
+            source: source.server.clone(),
+            may_acknowledge: other.is_none_or(durability::has_replica_side),
+            address,
+        }),
+        false => recorded.filter(|_| is_unclear).cloned(),
+    };
+    let (cluster, server) = (cx.cluster.id.clone(), member.server.clone());
+    (duplicate.as_ref() != recorded)
+        .then(|| Task::Propose(Change::RecordDuplicate { cluster, server, duplicate }))
+}
+
+/// Returns whether two readings come from two servers, and not from one server with two addresses.
+fn is_another_process(one: &ServerFacts, other: &ServerFacts) -> bool {
+    (&one.identity, &one.reports_as) != (&other.identity, &other.reports_as)
+        || one.started_at_s.zip(other.started_at_s).is_some_and(|(one, other)| !is_same_start(one, other))
+}
+
+/// Returns whether a server receives, or tries to receive, from `source` under a part of this identity.
+fn replicates_as(facts: &ServerFacts, identity: &Identity, source: &Member) -> bool {
+    let shares_identity = facts.identity.server_id == identity.server_id
+        || identity.server_uuid.is_some() && facts.identity.server_uuid == identity.server_uuid;
+    let channel = facts.channel_from(&source.identity, &source.address, "");
+    shares_identity && channel.is_some_and(|channel| channel.receiver != Receiver::Stopped)
+}

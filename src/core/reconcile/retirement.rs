@@ -1,0 +1,126 @@
+//! Takes ackers that cannot be reached out of the record, so that they do not block a failover.
+//!
+//! Retiring a *stopped* replica keeps the guarantee (P6). It rests on three assumptions, each with its evidence:
+//!
+//! - The replica's process has ended: its host refuses connections, and the primary no longer counts it.
+//! - It will not acknowledge after its next start: see `structure::starts`.
+//! - Other ackers have all that it acknowledged: see `plan::retirement`.
+//!
+//! A *silent* replica may be alive, so only the opt-in policy `retire_silent_ackers_ms` retires it.
+
+use super::{
+    ackers_record,
+    context::Context,
+    intent::{Response, Task},
+    rules::Finding,
+};
+use crate::{
+    core::{
+        analysis::{
+            Code,
+            observation::{Observation, ProbeResult},
+            repairable::is_unreachable,
+        },
+        plan::retirement,
+        replicated::{Change, state::READINESS_LEVEL},
+        structure::{Durability, Member, retirement::RetirementCause},
+    },
+    model::{facts::ServerFacts, server::ServerId},
+};
+
+/// Returns the recorded ackers whose last probe meets `condition`, if the primary and enough other ackers respond.
+fn unreachable_ackers<'a>(
+    cx: &Context<'a>,
+    condition: impl Fn(&Observation, &ProbeResult) -> bool,
+) -> Vec<&'a Member> {
+    let Durability::SemiSync { acks, ackers } = &cx.cluster.durability else { return Vec::new() };
+    let responding = ackers.iter().filter(|server| cx.fresh.contains_key(*server)).count();
+    if cx.state.feature_level < READINESS_LEVEL || cx.primary().is_none() || responding < *acks as usize {
+        return Vec::new();
+    }
+    let applies = |member: &&Member| {
+        let observation = cx.observation(&member.server);
+        observation
+            .is_some_and(|seen| seen.last_attempt.as_ref().is_some_and(|(_, end)| condition(seen, end)))
+            && cx.state.retirement_refusal(cx.cluster, member).is_none()
+    };
+    ackers.iter().filter_map(|server| cx.cluster.members.get(server)).filter(applies).collect()
+}
+
+/// Returns the task that reads the primary, and after it the ackers that respond.
+fn read_primary_and_ackers(cx: &Context<'_>) -> Task {
+    let ackers = cx.members().filter(|(member, _)| cx.cluster.durability.ackers().contains(&member.server));
+    let primary = cx.cluster.primary_member().map(|primary| primary.address.clone());
+    Task::Read(vec![
+        primary.into_iter().collect(),
+        ackers.map(|(member, _)| member.address.clone()).collect(),
+    ])
+}
+
+fn facts_of<'a>(response: &'a Response, member: &Member) -> Option<&'a ServerFacts> {
+    let facts = response.facts_at(&member.address)?.as_ref().ok();
+    facts.filter(|facts| member.identity.matches(&facts.identity))
+}
+
+/// Returns the task that retires the member, if the readings allow that.
+fn retire(cx: &Context<'_>, member: &Member, cause: RetirementCause, response: &Response) -> Option<Task> {
+    let primary = facts_of(response, cx.cluster.primary_member()?);
+    let change = retirement::plan(cx.state, cx.cluster, (member, cause), primary, |m| facts_of(response, m));
+    change.ok().map(Task::Propose)
+}
+
+/// Finds ackers whose process has ended, and that will not acknowledge after their next start.
+pub(super) fn stopped(cx: &Context<'_>) -> Vec<Finding> {
+    let refusing = unreachable_ackers(cx, |_, result| *result == ProbeResult::Refused);
+    // A firewall refuses connections too. The primary would then still count the replica.
+    let is_disconnected = || {
+        let ackers = cx.cluster.durability.ackers();
+        cx.primary().is_some_and(|primary| ackers_record::unexplained_clients(cx, primary, ackers) == 0)
+    };
+    let has_stopped =
+        |member: &&Member| cx.cluster.starts_without_acknowledging(&member.server) && is_disconnected();
+    let finding = |member: &Member| {
+        Finding::new(read_primary_and_ackers(cx)).about(&member.server).version(cx.reachability_version())
+    };
+    refusing.into_iter().filter(has_stopped).map(finding).collect()
+}
+
+/// Retires a stopped acker if the other ackers have caught up.
+pub(super) fn retire_stopped(cx: &Context<'_>, subject: &str, response: Response) -> Option<Task> {
+    retire(cx, cx.cluster.members.get(&ServerId(subject.to_owned()))?, RetirementCause::Stopped, &response)
+}
+
+/// Finds ackers that have been unreachable for as long as the policy allows.
+pub(super) fn silent(cx: &Context<'_>) -> Vec<Finding> {
+    let limit_ms = cx.policy.retire_silent_ackers_ms;
+    let is_overdue = |observation: &Observation, result: &ProbeResult| {
+        let since_ms = observation.answered_ms.or(observation.watched_since_ms);
+        limit_ms > 0
+            && is_unreachable(result)
+            && since_ms.is_some_and(|since_ms| cx.view.now_ms.saturating_sub(since_ms) >= limit_ms)
+    };
+    let finding = |member: &Member| {
+        Finding::new(cx.ask_nodes()).about(&member.server).version(cx.reachability_version())
+    };
+    unreachable_ackers(cx, is_overdue).into_iter().map(finding).collect()
+}
+
+/// Reads the servers once a majority of the nodes cannot reach a silent acker, and then retires it if the other
+/// ackers have caught up.
+pub(super) fn retire_silent(cx: &Context<'_>, subject: &str, response: Response) -> Option<Task> {
+    let member = cx.cluster.members.get(&ServerId(subject.to_owned()))?;
+    if matches!(response, Response::Facts { .. }) {
+        return retire(cx, member, RetirementCause::Silent, &response);
+    }
+    let agreed = cx.agreed(Code::UnreachableReplica, &response);
+    agreed.iter().any(|agreed| agreed.subject == member.server).then(|| read_primary_and_ackers(cx))
+}
+
+/// Finds retired replicas that respond again. The other rules then treat them like any replica.
+pub(super) fn returned(cx: &Context<'_>) -> Vec<Finding> {
+    let finding = |server: &ServerId| {
+        let change = Change::EndRetirement { cluster: cx.cluster.id.clone(), server: server.clone() };
+        Finding::new(Task::Propose(change)).about(server)
+    };
+    cx.cluster.retired.keys().filter(|server| cx.fresh.contains_key(*server)).map(finding).collect()
+}
