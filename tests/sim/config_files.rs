@@ -45,7 +45,8 @@ impl SemiSyncLines {
     }
 }
 
-/// Varies the files in two runs of three. Regression seeds keep the files with which they found their bug.
+/// Varies the files in two runs of three, and lets only other datacenters acknowledge in some of those. Regression
+/// seeds keep the settings with which they found their bug.
 pub fn vary(seed: u64, scenario: &mut Scenario) {
     use SemiSyncLines::{Absent, BothSides, BothSidesDefaultTimeout, FirstRole, ReplicaSide};
     let mut rng = Rng::new(seed, "configuration files");
@@ -58,4 +59,13 @@ pub fn vary(seed: u64, scenario: &mut Scenario) {
         server.semi_sync_lines =
             *rng.pick(&[FirstRole, Absent, Absent, ReplicaSide, BothSides, BothSidesDefaultTimeout]);
     }
+    // Half of these clusters are configured as the production guide says.
+    if rng.chance(50) {
+        scenario.servers.iter_mut().for_each(|server| server.semi_sync_lines = Absent);
+    }
+    let home = scenario.servers[0].datacenter;
+    let remote =
+        scenario.servers.iter().filter(|plan| plan.source == Some(0) && plan.datacenter != home).count();
+    scenario.across_datacenters =
+        scenario.semi_sync.is_some_and(|acks| remote >= acks as usize) && rng.chance(40);
 }

@@ -53,6 +53,7 @@ pub const STATES: &[&str] = &[
     "operator's request sent twice",
     "recovery while a node had no probe results",
     "old primary lost its own transactions",
+    "stopped acker retired",
 ];
 
 /// States that only tier A reaches. Only there can a leader's other proposals overtake a recovery start (as
@@ -258,6 +259,7 @@ impl World {
                 _ => vec![],
             },
             Change::CallWitness(_) => vec!["canary replica restarted"],
+            Change::RetireAcker { .. } => vec!["stopped acker retired"],
             _ => vec![],
         };
         for state in reached {

@@ -125,6 +125,7 @@ fn base_scenario(seed: u64, kind: Option<Kind>) -> Scenario {
         flavor,
         servers,
         semi_sync,
+        across_datacenters: false,
         timing,
         latencies_ms: (*rng.pick(&[0, 1]), far, *rng.pick(&[0, 0, 1, 10])),
         snapshot_every: *rng.pick(&[(20, 5), (50, 10), (400, 50), (5_000, 2_000)]),

@@ -7,7 +7,7 @@ use quorate::{
         plan::durability,
         refusal::Refusal,
         replicated::{Change, Outcome, Recovery, RecoveryKind},
-        structure::{Member, MemberState},
+        structure::{Durability, Member, MemberState, desired::Desired, starts::ServerStart},
     },
     model::server::{ClusterId, Flavor, ServerId},
 };
@@ -156,7 +156,10 @@ fn build_servers(world: &mut World, scenario: &Scenario) {
         };
         // The settings with which the run begins; the file is replaced below.
         if let Some(acks) = scenario.semi_sync {
+            plan.semi_sync_lines.configure(&mut config, acks, at == 0);
+            let from_file = config.semi_sync_replica;
             SemiSyncLines::FirstRole.configure(&mut config, acks, at == 0);
+            config.semi_sync_replica |= from_file;
         }
         ServerSpec { config, apply_ms: plan.apply_ms, sync_binlog: plan.sync_binlog, ..ordinary }
     };
@@ -209,16 +212,19 @@ async fn adopt(sim: Sim, scenario: Scenario) {
         let facts = members.iter().enumerate().map(read).collect();
         durability::observed(&members[0].server, &members, &facts)
     });
+    let durability = durability.expect("every server was read");
+    let semi_sync_on = sim.with(|world| semi_sync_on(world, &scenario, &durability));
     let adopt = Change::AdoptCluster {
         cluster: ClusterId(CLUSTER.into()),
         alias: None,
         flavor: scenario.flavor,
         primary: Some(members[0].server.clone()),
         members,
-        durability: durability.expect("every server was read"),
+        durability,
     };
     let policy = Change::SetPolicy { version: 1, policy: Box::new(scenario.policy.clone()) };
-    for (number, change) in [policy, adopt].into_iter().enumerate() {
+    let changes = [policy, adopt].into_iter().chain(semi_sync_on);
+    for (number, change) in changes.enumerate() {
         loop {
             sim.clock().sleep(Duration::from_millis(200)).await;
             let leader = sim.try_with(|world| {
@@ -232,6 +238,8 @@ async fn adopt(sim: Sim, scenario: Scenario) {
             match tasks.serve(actors.tools.group.submit(change.clone(), "setup", request)).await {
                 // The leader raises the feature level within moments.
                 Some(Ok((_, Outcome::Refused(Refusal::FeatureLevel { .. })))) => {}
+                // The reconciler has adopted a setting first, so this run keeps the default choice of ackers.
+                Some(Ok((_, Outcome::Refused(_)))) if matches!(change, Change::SetDesired { .. }) => break,
                 Some(Ok((_, Outcome::Refused(refusal)))) => panic!("the setup was refused: {refusal}"),
                 Some(Ok(_)) => break,
                 Some(Err(_)) | None => {}
@@ -240,7 +248,35 @@ async fn adopt(sim: Sim, scenario: Scenario) {
     }
 }
 
+/// Returns what the log would hold if `quorate semi-sync on` had set semi-sync up: the replicas that were first
+/// seen with the replica side off, and the choice of ackers.
+fn semi_sync_on(world: &mut World, scenario: &Scenario, durability: &Durability) -> Vec<Change> {
+    let (cluster, now) = (ClusterId(CLUSTER.into()), world.now);
+    let mut starts = BTreeMap::new();
+    for (at, plan) in scenario.servers.iter().enumerate() {
+        if scenario.semi_sync.is_some() && plan.semi_sync_lines == SemiSyncLines::Absent {
+            let started_at_s = world.fleet.read(ServerNo(at), now).started_at_s.unwrap_or(0);
+            let start = ServerStart { started_at_s, replica_side: Some(false), ..ServerStart::default() };
+            starts.insert(server_id(&world.fleet.server(ServerNo(at)).spec), start);
+        }
+    }
+    let before = Desired::from_recorded(durability);
+    let after = Desired { across_datacenters: true, ..before.clone() };
+    let (before, after, why) = (Box::new(before), Box::new(after), String::new());
+    let across = Change::SetDesired { cluster: cluster.clone(), before, after, why };
+    let record = (!starts.is_empty()).then_some(Change::RecordStarts { cluster, starts });
+    scenario.across_datacenters.then_some(across).into_iter().chain(record).collect()
+}
+
 impl World {
+    /// Returns whether a replica's location lets it acknowledge the commits of the primary.
+    pub fn may_acknowledge(&self, replica: ServerNo) -> bool {
+        let Some(cluster) = self.group.state.clusters.values().next() else { return true };
+        let datacenter = |member: Option<&Member>| member.and_then(|member| member.datacenter.clone());
+        let own = cluster.member_at(&self.fleet.server(replica).spec.address);
+        !cluster.desired.across_datacenters || datacenter(own) != datacenter(cluster.primary_member())
+    }
+
     /// Does what an operator would after the faults: re-enables recoveries, acknowledges them, and acts on
     /// alerts.
     fn operator_cleans_up(&mut self) {

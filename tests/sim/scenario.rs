@@ -92,6 +92,8 @@ pub struct Scenario {
     pub servers: Vec<ServerPlan>,
     /// Acknowledgements a commit waits for.
     pub semi_sync: Option<u32>,
+    /// Whether only replicas outside the primary's datacenter acknowledge.
+    pub across_datacenters: bool,
     pub policy: Policy,
     /// Timings of the group.
     pub timing: Timing,

@@ -158,7 +158,10 @@ fn has_too_few_ackers(world: &World, primary: ServerNo) -> bool {
     let mut others = cluster.members.values().filter(in_service);
     // A quarantined server that is still connected stays on record as an acker, although Quorate may not make
     // it acknowledge.
-    let is_direct = |member: &&Member| in_service(member) && member.source == cluster.primary;
+    let is_direct = |member: &&Member| {
+        let may_acknowledge = world.server_at(&member.address).is_none_or(|no| world.may_acknowledge(no));
+        in_service(member) && member.source == cluster.primary && may_acknowledge
+    };
     let direct = cluster.members.values().filter(is_direct).count();
     let too_few = unprotected || direct < server.semi.source.wait_for as usize;
     server.semi.source_enabled

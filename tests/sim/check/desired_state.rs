@@ -61,8 +61,13 @@ pub fn check_semi_sync_restored(world: &World) -> Result<(), String> {
         let identity = world.fleet.server(**no).spec.identity();
         source.dumps.iter().any(|dump| dump.replica == identity && dump.began_ms + REPAIR_MS <= world.now)
     };
-    if replicas.iter().filter(is_connected).count() < acks as usize {
+    let (allowed, too_close): (Vec<ServerNo>, Vec<ServerNo>) =
+        replicas.iter().filter(is_connected).partition(|no| world.may_acknowledge(**no));
+    if allowed.len() < acks as usize {
         return Ok(());
+    }
+    if let Some(no) = too_close.iter().find(|no| world.fleet.server(**no).semi.replica_on) {
+        return Err(format!("replica {} acknowledges from the primary's datacenter", no.0));
     }
     let semi = &source.semi;
     if !semi.source_enabled || semi.source.timeout_ms != TIMEOUT_MAX_MS || semi.source.wait_for != acks {

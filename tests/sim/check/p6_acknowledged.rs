@@ -2,7 +2,8 @@
 //! a client, unless an operator explicitly accepted the loss. A switchover loses nothing that the old primary
 //! has, whatever the durability. If an old primary lost acknowledged writes in a power failure, a recovery
 //! that saw them on a replica does not make it writable again. Quorate is not responsible if such a server
-//! resumes by itself and reuses the lost GTIDs.
+//! resumes by itself and reuses the lost GTIDs. A quarantine says that no confirmed write was lost only if that is
+//! true.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,6 +13,7 @@ use std::{
 use quorate::core::{
     replicated::{Change, Recovery, RecoveryKind, recovery::Waiver},
     step::StepEnd,
+    structure::rejoin_tasks::RejoinTaskStage,
 };
 
 use super::{Check, account::applied_change};
@@ -83,6 +85,12 @@ impl Check for Acknowledged {
             }
             _ => {}
         }
+        if let Some((Change::AdvanceOrder { order, stage: RejoinTaskStage::Quarantined { why, .. } }, _)) =
+            applied_change(event)
+            && why.starts_with("no confirmed write was lost")
+        {
+            return self.check_nothing_stranded(*order, world);
+        }
         let Some((Change::Publish { recovery }, _)) = applied_change(event) else { return Ok(()) };
         match world.group.state.recoveries.get(recovery) {
             Some(recovery) => self.check_published(recovery, world),
@@ -126,6 +134,24 @@ impl Acknowledged {
             |row: &&u64| !log.holds(**row) && holders.iter().any(|holder| is_visible_loss(**row, holder));
         let describe = || format!("server {} was made writable by recovery {}", old.0, recovery.id);
         self.check_none_lost(old, lost, describe)
+    }
+
+    /// Checks that the primary has every row which the server of a rejoin task has acknowledged and still holds.
+    fn check_nothing_stranded(&self, task: u64, world: &World) -> Result<(), String> {
+        let target =
+            world.group.state.orders.get(&task).and_then(|task| world.server_at(&task.target.address));
+        let (Some(old), Some(new)) = (target, world.primary()) else { return Ok(()) };
+        if self.timeout_made_finite || self.gtids_may_be_reused || world.impostors.since(new).is_some() {
+            return Ok(());
+        }
+        let (old_log, new_log) = (&world.fleet.server(old).log, &world.fleet.server(new).log);
+        let mut rows = world.clients.rows.iter().filter(|(_, row)| row.server == old).map(|(row, _)| *row);
+        match rows.find(|row| old_log.holds(*row) && !new_log.holds(*row)) {
+            Some(row) => {
+                Err(format!("the quarantine of server {} hides the loss of acknowledged row {row}", old.0))
+            }
+            None => Ok(()),
+        }
     }
 
     /// Fails if any row that `old` acknowledged is `lost`.
