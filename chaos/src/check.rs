@@ -4,6 +4,7 @@
 //! an injected violation. A check that cannot read its evidence fails the run, and the record names that
 //! check.
 
+mod atomicity;
 mod audit;
 mod blocks;
 mod bounds;
@@ -57,8 +58,9 @@ impl From<Vec<String>> for Verdict {
 }
 
 /// All checks: name, the property checked, and function.
-pub const CHECKS: [(&str, &str, Check); 8] = [
+pub const CHECKS: [(&str, &str, Check); 9] = [
     ("lost-writes", "no acknowledged write is lost beyond what the durability mode allows", lost::check),
+    ("atomicity", "no server holds a part of a transaction", atomicity::check),
     ("one-writer", "two servers never take writes at once where that is promised", one_writer::check),
     ("majority", "each automatic recovery has a majority's fresh verdicts in its log entry", majority::check),
     ("blocks", "no automatic recovery starts within a block", blocks::check),

@@ -155,9 +155,9 @@ pub struct EnvArgs {
     /// Enable semi-sync and wait for this many acknowledgements
     #[arg(long)]
     semi_sync: Option<u32>,
-    /// Servers flush on each commit and have performance_schema on
-    #[arg(long)]
-    durable: bool,
+    /// Has no effect: the servers always flush on each commit
+    #[arg(long = "durable", hide = true)]
+    _durable: bool,
     /// Servers offer TLS, with certificates from a temporary CA
     #[arg(long)]
     server_tls: bool,
@@ -175,7 +175,6 @@ impl EnvArgs {
     fn shape(&self) -> TopologySpec {
         let settings = Settings {
             semi_sync: self.semi_sync,
-            durable: self.durable,
             net_timeout: self.net_timeout,
             tls: if self.server_tls { Tls::Offered } else { Tls::ServerDefault },
             ..Settings::default()

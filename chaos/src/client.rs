@@ -6,10 +6,14 @@
 //! - With full evidence, two roaming clients each move to the next server whenever a write fails.
 //! - With full evidence, each server also has a fixed client that never moves, like an application that
 //!   missed the failover. `pin` makes the main client do the same for one server, at its higher rate.
+//! - With full evidence, the sessions of [`mixed`] add what applications send besides single rows.
 //!
 //! A write without a response has an unknown outcome and never counts as acknowledged.
 
+pub mod mixed;
+
 use crate::{evidence_level::EvidenceLevel, server::Server, topology::Topology};
+use mixed::{MixedState, Transaction};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -26,6 +30,19 @@ const FIXED_INTERVAL: Duration = Duration::from_millis(50);
 const ROAMERS: usize = 2;
 /// Timeout of a write or connection attempt, after which the connection is dropped.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// What the clients send when full evidence is collected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Workload {
+    /// Single rows, transactions of several statements, large transactions, DDL and an idle transaction.
+    Mixed,
+    /// The mixed workload, in which the scenario starts the large transaction.
+    LargeOnRequest,
+    /// The mixed workload without large transactions.
+    NothingLarge,
+    /// Single rows only.
+    SingleRows,
+}
 
 /// One acknowledged write.
 #[derive(Clone, Copy, Debug)]
@@ -44,6 +61,7 @@ pub struct Ack {
 pub struct Client {
     shared: Arc<Shared>,
     tasks: JoinSet<()>,
+    mixed_tasks: JoinSet<()>,
 }
 
 #[derive(Default)]
@@ -56,6 +74,7 @@ struct Shared {
     pinned: AtomicUsize,
     paused: AtomicBool,
     stop: AtomicBool,
+    mixed: MixedState,
 }
 
 impl Client {
@@ -91,10 +110,26 @@ impl Client {
                 ));
             }
         }
-        Client { shared, tasks }
+        Client { shared, tasks, mixed_tasks: JoinSet::new() }
     }
 
-    /// Returns all acknowledgements so far.
+    /// Makes the workload mixed. The first large transaction begins after `first_large`; `None` means that there
+    /// are none.
+    pub fn add_mixed_sessions(&mut self, topology: &Topology, first_large: Option<Duration>) {
+        self.mixed_tasks = mixed::start(&self.shared, &topology.servers, first_large);
+    }
+
+    /// Starts the next large transaction of the mixed workload now.
+    pub fn request_large_transaction(&self) {
+        self.shared.mixed.request_large();
+    }
+
+    /// Returns the transactions that the mixed workload has begun so far.
+    pub fn transactions(&self) -> Vec<Transaction> {
+        self.shared.mixed.transactions()
+    }
+
+    /// Returns the acknowledgements of all single rows so far.
     pub fn acks(&self) -> Vec<Ack> {
         self.shared.acks().clone()
     }
@@ -119,16 +154,22 @@ impl Client {
         self.shared.pinned.store(server, Ordering::Relaxed);
     }
 
-    /// Suspends or resumes writing.
-    pub fn pause_writes(&self, paused: bool) {
+    /// Suspends or resumes writing. A suspension waits for the commits of the mixed workload, which may be slow.
+    pub async fn pause_writes(&self, paused: bool) {
         self.shared.paused.store(paused, Ordering::Relaxed);
+        if paused {
+            self.shared.mixed.wait_for_commits().await;
+        }
     }
 
-    /// Stops, waits for writes in flight, and returns all acknowledgements.
-    pub async fn stop(mut self) -> Vec<Ack> {
+    /// Stops, waits for writes in flight, and returns the acknowledged single rows and the transactions of the
+    /// mixed workload.
+    pub async fn stop(mut self) -> (Vec<Ack>, Vec<Transaction>) {
         self.shared.stop.store(true, Ordering::Relaxed);
         while self.tasks.join_next().await.is_some() {}
-        self.acks()
+        self.shared.mixed.wait_for_commits().await;
+        self.mixed_tasks.shutdown().await;
+        (self.acks(), self.transactions())
     }
 }
 
@@ -141,20 +182,24 @@ impl Shared {
         flag.load(Ordering::Relaxed)
     }
 
-    /// Inserts one row and returns whether it was acknowledged. The row holds the server's time, because
-    /// MariaDB's binlog has only whole seconds.
+    /// Inserts one row and returns whether it was acknowledged.
     async fn write(&self, server: usize, db: &mut crate::sql::Db) -> bool {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let sent = Instant::now();
-        let sql = format!(
-            "INSERT INTO app.writes (id, at_ms) VALUES ({id}, CAST(UNIX_TIMESTAMP(SYSDATE(3))*1000 AS SIGNED))"
-        );
-        let acknowledged = db.exec(&sql).await.is_ok();
+        let acknowledged = db.exec(&insert_write(id)).await.is_ok();
         if acknowledged {
             self.acks().push(Ack { id, server, sent, at: Instant::now() });
         }
         acknowledged
     }
+}
+
+/// Returns the statement that inserts the row `id`. The row holds the server's time, because MariaDB's binlog has
+/// only whole seconds. `SYSDATE` also makes MariaDB log the row instead of the statement.
+fn insert_write(id: i64) -> String {
+    format!(
+        "INSERT INTO app.writes (id, at_ms) VALUES ({id}, CAST(UNIX_TIMESTAMP(SYSDATE(3))*1000 AS SIGNED))"
+    )
 }
 
 async fn run_main_client(shared: Arc<Shared>, server: Arc<Server>, every: Duration) {

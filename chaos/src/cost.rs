@@ -34,10 +34,10 @@ impl Cost {
     /// Starts servers and nodes, lets them settle, measures, and prints one line per node.
     pub async fn measure(&self, run_dir: &RunDir) -> Result<()> {
         let (install, net) = (install::ensure(self.flavor)?, Net::loopback());
+        let shape = TopologySpec { clusters: self.clusters, ..self.shape.clone() };
         let mut topologies = Vec::new();
         for number in 1..=self.clusters {
-            topologies
-                .push(Topology::start(run_dir, &install, &net, &self.shape, &format!("c{number}")).await?);
+            topologies.push(Topology::start(run_dir, &install, &net, &shape, &format!("c{number}")).await?);
         }
         let group = Group::start(run_dir, &net, NodeSpec::plain(&self.product), self.nodes, "cost").await?;
         group.init().await?;

@@ -48,7 +48,6 @@ impl Demo {
         let mut shape = self.shape.clone();
         if database_hosts.is_some() {
             reseed::add_server_options(self.flavor, &mut shape);
-            shape.settings.loads_persisted = true;
         }
         let setup = Setup {
             run_dir,
@@ -166,11 +165,7 @@ impl Demo {
 
     async fn rebuild(&self, env: &mut TestEnv<'_>, hosts: &DatabaseHosts, old: &Server) -> Result<()> {
         print_heading("Restarting the old primary, with read_only=ON as the manual recommends.");
-        env.old_primary_returns(old.number, async |env| {
-            old.add_options(&["--read-only=ON"]);
-            old.boot(env.run_dir).await.map(|()| None)
-        })
-        .await?;
+        env.old_primary_returns(old.number, async |env| old.boot(env.run_dir).await.map(|()| None)).await?;
         let (address, primary) = (old.address(), env.primary());
         if env.is_quarantined(old).await {
             println!("  It is quarantined: it died with writes that no replica had received yet.");

@@ -8,8 +8,8 @@ pub mod general_log;
 pub mod usage;
 
 use crate::{
-    check::evidence::{Commit, Event, Evidence, NodeState, Statement, Write},
-    client::Ack,
+    check::evidence::{Commit, Event, Evidence, NodeState, Statement, Transaction, Write},
+    client::{Ack, mixed},
     group::Group,
     server::Server,
     test_env::TestEnv,
@@ -30,7 +30,11 @@ const FRESH_FOR_MS: u64 = 2_000;
 const BLOCK_FOR_MS: u64 = 1_800_000;
 
 /// Collects all evidence about the current cluster. The clients must have stopped.
-pub async fn evidence(env: &TestEnv<'_>, acks: &[Ack]) -> Result<Evidence> {
+pub async fn evidence(
+    env: &TestEnv<'_>,
+    acks: &[Ack],
+    transactions: &[mixed::Transaction],
+) -> Result<Evidence> {
     let topology = &env.topology;
     let (group, policy) = (&env.group, policy(&env.group).await);
     let setting = |key: &str, default: u64| policy["settings"][key].as_u64().unwrap_or(default);
@@ -44,7 +48,7 @@ pub async fn evidence(env: &TestEnv<'_>, acks: &[Ack]) -> Result<Evidence> {
     let recoveries = recoveries.map(|all| all.into_iter().filter(is_own).collect());
     let events = events_where(group, is_own).await;
     // Last, because the group may react to a primary that is started again.
-    let held = rows_by_server(env).await?;
+    let held = contents_by_server(env).await?;
     let running = topology.servers.iter().filter(|server| server.is_running());
     Ok(Evidence {
         servers: topology.servers.iter().map(|server| server.address()).collect(),
@@ -55,7 +59,12 @@ pub async fn evidence(env: &TestEnv<'_>, acks: &[Ack]) -> Result<Evidence> {
         cut_off: env.cut_off.clone(),
         acks: acks.iter().map(to_write).collect(),
         unreadable: running.map(|server| server.number).filter(|number| !held.contains_key(number)).collect(),
-        rows_by_server: held,
+        transactions: transactions.iter().map(to_transaction).collect(),
+        rows_by_server: held.iter().map(|(server, contents)| (*server, contents.ids())).collect(),
+        row_counts_by_server: held
+            .into_iter()
+            .map(|(server, contents)| (server, contents.row_counts))
+            .collect(),
         commits,
         statements,
         recoveries,
@@ -84,14 +93,34 @@ fn to_write(ack: &Ack) -> Write {
     Write { id: ack.id, server: ack.server, sent_ms: wall::unix_ms(ack.sent), at_ms: wall::unix_ms(ack.at) }
 }
 
-/// Returns the rows on each server that answers. The primary must answer: if it is dead or frozen, it is
+fn to_transaction(transaction: &mixed::Transaction) -> Transaction {
+    Transaction { id: transaction.id, rows: transaction.rows, ack: transaction.ack.as_ref().map(to_write) }
+}
+
+/// What a server holds of the clients' writes.
+struct Contents {
+    row_counts: BTreeMap<i64, usize>,
+    ddl_ids: BTreeSet<i64>,
+}
+
+impl Contents {
+    async fn read(server: &Server) -> Result<Contents> {
+        Ok(Contents { row_counts: row_counts(server).await?, ddl_ids: ddl_ids(server).await? })
+    }
+
+    fn ids(&self) -> BTreeSet<i64> {
+        self.row_counts.keys().chain(&self.ddl_ids).copied().collect()
+    }
+}
+
+/// Returns the writes on each server that answers. The primary must answer: if it is dead or frozen, it is
 /// brought back.
-async fn rows_by_server(env: &TestEnv<'_>) -> Result<BTreeMap<usize, BTreeSet<i64>>> {
+async fn contents_by_server(env: &TestEnv<'_>) -> Result<BTreeMap<usize, Contents>> {
     revive(&env.primary(), env).await.context("bringing the primary back to read its rows")?;
     let mut held = BTreeMap::new();
     for server in env.topology.servers.iter().filter(|server| server.is_running()) {
-        match ids(server).await {
-            Ok(ids) => drop(held.insert(server.number, ids)),
+        match Contents::read(server).await {
+            Ok(contents) => drop(held.insert(server.number, contents)),
             Err(error) if server.number == env.primary => return Err(error).context("reading the primary"),
             Err(_) => {}
         }
@@ -105,7 +134,7 @@ async fn revive(server: &Server, env: &TestEnv<'_>) -> Result<()> {
     }
     match server.process().filter(|process| !process.ended()) {
         Some(frozen) => frozen.signal(Signal::CONT)?,
-        None => server.launch_read_only(env.run_dir)?,
+        None => server.launch(env.run_dir)?,
     }
     server.wait_until_responding().await
 }
@@ -114,6 +143,24 @@ async fn revive(server: &Server, env: &TestEnv<'_>) -> Result<()> {
 pub async fn ids(server: &Server) -> Result<BTreeSet<i64>> {
     let column = server.root(QUERY_TIMEOUT).column("SELECT id FROM app.writes").await?;
     Ok(column.iter().filter_map(|id| id.parse().ok()).collect())
+}
+
+/// Returns the number of rows with each id on a server. One statement reads both tables, so that a replica cannot
+/// apply a transaction in between.
+pub async fn row_counts(server: &Server) -> Result<BTreeMap<i64, usize>> {
+    let query = "SELECT id FROM app.writes UNION ALL SELECT id FROM app.parts";
+    let mut counts = BTreeMap::new();
+    for id in server.root(QUERY_TIMEOUT).column(query).await? {
+        *counts.entry(id.parse()?).or_default() += 1;
+    }
+    Ok(counts)
+}
+
+/// Returns the ids of the clients' DDL statements that a server has executed.
+pub async fn ddl_ids(server: &Server) -> Result<BTreeSet<i64>> {
+    let query = "SELECT COLUMN_NAME FROM information_schema.COLUMNS WHERE TABLE_SCHEMA='app'";
+    let columns = server.root(QUERY_TIMEOUT).column(query).await?;
+    Ok(columns.iter().filter_map(|name| name.strip_prefix(mixed::DDL_COLUMN_PREFIX)?.parse().ok()).collect())
 }
 
 /// Returns the client transactions that originated on each server, including dead servers.

@@ -6,7 +6,7 @@ use crate::{
         evidence::Evidence,
         {lost, one_writer},
     },
-    client::Ack,
+    client::{Ack, mixed::Transaction},
     gather,
     record::Outcome,
     test_env::TestEnv,
@@ -33,9 +33,9 @@ pub async fn judge(env: &mut TestEnv<'_>) -> Result<Judgement> {
         env.next_cluster();
     }
     let mut judgements = Vec::new();
-    for acks in &acks_by_cluster {
+    for (acks, transactions) in &acks_by_cluster {
         let earlier_violations = env.record.violations.len();
-        judgements.push(judge_cluster(env, acks).await?);
+        judgements.push(judge_cluster(env, acks, transactions).await?);
         if acks_by_cluster.len() > 1 {
             let suffix = format!(" (in the cluster of {})", env.topology.server(1).address());
             env.record.violations[earlier_violations..].iter_mut().for_each(|text| text.push_str(&suffix));
@@ -47,13 +47,17 @@ pub async fn judge(env: &mut TestEnv<'_>) -> Result<Judgement> {
     Ok(judgement)
 }
 
-async fn judge_cluster(env: &mut TestEnv<'_>, acks: &[Ack]) -> Result<Judgement> {
+async fn judge_cluster(
+    env: &mut TestEnv<'_>,
+    acks: &[Ack],
+    transactions: &[Transaction],
+) -> Result<Judgement> {
     if matches!(env.record.outcome, Outcome::Failed | Outcome::RigFailed) {
         env.primary = primary_after_failure(env, acks).await;
     }
     // Check this first, because collecting the evidence restarts a dead primary.
     check_single_writer(env).await;
-    let evidence = gather::evidence(env, acks).await?;
+    let evidence = gather::evidence(env, acks, transactions).await?;
     fill_record(env, &evidence);
     check_recoveries(env, &evidence);
     let findings = check::all(&evidence);
@@ -100,11 +104,16 @@ pub async fn report_open_operations(env: &mut TestEnv<'_>) {
 /// Adds a cluster's write counts to the run's record.
 fn fill_record(env: &mut TestEnv<'_>, evidence: &Evidence) {
     let record = &mut env.record;
-    record.acked_writes += evidence.acks.len();
+    record.acked_writes += evidence.all_acks().count();
     record.double_primary_ms += round(one_writer::overlap_by_acks(evidence));
     record.double_binlog_ms += round(one_writer::overlap_by_binlogs(evidence));
     record.lost_acked_writes += lost::lost(evidence).len();
     record.stray_acked_writes += lost::count_stray_writes(evidence);
+    for server in &env.topology.servers {
+        record
+            .notes
+            .extend(server.extra_options().iter().map(|option| format!("{server} ran with {option}")));
+    }
     record.node_rss_mib = evidence.usage.values().map(|usage| usage.rss_kib / 1024).max().unwrap_or(0);
 }
 

@@ -17,13 +17,9 @@ pub fn servers() -> PathBuf {
     target().join("servers")
 }
 
-/// Returns the directory for the data, logs and pids of running scenarios. `QUORATE_SCRATCH` moves it, for
-/// example to a file system in memory.
+/// Returns the directory for the data, logs and pids of running scenarios. It is in memory by default.
 pub fn scratch() -> PathBuf {
-    match std::env::var_os("QUORATE_SCRATCH").filter(|dir| !dir.is_empty()) {
-        Some(dir) => PathBuf::from(dir).join("chaos"),
-        None => runs(),
-    }
+    crate::scratch::directory(&target()).join("chaos")
 }
 
 /// Returns the directory for what outlasts a run, such as built programs and the logs of failures.

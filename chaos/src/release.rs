@@ -53,8 +53,7 @@ const BEFORE_8_0_22: Replacements = &[
     ("SHOW REPLICA STATUS", "SHOW SLAVE STATUS"),
     ("SHOW REPLICAS", "SHOW SLAVE HOSTS"),
 ];
-/// In MySQL 5.7, SUPER stands for every dynamic privilege, and replication heartbeats are visible only while
-/// `performance_schema` is on.
+/// In MySQL 5.7, SUPER stands for every dynamic privilege.
 const BEFORE_8_0: Replacements = &[
     (", GET_MASTER_PUBLIC_KEY=1", ""),
     ("@@gtid_executed", "@@global.gtid_executed"),
@@ -62,7 +61,7 @@ const BEFORE_8_0: Replacements = &[
     ("SET_USER_ID, SYSTEM_USER", "SUPER"),
     ("SYSTEM_VARIABLES_ADMIN", "SUPER"),
     ("BINLOG_ADMIN", "SUPER"),
-    ("--performance-schema=OFF", "--performance-schema=ON"),
+    ("--persisted-", "--loose-persisted-"),
     ("--mysqlx=", "--loose-mysqlx="),
     ("--temptable-", "--loose-temptable-"),
 ];

@@ -17,8 +17,9 @@ use anyhow::{Context, Result};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The options that MySQL needs for CLONE.
-pub const CLONE_OPTIONS: [&str; 2] = ["--plugin-load-add=mysql_clone.so", "--performance-schema=ON"];
+/// The option that docs/reseed.md asks for on MySQL.
+pub const CLONE_OPTION: &str = "--plugin-load-add=mysql_clone.so";
+pub const CLONE_REASON: &str = "a reseed needs the CLONE plugin";
 /// The grant that docs/reseed.md asks for on MySQL.
 pub const CLONE_GRANT: &str = "GRANT BACKUP_ADMIN, CLONE_ADMIN, REFERENCES ON *.* TO 'quorate'@'%'";
 /// The feature level that reseeds and drills need.
@@ -30,8 +31,8 @@ const LAG_MAX_S: u64 = 2;
 
 /// Adds the options that the servers of a topology need.
 pub fn add_server_options(flavor: Flavor, shape: &mut TopologySpec) {
-    for option in CLONE_OPTIONS.into_iter().filter(|_| flavor == Flavor::Mysql) {
-        shape.add_option_per_server(|_| option.to_owned());
+    if flavor == Flavor::Mysql {
+        shape.add_option_per_server(CLONE_REASON, |_| CLONE_OPTION.into());
     }
 }
 
@@ -152,7 +153,7 @@ impl DatabaseHosts {
         let mut work = std::pin::pin!(work);
         loop {
             if let Ok(result) = tokio::time::timeout(SUPERVISE_INTERVAL, &mut work).await {
-                env.client().pause_writes(false);
+                env.client().pause_writes(false).await;
                 return result;
             }
             let has_exited = recipient.process().is_none_or(|process| process.ended());
@@ -160,7 +161,7 @@ impl DatabaseHosts {
                 recipient.launch(env.run_dir)?;
             }
             let status = db.named_rows(self.flavor.replica_status()).await.ok();
-            env.client().pause_writes(status.is_none_or(|channels| channels.iter().any(lags)));
+            env.client().pause_writes(status.is_none_or(|channels| channels.iter().any(lags))).await;
         }
     }
 }

@@ -29,6 +29,7 @@ impl RunDir {
         std::fs::write(dir.join("owner"), format!("{me} {started} {}", sockets.display()))?;
         if keep {
             std::fs::write(dir.join("keep"), "")?;
+            eprintln!("chaos: data and logs will be kept in {}", dir.display());
         }
         Ok(RunDir { dir, sockets, keep })
     }

@@ -38,6 +38,7 @@ mod proxies;
 mod proxy_drivers;
 mod proxy_sessions;
 mod races;
+mod random_fault;
 mod real_servers;
 mod repairs;
 mod replica_commands;
@@ -58,6 +59,7 @@ pub use binlog_server::maxscale;
 pub use steps::{STEPS, needs_semi_sync};
 
 use crate::{
+    client::Workload,
     flavor::Flavor,
     record::Outcome,
     test_env::{Guarantees, TestEnv},
@@ -70,6 +72,7 @@ use std::time::Duration;
 
 const MODULES: &[&[Scenario]] = &[
     primary_faults::ALL,
+    random_fault::ALL,
     frozen::ALL,
     overload::ALL,
     node_faults::ALL,
@@ -132,6 +135,8 @@ pub struct Scenario {
     /// How long a scenario of variable length runs unless `--seconds` is given; zero for the others.
     pub duration: Duration,
     variants: &'static [&'static str],
+    /// A workload other than the standard one, and the reason for it.
+    workload: Option<(Workload, &'static str)>,
     /// Adjusts the topology given on the command line.
     shape: fn(&mut TopologySpec),
     /// Runs before the group discovers the servers.
@@ -188,6 +193,7 @@ impl Scenario {
             flavor: None,
             duration: Duration::ZERO,
             variants: &[],
+            workload: None,
             shape: |_| (),
             before: None,
             body,
@@ -204,6 +210,13 @@ impl Scenario {
     /// seed chooses. A variant whose name starts with `semi-sync` runs with semi-sync enabled.
     pub const fn with_variants(mut self, variants: &'static [&'static str]) -> Scenario {
         self.variants = variants;
+        self
+    }
+
+    /// Replaces the standard workload.
+    pub const fn with_workload(mut self, workload: Workload, reason: &'static str) -> Scenario {
+        assert!(!reason.is_empty(), "another workload needs a reason");
+        self.workload = Some((workload, reason));
         self
     }
 
@@ -314,6 +327,15 @@ impl Scenario {
         let index = seed.wrapping_add(run) as usize;
         let count = self.variants.len();
         if count == 0 { String::new() } else { self.variants[index % count].to_owned() }
+    }
+
+    /// Returns what the clients send, and the reason if that is not the mixed workload.
+    pub fn workload(&self) -> (Workload, Option<&'static str>) {
+        match self.workload {
+            Some((workload, reason)) => (workload, Some(reason)),
+            None if self.expected_outcomes.contains(&Outcome::Recovered) => (Workload::Mixed, None),
+            None => (Workload::SingleRows, Some("the scenario does not end in a recovery")),
+        }
     }
 
     /// Returns the number of runs that cover every variant.

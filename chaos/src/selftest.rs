@@ -1,12 +1,13 @@
 //! Tests the harness itself, without Quorate: servers replicate, the client writes, and faults take effect.
 
 use crate::{
-    client::Client,
+    client::{Client, mixed::LARGE_BYTES},
     evidence_level::EvidenceLevel,
     flavor::Flavor,
     gather, install,
     net::{Net, firewall::Cut, reexec},
     run_dir::RunDir,
+    server::Server,
     topology::{Topology, TopologySpec},
     wait,
     watch::{ServerState, Watch},
@@ -36,9 +37,26 @@ async fn test_flavor(run: &RunDir, flavor: Flavor, partitions: bool) -> Result<(
     let topology = Topology::start(run, &install, &net, &TopologySpec::default(), flavor.name()).await?;
     println!("selftest {flavor}: 1 primary and 3 replicas in {:.2} s", began.elapsed().as_secs_f64());
 
-    let client = Client::start(&topology, EvidenceLevel::Full);
+    check_settings(&topology.server(2)).await?;
+
+    let mut client = Client::start(&topology, EvidenceLevel::Full);
+    client.add_mixed_sessions(&topology, Some(Duration::ZERO));
     let watch = Watch::start(&topology, EvidenceLevel::Full);
     wait::until("200 acknowledged writes", TIMEOUT, async || (client.count() >= 200).then_some(())).await?;
+    // These are a short, an idle and a large transaction, and DDL.
+    wait::until("a commit of each kind in the mixed workload", TIMEOUT, async || {
+        let committed = client.transactions().into_iter().filter(|transaction| transaction.ack.is_some());
+        (committed.map(|transaction| transaction.rows).collect::<BTreeSet<_>>().len() == 4).then_some(())
+    })
+    .await?;
+    let logged = topology
+        .server(1)
+        .binlogs()
+        .iter()
+        .flat_map(|file| file.metadata())
+        .map(|file| file.len())
+        .sum::<u64>();
+    ensure!(logged > LARGE_BYTES, "the large transaction has left only {logged} bytes in the binlog");
     let sql =
         topology.server(2).app(Duration::from_secs(2)).exec("INSERT INTO app.writes VALUES (-1, 0)").await;
     ensure!(sql.is_err(), "a replica accepted an application's write");
@@ -56,25 +74,44 @@ async fn test_flavor(run: &RunDir, flavor: Flavor, partitions: bool) -> Result<(
     .await?;
     primary.launch(run)?;
     primary.wait_until_responding().await?;
-    ensure!(primary.is_read_only().await == Some(false), "the restarted primary should be writable");
+    ensure!(primary.is_read_only().await == Some(true), "the restarted primary should be read-only");
+    primary.make_writable().await?;
     let restarted = Instant::now();
     wait::until("writes after the restart", TIMEOUT, async || {
         client.acks().iter().any(|a| a.sent > restarted).then_some(())
     })
     .await?;
 
-    let acks = client.stop().await;
+    let (acks, transactions) = client.stop().await;
     topology.wait_equal(&primary, &topology.others(1), TIMEOUT).await?;
     for server in &topology.servers {
         let there: BTreeSet<String> =
             server.root(TIMEOUT).column("SELECT id FROM app.writes").await?.into_iter().collect();
         let lost = acks.iter().filter(|a| !there.contains(&a.id.to_string())).count();
         ensure!(lost == 0, "{server} lacks {lost} of {} acknowledged writes", acks.len());
+        let (counts, ddl) = (gather::row_counts(server).await?, gather::ddl_ids(server).await?);
+        for transaction in transactions.iter().filter(|transaction| transaction.ack.is_some()) {
+            let is_held =
+                ddl.contains(&transaction.id) || counts.get(&transaction.id) == Some(&transaction.rows);
+            ensure!(is_held, "{server} lacks {transaction:?}");
+        }
     }
     ensure!(acks.iter().all(|a| a.server == 1), "a server other than the primary acknowledged a write");
     let written: BTreeSet<i64> = gather::commits(&topology)?.iter().map(|commit| commit.id).collect();
     let unwritten = acks.iter().filter(|ack| !written.contains(&ack.id)).count();
     ensure!(unwritten == 0, "{unwritten} acknowledged writes were not found in the binlogs");
+    Ok(())
+}
+
+/// Checks a sample of the production guide's settings and of the vendor's defaults on a running server.
+async fn check_settings(server: &Server) -> Result<()> {
+    let own = match server.flavor() {
+        Flavor::Mysql => "@@super_read_only AND @@performance_schema",
+        Flavor::Mariadb => "@@gtid_strict_mode AND @@binlog_format='MIXED'",
+    };
+    let condition = format!("{own} AND @@sync_binlog=1 AND CONCAT(@@innodb_doublewrite) IN ('1', 'ON')");
+    let holds = server.root(TIMEOUT).value(&format!("SELECT {condition}")).await?;
+    ensure!(holds.as_deref() == Some("1"), "{server} does not run with {condition}");
     Ok(())
 }
 

@@ -9,6 +9,7 @@ use crate::{
     certificates,
     flavor::Flavor,
     install::Install,
+    my_cnf::{self, ExtraOption, because},
     net::NetHost,
     process::{Proc, ProcessSpec},
     run_dir::RunDir,
@@ -41,16 +42,13 @@ pub struct Server {
     socket: PathBuf,
     log: PathBuf,
     process: Mutex<Option<Arc<Proc>>>,
-    /// Options added since the first start.
-    added: Mutex<Vec<String>>,
+    /// Options beyond the production guide.
+    extra: Mutex<Vec<ExtraOption>>,
 }
 
 /// The variable that lowers the servers' CPU priority. On a saturated machine, their many threads otherwise
 /// keep a node's single worker waiting for so long that the node reports a pause and rolls its work back.
 const NICENESS_VARIABLE: &str = "QUORATE_SERVER_NICENESS";
-
-/// Options of a server that replaces another at the same address.
-const REPLACEMENT_OPTIONS: [&str; 2] = ["--server-id=199", "--read-only=ON"];
 
 impl Server {
     /// Starts a server on a copy of the template, without waiting for it to respond.
@@ -65,6 +63,7 @@ impl Server {
     ) -> Result<Server> {
         let socket = run.sockets().join(format!("{}-{port}.sock", host.ip));
         let log = data.with_extension("log");
+        let extra = Mutex::new(options::extra(install.release, &settings, number));
         let server = Server {
             number,
             host,
@@ -76,14 +75,20 @@ impl Server {
             socket,
             log,
             process: Mutex::new(None),
-            added: Mutex::default(),
+            extra,
         };
+        if server.host.namespace.is_some() {
+            server.add_options(
+                "no DNS server can be reached from a network namespace",
+                ["--skip-name-resolve"],
+            );
+        }
         if server.settings.tls != Tls::ServerDefault {
             let certificates::CertFiles { ca, cert, key } =
                 certificates::issue(run.path(), &server.data_name(), &[server.host.ip.to_string()])?;
             let options = [("ca", ca), ("cert", cert), ("key", key)];
             let options = options.map(|(name, path)| format!("--ssl-{name}={}", path.display()));
-            server.add_options(&options.each_ref().map(String::as_str));
+            server.add_options("the run verifies certificates against its own CA", options);
         }
         server.launch(run)?;
         Ok(server)
@@ -99,25 +104,33 @@ impl Server {
         self.data.file_name().unwrap_or_default().to_string_lossy().into_owned()
     }
 
-    /// Starts the process again on the same data, port and options, as an init system would.
-    pub fn launch(&self, run: &RunDir) -> Result<()> {
-        self.launch_with(run, &[])
+    /// Returns the server's settings as options, without its paths and identity.
+    pub fn settings_as_options(&self) -> Vec<String> {
+        // An upgrade leaves my.cnf as it is.
+        let mut options = my_cnf::guide_options(self.original.release);
+        options.extend(self.extra_options().iter().map(|option| option.argument(self.original.release)));
+        options
     }
 
-    /// Starts the process read-only, as a replica would be configured.
-    pub fn launch_read_only(&self, run: &RunDir) -> Result<()> {
-        self.launch_with(run, &["--read-only=ON"])
-    }
-
-    fn launch_with(&self, run: &RunDir, more: &[&str]) -> Result<()> {
-        let mut args: Vec<OsString> = options::program(self.install(), &self.data, &self.socket);
-        if self.settings.loads_persisted {
-            options::load_persisted(self.flavor(), &mut args);
+    /// Starts the process like [`Server::launch`], but from now on it starts as a primary whose operator has
+    /// ignored the production guide: writable, and with the topology's semi-sync setting.
+    pub fn launch_writable(&self, run: &RunDir, reason: &'static str) -> Result<()> {
+        self.add_options(reason, options::writable(self.flavor()));
+        if self.flavor() == Flavor::Mysql {
+            self.add_options(reason, ["--persisted-globals-load=OFF"]);
         }
-        args.extend(options::member(self.install(), &self.settings, self.number, self.host.ip, self.port));
-        let own = self.added().clone();
-        let added = own.iter().map(String::as_str).chain(more.iter().copied());
-        args.extend(added.map(|option| self.install().release.translate(option).into()));
+        if let Some(count) = self.settings.semi_sync {
+            self.add_options(reason, options::semi_sync_source(self.flavor(), count));
+        }
+        self.launch(run)
+    }
+
+    /// Starts the process again on the same data, port and options, as an init system would. With the production
+    /// guide's settings, it starts read-only.
+    pub fn launch(&self, run: &RunDir) -> Result<()> {
+        let mut args: Vec<OsString> = options::program(self.install(), &self.data, &self.socket);
+        let identity = my_cnf::identity_options(self.server_id(), &self.host.ip.to_string(), self.port);
+        args.extend(identity.into_iter().chain(self.settings_as_options()).map(OsString::from));
         let start = ProcessSpec {
             name: self.to_string(),
             program: self.install().program.clone(),
@@ -138,18 +151,19 @@ impl Server {
     pub async fn replace(&self, run: &RunDir) -> Result<()> {
         std::fs::remove_dir_all(&self.data)?;
         template::copy(&template::ensure(run, self.install()).await?, &self.data)?;
-        self.add_options(&REPLACEMENT_OPTIONS);
+        self.add_options("it is another server", ["--server-id=199"]);
         self.launch(run)?;
         self.wait_until_responding().await
     }
 
     /// Adds options that take effect at the next start.
-    pub fn add_options(&self, options: &[&str]) {
-        self.added().extend(options.iter().map(ToString::to_string));
+    pub fn add_options(&self, reason: &'static str, options: impl IntoIterator<Item = impl ToString>) {
+        self.extra_options().extend(because(reason, options));
     }
 
-    fn added(&self) -> std::sync::MutexGuard<'_, Vec<String>> {
-        self.added.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Returns the options beyond the production guide.
+    pub fn extra_options(&self) -> std::sync::MutexGuard<'_, Vec<ExtraOption>> {
+        self.extra.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn flavor(&self) -> Flavor {
@@ -212,6 +226,13 @@ impl Server {
         let mut files: Vec<PathBuf> = entries.map(|entry| entry.path()).filter(is_log).collect();
         files.sort();
         files
+    }
+
+    /// Returns the total size of the relay logs.
+    pub fn relay_log_bytes(&self) -> u64 {
+        let entries = std::fs::read_dir(&self.data).into_iter().flatten().flatten();
+        let logs = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with("relay."));
+        logs.filter_map(|entry| entry.metadata().ok()).map(|file| file.len()).sum()
     }
 
     /// Returns whether the general log is enabled.
@@ -278,6 +299,11 @@ impl Server {
     pub async fn channels(&self) -> Vec<ReplicaStatus> {
         let rows = self.root(Duration::from_secs(2)).named_rows(self.flavor().replica_status()).await;
         rows.unwrap_or_default().iter().map(ReplicaStatus::read).collect()
+    }
+
+    /// Makes a server that has just started writable, as the production guide tells operators to do.
+    pub async fn make_writable(&self) -> Result<()> {
+        self.admin(&["SET GLOBAL read_only=OFF"]).await
     }
 
     /// Runs statements as root.

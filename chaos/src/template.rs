@@ -22,7 +22,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 /// Version of the template's contents. Increase it when they change.
-const TEMPLATE_VERSION: u32 = 1;
+const TEMPLATE_VERSION: u32 = 2;
 /// The documented grants on MySQL 5.7.
 const GRANTS_5_7: &str = include_str!("../grants/mysql57.sql");
 
@@ -158,18 +158,15 @@ fn mariadb_system_tables(install: &Install) -> Result<Vec<Vec<u8>>> {
 
 fn statements(install: &Install) -> Vec<String> {
     let mut all: Vec<String> = Vec::new();
-    if install.flavor == Flavor::Mysql {
-        all.push("INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'".into());
-        all.push("INSTALL PLUGIN rpl_semi_sync_replica SONAME 'semisync_replica.so'".into());
-    }
     for account in [QUORATE, REPL, APP] {
         all.push(format!("CREATE USER '{}'@'%' IDENTIFIED BY '{}'", account.user, account.password));
     }
     all.extend(split_statements(grants_file(install)));
     all.push("GRANT REPLICATION SLAVE ON *.* TO 'repl'@'%'".into());
-    all.push("GRANT SELECT, INSERT, UPDATE, DELETE ON app.* TO 'app'@'%'".into());
+    all.push("GRANT SELECT, INSERT, UPDATE, DELETE, CREATE, ALTER ON app.* TO 'app'@'%'".into());
     all.push("CREATE DATABASE app".into());
     all.push("CREATE TABLE app.writes (id BIGINT PRIMARY KEY, at_ms BIGINT NOT NULL)".into());
+    all.push("CREATE TABLE app.parts (id BIGINT, part INT, payload LONGBLOB, PRIMARY KEY (id, part))".into());
     all.push(format!("CREATE USER 'root'@'%' IDENTIFIED BY '{}'", ROOT.password));
     all.push("GRANT ALL ON *.* TO 'root'@'%' WITH GRANT OPTION".into());
     all.push(format!("ALTER USER 'root'@'localhost' IDENTIFIED BY '{}'", ROOT.password));

@@ -1,6 +1,7 @@
 //! The test case that a run executes: a scenario, or a case of the kill matrix.
 
 use crate::{
+    client::Workload,
     flavor::Flavor,
     install::version::ServerVersion,
     kill_matrix::Case,
@@ -51,6 +52,14 @@ impl TestCase {
         match self {
             TestCase::Scenario(scenario) => scenario.guarantees,
             TestCase::Kill(_) => Guarantees::default(),
+        }
+    }
+
+    /// Returns what the clients send, and the reason if that is not the mixed workload.
+    pub fn workload(self) -> (Workload, Option<&'static str>) {
+        match self {
+            TestCase::Scenario(scenario) => scenario.workload(),
+            TestCase::Kill(_) => (Workload::Mixed, None),
         }
     }
 

@@ -3,18 +3,19 @@
 
 use crate::{
     check::evidence::{Event, Thawed},
-    client::Client,
+    client::{Client, Workload},
     evidence_level::EvidenceLevel,
     flavor::Flavor,
     gather::usage::Meter,
     group::{Group, Recovery},
     harness_error::HarnessError,
     install::Install,
+    my_cnf,
     net::Net,
     node::NodeSpec,
     record::{Outcome, Record},
     run_dir::RunDir,
-    server::{Server, options},
+    server::Server,
     test_case::TestCase,
     topology::{Topology, TopologySpec},
     wait, wall,
@@ -122,6 +123,9 @@ pub struct TestEnv<'a> {
 /// Timeout of a recovery. It is generous, because the tests assert results and not durations.
 pub const RECOVER_WITHIN: Duration = Duration::from_secs(60);
 
+/// The time within which the first large transaction begins. Most scenarios inject their fault in the same period.
+const FIRST_LARGE_WITHIN: Duration = Duration::from_secs(2);
+
 /// Interval at which the primary is polled for the ownership marker.
 const MARKER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -142,7 +146,6 @@ impl<'a> TestEnv<'a> {
             test_case,
         } = setup;
         let flavor: Flavor = install.flavor;
-        record.server_options = options::of_first_primary(flavor, &shape.settings);
         let further = (2..=shape.clusters).map(|number| format!("{name}-c{number}"));
         let names: Vec<String> = [name.clone()].into_iter().chain(further).collect();
         let mut topologies =
@@ -150,6 +153,9 @@ impl<'a> TestEnv<'a> {
                 .await
                 .context(HarnessError::Failed(format!("the {flavor} topology did not start")))?;
         let topology = topologies.remove(0);
+        record.server_options =
+            [my_cnf::shared_machine_options(install.release), topology.server(1).settings_as_options()]
+                .concat();
         let other_cluster = |topology| OtherCluster { topology, client: None, watch: None, primary: 1 };
         let group = Group::start(run_dir, net, node_spec, nodes, &name).await?;
         let meter = Meter::start(&group);
@@ -197,7 +203,7 @@ impl<'a> TestEnv<'a> {
             self.next_cluster();
         }
         for _ in 0..self.cluster_count() {
-            self.start_clients().await?;
+            self.start_clients(test_case).await?;
             self.next_cluster();
         }
         for _ in 0..self.cluster_count() {
@@ -212,7 +218,7 @@ impl<'a> TestEnv<'a> {
         Ok(())
     }
 
-    async fn start_clients(&mut self) -> Result<()> {
+    async fn start_clients(&mut self, test_case: Option<TestCase>) -> Result<()> {
         if self.semi_sync {
             // Until the group knows about semi-sync, a recovery would follow the rules for asynchronous
             // replication.
@@ -222,7 +228,22 @@ impl<'a> TestEnv<'a> {
         if self.evidence_level == EvidenceLevel::Light {
             self.wait_for_ownership_marker().await;
         }
-        self.client = Some(Client::start(&self.topology, self.evidence_level));
+        let mut client = Client::start(&self.topology, self.evidence_level);
+        if let Some(test_case) = test_case.filter(|_| self.evidence_level == EvidenceLevel::Full) {
+            let (workload, reason) = test_case.workload();
+            self.record
+                .notes
+                .extend(reason.map(|reason| format!("the workload is {workload:?}, because {reason}")));
+            let first_large = match workload {
+                Workload::Mixed => Some(self.rng.random_range(Duration::ZERO..FIRST_LARGE_WITHIN)),
+                Workload::LargeOnRequest => Some(Duration::MAX),
+                Workload::NothingLarge | Workload::SingleRows => None,
+            };
+            if workload != Workload::SingleRows {
+                client.add_mixed_sessions(&self.topology, first_large);
+            }
+        }
+        self.client = Some(client);
         self.watch = Some(Watch::start(&self.topology, self.evidence_level));
         Ok(())
     }

@@ -3,6 +3,7 @@
 use crate::{
     flavor::Flavor,
     install::Install,
+    my_cnf::because,
     net::Net,
     run_dir::RunDir,
     server::{Server, options::Settings},
@@ -49,8 +50,15 @@ impl TopologySpec {
     }
 
     /// Gives each server a further option, by its number from 1.
-    pub fn add_option_per_server(&mut self, option: impl Fn(usize) -> String) {
-        self.settings.per_server_options.extend((1..=self.count()).map(|number| (number, option(number))));
+    pub fn add_option_per_server(&mut self, reason: &'static str, option: impl Fn(usize) -> String) {
+        for number in 1..=self.count() {
+            self.add_option(number, reason, &option(number));
+        }
+    }
+
+    /// Gives the server with this number a further option.
+    pub fn add_option(&mut self, number: usize, reason: &'static str, option: &str) {
+        self.settings.per_server_options.extend(because(reason, [option]).into_iter().map(|it| (number, it)));
     }
 
     fn count(&self) -> usize {
@@ -68,6 +76,9 @@ pub struct Topology {
 
 /// Timeout for replication to start.
 const READY_WITHIN: Duration = Duration::from_secs(60);
+/// The number of servers that may use native asynchronous I/O. Linux's default limit suffices for about 28, and two
+/// runs share a machine.
+const NATIVE_AIO_SERVERS: usize = 10;
 
 impl Topology {
     /// Returns the settings with which the servers were started.
@@ -91,7 +102,11 @@ impl Topology {
         name: &str,
     ) -> Result<Topology> {
         let template = template::ensure(run, install).await?;
-        let count = shape.count();
+        let (count, mut shape) = (shape.count(), shape.clone());
+        if count * shape.clusters > NATIVE_AIO_SERVERS {
+            let reason = "so many servers would use up the machine's asynchronous I/O contexts";
+            shape.add_option_per_server(reason, |_| "--innodb-use-native-aio=OFF".into());
+        }
         let mut servers = Vec::new();
         for number in 1..=count {
             let host = net.allocate_host(run).await?;
@@ -117,10 +132,14 @@ impl Topology {
         for server in topology.servers.iter().skip(1).cloned() {
             let source = topology.initial_source(server.number);
             let (flavor, heartbeat, channel) = (topology.flavor, shape.heartbeat, shape.channel);
+            let acknowledges = shape.settings.semi_sync.is_some();
             tasks.spawn(async move {
+                if acknowledges {
+                    server.admin(&[flavor.enable_semi_sync_replica()]).await?;
+                }
                 let change =
                     flavor.change_source(&source.host.ip.to_string(), source.port, heartbeat, channel);
-                server.admin(&[&change, &flavor.start_replica(channel), flavor.set_read_only()]).await
+                server.admin(&[&change, &flavor.start_replica(channel)]).await
             });
         }
         while let Some(done) = tasks.join_next().await {
@@ -130,14 +149,21 @@ impl Topology {
             let source = topology.initial_source(server.number);
             topology.wait_follows(server, &source, READY_WITHIN).await?;
         }
-        if let Some(count) = shape.settings.semi_sync {
-            let primary = topology.server(1);
-            for statement in topology.flavor.enable_semi_sync_source(count) {
-                primary.admin(&[&statement]).await?;
-            }
-            topology.wait_semi_sync(&primary, shape.replicas).await?;
-        }
+        topology.configure_first_primary().await?;
         Ok(topology)
+    }
+
+    /// Enables semi-sync on the first primary if the topology has it, and makes that server writable. An operator
+    /// does this after each start until Quorate manages the cluster.
+    pub async fn configure_first_primary(&self) -> Result<()> {
+        let primary = self.server(1);
+        if let Some(count) = self.spec.settings.semi_sync {
+            for variable in self.flavor.semi_sync_source_variables(count) {
+                primary.admin(&[&format!("SET GLOBAL {variable}")]).await?;
+            }
+            self.wait_semi_sync(&primary, self.spec.replicas).await?;
+        }
+        primary.make_writable().await
     }
 
     /// Returns the server with this number, from 1.

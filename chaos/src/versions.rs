@@ -30,7 +30,7 @@ enum Test {
 
 /// The live targets here are those that test Quorate's SQL. `live_fleet` is left out because it compares the
 /// simulation with the default versions, and the others because they test the clients.
-const TESTS: [Test; 9] = [
+const TESTS: [Test; 10] = [
     Test::Live("live_probe"),
     Test::Live("live_executor"),
     Test::Scenario("kill-primary"),
@@ -39,6 +39,7 @@ const TESTS: [Test; 9] = [
     Test::Scenario("switchover"),
     Test::Scenario("old-primary-returns"),
     Test::Scenario("unapplied-relay-log"),
+    Test::Scenario("random-fault"),
     Test::Upgrade,
 ];
 

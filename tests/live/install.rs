@@ -8,7 +8,7 @@ use std::{
 
 use quorate::model::server::Flavor;
 
-use super::{release::Release, target_dir};
+use super::{my_cnf::NO_OPTION_FILES, release::Release, target_dir};
 
 /// A server program and its directories.
 #[derive(Debug, Clone)]
@@ -103,7 +103,7 @@ impl Install {
         let tmp = data.with_file_name("tmp");
         fs::create_dir_all(&tmp).unwrap();
         let mut args = vec![
-            "--no-defaults".to_owned(),
+            NO_OPTION_FILES.to_owned(),
             "--user=root".into(),
             format!("--basedir={}", self.usr.display()),
             format!("--plugin-dir={}", self.first_existing(&["lib/mysql/plugin", "lib/plugin"]).display()),

@@ -5,10 +5,14 @@
 #![allow(dead_code)]
 
 mod install;
+#[path = "../../chaos/src/my_cnf.rs"]
+pub mod my_cnf;
 pub mod ports;
 #[path = "../../chaos/src/release.rs"]
 mod release;
 pub mod rsa;
+#[path = "../../chaos/src/scratch.rs"]
+mod scratch;
 
 use std::{
     fs,
@@ -19,6 +23,7 @@ use std::{
 };
 
 pub use install::Install;
+use my_cnf::ExtraOption;
 use mysql_async::{Conn, OptsBuilder, Row, Value, prelude::Queryable};
 use ports::free_port;
 use quorate::{
@@ -66,7 +71,7 @@ pub struct Server {
     pub number: u32,
     pub port: u16,
     dir: PathBuf,
-    args: Vec<String>,
+    extra_options: Vec<ExtraOption>,
     child: Option<Child>,
 }
 
@@ -83,8 +88,7 @@ impl Drop for Server {
 fn run_dir() -> &'static Path {
     static DIR: OnceLock<PathBuf> = OnceLock::new();
     DIR.get_or_init(|| {
-        let scratch = std::env::var_os("QUORATE_SCRATCH").filter(|folder| !folder.is_empty());
-        let all = scratch.map_or_else(target_dir, PathBuf::from).join("live");
+        let all = scratch::directory(&target_dir()).join("live");
         let dir = all.join(std::process::id().to_string());
         fs::create_dir_all(&dir).unwrap();
         // Remove the directories of test processes that no longer exist.
@@ -103,8 +107,9 @@ fn socket(port: u16) -> String {
 }
 
 impl Server {
-    /// Starts a server on a copy of the template data directory, with additional options.
-    pub async fn start(install: &Install, number: u32, extra_options: &[&str]) -> Self {
+    /// Starts a server on a copy of the template data directory, and makes it writable. It has the production
+    /// guide's settings, and the options that the test adds with [`my_cnf::because`].
+    pub async fn start(install: &Install, number: u32, extra_options: &[ExtraOption]) -> Self {
         let template = template(install).await;
         let dir = run_dir().join(format!("{}-{number}-{}", install.flavor, free_port()));
         let copied = Command::new("cp").arg("-a").arg(&template).arg(&dir).status().unwrap();
@@ -114,21 +119,21 @@ impl Server {
             number,
             port: free_port(),
             dir,
-            args: extra_options.iter().map(ToString::to_string).collect(),
+            extra_options: extra_options.to_vec(),
             child: None,
         };
         server.boot().await;
+        server.sql("SET GLOBAL read_only=OFF").await;
         server
     }
 
-    /// Starts the server on its existing data directory and waits until it accepts logins.
+    /// Starts the server on its existing data directory and waits until it accepts logins. It is read-only.
     pub async fn boot(&mut self) {
         let mut args = self.install.base_args(&self.dir.join("data"));
-        args.extend(options(self.install.flavor, self.number, self.port));
+        args.extend(options(&self.install, self.number, self.port));
         args.push(format!("--socket={}", socket(self.port)));
         args.push(format!("--pid-file={}", self.dir.join("pid").display()));
-        args.extend(self.args.iter().cloned());
-        let args: Vec<String> = args.iter().map(|option| self.install.translate(option)).collect();
+        args.extend(self.extra_options.iter().map(|option| option.argument(self.install.release)));
         let log = fs::File::create(self.dir.join("log")).unwrap();
         let child = Command::new(&self.install.program)
             .args(&args)
@@ -337,36 +342,13 @@ fn text(value: Value) -> Option<String> {
     }
 }
 
-fn options(flavor: Flavor, number: u32, port: u16) -> Vec<String> {
-    let mut args: Vec<String> = [
-        "--bind-address=127.0.0.1",
-        "--skip-name-resolve",
-        "--log-bin=binlog",
-        "--relay-log=relay",
-        "--innodb-buffer-pool-size=32M",
-        "--innodb-flush-log-at-trx-commit=2",
-        "--sync-binlog=0",
-        "--innodb-use-native-aio=OFF",
-        "--max-connections=100",
-        "--report-host=127.0.0.1",
+fn options(install: &Install, number: u32, port: u16) -> Vec<String> {
+    [
+        my_cnf::shared_machine_options(install.release),
+        my_cnf::guide_options(install.release),
+        my_cnf::identity_options(number, "127.0.0.1", port),
     ]
-    .map(str::to_owned)
-    .into();
-    args.extend([format!("--port={port}"), format!("--report-port={port}"), format!("--server-id={number}")]);
-    let own: &[&str] = match flavor {
-        Flavor::MySql => &[
-            "--gtid-mode=ON",
-            "--log-replica-updates=ON",
-            "--enforce-gtid-consistency=ON",
-            "--mysqlx=OFF",
-            "--performance-schema=OFF",
-            "--innodb-redo-log-capacity=16M",
-            "--innodb-doublewrite=OFF",
-        ],
-        Flavor::MariaDb => &["--log-slave-updates", "--gtid-strict-mode=ON", "--innodb-log-file-size=16M"],
-    };
-    args.extend(own.iter().map(ToString::to_string));
-    args
+    .concat()
 }
 
 /// Returns the grants of Quorate's account, as listed in the README.
@@ -400,9 +382,8 @@ async fn template(install: &Install) -> PathBuf {
     initialise(install, &dir.join("data"));
     let socket = socket(0);
     let mut args = install.base_args(&dir.join("data"));
-    args.extend(options(install.flavor, 1, free_port()));
+    args.extend(options(install, 1, free_port()));
     args.push(format!("--socket={socket}"));
-    let args: Vec<String> = args.iter().map(|option| install.translate(option)).collect();
     let log = fs::File::create(dir.join("log")).unwrap();
     let mut child =
         Command::new(&install.program).args(&args).stdout(Stdio::null()).stderr(log).spawn().unwrap();
@@ -433,11 +414,7 @@ async fn template(install: &Install) -> PathBuf {
 }
 
 fn accounts(flavor: Flavor) -> Vec<String> {
-    let mut all = Vec::new();
-    if flavor == Flavor::MySql {
-        all.push("INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'".to_owned());
-        all.push("INSTALL PLUGIN rpl_semi_sync_replica SONAME 'semisync_replica.so'".to_owned());
-    }
+    let mut all = vec!["SET GLOBAL read_only=OFF".to_owned()];
     for (user, password) in [(USER, PASSWORD), ("repl", REPL_PASSWORD), ("app", "app"), ("admin", "admin")] {
         all.push(format!("CREATE USER '{user}'@'%' IDENTIFIED BY '{password}'"));
     }

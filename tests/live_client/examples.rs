@@ -117,7 +117,7 @@ fn settle(env: &TestEnv, watches: &mut [Watch]) -> String {
 pub async fn watch_switch_over_and_acknowledge(flavor: Flavor) {
     let _guard = one_at_a_time().await;
     let examples = examples();
-    let Some(env) = TestEnv::start(flavor, &[]).await else { return };
+    let Some(env) = TestEnv::start(flavor).await else { return };
     env.group.json(2, &["discover", &env.address(1), "--alias", "orders"]);
     settle(&env, &mut []);
     let mut watches: Vec<Watch> = examples.iter().map(|example| Watch::start(example, &env)).collect();

@@ -7,6 +7,7 @@ use quorate::{
 };
 
 use super::*;
+use crate::live::my_cnf::because;
 
 on_both! {
     a_fence_disables_events_and_unfencing_enables_them,
@@ -26,7 +27,8 @@ const EVENT_RUN_COUNT: &str = "SELECT COUNT(*) FROM app.t WHERE v=@@server_id";
 const STATUS: &str = "SELECT STATUS FROM information_schema.EVENTS WHERE EVENT_NAME='tick'";
 
 async fn with_scheduler(install: &Install, number: u32) -> Server {
-    Server::start(install, number, &["--event-scheduler=ON"]).await
+    Server::start(install, number, &because("MariaDB runs no events by default", ["--event-scheduler=ON"]))
+        .await
 }
 
 async fn grant(server: &Server, flavor: Flavor) {

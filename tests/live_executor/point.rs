@@ -2,6 +2,7 @@
 //! account.
 
 use super::*;
+use crate::live::my_cnf::because;
 use quorate::{
     model::gtid::GtidSet,
     session::{Account, Secret},
@@ -17,7 +18,10 @@ on_both! {
 async fn a_named_channel_is_used_under_its_name(install: Install) {
     let source = Server::start(&install, 1, &[]).await;
     // MySQL 5.7 has named channels only with these options.
-    let in_tables = ["--master-info-repository=TABLE", "--relay-log-info-repository=TABLE"];
+    let in_tables = because(
+        "MySQL 5.7 needs this for named channels",
+        ["--master-info-repository=TABLE", "--relay-log-info-repository=TABLE"],
+    );
     let replica = Server::start(&install, 2, if install.is_mysql_5_7() { &in_tables } else { &[] }).await;
     let executor = executor(1);
     let target = replica.target().await;

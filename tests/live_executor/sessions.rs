@@ -4,6 +4,7 @@ use mysql_async::prelude::Queryable;
 use quorate::core::step::{Blocker, PREPARED_XA};
 
 use super::*;
+use crate::live::my_cnf::because;
 
 on_both! {
     executor_sessions_of_other_nodes_are_killed,
@@ -26,7 +27,12 @@ async fn a_full_server_is_entered_by_its_administrative_port() {
         }
         let port = format!("--admin-port={}", live::ports::free_port());
         let more = ["--admin-address=127.0.0.1", &port, "--max-connections=12"];
-        let server = Server::start(&install, 1, &more).await;
+        let server = Server::start(
+            &install,
+            1,
+            &because("the test fills a server that has an administrative port", more),
+        )
+        .await;
         let user = account().user;
         server.sql(&format!("GRANT SERVICE_CONNECTION_ADMIN ON *.* TO '{user}'@'%'")).await;
         let target = server.target().await;
@@ -176,8 +182,8 @@ async fn a_permit_does_not_cover_a_session_that_took_its_lock_later(install: Ins
 }
 
 async fn blockers_are_listed_and_writers_killed(install: Install) {
-    let mut options = vec!["--performance-schema=ON"];
-    options.extend(
+    let options = because(
+        "MySQL 5.7 does not show metadata locks by default",
         install.is_mysql_5_7().then_some("--performance-schema-instrument=wait/lock/metadata/sql/mdl=ON"),
     );
     let server = Server::start(&install, 1, &options).await;
@@ -227,7 +233,9 @@ async fn blockers_are_listed_and_writers_killed(install: Install) {
 
 /// An event's worker thread has no client connection, but it writes like a client.
 async fn a_running_scheduled_event_is_listed_as_a_blocker(install: Install) {
-    let server = Server::start(&install, 1, &["--event-scheduler=ON"]).await;
+    let server =
+        Server::start(&install, 1, &because("MariaDB runs no events by default", ["--event-scheduler=ON"]))
+            .await;
     let (executor, target) = (executor(1), server.target().await);
     let body = "BEGIN START TRANSACTION; INSERT INTO app.t (v) VALUES (7); DO SLEEP(30); COMMIT; END";
     server.sql(&format!("CREATE EVENT app.nightly ON SCHEDULE AT CURRENT_TIMESTAMP DO {body}")).await;

@@ -10,6 +10,7 @@ use super::{
     certificates::{authority, leaf},
     *,
 };
+use crate::live::my_cnf::because;
 
 on_both! {
     a_new_channel_is_encrypted_where_the_source_offers_it,
@@ -42,13 +43,15 @@ impl ServerCertificates {
     async fn start(&self, install: &Install, number: u32) -> Server {
         let options = [("ca", "ca.pem"), ("cert", "server.pem"), ("key", "server.key")]
             .map(|(option, file)| format!("--ssl-{option}={}", self.path(file)));
-        Server::start(install, number, &options.each_ref().map(String::as_str)).await
+        Server::start(install, number, &because("the test verifies certificates against its own CA", options))
+            .await
     }
 }
 
 /// Starts a server that offers no TLS.
 async fn start_without_tls(install: &Install, number: u32) -> Server {
-    Server::start(install, number, &[install.without_tls()]).await
+    Server::start(install, number, &because("the test needs a server without TLS", [install.without_tls()]))
+        .await
 }
 
 fn pointed_at(source: &Server) -> Action {

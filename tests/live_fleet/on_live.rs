@@ -21,6 +21,7 @@ use quorate::{
 };
 use tokio::{task::JoinHandle, time::Instant};
 
+use crate::live::my_cnf::because;
 use crate::{
     fleet::{Account, Statement},
     line::{Condition, Fault, Line, Script, ScriptAction},
@@ -66,15 +67,16 @@ struct ScriptRun<'a> {
 impl LiveServers {
     /// Starts three servers.
     pub async fn start(install: &Install) -> Self {
-        let more: &[&str] = match install.flavor {
-            Flavor::MySql => &["--replica-net-timeout=2", "--skip-replica-start=OFF"],
-            Flavor::MariaDb => &["--slave-net-timeout=2"],
+        let net_timeout = match install.flavor {
+            Flavor::MySql => "--replica-net-timeout=2",
+            Flavor::MariaDb => "--slave-net-timeout=2",
         };
+        let more = because("the scripts wait until a replica gives up on a silent source", [net_timeout]);
         let mut servers = Vec::new();
         let mut identities = Vec::new();
         let mut names = ServerNumbers::default();
         for number in 1..=3 {
-            let server = Server::start(install, number, more).await;
+            let server = Server::start(install, number, &more).await;
             let identity = server.facts().await.identity;
             names.uuids.extend(identity.server_uuid.clone().map(|uuid| (uuid, number as usize)));
             names.addresses.push((server.address(), number as usize));

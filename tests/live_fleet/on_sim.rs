@@ -51,12 +51,7 @@ pub struct SimRun {
 /// Runs a script on simulated servers and returns its observations.
 pub fn run(script: &Script, flavor: Flavor) -> Vec<String> {
     let specs: Vec<ServerSpec> = (1..=script.servers as u32)
-        .map(|number| ServerSpec {
-            net_timeout_ms: 2_000,
-            performance_schema: false,
-            config: Default::default(),
-            ..ServerSpec::ordinary(flavor, number)
-        })
+        .map(|number| ServerSpec { net_timeout_ms: 2_000, ..ServerSpec::ordinary(flavor, number) })
         .collect();
     let names = ServerNumbers {
         uuids: specs.iter().enumerate().filter_map(|(at, spec)| Some((spec.uuid.clone()?, at + 1))).collect(),
@@ -72,6 +67,12 @@ pub fn run(script: &Script, flavor: Flavor) -> Vec<String> {
         names,
         observations: Vec::new(),
     };
+    // Like the real servers, they were made writable after their first start, and restart read-only.
+    for server in 1..=script.servers {
+        run.fleet.edit_config_file(server_no(server), |config| {
+            (config.read_only, config.super_read_only) = (true, flavor == Flavor::MySql);
+        });
+    }
     for line in (script.lines)(flavor) {
         run.run_line(&line);
         run.settle();

@@ -7,6 +7,7 @@ use quorate::{
 };
 
 use super::*;
+use crate::live::my_cnf::because;
 
 on_both! {
     a_wrong_password_is_access_denied,
@@ -81,7 +82,8 @@ async fn a_server_without_the_semi_sync_plugins_is_read(install: Install) {
 }
 
 async fn names_and_ipv6_addresses_are_dialled(install: Install) {
-    let server = Server::start(&install, 1, &["--bind-address=*"]).await;
+    let server =
+        Server::start(&install, 1, &because("the test also connects over IPv6", ["--bind-address=*"])).await;
     let mut hosts = vec!["localhost"];
     match std::net::TcpListener::bind("[::1]:0") {
         Ok(_) => hosts.push("::1"),
@@ -97,7 +99,9 @@ async fn names_and_ipv6_addresses_are_dialled(install: Install) {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unsupported_version_is_named() {
     scenario(Flavor::MariaDb, async |install| {
-        let server = Server::start(&install, 1, &["--version=5.6.51"]).await;
+        let server =
+            Server::start(&install, 1, &because("the server poses as an old version", ["--version=5.6.51"]))
+                .await;
         let error = read(&server.address(), &account()).await.expect_err("an old version");
         assert!(error.to_string().starts_with("MySQL 5.6.51 is not a supported version"), "{error}");
     })

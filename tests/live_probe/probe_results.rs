@@ -4,6 +4,7 @@ use mysql_async::prelude::Queryable;
 use quorate::model::facts::Receiver;
 
 use super::*;
+use crate::live::my_cnf::because;
 
 on_both! {
     facts_of_a_pair_are_read,
@@ -112,7 +113,9 @@ async fn a_suspected_server_is_reached_soon_after_it_thaws(install: Install) {
 }
 
 async fn a_server_without_free_connections_counts_as_alive(install: Install) {
-    let server = Server::start(&install, 1, &["--max-connections=10"]).await;
+    let server =
+        Server::start(&install, 1, &because("the test uses up all connections", ["--max-connections=10"]))
+            .await;
     let mut held = Vec::new();
     while let Ok(conn) = mysql_async::Conn::new(server.app_opts()).await {
         held.push(conn);

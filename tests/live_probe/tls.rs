@@ -11,6 +11,7 @@ use rcgen::{
 };
 
 use super::*;
+use crate::live::my_cnf::because;
 
 on_both! {
     certificates_are_verified_and_each_failure_is_named,
@@ -101,8 +102,7 @@ async fn the_certificate_a_mysql_makes_for_itself_is_checked_against_its_authori
 }
 
 async fn start(install: &Install, options: &[String]) -> Server {
-    let options: Vec<&str> = options.iter().map(String::as_str).collect();
-    Server::start(install, 1, &options).await
+    Server::start(install, 1, &because("the test is about these TLS settings", options)).await
 }
 
 /// Checks the errors for a server without TLS 1.2, when the node requires TLS and when the server does.

@@ -18,6 +18,17 @@ pub struct Write {
     pub at_ms: f64,
 }
 
+/// A transaction of several statements, or a DDL statement, that the mixed workload began.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Transaction {
+    /// The id of its rows, or of the column that the DDL statement creates.
+    pub id: i64,
+    /// Number of rows that it inserts.
+    pub rows: usize,
+    /// Its commit, if that was acknowledged.
+    pub ack: Option<Write>,
+}
+
 /// A client's transaction in the binlog of the server that first ran it.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Commit {
@@ -110,9 +121,13 @@ pub struct Evidence {
     pub may_overlap: bool,
     /// Servers that were partitioned together with the old primary, so that no node could query them.
     pub cut_off: Vec<usize>,
-    /// The writes that were acknowledged to clients.
+    /// The single rows that were acknowledged to clients.
     pub acks: Vec<Write>,
-    /// Row ids on each server that could be queried at the end.
+    /// The other transactions of the mixed workload.
+    pub transactions: Vec<Transaction>,
+    /// For each server that could be queried at the end, the number of rows with each id.
+    pub row_counts_by_server: BTreeMap<usize, BTreeMap<i64, usize>>,
+    /// The ids of rows and of DDL statements on each server that could be queried at the end.
     pub rows_by_server: BTreeMap<usize, BTreeSet<i64>>,
     /// Servers that run, but whose rows could not be read.
     pub unreadable: Vec<usize>,
@@ -139,6 +154,11 @@ pub struct Evidence {
 }
 
 impl Evidence {
+    /// Returns the acknowledgements of single rows, transactions and DDL statements.
+    pub fn all_acks(&self) -> impl Iterator<Item = &Write> {
+        self.acks.iter().chain(self.transactions.iter().filter_map(|transaction| transaction.ack.as_ref()))
+    }
+
     /// Returns the number of the server at `address`.
     pub fn number(&self, address: &str) -> Option<usize> {
         self.servers.iter().position(|a| a == address).map(|index| index + 1)
@@ -184,6 +204,8 @@ pub mod samples {
                 may_overlap: false,
                 cut_off: Vec::new(),
                 acks: Vec::new(),
+                transactions: Vec::new(),
+                row_counts_by_server: BTreeMap::new(),
                 rows_by_server: BTreeMap::from([(1, BTreeSet::new())]),
                 unreadable: Vec::new(),
                 commits: Vec::new(),

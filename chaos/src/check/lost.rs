@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 /// Returns the acknowledged writes that the final primary lacks; empty if it could not be queried.
 pub fn lost(evidence: &Evidence) -> Vec<&Write> {
     match evidence.rows_by_server.get(&evidence.primary) {
-        Some(held) => evidence.acks.iter().filter(|ack| !held.contains(&ack.id)).collect(),
+        Some(held) => evidence.all_acks().filter(|ack| !held.contains(&ack.id)).collect(),
         None => Vec::new(),
     }
 }
@@ -21,7 +21,7 @@ pub fn lost(evidence: &Evidence) -> Vec<&Write> {
 /// Counts the lost writes that another server acknowledged after the final primary had acknowledged its
 /// first.
 pub fn count_stray_writes(evidence: &Evidence) -> usize {
-    let of_primary = evidence.acks.iter().filter(|ack| ack.server == evidence.primary);
+    let of_primary = evidence.all_acks().filter(|ack| ack.server == evidence.primary);
     let taken_over = of_primary.map(|ack| ack.at_ms).min_by(f64::total_cmp);
     let is_stray = |ack: &&Write| {
         ack.server != evidence.primary && taken_over.is_some_and(|taken_over| ack.at_ms > taken_over)
@@ -79,7 +79,7 @@ pub fn check(evidence: &Evidence) -> Verdict {
 fn holes<'a>(evidence: &'a Evidence, lost: &[&'a Write]) -> Vec<&'a Write> {
     let missing: BTreeSet<i64> = lost.iter().map(|ack| ack.id).collect();
     let last_sent = |server: usize| {
-        let held = evidence.acks.iter().filter(|ack| ack.server == server && !missing.contains(&ack.id));
+        let held = evidence.all_acks().filter(|ack| ack.server == server && !missing.contains(&ack.id));
         held.map(|ack| ack.sent_ms).max_by(f64::total_cmp)
     };
     let last: Vec<Option<f64>> = (0..=evidence.servers.len()).map(last_sent).collect();
@@ -98,7 +98,7 @@ fn format_ids(writes: &[&Write]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::evidence::samples::write;
+    use crate::check::evidence::{Transaction, samples::write};
     use std::collections::BTreeMap;
 
     /// Returns a run in which server 1 acknowledged ids 1 to 4 and died, and server 2 took over with ids 1 to
@@ -117,6 +117,15 @@ mod tests {
             assert_eq!(check(&strict).violations.len(), 1);
         }
         assert_eq!(check(&Evidence { semi_sync: true, ..failover_with(4) }), Verdict::default());
+    }
+
+    #[test]
+    fn an_acknowledged_transaction_counts_like_a_single_row() {
+        let with = |ack| {
+            let transactions = vec![Transaction { id: 9, rows: 4, ack }];
+            check(&Evidence { semi_sync: true, transactions, ..failover_with(4) }).violations.len()
+        };
+        assert_eq!((with(Some(write(9, 1, 50.0))), with(None)), (1, 0));
     }
 
     #[test]

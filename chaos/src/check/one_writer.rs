@@ -44,7 +44,8 @@ fn bursts_of(moments: &[(usize, f64)], server: usize) -> Vec<(usize, f64, f64)> 
     bursts
 }
 
-/// Returns the overlap according to the acknowledgements that clients received.
+/// Returns the overlap according to the acknowledgements of single rows. The sessions of the mixed workload wait
+/// for seconds, so a thawed server may acknowledge a commit that it made long before.
 pub fn overlap_by_acks(evidence: &Evidence) -> f64 {
     overlap_ms(evidence.acks.iter().map(|ack| (ack.server, ack.at_ms)))
 }

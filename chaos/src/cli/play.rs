@@ -28,7 +28,7 @@ pub struct CommonRunArgs {
     /// Write the records to this file (`-` for standard output), and logs and traces to FILE.d
     #[arg(long)]
     pub json: Option<PathBuf>,
-    /// Keep data directories and logs under target/chaos/
+    /// Keep data directories and logs, and print where they are
     #[arg(long)]
     pub keep: bool,
     /// How much evidence to collect [default: full; light with --release or --perf]

@@ -35,7 +35,7 @@ async fn compare_with_sql(env: &mut TestEnv<'_>) -> Result<()> {
     wait_operations_supported(env).await?;
     // Stop the writes: bare SQL does not wait for catch-up, and MariaDB refuses a replica that is ahead of
     // its new source.
-    env.client().pause_writes(true);
+    env.client().pause_writes(true).await;
     env.mark_fault();
     env.confirm_fault();
     let numbers = env.topology.others(env.primary).into_iter().map(|server| server.number);

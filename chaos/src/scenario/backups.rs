@@ -51,13 +51,13 @@ pub async fn on_candidate(env: &mut TestEnv<'_>) -> Result<()> {
     env.group.json(&["promotion-rule", &locked.address(), "prefer"]).await?;
     // Stop the writes first: if only the locked replica had received the last ones, the failover would wait
     // for it.
-    env.client().pause_writes(true);
+    env.client().pause_writes(true).await;
     let (primary, replicas) = (env.primary(), env.topology.others(env.primary));
     env.topology.wait_equal(&primary, &replicas, TIMEOUT).await?;
     let mut backup = lock(env, &locked).await?;
     let since = env.mark_fault();
     primary.kill().await?;
-    env.client().pause_writes(false);
+    env.client().pause_writes(false).await;
     env.confirm_fault();
     env.await_recovery(&[1, 2], since).await?;
     if env.record.outcome != Outcome::Recovered {

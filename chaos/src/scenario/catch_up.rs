@@ -92,13 +92,13 @@ async fn catch_up(env: &mut TestEnv<'_>) -> Result<()> {
         (env.client().count() > acks_before + 20).then_some(())
     })
     .await?;
-    env.client().pause_writes(true);
+    env.client().pause_writes(true).await;
     // Without semi-sync, the last writes are still on their way to the donor.
     tokio::time::sleep(Duration::from_millis(500)).await;
     let since = env.mark_fault();
     env.primary().kill().await?;
     env.confirm_fault();
-    env.client().pause_writes(false);
+    env.client().pause_writes(false).await;
     if leader_dies {
         pause::wait_for_pause(env, &variant).await?.kill().await?;
         pause::release_pause(env)?;
@@ -146,12 +146,12 @@ async fn delayed_replica(env: &mut TestEnv<'_>) -> Result<()> {
     }
     // If only the delayed replica had received the last write, the failover would rightly make it apply its
     // relay log. The scenario `catch-up` tests that case.
-    env.client().pause_writes(true);
+    env.client().pause_writes(true).await;
     env.topology.wait_equal(&env.primary(), &[env.topology.server(2)], TIMEOUT).await?;
     let since = env.mark_fault();
     env.primary().kill().await?;
     env.confirm_fault();
-    env.client().pause_writes(false);
+    env.client().pause_writes(false).await;
     env.await_recovery(&[1], since).await?;
     if env.record.outcome != Outcome::Recovered {
         return Ok(());

@@ -45,11 +45,11 @@ async fn side_by_side(env: &mut TestEnv<'_>) -> Result<()> {
 
     // Stop the writes: if the locked replica had received more than the others, the failover would rightly
     // wait for it.
-    env.client().pause_writes(true);
+    env.client().pause_writes(true).await;
     env.topology.wait_equal(&env.primary(), std::slice::from_ref(&other_source), TIMEOUT).await?;
     let since = env.mark_fault();
     env.primary().kill().await?;
-    env.client().pause_writes(false);
+    env.client().pause_writes(false).await;
     env.confirm_fault();
     env.await_recovery(&[1, 2, 3, 4], since).await?;
     if env.record.outcome != Outcome::Recovered {

@@ -7,6 +7,7 @@
 
 use super::Scenario;
 use crate::{
+    client::Workload,
     gather,
     harness_error::HarnessError,
     net::firewall::Cut,
@@ -49,7 +50,11 @@ const LOST: usize = 1;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 const fn in_three_datacenters(scenario: Scenario) -> Scenario {
-    scenario.across_datacenters().with_topology(one_server_each).before_discovery(|env| Box::pin(place(env)))
+    scenario
+        .across_datacenters()
+        .with_workload(Workload::NothingLarge, "the harness itself forwards every packet between datacenters")
+        .with_topology(one_server_each)
+        .before_discovery(|env| Box::pin(place(env)))
 }
 
 fn one_server_each(shape: &mut TopologySpec) {
@@ -126,7 +131,7 @@ async fn killed(env: &mut TestEnv<'_>) -> Result<()> {
     }
     env.log_action("the datacenter returns");
     nodes.iter().try_for_each(|node| node.launch(env.run_dir))?;
-    servers.iter().try_for_each(|server| server.launch_read_only(env.run_dir))?;
+    servers.iter().try_for_each(|server| server.launch(env.run_dir))?;
     await_return(env).await
 }
 
@@ -230,6 +235,8 @@ async fn await_members(env: &TestEnv<'_>) -> Result<bool> {
         let (commits, rows) = (gather::commits(&env.topology)?, gather::ids(&primary).await?);
         let has_diverged =
             commits.iter().any(|commit| commit.server == old.number && !rows.contains(&commit.id));
+        let has_diverged =
+            has_diverged || !gather::ddl_ids(&old).await?.is_subset(&gather::ddl_ids(&primary).await?);
         ensure!(has_diverged, "{old} was quarantined, although {primary} has all its writes");
         replicas.retain(|replica| replica.number != old.number);
     }

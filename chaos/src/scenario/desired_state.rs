@@ -8,7 +8,11 @@ use super::{
     settle::wait_until_settled,
 };
 use crate::{
-    flavor::Flavor, record::Outcome, server::Server, test_env::TestEnv, topology::TopologySpec, wait,
+    flavor::Flavor,
+    record::Outcome,
+    server::{Server, options},
+    test_env::TestEnv,
+    wait,
 };
 use anyhow::{Context, Result};
 use rustix::process::Signal;
@@ -24,22 +28,14 @@ pub const ALL: &[Scenario] = &[
     )
     .with_outcomes(&[Outcome::Nothing])
     .losing_nothing()
-    .with_topology(|shape| {
-        configure_as_recommended(shape);
-        shape.replicas = 2;
-    })
-    .before_discovery(|env| Box::pin(make_primary_writable(env))),
+    .with_topology(|shape| shape.replicas = 2),
     Scenario::new(
         "rolling-upgrade",
         "The manual's rolling upgrade on a semi-sync cluster under load; then a drain that would leave too few ackers is refused",
         |env| Box::pin(rolling_upgrade(env)),
     )
     .losing_nothing()
-    .with_topology(|shape| {
-        configure_as_recommended(shape);
-        shape.replicas = 2;
-    })
-    .before_discovery(|env| Box::pin(make_primary_writable(env))),
+    .with_topology(|shape| shape.replicas = 2),
     Scenario::new(
         "rack-power",
         "The semi-sync primary and a replica are killed together and restart at once, while a client keeps trying the old primary",
@@ -47,10 +43,7 @@ pub const ALL: &[Scenario] = &[
     )
     .with_outcomes(&[Outcome::Recovered, Outcome::Cancelled, Outcome::Nothing])
     .losing_nothing()
-    .with_topology(|shape| {
-        flush_each_commit(shape);
-        (shape.replicas, shape.settings.loads_persisted) = (2, true);
-    }),
+    .with_topology(|shape| shape.replicas = 2),
     Scenario::new(
         "unrecorded-acker",
         "While a replica is down a new semi-sync replica is attached by hand, acknowledges alone, and dies with the primary: \
@@ -81,23 +74,6 @@ pub const ALL: &[Scenario] = &[
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Configures the servers as the manual recommends: read-only at boot, and durable commits.
-pub fn configure_as_recommended(shape: &mut TopologySpec) {
-    flush_each_commit(shape);
-    (shape.settings.restart_read_only, shape.settings.loads_persisted) = (true, true);
-}
-
-fn flush_each_commit(shape: &mut TopologySpec) {
-    for option in ["--sync-binlog=1", "--innodb-flush-log-at-trx-commit=1"] {
-        shape.add_option_per_server(|_| option.to_owned());
-    }
-}
-
-/// Makes the first primary writable, for servers that boot read-only.
-pub async fn make_primary_writable(env: &mut TestEnv<'_>) -> Result<()> {
-    env.primary().admin(&["SET GLOBAL read_only=OFF"]).await
-}
 
 /// Runs `quorate semi-sync on` and waits until a failover can rely on it. From then on no acknowledged write
 /// may be lost.
@@ -210,15 +186,13 @@ async fn rack_power(env: &mut TestEnv<'_>) -> Result<()> {
     })
     .await?;
     env.group.wait_ackers_known(&primary.address()).await?;
-    match primary.flavor() {
-        // MariaDB cannot persist settings, so the guarantee requires this line in its configuration.
-        Flavor::Mariadb => env.topology.servers.iter().for_each(|s| s.add_options(&["--read-only=ON"])),
-        Flavor::Mysql => {
-            wait::every(POLL_INTERVAL, "read_only to be persisted on the primary", TIMEOUT, async || {
-                primary.persisted_settings().contains("read_only").then_some(())
-            })
-            .await?;
-        }
+    if primary.flavor() == Flavor::Mysql {
+        let reason = "the settings that Quorate has persisted must keep the server read-only";
+        primary.add_options(reason, options::writable(Flavor::Mysql));
+        wait::every(POLL_INTERVAL, "read_only to be persisted on the primary", TIMEOUT, async || {
+            primary.persisted_settings().contains("read_only").then_some(())
+        })
+        .await?;
     }
     env.client().pin(primary.number);
     env.mark_fault();
@@ -237,7 +211,8 @@ async fn third_server_does_not_acknowledge(env: &mut TestEnv<'_>) -> Result<()> 
 async fn unrecorded_acker(env: &mut TestEnv<'_>) -> Result<()> {
     let (primary, survivor) = (env.primary(), env.topology.server(2));
     env.topology.server(3).kill().await?;
-    let newcomer = primary.start_standalone(env.run_dir, env.net, 4, &[]).await?;
+    let newcomer = primary.start_standalone(env.run_dir, env.net, 4, Vec::new()).await?;
+    newcomer.admin(&[env.topology.flavor.enable_semi_sync_replica()]).await?;
     newcomer.follow(&primary, "").await?;
     env.group.json_with_retry(&["discover", &newcomer.address()]).await?;
     let (cluster, address) = (primary.address(), Value::from(newcomer.address()));
@@ -269,7 +244,7 @@ async fn unrecorded_acker(env: &mut TestEnv<'_>) -> Result<()> {
     // The rollback waits for the dead replicas, and the next attempt would follow it.
     env.group.json_with_retry(&["recoveries-enabled", "off", "--why", "the scenario is over"]).await?;
     for server in [&newcomer, &env.topology.server(3)] {
-        server.launch_read_only(env.run_dir)?;
+        server.launch(env.run_dir)?;
     }
     wait::every(POLL_INTERVAL, "the failover to be rolled back", TIMEOUT, async || {
         env.group.recoveries().await.ok()?.iter().all(|recovery| recovery.state != "running").then_some(())

@@ -1,10 +1,6 @@
 //! Drills under load, on a semi-sync cluster whose temporary primary is an intermediate source.
 
-use super::{
-    Scenario,
-    desired_state::{configure_as_recommended, make_primary_writable, turn_semi_sync_on},
-    settle::wait_until_settled,
-};
+use super::{Scenario, desired_state::turn_semi_sync_on, settle::wait_until_settled};
 use crate::{
     group::Group,
     pause,
@@ -26,8 +22,7 @@ pub const ALL: &[Scenario] = &[
         |env| Box::pin(drill(env)),
     )
     .losing_nothing()
-    .with_topology(shape)
-    .before_discovery(|env| Box::pin(make_primary_writable(env))),
+    .with_topology(shape),
     Scenario::new(
         "drill-interrupted",
         "Between the two switchovers of a drill the leader dies, the temporary primary dies, or the switch back \
@@ -37,8 +32,7 @@ pub const ALL: &[Scenario] = &[
     .with_variants(&["publish:after leader-dies", "publish:after primary-dies", "publish:after refused"])
     .with_pause_points()
     .losing_nothing()
-    .with_topology(shape)
-    .before_discovery(|env| Box::pin(make_primary_writable(env))),
+    .with_topology(shape),
 ];
 
 /// The temporary primary, its own replica, and the other replica of the primary.
@@ -49,7 +43,6 @@ const EXIT_NOT_READY: i32 = 5;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 fn shape(shape: &mut TopologySpec) {
-    configure_as_recommended(shape);
     (shape.replicas, shape.second_tier_replicas) = (2, 1);
 }
 

@@ -2,7 +2,7 @@
 //! servers of another group.
 
 use super::Scenario;
-use crate::{record::Outcome, test_env::TestEnv, wait};
+use crate::{my_cnf::because, record::Outcome, test_env::TestEnv, wait};
 use anyhow::{Context, Result};
 use std::time::Duration;
 
@@ -19,7 +19,8 @@ pub const ALL: &[Scenario] = &[
         "A replica has a second source outside the cluster: only the cluster's channel is repointed \
          to the new primary",
         |env| Box::pin(two_sources(env)),
-    ),
+    )
+    .with_topology(|shape| shape.settings.named_channels = true),
     Scenario::new(
         "another-groups-servers",
         "A second group with the same name discovers the first group's servers: it adopts none, and \
@@ -45,7 +46,7 @@ async fn another_card(env: &mut TestEnv<'_>) -> Result<()> {
     env.old_primary_returns(1, async |env| {
         let old = env.topology.server(1);
         old.host.change_mac_address()?;
-        old.launch(env.run_dir)?;
+        old.launch_writable(env.run_dir, "the server must be fenced while clients write to it")?;
         old.wait_until_responding().await.map(|()| None)
     })
     .await
@@ -53,12 +54,14 @@ async fn another_card(env: &mut TestEnv<'_>) -> Result<()> {
 
 async fn two_sources(env: &mut TestEnv<'_>) -> Result<()> {
     let replica = env.topology.server(3);
-    // MariaDB needs a separate GTID domain for each source. MySQL distinguishes sources by UUID.
-    let domain: &[&str] = match env.topology.flavor {
-        crate::flavor::Flavor::Mariadb => &["--gtid-domain-id=7"],
-        crate::flavor::Flavor::Mysql => &[],
+    let domain = match env.topology.flavor {
+        crate::flavor::Flavor::Mariadb => {
+            because("each source needs its own GTID domain", ["--gtid-domain-id=7"])
+        }
+        crate::flavor::Flavor::Mysql => Vec::new(),
     };
     let west = replica.start_standalone(env.run_dir, env.net, 9, domain).await?;
+    west.make_writable().await?;
     west.admin(&["CREATE DATABASE west", "CREATE TABLE west.t (id INT PRIMARY KEY)"]).await?;
     replica.follow(&west, "west").await?;
     let address = replica.address();

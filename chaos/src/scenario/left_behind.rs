@@ -73,7 +73,7 @@ async fn follows_later(env: &mut TestEnv<'_>) -> Result<()> {
     tokio::time::sleep(FAULT_DURATION).await;
     drop(lock_holder);
     if variant == "it is down" {
-        replica.launch_read_only(env.run_dir)?;
+        replica.launch(env.run_dir)?;
         replica.wait_until_responding().await?;
     }
     env.log_action(format!("{replica} can replicate again"));
@@ -139,7 +139,7 @@ async fn rebooted(env: &mut TestEnv<'_>) -> Result<()> {
         (env.client().count() > acks_before + 100).then_some(())
     })
     .await?;
-    env.client().pause_writes(true);
+    env.client().pause_writes(true).await;
     // Let the last writes reach the replicas.
     tokio::time::sleep(Duration::from_millis(500)).await;
     let since = env.mark_fault();
@@ -147,15 +147,15 @@ async fn rebooted(env: &mut TestEnv<'_>) -> Result<()> {
     let servers = std::iter::once(&primary).chain(&replicas);
     futures::future::try_join_all(servers.map(|server| server.kill())).await?;
     env.confirm_fault();
-    env.client().pause_writes(false);
+    env.client().pause_writes(false).await;
     for replica in &replicas {
         let options: &[&str] = match (manual_start, env.topology.flavor) {
             (false, _) => &[],
             (true, Flavor::Mysql) => &["--skip-replica-start"],
             (true, Flavor::Mariadb) => &["--skip-slave-start"],
         };
-        replica.add_options(options);
-        replica.launch_read_only(env.run_dir)?;
+        replica.add_options("the operator starts replication by hand after a reboot", options);
+        replica.launch(env.run_dir)?;
         replica.wait_until_responding().await?;
     }
     let promoted = wait::every(Duration::from_millis(50), "a new primary", FAULT_DURATION * 2, async || {
@@ -187,12 +187,12 @@ async fn candidate_loses_relay_log(env: &mut TestEnv<'_>) -> Result<()> {
         lock_holders.push(replica.hold(&lock).await?);
     }
     primary.admin(&["INSERT INTO app.writes VALUES (-9, 0)"]).await?;
-    env.client().pause_writes(true);
+    env.client().pause_writes(true).await;
     // Let the last writes reach the replicas.
     tokio::time::sleep(Duration::from_millis(500)).await;
     let since = env.mark_fault();
     primary.kill().await?;
-    env.client().pause_writes(false);
+    env.client().pause_writes(false).await;
     let chosen = wait::every(Duration::from_millis(50), "the choice of a candidate", TIMEOUT, async || {
         let newest = env.group.recoveries().await.ok()?.into_iter().next()?;
         newest.new_primary.filter(|address| !address.is_empty())
@@ -205,9 +205,12 @@ async fn candidate_loses_relay_log(env: &mut TestEnv<'_>) -> Result<()> {
     env.confirm_fault();
     drop(lock_holders);
     if env.topology.flavor == Flavor::Mysql {
-        candidate.add_options(&["--relay-log-recovery=ON"]);
+        candidate.add_options(
+            "the server must discard its relay log, as MariaDB does",
+            ["--relay-log-recovery=ON"],
+        );
     }
-    candidate.launch_read_only(env.run_dir)?;
+    candidate.launch(env.run_dir)?;
     candidate.wait_until_responding().await?;
     env.await_recovery(&[1], since).await?;
     let mut root = env.primary().root(TIMEOUT);

@@ -1,10 +1,6 @@
 //! Random maintenance on a semi-sync cluster under load. The run's seed chooses every action and every server.
 
-use super::{
-    Scenario,
-    desired_state::{configure_as_recommended, make_primary_writable, turn_semi_sync_on},
-    settle::wait_until_settled,
-};
+use super::{Scenario, desired_state::turn_semi_sync_on, settle::wait_until_settled};
 use crate::{record::Outcome, server::Server, test_env::TestEnv, wait, wall};
 use anyhow::{Context, Result};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
@@ -24,9 +20,7 @@ pub const ALL: &[Scenario] = &[Scenario::new(
 .losing_nothing()
 // A rebuilt server has its donor's binlogs, whose times are those of the applier. Acknowledgements still may
 // not overlap.
-.with_two_writers()
-.with_topology(configure_as_recommended)
-.before_discovery(|env| Box::pin(make_primary_writable(env)))];
+.with_two_writers()];
 
 /// When no write has been acknowledged for this long, a problem must say why. Quorate promises one within 5 s.
 const EXPLAINED_WITHIN: Duration = Duration::from_secs(8);

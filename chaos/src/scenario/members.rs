@@ -99,7 +99,7 @@ pub async fn returns_mid_recovery(env: &mut TestEnv<'_>) -> Result<()> {
     let point = env.record.variant.clone();
     let leader = pause::wait_for_pause(env, &point).await?;
     env.confirm_fault();
-    old.launch(env.run_dir)?;
+    old.launch_writable(env.run_dir, "clients must be able to write to it during the failover")?;
     old.wait_until_responding().await?;
     env.record.reason =
         format!("the old primary returned while node {} was held at {}", leader.id, env.record.variant);

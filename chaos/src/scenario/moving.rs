@@ -266,7 +266,7 @@ async fn drain(env: &mut TestEnv<'_>, number: usize) -> Result<()> {
 async fn restart_and_return(env: &mut TestEnv<'_>, number: usize) -> Result<()> {
     let server = env.topology.server(number);
     server.kill().await?;
-    server.launch_read_only(env.run_dir)?;
+    server.launch(env.run_dir)?;
     server.wait_until_responding().await?;
     let address = server.address();
     let what = format!("`return` of server {number} to succeed");

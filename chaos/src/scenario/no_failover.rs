@@ -57,7 +57,7 @@ pub async fn one_observer_blind(env: &mut TestEnv<'_>) -> Result<()> {
 /// Cuts all nodes off from an idle primary that its replicas can still reach.
 pub async fn canary_proves_primary_alive(env: &mut TestEnv<'_>) -> Result<()> {
     // Without writes, the replicas receive nothing until the next heartbeat, which takes a minute.
-    env.client().pause_writes(true);
+    env.client().pause_writes(true).await;
     env.mark_fault();
     let primary = [env.primary().host.ip];
     let cuts: Vec<Cut> =
@@ -94,7 +94,7 @@ pub async fn canary_proves_primary_alive(env: &mut TestEnv<'_>) -> Result<()> {
     for cut in cuts {
         cut.heal()?;
     }
-    env.client().pause_writes(false);
+    env.client().pause_writes(false).await;
     Ok(())
 }
 

@@ -23,7 +23,7 @@ async fn only_observed(env: &mut TestEnv<'_>) -> Result<()> {
     wait_operations_supported(env).await?;
     env.group.json(&["recoveries-enabled", "observe", "--why", "a month beside another tool"]).await?;
     // Stop the writes, so that all replicas are equal and the other tool may promote any of them.
-    env.client().pause_writes(true);
+    env.client().pause_writes(true).await;
     let (old, replicas) = (env.primary(), env.topology.others(env.primary));
     env.topology.wait_equal(&old, &replicas, TIMEOUT).await?;
     let first_term = env.group.term().await?;
@@ -43,7 +43,7 @@ async fn only_observed(env: &mut TestEnv<'_>) -> Result<()> {
         replicas.iter().find(|server| server.address() != would_promote).context("no other replica")?;
     promote(chosen, &replicas).await?;
     env.primary = chosen.number;
-    env.client().pause_writes(false);
+    env.client().pause_writes(false).await;
     let ended = wait_for_observation(env, |observation| observation["ended"] == true).await?;
     if ended["would_promote"] != would_promote.as_str() || ended["new_primary"] != chosen.address().as_str() {
         env.record

@@ -88,7 +88,7 @@ pub async fn restarts_in_time(env: &mut TestEnv<'_>) -> Result<()> {
     env.mark_fault();
     primary.kill().await?;
     env.confirm_fault();
-    primary.launch(env.run_dir)?;
+    primary.launch_writable(env.run_dir, "Quorate must have no reason to change the server")?;
     primary.wait_until_responding().await?;
     env.assert_no_recovery_for(QUIET_PERIOD).await?;
     wait_for_write(env).await?;

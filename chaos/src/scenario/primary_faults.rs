@@ -62,7 +62,7 @@ pub async fn kill(env: &mut TestEnv<'_>) -> Result<()> {
     env.await_recovery(&[1], since).await
 }
 
-/// Kills the primary and, after the failover, restarts it writable, as an init system would.
+/// Kills the primary and, after the failover, restarts it writable.
 pub async fn kill_and_return(env: &mut TestEnv<'_>) -> Result<()> {
     kill(env).await?;
     if env.record.outcome != Outcome::Recovered {
@@ -70,7 +70,7 @@ pub async fn kill_and_return(env: &mut TestEnv<'_>) -> Result<()> {
     }
     env.old_primary_returns(1, async |env| {
         let old = env.topology.server(1);
-        old.launch(env.run_dir)?;
+        old.launch_writable(env.run_dir, "the server must be fenced while clients write to it")?;
         old.wait_until_responding().await.map(|()| None)
     })
     .await

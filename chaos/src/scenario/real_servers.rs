@@ -13,7 +13,7 @@ pub const ALL: &[Scenario] = &[
         "Events keep their status and settings through two switchovers; after a failover none runs unless that is known",
         |env| Box::pin(scheduled_events(env)),
     )
-    .with_topology(|shape| shape.add_option_per_server(|_| "--event-scheduler=ON".into()))
+    .with_topology(|shape| shape.add_option_per_server("MariaDB runs no events by default", |_| "--event-scheduler=ON".into()))
     .before_discovery(|env| Box::pin(create_events(env))),
     Scenario::new(
         "restored-replica",
@@ -102,14 +102,14 @@ async fn scheduled_events(env: &mut TestEnv<'_>) -> Result<()> {
 /// Kills the primary just before a one-time event is due.
 async fn failover_with_unknown_events(env: &mut TestEnv<'_>) -> Result<()> {
     let old = env.primary();
-    env.client().pause_writes(true);
+    env.client().pause_writes(true).await;
     let due =
         "CREATE EVENT app.due ON SCHEDULE AT NOW() + INTERVAL 1 SECOND ON COMPLETION PRESERVE DO SET @x=1";
     old.admin(&[due]).await?;
     env.topology.wait_equal(&old, &env.topology.others(old.number), TIMEOUT).await?;
     let since = std::time::Instant::now();
     old.kill().await?;
-    env.client().pause_writes(false);
+    env.client().pause_writes(false).await;
     env.await_recovery(&[old.number], since).await?;
     wait::every(POLL_INTERVAL, "the problem ScheduledEventsUnknown", TIMEOUT, async || {
         has_problem(env, "ScheduledEventsUnknown").await?.then_some(())

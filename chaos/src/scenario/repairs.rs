@@ -114,7 +114,7 @@ async fn dead_co_primary(env: &mut TestEnv<'_>) -> Result<()> {
         .await?;
     }
     env.log_action(format!("the co-primary's replicas were repointed after {} ms", millis(began.elapsed())));
-    other.launch_read_only(env.run_dir)?;
+    other.launch(env.run_dir)?;
     other.wait_until_responding().await?;
     env.topology.wait_follows(&primary, &other, REPAIR_TIMEOUT).await?;
     env.topology.wait_follows(&other, &primary, REPAIR_TIMEOUT).await?;

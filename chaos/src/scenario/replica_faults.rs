@@ -239,7 +239,7 @@ pub async fn acker_restarts(env: &mut TestEnv<'_>) -> Result<()> {
 /// Kills a replica and restarts it, as a supervisor would.
 async fn restart(env: &TestEnv<'_>, server: &Server) -> Result<()> {
     server.kill().await?;
-    server.launch_read_only(env.run_dir)?;
+    server.launch(env.run_dir)?;
     server.wait_until_responding().await
 }
 
@@ -274,16 +274,16 @@ pub async fn most_replicas_dead(env: &mut TestEnv<'_>) -> Result<()> {
 /// kill, so that the dying primary has no transaction that the other server lacks.
 pub async fn there_and_back(env: &mut TestEnv<'_>) -> Result<()> {
     let first = env.topology.server(1);
-    env.client().pause_writes(true);
+    env.client().pause_writes(true).await;
     env.topology.wait_equal(&first, &env.topology.others(1), TIMEOUT).await?;
     let since = kill_primary(env).await?;
-    env.client().pause_writes(false);
+    env.client().pause_writes(false).await;
     env.await_recovery(&[1], since).await?;
     if env.record.outcome != Outcome::Recovered {
         return Ok(());
     }
     let second = env.primary();
-    env.client().pause_writes(true);
+    env.client().pause_writes(true).await;
     first.launch(env.run_dir)?;
     first.wait_until_responding().await?;
     env.topology.wait_follows(&first, &second, TIMEOUT).await?;
@@ -292,7 +292,7 @@ pub async fn there_and_back(env: &mut TestEnv<'_>) -> Result<()> {
     env.group.json(&["ack", "--cluster", &first.address(), "--comment", "acknowledged by the test"]).await?;
     let since = Instant::now();
     second.kill().await?;
-    env.client().pause_writes(false);
+    env.client().pause_writes(false).await;
     env.await_recovery(&[second.number], since).await
 }
 

@@ -4,16 +4,14 @@ mod interrupted;
 mod steps;
 
 use self::steps::{add_errant_transaction, ensure_refused, ensure_restored, hosts, prepare, reseed};
-use super::{
-    Scenario,
-    desired_state::{acknowledges, make_primary_writable},
-};
+use super::{Scenario, desired_state::acknowledges};
 use crate::{
     flavor::Flavor,
     gather,
+    my_cnf::because,
     proxy_app::run_file,
     record::Outcome,
-    reseed::{CLONE_GRANT, CLONE_OPTIONS, ids_in_binlog},
+    reseed::{CLONE_GRANT, CLONE_OPTION, CLONE_REASON, ids_in_binlog},
     server::Server,
     test_env::{RECOVER_WITHIN, TestEnv},
     topology::TopologySpec,
@@ -31,11 +29,7 @@ pub const ALL: &[Scenario] = &[
         |env| Box::pin(old_primary(env)),
     )
     .with_reseeds()
-    .with_topology(|shape| {
-        boot_as_recommended(shape);
-        shape.replicas = 2;
-    })
-    .before_discovery(|env| Box::pin(make_primary_writable(env))),
+    .with_topology(|shape| shape.replicas = 2),
     Scenario::new(
         "reseed-members",
         "With semi-sync, a delayed replica with purged errant transactions, a semi-sync replica and a new server \
@@ -45,11 +39,9 @@ pub const ALL: &[Scenario] = &[
     .with_reseeds()
     .losing_nothing()
     .with_topology(|shape| {
-        boot_as_recommended(shape);
         shape.enable_semi_sync();
         (shape.replicas, shape.second_tier_replicas) = (2, 1);
-    })
-    .before_discovery(|env| Box::pin(make_primary_writable(env))),
+    }),
     Scenario::new(
         "reseed-interrupted",
         "The leader, the donor and the recipient each die in the middle of a copy",
@@ -57,8 +49,7 @@ pub const ALL: &[Scenario] = &[
     )
     .with_reseeds()
     .losing_nothing()
-    .with_topology(three_semi_sync_replicas)
-    .before_discovery(|env| Box::pin(make_primary_writable(env))),
+    .with_topology(three_semi_sync_replicas),
     Scenario::new(
         "reseed-half-copied",
         "A server that is promoted after its reseed was requested keeps its data. A half-copied server gets no \
@@ -69,19 +60,13 @@ pub const ALL: &[Scenario] = &[
     .with_pause_points()
     .with_reseeds()
     .losing_nothing()
-    .with_topology(three_semi_sync_replicas)
-    .before_discovery(|env| Box::pin(make_primary_writable(env))),
+    .with_topology(three_semi_sync_replicas),
 ];
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-fn boot_as_recommended(shape: &mut TopologySpec) {
-    (shape.settings.restart_read_only, shape.settings.loads_persisted) = (true, true);
-}
-
 fn three_semi_sync_replicas(shape: &mut TopologySpec) {
-    boot_as_recommended(shape);
     shape.enable_semi_sync();
     (shape.replicas, shape.second_tier_replicas) = (3, 0);
 }
@@ -112,9 +97,9 @@ async fn old_primary(env: &mut TestEnv<'_>) -> Result<()> {
             .await?;
         old.admin(&["DROP TABLE app.legacy"]).await?;
     }
-    env.client().pause_writes(true);
+    env.client().pause_writes(true).await;
     env.topology.wait_equal(&old, &env.topology.others(1), RECOVER_WITHIN).await?;
-    env.client().pause_writes(false);
+    env.client().pause_writes(false).await;
 
     strand_writes(env).await?;
     let since = env.mark_fault();
@@ -218,8 +203,8 @@ async fn reseed_delayed(env: &TestEnv<'_>, delayed: &Server) -> Result<()> {
 async fn provision(env: &mut TestEnv<'_>) -> Result<()> {
     let (primary, number) = (env.primary(), env.topology.servers.len() + 1);
     let (options, grant) = match env.topology.flavor {
-        Flavor::Mysql => (&CLONE_OPTIONS[..], CLONE_GRANT),
-        Flavor::Mariadb => (&[][..], "GRANT REFERENCES ON *.* TO 'quorate'@'%'"),
+        Flavor::Mysql => (because(CLONE_REASON, [CLONE_OPTION]), CLONE_GRANT),
+        Flavor::Mariadb => (Vec::new(), "GRANT REFERENCES ON *.* TO 'quorate'@'%'"),
     };
     let new = primary.start_standalone(env.run_dir, env.net, number, options).await?;
     hosts(env)?.write_login(&new)?;

@@ -25,7 +25,9 @@ pub const ALL: &[Scenario] = &[
         |env| Box::pin(events_follow(env)),
     )
     .with_variants(&["after a switchover", "after a failover"])
-    .with_topology(|shape| shape.add_option_per_server(|_| "--event-scheduler=ON".into()))
+    .with_topology(|shape| {
+        shape.add_option_per_server("MariaDB runs no events by default", |_| "--event-scheduler=ON".into())
+    })
     .with_two_writers(),
 ];
 
@@ -49,7 +51,7 @@ async fn reboots(env: &mut TestEnv<'_>) -> Result<()> {
         let server = env.topology.server(old);
         server.kill().await?;
         let down = Instant::now();
-        server.launch(env.run_dir)?;
+        server.launch_writable(env.run_dir, "the server must be fenced while clients write to it")?;
         server.wait_until_responding().await.map(|()| Some(down))
     })
     .await?;
@@ -68,15 +70,15 @@ async fn reboots(env: &mut TestEnv<'_>) -> Result<()> {
 /// Fails the primary over and restarts it read-only. The client pauses before the kill, so that the old
 /// primary has no extra transactions and can rejoin.
 async fn fails_and_returns(env: &mut TestEnv<'_>) -> Result<()> {
-    env.client().pause_writes(true);
+    env.client().pause_writes(true).await;
     let (old, replicas) = (env.primary(), env.topology.others(env.primary));
     env.topology.wait_equal(&old, &replicas, TIMEOUT).await?;
     let since = env.mark_fault();
     old.kill().await?;
     env.confirm_fault();
-    env.client().pause_writes(false);
+    env.client().pause_writes(false).await;
     env.await_recovery(&[old.number], since).await?;
-    old.launch_read_only(env.run_dir)
+    old.launch(env.run_dir)
 }
 
 /// Returns the number of pending fences and rejoin tasks issued so far.

@@ -11,24 +11,26 @@ pub const ALL: &[Scenario] = &[
         Box::pin(full_role_cycle(env))
     })
     .with_topology(|shape| {
-        shape.add_option_per_server(|_| "--autocommit=0".into());
+        shape.add_option_per_server(UNDER_TEST, |_| "--autocommit=0".into());
         shape.settings.init_statement = Some("SET SESSION autocommit=1");
     }),
     Scenario::new("named-channel", "A full role cycle with a named replication channel", |env| {
         Box::pin(full_role_cycle(env))
     })
-    .with_topology(|shape| shape.channel = "shop"),
+    .with_topology(|shape| (shape.channel, shape.settings.named_channels) = ("shop", true)),
     Scenario::new("domain-each", "A full role cycle with a different gtid_domain_id on each server", |env| {
         Box::pin(full_role_cycle(env))
     })
     .only_on(Flavor::Mariadb)
-    .with_topology(|shape| shape.add_option_per_server(|number| format!("--gtid-domain-id={number}"))),
+    .with_topology(|shape| {
+        shape.add_option_per_server(UNDER_TEST, |number| format!("--gtid-domain-id={number}"))
+    }),
     Scenario::new(
         "several-names",
         "A full role cycle with replicas that know their source by different host names",
         |env| Box::pin(full_role_cycle(env)),
     )
-    .with_topology(|shape| shape.settings.per_server_options.push((1, "--report-host=localhost".into())))
+    .with_topology(|shape| shape.add_option(1, UNDER_TEST, "--report-host=localhost"))
     .before_discovery(|env| Box::pin(rename_source(env))),
     Scenario::new(
         "tls-demanded",
@@ -54,25 +56,25 @@ pub const ALL: &[Scenario] = &[
     .losing_nothing(),
 ];
 
+const UNDER_TEST: &str = "the scenario tests this setting";
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn full_role_cycle(env: &mut TestEnv<'_>) -> Result<()> {
     let first = env.topology.server(1);
     // Stop the writes: a transaction that only the dead primary had would rightly prevent it from rejoining.
-    env.client().pause_writes(true);
+    env.client().pause_writes(true).await;
     env.topology.wait_equal(&first, &env.topology.others(1), TIMEOUT).await?;
     let since = env.mark_fault();
     first.kill().await?;
     env.confirm_fault();
-    env.client().pause_writes(false);
+    env.client().pause_writes(false).await;
     env.await_recovery(&[1], since).await?;
     if env.record.outcome != Outcome::Recovered {
         return Ok(());
     }
     env.old_primary_returns(1, async |env| {
         let old = env.topology.server(1);
-        // Start it read-only, because stray writes before the fence are not the subject here.
-        old.launch_read_only(env.run_dir)?;
+        old.launch(env.run_dir)?;
         old.wait_until_responding().await.map(|()| None)
     })
     .await?;
@@ -149,7 +151,7 @@ async fn replicate_over_tls(env: &mut TestEnv<'_>) -> Result<()> {
         match env.record.variant.as_str() {
             "by the servers" => {
                 server.admin(&["SET GLOBAL require_secure_transport=ON"]).await?;
-                server.add_options(&["--require-secure-transport=ON"]);
+                server.add_options(UNDER_TEST, ["--require-secure-transport=ON"]);
             }
             "by the account" => server.exec_unlogged(&["ALTER USER 'repl'@'%' REQUIRE SSL"]).await?,
             _ => {}

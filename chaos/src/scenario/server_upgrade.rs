@@ -1,9 +1,7 @@
 //! A rolling upgrade of the database servers to the next major version, with a failover in the middle.
 
 use super::{
-    Scenario,
-    desired_state::{configure_as_recommended, make_primary_writable, turn_semi_sync_on},
-    harmless_partitions::wait_for_write,
+    Scenario, desired_state::turn_semi_sync_on, harmless_partitions::wait_for_write,
     moving::check_no_errant_transactions,
 };
 use crate::{
@@ -26,10 +24,8 @@ pub const ALL: &[Scenario] = &[Scenario::new(
 .with_variants(&[ONE_REPLICA, "all replicas are upgraded when the primary dies"])
 .losing_nothing()
 .with_topology(|shape| {
-    configure_as_recommended(shape);
     (shape.replicas, shape.second_tier_replicas) = (3, 0);
-})
-.before_discovery(|env| Box::pin(make_primary_writable(env)))];
+})];
 
 const ONE_REPLICA: &str = "one replica is upgraded when the primary dies";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -117,7 +113,7 @@ async fn check_upgraded_cluster(env: &mut TestEnv<'_>) -> Result<()> {
     )
     .await?;
     wait_for_write(env).await?;
-    env.client().pause_writes(true);
+    env.client().pause_writes(true).await;
     env.topology.wait_equal(&primary, &replicas, RECOVER_WITHIN).await?;
     check_no_errant_transactions(env).await
 }

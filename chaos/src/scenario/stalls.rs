@@ -3,6 +3,7 @@
 
 use super::{Scenario, repairs::REPAIR_TIMEOUT};
 use crate::{
+    client::Workload,
     flavor::Flavor,
     harness_error::harness_failure,
     process,
@@ -28,6 +29,7 @@ pub const ALL: &[Scenario] = &[
     .with_variants(&["busy", "idle", "semi-sync, busy"])
     .in_namespaces()
     .losing_nothing()
+    .with_workload(Workload::NothingLarge, "a large transaction would fill the small disk too early")
     .before_discovery(|env| Box::pin(move_binlog(env))),
     Scenario::new(
         "commits-behind-a-lock",
@@ -43,6 +45,7 @@ pub const ALL: &[Scenario] = &[
     )
     .in_namespaces()
     .with_topology(|shape| shape.settings.semi_sync = None)
+    .with_workload(Workload::NothingLarge, "a large transaction would fill the small disk too early")
     .before_discovery(|env| Box::pin(move_relay_log(env))),
     Scenario::new(
         "frozen-source",
@@ -73,7 +76,10 @@ impl LogDisk {
         process::run("mount", &["-t", "tmpfs", "-o", "size=32m", "tmpfs", &root.display().to_string()])
             .map_err(|error| harness_failure(format!("mounting a small file system: {error:#}")))?;
         server.kill().await?;
-        server.add_options(&[&format!("{option}={}", root.join("log").display())]);
+        server.add_options(
+            "the log needs a disk that can be filled",
+            [format!("{option}={}", root.join("log").display())],
+        );
         server.launch(env.run_dir)?;
         server.wait_until_responding().await
     }
@@ -114,7 +120,7 @@ async fn move_binlog(env: &mut TestEnv<'_>) -> Result<()> {
         replica.admin(&[replica.flavor().stop_replica()]).await?;
         replica.follow(&env.topology.initial_source(replica.number), "").await?;
     }
-    Ok(())
+    env.topology.configure_first_primary().await
 }
 
 async fn move_relay_log(env: &mut TestEnv<'_>) -> Result<()> {
@@ -157,7 +163,7 @@ async fn full_binlog_disk(env: &mut TestEnv<'_>) -> Result<()> {
     let disk = LogDisk::for_server(&primary);
     shorten_failover_delay(env).await?;
     if env.record.variant == "idle" {
-        env.client().pause_writes(true);
+        env.client().pause_writes(true).await;
         let mut root = primary.root(REPAIR_TIMEOUT);
         wait::every(POLL_INTERVAL, "the first probe write", REPAIR_TIMEOUT, async || {
             root.value("SELECT at FROM quorate.write_probe").await.ok()?.map(drop)
@@ -169,7 +175,7 @@ async fn full_binlog_disk(env: &mut TestEnv<'_>) -> Result<()> {
     env.confirm_fault();
     await_problem(env, &primary, &["PrimaryCannotCommit"]).await?;
     env.log_action(format!("the problem was raised after {} ms", millis(since.elapsed())));
-    env.client().pause_writes(false);
+    env.client().pause_writes(false).await;
     // This client would wait for its commit for as long as it takes.
     let mut blocked_client = primary.app(2 * REPAIR_TIMEOUT);
     let waiting = blocked_client.exec("INSERT INTO app.writes (id, at_ms) VALUES (-1, 0)");

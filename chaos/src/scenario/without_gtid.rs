@@ -26,7 +26,9 @@ pub const ALL: &[Scenario] = &[Scenario::new(
 /// because their position is exact only while they are stopped.
 fn shape(shape: &mut TopologySpec) {
     (shape.replicas, shape.second_tier_replicas) = (2, 2);
-    shape.add_option_per_server(|_| "--loose-slave-parallel-threads=4".into());
+    shape.add_option_per_server("MariaDB has one applier thread by default", |_| {
+        "--loose-slave-parallel-threads=4".into()
+    });
 }
 
 /// Switches all servers to replication without GTIDs, as far as the flavor allows.
@@ -73,12 +75,12 @@ async fn move_without_gtid(env: &mut TestEnv<'_>) -> Result<()> {
     run_and_verify(env, &["swap", &four], &[(4, 1), (2, 4)]).await?;
     // Test an idle cluster too, where no further event arrives that would stop an applier at its target
     // position.
-    env.client().pause_writes(true);
+    env.client().pause_writes(true).await;
     for number in [1, 4] {
         env.topology.server(number).admin(&["FLUSH LOCAL BINARY LOGS"]).await?;
     }
     run_and_verify(env, &["swap", &two], &[(2, 1), (4, 2)]).await?;
-    env.client().pause_writes(false);
+    env.client().pause_writes(false).await;
 
     set_policy(env, "binlog_marks_ms=500").await?;
     wait::until("a Pseudo-GTID marker to reach the second tier", REPAIR_TIMEOUT, async || {

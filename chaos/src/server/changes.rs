@@ -2,7 +2,7 @@
 //! and channels.
 
 use super::Server;
-use crate::{net::Net, run_dir::RunDir, sql::Db, template, wait};
+use crate::{my_cnf::ExtraOption, net::Net, run_dir::RunDir, sql::Db, template, wait};
 use anyhow::{Context, Result};
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,19 +46,19 @@ impl Server {
     }
 
     /// Starts another server of the same version, with its own data and extra options, outside any cluster.
-    /// It is killed when dropped.
+    /// It is read-only, and is killed when dropped.
     pub async fn start_standalone(
         &self,
         run: &RunDir,
         net: &Net,
         number: usize,
-        options: &[&str],
+        options: Vec<ExtraOption>,
     ) -> Result<Arc<Server>> {
         let (place, port) = (net.allocate_host(run).await?, net.port(3306)?);
         let data = self.data.with_file_name(format!("{}-outsider{number}", self.data_name()));
         template::copy(&template::ensure(run, self.install()).await?, &data)?;
         let mut settings = self.settings.clone();
-        settings.per_server_options.extend(options.iter().map(|option| (number, option.to_string())));
+        settings.per_server_options.extend(options.into_iter().map(|option| (number, option)));
         let server = Server::start(run, self.install(), settings, number, place, port, data)?;
         server.wait_until_responding().await?;
         Ok(Arc::new(server))

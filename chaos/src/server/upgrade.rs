@@ -14,8 +14,8 @@ impl Server {
     pub async fn boot_upgraded(&self, run: &RunDir, newer: &Install) -> Result<()> {
         ensure!(self.upgraded.set(newer.clone()).is_ok(), "{self} was already upgraded");
         if self.flavor() == Flavor::Mysql {
-            // The accounts of an older installation use this plugin, which MySQL 8.4 disables by default.
-            self.add_options(&["--mysql-native-password=ON"]);
+            let reason = "the accounts of an older installation use a plugin that MySQL 8.4 disables";
+            self.add_options(reason, ["--mysql-native-password=ON"]);
         }
         self.launch(run)?;
         self.wait_for_response(START_WITHIN).await?;

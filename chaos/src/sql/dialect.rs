@@ -105,14 +105,26 @@ impl Flavor {
         }
     }
 
-    /// Makes commits wait for `count` replicas, with a practically infinite timeout.
-    pub fn enable_semi_sync_source(self, count: u32) -> Vec<String> {
+    /// Returns the assignments that make commits wait for `count` replicas, with a practically infinite timeout.
+    pub fn semi_sync_source_variables(self, count: u32) -> Vec<String> {
         match self {
             Flavor::Mysql => vec![
-                format!("SET GLOBAL rpl_semi_sync_source_wait_for_replica_count={count}"),
-                "SET GLOBAL rpl_semi_sync_source_enabled=ON".into(),
+                "rpl_semi_sync_source_timeout=4294967295".into(),
+                format!("rpl_semi_sync_source_wait_for_replica_count={count}"),
+                "rpl_semi_sync_source_enabled=ON".into(),
             ],
-            Flavor::Mariadb => vec!["SET GLOBAL rpl_semi_sync_master_enabled=ON".into()],
+            Flavor::Mariadb => vec![
+                "rpl_semi_sync_master_timeout=4294967295".into(),
+                "rpl_semi_sync_master_enabled=ON".into(),
+            ],
+        }
+    }
+
+    /// Enables the replica side of semi-sync, from the next connection on.
+    pub fn enable_semi_sync_replica(self) -> &'static str {
+        match self {
+            Flavor::Mysql => "SET GLOBAL rpl_semi_sync_replica_enabled=ON",
+            Flavor::Mariadb => "SET GLOBAL rpl_semi_sync_slave_enabled=ON",
         }
     }
 

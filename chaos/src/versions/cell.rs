@@ -82,7 +82,8 @@ impl Cell {
             command.args(["--test-threads=1", "--nocapture"]).env(LIVE_FLAVOR_VARIABLE, flavor.name());
         } else {
             let scenario = Scenario::named(self.test.name()).context("no such scenario")?;
-            let runs = if self.test == Test::Upgrade { scenario.variant_count() } else { 1 };
+            let has_every_variant = matches!(self.test, Test::Upgrade | Test::Scenario("random-fault"));
+            let runs = if has_every_variant { scenario.variant_count() } else { 1 };
             command.arg(std::env::current_exe()?).env(BINARY_VARIABLE, &programs.product);
             // With a fixed seed, every version runs the same variant.
             command.args(["run", scenario.name, "--flavor", flavor.name(), "--seed=1"]);

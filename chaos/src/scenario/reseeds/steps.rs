@@ -86,13 +86,13 @@ pub async fn ensure_restored(env: &TestEnv<'_>, server: &Server) -> Result<()> {
     ensure!(server.is_read_only().await == Some(true), "{server} is writable");
     let schemas = server.root(QUERY_TIMEOUT).column("SHOW DATABASES").await?;
     ensure!(!schemas.iter().any(|schema| schema == "errant"), "{server} has kept its errant schema");
-    env.client().pause_writes(true);
+    env.client().pause_writes(true).await;
     let equal =
         wait::every(POLL_INTERVAL, "the copy to have the primary's rows", RECOVER_WITHIN, async || {
             (gather::ids(server).await.ok()? == gather::ids(&primary).await.ok()?).then_some(())
         })
         .await;
-    env.client().pause_writes(false);
+    env.client().pause_writes(false).await;
     equal?;
     let persisted = server.persisted_settings();
     ensure!(

@@ -1,0 +1,199 @@
+//! The sessions that make the workload mixed: transactions of several statements, large transactions, DDL, and a
+//! session that is idle inside a transaction. All of them follow the main client to the server that it uses.
+//!
+//! A transaction inserts rows with one id into `app.parts`, and last a row with that id into `app.writes`. A DDL
+//! statement creates a column whose name contains its id.
+
+use super::{Ack, Shared, insert_write};
+use crate::{server::Server, sql::Db};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+use tokio::sync::{Notify, RwLock};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+/// The start of the name of each column that a DDL statement creates. The statement's id follows.
+pub const DDL_COLUMN_PREFIX: &str = "write_";
+/// The size of a large transaction.
+pub const LARGE_BYTES: u64 = LARGE_PARTS as u64 * LARGE_PART_BYTES;
+
+const LARGE_PARTS: usize = 24;
+const LARGE_PART_BYTES: u64 = 1_000_000;
+/// Time between the first two large transactions. It doubles each time, so that long runs fit into memory.
+const LARGE_INTERVAL: Duration = Duration::from_secs(20);
+const SHORT_INTERVAL: Duration = Duration::from_millis(100);
+const DDL_INTERVAL: Duration = Duration::from_secs(1);
+const IDLE_FOR: Duration = Duration::from_secs(3);
+/// Timeout of one statement. It must cover the commit of a large transaction on a busy machine.
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A transaction of several statements, or a DDL statement, that a session has begun.
+#[derive(Clone, Copy, Debug)]
+pub struct Transaction {
+    pub id: i64,
+    /// Number of rows that it inserts; 0 for DDL.
+    pub rows: usize,
+    /// `None` if it failed or its outcome is unknown.
+    pub ack: Option<Ack>,
+}
+
+/// The state that the sessions share with the scenario.
+#[derive(Default)]
+pub struct MixedState {
+    transactions: Mutex<Vec<Transaction>>,
+    /// Held for reading during each commit.
+    committing: RwLock<()>,
+    large_requested: Notify,
+}
+
+impl MixedState {
+    /// Returns every transaction that was begun.
+    pub fn transactions(&self) -> Vec<Transaction> {
+        self.lock().clone()
+    }
+
+    /// Waits until the commits in flight have succeeded or failed.
+    pub async fn wait_for_commits(&self) {
+        drop(self.committing.write().await);
+    }
+
+    /// Starts the next large transaction now.
+    pub fn request_large(&self) {
+        self.large_requested.notify_one();
+    }
+
+    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<Transaction>> {
+        self.transactions.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Starts the sessions. The first large transaction begins after `first_large`, or on request; `None` means that
+/// there are none.
+pub(super) fn start(
+    shared: &Arc<Shared>,
+    servers: &[Arc<Server>],
+    first_large: Option<Duration>,
+) -> JoinSet<()> {
+    let session = || Session { shared: shared.clone(), servers: servers.to_vec(), connection: None };
+    let mut tasks = JoinSet::new();
+    tasks.spawn(run_short_transactions(session()));
+    tasks.spawn(run_idle_transactions(session()));
+    tasks.spawn(run_ddl(session()));
+    if let Some(delay) = first_large {
+        tasks.spawn(run_large_transactions(session(), delay));
+    }
+    tasks
+}
+
+async fn run_short_transactions(mut session: Session) {
+    loop {
+        session.transact(3, "'short'", Duration::ZERO).await;
+        sleep(SHORT_INTERVAL).await;
+    }
+}
+
+async fn run_idle_transactions(mut session: Session) {
+    loop {
+        if session.transact(1, "'idle'", IDLE_FOR).await.is_none() {
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+}
+
+async fn run_large_transactions(mut session: Session, mut delay: Duration) {
+    // UUID() makes MariaDB log the rows. In its default format, it would otherwise log the short statement.
+    let payload = format!("CONCAT(UUID(), REPEAT('x', {LARGE_PART_BYTES}))");
+    let mut interval = LARGE_INTERVAL;
+    loop {
+        let _ = tokio::time::timeout(delay, session.shared.mixed.large_requested.notified()).await;
+        session.transact(LARGE_PARTS, &payload, Duration::ZERO).await;
+        (delay, interval) = (interval, interval * 2);
+    }
+}
+
+/// Creates a table and adds a column to it, in turn.
+async fn run_ddl(mut session: Session) {
+    let mut created = None;
+    loop {
+        let id = session.begin(0).await;
+        let column = format!("{DDL_COLUMN_PREFIX}{id}");
+        match created.take() {
+            Some(table) => {
+                session.commit(id, &format!("ALTER TABLE app.ddl_{table} ADD COLUMN {column} INT")).await;
+            }
+            None => {
+                let create = format!("CREATE TABLE app.ddl_{id} ({column} INT PRIMARY KEY)");
+                created = session.commit(id, &create).await.map(|()| id);
+            }
+        }
+        sleep(DDL_INTERVAL).await;
+    }
+}
+
+/// An application's session. After any error it disconnects, which rolls back its transaction.
+struct Session {
+    shared: Arc<Shared>,
+    servers: Vec<Arc<Server>>,
+    /// The server's number, and the connection to it.
+    connection: Option<(usize, Db)>,
+}
+
+impl Session {
+    /// Runs a transaction that inserts `parts` rows with this SQL expression, and is then idle for a while.
+    /// Returns `None` unless the commit was acknowledged.
+    async fn transact(&mut self, parts: usize, payload: &str, idle: Duration) -> Option<()> {
+        let id = self.begin(parts + 1).await;
+        self.exec("BEGIN").await?;
+        for part in 1..=parts {
+            self.exec(&format!("INSERT INTO app.parts VALUES ({id}, {part}, {payload})")).await?;
+        }
+        sleep(idle).await;
+        self.exec(&insert_write(id)).await?;
+        self.commit(id, "COMMIT").await
+    }
+
+    /// Waits until the main client writes to a server, moves there, and returns the id of a new transaction.
+    async fn begin(&mut self, rows: usize) -> i64 {
+        let number = loop {
+            match self.shared.current.load(Ordering::Relaxed) {
+                number if number != 0 && !self.is_suspended() => break number,
+                _ => sleep(RETRY_INTERVAL).await,
+            }
+        };
+        if self.connection.as_ref().is_none_or(|(server, _)| *server != number) {
+            self.connection = Some((number, self.servers[number - 1].app(STATEMENT_TIMEOUT)));
+        }
+        let id = self.shared.next_id.fetch_add(1, Ordering::Relaxed);
+        self.shared.mixed.lock().push(Transaction { id, rows, ack: None });
+        id
+    }
+
+    /// Sends the statement that commits transaction `id`, and records its acknowledgement.
+    async fn commit(&mut self, id: i64, sql: &str) -> Option<()> {
+        let shared = self.shared.clone();
+        let _committing = shared.mixed.committing.read().await;
+        if self.is_suspended() {
+            self.connection = None;
+            return None;
+        }
+        let sent = Instant::now();
+        let server = self.exec(sql).await?;
+        let ack = Ack { id, server, sent, at: Instant::now() };
+        shared.mixed.lock().iter_mut().rfind(|transaction| transaction.id == id)?.ack = Some(ack);
+        Some(())
+    }
+
+    /// Runs a statement, and returns the number of the server if it succeeded.
+    async fn exec(&mut self, sql: &str) -> Option<usize> {
+        let (server, mut db) = self.connection.take()?;
+        db.exec(sql).await.ok()?;
+        self.connection = Some((server, db));
+        Some(server)
+    }
+
+    fn is_suspended(&self) -> bool {
+        self.shared.is_set(&self.shared.paused) || self.shared.is_set(&self.shared.stop)
+    }
+}
