@@ -5,12 +5,14 @@
 //! error.
 
 mod access;
+mod ackers;
 mod arrange_timing;
 mod backups;
 mod binlog_server;
 mod catch_up;
 mod clocks;
 mod concurrent_operations;
+mod copied_machine;
 mod datacenter_loss;
 mod datacenters;
 mod desired_state;
@@ -40,6 +42,7 @@ mod proxy_sessions;
 mod races;
 mod random_fault;
 mod real_servers;
+mod remote_ackers;
 mod repairs;
 mod replica_commands;
 mod replica_faults;
@@ -112,6 +115,9 @@ const MODULES: &[&[Scenario]] = &[
     catch_up::ALL,
     real_servers::ALL,
     desired_state::ALL,
+    ackers::ALL,
+    remote_ackers::ALL,
+    copied_machine::ALL,
     maintenance::ALL,
     drills::ALL,
     reseeds::ALL,

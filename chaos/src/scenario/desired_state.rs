@@ -2,6 +2,7 @@
 
 use super::{
     Scenario,
+    ackers::wait_until_failover_is_possible,
     harmless_partitions::wait_for_write,
     moving::{check_no_errant_transactions, wait_operations_supported},
     planned::switch_to,
@@ -31,7 +32,7 @@ pub const ALL: &[Scenario] = &[
     .with_topology(|shape| shape.replicas = 2),
     Scenario::new(
         "rolling-upgrade",
-        "The manual's rolling upgrade on a semi-sync cluster under load; then a drain that would leave too few ackers is refused",
+        "The manual's rolling upgrade on a semi-sync cluster under load, with a failover possible at each stage; then a drain that would leave too few ackers is refused",
         |env| Box::pin(rolling_upgrade(env)),
     )
     .losing_nothing()
@@ -78,9 +79,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Runs `quorate semi-sync on` and waits until a failover can rely on it. From then on no acknowledged write
 /// may be lost.
 pub async fn turn_semi_sync_on(env: &mut TestEnv<'_>) -> Result<()> {
+    turn_semi_sync_on_with(env, &[]).await
+}
+
+/// Runs [`turn_semi_sync_on`] with further flags for the command.
+pub async fn turn_semi_sync_on_with(env: &mut TestEnv<'_>, flags: &[&str]) -> Result<()> {
     wait_operations_supported(env).await?;
     let primary = env.primary().address();
-    env.group.json_with_retry(&["semi-sync", "on", &primary]).await?;
+    env.group.json_with_retry(&[&["semi-sync", "on", &primary], flags].concat()).await?;
     env.group.wait_durability("semi_sync").await?;
     env.group.wait_ackers_known(&primary).await?;
     env.semi_sync = true;
@@ -147,13 +153,18 @@ async fn rolling_upgrade(env: &mut TestEnv<'_>) -> Result<()> {
         if number == env.primary {
             env.await_recovery(&[], since).await?;
         }
+        wait_until_failover_is_possible(env).await.with_context(|| format!("after the drain of {server}"))?;
         server.shut_down().await?;
         wait_for_write(env).await.with_context(|| format!("while {server} is down"))?;
+        wait_until_failover_is_possible(env).await.with_context(|| format!("while {server} is down"))?;
         server.boot(env.run_dir).await?;
         wait::every(POLL_INTERVAL, &format!("`return` of {server} to succeed"), TIMEOUT, async || {
             (env.group.run_json(&["return", &address]).await.ok()?.0 == 0).then_some(())
         })
         .await?;
+        wait_until_failover_is_possible(env)
+            .await
+            .with_context(|| format!("after the return of {server}"))?;
     }
     if waits_for_acks(&env.primary()).await != Some(true) {
         env.record.violations.push("semi-sync is off after the upgrade".into());

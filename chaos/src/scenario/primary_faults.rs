@@ -55,11 +55,16 @@ pub const ALL: &[Scenario] = &[
 
 /// Kills the primary with SIGKILL and waits for the failover.
 pub async fn kill(env: &mut TestEnv<'_>) -> Result<()> {
+    kill_without(env, &[]).await
+}
+
+/// Kills the primary and waits for a failover in which the replicas with these numbers take no part.
+pub async fn kill_without(env: &mut TestEnv<'_>, absent: &[usize]) -> Result<()> {
     let primary = env.primary();
     let since = env.mark_fault();
     primary.kill().await?;
     env.confirm_fault();
-    env.await_recovery(&[1], since).await
+    env.await_recovery(&[&[1], absent].concat(), since).await
 }
 
 /// Kills the primary and, after the failover, restarts it writable.

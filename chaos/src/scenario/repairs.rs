@@ -131,7 +131,7 @@ pub async fn set_policy(env: &TestEnv<'_>, policy: &str) -> Result<()> {
 }
 
 /// Assigns each server to a datacenter, by server number.
-async fn assign_datacenters(env: &TestEnv<'_>, datacenter: impl Fn(usize) -> &'static str) -> Result<()> {
+pub async fn assign_datacenters(env: &TestEnv<'_>, datacenter: impl Fn(usize) -> &'static str) -> Result<()> {
     let all = env.topology.servers.iter();
     let all: serde_json::Map<String, serde_json::Value> =
         all.map(|server| (server.address(), datacenter(server.number).into())).collect();

@@ -2,8 +2,16 @@
 //! and channels.
 
 use super::Server;
-use crate::{my_cnf::ExtraOption, net::Net, run_dir::RunDir, sql::Db, template, wait};
+use crate::{
+    my_cnf::{ExtraOption, because},
+    net::Net,
+    run_dir::RunDir,
+    sql::Db,
+    template, wait,
+};
 use anyhow::{Context, Result};
+use rustix::process::Signal;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -54,12 +62,44 @@ impl Server {
         number: usize,
         options: Vec<ExtraOption>,
     ) -> Result<Arc<Server>> {
-        let (place, port) = (net.allocate_host(run).await?, net.port(3306)?);
-        let data = self.data.with_file_name(format!("{}-outsider{number}", self.data_name()));
+        let data = self.outsider_data(number);
         template::copy(&template::ensure(run, self.install()).await?, &data)?;
+        self.start_outsider(run, net, number, options).await
+    }
+
+    /// Starts a copy of this server's machine at another address. It has the same data, identity and channels,
+    /// and is killed when dropped.
+    pub async fn start_copy(
+        &self,
+        run: &RunDir,
+        net: &Net,
+        number: usize,
+        mut options: Vec<ExtraOption>,
+    ) -> Result<Arc<Server>> {
+        self.signal(Signal::STOP)?;
+        self.process().context("no process")?.wait_stopped().await?;
+        template::copy(&self.data, &self.outsider_data(number))?;
+        self.signal(Signal::CONT)?;
+        options.extend(because("a copy has the same my.cnf", [format!("--server-id={}", self.server_id())]));
+        self.start_outsider(run, net, number, options).await
+    }
+
+    fn outsider_data(&self, number: usize) -> PathBuf {
+        self.data.with_file_name(format!("{}-outsider{number}", self.data_name()))
+    }
+
+    async fn start_outsider(
+        &self,
+        run: &RunDir,
+        net: &Net,
+        number: usize,
+        options: Vec<ExtraOption>,
+    ) -> Result<Arc<Server>> {
+        let (host, port) = (net.allocate_host(run).await?, net.port(3306)?);
         let mut settings = self.settings.clone();
         settings.per_server_options.extend(options.into_iter().map(|option| (number, option)));
-        let server = Server::start(run, self.install(), settings, number, place, port, data)?;
+        let server =
+            Server::start(run, self.install(), settings, number, host, port, self.outsider_data(number))?;
         server.wait_until_responding().await?;
         Ok(Arc::new(server))
     }
