@@ -61,7 +61,7 @@ pub(crate) struct Profile {
     pub(crate) semi_replica: Option<SemiSyncNames>,
     /// Whether `@@server_uid` exists (MariaDB).
     server_uid: bool,
-    /// Whether `performance_schema` is on. Otherwise its process list table is empty.
+    /// Whether `performance_schema` is on. Otherwise its tables of sessions and locks are empty.
     pub(crate) performance_schema: bool,
     /// Whether Group Replication or Galera is enabled.
     pub(crate) replication_group: Option<ReplicationGroupKind>,
@@ -206,7 +206,7 @@ impl Profile {
             all.push((Part::BinlogFilters, self.binlog_status().to_owned()));
             all.push((Part::Events, super::facts::inventory::EVENTS.to_owned()));
             all.push((Part::MayProcess, MAY_PROCESS.to_owned()));
-            all.push((Part::DumpThreads, self.dump_threads()));
+            all.push((Part::DumpThreads, DUMP_THREADS.to_owned()));
             if self.flavor == Flavor::MySql && self.performance_schema {
                 all.push((Part::Keepers, EXECUTOR_HOSTS.to_owned()));
             }
@@ -309,25 +309,6 @@ impl Profile {
         }
     }
 
-    /// Returns the process list table to use on this server.
-    pub(crate) fn process_list(&self) -> &'static str {
-        // The table came with 8.0.22 (MySQL 8.0 manual, 29.12.21.7) and is empty while performance_schema is
-        // off.
-        let has =
-            self.flavor == Flavor::MySql && self.version.at_least((8, 0, 22)) && self.performance_schema;
-        match has {
-            true => "performance_schema.processlist",
-            false => "information_schema.PROCESSLIST",
-        }
-    }
-
-    fn dump_threads(&self) -> String {
-        format!(
-            "SELECT ID AS id, USER AS user, HOST AS host FROM {} WHERE COMMAND LIKE 'Binlog Dump%'",
-            self.process_list()
-        )
-    }
-
     /// Returns the query for heartbeats. The server computes their age, because its clock may differ from
     /// this node's. MySQL 5.7 records the time in whole seconds, which would make a recent heartbeat look
     /// overdue, so only the count is used there.
@@ -385,6 +366,11 @@ const EXECUTOR_HOSTS: &str = "SELECT DISTINCT t.PROCESSLIST_HOST AS host FROM pe
 /// binlogs are encrypted. The first `Gtid` follows the checkpoint.
 const FIRST_EVENTS: &str = "SHOW BINLOG EVENTS LIMIT 4";
 
+/// The query for the dump threads. All queries read the process list from `information_schema`, because the
+/// table in `performance_schema` can be empty and shows a killed session as if it were still running.
+const DUMP_THREADS: &str = "SELECT ID AS id, USER AS user, HOST AS host FROM information_schema.PROCESSLIST \
+    WHERE COMMAND LIKE 'Binlog Dump%'";
+
 const MAY_PROCESS: &str = "SELECT COUNT(*) AS transactions FROM information_schema.INNODB_TRX";
 
 const DURABILITY: &str =
@@ -413,7 +399,6 @@ mod tests {
             "SHOW REPLICAS",
             "SHOW BINARY LOG STATUS",
             "@@log_replica_updates",
-            "performance_schema.processlist",
             "MEMBER_ROLE",
             "LAST_HEARTBEAT_TIMESTAMP",
         ] {

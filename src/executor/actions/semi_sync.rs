@@ -193,8 +193,8 @@ pub(super) async fn release_applier(run: &mut StepRun<'_>) -> Result<(), StepEnd
     let profile = run.profile()?;
     let Some(names) = profile.semi_source else { return Ok(()) };
     let guard = format!(
-        "SELECT ~0 + IF(COUNT(*)>0 AND SUM(USER<>'system user')=0,0,1) AS quorate_waiting FROM {} WHERE {WAITS_FOR_ACK}",
-        profile.process_list()
+        "SELECT ~0 + IF(COUNT(*)>0 AND SUM(USER<>'system user')=0,0,1) AS quorate_waiting \
+         FROM information_schema.PROCESSLIST WHERE {WAITS_FOR_ACK}"
     );
     match run.change(&[guard, format!("SET GLOBAL {}_enabled=OFF", names.source())]).await {
         Ok(_) => run.note(

@@ -93,7 +93,6 @@ impl Client {
 
 /// Lists client sessions. Transactions may be missing if InnoDB's list was read less than 100 ms ago.
 pub(super) async fn clients(run: &mut StepRun<'_>) -> Result<Vec<Client>, StepEnd> {
-    let table = run.profile()?.process_list();
     let own = literal(&run.options.account.user);
     let in_state = match run.flavor() {
         Flavor::MySql => "p.TIME*1000",
@@ -104,7 +103,8 @@ pub(super) async fn clients(run: &mut StepRun<'_>) -> Result<Vec<Client>, StepEn
         "SELECT p.ID AS id, p.USER AS user, p.HOST AS host, p.COMMAND AS command, {in_state} AS in_state_ms, \
          LEFT(p.INFO,{STATEMENT_MAX}) AS statement, t.trx_id AS transaction_id, TIMESTAMPDIFF(MICROSECOND, \
          t.trx_started, CONVERT_TZ(UTC_TIMESTAMP(6),'+00:00','SYSTEM')) DIV 1000 AS in_transaction_ms \
-         FROM {table} p LEFT JOIN information_schema.INNODB_TRX t ON t.trx_mysql_thread_id=p.ID \
+         FROM information_schema.PROCESSLIST p \
+         LEFT JOIN information_schema.INNODB_TRX t ON t.trx_mysql_thread_id=p.ID \
          WHERE p.ID<>CONNECTION_ID() AND p.USER NOT IN ('system user','event_scheduler','unauthenticated user',{own}) \
          AND p.COMMAND NOT IN ('Daemon','Binlog Dump','Binlog Dump GTID','Slave_IO','Slave_SQL','Slave_worker')"
     );
@@ -336,7 +336,8 @@ async fn records_metadata_locks(run: &mut StepRun<'_>) -> Result<bool, StepEnd> 
     Ok(run.query(sql).await?.first().and_then(|set| set.first()?.switch("enabled")) == Some(true))
 }
 
-/// Lists the sessions that hold `LOCK TABLES` locks, if the server exposes metadata locks.
+/// Lists the sessions that hold `LOCK TABLES` locks, if the server exposes metadata locks. The locks of a running
+/// DDL statement are left out, because its age decides whether it blocks a switchover.
 async fn table_locks(run: &mut StepRun<'_>) -> Result<Vec<Blocker>, StepEnd> {
     let profile = run.profile()?;
     let is_exposed = profile.flavor == Flavor::MySql
@@ -352,7 +353,8 @@ async fn table_locks(run: &mut StepRun<'_>) -> Result<Vec<Blocker>, StepEnd> {
          t.PROCESSLIST_TIME*1000 AS for_ms, CONCAT(MIN(m.OBJECT_SCHEMA),'.',MIN(m.OBJECT_NAME)) AS object \
          FROM performance_schema.metadata_locks m JOIN performance_schema.threads t ON t.THREAD_ID=m.OWNER_THREAD_ID \
          WHERE m.OBJECT_TYPE='TABLE' AND m.LOCK_STATUS='GRANTED' AND t.PROCESSLIST_USER<>{own} \
-         AND m.LOCK_TYPE IN ('SHARED_READ_ONLY','SHARED_NO_WRITE','SHARED_NO_READ_WRITE','EXCLUSIVE') \
+         AND (m.LOCK_TYPE IN ('SHARED_READ_ONLY','SHARED_NO_READ_WRITE') \
+         OR m.LOCK_TYPE='SHARED_NO_WRITE' AND t.PROCESSLIST_COMMAND='Sleep') \
          GROUP BY 1,2,3,4"
     );
     let sets = run.query(&sql).await?;

@@ -29,10 +29,10 @@ pub(super) fn statements(profile: &Profile, with_sizes: bool) -> Vec<(Part, Stri
     // `Waiting for binlog lock` is the state behind Percona Server's LOCK BINLOG FOR BACKUP.
     let sessions = format!(
         "SELECT ID AS id, TIME AS time_s, STATE AS state, \
-         STATE LIKE 'Waiting for semi-sync ACK%' OR STATE='Waiting for binlog lock' AS held_back FROM {} \
+         STATE LIKE 'Waiting for semi-sync ACK%' OR STATE='Waiting for binlog lock' AS held_back \
+         FROM information_schema.PROCESSLIST \
          WHERE COMMAND<>'Daemon' AND (STATE LIKE 'Waiting for semi-sync ACK%' OR STATE IN ('Waiting for binlog lock',\
          'waiting for handler commit','Commit','Writing to binlog','{WAITS_FOR_SPACE}'){})",
-        profile.process_list(),
         if profile.is_before_mysql_8() { COMMITS_ON_5_7 } else { "" }
     );
     let mut all = vec![(Part::Commits, sessions)];
