@@ -48,6 +48,7 @@ mod reload;
 mod renewal;
 pub mod reporter;
 mod reseeder;
+mod step_alerts;
 mod systemd;
 mod watermarks;
 

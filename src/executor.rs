@@ -13,6 +13,7 @@ mod copy;
 mod hung_reads;
 mod inspect;
 mod keepalive;
+mod open_transactions;
 mod permit;
 mod session_cache;
 mod session_lock;

@@ -55,6 +55,7 @@ mod settle;
 mod sinks;
 mod stalls;
 mod steps;
+mod stuck_steps;
 mod upgrade;
 mod without_gtid;
 
@@ -113,6 +114,7 @@ const MODULES: &[&[Scenario]] = &[
     binlog_server::ALL,
     stalls::ALL,
     catch_up::ALL,
+    stuck_steps::ALL,
     real_servers::ALL,
     desired_state::ALL,
     ackers::ALL,

@@ -2,6 +2,7 @@
 //! other work is a [`sequence`] of steps, each of which needs a valid authorization ([`warrant`]).
 
 pub mod authorization;
+pub(crate) mod failure_streaks;
 pub mod promotion;
 pub mod reseed;
 pub mod sequence;

@@ -104,7 +104,8 @@ pub enum Action {
         /// The source's errant transactions that may be purged.
         errant: GtidSet,
     },
-    /// Stop both threads and remove the channel, after verifying that the relay log is applied.
+    /// Stop both threads and remove the channel, after verifying that the relay log is applied. If only the
+    /// removal has to wait, the step succeeds and the facts still show the channel.
     Detach {
         channel: String,
         /// The transactions that must be applied before the channel is removed.
@@ -216,6 +217,21 @@ impl Action {
         }
     }
 
+    /// Returns why the action has not reached its goal. Some actions succeed although they must be repeated.
+    pub(crate) fn obstacle(&self, end: &StepEnd) -> Option<String> {
+        let StepEnd::Done(report) = end else { return end.failure().map(str::to_owned) };
+        let facts = report.facts.as_deref()?;
+        match self {
+            Self::Drain { .. } => report.held_off.clone(),
+            Self::ApplyRelayLog { until, .. } => {
+                let missing = until.subtract(&facts.executed);
+                (!missing.is_empty()).then(|| format!("it is still applying {missing}"))
+            }
+            Self::Detach { channel, .. } => facts.channel(channel).map(|_| report.note.clone()),
+            _ => None,
+        }
+    }
+
     /// Returns whether the action can change the server (P1).
     pub fn changes(&self) -> bool {
         !matches!(self, Self::ReadFacts | Self::ListBlockers { .. })
@@ -311,6 +327,10 @@ pub struct StepReport {
     /// The coordinates read by [`ServerCommand::Stand`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stand: Option<CoordinatePair>,
+    /// The transaction that a MySQL applier has received only in part, if it has nothing else left to apply. Set
+    /// by `StopReceiver` and `Drain`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub incomplete_transaction: Option<Box<GtidSet>>,
 }
 
 /// The result of a step. A timeout counts as unknown, because the statement may still take effect.
@@ -335,6 +355,22 @@ impl StepEnd {
     /// Returns whether the step is confirmed to have succeeded.
     pub fn is_done(&self) -> bool {
         matches!(self, Self::Done(_))
+    }
+
+    /// Returns the transaction that the step found to be received only in part.
+    pub(crate) fn incomplete_transaction(&self) -> Option<&GtidSet> {
+        match self {
+            Self::Done(report) => report.incomplete_transaction.as_deref(),
+            _ => None,
+        }
+    }
+
+    /// Returns why the step failed, or `None` if it succeeded.
+    pub(crate) fn failure(&self) -> Option<&str> {
+        match self {
+            Self::Done(_) => None,
+            Self::Refused { why } | Self::Unknown { why } => Some(why),
+        }
     }
 
     /// Returns the facts that a successful step read.

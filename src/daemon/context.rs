@@ -1,13 +1,19 @@
 //! The context that all tasks of a node share.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 
 use super::{driver::proxies::Proxies, group::Group, ports::Ports};
 use crate::{
-    core::replicated::{State, state::FEATURE_LEVEL},
+    core::{
+        operation::failure_streaks::FailureStreaks,
+        replicated::{State, state::FEATURE_LEVEL},
+    },
     raft::Leadership,
 };
 
@@ -19,11 +25,18 @@ pub struct NodeContext {
     pub group: Arc<Group>,
     /// The proxies that are connected to this node.
     pub proxies: Arc<Proxies>,
+    /// The work that keeps failing on this node.
+    pub(super) failure_streaks: Arc<Mutex<FailureStreaks>>,
 }
 
 impl NodeContext {
     pub fn new(ports: Ports) -> Self {
-        Self { group: Arc::new(Group::new(ports.clone())), proxies: Arc::default(), ports }
+        Self {
+            group: Arc::new(Group::new(ports.clone())),
+            proxies: Arc::default(),
+            failure_streaks: Arc::default(),
+            ports,
+        }
     }
 
     /// Returns this node's id.

@@ -11,7 +11,7 @@ use std::{
 
 use crate::{
     core::{
-        operation::authorization::Authorization,
+        operation::{authorization::Authorization, failure_streaks::Activity},
         plan::{
             durability,
             placement::{self, WritableReplica},
@@ -133,8 +133,11 @@ impl Fencer {
     }
 
     async fn request_fence(&self, server: &ServerId, second_writer: &WritableReplica) {
+        let began_ms = self.context.now_ms();
         let read = self.context.ports.servers.read(&second_writer.primary.address);
         let Some(Ok(primary)) = self.context.within(READ_PRIMARY_TIMEOUT, read).await else {
+            let why = "it is writable, but the primary cannot be read to confirm that it is a second writer";
+            self.record_attempt(server, began_ms, Some(why));
             return tracing::warn!(%server, "a server other than the primary is writable, but is not fenced because the primary \
                  could not be read");
         };
@@ -165,13 +168,28 @@ impl Fencer {
             Ok(end) => end,
             Err(_) if !driver.is_authorized() => return,
             Err(why) => {
+                self.record_attempt(&order.target.server, began_ms, Some(&why.to_string()));
                 return tracing::warn!(server = %order.target.address, %why, "this node could not fence the server");
             }
         };
         tracing::warn!(order = order.id, step = %step, end = %end, "fence attempt on {} finished", order.cause.subject());
+        self.record_attempt(&order.target.server, began_ms, end.failure());
         if end.is_done() && order.stage == RejoinTaskStage::Waiting {
             self.record_fenced(&order).await;
             self.record(&order, &step, &end, began_ms).await;
+        }
+    }
+
+    /// Records the result of an attempt, so that a fence that keeps failing raises an alert.
+    fn record_attempt(&self, server: &ServerId, began_ms: u64, failure: Option<&str>) {
+        let activity = self.context.read(|state| {
+            let cluster = state.cluster_of(server)?;
+            let address = cluster.members.get(server)?.address.to_string();
+            let goal = format!("fence {address}");
+            Some(Activity { cluster: Some(cluster.id.clone()), server: Some(address), goal })
+        });
+        if let Some(activity) = activity {
+            self.context.record_attempt(activity, began_ms, failure);
         }
     }
 

@@ -21,6 +21,7 @@ use super::{
 };
 use crate::{
     core::{
+        operation::failure_streaks::Activity,
         reconcile::{
             self, ClusterView, Failure, GroupView, Intent, Key, Memory, Outcome, Task, rules::Report,
         },
@@ -303,7 +304,15 @@ impl Reconciler {
             None if is_response => self.schedule.add(Scope::Group, now_ms),
             None => {}
         }
+        match &outcome {
+            Outcome::Done => self.worker.context.record_attempt(activity(&key), now_ms, None),
+            Outcome::Failed(why) => self.worker.context.record_attempt(activity(&key), now_ms, Some(why)),
+            Outcome::Answered(_) | Outcome::Postponed => {}
+        }
         if let Some(failure) = self.memory.finish(&key, outcome, now_ms) {
+            if failure.report == Report::Alert {
+                self.worker.context.set_failure_reported(&activity(&key));
+            }
             self.report(key, failure);
         }
     }
@@ -320,4 +329,10 @@ impl Reconciler {
             let _ = self.runner.send(Work::Alert(note));
         }
     }
+}
+
+/// Returns the activity under which the attempts of a rule are counted.
+fn activity(Key { cluster, rule, subject }: &Key) -> Activity {
+    let server = Some(subject.clone()).filter(|subject| !subject.is_empty());
+    Activity { cluster: cluster.clone(), server, goal: (*rule).to_owned() }
 }

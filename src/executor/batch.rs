@@ -7,6 +7,8 @@ use tokio::time::Instant;
 
 use super::{
     ExecutorOptions, Permit, StallDetector,
+    actions::applier,
+    open_transactions::{self, OpenTransactions},
     session_cache::{self, SessionLease},
     write_blockers,
 };
@@ -42,6 +44,12 @@ pub(super) struct StepRun<'a> {
     write_blocker: Option<String>,
     /// Whether a statement failed because of a missing privilege.
     denied: bool,
+    /// Whether readings include the open transactions (MySQL).
+    watches_applier: bool,
+    /// The open transactions at the last reading, if it included them.
+    open_transactions: Option<OpenTransactions>,
+    /// The incomplete transaction inside which the last reading found a MySQL applier.
+    incomplete_transaction: Option<Box<GtidSet>>,
 }
 
 /// The reason why a batch ended early.
@@ -89,7 +97,21 @@ impl<'a> StepRun<'a> {
             notes,
             write_blocker,
             denied: false,
+            watches_applier: !brief && matches!(action, Action::StopReceiver { .. } | Action::Drain { .. }),
+            open_transactions: None,
+            incomplete_transaction: None,
         }
+    }
+
+    /// Makes the following readings include the open transactions.
+    pub(super) fn watch_applier(&mut self) -> &mut Self {
+        self.watches_applier = true;
+        self
+    }
+
+    /// Returns the open transactions at the last reading, if it included them.
+    pub(super) fn open_transactions(&self) -> Option<&OpenTransactions> {
+        self.open_transactions.as_ref()
     }
 
     /// Returns whether the step's readings also check for locks that would block writes, because a candidate
@@ -167,7 +189,8 @@ impl<'a> StepRun<'a> {
         seen.is_some_and(|seen| seen.contains(set))
     }
 
-    /// Returns whether the last round trip on this session was recent and showed the server as drained.
+    /// Returns whether the last round trip on this session was recent and showed the server as drained, with an
+    /// idle applier.
     pub(super) fn has_just_seen_drained(&self) -> bool {
         let read_at = self.lease.inner.current.as_ref().and_then(|opened| opened.drained_at);
         read_at.is_some_and(|at| at.elapsed() <= Duration::from_millis(DRAINED_READING_MS))
@@ -271,6 +294,11 @@ impl<'a> StepRun<'a> {
         }
         sql += "; ";
         sql += &facts_sql;
+        let reads_open_transactions = self.watches_applier && self.flavor() == Flavor::MySql;
+        if reads_open_transactions {
+            sql += "; ";
+            sql += &open_transactions::query(&self.profile()?);
+        }
         if self.checks_write_blockers() {
             sql += "; ";
             sql += &write_blockers::query(self.flavor());
@@ -279,6 +307,8 @@ impl<'a> StepRun<'a> {
         if self.checks_write_blockers() {
             self.write_blocker = write_blockers::take_result(&mut response);
         }
+        self.open_transactions =
+            reads_open_transactions.then(|| OpenTransactions::take_from(&mut response)).flatten();
         let BatchResult { mut sets, error } = response;
         match error {
             Some(error) if sets.len() < preamble.len() => Err(self.on_guard_failed(error).await.into()),
@@ -292,12 +322,24 @@ impl<'a> StepRun<'a> {
                 let (results, read) = split_results(&mut sets, preamble.len(), statements.len());
                 let facts = self.lease.inner.reader.parse(&read, self.brief);
                 let facts = self.with_inherited(facts.map_err(|error| self.unknown(error.to_string()))?);
-                if let Some(opened) = self.lease.inner.current.as_mut() {
-                    opened.executed = Some(facts.executed.clone());
-                    opened.drained_at = is_drained(&facts).then(Instant::now);
-                }
+                self.remember(&facts);
                 Ok((facts, results))
             }
+        }
+    }
+
+    /// Keeps what a reading proves for the report and for later steps on this session.
+    fn remember(&mut self, facts: &ServerFacts) {
+        let stuck =
+            facts.channels.iter().find(|channel| applier::is_in_incomplete_transaction(self, facts, channel));
+        let is_mysql = self.flavor() == Flavor::MySql;
+        self.incomplete_transaction = stuck
+            .filter(|_| is_mysql)
+            .map(|channel| Box::new(applier::incomplete_gtid(self, facts, channel)));
+        let is_idle = stuck.is_none() && (!is_mysql || self.open_transactions.is_some());
+        if let Some(opened) = self.lease.inner.current.as_mut() {
+            opened.executed = Some(facts.executed.clone());
+            opened.drained_at = (is_idle && is_drained(facts)).then(Instant::now);
         }
     }
 
@@ -411,12 +453,12 @@ impl<'a> StepRun<'a> {
             .checks_write_blockers()
             .then(|| self.options.channels.promotion_obstacle(&self.target.address));
         let held_off = self.write_blocker.or(missing_grant.flatten());
-        let notes = self.notes;
+        let (notes, incomplete_transaction) = (self.notes, self.incomplete_transaction);
         match end {
             StepEnd::Done(report) => {
                 let own = Some(report.note.clone()).filter(|note| !note.is_empty());
                 let note = own.into_iter().chain(notes).collect::<Vec<_>>().join("; ");
-                StepEnd::Done(StepReport { note, held_off, ..report })
+                StepEnd::Done(StepReport { note, held_off, incomplete_transaction, ..report })
             }
             other => other,
         }

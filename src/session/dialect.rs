@@ -181,6 +181,12 @@ impl Profile {
         self.flavor.is_before_mysql_8(&self.version)
     }
 
+    /// Returns whether the server shows this account which transaction a receiver has written only in part. That
+    /// column is in the table of the heartbeats.
+    pub(crate) fn shows_queueing_transaction(&self) -> bool {
+        self.flavor == Flavor::MySql && !self.is_before_mysql_8() && !self.skipped.contains(&Part::Heartbeats)
+    }
+
     /// Returns the statement that loads the source side of semi-sync, or else the replica side.
     pub(crate) fn install_semi_sync(&self, source_side: bool) -> String {
         let available =

@@ -40,6 +40,7 @@ mod bounds;
 mod defaults;
 mod events;
 mod fence;
+mod incomplete;
 mod point;
 mod relay_log;
 mod sessions;

@@ -13,14 +13,15 @@
 //!
 //! Commit, Writable or Verify ─┬─► Drain (the candidate is read-only again and received no writes)
 //!      when retries run out   ├─► Commit or Writable (clients have written to it, so it is retried)
-//!                             └─► Finish (failed) ─► Over
+//!                             └─► Finish (failed) ─► Over    (see `abandon`)
 //! ```
 //!
 //! Stages in brackets are skipped when they do not apply. No stage starts before the previous one has ended
 //! (P5). In particular, the candidate is chosen from GTID sets that were read after the receivers stopped.
 //!
 //! - Within `Drain`, a candidate that is too slow or has lost its relay log may be replaced by a new
-//!   decision, and a candidate that lacks transactions fetches them from another replica (`catch_up`).
+//!   decision, and a candidate that lacks transactions fetches them from another replica (`catch_up`). A MySQL
+//!   candidate is made to roll back a transaction that it received only in part (`incomplete`).
 //! - `Commit` is the point of no return. It commits the intent to the Raft log and detaches the candidate
 //!   in parallel. Both must finish before the candidate is made writable.
 //! - `Undo` lasts for as long as a fence may still take effect on the old primary.
@@ -28,6 +29,7 @@
 //!   `Repoint` if the new primary is published, and at `Undo` if a rollback had begun.
 //! - If the log refuses a proposal, the machine goes straight to `Over`.
 
+mod abandon;
 mod ackers;
 mod advance;
 mod catch_up;
@@ -35,6 +37,7 @@ mod direct;
 mod drain;
 mod fence_wait;
 mod fences;
+mod incomplete;
 mod make_writable;
 mod repeat;
 mod repoint;
@@ -52,6 +55,7 @@ use crate::{
             ackers::AckersState,
             drain::DrainState,
             fences::FenceTracker,
+            incomplete::IncompleteTransactions,
             make_writable::CommitState,
             stages::{ClearState, RepointState, RevokeState, SwitchoverState},
             undo::UndoState,
@@ -168,7 +172,8 @@ pub struct Context<'a> {
     /// The replicated state as applied on this node.
     pub state: &'a State,
     /// GTID sets known from probes: the old primary's last set when the recovery began, and the voters' GTID
-    /// watermarks for the other servers, which keep arriving until the decision.
+    /// watermarks for the other servers, which keep arriving until the decision of a failover. A switchover
+    /// uses those that are known when it begins.
     pub known: &'a DecisionInputs,
     /// The id of this node.
     pub node: u64,
@@ -198,6 +203,7 @@ enum StepPurpose {
     Drain,
     RecheckCandidate,
     CatchUp,
+    EndIncomplete,
     Acker,
     SemiSyncSource,
     Detach,
@@ -205,6 +211,7 @@ enum StepPurpose {
     Verify,
     Promote,
     MakeCandidateReadOnly,
+    ReturnAcker,
     Repoint,
     RemoveOldChannel,
     Undo,
@@ -245,6 +252,7 @@ pub struct PromotionMachine {
     revoke: RevokeState,
     switchover: SwitchoverState,
     drain: DrainState,
+    incomplete: IncompleteTransactions,
     ackers: AckersState,
     commit: CommitState,
     repoint: RepointState,
@@ -279,6 +287,7 @@ impl PromotionMachine {
             revoke: RevokeState::default(),
             switchover: SwitchoverState::default(),
             drain: DrainState::default(),
+            incomplete: IncompleteTransactions::default(),
             ackers: AckersState::default(),
             commit,
             repoint: RepointState::default(),

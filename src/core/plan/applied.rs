@@ -23,6 +23,17 @@ pub fn is_applied(facts: &ServerFacts, channel: &Channel) -> bool {
     }
 }
 
+/// The errors of an applier that was stopped or killed inside a transaction: MySQL's for a parallel applier,
+/// MySQL's and MariaDB's for non-transactional changes, and an interrupted statement or connection.
+const STOPPED_IN_TRANSACTION: [u32; 5] = [1756, 13_117, 1593, 1317, 1927];
+
+/// Returns the applier's error, unless the applier has applied every complete transaction and was then stopped
+/// inside one that never arrived in full.
+pub(crate) fn applier_failure<'a>(facts: &ServerFacts, channel: &'a Channel) -> Option<&'a (u32, String)> {
+    let error = channel.applier_error.as_ref();
+    error.filter(|(number, _)| !(STOPPED_IN_TRANSACTION.contains(number) && is_applied(facts, channel)))
+}
+
 /// How long a reading that showed a server as drained can replace a new reading. Only an operator who starts
 /// the receiver by hand can outdate it.
 pub const DRAINED_READING_MS: u64 = 500;

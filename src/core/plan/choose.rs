@@ -423,7 +423,8 @@ fn check_requested_candidate(
 ///
 /// - the old primary's direct replicas, including multi-source ones;
 /// - in a switchover, the old primary itself, unless it has several channels;
-/// - second-tier replicas that were stopped, or may have been detached as candidates.
+/// - second-tier replicas that were stopped, or may have been detached as candidates;
+/// - in a failover, an acker that an earlier, failed recovery detached.
 fn is_sibling(cluster: &Cluster, recovery: &Recovery, member: &Member) -> bool {
     let was_chosen = || recovery.passed_over.iter().any(|passed| passed.server == member.server);
     let intermediate_source = second_tier::source(cluster, recovery, member);
@@ -431,7 +432,10 @@ fn is_sibling(cluster: &Cluster, recovery: &Recovery, member: &Member) -> bool {
         || intermediate_source.is_some_and(|source| !source.is_binlog_server() || was_chosen());
     let is_old_primary =
         recovery.kind == RecoveryKind::Switchover && member.server == recovery.old_primary.server;
-    (follows || is_old_primary && member.channels <= 1) && member.state == MemberState::Normal
+    let was_detached = recovery.kind != RecoveryKind::Switchover
+        && member.source.is_none()
+        && recovery.revoked.iter().any(|read| read.target.server == member.server);
+    (follows || was_detached || is_old_primary && member.channels <= 1) && member.state == MemberState::Normal
 }
 
 /// Returns the member and its replication channel, in the form in which a recovery lists a replica.

@@ -17,6 +17,9 @@ use crate::{
 /// (unreachable). The result type is called `Revoked` because a failover stops their IO threads, which cuts
 /// them off from the old primary.
 ///
+/// A recorded acker is also read if it has no source or is recorded as replaced, which a failed recovery does to
+/// its candidate. Unread, it would count as unreachable and block every later failover.
+///
 /// Multi-source replicas are excluded. They are never candidates, the cluster cannot lose what they have from
 /// another source, and they are repointed with the others once there is a new primary.
 pub fn select(cluster: &Cluster, gone: impl Fn(&ServerId) -> bool) -> Vec<Revoked> {
@@ -28,10 +31,15 @@ pub fn select(cluster: &Cluster, gone: impl Fn(&ServerId) -> bool) -> Vec<Revoke
         member.state == MemberState::Normal
             && source.is_some_and(|source| source.is_binlog_server() || gone(&source.server))
     };
+    let is_former_candidate = |m: &Member| {
+        let is_detached = m.state == MemberState::Normal && m.source.is_none();
+        (is_detached || m.state == MemberState::Replaced)
+            && m.server != *primary
+            && cluster.durability.ackers().contains(&m.server)
+    };
     let is_read = |m: &&Member| {
-        m.channels <= 1
-            && in_service(m)
-            && (m.source.as_ref() == Some(primary) || is_second_tier_candidate(m))
+        let is_replica = in_service(m) && (m.source.as_ref() == Some(primary) || is_second_tier_candidate(m));
+        m.channels <= 1 && (is_replica || is_former_candidate(m))
     };
     cluster
         .members
@@ -69,9 +77,23 @@ mod tests {
         core::{
             analysis::Finding,
             samples::{self, id},
+            structure::Durability,
         },
         model::server::Flavor,
     };
+
+    #[test]
+    fn an_acker_that_a_failed_recovery_detached_or_replaced_is_read() {
+        let mut cluster = samples::cluster(Flavor::MySql, 5);
+        cluster.durability = Durability::SemiSync { acks: 1, ackers: vec![id(2), id(3)] };
+        for (detached, replaced) in [(2, 3), (4, 5)] {
+            cluster.members.get_mut(&id(detached)).unwrap().source = None;
+            cluster.members.get_mut(&id(replaced)).unwrap().state = MemberState::Replaced;
+        }
+        let read: Vec<ServerId> =
+            select(&cluster, |_| false).into_iter().map(|read| read.target.server).collect();
+        assert_eq!(read, [id(2), id(3)]);
+    }
 
     #[test]
     fn the_second_tier_is_read_behind_a_binlog_server_or_an_unreachable_source() {

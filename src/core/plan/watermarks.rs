@@ -50,6 +50,8 @@ pub fn merge(watermarks: &mut Watermarks, others: Watermarks) {
 /// Returns the transactions in the server's watermark that it no longer has, or `None` if it has them all.
 /// `implied` contains transactions that it received although its facts do not list them, such as those before
 /// a MariaDB replica's received position.
+///
+/// If the server is still receiving, `facts` must have been read after the watermark was taken.
 pub fn lost_transactions(
     watermark: Option<&Watermark>,
     facts: &ServerFacts,

@@ -87,11 +87,14 @@ pub(super) fn leftover_channel(cx: &Context<'_>) -> Vec<Finding> {
         })?;
         let decision =
             promotion.decision.as_ref().filter(|decision| decision.candidate.server == primary.server)?;
-        let old = &promotion.old_primary;
+        // The candidate may have replicated from another replica last. A co-primary's channel is no leftover.
+        let is_paired = cx.desired().is_some_and(|desired| desired.partner_of(&primary.server).is_some());
+        let siblings = decision.siblings.iter().map(|sibling| &sibling.target).filter(|_| !is_paired);
+        let sources: Vec<_> = siblings.chain([&promotion.old_primary]).collect();
         let leftover = facts.channels.iter().find(|channel| {
             channel.name.eq_ignore_ascii_case(&decision.channel)
                 && channel.receiver == Receiver::Stopped
-                && channel.is_from(&old.identity, &old.address)
+                && sources.iter().any(|source| channel.is_from(&source.identity, &source.address))
         })?;
         // A co-primary pair needs a channel on the primary, and an operation may be setting one up.
         (!cx.view.moving.contains(&primary.server)).then_some(())?;
@@ -102,7 +105,8 @@ pub(super) fn leftover_channel(cx: &Context<'_>) -> Vec<Finding> {
         let task = Task::Run {
             warrant: Authorization::Promoted(promotion.id),
             step,
-            timeout_ms: 2_000,
+            // Telling an applier to give up an incomplete transaction takes 4 s.
+            timeout_ms: 4_600,
             then: AfterStep::Nothing,
         };
         Some(Finding::new(task).version(promotion.id))

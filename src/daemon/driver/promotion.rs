@@ -16,9 +16,12 @@ use tokio::{sync::mpsc, task::JoinSet, time::Instant};
 use super::{priority::Priority, proxies};
 use crate::{
     core::{
-        operation::promotion::{Context, Effect, Event, Interrupted, PromotionMachine, Stage},
+        operation::{
+            failure_streaks::Activity,
+            promotion::{Context, Effect, Event, Interrupted, PromotionMachine, Stage},
+        },
         plan::choose::DecisionInputs,
-        replicated::{Change, Recovery, StepRecord},
+        replicated::{Change, Recovery, StepRecord, recovery::RecoveryKind},
         step::{Action, Step, StepEnd},
     },
     daemon::{context::NodeContext, group::SYSTEM_USER, pause_point, ports::Delegation, watermarks},
@@ -121,12 +124,15 @@ struct Attempt {
 impl RecoveryDriver {
     async fn run(mut self, recovery: Recovery, resumed: bool, mut inbox: mpsc::Receiver<Event>) {
         let policy = self.context.read(|state| state.policy_of(&recovery.cluster).clone());
+        let mut peer_watermarks = Some(watermarks::fetch_from_peers(&self.context, &recovery.cluster));
+        // A switchover reads replicas that are still receiving, so their watermarks must be taken first.
+        if let Some(request) = peer_watermarks.take_if(|_| recovery.kind == RecoveryKind::Switchover) {
+            request.await.into_iter().for_each(|watermarks| self.inputs.merge_watermarks(watermarks));
+        }
         proxies::hold_before_fence(&self.context, &recovery, policy.switchover_pause_ms).await;
         let mut machine = PromotionMachine::new(recovery, policy, self.context.now_ms());
         let mut event = Event::Begin { resumed };
         let node = self.context.node_id();
-        let mut peer_watermarks =
-            Some(watermarks::fetch_from_peers(&self.context, &machine.recovery().cluster));
         pause_point::hold(node, "start", "after").await;
         loop {
             let stage = machine.stage();
@@ -199,6 +205,9 @@ impl RecoveryDriver {
             _ => return None,
         };
         let attempt = self.attempts.remove(&work)?;
+        if work != Interrupted::Fence {
+            self.record_attempt(machine.recovery(), &attempt, end);
+        }
         if let (true, StepEnd::Refused { why }) = (attempt.may_have_run, &*end) {
             *end = StepEnd::Unknown {
                 why: format!("interrupted by a stall of this node, and then refused: {why}"),
@@ -212,6 +221,22 @@ impl RecoveryDriver {
             tracing::info!(step = %attempt.step, %end, "repeating a recovery step after a stall of this node");
             (work, Attempt { may_have_run: matches!(end, StepEnd::Unknown { .. }), ..attempt })
         })
+    }
+
+    /// Records a step's result, so that a step that keeps failing or waiting raises an alert.
+    fn record_attempt(
+        &self,
+        recovery: &Recovery,
+        Attempt { step, stage, began_ms, .. }: &Attempt,
+        end: &StepEnd,
+    ) {
+        let verb = if *stage == Stage::Undo { "roll back" } else { "continue" };
+        let activity = Activity {
+            cluster: Some(recovery.cluster.clone()),
+            server: Some(step.target.address.to_string()),
+            goal: format!("{verb} recovery {} at the step {step}", self.id),
+        };
+        self.context.record_attempt(activity, *began_ms, step.action.obstacle(end).as_deref());
     }
 
     /// Executes `effects` and returns whether the recovery continues on this node. `stage` is the state

@@ -200,7 +200,11 @@ impl Worker {
             // The record has the outcome for the operator, so a step that failed is not tried again.
             AfterStep::RecordIn(recovery) => return self.record(recovery, &step, &end, began_ms).await,
         }
-        if end.is_done() { Outcome::Done } else { Outcome::Failed(format!("{}: {end}", step.target.address)) }
+        match step.action.obstacle(&end) {
+            None => Outcome::Done,
+            Some(why) if end.is_done() => Outcome::Failed(format!("{}: {why}", step.target.address)),
+            Some(_) => Outcome::Failed(format!("{}: {end}", step.target.address)),
+        }
     }
 
     async fn record(&self, recovery: u64, step: &Step, end: &StepEnd, began_ms: u64) -> Outcome {

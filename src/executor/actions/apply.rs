@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{receiver::channel, semi_sync};
+use super::{applier, receiver::channel, semi_sync};
 use crate::{
     core::{
         plan::applied::{is_applied, start_would_lose},
@@ -206,16 +206,32 @@ fn wait_statement(goal: &GtidSet, timeout: Duration) -> String {
 /// anything, and again after stopping the receiver, because transactions that arrived in between would
 /// otherwise be lost.
 ///
-/// The step also succeeds if only the removal is blocked, by a backup's lock on MySQL or by a missing grant.
-/// The server receives nothing more and may be made writable. The reported facts then still include the
-/// channel.
+/// The step also succeeds if only the removal is blocked: by a backup's lock on MySQL, by a missing grant, or
+/// by an applier that is inside an incomplete transaction, which it can never commit. The server receives nothing
+/// more and may be made writable. The reported facts then still include the channel.
 pub(super) async fn detach(run: &mut StepRun<'_>, name: &str, until: &GtidSet) -> Result<StepEnd, StepEnd> {
     let syntax = run.syntax()?;
-    let mut facts = run.facts().await?;
+    let mut facts = run.watch_applier().facts().await?;
     check_applied(run, &facts, name, until)?;
-    if channel(&facts, name).is_some_and(|channel| channel.receiver != Receiver::Stopped) {
+    let is_incomplete = |run: &StepRun<'_>, facts: &ServerFacts| {
+        channel(facts, name).is_some_and(|found| applier::is_in_incomplete_transaction(run, facts, found))
+    };
+    if let Some(receiver) =
+        channel(&facts, name).map(|found| found.receiver).filter(|r| *r != Receiver::Stopped)
+    {
         facts = run.change_all(&[syntax.control("STOP", "IO_THREAD", name)]).await?;
         check_applied(run, &facts, name, until)?;
+        if receiver == Receiver::Running && is_incomplete(run, &facts) {
+            run.change_all(&[syntax.control("START", "IO_THREAD", name)]).await?;
+            return Err(run.refuse("it is still receiving a transaction"));
+        }
+    }
+    if is_incomplete(run, &facts)
+        && let Some(why) = discard_incomplete_transaction(run, name, &facts).await?
+    {
+        let facts = run.facts().await?;
+        run.note(format!("the IO thread is stopped, but the channel could not be removed yet: {why}"));
+        return Ok(done(facts));
     }
     if channel(&facts, name).is_none() {
         if is_injected(Mutant::StepRerunNotIdempotent) {
@@ -237,6 +253,25 @@ pub(super) async fn detach(run: &mut StepRun<'_>, name: &str, until: &GtidSet) -
         }
         Err(failure) => Err(run.fail(failure)),
     }
+}
+
+/// Stops an applier that is inside an incomplete transaction. Returns why it is still running, if it is. A
+/// read-only server does not wait for the rollback, because clients are waiting for its promotion.
+async fn discard_incomplete_transaction(
+    run: &mut StepRun<'_>,
+    name: &str,
+    facts: &ServerFacts,
+) -> Result<Option<String>, StepEnd> {
+    if facts.read_only {
+        applier::kill(run, facts).await?;
+        let why = "the SQL thread is discarding a transaction that the old source sent only in part. Its changes \
+                   to non-transactional tables, if it has any, remain";
+        return Ok(Some(why.to_owned()));
+    }
+    Ok(applier::prepare_removal(run, name, facts)
+        .await
+        .err()
+        .and_then(|end| end.failure().map(str::to_owned)))
 }
 
 fn check_applied(run: &StepRun<'_>, facts: &ServerFacts, name: &str, until: &GtidSet) -> Result<(), StepEnd> {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{
-    apply, delay,
+    applier, apply, delay,
     receiver::{self, channel},
     sessions,
 };
@@ -51,15 +51,17 @@ pub(super) async fn start(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, 
 /// Stops both threads. On MariaDB the relay log is applied first, because the next start would delete it. A
 /// delayed replica fetches it again instead.
 pub(super) async fn stop(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, StepEnd> {
-    let facts = sessions::kill_stale_sessions(run).await?;
+    let mut facts = sessions::kill_stale_sessions(run).await?;
     let Some(found) = channel(&facts, name) else {
         return Err(run.refuse("the replication channel does not exist"));
     };
     let would_lose = run.flavor() == Flavor::MariaDb && found.applier_running && !is_applied(&facts, found);
     if would_lose && !has_delayed_relay_log(&facts, found) {
         receiver::stop(run, name).await?;
-        apply::drain(run, name, &GtidSet::empty(run.flavor())).await?;
+        let drained = apply::drain(run, name, &GtidSet::empty(run.flavor())).await?;
+        facts = drained.facts().cloned().unwrap_or(facts);
     }
+    applier::prepare_stop(run, name, &facts).await?;
     Ok(done(run.change_all(&[run.syntax()?.control("STOP", "", name)]).await?))
 }
 
@@ -71,6 +73,7 @@ pub(super) async fn unpair(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd,
         run.note("the replication channel does not exist");
         return Ok(done(facts));
     }
+    applier::prepare_removal(run, name, &facts).await?;
     let syntax = run.syntax()?;
     Ok(done(run.change_all(&[syntax.control("STOP", "", name), syntax.reset_all(name)]).await?))
 }
@@ -92,6 +95,7 @@ pub(super) async fn delay(run: &mut StepRun<'_>, name: &str, seconds: u64) -> Re
     // MariaDB allows the change only with both threads stopped.
     let thread = if run.flavor() == Flavor::MySql { "SQL_THREAD" } else { "" };
     let was_running = found.applier_running;
+    applier::prepare_stop(run, name, &facts).await?;
     let mut statements = vec![syntax.control("STOP", thread, name), change];
     statements.extend(was_running.then(|| syntax.control("START", thread, name)));
     Ok(done(run.change_all(&statements).await?))
@@ -115,6 +119,9 @@ pub(super) async fn discard_relay_log(run: &mut StepRun<'_>, name: &str) -> Resu
                  may exist nowhere else"
                 .into(),
         });
+    }
+    if let Err(end) = applier::prepare_stop(run, name, &facts).await {
+        return receiver::start(run, name).await.and(Err(end));
     }
     let syntax = run.syntax()?;
     run.change_all(&[syntax.control("STOP", "", name), syntax.reset(name)]).await?;

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use super::{
+    applier,
     receiver::{ReplicationSyntax, channel},
     sessions,
 };
@@ -28,6 +29,7 @@ pub(super) async fn read_coordinates(run: &mut StepRun<'_>, name: &str) -> Resul
     if !channel(&facts, name).is_some_and(|found| found.applier_running) {
         return Err(run.refuse("its SQL thread is not running, so its coordinates would be unreliable"));
     }
+    applier::prepare_stop(run, name, &facts).await?;
     let start = syntax.control("START", "SQL_THREAD", name);
     let queries = [profile.channels(), profile.binlog_status(), start.as_str()];
     let response = run.change_and_query_all(&[syntax.control("STOP", "SQL_THREAD", name)], &queries).await;

@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use super::{
+    applier,
     apply::{release_if_waiting, wait_for},
     point::change,
     receiver::channel,
@@ -38,7 +39,7 @@ pub(super) async fn apply_relay_log(
     name: &str,
     until: &GtidSet,
 ) -> Result<StepEnd, StepEnd> {
-    let facts = run.facts().await?;
+    let facts = run.watch_applier().facts().await?;
     if facts.executed.contains(until) {
         return Ok(done(facts));
     }
@@ -50,11 +51,20 @@ pub(super) async fn apply_relay_log(
     }
     release_if_waiting(run, &facts).await?;
     let syntax = run.syntax()?;
-    let start = syntax.control("START", "SQL_THREAD", name);
+    // The applier must be stopped again to restore the delay, so it must not enter an incomplete transaction.
+    let incomplete = applier::incomplete_gtid(run, &facts, found);
+    let start = match found.delay_s > 0 && found.receiver == Receiver::Stopped && !incomplete.is_empty() {
+        true => {
+            let thread = format!("SQL_THREAD UNTIL SQL_BEFORE_GTIDS={}", literal(&incomplete.to_string()));
+            syntax.control("START", &thread, name)
+        }
+        false => syntax.control("START", "SQL_THREAD", name),
+    };
     if found.delay_s > 0 || start_would_lose(run.flavor(), &facts, found) {
         if run.flavor() == Flavor::MariaDb {
             check_one_relay_log_position(run, &facts).await?;
         }
+        applier::prepare_stop(run, name, &facts).await?;
         let change = stop_and_keep_relay_log(run, found, 0).await?;
         run.change_all(&[change, start]).await?;
         if found.delay_s > 0 {
@@ -82,6 +92,7 @@ pub(super) async fn restore(run: &mut StepRun<'_>, name: &str, seconds: u64) -> 
     if found.applier_running && found.delay_s == 0 && !facts.executed.contains(&found.received) {
         facts = wait_for(run, &found.received, run.time_left() / 2).await?;
     }
+    applier::prepare_stop(run, name, &facts).await?;
     let syntax = run.syntax()?;
     let mut statements = Vec::new();
     // If the receiver is connected, the source can send the relay log again.

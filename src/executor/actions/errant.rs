@@ -1,7 +1,7 @@
 //! Lets a replica skip errant transactions that its new source has purged from its binlogs. The source would
 //! otherwise refuse it.
 
-use super::{apply, receiver::channel, sessions, skip, source};
+use super::{applier, apply, receiver::channel, sessions, skip, source};
 use crate::{
     core::{
         plan::applied::{is_applied, position_after_errant},
@@ -43,6 +43,7 @@ pub(super) async fn skip_purged(
     let Some(after) = position_after_errant(&position, &purged, errant) else { return Ok(done(facts)) };
     let mut statements = Vec::new();
     if is_replica {
+        applier::prepare_stop(run, name, &facts).await?;
         statements.push(run.syntax()?.control("STOP", "", name));
     }
     // A delayed applier may have advanced since the position was read. The guard statement then raises an

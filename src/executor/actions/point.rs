@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use self::change::ChannelSettings;
 use super::{
-    apply, delay,
+    applier, apply, delay,
     receiver::{ReplicationSyntax, channel},
     sessions,
 };
@@ -28,6 +28,8 @@ use crate::{
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The offset of the first event in a binlog file.
+const BINLOG_START: u64 = 4;
 /// The source cannot send binlog events from the requested position.
 const POSITION_NOT_IN_BINLOG: u32 = 1236;
 
@@ -47,6 +49,9 @@ pub(super) async fn point(
         return Err(run.refuse("the semi-sync replica plugin is not loaded"));
     }
     let syntax = run.syntax()?;
+    if wait && semi_sync.is_none() {
+        run.watch_applier();
+    }
     // A delayed STOP or CHANGE from another node could otherwise run after this step.
     let mut facts = sessions::kill_stale_sessions(run).await?;
     let mut settings =
@@ -62,8 +67,16 @@ pub(super) async fn point(
         return Err(run.refuse(why));
     }
     facts = make_read_only(run, facts).await?;
-    match channel(&facts, name).filter(|found| has_delayed_relay_log(&facts, found)) {
-        Some(found) if found.source == options.source && found.applier_running => {
+    let keeps_source = |found: &Channel| found.source == options.source && found.applier_running;
+    // A rollback must not wait for the relay log of a replica that was never moved.
+    let is_mariadb = run.flavor() == Flavor::MariaDb;
+    let is_busy_in_place = |found: &Channel| {
+        !wait && is_mariadb && found.by_gtid && keeps_source(found) && !is_applied(&facts, found)
+    };
+    match channel(&facts, name)
+        .filter(|found| has_delayed_relay_log(&facts, found) || is_busy_in_place(found))
+    {
+        Some(found) if keeps_source(found) => {
             // Restarting only the receiver keeps the relay log, even if the source is down.
             let mut statements = vec![syntax.control("STOP", "IO_THREAD", name)];
             statements.extend(semi_sync_replica(&profile, semi_sync));
@@ -90,6 +103,11 @@ pub(super) async fn point(
     // can only be set while the applier is stopped, and can be omitted if it is already on.
     let keep_applier =
         run.flavor() == Flavor::MySql && before.is_some_and(|c| c.by_gtid && c.applier_running);
+    let ends_transaction =
+        keep_applier && before.is_some_and(|found| applier::is_in_incomplete_transaction(run, &facts, found));
+    if !keep_applier {
+        applier::prepare_stop(run, name, &facts).await?;
+    }
     let mut statements = Vec::new();
     if before.is_some() {
         statements.push(syntax.control("STOP", if keep_applier { "IO_THREAD" } else { "" }, name));
@@ -104,7 +122,7 @@ pub(super) async fn point(
         facts = wait_connected(run, name, facts, &mut settings).await?;
     }
     // Skipped for an acker: its source counts it, and a failover is waiting for this step.
-    if wait && semi_sync != Some(true) {
+    if wait && semi_sync != Some(true) && (is_mariadb || ends_transaction) {
         facts = wait_for_first_response(run, name, facts, &mut settings).await?;
     }
     if facts.offline_mode == Some(true) && facts.super_read_only == Some(true) {
@@ -136,6 +154,7 @@ pub(super) async fn pair(
     if let Some(why) = settings.refusal_reason() {
         return Err(run.refuse(why));
     }
+    applier::prepare_stop(run, name, &facts).await?;
     let mut statements = Vec::new();
     statements.extend(before.map(|_| syntax.control("STOP", "", name)));
     // MariaDB requests what follows this position, which must not be older than the server's own writes.
@@ -412,21 +431,22 @@ async fn poll_until_connected(
     }
 }
 
-/// Waits briefly until a MariaDB receiver knows the name of a source binlog. MariaDB reports the receiver as
-/// running before the source has responded, and the response may be that the requested transactions are
-/// purged.
+/// Waits briefly for the source's first events, because a receiver counts as running before they arrive.
+/// MariaDB's source may still respond that the requested transactions are purged. On MySQL, the header of the
+/// source's binlog makes the applier roll back an incomplete transaction.
 async fn wait_for_first_response(
     run: &mut StepRun<'_>,
     name: &str,
     mut facts: ServerFacts,
     settings: &mut ChannelSettings,
 ) -> Result<ServerFacts, StepEnd> {
-    let is_unanswered = |found: &Channel| found.read_position.0.is_empty();
+    let is_mysql = run.flavor() == Flavor::MySql;
+    let is_unanswered = |found: &Channel| {
+        found.read_position.0.is_empty() || is_mysql && found.read_position.1 <= BINLOG_START
+    };
+    let max_interval = if is_mysql { MAX_POLL_INTERVAL * 4 } else { MAX_POLL_INTERVAL };
     let mut interval = POLL_INTERVAL;
-    while run.flavor() == Flavor::MariaDb
-        && channel(&facts, name).is_some_and(is_unanswered)
-        && interval < MAX_POLL_INTERVAL.min(run.time_left())
-    {
+    while channel(&facts, name).is_some_and(is_unanswered) && interval < max_interval.min(run.time_left()) {
         tokio::time::sleep(interval).await;
         interval *= 2;
         let current = run.facts().await?;

@@ -1,7 +1,12 @@
 //! Removes GTIDs from a MySQL replica by resetting its binlogs and setting `gtid_purged`.
 
-use super::{apply, receiver, sessions};
-use crate::{core::step::StepEnd, executor::batch::StepRun, model::gtid::GtidSet, session::literal};
+use super::{applier, apply, receiver, sessions};
+use crate::{
+    core::step::{StepEnd, StepReport},
+    executor::batch::StepRun,
+    model::gtid::GtidSet,
+    session::literal,
+};
 
 /// Removes `set` from the executed GTID set. On success the caller may start replication.
 pub(super) async fn remove_gtids(run: &mut StepRun<'_>, name: &str, set: &GtidSet) -> Result<(), StepEnd> {
@@ -20,9 +25,14 @@ pub(super) async fn remove_gtids(run: &mut StepRun<'_>, name: &str, set: &GtidSe
     }
     receiver::stop(run, name).await?;
     let syntax = run.syntax()?;
-    match apply::drain(run, name, &GtidSet::empty(run.flavor())).await {
-        Ok(StepEnd::Done(_)) => {}
+    run.watch_applier();
+    let facts = match apply::drain(run, name, &GtidSet::empty(run.flavor())).await {
+        Ok(StepEnd::Done(StepReport { facts: Some(facts), .. })) => facts,
         Ok(end) | Err(end) => return receiver::start(run, name).await.and(Err(end)),
+    };
+    if facts.channel(name).is_some_and(|found| applier::is_in_incomplete_transaction(run, &facts, found)) {
+        receiver::start(run, name).await?;
+        return Err(run.refuse("it is still receiving a transaction"));
     }
     let facts = run.change_all(&[syntax.control("STOP", "", name)]).await?;
     let restore = format!("SET GLOBAL gtid_purged={}", literal(&facts.executed.subtract(set).to_string()));

@@ -92,12 +92,13 @@ pub(super) async fn stop(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, S
     let others = OtherNodeSessions::unless_gone(run);
     let (facts, sessions) = stop_once(run, name, &others).await?;
     let (facts, killed) = others.kill_and_wait(run, facts, sessions).await?;
-    if killed == 0 {
-        return Ok(done(facts));
+    if killed > 0 {
+        run.note(format!("killed {killed} executor session(s) of other nodes"));
     }
-    run.note(format!("killed {killed} executor session(s) of other nodes"));
     match channel(&facts, name).is_none_or(|channel| channel.receiver == Receiver::Stopped) {
         true => Ok(done(facts)),
+        // MySQL only warns if the stop takes longer than `rpl_stop_replica_timeout`.
+        false if killed == 0 => Err(run.unknown("the IO thread has not stopped yet".to_owned())),
         false => {
             run.note("one of them had restarted the IO thread");
             Ok(done(stop_once(run, name, &others).await?.0))

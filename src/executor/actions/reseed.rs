@@ -1,6 +1,9 @@
 //! The steps that prepare a server for a copy of another server's data, and that clean up afterwards.
 
-use super::sessions::{self, KILL_POLL_INTERVAL, NO_SUCH_THREAD};
+use super::{
+    applier,
+    sessions::{self, KILL_POLL_INTERVAL, NO_SUCH_THREAD},
+};
 use crate::{
     core::{operation::reseed::ReseedStep, step::StepEnd},
     executor::{
@@ -21,6 +24,9 @@ pub(in crate::executor) async fn run(run: &mut StepRun<'_>, step: ReseedStep) ->
             stop.chain(replica_side.map(|variable| format!("SET GLOBAL {variable}=OFF"))).collect()
         }
         ReseedStep::RemoveChannels => {
+            for channel in &facts.channels {
+                applier::prepare_removal(run, &channel.name, &facts).await?;
+            }
             channels.flat_map(|name| [syntax.control("STOP", "", name), syntax.reset_all(name)]).collect()
         }
         ReseedStep::StopClone => {

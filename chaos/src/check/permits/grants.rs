@@ -112,9 +112,10 @@ fn follow_up_grant(evidence: &Evidence, recovery: &Value, events: &[Event]) -> O
 }
 
 /// Returns whether every change in `sql` stops or removes a whole channel. Stopping only the IO thread does
-/// not count.
+/// not count. An SQL thread inside an incomplete transaction is killed, or stopped with a timeout.
 fn is_channel_removal(sql: &str) -> bool {
-    const REMOVING: [&str; 4] = ["STOP REPLICA", "STOP SLAVE", "RESET REPLICA ALL", "RESET SLAVE"];
+    const REMOVING: [&str; 6] =
+        ["STOP REPLICA", "STOP SLAVE", "RESET REPLICA ALL", "RESET SLAVE", "KILL ", "SET GLOBAL RPL_STOP_"];
     let is_part = |part: &str| {
         let part = part.trim().to_uppercase();
         REMOVING.iter().any(|prefix| part.starts_with(prefix)) && !part.contains("IO_THREAD")

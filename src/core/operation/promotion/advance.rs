@@ -102,6 +102,7 @@ impl PromotionMachine {
         }
         let record = self.record_unless_repeated(&running, &end, began_ms, context);
         let server = running.step.target.server.clone();
+        self.incomplete.observe(&server, &end);
         // Continue even if `SkipPurged` failed. Pointing the replica shows whether the skip was needed.
         // In `Verify`, clients may have written, so a channel that cannot be removed must not fail the
         // promotion. Its receiver is stopped, and `Repoint` and the reconciler try again.
@@ -114,7 +115,7 @@ impl PromotionMachine {
             let next = self.run_in_order(running.purpose, running.step.target, running.remaining_actions);
             return [next].into_iter().chain(record).collect();
         }
-        if running.purpose != StepPurpose::CatchUp {
+        if !matches!(running.purpose, StepPurpose::CatchUp | StepPurpose::EndIncomplete) {
             self.inputs.record_lock_check(&server, &end);
         }
         let mut effects = match running.purpose {
@@ -122,6 +123,7 @@ impl PromotionMachine {
             StepPurpose::Revoke | StepPurpose::Read => {
                 let revoked = running.purpose == StepPurpose::Revoke;
                 self.note_late_stop(context);
+                self.revoke.failures.extend(end.failure().map(|why| format!("{}: {why}", running.step)));
                 // Readings taken while waiting in `Drain` are not stored, because later readings are compared
                 // with the first one.
                 if let Some(facts) = end.facts().filter(|_| self.stage != Stage::Drain || revoked) {
@@ -133,6 +135,7 @@ impl PromotionMachine {
             StepPurpose::KillWriters => self.pause_writes(context),
             StepPurpose::Drain => self.on_drain_ended(end, context),
             StepPurpose::CatchUp => self.on_catch_up_step_ended(&running.step, &end, context),
+            StepPurpose::EndIncomplete => self.on_incomplete_step_ended(&running.step, context),
             StepPurpose::Acker | StepPurpose::SemiSyncSource => {
                 self.on_acker_step_ended(running.purpose, &running.step.target, end, context)
             }
@@ -141,6 +144,7 @@ impl PromotionMachine {
             StepPurpose::Verify => self.on_verify_ended(end, context),
             StepPurpose::Promote => self.on_direct_promotion_ended(end, context),
             StepPurpose::MakeCandidateReadOnly => self.on_candidate_read_only(end, context),
+            StepPurpose::ReturnAcker => self.on_acker_return_ended(&running.step, &end, context),
             StepPurpose::RemoveOldChannel => self.on_old_channel_removal_ended(&end, context),
             StepPurpose::Repoint => self.on_repoint_step_ended(&server, &running.step.action, end, context),
             StepPurpose::Undo | StepPurpose::UnfenceOldPrimary | StepPurpose::RecheckCandidate => {

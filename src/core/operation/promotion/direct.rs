@@ -49,6 +49,7 @@ impl PromotionMachine {
             && decision.semi_sync_acks.is_none()
             && decision.catch_up().is_none()
             && context.now_ms.saturating_sub(self.stage_entered_ms) <= DRAINED_READING_MS
+            && !self.incomplete.was_seen_on(candidate)
             && !self.inputs.held_off.contains_key(candidate)
             && self.inputs.facts.get(candidate).is_some_and(is_ready)
     }

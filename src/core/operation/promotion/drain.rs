@@ -83,7 +83,10 @@ impl PromotionMachine {
             };
             let catch_up = self.pending_catch_up().filter(|_| !holds_all());
             return match (blocked_by, catch_up) {
-                (None, None) => self.start_ackers(context),
+                (None, None) => match self.end_incomplete_transaction(&end, context) {
+                    Some(point) => vec![point],
+                    None => self.start_ackers(context),
+                },
                 (None, Some(catch_up)) => self.start_catch_up(&catch_up),
                 (Some(why), _) => self.wait_for_lock(&why, context),
             };

@@ -15,8 +15,8 @@ use std::collections::BTreeSet;
 use crate::{
     core::{
         operation::promotion::{
-            Context, Effect, PromotionMachine, Stage, StepPurpose, direct::DirectPromotion,
-            stages::SHORT_TIMEOUT_MS,
+            Context, Effect, PromotionMachine, Stage, StepPurpose, abandon::Abandonment,
+            direct::DirectPromotion, stages::SHORT_TIMEOUT_MS,
         },
         plan::{applied::is_drained, preview::removes_channel_late},
         replicated::{
@@ -65,6 +65,8 @@ pub(super) struct CommitState {
     clients_have_written: bool,
     /// Candidates whose promotion was taken back. They may be detached, so a rollback must point them back.
     pub(super) taken_back: BTreeSet<ServerId>,
+    /// Set once the recovery is certain to fail.
+    pub(super) abandonment: Option<Abandonment>,
 }
 
 impl CommitState {
@@ -281,11 +283,8 @@ impl PromotionMachine {
                 self.commit.retry_at_ms = Some(context.now_ms + RETRY_DELAY_MS);
                 return Vec::new();
             }
-            return self.finish(
-                Ending::Failed,
-                format!("{why}; making it read-only again also failed: {end}"),
-                context,
-            );
+            return self
+                .abandon_candidate(format!("{why}; making it read-only again also failed: {end}"), context);
         };
         let written = facts.executed.subtract(&self.current_decision().must_hold);
         if !written.is_empty() {

@@ -54,6 +54,8 @@ pub(super) struct RevokeState {
     pub(super) excluded_ms: u64,
     /// A stall interrupted the stop of a receiver, and the verdicts were too old to repeat it.
     pub(super) stop_was_interrupted: bool,
+    /// Why replicas could not be stopped or read. A refusal knows only that their readings are missing.
+    pub(super) failures: BTreeSet<String>,
 }
 
 /// The state of a switchover's `Fence` stage.
@@ -346,8 +348,12 @@ impl PromotionMachine {
                        thread, so no replica was promoted";
             return self.start_undo(why.into(), context);
         }
-        // The other nodes' GTID watermarks arrive after the recovery has started.
-        self.inputs.marks = context.known.marks.clone();
+        // The other nodes' GTID watermarks arrive after a failover has started. They may be newer than the
+        // readings, which is harmless once the receivers are stopped. In a switchover the replicas keep
+        // receiving, so only a watermark from before the reading can show a loss.
+        if !self.is_switchover() {
+            self.inputs.marks = context.known.marks.clone();
+        }
         match choose::decide(context.state, &self.recovery, &self.inputs) {
             // A replica that is still being stopped may be the one that is needed.
             Err(_) if self.is_running(StepPurpose::Revoke) => Vec::new(),
@@ -368,7 +374,10 @@ impl PromotionMachine {
                 self.enter(Stage::Decide, context.now_ms);
                 vec![Effect::Propose(decide)]
             }
-            Err(refusal) => self.start_undo(refusal.to_string(), context),
+            Err(refusal) => {
+                let causes: String = self.revoke.failures.iter().map(|why| format!("; {why}")).collect();
+                self.start_undo(format!("{refusal}{causes}"), context)
+            }
         }
     }
 
@@ -411,6 +420,12 @@ impl PromotionMachine {
             if catch_up.restore_delay_s.is_some_and(|delay_s| delay_s > 0) {
                 reason += ", which applied its relay log ahead of its delay";
             }
+        }
+        if let Some(kept) = self.incomplete.kept_in_part(&decision.must_hold) {
+            reason += &format!(
+                "; transaction {kept} arrived only in part and changed non-transactional tables, which may now \
+                 differ between the servers"
+            );
         }
         if decision.unprotected.is_some() {
             reason += "; semi-sync is off, so new commits are unprotected";

@@ -9,6 +9,7 @@ mod dry_run;
 mod fence_wait;
 mod fences;
 mod forced;
+mod leftovers;
 mod make_writable;
 mod readiness;
 mod repeat;

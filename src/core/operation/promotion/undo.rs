@@ -73,7 +73,12 @@ impl PromotionMachine {
                 let action = self.restore_semi_sync_action(&revoked.target.server);
                 let action = action.or_else(|| self.restore_delay_action(&revoked));
                 let action = action.unwrap_or_else(|| self.undo_action(&revoked, context));
-                effects.push(self.run(StepPurpose::Undo, revoked.target, action, UNDO_STEP_MS));
+                // The candidate of a failed recovery may have no channel, and so no receiver to start.
+                let facts = self.inputs.facts.get(&revoked.target.server);
+                let is_detached = facts.is_some_and(|facts| facts.channels.is_empty());
+                if !(is_detached && matches!(action, Action::StartReceiver { .. })) {
+                    effects.push(self.run(StepPurpose::Undo, revoked.target, action, UNDO_STEP_MS));
+                }
             }
         }
         effects.extend(self.start_unfence(context));
@@ -187,6 +192,7 @@ impl PromotionMachine {
         // An earlier leader may have got further with a candidate that was later replaced, and a superseded
         // recovery may have pointed any replica at its own candidate.
         let moved_earlier = self.commit.taken_back.contains(&revoked.target.server)
+            || self.incomplete.redirected.contains(&revoked.target.server)
             || (self.resumed && !self.recovery.passed_over.is_empty());
         // This recovery read the replica after killing the other nodes' sessions, and it still had its
         // original source.
@@ -211,7 +217,7 @@ impl PromotionMachine {
 
     /// Returns the options for a replica's original source: its recorded intermediate source, or else the old
     /// primary.
-    fn original_source(&self, server: &ServerId, context: &Context<'_>) -> SourceOptions {
+    pub(super) fn original_source(&self, server: &ServerId, context: &Context<'_>) -> SourceOptions {
         let old = &self.recovery.old_primary;
         let cluster = context.state.clusters.get(&self.recovery.cluster);
         let source = cluster

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     core::{
-        plan::watermarks,
+        plan::{applied, watermarks},
         replicated::{
             recovery::{Recovery, RecoveryKind},
             state::{DESIRED_STATE_LEVEL, State},
@@ -87,7 +87,7 @@ pub(super) fn eligible<'a>(
     if channel.filtered {
         return Err("it has replication filters, so its data is incomplete".into());
     }
-    if let Some((number, text)) = &channel.applier_error {
+    if let Some((number, text)) = applied::applier_failure(facts, channel) {
         return Err(format!("its SQL thread has failed: error {number}, {text}"));
     }
     if let (RecoveryKind::Switchover, Some(why)) = (recovery.kind, inputs.held_off.get(&member.server)) {

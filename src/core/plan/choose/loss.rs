@@ -57,16 +57,19 @@ pub(super) fn check_semi_sync(
     }
 }
 
-/// Returns a reason if the acker has transactions outside `held` because it is recorded as changed. That
-/// happens when another server ran at its address, and the record does not yet show that the original is
-/// back.
+/// Returns a reason if the acker has transactions outside `held` because it is not in service. It is recorded
+/// as changed if another server ran at its address and the record does not yet show that the original is back,
+/// and as replaced if a failed recovery may have made it writable.
 fn not_counted(acker: &Member, facts: &ServerFacts, held: &GtidSet) -> Option<String> {
-    let MemberState::Changed { .. } = acker.state else { return None };
+    let obstacle = match acker.state {
+        MemberState::Changed { .. } => "its identity changed; confirm it first",
+        MemberState::Replaced => "it has not rejoined the cluster",
+        _ => return None,
+    };
     let present = facts.executed_or_received();
     let received = present.subtract(&present.written_by(&facts.identity));
     let only_here = received.subtract(held);
-    (!only_here.is_empty())
-        .then(|| format!("only it has {only_here}, and its identity changed; confirm it first"))
+    (!only_here.is_empty()).then(|| format!("only it has {only_here}, and {obstacle}"))
 }
 
 fn address(cluster: &Cluster, server: &ServerId) -> String {

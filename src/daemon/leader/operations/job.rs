@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Worker;
 use crate::{
     core::{
-        operation::sequence::job,
+        operation::{failure_streaks::Activity, sequence::job},
         replicated::{Job, JobKind, StepRecord},
     },
     daemon::driver::StepError,
@@ -41,6 +41,7 @@ impl Worker {
             at_ms: at_ms.saturating_sub(self.began_ms),
             took_ms: self.context.now_ms().saturating_sub(at_ms),
         };
+        self.record_attempt(&job, &record.server, at_ms, result.as_ref().err());
         tracing::info!(
             operation = self.id,
             server = record.server,
@@ -48,6 +49,20 @@ impl Worker {
             "a job of the operation finished"
         );
         (job.server, record, result.map(drop))
+    }
+
+    /// Records a job's result, so that a job that waits long or fails in one operation after another raises an
+    /// alert.
+    fn record_attempt(&self, job: &Job, address: &str, began_ms: u64, error: Option<&StepError>) {
+        let goal = match &job.deed {
+            JobKind::Follow { .. } => format!("move {address}"),
+            JobKind::Leave { .. } => format!("detach {address}"),
+            JobKind::Tend { chore: command, .. } => format!("run \"{command}\" on {address}"),
+        };
+        let cluster = self.context.read(|state| Some(state.operations.get(&self.id)?.cluster.clone()));
+        let why = error.map(|error| format!("{error} (operation {})", self.id));
+        let activity = Activity { cluster, server: Some(address.to_owned()), goal };
+        self.context.record_attempt(activity, began_ms, why.as_deref());
     }
 
     /// Runs a job and retries it if that is safe. A move checks the current state before each step, and most

@@ -1,0 +1,133 @@
+//! Tests of a candidate with an incomplete transaction, and of what a failed recovery leaves behind.
+
+use super::*;
+
+/// Returns the result of a step that finds the applier inside the old primary's eleventh transaction.
+fn inside_transaction(facts: ServerFacts) -> StepEnd {
+    let incomplete_transaction = Some(Box::new(set(&format!("{OLD}:11"))));
+    StepEnd::Done(StepReport {
+        facts: Some(Box::new(facts)),
+        incomplete_transaction,
+        ..StepReport::default()
+    })
+}
+
+/// Runs a recovery to its end, and returns the steps that pointed a server, as `(server, source)`.
+fn pointed(world: &mut World) -> Vec<(ServerId, Address)> {
+    let (mut queue, mut pointed) = (VecDeque::from(world.feed(Event::Begin { resumed: false })), Vec::new());
+    while world.machine.stage() != Stage::Over {
+        assert!(world.now_ms < 100_000, "the recovery never ended: {:?}", world.trace);
+        let Some(effect) = queue.pop_front() else {
+            world.now_ms += 50;
+            queue.extend(world.feed(Event::Tick));
+            continue;
+        };
+        if let Effect::Run { step: Step { target, action: Action::Point { options, .. }, .. }, .. } = &effect
+        {
+            pointed.push((target.server.clone(), options.source.clone()));
+        }
+        queue.extend(world.carry_out(effect));
+    }
+    pointed
+}
+
+#[test]
+fn an_incomplete_transaction_is_ended_through_a_replica_that_has_nothing_new() {
+    for (with_errant, source) in [(&[][..], Some(3)), (&[3], Some(4)), (&[3, 4], None)] {
+        let mut world = World::new(RecoveryKind::Failover, None);
+        world.applier_runs_at_stop = true;
+        for action in ["stop_receiver", "drain"] {
+            world.ends.insert((action, id(2)), inside_transaction(world.facts[&id(2)].clone()));
+        }
+        for n in with_errant {
+            let errant = set(&format!("00000000-0000-0000-0000-00000000000{n}:1"));
+            world.facts.get_mut(&id(*n)).unwrap().executed.merge(&errant);
+        }
+        let of_candidate: Vec<Address> = pointed(&mut world)
+            .into_iter()
+            .filter(|(server, _)| *server == id(2))
+            .map(|(_, to)| to)
+            .collect();
+        assert_eq!(of_candidate, Vec::from_iter(source.map(samples::address)), "{:?}", world.trace);
+        assert!(world.last("stop_receiver db2") < world.last("drain db2"), "{:?}", world.trace);
+        assert_eq!(world.recovery().ending, Some(Ending::Succeeded));
+    }
+}
+
+#[test]
+fn an_incomplete_transaction_that_could_not_be_rolled_back_is_reported() {
+    for last_executed in [10, 11] {
+        let mut world = World::new(RecoveryKind::Failover, None);
+        world.ends.insert(("drain", id(2)), inside_transaction(world.facts[&id(2)].clone()));
+        let facts = Some(Box::new(facts(2, &format!("{OLD}:1-{last_executed}"), "")));
+        world
+            .ends
+            .insert(("verify_write", id(2)), StepEnd::Done(StepReport { facts, ..StepReport::default() }));
+        assert!(world.run(false));
+        assert_eq!(world.recovery().reason.contains("non-transactional tables"), last_executed == 11);
+    }
+}
+
+#[test]
+fn a_failed_recovery_points_the_ackers_back_unless_one_has_a_write_of_the_candidate() {
+    for has_written in [false, true] {
+        let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3), id(4)])));
+        for action in ["verify_write", "make_read_only"] {
+            world.ends.insert((action, id(2)), StepEnd::Unknown { why: "no response".into() });
+        }
+        world.dies_before = Some("make_read_only");
+        assert!(!world.run(false));
+        if has_written {
+            let written = set("00000000-0000-0000-0000-000000000002:1");
+            world.facts.get_mut(&id(4)).unwrap().channels[0].received.merge(&written);
+        }
+        world.machine = PromotionMachine::new(world.recovery().clone(), Policy::default(), world.now_ms);
+        let back: Vec<ServerId> = pointed(&mut world)
+            .into_iter()
+            .filter(|(_, to)| *to == samples::address(1))
+            .map(|(server, _)| server)
+            .collect();
+        assert_eq!(back, if has_written { vec![] } else { vec![id(3), id(4)] }, "{:?}", world.trace);
+        assert_eq!(world.recovery().ending, Some(Ending::Failed));
+    }
+}
+
+#[test]
+fn a_refusal_says_why_a_replica_was_not_read() {
+    let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3)])));
+    world.ends.insert(("stop_receiver", id(3)), StepEnd::Refused { why: "the channel is busy".into() });
+    assert!(world.run(false));
+    assert!(
+        world.recovery().reason.contains("stop_receiver on db3:3306: the channel is busy"),
+        "{}",
+        world.recovery().reason
+    );
+}
+
+#[test]
+fn an_applier_that_was_stopped_inside_an_incomplete_transaction_can_be_promoted() {
+    for (received, promoted) in [(10, 2), (11, 3)] {
+        let mut world = World::new(RecoveryKind::Failover, None);
+        let mut stopped = facts(2, &format!("{OLD}:1-10"), &format!("{OLD}:1-{received}"));
+        stopped.channels[0].applier_error = Some((1756, "stopped".into()));
+        world.facts.insert(id(2), stopped);
+        assert!(world.run(false));
+        assert_eq!(world.recovery().decision.as_ref().unwrap().candidate.server, id(promoted));
+    }
+}
+
+/// The candidate of a switchover keeps receiving, so a watermark that was taken after its reading is higher.
+#[test]
+fn a_switchover_compares_a_reading_only_with_an_earlier_watermark() {
+    for (is_earlier, promoted) in [(false, 2), (true, 3)] {
+        let mut world = World::new(RecoveryKind::Switchover, None);
+        let mut higher = samples::caught_up([2]);
+        higher.values_mut().for_each(|watermark| watermark.held = set(&format!("{OLD}:1-11")));
+        match is_earlier {
+            true => world.known.merge_watermarks(higher),
+            false => world.late_watermarks = Some(higher),
+        }
+        assert!(world.run(false));
+        assert_eq!(world.recovery().decision.as_ref().unwrap().candidate.server, id(promoted));
+    }
+}
