@@ -27,7 +27,10 @@ use super::{
 use crate::{
     core::{
         agreement::DatedVerdict,
-        plan::reseed::Readings,
+        plan::{
+            readiness::{Probes, Readiness},
+            reseed::Readings,
+        },
         replicated::{Change, Outcome, State},
     },
     model::{
@@ -76,6 +79,8 @@ impl NodeClient {
     }
 }
 
+// A method that kept its default body would silently hide the node's answer.
+#[deny(clippy::missing_trait_methods)]
 #[tonic::async_trait]
 impl Backend for NodeClient {
     fn node_id(&self) -> u64 {
@@ -178,6 +183,14 @@ impl Backend for NodeClient {
 
     fn recent_problems(&self, cluster: &ClusterId) -> Vec<ProblemView> {
         self.node.recent_problems(cluster)
+    }
+
+    fn readiness(&self, cluster: &ClusterId) -> Option<Readiness> {
+        self.node.readiness(cluster)
+    }
+
+    fn probes(&self, cluster: &ClusterId) -> Option<Probes> {
+        self.node.probes(cluster)
     }
 
     fn node_problems(&self) -> Vec<ProblemView> {
