@@ -41,6 +41,7 @@ mod proxy_drivers;
 mod proxy_sessions;
 mod races;
 mod random_fault;
+mod readiness;
 mod real_servers;
 mod remote_ackers;
 mod repairs;
@@ -78,6 +79,7 @@ const MODULES: &[&[Scenario]] = &[
     primary_faults::ALL,
     random_fault::ALL,
     frozen::ALL,
+    readiness::ALL,
     overload::ALL,
     node_faults::ALL,
     operator_actions::ALL,
