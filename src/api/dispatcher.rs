@@ -50,19 +50,23 @@ pub struct Dispatcher {
 }
 
 /// The result of a mutation.
+#[derive(Default)]
 pub struct Effect {
     /// The log index, or 0 for a dry run.
     pub index: u64,
     /// The recoveries that were acknowledged.
     pub acknowledged: Vec<u64>,
-    /// The audit log entries of the mutation, followed by any warning about it.
+    /// The audit log entries of the mutation.
     pub texts: Vec<String>,
+    /// The warnings that the mutation leaves a cluster unable to fail over.
+    pub warnings: Vec<String>,
 }
 
 impl Effect {
     /// Converts the result to the response that most mutations share.
     pub fn changed(self) -> pb::Changed {
-        pb::Changed { log_index: self.index, effects: self.texts }
+        let warnings = self.warnings.iter().map(|warning| format!("warning: {warning}"));
+        pb::Changed { log_index: self.index, effects: self.texts.into_iter().chain(warnings).collect() }
     }
 }
 
@@ -258,10 +262,7 @@ impl Dispatcher {
         }
         let change = self.read_state(build)?;
         let warnings = readiness::warnings_for_change(self, &change);
-        let with_warnings = |mut effect: Effect| {
-            effect.texts.extend(warnings.iter().map(|warning| format!("warning: {warning}")));
-            effect
-        };
+        let with_warnings = |effect| Effect { warnings, ..effect };
         if mutation.validate_only && !is_injected(Mutant::DryRunThatActs) {
             return self.validate(change, mutation.by).map(with_warnings);
         }
@@ -282,7 +283,7 @@ impl Dispatcher {
             Outcome::Done { id, acknowledged } => {
                 let index = index.unwrap_or(id);
                 let texts = self.read_state(|state| audit_texts(state, index));
-                Ok(Effect { index, acknowledged, texts })
+                Ok(Effect { index, acknowledged, texts, ..Effect::default() })
             }
         }
     }
@@ -303,9 +304,9 @@ impl Dispatcher {
         match copy.apply(index, &command) {
             Outcome::Refused(refusal) => Err(refused(&refusal)),
             Outcome::Done { acknowledged, .. } => {
-                Ok(Effect { index: 0, acknowledged, texts: audit_texts(&copy, index) })
+                Ok(Effect { index: 0, acknowledged, texts: audit_texts(&copy, index), ..Effect::default() })
             }
-            Outcome::None => Ok(Effect { index: 0, acknowledged: vec![], texts: vec![] }),
+            Outcome::None => Ok(Effect::default()),
         }
     }
 }

@@ -56,10 +56,11 @@ async fn set_policy(
         Ok(Change::SetPolicy { version, policy: Box::new(policy) })
     });
     let effect = effect.await?;
-    Ok(match wanted.filter(|_| validate_only) {
+    let document = match wanted.filter(|_| validate_only) {
         Some(policy) => document(dispatcher.read_state(|state| state.policy_version), &policy, 0),
         None => dispatcher.read_state(|state| document(state.policy_version, &state.policy, effect.index)),
-    })
+    };
+    Ok(pb::PolicyDocument { warnings: effect.warnings, ..document })
 }
 
 async fn get_cluster_policy(
@@ -93,10 +94,12 @@ async fn set_cluster_policy(
     let effect = effect.await?;
     dispatcher.read_state(|state| {
         let cluster = or_status(state.find_cluster(&input.cluster))?;
-        Ok(match wanted.filter(|_| input.validate_only) {
+        let mut document = match wanted.filter(|_| input.validate_only) {
             Some(own) => cluster_document(state, cluster, Some(&own), 0),
             None => cluster_document(state, cluster, state.cluster_policies.get(&cluster.id), effect.index),
-        })
+        };
+        document.policy.get_or_insert_default().warnings = effect.warnings;
+        Ok(document)
     })
 }
 
@@ -189,5 +192,5 @@ fn document(version: u64, policy: &Settings, log_index: u64) -> pb::PolicyDocume
             key,
         })
         .collect();
-    pb::PolicyDocument { version, settings, log_index }
+    pb::PolicyDocument { version, settings, log_index, warnings: Vec::new() }
 }

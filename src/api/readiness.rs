@@ -13,6 +13,9 @@ use crate::{
     proto::v1 as pb,
 };
 
+/// The number of clusters on which a change of the group's policy is tried out. A large fleet would take seconds.
+const POLICY_CLUSTERS_MAX: usize = 200;
+
 /// Converts the answers for the loss of the primary and of its datacenter.
 pub fn messages(
     readiness: Option<&Readiness>,
@@ -44,15 +47,28 @@ pub fn messages(
 
 /// Returns the warnings about a change of a setting or of the membership.
 pub fn warnings_for_change(dispatcher: &Dispatcher, change: &Change) -> Vec<String> {
-    let cluster = match change {
+    let clusters: Vec<ClusterId> = match change {
         Change::SetDowntime { server, .. }
         | Change::SetPromotionRule { server, .. }
-        | Change::ForgetServer { server, .. } => {
-            dispatcher.read_state(|state| state.cluster_of(server).map(|cluster| cluster.id.clone()))
+        | Change::ForgetServer { server, .. } => dispatcher.read_state(|state| {
+            state.cluster_of(server).map(|cluster| cluster.id.clone()).into_iter().collect()
+        }),
+        Change::SetClusterPolicy { cluster, .. } => vec![cluster.clone()],
+        Change::SetPolicy { .. } => {
+            dispatcher.read_state(|state| state.clusters.keys().take(POLICY_CLUSTERS_MAX).cloned().collect())
         }
-        _ => None,
+        _ => Vec::new(),
     };
-    cluster.map_or_else(Vec::new, |id| warnings(dispatcher, &id, |outlook| outlook.apply(change.clone())))
+    clusters.iter().flat_map(|id| warnings(dispatcher, id, |outlook| outlook.apply(change.clone()))).collect()
+}
+
+/// Returns the warnings about a reseed, during which its recipient is out of service.
+pub fn warnings_for_reseed(
+    dispatcher: &Dispatcher,
+    cluster: &ClusterId,
+    recipient: &ServerId,
+) -> Vec<String> {
+    warnings(dispatcher, cluster, |outlook| outlook.take_out_of_service(recipient))
 }
 
 /// Returns the warnings about an operation.

@@ -36,11 +36,16 @@ async fn start_reseed(dispatcher: Dispatcher, input: pb::StartReseedRequest) -> 
     }
     let (cluster, request) = dispatcher.read_state(|state| resolve(state, &input))?;
     let readings = dispatcher.backend.read_for_reseed(&cluster, &request.address).await?;
-    let (plan, as_planned) = dispatcher.read_state(|state| {
+    let (plan, mut as_planned) = dispatcher.read_state(|state| {
         let plan = or_status(plan(state, or_status(state.find_cluster(&cluster.0))?, &request, &readings))?;
         let as_planned = planned(state, &plan);
         Ok::<_, Status>((plan, as_planned))
     })?;
+    as_planned.warnings.extend(super::readiness::warnings_for_reseed(
+        &dispatcher,
+        &cluster,
+        &plan.start.member.server,
+    ));
     let mutation =
         Mutation { request_id: &input.request_id, validate_only: input.validate_only, by: &input.by };
     let change = Change::StartReseed(Box::new(plan.start));

@@ -212,8 +212,17 @@ async fn policy_command(session: &mut Session, out: &Printer, verb: PolicyComman
     };
     out.print(
         || json::policy(&document),
-        |paint| dry_run_notice(&verb).to_owned() + &show::lists::policy(&document, &verb, paint),
+        |paint| {
+            dry_run_notice(&verb).to_owned()
+                + &show::lists::policy(&document, &verb, paint)
+                + &warnings(Some(&document))
+        },
     )
+}
+
+/// Formats the warnings about a change of the policy.
+fn warnings(document: Option<&pb::PolicyDocument>) -> String {
+    document.iter().flat_map(|document| &document.warnings).map(|text| format!("warning: {text}\n")).collect()
 }
 
 /// Returns the error for the subcommands that `policy_file` runs.
@@ -268,7 +277,11 @@ async fn cluster_policy_command(
     })?;
     out.print(
         || json::cluster_policy(&document),
-        |paint| dry_run_notice(verb).to_owned() + &show::lists::cluster_policy(&document, paint),
+        |paint| {
+            dry_run_notice(verb).to_owned()
+                + &show::lists::cluster_policy(&document, paint)
+                + &warnings(document.policy.as_ref())
+        },
     )
 }
 

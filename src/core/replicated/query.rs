@@ -117,6 +117,7 @@ impl State {
             voters: self.voters.clone(),
             recoveries_switch: self.recoveries_switch.clone(),
             policy: self.policy.clone(),
+            policy_version: self.policy_version,
             cluster_policies: entries(&self.cluster_policies, [id]),
             clusters: entries(&self.clusters, [id]),
             maintenance: entries(&self.maintenance, [id]),

@@ -14,7 +14,7 @@ use crate::{
         },
         replicated::{Change, Command, Decision, Job, JobKind, RecoveryKind, State},
         step::ServerCommand,
-        structure::{Cluster, Durability},
+        structure::{Cluster, Durability, MemberState},
     },
     model::{
         facts::{Channel, Receiver, ServerFacts},
@@ -57,7 +57,7 @@ impl Outlook {
         if let Change::SetDowntime { server, for_ms: Some(_), .. } = &change
             && self.cluster().primary.as_ref() != Some(server)
         {
-            self.leaving.push(server.clone());
+            self.take_out_of_service(server);
         }
         let (at_ms, by) = (self.state.log_time_ms, "this request".to_owned());
         let command = Command { at_ms, wall_ms: 0, node: 0, term: 0, by, request_id: None, change };
@@ -71,6 +71,13 @@ impl Outlook {
                 let (server, rule) = (server.clone(), PromotionRule::MustNot);
                 self.apply(Change::SetPromotionRule { server, rule, for_ms: None });
             }
+            self.leaving.push(server.clone());
+        }
+    }
+
+    /// Notes that a server will be shut down, if it is a member in service.
+    pub(crate) fn take_out_of_service(&mut self, server: &ServerId) {
+        if self.cluster().members.get(server).is_some_and(|member| member.state == MemberState::Normal) {
             self.leaving.push(server.clone());
         }
     }
