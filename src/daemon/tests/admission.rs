@@ -67,9 +67,18 @@ fn clusters_with(leader: &TestLeader, kind: EventKind, text: &str) -> Vec<String
 #[tokio::test(start_paused = true)]
 async fn failovers_start_by_priority_and_the_breaker_stops_the_last() {
     let leader = leader_of_three(2);
+    // These clusters have no replica. Their failovers count only until they are recorded as refused.
+    leader.fakes.hold("record_refusal");
     report_all_dead(&leader, 1..20).await;
     assert_eq!(clusters_with(&leader, EventKind::RecoveryStarted, ""), ["c12", "c13"]);
     assert_eq!(clusters_with(&leader, EventKind::RecoveryRefused, "FLEET_BREAKER"), ["c11"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn refused_failovers_do_not_use_up_the_breaker() {
+    let leader = leader_of_three(2);
+    report_all_dead(&leader, 1..20).await;
+    assert_eq!(clusters_with(&leader, EventKind::RecoveryStarted, ""), ["c12", "c13", "c11"]);
 }
 
 #[tokio::test(start_paused = true)]
