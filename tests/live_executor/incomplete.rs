@@ -7,7 +7,7 @@ use super::*;
 on_both! {
     a_candidate_is_promoted_and_its_channel_is_removed_later,
     a_stop_that_cannot_finish_blocks_no_later_step,
-    a_replica_with_half_a_non_transactional_statement_is_repointed,
+    a_writable_replica_with_half_a_non_transactional_statement_is_repointed,
 }
 
 /// Returns a killed primary, a replica with part of a 20 MB insert into a table of the given engine, and a
@@ -79,14 +79,16 @@ async fn a_stop_that_cannot_finish_blocks_no_later_step(install: Install) {
     done(run_within(&executor, &revoke, Duration::from_secs(4)).await);
 }
 
-async fn a_replica_with_half_a_non_transactional_statement_is_repointed(install: Install) {
+async fn a_writable_replica_with_half_a_non_transactional_statement_is_repointed(install: Install) {
     let executor = executor(1);
     let (_primary, replica, other) = with_incomplete(&install, &executor, "MyISAM").await;
     let target = other.target().await;
     let must_hold = other.facts().await.executed;
     done(run(&executor, &target, Action::Promote { channel: channel(), must_hold, test_row: None }).await);
     other.sql("INSERT INTO app.t (v) VALUES (1)").await;
+    replica.sql("SET GLOBAL read_only=OFF").await;
     let point = Step::new(replica.target().await, point_at(&other));
-    done(run_within(&executor, &point, Duration::from_secs(15)).await);
+    let report = done(run_within(&executor, &point, Duration::from_secs(15)).await);
+    assert!(!report.facts.expect("facts").writable());
     replica.until("a row of the new source", "SELECT COUNT(*) FROM app.t", |n| n == Some("1")).await;
 }

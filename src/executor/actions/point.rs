@@ -66,10 +66,19 @@ pub(super) async fn point(
     if let Some(why) = settings.refusal_reason() {
         return Err(run.refuse(why));
     }
-    facts = make_read_only(run, facts).await?;
+    let is_mariadb = run.flavor() == Flavor::MariaDb;
+    // An applier that is inside an incomplete transaction blocks read-only until it has the new source.
+    let may_block_read_only = options.gtid_slave_pos.is_none()
+        && channel(&facts, name).is_some_and(|found| {
+            found.applier_running
+                && found.receiver != Receiver::Running
+                && (!is_mariadb || is_applied(&facts, found))
+        });
+    if !may_block_read_only {
+        facts = make_read_only(run, facts).await?;
+    }
     let keeps_source = |found: &Channel| found.source == options.source && found.applier_running;
     // A rollback must not wait for the relay log of a replica that was never moved.
-    let is_mariadb = run.flavor() == Flavor::MariaDb;
     let is_busy_in_place = |found: &Channel| {
         !wait && is_mariadb && found.by_gtid && keeps_source(found) && !is_applied(&facts, found)
     };
@@ -124,6 +133,9 @@ pub(super) async fn point(
     // Skipped for an acker: its source counts it, and a failover is waiting for this step.
     if wait && semi_sync != Some(true) && (is_mariadb || ends_transaction) {
         facts = wait_for_first_response(run, name, facts, &mut settings).await?;
+    }
+    if wait {
+        facts = make_read_only(run, facts).await?;
     }
     if facts.offline_mode == Some(true) && facts.super_read_only == Some(true) {
         // A fence left `offline_mode` on. Now that the server is a read-only replica, clients may connect
@@ -257,7 +269,8 @@ fn is_pointed(
         && semi_sync.is_none_or(|on| facts.semi_sync.replica_status.is_none_or(|status| status == on))
 }
 
-/// Makes the server read-only. This comes first, so that no client can write to a replica even briefly.
+/// Makes the server read-only, unless it is. A server that becomes a replica needs this first, so that no client
+/// can write to it even briefly.
 async fn make_read_only(run: &mut StepRun<'_>, facts: ServerFacts) -> Result<ServerFacts, StepEnd> {
     let statement = match run.flavor() {
         Flavor::MySql if facts.super_read_only != Some(true) => "SET GLOBAL super_read_only=ON",
