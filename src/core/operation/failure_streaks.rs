@@ -99,7 +99,8 @@ mod tests {
 
     #[test]
     fn repeated_failures_and_long_waits_are_reported_once() {
-        let cases: [(&[(u64, u64)], &[u64]); 5] = [
+        type Attempts = &'static [(u64, u64)];
+        let cases: [(Attempts, &[u64]); 5] = [
             (&[(0, 0), (1, 1), (2, 2), (9, 9)], &[]),
             (&[(0, 0), (4, 4), (10, 10), (20, 20)], &[10]),
             (&[(0, 10), (10, 20)], &[10]),
