@@ -287,10 +287,12 @@ mod tests {
         assert!(!allowed(Statement { node: None, ..statement(3, 3, 500.0, probe) }));
         assert_eq!(servers("SET GLOBAL rpl_semi_sync_source_enabled=OFF", 5000.0), [true, false, true]);
         assert_eq!(servers("SET PERSIST_ONLY super_read_only=ON", 5000.0), [true; 3]);
+        assert_eq!(servers("SET PERSIST_ONLY rpl_semi_sync_replica_enabled=OFF", 5000.0), [true; 3]);
         let with_more = format!("{probe}; SET GLOBAL read_only=OFF");
         for sql in [
             "SET PERSIST_ONLY read_only=OFF",
             "SET PERSIST read_only=ON",
+            "SET PERSIST_ONLY rpl_semi_sync_replica_enabled=ON",
             "SET GLOBAL read_only=OFF",
             &with_more,
         ] {

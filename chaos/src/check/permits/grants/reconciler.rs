@@ -11,7 +11,10 @@ const IN_FLIGHT_MS: f64 = 1_000.0;
 pub fn grants(evidence: &Evidence, events: &[Event]) -> Vec<Grant> {
     let Some(adopted) = events.iter().find(|event| event.kind == "discovered") else { return Vec::new() };
     let persist = Grant::any("the persisting of boot settings".into(), adopted.time_ms, f64::INFINITY);
-    let mut grants = vec![Grant { only: Some(is_persisting), ..persist }];
+    // Earlier releases persisted the sides of semi-sync that fitted a server's role.
+    let persisting: fn(&str) -> bool =
+        if evidence.has_earlier_release { is_persisting } else { is_persisting_sides_off };
+    let mut grants = vec![Grant { only: Some(persisting), ..persist }];
     let names_primary = |event: &&Event| {
         event.kind == "published" || (event.kind == "discovered" && event.text.contains(" is the primary"))
     };
@@ -58,6 +61,11 @@ pub fn is_persisting(sql: &str) -> bool {
             ["READ_ONLY=ON", "SUPER_READ_ONLY=ON"].contains(&setting) || setting.starts_with("RPL_SEMI_SYNC_")
         })
     })
+}
+
+/// Returns whether `sql` only persists settings, and lets neither side of semi-sync start enabled.
+fn is_persisting_sides_off(sql: &str) -> bool {
+    is_persisting(sql) && all_changes(sql, |part| !part.contains("_ENABLED=") || part.ends_with("=OFF"))
 }
 
 fn is_releasing_commits(sql: &str) -> bool {
