@@ -13,7 +13,7 @@
 pub mod mixed;
 
 use crate::{evidence_level::EvidenceLevel, server::Server, topology::Topology};
-use mixed::{MixedState, Transaction};
+use mixed::{LongTransactions, MixedState, Transaction};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -115,8 +115,13 @@ impl Client {
 
     /// Makes the workload mixed. The first large transaction begins after `first_large`; `None` means that there
     /// are none.
-    pub fn add_mixed_sessions(&mut self, topology: &Topology, first_large: Option<Duration>) {
-        self.mixed_tasks = mixed::start(&self.shared, &topology.servers, first_large);
+    pub fn add_mixed_sessions(
+        &mut self,
+        topology: &Topology,
+        first_large: Option<Duration>,
+        long: &Arc<LongTransactions>,
+    ) {
+        self.mixed_tasks = mixed::start(&self.shared, &topology.servers, first_large, long);
     }
 
     /// Starts the next large transaction of the mixed workload now.

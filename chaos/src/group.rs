@@ -3,6 +3,7 @@
 
 use crate::{
     certificates::{self, CertFiles},
+    client::mixed::LongTransactions,
     net::Net,
     node::{Node, NodeSpec},
     process,
@@ -21,11 +22,16 @@ use std::time::{Duration, Instant};
 pub struct Group {
     /// In order of their ids, from 1.
     pub nodes: Vec<Arc<Node>>,
+    /// The clients' long transactions, which each of the [`PLANNED_CHANGES`] suspends.
+    pub long_transactions: Arc<LongTransactions>,
     node_spec: NodeSpec,
     name: String,
     /// The CLI's certificate, if the nodes use TLS.
     identity: Option<CertFiles>,
 }
+
+/// The subcommands that may switch the primary over, which Quorate refuses during a long transaction.
+const PLANNED_CHANGES: [&str; 4] = ["switchover", "drain", "evacuate", "drill"];
 
 /// Value of `--limit` for events. It exceeds what any run produces; the default is 50.
 const EVENT_LIMIT: &str = "10000";
@@ -68,7 +74,13 @@ impl Group {
         }
         let identity =
             node_spec.tls.then(|| certificates::issue(run_dir.path(), "command-line", &["the-rig".into()]));
-        Ok(Group { nodes, node_spec, name: name.to_owned(), identity: identity.transpose()? })
+        Ok(Group {
+            nodes,
+            long_transactions: Arc::default(),
+            node_spec,
+            name: name.to_owned(),
+            identity: identity.transpose()?,
+        })
     }
 
     /// Starts another node, adds it to the group and makes it a voter.
@@ -306,6 +318,9 @@ impl Group {
     /// Runs the CLI against these nodes with a timeout in seconds. If it fails, the returned output starts
     /// with its standard error.
     pub async fn run(&self, endpoints: &[String], args: &[&str], seconds: u32) -> Result<(i32, String)> {
+        if args.iter().any(|arg| PLANNED_CHANGES.contains(arg)) {
+            self.long_transactions.suspend().await;
+        }
         // Use `timeout`, so that a hanging CLI cannot hang the harness.
         let mut command = std::process::Command::new("timeout");
         command.args(["-k", "1", &seconds.to_string()]).arg(&self.node_spec.product.program);

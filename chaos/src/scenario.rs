@@ -343,8 +343,13 @@ impl Scenario {
     pub fn workload(&self) -> (Workload, Option<&'static str>) {
         match self.workload {
             Some((workload, reason)) => (workload, Some(reason)),
-            None if self.expected_outcomes.contains(&Outcome::Recovered) => (Workload::Mixed, None),
-            None => (Workload::SingleRows, Some("the scenario does not end in a recovery")),
+            None if !self.expected_outcomes.contains(&Outcome::Recovered) => {
+                (Workload::SingleRows, Some("the scenario does not end in a recovery"))
+            }
+            None if self.guarantees.lossless => {
+                (Workload::NothingLarge, Some("a lossless change of the primary needs replicas that keep up"))
+            }
+            None => (Workload::Mixed, None),
         }
     }
 

@@ -40,7 +40,7 @@ async fn test_flavor(run: &RunDir, flavor: Flavor, partitions: bool) -> Result<(
     check_settings(&topology.server(2)).await?;
 
     let mut client = Client::start(&topology, EvidenceLevel::Full);
-    client.add_mixed_sessions(&topology, Some(Duration::ZERO));
+    client.add_mixed_sessions(&topology, Some(Duration::ZERO), &Default::default());
     let watch = Watch::start(&topology, EvidenceLevel::Full);
     wait::until("200 acknowledged writes", TIMEOUT, async || (client.count() >= 200).then_some(())).await?;
     // These are a short, an idle and a large transaction, and DDL.

@@ -240,7 +240,7 @@ impl<'a> TestEnv<'a> {
                 Workload::NothingLarge | Workload::SingleRows => None,
             };
             if workload != Workload::SingleRows {
-                client.add_mixed_sessions(&self.topology, first_large);
+                client.add_mixed_sessions(&self.topology, first_large, &self.group.long_transactions);
             }
         }
         self.client = Some(client);

@@ -6,10 +6,10 @@
 
 use super::{Ack, Shared, insert_write};
 use crate::{server::Server, sql::Db};
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
-use tokio::sync::{Notify, RwLock};
+use tokio::sync::{Notify, RwLock, RwLockReadGuard};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -18,6 +18,7 @@ pub const DDL_COLUMN_PREFIX: &str = "write_";
 /// The size of a large transaction.
 pub const LARGE_BYTES: u64 = LARGE_PARTS as u64 * LARGE_PART_BYTES;
 
+const SHORT_PARTS: usize = 3;
 const LARGE_PARTS: usize = 24;
 const LARGE_PART_BYTES: u64 = 1_000_000;
 /// Time between the first two large transactions. It doubles each time, so that long runs fit into memory.
@@ -69,14 +70,52 @@ impl MixedState {
     }
 }
 
+/// The switch for the idle and the large transactions. Quorate refuses a planned change of the primary while one of
+/// them is open, so an operator lets them finish first.
+#[derive(Default)]
+pub struct LongTransactions {
+    suspended: AtomicBool,
+    /// Held for reading during each long transaction.
+    open: RwLock<()>,
+}
+
+impl LongTransactions {
+    /// Lets the open long transactions finish, and starts no further ones.
+    pub async fn suspend(&self) {
+        self.suspended.store(true, Ordering::Relaxed);
+        drop(self.open.write().await);
+    }
+
+    /// Allows long transactions again.
+    pub fn resume(&self) {
+        self.suspended.store(false, Ordering::Relaxed);
+    }
+
+    fn is_suspended(&self) -> bool {
+        self.suspended.load(Ordering::Relaxed)
+    }
+
+    /// Returns the guard of a long transaction, or `None` while they are suspended.
+    async fn enter(&self) -> Option<RwLockReadGuard<'_, ()>> {
+        let open = self.open.read().await;
+        (!self.is_suspended()).then_some(open)
+    }
+}
+
 /// Starts the sessions. The first large transaction begins after `first_large`, or on request; `None` means that
 /// there are none.
 pub(super) fn start(
     shared: &Arc<Shared>,
     servers: &[Arc<Server>],
     first_large: Option<Duration>,
+    long: &Arc<LongTransactions>,
 ) -> JoinSet<()> {
-    let session = || Session { shared: shared.clone(), servers: servers.to_vec(), connection: None };
+    let session = || Session {
+        shared: shared.clone(),
+        servers: servers.to_vec(),
+        long: long.clone(),
+        connection: None,
+    };
     let mut tasks = JoinSet::new();
     tasks.spawn(run_short_transactions(session()));
     tasks.spawn(run_idle_transactions(session()));
@@ -89,14 +128,15 @@ pub(super) fn start(
 
 async fn run_short_transactions(mut session: Session) {
     loop {
-        session.transact(3, "'short'", Duration::ZERO).await;
+        let id = session.begin(SHORT_PARTS + 1).await;
+        session.transact(id, SHORT_PARTS, "'short'", Duration::ZERO).await;
         sleep(SHORT_INTERVAL).await;
     }
 }
 
 async fn run_idle_transactions(mut session: Session) {
     loop {
-        if session.transact(1, "'idle'", IDLE_FOR).await.is_none() {
+        if session.transact_long(1, "'idle'", IDLE_FOR).await.is_none() {
             sleep(RETRY_INTERVAL).await;
         }
     }
@@ -108,7 +148,7 @@ async fn run_large_transactions(mut session: Session, mut delay: Duration) {
     let mut interval = LARGE_INTERVAL;
     loop {
         let _ = tokio::time::timeout(delay, session.shared.mixed.large_requested.notified()).await;
-        session.transact(LARGE_PARTS, &payload, Duration::ZERO).await;
+        session.transact_long(LARGE_PARTS, &payload, Duration::ZERO).await;
         (delay, interval) = (interval, interval * 2);
     }
 }
@@ -136,20 +176,31 @@ async fn run_ddl(mut session: Session) {
 struct Session {
     shared: Arc<Shared>,
     servers: Vec<Arc<Server>>,
+    long: Arc<LongTransactions>,
     /// The server's number, and the connection to it.
     connection: Option<(usize, Db)>,
 }
 
 impl Session {
-    /// Runs a transaction that inserts `parts` rows with this SQL expression, and is then idle for a while.
-    /// Returns `None` unless the commit was acknowledged.
-    async fn transact(&mut self, parts: usize, payload: &str, idle: Duration) -> Option<()> {
+    /// Runs [`Session::transact`] unless long transactions are suspended.
+    async fn transact_long(&mut self, parts: usize, payload: &str, idle: Duration) -> Option<()> {
+        let long = self.long.clone();
         let id = self.begin(parts + 1).await;
+        let _open = long.enter().await?;
+        self.transact(id, parts, payload, idle).await
+    }
+
+    /// Runs transaction `id`, which inserts `parts` rows with this SQL expression and is then idle for a while.
+    /// Returns `None` unless the commit was acknowledged.
+    async fn transact(&mut self, id: i64, parts: usize, payload: &str, idle: Duration) -> Option<()> {
         self.exec("BEGIN").await?;
         for part in 1..=parts {
             self.exec(&format!("INSERT INTO app.parts VALUES ({id}, {part}, {payload})")).await?;
         }
-        sleep(idle).await;
+        let idle_until = Instant::now() + idle;
+        while Instant::now() < idle_until && !self.long.is_suspended() {
+            sleep(RETRY_INTERVAL).await;
+        }
         self.exec(&insert_write(id)).await?;
         self.commit(id, "COMMIT").await
     }

@@ -106,6 +106,7 @@ async fn take_down(env: &mut TestEnv<'_>, replica: &Server, is_drained: bool) ->
     ensure!(recorded_ackers(env).await?.contains(&address), "{replica} is not recorded as an acker");
     if is_drained {
         env.group.json_with_retry(&["drain", &address, "--for", "1h", "--why", "maintenance"]).await?;
+        env.group.long_transactions.resume();
         replica.shut_down().await?;
     } else {
         replica.kill().await?;

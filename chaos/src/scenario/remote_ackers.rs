@@ -4,10 +4,12 @@ use super::{
     Scenario,
     ackers::{recorded_ackers, wait_until_failover_is_possible},
     desired_state::{acknowledges, turn_semi_sync_on_with},
+    harmless_partitions::wait_for_write,
     planned::switch_to,
     repairs::assign_datacenters,
 };
 use crate::{
+    client::Workload,
     record::Outcome,
     test_env::{RECOVER_WITHIN, TestEnv},
     wait,
@@ -22,6 +24,7 @@ pub const ALL: &[Scenario] = &[Scenario::new(
      has two of four servers, and its loss costs no write",
     |env| Box::pin(remote_ackers(env)),
 )
+.with_workload(Workload::NothingLarge, "its switchovers need replicas that keep up")
 .with_topology(|shape| (shape.replicas, shape.second_tier_replicas) = (3, 0))];
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -41,6 +44,8 @@ async fn remote_ackers(env: &mut TestEnv<'_>) -> Result<()> {
     }
 
     let (first, second, node) = (env.topology.server(1), env.topology.server(2), env.group.node(1));
+    env.group.long_transactions.resume();
+    wait_for_write(env).await?;
     // The record's times are those of this failover.
     env.record.repointed_ms = None;
     let since = env.mark_fault();
