@@ -39,7 +39,13 @@ async fn plan(dispatcher: &Dispatcher, name: &str) -> Result<Change, Status> {
     let after = dispatcher.backend.facts(&cluster.id).await;
     let last_attempt =
         dispatcher.backend.shared_live(&cluster.id).remove(&member.server).and_then(|live| live.last_attempt);
-    if before.contains_key(&member.server) || matches!(last_attempt, Some((ProbeResult::Answered, _))) {
+    let is_alive = last_attempt.is_some_and(|(result, _)| {
+        matches!(
+            result,
+            ProbeResult::Answered | ProbeResult::TooManyConnections | ProbeResult::LoginFailed { .. }
+        )
+    });
+    if is_alive || before.contains_key(&member.server) {
         let address = &member.address;
         let why = format!("{address} responds. To take it out of service, run `quorate drain {address}`");
         return Err(refused(&Refusal::Invalid(why)));

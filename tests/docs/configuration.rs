@@ -38,7 +38,7 @@ const TOPICS: &[(&str, &str)] = &[
         "revoke_deadline_ms fence_deadline_ms drain_deadline_ms drain_policy drain_max_ms verify_by_write \
          scheduled_events switchover_pause_ms switchover_long_statement_ms",
     ),
-    ("Semi-sync", "semi_sync_acks semi_sync_ackers on_too_few_ackers"),
+    ("Semi-sync", "semi_sync_acks semi_sync_ackers on_too_few_ackers retire_silent_ackers_ms"),
     (
         "Automatic repairs",
         "rejoin on_dead_source on_writable_replica on_read_only_primary reopen_restarted_primary \

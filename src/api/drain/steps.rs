@@ -255,14 +255,27 @@ impl Attempt<'_> {
     /// that would block a failover.
     async fn await_leaving_the_record(&self) -> Result<(), Status> {
         let Target { cluster, servers, .. } = self.run.target;
-        let have_left = |state: &State| {
-            state.clusters.get(cluster).is_none_or(|cluster| {
-                let mut recorded =
-                    servers.iter().filter(|server| cluster.durability.ackers().contains(server));
-                !recorded.any(|server| acker_placement::leaves_when_drained(state, cluster, server))
-            })
+        let recorded = |state: &State| -> Vec<String> {
+            let Some(cluster) = state.clusters.get(cluster) else { return Vec::new() };
+            let is_due = |server: &&ServerId| {
+                cluster.durability.ackers().contains(server)
+                    && acker_placement::leaves_when_drained(state, cluster, server)
+            };
+            let members = servers.iter().filter(is_due).filter_map(|server| cluster.members.get(server));
+            members.map(|member| member.address.to_string()).collect()
         };
-        lists::wait(self.run.dispatcher, LEAVE_RECORD_WAIT_MS, have_left).await
+        lists::wait(self.run.dispatcher, LEAVE_RECORD_WAIT_MS, |state| recorded(state).is_empty()).await?;
+        for address in self.run.dispatcher.read_state(recorded) {
+            let note = format!(
+                "{address} still counts as a semi-sync replica. If its host is switched off now, it blocks \
+                 failovers until you run `quorate retire {address}`"
+            );
+            self.run.report(|cluster| match &mut cluster.operation {
+                Some(operation) => operation.notes.push(note),
+                None => cluster.notes.push(note),
+            });
+        }
+        Ok(())
     }
 
     /// Waits until the servers have been up for long enough to be trusted as semi-sync replicas. One that is

@@ -137,7 +137,7 @@ fn connected_retired(cx: &Context<'_>, primary: &Member, counted: impl Fn(&Serve
 }
 
 /// Returns how many of the primary's semi-sync clients cannot be one of these ackers, or a retired replica.
-pub(super) fn unexplained_clients(
+fn unexplained_clients(
     cx: &Context<'_>,
     (primary, facts): (&Member, &ServerFacts),
     ackers: &[ServerId],
@@ -161,18 +161,29 @@ pub(super) fn record_hidden(cx: &Context<'_>) -> Vec<Finding> {
     vec![Finding::new(Task::Propose(change)).version((unknown, cx.cluster.epoch))]
 }
 
+/// Returns how many of the recorded ackers are seen connected to the primary with their replica side on.
+fn connected_ackers(cx: &Context<'_>, primary: &Member) -> usize {
+    let is_connected = |facts: &&Arc<ServerFacts>| {
+        let channel = facts.channel_from(&primary.identity, &primary.address, "");
+        channel.is_some_and(|channel| channel.receiver == Receiver::Running)
+            && durability::has_replica_side(facts)
+    };
+    let ackers = cx.cluster.durability.ackers().iter();
+    ackers.filter_map(|server| cx.fresh.get(server)).filter(is_connected).count()
+}
+
+/// Returns how many of the primary's semi-sync clients are not ackers that are seen connected.
+pub(super) fn unconfirmed_clients(cx: &Context<'_>, (primary, facts): (&Member, &ServerFacts)) -> usize {
+    (facts.semi_sync.source_clients.unwrap_or(0) as usize).saturating_sub(connected_ackers(cx, primary))
+}
+
 /// Finds that the primary counts more semi-sync clients than are seen connected. An inventory lists them, so
 /// that an unknown one can be adopted.
 pub(super) fn uncounted_clients(cx: &Context<'_>) -> Vec<Finding> {
     let (ackers, Some((primary, facts))) = (cx.cluster.durability.ackers(), cx.primary()) else {
         return Vec::new();
     };
-    let is_connected = |facts: &&Arc<ServerFacts>| {
-        let channel = facts.channel_from(&primary.identity, &primary.address, "");
-        channel.is_some_and(|channel| channel.receiver == Receiver::Running)
-            && durability::has_replica_side(facts)
-    };
-    let connected = ackers.iter().filter_map(|server| cx.fresh.get(server)).filter(is_connected).count();
+    let connected = connected_ackers(cx, primary);
     let clients = facts.semi_sync.source_clients.unwrap_or(0) as usize;
     let is_due = !ackers.is_empty() && clients > connected || ackers.iter().any(Durability::is_unknown_acker);
     let finding = || Finding::new(Task::Refresh(vec![primary.server.clone()])).version((clients, connected));

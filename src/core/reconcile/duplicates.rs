@@ -34,8 +34,6 @@ use crate::{
 const WINDOW_MS: u64 = 15_000;
 /// The number of lost connections within [`WINDOW_MS`] that shows two servers taking turns.
 const TURNS: usize = 3;
-/// The receiver's error when the source's host cannot be reached.
-const CANNOT_CONNECT: u32 = 2003;
 /// MariaDB's error for a replica whose `server_id` another replica has taken.
 const SAME_SERVER_ID: u32 = 4052;
 
@@ -83,17 +81,22 @@ impl Disconnects {
     }
 }
 
-/// Returns whether a receiver that is not connected may have been disconnected by its source.
+/// Returns whether a receiver that is not connected may have been displaced by another server. It then waits to
+/// reconnect without an error. A failed attempt to connect or log in shows a fault of the network or the source.
 fn was_cut_by_source(channel: &Channel) -> bool {
+    let is_waiting = channel.receiver == Receiver::Connecting && channel.receiver_error.is_none();
+    is_waiting || was_ended_by_source(channel)
+}
+
+/// Returns whether the receiver's error is one that the source sends to a replica whose identity was taken.
+fn was_ended_by_source(channel: &Channel) -> bool {
     let code = channel.receiver_error.as_ref().map(|(code, _)| *code);
-    channel.receiver == Receiver::Connecting && code != Some(CANNOT_CONNECT) || is_rejected(channel)
+    code.is_some_and(|code| FATAL_SOURCE_ERRORS.contains(&code) || code == SAME_SERVER_ID)
 }
 
 /// Returns whether the source has ended the receiver's connection with an error that stops it.
 fn is_rejected(channel: &Channel) -> bool {
-    let code = channel.receiver_error.as_ref().map(|(code, _)| *code);
-    channel.receiver == Receiver::Stopped
-        && code.is_some_and(|code| FATAL_SOURCE_ERRORS.contains(&code) || code == SAME_SERVER_ID)
+    channel.receiver == Receiver::Stopped && was_ended_by_source(channel)
 }
 
 /// Returns the entry of a source's list of replicas that has the member's `server_id` or `server_uuid`.

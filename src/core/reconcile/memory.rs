@@ -230,6 +230,8 @@ pub(super) struct History {
     pub starved: Vec<(ServerId, ServerId)>,
     /// The replicas that recently lost the connection to a source that kept responding.
     pub disconnects: Disconnects,
+    /// The start time of each member's latest run in which its replica side of semi-sync was seen enabled.
+    pub acknowledging_runs: BTreeMap<ServerId, u64>,
     starvation: StarvationTracker,
 }
 
@@ -254,6 +256,13 @@ impl History {
         self.seen_down.extend(unreachable.iter().cloned());
         self.unreachable = unreachable;
         self.disconnects.update(view);
+        self.acknowledging_runs.retain(|server, _| cluster.members.contains_key(server));
+        self.acknowledging_runs.extend(cluster.members.keys().filter_map(|server| {
+            let observation = view.observations.get(server)?;
+            let is_enabled = observation.facts.as_ref()?.semi_sync.replica_enabled == Some(true);
+            let boot = observation.boot.filter(|_| is_enabled)?;
+            Some((server.clone(), boot.started_at_s))
+        }));
         self.starved = match cluster.members.values().any(|member| member.is_binlog_server()) {
             true => self.starvation.starved(cluster, &view.answering(), view.now_ms),
             false => Vec::new(),

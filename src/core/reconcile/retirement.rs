@@ -73,10 +73,8 @@ fn retire(cx: &Context<'_>, member: &Member, cause: RetirementCause, response: &
 pub(super) fn stopped(cx: &Context<'_>) -> Vec<Finding> {
     let refusing = unreachable_ackers(cx, |_, result| *result == ProbeResult::Refused);
     // A firewall refuses connections too. The primary would then still count the replica.
-    let is_disconnected = || {
-        let ackers = cx.cluster.durability.ackers();
-        cx.primary().is_some_and(|primary| ackers_record::unexplained_clients(cx, primary, ackers) == 0)
-    };
+    let is_disconnected =
+        || cx.primary().is_some_and(|primary| ackers_record::unconfirmed_clients(cx, primary) == 0);
     let has_stopped =
         |member: &&Member| cx.cluster.starts_without_acknowledging(&member.server) && is_disconnected();
     let finding = |member: &Member| {

@@ -215,6 +215,11 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
     Rule::always(Pacing::record("adopt the observed settings").after(GRACE_MS), semi_sync::adopt),
     Rule::restarts(Pacing::repair("restore semi-sync on the primary"), semi_sync::source_side),
     Rule::restarts(Pacing::repair("restore semi-sync on replicas"), semi_sync::replica_side),
+    // A running `drain` or `return` changes the replica side itself, and must have time for that.
+    Rule::repairs(
+        Pacing::repair("release a drained semi-sync replica").after(10_000),
+        semi_sync::drained_ackers,
+    ),
     Rule::restarts(
         Pacing::repair("disable the source side of semi-sync on a replica"),
         semi_sync::source_side_on_replica,

@@ -35,6 +35,13 @@ fn started_with_source_side(cx: &Context<'_>, server: &ServerId) -> bool {
     cx.observation(server).and_then(|observation| observation.boot).is_some_and(|boot| boot.semi_sync_source)
 }
 
+/// Returns whether the replica side of semi-sync has been enabled at some time since the server's last start;
+/// `None` if that start is not known.
+fn has_had_replica_side(cx: &Context<'_>, server: &ServerId) -> Option<bool> {
+    let boot = cx.observation(server)?.boot?;
+    Some(boot.semi_sync_replica || cx.history.acknowledging_runs.get(server) == Some(&boot.started_at_s))
+}
+
 /// Finds settings that were made by hand and that add protection, or that the cluster was discovered with.
 /// They become the desired state. Anything that weakens protection is left to the rules that repair it.
 pub(super) fn adopt(cx: &Context<'_>) -> Vec<Finding> {
@@ -91,13 +98,9 @@ fn adopt_ackers(cx: &Context<'_>, desired: &mut Desired) {
         if is_enabled || cx.is_primary(server) && (policy == Ackers::Enough || desired.across_datacenters) {
             desired.ackers.entry(server.clone()).or_insert(true);
         }
-        let started_enabled = cx
-            .observation(server)
-            .and_then(|observation| observation.boot)
-            .is_some_and(|boot| boot.semi_sync_replica);
         if policy == Ackers::AsTheyAre
             && !desired.across_datacenters
-            && started_enabled
+            && has_had_replica_side(cx, server) == Some(true)
             && !is_enabled
             && desired.ackers.get(server) == Some(&true)
         {
@@ -169,19 +172,20 @@ fn replicas_to_enable<'a, 'b>(
 ) -> Replicas<'a, 'b> {
     let (desired, policy) = (&cx.cluster.desired, cx.policy.semi_sync_ackers);
     let wanted = |replica: &TopologyEntry<'_>| desired.ackers.get(&replica.member.server).copied();
-    let started_off = |replica: &TopologyEntry<'_>| {
-        let boot = cx.observation(&replica.member.server).and_then(|observation| observation.boot);
-        boot.is_some_and(|boot| !boot.semi_sync_replica)
-    };
+    let started_off =
+        |replica: &TopologyEntry<'_>| has_had_replica_side(cx, &replica.member.server) == Some(false);
     // The number of further ackers without which commits hang.
     let lacking = |enabled: usize| match source.source_enabled {
         Some(true) => acks.saturating_sub(acknowledging.len() + enabled),
         _ => 0,
     };
     if !cx.may_repair() {
-        let restarted =
-            silent.into_iter().filter(|replica| wanted(replica) == Some(true) && started_off(replica));
-        return restarted.take(lacking(0)).collect();
+        let was_not_switched_off_by_hand = |replica: &&TopologyEntry<'_>| {
+            wanted(replica) == Some(true)
+                && (started_off(replica)
+                    || acker_placement::is_drained(cx.state, cx.cluster, &replica.member.server))
+        };
+        return silent.into_iter().filter(was_not_switched_off_by_hand).take(lacking(0)).collect();
     }
     let is_restored = |replica: &&TopologyEntry<'_>| {
         wanted(replica) == Some(true)
@@ -236,6 +240,38 @@ pub(super) fn replica_side(cx: &Context<'_>) -> Vec<Finding> {
         true if !to_disable.is_empty() && is_dispensable && cx.may_repair() => (to_disable, false),
         true => return Vec::new(),
     };
+    vec![switch_replica_side(cx, replicas, enable, &kept)]
+}
+
+/// Finds drained replicas that acknowledge although the others suffice, as after commits have needed them for a
+/// while. They would block a failover once their hosts are switched off.
+pub(super) fn drained_ackers(cx: &Context<'_>) -> Vec<Finding> {
+    let Some(acks) = cx.desired().and_then(|desired| desired.semi_sync.acks()) else { return Vec::new() };
+    let is_drained = |server: &ServerId| acker_placement::is_drained(cx.state, cx.cluster, server);
+    if cx.primary().is_none() || !cx.cluster.durability.ackers().iter().any(is_drained) {
+        return Vec::new();
+    }
+    let topology = cx.topology();
+    let (drained, mut kept): (Replicas<'_, '_>, Replicas<'_, '_>) =
+        ConnectedReplicas::collect(cx.state, &topology)
+            .acknowledging
+            .into_iter()
+            .filter(|replica| cx.fresh.contains_key(&replica.member.server))
+            .partition(|replica| is_drained(&replica.member.server) && replica.member.channels <= 1);
+    kept.retain(|replica| enough::is_dependable(cx.state, &topology, replica));
+    match drained.is_empty() || kept.len() < acks as usize {
+        true => Vec::new(),
+        false => vec![switch_replica_side(cx, drained, false, &kept)],
+    }
+}
+
+/// Returns the finding that enables or disables the replica side. The `kept` replicas go on acknowledging.
+fn switch_replica_side(
+    cx: &Context<'_>,
+    replicas: Replicas<'_, '_>,
+    enable: bool,
+    kept: &[&TopologyEntry<'_>],
+) -> Finding {
     let names: Vec<String> = replicas.iter().map(|replica| replica.member.address.to_string()).collect();
     let verb = if enable { "enable" } else { "disable" };
     let description =
@@ -246,7 +282,7 @@ pub(super) fn replica_side(cx: &Context<'_>) -> Vec<Finding> {
         // No other operation may take the remaining ackers away at the same time.
         start.through = kept.iter().map(|replica| replica.member.server.clone()).collect();
     }
-    vec![Finding::new(task).version((cx.reachability_version(), names))]
+    Finding::new(task).version((cx.reachability_version(), names))
 }
 
 /// Finds read-only replicas whose own source side makes the applier wait for acknowledgements that no server

@@ -64,8 +64,8 @@ pub const FLEET_LEVEL: u32 = 9;
 /// From this level on servers can be reseeded, and drills are recorded.
 pub const RESEED_LEVEL: u32 = 10;
 
-/// From this level on a refused failover causes no backoff, and replicas that are out of service leave the
-/// record of ackers.
+/// From this level on the backoff of a refused failover ends with its cause, and replicas that are out of service
+/// leave the record of ackers.
 pub const READINESS_LEVEL: u32 = 11;
 
 /// Tag names with their values. A tag without a value has an empty string.

@@ -25,6 +25,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(40);
 /// The lowest stop timeout that MySQL accepts.
 const MIN_STOP_TIMEOUT_S: u64 = 2;
+/// MySQL's default stop timeout.
+const DEFAULT_STOP_TIMEOUT_S: u64 = 31_536_000;
 /// How long `STOP` takes with that timeout (measured on 9.7).
 const STOP_WAIT: Duration = Duration::from_millis(4_100);
 /// The applier has been told to stop, and is still running.
@@ -176,7 +178,11 @@ async fn request_stop(run: &mut StepRun<'_>, name: &str) -> Result<ServerFacts, 
         false => "rpl_stop_slave_timeout",
     };
     let statements = [
-        format!("SELECT @@GLOBAL.{variable} INTO @quorate_stop_timeout"),
+        // The lowest value is taken for the remains of an attempt that was interrupted.
+        format!(
+            "SELECT IF(@@GLOBAL.{variable}={MIN_STOP_TIMEOUT_S},{DEFAULT_STOP_TIMEOUT_S},@@GLOBAL.{variable}) \
+             INTO @quorate_stop_timeout"
+        ),
         format!("SET GLOBAL {variable}={MIN_STOP_TIMEOUT_S}"),
         run.syntax()?.control("STOP", "SQL_THREAD", name),
     ];

@@ -69,4 +69,5 @@ export const DESCRIPTIONS = {
   recovery_priority: "Priority of a cluster in the queue of failovers, usually set per cluster; the highest goes first.",
   breaker_percent: "Raises the circuit breaker's limit to this percentage of the clusters; null: 10 while `breaker_recoveries` is 5, and otherwise 0.",
   breaker_datacenters: "Number of lost datacenters within `breaker_window_ms` whose failovers the circuit breaker does not count; null: 1 while `breaker_recoveries` is 5, and otherwise 0.",
+  retire_silent_ackers_ms: "Retire a semi-sync replica that a majority of the nodes has not reached for this long, so that it no longer blocks a failover. This adds a risk of data loss; 0: never.",
 }

@@ -1,9 +1,9 @@
 //! Chooses the replicas that acknowledge the new primary's commits from its first write on.
 
-use super::{Candidate, DecisionInputs, revoked};
+use super::{Candidate, DecisionInputs, eligibility::implied_by_position, revoked};
 use crate::{
     core::{
-        plan::acker_placement,
+        plan::{acker_placement, watermarks},
         refusal::Refusal,
         replicated::{
             recovery::{Decision, Recovery, RecoveryKind, Waiver},
@@ -33,8 +33,17 @@ pub(super) fn assign(
     decision: &mut Decision,
 ) -> Result<(), Refusal> {
     let Some((acks, _)) = recovery.semi_sync else { return Ok(()) };
-    if recovery.kind != RecoveryKind::Switchover {
-        let unread = cluster.silent_retired().filter(|member| !inputs.facts.contains_key(&member.server));
+    if recovery.kind != RecoveryKind::Switchover && state.feature_level >= READINESS_LEVEL {
+        let start = cluster.starts.servers.get(&recovery.old_primary.server);
+        decision.special.old_primary_starts_read_only = start.is_some_and(|start| start.starts_read_only());
+        // One that has restarted may have lost what it acknowledged, so its reading proves nothing.
+        let is_unproven = |member: &&Member| {
+            inputs.facts.get(&member.server).is_none_or(|facts| {
+                let implied = implied_by_position(recovery, facts, inputs);
+                watermarks::possible_loss(inputs.marks.get(&member.server), facts, &implied).is_some()
+            })
+        };
+        let unread = cluster.silent_retired().filter(is_unproven);
         decision.special.unread_retired = unread.map(|member| member.address.clone()).collect();
     }
     let is_placed = |member: &Member| acker_placement::is_allowed(state, cluster, candidate.member, member);
@@ -125,8 +134,8 @@ fn too_few_ackers(
     }
     Ok(Some(format!(
         "new writes may be lost in a later failover: semi-sync is off on the new primary, because \
-         commits need {acks} acknowledgements and only {left} semi-sync replicas are left for {}. Add \
-         replicas, then switch semi-sync on again",
+         commits need {acks} acknowledgements and only {left} semi-sync replicas are left for {}. Quorate \
+         switches it on again when enough replicas can acknowledge",
         candidate.address
     )))
 }

@@ -83,9 +83,9 @@ fn is_off_harmlessly(
         // Only the fence leaves `offline_mode` on.
         return returned.offline_mode == Some(true);
     }
-    // A server that restarted during the recovery may have been fenced by it, which records nothing.
-    recovery.ended_ms.is_some_and(|ended_ms| started_ms >= ended_ms)
-        || start.is_some_and(ServerStart::starts_read_only)
+    // It may have restarted several times unseen, so its latest start alone proves nothing.
+    recovery.decision.as_ref().is_some_and(|decision| decision.special.old_primary_starts_read_only)
+        && start.is_some_and(ServerStart::starts_read_only)
 }
 
 /// Returns the sentence that says whether clients may have seen the errant transactions commit, and why.
@@ -129,8 +129,11 @@ pub(crate) fn explain(task: &RejoinTask, known: &Circumstances, returned: &Serve
 mod tests {
     use super::*;
     use crate::{
-        core::samples::{self, id},
-        model::{facts::SemiSync, server::Flavor},
+        core::{
+            replicated::{Decision, recovery::special::SpecialCases},
+            samples::{self, id},
+        },
+        model::{facts::SemiSync, gtid::GtidSet, server::Flavor},
     };
 
     /// Server 1 was replaced by a failover that ran from 100 s to 101 s, and is compared at 200 s. It has run for
@@ -152,6 +155,24 @@ mod tests {
 
         fn restart(&mut self, uptime_s: u64) {
             (self.returned.uptime_s, self.returned.semi_sync) = (Some(uptime_s), SemiSync::default());
+        }
+
+        /// Makes it known, since before the failover, that the server starts read-only.
+        fn protect(&mut self) {
+            self.start(1).read_only = Some(true);
+            let nothing = GtidSet::empty(Flavor::MySql);
+            self.recovery().decision = Some(Decision {
+                candidate: samples::member(Flavor::MySql, 2).target(),
+                channel: String::new(),
+                must_hold: nothing.clone(),
+                lost: nothing,
+                semi_sync_acks: Some(1),
+                unprotected: None,
+                ackers: Vec::new(),
+                siblings: Vec::new(),
+                considered: Vec::new(),
+                special: SpecialCases { old_primary_starts_read_only: true, ..SpecialCases::default() },
+            });
         }
 
         fn fence(&mut self) {
@@ -190,10 +211,9 @@ mod tests {
     fn nothing_was_lost_if_semi_sync_is_off_only_because_of_the_fence_or_a_read_only_restart() {
         assert!(says_nothing_was_lost(|_| {}));
         assert!(says_nothing_was_lost(Case::fence));
-        assert!(says_nothing_was_lost(|case| case.restart(10)));
         assert!(says_nothing_was_lost(|case| {
-            case.restart(99);
-            case.start(1).read_only = Some(true);
+            case.protect();
+            case.restart(10);
         }));
         assert!(says_nothing_was_lost(|case| {
             case.leave_behind(4);
@@ -207,14 +227,19 @@ mod tests {
             |case| case.returned.semi_sync.source_enabled = Some(false),
             |case| case.returned.semi_sync.source_status = Some(false),
             |case| case.returned.semi_sync.source_timeout_ms = Some(10_000),
-            |case| case.restart(99),
             |case| {
+                case.restart(10);
+                case.start(1).read_only = Some(true);
+            },
+            |case| {
+                case.protect();
                 case.restart(10);
                 case.task.semi_sync = false;
             },
             |case| {
+                case.protect();
                 case.restart(10);
-                case.state.feature_level -= 1;
+                case.start(1).read_only = Some(false);
             },
             |case| case.leave_behind(4),
             |case| {

@@ -62,6 +62,8 @@ pub const TABLES: &[Table] = &[
         ("two take turns under one name", |w| { listed_at(w, 2); reconnected(w, 3, None); }, "address: None"),
         ("the member reconnected twice", |w| reconnected(w, 2, None), NOTHING),
         ("the member could not reach the primary", |w| reconnected(w, 3, Some(2003)), NOTHING),
+        ("its link is unreliable", |w| reconnected(w, 3, Some(2013)), NOTHING),
+        ("the primary has too many connections", |w| reconnected(w, 3, Some(1040)), NOTHING),
         ("an operation restarted its IO thread", |w| { w.moving.insert(id(2)); reconnected(w, 3, None); }, NOTHING),
         ("the primary has rejected the member and still lists it", |w| { listed_at(w, 2); rejected(w); }, "may_acknowledge: true"),
         ("the primary has rejected it for another reason", rejected, NOTHING),

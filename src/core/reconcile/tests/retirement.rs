@@ -40,6 +40,12 @@ pub const TABLES: &[Table] = &[
         ("recoveries are disabled", |w| { stopped(w); w.cluster().recoveries.enabled = false; }, "cause: Stopped"),
         ("it is silent", |w| { frozen(w); w.semi_sync_of(1).source_clients = Some(1); }, NOTHING),
         ("the primary still counts it", |w| w.kill(3), NOTHING),
+        ("a silent replica might explain that count", |w| {
+            w.add(4); w.kill(4); w.kill(3);
+            w.observation(4).last_attempt = Some((NOW_MS, ProbeResult::Silent { greeted: false }));
+            w.cluster().retired.insert(id(4), RetirementCause::Silent);
+            w.semi_sync_of(1).source_clients = Some(2);
+        }, NOTHING),
         ("it starts with the replica side on", |w| { stopped(w); w.start(3).replica_side = Some(true); }, NOTHING),
         ("its start is not known", |w| { stopped(w); w.start(3).replica_side = None; }, NOTHING),
         ("the replica side is persisted as on", |w| { stopped(w); w.start(3).persisted_replica_side = Some(true); }, NOTHING),

@@ -137,6 +137,11 @@ pub const TABLES: &[Table] = &[
         ("policy chooses the ackers", |w| { w.disable_acks(3); w.state.policy.semi_sync_ackers = Ackers::Exact; }, NOTHING),
         ("the only acker is in downtime", |w| { w.disable_acks(3); w.state.policy.semi_sync_ackers = Ackers::Exact; w.downtime(2); }, "on db3"),
         ("it was switched off by hand", |w| { w.disable_acks(3); w.state.policy.semi_sync_ackers = Ackers::AsTheyAre; }, NOTHING),
+        ("it started off, was enabled, and was switched off by hand", |w| {
+            w.disable_acks(3); w.restart(3); w.history.acknowledging_runs.insert(id(3), 500);
+            w.cluster().durability = Durability::Unprotected { why: String::new() };
+            w.state.policy.semi_sync_ackers = Ackers::AsTheyAre;
+        }, NOTHING),
         ("an operator switched it off", |w| { w.cluster().desired.ackers.insert(id(3), false); }, "disable the replica side"),
         ("it has not caught up since its restart", |w| { w.disable_acks(3); w.restart(3); }, NOTHING),
         ("but commits need it", |w| { w.disable_acks(3); w.restart(3); w.kill(2); }, "on db3"),
@@ -144,12 +149,19 @@ pub const TABLES: &[Table] = &[
         ("it is drained, and commits hang without it", |w| { w.disable_acks(3); w.downtime(3); w.kill(2); }, "on db3"),
         ("recoveries are disabled", |w| { w.disable_acks(3); w.restart(3); w.cluster().recoveries.enabled = false; }, NOTHING),
         ("recoveries are disabled, and the last acker restarted", |w| { last_acker_restarted(w); w.cluster().recoveries.enabled = false; }, "on db3"),
+        ("recoveries are disabled, and commits need a drained one", |w| { w.disable_acks(3); w.downtime(3); w.kill(2); w.cluster().recoveries.enabled = false; }, "on db3"),
         ("the cluster is only observed", |w| { last_acker_restarted(w); w.cluster().recoveries.enabled = false; w.cluster().recoveries.observe = true; }, NOTHING),
         ("it is beside the primary", across_datacenters, "disable the replica side of semi-sync on db2"),
         ("it is beside the primary and off", |w| { across_datacenters(w); w.disable_acks(2); }, NOTHING),
         ("it stays off when the remote replica dies", |w| { across_datacenters(w); w.disable_acks(2); w.kill(3); }, NOTHING),
         ("the primary has moved away from it", |w| { across_datacenters(w); w.disable_acks(2); w.member(1).datacenter = Some("west".into()); }, "enable the replica side of semi-sync on db2"),
         ("but it is the last one", |w| { w.cluster().desired.ackers.insert(id(3), false); w.kill(2); }, NOTHING),
+    ]),
+    ("release a drained semi-sync replica", &[
+        ("the other acker suffices", |w| w.downtime(3), "disable the replica side of semi-sync on db3"),
+        ("the other acker is down", |w| { w.downtime(3); w.kill(2); }, NOTHING),
+        ("both are drained", |w| { w.downtime(2); w.downtime(3); }, NOTHING),
+        ("it starts with the replica side on", |w| { w.downtime(3); w.start(3).replica_side = Some(true); }, NOTHING),
     ]),
     ("disable the source side of semi-sync on a replica", &[
         ("its configuration enables it", |w| w.set_semi_sync_source(3, true), "DisableSourceSide"),

@@ -47,7 +47,14 @@ impl State {
         self.retirement_refusal(cluster, member).map_or(Ok(()), Err)?;
         let address = member.address.to_string();
         let cluster = self.cluster_mut(id)?;
-        if let Durability::SemiSync { ackers, .. } = &mut cluster.durability {
+        if let Durability::SemiSync { acks, ackers } = &mut cluster.durability {
+            // The replicas that the proposal relied on may have left the record since.
+            let others =
+                ackers.iter().filter(|acker| *acker != server && !Durability::is_unknown_acker(acker));
+            if others.count() < *acks as usize {
+                let why = format!("too few semi-sync replicas would be left without {address}");
+                return Err(Refusal::PossibleDataLoss { why });
+            }
             ackers.retain(|acker| acker != server);
         }
         cluster.retired.insert(server.clone(), cause);
@@ -71,11 +78,20 @@ impl State {
         server: &ServerId,
     ) -> Result<Applied, Refusal> {
         let cluster = self.cluster_mut(id)?;
-        let address = cluster.members.get(server).map(|member| member.address.to_string());
-        if let (Some(_), Some(address)) = (cluster.retired.remove(server), address) {
-            let text = format!("{address} responds again and is no longer retired");
-            self.audit(context, EventKind::Durability, Some(id), Some(address), None, text);
+        if let Some(id) = cluster.slot {
+            return Err(Refusal::SlotHeld { what: "recovery".into(), id });
         }
+        let (Some(cause), Some(member)) = (cluster.retired.remove(server), cluster.members.get(server))
+        else {
+            return Ok(Applied::default());
+        };
+        let address = member.address.to_string();
+        // It may have acknowledged while it was retired, even if a restart has since switched that off.
+        if cause == RetirementCause::Silent && member.source == cluster.primary {
+            cluster.durability = cluster.durability.clone().with_ackers([server.clone()]);
+        }
+        let text = format!("{address} responds again and is no longer retired");
+        self.audit(context, EventKind::Durability, Some(id), Some(address), None, text);
         Ok(Applied::default())
     }
 
@@ -120,5 +136,43 @@ impl State {
             self.audit(context, EventKind::Durability, Some(&cluster), Some(address), recovery, text);
         }
         Ok(Applied::default())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{
+        core::{
+            replicated::{Change, Command, Outcome, State, state::READINESS_LEVEL},
+            samples::{self, id},
+            structure::{Durability, retirement::RetirementCause},
+        },
+        model::server::Flavor,
+    };
+
+    fn apply(state: &mut State, change: Change) -> Outcome {
+        let command =
+            Command { at_ms: 1, wall_ms: 0, node: 1, term: 1, by: "t".into(), request_id: None, change };
+        state.apply(1, &command)
+    }
+
+    #[test]
+    fn the_last_acker_is_not_retired_and_a_silent_one_counts_again_when_it_returns() {
+        let mut cluster = samples::cluster(Flavor::MySql, 3);
+        cluster.durability = Durability::SemiSync { acks: 1, ackers: vec![id(2), id(3)] };
+        let (name, epoch) = (cluster.id.clone(), cluster.epoch);
+        let clusters = [(name.clone(), cluster)].into();
+        let mut state = State { feature_level: READINESS_LEVEL, clusters, ..State::default() };
+        let retire = |n| Change::RetireAcker {
+            cluster: name.clone(),
+            epoch,
+            server: id(n),
+            cause: RetirementCause::Silent,
+        };
+        assert!(matches!(apply(&mut state, retire(3)), Outcome::Done { .. }));
+        assert!(matches!(apply(&mut state, retire(2)), Outcome::Refused(_)));
+        assert_eq!(state.clusters[&name].durability.ackers(), [id(2)]);
+        apply(&mut state, Change::EndRetirement { cluster: name.clone(), server: id(3) });
+        assert_eq!(state.clusters[&name].durability.ackers(), [id(2), id(3)]);
     }
 }

@@ -35,6 +35,9 @@ pub struct SpecialCases {
     /// the only copy of an acknowledged write.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unread_retired: Vec<Address>,
+    /// Whether the old primary of a semi-sync cluster was known to start read-only when it was replaced.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub old_primary_starts_read_only: bool,
 }
 
 /// A candidate fetches transactions from another replica, the donor, before it is promoted.

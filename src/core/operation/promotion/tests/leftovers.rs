@@ -12,8 +12,9 @@ fn inside_transaction(facts: ServerFacts) -> StepEnd {
     })
 }
 
-/// Runs a recovery to its end, and returns the steps that pointed a server, as `(server, source)`.
-fn pointed(world: &mut World) -> Vec<(ServerId, Address)> {
+/// Runs a recovery to its end, and returns the steps that pointed a server, as `(server, source)`. `before` is
+/// called before each step.
+fn pointed(world: &mut World, before: impl Fn(&mut World, &Action)) -> Vec<(ServerId, Address)> {
     let (mut queue, mut pointed) = (VecDeque::from(world.feed(Event::Begin { resumed: false })), Vec::new());
     while world.machine.stage() != Stage::Over {
         assert!(world.now_ms < 100_000, "the recovery never ended: {:?}", world.trace);
@@ -22,9 +23,11 @@ fn pointed(world: &mut World) -> Vec<(ServerId, Address)> {
             queue.extend(world.feed(Event::Tick));
             continue;
         };
-        if let Effect::Run { step: Step { target, action: Action::Point { options, .. }, .. }, .. } = &effect
-        {
-            pointed.push((target.server.clone(), options.source.clone()));
+        if let Effect::Run { step: Step { target, action, .. }, .. } = &effect {
+            before(world, action);
+            if let Action::Point { options, .. } = action {
+                pointed.push((target.server.clone(), options.source.clone()));
+            }
         }
         queue.extend(world.carry_out(effect));
     }
@@ -43,7 +46,7 @@ fn an_incomplete_transaction_is_ended_through_a_replica_that_has_nothing_new() {
             let errant = set(&format!("00000000-0000-0000-0000-00000000000{n}:1"));
             world.facts.get_mut(&id(*n)).unwrap().executed.merge(&errant);
         }
-        let of_candidate: Vec<Address> = pointed(&mut world)
+        let of_candidate: Vec<Address> = pointed(&mut world, |_, _| {})
             .into_iter()
             .filter(|(server, _)| *server == id(2))
             .map(|(_, to)| to)
@@ -75,14 +78,14 @@ fn a_failed_recovery_points_the_ackers_back_unless_one_has_a_write_of_the_candid
         for action in ["verify_write", "make_read_only"] {
             world.ends.insert((action, id(2)), StepEnd::Unknown { why: "no response".into() });
         }
-        world.dies_before = Some("make_read_only");
-        assert!(!world.run(false));
-        if has_written {
-            let written = set("00000000-0000-0000-0000-000000000002:1");
-            world.facts.get_mut(&id(4)).unwrap().channels[0].received.merge(&written);
-        }
-        world.machine = PromotionMachine::new(world.recovery().clone(), Policy::default(), world.now_ms);
-        let back: Vec<ServerId> = pointed(&mut world)
+        world.state.feature_level = crate::core::replicated::command::TAKE_BACK_LEVEL;
+        let receive_a_write = |world: &mut World, action: &Action| {
+            if has_written && matches!(action, Action::MakeReadOnly { .. }) {
+                let written = set("00000000-0000-0000-0000-000000000002:1");
+                world.facts.get_mut(&id(4)).unwrap().channels[0].received.merge(&written);
+            }
+        };
+        let back: Vec<ServerId> = pointed(&mut world, receive_a_write)
             .into_iter()
             .filter(|(_, to)| *to == samples::address(1))
             .map(|(server, _)| server)
