@@ -130,7 +130,7 @@ mod tests {
     use super::*;
     use crate::{
         core::{
-            replicated::{Decision, recovery::special::SpecialCases},
+            replicated::{Decision, recovery::SpecialCases},
             samples::{self, id},
         },
         model::{facts::SemiSync, gtid::GtidSet, server::Flavor},
