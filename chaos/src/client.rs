@@ -10,9 +10,11 @@
 //!
 //! A write without a response has an unknown outcome and never counts as acknowledged.
 
+pub mod backpressure;
 pub mod mixed;
 
 use crate::{evidence_level::EvidenceLevel, server::Server, topology::Topology};
+use backpressure::Backpressure;
 use mixed::{LongTransactions, MixedState, Transaction};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -74,6 +76,8 @@ struct Shared {
     pinned: AtomicUsize,
     paused: AtomicBool,
     stop: AtomicBool,
+    /// Whether the clients slow down on an overloaded machine. Timing runs keep their pace.
+    has_backpressure: bool,
     mixed: MixedState,
 }
 
@@ -83,6 +87,7 @@ impl Client {
         let shared = Arc::new(Shared {
             next_id: AtomicI64::new(1),
             current: AtomicUsize::new(1),
+            has_backpressure: evidence_level == EvidenceLevel::Full,
             ..Shared::default()
         });
         let mut tasks = JoinSet::new();
@@ -188,12 +193,15 @@ impl Shared {
     }
 
     /// Inserts one row and returns whether it was acknowledged.
-    async fn write(&self, server: usize, db: &mut crate::sql::Db) -> bool {
+    async fn write(&self, server: usize, db: &mut crate::sql::Db, backpressure: &mut Backpressure) -> bool {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let sent = Instant::now();
         let acknowledged = db.exec(&insert_write(id)).await.is_ok();
         if acknowledged {
             self.acks().push(Ack { id, server, sent, at: Instant::now() });
+            if self.has_backpressure {
+                backpressure.after_write(sent.elapsed()).await;
+            }
         }
         acknowledged
     }
@@ -212,7 +220,7 @@ async fn run_main_client(shared: Arc<Shared>, server: Arc<Server>, every: Durati
     let mut db = server.app(WRITE_TIMEOUT);
     // Log in before anything is measured, as an application's connection pool would.
     let _ = db.exec("SELECT 1").await;
-    let mut ticks = ticks(every);
+    let (mut ticks, mut backpressure) = (ticks(every), Backpressure::default());
     while !shared.is_set(&shared.stop) {
         ticks.tick().await;
         let current = shared.current.load(Ordering::Relaxed);
@@ -220,7 +228,7 @@ async fn run_main_client(shared: Arc<Shared>, server: Arc<Server>, every: Durati
         if elsewhere || shared.is_set(&shared.paused) {
             continue;
         }
-        let (from, to) = if shared.write(me, &mut db).await { (0, me) } else { (me, 0) };
+        let (from, to) = if shared.write(me, &mut db, &mut backpressure).await { (0, me) } else { (me, 0) };
         let _ = shared.current.compare_exchange(from, to, Ordering::Relaxed, Ordering::Relaxed);
     }
 }
@@ -228,11 +236,11 @@ async fn run_main_client(shared: Arc<Shared>, server: Arc<Server>, every: Durati
 async fn run_roaming_client(shared: Arc<Shared>, servers: Vec<Arc<Server>>, start: usize, every: Duration) {
     let mut sessions: Vec<_> = servers.iter().map(|server| server.app(WRITE_TIMEOUT)).collect();
     let mut current = start % servers.len();
-    let mut ticks = ticks(every);
+    let (mut ticks, mut backpressure) = (ticks(every), Backpressure::default());
     while !shared.is_set(&shared.stop) {
         ticks.tick().await;
         if !shared.is_set(&shared.paused)
-            && !shared.write(servers[current].number, &mut sessions[current]).await
+            && !shared.write(servers[current].number, &mut sessions[current], &mut backpressure).await
         {
             current = (current + 1) % servers.len();
         }
@@ -241,11 +249,11 @@ async fn run_roaming_client(shared: Arc<Shared>, servers: Vec<Arc<Server>>, star
 
 async fn run_fixed_client(shared: Arc<Shared>, server: Arc<Server>, every: Duration) {
     let mut db = server.app(WRITE_TIMEOUT);
-    let mut ticks = ticks(every);
+    let (mut ticks, mut backpressure) = (ticks(every), Backpressure::default());
     while !shared.is_set(&shared.stop) {
         ticks.tick().await;
         if !shared.is_set(&shared.paused) {
-            shared.write(server.number, &mut db).await;
+            shared.write(server.number, &mut db, &mut backpressure).await;
         }
     }
 }

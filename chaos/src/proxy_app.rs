@@ -2,6 +2,7 @@
 
 use crate::{
     certificates::{self, CertFiles},
+    client::backpressure::Backpressure,
     net::Net,
     process::{Proc, ProcessSpec},
     server::options::Tls,
@@ -258,11 +259,14 @@ impl Drop for App {
 async fn write(shared: Arc<Shared>, mut connections: Vec<Db>) {
     let mut ticks = tokio::time::interval(WRITE_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut backpressure = Backpressure::default();
     while !shared.stop.load(Ordering::Relaxed) {
         ticks.tick().await;
+        let began = Instant::now();
         match write_row(&shared, &mut connections[0]).await {
             Ok(server_id) => {
                 lock(&shared.acks).push(AppWrite { server: server_id, at: Instant::now() });
+                backpressure.after_write(began.elapsed()).await;
             }
             Err(error) => {
                 connections.rotate_left(1);

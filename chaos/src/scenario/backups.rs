@@ -6,8 +6,8 @@
 
 use super::{Scenario, harmless_partitions::wait_for_write};
 use crate::{
-    flavor::Flavor, harness_error::HarnessError, record::Outcome, server::Server, sql::Db, test_env::TestEnv,
-    wait,
+    client::Workload, flavor::Flavor, harness_error::HarnessError, record::Outcome, server::Server, sql::Db,
+    test_env::TestEnv, wait,
 };
 use anyhow::{Context, Result};
 use std::time::{Duration, Instant};
@@ -26,6 +26,7 @@ pub const ALL: &[Scenario] = &[
         |env| Box::pin(on_only_one(env)),
     )
     .with_variants(&LOCKS)
+    .with_workload(Workload::SingleRows, DDL_WOULD_BLOCK)
     .with_topology(|shape| shape.replicas = 1),
     Scenario::new(
         "backup-in-switchover",
@@ -33,8 +34,11 @@ pub const ALL: &[Scenario] = &[
         |env| Box::pin(in_switchover(env)),
     )
     .with_variants(&LOCKS)
+    .with_workload(Workload::SingleRows, DDL_WOULD_BLOCK)
     .losing_nothing(),
 ];
+
+const DDL_WOULD_BLOCK: &str = "with DDL, MySQL's backup lock would block the applier like any other lock";
 
 /// The variants, one for each kind of lock.
 pub const LOCKS: [&str; 2] = ["a global read lock", "a backup's own lock"];

@@ -6,7 +6,7 @@ use super::{
     desired_state::{acknowledges, turn_semi_sync_on_with},
     harmless_partitions::wait_for_write,
     planned::switch_to,
-    repairs::assign_datacenters,
+    repairs::{assign_datacenters, set_policy},
 };
 use crate::{
     client::Workload,
@@ -35,6 +35,8 @@ fn datacenter(server: usize) -> &'static str {
 
 async fn remote_ackers(env: &mut TestEnv<'_>) -> Result<()> {
     assign_datacenters(env, datacenter).await?;
+    // Otherwise Quorate switches back to the lost datacenter by itself, while the ackers are checked.
+    set_policy(env, "second_step=leave").await?;
     turn_semi_sync_on_with(env, &["--across-datacenters"]).await?;
     check_ackers(env, &[]).await.context("after `semi-sync on`")?;
     switch_over(env, 3).await?;

@@ -93,6 +93,9 @@ async fn old_primary(env: &mut TestEnv<'_>) -> Result<()> {
     ensure_refused(env, &[&address], "is the primary").await?;
     if flavor == Flavor::Mysql {
         old.admin(&["CREATE TABLE app.legacy (id INT PRIMARY KEY) ENGINE=MyISAM"]).await?;
+        env.client().pause_writes(true).await;
+        env.topology.wait_equal(&old, &env.topology.others(1), RECOVER_WITHIN).await?;
+        env.client().pause_writes(false).await;
         ensure_refused(env, &[&env.topology.server(3).address()], "app.legacy (MyISAM) would arrive empty")
             .await?;
         old.admin(&["DROP TABLE app.legacy"]).await?;
