@@ -31,7 +31,7 @@ async fn facts_of_a_pair_are_read(install: Install) {
     assert_eq!((f.identity.flavor, f.identity.server_id), (install.flavor, 2));
     assert_eq!(f.reports_as, Some(replica.address()));
     assert!(f.read_only && f.gtid_on && f.log_bin && f.log_replica_updates && !f.writable());
-    assert!(f.started_at_s.is_some() && f.connections.is_some_and(|(used, max)| used > 0 && max == 100));
+    assert!(f.started_at_s.is_some() && f.connections.is_some_and(|(used, max)| used > 0 && max == 151));
     assert_eq!((channel.receiver, channel.applier_running, channel.by_gtid), (Receiver::Running, true, true));
     assert_eq!((&channel.source, channel.source_server_id), (&primary.address(), Some(1)));
     assert_eq!(channel.heartbeat_period_ms, Some(500));
