@@ -103,6 +103,8 @@ pub async fn bad_topologies(flavor: Flavor) {
         point(&twin, &one).await;
     }
 
+    // With only one writable server, a loop of two would be adopted as a co-primary pair.
+    twin.sql("SET GLOBAL read_only=OFF").await;
     point(&one, &twin).await;
     assert_discovery_refused(&group, &one, "REPLICATION_LOOP", &["form a replication loop", &here, &there]);
     reset_replication(&one).await;

@@ -56,6 +56,8 @@ async fn remote_ackers(env: &mut TestEnv<'_>) -> Result<()> {
     env.await_recovery(&[1, 2], since).await?;
     ensure!(env.record.outcome == Outcome::Recovered, "{}", env.record.reason);
 
+    env.group.json_with_retry(&["ack", "--cluster", &env.primary().address(), "--comment", "seen"]).await?;
+
     env.log_action("the datacenter returns");
     node.launch(env.run_dir)?;
     tokio::try_join!(first.boot(env.run_dir), second.boot(env.run_dir))?;

@@ -6,6 +6,7 @@ mod steps;
 use self::steps::{add_errant_transaction, ensure_refused, ensure_restored, hosts, prepare, reseed};
 use super::{Scenario, desired_state::acknowledges};
 use crate::{
+    client::Workload,
     flavor::Flavor,
     gather,
     my_cnf::because,
@@ -21,6 +22,9 @@ use anyhow::{Context, Result, ensure};
 use std::path::Path;
 use std::time::Duration;
 
+const DDL_STALLS_CLONE: &str =
+    "CLONE can deadlock with the donor's applier while DDL is replicated (docs/reseed.md)";
+
 pub const ALL: &[Scenario] = &[
     Scenario::new(
         "reseed",
@@ -29,6 +33,7 @@ pub const ALL: &[Scenario] = &[
         |env| Box::pin(old_primary(env)),
     )
     .with_reseeds()
+    .with_workload(Workload::SingleRows, DDL_STALLS_CLONE)
     .with_topology(|shape| shape.replicas = 2),
     Scenario::new(
         "reseed-members",
@@ -37,6 +42,7 @@ pub const ALL: &[Scenario] = &[
         |env| Box::pin(members(env)),
     )
     .with_reseeds()
+    .with_workload(Workload::SingleRows, DDL_STALLS_CLONE)
     .losing_nothing()
     .with_topology(|shape| {
         shape.enable_semi_sync();
@@ -48,6 +54,7 @@ pub const ALL: &[Scenario] = &[
         |env| Box::pin(interrupted::deaths(env)),
     )
     .with_reseeds()
+    .with_workload(Workload::SingleRows, DDL_STALLS_CLONE)
     .losing_nothing()
     .with_topology(three_semi_sync_replicas),
     Scenario::new(
@@ -59,6 +66,7 @@ pub const ALL: &[Scenario] = &[
     .with_variants(&["reseed_leaving_semi_sync:before"])
     .with_pause_points()
     .with_reseeds()
+    .with_workload(Workload::SingleRows, DDL_STALLS_CLONE)
     .losing_nothing()
     .with_topology(three_semi_sync_replicas),
 ];
