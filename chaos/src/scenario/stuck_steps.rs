@@ -18,6 +18,7 @@ pub const ALL: &[Scenario] = &[
         |env| Box::pin(incomplete_transaction(env)),
     )
     .with_variants(&["semi-sync", "async", "semi-sync, other applier", "async, other applier", "semi-sync, delayed"])
+    .before_discovery(|env| Box::pin(choose_appliers(env)))
     .with_topology(|shape| shape.replicas = 2),
     Scenario::new(
         "incomplete-transaction-two-servers",
@@ -150,11 +151,18 @@ async fn use_other_applier(replica: &Server) -> Result<()> {
     replica.admin(&[&flavor.start_replica("")]).await
 }
 
+/// Gives the replicas the variant's kind of applier. That precedes the discovery, because a replica that freezes
+/// just after it has reconnected can be taken for an unknown acker (docs/data-loss.md).
+async fn choose_appliers(env: &mut TestEnv<'_>) -> Result<()> {
+    for replica in env.topology.others(1).iter().filter(|_| env.record.variant.ends_with("other applier")) {
+        use_other_applier(replica).await?;
+        env.topology.wait_follows(replica, &env.primary(), TIMEOUT).await?;
+    }
+    Ok(())
+}
+
 async fn incomplete_transaction(env: &mut TestEnv<'_>) -> Result<()> {
     let (primary, replicas) = (env.primary(), env.topology.others(1));
-    for replica in replicas.iter().filter(|_| env.record.variant.ends_with("other applier")) {
-        use_other_applier(replica).await?;
-    }
     prepare_table(env).await?;
     let delayed = env.record.variant.ends_with("delayed").then(|| env.topology.server(3).address());
     let mut frozen = replicas.clone();
