@@ -1,7 +1,7 @@
 //! Failovers in which a step could hang or fail for good: a transaction that arrived only in part, a commit that
 //! blocks the fence, a step that keeps failing, and a recovery that has failed.
 
-use super::{Scenario, primary_faults};
+use super::{Scenario, primary_faults, repairs::set_policy};
 use crate::{
     client::Workload, flavor::Flavor, pause, record::Outcome, server::Server, sql::QUORATE,
     test_env::TestEnv, topology::TopologySpec, wait,
@@ -277,6 +277,8 @@ async fn set_locked_out(server: &Server, is_locked: bool) -> Result<()> {
 async fn failed_recovery(env: &mut TestEnv<'_>) -> Result<()> {
     let (old, candidate, point) = (env.primary(), env.topology.server(2), env.record.variant.clone());
     env.group.json_with_retry(&["promotion-rule", &candidate.address(), "prefer"]).await?;
+    // Otherwise Quorate switches over to the preferred server while the evidence is collected.
+    set_policy(env, "second_step=leave").await?;
     prepare_table(env).await?;
     let since = env.mark_fault();
     old.kill().await?;
