@@ -180,8 +180,8 @@ async fn request_stop(run: &mut StepRun<'_>, name: &str) -> Result<ServerFacts, 
     let statements = [
         // The lowest value is taken for the remains of an attempt that was interrupted.
         format!(
-            "SELECT IF(@@GLOBAL.{variable}={MIN_STOP_TIMEOUT_S},{DEFAULT_STOP_TIMEOUT_S},@@GLOBAL.{variable}) \
-             INTO @quorate_stop_timeout"
+            "SELECT CAST(IF(@@GLOBAL.{variable}={MIN_STOP_TIMEOUT_S},{DEFAULT_STOP_TIMEOUT_S},@@GLOBAL.{variable}) \
+             AS UNSIGNED) INTO @quorate_stop_timeout"
         ),
         format!("SET GLOBAL {variable}={MIN_STOP_TIMEOUT_S}"),
         run.syntax()?.control("STOP", "SQL_THREAD", name),
