@@ -1,7 +1,7 @@
 //! Slows a writer down while the machine is overloaded.
 //!
 //! All servers share the cores. When those are saturated, a MySQL replica applies more slowly than its primary
-//! commits, falls behind for good, and no switchover can succeed.
+//! commits, never catches up, and no switchover can succeed.
 
 use std::time::Duration;
 

@@ -35,7 +35,7 @@ fn datacenter(server: usize) -> &'static str {
 
 async fn remote_ackers(env: &mut TestEnv<'_>) -> Result<()> {
     assign_datacenters(env, datacenter).await?;
-    // Otherwise Quorate switches back to the lost datacenter by itself, while the ackers are checked.
+    // Otherwise Quorate switches back to the lost datacenter while the ackers are checked.
     set_policy(env, "second_step=leave").await?;
     turn_semi_sync_on_with(env, &["--across-datacenters"]).await?;
     check_ackers(env, &[]).await.context("after `semi-sync on`")?;

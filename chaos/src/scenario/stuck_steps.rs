@@ -1,4 +1,4 @@
-//! Failovers in which a step could hang or fail for good: a transaction that arrived only in part, a commit that
+//! Failovers in which a step could hang or keep failing: a transaction that arrived only in part, a commit that
 //! blocks the fence, a step that keeps failing, and a recovery that has failed.
 
 use super::{Scenario, primary_faults, repairs::set_policy};

@@ -5,7 +5,7 @@
 //!
 //! - The source lists the identity at another address, and a second server with that identity responds there.
 //! - The source lists the member's `server_id` with another `server_uuid`.
-//! - The source has ended the member's connection for good, and still lists the identity.
+//! - The source has permanently ended the member's connection, and still lists the identity.
 //! - The member keeps losing its connection although the source responds, because the two take turns.
 
 use std::collections::{BTreeMap, BTreeSet};

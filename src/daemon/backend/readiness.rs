@@ -12,7 +12,7 @@ use crate::{
     model::server::{ClusterId, ServerId},
 };
 
-/// The problems that say by themselves that a cluster cannot fail over.
+/// The problems that already say that a cluster cannot fail over.
 const SPECIFIC_CODES: [Code; 3] = [Code::UnclearPrimary, Code::PrimaryWithoutReplicas, Code::NobodyToPromote];
 
 impl NodeBackend {
