@@ -49,7 +49,10 @@ pub(super) fn eligible<'a>(
     }
     let rule = state.rule_of(&member.server);
     if rule == PromotionRule::MustNot {
-        return Err("its promotion rule is must_not".into());
+        return Err(match state.is_never_promoted(&member.server) {
+            true => "policy `never_promote` lists it".into(),
+            false => "its promotion rule is must_not".into(),
+        });
     }
     // A recovery does not read multi-source servers or most indirect replicas, so for these, missing facts do
     // not mean that they are down.

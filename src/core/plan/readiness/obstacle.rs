@@ -144,6 +144,9 @@ fn datacenter_fix(cause: &Cause, state: &State, cluster: &Cluster, datacenter: &
         Cause::NoReachableReplica | Cause::Refused(Refusal::NoSafeCandidate { .. }) => format!(
             "Keep a replica that may be promoted outside {datacenter}; `quorate plan {name}` shows what rules each one out"
         ),
+        Cause::FailureNotProven => {
+            format!("Keep a replica outside {datacenter} replicating and out of downtime")
+        }
         _ => return None,
     })
 }
