@@ -192,6 +192,7 @@ pub fn facts(flavor: Flavor, n: u32) -> ServerFacts {
         claims: None,
         alliance: None,
         routine: None,
+        replica_connections: None,
     }
 }
 

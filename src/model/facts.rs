@@ -74,6 +74,9 @@ pub struct ServerFacts {
     /// The server's binlog filters and scheduled events; inventory only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub routine: Option<FiltersAndEvents>,
+    /// How often a replica has connected since the server started (MariaDB's `Slave_connections`).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replica_connections: Option<u64>,
 }
 
 impl ServerFacts {

@@ -277,6 +277,9 @@ impl Profile {
             Flavor::MariaDb => "information_schema.GLOBAL_STATUS",
         };
         let mut names = vec!["Uptime".to_owned(), "Threads_connected".to_owned()];
+        if self.flavor == Flavor::MariaDb {
+            names.push("Slave_connections".to_owned());
+        }
         if let Some(semi) = self.semi_source {
             for suffix in ["status", "clients", "wait_sessions"] {
                 names.push(format!("{}_{suffix}", semi.source()));

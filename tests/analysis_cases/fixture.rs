@@ -218,5 +218,6 @@ fn facts(identity: Identity, channels: Vec<Channel>) -> ServerFacts {
         claims: None,
         alliance: None,
         routine: None,
+        replica_connections: None,
     }
 }

@@ -354,6 +354,7 @@ fn facts(n: u32, source: Option<u32>) -> ServerFacts {
         claims: None,
         alliance: None,
         routine: None,
+        replica_connections: None,
     }
 }
 

@@ -127,6 +127,7 @@ pub fn facts(server: usize, now: &Server) -> ServerFacts {
         claims: None,
         alliance: None,
         routine: None,
+        replica_connections: None,
     }
 }
 

@@ -24,11 +24,12 @@ const WATCHFUL_INTERVAL_MS: u64 = 1_000;
 const SLOW_PROBE_MS: u64 = 200;
 
 /// Returns whether a server's response may change what the rules find. `before` holds the facts of the previous
-/// probe, or `None` if that probe failed. Positions and counters do not count.
+/// probe, or `None` if that probe failed. Positions and the counters of ordinary work do not count.
 pub fn affects_rules(before: Option<&ServerFacts>, now: &Observation) -> bool {
     let (Some(previous), Some(facts)) = (before, now.facts.as_deref()) else { return true };
     probe_affects_rules(before, now)
         || (&previous.replicas, &previous.routine) != (&facts.replicas, &facts.routine)
+        || previous.dump_clients != facts.dump_clients
 }
 
 /// Returns [`affects_rules`] for a probe that has not read the lists of an inventory.
@@ -49,6 +50,7 @@ pub(crate) fn probe_affects_rules(before: Option<&ServerFacts>, now: &Observatio
     };
     is_commit_stuck
         || facts.uptime_s < before.uptime_s
+        || facts.replica_connections != before.replica_connections
         || settings(before) != settings(facts)
         || before.channels.len() != facts.channels.len()
         || !before.channels.iter().zip(&facts.channels).all(|(before, now)| is_same_channel(before, now))

@@ -182,6 +182,10 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
         ackers_record::uncounted_clients,
     ),
     Rule::always(
+        Pacing::record("list the replicas after a new connection").once(),
+        duplicates::new_connections,
+    ),
+    Rule::always(
         Pacing { recheck_ms: 1_000, ..Pacing::record("look for a server with a member's identity") },
         duplicates::suspect,
     )

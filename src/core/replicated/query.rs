@@ -209,7 +209,7 @@ impl State {
         self.rules.get(server).map(|r| r.rule).unwrap_or_default()
     }
 
-    fn is_never_promoted(&self, server: &ServerId) -> bool {
+    pub(crate) fn is_never_promoted(&self, server: &ServerId) -> bool {
         self.cluster_of(server).is_some_and(|cluster| {
             let address = &cluster.members[server].address;
             self.policy_of(&cluster.id).never_promote.iter().any(|filter| filter.matches_server(address))

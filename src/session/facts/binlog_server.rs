@@ -62,6 +62,7 @@ fn facts(version: Version, sets: &[ResultSet]) -> Result<ServerFacts, SessionErr
         claims: None,
         alliance: None,
         routine: None,
+        replica_connections: None,
     })
 }
 

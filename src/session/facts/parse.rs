@@ -111,6 +111,7 @@ pub(super) fn facts(
             ownership_markers(set).into_iter().chain(by_sessions).collect()
         }),
         routine: super::inventory::read(&results),
+        replica_connections: status.number("slave_connections"),
         alliance: results
             .get(Part::Alliance)
             .zip(profile.replication_group)

@@ -85,6 +85,7 @@ impl SimServer {
             claims: None,
             alliance: None,
             routine: None,
+            replica_connections: None,
         }
     }
 

@@ -9,14 +9,16 @@ use crate::{
         samples::{self, id},
         structure::{Durability, duplicates::Duplicate},
     },
-    model::facts::{ListedReplica, Receiver},
+    model::facts::{DumpClient, ListedReplica, Receiver},
 };
+
+fn entry_at(n: u32) -> ListedReplica {
+    ListedReplica { server_id: 2, address: Some(samples::address(n)), server_uuid: Some(id(2).0) }
+}
 
 /// Makes the primary list the identity of server 2 at the address of server `n`.
 fn listed_at(w: &mut World, n: u32) {
-    let entry =
-        ListedReplica { server_id: 2, address: Some(samples::address(n)), server_uuid: Some(id(2).0) };
-    w.facts(1).replicas = Some(vec![entry]);
+    w.facts(1).replicas = Some(vec![entry_at(n)]);
 }
 
 /// Starts a copy of server 2 at the address of server 4, which displaces the original.
@@ -32,14 +34,40 @@ fn copy(w: &mut World) -> &mut crate::model::facts::ServerFacts {
     w.non_members.get_mut(&samples::address(4)).unwrap()
 }
 
-/// Lets the reconciler see server 2 lose its connection and get it back, this many times.
-fn reconnected(w: &mut World, times: usize, error: Option<u32>) {
-    for receiver in [Receiver::Connecting, Receiver::Running].repeat(times) {
-        let channel = &mut w.facts(2).channels[0];
-        (channel.receiver, channel.receiver_error) = (receiver, error.map(|code| (code, String::new())));
-        let mut history = std::mem::take(&mut w.history);
-        history.update(&w.view(NOW_MS));
-        w.history = history;
+/// Lets the reconciler see the present facts, this many seconds before its pass.
+fn observe(w: &mut World, seconds_ago: u64) {
+    let mut history = std::mem::take(&mut w.history);
+    history.update(&w.view(NOW_MS - seconds_ago * 1_000));
+    w.history = history;
+}
+
+/// Lets the reconciler see server 2 lose its connection and get it back, once a second.
+fn reconnected(w: &mut World, times: u64, error: Option<u32>) {
+    for seconds_ago in (0..times).rev() {
+        for receiver in [Receiver::Connecting, Receiver::Running] {
+            let channel = &mut w.facts(2).channels[0];
+            (channel.receiver, channel.receiver_error) = (receiver, error.map(|code| (code, String::new())));
+            observe(w, seconds_ago);
+        }
+    }
+}
+
+/// Lets the reconciler see the identity of server 2 listed at its own address and at that of server `n`, once a second
+/// and with these dump threads. Server 2 is connected at every probe, and the second entry is gone in the end.
+fn listed_twice(w: &mut World, n: u32, dump_threads: &[u64]) {
+    for (seconds_ago, id) in (0..dump_threads.len() as u64).rev().zip(dump_threads.iter().copied()) {
+        w.facts(1).replicas = Some(vec![entry_at(2), entry_at(n)]);
+        w.facts(1).dump_clients = Some(vec![DumpClient { id, user: "repl".into(), host: "db".into() }]);
+        observe(w, seconds_ago);
+    }
+    listed_at(w, 2);
+}
+
+/// Lets the reconciler see the primary's count of replica connections change, this many seconds before its pass.
+fn counted(w: &mut World, counts: [u64; 2], seconds_ago: u64) {
+    for count in counts {
+        w.facts(1).replica_connections = Some(count);
+        observe(w, seconds_ago);
     }
 }
 
@@ -60,6 +88,13 @@ pub const TABLES: &[Table] = &[
         ("the copy does not acknowledge", |w| { w.disable_acks(2); copied(w); }, "may_acknowledge: false"),
         ("the listed address is the member's own", |w| { copied(w); copy(w).started_at_s = Some(1); }, NOTHING),
         ("two take turns under one name", |w| { listed_at(w, 2); reconnected(w, 3, None); }, "address: None"),
+        ("a copy connects only for a moment", |w| {
+            copied(w);
+            w.facts(2).channels[0].receiver = Receiver::Running;
+            listed_twice(w, 4, &[7]);
+        }, "address: Some"),
+        ("a copy with the same name connects only for moments", |w| listed_twice(w, 2, &[7, 9, 11]), "address: None"),
+        ("the primary still lists the member's previous connection", |w| listed_twice(w, 2, &[7, 7, 7]), NOTHING),
         ("the member reconnected twice", |w| reconnected(w, 2, None), NOTHING),
         ("the member could not reach the primary", |w| reconnected(w, 3, Some(2003)), NOTHING),
         ("its link is unreliable", |w| reconnected(w, 3, Some(2013)), NOTHING),
@@ -72,6 +107,11 @@ pub const TABLES: &[Table] = &[
         ("the copy has gone", |w| on_record(w, true), "duplicate: None"),
         ("the member has just been disconnected again", |w| { on_record(w, true); reconnected(w, 1, None); }, NOTHING),
         ("the primary is down", |w| { on_record(w, true); w.kill(1); }, NOTHING),
+    ]),
+    ("list the replicas after a new connection", &[
+        ("a replica has just connected", |w| counted(w, [2, 3], 0), "Refresh"),
+        ("it connected a while ago", |w| counted(w, [2, 3], 5), NOTHING),
+        ("no replica has connected", |w| counted(w, [2, 2], 0), NOTHING),
     ]),
     ("record the semi-sync replicas", &[
         ("a copy may acknowledge", |w| on_record(w, true), "unknown semi-sync replica 1"),
