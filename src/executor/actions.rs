@@ -27,6 +27,7 @@ pub(super) mod reseed;
 mod semi_sync;
 mod server_command;
 mod sessions;
+mod silent_source;
 mod skip;
 mod source;
 mod verify;
@@ -47,7 +48,7 @@ async fn perform(run: &mut StepRun<'_>, action: &Action) -> Result<StepEnd, Step
     }
     match action {
         Action::StopReceiver { channel } => receiver::stop(run, channel).await,
-        Action::StartReceiver { channel } => receiver::start(run, channel).await,
+        Action::StartReceiver { channel } => receiver::resume(run, channel).await,
         Action::RestartReceiver { channel } => receiver::restart(run, channel).await,
         Action::ReadFacts => Ok(done(run.facts().await?)),
         Action::Fence => fence::fence(run).await,

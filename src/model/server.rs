@@ -181,6 +181,12 @@ impl Version {
         self.number >= number
     }
 
+    /// Returns whether `STOP` waits until a connection attempt of the receiver has timed out. MariaDB 11.8 does, and
+    /// 10.11 does not.
+    pub(crate) fn waits_for_connection_attempts(&self, flavor: Flavor) -> bool {
+        flavor == Flavor::MariaDb && self.at_least((11, 0, 0))
+    }
+
     /// See [`is_binlog_server_version`].
     pub fn is_binlog_server(&self) -> bool {
         is_binlog_server_version(&self.text)

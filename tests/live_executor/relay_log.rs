@@ -8,6 +8,7 @@ use quorate::model::{facts::ServerFacts, gtid::GtidSet};
 on_both! {
     gtid_sets_are_read_after_the_receiver_has_stopped,
     restarting_a_canary_replicas_receiver_loses_nothing,
+    a_semi_sync_receiver_stays_stoppable_while_its_source_is_frozen,
     the_receiver_is_not_restarted_while_the_applier_is_stopped,
     stopping_the_receiver_keeps_the_relay_log_of_a_stopped_applier,
     a_detach_refuses_while_relay_log_is_not_applied,
@@ -259,6 +260,31 @@ async fn restarting_a_canary_replicas_receiver_loses_nothing(install: Install) {
     done(run(&executor, &target, Action::RestartReceiver { channel: channel() }).await);
     primary.sql("INSERT INTO app.t (v) VALUES (3)").await;
     replica.until("the replica receives again", "SELECT COUNT(*) FROM app.t", |n| n == Some("3")).await;
+}
+
+/// Without Quorate's limits, MariaDB 11 needs five seconds for the first stop, and a minute for the others.
+async fn a_semi_sync_receiver_stays_stoppable_while_its_source_is_frozen(install: Install) {
+    let (primary, replica) = pair(&install).await;
+    let (executor, target) = (executor(1), replica.target().await);
+    let point = |wait| Action::Point {
+        channel: channel(),
+        options: primary.as_source(),
+        semi_sync_replica: Some(true),
+        wait,
+    };
+    done(run(&executor, &target, point(true)).await);
+    primary.freeze();
+    let stop = Step::new(target.clone(), Action::StopReceiver { channel: channel() });
+    for start in [Action::StartReceiver { channel: channel() }, point(false)] {
+        done(run_within(&executor, &stop, Duration::from_millis(4_900)).await);
+        done(run(&executor, &target, start).await);
+    }
+    done(run_within(&executor, &stop, Duration::from_millis(4_900)).await);
+    if install.flavor == Flavor::MariaDb {
+        let timeouts = "SELECT CONCAT(@@slave_net_timeout, ' ', @@rpl_semi_sync_slave_kill_conn_timeout)";
+        assert_eq!(replica.value(timeouts).await.as_deref(), Some("60 1"));
+    }
+    primary.thaw();
 }
 
 async fn the_receiver_is_not_restarted_while_the_applier_is_stopped(install: Install) {

@@ -8,7 +8,7 @@ use self::change::ChannelSettings;
 use super::{
     applier, apply, delay,
     receiver::{ReplicationSyntax, channel},
-    sessions,
+    sessions, silent_source,
 };
 use crate::{
     core::{
@@ -87,15 +87,14 @@ pub(super) async fn point(
     {
         Some(found) if keeps_source(found) => {
             // Restarting only the receiver keeps the relay log, even if the source is down.
-            let mut statements = vec![syntax.control("STOP", "IO_THREAD", name)];
+            let mut statements = silent_source::stop_statements(run, &facts, name)?;
             statements.extend(semi_sync_replica(&profile, semi_sync));
             statements.push(syntax.control("START", "IO_THREAD", name));
+            if !wait {
+                return Ok(done(silent_source::start(run, statements).await?));
+            }
             facts = run.change_all(&statements).await?;
-            return Ok(done(if wait {
-                wait_connected(run, name, facts, &mut settings).await?
-            } else {
-                facts
-            }));
+            return Ok(done(wait_connected(run, name, facts, &mut settings).await?));
         }
         Some(found) => {
             delay::check_can_resend(run, &options.source, &facts, found).await?;
@@ -126,9 +125,11 @@ pub(super) async fn point(
     statements.push(settings.change_by_gtid(&profile, name, keep_applier));
     statements.extend(transactions_writable(run));
     statements.push(syntax.control("START", "", name));
-    facts = run.change_all(&statements).await?;
     if wait {
+        facts = run.change_all(&statements).await?;
         facts = wait_connected(run, name, facts, &mut settings).await?;
+    } else {
+        facts = silent_source::start(run, statements).await?;
     }
     // Skipped for an acker: its source counts it, and a failover is waiting for this step.
     if wait && semi_sync != Some(true) && (is_mariadb || ends_transaction) {
@@ -313,7 +314,7 @@ async fn protect_relay_log(
     };
     let receives = channel(&facts, name).is_some_and(|found| found.receiver != Receiver::Stopped);
     if receives {
-        statements.push(syntax.control("STOP", "IO_THREAD", name));
+        statements.extend(silent_source::stop_statements(run, &facts, name)?);
     }
     let facts = match statements.is_empty() {
         true => facts,

@@ -1,6 +1,9 @@
 //! Stops and starts the receiver, and builds the statements that refer to a channel.
 
-use super::sessions::{self, OtherNodeSessions};
+use super::{
+    sessions::{self, OtherNodeSessions},
+    silent_source,
+};
 use crate::{
     core::{
         plan::applied::{is_applied, start_would_lose},
@@ -113,6 +116,7 @@ async fn stop_once(
     others: &OtherNodeSessions,
 ) -> Result<(ServerFacts, Vec<u64>), StepEnd> {
     let syntax = run.syntax()?;
+    let mut statements = vec![syntax.control("STOP", "IO_THREAD", name)];
     if run.flavor() == Flavor::MariaDb {
         let (facts, sessions) = others.list(run).await?;
         let Some(channel) = channel(&facts, name) else { return Ok(nothing_received(run, facts, sessions)) };
@@ -126,8 +130,9 @@ async fn stop_once(
             run.change_all(&[syntax.control("START", "SQL_THREAD", name)]).await?;
             run.note("started the SQL thread first, because the relay log was not applied");
         }
+        statements = silent_source::stop_statements(run, &facts, name)?;
     }
-    match others.list_after(run, &[syntax.control("STOP", "IO_THREAD", name)]).await {
+    match others.list_after(run, &statements).await {
         Ok(after) => Ok(after),
         Err(failure) if is_no_channel(&failure) => {
             let (facts, sessions) = others.list(run).await?;
@@ -148,6 +153,18 @@ fn nothing_received(
 
 /// Starts the receiver and makes sure that no earlier STOP from another node can run afterwards.
 pub(super) async fn start(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, StepEnd> {
+    let statement = prepare_start(run, name).await?;
+    Ok(done(run.change_all(&[statement]).await?))
+}
+
+/// Like [`start`], for a source that may have failed.
+pub(super) async fn resume(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, StepEnd> {
+    let statement = prepare_start(run, name).await?;
+    Ok(done(silent_source::start(run, vec![statement]).await?))
+}
+
+/// Checks that the receiver may be started, and returns the statement that starts it.
+async fn prepare_start(run: &mut StepRun<'_>, name: &str) -> Result<String, StepEnd> {
     let syntax = run.syntax()?;
     let facts = sessions::kill_stale_sessions(run).await?;
     if channel(&facts, name).is_some_and(|channel| start_would_lose(run.flavor(), &facts, channel)) {
@@ -156,8 +173,7 @@ pub(super) async fn start(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, 
              delete when they start",
         ));
     }
-    let after = run.change_all(&[syntax.control("START", "IO_THREAD", name)]).await?;
-    Ok(done(after))
+    Ok(syntax.control("START", "IO_THREAD", name))
 }
 
 /// Stops and starts the receiver in one round trip, so that the start runs even if this node dies.
@@ -179,6 +195,7 @@ pub(super) async fn restart(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd
     if run.flavor() == Flavor::MariaDb && !is_applied(&facts, channel) {
         return Err(run.refuse("it has unapplied relay log"));
     }
-    let statements = [syntax.control("STOP", "IO_THREAD", name), syntax.control("START", "IO_THREAD", name)];
-    Ok(done(run.change_all(&statements).await?))
+    let mut statements = silent_source::stop_statements(run, &facts, name)?;
+    statements.push(syntax.control("START", "IO_THREAD", name));
+    Ok(done(silent_source::start(run, statements).await?))
 }

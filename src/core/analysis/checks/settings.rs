@@ -13,6 +13,8 @@ use crate::{
 const HEARTBEAT_MAX_MS: u64 = 1_000;
 /// The longest recommended network timeout, which is the servers' default.
 const NET_TIMEOUT_MAX_S: u64 = 60;
+/// The longest recommended network timeout on a server whose connecting IO thread cannot be stopped earlier.
+const UNSTOPPABLE_NET_TIMEOUT_MAX_S: u64 = 3;
 /// The largest accepted clock difference. A larger one makes records and logs hard to correlate.
 const CLOCK_MAX_MS: u64 = 2_000;
 
@@ -48,10 +50,28 @@ pub(super) fn heartbeat(server: &ServerView<'_>) -> Issues {
 }
 
 pub(super) fn timeouts(server: &ServerView<'_>) -> Issues {
-    let seconds = server.access.and_then(|access| access.setting("replica_net_timeout")?.parse::<u64>().ok());
-    let Some(seconds) = seconds.filter(|s| *s > NET_TIMEOUT_MAX_S) else { return Vec::new() };
-    let what = format!("its IO thread needs {seconds} s to notice a dead connection");
-    single_issue(what, Advice::of(server).set("replica_net_timeout", NET_TIMEOUT_MAX_S))
+    let Some(access) = server.access else { return Vec::new() };
+    let seconds = access.setting("replica_net_timeout").and_then(|seconds| seconds.parse().ok());
+    let is_unstoppable = access.version.waits_for_connection_attempts(server.member.identity.flavor);
+    match seconds.and_then(|seconds| long_net_timeout(seconds, is_unstoppable)) {
+        Some((what, limit)) => single_issue(what, Advice::of(server).set("replica_net_timeout", limit)),
+        None => Vec::new(),
+    }
+}
+
+/// Returns the consequence of a network timeout that is too long, and the recommended value.
+fn long_net_timeout(seconds: u64, is_unstoppable: bool) -> Option<(String, u64)> {
+    let (what, limit) = match is_unstoppable {
+        true => (
+            format!(
+                "its IO thread cannot be stopped for up to {seconds} s while it reconnects to a silent source, which \
+                 delays a failover. Shorten the timeout once its heartbeat period is at most a second"
+            ),
+            UNSTOPPABLE_NET_TIMEOUT_MAX_S,
+        ),
+        false => (format!("its IO thread needs {seconds} s to notice a dead connection"), NET_TIMEOUT_MAX_S),
+    };
+    (seconds > limit).then_some((what, limit))
 }
 
 pub(super) fn durability(server: &ServerView<'_>) -> Issues {
@@ -149,4 +169,17 @@ pub(super) fn clock(server: &ServerView<'_>) -> Issues {
     let side = if offset_ms > 0 { "ahead of" } else { "behind" };
     let what = format!("its clock is {:.1} s {side} this node's", offset_ms.unsigned_abs() as f64 / 1000.0);
     single_issue(what, "synchronize the clocks of both machines with chrony or ntpd")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_network_timeout_is_too_long_only_if_it_can_block_a_stop() {
+        let recommended =
+            |seconds, is_unstoppable| long_net_timeout(seconds, is_unstoppable).map(|(_, limit)| limit);
+        assert_eq!([recommended(60, false), recommended(3_600, false)], [None, Some(60)]);
+        assert_eq!([recommended(60, true), recommended(3, true)], [Some(3), None]);
+    }
 }
