@@ -31,6 +31,7 @@ mod silent_source;
 mod skip;
 mod source;
 mod verify;
+mod write_barrier;
 mod write_probe;
 
 pub(super) use self::sessions::{KILL_POLL_INTERVAL, NO_SUCH_THREAD, kill_connection};

@@ -419,11 +419,15 @@ impl<'a> StepRun<'a> {
         ))
     }
 
+    /// Ends the step if its permit is no longer valid.
+    pub(super) fn check_permit(&self) -> Result<(), StepEnd> {
+        let reason = session_cache::invalid_permit_reason(self.permit, self.stall_detector);
+        reason.map_or(Ok(()), |reason| Err(self.refuse(reason)))
+    }
+
     /// Sends one round trip, if the permit is still valid and the deadline has not passed.
     async fn send(&mut self, sql: &str) -> Result<BatchResult, StepEnd> {
-        if let Some(reason) = session_cache::invalid_permit_reason(self.permit, self.stall_detector) {
-            return Err(self.refuse(reason));
-        }
+        self.check_permit()?;
         let within = self.time_left();
         if within.is_zero() {
             return Err(self.refuse("the step's deadline has passed"));

@@ -7,6 +7,7 @@ use super::*;
 
 on_both! {
     a_fence_disconnects_waiting_commits_without_acknowledging_them,
+    a_fence_acknowledges_no_member_of_a_commit_group,
     a_candidate_that_lost_what_it_must_hold_takes_no_writes,
     a_fence_kills_what_blocks_it,
     make_read_only_gives_up_on_a_lock_and_leaves_the_server_writable,
@@ -69,6 +70,36 @@ async fn a_fence_disconnects_waiting_commits_without_acknowledging_them(install:
         let report = done(run(&executor, &target, unfence(install.flavor, Some(1))).await);
         let facts = report.facts.expect("facts");
         assert!(facts.writable() && facts.semi_sync.source_status == Some(true), "{facts:?}");
+    }
+}
+
+/// MariaDB reports a whole commit group as successful when its leader is killed. The clients reconnect at once,
+/// so that some arrive while the fence is killing the others.
+async fn a_fence_acknowledges_no_member_of_a_commit_group(install: Install) {
+    const CLIENTS: usize = 40;
+    let server = Server::start(&install, 1, &[]).await;
+    let (executor, target) = (executor(1), server.target().await);
+    let (is_over, over) = tokio::sync::watch::channel(false);
+    done(run(&executor, &target, Action::EnableSemiSyncSource { acks: 1 }).await);
+    let busy = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER='app' AND COMMAND='Query'";
+    let mut clients = Vec::new();
+    for count in 1..=CLIENTS {
+        let (opts, over) = (server.app_opts(), over.clone());
+        clients.push(tokio::spawn(async move {
+            while !*over.borrow() {
+                let Ok(mut conn) = mysql_async::Conn::new(opts.clone()).await else { continue };
+                if conn.query_drop("INSERT INTO app.t (v) VALUES (77)").await.is_ok() {
+                    return true;
+                }
+            }
+            false
+        }));
+        server.until("the commit waits", busy, |n| n == Some(count.to_string().as_str())).await;
+    }
+    done(run(&executor, &target, Action::Fence).await);
+    is_over.send_replace(true);
+    for client in clients {
+        assert!(!client.await.expect("the client's task"), "a write that no replica has was acknowledged");
     }
 }
 

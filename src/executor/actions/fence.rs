@@ -9,7 +9,7 @@ use super::{
         source_names,
     },
     sessions::{self, Client},
-    write_probe,
+    write_barrier, write_probe,
 };
 use crate::{
     core::{
@@ -173,7 +173,7 @@ pub(super) async fn fence(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
         statements.insert(0, guard_against_waiting(run, names));
     }
     let queries = follow_up_queries(run);
-    let waiting = match run.change_and_query_all(&statements, &queries).await {
+    match run.change_and_query_all(&statements, &queries).await {
         Ok((after, results)) if is_fenced(&after) => {
             handle_remaining_writers(run, &after, &results, false).await?;
             return kill_clients_on_mariadb(run, after, 0).await;
@@ -185,19 +185,15 @@ pub(super) async fn fence(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
         }
         Err(BatchError::Statement(0, error)) if error.code() == Some(GUARD_ERROR) => {
             run.note("commits were waiting for a semi-sync acknowledgement");
-            true
         }
         Err(BatchError::Statement(_, error)) if error.code() == Some(LOCK_WAIT_TIMEOUT) => {
             run.note(format!("{FENCE_WAS_BLOCKED}: {error}"));
-            false
         }
         Err(failure) => return Err(run.fail(failure)),
-    };
+    }
     match run.flavor() {
         Flavor::MySql => force_fence_mysql(run).await,
-        // If the first attempt timed out, the blocker may be an idle session with a table lock. The process
-        // list does not show that, and there may be no time for a third attempt, so all clients are killed.
-        Flavor::MariaDb => force_fence_mariadb(run, !waiting).await,
+        Flavor::MariaDb => write_barrier::around(run, force_fence_mariadb).await,
     }
 }
 
@@ -249,13 +245,12 @@ async fn force_fence_mysql(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
 }
 
 /// Fences a blocked MariaDB server. `KILL CONNECTION` ends a waiting commit without an OK, whereas `KILL
-/// QUERY` would send one.
-async fn force_fence_mariadb(run: &mut StepRun<'_>, mut kill_all: bool) -> Result<StepEnd, StepEnd> {
+/// QUERY` would send one. Idle clients are killed too, because the process list does not show their table locks.
+async fn force_fence_mariadb(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
     let (mut killed, queries) = (0, follow_up_queries(run));
     loop {
         let clients = sessions::clients(run).await?;
-        let chosen = |client: &Client| !client.is_killed() && (kill_all || client.is_writer());
-        killed += sessions::kill(run, &sessions::ids(&clients, chosen)).await?.count;
+        killed += sessions::kill(run, &sessions::ids(&clients, |client| !client.is_killed())).await?.count;
         write_probe::kill_hung(run).await?;
         release_applier(run).await?;
         match run.change_and_query_all(&read_only_on(Flavor::MariaDb, LOCK_WAIT_S), &queries).await {
@@ -269,10 +264,7 @@ async fn force_fence_mariadb(run: &mut StepRun<'_>, mut kill_all: bool) -> Resul
                 ));
             }
             Err(BatchError::Statement(_, error))
-                if error.code() == Some(LOCK_WAIT_TIMEOUT) && !run.time_left().is_zero() =>
-            {
-                kill_all = true;
-            }
+                if error.code() == Some(LOCK_WAIT_TIMEOUT) && !run.time_left().is_zero() => {}
             Err(failure) => return Err(run.fail(failure)),
         }
     }

@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// The state in the process list of a thread whose commit waits for an acknowledgement.
-const WAITS_FOR_ACK: &str = "STATE LIKE 'Waiting for semi-sync ACK%'";
+pub(super) const WAITS_FOR_ACK: &str = "STATE LIKE 'Waiting for semi-sync ACK%'";
 /// MariaDB's error for `KILL QUERY ID` of a statement that has already ended.
 const NO_SUCH_QUERY: u16 = 1957;
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use tokio::time::Instant;
 
-use super::events;
+use super::{events, semi_sync::WAITS_FOR_ACK};
 use crate::{
     core::step::{Blocker, PREPARED_XA, StepEnd, StepReport, UNSEEN_EVENTS},
     executor::batch::{BatchError, StepRun},
@@ -92,6 +92,9 @@ impl Client {
 }
 
 /// Lists client sessions. Transactions may be missing if InnoDB's list was read less than 100 ms ago.
+///
+/// The list is in the order in which the sessions can be killed safely. A session that waits for a semi-sync
+/// acknowledgement comes last, because on MariaDB its end reports its whole commit group as successful.
 pub(super) async fn clients(run: &mut StepRun<'_>) -> Result<Vec<Client>, StepEnd> {
     let own = literal(&run.options.account.user);
     let in_state = match run.flavor() {
@@ -106,7 +109,8 @@ pub(super) async fn clients(run: &mut StepRun<'_>) -> Result<Vec<Client>, StepEn
          FROM information_schema.PROCESSLIST p \
          LEFT JOIN information_schema.INNODB_TRX t ON t.trx_mysql_thread_id=p.ID \
          WHERE p.ID<>CONNECTION_ID() AND p.USER NOT IN ('system user','event_scheduler','unauthenticated user',{own}) \
-         AND p.COMMAND NOT IN ('Daemon','Binlog Dump','Binlog Dump GTID','Slave_IO','Slave_SQL','Slave_worker')"
+         AND p.COMMAND NOT IN ('Daemon','Binlog Dump','Binlog Dump GTID','Slave_IO','Slave_SQL','Slave_worker') \
+         ORDER BY p.{WAITS_FOR_ACK}"
     );
     let sets = run.query(&sql).await?;
     let flavor = run.flavor();
@@ -245,9 +249,10 @@ pub(super) async fn kill_writers(run: &mut StepRun<'_>) -> Result<StepEnd, StepE
 
 async fn kill_listed_writers(run: &mut StepRun<'_>) -> Result<Killed, StepEnd> {
     let clients = clients(run).await?;
-    let mut writers: BTreeSet<u64> = ids(&clients, Client::is_writer).into_iter().collect();
-    writers.extend(table_locks(run).await?.iter().map(|holder| holder.id));
-    kill(run, &writers.into_iter().collect::<Vec<_>>()).await
+    let writers = ids(&clients, Client::is_writer);
+    let holders = table_locks(run).await?.into_iter().map(|holder| holder.id);
+    let idle_holders: Vec<u64> = holders.filter(|id| !writers.contains(id)).collect();
+    kill(run, &[idle_holders, writers].concat()).await
 }
 
 impl Client {
