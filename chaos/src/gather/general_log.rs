@@ -73,6 +73,10 @@ pub fn is_changing(statement: &str) -> bool {
     while let Some(rest) = text.strip_prefix("/*") {
         text = rest.split_once("*/").map_or("", |(_, after)| after).trim_start();
     }
+    // The lock ends with its session.
+    if text.trim_end().eq_ignore_ascii_case("FLUSH TABLES WITH READ LOCK") {
+        return false;
+    }
     let words: Vec<String> = text.split_whitespace().take(2).map(str::to_uppercase).collect();
     let head = words.join(" ");
     CHANGING

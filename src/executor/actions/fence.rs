@@ -193,7 +193,11 @@ pub(super) async fn fence(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
     }
     match run.flavor() {
         Flavor::MySql => force_fence_mysql(run).await,
-        Flavor::MariaDb => write_barrier::around(run, force_fence_mariadb).await,
+        Flavor::MariaDb => {
+            let (after, results, killed) = write_barrier::around(run, force_fence_mariadb).await?;
+            handle_remaining_writers(run, &after, &results, false).await?;
+            kill_clients_on_mariadb(run, after, killed).await
+        }
     }
 }
 
@@ -246,7 +250,9 @@ async fn force_fence_mysql(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
 
 /// Fences a blocked MariaDB server. `KILL CONNECTION` ends a waiting commit without an OK, whereas `KILL
 /// QUERY` would send one. Idle clients are killed too, because the process list does not show their table locks.
-async fn force_fence_mariadb(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
+///
+/// Returns the facts, the results of [`follow_up_queries`] and the number of sessions killed.
+async fn force_fence_mariadb(run: &mut StepRun<'_>) -> Result<(ServerFacts, Vec<ResultSet>, u32), StepEnd> {
     let (mut killed, queries) = (0, follow_up_queries(run));
     loop {
         let clients = sessions::clients(run).await?;
@@ -254,10 +260,7 @@ async fn force_fence_mariadb(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> 
         write_probe::kill_hung(run).await?;
         release_applier(run).await?;
         match run.change_and_query_all(&read_only_on(Flavor::MariaDb, LOCK_WAIT_S), &queries).await {
-            Ok((after, results)) if is_fenced(&after) => {
-                handle_remaining_writers(run, &after, &results, false).await?;
-                return kill_clients_on_mariadb(run, after, killed).await;
-            }
+            Ok((after, results)) if is_fenced(&after) => return Ok((after, results, killed)),
             Ok(_) => {
                 return Err(run.unknown(
                     "read-only was set, but the server still reports that it is writable".to_owned(),

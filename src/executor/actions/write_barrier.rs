@@ -2,9 +2,13 @@
 //!
 //! One session waits for the acknowledgement on behalf of a whole commit group. Once it is killed, every other
 //! member of the group gets an OK, and that includes a client that has joined since the sessions were listed.
-//! A pending `SET GLOBAL read_only=ON` blocks new writes, but occupies a session, so it needs its own.
+//! A request for the global read lock blocks new writes even while it waits, but needs a session of its own.
+//! The lock changes nothing and ends with that session, so a late request cannot undo a later step.
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
 
 use tokio::time::{Instant, timeout};
 
@@ -15,35 +19,35 @@ use crate::{
     session::{Purpose, Session, SessionError, SessionOptions, identity_condition},
 };
 
-/// The longest wait for the login, and then for the statement to start.
+/// The longest wait for the login, and then for the request to arrive.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Runs `work` while no write can start. If the server accepts no login, clients cannot reconnect either, and
 /// `work` runs without the barrier.
-pub(super) async fn around<'run, 'step, Work: Future<Output = Result<StepEnd, StepEnd>>>(
+pub(super) async fn around<'run, 'step, T, Work: Future<Output = Result<T, StepEnd>>>(
     run: &'run mut StepRun<'step>,
     work: impl FnOnce(&'run mut StepRun<'step>) -> Work,
-) -> Result<StepEnd, StepEnd> {
+) -> Result<T, StepEnd> {
     let Ok(Ok((mut session, id))) = timeout(PATIENCE.min(run.time_left() / 2), connect(run)).await else {
         run.note("new writes were not blocked first, because a second login failed");
         return work(run).await;
     };
     run.check_permit()?;
     let within = run.time_left();
+    // The timeouts release the lock if this node is cut off.
     let limit_s = within.as_secs() + 1;
     let sql = format!(
-        "SET SESSION max_statement_time={limit_s}, lock_wait_timeout={limit_s}; SELECT ~0 + IF({},0,1); \
-         SET GLOBAL read_only=ON",
+        "SET SESSION lock_wait_timeout={limit_s}, wait_timeout={limit_s}; SELECT ~0 + IF({},0,1); \
+         FLUSH TABLES WITH READ LOCK",
         identity_condition(&run.target().identity)
     );
-    run.changed = true;
+    let is_granted = &AtomicBool::new(false);
     let barrier = async {
-        // The fence sets read-only itself and reports any error.
-        let _ = session.run(&sql, within).await;
+        is_granted.store(session.run(&sql, within).await.is_ok(), Ordering::Relaxed);
         std::future::pending().await
     };
     let guarded = async move {
-        wait_until_blocking(run, id).await?;
+        wait_until_blocking(run, id, is_granted).await?;
         work(run).await
     };
     tokio::select! {
@@ -53,25 +57,26 @@ pub(super) async fn around<'run, 'step, Work: Future<Output = Result<StepEnd, St
     }
 }
 
-/// Opens the second session and returns its connection id. The short `wait_timeout` keeps a statement that the
-/// network has delayed from running long after the fence.
+/// Opens the second session and returns its connection id.
 async fn connect(run: &mut StepRun<'_>) -> Result<(Session, u64), SessionError> {
     let options = SessionOptions::new(Purpose::Executor, run.options.node);
     let mut session = Session::open(&run.target().address, &run.options.account, &options).await?;
-    let sets = session.run("SELECT CONNECTION_ID() AS id; SET SESSION wait_timeout=2", PATIENCE).await?;
+    let sets = session.run("SELECT CONNECTION_ID() AS id", PATIENCE).await?;
     let id = sets.first().and_then(|set| set.first()?.number("id"));
     let id = id.ok_or_else(|| SessionError::Protocol("the server reported no connection id".to_owned()))?;
     Ok((session, id))
 }
 
-/// Waits until session `id` waits for the global read lock, or the server is read-only.
-async fn wait_until_blocking(run: &mut StepRun<'_>, id: u64) -> Result<(), StepEnd> {
-    let sql = format!(
-        "SELECT 1 FROM DUAL WHERE CAST(@@global.read_only AS CHAR) NOT IN ('0','OFF') OR EXISTS \
-         (SELECT 1 FROM information_schema.PROCESSLIST WHERE ID={id} AND STATE LIKE 'Waiting for%lock')"
+/// Waits until session `id` has the global read lock or waits for it.
+async fn wait_until_blocking(run: &mut StepRun<'_>, id: u64, is_granted: &AtomicBool) -> Result<(), StepEnd> {
+    let waits = format!(
+        "SELECT 1 FROM information_schema.PROCESSLIST WHERE ID={id} AND STATE LIKE 'Waiting for%lock'"
     );
     let until = Instant::now() + PATIENCE.min(run.time_left() / 2);
-    while run.query(&sql).await?.first().is_none_or(|set| set.first().is_none()) {
+    while !is_granted.load(Ordering::Relaxed) {
+        if run.query(&waits).await?.first().is_some_and(|set| set.first().is_some()) {
+            break;
+        }
         if Instant::now() >= until {
             run.note("new writes could not be confirmed to be blocked first");
             break;
