@@ -4,6 +4,7 @@
 use super::*;
 use crate::live::my_cnf::because;
 use quorate::{
+    core::step::ServerCommand,
     model::gtid::GtidSet,
     session::{Account, Secret},
 };
@@ -13,6 +14,26 @@ on_both! {
     a_fenced_server_becomes_a_read_only_replica,
     a_rejected_login_gives_an_unknown_outcome_and_a_retry_fixes_it,
     a_server_never_gets_back_its_own_lost_transactions,
+    a_primary_is_paired_only_once_its_partner_has_accepted_its_position,
+}
+
+/// MariaDB's receiver reports that it runs for a moment, before a source that is behind refuses it.
+async fn a_primary_is_paired_only_once_its_partner_has_accepted_its_position(install: Install) {
+    let (primary, partner) = pair(&install).await;
+    let (executor, target) = (executor(1), primary.target().await);
+    let action = Action::Tend(ServerCommand::Pair { channel: channel(), options: partner.as_source() });
+    let step = Step::new(target.clone(), action.clone());
+    if install.flavor == Flavor::MariaDb {
+        primary.sql("INSERT INTO app.t (v) VALUES (1)").await;
+        partner.until("the first row", "SELECT COUNT(*) FROM app.t WHERE v=1", |n| n != Some("0")).await;
+        partner.sql("STOP SLAVE SQL_THREAD").await;
+        primary.sql("INSERT INTO app.t (v) VALUES (2)").await;
+        let end = run_within(&executor, &step, Duration::from_secs(3)).await;
+        assert!(!end.is_done(), "the partner lacks the primary's position");
+        partner.sql("START SLAVE SQL_THREAD").await;
+    }
+    let facts = done(run(&executor, &target, action).await).facts.expect("facts");
+    assert!(facts.writable() && facts.channels[0].receiver == Receiver::Running, "{facts:?}");
 }
 
 async fn a_named_channel_is_used_under_its_name(install: Install) {

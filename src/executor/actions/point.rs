@@ -177,6 +177,19 @@ pub(super) async fn pair(
     let mut facts = run.change_all(&statements).await?;
     loop {
         let connected = poll_until_connected(run, name, facts, &mut settings).await;
+        // A receiver counts as running before the source has accepted its position.
+        let is_unanswered =
+            |facts: &ServerFacts| channel(facts, name).is_some_and(|found| found.read_position.0.is_empty());
+        if run.flavor() == Flavor::MariaDb && connected.as_ref().is_ok_and(is_unanswered) {
+            if run.time_left() <= MAX_POLL_INTERVAL {
+                return Err(
+                    run.unknown("the IO thread is connected, but the source has not responded".to_owned())
+                );
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+            facts = run.facts().await?;
+            continue;
+        }
         // The source refuses a position that it has not reached yet. The co-primary will catch up in a
         // moment.
         let is_ahead =
