@@ -8,6 +8,7 @@ use super::*;
 on_both! {
     a_fence_disconnects_waiting_commits_without_acknowledging_them,
     a_fence_acknowledges_no_member_of_a_commit_group,
+    killing_writers_acknowledges_no_member_of_a_commit_group,
     a_candidate_that_lost_what_it_must_hold_takes_no_writes,
     a_fence_kills_what_blocks_it,
     make_read_only_gives_up_on_a_lock_and_leaves_the_server_writable,
@@ -73,9 +74,17 @@ async fn a_fence_disconnects_waiting_commits_without_acknowledging_them(install:
     }
 }
 
+async fn a_fence_acknowledges_no_member_of_a_commit_group(install: Install) {
+    assert_no_commit_is_acknowledged(install, &[Action::Fence]).await;
+}
+
+async fn killing_writers_acknowledges_no_member_of_a_commit_group(install: Install) {
+    assert_no_commit_is_acknowledged(install, &[Action::KillWriters, Action::Fence]).await;
+}
+
 /// MariaDB reports a whole commit group as successful when its leader is killed. The clients reconnect at once,
 /// so that some arrive while the fence is killing the others.
-async fn a_fence_acknowledges_no_member_of_a_commit_group(install: Install) {
+async fn assert_no_commit_is_acknowledged(install: Install, actions: &[Action]) {
     const CLIENTS: usize = 40;
     let server = Server::start(&install, 1, &[]).await;
     let (executor, target) = (executor(1), server.target().await);
@@ -96,7 +105,9 @@ async fn a_fence_acknowledges_no_member_of_a_commit_group(install: Install) {
         }));
         server.until("the commit waits", busy, |n| n == Some(count.to_string().as_str())).await;
     }
-    done(run(&executor, &target, Action::Fence).await);
+    for action in actions {
+        done(run(&executor, &target, action.clone()).await);
+    }
     is_over.send_replace(true);
     for client in clients {
         assert!(!client.await.expect("the client's task"), "a write that no replica has was acknowledged");

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use tokio::time::Instant;
 
-use super::{events, semi_sync::WAITS_FOR_ACK};
+use super::{events, semi_sync::WAITS_FOR_ACK, write_barrier};
 use crate::{
     core::step::{Blocker, PREPARED_XA, StepEnd, StepReport, UNSEEN_EVENTS},
     executor::batch::{BatchError, StepRun},
@@ -231,9 +231,16 @@ pub(super) fn ids<'a>(clients: &'a [Client], chosen: impl Fn(&Client) -> bool + 
     clients.iter().filter(|client| chosen(client)).map(|client| client.id).collect()
 }
 
-/// Kills the client sessions that have an open transaction, a running statement or a visible table lock. It
-/// makes two passes, because InnoDB's transaction list may be stale in the first.
+/// Kills the client sessions that have an open transaction, a running statement or a visible table lock.
 pub(super) async fn kill_writers(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
+    if run.flavor() == Flavor::MariaDb && run.facts().await?.semi_sync.source_status == Some(true) {
+        return write_barrier::around(run, kill_writers_twice).await;
+    }
+    kill_writers_twice(run).await
+}
+
+/// Makes two passes, because InnoDB's transaction list may be stale in the first.
+async fn kill_writers_twice(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
     let mut killed = kill_listed_writers(run).await?;
     if run.time_left() > TRX_LIST_REFRESH {
         tokio::time::sleep(TRX_LIST_REFRESH).await;

@@ -1,4 +1,4 @@
-//! Keeps new writes from starting on a MariaDB server while a fence kills its waiting commits.
+//! Keeps new writes from starting on a MariaDB server while its waiting commits are killed.
 //!
 //! One session waits for the acknowledgement on behalf of a whole commit group. Once it is killed, every other
 //! member of the group gets an OK, and that includes a client that has joined since the sessions were listed.
