@@ -4,7 +4,7 @@
 
 use crate::{
     core::{
-        replicated::{Change, JobKind, OperationStatus, State},
+        replicated::{Change, Ending, JobKind, OperationStatus, State},
         structure::{Cluster, Member, MemberState, Target, rejoin_tasks::RejoinCause},
     },
     model::{
@@ -69,6 +69,21 @@ fn were_left_behind(state: &State, old: &ServerId, replica: &ServerId) -> bool {
     last.is_some_and(|last| {
         [old, replica].iter().all(|server| last.left_behind.iter().any(|(left, _)| left == *server))
     })
+}
+
+/// Returns the candidates of failed recoveries of this epoch that have had no source since then. Such a recovery
+/// removed the channel, so a later one does not count the server as a replica.
+pub(crate) fn detached_candidates(state: &State, id: &ClusterId, epoch: u64) -> Vec<ServerId> {
+    let Some(cluster) = state.clusters.get(id) else { return Vec::new() };
+    let failed = state.recoveries_of(id).filter(|r| r.epoch == epoch && r.ending == Some(Ending::Failed));
+    let detached = failed.filter_map(|recovery| {
+        let member = cluster.members.get(&recovery.decision.as_ref()?.candidate.server)?;
+        let is_detached = member.state == MemberState::Normal
+            && member.channels == 0
+            && cluster.primary.as_ref() != Some(&member.server);
+        (is_detached && !was_moved(state, &member.server, recovery.id)).then(|| member.server.clone())
+    });
+    detached.collect()
 }
 
 /// Returns whether an operation moved or detached the server at or after log index `since`.
@@ -148,7 +163,7 @@ mod tests {
     use super::*;
     use crate::{
         core::{
-            replicated::{Command, Ending, Outcome, Phase, Recovery},
+            replicated::{Command, Outcome, Phase, Recovery},
             samples,
             structure::{Suspension, rejoin_tasks::RejoinTask},
         },

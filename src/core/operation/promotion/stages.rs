@@ -7,7 +7,10 @@ use crate::{
         operation::promotion::{
             Context, Effect, PromotionMachine, Stage, StepPurpose, direct::DirectPromotion, stalled,
         },
-        plan::choose::{self, second_tier},
+        plan::{
+            choose::{self, second_tier},
+            placement,
+        },
         replicated::{
             Change,
             recovery::{Decision, Ending, RecoveryKind, Revoked, Waiver},
@@ -432,6 +435,12 @@ impl PromotionMachine {
         }
         if !self.repoint.old_channel_removed {
             reason += "; its channel from the old primary is stopped and will be removed as soon as possible";
+        }
+        let detached =
+            placement::detached_candidates(context.state, &self.recovery.cluster, self.recovery.epoch);
+        for server in detached.into_iter().filter(|server| !self.repoint.repointed.contains(server)) {
+            self.left_behind
+                .insert(server, "a failed recovery had removed its replication source".to_owned());
         }
         if !self.left_behind.is_empty() {
             reason += &format!("; replicas left behind: {}", self.left_behind.len());

@@ -96,6 +96,43 @@ fn a_failed_recovery_points_the_ackers_back_unless_one_has_a_write_of_the_candid
 }
 
 #[test]
+fn a_candidate_that_a_failed_recovery_detached_rejoins_after_the_next_one() {
+    let mut world = World::new(RecoveryKind::Failover, None);
+    world.ends.insert(("detach", id(2)), StepEnd::Unknown { why: "it is shutting down".into() });
+    assert!(world.run(false));
+    let failed = world.recovery().clone();
+    assert_eq!(failed.ending, Some(Ending::Failed));
+
+    let cluster = world.state.clusters.get_mut(&failed.cluster).unwrap();
+    let member = cluster.members.get_mut(&id(2)).unwrap();
+    (member.source, member.channels) = (None, 0);
+    let start = StartRecovery {
+        kind: RecoveryKind::Failover,
+        cluster: failed.cluster,
+        class: Class::Primary,
+        code: None,
+        epoch: 1,
+        generation: cluster.generation,
+        subject: id(1),
+        evidence: failed.evidence,
+        revoked: failed.revoked.into_iter().filter(|revoked| revoked.target.server != id(2)).collect(),
+        semi_sync: None,
+        waived: vec![],
+        to: None,
+        kill_writers: false,
+    };
+    cluster.retry_not_before_ms = 0;
+    let outcome = world.commit(Change::StartRecovery(Box::new(start)));
+    let Outcome::Done { id: next, .. } = outcome else { panic!("{outcome:?}") };
+    world.machine =
+        PromotionMachine::new(world.state.recoveries[&next].clone(), Policy::default(), world.now_ms);
+    world.facts.remove(&id(2));
+    assert!(world.run(false));
+    let tasks = crate::core::plan::placement::left_behind(&world.state);
+    assert!(matches!(&tasks[..], [Change::IssueOrder { server, .. }] if *server == id(2)), "{tasks:?}");
+}
+
+#[test]
 fn a_refusal_says_why_a_replica_was_not_read() {
     let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3)])));
     world.ends.insert(("stop_receiver", id(3)), StepEnd::Refused { why: "the channel is busy".into() });
