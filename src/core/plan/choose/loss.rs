@@ -7,10 +7,10 @@ use crate::{
         plan::watermarks,
         refusal::Refusal,
         replicated::{
-            recovery::{Recovery, RecoveryKind, Waiver},
+            recovery::{Ending, Recovery, RecoveryKind, Waiver},
             state::State,
         },
-        structure::{Cluster, Member, MemberState},
+        structure::{Cluster, Durability, Member, MemberState},
     },
     model::{facts::ServerFacts, gtid::GtidSet, server::ServerId},
     mutant::{Mutant, is_injected},
@@ -96,6 +96,36 @@ pub(super) fn check_loss(state: &State, recovery: &Recovery, lost: &GtidSet) -> 
     })
 }
 
+/// Refuses a failover of an unprotected cluster that would lose transactions which an earlier recovery kept under
+/// semi-sync. Promoting without semi-sync puts only new writes at risk, and a replica that has just rejoined may
+/// still lack older ones.
+pub(super) fn check_protected_history(
+    state: &State,
+    cluster: &Cluster,
+    recovery: &Recovery,
+    lost: &GtidSet,
+) -> Result<(), Refusal> {
+    if lost.is_empty()
+        || recovery.waived.contains(&Waiver::Loss)
+        || !matches!(cluster.durability, Durability::Unprotected { .. })
+    {
+        return Ok(());
+    }
+    let is_protected =
+        |earlier: &&Recovery| earlier.ending == Some(Ending::Succeeded) && earlier.semi_sync.is_some();
+    let earlier = state.recoveries_of(&cluster.id).rev().find(is_protected);
+    let Some(kept) = earlier.and_then(|earlier| earlier.decision.as_ref()) else { return Ok(()) };
+    let protected = lost.subtract(&lost.subtract(&kept.must_hold));
+    match protected.is_empty() {
+        true => Ok(()),
+        false => Err(Refusal::PossibleDataLoss {
+            why: format!(
+                "the candidate lacks {protected}, which committed before the cluster became unprotected"
+            ),
+        }),
+    }
+}
+
 /// Refuses the failover if the best candidate lags more than policy allows. No other candidate is tried,
 /// because all others have fewer transactions.
 pub(super) fn check_lag(state: &State, recovery: &Recovery, best: &Candidate<'_>) -> Result<(), Refusal> {
@@ -119,9 +149,40 @@ pub(super) fn check_lag(state: &State, recovery: &Recovery, best: &Candidate<'_>
 mod tests {
     use super::*;
     use crate::{
-        core::{plan::choose::decide, samples},
+        core::{plan::choose::decide, replicated::Decision, samples},
         model::server::Flavor,
     };
+
+    #[test]
+    fn an_unprotected_cluster_keeps_what_semi_sync_had_protected() {
+        let own = |last: u32| samples::set(&format!("00000000-0000-0000-0000-000000000003:1-{last}"));
+        let unprotected = || Durability::Unprotected { why: String::new() };
+        for (durability, replica_has, waived, promoted) in [
+            (unprotected(), 4, vec![], false),
+            (unprotected(), 4, vec![Waiver::Loss], true),
+            (unprotected(), 5, vec![], true),
+            (Durability::Async, 4, vec![], true),
+        ] {
+            let cluster = Cluster { durability, ..samples::cluster(Flavor::MySql, 2) };
+            let mut state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..State::default() };
+            let mut replica = samples::facts(Flavor::MySql, 2);
+            let mut primary = replica.executed.clone();
+            replica.executed.merge(&own(replica_has));
+            primary.merge(&own(9));
+            let facts = [(samples::id(2), replica)].into();
+            let inputs = DecisionInputs { facts, old_primary: Some(primary), ..DecisionInputs::default() };
+            let recovery = Recovery { waived, ..samples::recovery(Flavor::MySql) };
+            let decision = Decision { must_hold: own(5), ..decide(&state, &recovery, &inputs).unwrap() };
+            let earlier = Recovery {
+                ending: Some(Ending::Succeeded),
+                semi_sync: Some((1, Vec::new())),
+                decision: Some(decision),
+                ..samples::recovery(Flavor::MySql)
+            };
+            state.recoveries.insert(earlier.id, earlier);
+            assert_eq!(decide(&state, &recovery, &inputs).is_ok(), promoted, "{replica_has}");
+        }
+    }
 
     #[test]
     fn a_lag_beyond_policy_is_refused_until_loss_is_waived() {
