@@ -116,7 +116,7 @@ impl Rejoin {
     }
 
     fn decide(&self, state: &State, returned: &ServerFacts, primary: &ServerFacts) -> (Phase, NextAction) {
-        let known = Circumstances::of(state, &self.order, returned);
+        let known = Circumstances::of(state, &self.order, returned, primary);
         let mut primary = primary.clone();
         if let Some(errant) =
             self.promotion(state).and_then(|decision| decision.special.purged_errant.as_ref())

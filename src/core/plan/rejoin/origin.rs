@@ -28,11 +28,13 @@ pub(crate) struct Circumstances {
     /// Semi-sync is off on the server for a harmless reason: it restarted read-only, or the fence switched
     /// semi-sync off after it had disconnected the clients.
     pub is_off_harmlessly: bool,
+    /// The primary lacks transactions that the server's recovery had kept, so a later one lost them.
+    pub was_lost_later: bool,
 }
 
 impl Circumstances {
     /// Reads the circumstances from the log. If the recovery's record is gone, it assumes the worst.
-    pub fn of(state: &State, task: &RejoinTask, returned: &ServerFacts) -> Self {
+    pub fn of(state: &State, task: &RejoinTask, returned: &ServerFacts, primary: &ServerFacts) -> Self {
         let (Some(recovery), Some(cluster)) =
             (state.recoveries.get(&task.recovery), state.clusters.get(&task.cluster))
         else {
@@ -51,6 +53,9 @@ impl Circumstances {
             missed_an_acker: unread_retired.count() > 0
                 || missed_a_replica(recovery, &task.target, &harmless),
             is_off_harmlessly: is_off_harmlessly(state, recovery, start, returned),
+            was_lost_later: recovery.decision.as_ref().is_some_and(|decision| {
+                cluster.epoch > recovery.epoch + 1 && !primary.executed.contains(&decision.must_hold)
+            }),
         }
     }
 }
@@ -97,10 +102,10 @@ pub(crate) fn explain(task: &RejoinTask, known: &Circumstances, returned: &Serve
              writable or by a tool that runs FLUSH, ANALYZE or OPTIMIZE"
         }
         RejoinCause::LeftBehind if returned.channels.is_empty() => {
-            "client writes may be lost: they were written on this old primary after the switchover"
+            "client writes may be lost: they were written on this server while it had no source"
         }
         RejoinCause::LeftBehind => {
-            "client writes may be lost: it received them from the old primary, and the new primary did not"
+            "client writes may be lost: it received them from its former source, and the primary did not"
         }
         RejoinCause::Replaced if !task.semi_sync => {
             "client writes may be lost: without semi-sync, clients may have seen them commit before or after \
@@ -108,6 +113,9 @@ pub(crate) fn explain(task: &RejoinTask, known: &Circumstances, returned: &Serve
         }
         RejoinCause::Replaced if known.was_candidate => {
             "client writes may be lost: a recovery may have made this server writable before it failed"
+        }
+        RejoinCause::Replaced if known.was_lost_later => {
+            "client writes may be lost: its successor had some of them, and a later failover lost those"
         }
         RejoinCause::Replaced if known.missed_an_acker => {
             "client writes may be lost: they may have been acknowledged by a replica that the failover could \
@@ -203,7 +211,8 @@ mod tests {
             ServerFacts { semi_sync: samples::lossless_source(), ..samples::facts(Flavor::MySql, 1) };
         let mut case = Case { state, task: RejoinTask { semi_sync: true, ..samples::order(1) }, returned };
         change(&mut case);
-        let known = Circumstances::of(&case.state, &case.task, &case.returned);
+        let known =
+            Circumstances::of(&case.state, &case.task, &case.returned, &samples::facts(Flavor::MySql, 2));
         explain(&case.task, &known, &case.returned).starts_with("no confirmed write was lost")
     }
 
@@ -223,7 +232,13 @@ mod tests {
 
     #[test]
     fn writes_may_be_lost_whenever_the_evidence_has_a_gap() {
-        let cases: [fn(&mut Case); 9] = [
+        let cases: [fn(&mut Case); 10] = [
+            |case| {
+                case.protect();
+                let kept = samples::set("99999999-9999-9999-9999-999999999999:1");
+                case.recovery().decision.as_mut().unwrap().must_hold = kept;
+                case.state.clusters.values_mut().next().unwrap().epoch += 2;
+            },
             |case| case.returned.semi_sync.source_enabled = Some(false),
             |case| case.returned.semi_sync.source_status = Some(false),
             |case| case.returned.semi_sync.source_timeout_ms = Some(10_000),
