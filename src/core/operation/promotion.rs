@@ -11,7 +11,7 @@
 //!
 //! any stage before Commit ─► Undo ─► Finish (cancelled) ─► Over
 //!
-//! Commit, Writable or Verify ─┬─► Drain (the candidate is read-only again and received no writes)
+//! Commit, Writable or Verify ─┬─► Drain (the candidate is not writable and received no writes)
 //!      when retries run out   ├─► Commit or Writable (clients have written to it, so it is retried)
 //!                             └─► Finish (failed) ─► Over    (see `abandon`)
 //! ```

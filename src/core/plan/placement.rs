@@ -4,8 +4,8 @@
 
 use crate::{
     core::{
-        replicated::{Change, Ending, JobKind, OperationStatus, State},
-        structure::{Cluster, Member, MemberState, Target, rejoin_tasks::RejoinCause},
+        replicated::{Change, Ending, JobKind, OperationStatus, Recovery, State},
+        structure::{Member, MemberState, Target, rejoin_tasks::RejoinCause},
     },
     model::{
         facts::{Receiver, ServerFacts},
@@ -71,19 +71,31 @@ fn were_left_behind(state: &State, old: &ServerId, replica: &ServerId) -> bool {
     })
 }
 
-/// Returns the candidates of failed recoveries of this epoch that have had no source since then. Such a recovery
-/// removed the channel, so a later one does not count the server as a replica.
-pub(crate) fn detached_candidates(state: &State, id: &ClusterId, epoch: u64) -> Vec<ServerId> {
+/// Returns the servers that an unsuccessful recovery of this epoch took away from the primary: a candidate that has
+/// had no source since then, and an acker that still replicates from that candidate. A later recovery does not
+/// count them as replicas.
+pub(crate) fn displaced(state: &State, id: &ClusterId, epoch: u64) -> Vec<ServerId> {
     let Some(cluster) = state.clusters.get(id) else { return Vec::new() };
-    let failed = state.recoveries_of(id).filter(|r| r.epoch == epoch && r.ending == Some(Ending::Failed));
-    let detached = failed.filter_map(|recovery| {
-        let member = cluster.members.get(&recovery.decision.as_ref()?.candidate.server)?;
-        let is_detached = member.state == MemberState::Normal
-            && member.channels == 0
-            && cluster.primary.as_ref() != Some(&member.server);
-        (is_detached && !was_moved(state, &member.server, recovery.id)).then(|| member.server.clone())
-    });
-    detached.collect()
+    let is_displaced = |member: &&Member| {
+        let by = |recovery: &Recovery| {
+            let Some(decision) = &recovery.decision else { return false };
+            let is_unrestored = recovery.ending == Some(Ending::Failed)
+                || state.left_behind_by(id, epoch, &member.server) == Some(recovery.id);
+            let is_away = match decision.candidate.server == member.server {
+                true => member.channels == 0,
+                false => member.source.as_ref() == Some(&decision.candidate.server),
+            };
+            is_unrestored
+                && is_away
+                && decision.moves_early(&member.server)
+                && !was_moved(state, &member.server, recovery.id)
+        };
+        member.state == MemberState::Normal
+            && cluster.primary.as_ref() != Some(&member.server)
+            && member.source != cluster.primary
+            && state.recoveries_of(id).filter(|recovery| recovery.epoch == epoch).any(by)
+    };
+    cluster.members.values().filter(is_displaced).map(|member| member.server.clone()).collect()
 }
 
 /// Returns whether an operation moved or detached the server at or after log index `since`.
@@ -114,29 +126,33 @@ impl WritableReplica {
     }
 }
 
-/// Returns the changes that create rejoin tasks for the replicas that the last change of the primary left
-/// behind, and whose recorded source is still the old primary.
+/// Returns the changes that create rejoin tasks for the replicas that the last change of the primary, or a
+/// rollback since then, left behind, and that no operator has moved.
 pub fn left_behind(state: &State) -> Vec<Change> {
     state.clusters.keys().flat_map(|cluster| left_behind_in(state, cluster)).collect()
 }
 
 /// Returns the changes that create rejoin tasks for the replicas that were left behind in one cluster.
 pub fn left_behind_in(state: &State, cluster: &ClusterId) -> Vec<Change> {
-    let is_last_change = |cluster: &Cluster, epoch: u64| cluster.slot.is_none() && epoch + 1 == cluster.epoch;
+    let Some(cluster) = state.clusters.get(cluster).filter(|cluster| cluster.slot.is_none()) else {
+        return Vec::new();
+    };
     let mut changes = Vec::new();
-    for recovery in state.recoveries_of(cluster).filter(|r| !r.left_behind.is_empty()) {
-        let cluster = state.clusters.get(&recovery.cluster).filter(|c| is_last_change(c, recovery.epoch));
-        let Some(cluster) = cluster.filter(|cluster| state.policy_of(&cluster.id).rejoin) else { continue };
+    for recovery in state.recoveries_of(&cluster.id) {
         for (server, why) in &recovery.left_behind {
             let Some(member) = cluster.members.get(server) else { continue };
-            let is_eligible = member.state == MemberState::Normal
+            let has_stayed = || {
+                member.source.as_ref().is_none_or(|source| *source == recovery.old_primary.server)
+                    || displaced(state, &cluster.id, recovery.epoch).contains(server)
+            };
+            if state.left_behind_by(&cluster.id, cluster.epoch, server) == Some(recovery.id)
+                && state.policy_of(&cluster.id).rejoin
+                && member.state == MemberState::Normal
                 && member.channels <= 1
                 && cluster.primary.as_ref() != Some(server)
-                && member.source.as_ref().is_none_or(|source| *source == recovery.old_primary.server);
-            if is_eligible
+                && has_stayed()
                 && !was_moved(state, server, recovery.id)
                 && state.rejoin_task_of(server).is_none()
-                && state.left_behind_by(&cluster.id, cluster.epoch, server).is_some()
             {
                 changes.push(Change::IssueOrder {
                     cluster: cluster.id.clone(),
@@ -163,9 +179,9 @@ mod tests {
     use super::*;
     use crate::{
         core::{
-            replicated::{Command, Outcome, Phase, Recovery},
+            replicated::{Command, Outcome, Phase},
             samples,
-            structure::{Suspension, rejoin_tasks::RejoinTask},
+            structure::{Cluster, Suspension, rejoin_tasks::RejoinTask},
         },
         model::{policy::Policy, server::Flavor},
     };

@@ -22,7 +22,7 @@ pub enum EventKind {
     RecoveryRefused,
     /// A new leader took over a recovery.
     TakenOver,
-    /// A candidate was chosen, passed over or made read-only again.
+    /// A candidate was chosen, passed over or given up.
     Decided,
     /// The candidate may be made writable.
     Intent,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{
     operation::Operation,
     recovery::{Ending, Recovery, RecoveryKind, Waiver},
-    state::State,
+    state::{READINESS_LEVEL, State},
 };
 use crate::{
     core::{
@@ -81,12 +81,21 @@ impl State {
         self.operations_of(cluster).filter(|operation| !operation.course.ended())
     }
 
-    /// Returns the id of the recovery that started this epoch, if its record says that it left `server`
-    /// behind.
+    /// Returns the id of the latest recovery that left `server` behind in this epoch: the one that started the
+    /// epoch, or a cancelled one that could not give the server its source back.
     pub fn left_behind_by(&self, cluster: &ClusterId, epoch: u64, server: &ServerId) -> Option<u64> {
-        let mut ended = self.recoveries_of(cluster).rev().filter(|r| !r.running());
-        let recovery = ended.find(|r| r.ending == Some(Ending::Succeeded) && r.epoch + 1 == epoch)?;
-        recovery.left_behind.iter().any(|(listed, _)| listed == server).then_some(recovery.id)
+        let counts = |recovery: &Recovery| match recovery.ending {
+            Some(Ending::Succeeded) => recovery.epoch + 1 == epoch,
+            Some(Ending::Cancelled) => {
+                self.feature_level >= READINESS_LEVEL
+                    && recovery.epoch == epoch
+                    && (recovery.decision.as_ref().is_some_and(|decision| decision.moves_early(server))
+                        || recovery.passed_over.iter().any(|passed| passed.server == *server))
+            }
+            Some(Ending::Failed) | None => false,
+        };
+        let lists = |recovery: &Recovery| recovery.left_behind.iter().any(|(listed, _)| listed == server);
+        self.recoveries_of(cluster).rev().find(|r| lists(r) && counts(r)).map(|recovery| recovery.id)
     }
 
     /// Returns a cluster's latest recovery if that is an automatic failover of the current primary which has not

@@ -253,6 +253,12 @@ pub struct Recovery {
 }
 
 impl Decision {
+    /// Returns whether the server's source changes before the new primary is published: it is the candidate or
+    /// one of its ackers.
+    pub(crate) fn moves_early(&self, server: &ServerId) -> bool {
+        self.candidate.server == *server || self.ackers.iter().any(|acker| acker.target.server == *server)
+    }
+
     /// Checks that replacing the decision `before` with this one loses no data. With semi-sync, the new
     /// candidate must have everything that the previous one needed (P6). Without it, the known loss must not
     /// grow.

@@ -6,9 +6,9 @@
 //! its transactions, so that channel could deliver nothing even if the candidate restarted in between.
 //!
 //! A step that fails here is retried a few times. After that the candidate is made read-only again. If that
-//! is confirmed and nothing was written to it, `TakeBack` moves the recovery back before its point of no
-//! return. A switchover is then rolled back. A failover tries another candidate or, if there is none, retries
-//! this one for as long as the old primary stays down and `drain_max_ms` allows.
+//! is confirmed and nothing was written to it, or if it was never told to become writable, `TakeBack` moves the
+//! recovery back before its point of no return. A switchover is then rolled back. A failover tries another
+//! candidate or, if there is none, retries this one for as long as the old primary stays down and `drain_max_ms` allows.
 
 use std::collections::BTreeSet;
 
@@ -272,11 +272,14 @@ impl PromotionMachine {
     /// Handles the attempt to make the candidate read-only again after a failed promotion.
     ///
     /// If clients have already committed on it, a rollback would lose their writes, so the promotion is
-    /// retried. If read-only cannot be confirmed, the recovery fails, and the first node that reaches the
-    /// candidate fences it.
+    /// retried. If it may have been made writable and read-only cannot be confirmed, the recovery fails, and the
+    /// first node that reaches the candidate fences it.
     pub(super) fn on_candidate_read_only(&mut self, end: StepEnd, context: &Context<'_>) -> Vec<Effect> {
         let Some(why) = self.commit.take_back_reason.take() else { return Vec::new() };
         let Some(facts) = end.facts() else {
+            if !self.writable_was_sent() {
+                return self.take_back(why);
+            }
             self.commit.failed_attempts += 1;
             if self.commit.failed_attempts < MAX_ATTEMPTS {
                 self.commit.take_back_reason = Some(why);
@@ -296,6 +299,18 @@ impl PromotionMachine {
             self.return_to_stage(Stage::Writable, context.now_ms);
             return vec![self.writable_step()];
         }
+        self.take_back(why)
+    }
+
+    /// Returns whether the candidate may have been told to become writable. An earlier leader that died after the
+    /// point of no return may have done so too.
+    pub(super) fn writable_was_sent(&self) -> bool {
+        self.stage >= Stage::Writable
+            || self.commit.direct == DirectPromotion::OutcomeUnknown
+            || self.resumed && self.commit.intent_committed
+    }
+
+    fn take_back(&mut self, why: String) -> Vec<Effect> {
         self.commit.take_back_reason = Some(why.clone());
         vec![Effect::Propose(Change::TakeBack { recovery: self.recovery.id, why })]
     }

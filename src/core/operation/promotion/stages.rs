@@ -4,9 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::{
     core::{
-        operation::promotion::{
-            Context, Effect, PromotionMachine, Stage, StepPurpose, direct::DirectPromotion, stalled,
-        },
+        operation::promotion::{Context, Effect, PromotionMachine, Stage, StepPurpose, stalled},
         plan::{
             choose::{self, second_tier},
             placement,
@@ -436,11 +434,9 @@ impl PromotionMachine {
         if !self.repoint.old_channel_removed {
             reason += "; its channel from the old primary is stopped and will be removed as soon as possible";
         }
-        let detached =
-            placement::detached_candidates(context.state, &self.recovery.cluster, self.recovery.epoch);
-        for server in detached.into_iter().filter(|server| !self.repoint.repointed.contains(server)) {
-            self.left_behind
-                .insert(server, "a failed recovery had removed its replication source".to_owned());
+        let displaced = placement::displaced(context.state, &self.recovery.cluster, self.recovery.epoch);
+        for server in displaced.into_iter().filter(|server| !self.repoint.repointed.contains(server)) {
+            self.left_behind.insert(server, "an earlier recovery had changed its source".to_owned());
         }
         if !self.left_behind.is_empty() {
             reason += &format!("; replicas left behind: {}", self.left_behind.len());
@@ -449,11 +445,8 @@ impl PromotionMachine {
     }
 
     pub(super) fn finish(&mut self, ending: Ending, reason: String, context: &Context<'_>) -> Vec<Effect> {
-        // An earlier leader that died after the point of no return may also have sent `MakeWritable`.
-        let writable_was_sent = self.stage >= Stage::Writable
-            || self.commit.direct == DirectPromotion::OutcomeUnknown
-            || self.resumed && self.commit.intent_committed;
-        let candidate_open = ending == Ending::Failed && writable_was_sent && self.stage < Stage::Repoint;
+        let candidate_open =
+            ending == Ending::Failed && self.writable_was_sent() && self.stage < Stage::Repoint;
         self.enter(Stage::Finish, context.now_ms);
         let reason = match (ending, self.fences.may_take_effect()) {
             (Ending::Failed, _) if candidate_open => format!(

@@ -203,10 +203,9 @@ impl PromotionMachine {
         let moved = moved_earlier
             || (self.recovery.supersedes.is_some() && !stayed)
             || self.decision.as_ref().is_some_and(|d| {
-                let is_this_replica = |server: &ServerId| server == &revoked.target.server;
-                is_this_replica(&d.candidate.server)
-                    || d.ackers.iter().any(|a| is_this_replica(&a.target.server))
-                    || d.special.catch_ups.iter().any(|catch_up| is_this_replica(&catch_up.recipient))
+                let server = &revoked.target.server;
+                d.moves_early(server)
+                    || d.special.catch_ups.iter().any(|catch_up| catch_up.recipient == *server)
             });
         let channel = revoked.channel.clone();
         match moved {
@@ -295,8 +294,23 @@ impl PromotionMachine {
         if waits_for_replicas || waits_for_primary || !self.undo.committed {
             return effects;
         }
+        for server in self.unrestored_moves() {
+            self.left_behind.insert(server, "the rollback could not restore its source".to_owned());
+        }
         effects.extend(self.finish(Ending::Cancelled, self.undo_reason(), context));
         effects
+    }
+
+    /// Returns the candidates and ackers that may still have another source, or none. Each gets a rejoin task.
+    fn unrestored_moves(&self) -> Vec<ServerId> {
+        let waiting = self.running.values().filter(|running| running.purpose == StepPurpose::Undo);
+        let unrestored =
+            waiting.map(|running| &running.step.target.server).chain(self.undo.failed_steps.keys());
+        let was_moved = |server: &&ServerId| {
+            self.commit.taken_back.contains(*server)
+                || self.decision.as_ref().is_some_and(|decision| decision.moves_early(server))
+        };
+        unrestored.filter(was_moved).cloned().collect()
     }
 
     fn undo_reason(&self) -> String {

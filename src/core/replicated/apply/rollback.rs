@@ -27,7 +27,7 @@ impl State {
         recovery.phase = Phase::Decided;
         let cluster = recovery.cluster.clone();
         let server = recovery.decision.as_ref().map(|d| d.candidate.address.to_string());
-        let text = format!("the candidate is read-only again and received no writes: {why}");
+        let text = format!("the candidate received no writes, and its promotion is taken back: {why}");
         self.audit(context, EventKind::Decided, Some(&cluster), server, Some(id), text);
         Ok(Applied { id: Some(id), ..Applied::default() })
     }

@@ -1,6 +1,7 @@
 //! Tests of a candidate with an incomplete transaction, and of what a failed recovery leaves behind.
 
 use super::*;
+use crate::core::structure::rejoin_tasks::RejoinTaskStage;
 
 /// Returns the result of a step that finds the applier inside the old primary's eleventh transaction.
 fn inside_transaction(facts: ServerFacts) -> StepEnd {
@@ -95,17 +96,22 @@ fn a_failed_recovery_points_the_ackers_back_unless_one_has_a_write_of_the_candid
     }
 }
 
-#[test]
-fn a_candidate_that_a_failed_recovery_detached_rejoins_after_the_next_one() {
-    let mut world = World::new(RecoveryKind::Failover, None);
-    world.ends.insert(("detach", id(2)), StepEnd::Unknown { why: "it is shutting down".into() });
-    assert!(world.run(false));
+/// Returns the servers that get a rejoin task.
+fn to_rejoin(world: &World) -> Vec<ServerId> {
+    let server = |change| match change {
+        Change::IssueOrder { server, .. } => server,
+        other => panic!("{other:?}"),
+    };
+    crate::core::plan::placement::left_behind(&world.state).into_iter().map(server).collect()
+}
+
+/// Records that the failed recovery has left `server` with `source`, and runs another failover without it.
+fn fail_over_again(world: &mut World, server: &ServerId, source: Option<ServerId>) {
     let failed = world.recovery().clone();
     assert_eq!(failed.ending, Some(Ending::Failed));
-
     let cluster = world.state.clusters.get_mut(&failed.cluster).unwrap();
-    let member = cluster.members.get_mut(&id(2)).unwrap();
-    (member.source, member.channels) = (None, 0);
+    let member = cluster.members.get_mut(server).unwrap();
+    (member.channels, member.source) = (source.iter().len().try_into().unwrap(), source);
     let start = StartRecovery {
         kind: RecoveryKind::Failover,
         cluster: failed.cluster,
@@ -115,7 +121,7 @@ fn a_candidate_that_a_failed_recovery_detached_rejoins_after_the_next_one() {
         generation: cluster.generation,
         subject: id(1),
         evidence: failed.evidence,
-        revoked: failed.revoked.into_iter().filter(|revoked| revoked.target.server != id(2)).collect(),
+        revoked: failed.revoked.into_iter().filter(|revoked| revoked.target.server != *server).collect(),
         semi_sync: None,
         waived: vec![],
         to: None,
@@ -126,10 +132,55 @@ fn a_candidate_that_a_failed_recovery_detached_rejoins_after_the_next_one() {
     let Outcome::Done { id: next, .. } = outcome else { panic!("{outcome:?}") };
     world.machine =
         PromotionMachine::new(world.state.recoveries[&next].clone(), Policy::default(), world.now_ms);
-    world.facts.remove(&id(2));
+    world.facts.remove(server);
     assert!(world.run(false));
-    let tasks = crate::core::plan::placement::left_behind(&world.state);
-    assert!(matches!(&tasks[..], [Change::IssueOrder { server, .. }] if *server == id(2)), "{tasks:?}");
+}
+
+#[test]
+fn a_candidate_that_a_failed_recovery_detached_rejoins_after_the_next_one() {
+    let mut world = World::new(RecoveryKind::Failover, None);
+    world.ends.insert(("detach", id(2)), StepEnd::Unknown { why: "it is shutting down".into() });
+    assert!(world.run(false));
+    fail_over_again(&mut world, &id(2), None);
+    assert_eq!(to_rejoin(&world), [id(2)]);
+}
+
+#[test]
+fn an_acker_that_stayed_with_a_failed_candidate_rejoins_after_the_next_recovery() {
+    let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3), id(4)])));
+    world.ends.insert(("verify_write", id(2)), StepEnd::Unknown { why: "no response".into() });
+    assert!(world.run(false));
+    fail_over_again(&mut world, &id(4), Some(id(2)));
+    assert_eq!(to_rejoin(&world), [id(4)]);
+}
+
+#[test]
+fn a_candidate_that_dies_before_it_is_made_writable_is_given_up_and_rejoins() {
+    for (kind, ending, primary) in
+        [(RecoveryKind::Switchover, Ending::Cancelled, 1), (RecoveryKind::Failover, Ending::Succeeded, 3)]
+    {
+        let mut world = World::new(kind, None);
+        world.state.feature_level = crate::core::replicated::state::READINESS_LEVEL;
+        pointed(&mut world, |world, _| {
+            if world.machine.stage() == Stage::Commit {
+                for action in ["stop_receiver", "detach", "make_read_only", "point"] {
+                    world.ends.insert((action, id(2)), StepEnd::Refused { why: "it is down".into() });
+                }
+            }
+        });
+        let recovery = world.recovery().clone();
+        assert_eq!(recovery.ending, Some(ending), "{}", recovery.reason);
+        assert_eq!(world.state.clusters[&recovery.cluster].primary, Some(id(primary)));
+        assert_eq!(world.trace.contains(&"unfence db1".to_owned()), primary == 1, "{:?}", world.trace);
+        assert_eq!(to_rejoin(&world), [id(2)]);
+
+        let task = crate::core::plan::placement::left_behind(&world.state).remove(0);
+        let Outcome::Done { id: order, .. } = world.commit(task) else { panic!("no rejoin task") };
+        for stage in [RejoinTaskStage::Rejoining, RejoinTaskStage::Rejoined] {
+            world.commit(Change::AdvanceOrder { order, stage });
+        }
+        assert_eq!(to_rejoin(&world), [], "it rejoins once");
+    }
 }
 
 #[test]
