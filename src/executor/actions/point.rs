@@ -159,7 +159,11 @@ pub(super) async fn pair(
     if let Some(other) = before.filter(|found| found.source != options.source) {
         return Err(run.refuse(format!("it already replicates from {}", other.source)));
     }
-    if before.is_some_and(|found| found.receiver == Receiver::Running && found.applier_running) {
+    let is_answered = |found: &&Channel| run.flavor() != Flavor::MariaDb || !found.read_position.0.is_empty();
+    if before
+        .filter(is_answered)
+        .is_some_and(|found| found.receiver == Receiver::Running && found.applier_running)
+    {
         run.note("it already replicates from that source");
         return Ok(done(facts));
     }
