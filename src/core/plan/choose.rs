@@ -236,7 +236,7 @@ pub fn decide(state: &State, recovery: &Recovery, inputs: &DecisionInputs) -> Re
     }
     let lost = known.subtract(&must_hold).subtract(&best.held);
     loss::check_loss(state, recovery, &lost)?;
-    loss::check_protected_history(state, cluster, recovery, &lost)?;
+    loss::check_protected_history(state, cluster, recovery, best, &lost)?;
     loss::check_lag(state, recovery, best)?;
     let others: Vec<&Member> = cluster
         .members

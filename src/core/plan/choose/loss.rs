@@ -103,6 +103,7 @@ pub(super) fn check_protected_history(
     state: &State,
     cluster: &Cluster,
     recovery: &Recovery,
+    best: &Candidate<'_>,
     lost: &GtidSet,
 ) -> Result<(), Refusal> {
     if lost.is_empty()
@@ -115,8 +116,11 @@ pub(super) fn check_protected_history(
         |earlier: &&Recovery| earlier.ending == Some(Ending::Succeeded) && earlier.semi_sync.is_some();
     let earlier = state.recoveries_of(&cluster.id).rev().find(is_protected);
     let Some(kept) = earlier.and_then(|earlier| earlier.decision.as_ref()) else { return Ok(()) };
-    let protected = lost.subtract(&lost.subtract(&kept.must_hold));
-    match protected.is_empty() {
+    let held = best.will_hold();
+    // A MariaDB replica that was restored without binlogs does not list what lies before its position.
+    let protected = kept.must_hold.subtract(&held).subtract(&kept.must_hold.at_or_before(&held));
+    // Transactions that are not in `lost` were given up by an operator since then.
+    match protected.is_empty() || !lost.contains(&protected) {
         true => Ok(()),
         false => Err(Refusal::PossibleDataLoss {
             why: format!(
@@ -153,6 +157,15 @@ mod tests {
         model::server::Flavor,
     };
 
+    fn kept_under_semi_sync(flavor: Flavor, decision: Decision) -> Recovery {
+        Recovery {
+            ending: Some(Ending::Succeeded),
+            semi_sync: Some((1, Vec::new())),
+            decision: Some(decision),
+            ..samples::recovery(flavor)
+        }
+    }
+
     #[test]
     fn an_unprotected_cluster_keeps_what_semi_sync_had_protected() {
         let own = |last: u32| samples::set(&format!("00000000-0000-0000-0000-000000000003:1-{last}"));
@@ -173,13 +186,33 @@ mod tests {
             let inputs = DecisionInputs { facts, old_primary: Some(primary), ..DecisionInputs::default() };
             let recovery = Recovery { waived, ..samples::recovery(Flavor::MySql) };
             let decision = Decision { must_hold: own(5), ..decide(&state, &recovery, &inputs).unwrap() };
-            let earlier = Recovery {
-                ending: Some(Ending::Succeeded),
-                semi_sync: Some((1, Vec::new())),
-                decision: Some(decision),
-                ..samples::recovery(Flavor::MySql)
+            state.recoveries.insert(recovery.id, kept_under_semi_sync(Flavor::MySql, decision));
+            assert_eq!(decide(&state, &recovery, &inputs).is_ok(), promoted, "{replica_has}");
+        }
+    }
+
+    #[test]
+    fn protected_history_is_compared_by_position_on_mariadb() {
+        for (replica_has, primary_has, promoted) in [
+            ("0-2-900", "0-1-500,0-2-900", true),
+            ("0-1-300", "0-1-900", false),
+            ("0-1-700", "0-1-900", true),
+        ] {
+            let mut replica = samples::facts(Flavor::MariaDb, 2);
+            let set = |text| GtidSet::parse(Flavor::MariaDb, text).unwrap();
+            (replica.executed, replica.channels[0].received) = (set(replica_has), set(replica_has));
+            let cluster = Cluster {
+                durability: Durability::Unprotected { why: String::new() },
+                ..samples::cluster(Flavor::MariaDb, 2)
             };
-            state.recoveries.insert(earlier.id, earlier);
+            let mut state = State { clusters: [(cluster.id.clone(), cluster)].into(), ..State::default() };
+            let facts = [(samples::id(2), replica)].into();
+            let inputs =
+                DecisionInputs { facts, old_primary: Some(set(primary_has)), ..DecisionInputs::default() };
+            let recovery = samples::recovery(Flavor::MariaDb);
+            let decision =
+                Decision { must_hold: set("0-1-500"), ..decide(&state, &recovery, &inputs).unwrap() };
+            state.recoveries.insert(recovery.id, kept_under_semi_sync(Flavor::MariaDb, decision));
             assert_eq!(decide(&state, &recovery, &inputs).is_ok(), promoted, "{replica_has}");
         }
     }
