@@ -71,24 +71,28 @@ fn were_left_behind(state: &State, old: &ServerId, replica: &ServerId) -> bool {
     })
 }
 
-/// Returns the servers that an unsuccessful recovery of this epoch took away from the primary: a candidate that has
-/// had no source since then, and an acker that still replicates from that candidate. A later recovery does not
-/// count them as replicas.
+/// Returns the servers that an unsuccessful recovery of this epoch took away from the primary, so that a later one
+/// does not count them as replicas: those that a rollback left without a source or below its candidate, and the
+/// ackers of a failed candidate that is out of service.
 pub(crate) fn displaced(state: &State, id: &ClusterId, epoch: u64) -> Vec<ServerId> {
     let Some(cluster) = state.clusters.get(id) else { return Vec::new() };
     let is_displaced = |member: &&Member| {
         let by = |recovery: &Recovery| {
             let Some(decision) = &recovery.decision else { return false };
-            let is_unrestored = recovery.ending == Some(Ending::Failed)
-                || state.left_behind_by(id, epoch, &member.server) == Some(recovery.id);
-            let is_away = match decision.candidate.server == member.server {
-                true => member.channels == 0,
-                false => member.source.as_ref() == Some(&decision.candidate.server),
+            let candidate = &decision.candidate.server;
+            let is_below_candidate = member.source.as_ref() == Some(candidate);
+            let is_away = match recovery.ending {
+                Some(Ending::Failed) => {
+                    is_below_candidate
+                        && decision.moves_early(&member.server)
+                        && cluster.members.get(candidate).is_some_and(|m| m.state != MemberState::Normal)
+                }
+                _ => {
+                    (is_below_candidate || member.channels == 0)
+                        && state.left_behind_by(id, epoch, &member.server) == Some(recovery.id)
+                }
             };
-            is_unrestored
-                && is_away
-                && decision.moves_early(&member.server)
-                && !was_moved(state, &member.server, recovery.id)
+            is_away && !was_moved(state, &member.server, recovery.id)
         };
         member.state == MemberState::Normal
             && cluster.primary.as_ref() != Some(&member.server)

@@ -15,7 +15,7 @@ use crate::{
             placement, repair, revoked, second_step,
         },
         replicated::{
-            Change, RecoveryKind,
+            Change, Ending, RecoveryKind,
             command::{REPAIR_LEVEL, StartOperation, StartRecovery},
         },
         structure::{
@@ -30,13 +30,19 @@ use crate::{
 const ACKER_COUNT_CODES: [Code; 3] =
     [Code::LockedSemiSyncPrimary, Code::PrimaryWithTooFewAckers, Code::PrimaryWithTooManyAckers];
 
-/// Finds replicas that the last change of the primary left behind. Each gets a rejoin task.
+/// Finds replicas that a change of the primary or a rollback left behind. Each gets a rejoin task.
 pub(super) fn left_behind(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |change: Change| {
         let Change::IssueOrder { server, .. } = &change else { return None };
         let (applies, server) = (change.level() <= cx.state.feature_level, server.clone());
         applies.then(|| Finding::new(Task::Propose(change)).about(server).version(cx.cluster.epoch))
     };
+    // After a cancelled failover an operator may promote the server by hand, and a rejoin task would fence it.
+    let has_primary = cx.primary().is_some_and(|(_, facts)| facts.writable());
+    let last = cx.state.recoveries_of(&cx.cluster.id).next_back();
+    if !has_primary && last.is_some_and(|recovery| recovery.ending == Some(Ending::Cancelled)) {
+        return Vec::new();
+    }
     placement::left_behind_in(cx.state, &cx.cluster.id).into_iter().filter_map(finding).collect()
 }
 

@@ -61,6 +61,8 @@ pub(super) struct CommitState {
     refence_at_ms: u64,
     /// Why the candidate is being made read-only again. Set until `TakeBack` is committed.
     pub(super) take_back_reason: Option<String>,
+    /// The candidate that is being taken back could not be read, so it is not tried again.
+    candidate_is_silent: bool,
     /// Clients have committed on the candidate, so it can no longer be replaced.
     clients_have_written: bool,
     /// Candidates whose promotion was taken back. They may be detached, so a rollback must point them back.
@@ -278,6 +280,7 @@ impl PromotionMachine {
         let Some(why) = self.commit.take_back_reason.take() else { return Vec::new() };
         let Some(facts) = end.facts() else {
             if !self.writable_was_sent() {
+                self.commit.candidate_is_silent = true;
                 return self.take_back(why);
             }
             self.commit.failed_attempts += 1;
@@ -328,9 +331,10 @@ impl PromotionMachine {
             return self.start_undo(format!("{}: {why}", candidate.address), context);
         }
         let waited = context.now_ms.saturating_sub(self.decided_ms);
+        let is_silent = std::mem::take(&mut self.commit.candidate_is_silent);
         match self.propose_next_candidate(why.clone(), context) {
             Some(next) => vec![next],
-            None if waited >= self.policy.drain_max_ms => self.start_undo(
+            None if is_silent || waited >= self.policy.drain_max_ms => self.start_undo(
                 format!(
                     "{} could not be promoted within {waited} ms, and there is no other candidate: {why}",
                     candidate.address

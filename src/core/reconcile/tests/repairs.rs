@@ -4,7 +4,7 @@ use super::{NOTHING, Table, world::World};
 use crate::{
     core::{
         analysis::Code,
-        replicated::{recovery::Revoked, state::Rule},
+        replicated::{Ending, recovery::Revoked, state::Rule},
         samples::{self, id},
         structure::rejoin_tasks::RejoinTaskStage,
     },
@@ -22,6 +22,15 @@ fn dead_source(w: &mut World) {
     w.kill(2);
     w.facts(3).channels[0].receiver = Receiver::Connecting;
     w.peer_problems.insert((Code::DeadIntermediateSource, id(2)));
+}
+
+/// Records a cancelled failover that could not restore its candidate, server 2.
+fn rolled_back(w: &mut World) {
+    let recovery = w.after_failover();
+    (recovery.epoch, recovery.ending) = (2, Some(Ending::Cancelled));
+    recovery.old_primary = samples::member(Flavor::MySql, 1).target();
+    recovery.decision.as_mut().unwrap().candidate = samples::member(Flavor::MySql, 2).target();
+    recovery.left_behind = vec![(id(2), "down".into())];
 }
 
 /// Records servers 1 and 2 as the desired co-primary pair.
@@ -55,6 +64,8 @@ fn old_channel(w: &mut World) {
 pub const TABLES: &[Table] = &[
     ("order a replica to follow the new primary", &[
         ("a failover left it behind", |w| { w.after_failover().left_behind = vec![(id(2), "down".into())]; w.follow(2, 3); }, "LeftBehind"),
+        ("a rollback left it behind", rolled_back, "LeftBehind"),
+        ("a rollback left it behind, and the primary is down", |w| { rolled_back(w); w.kill(1); }, NOTHING),
         ("it follows the new primary already", |w| w.after_failover().left_behind = vec![(id(2), "down".into())], NOTHING),
     ]),
     ("rejoin a server", &[

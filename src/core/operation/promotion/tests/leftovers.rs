@@ -96,6 +96,18 @@ fn a_failed_recovery_points_the_ackers_back_unless_one_has_a_write_of_the_candid
     }
 }
 
+/// Runs a recovery to its end. Server 2 dies at the point of no return.
+fn run_with_dying_candidate(world: &mut World) {
+    world.state.feature_level = crate::core::replicated::state::READINESS_LEVEL;
+    pointed(world, |world, _| {
+        if world.machine.stage() == Stage::Commit {
+            for action in ["stop_receiver", "detach", "make_read_only", "point"] {
+                world.ends.insert((action, id(2)), StepEnd::Refused { why: "it is down".into() });
+            }
+        }
+    });
+}
+
 /// Returns the servers that get a rejoin task.
 fn to_rejoin(world: &World) -> Vec<ServerId> {
     let server = |change| match change {
@@ -105,10 +117,9 @@ fn to_rejoin(world: &World) -> Vec<ServerId> {
     crate::core::plan::placement::left_behind(&world.state).into_iter().map(server).collect()
 }
 
-/// Records that the failed recovery has left `server` with `source`, and runs another failover without it.
+/// Records that the last recovery has left `server` with `source`, and runs another failover without it.
 fn fail_over_again(world: &mut World, server: &ServerId, source: Option<ServerId>) {
     let failed = world.recovery().clone();
-    assert_eq!(failed.ending, Some(Ending::Failed));
     let cluster = world.state.clusters.get_mut(&failed.cluster).unwrap();
     let member = cluster.members.get_mut(server).unwrap();
     (member.channels, member.source) = (source.iter().len().try_into().unwrap(), source);
@@ -137,10 +148,11 @@ fn fail_over_again(world: &mut World, server: &ServerId, source: Option<ServerId
 }
 
 #[test]
-fn a_candidate_that_a_failed_recovery_detached_rejoins_after_the_next_one() {
+fn a_dead_candidate_that_was_ahead_is_not_waited_for_and_rejoins_after_the_next_failover() {
     let mut world = World::new(RecoveryKind::Failover, None);
-    world.ends.insert(("detach", id(2)), StepEnd::Unknown { why: "it is shutting down".into() });
-    assert!(world.run(false));
+    world.facts.insert(id(2), facts(2, &format!("{OLD}:1-11"), &format!("{OLD}:1-11")));
+    run_with_dying_candidate(&mut world);
+    assert_eq!(world.recovery().ending, Some(Ending::Cancelled));
     fail_over_again(&mut world, &id(2), None);
     assert_eq!(to_rejoin(&world), [id(2)]);
 }
@@ -150,6 +162,7 @@ fn an_acker_that_stayed_with_a_failed_candidate_rejoins_after_the_next_recovery(
     let mut world = World::new(RecoveryKind::Failover, Some((1, vec![id(2), id(3), id(4)])));
     world.ends.insert(("verify_write", id(2)), StepEnd::Unknown { why: "no response".into() });
     assert!(world.run(false));
+    assert_eq!(world.recovery().ending, Some(Ending::Failed));
     fail_over_again(&mut world, &id(4), Some(id(2)));
     assert_eq!(to_rejoin(&world), [id(4)]);
 }
@@ -160,14 +173,7 @@ fn a_candidate_that_dies_before_it_is_made_writable_is_given_up_and_rejoins() {
         [(RecoveryKind::Switchover, Ending::Cancelled, 1), (RecoveryKind::Failover, Ending::Succeeded, 3)]
     {
         let mut world = World::new(kind, None);
-        world.state.feature_level = crate::core::replicated::state::READINESS_LEVEL;
-        pointed(&mut world, |world, _| {
-            if world.machine.stage() == Stage::Commit {
-                for action in ["stop_receiver", "detach", "make_read_only", "point"] {
-                    world.ends.insert((action, id(2)), StepEnd::Refused { why: "it is down".into() });
-                }
-            }
-        });
+        run_with_dying_candidate(&mut world);
         let recovery = world.recovery().clone();
         assert_eq!(recovery.ending, Some(ending), "{}", recovery.reason);
         assert_eq!(world.state.clusters[&recovery.cluster].primary, Some(id(primary)));
