@@ -287,4 +287,14 @@ async fn prepared_xa_transactions_are_named(install: Install) {
     }
     let description = named().await;
     assert!(description.contains("1 prepared XA transaction ('pay-7')"), "{description}");
+
+    // InnoDB's list is cached, so it still shows the transaction for a moment, as it shows its own brief ones.
+    let executor = executor(1);
+    done(run(&executor, &target, Action::ReadFacts).await);
+    let mut coordinator = server.root().await;
+    for sql in ["SELECT * FROM information_schema.INNODB_TRX", "XA COMMIT 'pay-7'"] {
+        coordinator.query_drop(sql).await.expect(sql);
+    }
+    let report = done(run(&executor, &target, Action::MakeReadOnly { lock_wait_s: 1 }).await);
+    assert!(!report.note.contains(PREPARED_XA), "{}", report.note);
 }

@@ -91,6 +91,8 @@ pub(super) async fn make_read_only(run: &mut StepRun<'_>, lock_wait_s: u64) -> R
                 true => {
                     Ok(done(events::wait_for_running_events(run, Duration::from_secs(lock_wait_s)).await?))
                 }
+                // A prepared transaction that was listed and has ended since then may have committed.
+                false if results.first().and_then(ResultSet::first).is_some() => Ok(done(run.facts().await?)),
                 false => Ok(done(after)),
             }
         }

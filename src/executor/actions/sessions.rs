@@ -142,13 +142,11 @@ fn client(flavor: Flavor, row: &Row<'_>) -> Option<Client> {
     })
 }
 
-/// Returns the query for prepared XA transactions. On MySQL it only counts them, because `XA RECOVER` fails
-/// without XA_RECOVER_ADMIN.
+/// Returns the query for prepared XA transactions. On MySQL `XA RECOVER` fails without XA_RECOVER_ADMIN, so the
+/// query lists all transactions that have no session, which includes InnoDB's own.
 pub(super) fn xa_query(flavor: Flavor) -> &'static str {
     match flavor {
-        Flavor::MySql => {
-            "SELECT COUNT(*) AS n FROM information_schema.INNODB_TRX WHERE trx_mysql_thread_id=0"
-        }
+        Flavor::MySql => "SELECT trx_id AS id FROM information_schema.INNODB_TRX WHERE trx_mysql_thread_id=0",
         Flavor::MariaDb => "XA RECOVER",
     }
 }
@@ -164,12 +162,25 @@ pub(super) async fn prepared_xa(run: &mut StepRun<'_>, result: &ResultSet) -> Op
         let names = names_in(result);
         return describe_xa(names.len(), &names);
     }
-    let counted = result.first().and_then(|row| row.number("n")).unwrap_or(0);
-    if counted == 0 {
-        return None;
-    }
+    result.first()?;
     let names = run.query("XA RECOVER").await.unwrap_or_default().first().map(names_in).unwrap_or_default();
-    describe_xa(if names.is_empty() { counted } else { names.len() }, &names)
+    let count = if names.is_empty() { count_lasting(run, result).await } else { names.len() };
+    describe_xa(count, &names)
+}
+
+/// Returns how many of the transactions without a session are still there a moment later. InnoDB's own, such as
+/// an update of statistics, are brief. Without a second reading, all of them count.
+async fn count_lasting(run: &mut StepRun<'_>, result: &ResultSet) -> usize {
+    let ids_in = |set: &ResultSet| -> BTreeSet<String> {
+        set.rows().filter_map(|row| row.get("id").map(str::to_owned)).collect()
+    };
+    let earlier = ids_in(result);
+    if run.time_left() <= 2 * TRX_LIST_REFRESH {
+        return earlier.len();
+    }
+    tokio::time::sleep(TRX_LIST_REFRESH).await;
+    let later = run.query(xa_query(Flavor::MySql)).await.unwrap_or_default();
+    later.first().map_or(earlier.len(), |later| ids_in(later).intersection(&earlier).count())
 }
 
 fn describe_xa(count: usize, names: &[String]) -> Option<String> {
