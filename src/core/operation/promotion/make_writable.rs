@@ -6,7 +6,7 @@
 //! its transactions, so that channel could deliver nothing even if the candidate restarted in between.
 //!
 //! A step that fails here is retried a few times. After that the candidate is made read-only again. If that
-//! is confirmed and nothing was written to it, or if it was never told to become writable, `TakeBack` moves the
+//! is confirmed and nothing was written to it, or if `MakeWritable` was never sent to it, `TakeBack` moves the
 //! recovery back before its point of no return. A switchover is then rolled back. A failover tries another
 //! candidate or, if there is none, retries this one for as long as the old primary stays down and `drain_max_ms` allows.
 
@@ -305,8 +305,8 @@ impl PromotionMachine {
         self.take_back(why)
     }
 
-    /// Returns whether the candidate may have been told to become writable. An earlier leader that died after the
-    /// point of no return may have done so too.
+    /// Returns whether `MakeWritable` may have been sent to the candidate, by this leader or by an earlier one
+    /// that died after the point of no return.
     pub(super) fn writable_was_sent(&self) -> bool {
         self.stage >= Stage::Writable
             || self.commit.direct == DirectPromotion::OutcomeUnknown
