@@ -51,7 +51,8 @@ pub const ALL: &[Scenario] = &[
     .with_topology(|shape| shape.replicas = 1),
     Scenario::new(
         "failed-recovery",
-        "The candidate locks Quorate out after the point of no return: the next failover succeeds",
+        "The candidate locks Quorate out after the point of no return: another candidate is promoted, by the next \
+         failover if the first may be writable",
         |env| Box::pin(failed_recovery(env)),
     )
     .with_variants(&["detach:after", "detach:before"])
@@ -288,6 +289,13 @@ async fn failed_recovery(env: &mut TestEnv<'_>) -> Result<()> {
     set_locked_out(&candidate, true).await?;
     kill_quorate_sessions(&candidate).await?;
     pause::release_pause(env)?;
+    if point == "detach:before" {
+        // The candidate was never told to become writable, so the same failover must choose another.
+        env.await_recovery(&[1, candidate.number], since).await?;
+        ensure!(env.group.recoveries().await?.len() == 1, "it took more than one failover");
+        set_locked_out(&candidate, false).await?;
+        return env.topology.wait_follows(&candidate, &env.primary(), TIMEOUT).await;
+    }
     wait::every(Duration::from_millis(50), "the failover to fail", TIMEOUT, async || {
         env.group.recoveries().await.ok()?.iter().any(|recovery| recovery.state == "failed").then_some(())
     })
