@@ -290,7 +290,7 @@ async fn failed_recovery(env: &mut TestEnv<'_>) -> Result<()> {
     kill_quorate_sessions(&candidate).await?;
     pause::release_pause(env)?;
     if point == "detach:before" {
-        // The candidate was never told to become writable, so the same failover must choose another.
+        // Quorate has not tried to make the candidate writable, so this failover must promote another replica.
         env.await_recovery(&[1, candidate.number], since).await?;
         ensure!(env.group.recoveries().await?.len() == 1, "it took more than one failover");
         set_locked_out(&candidate, false).await?;
