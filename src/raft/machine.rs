@@ -128,9 +128,9 @@ impl AppliedState {
     /// Enlarges the state by about 100 bytes for each fictitious member id from 1,000 to `count`.
     #[cfg(test)]
     pub fn pad_for_test(&self, count: u64) {
-        let mut padded = Applied::clone(&self.pin());
-        padded.members_ever.extend((1_000..=count).map(|id| (id, format!("{id:-<90}"))));
-        self.install(Pair::new(padded));
+        self.copies.edit_for_test(|applied| {
+            applied.members_ever.extend((1_000..=count).map(|id| (id, format!("{id:-<90}"))));
+        });
     }
 
     /// Replaces the state, and returns the old one.

@@ -95,6 +95,15 @@ impl<T: Replay> Copies<T> {
         std::mem::replace(&mut *self.lock(), pair)
     }
 
+    /// Edits both copies while the writer waits, so that no concurrent change is lost.
+    #[cfg(test)]
+    pub fn edit_for_test(&self, edit: impl FnOnce(&mut T)) {
+        let mut pair = self.lock();
+        let mut value = T::clone(&pair.current);
+        edit(&mut value);
+        *pair = Pair::new(value);
+    }
+
     fn lock(&self) -> MutexGuard<'_, Pair<T>> {
         // A panic in `apply` stops Raft and then the node. Until then, readers see the value as it was left.
         self.pair.lock().unwrap_or_else(PoisonError::into_inner)
