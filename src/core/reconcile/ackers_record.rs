@@ -95,12 +95,28 @@ fn observed(cx: &Context<'_>) -> Durability {
     }
 }
 
+/// Returns whether enough ackers hold what the primary committed before semi-sync took effect. Clients saw those
+/// commits succeed too, so a failover must not report them as unconfirmed.
+fn covers_earlier_writes(cx: &Context<'_>, durability: &Durability) -> bool {
+    let (Durability::SemiSync { acks, ackers }, Some(written)) = (durability, &cx.history.unprotected_writes)
+    else {
+        return true;
+    };
+    let holds_them = |server: &&ServerId| {
+        cx.fresh.get(*server).is_some_and(|facts| facts.executed_or_received().contains(written))
+    };
+    ackers.iter().filter(holds_them).count() >= *acks as usize
+}
+
 /// Finds that the recorded durability lacks an acker or has the wrong mode.
 pub(super) fn record(cx: &Context<'_>) -> Vec<Finding> {
     let duplicates = (1..=cx.cluster.acknowledging_duplicates()).map(Durability::unknown_acker);
     let durability = observed(cx).with_ackers(duplicates);
     if durability == cx.cluster.durability {
         return Vec::new();
+    }
+    if !covers_earlier_writes(cx, &durability) {
+        return vec![Finding::new(Task::Refresh(Vec::new())).about("writes from before semi-sync")];
     }
     // While an operation changes semi-sync, the state machine accepts only part of this change. The number of
     // operations is therefore part of the version, so that the rule retries as soon as one ends.

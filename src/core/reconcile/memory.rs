@@ -12,10 +12,14 @@ use super::{
 use crate::{
     core::{
         analysis::{observation::ProbeResult, repairable::is_unreachable},
-        plan::starved::StarvationTracker,
+        plan::{durability, starved::StarvationTracker},
         replicated::State,
+        structure::Durability,
     },
-    model::server::{ClusterId, ServerId},
+    model::{
+        gtid::GtidSet,
+        server::{ClusterId, ServerId},
+    },
 };
 
 /// The delay before a postponed task is tried again.
@@ -232,6 +236,8 @@ pub(super) struct History {
     pub disconnects: Disconnects,
     /// The start time of each member's latest run in which its replica side of semi-sync was seen enabled.
     pub acknowledging_runs: BTreeMap<ServerId, u64>,
+    /// The primary's position when semi-sync was first seen in effect, while the record does not say so yet.
+    pub unprotected_writes: Option<GtidSet>,
     starvation: StarvationTracker,
 }
 
@@ -252,6 +258,13 @@ impl History {
         }
         let is_primary_down = cluster.primary.as_ref().is_some_and(|primary| unreachable.contains(primary));
         self.was_primary_down = !is_writable && (self.was_primary_down || is_primary_down);
+        let is_recorded = matches!(cluster.durability, Durability::SemiSync { .. });
+        let facts = primary.and_then(|observation| observation.facts.as_ref());
+        let facts = facts.filter(|facts| !is_recorded && durability::weakness(&facts.semi_sync).is_none());
+        self.unprotected_writes = facts.map(|facts| {
+            let earlier = self.unprotected_writes.take().filter(|written| facts.executed.contains(written));
+            earlier.unwrap_or_else(|| facts.executed.position())
+        });
         self.seen_down.retain(|server| cluster.members.contains_key(server));
         self.seen_down.extend(unreachable.iter().cloned());
         self.unreachable = unreachable;
