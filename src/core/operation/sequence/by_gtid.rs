@@ -88,6 +88,14 @@ impl GtidMove {
                     source.address
                 ));
             }
+            let lost = source_facts.executed.missing_own_writes(&source_facts.identity, &needed);
+            if source_facts.read_only && !source_facts.channels.is_empty() && !lost.is_empty() {
+                return Err(format!(
+                    "{} cannot catch up: it has lost {lost}, and a source never sends a server its own \
+                     transactions",
+                    source.address
+                ));
+            }
             if context.ms >= *until_ms {
                 let (source, lacks, server) =
                     (&source.address, source_facts.executed.count_missing(&needed), &server.address);
