@@ -63,6 +63,8 @@ pub struct DiscoveredTopology {
     pub primary: Option<ServerId>,
     /// The replication group (Group Replication, Galera) that the primary belongs to, if any.
     pub alliance: Option<ReplicationGroup>,
+    /// When the primary started, in Unix seconds, if it is writable.
+    pub writable_primary_started_at_s: Option<u64>,
     /// The semi-sync protection observed on the primary and its replicas. Asynchronous if there is no
     /// primary.
     pub durability: Durability,

@@ -19,6 +19,7 @@ pub fn is_bare(seed: u64) -> bool {
 
 /// Tier A seeds that run with all additions of `generate`.
 const FULL: &[(u64, &str)] = &[
+    (374352, "a primary that the leader never reached after its adoption is made writable after a restart"),
     (371405, "a move does not wait for a new source that has lost its own transactions"),
     (372784, "a cluster counts as protected only once its ackers hold the writes from before semi-sync"),
     (36001882, "a replica is not quarantined for commits that wait on the primary for its acknowledgement"),

@@ -7,7 +7,11 @@ use quorate::{
         plan::durability,
         refusal::Refusal,
         replicated::{Change, Outcome, Recovery, RecoveryKind},
-        structure::{Durability, Member, MemberState, desired::Desired, starts::ServerStart},
+        structure::{
+            Durability, Member, MemberState,
+            desired::Desired,
+            starts::{PrimaryRun, ServerStart, WriteMode},
+        },
     },
     model::server::{ClusterId, Flavor, ServerId},
 };
@@ -223,7 +227,16 @@ async fn adopt(sim: Sim, scenario: Scenario) {
         durability,
     };
     let policy = Change::SetPolicy { version: 1, policy: Box::new(scenario.policy.clone()) };
-    let changes = [policy, adopt].into_iter().chain(semi_sync_on);
+    // A discovery records the run of the primary that it has found writable.
+    let primary = sim.with(|world| {
+        let now = world.now;
+        world.fleet.read(ServerNo(0), now)
+    });
+    let run = primary.started_at_s.filter(|_| primary.writable()).map(|started_at_s| {
+        let run = PrimaryRun { epoch: 1, started_at_s, mode: WriteMode::Writable };
+        Change::RecordPrimaryRun { cluster: ClusterId(CLUSTER.into()), run }
+    });
+    let changes = [policy, adopt].into_iter().chain(semi_sync_on).chain(run);
     for (number, change) in changes.enumerate() {
         loop {
             sim.clock().sleep(Duration::from_millis(200)).await;

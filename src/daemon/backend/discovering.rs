@@ -12,6 +12,7 @@ use crate::{
         analysis::checks::grants,
         refusal::Refusal,
         replicated::{Change, Outcome, State},
+        structure::starts::{PrimaryRun, WriteMode},
     },
     daemon::{
         context::NodeContext,
@@ -190,6 +191,13 @@ impl NodeBackend {
             index = at;
             if let Outcome::Refused(refusal) = outcome {
                 return Err(refusal.into());
+            }
+            if let Some(started_at_s) = found.writable_primary_started_at_s {
+                // If the leader never probes this run, a restart would look like an operator's `read_only`.
+                let run = PrimaryRun { epoch: 1, started_at_s, mode: WriteMode::Writable };
+                let change = Change::RecordPrimaryRun { cluster: cluster.clone(), run };
+                // The reconciler makes the same record, so a failure here costs nothing else.
+                let _ = self.submit(change, &request.by, None).await;
             }
             self.defer_to_replication_group(&cluster, found.alliance.as_ref(), &request.by).await;
         } else if !adopted {

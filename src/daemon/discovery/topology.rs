@@ -104,6 +104,9 @@ pub(super) fn build_topology(
         durability::observed(primary, &members, &facts)
     });
     Ok(DiscoveredTopology {
+        writable_primary_started_at_s: read.iter().zip(&members).find_map(|((_, facts), member)| {
+            facts.started_at_s.filter(|_| facts.writable() && primary.as_ref() == Some(&member.server))
+        }),
         alliance: read.iter().zip(&members).find_map(|((_, facts), member)| {
             facts.alliance.clone().filter(|_| primary.as_ref() == Some(&member.server))
         }),
