@@ -19,9 +19,9 @@ use crate::{
     mutant::{Mutant, is_injected},
 };
 
-/// A drain of this length gives a replica time to restart, which also restarts its receiver.
-const LONG_DRAIN_MS: u64 = 1_000;
-/// After a long drain, how long to wait for the remaining ackers when enough are already connected.
+/// A failover of this length gives a replica time to restart, which also restarts its receiver.
+const SLOW_FAILOVER_MS: u64 = 500;
+/// In a slow failover, how long to wait for the remaining ackers when enough are already connected.
 const REMAINING_ACKERS_WAIT_MS: u64 = 1_000;
 
 /// The state of the `Ackers` stage.
@@ -154,15 +154,16 @@ impl PromotionMachine {
 
     /// Moves on to `Commit` once enough ackers are connected to the candidate.
     ///
-    /// After a long drain the remaining ackers get a short wait too, because one may have restarted
+    /// In a slow failover the remaining ackers get a short wait too, because one may have restarted
     /// meanwhile. While the old primary is back, all their steps must end, because a restarted acker would be
     /// acknowledging its writes right now.
     pub(super) fn maybe_finish_ackers(&mut self, context: &Context<'_>) -> Vec<Effect> {
         let needed = self.current_decision().semi_sync_acks.unwrap_or(0);
         let enough = self.ackers.source_enabled && self.ackers.connected >= needed;
-        let drained_long = self.stage_entered_ms.saturating_sub(self.decided_ms) >= LONG_DRAIN_MS;
+        let is_slow =
+            !self.is_switchover() && context.now_ms.saturating_sub(self.started_ms) >= SLOW_FAILOVER_MS;
         let in_time = context.now_ms.saturating_sub(self.stage_entered_ms) < REMAINING_ACKERS_WAIT_MS;
-        let wait_for_all = drained_long && in_time || self.old_primary_is_back(context);
+        let wait_for_all = is_slow && in_time || self.old_primary_is_back(context);
         match enough && !(wait_for_all && self.is_running(StepPurpose::Acker)) {
             true => self.start_commit(context),
             false => Vec::new(),
