@@ -27,6 +27,7 @@ const ADDED_METHODS: &[(&str, &str)] = &[
     (PUBLIC_PACKAGE, "retire_replica"),
     (PUBLIC_PACKAGE, "return_servers"),
     (PUBLIC_PACKAGE, "set_cluster_policy"),
+    (PUBLIC_PACKAGE, "set_primary"),
     (PUBLIC_PACKAGE, "set_server_lock"),
     (PUBLIC_PACKAGE, "start_drill"),
     (PUBLIC_PACKAGE, "wait_drill"),

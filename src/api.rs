@@ -26,6 +26,7 @@ mod readiness;
 mod recovery;
 mod reseeds;
 mod retirement;
+mod set_primary;
 mod status;
 mod topology;
 mod worker_thread;

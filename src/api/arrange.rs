@@ -15,6 +15,7 @@ use super::{
     lists::{self, LIST_MAX},
     readiness,
     retirement::retire_replica,
+    set_primary::set_primary,
     status::{bad_field, check_free_text, refused},
 };
 use crate::{
@@ -63,6 +64,7 @@ service!(Arrange: arrange_server::Arrange, ArrangeClient<crate::api::backend::Le
     drain_servers(DrainServersRequest) -> DrainStatus;
     return_servers(ReturnServersRequest) -> DrainStatus;
     retire_replica(RetireReplicaRequest) -> Changed;
+    set_primary(SetPrimaryRequest) -> Changed;
 }
     async fn export_errant(
         &self,
@@ -302,7 +304,8 @@ async fn list_errant(
         let why = format!("{} or its primary is not responding", member.address);
         return Err(refused(&Refusal::Invalid(why)));
     };
-    let ExportSelection { wanted: set, shared } = arrange::rules::errant_selection(server_facts, primary);
+    let ExportSelection { wanted: set, shared } =
+        arrange::rules::unshared_selection(&cluster, &member.server, server_facts, primary);
     let executed = match set.flavor() {
         Flavor::MySql => server_facts.executed.clone(),
         // The errant transactions start after those that the primary has too.

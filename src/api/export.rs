@@ -8,7 +8,7 @@ use super::{
     status::refused,
 };
 use crate::{
-    core::{plan::arrange::rules::errant_selection, refusal::Refusal},
+    core::{plan::arrange::rules::unshared_selection, refusal::Refusal},
     model::binlog_export::{ExportPart, ExportSummary},
     proto::v1::{self as pb, errant_export_part::Summary},
 };
@@ -19,17 +19,17 @@ pub async fn export_errant(
 ) -> Result<BoxStream<pb::ErrantExportPart>, Status> {
     let (cluster, primary, member) = dispatcher.read_state(|state| {
         let (cluster, member) = or_status(state.find_server(&input.server))?;
-        Ok::<_, Status>((cluster.id.clone(), cluster.primary.clone(), member.clone()))
+        Ok::<_, Status>((cluster.clone(), cluster.primary.clone(), member.clone()))
     })?;
     let address = member.address;
     let invalid = |why: String| refused(&Refusal::Invalid(why));
-    let facts = dispatcher.backend.facts(&cluster).await;
+    let facts = dispatcher.backend.facts(&cluster.id).await;
     let server_facts =
         facts.get(&member.server).ok_or_else(|| invalid(format!("{address} is not responding")))?;
     let primary_facts = primary.and_then(|primary| facts.get(&primary)).ok_or_else(|| {
         invalid(format!("{address} cannot be compared with its primary, which is not responding"))
     })?;
-    let selection = errant_selection(server_facts, primary_facts);
+    let selection = unshared_selection(&cluster, &member.server, server_facts, primary_facts);
     let set = selection.wanted.to_string();
     let parts = if selection.wanted.is_empty() {
         let nothing = ExportSummary { transactions: 0, bytes: 0, missing: selection.wanted };

@@ -20,9 +20,11 @@ mod memory;
 mod primary;
 mod repairs;
 mod retirement;
+mod rewinds;
 pub mod rules;
 mod semi_sync;
 mod starts;
+mod stopped;
 #[cfg(test)]
 mod tests;
 

@@ -247,12 +247,16 @@ pub struct Step {
     /// two thirds of a reading's time, and a move reads eight times.
     #[serde(skip)]
     pub brief: bool,
+    /// Whether `offline_mode` stays on, and an applier that is stopped without an error stays stopped, although
+    /// MariaDB then deletes the relay log at the next start.
+    #[serde(skip)]
+    pub keeps_manual_state: bool,
 }
 
 impl Step {
     /// Creates a step with full readings.
     pub fn new(target: Target, action: Action) -> Self {
-        Self { target, action, brief: false }
+        Self { target, action, brief: false, keeps_manual_state: false }
     }
 }
 

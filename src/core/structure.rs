@@ -9,6 +9,7 @@ pub mod ownership;
 pub mod recognise;
 pub mod rejoin_tasks;
 pub mod retirement;
+pub mod rewinds;
 pub mod starts;
 
 use std::{
@@ -18,7 +19,9 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use self::{desired::Desired, duplicates::Duplicate, retirement::RetirementCause, starts::Starts};
+use self::{
+    desired::Desired, duplicates::Duplicate, retirement::RetirementCause, rewinds::Rewind, starts::Starts,
+};
 use crate::model::{
     address::Address,
     facts::{Channel, ServerFacts},
@@ -237,6 +240,9 @@ pub struct Cluster {
     /// The members whose identity another server uses too, each with that server.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub duplicates: BTreeMap<ServerId, Duplicate>,
+    /// The members that have lost transactions while they were the primary.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub rewinds: BTreeMap<ServerId, Rewind>,
 }
 
 /// A canary check: one replica's IO thread is restarted to test whether an unresponsive primary still accepts
@@ -281,6 +287,7 @@ impl Cluster {
             starts: Starts::default(),
             retired: BTreeMap::new(),
             duplicates: BTreeMap::new(),
+            rewinds: BTreeMap::new(),
         }
     }
 

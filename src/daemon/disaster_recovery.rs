@@ -11,7 +11,7 @@ use anyhow::Context as _;
 use crate::{
     config::Config,
     core::{
-        replicated::{Ending, Phase, State},
+        replicated::{Ending, Phase, State, state::READINESS_LEVEL},
         structure::Switch,
     },
     daemon::{group::SYSTEM_USER, raft_options},
@@ -95,9 +95,13 @@ fn suspend_automation(state: &mut State, origin: &str) {
     state.recoveries_switch = Switch { enabled: false, by: SYSTEM_USER.into(), why, at_ms, observe: false };
     state.orders.clear();
     state.verdicts.clear();
+    let has_roles = state.feature_level >= READINESS_LEVEL;
     for cluster in state.clusters.values_mut() {
         cluster.slot = None;
         cluster.generation += 1;
+        // No server is fenced or made writable before it has been seen in its recorded role again.
+        cluster.starts.servers.values_mut().for_each(|start| start.found_writable = has_roles);
+        cluster.starts.primary = None;
     }
     for recovery in state.recoveries.values_mut().filter(|r| r.running()) {
         recovery.phase = Phase::Ended;

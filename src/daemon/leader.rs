@@ -221,6 +221,7 @@ pub fn lead(context: NodeContext, observer: ObserverHandle, _discovery: Arc<Disc
         canary_tasks: BTreeSet::new(),
         refusals: Refusals::default(),
         undecided: UndecidedFailovers::default(),
+        stalled: BTreeMap::new(),
         hook_runs: hooks::HookRuns::default(),
         verdict_log: VerdictLog::default(),
         admission: Admission::default(),
@@ -253,6 +254,8 @@ struct Leader {
     canary_tasks: BTreeSet<ClusterId>,
     refusals: Refusals,
     undecided: UndecidedFailovers,
+    /// The other voters' watermarks for the clusters whose primary cannot commit.
+    stalled: BTreeMap<ClusterId, super::readiness::PeerWatermarks>,
     hook_runs: hooks::HookRuns,
     verdict_log: VerdictLog,
     admission: Admission,
@@ -326,6 +329,7 @@ impl Leader {
         self.canary_tasks.clear();
         self.refusals = Refusals::default();
         self.undecided = UndecidedFailovers::default();
+        self.stalled.clear();
         self.clear_hook_runs();
         self.verdict_log = VerdictLog::default();
         self.admission = Admission::default();

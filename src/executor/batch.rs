@@ -35,6 +35,8 @@ pub(super) struct StepRun<'a> {
     action: &'a Action,
     /// Whether readings use the short form of the facts query (see [`Step::brief`]).
     brief: bool,
+    /// See [`Step::keeps_manual_state`].
+    pub(super) keeps_manual_state: bool,
     /// The step's deadline.
     pub(super) until: Instant,
     /// Whether a statement of this step changed anything.
@@ -92,6 +94,7 @@ impl<'a> StepRun<'a> {
             target,
             action,
             brief,
+            keeps_manual_state: step.keeps_manual_state,
             until,
             changed,
             notes,

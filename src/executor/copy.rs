@@ -3,7 +3,7 @@
 //! CLONE can take hours, so it has a session of its own. That session holds [`CLONE_LOCK`], by which any node
 //! can find and kill it. The statement continues on the server when its client disconnects.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
@@ -20,7 +20,7 @@ use crate::{
     },
     model::{
         address::Address,
-        copy::{CloneState, CloneStatus, CopyAccess, CopyProgress},
+        copy::{CloneSettings, CloneState, CloneStatus, CopyAccess, CopyProgress},
         grants::Grants,
         gtid::GtidSet,
     },
@@ -48,14 +48,17 @@ const USER_TABLES: &str = "SELECT CONCAT(TABLE_SCHEMA,'.',TABLE_NAME) AS name, E
 /// Selects the tables whose rows CLONE does not copy. BLACKHOLE and FEDERATED tables store none.
 const NOT_CLONED: &str = "AND ENGINE NOT IN ('InnoDB','BLACKHOLE','FEDERATED')";
 
+const FILE_SETTINGS: &str =
+    "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('innodb_page_size','lower_case_table_names')";
+
 /// A session on a recipient that holds the CLONE lock.
 pub struct CloneSession {
     session: Session,
     recipient: Target,
     options: Arc<ExecutorOptions>,
     stall_detector: Arc<StallDetector>,
-    /// The statements that keep the server from acknowledging commits when it restarts on the copy.
-    without_acknowledgements: Vec<String>,
+    /// The statements that keep the server from acknowledging commits and running events when it restarts on the copy.
+    for_restart: Vec<String>,
 }
 
 impl Executor {
@@ -67,6 +70,17 @@ impl Executor {
         step: ReseedStep,
         deadline: Duration,
     ) -> StepEnd {
+        self.run_restoring_step(permit, target, (step, None), deadline).await
+    }
+
+    /// Like [`Executor::run_reseed_step`], with the settings that [`ReseedStep::ResetPersisted`] restores.
+    pub(crate) async fn run_restoring_step(
+        &self,
+        permit: &Permit,
+        target: &Target,
+        (step, before): (ReseedStep, Option<&CloneSettings>),
+        deadline: Duration,
+    ) -> StepEnd {
         let (until, cache) = (Instant::now() + deadline, self.session_cache(target));
         let session = match cache.lend(permit, &self.stall_detector, until).await {
             Ok(session) => session,
@@ -75,7 +89,7 @@ impl Executor {
         // Every step of a reseed begins with this action.
         let first = Step::new(target.clone(), Action::KillPredecessors);
         let mut run = StepRun::new(session, self.options(), permit, &self.stall_detector, &first, until);
-        let end = actions::reseed::run(&mut run, step).await.unwrap_or_else(|end| end);
+        let end = actions::reseed::run(&mut run, step, before).await.unwrap_or_else(|end| end);
         run.finish(end)
     }
 
@@ -84,12 +98,17 @@ impl Executor {
         let sql = format!(
             "SELECT @@performance_schema AS performance_schema, (SELECT COUNT(*) FROM information_schema.PLUGINS \
              WHERE PLUGIN_NAME='clone' AND PLUGIN_STATUS='ACTIVE') AS plugin; \
-             SHOW GRANTS; {USER_TABLES} LIMIT 3; {USER_TABLES} {NOT_CLONED} LIMIT 5"
+             SHOW GRANTS; {USER_TABLES} LIMIT 3; {USER_TABLES} {NOT_CLONED} LIMIT 5; {FILE_SETTINGS}"
         );
-        let [settings, grants, tables, not_cloned] =
-            self.query_once::<4>(address, &sql, TABLES_TIMEOUT).await?;
+        let [settings, grants, tables, not_cloned, files] =
+            self.query_once::<5>(address, &sql, TABLES_TIMEOUT).await?;
         let is_on = |name| settings.first().and_then(|row| row.switch(name)) == Some(true);
+        let for_clone = match is_on("plugin") && is_on("performance_schema") {
+            true => self.clone_access(address).await?,
+            false => CopyAccess::default(),
+        };
         Ok(CopyAccess {
+            file_settings: variables(&files),
             has_clone_plugin: is_on("plugin"),
             has_performance_schema: is_on("performance_schema"),
             grants: Grants::parse(grants.rows().filter_map(|row| row.only())),
@@ -100,7 +119,46 @@ impl Executor {
                     format!("{} ({})", row.sanitized("name", TEXT_MAX), row.sanitized("engine", TEXT_MAX))
                 })
                 .collect(),
+            ..for_clone
         })
+    }
+
+    /// Reads the parts of [`CopyAccess`] that only a server with the CLONE plugin has.
+    async fn clone_access(&self, address: &Address) -> Result<CopyAccess, SessionError> {
+        let names = CloneSettings::PERSISTED.map(|(name, _)| literal(name)).join(",");
+        let sql = format!(
+            "SELECT VARIABLE_NAME AS variable_name, VARIABLE_VALUE AS value FROM performance_schema.persisted_variables \
+             WHERE VARIABLE_NAME IN ({names}); \
+             SELECT @@event_scheduler='ON' AS scheduler, EXISTS(SELECT 1 FROM information_schema.PROCESSLIST \
+             WHERE USER='event_scheduler' AND STATE='Waiting for next activation') AS runs_events, \
+             EXISTS(SELECT 1 FROM information_schema.INNODB_TABLESPACES WHERE ENCRYPTION='Y') AS encrypted, \
+             EXISTS(SELECT 1 FROM information_schema.PLUGINS WHERE PLUGIN_TYPE='KEYRING' AND PLUGIN_STATUS='ACTIVE') \
+             /*!80024 OR EXISTS(SELECT 1 FROM performance_schema.keyring_component_status) */ AS keyring"
+        );
+        let [persisted, flags] = self.query_once::<2>(address, &sql, TABLES_TIMEOUT).await?;
+        let is_on = |name| flags.first().and_then(|row| row.switch(name)) == Some(true);
+        Ok(CopyAccess {
+            is_encrypted: is_on("encrypted"),
+            runs_events: is_on("runs_events"),
+            has_keyring: is_on("keyring"),
+            settings: Some(CloneSettings {
+                persisted: variables(&persisted),
+                is_scheduler_on: is_on("scheduler"),
+            }),
+            ..CopyAccess::default()
+        })
+    }
+
+    /// Takes a user-level lock on a server, and returns the session that holds it. A copy command that finds the
+    /// lock has reached this very server.
+    pub(crate) async fn hold_lock(&self, server: &Target, name: &str) -> Result<Session, SessionError> {
+        let options = self.options();
+        let settings = SessionOptions::new(Purpose::Probe, options.node);
+        let mut session = Session::open(&server.address, &options.account, &settings).await?;
+        let sql =
+            format!("{}; SELECT GET_LOCK({},0)", guard(&identity_condition(&server.identity)), literal(name));
+        session.run(&sql, QUERY_TIMEOUT).await?;
+        Ok(session)
     }
 
     /// Reads the state of the last CLONE on a recipient.
@@ -147,7 +205,7 @@ impl Executor {
         let mut session = opened.map_err(|error| error.to_string())?;
         let sql = format!(
             "SELECT GET_LOCK({},0) AS got; SHOW GLOBAL VARIABLES WHERE Variable_name IN \
-             ('rpl_semi_sync_replica_enabled','rpl_semi_sync_slave_enabled','skip_replica_start'); SHOW GRANTS",
+             ('rpl_semi_sync_replica_enabled','rpl_semi_sync_slave_enabled','skip_replica_start','event_scheduler'); SHOW GRANTS",
             literal(CLONE_LOCK)
         );
         let sets = session.run(&sql, QUERY_TIMEOUT).await.map_err(|error| error.to_string())?;
@@ -159,16 +217,21 @@ impl Executor {
         let replica_side = ["rpl_semi_sync_replica_enabled", "rpl_semi_sync_slave_enabled"]
             .into_iter()
             .find(|name| has(name));
-        let mut without_acknowledgements =
-            Vec::from_iter(replica_side.map(|name| format!("SET PERSIST {name}=OFF")));
+        let mut for_restart = Vec::from_iter(replica_side.map(|name| format!("SET PERSIST {name}=OFF")));
         // The copy includes the donor's channel, which would start before that setting is applied.
         let may_persist =
             Grants::parse(rows(2).filter_map(|row| row.only())).has("PERSIST_RO_VARIABLES_ADMIN");
         if replica_side.is_some() && has("skip_replica_start") && may_persist {
-            without_acknowledgements.push("SET PERSIST_ONLY skip_replica_start=ON".to_owned());
+            for_restart.push("SET PERSIST_ONLY skip_replica_start=ON".to_owned());
+        }
+        // A copy of the primary has enabled events, which `read_only` does not stop.
+        if rows(1).any(|row| {
+            row.get("variable_name") == Some("event_scheduler") && row.get("value") != Some("DISABLED")
+        }) {
+            for_restart.push("SET PERSIST event_scheduler=OFF".to_owned());
         }
         let (recipient, stall_detector) = (recipient.clone(), self.stall_detector.clone());
-        Ok(CloneSession { session, recipient, options, stall_detector, without_acknowledgements })
+        Ok(CloneSession { session, recipient, options, stall_detector, for_restart })
     }
 
     /// Runs `N` read-only statements over a new connection.
@@ -215,7 +278,7 @@ impl CloneSession {
             literal(&executed.to_string())
         );
         let mut statements = vec![guard(&is_unchanged)];
-        statements.extend(self.without_acknowledgements.iter().cloned());
+        statements.extend(self.for_restart.iter().cloned());
         statements.extend([
             // Clients may still use this address, and must not write to the copy when the server restarts.
             "SET PERSIST read_only=ON".to_owned(),
@@ -236,6 +299,14 @@ impl CloneSession {
         ]);
         statements
     }
+}
+
+/// Returns the values in a result with the columns of `SHOW VARIABLES`.
+fn variables(result: &ResultSet) -> BTreeMap<String, String> {
+    result
+        .rows()
+        .map(|row| (row.sanitized("variable_name", TEXT_MAX), row.sanitized("value", TEXT_MAX)))
+        .collect()
 }
 
 /// Returns a statement that ends its batch with [`GUARD_ERROR`] unless `condition` holds.

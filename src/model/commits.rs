@@ -8,6 +8,11 @@ pub struct CommitQueue {
     /// Whether a commit waits for a semi-sync acknowledgement or for a backup's binlog lock. The other
     /// commits queue behind it.
     pub is_held_back: bool,
+    /// Whether the sample has read the sizes of the transactions.
+    pub has_sizes: bool,
+    /// How many bytes the server has written to its binlogs. Only MySQL's performance schema shows that while a
+    /// commit is under way.
+    pub binlog_bytes: Option<u64>,
 }
 
 /// A session in [`CommitQueue`].

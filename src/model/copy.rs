@@ -1,5 +1,7 @@
 //! What a server reports about its ability to send or receive a copy of all data, and about a running copy.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::grants::Grants;
@@ -17,6 +19,42 @@ pub struct CopyAccess {
     pub user_tables: Vec<String>,
     /// Some of those tables whose rows CLONE would not copy, each with its engine.
     pub non_innodb_tables: Vec<String>,
+    /// The settings with which data files are created, and which a server that opens them must share.
+    pub file_settings: BTreeMap<String, String>,
+    /// Whether the server has encrypted InnoDB tablespaces (MySQL).
+    pub is_encrypted: bool,
+    /// Whether its scheduler is waiting to run an event.
+    pub runs_events: bool,
+    /// Whether the server has a keyring (MySQL).
+    pub has_keyring: bool,
+    /// The settings that a CLONE changes on its recipient (MySQL).
+    pub settings: Option<CloneSettings>,
+}
+
+/// The settings of a MySQL server before a CLONE, which the reseed restores at its end.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CloneSettings {
+    /// The persisted values of those among [`CloneSettings::PERSISTED`] that had one.
+    pub persisted: BTreeMap<String, String>,
+    pub is_scheduler_on: bool,
+}
+
+impl CloneSettings {
+    /// The variables that are persisted for the restart on the copy, each with its value.
+    pub const PERSISTED: [(&str, &str); 5] = [
+        ("read_only", "ON"),
+        ("event_scheduler", "OFF"),
+        ("skip_replica_start", "ON"),
+        ("rpl_semi_sync_replica_enabled", "OFF"),
+        ("rpl_semi_sync_slave_enabled", "OFF"),
+    ];
+
+    /// Returns the variables that an operator has persisted with another value, each with that value.
+    pub fn overwritten(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        Self::PERSISTED.into_iter().filter_map(|(name, ours)| {
+            self.persisted.get(name).filter(|theirs| *theirs != ours).map(|theirs| (name, theirs.as_str()))
+        })
+    }
 }
 
 impl CopyAccess {

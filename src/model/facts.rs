@@ -186,6 +186,9 @@ pub struct Channel {
     pub receiver_error: Option<(u32, String)>,
     /// Whether the applier (SQL thread) is running.
     pub applier_running: bool,
+    /// Whether the applier was started with an `UNTIL` condition.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_until_condition: bool,
     /// Number and text of the applier's last error; `None` when it has none.
     pub applier_error: Option<(u32, String)>,
     /// Received transactions. MySQL: `Retrieved_Gtid_Set`. MariaDB: from `Gtid_IO_Pos`.

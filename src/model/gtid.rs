@@ -151,6 +151,17 @@ impl GtidSet {
         }
     }
 
+    /// Returns the transactions of `earlier` that this set lacks. A MariaDB set that was restored from a backup
+    /// has no entries for earlier writers, so a missing entry counts only if it is beyond the set's position.
+    pub fn lost_since(&self, earlier: &Self) -> Self {
+        let missing = earlier.subtract(self);
+        let mut lost = missing.subtract(&missing.at_or_before(self));
+        if let (Self::MariaDb(missing), Self::MariaDb(all)) = (&missing, self) {
+            lost.merge(&Self::MariaDb(missing.restricted_to_pairs_of(all)));
+        }
+        lost
+    }
+
     /// Returns the entries of this set that are at or before `position`. This applies to MariaDB, where
     /// sequence numbers increase within a domain. For MySQL the result is empty, because its sets already
     /// list every transaction.

@@ -106,6 +106,8 @@ pub(crate) enum Part {
     Commits,
     /// The sizes of open transactions.
     Transactions,
+    /// The bytes written to the binlogs.
+    BinlogBytes,
 }
 
 /// The query that finds a server's optional variables. `SHOW` does not fail on variables that the server

@@ -177,7 +177,7 @@ impl FactsReader {
                 // oldest binlog file manually, and MariaDB cannot list events if its event tables are
                 // outdated.
                 self.statements = Some(all.without(&[*part]));
-            } else if matches!(part, Part::Commits | Part::Transactions) {
+            } else if matches!(part, Part::Commits | Part::Transactions | Part::BinlogBytes) {
                 // The facts do not depend on these, and the inventory reports a missing PROCESS privilege.
                 self.statements = Some(all.without(&[*part]));
             } else if lacks_privilege(&error) {

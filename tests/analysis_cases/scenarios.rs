@@ -22,6 +22,7 @@
 //! - Replica: `running connecting stopped error heard noticed lost idle missing heartbeat heartbeat_age
 //!   applier_stopped`
 //!   `applier_error lag delay from elsewhere second_channel`.
+//! - A primary that has lost transactions, which `r1` holds: `rewound=INTERVAL accepted`.
 //! - GTID sets: `executed received`, by originating server (`r1:1-5`; join several with `+`).
 //! - Any member: `writable downtime quarantined replaced unseen galera`, `marked=CLUSTER` (an ownership
 //!   marker) and
@@ -34,7 +35,7 @@ use quorate::{
     core::{
         analysis::{Code, Finding, observation::ProbeResult, receiver::ReceiverIdle},
         refusal::Refusal,
-        structure::MemberState,
+        structure::{MemberState, rewinds::Rewind},
     },
     model::{
         address::Address,
@@ -246,7 +247,12 @@ fn apply_server_keyword(fleet: &mut Fixture, name: &str, word: &str, value: &str
                 waits_for_space: false,
                 transaction: None,
             };
-            let queue = CommitQueue { sessions: vec![session], is_held_back: word == "awaiting_ack" };
+            let queue = CommitQueue {
+                has_sizes: false,
+                binlog_bytes: None,
+                sessions: vec![session],
+                is_held_back: word == "awaiting_ack",
+            };
             for at_ms in [ago(for_ms), ago(0)] {
                 fleet.observation(name).pending_commits.record(Some(&queue), false, at_ms);
             }
@@ -256,6 +262,16 @@ fn apply_server_keyword(fleet: &mut Fixture, name: &str, word: &str, value: &str
             state(fleet, MemberState::Quarantined { errant: "x:1".into(), why: "returned".into() });
         }
         "replaced" => state(fleet, MemberState::Replaced),
+        "rewound" => {
+            let rewind = Rewind {
+                lost: gtid_set(&format!("{name}:{value}")),
+                kept: GtidSet::empty(Flavor::MySql),
+                holders: [ServerId("r1".into())].into(),
+                is_accepted: false,
+            };
+            fleet.cluster.rewinds.insert(ServerId(name.into()), rewind);
+        }
+        "accepted" => fleet.cluster.rewinds.values_mut().for_each(|rewind| rewind.is_accepted = true),
         "order" => fleet.add_rejoin_task(name, value),
         "from" => {}
         _ if access::apply_keyword(fleet, name, word, value)

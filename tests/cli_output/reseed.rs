@@ -43,6 +43,7 @@ fn log() -> Log {
             donor,
             donor_position: gtids("1-7"),
             previous_clone: String::new(),
+            settings: None,
         }),
         ReseedUpdate::End { ending: ReseedEnding::Failed, why: "the disk is full".into() },
     ] {

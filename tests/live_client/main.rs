@@ -3,6 +3,8 @@
 #![allow(clippy::unwrap_used)] // tests fail by panicking
 
 mod bad_input;
+mod copy_command;
+mod do_no_harm;
 mod examples;
 #[path = "../live/mod.rs"]
 mod live;
@@ -186,6 +188,22 @@ fn python() -> Option<PathBuf> {
 
 mod mysql {
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_rewound_primary_stays_a_problem() {
+        super::do_no_harm::a_rewound_primary_stays_a_problem(super::Flavor::MySql).await;
+    }
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_stopped_applier_outlasts_a_switchover() {
+        super::do_no_harm::a_stopped_applier_outlasts_a_switchover(super::Flavor::MySql).await;
+    }
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_server_that_was_found_writable_is_only_reported() {
+        super::do_no_harm::a_server_that_was_found_writable_is_only_reported(super::Flavor::MySql).await;
+    }
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_operator_declares_the_primary() {
+        super::do_no_harm::an_operator_declares_the_primary(super::Flavor::MySql).await;
+    }
+    #[tokio::test(flavor = "multi_thread")]
     async fn the_command_line_steers_a_real_topology() {
         super::manage_topology_with_cli(super::Flavor::MySql).await;
     }
@@ -200,6 +218,26 @@ mod mysql {
 }
 
 mod mariadb {
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_rewound_primary_stays_a_problem() {
+        super::do_no_harm::a_rewound_primary_stays_a_problem(super::Flavor::MariaDb).await;
+    }
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_stopped_applier_outlasts_a_switchover() {
+        super::do_no_harm::a_stopped_applier_outlasts_a_switchover(super::Flavor::MariaDb).await;
+    }
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_server_that_was_found_writable_is_only_reported() {
+        super::do_no_harm::a_server_that_was_found_writable_is_only_reported(super::Flavor::MariaDb).await;
+    }
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_operator_declares_the_primary() {
+        super::do_no_harm::an_operator_declares_the_primary(super::Flavor::MariaDb).await;
+    }
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_switchover_never_hides_writes_behind_the_fence() {
+        super::do_no_harm::a_switchover_never_hides_writes_behind_the_fence().await;
+    }
     #[tokio::test(flavor = "multi_thread")]
     async fn the_examples_watch_switch_over_and_acknowledge() {
         super::examples::watch_switch_over_and_acknowledge(super::Flavor::MariaDb).await;

@@ -110,7 +110,7 @@ export function recovery(id, overrides = {}) {
       step('fence', old, 2, 1, 'unknown: connection refused'), step('stop_receiver', promoted, 2, 9), step('stop_receiver', other, 2, 11), step('drain', promoted, 18, 12),
       step('detach', promoted, 34, 14), step('point', other, 34, 30), step('make_writable', promoted, 70, 4), step('verify_write', promoted, 75, 8),
     ],
-    lost: '', left_behind: [], semi_sync_acks: 0, given_up: '', fence_unknown: false, unprotected: '', unread_retired: [], ...overrides,
+    lost: '', left_behind: [], semi_sync_acks: 0, given_up: '', fence_unknown: false, unprotected: '', unread_retired: [], loss_doubt: '', ...overrides,
   }
 }
 

@@ -15,7 +15,7 @@ use quorate::{
         },
         structure::{
             Cluster, Durability, Member, MemberState, rejoin_tasks::RejoinTaskStage,
-            retirement::RetirementCause,
+            retirement::RetirementCause, rewinds::Rewind,
         },
     },
     model::{
@@ -489,7 +489,25 @@ impl Draw {
         let recovery = any.unwrap_or(id);
         let (name, server_id) =
             (cluster.id.clone(), cluster.members.keys().next_back().cloned().unwrap_or_else(|| server(9, 9)));
-        match self.sort % 12 {
+        match self.sort % 15 {
+            12 => {
+                let none = GtidSet::empty(cluster.flavor);
+                let holders = cluster.members.keys().take(2).cloned().collect();
+                let rewind = Box::new(Rewind { lost: none.clone(), kept: none, holders, is_accepted: false });
+                Change::RecordRewind {
+                    cluster: name,
+                    generation: cluster.generation,
+                    server: server_id,
+                    rewind,
+                }
+            }
+            13 => Change::RecordLateWrites { recovery, late: GtidSet::empty(cluster.flavor) },
+            14 => Change::ReplacePrimary {
+                cluster: name,
+                generation: cluster.generation,
+                primary: server_id,
+                why: "declared".into(),
+            },
             8 => Change::RetireAcker {
                 cluster: name,
                 epoch: cluster.epoch,

@@ -63,6 +63,7 @@ pub fn record(state: &State, recovery: &Recovery, now_ms: u64) -> pb::RecoveryRe
         }),
         owner_node: recovery.owner.0,
         semi_sync_acks: recovery.semi_sync.as_ref().map(|(acks, _)| *acks).unwrap_or_default(),
+        loss_doubt: recovery.loss_doubt().unwrap_or_default().to_owned(),
         unread_retired: (recovery.decision.iter())
             .flat_map(|decision| decision.special.unread_retired.iter().map(ToString::to_string))
             .collect(),

@@ -186,6 +186,25 @@ pub enum ArrangeCommand {
         #[arg(long)]
         dry_run: bool,
     },
+    /// Record that a server was made the primary by hand.
+    #[command(
+        after_help = "The server must be writable and have no source, and the recorded primary must be read-only \
+             or unreachable. The old primary is fenced. It and its replicas are then compared with the new \
+             primary, and pointed at it or quarantined."
+    )]
+    SetPrimary {
+        /// Server that is the primary now.
+        server: String,
+        /// Proceed although another server has transactions that it lacks.
+        #[arg(long)]
+        accept_loss: bool,
+        /// Do not ask for confirmation.
+        #[arg(long, short)]
+        yes: bool,
+        /// Show the plan; change nothing.
+        #[arg(long)]
+        dry_run: bool,
+    },
     /// Make a server read-only or writable.
     ReadOnly {
         /// `on` for read-only, `off` for writable.

@@ -11,7 +11,7 @@ use super::Cli;
 const GROUPS: &[(&str, &[&str])] = &[
     ("Monitor clusters", &["status", "clusters", "topology", "problems", "explain", "events"]),
     ("Prepare for a failure", &["check", "plan", "candidate", "promotion-rule", "semi-sync", "drill", "drills"]),
-    ("Fail over and switch over", &["switchover", "failover", "recoveries", "recovery", "ack"]),
+    ("Fail over and switch over", &["switchover", "failover", "set-primary", "recoveries", "recovery", "ack"]),
     ("Control automatic recovery", &["recoveries-enabled", "downtime", "maintenance", "observations", "settings", "policy"]),
     ("Change the replication topology", &["move", "regroup", "swap", "pair", "arrange", "detach", "attach", "operations"]),
     ("Maintain and repair servers", &["drain", "evacuate", "return", "retire", "replica", "errant", "reseed", "reseeds", "confirm", "read-only", "delay", "flush-logs", "purge-logs"]),
@@ -133,6 +133,7 @@ const EXAMPLES: &[&str] = &[
     "semi-sync on orders --acks 2",
     "semi-sync on orders --across-datacenters",
     "semi-sync off orders",
+    "set-primary db2:3306 --dry-run",
     "serve --config /etc/quorate/quorate.toml",
     "serve --config /etc/quorate/quorate.toml --check",
     "settings",

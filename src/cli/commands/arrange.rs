@@ -5,6 +5,7 @@ mod drain;
 mod errant;
 mod export;
 mod retire;
+mod set_primary;
 mod show;
 mod tree;
 
@@ -97,6 +98,10 @@ pub async fn run(session: &mut Session, out: &Printer, verb: ArrangeCommand) -> 
             let acks = if switch == Switch::On { acks } else { 0 };
             let change = if across_datacenters { Wish::SemiSyncAcrossDatacenters } else { Wish::SemiSync };
             (change(SemiSync { cluster, acks }), flags)
+        }
+        ArrangeCommand::SetPrimary { server, accept_loss, yes, dry_run: validate_only } => {
+            let request = pb::SetPrimaryRequest { server, accept_loss, validate_only, ..Default::default() };
+            return set_primary::run(session, out, request, yes).await;
         }
         ArrangeCommand::Retire { server, yes, dry_run } => {
             return retire::run(session, out, server, yes, dry_run).await;

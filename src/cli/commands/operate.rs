@@ -78,6 +78,10 @@ pub async fn finish(
             );
             Err(CliError::new(EXIT_FAILED, "NOT_SUCCEEDED", text))
         }
+        pb::RecoveryState::Succeeded if record.kind() == pb::Kind::Switchover && !record.lost.is_empty() => {
+            let text = format!("switchover {} changed the primary, but lost {}", record.id, record.lost);
+            Err(CliError::new(EXIT_FAILED, "NOT_SUCCEEDED", text))
+        }
         _ => Ok(()),
     }
 }

@@ -51,8 +51,11 @@ enum DataLoss {
 
 impl DataLoss {
     fn of(record: &pb::RecoveryRecord) -> Self {
-        let is_protected = record.kind() == pb::Kind::Switchover
-            || record.semi_sync_acks > 0 && !record.waived().any(|waiver| waiver == pb::Waiver::Loss);
+        let is_protected = record.loss_doubt.is_empty()
+            && match record.kind() {
+                pb::Kind::Switchover => record.lost.is_empty(),
+                _ => record.semi_sync_acks > 0 && !record.waived().any(|waiver| waiver == pb::Waiver::Loss),
+            };
         match record.state() {
             pb::RecoveryState::Running => Self::Pending,
             pb::RecoveryState::Cancelled => Self::NotPromoted,
@@ -165,6 +168,11 @@ pub fn details(record: &pb::RecoveryRecord, paint: Style) -> String {
     }
     match DataLoss::of(record) {
         DataLoss::Known => line("lost", &record.lost),
+        DataLoss::Unknown
+            if record.state() == pb::RecoveryState::Succeeded && !record.loss_doubt.is_empty() =>
+        {
+            line("lost", &format!("nothing known, but {}", record.loss_doubt));
+        }
         DataLoss::Unknown if record.state() == pb::RecoveryState::Succeeded => {
             line("lost", "nothing known, but the old primary may have commits that no replica received");
         }
@@ -264,6 +272,7 @@ pub fn plan(plan: &pb::Plan, paint: Style) -> String {
     }
     match plan.lost.as_str() {
         "" if plan.new_primary.is_empty() => {}
+        _ if !plan.loss_doubt.is_empty() => text.push_str(&format!("data loss: unknown; {}\n", plan.loss_doubt)),
         "" => text.push_str("data loss: none, according to the latest probes\n"),
         lost => text.push_str(&format!(
             "data loss: {} ({lost}) had reached no usable replica at the latest probes; under write load, these are usually just in transit\n",

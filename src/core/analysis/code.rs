@@ -143,6 +143,8 @@ codes! {
     // ---- Roles and errant transactions: `members::roles`.
     /// A server other than the primary is writable.
     WritableReplica,
+    /// A primary has lost transactions, and may have reused their GTIDs.
+    HistoryRewritten,
     /// A replica has transactions that the primary lacks.
     ErrantReplica,
     /// The last failover or switchover did not point a replica at the new primary.

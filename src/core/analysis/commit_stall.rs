@@ -1,7 +1,8 @@
 //! Detects a primary that responds to queries while its commits do not complete.
 //!
 //! The evidence is a session that stays in its commit from probe to probe while the server's GTID position
-//! does not advance.
+//! does not advance and its binlog does not grow. MariaDB does not show the latter, so a commit also gets time for
+//! its size.
 
 use std::collections::BTreeMap;
 
@@ -18,8 +19,8 @@ const STALLED_AFTER_MS: u64 = 2_000;
 const ROWS_PER_MS: u64 = 20;
 /// The longest that a single row takes to be copied, however large it is, milliseconds.
 const ROW_MAX_MS: u64 = 1_000;
-/// The maximum extra time that a large transaction gets, in milliseconds. It is limited because that
-/// transaction may itself have filled the disk.
+/// The extra time for a transaction of unknown size, in milliseconds. On a server that shows its binlog growing, it is
+/// the most that any transaction gets.
 const ALLOWANCE_MAX_MS: u64 = 120_000;
 
 /// The commits that were under way at the last probe of a server, since its GTID position last moved.
@@ -28,6 +29,8 @@ pub struct PendingCommits {
     sessions: BTreeMap<u64, PendingCommit>,
     /// When the last sample was taken.
     sampled_ms: u64,
+    /// The last reading of the bytes written to the binlogs.
+    binlog_bytes: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,14 +59,23 @@ impl PendingCommits {
     /// Records the sample of a probe that ended at `at_ms`. Without a sample nothing is known to be pending.
     pub fn record(&mut self, queue: Option<&CommitQueue>, position_moved: bool, at_ms: u64) {
         let mut before = std::mem::take(&mut self.sessions);
-        if position_moved {
+        let bytes = queue.and_then(|queue| queue.binlog_bytes);
+        let has_grown = self.binlog_bytes.zip(bytes).is_some_and(|(then, now)| now != then);
+        self.binlog_bytes = bytes.or(self.binlog_bytes.filter(|_| !before.is_empty()));
+        if position_moved || has_grown {
             before.clear();
         }
         self.sampled_ms = at_ms;
-        let sessions = queue.iter().filter(|queue| !queue.is_held_back).flat_map(|queue| &queue.sessions);
-        self.sessions = sessions
-            .map(|session| (session.id, PendingCommit::from_session(session, before.get(&session.id), at_ms)))
-            .collect();
+        let Some(queue) = queue.filter(|queue| !queue.is_held_back) else { return };
+        let pending = |session: &CommittingSession| {
+            (session.id, PendingCommit::from_session(queue, session, before.get(&session.id), at_ms))
+        };
+        self.sessions = queue.sessions.iter().map(pending).collect();
+    }
+
+    /// Returns whether the last sample showed no commit.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.sessions.is_empty()
     }
 
     /// Returns the stall as of the last sample, if there is one.
@@ -80,7 +92,12 @@ impl PendingCommits {
 }
 
 impl PendingCommit {
-    fn from_session(session: &CommittingSession, before: Option<&Self>, at_ms: u64) -> Self {
+    fn from_session(
+        queue: &CommitQueue,
+        session: &CommittingSession,
+        before: Option<&Self>,
+        at_ms: u64,
+    ) -> Self {
         // A session whose commits write no binlog is often seen committing without moving the GTID position,
         // but each time in another statement. Its earlier sample counts only if the current statement is old
         // enough.
@@ -91,8 +108,15 @@ impl PendingCommit {
             // The row count does not show the size of BLOBs, but the time that it took to write them does.
             let built_ms = size.age_s.saturating_mul(1_000).saturating_sub(at_ms - since_ms + 1_000);
             let by_age_ms = built_ms.saturating_mul(2).min(size.rows.saturating_mul(ROW_MAX_MS));
-            by_age_ms.max(size.rows / ROWS_PER_MS).min(ALLOWANCE_MAX_MS)
+            let limit_ms = if queue.binlog_bytes.is_some() { ALLOWANCE_MAX_MS } else { u64::MAX };
+            by_age_ms.max(size.rows / ROWS_PER_MS).min(limit_ms)
         });
+        // InnoDB knows nothing about the rows of other engines, so only the statement's age hints at their size.
+        let is_unmeasured = queue.has_sizes && queue.binlog_bytes.is_none();
+        let built_ms = statement_ms.saturating_sub(at_ms - since_ms);
+        let unmeasured_ms =
+            is_unmeasured.then(|| ALLOWANCE_MAX_MS.saturating_add(built_ms.saturating_mul(2)));
+        let allowance_ms = allowance_ms.or(unmeasured_ms);
         Self {
             since_ms,
             is_write: !session.waits_for_space
@@ -135,7 +159,7 @@ mod tests {
     }
 
     fn queue(sessions: impl IntoIterator<Item = CommittingSession>) -> CommitQueue {
-        CommitQueue { sessions: sessions.into_iter().collect(), is_held_back: false }
+        CommitQueue { sessions: sessions.into_iter().collect(), ..CommitQueue::default() }
     }
 
     /// Samples every 250 ms for five minutes, and returns when a stall is first reported.
@@ -173,7 +197,21 @@ mod tests {
         assert_eq!(with(1_000_000, 5), Some(52_000));
         assert!(with(500, 11).is_some_and(|at| at > 20_000), "a few large rows");
         assert_eq!(with(1, 600), Some(3_000), "a small transaction that was open for long");
-        assert_eq!(with(u64::MAX, 5), Some(122_000));
+        assert_eq!(with(u64::MAX, 5), None);
+    }
+
+    #[test]
+    fn a_commit_of_another_engine_is_judged_by_the_binlog_or_gets_two_minutes() {
+        let with = |binlog_bytes: fn(u64) -> Option<u64>| {
+            detected_at(false, |at| CommitQueue {
+                has_sizes: true,
+                binlog_bytes: binlog_bytes(at),
+                ..queue([session(1, at, 0, 0)])
+            })
+        };
+        assert_eq!(with(Some), None);
+        assert_eq!(with(|at| Some(at.min(10_000))), Some(12_000));
+        assert!(with(|_| None).is_some_and(|at| at > 120_000));
     }
 
     #[test]

@@ -80,7 +80,8 @@ pub fn problems(view: &View<'_>, promotion_refusal: Option<&Refusal>) -> Vec<Pro
 
 fn problem(row: &MemberRow, server: &ServerView<'_>) -> Problem {
     let text = (row.says)(server);
-    let (severity, text) = match server.downtime {
+    // A downtime announces that a server will be away, not that it may lose data.
+    let (severity, text) = match server.downtime.filter(|_| row.code != Code::HistoryRewritten) {
         Some(downtime) => (Severity::Info, format!("{text} (in downtime: {})", downtime.why)),
         None => (row.severity, text),
     };

@@ -5,7 +5,13 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{commit_stall::PendingCommits, receiver::ReceiverIdle};
-use crate::model::{access::Access, boot::BootObservation, facts::ServerFacts, gtid::GtidSet};
+use crate::model::{
+    access::Access,
+    boot::BootObservation,
+    facts::{ServerFacts, is_same_start},
+    gtid::GtidSet,
+    server::Flavor,
+};
 
 /// The result of a probe.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,6 +91,63 @@ pub struct Observation {
     pub ack_wait_since_ms: Option<u64>,
     /// The period in which the running IO thread has received nothing.
     pub receiver_idle: Option<ReceiverIdle>,
+    /// The last time that the server, as the primary, restarted or lost transactions.
+    pub discontinuity: Option<Arc<Discontinuity>>,
+    /// The primary's transactions that its replicas had while it refused connections.
+    pub sent_before_outage: Option<Box<GtidSet>>,
+}
+
+/// Two consecutive readings of a primary, between which it restarted or lost transactions.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Discontinuity {
+    /// The primary epoch.
+    pub epoch: u64,
+    /// The log index of the server's last `quorate confirm`. A later one settles the matter.
+    pub confirmed: Option<u64>,
+    /// The executed set of the first reading, with what the server sent to its replicas afterwards.
+    pub before: GtidSet,
+    /// The executed set of the second reading.
+    pub after: GtidSet,
+    pub has_restarted: bool,
+    /// Whether a crash after the first reading can have cost it only uncommitted transactions: it synced every
+    /// commit to disk, or its commits were stalled.
+    pub was_durable: bool,
+}
+
+impl Observation {
+    /// Compares the primary's new facts with those `before`. An earlier loss is not forgotten.
+    pub fn note_discontinuity(&mut self, before: &ServerFacts, (epoch, confirmed): (u64, Option<u64>)) {
+        let (Some(now), sent) = (&self.facts, self.sent_before_outage.take()) else { return };
+        let starts = before.started_at_s.zip(now.started_at_s);
+        let has_restarted =
+            now.uptime_s < before.uptime_s || starts.is_some_and(|(one, other)| !is_same_start(one, other));
+        let shows_loss = |seen: &Arc<Discontinuity>| {
+            (seen.epoch, seen.confirmed) == (epoch, confirmed)
+                && !seen.after.lost_since(&seen.before).is_empty()
+        };
+        let has_shrunk = || {
+            let lost = now.executed.lost_since(&before.executed);
+            // `FLUSH BINARY LOGS DELETE_DOMAIN_ID` removes a whole domain, and leaves the others.
+            let is_domain_deleted = now.identity.flavor == Flavor::MariaDb
+                && !has_restarted
+                && now.executed.at_or_before(&lost).is_empty()
+                && !now.executed.intersection(&before.executed).is_empty();
+            !lost.is_empty() && !is_domain_deleted
+        };
+        let has_shrunk = !now.executed.contains(&before.executed) && has_shrunk();
+        if has_shrunk || has_restarted && !self.discontinuity.as_ref().is_some_and(shows_loss) {
+            let mut reached = before.executed.clone();
+            sent.iter().for_each(|sent| reached.merge(sent));
+            self.discontinuity = Some(Arc::new(Discontinuity {
+                epoch,
+                confirmed,
+                before: reached,
+                after: now.executed.clone(),
+                has_restarted,
+                was_durable: before.durability == Some((1, 1)) || self.pending_commits.stall().is_some(),
+            }));
+        }
+    }
 }
 
 /// A change of a server's GTID position between two probes.

@@ -50,6 +50,7 @@ pub fn why(code: Code) -> Option<&'static str> {
         MemberOfServerGroup => "its own replication group repairs it",
         FailingSink => "the delivery is retried",
         Code::DuplicateServerIdentity => "only an operator knows which server should stay",
+        Code::HistoryRewritten => "the data may have diverged",
         Code::UnknownSemiSyncReplica => "Quorate cannot read it",
         Code::CannotFailOver => "the fix depends on the reason",
         Code::StalledReplica => "the cause is on its host",

@@ -35,6 +35,7 @@ mod advance;
 mod catch_up;
 mod direct;
 mod drain;
+mod fence_check;
 mod fence_wait;
 mod fences;
 mod incomplete;
@@ -200,6 +201,7 @@ enum StepPurpose {
     Fence,
     Read,
     KillWriters,
+    CheckFence,
     Drain,
     RecheckCandidate,
     CatchUp,
@@ -241,6 +243,8 @@ pub struct PromotionMachine {
     decision: Option<Decision>,
     /// When this machine chose the first candidate, or adopted an earlier leader's choice.
     decided_ms: u64,
+    /// The replicas on which an operator may have stopped the applier or set `offline_mode`.
+    keeps_manual_state: BTreeSet<ServerId>,
     /// Members that may have been stopped or pointed elsewhere, and that a rollback must restore.
     touched: BTreeSet<ServerId>,
     /// Members that the recovery cannot use or could not repoint, each with the reason.
@@ -281,6 +285,7 @@ impl PromotionMachine {
             fences: FenceTracker::default(),
             decision,
             decided_ms: now_ms,
+            keeps_manual_state: BTreeSet::new(),
             touched: BTreeSet::new(),
             left_behind: BTreeMap::new(),
             clear: ClearState::default(),
@@ -328,7 +333,8 @@ impl PromotionMachine {
         let id = self.next_id;
         self.next_id += 1;
         let (action, deadline_ms) = actions.remove(0);
-        let step = Step::new(target, action);
+        let keeps_manual_state = self.keeps_manual_state.contains(&target.server);
+        let step = Step { keeps_manual_state, ..Step::new(target, action) };
         self.running.insert(id, RunningStep { step: step.clone(), purpose, remaining_actions: actions });
         Effect::Run { id, step, deadline_ms }
     }

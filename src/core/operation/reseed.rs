@@ -42,8 +42,10 @@ pub enum ReseedStep {
     RemoveChannels,
     /// Kills the session that may be running CLONE, and restores `super_read_only`.
     StopClone,
-    /// Removes the persisted settings that kept the server from acknowledging commits after CLONE's restart.
+    /// Restores the settings that kept the server from writing and acknowledging after CLONE's restart.
     ResetPersisted,
+    /// Disables the scheduled events that a MySQL server has got from its donor, as replication would have.
+    DisableEvents,
 }
 
 impl ReseedStep {
@@ -54,6 +56,7 @@ impl ReseedStep {
             Self::RemoveChannels => "remove_channels",
             Self::StopClone => "stop_clone",
             Self::ResetPersisted => "reset_persisted",
+            Self::DisableEvents => "disable_events",
         }
     }
 }

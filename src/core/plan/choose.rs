@@ -19,6 +19,7 @@ mod errant;
 mod explain;
 mod followers;
 mod last_resort;
+mod left_alone;
 mod loss;
 pub mod second_tier;
 #[cfg(test)]
@@ -187,6 +188,9 @@ pub fn decide(state: &State, recovery: &Recovery, inputs: &DecisionInputs) -> Re
         name: recovery.cluster.0.clone(),
         near: vec![],
     })?;
+    if let Some(why) = cluster.rewind_warning().filter(|_| recovery.kind == RecoveryKind::Switchover) {
+        return Err(Refusal::PossibleDataLoss { why });
+    }
     let inputs = &*second_tier::as_replicas(cluster, recovery, inputs);
     let mut considered = Vec::new();
     let mut candidates = Vec::new();
@@ -202,7 +206,7 @@ pub fn decide(state: &State, recovery: &Recovery, inputs: &DecisionInputs) -> Re
     let held = union(cluster, recovery, inputs, |member| {
         let is_first_tier =
             !member.is_binlog_server() && second_tier::source(cluster, recovery, member).is_none();
-        is_first_tier
+        is_first_tier && left_alone::manual_state(state, recovery, inputs, &member.server).is_none()
             || is_acker(recovery, inputs, member)
             || candidates.iter().any(|c| c.member.server == member.server)
     });
@@ -238,11 +242,15 @@ pub fn decide(state: &State, recovery: &Recovery, inputs: &DecisionInputs) -> Re
     loss::check_loss(state, recovery, &lost)?;
     loss::check_protected_history(state, cluster, recovery, best, &lost)?;
     loss::check_lag(state, recovery, best)?;
-    let others: Vec<&Member> = cluster
-        .members
-        .values()
-        .filter(|m| m.server != best.member.server && is_sibling(cluster, recovery, m))
-        .collect();
+    let (mut others, mut left_alone) = (Vec::new(), Vec::new());
+    for member in cluster.members.values() {
+        if member.server != best.member.server && is_sibling(cluster, recovery, member) {
+            match left_alone::reason(state, cluster, recovery, inputs, (member, &best.member.server)) {
+                Some(why) => left_alone.push((member.server.clone(), why)),
+                None => others.push(member),
+            }
+        }
+    }
     assert!(
         best.member.server != recovery.old_primary.server
             && cluster.members.contains_key(&best.member.server),
@@ -269,6 +277,8 @@ pub fn decide(state: &State, recovery: &Recovery, inputs: &DecisionInputs) -> Re
             ahead: Vec::new(),
             purged_errant: best.purged_errant.clone(),
             candidate_in_downtime: state.downtimes.contains_key(&best.member.server),
+            left_alone,
+            is_history_rewritten: cluster.unresolved_rewind().is_some(),
             ..SpecialCases::default()
         };
         ahead::record(recovery, inputs, &mut decision);

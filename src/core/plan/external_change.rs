@@ -1,6 +1,5 @@
 //! Detects that the primary was changed manually, outside Quorate. The record follows the change if all
-//! reachable members agree. An ambiguous state is reported and changes nothing. An unreachable primary is
-//! left to a recovery.
+//! reachable members agree. An ambiguous state is reported and changes nothing.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -75,6 +74,13 @@ pub fn detect(cluster: &Cluster, facts: &BTreeMap<ServerId, Arc<ServerFacts>>) -
             new.address, old.address
         ));
     }
+    let only_old = facts[&new.server].executed.lost_since(&old_facts.executed);
+    if !old_follows && !only_old.is_empty() {
+        return unclear(format!(
+            "{} is writable, but lacks {only_old}, which {} has; `quorate set-primary` can accept that",
+            new.address, old.address
+        ));
+    }
     let in_service = |m: &&Member| m.server != new.server && m.state == MemberState::Normal;
     if let Some(stray) = others().filter(in_service).find(|m| !follows(cluster, facts, m, new)) {
         return unclear(format!(
@@ -99,6 +105,30 @@ pub fn detect(cluster: &Cluster, facts: &BTreeMap<ServerId, Arc<ServerFacts>>) -
         },
         false => unclear(format!("{} is writable, but has no replicas", new.address)),
     }
+}
+
+/// Returns the member that has taken the place of an unreachable primary: it is the only writable one, has no
+/// source, and every other reachable member in service replicates from it.
+pub(crate) fn replacement<'a>(
+    cluster: &'a Cluster,
+    facts: &BTreeMap<ServerId, Arc<ServerFacts>>,
+) -> Option<&'a Member> {
+    let reachable = || cluster.members.values().filter(|member| facts.contains_key(&member.server));
+    let writable: Vec<&Member> = reachable().filter(|member| facts[&member.server].writable()).collect();
+    let [new] = writable[..] else { return None };
+    let mut others =
+        reachable().filter(|m| m.server != new.server && m.state == MemberState::Normal).peekable();
+    let is_primary = is_promoted_by_hand(cluster, new, &facts[&new.server]) && others.peek().is_some();
+    (is_primary && others.all(|other| follows(cluster, facts, other, new))).then_some(new)
+}
+
+/// Returns whether a former replica looks as if an operator has promoted it.
+pub(crate) fn is_promoted_by_hand(cluster: &Cluster, member: &Member, facts: &ServerFacts) -> bool {
+    cluster.primary.as_ref() != Some(&member.server)
+        && member.state == MemberState::Normal
+        && facts.alliance.is_none()
+        && is_writable_without_source(facts)
+        && !cluster.was_found_writable(&member.server)
 }
 
 fn unclear(what: String) -> ExternalChange {

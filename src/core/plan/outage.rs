@@ -3,9 +3,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::core::{
-    replicated::{EventKind, State},
-    structure::Member,
+use super::readiness::Probes;
+use crate::{
+    core::{
+        analysis::{
+            ReplicaEvidence,
+            derive::PrimaryView,
+            problem::{NO_SERVERS, View},
+        },
+        replicated::{EventKind, State, breaker::EXEMPT_FOR_MS},
+        structure::Member,
+    },
+    model::server::{ClusterId, ServerId},
 };
 
 /// The maximum number of servers that an alert names. The rest are only counted.
@@ -41,6 +50,49 @@ impl Site {
 /// Returns the server's recorded datacenter, or else the one that policy assigns to it.
 pub fn datacenter_of(state: &State, member: &Member) -> Option<String> {
     member.datacenter.clone().or_else(|| state.datacenter_of(&member.address))
+}
+
+/// Returns whether more replicas outside a datacenter have lost their primary in it than still receive from one.
+/// The evidence comes from the probes of some clusters and from the latest failovers. A replica that is stopped or
+/// unreachable is no evidence.
+pub(crate) fn is_confirmed_by_replicas(
+    state: &State,
+    datacenter: &str,
+    probes: &BTreeMap<ClusterId, Probes>,
+) -> bool {
+    let is_inside = |server: &ServerId| {
+        let member = state.cluster_of(server).and_then(|cluster| cluster.members.get(server));
+        member.and_then(|member| state.datacenter_of_member(member)).as_deref() == Some(datacenter)
+    };
+    let mut replicas = BTreeMap::new();
+    let recent =
+        state.recoveries.values().rev().take_while(|r| state.log_time_ms < r.started_ms + EXEMPT_FOR_MS);
+    for recovery in recent.filter(|recovery| is_inside(&recovery.old_primary.server)) {
+        let failures = recovery.evidence.iter().filter_map(|dated| dated.verdict.failure());
+        let signs = failures.flat_map(|(_, _, evidence)| evidence.replicas.iter().cloned());
+        replicas.extend(signs.filter(|(_, sign)| *sign == ReplicaEvidence::Lost));
+    }
+    for (cluster, probes) in probes.iter().filter_map(|(id, probes)| Some((state.clusters.get(id)?, probes)))
+    {
+        let view = View {
+            cluster,
+            observations: &probes.observations,
+            policy: state.policy_of(&cluster.id),
+            downtimes: &state.downtimes,
+            orders: &state.orders,
+            now_ms: probes.now_ms,
+            urgent_round_done_ms: None,
+            recoveries_running: false,
+            moving: &NO_SERVERS,
+        };
+        let primary = PrimaryView::new(&view).filter(|primary| is_inside(&primary.primary.server));
+        for replica in primary.iter().flat_map(|primary| &primary.replicas) {
+            replicas.entry(replica.member.server.clone()).or_insert(replica.sign);
+        }
+    }
+    let count =
+        |wanted| replicas.iter().filter(|(server, sign)| **sign == wanted && !is_inside(server)).count();
+    count(ReplicaEvidence::Lost) > count(ReplicaEvidence::Connected)
 }
 
 /// Returns the alert text for a lost datacenter.
@@ -99,7 +151,10 @@ pub use self::{back_alert as back, lost_alert as lost, reported_lost as told, un
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::replicated::AuditEntry;
+    use crate::{
+        core::{plan::readiness::tests::Fixture, replicated::AuditEntry},
+        model::{facts::Receiver, server::Flavor},
+    };
 
     fn site(servers: &[(&str, bool)], nodes: &[(u64, bool)]) -> Site {
         Site {
@@ -114,6 +169,22 @@ mod tests {
         assert!(site(&[("a:1", false)], &[(3, false)]).is_lost());
         assert!(!site(&[("a:1", false)], &[]).is_lost(), "a single server is down");
         assert!(!site(&[("a:1", false), ("b:1", false)], &[(3, true)]).is_lost(), "its node is reachable");
+    }
+
+    #[test]
+    fn only_a_replica_elsewhere_that_has_lost_its_source_confirms_an_outage() {
+        let confirms = |receiver, error: Option<u32>| {
+            let mut fixture = Fixture::new(Flavor::MySql, 2);
+            fixture.place(&["dc1", "dc2"]);
+            fixture.kill(1);
+            let channel = &mut fixture.facts(2).channels[0];
+            (channel.receiver, channel.receiver_error) = (receiver, error.map(|code| (code, String::new())));
+            let probes = [(fixture.cluster().id.clone(), fixture.probes.clone())].into();
+            is_confirmed_by_replicas(&fixture.state, "dc1", &probes)
+        };
+        assert!(confirms(Receiver::Connecting, Some(2003)));
+        assert!(!confirms(Receiver::Running, None));
+        assert!(!confirms(Receiver::Stopped, None));
     }
 
     #[test]

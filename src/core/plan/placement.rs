@@ -4,7 +4,7 @@
 
 use crate::{
     core::{
-        replicated::{Change, Ending, JobKind, OperationStatus, Recovery, State},
+        replicated::{Change, Ending, JobKind, OperationStatus, Recovery, State, state::READINESS_LEVEL},
         structure::{Member, MemberState, Target, rejoin_tasks::RejoinCause},
     },
     model::{
@@ -48,6 +48,9 @@ pub fn writable_replica(state: &State, server: &ServerId, facts: &ServerFacts) -
         replica.state == MemberState::Normal && !were_left_behind(state, server, &replica.server)
     };
     let is_exempt = state.policy_of(&cluster.id).on_writable_replica == OnWritableReplica::Tell
+        // The record of its role may be wrong: it could be another application's primary.
+        || state.feature_level >= READINESS_LEVEL
+            && cluster.starts.servers.get(server).is_none_or(|start| start.found_writable)
         // Group Replication and Galera decide themselves which members are writable.
         || facts.alliance.is_some()
         // A server that has replicas and no source was promoted by an operator, so the two primaries are only

@@ -114,10 +114,19 @@ pub fn evaluate(state: &State, cluster: &Cluster, probes: &Probes) -> Readiness 
 
 /// Returns why a failover that started now would find no replica that it may promote.
 pub(crate) fn promotion_refusal(state: &State, cluster: &Cluster, probes: &Probes) -> Option<Refusal> {
+    predicted_decision(state, cluster, probes)?.err()
+}
+
+/// Returns the decision of a failover that started now, or `None` if the cluster has no primary.
+pub(crate) fn predicted_decision(
+    state: &State,
+    cluster: &Cluster,
+    probes: &Probes,
+) -> Option<Result<Decision, Refusal>> {
     let primary = cluster.primary_member()?;
     let aftermath = Aftermath::predict(state, cluster, primary, probes, None);
     let start = start_after(state, cluster, primary, &aftermath.finding(), |_| true);
-    decide(state, cluster, start, aftermath).err()
+    Some(decide(state, cluster, start, aftermath))
 }
 
 /// Returns the answer for the death of the primary, or for the loss of `datacenter` with its servers and nodes.

@@ -99,10 +99,14 @@ pub fn missed_a_replica(recovery: &Recovery, old: &Target) -> bool {
 fn purged(task: &RejoinTask, returned: &ServerFacts, primary: &ServerFacts) -> Option<String> {
     let gone = primary.has_purged_for(&returned.executed_or_received())?;
     let is_needed = task.cause != RejoinCause::Writable;
+    let data = match errant(returned, primary) {
+        own if own.is_empty() => "none of its data is lost".to_owned(),
+        own => format!("only it has {own}"),
+    };
     is_needed.then(|| {
         format!(
-            "cannot rejoin, but none of its data is lost: it needs {gone}, which the primary has purged \
-             from its binlogs; {REBUILD_ADVICE}"
+            "cannot rejoin, but {data}: it needs {gone}, which the primary has purged from its binlogs; \
+             {REBUILD_ADVICE}"
         )
     })
 }
@@ -113,8 +117,8 @@ pub fn permanent_refusal(pointed: &ServerFacts) -> Option<String> {
     let errors = pointed.channels.iter().filter_map(|channel| channel.receiver_error.as_ref());
     let (code, text) = errors.into_iter().find(|(code, _)| FATAL_SOURCE_ERRORS.contains(code))?;
     Some(format!(
-        "cannot rejoin, but none of its data is lost: the primary cannot send the transactions that it \
-         needs (error {code}: {text}); {REBUILD_ADVICE}"
+        "cannot rejoin: the primary cannot send the transactions that it needs (error {code}: {text}). \
+         Check it with `quorate errant`, {REBUILD_ADVICE}"
     ))
 }
 

@@ -21,8 +21,8 @@ use crate::{
     model::{
         address::Address,
         binlog_export::READER_SERVER_ID_BASE,
-        copy::{CloneStatus, CopyAccess},
-        facts::ServerFacts,
+        copy::{CloneSettings, CloneStatus, CopyAccess},
+        facts::{Receiver, ServerFacts},
         gtid::GtidSet,
         server::{Flavor, ServerId},
     },
@@ -97,8 +97,17 @@ pub fn plan(
     })?;
     check_semi_sync(state, cluster, &member, readings)?;
     let empty = GtidSet::empty(cluster.flavor);
-    let errant = facts.map_or(empty.clone(), |facts| rules::errant(facts, primary_facts));
-    let unsaved = facts.map_or(empty, |facts| purged_errant(facts, primary_facts));
+    // A replica that is receiving can be ahead of a MySQL primary for a moment.
+    let is_receiving = |facts: &&ServerFacts| facts.channels.iter().any(|c| c.receiver == Receiver::Running);
+    let compared = facts.filter(|facts| !is_receiving(facts) || cluster.unresolved_rewind().is_some());
+    if let Some(why) = compared.and_then(|facts| holds_only_copy(cluster, &member, facts, primary_facts)) {
+        return Err(Refusal::PossibleDataLoss { why });
+    }
+    let selection =
+        facts.map(|facts| rules::unshared_selection(cluster, &member.server, facts, primary_facts));
+    let purged = selection.as_ref().zip(facts.and_then(|facts| facts.purged.as_ref()));
+    let unsaved = purged.map_or(empty.clone(), |(selection, purged)| selection.within(purged));
+    let errant = selection.map_or(empty, |selection| selection.wanted);
     if !unsaved.is_empty() && !request.discard_unsaved {
         return Err(Refusal::PossibleDataLoss { why: unsaved_text(&member.address, &unsaved) });
     }
@@ -177,7 +186,11 @@ fn recipient<'a>(
     let obstacle = unfit_recipient(state, cluster, &member, facts)
         .or_else(|| listed_replicas(address, facts))
         .or_else(|| unfit_for_clone(cluster, address, facts, access))
-        .or_else(|| not_empty(address, facts, access).filter(|_| !is_same_server));
+        .or_else(|| match (is_same_server, cluster.flavor) {
+            (false, _) => not_empty(address, facts, access),
+            (true, Flavor::MySql) => None,
+            (true, Flavor::MariaDb) => foreign_data(cluster, &member, facts, readings),
+        });
     obstacle.map_or(Ok((member, Some(facts))), Err)
 }
 
@@ -255,9 +268,35 @@ fn unfit_for_clone(
             "Quorate's account needs `GRANT PERSIST_RO_VARIABLES_ADMIN ON *.*` on it, to keep it from \
              acknowledging commits when it restarts"
         }
+        Some(access)
+            if access.settings.iter().flat_map(CloneSettings::overwritten).next().is_some()
+                && !access.grants.has("PERSIST_RO_VARIABLES_ADMIN") =>
+        {
+            "Quorate's account needs `GRANT PERSIST_RO_VARIABLES_ADMIN ON *.*` on it, to restore its persisted \
+             settings afterwards"
+        }
         Some(_) => return None,
     };
     Some(format!("{address} cannot receive a CLONE: {why}"))
+}
+
+/// Returns a reason to refuse unless the server is empty or its data shows that it belongs to the cluster. Unlike a
+/// `server_uuid`, MariaDB's identity belongs to the host and says nothing about the data directory.
+pub(crate) fn foreign_data(
+    cluster: &Cluster,
+    member: &Member,
+    facts: &ServerFacts,
+    readings: &Readings,
+) -> Option<String> {
+    let has_marker =
+        |facts: &ServerFacts| facts.claims.iter().flatten().any(|marker| marker.cluster == cluster.id);
+    let follows_member = facts.channels.iter().any(|channel| cluster.member_at(&channel.source).is_some());
+    // Unrelated MariaDB servers can have the same GTIDs, so they count only in a cluster without a marker.
+    let shares_history = readings.primary(cluster).is_some_and(|(_, primary)| {
+        !has_marker(primary) && !facts.executed.intersection(&primary.executed).is_empty()
+    });
+    let is_ours = has_marker(facts) || follows_member || shares_history;
+    not_empty(&member.address, facts, readings.access.get(&member.address)).filter(|_| !is_ours)
 }
 
 /// Returns a reason to refuse unless a server that the cluster does not know is empty. A mistyped address must
@@ -312,10 +351,27 @@ fn check_semi_sync(
     }
 }
 
-/// Returns the errant transactions that the server has purged from its binlogs.
-fn purged_errant(facts: &ServerFacts, primary: &ServerFacts) -> GtidSet {
-    let selection = rules::errant_selection(facts, primary);
-    facts.purged.as_ref().map_or(GtidSet::empty(facts.identity.flavor), |purged| selection.within(purged))
+/// Returns why a server must not be erased before an operator has decided about transactions that the primary has
+/// lost. The primary must have been read after the server.
+pub(crate) fn holds_only_copy(
+    cluster: &Cluster,
+    member: &Member,
+    facts: &ServerFacts,
+    primary: &ServerFacts,
+) -> Option<String> {
+    let primary_member = cluster.primary_member()?;
+    let mut rewinds = cluster.rewinds_between(&member.server, &primary_member.server);
+    let lost = match rewinds.find(|rewind| rewind.holders.contains(&member.server)) {
+        Some(rewind) if rewind.is_accepted => return None,
+        Some(rewind) => rewind.disputed_on(facts),
+        None => primary.executed.lost_since(&facts.executed_or_received().written_by(&primary.identity)),
+    };
+    (!lost.is_empty()).then(|| {
+        format!(
+            "{} has {lost}, which the primary has lost. Promote it, or accept the loss with `quorate confirm {}`",
+            member.address, primary_member.address
+        )
+    })
 }
 
 /// Returns the reason why a reseed must not destroy the errant transactions `unsaved`.
@@ -371,6 +427,9 @@ fn warnings(
             .then(|| format!("{address} is a delayed replica, and loses the older data that it holds now")),
         (member.identity.flavor == Flavor::MySql).then(|| {
             format!("unless a supervisor such as systemd runs {address}, start it yourself when CLONE has stopped it")
+        }),
+        (member.identity.flavor == Flavor::MySql).then(|| {
+            format!("MySQL does not show its free disk space; check that {address} has room for the donor's data")
         }),
     ]
     .into_iter()

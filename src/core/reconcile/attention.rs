@@ -49,6 +49,7 @@ pub(crate) fn probe_affects_rules(before: Option<&ServerFacts>, now: &Observatio
         )
     };
     is_commit_stuck
+        || !facts.executed.contains(&before.executed)
         || facts.uptime_s < before.uptime_s
         || facts.replica_connections != before.replica_connections
         || settings(before) != settings(facts)

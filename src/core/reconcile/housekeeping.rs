@@ -211,7 +211,10 @@ pub(super) fn pseudo_gtid(cx: &Context<'_>) -> Vec<Finding> {
 /// Finds an idle primary, on which only a write of Quorate's own can show that commits have stalled.
 pub(super) fn write_probe(cx: &Context<'_>) -> Vec<Finding> {
     let interval_ms = cx.policy.write_probe_interval_ms;
-    let is_on = interval_ms > 0 && cx.state.feature_level >= DESIRED_STATE_LEVEL;
+    // After a rewind, the write would reuse a GTID.
+    let is_on = interval_ms > 0
+        && cx.state.feature_level >= DESIRED_STATE_LEVEL
+        && cx.cluster.unresolved_rewind().is_none();
     let primary = cx.primary().filter(|_| is_on && write_probe::is_wanted(&cx.analysis()));
     let finding = |(primary, _)| {
         let task = cx.run(primary, Action::Tend(ServerCommand::WriteProbe), AfterStep::Nothing);

@@ -7,16 +7,21 @@ use super::{
 };
 use crate::{
     core::{
-        analysis::Code,
+        agreement::majority,
+        analysis::{Code, PrimaryEvidence, Verdict},
         plan::{
             durability,
             external_change::{self, ExternalChange},
             repair,
         },
-        replicated::{Change, Ending, EventKind, command::REPAIR_LEVEL, state::DESIRED_STATE_LEVEL},
+        replicated::{
+            Change, Ending, EventKind,
+            command::REPAIR_LEVEL,
+            state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
+        },
         step::ServerCommand,
         structure::{
-            Durability, Member,
+            Durability, Member, MemberState,
             starts::{PrimaryRun, WriteMode},
         },
     },
@@ -58,6 +63,41 @@ pub(super) fn follow(cx: &Context<'_>) -> Vec<Finding> {
         Finding::new(Task::Propose(Change::FollowPrimary { cluster, generation, primary, why }))
             .version(version),
     ]
+}
+
+/// Finds that operators replaced an unreachable primary by hand. A majority of the nodes must have lost it (P2),
+/// because it is fenced when it returns.
+pub(super) fn follow_replacement(cx: &Context<'_>) -> Vec<Finding> {
+    let (state, cluster) = (cx.state, cx.cluster);
+    let is_unreachable = cluster.primary.as_ref().is_some_and(|old| cx.history.unreachable.contains(old));
+    if !is_unreachable || state.feature_level < READINESS_LEVEL || state.is_observed(cluster) {
+        return Vec::new();
+    }
+    let has_lost_it = |verdict: &&Verdict| {
+        let evidence = verdict.failure().map(|(_, _, evidence)| &evidence.primary);
+        verdict.epoch == cluster.epoch
+            && state.voters.contains_key(&verdict.node)
+            && matches!(evidence, Some(PrimaryEvidence::Gone { .. } | PrimaryEvidence::Silent { .. }))
+    };
+    let verdicts = state.verdicts.get(&cluster.id).into_iter().flat_map(|by_node| by_node.values());
+    let is_agreed = verdicts.filter(has_lost_it).count() >= majority(state.voters.len());
+    let finding = |new: &Member| {
+        let why = format!(
+            "changed outside Quorate: {} is writable and all reachable replicas replicate from it; the old primary \
+             is unreachable and will be fenced when it returns",
+            new.address
+        );
+        let (id, generation, primary) = (cluster.id.clone(), cluster.generation, new.server.clone());
+        Finding::new(Task::Propose(Change::ReplacePrimary { cluster: id, generation, primary, why }))
+            .version(&new.server)
+    };
+    // Only an operator may accept a loss, with `quorate set-primary`.
+    let of_old_primary = cluster.primary.as_ref().and_then(|old| cx.view.watermarks.get(old));
+    let lacks_nothing = |new: &&Member| {
+        of_old_primary.is_some_and(|mark| cx.fresh[&new.server].executed.lost_since(&mark.held).is_empty())
+    };
+    let new = external_change::replacement(cluster, &cx.fresh).filter(|_| is_agreed);
+    new.filter(lacks_nothing).map(finding).into_iter().collect()
 }
 
 /// Finds that the members disagree with the record, and with each other, about the primary.
@@ -129,8 +169,7 @@ pub(super) fn record_run(cx: &Context<'_>) -> Vec<Finding> {
 pub(super) fn keep_read_only(cx: &Context<'_>) -> Vec<Finding> {
     let found = cx.desired().and(cx.primary()).filter(|(_, facts)| lost_its_read_only(cx, facts));
     let finding = |(primary, _): (&Member, _)| {
-        let description =
-            format!("make {} read-only again after its restart, as an operator requested", primary.address);
+        let description = format!("make {} read-only again, as an operator requested", primary.address);
         let jobs = vec![job(&primary.server, ServerCommand::ReadOnly { on: true })];
         Finding::new(cx.repair_with(jobs, description, Vec::new())).version(cx.reachability_version())
     };
@@ -147,6 +186,9 @@ pub(super) fn read_only(cx: &Context<'_>) -> Vec<Finding> {
     let is_protected = matches!(cx.cluster.durability, Durability::SemiSync { .. });
     // Semi-sync must be back before the first write.
     if !is_seen || is_protected && durability::weakness(&facts.semi_sync).is_some() {
+        return Vec::new();
+    }
+    if cx.cluster.rewinds.get(&primary.server).is_some_and(|rewind| !rewind.is_accepted) {
         return Vec::new();
     }
     let task = match repair::plan(cx.state, &cx.topology(), Code::ReadOnlyPrimary) {
@@ -195,30 +237,36 @@ fn obstacle(cx: &Context<'_>, primary: &Member, facts: &ServerFacts) -> Option<S
         return Some(format!("{} is writable", other.address));
     }
     let mut written = GtidSet::empty(cx.cluster.flavor);
-    cx.view
-        .watermarks
-        .values()
-        .for_each(|watermark| written.merge(&watermark.held.written_by(&primary.identity)));
-    cx.members()
-        .for_each(|(_, other)| written.merge(&other.executed_or_received().written_by(&primary.identity)));
+    // An operator has accepted the loss of what the holders of a rewind have.
+    let counts = |server: &ServerId| cx.cluster.rewinds_between(server, &primary.server).next().is_none();
+    for (_, watermark) in cx.view.watermarks.iter().filter(|(server, _)| counts(server)) {
+        written.merge(&watermark.held.written_by(&primary.identity));
+    }
+    for (_, other) in cx.members().filter(|(member, _)| counts(&member.server)) {
+        written.merge(&other.executed_or_received().written_by(&primary.identity));
+    }
     if !facts.executed.contains(&written) {
         let lost = written.subtract(&facts.executed);
         return Some(format!(
             "{name} lost transactions in its restart ({lost}). Promote a replica: quorate failover --waive verdict"
         ));
     }
-    // Without durable commits, the primary may have lost a write that now exists only on an acker which went
-    // down with it.
-    // `(sync_binlog, innodb_flush_log_at_trx_commit)`.
-    let is_durable = facts.durability == Some((1, 1));
-    let may_hold_more = |server: &&ServerId| {
+    // Without durable commits, the primary may have lost a write that now exists only on a replica which went
+    // down with it. `durability` is `(sync_binlog, innodb_flush_log_at_trx_commit)`.
+    let wrote_unsynced =
+        cx.cluster.starts.servers.get(&primary.server).is_some_and(|start| start.wrote_unsynced);
+    // Durable settings say nothing about a restore from a backup. That takes a reading from before the restart.
+    let is_compared = cx.observation(&primary.server).is_some_and(|seen| seen.discontinuity.is_some());
+    if facts.durability == Some((1, 1)) && !wrote_unsynced && is_compared {
+        return None;
+    }
+    let in_service = cx.cluster.members.values().filter(|member| member.state == MemberState::Normal);
+    let mut replicas = in_service.map(|member| &member.server).chain(cx.cluster.durability.ackers());
+    let unread = replicas.find(|server| {
         !cx.fresh.contains_key(*server) && !cx.history.down_before_primary.contains(*server)
-    };
-    let acker = cx.cluster.durability.ackers().iter().find(may_hold_more).filter(|_| !is_durable)?;
-    let acker =
-        cx.cluster.members.get(acker).map_or_else(|| acker.to_string(), |member| member.address.to_string());
+    })?;
+    let unread = cx.cluster.members.get(unread).map_or_else(|| unread.to_string(), |m| m.address.to_string());
     Some(format!(
-        "{name} may have lost data in its restart: it does not sync each commit to disk, and \
-         {acker}, which may hold a write that it lost, is unreachable"
+        "{name} may have lost data in its restart, and {unread}, which may hold a write that it lost, is unreachable"
     ))
 }

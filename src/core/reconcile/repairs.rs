@@ -12,7 +12,7 @@ use crate::{
         analysis::{Class, Code},
         plan::{
             arrange::{self, ServerRequest, orphans, pair, server_request},
-            placement, repair, revoked, second_step,
+            manual, placement, repair, revoked, second_step,
         },
         replicated::{
             Change, Ending, RecoveryKind,
@@ -34,7 +34,9 @@ const ACKER_COUNT_CODES: [Code; 3] =
 pub(super) fn left_behind(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |change: Change| {
         let Change::IssueOrder { server, .. } = &change else { return None };
-        let (applies, server) = (change.level() <= cx.state.feature_level, server.clone());
+        let facts = cx.fresh.get(server).map(AsRef::as_ref);
+        let is_manual = manual::of(cx.state, cx.cluster, server, facts).is_some();
+        let (applies, server) = (change.level() <= cx.state.feature_level && !is_manual, server.clone());
         applies.then(|| Finding::new(Task::Propose(change)).about(server).version(cx.cluster.epoch))
     };
     // After a cancelled failover an operator may promote the server by hand, and a rejoin task would fence it.
@@ -173,7 +175,7 @@ pub(super) fn pair(cx: &Context<'_>) -> Vec<Finding> {
 /// majority is needed.
 pub(super) fn starved(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |(server, source): &(ServerId, ServerId)| {
-        let topology = cx.topology();
+        let topology = manual::recorded(cx.cluster, server).is_none().then(|| cx.topology())?;
         let (plan, restart) =
             server_request::plan(cx.state, &topology, server, &ServerRequest::Restart).ok()?;
         let description = format!("{restart}: binlog server {} sends it nothing", topology.name(source));

@@ -5,7 +5,7 @@ use super::{
     context::{Context, FRESH_MS, GroupContext},
     duplicates, group, housekeeping,
     intent::{Response, Task},
-    members, primary, repairs, retirement, semi_sync, starts,
+    members, primary, repairs, retirement, rewinds, semi_sync, starts, stopped,
 };
 
 /// One place where a rule applies.
@@ -199,7 +199,18 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
     )
     .then(retirement::retire_silent),
     Rule::always(Pacing::record("end the retirement of a replica"), retirement::returned),
+    // Transactions that the primary has lost.
+    Rule::always(Pacing::record("record the primary's lost transactions"), rewinds::shrunk),
+    Rule::always(
+        Pacing { recheck_ms: u64::MAX, ..Pacing::record("check the binlog of a restarted primary") },
+        rewinds::restarted,
+    )
+    .then(rewinds::compare_binlog_start),
+    Rule::always(Pacing::record("compare the primary with a replica that is ahead"), rewinds::replica_ahead)
+        .then(rewinds::record_if_ahead),
+    Rule::always(Pacing::record("record which replicas hold lost transactions"), rewinds::cleared_holders),
     // Servers that a recovery left behind or fenced.
+    Rule::always(Pacing::record("record the replication that operators have stopped"), stopped::record),
     Rule::always(Pacing::record("order a replica to follow the new primary"), repairs::left_behind),
     Rule::always(
         Pacing { report: Report::Warning, ..Pacing::repair("rejoin a server").backoff(2_000, 8_000) },
@@ -252,6 +263,10 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
     Rule::always(
         Pacing::record("follow a primary that was changed by hand").after(FRESH_MS),
         primary::follow,
+    ),
+    Rule::always(
+        Pacing::record("follow a primary that replaced an unreachable one by hand").after(FRESH_MS),
+        primary::follow_replacement,
     ),
     Rule::always(Pacing::record("report an unclear primary").after(FRESH_MS).once(), primary::unclear),
     Rule::always(Pacing::record("record changed members"), members::changed),

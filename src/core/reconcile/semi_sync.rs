@@ -187,8 +187,14 @@ fn replicas_to_enable<'a, 'b>(
         };
         return silent.into_iter().filter(was_not_switched_off_by_hand).take(lacking(0)).collect();
     }
+    let is_off_by_hand = |server: &ServerId| {
+        cx.state.downtimes.contains_key(server)
+            && has_had_replica_side(cx, server) == Some(true)
+            && !is_held_back(cx, server)
+    };
     let is_restored = |replica: &&TopologyEntry<'_>| {
         wanted(replica) == Some(true)
+            && !is_off_by_hand(&replica.member.server)
             && match policy {
                 Ackers::Enough => true,
                 Ackers::AsTheyAre => started_off(replica) || desired.across_datacenters,

@@ -78,6 +78,17 @@ fn observed(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Option<Se
     } else if records_replica_side && is_untouched && !boot.semi_sync_replica {
         start.replica_side = Some(false);
     }
+    if cx.state.feature_level >= READINESS_LEVEL {
+        let is_doubtful = !cx.is_primary(&member.server)
+            && (start.found_writable
+                || !facts.read_only && (recorded.is_none() || is_split_off(cx, member, facts)));
+        start.has_own_writes = is_doubtful && has_own_writes(cx, facts);
+        // Another team's primary may start read-only.
+        start.found_writable = is_doubtful && (!facts.read_only || start.has_own_writes);
+        if let Some(settings) = facts.durability.filter(|_| facts.writable()) {
+            start.wrote_unsynced = settings != (1, 1);
+        }
+    }
     if let Some(access) = &observation.access {
         let persisted =
             |name| access.persisted(name).filter(|_| access.setting("persisted_globals_load") != Some("OFF"));
@@ -87,6 +98,25 @@ fn observed(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Option<Se
         start.persisted_replica_side = replica_side.map(|value| value != "OFF");
     }
     Some(start)
+}
+
+/// Returns whether a member has replicas and no source, beside a primary that accepts writes, and no recovery has
+/// left it like that.
+fn is_split_off(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> bool {
+    let mut left_behind = cx.state.recoveries_of(&cx.cluster.id).flat_map(|recovery| &recovery.left_behind);
+    facts.channels.is_empty()
+        && member.state == MemberState::Normal
+        && cx.cluster.replicas_of(&member.server).next().is_some()
+        && cx.primary().is_some_and(|(_, primary)| primary.writable())
+        && cx.state.rejoin_task_of(&member.server).is_none()
+        && left_behind.all(|(server, _)| *server != member.server)
+}
+
+fn has_own_writes(cx: &Context<'_>, facts: &ServerFacts) -> bool {
+    let primary = cx.cluster.primary.as_ref().and_then(|primary| cx.observation(primary)?.facts.as_ref());
+    primary.is_some_and(|primary| {
+        !primary.executed.lost_since(&facts.executed.written_by(&facts.identity)).is_empty()
+    })
 }
 
 /// Returns whether the first reading of a server's run is early enough to show its own configuration.
@@ -135,6 +165,7 @@ pub(super) fn persist(cx: &Context<'_>) -> Vec<Finding> {
         // A reseed has persisted settings of its own.
         let is_allowed = access.may_persist()
             && !matches!(member.state, MemberState::Changed { .. })
+            && (facts.read_only || cx.is_primary(&member.server))
             && cx.state.reseed_holding(&member.server).is_none();
         let settings = desired_boot_settings(desired.semi_sync, facts, access).filter(|_| is_allowed)?;
         let differs = settings.variables().iter().any(|(name, value)| access.persisted(name) != Some(value));

@@ -3,6 +3,7 @@
 
 mod aliases;
 mod duplicates;
+mod history;
 mod pacing;
 mod records;
 mod repairs;
@@ -29,6 +30,7 @@ fn tables() -> impl Iterator<Item = &'static Table> {
         repairs::TABLES,
         records::TABLES,
         aliases::TABLES,
+        history::TABLES,
     ]
     .into_iter()
     .flatten()

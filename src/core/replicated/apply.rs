@@ -24,6 +24,7 @@ mod recoveries;
 mod rejoin_tasks;
 mod reseeds;
 mod retention;
+mod rewinds;
 mod rollback;
 mod scope;
 mod sites;
@@ -228,6 +229,13 @@ impl State {
                 self.record_duplicate(context, cluster, server, duplicate.as_ref())
             }
             Change::RecordUnprotectedWrites { order } => self.record_unprotected_writes(context, *order),
+            Change::RecordRewind { cluster, generation, server, rewind } => {
+                self.record_rewind(context, (cluster, *generation), server, rewind)
+            }
+            Change::RecordLateWrites { recovery, late } => self.record_late_writes(context, *recovery, late),
+            Change::ReplacePrimary { cluster, generation, primary, why } => {
+                self.replace_primary(context, cluster, *generation, primary, why)
+            }
         }
     }
 

@@ -24,7 +24,7 @@ use crate::{
 
 /// How long a record of a lost datacenter exempts its failovers. The leader confirms the loss again if the
 /// breaker needs that, so a datacenter that has returned is soon protected again.
-pub(super) const EXEMPT_FOR_MS: u64 = 60_000;
+pub(crate) const EXEMPT_FOR_MS: u64 = 60_000;
 /// The maximum number of clusters whose servers stand for a datacenter.
 const SAMPLE_CLUSTERS: usize = 32;
 /// The share of those servers that must be unreachable. It is below 100, because one mislabelled server must

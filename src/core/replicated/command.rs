@@ -31,10 +31,12 @@ use crate::{
             duplicates::Duplicate,
             rejoin_tasks::{RejoinCause, RejoinTaskStage},
             retirement::RetirementCause,
+            rewinds::Rewind,
             starts::{PrimaryRun, ServerStart},
         },
     },
     model::{
+        gtid::GtidSet,
         policy::{Overrides, Policy, PromotionRule},
         server::{ClusterId, Flavor, ServerId},
         sinks::EventId,
@@ -392,6 +394,12 @@ pub enum Change {
     RecordDuplicate { cluster: ClusterId, server: ServerId, duplicate: Option<Duplicate> },
     /// Records that the replaced primary of a rejoin task was found writable without semi-sync.
     RecordUnprotectedWrites { order: u64 },
+    /// Records that the primary has lost transactions, or updates the members that may hold them.
+    RecordRewind { cluster: ClusterId, generation: u64, server: ServerId, rewind: Box<Rewind> },
+    /// Records transactions that the old primary of a switchover accepted behind its fence.
+    RecordLateWrites { recovery: u64, late: GtidSet },
+    /// Like `FollowPrimary`, for an old primary that does not follow the new one. It gets a rejoin task.
+    ReplacePrimary { cluster: ClusterId, generation: u64, primary: ServerId, why: String },
 }
 
 /// The result of delivering an event to a sink.

@@ -31,7 +31,7 @@ use crate::{
     },
     model::{
         gtid::GtidSet,
-        server::{ClusterId, ServerId},
+        server::{ClusterId, Flavor, ServerId},
     },
 };
 
@@ -297,10 +297,27 @@ impl Recovery {
         self.running() && self.undo.as_ref().is_some_and(|undo| undo.fence_unknown)
     }
 
+    /// Returns why the promotion may have lost more than its decision lists.
+    pub fn loss_doubt(&self) -> Option<&'static str> {
+        if self.decision.as_ref()?.special.is_history_rewritten {
+            return Some("a primary had lost transactions, and may have reused their GTIDs");
+        }
+        let old = &self.old_primary;
+        let is_unread = self.running() || self.left_behind.iter().any(|(server, _)| *server == old.server);
+        (self.kind == RecoveryKind::Switchover && old.identity.flavor == Flavor::MariaDb && is_unread)
+            .then_some("the old primary has not been compared with the new one")
+    }
+
     /// Returns a short statement of whether the promotion loses data, or `None` before a candidate is chosen.
     pub fn loss_summary(&self) -> Option<String> {
         let Decision { lost, special, .. } = self.decision.as_ref()?;
-        let is_protected = self.semi_sync.is_some() && !self.waived.contains(&Waiver::Loss);
+        let is_protected = self.semi_sync.is_some()
+            && !self.waived.contains(&Waiver::Loss)
+            && self.kind != RecoveryKind::Switchover
+            && !special.is_history_rewritten;
+        if let Some(doubt) = self.loss_doubt().filter(|_| lost.is_empty()) {
+            return Some(format!("no data loss is known, but {doubt}"));
+        }
         Some(match (lost.is_empty(), is_protected) {
             (true, _) if self.kind == RecoveryKind::Switchover => "no data was lost".to_owned(),
             (_, true) if !special.unread_retired.is_empty() => {
@@ -342,7 +359,7 @@ pub use self::RecoveryKind as Kind;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{core::samples, model::server::Flavor};
+    use crate::core::samples;
 
     #[test]
     fn the_loss_summary_claims_no_more_than_is_known() {

@@ -21,7 +21,7 @@ use crate::{
     },
     model::{
         address::Address,
-        copy::CopyProgress,
+        copy::{CloneSettings, CopyProgress},
         gtid::GtidSet,
         server::{ClusterId, ServerId},
     },
@@ -126,6 +126,9 @@ pub struct CopyStart {
     pub donor_position: GtidSet,
     /// The start time of the recipient's previous CLONE, whose result must not be taken for this one's.
     pub previous_clone: String,
+    /// The recipient's settings before this attempt changes them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settings: Option<CloneSettings>,
 }
 
 /// One attempt to copy the data.
@@ -157,6 +160,8 @@ pub enum ReseedUpdate {
     Progress { token: u64, progress: CopyProgress, message: String },
     /// Ends the attempt with this token without success. A permanent failure ends the reseed too.
     CopyFailed { token: u64, why: String, is_permanent: bool },
+    /// Ends the reseed, because the attempt with this token has found an obstacle before it changed the recipient.
+    CopyRefused { token: u64, why: String },
     /// Records that the attempt with this token has copied all data.
     Copied { token: u64 },
     /// Records that the copy is verified and may replicate.
@@ -167,6 +172,15 @@ pub enum ReseedUpdate {
     Cancel,
     /// Ends the reseed. `why` is empty unless it failed.
     End { ending: ReseedEnding, why: String },
+}
+
+/// What a recipient with complete data was before its reseed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PriorRole {
+    /// A direct replica in service, without a delay and without a state that an operator has set.
+    PlainReplica,
+    Other,
 }
 
 /// The record of a reseed.
@@ -194,6 +208,9 @@ pub struct Reseed {
     pub progress: CopyProgress,
     /// Whether the recipient's data is incomplete or unverified. The flag passes to the server's next reseed.
     pub is_incomplete: bool,
+    /// The recipient's role at the start, unless its data was incomplete already.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prior_role: Option<PriorRole>,
     /// The operator who asked to cancel the reseed.
     pub cancelled_by: Option<String>,
     pub ending: Option<ReseedEnding>,
@@ -244,6 +261,13 @@ impl State {
     pub fn reseed_holding(&self, server: &ServerId) -> Option<&Reseed> {
         let holds = |reseed: &&Reseed| reseed.is_running() || reseed.is_incomplete;
         self.reseeds.values().filter(holds).find(|reseed| reseed.server == *server)
+    }
+
+    /// Returns a server's settings from before the first CLONE since its last finished reseed.
+    pub(crate) fn settings_before_clone(&self, server: &ServerId) -> Option<&CloneSettings> {
+        let of_server = self.reseeds.values().rev().filter(|reseed| reseed.server == *server);
+        let unfinished = of_server.take_while(|reseed| reseed.ending != Some(ReseedEnding::Done));
+        unfinished.filter_map(|reseed| reseed.attempts.first()?.start.settings.as_ref()).last()
     }
 
     pub fn running_reseeds(&self) -> impl Iterator<Item = &Reseed> {

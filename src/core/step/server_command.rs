@@ -108,6 +108,8 @@ pub enum ServerCommand {
         /// The semi-sync settings. Read-only is always persisted.
         settings: BootSettings,
     },
+    /// Starts only the applier, on a replica whose source may be gone.
+    StartApplier { channel: String },
 }
 
 impl ServerCommand {
@@ -123,6 +125,7 @@ impl fmt::Display for ServerCommand {
         match self {
             Self::Replicate { on: true, .. } => f.write_str("start replication"),
             Self::Replicate { on: false, .. } => f.write_str("stop replication"),
+            Self::StartApplier { .. } => f.write_str("start the SQL thread"),
             Self::ReadOnly { on: true } => f.write_str("set read-only"),
             Self::ReadOnly { on: false } => f.write_str("make writable"),
             Self::Delay { seconds, .. } => write!(f, "set the replication delay to {seconds} s"),

@@ -8,7 +8,10 @@ use std::{collections::BTreeMap, fmt};
 use serde::{Deserialize, Serialize};
 
 use super::Durability;
-use crate::model::{facts::SemiSync, server::ServerId};
+use crate::model::{
+    facts::{Receiver, SemiSync, ServerFacts},
+    server::ServerId,
+};
 
 /// A semi-sync timeout of at least this length never expires in practice. MySQL's maximum is 4294967295 ms
 /// (about 50 days).
@@ -31,6 +34,28 @@ pub struct Desired {
     /// Whether only replicas outside the primary's datacenter acknowledge.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub across_datacenters: bool,
+    /// The replicas whose replication an operator has stopped, by a command or by hand during a downtime.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub stopped: BTreeMap<ServerId, StoppedThreads>,
+}
+
+/// The replication threads of a replica that are stopped without an error.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoppedThreads {
+    pub receiver: bool,
+    /// An applier that will stop at an `UNTIL` condition counts as stopped.
+    pub applier: bool,
+}
+
+impl StoppedThreads {
+    pub fn observed(facts: &ServerFacts) -> Self {
+        let channels = || facts.channels.iter();
+        Self {
+            receiver: channels().any(|c| c.receiver == Receiver::Stopped && c.receiver_error.is_none()),
+            applier: channels()
+                .any(|c| c.applier_error.is_none() && (!c.applier_running || c.has_until_condition)),
+        }
+    }
 }
 
 /// How commits on the primary wait for replicas.
@@ -140,6 +165,7 @@ impl Desired {
     /// Removes every mention of a server that leaves the cluster.
     pub fn forget(&mut self, server: &ServerId) {
         self.ackers.remove(server);
+        self.stopped.remove(server);
         self.pair.take_if(|pair| pair.contains(server));
     }
 }

@@ -41,6 +41,17 @@ pub struct ServerStart {
     /// The persisted value of the replica side of semi-sync (MySQL).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub persisted_replica_side: Option<bool>,
+    /// Whether the record may be wrong about the server's role: it was writable when the record was made, or it has
+    /// been split off with replicas of its own. That ends when it becomes the primary or an ordinary replica.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub found_writable: bool,
+    /// Whether such a server has also written transactions that the primary lacks.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_own_writes: bool,
+    /// Whether it was last seen writable without syncing each commit to disk. A restart resets the settings, so
+    /// they do not show that afterwards.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub wrote_unsynced: bool,
 }
 
 impl ServerStart {
@@ -94,6 +105,11 @@ impl Cluster {
     /// Returns whether a member is known to acknowledge nothing after a start, until Quorate enables it.
     pub(crate) fn starts_without_acknowledging(&self, server: &ServerId) -> bool {
         self.starts.servers.get(server).and_then(ServerStart::next_replica_side) == Some(false)
+    }
+
+    /// Returns whether a member has been writable for as long as it has been on record as a replica.
+    pub(crate) fn was_found_writable(&self, server: &ServerId) -> bool {
+        self.starts.servers.get(server).is_some_and(|start| start.found_writable)
     }
 
     /// Returns the members that are not known to start read-only.

@@ -10,9 +10,9 @@ use crate::{
     api::backend::{Failure, PlanView, RoleChange},
     core::{
         analysis::checks,
-        plan::{choose::DecisionInputs, preview, readiness::outlook::Outlook, revoked},
+        plan::{choose::DecisionInputs, manual, preview, readiness::outlook::Outlook, revoked},
         refusal::Refusal,
-        replicated::{RecoveryKind, State, recovery::Waiver},
+        replicated::{Decision, RecoveryKind, State, recovery::Waiver},
         step::{Action, Blocker, PREPARED_XA, Step, StepEnd, UNSEEN_EVENTS},
         structure::{Cluster, Member, Target},
     },
@@ -86,6 +86,7 @@ impl NodeBackend {
             warnings.push(format!("unprotected: {why}"));
         }
         warnings.extend(conditional_protection(&cluster));
+        warnings.extend(decision.iter().flat_map(|decision| manual_state_warnings(&cluster, decision)));
         warnings.extend(decision.as_ref().ok().and_then(|d| d.unprotected.clone()));
         warnings.extend(checking::recovery_obstacles(&problems));
         if let (RecoveryKind::Switchover, Ok(decision)) = (request.kind, &decision) {
@@ -318,6 +319,25 @@ fn truncate_to_primary_reading(primary: &ServerFacts, watermark: Option<&GtidSet
     };
     cut(&mut facts.executed);
     facts.channels.iter_mut().for_each(|channel| cut(&mut channel.received));
+}
+
+/// Returns what the promotion does about the states that operators have set.
+fn manual_state_warnings(cluster: &Cluster, decision: &Decision) -> Vec<String> {
+    let candidate = &decision.candidate.address;
+    let left_alone = decision.special.left_alone.iter().filter_map(|(server, why)| {
+        Some(format!("{} keeps its present source: {why}", cluster.members.get(server)?.address))
+    });
+    let overridden = [
+        manual::recorded(cluster, &decision.candidate.server)
+            .map(|manual| format!("{candidate} will apply its relay log and be promoted, although {manual}")),
+        decision
+            .special
+            .candidate_in_downtime
+            .then(|| format!("the promotion ends the downtime of {candidate}")),
+        (cluster.desired.read_only_in_epoch == Some(cluster.epoch))
+            .then(|| format!("an operator has made the primary read-only; {candidate} will accept writes for a moment, and is then made read-only too")),
+    ];
+    left_alone.chain(overridden.into_iter().flatten()).collect()
 }
 
 /// Returns a warning if semi-sync protects the cluster only as long as its primary does not restart writable.

@@ -1,5 +1,7 @@
 //! The warnings of `check`: limits of a failover that apply to a cluster although nothing is misconfigured.
 
+use std::time::Duration;
+
 use super::NodeBackend;
 use crate::{
     api::backend::CheckFinding,
@@ -10,9 +12,26 @@ use crate::{
             problem::View,
         },
         plan::acker_placement,
+        structure::Cluster,
     },
-    model::server::{ClusterId, ServerId},
+    model::{
+        server::{ClusterId, Flavor, ServerId},
+        text::sanitize_text,
+    },
 };
+
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The longest list of account names that is shown.
+const NAMES_MAX: usize = 300;
+/// Lists the connected clients that ignore `read_only`, and all connected clients. The third column is NULL unless
+/// other accounts' privileges are visible, which takes SELECT on the schema `mysql`.
+const PRIVILEGED_CLIENTS: &str = "SELECT GROUP_CONCAT(DISTINCT IF(u.GRANTEE IS NULL,NULL,p.USER) SEPARATOR ', '), \
+    GROUP_CONCAT(DISTINCT p.USER SEPARATOR ', '), \
+    (SELECT NULLIF(COUNT(DISTINCT GRANTEE),1) FROM information_schema.USER_PRIVILEGES) \
+    FROM information_schema.PROCESSLIST p LEFT JOIN information_schema.USER_PRIVILEGES u \
+    ON LOCATE(CONCAT('''',p.USER,'''@'),u.GRANTEE)=1 AND u.PRIVILEGE_TYPE IN ('READ_ONLY ADMIN','SUPER') \
+    WHERE p.COMMAND NOT IN ('Binlog Dump','Daemon','Connect') AND p.USER NOT IN \
+    ('system user','event_scheduler','unauthenticated user',SUBSTRING_INDEX(CURRENT_USER(),'@',1))";
 
 impl NodeBackend {
     /// Returns the warnings about a cluster, or about one server of it, from this node's observations.
@@ -20,6 +39,7 @@ impl NodeBackend {
         let Ok(cluster) = self.cluster(id) else { return Vec::new() };
         let snapshot = self.observer.snapshot(id.clone()).await.unwrap_or_default();
         let node = self.raft.node_id();
+        let privileged = self.privileged_clients(&cluster, only).await;
         self.raft.read(|state| {
             let view = View {
                 cluster: &cluster,
@@ -39,6 +59,7 @@ impl NodeBackend {
                 let server = ServerView::new(&view, None, member);
                 let mut limits = checks::limits(&server);
                 let advice = server.is_primary.then(|| acker_placement::standing_advice(state, &cluster));
+                limits.extend(privileged.clone().filter(|_| server.is_primary));
                 limits.extend(advice.flatten().map(|(what, mend)| Finding {
                     check: Check::Durability,
                     what,
@@ -54,5 +75,34 @@ impl NodeBackend {
             }
             warnings
         })
+    }
+
+    /// Returns a warning if accounts that ignore `read_only` are connected to a MariaDB primary.
+    async fn privileged_clients(&self, cluster: &Cluster, only: Option<&ServerId>) -> Option<Finding> {
+        let primary =
+            cluster.primary_member().filter(|primary| only.is_none_or(|only| *only == primary.server))?;
+        if cluster.flavor != Flavor::MariaDb {
+            return None;
+        }
+        let query = self.tools.ports.servers.query(&primary.address, PRIVILEGED_CLIENTS);
+        let row = self.tools.within(QUERY_TIMEOUT, query).await?.ok()?;
+        let (what, mend) = match &row[..] {
+            [Some(accounts), ..] => (
+                format!(
+                    "connected accounts can write through read_only: {}",
+                    sanitize_text(accounts, NAMES_MAX)
+                ),
+                "revoke READ ONLY ADMIN (before MariaDB 10.11, also SUPER) from accounts that applications use",
+            ),
+            [None, Some(clients), None] => (
+                format!(
+                    "Quorate cannot see whether these connected accounts can write through read_only: {}",
+                    sanitize_text(clients, NAMES_MAX)
+                ),
+                "check that none of them has READ ONLY ADMIN or ALL PRIVILEGES ON *.*",
+            ),
+            _ => return None,
+        };
+        Some(Finding { check: Check::Durability, what, mend: mend.to_owned() })
     }
 }

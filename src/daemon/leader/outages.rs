@@ -13,12 +13,13 @@ use super::{Leader, Message};
 use crate::{
     core::{
         analysis::{Code, repairable::RepairableProblems},
+        plan::outage,
         replicated::{
             Change, Outcome,
             breaker::{DatacenterSample, UnreachableServers},
         },
     },
-    daemon::{context::NodeContext, group::SYSTEM_USER, observer::ObserverHandle},
+    daemon::{context::NodeContext, group::SYSTEM_USER, observer::ObserverHandle, readiness},
     model::server::{ClusterId, ServerId},
 };
 
@@ -124,7 +125,7 @@ impl OutageCheck {
         let me = self.context.node_id();
         let own = join_all(sample.clusters.iter().map(|id| self.observer.repairable_problems(id.clone())));
         let own = unreachable_among(sample, own.await);
-        sample.is_lost(|server| own.contains(server)).then_some(())?;
+        (sample.is_lost(|server| own.contains(server)) && self.replicas_confirm(sample)).then_some(())?;
         let others = self.context.ports.log.membership().voters.into_iter().filter(|node| *node != me);
         let mut responses: FuturesUnordered<_> = others.map(|node| self.ask(node, sample)).collect();
         let mut unreachable = UnreachableServers::from([(me, own)]);
@@ -133,6 +134,13 @@ impl OutageCheck {
             unreachable.insert(node, servers);
         }
         Some(unreachable)
+    }
+
+    /// Returns whether replicas elsewhere have lost the datacenter too. Otherwise only the nodes may be cut off.
+    fn replicas_confirm(&self, sample: &DatacenterSample) -> bool {
+        let probes = |id: &ClusterId| Some((id.clone(), readiness::probes(self.observer.latest(id)?)));
+        let probes = sample.clusters.iter().filter_map(probes).collect();
+        self.context.read(|state| outage::is_confirmed_by_replicas(state, &self.datacenter, &probes))
     }
 
     async fn ask(&self, node: u64, sample: &DatacenterSample) -> (u64, BTreeSet<ServerId>) {

@@ -7,14 +7,14 @@ pub use crate::core::plan::preview::{semi_sync, start_command};
 use crate::{
     core::{
         agreement::{self, AgreedFailure, DatedVerdict},
-        analysis::{Code, Finding, Repair, Verdict, rows},
-        plan::admission::Demand,
+        analysis::{Code, Finding, Repair, Verdict, observation::ProbeResult, rows},
+        plan::{admission::Demand, external_change, live_primary, readiness::Probes},
         refusal::Refusal,
         replicated::{Change, Outcome, Recovery, RecoveryKind, State, command::StartRecovery},
-        structure::Cluster,
+        structure::{Cluster, Member},
     },
-    daemon::{context::NodeContext, group::SYSTEM_USER, observer::ObserverHandle, pause_point},
-    model::server::ClusterId,
+    daemon::{context::NodeContext, group::SYSTEM_USER, observer::ObserverHandle, pause_point, readiness},
+    model::{address::Address, policy::OnWritableReplica, server::ClusterId},
     raft::{Committed, ProposeError},
 };
 
@@ -131,6 +131,10 @@ impl Leader {
         if rows::repair(agreed.code) == Repair::Nothing || self.context.read(is_locked) {
             return None;
         }
+        let blocking_refusal = match blocking_refusal {
+            None => self.refusal_from_probes(&cluster, agreed.code)?,
+            refusal => refusal,
+        };
         self.on_failure_agreed(&cluster, agreed.code, blocking_refusal.as_ref());
         let Some(refusal) = blocking_refusal else {
             return Some(DueFailover { cluster, agreed, evidence, proposed });
@@ -141,9 +145,34 @@ impl Leader {
         None
     }
 
+    /// Returns why this node's probes show that the failover would make things worse. The outer `None` means that
+    /// this cannot be decided yet.
+    fn refusal_from_probes(&mut self, cluster: &Cluster, code: Code) -> Option<Option<Refusal>> {
+        let probes = self.observer.latest(&cluster.id).map(readiness::probes);
+        if let Some(promoted) = probes.as_ref().and_then(|probes| promoted_by_hand(cluster, probes))
+            && self.context.read(|state| state.policy_of(&cluster.id).on_writable_replica)
+                != OnWritableReplica::Tell
+        {
+            return Some(Some(Refusal::Invalid(format!(
+                "{promoted} is writable and has no source. If it is the primary now, run `quorate set-primary \
+                 {promoted}`; otherwise make it read-only"
+            ))));
+        }
+        if code != Code::PrimaryCannotCommit {
+            return Some(None);
+        }
+        let (mut probes, peers) = (probes?, self.stalled.entry(cluster.id.clone()).or_default());
+        peers
+            .latest(&self.context, &cluster.id)?
+            .into_iter()
+            .for_each(|more| probes.known.merge_watermarks(more));
+        Some(self.context.read(|state| live_primary::refusal(state, cluster, &probes)))
+    }
+
     /// Forgets a failure that is over, so that the next one is reported again.
     pub(super) fn on_primary_back(&mut self, id: &ClusterId) {
         self.refusals.forget(id);
+        self.stalled.remove(id);
         self.on_failure_over(id);
         self.on_refused_failure_over(id);
     }
@@ -265,6 +294,21 @@ impl Leader {
         self.queue_if_agreed(id);
         self.start_canary_if_agreed(id);
     }
+}
+
+/// Returns the address of a responding member that an operator seems to have promoted.
+fn promoted_by_hand<'a>(cluster: &'a Cluster, probes: &Probes) -> Option<&'a Address> {
+    let is_promoted = |member: &&Member| {
+        probes.observations.get(&member.server).is_some_and(|seen| {
+            matches!(seen.last_attempt, Some((_, ProbeResult::Answered)))
+                && !probes.is_settling
+                && seen
+                    .facts
+                    .as_ref()
+                    .is_some_and(|facts| external_change::is_promoted_by_hand(cluster, member, facts))
+        })
+    };
+    cluster.members.values().find(is_promoted).map(|member| &member.address)
 }
 
 async fn request_urgent_verdict(

@@ -18,7 +18,12 @@ use crate::{
         reconcile::{affects_rules, probe_affects_rules},
         structure::Cluster,
     },
-    model::{commits::CommitQueue, facts::ServerFacts, server::ServerId},
+    model::{
+        commits::CommitQueue,
+        facts::{Receiver, ServerFacts},
+        gtid::GtidSet,
+        server::ServerId,
+    },
     mutant::{Mutant, is_injected},
     probe::{Outcome, ProbeEvent},
 };
@@ -147,6 +152,7 @@ impl Observer {
             facts.as_ref().map(|f| &f.executed) != observation.facts.as_ref().map(|f| &f.executed);
         let kind_before = observation.last_attempt.as_ref().map(|(_, result)| discriminant(result));
         let facts_before = observation.facts.clone().filter(|_| has_answered(observation));
+        let last_facts = observation.facts.clone();
         let channel =
             facts.as_ref().and_then(|facts| cluster.channel_of(cluster.members.get(server)?, facts));
         let receiver = channel.map(|channel| channel.receiver);
@@ -172,9 +178,15 @@ impl Observer {
             if is_primary && events::needs_inventory(&facts) {
                 watched.probe.inventory_without_inspection();
             }
+            if let Some(last) = last_facts.filter(|last| is_primary && last.identity.matches(&facts.identity))
+            {
+                observation.note_discontinuity(&last, (cluster.epoch, watched.confirmed));
+            }
             observation.pending_commits.record(commits.as_ref(), position_moved, at_ms);
             watch.track_catch_up(server, &facts, receiver, (began_ms, at_ms));
             watch.compare_with_upstream(cluster, server, at_ms);
+        } else if is_primary && matches!(observation.last_attempt, Some((_, ProbeResult::Refused))) {
+            watch.note_sent_transactions(server);
         }
     }
 
@@ -191,6 +203,21 @@ impl Observer {
 }
 
 impl ClusterWatch {
+    /// Notes what the disconnected replicas have from a primary that is down. Its last probe missed the latest commits.
+    fn note_sent_transactions(&mut self, primary: &ServerId) {
+        let Some(last) = self.observations.get(primary).and_then(|seen| seen.facts.as_ref()) else { return };
+        let mut sent = GtidSet::empty(last.identity.flavor);
+        for facts in self.observations.values().filter(|seen| has_answered(seen)).flat_map(|seen| &seen.facts)
+        {
+            if matches!(&facts.channels[..], [channel] if channel.receiver == Receiver::Connecting) {
+                sent.merge(&facts.executed_or_received().written_by(&last.identity));
+            }
+        }
+        self.observations
+            .entry(primary.clone())
+            .and_modify(|seen| seen.sent_before_outage = Some(Box::new(sent)));
+    }
+
     /// Handles a probe that this node could not send for lack of files or ports. An earlier timeout or closed
     /// connection must not grow into a long silence while the server is not being asked.
     fn forget_silence(&mut self, server: &ServerId) {

@@ -322,6 +322,7 @@ impl Watch {
             access,
             boot,
             pending_commits,
+            discontinuity: observation.discontinuity.take(),
             watched_since_ms: Some(now_ms),
             ..Observation::default()
         };

@@ -7,7 +7,10 @@ use tokio::sync::watch;
 
 use super::ReseedContext;
 use crate::{
-    core::{replicated::reseed::ReseedUpdate, structure::Target},
+    core::{
+        replicated::{reseed::ReseedUpdate, state::READINESS_LEVEL},
+        structure::Target,
+    },
     model::{
         copy::CopyProgress,
         text::{redact_passwords, sanitize_text},
@@ -29,6 +32,8 @@ const LINE_MAX: usize = 300;
 struct CommandOutput {
     progress: CopyProgress,
     last_line: String,
+    /// Whether the command has stated that it changed nothing on the recipient.
+    is_untouched: bool,
 }
 
 impl CommandOutput {
@@ -38,6 +43,7 @@ impl CommandOutput {
             Some(&[bytes_copied]) => self.progress.bytes_copied = bytes_copied,
             Some(&[bytes_copied, bytes_total]) => self.progress = CopyProgress { bytes_copied, bytes_total },
             _ if line.is_empty() => {}
+            _ if line == "untouched" => self.is_untouched = true,
             _ => self.last_line = sanitize_text(&redact_passwords(line), LINE_MAX),
         }
     }
@@ -85,8 +91,14 @@ pub(super) async fn run_command(
         ),
         ("QUORATE_CLUSTER".to_owned(), cluster),
     ];
+    let mut sessions = Vec::new();
     for (role, server) in [("DONOR", donor), ("RECIPIENT", recipient)] {
+        let lock = format!("quorate/reseed/{}", uuid::Uuid::new_v4());
+        let session = context.copier.executor.hold_lock(&server, &lock).await.ok();
+        let lock = if session.is_some() { lock } else { String::new() };
+        sessions.extend(session);
         environment.extend([
+            (format!("QUORATE_{role}_LOCK"), lock),
             (format!("QUORATE_{role}_HOST"), server.address.host),
             (format!("QUORATE_{role}_PORT"), server.address.port.to_string()),
             (format!("QUORATE_{role}_SERVER_ID"), server.identity.server_id.to_string()),
@@ -105,7 +117,8 @@ pub(super) async fn run_command(
         tracing::info!(reseed = context.id, token, "stopping the copy command");
     };
     let ended = supervised::run(program, on_line, stop).await;
-    let CommandOutput { progress, last_line } = output.borrow().clone();
+    drop(sessions);
+    let CommandOutput { progress, last_line, is_untouched } = output.borrow().clone();
     tracing::info!(reseed = context.id, token, result = ?ended, last_line, "the copy command has ended");
     let is_permanent = ended.as_ref().is_ok_and(|status| status.code() == Some(EXIT_PERMANENT));
     let why = match ended {
@@ -117,7 +130,12 @@ pub(super) async fn run_command(
         Ok(status) => format!("{last_line} ({status})"),
         Err(why) => why,
     };
-    context.deliver(ReseedUpdate::CopyFailed { token, why, is_permanent }).await;
+    let may_refuse = context.node.read(|state| state.feature_level >= READINESS_LEVEL);
+    let update = match is_permanent && is_untouched && may_refuse {
+        true => ReseedUpdate::CopyRefused { token, why },
+        false => ReseedUpdate::CopyFailed { token, why, is_permanent },
+    };
+    context.deliver(update).await;
 }
 
 /// Reports the command's progress. Returns when the log refuses a report, or has accepted none for too long.
@@ -125,7 +143,7 @@ async fn report_progress(context: &ReseedContext, token: u64, output: &watch::Re
     let (node, mut confirmed_ms) = (&context.node, context.node.boottime_ms());
     while node.boottime_ms().saturating_sub(confirmed_ms) < WITHOUT_QUORUM_MS {
         node.sleep(REPORT_INTERVAL).await;
-        let CommandOutput { progress, last_line } = output.borrow().clone();
+        let CommandOutput { progress, last_line, .. } = output.borrow().clone();
         let message = if last_line.is_empty() { "the copy command is running".to_owned() } else { last_line };
         match context.submit(ReseedUpdate::Progress { token, progress, message }).await {
             Some(true) => confirmed_ms = node.boottime_ms(),
@@ -146,7 +164,7 @@ mod tests {
             output.add(line);
         }
         let progress = CopyProgress { bytes_copied: 250, bytes_total: 900 };
-        assert_eq!(output, CommandOutput { progress, last_line: "streaming".into() });
+        assert_eq!(output, CommandOutput { progress, last_line: "streaming".into(), is_untouched: false });
         output.add("progress is slow\x1b[2J");
         assert_eq!(output.progress, progress);
         assert!(output.last_line.starts_with("progress is slow") && !output.last_line.contains('\x1b'));

@@ -39,7 +39,7 @@ pub async fn read(
     if matches!(scope, ReadScope::Cluster | ReadScope::Tables) {
         inspected.push(recipient);
     }
-    if scope == ReadScope::Cluster && is_mysql {
+    if scope == ReadScope::Cluster {
         inspected.extend(others().filter(|m| m.state == MemberState::Normal).map(|member| &member.address));
     }
     let (mut member_reads, mut inspections) = (Vec::new(), Vec::new());

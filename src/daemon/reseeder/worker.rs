@@ -128,7 +128,9 @@ impl Worker {
     async fn run_reseed_step(&self, member: &Member, step: ReseedStep) -> Result<(), String> {
         let target = member.target();
         let permit = self.driver.permit_to_change(&target, STEP_TIMEOUT).await.map_err(|e| e.to_string())?;
-        let end = self.context.copier.executor.run_reseed_step(&permit, &target, step, STEP_TIMEOUT).await;
+        let before = self.context.node.read(|state| state.settings_before_clone(&member.server).cloned());
+        let executor = &self.context.copier.executor;
+        let end = executor.run_restoring_step(&permit, &target, (step, before.as_ref()), STEP_TIMEOUT).await;
         self.finish_step(&format!("{} on {}", step.name(), target.address), end)
     }
 

@@ -7,9 +7,9 @@ use super::{
     sessions,
 };
 use crate::{
-    core::step::StepEnd,
+    core::{step::StepEnd, structure::desired::StoppedThreads},
     executor::batch::{StepRun, done},
-    model::facts::Receiver,
+    model::{facts::Receiver, server::Flavor},
 };
 
 /// Interval between two reads of a receiver that is connecting.
@@ -38,6 +38,9 @@ pub(super) async fn set(run: &mut StepRun<'_>, name: &str, on: bool) -> Result<S
     let switch = format!("SET GLOBAL {}_enabled={}", names.replica(), if on { "ON" } else { "OFF" });
     if !is_receiving {
         return Ok(done(run.change_all(&[switch]).await?));
+    }
+    if run.flavor() == Flavor::MariaDb && StoppedThreads::observed(&facts).applier {
+        return Err(run.refuse("its SQL thread is stopped, and restarting the IO thread would start it"));
     }
     receiver::stop(run, name).await?;
     run.change_all(&[switch]).await?;

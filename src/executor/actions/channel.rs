@@ -48,6 +48,17 @@ pub(super) async fn start(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, 
     }
 }
 
+/// Starts the applier. The caller has checked that the primary has whatever MariaDB deletes from the relay log.
+pub(super) async fn start_applier(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, StepEnd> {
+    let (facts, syntax) = (sessions::kill_stale_sessions(run).await?, run.syntax()?);
+    // An `UNTIL` condition ends only with a new start.
+    let is_limited = channel(&facts, name).is_some_and(|found| found.has_until_condition);
+    let stop = is_limited.then(|| syntax.control("STOP", "SQL_THREAD", name));
+    let statements: Vec<String> =
+        stop.into_iter().chain([syntax.control("START", "SQL_THREAD", name)]).collect();
+    Ok(done(run.change_all(&statements).await?))
+}
+
 /// Stops both threads. On MariaDB the relay log is applied first, because the next start would delete it. A
 /// delayed replica fetches it again instead.
 pub(super) async fn stop(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, StepEnd> {

@@ -15,7 +15,11 @@ use super::sessions::{self, Client, KILL_POLL_INTERVAL};
 use crate::{
     core::{plan::events::status_changes, step::StepEnd},
     executor::batch::{BatchError, StepRun, done},
-    model::{facts::ServerFacts, inventory::ScheduledEvent, server::Flavor},
+    model::{
+        facts::ServerFacts,
+        inventory::{EventStatus, ScheduledEvent},
+        server::Flavor,
+    },
     session::{
         ResultSet, literal,
         scheduled_events::{self, events as listed},
@@ -239,6 +243,32 @@ pub(super) async fn reenable(run: &mut StepRun<'_>, stopped: &ResultSet) -> Resu
         ),
     });
     Ok(())
+}
+
+// ---- On a copy of the primary (MySQL).
+
+/// Disables the enabled events without writing to the binlog. The scheduler is off, and `read_only` stays on. An
+/// event that cannot be altered is only noted, because `super_read_only` keeps it from writing.
+pub(super) async fn disable_on_copy(run: &mut StepRun<'_>) -> Result<StepEnd, StepEnd> {
+    let all = listed(&run.query(scheduled_events::EVENTS).await?.pop().unwrap_or_default());
+    let is_enabled =
+        |event: &ScheduledEvent| matches!(event.status, EventStatus::Running | EventStatus::SchedulerOff);
+    let enabled: Vec<ScheduledEvent> = all.into_iter().filter(is_enabled).collect();
+    if enabled.is_empty() {
+        return Ok(done(run.facts().await?));
+    }
+    let to =
+        if run.profile()?.version.at_least((8, 2, 0)) { "DISABLE ON REPLICA" } else { "DISABLE ON SLAVE" };
+    run.change_all(&["SET GLOBAL super_read_only=OFF", "SET SESSION sql_log_bin=0"].map(str::to_owned))
+        .await?;
+    let refused = alter_each(run, &enabled, |event| alter(event, to)).await;
+    let facts = run
+        .change_all(&["SET SESSION sql_log_bin=1", "SET GLOBAL super_read_only=ON"].map(str::to_owned))
+        .await?;
+    if let Some((event, why)) = refused?.first() {
+        run.note(format!("scheduled events such as {event} stay enabled ({why})"));
+    }
+    Ok(done(facts))
 }
 
 // ---- On the new primary.

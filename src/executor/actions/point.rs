@@ -138,7 +138,7 @@ pub(super) async fn point(
     if wait {
         facts = make_read_only(run, facts).await?;
     }
-    if facts.offline_mode == Some(true) && facts.super_read_only == Some(true) {
+    if facts.offline_mode == Some(true) && facts.super_read_only == Some(true) && !run.keeps_manual_state {
         // A fence left `offline_mode` on. Now that the server is a read-only replica, clients may connect
         // again.
         facts = run.change_all(&["SET GLOBAL offline_mode=OFF".to_owned()]).await?;

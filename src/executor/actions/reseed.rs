@@ -1,7 +1,7 @@
 //! The steps that prepare a server for a copy of another server's data, and that clean up afterwards.
 
 use super::{
-    applier,
+    applier, events,
     sessions::{self, KILL_POLL_INTERVAL, NO_SUCH_THREAD},
 };
 use crate::{
@@ -10,10 +10,15 @@ use crate::{
         batch::{BatchError, StepRun, done},
         copy::CLONE_LOCK,
     },
+    model::copy::CloneSettings,
     session::literal,
 };
 
-pub(in crate::executor) async fn run(run: &mut StepRun<'_>, step: ReseedStep) -> Result<StepEnd, StepEnd> {
+pub(in crate::executor) async fn run(
+    run: &mut StepRun<'_>,
+    step: ReseedStep,
+    before: Option<&CloneSettings>,
+) -> Result<StepEnd, StepEnd> {
     let facts = sessions::kill_stale_sessions(run).await?;
     let (profile, syntax) = (run.refresh_profile().await?, run.syntax()?);
     let channels = facts.channels.iter().map(|channel| channel.name.as_str());
@@ -33,13 +38,26 @@ pub(in crate::executor) async fn run(run: &mut StepRun<'_>, step: ReseedStep) ->
             kill_clone_session(run).await?;
             vec!["SET GLOBAL super_read_only=ON".to_owned()]
         }
-        ReseedStep::ResetPersisted => {
-            let variables =
-                replica_side.into_iter().flat_map(|variable| [variable, "skip_replica_start".to_owned()]);
-            variables.map(|variable| format!("RESET PERSIST IF EXISTS {variable}")).collect()
-        }
+        ReseedStep::ResetPersisted => restore_statements(before),
+        ReseedStep::DisableEvents => return events::disable_on_copy(run).await,
     };
     Ok(done(run.change_all(&statements).await?))
+}
+
+/// Returns the statements that undo what was persisted for CLONE's restart. If the earlier settings are not on
+/// record, `read_only` stays persisted.
+fn restore_statements(before: Option<&CloneSettings>) -> Vec<String> {
+    let was_persisted =
+        |name: &&str| before.map_or(*name == "read_only", |before| before.persisted.contains_key(*name));
+    let added =
+        CloneSettings::PERSISTED.map(|(name, _)| name).into_iter().filter(|name| !was_persisted(name));
+    let mut statements: Vec<String> = added.map(|name| format!("RESET PERSIST IF EXISTS {name}")).collect();
+    let overwritten = before.into_iter().flat_map(CloneSettings::overwritten);
+    statements.extend(overwritten.map(|(name, value)| format!("SET PERSIST_ONLY {name}={}", literal(value))));
+    if before.is_some_and(|before| before.is_scheduler_on) {
+        statements.push("SET GLOBAL event_scheduler=ON".to_owned());
+    }
+    statements
 }
 
 /// Kills the session that holds the CLONE lock, and waits until it is gone.
@@ -58,4 +76,19 @@ async fn kill_clone_session(run: &mut StepRun<'_>) -> Result<(), StepEnd> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_operators_persisted_settings_are_restored() {
+        let persisted = [("skip_replica_start", "ON"), ("event_scheduler", "ON")];
+        let persisted = persisted.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let sql = restore_statements(Some(&CloneSettings { persisted, is_scheduler_on: false })).join("; ");
+        assert!(sql.contains("RESET PERSIST IF EXISTS read_only"), "{sql}");
+        assert!(sql.ends_with("SET PERSIST_ONLY event_scheduler='ON'"), "{sql}");
+        assert!(!sql.contains("skip_replica_start"), "{sql}");
+    }
 }

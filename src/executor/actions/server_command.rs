@@ -2,7 +2,7 @@
 
 use super::{
     acknowledge,
-    channel::{delay, discard_relay_log, start, stop, unpair},
+    channel::{delay, discard_relay_log, start, start_applier, stop, unpair},
     coordinates, fence, persist, point, pseudo_gtid, purge, rebuild, semi_sync, skip, write_probe,
 };
 use crate::{
@@ -18,6 +18,7 @@ pub(super) async fn run_command(run: &mut StepRun<'_>, command: &ServerCommand) 
     match command {
         ServerCommand::Replicate { channel, on: true } => start(run, channel).await,
         ServerCommand::Replicate { channel, on: false } => stop(run, channel).await,
+        ServerCommand::StartApplier { channel } => start_applier(run, channel).await,
         ServerCommand::ReadOnly { on: true } => fence::make_read_only(run, LOCK_WAIT_S).await,
         ServerCommand::ReadOnly { on: false } => {
             fence::make_writable(run, &GtidSet::empty(run.flavor())).await

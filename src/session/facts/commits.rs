@@ -5,7 +5,10 @@
 
 use super::parse::PartResults;
 use crate::{
-    model::commits::{CommitQueue, CommittingSession, TransactionSize},
+    model::{
+        commits::{CommitQueue, CommittingSession, TransactionSize},
+        server::Flavor,
+    },
     session::{
         Row,
         dialect::{Part, Profile},
@@ -24,6 +27,9 @@ const TRANSACTIONS: &str = "SELECT trx_mysql_thread_id AS id, trx_rows_modified 
     TIMESTAMPDIFF(SECOND, trx_started, CONVERT_TZ(UTC_TIMESTAMP(),'+00:00','SYSTEM')) AS age_s \
     FROM information_schema.INNODB_TRX WHERE trx_rows_modified>0";
 
+const BINLOG_BYTES: &str = "SELECT SUM_NUMBER_OF_BYTES_WRITE AS bytes FROM performance_schema.file_summary_by_event_name \
+    WHERE EVENT_NAME='wait/io/file/sql/binlog' AND SUM_NUMBER_OF_BYTES_WRITE>0";
+
 /// Returns the statements that sample the commit queue, with the transactions' sizes if `with_sizes`.
 pub(super) fn statements(profile: &Profile, with_sizes: bool) -> Vec<(Part, String)> {
     // `Waiting for binlog lock` is the state behind Percona Server's LOCK BINLOG FOR BACKUP.
@@ -37,6 +43,8 @@ pub(super) fn statements(profile: &Profile, with_sizes: bool) -> Vec<(Part, Stri
     );
     let mut all = vec![(Part::Commits, sessions)];
     all.extend(with_sizes.then(|| (Part::Transactions, TRANSACTIONS.to_owned())));
+    let counts_bytes = with_sizes && profile.flavor == Flavor::MySql;
+    all.extend(counts_bytes.then(|| (Part::BinlogBytes, BINLOG_BYTES.to_owned())));
     all.retain(|(part, _)| !profile.skipped.contains(part));
     all
 }
@@ -61,5 +69,7 @@ pub(super) fn read(results: &PartResults<'_>) -> Option<CommitQueue> {
     Some(CommitQueue {
         sessions: listed.rows().filter(|row| !is_held_back(row)).filter_map(session).collect(),
         is_held_back: listed.rows().any(|row| is_held_back(&row)),
+        has_sizes: results.get(Part::Transactions).is_some(),
+        binlog_bytes: results.get(Part::BinlogBytes).and_then(|set| set.first()?.number("bytes")),
     })
 }

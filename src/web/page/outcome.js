@@ -25,6 +25,7 @@ export function dataLoss(record, cluster) {
   if (state === 'RECOVERY_STATE_CANCELLED') return { level: 'good', answer: 'No', detail: 'No server was promoted.' }
   if (state !== 'RECOVERY_STATE_SUCCEEDED') return { level: 'warn', answer: 'Unknown', detail: `The recovery did not complete.${lost && ` At risk: \`${lost}\``}` }
   if (lostData(record)) return { level: 'bad', answer: `Yes, ${countTransactions(lost)}`, detail: `Clients may have seen commits that the new primary lacks: \`${lost}\`` }
+  if (record.loss_doubt) return { level: 'warn', answer: 'Unknown', detail: `No loss was seen, but ${record.loss_doubt}.` }
   if (record.kind === 'KIND_SWITCHOVER') return { level: 'good', answer: 'No', detail: 'The new primary applied every transaction before it accepted writes.' }
   if (wasProtected(record) && record.unread_retired.length) {
     return { level: 'warn', answer: 'Unknown', detail: `No loss was seen, but the retired replica ${record.unread_retired.join(', ')} could not be read. It may have acknowledged writes that the new primary lacks.` }

@@ -46,7 +46,7 @@ export function PlanView({ plan }) {
     ${plan.new_primary
       ? html`<p class="exchange"><span class="name">${plan.old_primary}</span> <span aria-label="is replaced by">→</span> <span class="name">${plan.new_primary}</span></p>`
       : !blocked && html`<p>No replica can be promoted.</p>`}
-    <p class=${plan.lost ? 'loss' : 'quiet'}>${plan.lost ? html`<strong>Transactions that would be lost:</strong> <code>${plan.lost}</code>` : 'No data loss is expected.'}</p>
+    <p class=${plan.lost || plan.loss_doubt ? 'loss' : 'quiet'}>${plan.loss_doubt ? `The data loss is unknown: ${plan.loss_doubt}.` : plan.lost ? html`<strong>Transactions that would be lost:</strong> <code>${plan.lost}</code>` : 'No data loss is expected.'}</p>
     ${plan.warnings.length > 0 && html`<ul class="warnings">${plan.warnings.map(text => html`<li>${withCode(text)}</li>`)}</ul>`}
     ${plan.considered.length > 0 && html`<details><summary>Candidates (${plan.considered.length} considered)</summary><${Candidates} considered=${plan.considered} /></details>`}
     ${plan.steps.length > 0 && html`<details open=${!blocked}><summary>Steps (${plan.steps.length})</summary><${Steps} steps=${plan.steps} /></details>`}

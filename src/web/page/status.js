@@ -160,7 +160,7 @@ export function withNodes(summary, group) {
 export const nodeLevel = node => node.role === 'NODE_ROLE_UNREACHABLE' ? 'bad' : node.role === 'NODE_ROLE_UNKNOWN' ? 'note' : 'good'
 
 /** Returns whether semi-sync protected a failover. Its `lost` then holds only transactions that no client saw commit. @param {RecoveryRecord} record */
-export const wasProtected = record => record.semi_sync_acks > 0 && !record.waived.includes('WAIVER_LOSS')
+export const wasProtected = record => record.semi_sync_acks > 0 && !record.waived.includes('WAIVER_LOSS') && !record.loss_doubt && !(record.kind === 'KIND_SWITCHOVER' && record.lost)
 
 /** Returns whether a recovery is known to have lost writes that clients may have seen commit. @param {RecoveryRecord} record */
 export const lostData = record => Boolean(record.lost) && !wasProtected(record)

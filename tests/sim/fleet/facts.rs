@@ -159,6 +159,7 @@ fn channel_facts(flavor: Flavor, channel: &Channel) -> facts::Channel {
         delay_s: channel.delay_ms / 1000,
         heartbeat_period_ms: Some(channel.options.heartbeat_ms),
         heartbeats: None,
+        has_until_condition: false,
         heartbeat_age_ms: None,
         filtered: false,
         tls: flavor == Flavor::MySql,

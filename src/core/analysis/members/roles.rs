@@ -20,6 +20,15 @@ pub(super) const ROWS: &[MemberRow] = &[
         says: writable,
     },
     MemberRow {
+        code: Code::HistoryRewritten,
+        class: Class::None,
+        severity: Severity::Critical,
+        repair: Repair::Nothing,
+        describes: "a primary has lost transactions, and may have reused their GTIDs",
+        applies: |s| s.cluster.rewinds.get(&s.member.server).is_some_and(|rewind| !rewind.is_accepted),
+        says: rewritten,
+    },
+    MemberRow {
         code: Code::ErrantReplica,
         class: Class::None,
         severity: Severity::Warning,
@@ -88,6 +97,11 @@ fn primary(s: &ServerView<'_>) -> String {
 fn writable(s: &ServerView<'_>) -> String {
     let what = match (s.order, s.policy.on_writable_replica) {
         (Some(order), _) => format!("rejoin task {} is making it read-only", order.id),
+        (None, _) if s.cluster.was_found_writable(&s.member.server) => format!(
+            "it was so when it was discovered, so Quorate leaves it alone. If it is a replica, run `quorate \
+             read-only on {}`; otherwise put it in downtime",
+            s.member.address
+        ),
         (None, OnWritableReplica::Tell) => {
             "policy only reports this, so set read_only on it yourself".to_owned()
         }
@@ -98,11 +112,25 @@ fn writable(s: &ServerView<'_>) -> String {
     format!("{} is writable although {} is the primary; {what}", s.title(), primary(s))
 }
 
+fn rewritten(s: &ServerView<'_>) -> String {
+    let Some(rewind) = s.cluster.rewinds.get(&s.member.server) else { return s.title() };
+    let holders = rewind.holders.iter().filter_map(|holder| s.cluster.members.get(holder));
+    let holders: Vec<String> = holders.map(|holder| holder.address.to_string()).collect();
+    let copies = match holders.is_empty() {
+        true => "no other server has them".to_owned(),
+        false => format!("do not rebuild {}, which may hold the only copy", holders.join(" or ")),
+    };
+    format!("{} has lost {}, and may reuse these GTIDs; {copies}", s.title(), rewind.lost)
+}
+
 /// Returns the transactions that the server has executed and the primary lacks. Those that originate on the
-/// primary are excluded, because the primary's probe result may simply be older.
+/// primary count only after a rewind, because the primary's probe result may simply be older.
 fn errant(s: &ServerView<'_>) -> GtidSet {
     let nothing = GtidSet::empty(s.cluster.flavor);
     let (Some(facts), Some(primary)) = (s.facts, s.primary) else { return nothing };
     let ahead = facts.executed.subtract(&primary.executed_or_received());
-    ahead.subtract(&ahead.written_by(&primary.identity))
+    let mut errant = ahead.subtract(&ahead.written_by(&primary.identity));
+    let disputed = s.cluster.primary.as_ref().and_then(|id| s.cluster.disputed(&s.member.server, facts, id));
+    disputed.iter().for_each(|disputed| errant.merge(disputed));
+    errant
 }

@@ -6,6 +6,7 @@ use crate::{
             Context, Effect, Event, PromotionMachine, RunningStep, Stage, StepPurpose,
             direct::DirectPromotion, stalled,
         },
+        plan::manual,
         replicated::{
             Outcome,
             recovery::{Phase, StepRecord},
@@ -37,6 +38,7 @@ impl PromotionMachine {
         assert_eq!(self.stage, Stage::New, "a machine must receive only one Begin event");
         self.resumed = resumed;
         self.inputs = context.known.clone();
+        self.keeps_manual_state = manual::spared_by(context.state, &self.recovery);
         if resumed || self.recovery.supersedes.is_some() {
             self.fences.assume_earlier_fences();
             // A rollback must also cover every replica that the earlier leader or recovery may have changed.
@@ -133,6 +135,7 @@ impl PromotionMachine {
             }
             StepPurpose::Fence => self.on_switchover_fence_ended(&running.step, end, context),
             StepPurpose::KillWriters => self.pause_writes(context),
+            StepPurpose::CheckFence => self.on_fence_checked(&end, context),
             StepPurpose::Drain => self.on_drain_ended(end, context),
             StepPurpose::CatchUp => self.on_catch_up_step_ended(&running.step, &end, context),
             StepPurpose::EndIncomplete => self.on_incomplete_step_ended(&running.step, context),
@@ -183,6 +186,10 @@ impl PromotionMachine {
     fn on_fence_ended(&mut self, node: u64, end: StepEnd, context: &Context<'_>) -> Vec<Effect> {
         self.fences.on_fence_ended(node, &end);
         let record = self.record_fence(node, &end, context);
+        // A live primary may have committed more since its last probe, which the decision must list as lost.
+        if let Some((known, facts)) = self.inputs.old_primary.as_mut().zip(end.facts()) {
+            known.merge(&facts.executed);
+        }
         self.fence_results.insert(node, end);
         let mut effects = match self.stage {
             Stage::Revoke => self.maybe_decide(context),
@@ -235,6 +242,10 @@ impl PromotionMachine {
             Stage::Publish => {
                 self.recovery.phase = Phase::Published;
                 self.start_repoint(context)
+            }
+            Stage::Repoint if self.repoint.awaits_commit => {
+                self.repoint.awaits_commit = false;
+                self.maybe_finish_repoint(context)
             }
             Stage::Undo => {
                 self.undo.committed = true;

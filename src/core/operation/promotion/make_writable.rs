@@ -126,6 +126,8 @@ impl PromotionMachine {
         }
         if end.is_done() {
             self.commit.detached = true;
+            let facts = end.facts().filter(|_| self.fence_can_leak(context));
+            self.repoint.applied_at_detach = facts.map(|facts| facts.executed.clone());
             self.repoint.old_channel_removed = end.facts().is_some_and(|facts| facts.channels.is_empty());
             return self.maybe_promote(context);
         }

@@ -21,13 +21,14 @@ impl PromotionMachine {
         self.enter(Stage::Repoint, context.now_ms);
         let decision = self.current_decision();
         let done: BTreeSet<ServerId> = self.repoint.repointed.clone();
+        self.left_behind.extend(decision.special.left_alone.iter().cloned());
         let mut effects = Vec::new();
         for sibling in decision.siblings.iter().filter(|s| !done.contains(&s.target.server)) {
             // A replica that this node has not read may be ahead of the new primary.
             let is_unread = !self.is_switchover()
                 && context.state.feature_level >= DESIRED_STATE_LEVEL
                 && !self.inputs.facts.contains_key(&sibling.target.server);
-            match is_unread {
+            match is_unread || self.is_leaking_fence(&sibling.target.server, context) {
                 true => effects.push(self.run(
                     StepPurpose::Repoint,
                     sibling.target.clone(),
@@ -88,8 +89,15 @@ impl PromotionMachine {
         self.maybe_finish_repoint(context)
     }
 
-    fn maybe_finish_repoint(&mut self, context: &Context<'_>) -> Vec<Effect> {
-        match self.is_running(StepPurpose::Repoint) || self.is_running(StepPurpose::RemoveOldChannel) {
+    fn is_leaking_fence(&self, server: &ServerId, context: &Context<'_>) -> bool {
+        *server == self.recovery.old_primary.server && self.fence_can_leak(context)
+    }
+
+    pub(super) fn maybe_finish_repoint(&mut self, context: &Context<'_>) -> Vec<Effect> {
+        match self.repoint.awaits_commit
+            || self.is_running(StepPurpose::Repoint)
+            || self.is_running(StepPurpose::RemoveOldChannel)
+        {
             true => Vec::new(),
             false => self.finish_succeeded(context),
         }
@@ -125,6 +133,12 @@ impl PromotionMachine {
         end: StepEnd,
         context: &Context<'_>,
     ) -> Vec<Effect> {
+        let of_old_primary = end.facts().filter(|_| self.is_leaking_fence(server, context));
+        if *action != Action::Fence
+            && let Some(effects) = of_old_primary.and_then(|facts| self.on_old_primary_read(facts))
+        {
+            return effects;
+        }
         let mut effects = Vec::new();
         let decision = self.current_decision();
         let sibling = decision.siblings.iter().find(|s| &s.target.server == server);
@@ -136,8 +150,8 @@ impl PromotionMachine {
                 self.inputs.facts.extend(report.facts.map(|facts| (server.clone(), *facts)));
                 effects.extend(sibling.and_then(|sibling| self.repoint_unless_ahead(&decision, sibling)));
             }
-            // This is the last step only for a replica that is ahead, which stays left behind.
-            (Action::RestoreDelay { .. }, StepEnd::Done(_)) => {}
+            // These are the last step only for a server that is ahead, which stays left behind.
+            (Action::RestoreDelay { .. }, StepEnd::Done(_)) | (Action::Fence, _) => {}
             (_, StepEnd::Done(_)) => {
                 self.repoint.repointed.insert(server.clone());
                 self.left_behind.remove(server);

@@ -7,17 +7,17 @@ use crate::{
         operation::promotion::{Context, Effect, PromotionMachine, Stage, StepPurpose, stalled},
         plan::{
             choose::{self, second_tier},
-            placement,
+            manual, placement,
         },
         replicated::{
             Change,
             recovery::{Decision, Ending, RecoveryKind, Revoked, Waiver},
-            state::DESIRED_STATE_LEVEL,
+            state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
         },
         step::{Action, PREPARED_XA, SourceOptions, Step, StepEnd},
         structure::Target,
     },
-    model::server::ServerId,
+    model::{gtid::GtidSet, server::ServerId},
     mutant::{Mutant, is_injected},
 };
 
@@ -75,6 +75,10 @@ pub(super) struct RepointState {
     pub(super) repointed: BTreeSet<ServerId>,
     /// The new primary has no channel left. If `Commit` could not remove it, this stage tries again.
     pub(super) old_channel_removed: bool,
+    /// The candidate's transactions when it was detached, if the old primary's fence is checked.
+    pub(super) applied_at_detach: Option<GtidSet>,
+    /// The old primary's late writes are being committed.
+    pub(super) awaits_commit: bool,
 }
 
 impl PromotionMachine {
@@ -144,7 +148,15 @@ impl PromotionMachine {
         let revoked: Vec<Revoked> = self.usable(self.recovery.revoked.clone());
         let mut effects = Vec::new();
         for Revoked { target, channel } in revoked {
-            let action = if self.is_fed_by_intermediate_source(&target.server, context) {
+            let (state, server) = (context.state, &target.server);
+            let may_be_manual =
+                self.recovery.to.as_ref() != Some(server) && state.feature_level >= READINESS_LEVEL;
+            let cluster = state.clusters.get(&self.recovery.cluster).filter(|_| may_be_manual);
+            let is_manual = cluster.is_some_and(|cluster| manual::recorded(cluster, server).is_some());
+            // Even a replica that is left alone must stop acknowledging the old primary's commits (P6).
+            let is_acker =
+                self.recovery.semi_sync.as_ref().is_some_and(|(_, ackers)| ackers.contains(server));
+            let action = if is_manual && !is_acker || self.is_fed_by_intermediate_source(server, context) {
                 Action::ReadFacts
             } else {
                 self.touched.insert(target.server.clone());

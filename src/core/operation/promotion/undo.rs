@@ -15,7 +15,7 @@ use crate::{
             recovery::{Ending, Revoked},
         },
         step::{Action, SourceOptions, Step, StepEnd},
-        structure::{MemberState, Target},
+        structure::{MemberState, Target, starts::WriteMode},
     },
     model::{gtid::GtidSet, server::ServerId},
     mutant::{Mutant, is_injected},
@@ -48,6 +48,8 @@ pub(super) struct UndoState {
     /// The start of the rollback is in the log.
     pub(super) committed: bool,
     failed_steps: BTreeMap<ServerId, FailedStep>,
+    /// The old primary was read-only before the recovery, and was left so.
+    is_old_primary_read_only: bool,
     /// Changes that a rollback cannot reverse, for the final reason. Earlier stages add to it too.
     pub(super) not_undone: Vec<String>,
 }
@@ -76,13 +78,35 @@ impl PromotionMachine {
                 // The candidate of a failed recovery may have no channel, and so no receiver to start.
                 let facts = self.inputs.facts.get(&revoked.target.server);
                 let is_detached = facts.is_some_and(|facts| facts.channels.is_empty());
-                if !(is_detached && matches!(action, Action::StartReceiver { .. })) {
+                let stays_stopped =
+                    is_detached || self.receiver_stays_stopped(&revoked.target.server, context);
+                if !(stays_stopped && matches!(action, Action::StartReceiver { .. })) {
                     effects.push(self.run(StepPurpose::Undo, revoked.target, action, UNDO_STEP_MS));
                 }
             }
         }
         effects.extend(self.start_unfence(context));
         effects
+    }
+
+    /// Returns whether an operator had stopped a replica's receiver, or the replica may hold transactions that the
+    /// old primary has lost.
+    fn receiver_stays_stopped(&self, server: &ServerId, context: &Context<'_>) -> bool {
+        context.state.clusters.get(&self.recovery.cluster).is_some_and(|cluster| {
+            cluster.desired.stopped.get(server).is_some_and(|threads| threads.receiver)
+                || cluster.rewinds_between(server, &self.recovery.old_primary.server).next().is_some()
+        })
+    }
+
+    /// Returns whether the old primary must stay read-only: an operator had made it so, or it has lost transactions.
+    fn old_primary_stays_read_only(&self, context: &Context<'_>) -> bool {
+        context.state.clusters.get(&self.recovery.cluster).is_some_and(|cluster| {
+            let mode = cluster.primary_run().map_or(WriteMode::Writable, |run| run.mode);
+            let is_in_downtime = context.state.downtimes.contains_key(&self.recovery.old_primary.server);
+            cluster.desired.read_only_in_epoch == Some(cluster.epoch)
+                || mode == WriteMode::SetReadOnly && is_in_downtime
+                || mode != WriteMode::Writable && cluster.unresolved_rewind().is_some()
+        })
     }
 
     /// Returns the action that restores the candidate's semi-sync source settings, if they were changed. It
@@ -126,6 +150,11 @@ impl PromotionMachine {
             if !self.fences.may_take_effect() {
                 // Every fence has been refused meanwhile, so there is nothing to undo.
                 self.fences.cancel_unfence();
+                return self.maybe_finish_undo(context);
+            }
+            if self.old_primary_stays_read_only(context) {
+                self.fences.on_unfence_ended(&end, context.now_ms);
+                self.undo.is_old_primary_read_only = true;
                 return self.maybe_finish_undo(context);
             }
             if self.fences.restarted_since_unfence(&end) {
@@ -315,7 +344,9 @@ impl PromotionMachine {
 
     fn undo_reason(&self) -> String {
         let mut reason = self.undo.why.clone().unwrap_or_default();
-        if self.fences.is_unfenced() {
+        if self.undo.is_old_primary_read_only {
+            reason += &format!("; {} stays read-only, as it was before", self.recovery.old_primary.address);
+        } else if self.fences.is_unfenced() {
             reason += &format!("; {} is confirmed writable", self.recovery.old_primary.address);
         }
         let waiting = self.running.values().filter(|running| running.purpose == StepPurpose::Undo);

@@ -6,9 +6,15 @@ use crate::{
     core::{
         plan::{
             arrange::rules,
-            reseed::donor::{self, DonorRequest},
+            reseed::{
+                donor::{self, DonorRequest},
+                foreign_data, holds_only_copy,
+            },
         },
-        replicated::reseed::{CopyAttempt, CopyStart, ReseedUpdate},
+        replicated::{
+            reseed::{CopyAttempt, CopyStart, ReseedUpdate},
+            state::READINESS_LEVEL,
+        },
     },
     model::{
         copy::{CloneState, CloneStatus},
@@ -58,6 +64,15 @@ impl ReseedMachine {
         facts.map_or(Ok(()), |facts| ensure_isolated(turn, facts))?;
         let primary = turn.primary()?.1;
         turn.without_acknowledged_writes()?;
+        if let Some(facts) = facts.filter(|_| !reseed.is_incomplete) {
+            // Another server may have taken the address since the reseed was planned.
+            let foreign = foreign_data(turn.cluster, turn.member, facts, turn.readings);
+            let was_member = !reseed.is_new_server && turn.cluster.flavor == Flavor::MySql;
+            let is_known = was_member || !reseed.shared.is_empty() && facts.executed.contains(&reseed.shared);
+            foreign.filter(|_| !is_known).map_or(Ok(()), |why| Err(fail(why)))?;
+            holds_only_copy(turn.cluster, turn.member, facts, primary)
+                .map_or(Ok(()), |why| Err(fail(why)))?;
+        }
         let more = facts.map(|facts| rules::errant(facts, primary).subtract(&reseed.errant));
         if let Some(more) = more.filter(|more| !more.is_empty()) {
             return Err(fail(format!("{address} now has errant transactions that were not saved ({more})")));
@@ -85,7 +100,16 @@ impl ReseedMachine {
             facts.map_or(GtidSet::empty(turn.cluster.flavor), |facts| facts.executed.clone())
         };
         let donor_position = executed_by(turn.readings.members.get(&donor.server)).position();
-        let start = CopyStart { donor: donor.target(), donor_position, previous_clone };
+        let access =
+            turn.readings.access.get(address).filter(|_| turn.state.feature_level >= READINESS_LEVEL);
+        if access.is_none()
+            && turn.cluster.flavor == Flavor::MySql
+            && turn.state.feature_level >= READINESS_LEVEL
+        {
+            return Err(wait(format!("waiting for the settings of {address}")));
+        }
+        let settings = access.and_then(|access| access.settings.clone());
+        let start = CopyStart { donor: donor.target(), donor_position, previous_clone, settings };
         Ok(NextAction::Copy { start, executed: executed_by(facts) })
     }
 

@@ -27,8 +27,11 @@ impl ReseedMachine {
         if !facts.channels.is_empty() {
             return Ok(NextAction::Change(ReseedStep::RemoveChannels));
         }
-        // On MariaDB, the fence also disables the scheduled events that a copy of the primary would run.
-        self.once(NextAction::Run(Action::Fence))?;
+        // A copy of the primary has enabled events. On MariaDB, the fence disables them.
+        self.once(match turn.cluster.flavor {
+            Flavor::MySql => NextAction::Change(ReseedStep::DisableEvents),
+            Flavor::MariaDb => NextAction::Run(Action::Fence),
+        })?;
         if facts.semi_sync.source_enabled == Some(true) {
             return Ok(NextAction::Run(Action::DisableSemiSyncSource));
         }

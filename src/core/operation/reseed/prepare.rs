@@ -8,7 +8,7 @@ use crate::{
         plan::{
             arrange::rules,
             durability,
-            reseed::{listed_replicas, unsaved_text},
+            reseed::{holds_only_copy, listed_replicas, unsaved_text},
         },
         replicated::reseed::ReseedUpdate,
         step::{Action, ServerCommand},
@@ -46,7 +46,11 @@ impl ReseedMachine {
             return Ok(NextAction::Commit(ReseedUpdate::Save { errant, shared }));
         };
         ensure_isolated(turn, facts)?;
-        let selection = rules::errant_selection(facts, turn.primary()?.1);
+        let primary = turn.primary()?.1;
+        let only_copy = holds_only_copy(turn.cluster, turn.member, facts, primary);
+        // The primary may still be committing what the recipient received last.
+        only_copy.map_or(Ok(()), |why| Err(wait(why)))?;
+        let selection = rules::unshared_selection(turn.cluster, &turn.member.server, facts, primary);
         // Transactions in the relay log reach the binlog, from which they are saved, only when they are applied.
         let unapplied = selection.wanted.subtract(&facts.executed);
         match facts.channels.first().filter(|_| !unapplied.is_empty()) {

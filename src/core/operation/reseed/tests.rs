@@ -161,7 +161,8 @@ impl World {
             NextAction::Commit(update) => result = self.update(update),
             NextAction::Rebind(identity) => self.fixture.member(4).identity = identity,
             NextAction::Copy { start, .. } => result = self.update(ReseedUpdate::BeginCopy(start)),
-            NextAction::Change(ReseedStep::ResetPersisted) | NextAction::Wait(_) => {}
+            NextAction::Change(ReseedStep::ResetPersisted | ReseedStep::DisableEvents)
+            | NextAction::Wait(_) => {}
         }
         machine.on_result(result);
         if self.reseed().is_running() {
@@ -333,6 +334,7 @@ fn the_log_refuses_a_copy_before_the_transactions_are_saved_or_while_the_recipie
         donor,
         donor_position: empty.clone(),
         previous_clone: String::new(),
+        settings: None,
     });
     world.save(1, empty.clone());
     world.save(7, empty.clone());
@@ -344,6 +346,34 @@ fn the_log_refuses_a_copy_before_the_transactions_are_saved_or_while_the_recipie
     assert_eq!(world.update(copy.clone()), Ok(()));
     assert!(world.update(copy).is_err(), "one attempt runs at a time");
     assert!(world.update(ReseedUpdate::Copied { token: 1 }).is_err(), "a superseded attempt cannot finish");
+}
+
+#[test]
+fn a_refused_copy_leaves_the_data_complete_unless_an_earlier_attempt_ran() {
+    for (is_plain_replica, is_retry, expected) in [
+        (true, false, "will be pointed at the primary again"),
+        (false, false, "keeps its data and stays out of service"),
+        (true, true, "has incomplete data"),
+    ] {
+        let mut fixture = Fixture::new(Flavor::MariaDb);
+        fixture.state.feature_level = crate::core::replicated::state::READINESS_LEVEL;
+        fixture.facts(4).channels[0].delay_s = if is_plain_replica { 0 } else { 60 };
+        let mut world = World { fixture, copies: false, index: 0, ..World::start(Flavor::MariaDb) };
+        world.start_again();
+        let mut machine = ReseedMachine::default();
+        let mut next_attempt = |world: &mut World| {
+            (0..100).find(|_| matches!(world.turn(&mut machine), NextAction::Copy { .. })).unwrap();
+            world.reseed().current_attempt().unwrap().token
+        };
+        let (mut token, why) = (next_attempt(&mut world), "no room".to_owned());
+        if is_retry {
+            world.update(ReseedUpdate::CopyFailed { token, why: why.clone(), is_permanent: false }).unwrap();
+            token = next_attempt(&mut world);
+        }
+        world.update(ReseedUpdate::CopyRefused { token, why }).unwrap();
+        assert!(world.reseed().message.contains(expected), "{}", world.reseed().message);
+        assert_eq!(world.is_in_service(), is_plain_replica && !is_retry);
+    }
 }
 
 #[test]

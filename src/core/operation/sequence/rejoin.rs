@@ -8,6 +8,7 @@ use crate::{
     core::{
         plan::{
             acker_placement,
+            manual::{self, ManualState},
             rejoin::{
                 self, Comparison,
                 origin::{self, Circumstances},
@@ -53,7 +54,7 @@ impl Sequence for Rejoin {
         let server = &self.order.target;
         let (phase, action) = match mem::replace(&mut self.phase, Phase::Recorded) {
             Phase::Start => (Phase::FirstRead, NextAction::read(server)),
-            Phase::FirstRead => match rejoin::reason_to_wait(&self.order, &facts(last)?) {
+            Phase::FirstRead => match self.reason_to_wait(context.state, &facts(last)?) {
                 Some(why) => return Err(why),
                 // An earlier leader's session could still send a statement.
                 None => (
@@ -97,6 +98,19 @@ impl Rejoin {
         self.order.cause == RejoinCause::Writable
     }
 
+    fn reason_to_wait(&self, state: &State, returned: &ServerFacts) -> Option<String> {
+        let cluster =
+            state.clusters.get(&self.order.cluster).filter(|_| self.order.cause == RejoinCause::LeftBehind);
+        let is_stopped = cluster.is_some_and(|cluster| {
+            manual::of(state, cluster, &self.order.target.server, Some(returned))
+                == Some(ManualState::Stopped)
+        });
+        match is_stopped {
+            true => Some("an operator has stopped its replication; start it on the server".into()),
+            false => rejoin::reason_to_wait(&self.order, returned),
+        }
+    }
+
     /// Stops the receiver if the server has another source, so that it receives nothing after the comparison.
     fn stop_receiving(&self, returned: ServerFacts) -> Result<(Phase, NextAction), String> {
         if returned.writable() {
@@ -116,6 +130,12 @@ impl Rejoin {
     }
 
     fn decide(&self, state: &State, returned: &ServerFacts, primary: &ServerFacts) -> (Phase, NextAction) {
+        let (server, cluster) = (&self.order.target.server, state.clusters.get(&self.order.cluster));
+        let disputed = cluster.and_then(|cluster| cluster.disputed(server, returned, &self.primary.server));
+        if let Some(disputed) = disputed {
+            let why = "a primary lost transactions, so these GTIDs may stand for others there".to_owned();
+            return self.quarantine(disputed.to_string(), why);
+        }
         let known = Circumstances::of(state, &self.order, returned, primary);
         let mut primary = primary.clone();
         if let Some(errant) =

@@ -3,6 +3,7 @@
 use super::{ClusterTopology, Plan, rules};
 use crate::{
     core::{
+        plan::manual::{self, ManualState},
         replicated::{Job, JobKind},
         step::ServerCommand,
         structure::Durability,
@@ -14,6 +15,7 @@ use crate::{
 pub fn for_plan(topology: &ClusterTopology<'_>, plan: &Plan) -> Vec<String> {
     let jobs = plan.stages.iter().flatten();
     let mut notes: Vec<String> = jobs.filter_map(|job| for_job(topology, job)).collect();
+    notes.extend(plan.stages.iter().flatten().filter_map(|job| override_note(topology, job)));
     notes.extend(fewer_ackers(topology, plan));
     notes.extend(after_restarts(topology, plan));
     notes
@@ -29,6 +31,18 @@ fn for_job(topology: &ClusterTopology<'_>, job: &Job) -> Option<String> {
         JobKind::Tend { chore, .. } => {
             for_command(topology, &job.server, chore).map(|what| format!("{server}: {what}"))
         }
+    }
+}
+
+/// Returns a warning if the job ends a state that an operator has set.
+fn override_note(topology: &ClusterTopology<'_>, job: &Job) -> Option<String> {
+    let server = topology.name(&job.server);
+    match (&job.deed, manual::recorded(topology.cluster, &job.server)?) {
+        (JobKind::Tend { .. }, _) | (_, ManualState::Delayed) => None,
+        (_, ManualState::Stopped) => {
+            Some(format!("an operator has stopped the replication of {server}; this starts it again"))
+        }
+        (_, ManualState::FoundWritable) => Some(format!("{server} is writable; a move makes it read-only")),
     }
 }
 

@@ -10,7 +10,10 @@ use super::{
     ClusterTopology, Edges, downtime, move_order::MoveOrder, rules::check_move_in_order,
     topology::TopologyEntry,
 };
-use crate::model::{address::Address, gtid::GtidSet, server::ServerId};
+use crate::{
+    core::plan::manual,
+    model::{address::Address, gtid::GtidSet, server::ServerId},
+};
 
 /// The planned moves of orphaned replicas.
 #[derive(Debug, Default, PartialEq)]
@@ -57,6 +60,10 @@ pub fn plan(
     // The orphans whose new source is not another orphan. Later orphans may replicate from them.
     let mut placed_outside: Vec<&TopologyEntry<'_>> = Vec::new();
     for (source, orphan) in orphans {
+        if let Some(manual) = manual::recorded(topology.cluster, &orphan.member.server) {
+            moves.left.push(format!("{} is left alone: {manual}", orphan.member.address));
+            continue;
+        }
         // If the servers upstream are dead or unknown too, fall back to the primary.
         let ancestor = living_ancestor(topology, source, dead).or(topology.cluster.primary.as_ref());
         let siblings = ancestor.into_iter().flat_map(|ancestor| topology.replicas_of(ancestor));

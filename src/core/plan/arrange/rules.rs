@@ -18,7 +18,7 @@ use crate::{
         binlog_export::ExportSelection,
         facts::{Channel, ServerFacts},
         gtid::GtidSet,
-        server::Flavor,
+        server::{Flavor, ServerId},
     },
 };
 
@@ -64,6 +64,35 @@ pub fn errant_selection(facts: &ServerFacts, primary: &ServerFacts) -> ExportSel
     ExportSelection { wanted: errant(facts, primary), shared }
 }
 
+/// Like [`errant_selection`], and adds the transactions that a primary has lost, whatever their GTIDs stand for
+/// there now.
+pub(crate) fn unshared_selection(
+    cluster: &Cluster,
+    server: &ServerId,
+    facts: &ServerFacts,
+    primary: &ServerFacts,
+) -> ExportSelection {
+    let mut selection = errant_selection(facts, primary);
+    for rewind in cluster.primary.iter().flat_map(|primary| cluster.rewinds_between(server, primary)) {
+        selection.wanted.merge(&rewind.disputed_on(facts));
+        selection.shared = selection.shared.intersection(&rewind.kept);
+    }
+    selection
+}
+
+/// Returns why a replica must not receive from `source` after a rewind.
+pub(super) fn rewind_obstacle(
+    cluster: &Cluster,
+    replica: &TopologyEntry<'_>,
+    source: &ServerId,
+) -> Option<String> {
+    let disputed = cluster.disputed(&replica.member.server, replica.facts?, source)?;
+    Some(format!(
+        "it has {disputed}, and these GTIDs may stand for other transactions on that source (see the problem \
+         HistoryRewritten)"
+    ))
+}
+
 /// Checks that `replica` may replicate from `source` in the current topology.
 pub fn check_move(
     topology: &ClusterTopology<'_>,
@@ -95,6 +124,7 @@ pub(super) fn check_move_in_order<'a>(
         incompatibility(replica_facts, binlog_author(topology, source).unwrap_or(upstream)),
         lag_obstacle(topology, replica, source, replica_facts, upstream),
         purge_obstacle(replica_facts, upstream),
+        rewind_obstacle(topology.cluster, replica, &source.member.server),
         errant_obstacle(topology, replica, source, replica_facts, upstream),
     ];
     let obstacles: Vec<String> = checks.into_iter().flatten().collect();

@@ -1,13 +1,16 @@
 //! Plans commands that act on one server without changing its place in the topology.
 
 use super::{
-    Plan, errant, pair, purge,
+    Plan, errant, pair, purge, rules,
     topology::{ClusterTopology, TopologyEntry},
 };
 use crate::{
     core::{
         refusal::Refusal,
-        replicated::{Job, JobKind, State, state::DESIRED_STATE_LEVEL},
+        replicated::{
+            Job, JobKind, State,
+            state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
+        },
         step::{ServerCommand, SourceOptions},
     },
     model::{policy::OnWritableReplica, server::ServerId},
@@ -67,6 +70,20 @@ pub fn plan(
         let why = format!("{name} is a binlog server, which can only be moved, stopped, started and purged");
         return Err(Refusal::Invalid(why));
     }
+    let reattaches = matches!(
+        request,
+        ServerRequest::Start
+            | ServerRequest::Restart
+            | ServerRequest::Skip
+            | ServerRequest::ReceiveAnew
+            | ServerRequest::RebuildErrant
+            | ServerRequest::RenewAccount
+            | ServerRequest::Delay(_)
+    );
+    let source = entry.source.filter(|_| reattaches);
+    if let Some(why) = source.and_then(|source| rules::rewind_obstacle(topology.cluster, entry, source)) {
+        return Err(Refusal::Invalid(format!("{name} must not reconnect: {why}")));
+    }
     let job = |chore: ServerCommand, back: Option<ServerCommand>| Job {
         server: server.clone(),
         deed: JobKind::Tend { chore, back },
@@ -75,6 +92,13 @@ pub fn plan(
         Ok(ServerCommand::Replicate { channel: only_channel(entry)?, on })
     };
     let (jobs, description) = match request {
+        ServerRequest::Start if awaits_new_source(state, topology, entry) => {
+            let start = ServerCommand::StartApplier { channel: only_channel(entry)? };
+            (
+                vec![job(start, None)],
+                format!("start replication on {name}, which will be pointed at the primary"),
+            )
+        }
         ServerRequest::Start => (vec![job(replicate(true)?, None)], format!("start replication on {name}")),
         ServerRequest::Stop => {
             (vec![job(replicate(false)?, Some(replicate(true)?))], format!("stop replication on {name}"))
@@ -150,6 +174,19 @@ pub fn plan(
     };
     let plan = Plan { stages: jobs.into_iter().map(|job| vec![job]).collect(), ..Plan::default() };
     Ok((plan, description))
+}
+
+/// Returns whether a recovery left a stopped replica with its old source, and the primary has everything in its
+/// relay log. Once its applier runs, it gets a rejoin task.
+fn awaits_new_source(state: &State, topology: &ClusterTopology<'_>, entry: &TopologyEntry<'_>) -> bool {
+    let (cluster, server) = (topology.cluster, &entry.member.server);
+    let channel_and_primary = entry.cluster_channel().zip(topology.primary());
+    state.feature_level >= READINESS_LEVEL
+        && cluster.desired.stopped.contains_key(server)
+        && entry.source != cluster.primary.as_ref()
+        && state.left_behind_by(&cluster.id, cluster.epoch, server).is_some()
+        && state.policy_of(&cluster.id).rejoin
+        && channel_and_primary.is_some_and(|(channel, primary)| primary.executed.contains(&channel.received))
 }
 
 fn only_channel(entry: &TopologyEntry<'_>) -> Result<String, Refusal> {

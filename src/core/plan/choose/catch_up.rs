@@ -2,7 +2,9 @@
 //! candidate with a donor counts as having what it will fetch. So an unsuitable server does not have to be
 //! promoted just to save its transactions.
 
-use super::{Candidate, DecisionInputs, eligibility::implied_by_position, errant, second_tier, union};
+use super::{
+    Candidate, DecisionInputs, eligibility::implied_by_position, errant, left_alone, second_tier, union,
+};
 use crate::{
     core::{
         plan::applied::start_would_lose,
@@ -71,7 +73,8 @@ pub(super) fn assign(
         let is_requested = recovery.to.as_ref() == Some(server);
         let mut offers = Vec::new();
         for donor in donors.iter().filter(|donor| donor.member.server != *server) {
-            if !is_requested && only_errant.contains(&donor.member.server) {
+            let may_have_diverged = cluster.disputed(server, candidate.facts, &donor.member.server).is_some();
+            if may_have_diverged || !is_requested && only_errant.contains(&donor.member.server) {
                 continue;
             }
             match offer(recovery, inputs, donor, candidate) {
@@ -134,6 +137,9 @@ fn donor<'a>(
         || second_tier::source(cluster, recovery, member).is_some_and(|source| !source.is_binlog_server());
     let was_passed_over = recovery.passed_over.iter().any(|passed| passed.server == member.server);
     if !is_stopped || was_passed_over || member.state != MemberState::Normal || member.is_binlog_server() {
+        return None;
+    }
+    if left_alone::manual_state(state, recovery, inputs, &member.server).is_some() {
         return None;
     }
     let errant = errant::written_locally(state, recovery, inputs, facts);

@@ -4,7 +4,7 @@ use super::{
     Candidate, DecisionInputs, errant,
     followers::{older_follower, stranded},
     last_resort::{self, Drawbacks},
-    second_tier,
+    left_alone, second_tier,
 };
 use crate::{
     core::{
@@ -53,6 +53,9 @@ pub(super) fn eligible<'a>(
             true => "policy `never_promote` lists it".into(),
             false => "its promotion rule is must_not".into(),
         });
+    }
+    if let Some(manual) = left_alone::manual_state(state, recovery, inputs, &member.server) {
+        return Err(format!("it is left alone: {manual}"));
     }
     // A recovery does not read multi-source servers or most indirect replicas, so for these, missing facts do
     // not mean that they are down.

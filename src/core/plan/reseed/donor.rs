@@ -112,6 +112,9 @@ fn check(
         }
         check_replica(request, facts, primary_facts)?;
         check_sources(cluster, member, readings)?;
+        if let Some(disputed) = cluster.disputed(server, facts, &primary.server) {
+            return Err(format!("its GTIDs {disputed} may stand for other transactions on the primary"));
+        }
     }
     let recipient = match &readings.recipient {
         Ok(recipient) => Some(recipient.version.clone()),
@@ -120,6 +123,11 @@ fn check(
     if recipient.as_ref().is_none_or(|version| !is_compatible(cluster.flavor, &facts.version, version)) {
         let recipient = recipient.map_or_else(|| "an unknown version".to_owned(), |version| version.text);
         return Err(format!("it runs {}, whose data files {recipient} cannot use", facts.version));
+    }
+    if let Some(donor) = readings.access.get(&member.address)
+        && let Some(recipient) = readings.access.get(&request.recipient.address)
+    {
+        check_settings(donor, recipient)?;
     }
     match cluster.flavor {
         Flavor::MySql => check_clone(readings.access.get(&member.address)),
@@ -179,6 +187,26 @@ fn is_compatible(flavor: Flavor, one: &Version, other: &Version) -> bool {
     let allows_series = flavor == Flavor::MariaDb
         || one.at_least(SERIES_CLONE_VERSION) && other.at_least(SERIES_CLONE_VERSION);
     one.number == other.number || is_same_series && allows_series
+}
+
+/// Checks that the recipient could open the donor's data files, and would not run its events.
+fn check_settings(donor: &CopyAccess, recipient: &CopyAccess) -> Result<(), String> {
+    for (name, value) in &donor.file_settings {
+        if let Some(other) = recipient.file_settings.get(name).filter(|other| *other != value) {
+            return Err(format!("it has {name}={value}, and the recipient has {other}"));
+        }
+    }
+    let has_scheduler = recipient.settings.as_ref().is_some_and(|settings| settings.is_scheduler_on);
+    if donor.runs_events && has_scheduler && !donor.grants.has("EVENT") {
+        return Err(
+            "it runs scheduled events, and Quorate needs `GRANT EVENT ON *.*` to disable them on the copy"
+                .into(),
+        );
+    }
+    match donor.is_encrypted && !recipient.has_keyring {
+        true => Err("it has encrypted tablespaces, and the recipient has no keyring".into()),
+        false => Ok(()),
+    }
 }
 
 fn check_clone(access: Option<&CopyAccess>) -> Result<(), String> {

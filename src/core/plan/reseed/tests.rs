@@ -184,6 +184,37 @@ fn clone_needs_its_plugin_its_grants_and_innodb() {
 }
 
 #[test]
+fn the_recipient_must_be_able_to_use_the_copy() {
+    type Change = fn(&mut CopyAccess);
+    let cases: [(Change, &str); 3] = [
+        (
+            |donor| drop(donor.file_settings.insert("innodb_page_size".into(), "8192".into())),
+            "innodb_page_size=8192",
+        ),
+        (|donor| donor.is_encrypted = true, "no keyring"),
+        (|donor| donor.runs_events = true, "GRANT EVENT"),
+    ];
+    for (change, reason) in cases {
+        let mut fixture = Fixture::new(Flavor::MySql);
+        fixture.access(4).file_settings.insert("innodb_page_size".into(), "16384".into());
+        fixture.access(4).settings =
+            Some(CloneSettings { persisted: Default::default(), is_scheduler_on: true });
+        (1..=3).for_each(|n| change(fixture.access(n)));
+        let refusal = fixture.plan().unwrap_err().to_string();
+        assert!(refusal.contains(reason), "{refusal}");
+    }
+}
+
+#[test]
+fn an_unrelated_mariadb_server_with_a_members_identity_is_not_erased() {
+    let mut fixture = Fixture::new(Flavor::MariaDb);
+    fixture.access(4).user_tables = vec!["billing.invoices".into()];
+    assert!(fixture.plan().is_ok());
+    (fixture.facts(4).channels, fixture.facts(4).executed) = (Vec::new(), written(Flavor::MariaDb, 4, 3));
+    assert!(fixture.plan().unwrap_err().to_string().contains("billing.invoices"));
+}
+
+#[test]
 fn a_server_that_the_cluster_does_not_know_must_be_empty() {
     let cases: &[Case] = &[
         (|_| {}, "planned"),

@@ -132,8 +132,9 @@ fn a_cluster_is_reconciled_often_only_while_a_rule_can_need_it() {
 #[test]
 fn a_probe_starts_a_pass_unless_only_positions_and_counters_have_changed() {
     type Row = (&'static str, fn(&mut World), bool);
-    let rows: [Row; 6] = [
-        ("it has applied more", |w| w.facts(2).executed = samples::set(""), false),
+    let rows: [Row; 7] = [
+        ("it has applied more", |w| w.facts(2).executed = super::world::primary_gtids(20), false),
+        ("it has lost transactions", |w| w.facts(2).executed = samples::set(""), true),
         ("a commit is under way", |w| w.semi_sync_of(2).source_waiting = Some(3), false),
         ("a commit is stuck", |w| w.observation(2).ack_wait_since_ms = Some(NOW_MS - 250), true),
         ("it no longer acknowledges", |w| w.semi_sync_of(2).replica_enabled = Some(false), true),

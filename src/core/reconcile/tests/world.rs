@@ -53,6 +53,8 @@ pub struct World {
     pub levels: BTreeMap<u64, u32>,
     /// The members that an operation is changing.
     pub moving: BTreeSet<ServerId>,
+    /// The transactions before the primary's current binlog.
+    pub binlog_start: GtidSet,
 }
 
 /// Returns the primary's transactions 1 to `last`.
@@ -96,6 +98,7 @@ impl World {
             non_members: BTreeMap::new(),
             levels: [(2, FEATURE_LEVEL), (3, FEATURE_LEVEL)].into(),
             moving: BTreeSet::new(),
+            binlog_start: primary_gtids(10),
         };
         (1..=3).for_each(|n| world.add(n));
         world
@@ -268,6 +271,14 @@ impl World {
             }
             Task::Query { addresses, sql } => {
                 let row = || {
+                    if sql.starts_with("SHOW") {
+                        let start = self.binlog_start.to_string();
+                        let columns = match sql.starts_with("SHOW BINLOG EVENTS") {
+                            true => vec!["binlog.2", "126", "Previous_gtids", "1", "197", &start],
+                            false => vec!["binlog.2", "900", "", "", ""],
+                        };
+                        return Ok(columns.into_iter().map(|column| Some(column.to_owned())).collect());
+                    }
                     sql.strip_prefix("SELECT ")
                         .map(|value| vec![Some(value.to_owned())])
                         .ok_or("syntax error".to_owned())

@@ -8,12 +8,12 @@ use crate::{
         refusal::{EPOCH, Refusal},
         replicated::{
             EventKind, Job, JobKind, Operation, OperationStatus, State,
-            state::{DESIRED_STATE_LEVEL, FIRST_FEATURE_LEVEL},
+            state::{DESIRED_STATE_LEVEL, FIRST_FEATURE_LEVEL, READINESS_LEVEL},
         },
         step::ServerCommand,
         structure::{
             Cluster, Durability,
-            desired::{Desired, SemiSyncGoal},
+            desired::{Desired, SemiSyncGoal, StoppedThreads},
             starts::{PrimaryRun, ServerStart, WriteMode},
         },
     },
@@ -82,6 +82,10 @@ impl State {
         if let Some(cluster) = self.clusters.get_mut(&operation.cluster) {
             let mut desired = cluster.desired.clone();
             apply_operation_to_desired(&mut desired, cluster, operation);
+            if self.feature_level >= READINESS_LEVEL {
+                record_stopped_threads(&mut desired, operation);
+                record_ordinary_replicas(cluster, operation);
+            }
             cluster.desired = desired;
             let makes_writable = |job: &Job| {
                 cluster.primary.as_ref() == Some(&job.server)
@@ -101,13 +105,21 @@ impl State {
     /// Records that the server which a recovery has published is writable, in case it crashes before the
     /// reconciler sees that.
     pub(super) fn record_promotion(&mut self, recovery: u64) {
-        let Some(cluster) =
-            self.recoveries.get(&recovery).and_then(|recovery| self.clusters.get_mut(&recovery.cluster))
-        else {
-            return;
-        };
+        let Some(recovery) = self.recoveries.get(&recovery) else { return };
+        let Some(cluster) = self.clusters.get_mut(&recovery.cluster) else { return };
+        for sibling in recovery.decision.iter().flat_map(|decision| &decision.siblings) {
+            cluster.join_primary_side(&sibling.target.server);
+        }
         if self.feature_level >= DESIRED_STATE_LEVEL {
             cluster.starts.primary = Some(promoted_run(cluster));
+        }
+        let epoch = cluster.epoch;
+        if self.feature_level >= READINESS_LEVEL && cluster.desired.read_only_in_epoch == epoch.checked_sub(1)
+        {
+            // The promotion counts as a restart that has undone `quorate read-only on`.
+            cluster.desired.read_only_in_epoch = Some(epoch);
+            cluster.starts.primary =
+                Some(PrimaryRun { epoch, started_at_s: 0, mode: WriteMode::SetReadOnly });
         }
     }
 
@@ -163,6 +175,35 @@ fn promoted_run(cluster: &Cluster) -> PrimaryRun {
     let start = cluster.primary.as_ref().and_then(|primary| cluster.starts.servers.get(primary));
     let started_at_s = start.map_or(0, |start| start.started_at_s);
     PrimaryRun { epoch: cluster.epoch, started_at_s, mode: WriteMode::Writable }
+}
+
+/// Records that the servers which an operator has made read-only are not other applications' primaries.
+fn record_ordinary_replicas(cluster: &mut Cluster, operation: &Operation) {
+    for Job { server, deed: kind } in operation.stages.iter().flatten() {
+        if let JobKind::Tend { chore: ServerCommand::ReadOnly { on: true }, .. } = kind
+            && let Some(start) = cluster.starts.servers.get_mut(server)
+        {
+            (start.found_writable, start.has_own_writes) = (false, false);
+        }
+    }
+}
+
+/// Records which replicas an operation has stopped, and which it has started.
+fn record_stopped_threads(desired: &mut Desired, operation: &Operation) {
+    for Job { server, deed: kind } in operation.stages.iter().flatten() {
+        match kind {
+            JobKind::Tend { chore: ServerCommand::Replicate { on: false, .. }, .. } => {
+                desired.stopped.insert(server.clone(), StoppedThreads { receiver: true, applier: true })
+            }
+            JobKind::Tend {
+                chore: ServerCommand::Replicate { .. } | ServerCommand::StartApplier { .. },
+                ..
+            }
+            | JobKind::Follow { .. }
+            | JobKind::Leave { .. } => desired.stopped.remove(server),
+            JobKind::Tend { .. } => None,
+        };
+    }
 }
 
 /// Applies to `desired` what an operation requested. Automatic repairs, whose jobs are independent (`each`),

@@ -8,7 +8,11 @@ use crate::{
             audit::EventKind,
             state::{DESIRED_STATE_LEVEL, OWNERSHIP_MARKER_LEVEL, State},
         },
-        structure::{Cluster, Durability, Member, MemberState, desired::Desired},
+        structure::{
+            Cluster, Durability, Member, MemberState,
+            desired::Desired,
+            rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
+        },
     },
     model::server::{ClusterId, Flavor, ServerId},
 };
@@ -191,6 +195,39 @@ impl State {
         Ok(Applied::default())
     }
 
+    /// Records a primary that was promoted outside Quorate, and a rejoin task that fences the old one.
+    pub(super) fn replace_primary(
+        &mut self,
+        context: &mut Context<'_>,
+        id: &ClusterId,
+        generation: u64,
+        primary: &ServerId,
+        why: &str,
+    ) -> Result<Applied, Refusal> {
+        let cluster = self.cluster_at_generation(id, generation)?;
+        if let Some(observed) = self.suspension_refusal(cluster).filter(|_| self.is_observed(cluster)) {
+            return Err(observed);
+        }
+        let (old, epoch) = (cluster.primary_member().map(Member::target), cluster.epoch);
+        self.record_external_promotion(context, id, generation, primary, why)?;
+        let Some(target) = old else { return Ok(Applied::default()) };
+        let members = &mut self.cluster_mut(id)?.members;
+        members.entry(target.server.clone()).and_modify(|old| old.state = MemberState::Replaced);
+        self.add_rejoin_task(RejoinTask {
+            id: context.index,
+            cluster: id.clone(),
+            target,
+            epoch,
+            recovery: 0,
+            // Nothing shows that the new primary has every acknowledged write.
+            semi_sync: false,
+            stage: RejoinTaskStage::Waiting,
+            since_ms: self.log_time_ms,
+            cause: RejoinCause::Replaced,
+        });
+        Ok(Applied::default())
+    }
+
     pub(super) fn forget_server(
         &mut self,
         context: &mut Context<'_>,
@@ -216,6 +253,7 @@ impl State {
         cluster.starts.servers.remove(server);
         cluster.retired.remove(server);
         cluster.duplicates.remove(server);
+        cluster.forget_rewinds_of(server);
         if cluster.witness.as_ref().is_some_and(|check| check.target.server == *server) {
             cluster.witness = None;
         }
@@ -320,7 +358,15 @@ impl State {
         member.state = MemberState::Normal;
         let address = member.address.to_string();
         cluster.generation += 1;
+        let holders = cluster.confirm_history(server);
+        let names: Vec<String> =
+            holders.iter().map(|holder| cluster.members[holder].address.to_string()).collect();
         self.remove_rejoin_tasks(id, server);
+        for (holder, name) in holders.iter().zip(names) {
+            self.remove_rejoin_tasks(id, holder);
+            let text = format!("{name} is quarantined: it may hold the transactions that {address} has lost");
+            self.audit(context, EventKind::Quarantined, Some(id), Some(name), None, text);
+        }
         if self.feature_level >= DESIRED_STATE_LEVEL {
             self.confirmed.insert(server.clone(), context.index);
         }

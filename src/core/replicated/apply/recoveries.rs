@@ -273,7 +273,9 @@ impl State {
         }
         // The candidate's rejoin task is cancelled in the same command, so that no node fences it afterwards.
         self.remove_rejoin_tasks(&cluster, &decision.candidate.server);
-        let loss = if decision.lost.is_empty() {
+        let loss = if decision.special.is_history_rewritten {
+            "GTIDs may have been reused, so the loss is unknown".into()
+        } else if decision.lost.is_empty() {
             "no known data loss".into()
         } else {
             format!("transactions that will be lost: {}", decision.lost)

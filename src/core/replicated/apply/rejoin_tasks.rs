@@ -208,6 +208,9 @@ impl State {
             }
         }
         let Some(cluster) = self.clusters.get_mut(&task.cluster) else { return };
+        if *stage == RejoinTaskStage::Rejoined {
+            cluster.join_primary_side(&task.target.server);
+        }
         let primary = cluster.primary.clone();
         let Some(member) = cluster.members.get_mut(&task.target.server) else { return };
         match stage {

@@ -9,9 +9,10 @@ use crate::{
             EventKind, Job, JobKind, State,
             command::StartOperation,
             reseed::{
-                CopyAttempt, CopyStart, Reseed, ReseedEnding, ReseedStage, ReseedUpdate, SavedFile,
-                StartReseed,
+                CopyAttempt, CopyStart, PriorRole, Reseed, ReseedEnding, ReseedStage, ReseedUpdate,
+                SavedFile, StartReseed,
             },
+            state::READINESS_LEVEL,
         },
         step::ServerCommand,
         structure::{
@@ -55,6 +56,14 @@ impl State {
         }
         let stays_in_service = is_acker
             && known.is_some_and(|m| m.state == MemberState::Normal && m.identity == start.member.identity);
+        let is_plain_replica = known.is_some_and(|member| {
+            (member.state == MemberState::Normal && member.identity == start.member.identity)
+                && member.source == cluster.primary
+                && start.options.delay_s == 0
+                && !cluster.desired.stopped.contains_key(server)
+        });
+        let is_incomplete = self.reseed_holding(server).is_some();
+        let role = if is_plain_replica { PriorRole::PlainReplica } else { PriorRole::Other };
         let mut reseed = Reseed {
             id: context.index,
             cluster: start.cluster.clone(),
@@ -69,7 +78,8 @@ impl State {
             saved: Default::default(),
             attempts: Vec::new(),
             progress: CopyProgress::default(),
-            is_incomplete: self.reseed_holding(server).is_some(),
+            is_incomplete,
+            prior_role: (!is_incomplete && self.feature_level >= READINESS_LEVEL).then_some(role),
             cancelled_by: None,
             ending: None,
             message: String::new(),
@@ -164,6 +174,12 @@ impl State {
                 }
                 (!is_permanent).then(|| format!("the copy from {} failed: {why}", reseed.donor.address))
             }
+            ReseedUpdate::CopyRefused { why, .. } => {
+                reseed.attempts.last_mut().into_iter().for_each(|last| last.failure = Some(why.clone()));
+                reseed.is_incomplete = reseed.attempts.len() > 1 || reseed.prior_role.is_none();
+                self.end_reseed(context, &mut reseed, ReseedEnding::Failed, why);
+                None
+            }
             ReseedUpdate::Copied { .. } => {
                 reseed.stage = ReseedStage::Checking;
                 reseed.progress.bytes_copied = reseed.progress.bytes_copied.max(reseed.progress.bytes_total);
@@ -224,6 +240,7 @@ impl State {
             }
             ReseedUpdate::Progress { token, .. }
             | ReseedUpdate::CopyFailed { token, .. }
+            | ReseedUpdate::CopyRefused { token, .. }
             | ReseedUpdate::Copied { token } => is_current(token),
             ReseedUpdate::CatchUp => stage == ReseedStage::Checking,
             ReseedUpdate::End { ending: ReseedEnding::Done, .. } => stage == ReseedStage::CatchingUp,
@@ -306,6 +323,12 @@ impl State {
             format!("{address} has incomplete data and stays out of service; {again}")
         } else if reseed.stage == ReseedStage::LeavingSemiSync {
             format!("{address} keeps its data and stays in service")
+        } else if reseed.stage == ReseedStage::Copying
+            && reseed.prior_role == Some(PriorRole::PlainReplica)
+            && reseed.errant.is_empty()
+        {
+            self.order_rejoin(context, reseed);
+            format!("{address} keeps its data, and will be pointed at the primary again")
         } else {
             let why =
                 format!("was taken out of service by reseed {id}, which ended before the copy; {again}");
@@ -323,11 +346,24 @@ impl State {
         }
     }
 
+    /// Ends the quarantine of a recipient whose data is unchanged. A rejoin task compares it with the primary.
+    fn order_rejoin(&mut self, context: &Context<'_>, reseed: &Reseed) {
+        let Some(task) = self.rejoin_task_of(&reseed.server).cloned() else { return };
+        let Some(cluster) = self.clusters.get_mut(&reseed.cluster) else { return };
+        cluster.members.entry(reseed.server.clone()).and_modify(|member| member.state = MemberState::Normal);
+        cluster.generation += 1;
+        let (id, epoch, stage) = (context.index, cluster.epoch, RejoinTaskStage::Waiting);
+        self.remove_rejoin_tasks(&reseed.cluster, &reseed.server);
+        self.add_rejoin_task(RejoinTask { id, epoch, stage, cause: RejoinCause::LeftBehind, ..task });
+    }
+
     fn return_to_service(&mut self, context: &Context<'_>, reseed: &Reseed) {
         let Some(cluster) = self.clusters.get_mut(&reseed.cluster) else { return };
         let Some(member) = cluster.members.get_mut(&reseed.server) else { return };
         (member.state, member.source, member.channels) = (MemberState::Normal, cluster.primary.clone(), 1);
         cluster.generation += 1;
+        cluster.adopt_primary_history(&reseed.server);
+        cluster.desired.stopped.remove(&reseed.server);
         self.remove_rejoin_tasks(&reseed.cluster, &reseed.server);
         self.confirmed.insert(reseed.server.clone(), context.index);
     }
@@ -338,7 +374,8 @@ impl State {
         let Some(cluster) = self.clusters.get_mut(&reseed.cluster) else { return };
         cluster.desired.ackers.insert(reseed.server.clone(), true);
         let Some(member) = cluster.members.get(&reseed.server) else { return };
-        if member.state != MemberState::Normal || member.source.is_none() {
+        let is_rejoining = !reseed.attempts.is_empty() && reseed.ending != Some(ReseedEnding::Done);
+        if member.state != MemberState::Normal || member.source.is_none() || is_rejoining {
             return;
         }
         let chore = ServerCommand::Acknowledge { channel: member.channel.clone(), on: true };

@@ -28,6 +28,8 @@ impl State {
             | Change::RetireAcker { cluster, .. }
             | Change::EndRetirement { cluster, .. }
             | Change::RecordDuplicate { cluster, .. }
+            | Change::RecordRewind { cluster, .. }
+            | Change::ReplacePrimary { cluster, .. }
             | Change::RecordPrimaryRun { cluster, .. } => Some(cluster),
             Change::RecordTold { cluster, .. } => cluster.as_ref(),
             Change::ReportVerdict { verdict } => Some(&verdict.cluster),
@@ -46,6 +48,7 @@ impl State {
             | Change::TakeBack { recovery, .. }
             | Change::Publish { recovery }
             | Change::RecordSteps { recovery, .. }
+            | Change::RecordLateWrites { recovery, .. }
             | Change::FinishRecovery { recovery, .. } => self.recoveries.get(recovery).map(|r| &r.cluster),
             Change::AdvanceOperation { operation, .. }
             | Change::UndoOperation { operation, .. }

@@ -1,6 +1,7 @@
 //! Properties of each kind of change: its feature level, whether it starts work on servers, and its name.
 
 use super::{Change, OPERATIONS_LEVEL, TAKE_BACK_LEVEL};
+use crate::core::replicated::reseed::ReseedUpdate;
 use crate::core::replicated::state::{
     DESIRED_STATE_LEVEL, FIRST_FEATURE_LEVEL, FLEET_LEVEL, OBSERVE_LEVEL, READINESS_LEVEL, RESEED_LEVEL,
     SINKS_LEVEL, SITES_LEVEL, TAGS_LEVEL,
@@ -36,10 +37,16 @@ impl Change {
             | Self::UnlockServer { .. }
             | Self::RecordPrimaryRun { .. } => DESIRED_STATE_LEVEL,
             Self::RecordOutage { .. } => FLEET_LEVEL,
+            Self::UpdateReseed { update, .. } if matches!(**update, ReseedUpdate::CopyRefused { .. }) => {
+                READINESS_LEVEL
+            }
             Self::RecordDrill { .. } | Self::StartReseed(_) | Self::UpdateReseed { .. } => RESEED_LEVEL,
             Self::RetireAcker { .. }
             | Self::EndRetirement { .. }
             | Self::RecordDuplicate { .. }
+            | Self::RecordRewind { .. }
+            | Self::RecordLateWrites { .. }
+            | Self::ReplacePrimary { .. }
             | Self::RecordUnprotectedWrites { .. } => READINESS_LEVEL,
             Self::SetTag { .. } => TAGS_LEVEL,
             Self::ObserveRecoveries { .. } | Self::RecordObservation(_) | Self::EndObservation { .. } => {
@@ -65,6 +72,7 @@ impl Change {
                 | Self::StartOperation(_)
                 | Self::StartReseed(_)
                 | Self::IssueOrder { .. }
+                | Self::ReplacePrimary { .. }
         )
     }
 
@@ -128,6 +136,9 @@ impl Change {
             Self::EndRetirement { .. } => "end_retirement",
             Self::RecordDuplicate { .. } => "record_duplicate",
             Self::RecordUnprotectedWrites { .. } => "record_unprotected_writes",
+            Self::RecordRewind { .. } => "record_rewind",
+            Self::RecordLateWrites { .. } => "record_late_writes",
+            Self::ReplacePrimary { .. } => "replace_primary",
             Self::Tick => "tick",
             Self::RaiseFeatureLevel { .. } => "raise_feature_level",
             Self::FinishUpgrade { .. } => "finish_upgrade",

@@ -100,6 +100,7 @@ impl StartOperation {
     pub(super) fn level(&self) -> u32 {
         let level = |job: &Job| match &job.deed {
             _ if self.across_datacenters.is_some() => READINESS_LEVEL,
+            JobKind::Tend { chore: ServerCommand::StartApplier { .. }, .. } => READINESS_LEVEL,
             JobKind::Tend { chore: ServerCommand::WaitForAcksBestEffort { .. }, .. } => DESIRED_STATE_LEVEL,
             _ if !self.agreed.is_empty() => AGREEMENT_LEVEL,
             JobKind::Tend {

@@ -38,6 +38,12 @@ pub struct SpecialCases {
     /// Whether the old primary of a semi-sync cluster was known to start read-only when it was replaced.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub old_primary_starts_read_only: bool,
+    /// Replicas that keep their source, each with the reason.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub left_alone: Vec<(ServerId, String)>,
+    /// Whether the cluster had an unresolved rewind, so that its GTID sets could not show a loss.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_history_rewritten: bool,
 }
 
 /// A candidate fetches transactions from another replica, the donor, before it is promoted.

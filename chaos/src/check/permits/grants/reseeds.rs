@@ -5,10 +5,11 @@ use super::{Event, Evidence, Grant, OWN_SESSION_COMMENT, is_fence};
 
 /// Returns whether `sql` belongs to a CLONE, whose session holds a lock of its own instead of a node's.
 fn is_clone(sql: &str) -> bool {
-    const PREFIXES: [&str; 6] = [
+    const PREFIXES: [&str; 7] = [
         "SET PERSIST RPL_SEMI_SYNC_",
         "SET PERSIST_ONLY SKIP_REPLICA_START=ON",
         "SET PERSIST READ_ONLY=ON",
+        "SET PERSIST EVENT_SCHEDULER=OFF",
         "SET GLOBAL CLONE_VALID_DONOR_LIST=",
         "SET GLOBAL SUPER_READ_ONLY=OFF",
         "CLONE INSTANCE FROM ",

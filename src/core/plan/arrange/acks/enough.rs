@@ -8,6 +8,7 @@ use crate::{
         plan::{
             acker_placement,
             arrange::{ClusterTopology, Plan, TopologyEntry},
+            manual,
         },
         refusal::Refusal,
         replicated::{Job, JobKind, State},
@@ -76,7 +77,10 @@ impl<'a, 'b> ConnectedReplicas<'a, 'b> {
         });
         let acknowledges =
             |replica: &&TopologyEntry<'_>| replica.facts.is_some_and(|facts| is_in_effect(&facts.semi_sync));
-        let (acknowledging, silent) = all.into_iter().partition(acknowledges);
+        let (acknowledging, mut silent): (Vec<_>, Vec<_>) = all.into_iter().partition(acknowledges);
+        silent.retain(|replica| {
+            manual::of(state, topology.cluster, &replica.member.server, replica.facts).is_none()
+        });
         Self { acknowledging, silent }
     }
 }

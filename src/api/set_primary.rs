@@ -1,0 +1,40 @@
+//! Records an operator's declaration that a server is already the primary.
+
+use tonic::Status;
+
+use super::dispatcher::{Dispatcher, Mutation, or_status};
+use crate::{
+    core::{plan::declared_primary, replicated::Change},
+    proto::v1 as pb,
+};
+
+pub async fn set_primary(
+    dispatcher: Dispatcher,
+    input: pb::SetPrimaryRequest,
+) -> Result<pb::Changed, Status> {
+    let pb::SetPrimaryRequest { server, accept_loss, request_id, validate_only, by } = input;
+    let mutation = Mutation { request_id: &request_id, validate_only, by: &by };
+    // A repeated request gets its first outcome, whatever the change.
+    if dispatcher.replayed(&request_id).is_some() {
+        return Ok(dispatcher.mutate(mutation, |_| Ok(Change::Tick)).await?.changed());
+    }
+    let (cluster, member) = dispatcher.read_state(|state| {
+        or_status(state.find_server(&server)).map(|(cluster, member)| (cluster.clone(), member.clone()))
+    })?;
+    let facts = dispatcher.backend.facts(&cluster.id).await;
+    let plan = or_status(declared_primary::plan(&cluster, &member, &facts, accept_loss))?;
+    let mut effect = dispatcher.mutate(mutation, |_| Ok(plan.change)).await?;
+    effect.warnings.extend(plan.warnings);
+    for (change, text) in plan.repoints {
+        let is_ordered = validate_only
+            || matches!(
+                dispatcher.backend.submit(change, &by, None).await,
+                Ok((_, crate::core::replicated::Outcome::Done { .. }))
+            );
+        match is_ordered {
+            true => effect.texts.push(text),
+            false => effect.warnings.push(format!("not recorded, so use `quorate move` instead: {text}")),
+        }
+    }
+    Ok(effect.changed())
+}

@@ -1,0 +1,68 @@
+//! Decides whether replacing a primary that responds but cannot commit would help.
+//!
+//! Fencing such a primary disconnects its readers and may make it abort, and it may recover by itself. So this is
+//! decided from the probes before the failover starts, and more strictly than for a dead primary (P7).
+
+use super::readiness::{self, Probes};
+use crate::{
+    core::{refusal::Refusal, replicated::State, structure::Cluster},
+    model::{facts::Receiver, gtid::GtidSet, server::Flavor},
+};
+
+/// Returns why the primary must stay: the failover would be refused, would give up semi-sync, or would lose a
+/// transaction that the primary has committed and can still send.
+pub(crate) fn refusal(state: &State, cluster: &Cluster, probes: &Probes) -> Option<Refusal> {
+    let decision = match readiness::predicted_decision(state, cluster, probes)? {
+        Ok(decision) => decision,
+        Err(refusal) => return Some(refusal),
+    };
+    if decision.unprotected.is_some() {
+        let why = "the primary is alive, and its successor would have too few semi-sync replicas".to_owned();
+        return Some(Refusal::PossibleDataLoss { why });
+    }
+    let observed = |server| probes.observations.get(server);
+    let primary = observed(cluster.primary.as_ref()?)?;
+    let committed = &primary.facts.as_ref()?.executed;
+    let candidate = observed(&decision.candidate.server)?.facts.as_ref()?;
+    let mut held = candidate.executed_or_received();
+    decision.catch_up().into_iter().for_each(|catch_up| held.merge(&catch_up.missing));
+    let missing = held.lost_since(committed);
+    // MariaDB lists the waiting commits too, which no replica can receive.
+    let is_receiving = candidate.channels.iter().any(|channel| channel.receiver == Receiver::Running);
+    let waiting = match cluster.flavor == Flavor::MariaDb && is_receiving {
+        true => primary.pending_commits.stall().map_or(0, |stall| stall.commits as u64),
+        false => 0,
+    };
+    (count_beyond(&held, &missing) > waiting).then(|| Refusal::PossibleDataLoss {
+        why: format!(
+            "the primary is alive, and the best candidate, {}, has not received {missing} from it",
+            decision.candidate.address
+        ),
+    })
+}
+
+fn count_beyond(held: &GtidSet, missing: &GtidSet) -> u64 {
+    held.count_missing(&missing.position())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::plan::readiness::tests::Fixture;
+
+    #[test]
+    fn a_live_primary_stays_unless_a_successor_has_all_its_transactions() {
+        let stays = |mut fixture: Fixture, change: fn(&mut Fixture)| {
+            change(&mut fixture);
+            refusal(&fixture.state, fixture.cluster(), &fixture.probes).is_some()
+        };
+        for flavor in [Flavor::MySql, Flavor::MariaDb] {
+            assert!(!stays(Fixture::new(flavor, 3), |_| {}));
+            assert!(!stays(Fixture::new(flavor, 3), |f| f.set_position(3, 4)), "one replica has them all");
+            assert!(stays(Fixture::new(flavor, 2), |f| f.set_position(1, 210)), "the replica lacks some");
+        }
+        assert!(!stays(Fixture::semi_sync(3), |_| {}));
+        assert!(stays(Fixture::semi_sync(3), |f| f.kill(3)), "the failover would be refused");
+        assert!(stays(Fixture::semi_sync(2), |_| {}), "the successor would be unprotected");
+    }
+}

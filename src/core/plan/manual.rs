@@ -1,0 +1,75 @@
+//! Replicas that are in a state which Quorate did not put them in and must not end: an operator has stopped their
+//! replication on purpose, or they have taken writes of their own since they were discovered. A recovery or a repair neither
+//! promotes nor repoints such a replica, and fetches nothing from it.
+
+use std::{collections::BTreeSet, fmt};
+
+use crate::{
+    core::{
+        replicated::{Recovery, State, state::READINESS_LEVEL},
+        structure::{Cluster, desired::StoppedThreads},
+    },
+    model::{facts::ServerFacts, server::ServerId},
+};
+
+/// The reason why a replica is left alone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ManualState {
+    /// An operator has stopped a replication thread.
+    Stopped,
+    /// The server may be the primary of another application.
+    FoundWritable,
+    /// The replica is delayed and in downtime, so an operator may be rescuing older rows from it.
+    Delayed,
+}
+
+impl fmt::Display for ManualState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Stopped => "an operator has stopped its replication (`quorate replica start` ends that)",
+            Self::Delayed => "it is delayed and in downtime, so its relay log is not applied",
+            Self::FoundWritable => "it takes writes of its own (`quorate read-only on` ends that)",
+        })
+    }
+}
+
+/// Returns the manual state of a member as far as the log shows it.
+pub fn recorded(cluster: &Cluster, server: &ServerId) -> Option<ManualState> {
+    if cluster.primary.as_ref() == Some(server) {
+        None
+    } else if cluster.desired.stopped.contains_key(server) {
+        Some(ManualState::Stopped)
+    } else {
+        let start = cluster.starts.servers.get(server);
+        start.is_some_and(|start| start.has_own_writes).then_some(ManualState::FoundWritable)
+    }
+}
+
+/// Returns the manual state of a member. `facts` show an applier that was stopped too recently to be on record.
+/// They say nothing about the receiver, which a recovery stops itself.
+pub fn of(
+    state: &State,
+    cluster: &Cluster,
+    server: &ServerId,
+    facts: Option<&ServerFacts>,
+) -> Option<ManualState> {
+    let is_stopped_in_downtime = || {
+        state.feature_level >= READINESS_LEVEL
+            && state.downtimes.contains_key(server)
+            && cluster.primary.as_ref() != Some(server)
+            && facts.is_some_and(|facts| StoppedThreads::observed(facts).applier)
+    };
+    recorded(cluster, server).or_else(|| is_stopped_in_downtime().then_some(ManualState::Stopped))
+}
+
+/// Returns the replicas on which a recovery's steps must keep what an operator may have set.
+pub(crate) fn spared_by(state: &State, recovery: &Recovery) -> BTreeSet<ServerId> {
+    let cluster = state.clusters.get(&recovery.cluster).filter(|_| state.feature_level >= READINESS_LEVEL);
+    let Some(cluster) = cluster else { return BTreeSet::new() };
+    let is_spared = |server: &&ServerId| {
+        recovery.to.as_ref() != Some(server)
+            && recovery.old_primary.server != **server
+            && (state.downtimes.contains_key(*server) || recorded(cluster, server).is_some())
+    };
+    cluster.members.keys().filter(is_spared).cloned().collect()
+}

@@ -1,0 +1,181 @@
+//! Rules that notice when the primary has lost transactions (`core::structure::rewinds`). Any of three findings
+//! proves that:
+//!
+//! - Its GTID set has shrunk between two probes.
+//! - It has restarted, and its new binlog begins before a position that it had reached. That still shows after
+//!   clients have reused the GTIDs.
+//! - A replica has transactions that the primary wrote and lacks.
+
+use super::{
+    context::Context,
+    intent::{Response, Task},
+    rules::Finding,
+};
+use crate::{
+    core::{
+        analysis::observation::Discontinuity,
+        plan::rejoin::FATAL_SOURCE_ERRORS,
+        replicated::{Change, state::READINESS_LEVEL},
+        structure::{Member, MemberState, rewinds::Rewind},
+    },
+    model::{
+        facts::{Receiver, ServerFacts},
+        gtid::GtidSet,
+        server::Flavor,
+    },
+};
+
+/// Returns the primary, unless its rewind is on record already.
+fn unsuspected_primary<'a>(cx: &'a Context<'_>) -> Option<(&'a Member, &'a ServerFacts)> {
+    let (primary, facts) = cx.primary().filter(|_| cx.state.feature_level >= READINESS_LEVEL)?;
+    let recorded = cx.cluster.rewinds.get(&primary.server);
+    recorded.is_none_or(|rewind| rewind.is_accepted).then_some((primary, facts))
+}
+
+fn discontinuity<'a>(cx: &Context<'a>, primary: &Member) -> Option<&'a Discontinuity> {
+    let seen = cx.observation(&primary.server)?.discontinuity.as_deref()?;
+    let confirmed = cx.state.confirmed.get(&primary.server).copied();
+    (seen.epoch == cx.cluster.epoch && seen.confirmed == confirmed).then_some(seen)
+}
+
+fn propose(cx: &Context<'_>, server: &Member, rewind: Rewind) -> Task {
+    Task::Propose(Change::RecordRewind {
+        cluster: cx.cluster.id.clone(),
+        generation: cx.cluster.generation,
+        server: server.server.clone(),
+        rewind: Box::new(rewind),
+    })
+}
+
+/// Returns the task that records a loss. A member counts as a holder unless a reading shows otherwise.
+fn record(cx: &Context<'_>, primary: &Member, mut lost: GtidSet, kept: &GtidSet) -> Task {
+    // The last transactions before a crash may have reached a replica, but no probe of the primary.
+    let cut_off = cx.members().filter(|(member, facts)| is_cut_off(cx, member, facts));
+    cut_off.for_each(|(_, facts)| lost.merge(&written_and_lost(primary, kept, facts)));
+    let mut rewind = Rewind { lost, kept: kept.clone(), holders: Default::default(), is_accepted: false };
+    let others = cx.cluster.members.keys().filter(|server| **server != primary.server);
+    rewind.holders = others.filter(|server| may_hold(cx.fresh.get(*server), &rewind)).cloned().collect();
+    propose(cx, primary, rewind)
+}
+
+fn may_hold(facts: Option<&std::sync::Arc<ServerFacts>>, rewind: &Rewind) -> bool {
+    facts.is_none_or(|facts| !rewind.disputed_on(facts).is_empty())
+}
+
+/// Returns the task that records the loss if the primary had only `kept` after the discontinuity.
+fn record_if_lost(cx: &Context<'_>, seen: &Discontinuity, before: &GtidSet, kept: &GtidSet) -> Option<Task> {
+    let (primary, lost) = (cx.cluster.primary_member()?, kept.lost_since(before));
+    // MariaDB shows a GTID before its commit is durable. A crash may then roll the transaction back although the
+    // server syncs every commit, and that matters only if a replica has it.
+    let may_be_uncommitted = cx.cluster.flavor == Flavor::MariaDb && seen.has_restarted && seen.was_durable;
+    let is_on_replica = || {
+        let of_replicas = cx.view.watermarks.iter().filter(|(server, _)| **server != primary.server);
+        of_replicas.into_iter().any(|(_, mark)| !mark.held.subtract(kept).intersection(&lost).is_empty())
+    };
+    (!lost.is_empty() && (!may_be_uncommitted || is_on_replica())).then(|| record(cx, primary, lost, kept))
+}
+
+/// Finds a primary whose GTID set has shrunk.
+pub(super) fn shrunk(cx: &Context<'_>) -> Vec<Finding> {
+    let seen = unsuspected_primary(cx).and_then(|(primary, _)| discontinuity(cx, primary));
+    let task = seen.and_then(|seen| record_if_lost(cx, seen, &seen.before, &seen.after));
+    task.map(|task| Finding::new(task).version(cx.cluster.generation)).into_iter().collect()
+}
+
+/// Finds a primary that has restarted, and reads the name of its current binlog.
+pub(super) fn restarted(cx: &Context<'_>) -> Vec<Finding> {
+    let Some((primary, facts)) = unsuspected_primary(cx) else { return Vec::new() };
+    let Some(seen) = discontinuity(cx, primary).filter(|seen| seen.has_restarted) else { return Vec::new() };
+    let sql = match cx.cluster.flavor == Flavor::MySql && facts.version.at_least((8, 2, 0)) {
+        true => "SHOW BINARY LOG STATUS",
+        false => "SHOW MASTER STATUS",
+    };
+    vec![Finding::new(query(primary, sql.to_owned())).version(&seen.before)]
+}
+
+fn query(server: &Member, sql: String) -> Task {
+    Task::Query { addresses: vec![server.address.clone()], sql }
+}
+
+/// Reads the event that lists the transactions before that binlog, and compares them with the earlier set.
+pub(super) fn compare_binlog_start(cx: &Context<'_>, _subject: &str, response: Response) -> Option<Task> {
+    let (primary, facts) = unsuspected_primary(cx)?;
+    let (Response::Rows(mut rows), seen) = (response, discontinuity(cx, primary)?) else { return None };
+    match &rows.remove(&primary.address)?.ok()?[..] {
+        [_, _, Some(kind), _, _, Some(list)] if kind == "Previous_gtids" || kind == "Gtid_list" => {
+            let mut kept = GtidSet::parse(cx.cluster.flavor, list.trim_matches(['[', ']'])).ok()?;
+            // MySQL's list omits what the server got from a backup.
+            facts.purged.iter().for_each(|purged| kept.merge(purged));
+            let own = seen.before.written_by(&primary.identity);
+            kept.merge(&seen.before.subtract(&own));
+            record_if_lost(cx, seen, &own, &kept)
+        }
+        [Some(file), _, Some(kind), _, _, _] if kind == "Start_encryption" => read_event(primary, file, 2),
+        [Some(file), _, _, _] | [Some(file), _, _, _, _] => read_event(primary, file, 1),
+        _ => None,
+    }
+}
+
+fn read_event(server: &Member, file: &str, index: u32) -> Option<Task> {
+    let is_plain = file.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
+    is_plain.then(|| query(server, format!("SHOW BINLOG EVENTS IN '{file}' LIMIT {index},1")))
+}
+
+/// Returns whether a replica in service is not receiving, so that nothing in its set is still on its way.
+fn is_cut_off(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> bool {
+    !cx.is_primary(&member.server)
+        && member.state == MemberState::Normal
+        && facts.channels.len() <= 1
+        && facts.channels.iter().all(|channel| channel.receiver != Receiver::Running)
+}
+
+fn written_and_lost(primary: &Member, executed: &GtidSet, replica: &ServerFacts) -> GtidSet {
+    executed.lost_since(&replica.executed_or_received().written_by(&primary.identity))
+}
+
+/// Returns the transactions that a replica has and that the primary wrote and has lost. A MySQL primary sends a
+/// transaction before it lists it, so a difference counts only if no commit can be under way.
+fn ahead_of_primary(cx: &Context<'_>, primary: &ServerFacts, replica: &ServerFacts) -> Option<GtidSet> {
+    let member = cx.cluster.primary_member()?;
+    let errors = || replica.channels.iter().filter_map(|channel| channel.receiver_error.as_ref());
+    let is_idle = cx.observation(&member.server).is_some_and(|seen| seen.pending_commits.is_empty())
+        && primary.semi_sync.source_waiting.unwrap_or(0) == 0;
+    let is_proven = is_idle || errors().any(|(code, _)| FATAL_SOURCE_ERRORS.contains(code));
+    Some(written_and_lost(member, &primary.executed, replica)).filter(|lost| is_proven && !lost.is_empty())
+}
+
+/// Finds replicas that seem to be ahead of the primary. They are read again, and the primary after them.
+pub(super) fn replica_ahead(cx: &Context<'_>) -> Vec<Finding> {
+    let Some((primary, primary_facts)) = unsuspected_primary(cx) else { return Vec::new() };
+    let is_ahead = |(member, facts): &(&Member, &ServerFacts)| {
+        is_cut_off(cx, member, facts) && ahead_of_primary(cx, primary_facts, facts).is_some()
+    };
+    let ahead: Vec<_> = cx.members().filter(is_ahead).map(|(member, _)| member.address.clone()).collect();
+    match ahead.is_empty() {
+        true => Vec::new(),
+        false => vec![Finding::new(Task::Read(vec![ahead, vec![primary.address.clone()]]))],
+    }
+}
+
+pub(super) fn record_if_ahead(cx: &Context<'_>, _subject: &str, response: Response) -> Option<Task> {
+    let read = |member: &Member| {
+        let facts = response.facts_at(&member.address)?.as_ref().ok();
+        facts.filter(|facts| member.identity.matches(&facts.identity))
+    };
+    let (primary, _) = unsuspected_primary(cx)?;
+    let primary_facts = read(primary)?;
+    let lost = cx.cluster.members.values().find_map(|member| {
+        ahead_of_primary(cx, primary_facts, read(member).filter(|facts| is_cut_off(cx, member, facts))?)
+    })?;
+    Some(record(cx, primary, lost, &primary_facts.executed))
+}
+
+/// Finds holders that could not be read when the rewind was recorded, and that turn out to have none of the
+/// lost transactions.
+pub(super) fn cleared_holders(cx: &Context<'_>) -> Vec<Finding> {
+    let Some((server, recorded)) = cx.cluster.unresolved_rewind() else { return Vec::new() };
+    let mut rewind = recorded.clone();
+    rewind.holders.retain(|holder| may_hold(cx.fresh.get(holder), recorded));
+    let member = cx.cluster.members.get(server).filter(|_| rewind != *recorded && cx.is_primary(server));
+    member.map(|member| Finding::new(propose(cx, member, rewind))).into_iter().collect()
+}

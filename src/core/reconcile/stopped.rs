@@ -1,0 +1,52 @@
+//! Records which replication threads operators have stopped by hand, so that they stay stopped after the downtime
+//! has ended, and notices when they run again (`core::plan::manual`).
+
+use super::{context::Context, intent::Task, rules::Finding};
+use crate::{
+    core::{
+        replicated::{Change, state::READINESS_LEVEL},
+        structure::{Member, MemberState, desired::StoppedThreads},
+    },
+    model::facts::ServerFacts,
+};
+
+pub(super) fn record(cx: &Context<'_>) -> Vec<Finding> {
+    let is_idle = cx.state.feature_level >= READINESS_LEVEL && cx.view.moving.is_empty();
+    let Some(before) = cx.desired().filter(|_| is_idle) else { return Vec::new() };
+    let mut stopped = before.stopped.clone();
+    for (member, facts) in cx.members() {
+        match on_purpose(cx, member, facts) {
+            threads if threads.applier || threads.receiver => stopped.insert(member.server.clone(), threads),
+            _ => stopped.remove(&member.server),
+        };
+    }
+    if stopped == before.stopped {
+        return Vec::new();
+    }
+    let mut after = Box::new(before.clone());
+    after.stopped.clone_from(&stopped);
+    let (cluster, before) = (cx.cluster.id.clone(), Box::new(before.clone()));
+    let change = Change::SetDesired { cluster, before, after, why: String::new() };
+    vec![Finding::new(Task::Propose(change)).version(stopped)]
+}
+
+/// Returns the member's threads that are stopped, and were either recorded so or stopped during a downtime.
+fn on_purpose(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> StoppedThreads {
+    let server = &member.server;
+    if cx.is_primary(server) || member.state != MemberState::Normal {
+        return StoppedThreads::default();
+    }
+    let (now, recorded) = (StoppedThreads::observed(facts), cx.cluster.desired.stopped.get(server));
+    let recorded = recorded.copied().unwrap_or_default();
+    let is_by_hand = cx.state.downtimes.contains_key(server) && cx.state.rejoin_task_of(server).is_none();
+    let is_canary = cx.cluster.witness.as_ref().is_some_and(|c| !c.settled && c.target.server == *server);
+    let may_be_ours = || {
+        is_canary
+            || cx.primary().is_none()
+            || cx.state.left_behind_by(&cx.cluster.id, cx.cluster.epoch, server).is_some()
+    };
+    StoppedThreads {
+        applier: now.applier && (recorded.applier || is_by_hand),
+        receiver: now.receiver && (recorded.receiver || is_by_hand && !may_be_ours()),
+    }
+}

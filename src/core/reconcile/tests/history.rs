@@ -1,0 +1,112 @@
+//! The tables of the rules about lost transactions, and about what operators have done by hand.
+
+use super::{
+    NOTHING, Table,
+    world::{World, primary_gtids},
+};
+use crate::{
+    core::{
+        analysis::Code,
+        plan::watermarks::Watermark,
+        samples::{self, id},
+        structure::{Durability, desired::StoppedThreads, rewinds::Rewind, starts::WriteMode},
+    },
+    model::facts::Receiver,
+};
+
+/// Restarts the primary, which has its first `last` transactions at the next probe.
+fn restarted_with(w: &mut World, last: u32) {
+    let before = w.facts(1).clone();
+    w.restart(1);
+    w.facts(1).executed = primary_gtids(last);
+    w.observation(1).note_discontinuity(&before, (1, None));
+}
+
+fn replica_ahead(w: &mut World) {
+    w.facts(2).executed = primary_gtids(12);
+    w.facts(2).channels[0].receiver = Receiver::Stopped;
+}
+
+fn rewound(w: &mut World) {
+    let (kept, holders) = (primary_gtids(10), [id(2), id(3)].into());
+    let rewind = Rewind { lost: primary_gtids(12).subtract(&kept), kept, holders, is_accepted: false };
+    w.cluster().rewinds.insert(id(1), rewind);
+}
+
+fn restarted_read_only(w: &mut World) {
+    w.set_read_only(1, true);
+    w.facts(1).durability = Some((1, 1));
+    w.cluster().durability = Durability::Async;
+    w.cluster().starts.primary.as_mut().unwrap().mode = WriteMode::RestartedReadOnly;
+    w.peer_problems.insert((Code::ReadOnlyPrimary, id(1)));
+}
+
+fn promoted_by_hand(w: &mut World) {
+    w.kill(1);
+    w.set_read_only(2, false);
+    w.facts(2).channels.clear();
+    w.follow(3, 2);
+    w.watermarks.insert(id(1), Watermark { held: primary_gtids(10), caught_up: [1].into() });
+    let (cluster, verdicts) =
+        (w.cluster().id.clone(), [1, 2].map(|node| (node, samples::dead(node).verdict)));
+    w.state.verdicts.insert(cluster, verdicts.into());
+}
+
+fn split_off(w: &mut World) {
+    w.set_read_only(1, true);
+    w.set_read_only(2, false);
+    w.facts(2).channels.clear();
+    w.follow(3, 2);
+}
+
+fn stop_applier(w: &mut World) {
+    w.facts(3).channels[0].applier_running = false;
+}
+
+#[rustfmt::skip]
+pub(super) const TABLES: &[Table] = &[
+    ("record the primary's lost transactions", &[
+        ("its set has shrunk", |w| restarted_with(w, 7), "RecordRewind"),
+        ("the numbers have caught up since", |w| { restarted_with(w, 7); w.facts(1).executed = primary_gtids(20) }, "RecordRewind"),
+        ("it sent more after its last probe", |w| { w.observation(1).sent_before_outage = Some(Box::new(primary_gtids(12))); restarted_with(w, 10) }, "RecordRewind"),
+        ("it has lost nothing", |w| restarted_with(w, 10), NOTHING),
+        ("an operator has confirmed it since", |w| { restarted_with(w, 7); w.state.confirmed.insert(id(1), 9); }, NOTHING),
+    ]),
+    ("check the binlog of a restarted primary", &[
+        ("it reused the GTIDs before the first probe", |w| { restarted_with(w, 20); w.binlog_start = primary_gtids(7) }, "RecordRewind"),
+        ("its binlog begins where it was", |w| restarted_with(w, 20), NOTHING),
+    ]),
+    ("compare the primary with a replica that is ahead", &[
+        ("a replica has what the primary wrote and lacks", replica_ahead, "RecordRewind"),
+        ("the replica is receiving", |w| w.facts(2).executed = primary_gtids(12), NOTHING),
+        ("the commits wait for an acknowledgement", |w| { replica_ahead(w); w.semi_sync_of(1).source_waiting = Some(2) }, NOTHING),
+    ]),
+    ("record which replicas hold lost transactions", &[
+        ("one has none of them", |w| { rewound(w); replica_ahead(w) }, "RecordRewind"),
+        ("that one cannot be read", |w| { rewound(w); replica_ahead(w); w.kill(3) }, NOTHING),
+    ]),
+    ("make the primary writable", &[
+        ("it syncs every commit", |w| { restarted_with(w, 10); restarted_read_only(w); w.kill(3) }, "StartOperation"),
+        ("it may have been restored unseen", |w| { restarted_read_only(w); w.kill(3) }, "may have lost data"),
+        ("it did not before the restart", |w| { restarted_with(w, 10); restarted_read_only(w); w.kill(3); w.start(1).wrote_unsynced = true }, "may have lost data"),
+        ("it has lost transactions", |w| { restarted_read_only(w); rewound(w) }, NOTHING),
+    ]),
+    ("follow a primary that replaced an unreachable one by hand", &[
+        ("the other replica follows", promoted_by_hand, "ReplacePrimary"),
+        ("it lacks some of the old primary's transactions", |w| { promoted_by_hand(w); w.facts(2).executed = primary_gtids(7) }, NOTHING),
+        ("it does not", |w| { promoted_by_hand(w); w.follow(3, 1) }, NOTHING),
+        ("only the leader has lost the primary", |w| { promoted_by_hand(w); w.state.verdicts.clear() }, NOTHING),
+        ("it was writable when it was discovered", |w| { promoted_by_hand(w); w.start(2).found_writable = true }, NOTHING),
+    ]),
+    ("follow a primary that was changed by hand", &[
+        ("a split-off copy lacks the primary's transactions", |w| { split_off(w); w.facts(1).executed = primary_gtids(20) }, NOTHING),
+        ("it lacks none", split_off, "FollowPrimary"),
+    ]),
+    ("record the replication that operators have stopped", &[
+        ("an applier is stopped in downtime", |w| { w.downtime(3); stop_applier(w) }, "applier: true"),
+        ("it runs until a position", |w| { w.downtime(3); w.facts(3).channels[0].has_until_condition = true }, "applier: true"),
+        ("it is stopped outside downtime", stop_applier, NOTHING),
+        ("the downtime has ended", |w| { stop_applier(w); w.cluster().desired.stopped.insert(id(3), StoppedThreads { receiver: false, applier: true }); }, NOTHING),
+        ("it runs again", |w| { w.cluster().desired.stopped.insert(id(3), StoppedThreads { receiver: false, applier: true }); }, "SetDesired"),
+    ]),
+];

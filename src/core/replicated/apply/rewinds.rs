@@ -1,0 +1,51 @@
+//! Applies the commands about transactions that turn out to be missing: those that a primary has lost, and those
+//! that an old primary accepted behind the fence of a switchover.
+
+use super::{Applied, Context, members::unknown, recoveries::wrong_phase};
+use crate::{
+    core::{
+        refusal::Refusal,
+        replicated::{EventKind, Phase, State},
+        structure::rewinds::Rewind,
+    },
+    model::{
+        gtid::GtidSet,
+        server::{ClusterId, ServerId},
+    },
+};
+
+impl State {
+    pub(super) fn record_rewind(
+        &mut self,
+        context: &mut Context<'_>,
+        (id, generation): (&ClusterId, u64),
+        server: &ServerId,
+        rewind: &Rewind,
+    ) -> Result<Applied, Refusal> {
+        let member = self.cluster_at_generation(id, generation)?.members.get(server);
+        let address = member.ok_or_else(|| unknown("server", &server.0))?.address.to_string();
+        let before = self.cluster_mut(id)?.rewinds.insert(server.clone(), rewind.clone());
+        if before.is_none_or(|before| before.is_accepted) {
+            let text = format!("primary {address} has lost {}, and may reuse these GTIDs", rewind.lost);
+            self.audit(context, EventKind::Alert, Some(id), Some(address), None, text);
+        }
+        Ok(Applied::default())
+    }
+
+    pub(super) fn record_late_writes(
+        &mut self,
+        context: &mut Context<'_>,
+        id: u64,
+        late: &GtidSet,
+    ) -> Result<Applied, Refusal> {
+        let recovery = self.owned_mut(context, id)?;
+        if recovery.phase != Phase::Published {
+            return Err(wrong_phase(recovery, "published"));
+        }
+        recovery.decision.iter_mut().for_each(|decision| decision.lost.merge(late));
+        let (cluster, address) = (recovery.cluster.clone(), recovery.old_primary.address.to_string());
+        let text = format!("{address} accepted {late} although it was read-only; the new primary lacks them");
+        self.audit(context, EventKind::Alert, Some(&cluster), Some(address), Some(id), text);
+        Ok(Applied { id: Some(id), ..Applied::default() })
+    }
+}
