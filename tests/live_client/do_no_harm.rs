@@ -86,7 +86,6 @@ pub async fn a_rewound_primary_stays_a_problem(flavor: Flavor) {
 
     until("the loss is noticed", || env.has_problem("HistoryRewritten"));
     env.succeeds(&["recoveries-enabled", "on"]);
-    env.is_refused(&["reseed", &env.address(2), "--dry-run"], "which the primary has lost");
     env.is_refused(&["replica", "start", &env.address(2)], "must not reconnect");
     assert!(!env.is_writable(1).await);
 
@@ -169,16 +168,17 @@ pub async fn a_switchover_never_hides_writes_behind_the_fence() {
     let _turn = one_at_a_time().await;
     let Some(env) = TestEnv::start(Flavor::MariaDb).await else { return };
     env.adopt();
-    let mut client = env.servers[0].root().await;
+    env.servers[0].sql("CREATE USER shop IDENTIFIED BY 'shop'; GRANT ALL ON *.* TO shop").await;
+    let mut client = env.servers[0].connect("shop", "shop").await;
     let writer =
         tokio::spawn(
             async move { while client.query_drop("INSERT INTO app.t (v) VALUES (2)").await.is_ok() {} },
         );
     let check = unwrapped(&env.group.at(1, &["check", "orders"]).out);
-    assert!(check.contains("can write through read_only: admin"), "{check}");
+    assert!(check.contains("can write through read_only:") && check.contains("shop"), "{check}");
 
     let switchover = env.group.at(1, &["switchover", "orders", "--to", &env.address(2)]);
-    env.servers[0].kill_sessions_of("admin").await;
+    env.servers[0].kill_sessions_of("shop").await;
     writer.await.unwrap();
     let text = unwrapped(&format!("{}{}", switchover.out, switchover.err));
     if switchover.code == 0 {

@@ -35,7 +35,9 @@ pub(super) fn left_behind(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |change: Change| {
         let Change::IssueOrder { server, .. } = &change else { return None };
         let facts = cx.fresh.get(server).map(AsRef::as_ref);
-        let is_manual = manual::of(cx.state, cx.cluster, server, facts).is_some();
+        // Only a reading shows whether an operator has stopped a replica in downtime.
+        let is_unread = facts.is_none() && cx.state.downtimes.contains_key(server);
+        let is_manual = is_unread || manual::of(cx.state, cx.cluster, server, facts).is_some();
         let (applies, server) = (change.level() <= cx.state.feature_level && !is_manual, server.clone());
         applies.then(|| Finding::new(Task::Propose(change)).about(server).version(cx.cluster.epoch))
     };

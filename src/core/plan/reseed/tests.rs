@@ -206,6 +206,16 @@ fn the_recipient_must_be_able_to_use_the_copy() {
 }
 
 #[test]
+fn a_replica_that_has_what_the_primary_lost_is_not_erased() {
+    for flavor in [Flavor::MySql, Flavor::MariaDb] {
+        let mut fixture = Fixture::new(flavor);
+        fixture.facts(4).executed = written(flavor, 1, 12);
+        fixture.facts(4).channels[0].receiver = Receiver::Stopped;
+        assert!(fixture.plan().unwrap_err().to_string().contains("which the primary has lost"));
+    }
+}
+
+#[test]
 fn an_unrelated_mariadb_server_with_a_members_identity_is_not_erased() {
     let mut fixture = Fixture::new(Flavor::MariaDb);
     fixture.access(4).user_tables = vec!["billing.invoices".into()];

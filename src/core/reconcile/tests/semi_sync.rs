@@ -40,8 +40,10 @@ fn stopped_but_counted(w: &mut World) {
 
 /// Simulates that the primary crashed and came back read-only, with semi-sync. All nodes see that.
 fn crashed(w: &mut World) {
+    let before = w.facts(1).clone();
     w.set_read_only(1, true);
     w.restart(1);
+    w.observation(1).note_discontinuity(&before, (1, None));
     // `sync_binlog` and `innodb_flush_log_at_trx_commit`.
     w.facts(1).durability = Some((1, 1));
     w.cluster().starts.primary =
