@@ -504,7 +504,7 @@ impl Draw {
             13 => Change::RecordLateWrites { recovery, late: GtidSet::empty(cluster.flavor) },
             14 => Change::ReplacePrimary {
                 cluster: name,
-                generation: cluster.generation,
+                epoch: cluster.epoch,
                 primary: server_id,
                 why: "declared".into(),
             },

@@ -103,7 +103,7 @@ pub(crate) fn plan(
     };
     let change = Change::ReplacePrimary {
         cluster: cluster.id.clone(),
-        generation: cluster.generation,
+        epoch: cluster.epoch,
         primary: new.server.clone(),
         why: format!(
             "{name} is the primary, as an operator has declared; {} will be fenced, and then rejoined or quarantined",

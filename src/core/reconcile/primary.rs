@@ -87,8 +87,8 @@ pub(super) fn follow_replacement(cx: &Context<'_>) -> Vec<Finding> {
              is unreachable and will be fenced when it returns",
             new.address
         );
-        let (id, generation, primary) = (cluster.id.clone(), cluster.generation, new.server.clone());
-        Finding::new(Task::Propose(Change::ReplacePrimary { cluster: id, generation, primary, why }))
+        let (id, epoch, primary) = (cluster.id.clone(), cluster.epoch, new.server.clone());
+        Finding::new(Task::Propose(Change::ReplacePrimary { cluster: id, epoch, primary, why }))
             .version(&new.server)
     };
     // Only an operator may accept a loss, with `quorate set-primary`.

@@ -233,8 +233,8 @@ impl State {
                 self.record_rewind(context, (cluster, *generation), server, rewind)
             }
             Change::RecordLateWrites { recovery, late } => self.record_late_writes(context, *recovery, late),
-            Change::ReplacePrimary { cluster, generation, primary, why } => {
-                self.replace_primary(context, cluster, *generation, primary, why)
+            Change::ReplacePrimary { cluster, epoch, primary, why } => {
+                self.replace_primary(context, cluster, *epoch, primary, why)
             }
         }
     }

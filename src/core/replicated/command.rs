@@ -399,7 +399,7 @@ pub enum Change {
     /// Records transactions that the old primary of a switchover accepted behind its fence.
     RecordLateWrites { recovery: u64, late: GtidSet },
     /// Like `FollowPrimary`, for an old primary that does not follow the new one. It gets a rejoin task.
-    ReplacePrimary { cluster: ClusterId, generation: u64, primary: ServerId, why: String },
+    ReplacePrimary { cluster: ClusterId, epoch: u64, primary: ServerId, why: String },
 }
 
 /// The result of delivering an event to a sink.

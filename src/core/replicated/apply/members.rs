@@ -3,7 +3,7 @@
 use super::{Applied, Context};
 use crate::{
     core::{
-        refusal::{GENERATION, Refusal},
+        refusal::{EPOCH, GENERATION, Refusal},
         replicated::{
             audit::EventKind,
             state::{DESIRED_STATE_LEVEL, OWNERSHIP_MARKER_LEVEL, State},
@@ -200,15 +200,19 @@ impl State {
         &mut self,
         context: &mut Context<'_>,
         id: &ClusterId,
-        generation: u64,
+        epoch: u64,
         primary: &ServerId,
         why: &str,
     ) -> Result<Applied, Refusal> {
-        let cluster = self.cluster_at_generation(id, generation)?;
+        // The generation would not do as a guard, because the manual promotion has just changed the topology.
+        let cluster = self.clusters.get(id).ok_or_else(|| unknown("cluster", &id.0))?;
+        if cluster.epoch != epoch {
+            return Err(Refusal::Outdated { what: EPOCH.into(), then: epoch, now: cluster.epoch });
+        }
         if let Some(observed) = self.suspension_refusal(cluster).filter(|_| self.is_observed(cluster)) {
             return Err(observed);
         }
-        let (old, epoch) = (cluster.primary_member().map(Member::target), cluster.epoch);
+        let (old, generation) = (cluster.primary_member().map(Member::target), cluster.generation);
         self.record_external_promotion(context, id, generation, primary, why)?;
         let Some(target) = old else { return Ok(Applied::default()) };
         let members = &mut self.cluster_mut(id)?.members;
