@@ -70,9 +70,14 @@ async fn two_sources(env: &mut TestEnv<'_>) -> Result<()> {
         tree.to_string().contains("\"channels\":2").then_some(())
     })
     .await?;
+    // A failover fetches nothing from a multi-source replica, so that replica must not be ahead by chance.
+    env.client().pause_writes(true).await;
+    let candidates = [2, 4].map(|number| env.topology.server(number));
+    env.topology.wait_equal(&env.primary(), &candidates, TIMEOUT).await?;
     let since = env.mark_fault();
     env.primary().kill().await?;
     env.confirm_fault();
+    env.client().pause_writes(false).await;
     env.await_recovery(&[1, 3], since).await?;
     if env.record.outcome != Outcome::Recovered {
         return Ok(());
