@@ -253,6 +253,12 @@ async fn adopt(sim: Sim, scenario: Scenario) {
                 Some(Ok((_, Outcome::Refused(Refusal::FeatureLevel { .. })))) => {}
                 // The reconciler has adopted a setting first, so this run keeps the default choice of ackers.
                 Some(Ok((_, Outcome::Refused(_)))) if matches!(change, Change::SetDesired { .. }) => break,
+                // A failover has come first.
+                Some(Ok((_, Outcome::Refused(Refusal::Outdated { .. }))))
+                    if matches!(change, Change::RecordPrimaryRun { .. }) =>
+                {
+                    break;
+                }
                 Some(Ok((_, Outcome::Refused(refusal)))) => panic!("the setup was refused: {refusal}"),
                 Some(Ok(_)) => break,
                 Some(Err(_)) | None => {}
