@@ -220,7 +220,7 @@ async fn provision(env: &mut TestEnv<'_>) -> Result<()> {
     let new = primary.start_standalone(env.run_dir, env.net, number, options).await?;
     hosts(env)?.write_login(&new)?;
     new.exec_unlogged(&[grant]).await?;
-    ensure_refused(env, &[&new.address(), "--cluster", &primary.address()], "such as app.writes").await?;
+    ensure_refused(env, &[&new.address(), "--cluster", &primary.address()], "app.writes; drop them").await?;
     new.exec_unlogged(&["DROP DATABASE app"]).await?;
     env.topology.servers.push(new.clone());
     let record = reseed(env, &new, &["--from", &primary.address()]).await?;
