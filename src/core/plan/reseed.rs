@@ -304,7 +304,8 @@ pub(crate) fn foreign_data(
 fn not_empty(address: &Address, facts: &ServerFacts, access: Option<&CopyAccess>) -> Option<String> {
     let why = match access.filter(|access| access.sees_all_tables()) {
         _ if !facts.channels.is_empty() => format!("it replicates from {}", facts.channels[0].source),
-        _ if facts.claims.as_ref().is_some_and(|markers| !markers.is_empty()) => {
+        // The other claims are session locks, such as the reseed's own.
+        _ if facts.claims.iter().flatten().any(|claim| claim.is_table()) => {
             "it has the ownership marker of a cluster in its schema `quorate`".to_owned()
         }
         None => {
