@@ -9,7 +9,7 @@
 use std::{env, fs};
 
 use anyhow::{Context, Result, bail, ensure};
-use quorate::proto::v1::{
+use quorate_proto::v1::{
     AcknowledgeRequest, EventFilter, GetClusterRequest, RecoveryState, SwitchoverRequest,
     WaitRecoveryRequest, WatchEventsRequest, acknowledge_request::Scope, events_client::EventsClient,
     recovery_client::RecoveryClient, topology_client::TopologyClient,

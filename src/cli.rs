@@ -107,7 +107,18 @@ fn write_out(text: &str) -> Result<(), CliError> {
 
 /// Parses the command line. If it is invalid, prints an error (as JSON with `--json`) and exits with code 2.
 pub fn parse() -> Cli {
-    try_parse().unwrap_or_else(|error| {
+    parse_with(args::parser())
+}
+
+/// Like [`parse`], and `--version` also prints `commit`.
+#[doc(hidden)]
+pub fn parse_with_commit(commit: &str) -> Cli {
+    let version: &str = format!("{} ({commit})", env!("CARGO_PKG_VERSION")).leak();
+    parse_with(args::parser().version(version))
+}
+
+fn parse_with(command: clap::Command) -> Cli {
+    try_parse(command).unwrap_or_else(|error| {
         // `--help` and `--version` also arrive as errors. Parsing has failed, so look for `--json` in the raw
         // arguments.
         if error.use_stderr() && std::env::args_os().skip(1).any(|word| word == "--json") {
@@ -120,8 +131,7 @@ pub fn parse() -> Cli {
     })
 }
 
-fn try_parse() -> Result<Cli, clap::Error> {
-    let mut command = args::parser();
+fn try_parse(mut command: clap::Command) -> Result<Cli, clap::Error> {
     let matches = command.try_get_matches_from_mut(std::env::args_os())?;
     let cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
     args::check_applicable(&cli, &matches)

@@ -22,7 +22,7 @@ const WORKERS: usize = 1;
 fn main() -> ExitCode {
     let mut arguments = std::env::args_os();
     let is_orchestrator = cli::orchestrator::is_invoked_as_orchestrator(arguments.next().as_ref());
-    let cli = if is_orchestrator { None } else { Some(cli::parse()) };
+    let cli = if is_orchestrator { None } else { Some(cli::parse_with_commit(quorate_stamp::commit!())) };
     let json = cli.as_ref().is_some_and(|cli| cli.json);
     let runtime =
         match tokio::runtime::Builder::new_multi_thread().worker_threads(WORKERS).enable_all().build() {

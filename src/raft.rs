@@ -13,6 +13,7 @@ mod election;
 mod error;
 mod gate;
 mod machine;
+mod messages;
 mod network;
 mod node;
 mod options;

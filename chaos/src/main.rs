@@ -25,7 +25,6 @@ mod kill_matrix;
 mod load;
 mod model;
 mod mutants;
-mod my_cnf;
 mod net;
 mod node;
 mod paths;
@@ -35,13 +34,11 @@ mod process;
 mod product;
 mod proxy_app;
 mod record;
-mod release;
 mod report;
 mod reseed;
 mod run_dir;
 mod runner;
 mod scenario;
-mod scratch;
 mod selftest;
 mod server;
 mod sim;
@@ -60,6 +57,8 @@ mod wall;
 mod watch;
 
 use std::process::ExitCode;
+
+use server_setup::{my_cnf, release, scratch};
 
 fn main() -> ExitCode {
     cli::main()

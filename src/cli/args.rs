@@ -58,7 +58,7 @@ Run `quorate help COMMAND` for a command's options and examples.";
 
 /// Automatic failover for MySQL and MariaDB replication.
 #[derive(Debug, Parser)]
-#[command(name = "quorate", version = env!("QUORATE_VERSION"), after_help = MAIN_HELP_FOOTER, max_term_width = 110)]
+#[command(name = "quorate", version, after_help = MAIN_HELP_FOOTER, max_term_width = 110)]
 pub struct Cli {
     #[command(flatten)]
     pub connect: Connect,

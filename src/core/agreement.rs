@@ -7,13 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    core::{
-        analysis::{Class, Code, Finding, PrimaryEvidence, Verdict},
-        refusal::Refusal,
-    },
-    model::server::{ClusterId, ServerId},
+    analysis::{Class, Code, Finding, PrimaryEvidence, Verdict},
     mutant::{Mutant, is_injected},
+    refusal::Refusal,
 };
+use quorate_model::server::{ClusterId, ServerId};
 
 /// A verdict with its age at the time of the proposal.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

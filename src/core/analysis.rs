@@ -25,7 +25,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 pub use self::code::Code;
-use crate::model::server::{ClusterId, ServerId};
+use quorate_model::server::{ClusterId, ServerId};
 
 /// The kind of repair that a problem needs, most severe first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -2,7 +2,8 @@
 //! other work is a [`sequence`] of steps, each of which needs a valid authorization ([`warrant`]).
 
 pub mod authorization;
-pub(crate) mod failure_streaks;
+#[doc(hidden)]
+pub mod failure_streaks;
 pub mod promotion;
 pub mod reseed;
 pub mod sequence;

@@ -1,19 +1,23 @@
 //! Pure planning: which replica to promote and why, and the exact steps that the executor runs to change
 //! servers.
 
-pub(crate) mod acker_placement;
+#[doc(hidden)]
+pub mod acker_placement;
 pub mod admission;
 pub mod applied;
 pub mod arrange;
 pub mod canary;
 pub mod choose;
-pub(crate) mod declared_primary;
+#[doc(hidden)]
+pub mod declared_primary;
 pub mod drill;
 pub mod durability;
 pub mod events;
 pub mod external_change;
-pub(crate) mod live_primary;
-pub(crate) mod manual;
+#[doc(hidden)]
+pub mod live_primary;
+#[doc(hidden)]
+pub mod manual;
 pub mod next_candidate;
 pub mod outage;
 pub mod placement;
@@ -22,7 +26,8 @@ pub mod readiness;
 pub mod rejoin;
 pub mod repair;
 pub mod reseed;
-pub(crate) mod retirement;
+#[doc(hidden)]
+pub mod retirement;
 pub mod revoked;
 pub mod second_step;
 pub mod starved;

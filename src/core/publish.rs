@@ -10,15 +10,13 @@ use serde::Serialize;
 
 pub use self::validation::{check, required};
 use crate::{
-    core::{
-        analysis::Code,
-        replicated::{AuditEntry, Ending, Phase, Recovery, RecoveryKind, State},
-        structure::Cluster,
-    },
-    model::{
-        server::ClusterId,
-        sinks::{ChangeOutcome, Destination, EventId, OnFailure, Primary, Sink},
-    },
+    analysis::Code,
+    replicated::{AuditEntry, Ending, Phase, Recovery, RecoveryKind, State},
+    structure::Cluster,
+};
+use quorate_model::{
+    server::ClusterId,
+    sinks::{ChangeOutcome, Destination, EventId, OnFailure, Primary, Sink},
 };
 
 /// An event as sinks receive it: the keys of `quorate events --json`, and the recovery that the event belongs

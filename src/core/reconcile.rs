@@ -28,7 +28,8 @@ mod stopped;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use self::attention::probe_affects_rules;
+#[doc(hidden)]
+pub use self::attention::probe_affects_rules;
 pub use self::{
     attention::affects_rules,
     context::{ClusterView, GroupView},
@@ -40,7 +41,7 @@ use self::{
     memory::ClusterMemory,
     rules::Rule,
 };
-use crate::core::replicated::State;
+use crate::replicated::State;
 
 /// Returns what should be done now about one cluster.
 pub fn reconcile(state: &State, view: &ClusterView<'_>, memory: &mut Memory) -> Vec<Intent> {

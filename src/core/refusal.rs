@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::server::{ClusterId, ServerId};
+use quorate_model::server::{ClusterId, ServerId};
 
 /// One possible candidate, with the reason why it was or was not chosen.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -18,7 +18,8 @@ pub struct Considered {
 /// The value of `what` in [`Refusal::Outdated`] when the recorded topology has changed.
 pub const GENERATION: &str = "structure generation";
 /// The value of `what` in [`Refusal::Outdated`] when the primary has changed.
-pub(crate) const EPOCH: &str = "primary epoch";
+#[doc(hidden)]
+pub const EPOCH: &str = "primary epoch";
 
 /// The reason for a refusal. [`Refusal::reason`] returns the stable name that clients see.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, thiserror::Error)]
@@ -209,7 +210,8 @@ pub enum Refusal {
 }
 
 /// Formats a duration in its two largest units, such as `45s`, `29m 59s` or `2h`.
-pub(crate) fn format_seconds(seconds: u64) -> String {
+#[doc(hidden)]
+pub fn format_seconds(seconds: u64) -> String {
     let (major, major_unit, minor, minor_unit) = match seconds {
         0..60 => return format!("{seconds}s"),
         60..3_600 => (seconds / 60, 'm', seconds % 60, 's'),

@@ -4,22 +4,20 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    core::{
-        agreement::DatedVerdict,
-        analysis::{Class, Code, Evidence, Finding, PrimaryEvidence, ReplicaEvidence, Verdict},
-        plan::watermarks::{Watermark, Watermarks},
-        replicated::recovery::{Phase, Recovery, RecoveryKind},
-        structure::{
-            Cluster, Member, MemberState,
-            rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
-        },
+    agreement::DatedVerdict,
+    analysis::{Class, Code, Evidence, Finding, PrimaryEvidence, ReplicaEvidence, Verdict},
+    plan::watermarks::{Watermark, Watermarks},
+    replicated::recovery::{Phase, Recovery, RecoveryKind},
+    structure::{
+        Cluster, Member, MemberState,
+        rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
     },
-    model::{
-        address::Address,
-        facts::{Channel, Receiver, SemiSync, ServerFacts},
-        gtid::GtidSet,
-        server::{ClusterId, Flavor, Identity, ServerId, Version},
-    },
+};
+use quorate_model::{
+    address::Address,
+    facts::{Channel, Receiver, SemiSync, ServerFacts},
+    gtid::GtidSet,
+    server::{ClusterId, Flavor, Identity, ServerId, Version},
 };
 
 /// Returns the id of server `n`.
@@ -40,7 +38,7 @@ pub fn address(n: u32) -> Address {
 
 /// Parses a MySQL GTID set.
 pub fn set(text: &str) -> GtidSet {
-    GtidSet::parse(Flavor::MySql, text).unwrap()
+    GtidSet::parse(Flavor::MySql, text).expect("a GTID set")
 }
 
 /// Returns empty GTID watermarks for servers that a voter has seen caught up since they started.
@@ -130,7 +128,7 @@ pub fn lossless_source() -> SemiSync {
     SemiSync {
         source_enabled: Some(true),
         source_status: Some(true),
-        source_timeout_ms: Some(crate::core::structure::desired::FOREVER_MS),
+        source_timeout_ms: Some(crate::structure::desired::FOREVER_MS),
         source_wait_no_replica: Some(true),
         source_wait_for: Some(1),
         ..SemiSync::default()
@@ -171,7 +169,7 @@ pub fn facts(flavor: Flavor, n: u32) -> ServerFacts {
     let of_mysql = |value: bool| (flavor == Flavor::MySql).then_some(value);
     ServerFacts {
         identity: identity(flavor, n),
-        version: version(flavor).parse::<Version>().unwrap(),
+        version: version(flavor).parse::<Version>().expect("a version"),
         started_at_s: Some(1),
         uptime_s: Some(86_400),
         reports_as: None,

@@ -7,16 +7,14 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 pub use self::server_command::ServerCommand;
-use crate::{
-    core::structure::{Member, Target},
-    model::{
-        address::Address,
-        facts::{SemiSync, ServerFacts},
-        gtid::GtidSet,
-        inventory::ScheduledEvent,
-        ownership::OwnershipMarker,
-        policy::Policy,
-    },
+use crate::structure::{Member, Target};
+use quorate_model::{
+    address::Address,
+    facts::{SemiSync, ServerFacts},
+    gtid::GtidSet,
+    inventory::ScheduledEvent,
+    ownership::OwnershipMarker,
+    policy::Policy,
 };
 
 /// Options for pointing a replica at a source. They contain no credentials: the executor reads those from its
@@ -218,7 +216,8 @@ impl Action {
     }
 
     /// Returns why the action has not reached its goal. Some actions succeed although they must be repeated.
-    pub(crate) fn obstacle(&self, end: &StepEnd) -> Option<String> {
+    #[doc(hidden)]
+    pub fn obstacle(&self, end: &StepEnd) -> Option<String> {
         let StepEnd::Done(report) = end else { return end.failure().map(str::to_owned) };
         let facts = report.facts.as_deref()?;
         match self {
@@ -370,7 +369,8 @@ impl StepEnd {
     }
 
     /// Returns why the step failed, or `None` if it succeeded.
-    pub(crate) fn failure(&self) -> Option<&str> {
+    #[doc(hidden)]
+    pub fn failure(&self) -> Option<&str> {
         match self {
             Self::Done(_) => None,
             Self::Refused { why } | Self::Unknown { why } => Some(why),

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use self::{
     desired::Desired, duplicates::Duplicate, retirement::RetirementCause, rewinds::Rewind, starts::Starts,
 };
-use crate::model::{
+use quorate_model::{
     address::Address,
     facts::{Channel, ServerFacts},
     server::{ClusterId, Flavor, Identity, ServerId, is_binlog_server_version},

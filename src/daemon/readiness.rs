@@ -13,8 +13,10 @@ const REFRESH_MS: u64 = 500;
 
 /// Converts a snapshot of the observer.
 pub(super) fn probes(snapshot: ProbeSnapshot) -> Probes {
-    let ProbeSnapshot { observations, now_ms, sets: known, settles: is_settling, .. } = snapshot;
-    Probes { observations, now_ms, known, is_settling, ..Probes::default() }
+    let mut probes = Probes::default();
+    (probes.observations, probes.now_ms) = (snapshot.observations, snapshot.now_ms);
+    (probes.known, probes.is_settling) = (snapshot.sets, snapshot.settles);
+    probes
 }
 
 /// The other voters' GTID watermarks for one cluster, for callers that cannot wait for them.

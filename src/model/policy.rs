@@ -533,13 +533,15 @@ impl Default for Policy {
 impl Policy {
     /// Returns how long a switchover waits for the old primary to become read-only. If writers may be killed
     /// afterwards, half of the write pause is kept for that and for the candidate to catch up.
-    pub(crate) fn read_only_wait_ms(&self, may_kill_writers: bool) -> u64 {
+    #[doc(hidden)]
+    pub fn read_only_wait_ms(&self, may_kill_writers: bool) -> u64 {
         if may_kill_writers { self.switchover_pause_ms / 2 } else { self.switchover_pause_ms }
     }
 
     /// Returns `breaker_percent` and `breaker_datacenters` as they are in force. Their defaults never loosen
     /// a limit that an operator has chosen.
-    pub(crate) fn breaker_allowances(&self) -> (u32, u32) {
+    #[doc(hidden)]
+    pub fn breaker_allowances(&self) -> (u32, u32) {
         let (percent, datacenters) =
             if self.breaker_recoveries == BREAKER_RECOVERIES { (10, 1) } else { (0, 0) };
         (self.breaker_percent.unwrap_or(percent), self.breaker_datacenters.unwrap_or(datacenters))
@@ -571,7 +573,8 @@ impl Policy {
     }
 
     /// Returns the feature level that introduced a key.
-    pub(crate) fn level_of_key(key: &str) -> u32 {
+    #[doc(hidden)]
+    pub fn level_of_key(key: &str) -> u32 {
         ADDED_KEYS.iter().find(|(added, ..)| *added == key).map_or(1, |(.., level)| *level)
     }
 

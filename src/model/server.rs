@@ -183,7 +183,8 @@ impl Version {
 
     /// Returns whether `STOP` waits until a connection attempt of the receiver has timed out. MariaDB 11.8 does, and
     /// 10.11 does not.
-    pub(crate) fn waits_for_connection_attempts(&self, flavor: Flavor) -> bool {
+    #[doc(hidden)]
+    pub fn waits_for_connection_attempts(&self, flavor: Flavor) -> bool {
         flavor == Flavor::MariaDb && self.at_least((11, 0, 0))
     }
 

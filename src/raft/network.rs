@@ -13,8 +13,8 @@ use futures::{FutureExt as _, Stream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -22,6 +22,7 @@ use tonic::{Code, Request, Status};
 
 pub use self::pipeline::{ORDERS_APPENDS, PIPELINED};
 use super::gate;
+use super::messages::{AppendResponse, VoteMessage};
 use super::peers::{PeerChannel, Peers, TrafficClass};
 use super::types::{LogId, NodeInfo, Snapshot, Types, Vote};
 use super::validate::{self, InvalidMessage};
@@ -136,7 +137,7 @@ impl Client {
     where
         F: Future<Output = Result<tonic::Response<Frame>, Status>>,
     {
-        let response = self.call(RPCTypes::Vote, rpc, limit, send).await?;
+        let response = self.call(RPCTypes::Vote, &VoteMessage::new(rpc), limit, send).await?;
         self.require_valid(validate::vote_response(rpc, &response))?;
         Ok(response)
     }
@@ -187,15 +188,14 @@ impl Client {
     fn check_log_not_reverted(
         &self,
         rpc: &AppendEntriesRequest<Types>,
-        response: &AppendEntriesResponse<Types>,
+        response: &AppendResponse,
     ) -> Result<(), RPCError<Types>> {
         let term = rpc.vote.leader_id.term;
-        let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
         let upto = match response {
-            AppendEntriesResponse::Success => last,
-            AppendEntriesResponse::PartialSuccess(upto) => *upto,
-            AppendEntriesResponse::HigherVote(_) => None,
-            AppendEntriesResponse::Conflict => {
+            AppendResponse::Success => last_log_id(rpc),
+            AppendResponse::PartialSuccess(upto) => *upto,
+            AppendResponse::HigherVote(_) => None,
+            AppendResponse::Conflict => {
                 let lost = rpc.prev_log_id.filter(|at| self.peers.has_acknowledged(self.target, term, at));
                 let Some(lost) = lost else { return Ok(()) };
                 let message = format!(
@@ -213,6 +213,11 @@ impl Client {
         }
         Ok(())
     }
+}
+
+/// Returns the entry at which the follower's log ends once it has accepted the request.
+pub(super) fn last_log_id(rpc: &AppendEntriesRequest<Types>) -> Option<LogId> {
+    rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id)
 }
 
 /// Returns the entry up to which a granted vote proves that the voter's durable log equals the candidate's. That is
@@ -245,8 +250,9 @@ impl RaftNetworkV2<Types> for Client {
         &mut self,
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        self.append(rpc, self.timeout_of_append(&option), false).await
+    ) -> pipeline::Outcome {
+        let (previous, last) = (rpc.prev_log_id, last_log_id(&rpc));
+        Ok(self.append(rpc, self.timeout_of_append(&option), false).await?.into_result(previous, last))
     }
 
     fn stream_append<'s, S>(

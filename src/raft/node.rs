@@ -254,7 +254,7 @@ impl Raft {
         let membership = stored.membership();
         Membership {
             voters: membership.voter_ids().collect(),
-            learners: membership.learner_ids().collect(),
+            learners: membership.non_write_voter_ids().collect(),
             nodes: membership.nodes().map(|(id, node)| (*id, node.clone())).collect(),
             changing: membership.get_joint_config().len() > 1,
         }

@@ -165,7 +165,7 @@ pub(super) fn raft_config(options: &Options) -> Result<Config, OpenError> {
         // A restarted leader must win a new election. openraft's default would let it resume its old term.
         enable_leader_restore: Some(false),
         allow_log_reversion: Some(false),
-        backoff: backoff.to_owned(),
+        backoff: Some(backoff.to_owned()),
         // `removed_leader_step_down` stays at its default of 150 ms: its type is not exported.
         ..Config::default()
     };

@@ -7,12 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use crate::raft::messages::AppendResponse;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
+use openraft::raft::AppendEntriesRequest;
 use openraft::raft::linearizable_read::LinearizerOption;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::machine::StateMachine;
@@ -151,7 +152,7 @@ impl Confirmer {
                 client.append(rpc, timeout, false).await
             });
             match call.await {
-                Ok(Ok(response)) => return (id, !matches!(response, AppendEntriesResponse::HigherVote(_))),
+                Ok(Ok(response)) => return (id, !matches!(response, AppendResponse::HigherVote(_))),
                 _ => tokio::time::sleep(self.profile.heartbeat_interval() / 2).await,
             }
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use openraft::async_runtime::WatchReceiver;
 use openraft::entry::RaftEntry;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tonic::metadata::AsciiMetadataValue;
@@ -17,7 +17,8 @@ use tonic::{Request, Response, Status, Streaming};
 use super::election::{LeaderFinding, WATCH_DURATION};
 use super::gate::{CallKind, Gate, Peer};
 use super::machine::{SnapshotImage, StateMachine};
-use super::network::{MESSAGE_BYTES_MAX, ORDERS_APPENDS, PIPELINED};
+use super::messages::{AppendResponse, VoteMessage};
+use super::network::{MESSAGE_BYTES_MAX, ORDERS_APPENDS, PIPELINED, last_log_id};
 use super::options::Options;
 use super::read_index::{ReadIndex, Unconfirmed};
 use super::runtime;
@@ -179,6 +180,11 @@ impl Shared {
         }
     }
 
+    fn decode_vote(&self, frame: &Frame) -> Result<VoteRequest<Types>, Status> {
+        let own = self.raft.server_metrics().borrow_watched().vote;
+        Ok(decode::<VoteMessage>(&frame.body)?.into_request(own))
+    }
+
     fn disk(&self) -> &Arc<dyn DurableSync> {
         &self.options.sync
     }
@@ -199,8 +205,10 @@ impl raft_server::Raft for Service {
         let has_entries = !rpc.entries.is_empty();
         let is_membership = |entry: &&Entry| matches!(entry.payload, openraft::EntryPayload::Membership(_));
         let membership = rpc.entries.iter().filter(is_membership).map(|entry| entry.log_id).next_back();
-        let response = self.shared.raft.append_entries(rpc).await.map_err(stopped)?;
-        if let (Some(membership), AppendEntriesResponse::Success) = (membership, &response) {
+        let last = last_log_id(&rpc);
+        let response =
+            AppendResponse::new(self.shared.raft.append_entries(rpc).await.map_err(stopped)?, last);
+        if let (Some(membership), AppendResponse::Success) = (membership, &response) {
             self.shared.wait_for_gate_membership(membership).await?;
         }
         if has_entries {
@@ -213,7 +221,7 @@ impl raft_server::Raft for Service {
 
     async fn vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let peer = self.shared.admit(CallKind::Voting, &request).await?;
-        let rpc: VoteRequest<Types> = decode(&request.into_inner().body)?;
+        let rpc = self.shared.decode_vote(&request.into_inner())?;
         self.shared.require_valid(&peer, validate::vote_request(&rpc, peer.node_id, self.shared.term()))?;
         let response = self.shared.raft.vote(rpc).await.map_err(stopped)?;
         self.shared.disk().promised("vote reply");
@@ -222,7 +230,7 @@ impl raft_server::Raft for Service {
 
     async fn pre_vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let peer = self.shared.admit(CallKind::Voting, &request).await?;
-        let rpc: VoteRequest<Types> = decode(&request.into_inner().body)?;
+        let rpc = self.shared.decode_vote(&request.into_inner())?;
         self.shared.require_valid(&peer, validate::vote_request(&rpc, peer.node_id, self.shared.term()))?;
         encode(&self.shared.raft.pre_vote(rpc).await.map_err(stopped)?)
     }

@@ -4,10 +4,10 @@
 //! invalid one could stop this node (by failing an assertion), make it the leader, or use up all term
 //! numbers. Each function returns the reason why a message is rejected.
 
+use crate::raft::messages::AppendResponse;
 use openraft::entry::RaftEntry;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest,
-    VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use openraft::{EntryPayload, Membership};
 
@@ -115,23 +115,20 @@ pub fn snapshot_header(
 }
 
 /// Validates a follower's response to `rpc`.
-pub fn append_response(
-    rpc: &AppendEntriesRequest<Types>,
-    response: &AppendEntriesResponse<Types>,
-) -> Validation {
+pub fn append_response(rpc: &AppendEntriesRequest<Types>, response: &AppendResponse) -> Validation {
     let sent = rpc.entries.last().map(RaftEntry::log_id).or(rpc.prev_log_id);
     match response {
-        AppendEntriesResponse::Success => Ok(()),
-        AppendEntriesResponse::PartialSuccess(upto) if *upto <= sent && *upto >= rpc.prev_log_id => Ok(()),
-        AppendEntriesResponse::PartialSuccess(upto) => {
+        AppendResponse::Success => Ok(()),
+        AppendResponse::PartialSuccess(upto) if *upto <= sent && *upto >= rpc.prev_log_id => Ok(()),
+        AppendResponse::PartialSuccess(upto) => {
             let upto = upto.map_or("(none)".to_owned(), format_log_id);
             Err(InconsistentLog(format!("the follower acknowledged entry {upto}, which was not sent")))
         }
-        AppendEntriesResponse::Conflict if rpc.prev_log_id.is_some() => Ok(()),
-        AppendEntriesResponse::Conflict => {
+        AppendResponse::Conflict if rpc.prev_log_id.is_some() => Ok(()),
+        AppendResponse::Conflict => {
             Err(InconsistentLog("the follower reported a conflict with the start of the log".to_owned()))
         }
-        AppendEntriesResponse::HigherVote(vote) => check_higher_vote(vote, &rpc.vote),
+        AppendResponse::HigherVote(vote) => check_higher_vote(vote, &rpc.vote),
     }
 }
 

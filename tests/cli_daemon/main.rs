@@ -3,13 +3,11 @@
 #![allow(clippy::unwrap_used)] // tests fail by panicking
 
 mod bad_input;
-mod certificates;
 mod disaster_recovery;
 mod disk_full;
 mod flags;
 mod formation;
 mod hangs;
-mod node;
 mod renewal;
 mod startup;
 mod systemd;
@@ -18,6 +16,8 @@ mod upgrade;
 mod wan;
 
 use std::os::unix::fs::PermissionsExt as _;
+use test_support::certificates;
+use test_support::node;
 
 use node::{Group, until};
 use quorate::core::replicated::state::FEATURE_LEVEL;

@@ -6,11 +6,7 @@
 #![allow(clippy::unwrap_used)] // a panic is how a test fails
 
 mod byzantine_peers;
-mod corrupt;
 mod discovery;
-#[path = "../state_properties/generate.rs"]
-#[allow(dead_code)]
-mod generate;
 mod group;
 mod log;
 mod messages;
@@ -19,5 +15,6 @@ mod mysql;
 mod proxy;
 mod servers;
 mod texts;
-#[path = "../state_properties/world.rs"]
-mod world;
+use test_support::commands as generate;
+use test_support::corrupt;
+use test_support::states as world;

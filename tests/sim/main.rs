@@ -16,7 +16,6 @@ mod count;
 mod event_queue;
 mod executor;
 mod fault;
-mod fleet;
 mod generate;
 mod host;
 mod hunt;
@@ -42,6 +41,7 @@ mod watched;
 mod world;
 
 use std::process::ExitCode;
+use test_support::fleet;
 
 use quorate::mutant;
 

@@ -1,7 +1,7 @@
 //! One test for each quorum rule.
 
 use super::*;
-use crate::core::analysis::Evidence;
+use crate::analysis::Evidence;
 
 fn voters() -> BTreeMap<u64, String> {
     (1..=3).map(|n| (n, format!("i{n}"))).collect()

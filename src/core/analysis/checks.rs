@@ -11,13 +11,12 @@ mod settings;
 
 use std::fmt;
 
-use crate::{
-    core::{analysis::members::server::ServerView, structure::MemberState},
-    model::{access::Access, facts::ServerFacts, server::Flavor},
-};
+use crate::{analysis::members::server::ServerView, structure::MemberState};
+use quorate_model::{access::Access, facts::ServerFacts, server::Flavor};
 
 /// The beginning of the finding for a server that may well start read-only, but has not restarted to prove it.
-pub(crate) const NO_START_SEEN: &str = "it has not been seen to start read-only";
+#[doc(hidden)]
+pub const NO_START_SEEN: &str = "it has not been seen to start read-only";
 
 /// One unmet prerequisite of a failover.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::{derive::PrimaryView, members::server::format_duration};
-use crate::model::commits::{CommitQueue, CommittingSession};
+use quorate_model::commits::{CommitQueue, CommittingSession};
 
 /// The prefix of the note that a fence records when running statements blocked `read_only` and it
 /// disconnected the clients instead.
@@ -150,7 +150,7 @@ pub(super) fn describe(derived: &PrimaryView<'_>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::commits::TransactionSize;
+    use quorate_model::commits::TransactionSize;
 
     /// Returns a session whose commit began at time 0, after it had changed `rows` rows in `built_s` seconds.
     fn session(id: u64, at_ms: u64, rows: u64, built_s: u64) -> CommittingSession {

@@ -10,10 +10,10 @@ use super::{
     replica_evidence::{self, ReplicaView},
 };
 use crate::{
-    core::structure::{Member, MemberState},
-    model::{facts::ServerFacts, gtid::GtidSet, policy::Policy, server::ServerId},
     mutant::{Mutant, is_injected},
+    structure::{Member, MemberState},
 };
+use quorate_model::{facts::ServerFacts, gtid::GtidSet, policy::Policy, server::ServerId};
 
 /// The primary's reachability from this node. Any new response resets it to `Answering`, even after a
 /// restart.

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::{
+use quorate_model::{
     lag::{LagBy, LagReading},
     server::ServerId,
 };
@@ -99,7 +99,7 @@ impl Lags {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::samples::id;
+    use crate::samples::id;
 
     /// Returns a reading with one heartbeat for each `(server_id, second)`.
     fn rows(of: &[(u32, i64)]) -> Result<LagReading, String> {

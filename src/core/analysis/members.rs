@@ -27,7 +27,7 @@ use super::{
     Class, Code, Repair, Severity, orchestrator,
     problem::{Problem, View},
 };
-use crate::core::refusal::Refusal;
+use crate::refusal::Refusal;
 
 /// The definition of one problem code.
 #[derive(Debug)]

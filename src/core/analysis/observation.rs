@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{commit_stall::PendingCommits, receiver::ReceiverIdle};
-use crate::model::{
+use quorate_model::{
     access::Access,
     boot::BootObservation,
     facts::{ServerFacts, is_same_start},

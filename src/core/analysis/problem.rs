@@ -12,12 +12,10 @@ use super::{
     rows::{ROWS, Row, STRUCTURE_ROWS},
 };
 use crate::{
-    core::{
-        refusal::Refusal,
-        structure::{Cluster, Suspension, rejoin_tasks::RejoinTask},
-    },
-    model::{address::Address, policy::Policy, server::ServerId},
+    refusal::Refusal,
+    structure::{Cluster, Suspension, rejoin_tasks::RejoinTask},
 };
+use quorate_model::{address::Address, policy::Policy, server::ServerId};
 
 /// The input of the analysis: the recorded cluster, this node's probe results, the policy and the time.
 #[derive(Debug, Clone, Copy)]

@@ -6,12 +6,10 @@
 use std::{collections::BTreeMap, iter};
 
 use super::observation::{Observation, ProbeResult};
-use crate::{
-    core::structure::{Cluster, Member},
-    model::{
-        facts::{Channel, Receiver},
-        server::ServerId,
-    },
+use crate::structure::{Cluster, Member};
+use quorate_model::{
+    facts::{Channel, Receiver},
+    server::ServerId,
 };
 
 /// Heartbeats are overdue after this many periods, plus [`HEARTBEAT_MARGIN_MS`].
@@ -85,12 +83,10 @@ mod tests {
 
     use super::*;
     use crate::{
-        core::{
-            analysis::observation::Advance,
-            samples::{self, id},
-        },
-        model::{facts::ServerFacts, server::Flavor},
+        analysis::observation::Advance,
+        samples::{self, id},
     };
+    use quorate_model::{facts::ServerFacts, server::Flavor};
 
     /// Server 3 replicates from server 2, which is silent. The primary's newest transaction is number 5.
     fn misses(executed: &str, change_source: fn(&mut ServerFacts)) -> bool {

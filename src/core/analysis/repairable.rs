@@ -6,14 +6,12 @@ use std::collections::BTreeSet;
 
 use super::{Code, members, observation::ProbeResult, problem::View, sources};
 use crate::{
-    core::{
-        analysis::members::server::ServerView,
-        structure::{Cluster, Member},
-    },
-    model::{
-        policy::{Ackers, OnDeadSource, OnReadOnlyPrimary, Policy},
-        server::ServerId,
-    },
+    analysis::members::server::ServerView,
+    structure::{Cluster, Member},
+};
+use quorate_model::{
+    policy::{Ackers, OnDeadSource, OnReadOnlyPrimary, Policy},
+    server::ServerId,
 };
 
 /// Repairable problems, each with the affected server.

@@ -7,10 +7,8 @@ use super::{
     observation::{Observation, ProbeResult},
     problem::View,
 };
-use crate::{
-    core::structure::Member,
-    model::facts::{Channel, Receiver, ServerFacts},
-};
+use crate::structure::Member;
+use quorate_model::facts::{Channel, Receiver, ServerFacts};
 
 /// A direct replica of the primary, as this node sees it.
 #[derive(Debug)]

@@ -7,10 +7,8 @@ use super::{
     members::server::{ServerReachability, ServerView},
     problem::View,
 };
-use crate::{
-    core::structure::{Member, MemberState},
-    model::server::ServerId,
-};
+use crate::structure::{Member, MemberState};
+use quorate_model::server::ServerId;
 
 /// Returns the intermediate sources that do not respond and from which no reachable replica receives.
 pub fn dead(view: &View<'_>) -> BTreeSet<ServerId> {

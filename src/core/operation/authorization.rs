@@ -5,12 +5,10 @@ use std::fmt;
 
 use super::stages::{self, NextWork};
 use crate::{
-    core::{
-        replicated::{State, reseed::ReseedStage},
-        structure::Cluster,
-    },
-    model::server::{ClusterId, ServerId},
+    replicated::{State, reseed::ReseedStage},
+    structure::Cluster,
 };
+use quorate_model::server::{ClusterId, ServerId};
 
 /// The replicated state that authorizes a step.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -137,10 +135,8 @@ pub use self::Authorization as Warrant;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        core::samples::{self, id},
-        model::server::Flavor,
-    };
+    use crate::samples::{self, id};
+    use quorate_model::server::Flavor;
 
     #[test]
     fn recovery_revokes_all_but_fences_and_the_primary_is_never_fenced() {

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::server::ClusterId;
+use quorate_model::server::ClusterId;
 
 /// How long work may fail or wait before it is reported.
-pub(crate) const ALERT_AFTER_MS: u64 = 10_000;
+pub const ALERT_AFTER_MS: u64 = 10_000;
 /// The number of quick failures that count as a streak. Fewer may be unrelated.
 const MIN_FAILURES: u32 = 3;
 /// A streak ends if the work is not attempted for this long. It exceeds the longest backoff.
@@ -14,12 +14,12 @@ const EXPIRY_MS: u64 = 90_000;
 
 /// A piece of work that is attempted until it succeeds.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Activity {
-    pub(crate) cluster: Option<ClusterId>,
+pub struct Activity {
+    pub cluster: Option<ClusterId>,
     /// The server that the work concerns, if there is one.
-    pub(crate) server: Option<String>,
+    pub server: Option<String>,
     /// What is attempted. It completes the sentence "cannot ...".
-    pub(crate) goal: String,
+    pub goal: String,
 }
 
 #[derive(Debug)]
@@ -34,7 +34,7 @@ struct Streak {
 
 /// The activities whose last attempt failed. All times are monotonic milliseconds.
 #[derive(Debug, Default)]
-pub(crate) struct FailureStreaks {
+pub struct FailureStreaks {
     streaks: BTreeMap<Activity, Streak>,
     pruned_ms: u64,
 }
@@ -42,7 +42,7 @@ pub(crate) struct FailureStreaks {
 impl FailureStreaks {
     /// Records a failed attempt. Returns the length of the streak if it has reached `limit_ms` and has not
     /// been reported.
-    pub(crate) fn on_failure(
+    pub fn on_failure(
         &mut self,
         activity: &Activity,
         (began_ms, now_ms): (u64, u64),
@@ -69,12 +69,12 @@ impl FailureStreaks {
     }
 
     /// Ends the activity's streak.
-    pub(crate) fn on_success(&mut self, activity: &Activity) {
+    pub fn on_success(&mut self, activity: &Activity) {
         self.streaks.remove(activity);
     }
 
     /// Sets whether the activity's streak counts as reported.
-    pub(crate) fn set_reported(&mut self, activity: &Activity, is_reported: bool) {
+    pub fn set_reported(&mut self, activity: &Activity, is_reported: bool) {
         if let Some(streak) = self.streaks.get_mut(activity) {
             streak.is_reported = is_reported;
         }

@@ -51,27 +51,25 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use self::repeat::Interrupted;
 use crate::{
-    core::{
-        operation::promotion::{
-            ackers::AckersState,
-            drain::DrainState,
-            fences::FenceTracker,
-            incomplete::IncompleteTransactions,
-            make_writable::CommitState,
-            stages::{ClearState, RepointState, RevokeState, SwitchoverState},
-            undo::UndoState,
-        },
-        plan::choose::DecisionInputs,
-        replicated::{
-            Change, Outcome,
-            recovery::{Decision, Recovery, RecoveryKind, StepRecord},
-            state::State,
-        },
-        step::{Action, Step, StepEnd},
-        structure::Target,
+    operation::promotion::{
+        ackers::AckersState,
+        drain::DrainState,
+        fences::FenceTracker,
+        incomplete::IncompleteTransactions,
+        make_writable::CommitState,
+        stages::{ClearState, RepointState, RevokeState, SwitchoverState},
+        undo::UndoState,
     },
-    model::{policy::Policy, server::ServerId},
+    plan::choose::DecisionInputs,
+    replicated::{
+        Change, Outcome,
+        recovery::{Decision, Recovery, RecoveryKind, StepRecord},
+        state::State,
+    },
+    step::{Action, Step, StepEnd},
+    structure::Target,
 };
+use quorate_model::{policy::Policy, server::ServerId};
 
 /// The stage that a recovery has reached on the node that executes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -9,20 +9,18 @@ mod prepare;
 mod tests;
 
 use crate::{
-    core::{
-        plan::reseed::Readings,
-        replicated::{
-            State,
-            reseed::{CopyStart, Reseed, ReseedEnding, ReseedStage, ReseedUpdate},
-        },
-        step::Action,
-        structure::{Cluster, Member},
+    plan::reseed::Readings,
+    replicated::{
+        State,
+        reseed::{CopyStart, Reseed, ReseedEnding, ReseedStage, ReseedUpdate},
     },
-    model::{
-        facts::ServerFacts,
-        gtid::GtidSet,
-        server::{Flavor, Identity},
-    },
+    step::Action,
+    structure::{Cluster, Member},
+};
+use quorate_model::{
+    facts::ServerFacts,
+    gtid::GtidSet,
+    server::{Flavor, Identity},
 };
 
 /// How long a stage may make no progress while the recipient still has its data. The limit is short, so that

@@ -13,13 +13,11 @@ pub mod rejoin;
 mod tests;
 
 use crate::{
-    core::{
-        replicated::{Change, State},
-        step::{Action, Step, StepReport},
-        structure::Target,
-    },
-    model::facts::ServerFacts,
+    replicated::{Change, State},
+    step::{Action, Step, StepReport},
+    structure::Target,
 };
+use quorate_model::facts::ServerFacts;
 
 /// Default timeout of a step.
 const STEP_TIMEOUT_MS: u64 = 5_000;

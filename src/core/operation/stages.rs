@@ -1,12 +1,10 @@
 //! Derives an operation's next jobs from its replicated record alone, so that a new leader can continue it.
 
 use crate::{
-    core::{
-        replicated::{Job, JobKind, Operation, OperationStatus, State},
-        structure::MemberState,
-    },
-    model::server::ServerId,
+    replicated::{Job, JobKind, Operation, OperationStatus, State},
+    structure::MemberState,
 };
+use quorate_model::server::ServerId;
 
 /// The next piece of work for an operation.
 #[derive(Debug, Clone, PartialEq)]

@@ -2,12 +2,10 @@
 //! across datacenters, and those that are drained.
 
 use crate::{
-    core::{
-        replicated::{State, state::READINESS_LEVEL},
-        structure::{Cluster, Member, MemberState, desired::SemiSyncGoal},
-    },
-    model::{policy::Ackers, server::ServerId},
+    replicated::{State, state::READINESS_LEVEL},
+    structure::{Cluster, Member, MemberState, desired::SemiSyncGoal},
 };
+use quorate_model::{policy::Ackers, server::ServerId};
 
 /// Returns whether `replica` may share the datacenter of `primary`. A replica in an unknown datacenter may. If
 /// the primary's own datacenter is unknown, no replica is ruled out.
@@ -24,7 +22,8 @@ pub(crate) fn is_allowed(state: &State, cluster: &Cluster, primary: &Member, rep
 
 /// Returns whether a drain takes this server out of the record of ackers. That is safe only if the server
 /// cannot acknowledge after the restart that usually follows.
-pub(crate) fn leaves_when_drained(state: &State, cluster: &Cluster, server: &ServerId) -> bool {
+#[doc(hidden)]
+pub fn leaves_when_drained(state: &State, cluster: &Cluster, server: &ServerId) -> bool {
     state.feature_level >= READINESS_LEVEL
         && state.policy_of(&cluster.id).semi_sync_ackers != Ackers::AsTheyAre
         && cluster.starts_without_acknowledging(server)
@@ -61,7 +60,8 @@ pub(crate) fn advice(state: &State, cluster: &Cluster, acks: u32) -> Option<(Str
 }
 
 /// Returns the [`advice`] for a cluster as it is, unless an operator has chosen that mode or switched semi-sync off.
-pub(crate) fn standing_advice(state: &State, cluster: &Cluster) -> Option<(String, String)> {
+#[doc(hidden)]
+pub fn standing_advice(state: &State, cluster: &Cluster) -> Option<(String, String)> {
     let desired = &cluster.desired;
     let is_decided = desired.across_datacenters || desired.semi_sync == SemiSyncGoal::Off;
     advice(state, cluster, desired.semi_sync.acks().unwrap_or(1)).filter(|_| !is_decided)

@@ -9,10 +9,8 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use crate::{
-    core::replicated::{Phase, Recovery, RecoveryKind},
-    model::server::ClusterId,
-};
+use crate::replicated::{Phase, Recovery, RecoveryKind};
+use quorate_model::server::ClusterId;
 
 /// How long a failover keeps its place. One that takes longer is waiting for a server or a hook rather than
 /// for this node, and continues without a place.

@@ -2,13 +2,11 @@
 //! channel is changed or removed. The checks are pure, so the simulated executor (`tests/sim`) shares them
 //! with the real one.
 
-use crate::{
-    model::{
-        facts::{Channel, Receiver, ServerFacts},
-        gtid::GtidSet,
-        server::Flavor,
-    },
-    mutant::{Mutant, is_injected},
+use crate::mutant::{Mutant, is_injected};
+use quorate_model::{
+    facts::{Channel, Receiver, ServerFacts},
+    gtid::GtidSet,
+    server::Flavor,
 };
 
 /// Returns whether the replica has applied everything it received. Compares GTID sets if the channel uses
@@ -119,7 +117,7 @@ pub fn position_after_errant(position: &GtidSet, purged: &GtidSet, errant: &Gtid
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::samples;
+    use crate::samples;
 
     fn maria(text: &str) -> GtidSet {
         GtidSet::parse(Flavor::MariaDb, text).unwrap()

@@ -36,13 +36,11 @@ pub use self::{
     topology::{ClusterTopology, TopologyEntry},
 };
 use crate::{
-    core::{
-        refusal::Refusal,
-        replicated::{Job, JobKind, command::StartOperation},
-        structure::Cluster,
-    },
-    model::server::ServerId,
+    refusal::Refusal,
+    replicated::{Job, JobKind, command::StartOperation},
+    structure::Cluster,
 };
+use quorate_model::server::ServerId;
 
 /// The requested source of each server. Servers that are not listed keep their source.
 pub type Edges = BTreeMap<ServerId, ServerId>;

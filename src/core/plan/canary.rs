@@ -6,15 +6,13 @@ use super::{
     preview::{self, PreviewRequest},
 };
 use crate::{
-    core::{
-        refusal::Refusal,
-        replicated::{RecoveryKind, State},
-        structure::Cluster,
-    },
-    model::{
-        facts::{Receiver, ServerFacts},
-        server::ServerId,
-    },
+    refusal::Refusal,
+    replicated::{RecoveryKind, State},
+    structure::Cluster,
+};
+use quorate_model::{
+    facts::{Receiver, ServerFacts},
+    server::ServerId,
 };
 
 /// Returns the canary and the preferred candidate. Refuses if no server could be promoted, because the test
@@ -51,7 +49,7 @@ pub fn choose(
 }
 
 fn is_acker(cluster: &Cluster, server: &ServerId) -> bool {
-    matches!(&cluster.durability, crate::core::structure::Durability::SemiSync { ackers, .. } if ackers.contains(server))
+    matches!(&cluster.durability, crate::structure::Durability::SemiSync { ackers, .. } if ackers.contains(server))
 }
 
 /// Checks that the replica's receiver can be restarted safely: both threads run, and the relay log is

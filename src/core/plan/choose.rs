@@ -33,22 +33,20 @@ use std::{
 use self::{ackers::is_acker, eligibility::eligible, explain::explain, last_resort::Drawbacks};
 use super::watermarks::{self, Watermarks};
 use crate::{
-    core::{
-        refusal::{Considered, Refusal},
-        replicated::{
-            recovery::{CatchUp, Decision, Recovery, RecoveryKind, Revoked, SpecialCases, Waiver},
-            state::{DESIRED_STATE_LEVEL, State},
-        },
-        step::StepEnd,
-        structure::{Cluster, Member, MemberState},
-    },
-    model::{
-        facts::{Channel, ServerFacts},
-        gtid::GtidSet,
-        policy::PromotionRule,
-        server::ServerId,
-    },
     mutant::{Mutant, is_injected},
+    refusal::{Considered, Refusal},
+    replicated::{
+        recovery::{CatchUp, Decision, Recovery, RecoveryKind, Revoked, SpecialCases, Waiver},
+        state::{DESIRED_STATE_LEVEL, State},
+    },
+    step::StepEnd,
+    structure::{Cluster, Member, MemberState},
+};
+use quorate_model::{
+    facts::{Channel, ServerFacts},
+    gtid::GtidSet,
+    policy::PromotionRule,
+    server::ServerId,
 };
 
 /// The facts from which the candidate is chosen: what was read from the replicas after their receivers were

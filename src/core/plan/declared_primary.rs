@@ -3,22 +3,20 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    core::{
-        refusal::Refusal,
-        replicated::Change,
-        structure::{Cluster, Member, MemberState, rejoin_tasks::RejoinCause},
-    },
-    model::{
-        facts::{Receiver, ServerFacts},
-        server::ServerId,
-    },
+    refusal::Refusal,
+    replicated::Change,
+    structure::{Cluster, Member, MemberState, rejoin_tasks::RejoinCause},
+};
+use quorate_model::{
+    facts::{Receiver, ServerFacts},
+    server::ServerId,
 };
 
 use super::manual;
 
 /// The changes of the record that an operator's declaration causes.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Declaration {
+pub struct Declaration {
     pub change: Change,
     /// The rejoin tasks of the old primary's replicas, each with a description.
     pub repoints: Vec<(Change, String)>,
@@ -26,7 +24,7 @@ pub(crate) struct Declaration {
 }
 
 /// Plans the declaration from fresh readings of the members that respond.
-pub(crate) fn plan(
+pub fn plan(
     cluster: &Cluster,
     new: &Member,
     facts: &BTreeMap<ServerId, ServerFacts>,
@@ -116,10 +114,8 @@ pub(crate) fn plan(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        core::samples::{self, id},
-        model::server::Flavor,
-    };
+    use crate::samples::{self, id};
+    use quorate_model::server::Flavor;
 
     #[test]
     fn only_a_writable_server_that_lacks_nothing_is_declared() {

@@ -10,16 +10,14 @@ use std::collections::BTreeMap;
 
 pub use self::verify::{Verification, summarize};
 use crate::{
-    core::{
-        refusal::format_seconds,
-        replicated::{
-            Ending, OperationStatus, Recovery, RecoveryKind, State,
-            drill::{DrillPhase, DrillVerdict, PhaseResult, RunningDrill},
-        },
-        structure::{Cluster, MemberState},
+    refusal::format_seconds,
+    replicated::{
+        Ending, OperationStatus, Recovery, RecoveryKind, State,
+        drill::{DrillPhase, DrillVerdict, PhaseResult, RunningDrill},
     },
-    model::{facts::ServerFacts, policy::PromotionRule, server::ServerId},
+    structure::{Cluster, MemberState},
 };
+use quorate_model::{facts::ServerFacts, policy::PromotionRule, server::ServerId};
 
 /// The time that a drill may take in addition to its waits. After that it stops where it is, because nobody
 /// expects another switchover.

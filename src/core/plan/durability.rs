@@ -7,14 +7,14 @@ use std::{
     sync::Arc,
 };
 
-pub use crate::core::structure::desired::FOREVER_MS;
+pub use crate::structure::desired::FOREVER_MS;
 use crate::{
-    core::structure::{Durability, Member},
-    model::{
-        facts::{Receiver, SemiSync, ServerFacts},
-        server::ServerId,
-    },
     mutant::{Mutant, is_injected},
+    structure::{Durability, Member},
+};
+use quorate_model::{
+    facts::{Receiver, SemiSync, ServerFacts},
+    server::ServerId,
 };
 
 /// Returns the cluster's observed durability. `facts` contains the servers that were read recently; the
@@ -140,7 +140,8 @@ pub use self::all_caught_up as hold_all;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{core::samples, model::server::Flavor};
+    use crate::samples;
+    use quorate_model::server::Flavor;
 
     /// Returns the durability of a correctly configured primary with two ackers, after `change` is applied.
     fn durability_after(change: impl FnOnce(&mut BTreeMap<ServerId, ServerFacts>)) -> Option<Durability> {

@@ -6,17 +6,15 @@
 //! only if no event has changed since.
 
 use crate::{
-    core::{
-        analysis::observation::Observation,
-        replicated::{Ending, Recovery, RecoveryKind, State},
-        structure::{Cluster, Target},
-    },
-    model::{
-        facts::ServerFacts,
-        inventory::{EventStatus, FiltersAndEvents, ScheduledEvent},
-        policy::ScheduledEvents,
-        server::{Flavor, ServerId},
-    },
+    analysis::observation::Observation,
+    replicated::{Ending, Recovery, RecoveryKind, State},
+    structure::{Cluster, Target},
+};
+use quorate_model::{
+    facts::ServerFacts,
+    inventory::{EventStatus, FiltersAndEvents, ScheduledEvent},
+    policy::ScheduledEvents,
+    server::{Flavor, ServerId},
 };
 
 /// Name of the step in the record of a recovery.
@@ -199,12 +197,10 @@ mod tests {
 
     use super::*;
     use crate::{
-        core::{
-            replicated::{Decision, Phase, StepRecord},
-            samples,
-        },
-        model::access::{Access, Login},
+        replicated::{Decision, Phase, StepRecord},
+        samples,
     };
+    use quorate_model::access::{Access, Login};
 
     /// An event that was last altered at second 900 and read at second 1000.
     fn event(name: &str, status: EventStatus) -> ScheduledEvent {

@@ -3,12 +3,10 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use crate::{
-    core::structure::{Cluster, Member, MemberState},
-    model::{
-        facts::{Receiver, ServerFacts},
-        server::ServerId,
-    },
+use crate::structure::{Cluster, Member, MemberState};
+use quorate_model::{
+    facts::{Receiver, ServerFacts},
+    server::ServerId,
 };
 
 /// How the observed primary compares with the recorded one.
@@ -123,7 +121,8 @@ pub(crate) fn replacement<'a>(
 }
 
 /// Returns whether a former replica looks as if an operator has promoted it.
-pub(crate) fn is_promoted_by_hand(cluster: &Cluster, member: &Member, facts: &ServerFacts) -> bool {
+#[doc(hidden)]
+pub fn is_promoted_by_hand(cluster: &Cluster, member: &Member, facts: &ServerFacts) -> bool {
     cluster.primary.as_ref() != Some(&member.server)
         && member.state == MemberState::Normal
         && facts.alliance.is_none()

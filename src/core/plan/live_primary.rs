@@ -4,14 +4,13 @@
 //! decided from the probes before the failover starts, and more strictly than for a dead primary (P7).
 
 use super::readiness::{self, Probes};
-use crate::{
-    core::{refusal::Refusal, replicated::State, structure::Cluster},
-    model::{facts::Receiver, gtid::GtidSet, server::Flavor},
-};
+use crate::{refusal::Refusal, replicated::State, structure::Cluster};
+use quorate_model::{facts::Receiver, gtid::GtidSet, server::Flavor};
 
 /// Returns why the primary must stay: the failover would be refused, would give up semi-sync, or would lose a
 /// transaction that the primary has committed and can still send.
-pub(crate) fn refusal(state: &State, cluster: &Cluster, probes: &Probes) -> Option<Refusal> {
+#[doc(hidden)]
+pub fn refusal(state: &State, cluster: &Cluster, probes: &Probes) -> Option<Refusal> {
     let decision = match readiness::predicted_decision(state, cluster, probes)? {
         Ok(decision) => decision,
         Err(refusal) => return Some(refusal),
@@ -48,7 +47,7 @@ fn count_beyond(held: &GtidSet, missing: &GtidSet) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::plan::readiness::tests::Fixture;
+    use crate::plan::readiness::fixture::Fixture;
 
     #[test]
     fn a_live_primary_stays_unless_a_successor_has_all_its_transactions() {

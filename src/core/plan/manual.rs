@@ -5,12 +5,10 @@
 use std::{collections::BTreeSet, fmt};
 
 use crate::{
-    core::{
-        replicated::{Recovery, State, state::READINESS_LEVEL},
-        structure::{Cluster, desired::StoppedThreads},
-    },
-    model::{facts::ServerFacts, server::ServerId},
+    replicated::{Recovery, State, state::READINESS_LEVEL},
+    structure::{Cluster, desired::StoppedThreads},
 };
+use quorate_model::{facts::ServerFacts, server::ServerId};
 
 /// The reason why a replica is left alone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 //! writable.
 
 use super::choose::{self, DecisionInputs};
-use crate::core::replicated::{
+use crate::replicated::{
     State,
     recovery::{Decision, PassedOver, Recovery},
 };

@@ -5,17 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::readiness::Probes;
 use crate::{
-    core::{
-        analysis::{
-            ReplicaEvidence,
-            derive::PrimaryView,
-            problem::{NO_SERVERS, View},
-        },
-        replicated::{EventKind, State, breaker::EXEMPT_FOR_MS},
-        structure::Member,
+    analysis::{
+        ReplicaEvidence,
+        derive::PrimaryView,
+        problem::{NO_SERVERS, View},
     },
-    model::server::{ClusterId, ServerId},
+    replicated::{EventKind, State, breaker::EXEMPT_FOR_MS},
+    structure::Member,
 };
+use quorate_model::server::{ClusterId, ServerId};
 
 /// The maximum number of servers that an alert names. The rest are only counted.
 const NAMED_MAX: usize = 10;
@@ -55,7 +53,8 @@ pub fn datacenter_of(state: &State, member: &Member) -> Option<String> {
 /// Returns whether more replicas outside a datacenter have lost their primary in it than still receive from one.
 /// The evidence comes from the probes of some clusters and from the latest failovers. A replica that is stopped or
 /// unreachable is no evidence.
-pub(crate) fn is_confirmed_by_replicas(
+#[doc(hidden)]
+pub fn is_confirmed_by_replicas(
     state: &State,
     datacenter: &str,
     probes: &BTreeMap<ClusterId, Probes>,
@@ -151,10 +150,8 @@ pub use self::{back_alert as back, lost_alert as lost, reported_lost as told, un
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        core::{plan::readiness::tests::Fixture, replicated::AuditEntry},
-        model::{facts::Receiver, server::Flavor},
-    };
+    use crate::{plan::readiness::fixture::Fixture, replicated::AuditEntry};
+    use quorate_model::{facts::Receiver, server::Flavor};
 
     fn site(servers: &[(&str, bool)], nodes: &[(u64, bool)]) -> Site {
         Site {

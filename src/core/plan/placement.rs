@@ -3,15 +3,13 @@
 //! it. The log calls such a task an order (`Change::IssueOrder`).
 
 use crate::{
-    core::{
-        replicated::{Change, Ending, JobKind, OperationStatus, Recovery, State, state::READINESS_LEVEL},
-        structure::{Member, MemberState, Target, rejoin_tasks::RejoinCause},
-    },
-    model::{
-        facts::{Receiver, ServerFacts},
-        policy::OnWritableReplica,
-        server::{ClusterId, ServerId},
-    },
+    replicated::{Change, Ending, JobKind, OperationStatus, Recovery, State, state::READINESS_LEVEL},
+    structure::{Member, MemberState, Target, rejoin_tasks::RejoinCause},
+};
+use quorate_model::{
+    facts::{Receiver, ServerFacts},
+    policy::OnWritableReplica,
+    server::{ClusterId, ServerId},
 };
 
 /// How long a server without a source must have been writable alongside the primary before it is made
@@ -185,13 +183,11 @@ pub use self::{WritableReplica as Beside, writable_replica as beside};
 mod tests {
     use super::*;
     use crate::{
-        core::{
-            replicated::{Command, Outcome, Phase},
-            samples,
-            structure::{Cluster, Suspension, rejoin_tasks::RejoinTask},
-        },
-        model::{policy::Policy, server::Flavor},
+        replicated::{Command, Outcome, Phase},
+        samples,
+        structure::{Cluster, Suspension, rejoin_tasks::RejoinTask},
     };
+    use quorate_model::{policy::Policy, server::Flavor};
 
     /// Returns a healthy cluster `c` of three servers whose primary is server 1.
     fn state() -> State {
@@ -223,7 +219,7 @@ mod tests {
         let issued = &state.orders[&9];
         assert_eq!(
             (issued.cause, issued.stage.clone()),
-            (RejoinCause::Writable, crate::core::structure::rejoin_tasks::RejoinTaskStage::Waiting)
+            (RejoinCause::Writable, crate::structure::rejoin_tasks::RejoinTaskStage::Waiting)
         );
         assert_eq!(writable_replica(&state, &samples::id(3), &rebooted()), None, "an order already exists");
         assert!(matches!(apply(&mut state, 10, order), Outcome::Done { id: 9, .. }), "one order per server");

@@ -7,20 +7,18 @@ use super::{
     revoked,
 };
 use crate::{
-    core::{
-        agreement::{AgreedFailure, DatedVerdict},
-        analysis::Class,
-        refusal::Refusal,
-        replicated::{
-            Decision, Phase, Recovery, RecoveryKind, State,
-            command::StartRecovery,
-            recovery::{Revoked, Waiver},
-        },
-        step::{Action, ServerCommand, SourceOptions, Step},
-        structure::{Cluster, Durability, Member, Target},
+    agreement::{AgreedFailure, DatedVerdict},
+    analysis::Class,
+    refusal::Refusal,
+    replicated::{
+        Decision, Phase, Recovery, RecoveryKind, State,
+        command::StartRecovery,
+        recovery::{Revoked, Waiver},
     },
-    model::server::{Flavor, ServerId},
+    step::{Action, ServerCommand, SourceOptions, Step},
+    structure::{Cluster, Durability, Member, Target},
 };
+use quorate_model::server::{Flavor, ServerId};
 
 /// The failover or switchover to preview.
 #[derive(Debug, Clone)]

@@ -5,10 +5,14 @@
 //! `apply`, and the choice of the candidate.
 
 mod aftermath;
+#[cfg(any(test, feature = "testing"))]
+#[doc(hidden)]
+pub mod fixture;
 mod obstacle;
-pub(crate) mod outlook;
+#[doc(hidden)]
+pub mod outlook;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,15 +23,13 @@ use super::{
     preview::{self, PreviewRequest},
 };
 use crate::{
-    core::{
-        agreement::{AgreedFailure, DatedVerdict},
-        analysis::{Class, Code, Finding, Severity, Verdict, checks::grants, observation::Observation},
-        refusal::Refusal,
-        replicated::{Decision, RecoveryKind, State, command::StartRecovery},
-        structure::{Cluster, Member},
-    },
-    model::server::ServerId,
+    agreement::{AgreedFailure, DatedVerdict},
+    analysis::{Class, Code, Finding, Severity, Verdict, checks::grants, observation::Observation},
+    refusal::Refusal,
+    replicated::{Decision, RecoveryKind, State, command::StartRecovery},
+    structure::{Cluster, Member},
 };
+use quorate_model::server::ServerId;
 
 /// One node's knowledge of a cluster, beyond the replicated state.
 #[derive(Debug, Clone, Default)]
@@ -83,7 +85,8 @@ impl Answer {
 
 impl Readiness {
     /// Records that the group has no leader, without which no failover starts.
-    pub(crate) fn note_no_leader(&mut self) {
+    #[doc(hidden)]
+    pub fn note_no_leader(&mut self) {
         let of_datacenter = self.datacenter_loss.iter_mut().map(|(_, answer)| answer);
         for answer in of_datacenter.chain([&mut self.primary_loss]) {
             answer.obstacles.push(Obstacle::no_leader());
@@ -113,7 +116,8 @@ pub fn evaluate(state: &State, cluster: &Cluster, probes: &Probes) -> Readiness 
 }
 
 /// Returns why a failover that started now would find no replica that it may promote.
-pub(crate) fn promotion_refusal(state: &State, cluster: &Cluster, probes: &Probes) -> Option<Refusal> {
+#[doc(hidden)]
+pub fn promotion_refusal(state: &State, cluster: &Cluster, probes: &Probes) -> Option<Refusal> {
     predicted_decision(state, cluster, probes)?.err()
 }
 

@@ -9,19 +9,17 @@ pub(crate) mod origin;
 use self::origin::Circumstances;
 use super::applied::{has_delayed_relay_log, is_applied};
 use crate::{
-    core::{
-        replicated::Recovery,
-        structure::{
-            Target,
-            rejoin_tasks::{RejoinCause, RejoinTask},
-        },
-    },
-    model::{
-        facts::{Channel, Receiver, ServerFacts},
-        gtid::GtidSet,
-        server::Flavor,
-    },
     mutant::{Mutant, is_injected},
+    replicated::Recovery,
+    structure::{
+        Target,
+        rejoin_tasks::{RejoinCause, RejoinTask},
+    },
+};
+use quorate_model::{
+    facts::{Channel, Receiver, ServerFacts},
+    gtid::GtidSet,
+    server::Flavor,
 };
 
 /// The result of comparing a returned server with the primary.
@@ -179,16 +177,14 @@ pub use self::{
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        core::{samples, structure::rejoin_tasks::RejoinTaskStage},
-        model::{facts::SemiSync, server::Flavor},
-    };
+    use crate::{samples, structure::rejoin_tasks::RejoinTaskStage};
+    use quorate_model::{facts::SemiSync, server::Flavor};
 
     fn rejoin_task(semi_sync: bool) -> RejoinTask {
         let target = samples::member(Flavor::MySql, 1).target();
         RejoinTask {
             id: 7,
-            cluster: crate::model::server::ClusterId("c".into()),
+            cluster: quorate_model::server::ClusterId("c".into()),
             target,
             epoch: 1,
             recovery: 6,
@@ -235,7 +231,7 @@ mod tests {
         let mut recovery = samples::recovery(Flavor::MySql);
         for (outcome, missed) in [("done", false), ("refused: no session", true), ("done", true)] {
             let (step, server, outcome) = ("point".into(), "db3:3306".into(), outcome.into());
-            recovery.steps.push(crate::core::replicated::StepRecord {
+            recovery.steps.push(crate::replicated::StepRecord {
                 step,
                 server,
                 outcome,

@@ -6,14 +6,12 @@ use super::arrange::{
     acks::enough::{ConnectedReplicas, acknowledge, is_dependable},
 };
 use crate::{
-    core::{
-        analysis::{Code, repairable},
-        replicated::{Job, JobKind, Operation, State},
-        step::ServerCommand,
-        structure::Member,
-    },
-    model::{facts::ServerFacts, policy::Ackers},
+    analysis::{Code, repairable},
+    replicated::{Job, JobKind, Operation, State},
+    step::ServerCommand,
+    structure::Member,
 };
+use quorate_model::{facts::ServerFacts, policy::Ackers};
 
 /// Returns the jobs that repair the problem, which run in parallel, and a description of the repair.
 pub fn plan(state: &State, topology: &ClusterTopology<'_>, code: Code) -> Option<(Vec<Job>, String)> {

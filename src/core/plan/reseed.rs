@@ -9,23 +9,21 @@ use std::collections::BTreeMap;
 use self::donor::{DonorChoice, DonorRequest};
 use super::{arrange::rules, durability};
 use crate::{
-    core::{
-        refusal::{Considered, Refusal, format_seconds},
-        replicated::{
-            State,
-            reseed::{ReseedEnding, ReseedOptions, ReseedStage, StartReseed},
-            state::RESEED_LEVEL,
-        },
-        structure::{Cluster, Member, MemberState, listing::member_of, recognise},
+    refusal::{Considered, Refusal, format_seconds},
+    replicated::{
+        State,
+        reseed::{ReseedEnding, ReseedOptions, ReseedStage, StartReseed},
+        state::RESEED_LEVEL,
     },
-    model::{
-        address::Address,
-        binlog_export::READER_SERVER_ID_BASE,
-        copy::{CloneSettings, CloneStatus, CopyAccess},
-        facts::{Receiver, ServerFacts},
-        gtid::GtidSet,
-        server::{Flavor, ServerId},
-    },
+    structure::{Cluster, Member, MemberState, listing::member_of, recognise},
+};
+use quorate_model::{
+    address::Address,
+    binlog_export::READER_SERVER_ID_BASE,
+    copy::{CloneSettings, CloneStatus, CopyAccess},
+    facts::{Receiver, ServerFacts},
+    gtid::GtidSet,
+    server::{Flavor, ServerId},
 };
 
 /// The first release of MySQL that has the CLONE plugin.

@@ -5,17 +5,16 @@
 
 use super::durability;
 use crate::{
-    core::{
-        refusal::Refusal,
-        replicated::{Change, State},
-        structure::{Cluster, Durability, Member, retirement::RetirementCause, starts::WriteMode},
-    },
-    model::facts::ServerFacts,
+    refusal::Refusal,
+    replicated::{Change, State},
+    structure::{Cluster, Durability, Member, retirement::RetirementCause, starts::WriteMode},
 };
+use quorate_model::facts::ServerFacts;
 
 /// Returns the change that retires `member`. `primary` was read after the member had become unreachable, and
 /// `read` returns the facts of another member from after that.
-pub(crate) fn plan<'a>(
+#[doc(hidden)]
+pub fn plan<'a>(
     state: &State,
     cluster: &Cluster,
     (member, cause): (&Member, RetirementCause),

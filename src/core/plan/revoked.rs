@@ -4,14 +4,12 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    core::{
-        agreement::DatedVerdict,
-        analysis::ReplicaEvidence,
-        replicated::recovery::Revoked,
-        structure::{Cluster, Member, MemberState},
-    },
-    model::server::ServerId,
+    agreement::DatedVerdict,
+    analysis::ReplicaEvidence,
+    replicated::recovery::Revoked,
+    structure::{Cluster, Member, MemberState},
 };
+use quorate_model::server::ServerId;
 
 /// Returns the direct replicas in service, and the replicas of those that are binlog servers or `gone`
 /// (unreachable). The result type is called `Revoked` because a failover stops their IO threads, which cuts
@@ -74,13 +72,11 @@ pub use self::select as of;
 mod tests {
     use super::*;
     use crate::{
-        core::{
-            analysis::Finding,
-            samples::{self, id},
-            structure::Durability,
-        },
-        model::server::Flavor,
+        analysis::Finding,
+        samples::{self, id},
+        structure::Durability,
     };
+    use quorate_model::server::Flavor;
 
     #[test]
     fn an_acker_that_a_failed_recovery_detached_or_replaced_is_read() {

@@ -4,16 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    core::{
-        replicated::{Ending, Recovery, RecoveryKind, State},
-        structure::{Cluster, Member, MemberState},
-    },
-    model::{
-        address::Address,
-        facts::{Receiver, ServerFacts},
-        policy::{PromotionRule, SecondStep},
-        server::ServerId,
-    },
+    replicated::{Ending, Recovery, RecoveryKind, State},
+    structure::{Cluster, Member, MemberState},
+};
+use quorate_model::{
+    address::Address,
+    facts::{Receiver, ServerFacts},
+    policy::{PromotionRule, SecondStep},
+    server::ServerId,
 };
 
 /// How long after a failover the second step may start, in milliseconds of log time. A later switchover would
@@ -122,7 +120,8 @@ pub use self::{preceding_failover as after, preferred_replica as better};
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{core::samples, model::server::Flavor};
+    use crate::samples;
+    use quorate_model::server::Flavor;
 
     /// Returns a state in which server 1 was replaced, and `ended` switchovers requested by `by` have been
     /// cancelled since, the last one `ago_ms` ago.

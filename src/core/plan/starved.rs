@@ -7,10 +7,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::{
-    core::structure::Cluster,
-    model::{facts::ServerFacts, gtid::GtidSet, server::ServerId},
-};
+use crate::structure::Cluster;
+use quorate_model::{facts::ServerFacts, gtid::GtidSet, server::ServerId};
 
 /// How long a replica must receive nothing to count as starved, in milliseconds. This is longer than its
 /// probe interval.
@@ -61,10 +59,8 @@ pub use self::StarvationTracker as Waiting;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        core::samples::{self, id},
-        model::{facts::Channel, server::Flavor},
-    };
+    use crate::samples::{self, id};
+    use quorate_model::{facts::Channel, server::Flavor};
 
     /// Returns whether `db3` counts as starved after each probe. A probe is its time, the position of `db2`
     /// and the position of `db3`.

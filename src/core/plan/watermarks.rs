@@ -12,13 +12,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    model::{
-        facts::{ServerFacts, is_same_start},
-        gtid::GtidSet,
-        server::ServerId,
-    },
-    mutant::{Mutant, is_injected},
+use crate::mutant::{Mutant, is_injected};
+use quorate_model::{
+    facts::{ServerFacts, is_same_start},
+    gtid::GtidSet,
+    server::ServerId,
 };
 
 /// The watermark of one server.

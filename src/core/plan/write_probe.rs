@@ -1,10 +1,8 @@
 //! Decides whether the leader may commit a probe write on a primary. On an idle primary, only such a write
 //! shows whether commits still complete.
 
-use crate::{
-    core::analysis::{members::server::ServerView, observation::Observation, problem::View, receiver},
-    model::facts::{Receiver, ServerFacts},
-};
+use crate::analysis::{members::server::ServerView, observation::Observation, problem::View, receiver};
+use quorate_model::facts::{Receiver, ServerFacts};
 
 /// Returns whether a probe write is needed and safe now. The reconciler spaces the writes by
 /// `write_probe_interval_ms`.
@@ -35,7 +33,8 @@ pub fn is_wanted(view: &View<'_>) -> bool {
 
 /// Returns whether a primary's position has stood still for half of `interval_ms`. A whole interval would be too
 /// long, because the previous probe write moved the position as well.
-pub(crate) fn is_idle(primary: &Observation, interval_ms: u64, now_ms: u64) -> bool {
+#[doc(hidden)]
+pub fn is_idle(primary: &Observation, interval_ms: u64, now_ms: u64) -> bool {
     let moved_ms = primary.last_advance.as_ref().map(|advance| advance.at_ms).or(primary.watched_since_ms);
     moved_ms.is_some_and(|at| now_ms.saturating_sub(at) >= interval_ms / 2)
 }
@@ -80,18 +79,16 @@ mod tests {
 
     use super::*;
     use crate::{
-        core::{
-            analysis::{
-                observation::{Advance, Observation, ProbeResult},
-                receiver::ReceiverIdle,
-            },
-            samples::{self, id},
-            structure::Suspension,
+        analysis::{
+            observation::{Advance, Observation, ProbeResult},
+            receiver::ReceiverIdle,
         },
-        model::{
-            policy::Policy,
-            server::{Flavor, ServerId},
-        },
+        samples::{self, id},
+        structure::Suspension,
+    };
+    use quorate_model::{
+        policy::Policy,
+        server::{Flavor, ServerId},
     };
 
     const NOW_MS: u64 = 100_000;

@@ -3,16 +3,14 @@
 
 use super::{Event, pre_hooks::HookTrigger, with_cluster_name};
 use crate::{
-    core::{
-        analysis::Code,
-        replicated::{AuditEntry, EventKind, Operation, Recovery, State},
-        structure::{Cluster, Member},
-    },
-    model::{
-        filters::ALIAS_TAG,
-        server::ServerId,
-        sinks::{ChangeKind, ChangeOutcome},
-    },
+    analysis::Code,
+    replicated::{AuditEntry, EventKind, Operation, Recovery, State},
+    structure::{Cluster, Member},
+};
+use quorate_model::{
+    filters::ALIAS_TAG,
+    server::ServerId,
+    sinks::{ChangeKind, ChangeOutcome},
 };
 
 /// The placeholder and the environment variable of each value. An empty name means that there is no variable.

@@ -2,15 +2,13 @@
 
 use super::{Event, Notification, orchestrator::HookVariables, with_cluster_name};
 use crate::{
-    core::{
-        analysis::Code,
-        replicated::{Change, State},
-        structure::Cluster,
-    },
-    model::{
-        server::{ClusterId, ServerId},
-        sinks::{ChangeKind, EventId, PreHook},
-    },
+    analysis::Code,
+    replicated::{Change, State},
+    structure::Cluster,
+};
+use quorate_model::{
+    server::{ClusterId, ServerId},
+    sinks::{ChangeKind, EventId, PreHook},
 };
 
 /// A change that is about to start, or a failure that was detected.

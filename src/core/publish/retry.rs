@@ -1,6 +1,6 @@
 //! Decides when a failed delivery is retried, and when it becomes a problem for operators.
 
-use crate::model::sinks::Sink;
+use quorate_model::sinks::Sink;
 
 /// The first retry delay. It doubles with each attempt.
 const INITIAL_DELAY_MS: u64 = 1_000;

@@ -4,9 +4,13 @@ use std::collections::BTreeMap;
 
 use super::{orchestrator::HookVariables, *};
 use crate::{
-    core::{replicated::EventKind, replicated::recovery::Decision, replicated::recovery::Revoked, samples},
-    model::{gtid::GtidSet, server::Flavor},
+    replicated::{
+        EventKind,
+        recovery::{Decision, Revoked},
+    },
+    samples,
 };
+use quorate_model::{gtid::GtidSet, server::Flavor};
 
 /// Returns the state and the event after a failover from `db1` to `db2` in a cluster of three.
 fn state_after_failover() -> (State, AuditEntry) {
@@ -17,7 +21,7 @@ fn state_after_failover() -> (State, AuditEntry) {
     let revoked = |n| Revoked { target: target(n), channel: String::new() };
     let recovery = Recovery {
         id: 40,
-        code: Some(crate::core::analysis::Code::DeadPrimaryAndSomeReplicas),
+        code: Some(crate::analysis::Code::DeadPrimaryAndSomeReplicas),
         phase: Phase::Published,
         revoked: vec![revoked(2), revoked(3)],
         left_behind: vec![(samples::id(3), "unreachable".into())],

@@ -2,12 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::{
-    core::replicated::{EventKind, State},
-    model::{
-        sinks::{ChangeKind, ChangeOutcome, Destination, Sink},
-        suggest::similar_names,
-    },
+use crate::replicated::{EventKind, State};
+use quorate_model::{
+    sinks::{ChangeKind, ChangeOutcome, Destination, Sink},
+    suggest::similar_names,
 };
 
 /// Validates the selections of the sinks. It runs before a policy is proposed, because a later release may

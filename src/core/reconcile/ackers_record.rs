@@ -14,17 +14,15 @@ use super::{
     semi_sync,
 };
 use crate::{
-    core::{
-        analysis::{observation::ProbeResult, replica_evidence::is_connection_error},
-        plan::{acker_placement, durability},
-        replicated::Change,
-        structure::{Durability, Member, desired::SemiSyncGoal, rejoin_tasks::RejoinTaskStage},
-    },
-    model::{
-        facts::{Receiver, ServerFacts},
-        policy::Ackers,
-        server::ServerId,
-    },
+    analysis::{observation::ProbeResult, replica_evidence::is_connection_error},
+    plan::{acker_placement, durability},
+    replicated::Change,
+    structure::{Durability, Member, desired::SemiSyncGoal, rejoin_tasks::RejoinTaskStage},
+};
+use quorate_model::{
+    facts::{Receiver, ServerFacts},
+    policy::Ackers,
+    server::ServerId,
 };
 
 /// Returns the members whose last facts, however old, show that they may acknowledge the primary's commits. The

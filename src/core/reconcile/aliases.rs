@@ -5,12 +5,10 @@ use super::{
     intent::{Response, Task},
     rules::Finding,
 };
-use crate::{
-    core::{replicated::Change, structure::Member},
-    model::{
-        filters::{ALIAS_TAG, to_alias},
-        text::sanitize_text,
-    },
+use crate::{replicated::Change, structure::Member};
+use quorate_model::{
+    filters::{ALIAS_TAG, to_alias},
+    text::sanitize_text,
 };
 
 /// The longest alias of a server, and the longest error text that is kept.

@@ -6,14 +6,12 @@
 
 use super::{ClusterView, interval_ms};
 use crate::{
-    core::{
-        analysis::observation::{Observation, ProbeResult},
-        plan::second_step,
-        replicated::State,
-        structure::Member,
-    },
-    model::facts::{Channel, RESTART_DETECTABLE_UPTIME_S, SemiSync, ServerFacts},
+    analysis::observation::{Observation, ProbeResult},
+    plan::second_step,
+    replicated::State,
+    structure::Member,
 };
+use quorate_model::facts::{Channel, RESTART_DETECTABLE_UPTIME_S, SemiSync, ServerFacts};
 
 /// The interval for a cluster in which nothing is wrong.
 const QUIET_INTERVAL_MS: u64 = 5_000;
@@ -33,7 +31,7 @@ pub fn affects_rules(before: Option<&ServerFacts>, now: &Observation) -> bool {
 }
 
 /// Returns [`affects_rules`] for a probe that has not read the lists of an inventory.
-pub(crate) fn probe_affects_rules(before: Option<&ServerFacts>, now: &Observation) -> bool {
+pub fn probe_affects_rules(before: Option<&ServerFacts>, now: &Observation) -> bool {
     let (Some(before), Some(facts)) = (before, now.facts.as_deref()) else { return true };
     let is_commit_stuck = now.ack_wait_since_ms.is_some_and(|since_ms| Some(since_ms) < now.answered_ms);
     let settings = |facts: &ServerFacts| {

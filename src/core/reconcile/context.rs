@@ -12,29 +12,27 @@ use super::{
     memory::History,
 };
 use crate::{
-    core::{
-        agreement::majority,
-        analysis::{
-            Code,
-            observation::{Observation, ProbeResult},
-            problem::View,
-            repairable::{self, RepairableProblems},
-        },
-        operation::authorization::Authorization,
-        plan::{
-            arrange::{ClusterTopology, Plan},
-            watermarks::Watermarks,
-        },
-        replicated::{
-            Agreement, Change, Job, JobKind, State,
-            command::{AGREEMENT_LEVEL, OPERATIONS_LEVEL, StartOperation},
-            state::DESIRED_STATE_LEVEL,
-        },
-        step::{Action, ServerCommand, Step},
-        structure::{Cluster, Member, desired::Desired, rejoin_tasks::RejoinTask},
+    agreement::majority,
+    analysis::{
+        Code,
+        observation::{Observation, ProbeResult},
+        problem::View,
+        repairable::{self, RepairableProblems},
     },
-    model::{facts::ServerFacts, policy::Policy, server::ServerId},
+    operation::authorization::Authorization,
+    plan::{
+        arrange::{ClusterTopology, Plan},
+        watermarks::Watermarks,
+    },
+    replicated::{
+        Agreement, Change, Job, JobKind, State,
+        command::{AGREEMENT_LEVEL, OPERATIONS_LEVEL, StartOperation},
+        state::DESIRED_STATE_LEVEL,
+    },
+    step::{Action, ServerCommand, Step},
+    structure::{Cluster, Member, desired::Desired, rejoin_tasks::RejoinTask},
 };
+use quorate_model::{facts::ServerFacts, policy::Policy, server::ServerId};
 
 /// Facts that are older than this are not acted on.
 pub(super) const FRESH_MS: u64 = 5_000;

@@ -3,10 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{
-    core::{plan::outage, replicated::State, structure::Cluster},
-    model::server::{ClusterId, ServerId},
-};
+use crate::{plan::outage, replicated::State, structure::Cluster};
+use quorate_model::server::{ClusterId, ServerId};
 
 /// The number of servers in a datacenter, and how many of them the leader cannot reach.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -20,17 +20,15 @@ use super::{
     rules::Finding,
 };
 use crate::{
-    core::{
-        analysis::observation::ProbeResult,
-        plan::{durability, rejoin::FATAL_SOURCE_ERRORS},
-        replicated::{Change, state::READINESS_LEVEL},
-        structure::{Member, duplicates::Duplicate, listing::externally_reachable},
-    },
-    model::{
-        address::Address,
-        facts::{Channel, ListedReplica, Receiver, ServerFacts, is_same_start},
-        server::{Identity, ServerId},
-    },
+    analysis::observation::ProbeResult,
+    plan::{durability, rejoin::FATAL_SOURCE_ERRORS},
+    replicated::{Change, state::READINESS_LEVEL},
+    structure::{Member, duplicates::Duplicate, listing::externally_reachable},
+};
+use quorate_model::{
+    address::Address,
+    facts::{Channel, ListedReplica, Receiver, ServerFacts, is_same_start},
+    server::{Identity, ServerId},
 };
 
 /// How long a lost connection is remembered.

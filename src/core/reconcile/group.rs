@@ -9,18 +9,16 @@ use super::{
     rules::Finding,
 };
 use crate::{
-    core::{
-        agreement::majority,
-        analysis::Code,
-        plan::outage::{self, Site},
-        replicated::{
-            Change, EventKind,
-            state::{FEATURE_LEVEL, OWNERSHIP_MARKER_LEVEL},
-        },
-        structure::Member,
+    agreement::majority,
+    analysis::Code,
+    plan::outage::{self, Site},
+    replicated::{
+        Change, EventKind,
+        state::{FEATURE_LEVEL, OWNERSHIP_MARKER_LEVEL},
     },
-    model::server::ClusterId,
+    structure::Member,
 };
+use quorate_model::server::ClusterId;
 
 /// The maximum number of clusters about which the other nodes are asked to confirm an outage.
 const ASKED_CLUSTERS_MAX: usize = 32;

@@ -6,20 +6,18 @@ use super::{
     rules::Finding,
 };
 use crate::{
-    core::{
-        operation::authorization::Authorization,
-        plan::{events, write_probe},
-        replicated::{Change, Ending, state::DESIRED_STATE_LEVEL},
-        step::{Action, ServerCommand, Step},
-        structure::{
-            Member,
-            ownership::{self, Ownership},
-        },
+    operation::authorization::Authorization,
+    plan::{events, write_probe},
+    replicated::{Change, Ending, state::DESIRED_STATE_LEVEL},
+    step::{Action, ServerCommand, Step},
+    structure::{
+        Member,
+        ownership::{self, Ownership},
     },
-    model::{
-        facts::{Receiver, ServerFacts},
-        ownership::OwnershipMarker,
-    },
+};
+use quorate_model::{
+    facts::{Receiver, ServerFacts},
+    ownership::OwnershipMarker,
 };
 
 /// Finds members on which earlier leaders may still have sessions. Before a step changes an IO thread, those

@@ -4,19 +4,17 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    core::{
-        analysis::repairable::RepairableProblems,
-        operation::authorization::Authorization,
-        refusal::{EPOCH, GENERATION, Refusal},
-        replicated::{Change, command::StartRecovery},
-        step::Step,
-        structure::{Target, rejoin_tasks::RejoinTask},
-    },
-    model::{
-        address::Address,
-        facts::ServerFacts,
-        server::{ClusterId, ServerId},
-    },
+    analysis::repairable::RepairableProblems,
+    operation::authorization::Authorization,
+    refusal::{EPOCH, GENERATION, Refusal},
+    replicated::{Change, command::StartRecovery},
+    step::Step,
+    structure::{Target, rejoin_tasks::RejoinTask},
+};
+use quorate_model::{
+    address::Address,
+    facts::ServerFacts,
+    server::{ClusterId, ServerId},
 };
 
 /// Identifies one subject of one rule. At most one intent for a key runs at a time.

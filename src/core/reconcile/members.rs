@@ -9,23 +9,21 @@ use super::{
     rules::Finding,
 };
 use crate::{
-    core::{
-        analysis::observation::ProbeResult,
-        replicated::{Change, EventKind},
-        structure::{
-            Cluster, Member, MemberState,
-            listing::{externally_reachable, is_listed, member_of},
-            ownership,
-            recognise::{self, IdentityMatch},
-        },
+    analysis::observation::ProbeResult,
+    replicated::{Change, EventKind},
+    structure::{
+        Cluster, Member, MemberState,
+        listing::{externally_reachable, is_listed, member_of},
+        ownership,
+        recognise::{self, IdentityMatch},
     },
-    model::{
-        address::Address,
-        facts::{ListedReplica, Receiver, ServerFacts},
-        server::{Flavor, ServerId},
-        site::Site,
-        text::sanitize_text,
-    },
+};
+use quorate_model::{
+    address::Address,
+    facts::{ListedReplica, Receiver, ServerFacts},
+    server::{Flavor, ServerId},
+    site::Site,
+    text::sanitize_text,
 };
 
 /// A member that has not answered for this long is looked for at other addresses.

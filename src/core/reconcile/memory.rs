@@ -10,16 +10,14 @@ use super::{
     rules::{Finding, Pacing, Report, WRITE_PROBE},
 };
 use crate::{
-    core::{
-        analysis::{observation::ProbeResult, repairable::is_unreachable},
-        plan::{durability, starved::StarvationTracker},
-        replicated::State,
-        structure::Durability,
-    },
-    model::{
-        gtid::GtidSet,
-        server::{ClusterId, ServerId},
-    },
+    analysis::{observation::ProbeResult, repairable::is_unreachable},
+    plan::{durability, starved::StarvationTracker},
+    replicated::State,
+    structure::Durability,
+};
+use quorate_model::{
+    gtid::GtidSet,
+    server::{ClusterId, ServerId},
 };
 
 /// The delay before a postponed task is tried again.

@@ -6,30 +6,28 @@ use super::{
     rules::Finding,
 };
 use crate::{
-    core::{
-        agreement::majority,
-        analysis::{Code, PrimaryEvidence, Verdict},
-        plan::{
-            durability,
-            external_change::{self, ExternalChange},
-            repair,
-        },
-        replicated::{
-            Change, Ending, EventKind,
-            command::REPAIR_LEVEL,
-            state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
-        },
-        step::ServerCommand,
-        structure::{
-            Durability, Member, MemberState,
-            starts::{PrimaryRun, WriteMode},
-        },
+    agreement::majority,
+    analysis::{Code, PrimaryEvidence, Verdict},
+    plan::{
+        durability,
+        external_change::{self, ExternalChange},
+        repair,
     },
-    model::{
-        facts::{RESTART_DETECTABLE_UPTIME_S, ServerFacts, is_same_start},
-        gtid::GtidSet,
-        server::ServerId,
+    replicated::{
+        Change, Ending, EventKind,
+        command::REPAIR_LEVEL,
+        state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
     },
+    step::ServerCommand,
+    structure::{
+        Durability, Member, MemberState,
+        starts::{PrimaryRun, WriteMode},
+    },
+};
+use quorate_model::{
+    facts::{RESTART_DETECTABLE_UPTIME_S, ServerFacts, is_same_start},
+    gtid::GtidSet,
+    server::ServerId,
 };
 
 /// Finds the primary of a cluster that was adopted without one: the only writable member that has no source.

@@ -8,23 +8,21 @@ use super::{
     rules::Finding,
 };
 use crate::{
-    core::{
-        analysis::{Class, Code},
-        plan::{
-            arrange::{self, ServerRequest, orphans, pair, server_request},
-            manual, placement, repair, revoked, second_step,
-        },
-        replicated::{
-            Change, Ending, RecoveryKind,
-            command::{REPAIR_LEVEL, StartOperation, StartRecovery},
-        },
-        structure::{
-            Durability, MemberState,
-            rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
-        },
+    analysis::{Class, Code},
+    plan::{
+        arrange::{self, ServerRequest, orphans, pair, server_request},
+        manual, placement, repair, revoked, second_step,
     },
-    model::server::ServerId,
+    replicated::{
+        Change, Ending, RecoveryKind,
+        command::{REPAIR_LEVEL, StartOperation, StartRecovery},
+    },
+    structure::{
+        Durability, MemberState,
+        rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
+    },
 };
+use quorate_model::server::ServerId;
 
 /// The problems of a primary that are repaired by switching ackers on or off.
 const ACKER_COUNT_CODES: [Code; 3] =

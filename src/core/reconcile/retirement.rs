@@ -15,18 +15,16 @@ use super::{
     rules::Finding,
 };
 use crate::{
-    core::{
-        analysis::{
-            Code,
-            observation::{Observation, ProbeResult},
-            repairable::is_unreachable,
-        },
-        plan::retirement,
-        replicated::{Change, state::READINESS_LEVEL},
-        structure::{Durability, Member, retirement::RetirementCause},
+    analysis::{
+        Code,
+        observation::{Observation, ProbeResult},
+        repairable::is_unreachable,
     },
-    model::{facts::ServerFacts, server::ServerId},
+    plan::retirement,
+    replicated::{Change, state::READINESS_LEVEL},
+    structure::{Durability, Member, retirement::RetirementCause},
 };
+use quorate_model::{facts::ServerFacts, server::ServerId};
 
 /// Returns the recorded ackers whose last probe meets `condition`, if the primary and enough other ackers respond.
 fn unreachable_ackers<'a>(

@@ -12,17 +12,15 @@ use super::{
     rules::Finding,
 };
 use crate::{
-    core::{
-        analysis::observation::Discontinuity,
-        plan::rejoin::FATAL_SOURCE_ERRORS,
-        replicated::{Change, state::READINESS_LEVEL},
-        structure::{Member, MemberState, rewinds::Rewind},
-    },
-    model::{
-        facts::{Receiver, ServerFacts},
-        gtid::GtidSet,
-        server::Flavor,
-    },
+    analysis::observation::Discontinuity,
+    plan::rejoin::FATAL_SOURCE_ERRORS,
+    replicated::{Change, state::READINESS_LEVEL},
+    structure::{Member, MemberState, rewinds::Rewind},
+};
+use quorate_model::{
+    facts::{Receiver, ServerFacts},
+    gtid::GtidSet,
+    server::Flavor,
 };
 
 /// Returns the primary, unless its rewind is on record already.

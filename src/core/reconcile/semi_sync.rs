@@ -6,27 +6,25 @@ use super::{
     rules::Finding,
 };
 use crate::{
-    core::{
-        plan::{
-            acker_placement,
-            arrange::{
-                ClusterTopology, TopologyEntry,
-                acks::enough::{self, ConnectedReplicas},
-            },
-        },
-        replicated::{Change, Job, state::DESIRED_STATE_LEVEL},
-        step::{Action, ServerCommand},
-        structure::{
-            Durability, Member,
-            desired::{self, Desired, SemiSyncGoal},
+    plan::{
+        acker_placement,
+        arrange::{
+            ClusterTopology, TopologyEntry,
+            acks::enough::{self, ConnectedReplicas},
         },
     },
-    model::{
-        facts::{SemiSync, ServerFacts, is_same_start},
-        gtid::GtidSet,
-        policy::Ackers,
-        server::ServerId,
+    replicated::{Change, Job, state::DESIRED_STATE_LEVEL},
+    step::{Action, ServerCommand},
+    structure::{
+        Durability, Member,
+        desired::{self, Desired, SemiSyncGoal},
     },
+};
+use quorate_model::{
+    facts::{SemiSync, ServerFacts, is_same_start},
+    gtid::GtidSet,
+    policy::Ackers,
+    server::ServerId,
 };
 
 /// Returns whether the source side of semi-sync was already enabled when the leader first read the server

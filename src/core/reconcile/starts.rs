@@ -8,22 +8,20 @@ use super::{
     rules::Finding,
 };
 use crate::{
-    core::{
-        replicated::{
-            Change, EventKind,
-            state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
-        },
-        step::{Action, ServerCommand},
-        structure::{
-            Member, MemberState, boot_settings::BootSettings, desired::SemiSyncGoal, starts::ServerStart,
-        },
+    replicated::{
+        Change, EventKind,
+        state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
     },
-    model::{
-        access::Access,
-        boot::BootObservation,
-        facts::{ServerFacts, is_same_start},
-        server::Flavor,
+    step::{Action, ServerCommand},
+    structure::{
+        Member, MemberState, boot_settings::BootSettings, desired::SemiSyncGoal, starts::ServerStart,
     },
+};
+use quorate_model::{
+    access::Access,
+    boot::BootObservation,
+    facts::{ServerFacts, is_same_start},
+    server::Flavor,
 };
 
 /// A first reading within this many seconds of a start shows the server's own configuration, even if the

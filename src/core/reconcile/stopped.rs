@@ -3,12 +3,10 @@
 
 use super::{context::Context, intent::Task, rules::Finding};
 use crate::{
-    core::{
-        replicated::{Change, state::READINESS_LEVEL},
-        structure::{Member, MemberState, desired::StoppedThreads},
-    },
-    model::facts::ServerFacts,
+    replicated::{Change, state::READINESS_LEVEL},
+    structure::{Member, MemberState, desired::StoppedThreads},
 };
+use quorate_model::facts::ServerFacts;
 
 pub(super) fn record(cx: &Context<'_>) -> Vec<Finding> {
     let is_idle = cx.state.feature_level >= READINESS_LEVEL && cx.view.moving.is_empty();

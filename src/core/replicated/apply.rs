@@ -37,12 +37,12 @@ use super::{
     state::{REQUESTS_KEPT, State},
 };
 use crate::{
-    core::refusal::Refusal,
-    model::server::ClusterId,
     mutant::{Mutant, is_injected},
+    refusal::Refusal,
 };
 use members::Adoption;
 use operators::RecoveryMode;
+use quorate_model::server::ClusterId;
 
 /// The log entry that is being applied.
 pub(super) struct Context<'a> {

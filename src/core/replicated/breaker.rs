@@ -14,13 +14,11 @@ use sha2::{Digest, Sha256};
 
 use super::state::{FLEET_LEVEL, State};
 use crate::{
-    core::{
-        agreement::majority,
-        refusal::Refusal,
-        structure::{Cluster, Member},
-    },
-    model::server::{ClusterId, ServerId},
+    agreement::majority,
+    refusal::Refusal,
+    structure::{Cluster, Member},
 };
+use quorate_model::server::{ClusterId, ServerId};
 
 /// How long a record of a lost datacenter exempts its failovers. The leader confirms the loss again if the
 /// breaker needs that, so a datacenter that has returned is soon protected again.

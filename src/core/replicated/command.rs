@@ -21,27 +21,25 @@ use super::{
     reseed::{ReseedUpdate, StartReseed},
 };
 use crate::{
-    core::{
-        agreement::DatedVerdict,
-        analysis::Verdict,
-        refusal::Refusal,
-        structure::{
-            Durability, Member,
-            desired::Desired,
-            duplicates::Duplicate,
-            rejoin_tasks::{RejoinCause, RejoinTaskStage},
-            retirement::RetirementCause,
-            rewinds::Rewind,
-            starts::{PrimaryRun, ServerStart},
-        },
+    agreement::DatedVerdict,
+    analysis::Verdict,
+    refusal::Refusal,
+    structure::{
+        Durability, Member,
+        desired::Desired,
+        duplicates::Duplicate,
+        rejoin_tasks::{RejoinCause, RejoinTaskStage},
+        retirement::RetirementCause,
+        rewinds::Rewind,
+        starts::{PrimaryRun, ServerStart},
     },
-    model::{
-        gtid::GtidSet,
-        policy::{Overrides, Policy, PromotionRule},
-        server::{ClusterId, Flavor, ServerId},
-        sinks::EventId,
-        site::Site,
-    },
+};
+use quorate_model::{
+    gtid::GtidSet,
+    policy::{Overrides, Policy, PromotionRule},
+    server::{ClusterId, Flavor, ServerId},
+    sinks::EventId,
+    site::Site,
 };
 
 /// The feature level that introduced [`Change::TakeBack`], the rollback from the point of no return.

@@ -8,10 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    core::structure::Durability,
-    model::server::{ClusterId, ServerId},
-};
+use crate::structure::Durability;
+use quorate_model::server::{ClusterId, ServerId};
 
 /// The number of finished drills that are kept for each cluster.
 pub const DRILLS_KEPT: usize = 12;

@@ -15,7 +15,7 @@ use std::{
 use self::changes::ChangeFeed;
 pub use self::changes::Changed;
 use super::State;
-use crate::model::{
+use quorate_model::{
     address::Address,
     server::{ClusterId, ServerId},
 };

@@ -5,12 +5,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    core::{analysis::Code, refusal::Considered, structure::Cluster},
-    model::{
-        facts::{Receiver, ServerFacts},
-        server::{ClusterId, ServerId},
-    },
+use crate::{analysis::Code, refusal::Considered, structure::Cluster};
+use quorate_model::{
+    facts::{Receiver, ServerFacts},
+    server::{ClusterId, ServerId},
 };
 
 /// A failure that the leader saw in observe mode, and the failover that it would have run.
@@ -73,7 +71,7 @@ pub fn successor<'a>(cluster: &'a Cluster, facts: &BTreeMap<ServerId, ServerFact
     let mut roots = cluster.members.keys().filter(is_root);
     let root = roots.next().filter(|_| roots.next().is_none())?;
     let follows = |facts: &ServerFacts| {
-        let from_root = |source: &crate::core::structure::Member| source.server == *root;
+        let from_root = |source: &crate::structure::Member| source.server == *root;
         let running = facts.channels.iter().filter(|channel| channel.receiver == Receiver::Running);
         running.filter_map(|channel| cluster.source_of(channel)).any(from_root)
     };
@@ -89,7 +87,8 @@ pub use self::ObservedFailure as Observed;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{core::samples, model::server::Flavor};
+    use crate::samples;
+    use quorate_model::server::Flavor;
 
     #[test]
     fn a_successor_is_writable_and_has_a_replica() {

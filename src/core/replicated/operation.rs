@@ -16,10 +16,8 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::recovery::StepRecord;
-use crate::{
-    core::{analysis::Code, step::ServerCommand},
-    model::server::{ClusterId, ServerId},
-};
+use crate::{analysis::Code, step::ServerCommand};
+use quorate_model::server::{ClusterId, ServerId};
 
 /// The change that a job makes on its server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,21 +8,19 @@ use super::{
     state::{READINESS_LEVEL, State},
 };
 use crate::{
-    core::{
-        agreement::VoteContext,
-        analysis::{Class, repairable},
-        refusal::Refusal,
-        structure::{Cluster, Member, Switch},
-    },
-    model::{
-        address::Address,
-        ownership::OwnershipMarker,
-        policy::{Policy, PromotionRule},
-        server::{ClusterId, ServerId},
-        suggest::similar_names,
-        text::matches_wildcard,
-    },
+    agreement::VoteContext,
+    analysis::{Class, repairable},
     mutant::{Mutant, is_injected},
+    refusal::Refusal,
+    structure::{Cluster, Member, Switch},
+};
+use quorate_model::{
+    address::Address,
+    ownership::OwnershipMarker,
+    policy::{Policy, PromotionRule},
+    server::{ClusterId, ServerId},
+    suggest::similar_names,
+    text::matches_wildcard,
 };
 
 /// The maximum number of addresses that are suggested for an ambiguous host name.
@@ -100,7 +98,8 @@ impl State {
 
     /// Returns a cluster's latest recovery if that is an automatic failover of the current primary which has not
     /// chosen a candidate.
-    pub(crate) fn undecided_failover(&self, cluster: &Cluster) -> Option<&Recovery> {
+    #[doc(hidden)]
+    pub fn undecided_failover(&self, cluster: &Cluster) -> Option<&Recovery> {
         self.recoveries_of(&cluster.id).next_back().filter(|recovery| {
             recovery.kind == RecoveryKind::Failover
                 && recovery.epoch == cluster.epoch
@@ -424,7 +423,8 @@ fn ambiguous_host(what: &str, name: &str, matches: &[(&Cluster, &Member)]) -> Re
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{core::samples, model::server::Flavor};
+    use crate::samples;
+    use quorate_model::server::Flavor;
 
     #[test]
     fn filters_ban_servers_and_exclude_clusters() {

@@ -23,16 +23,14 @@ use serde::{Deserialize, Serialize};
 
 pub use self::special::{CatchUp, SpecialCases};
 use crate::{
-    core::{
-        agreement::DatedVerdict,
-        analysis::{Class, Code},
-        refusal::Considered,
-        structure::{Target, rejoin_tasks::count_transactions},
-    },
-    model::{
-        gtid::GtidSet,
-        server::{ClusterId, Flavor, ServerId},
-    },
+    agreement::DatedVerdict,
+    analysis::{Class, Code},
+    refusal::Considered,
+    structure::{Target, rejoin_tasks::count_transactions},
+};
+use quorate_model::{
+    gtid::GtidSet,
+    server::{ClusterId, Flavor, ServerId},
 };
 
 /// The kind of primary change.
@@ -359,7 +357,7 @@ pub use self::RecoveryKind as Kind;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::samples;
+    use crate::samples;
 
     #[test]
     fn the_loss_summary_claims_no_more_than_is_known() {

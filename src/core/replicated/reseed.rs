@@ -14,17 +14,15 @@ use serde::{Deserialize, Serialize};
 
 use super::State;
 use crate::{
-    core::{
-        agreement::majority,
-        refusal::Refusal,
-        structure::{Cluster, Member, Target},
-    },
-    model::{
-        address::Address,
-        copy::{CloneSettings, CopyProgress},
-        gtid::GtidSet,
-        server::{ClusterId, ServerId},
-    },
+    agreement::majority,
+    refusal::Refusal,
+    structure::{Cluster, Member, Target},
+};
+use quorate_model::{
+    address::Address,
+    copy::{CloneSettings, CopyProgress},
+    gtid::GtidSet,
+    server::{ClusterId, ServerId},
 };
 
 /// The stages of a reseed, in order.
@@ -264,7 +262,8 @@ impl State {
     }
 
     /// Returns a server's settings from before the first CLONE since its last finished reseed.
-    pub(crate) fn settings_before_clone(&self, server: &ServerId) -> Option<&CloneSettings> {
+    #[doc(hidden)]
+    pub fn settings_before_clone(&self, server: &ServerId) -> Option<&CloneSettings> {
         let of_server = self.reseeds.values().rev().filter(|reseed| reseed.server == *server);
         let unfinished = of_server.take_while(|reseed| reseed.ending != Some(ReseedEnding::Done));
         unfinished.filter_map(|reseed| reseed.attempts.first()?.start.settings.as_ref()).last()

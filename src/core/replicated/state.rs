@@ -17,17 +17,15 @@ use super::{
     reseed::Reseed,
 };
 use crate::{
-    core::{
-        analysis::{Class, Verdict},
-        refusal::Refusal,
-        structure::{Cluster, Suspension, Switch, rejoin_tasks::RejoinTask},
-    },
-    model::{
-        policy::{ClusterPolicy, Policy, PromotionRule},
-        server::{ClusterId, ServerId},
-        sinks::{EventId, SinkProgress},
-        site::Site,
-    },
+    analysis::{Class, Verdict},
+    refusal::Refusal,
+    structure::{Cluster, Suspension, Switch, rejoin_tasks::RejoinTask},
+};
+use quorate_model::{
+    policy::{ClusterPolicy, Policy, PromotionRule},
+    server::{ClusterId, ServerId},
+    sinks::{EventId, SinkProgress},
+    site::Site,
 };
 
 /// The highest feature level that this build supports. A feature level is a version of the log's format: a
@@ -113,7 +111,7 @@ pub struct State {
     /// Commands up to this level may be proposed.
     pub feature_level: u32,
     /// The group's unique id, which is written into the ownership markers of its clusters
-    /// ([`crate::model::ownership`]). The group's name cannot serve, because two groups may share one.
+    /// ([`quorate_model::ownership`]). The group's name cannot serve, because two groups may share one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group_id: Option<String>,
     /// The log time in milliseconds. It never decreases.
@@ -297,7 +295,7 @@ pub use self::{Cooldown as Block, OWNERSHIP_MARKER_LEVEL as MARKS_LEVEL};
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::replicated::{Change, Command, EventKind};
+    use crate::replicated::{Change, Command, EventKind};
 
     /// Returns a state with one event and one stored refusal, both worded as `text`.
     fn state_with(kind: EventKind, text: &str) -> State {

@@ -5,7 +5,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{Coordinates, SourceOptions};
-use crate::{core::structure::boot_settings::BootSettings, model::gtid::GtidSet};
+use crate::structure::boot_settings::BootSettings;
+use quorate_model::gtid::GtidSet;
 
 /// A command on one server that does not change its role in the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, fmt};
 use serde::{Deserialize, Serialize};
 
 use super::Durability;
-use crate::model::{
+use quorate_model::{
     facts::{Receiver, SemiSync, ServerFacts},
     server::ServerId,
 };

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::Cluster;
-use crate::model::{address::Address, server::ServerId};
+use quorate_model::{address::Address, server::ServerId};
 
 /// A server that is not a member, and has the `server_id` or `server_uuid` of one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

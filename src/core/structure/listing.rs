@@ -3,7 +3,7 @@
 use core::net::IpAddr;
 
 use super::{Member, MemberState};
-use crate::model::{
+use quorate_model::{
     address::Address,
     facts::{ListedReplica, ServerFacts},
     server::ServerId,

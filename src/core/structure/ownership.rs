@@ -1,7 +1,7 @@
 //! Determines which group manages a cluster, from the ownership markers on its primary.
 
 use super::Member;
-use crate::model::{
+use quorate_model::{
     ownership::OwnershipMarker,
     server::{ClusterId, ReplicationGroup},
 };

@@ -9,7 +9,7 @@
 //! at the same address. Before the cluster has a marker, a node that has probed the member recognizes it by
 //! the transactions that it wrote.
 
-use crate::model::{
+use quorate_model::{
     facts::{ServerFacts, is_same_start},
     gtid::GtidSet,
     ownership::OwnershipMarker,
@@ -122,7 +122,7 @@ pub use self::{IdentityHistory as Known, IdentityMatch as Answerer, identify_by_
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::samples;
+    use crate::samples;
 
     fn marker(cluster: &str) -> OwnershipMarker {
         OwnershipMarker { group: "0f".into(), cluster: ClusterId(cluster.into()), says: String::new() }

@@ -9,12 +9,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    core::structure::Target,
-    model::{
-        gtid::GtidSet,
-        server::{ClusterId, Flavor},
-    },
+use crate::structure::Target;
+use quorate_model::{
+    gtid::GtidSet,
+    server::{ClusterId, Flavor},
 };
 
 /// The reason why a server has a rejoin task.

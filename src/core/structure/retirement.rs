@@ -18,7 +18,8 @@ pub enum RetirementCause {
 
 impl Cluster {
     /// Returns the retired replicas that may still acknowledge commits of the primary.
-    pub(crate) fn silent_retired(&self) -> impl Iterator<Item = &Member> {
+    #[doc(hidden)]
+    pub fn silent_retired(&self) -> impl Iterator<Item = &Member> {
         let silent = self.retired.iter().filter(|(_, cause)| **cause == RetirementCause::Silent);
         silent
             .filter_map(|(server, _)| self.members.get(server))

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{Cluster, MemberState};
-use crate::model::{facts::ServerFacts, gtid::GtidSet, server::ServerId};
+use quorate_model::{facts::ServerFacts, gtid::GtidSet, server::ServerId};
 
 /// The record of one server's rewind.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -143,10 +143,8 @@ impl Cluster {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        core::samples::{self, id},
-        model::server::Flavor,
-    };
+    use crate::samples::{self, id};
+    use quorate_model::server::Flavor;
 
     /// Returns a cluster whose primary 1 fell back from 0-1-20 to 0-1-10. Replica 2 holds what it lost.
     fn rewound() -> Cluster {

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Cluster, Member};
-use crate::model::server::ServerId;
+use quorate_model::server::ServerId;
 
 /// The recorded starts of one cluster's servers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

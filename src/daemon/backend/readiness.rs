@@ -87,7 +87,7 @@ pub(super) fn readiness_problem(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::{plan::readiness::tests::Fixture, samples::id, structure::Suspension};
+    use crate::core::{plan::readiness::fixture::Fixture, samples::id, structure::Suspension};
 
     fn severity(change: impl FnOnce(&mut Fixture), others: &[(Code, Severity)]) -> Option<Severity> {
         let mut fixture = Fixture::semi_sync(3);

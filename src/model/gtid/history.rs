@@ -9,7 +9,7 @@
 //! MySQL sets are always complete, and nothing is inherited there.
 
 use super::GtidSet;
-use crate::model::server::Identity;
+use crate::server::Identity;
 
 /// Returns the entries of the primary's set that are at or before a replica's position. Only positions that
 /// the primary has reached too count, so a replica with a diverged history inherits nothing from beyond the
@@ -70,7 +70,7 @@ fn missing_entries(set: &GtidSet, other: &GtidSet) -> GtidSet {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::server::Flavor;
+    use crate::server::Flavor;
 
     fn set(text: &str) -> GtidSet {
         GtidSet::parse(Flavor::MariaDb, text).unwrap()

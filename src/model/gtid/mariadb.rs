@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, fmt, str::FromStr};
 use serde::{Deserialize, Serialize};
 
 use super::GtidError;
-use crate::model::{server::Flavor, text::sanitize_text};
+use crate::{server::Flavor, text::sanitize_text};
 
 /// Last sequence number per (domain, server_id). Containment and loss are judged per pair.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

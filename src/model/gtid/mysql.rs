@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use uuid::Uuid;
 
 use super::GtidError;
-use crate::model::{
+use crate::{
     server::Flavor,
     text::{is_uuid, sanitize_text},
 };

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
 
 use super::{GtidSet, MariaDbGtids, MySqlGtids};
-use crate::model::server::Flavor;
+use crate::server::Flavor;
 
 /// A set of single transactions: (source with tag, number).
 type Model = BTreeSet<(String, u64)>;

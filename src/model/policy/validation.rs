@@ -1,7 +1,7 @@
 //! Validation of a policy: the bounds of each value, and the values against each other.
 
 use super::Policy;
-use crate::model::{
+use crate::{
     filters,
     lag::LagSource,
     query,

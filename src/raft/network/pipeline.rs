@@ -7,13 +7,14 @@
 
 use std::time::Duration;
 
+use crate::raft::messages::AppendResponse;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, FuturesOrdered};
 use futures::{FutureExt as _, Stream, StreamExt as _};
 use openraft::EntryPayload;
 use openraft::errors::{NetworkError, RPCError};
 use openraft::network::RPCTypes;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use tonic::metadata::AsciiMetadataValue;
 
 use super::Client;
@@ -34,9 +35,9 @@ const CALLS_MAX: usize = 32;
 const BYTES_MAX: usize = 1024 * 1024;
 
 type Request = AppendEntriesRequest<Types>;
-type Response = Result<AppendEntriesResponse<Types>, RPCError<Types>>;
+type Response = Result<AppendResponse, RPCError<Types>>;
 /// The result of one append, as openraft expects it.
-pub type Outcome = Result<StreamAppendResult<Types>, RPCError<Types>>;
+pub type Outcome = Result<AppendResult<Types>, RPCError<Types>>;
 
 /// What remains to be known about a request after it was sent.
 struct Sent {
@@ -64,7 +65,7 @@ where
     let outcomes = stream::unfold(Some(pipeline), |pipeline| async move {
         let mut pipeline = pipeline?;
         let (sent, response) = pipeline.next_response().await?;
-        let outcome = response.map(|response| response.into_stream_result(sent.previous, sent.last));
+        let outcome = response.map(|response| response.into_result(sent.previous, sent.last));
         let accepted = matches!(&outcome, Ok(Ok(matched)) if *matched == sent.last);
         Some((outcome, accepted.then_some(pipeline)))
     });
@@ -95,7 +96,7 @@ impl<S: Stream<Item = Request> + Send + Unpin> Pipeline<'_, S> {
 
     fn start(&mut self, rpc: Request) {
         let bytes = rpc.entries.iter().map(command_bytes).sum();
-        let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
+        let last = super::last_log_id(&rpc);
         let sent = Sent { previous: rpc.prev_log_id, last, bytes };
         let pipelined = !self.calls.is_empty();
         // The follower may have to finish the sync of an earlier call first.
@@ -117,7 +118,7 @@ impl Client {
             // commits nothing.
             self.peers.record_acknowledged(self.target, term, skipped);
             if rpc.entries.is_empty() {
-                return Ok(AppendEntriesResponse::Success);
+                return Ok(AppendResponse::Success);
             }
         }
         let send = |mut client: RaftClient<PeerChannel>, mut request: tonic::Request<Frame>| async move {
@@ -128,10 +129,9 @@ impl Client {
             self.peers.set_orders_appends(self.target, response.metadata().contains_key(ORDERS_APPENDS));
             Ok::<_, tonic::Status>(response)
         };
-        let response: AppendEntriesResponse<Types> =
-            self.call(RPCTypes::AppendEntries, &rpc, timeout, send).await?;
+        let response: AppendResponse = self.call(RPCTypes::AppendEntries, &rpc, timeout, send).await?;
         self.require_valid(validate::append_response(&rpc, &response))?;
-        if pipelined && response.is_conflict() {
+        if pipelined && response == AppendResponse::Conflict {
             // This says nothing about the follower's log. openraft resends from the last acknowledged entry.
             return Err(NetworkError::from_string("the append overtook an earlier one").into());
         }

@@ -15,9 +15,9 @@ use serde::Serialize;
 use tonic::{Code, Response, Status};
 
 use super::test_env::{DEADLINE, TestEnv, eventually, unknown_entry};
-use crate::corrupt::{cases, corruptions};
 use crate::proto::raft::v1::raft_server::Raft as _;
 use crate::raft::types::{Entry, LogId, NodeInfo, Proposal, Types, Vote};
+use test_support::corrupt::{cases, corruptions};
 
 type Append = AppendEntriesRequest<Types>;
 
@@ -203,8 +203,9 @@ async fn invalid_vote_and_transfer_requests_are_rejected_with_a_reason() {
         ),
     ];
     for (name, mut rpc, expected) in cases {
-        rpc.leadership_transfer = true;
-        assert_rejected(name, env.service.vote(env.request::<VoteRequest<Types>>(&rpc)).await, expected);
+        rpc.leadership_transfer_from = Some(Vote::new_committed(1, 2));
+        let rpc = crate::raft::messages::VoteMessage::new(&rpc);
+        assert_rejected(name, env.service.vote(env.request(&rpc)).await, expected);
         assert_rejected(name, env.service.pre_vote(env.request(&rpc)).await, expected);
     }
     let transfer = |vote| TransferLeaderRequest::<Types>::new(vote, 1, Some(id(1, 0)));

@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
-use openraft::raft::{AppendEntriesResponse, VoteResponse};
+use crate::raft::messages::AppendResponse;
+use openraft::raft::VoteResponse;
 use serde::de::DeserializeOwned;
 use tonic::{Response, Status};
 
@@ -105,15 +106,12 @@ async fn every_answered_append_and_vote_survives_a_power_cut() {
     let held = disk.clone();
     let env = TestEnv::start(move |options| options.sync = held).await;
     let append = |vote, previous, entry| {
-        assert_responds_after_sync::<AppendEntriesResponse<Types>, _>(
-            &disk,
-            env.append(vote, previous, entry, None),
-        )
+        assert_responds_after_sync::<AppendResponse, _>(&disk, env.append(vote, previous, entry, None))
     };
     let mut previous = LogId::new_term_index(1, 0);
     let response =
         append(Vote::new_committed(1, 2), None, env.first_entry(vec![BTreeSet::from([1, 2])])).await;
-    assert_eq!(response, AppendEntriesResponse::Success);
+    assert_eq!(response, AppendResponse::Success);
 
     for round in 1..=12 {
         let term = 1 + round;
@@ -127,7 +125,7 @@ async fn every_answered_append_and_vote_survives_a_power_cut() {
             let id = LogId::new_term_index(term, previous.index() + 1);
             let response =
                 append(Vote::new_committed(term, 2), Some(previous), test_env::unknown_entry(id)).await;
-            assert_eq!(response, AppendEntriesResponse::Success);
+            assert_eq!(response, AppendResponse::Success);
             let last = disk.after_power_cut().last_log_id().expect("last");
             assert_eq!(last, Some(id), "an acknowledged entry is lost by a power cut");
             previous = id;

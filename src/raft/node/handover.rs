@@ -45,7 +45,8 @@ async fn step_down(raft: &Openraft, term: u64, to: u64) {
     let last = raft.metrics().borrow_watched().last_log_index;
     // A leader's last entry is always from its own term.
     let last = last.map(|index| LogId::new_term_index(term, index));
-    let vote = VoteRequest { vote: Vote::new(term + 1, to), last_log_id: last, leadership_transfer: true };
+    let leadership_transfer_from = Some(raft.server_metrics().borrow_watched().vote);
+    let vote = VoteRequest { vote: Vote::new(term + 1, to), last_log_id: last, leadership_transfer_from };
     if let Err(fatal) = raft.vote(vote).await {
         tracing::warn!(%fatal, "could not step down as leader");
     }

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use crate::raft::messages::AppendResponse;
+use openraft::raft::AppendEntriesRequest;
 use tonic::{Code, Response, Status};
 
 use super::test_env::{TestEnv, unknown_entry};
@@ -42,9 +43,8 @@ async fn appends_that_arrive_in_reverse_order_are_all_accepted() {
     for response in futures::future::join_all(calls).await {
         let response = response.expect("a response");
         assert!(response.metadata().contains_key(ORDERS_APPENDS));
-        let body: AppendEntriesResponse<Types> =
-            rmp_serde::from_slice(&response.get_ref().body).expect("decode");
-        assert_eq!(body, AppendEntriesResponse::Success);
+        let body: AppendResponse = rmp_serde::from_slice(&response.get_ref().body).expect("decode");
+        assert_eq!(body, AppendResponse::Success);
     }
     env.raft.shutdown().await;
 }

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::raft::messages::VoteMessage;
 use openraft::EntryPayload;
+use openraft::async_runtime::WatchReceiver;
 use openraft::entry::RaftEntry;
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use serde::Serialize;
@@ -89,8 +91,8 @@ impl TestEnv {
         vote: Vote,
         last: LogId,
     ) -> impl Future<Output = Result<Response<Frame>, Status>> + Send + use<> {
-        let mut rpc = VoteRequest::<Types>::new(vote, Some(last));
-        rpc.leadership_transfer = true;
+        let leadership_transfer_from = Some(self.raft.openraft().server_metrics().borrow_watched().vote);
+        let rpc = VoteMessage::new(&VoteRequest { vote, last_log_id: Some(last), leadership_transfer_from });
         let (service, request) = (self.service.clone(), self.request(&rpc));
         async move { service.vote(request).await }
     }

@@ -2,10 +2,8 @@
 
 use std::fmt::Display;
 
-use crate::{
-    core::analysis::members::server::ServerView,
-    model::{access::OLD_SEMI_SYNC_NAMES, server::Flavor},
-};
+use crate::analysis::members::server::ServerView;
+use quorate_model::{access::OLD_SEMI_SYNC_NAMES, server::Flavor};
 
 /// What determines the syntax of a fix.
 #[derive(Debug, Clone, Copy)]

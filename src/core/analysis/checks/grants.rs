@@ -1,11 +1,9 @@
 //! The grants that a failover needs, by flavour. The README lists the same grants, and a live test revokes
 //! each in turn.
 
-use crate::{
-    core::analysis::{checks::Issues, members::server::ServerView},
-    model::{
-        access::Access, grants::Grants, inventory::EventStatus, policy::ScheduledEvents, server::Flavor,
-    },
+use crate::analysis::{checks::Issues, members::server::ServerView};
+use quorate_model::{
+    access::Access, grants::Grants, inventory::EventStatus, policy::ScheduledEvents, server::Flavor,
 };
 
 /// The schema in which Quorate writes.
@@ -236,7 +234,7 @@ pub use self::missing_for_promotion as hinder;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::access::Login;
+    use quorate_model::access::Login;
 
     fn access(flavor: Flavor, lines: &[&str]) -> Access {
         Access {

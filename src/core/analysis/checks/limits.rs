@@ -1,10 +1,8 @@
 //! The limits of a failover that the servers impose and that apply to this cluster. They are warnings:
 //! nothing is misconfigured, but an operator should know of them before a failure.
 
-use crate::{
-    core::analysis::{checks::Issues, members::server::ServerView},
-    model::server::Flavor,
-};
+use crate::analysis::{checks::Issues, members::server::ServerView};
+use quorate_model::server::Flavor;
 
 /// Finds the limits of detecting stalled commits on the primary, and of failing over because of them.
 pub(super) fn stalled_commits(server: &ServerView<'_>) -> Issues {
@@ -52,21 +50,19 @@ mod tests {
     use std::{collections::BTreeMap, sync::Arc};
 
     use crate::{
-        core::{
-            analysis::{
-                checks,
-                members::server::ServerView,
-                observation::{Observation, ProbeResult},
-                problem::View,
-                receiver::ReceiverIdle,
-            },
-            samples::{self, id},
-            structure::{Cluster, Durability},
+        analysis::{
+            checks,
+            members::server::ServerView,
+            observation::{Observation, ProbeResult},
+            problem::View,
+            receiver::ReceiverIdle,
         },
-        model::{
-            policy::Policy,
-            server::{Flavor, ServerId},
-        },
+        samples::{self, id},
+        structure::{Cluster, Durability},
+    };
+    use quorate_model::{
+        policy::Policy,
+        server::{Flavor, ServerId},
     };
 
     const NOW_MS: u64 = 100_000;

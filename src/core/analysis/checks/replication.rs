@@ -1,10 +1,8 @@
 //! Checks the replication account, replication TLS, and other mechanisms that can change a replica's source.
 
 use super::advice::Advice;
-use crate::{
-    core::analysis::{checks::Issues, members::server::ServerView},
-    model::access::{Access, Login},
-};
+use crate::analysis::{checks::Issues, members::server::ServerView};
+use quorate_model::access::{Access, Login};
 
 /// Checks the replication account by logging in from this node. Replicas connect from other hosts, so the
 /// result can be a false alarm: a host pattern that excludes only this node looks like a wrong password.

@@ -2,12 +2,10 @@
 
 use super::advice::Advice;
 use crate::{
-    core::{
-        analysis::{checks::Issues, members::server::ServerView},
-        structure::{boot_settings::TIMEOUT_MAX_MS, desired::SemiSyncGoal},
-    },
-    model::server::Flavor,
+    analysis::{checks::Issues, members::server::ServerView},
+    structure::{boot_settings::TIMEOUT_MAX_MS, desired::SemiSyncGoal},
 };
+use quorate_model::server::Flavor;
 
 /// Finds a server that is not known to start read-only. As a former primary it could acknowledge writes that
 /// are then lost.

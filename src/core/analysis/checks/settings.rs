@@ -2,12 +2,10 @@
 
 use super::advice::Advice;
 use crate::{
-    core::{
-        analysis::{checks::Issues, members::server::ServerView},
-        structure::{Durability, boot_settings::TIMEOUT_MAX_MS},
-    },
-    model::server::Flavor,
+    analysis::{checks::Issues, members::server::ServerView},
+    structure::{Durability, boot_settings::TIMEOUT_MAX_MS},
 };
+use quorate_model::server::Flavor;
 
 /// The longest recommended heartbeat period. A replica notices an unresponsive source within two periods.
 const HEARTBEAT_MAX_MS: u64 = 1_000;

@@ -2,7 +2,7 @@
 //! fixes it. The checks themselves are in `core::analysis::checks`.
 
 use super::{MemberRow, server::ServerView};
-use crate::core::analysis::{Class, Code, Repair, Severity, checks::Check};
+use crate::analysis::{Class, Code, Repair, Severity, checks::Check};
 
 pub(super) const ROWS: &[MemberRow] = &[
     MemberRow {

@@ -3,10 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::{MemberRow, server::ServerView};
-use crate::{
-    core::analysis::{Class, Code, Repair, Severity},
-    model::{facts::ServerFacts, server::Flavor},
-};
+use crate::analysis::{Class, Code, Repair, Severity};
+use quorate_model::{facts::ServerFacts, server::Flavor};
 
 pub(super) const ROWS: &[MemberRow] = &[
     MemberRow {

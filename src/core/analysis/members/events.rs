@@ -1,12 +1,10 @@
 //! Scheduled events on a primary that are still in the status in which they arrived by replication.
 
 use super::{MemberRow, server::ServerView};
-use crate::{
-    core::analysis::{Class, Code, Repair, Severity},
-    model::{
-        inventory::{EventStatus, ScheduledEvent},
-        policy::ScheduledEvents,
-    },
+use crate::analysis::{Class, Code, Repair, Severity};
+use quorate_model::{
+    inventory::{EventStatus, ScheduledEvent},
+    policy::ScheduledEvents,
 };
 
 /// Time that the leader is given to set the events of a new primary, in seconds.

@@ -5,12 +5,10 @@ use super::{
     server::{ServerReachability, ServerView},
 };
 use crate::{
-    core::{
-        analysis::{Class, Code, Repair, Severity},
-        structure::{Member, MemberState},
-    },
-    model::ownership::OwnershipMarker,
+    analysis::{Class, Code, Repair, Severity},
+    structure::{Member, MemberState},
 };
+use quorate_model::ownership::OwnershipMarker;
 
 pub(super) const ROWS: &[MemberRow] = &[
     MemberRow {

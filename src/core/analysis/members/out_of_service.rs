@@ -5,7 +5,7 @@ use super::{
     reachability::unreachable_message,
     server::{ServerReachability, ServerView, format_duration},
 };
-use crate::core::{
+use crate::{
     analysis::{Class, Code, Repair, Severity},
     structure::{MemberState, rejoin_tasks::quarantine_text},
 };

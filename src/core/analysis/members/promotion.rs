@@ -1,7 +1,7 @@
 //! Problems of the cluster as a whole: whether it has a primary, and whether it could fail over.
 
 use super::{MemberRow, server::ServerView};
-use crate::core::{
+use crate::{
     analysis::{Class, Code, Repair, Severity},
     refusal::Refusal,
 };

@@ -4,7 +4,7 @@ use super::{
     MemberRow,
     server::{ServerReachability, ServerView, format_duration},
 };
-use crate::core::{
+use crate::{
     analysis::{Class, Code, Repair, Severity},
     structure::MemberState,
 };

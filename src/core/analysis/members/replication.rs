@@ -5,12 +5,10 @@ use super::{
     server::{ServerView, format_duration},
 };
 use crate::{
-    core::{
-        analysis::{Class, Code, Repair, Severity, replica_evidence::is_connection_error},
-        structure::MemberState,
-    },
-    model::facts::{Channel, Receiver},
+    analysis::{Class, Code, Repair, Severity, replica_evidence::is_connection_error},
+    structure::MemberState,
 };
+use quorate_model::facts::{Channel, Receiver};
 
 const TOO_MANY_CONNECTIONS: u32 = 1040;
 /// How long the IO thread must have received nothing. A shorter silence can be caused by a busy source or

@@ -2,12 +2,10 @@
 
 use super::{MemberRow, server::ServerView};
 use crate::{
-    core::{
-        analysis::{Class, Code, Repair, Severity},
-        structure::{Member, MemberState, rejoin_tasks::RejoinCause},
-    },
-    model::{gtid::GtidSet, policy::OnWritableReplica},
+    analysis::{Class, Code, Repair, Severity},
+    structure::{Member, MemberState, rejoin_tasks::RejoinCause},
 };
+use quorate_model::{gtid::GtidSet, policy::OnWritableReplica};
 
 pub(super) const ROWS: &[MemberRow] = &[
     MemberRow {

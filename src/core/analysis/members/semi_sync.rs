@@ -6,17 +6,15 @@ use super::{
     server::{ServerView, format_duration},
 };
 use crate::{
-    core::{
-        analysis::{Class, Code, Repair, Severity},
-        structure::{
-            Durability,
-            desired::{SemiSyncGoal, waits_without_ackers},
-        },
+    analysis::{Class, Code, Repair, Severity},
+    structure::{
+        Durability,
+        desired::{SemiSyncGoal, waits_without_ackers},
     },
-    model::{
-        facts::{Receiver, SemiSync},
-        policy::Ackers,
-    },
+};
+use quorate_model::{
+    facts::{Receiver, SemiSync},
+    policy::Ackers,
 };
 
 pub(super) const ROWS: &[MemberRow] = &[

@@ -2,23 +2,21 @@
 //! and its position in the topology. It makes no decisions.
 
 use crate::{
-    core::{
-        analysis::{
-            derive::fresh_for_ms,
-            observation::{Observation, ProbeResult},
-            orchestrator::ReplicaSummary,
-            problem::View,
-            receiver,
-            replica_evidence::is_connection_error,
-        },
-        refusal::Refusal,
-        structure::{Cluster, Member, Suspension, rejoin_tasks::RejoinTask},
+    analysis::{
+        derive::fresh_for_ms,
+        observation::{Observation, ProbeResult},
+        orchestrator::ReplicaSummary,
+        problem::View,
+        receiver,
+        replica_evidence::is_connection_error,
     },
-    model::{
-        access::Access,
-        facts::{Channel, Receiver, ServerFacts},
-        policy::Policy,
-    },
+    refusal::Refusal,
+    structure::{Cluster, Member, Suspension, rejoin_tasks::RejoinTask},
+};
+use quorate_model::{
+    access::Access,
+    facts::{Channel, Receiver, ServerFacts},
+    policy::Policy,
 };
 
 /// A server's reachability from this node.

@@ -2,10 +2,8 @@
 //! not know which server that is.
 
 use super::MemberRow;
-use crate::{
-    core::analysis::{Class, Code, Repair, Severity},
-    model::sinks::EventId,
-};
+use crate::analysis::{Class, Code, Repair, Severity};
+use quorate_model::sinks::EventId;
 
 pub(super) const ROWS: &[MemberRow] = &[MemberRow {
     code: Code::FailingSink,

@@ -5,7 +5,7 @@
 //! therefore pointed back, unless one of them may have acknowledged a write of the candidate. In that case the
 //! old primary lacks a confirmed write, and must not get its ackers back.
 
-use crate::core::{
+use crate::{
     operation::promotion::{Context, Effect, PromotionMachine, StepPurpose, stages::SHORT_TIMEOUT_MS},
     replicated::recovery::{Ending, Revoked},
     step::{Action, Step, StepEnd},

@@ -5,19 +5,17 @@
 //! primary is then running again and may have confirmed those commits to clients (P6).
 
 use crate::{
-    core::{
-        agreement::{self, DatedVerdict},
-        operation::promotion::{
-            Context, Effect, PromotionMachine, Stage, StepPurpose,
-            stages::{POINT_TIMEOUT_MS, SHORT_TIMEOUT_MS},
-        },
-        replicated::recovery::{Decision, Recovery, Waiver},
-        step::{Action, StepEnd},
-        structure::{MemberState, Target},
-    },
-    model::{address::Address, facts::ServerFacts, gtid::GtidSet},
+    agreement::{self, DatedVerdict},
     mutant::{Mutant, is_injected},
+    operation::promotion::{
+        Context, Effect, PromotionMachine, Stage, StepPurpose,
+        stages::{POINT_TIMEOUT_MS, SHORT_TIMEOUT_MS},
+    },
+    replicated::recovery::{Decision, Recovery, Waiver},
+    step::{Action, StepEnd},
+    structure::{MemberState, Target},
 };
+use quorate_model::{address::Address, facts::ServerFacts, gtid::GtidSet};
 
 /// A failover of this length gives a replica time to restart, which also restarts its receiver.
 const SLOW_FAILOVER_MS: u64 = 500;

@@ -1,20 +1,18 @@
 //! Event dispatch: passes each event to the handler for the current stage.
 
 use crate::{
-    core::{
-        operation::promotion::{
-            Context, Effect, Event, PromotionMachine, RunningStep, Stage, StepPurpose,
-            direct::DirectPromotion, stalled,
-        },
-        plan::manual,
-        replicated::{
-            Outcome,
-            recovery::{Phase, StepRecord},
-        },
-        step::{Action, Step, StepEnd},
-        structure::Target,
-    },
     mutant::{Mutant, is_injected},
+    operation::promotion::{
+        Context, Effect, Event, PromotionMachine, RunningStep, Stage, StepPurpose, direct::DirectPromotion,
+        stalled,
+    },
+    plan::manual,
+    replicated::{
+        Outcome,
+        recovery::{Phase, StepRecord},
+    },
+    step::{Action, Step, StepEnd},
+    structure::Target,
 };
 
 impl PromotionMachine {

@@ -10,19 +10,15 @@
 //! is acceptable.
 
 use crate::{
-    core::{
-        operation::promotion::{
-            Context, Effect, PromotionMachine, Stage, StepPurpose, stages::SHORT_TIMEOUT_MS,
-        },
-        plan::{applied::has_lost_relay_log, choose},
-        replicated::{Change, recovery::CatchUp},
-        step::{Action, Coordinates, ServerCommand, Step, StepEnd},
-        structure::Target,
-    },
-    model::{
-        facts::{Receiver, ServerFacts},
-        policy::DrainPolicy,
-    },
+    operation::promotion::{Context, Effect, PromotionMachine, Stage, StepPurpose, stages::SHORT_TIMEOUT_MS},
+    plan::{applied::has_lost_relay_log, choose},
+    replicated::{Change, recovery::CatchUp},
+    step::{Action, Coordinates, ServerCommand, Step, StepEnd},
+    structure::Target,
+};
+use quorate_model::{
+    facts::{Receiver, ServerFacts},
+    policy::DrainPolicy,
 };
 
 /// Timeout of a step that changes a channel. A donor that does not respond in this time counts as frozen.

@@ -10,16 +10,14 @@
 //! The log gets the same entries as with separate steps, so any leader can resume the recovery.
 
 use crate::{
-    core::{
-        operation::promotion::{
-            Context, Effect, PromotionMachine, Stage, StepPurpose, make_writable::DETACH_TIMEOUT_MS,
-        },
-        plan::applied::{DRAINED_READING_MS, is_drained},
-        replicated::{Change, recovery::Decision},
-        step::{Action, StepEnd},
+    operation::promotion::{
+        Context, Effect, PromotionMachine, Stage, StepPurpose, make_writable::DETACH_TIMEOUT_MS,
     },
-    model::facts::ServerFacts,
+    plan::applied::{DRAINED_READING_MS, is_drained},
+    replicated::{Change, recovery::Decision},
+    step::{Action, StepEnd},
 };
+use quorate_model::facts::ServerFacts;
 
 /// The progress of a direct promotion.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

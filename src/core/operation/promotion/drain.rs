@@ -9,20 +9,17 @@
 //! read before a failed drain is repeated.
 
 use crate::{
-    core::{
-        operation::promotion::{
-            Context, Effect, PromotionMachine, Stage, StepPurpose, catch_up::Progress,
-            stages::SHORT_TIMEOUT_MS,
-        },
-        plan::{applied::has_lost_relay_log, next_candidate},
-        replicated::{
-            Change,
-            recovery::{Decision, PassedOver},
-        },
-        step::{Action, StepEnd},
+    operation::promotion::{
+        Context, Effect, PromotionMachine, Stage, StepPurpose, catch_up::Progress, stages::SHORT_TIMEOUT_MS,
     },
-    model::{gtid::GtidSet, policy::DrainPolicy, server::ServerId},
+    plan::{applied::has_lost_relay_log, next_candidate},
+    replicated::{
+        Change,
+        recovery::{Decision, PassedOver},
+    },
+    step::{Action, StepEnd},
 };
+use quorate_model::{gtid::GtidSet, policy::DrainPolicy, server::ServerId};
 
 /// Delay before retrying a drain that was refused, for example because the applier is broken.
 const DRAIN_RETRY_MS: u64 = 1_000;

@@ -6,15 +6,11 @@
 //! MySQL's `super_read_only` stops every account.
 
 use crate::{
-    core::{
-        operation::promotion::{
-            Context, Effect, PromotionMachine, Stage, StepPurpose, stages::SHORT_TIMEOUT_MS,
-        },
-        replicated::{Change, state::READINESS_LEVEL},
-        step::{Action, StepEnd},
-    },
-    model::{facts::ServerFacts, gtid::GtidSet, server::Flavor},
+    operation::promotion::{Context, Effect, PromotionMachine, Stage, StepPurpose, stages::SHORT_TIMEOUT_MS},
+    replicated::{Change, state::READINESS_LEVEL},
+    step::{Action, StepEnd},
 };
+use quorate_model::{facts::ServerFacts, gtid::GtidSet, server::Flavor};
 
 /// The timeout of the reading during the write pause.
 const CHECK_TIMEOUT_MS: u64 = 250;

@@ -5,7 +5,7 @@
 //! A node's current verdict can show that it has just failed to reach the primary. The time of that urgent
 //! round then counts as waited, so the two waits overlap instead of adding up.
 
-use crate::core::{
+use crate::{
     analysis::{Evidence, PrimaryEvidence},
     operation::promotion::{Context, PromotionMachine},
     replicated::recovery::RecoveryKind,

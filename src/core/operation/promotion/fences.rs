@@ -11,10 +11,10 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    core::step::StepEnd,
-    model::facts::is_same_start,
     mutant::{Mutant, is_injected},
+    step::StepEnd,
 };
+use quorate_model::facts::is_same_start;
 
 /// Interval between attempts to unfence the old primary. It must not be shorter, because a frozen host still
 /// accepts connections and they pile up.

@@ -12,18 +12,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    core::{
-        operation::promotion::{
-            Context, Effect, PromotionMachine, Stage, StepPurpose, stages::SHORT_TIMEOUT_MS,
-        },
-        step::{Action, Step, StepEnd},
-        structure::Target,
-    },
-    model::{
-        facts::{Receiver, ServerFacts},
-        gtid::GtidSet,
-        server::ServerId,
-    },
+    operation::promotion::{Context, Effect, PromotionMachine, Stage, StepPurpose, stages::SHORT_TIMEOUT_MS},
+    step::{Action, Step, StepEnd},
+    structure::Target,
+};
+use quorate_model::{
+    facts::{Receiver, ServerFacts},
+    gtid::GtidSet,
+    server::ServerId,
 };
 
 /// Timeout for connecting the candidate to the other replica.

@@ -13,22 +13,20 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    core::{
-        operation::promotion::{
-            Context, Effect, PromotionMachine, Stage, StepPurpose, abandon::Abandonment,
-            direct::DirectPromotion, stages::SHORT_TIMEOUT_MS,
-        },
-        plan::{applied::is_drained, preview::removes_channel_late},
-        replicated::{
-            Change,
-            command::TAKE_BACK_LEVEL,
-            recovery::{Decision, Ending, Phase},
-        },
-        step::{Action, StepEnd},
-    },
-    model::server::ServerId,
     mutant::{Mutant, is_injected},
+    operation::promotion::{
+        Context, Effect, PromotionMachine, Stage, StepPurpose, abandon::Abandonment, direct::DirectPromotion,
+        stages::SHORT_TIMEOUT_MS,
+    },
+    plan::{applied::is_drained, preview::removes_channel_late},
+    replicated::{
+        Change,
+        command::TAKE_BACK_LEVEL,
+        recovery::{Decision, Ending, Phase},
+    },
+    step::{Action, StepEnd},
 };
+use quorate_model::server::ServerId;
 
 /// Attempts per step before the candidate is made read-only again.
 const MAX_ATTEMPTS: u32 = 5;

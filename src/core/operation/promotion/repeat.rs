@@ -1,7 +1,7 @@
 //! Decides whether work that failed while this node was stalled is repeated. A stall invalidates the permits
 //! of running steps, so their failure says nothing about the server and is no reason to roll back.
 
-use crate::core::operation::promotion::{Context, PromotionMachine, Stage, StepId, stalled};
+use crate::operation::promotion::{Context, PromotionMachine, Stage, StepId, stalled};
 
 /// Work that did not succeed, and during which this node stalled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -4,17 +4,15 @@ use std::collections::BTreeSet;
 
 use super::stages::{POINT_TIMEOUT_MS, SHORT_TIMEOUT_MS};
 use crate::{
-    core::{
-        operation::promotion::{Context, Effect, PromotionMachine, Stage, StepPurpose},
-        plan::choose::ahead,
-        replicated::{
-            recovery::{Decision, Revoked},
-            state::DESIRED_STATE_LEVEL,
-        },
-        step::{Action, StepEnd},
+    operation::promotion::{Context, Effect, PromotionMachine, Stage, StepPurpose},
+    plan::choose::ahead,
+    replicated::{
+        recovery::{Decision, Revoked},
+        state::DESIRED_STATE_LEVEL,
     },
-    model::server::ServerId,
+    step::{Action, StepEnd},
 };
+use quorate_model::server::ServerId;
 
 impl PromotionMachine {
     pub(super) fn start_repoint(&mut self, context: &Context<'_>) -> Vec<Effect> {

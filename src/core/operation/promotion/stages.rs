@@ -3,23 +3,21 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    core::{
-        operation::promotion::{Context, Effect, PromotionMachine, Stage, StepPurpose, stalled},
-        plan::{
-            choose::{self, second_tier},
-            manual, placement,
-        },
-        replicated::{
-            Change,
-            recovery::{Decision, Ending, RecoveryKind, Revoked, Waiver},
-            state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
-        },
-        step::{Action, PREPARED_XA, SourceOptions, Step, StepEnd},
-        structure::Target,
-    },
-    model::{gtid::GtidSet, server::ServerId},
     mutant::{Mutant, is_injected},
+    operation::promotion::{Context, Effect, PromotionMachine, Stage, StepPurpose, stalled},
+    plan::{
+        choose::{self, second_tier},
+        manual, placement,
+    },
+    replicated::{
+        Change,
+        recovery::{Decision, Ending, RecoveryKind, Revoked, Waiver},
+        state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
+    },
+    step::{Action, PREPARED_XA, SourceOptions, Step, StepEnd},
+    structure::Target,
 };
+use quorate_model::{gtid::GtidSet, server::ServerId};
 
 /// Timeout of a statement that normally takes milliseconds.
 pub(super) const SHORT_TIMEOUT_MS: u64 = 3_000;

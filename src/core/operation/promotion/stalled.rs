@@ -3,7 +3,7 @@
 //! That primary's disk may recover at any moment, and its waiting clients would then be told that their
 //! commits succeeded. So the fence comes first and disconnects them. Only then are the receivers stopped.
 
-use crate::core::{
+use crate::{
     analysis::{Code, commit_stall::FENCE_WAS_BLOCKED},
     operation::promotion::{Context, Effect, PromotionMachine},
     replicated::recovery::{Recovery, RecoveryKind},

@@ -19,7 +19,7 @@ mod world;
 
 use self::world::*;
 use super::*;
-use crate::core::{
+use crate::{
     plan::watermarks::Watermark,
     replicated::recovery::{Ending, Phase},
 };
@@ -315,8 +315,7 @@ fn next_leader_finishes_the_recovery_from_any_step() {
         assert_eq!(world.recovery().ending, Some(Ending::Succeeded), "{point}: {:?}", world.trace);
         let cleared = world.trace.iter().skip_while(|t| *t != "--- successor").nth(1).unwrap();
         assert!(cleared.starts_with("kill_predecessors"), "{point}: {cleared}");
-        let ends =
-            world.state.audit.iter().filter(|a| a.kind == crate::core::replicated::EventKind::RecoveryEnded);
+        let ends = world.state.audit.iter().filter(|a| a.kind == crate::replicated::EventKind::RecoveryEnded);
         assert_eq!(ends.count(), 1, "{point}");
         assert!(world.state.clusters[&ClusterId("c".into())].slot.is_none());
     }
@@ -414,7 +413,7 @@ fn first_slow_stop_to_end_is_not_preferred() {
 /// must not be mistaken for newly received ones.
 #[test]
 fn mariadb_gtids_below_the_known_position_are_not_new() {
-    let maria = |text: &str| crate::model::gtid::GtidSet::parse(Flavor::MariaDb, text).unwrap();
+    let maria = |text: &str| quorate_model::gtid::GtidSet::parse(Flavor::MariaDb, text).unwrap();
     let read = |executed: &str, received: &str| {
         let channel = Channel { received: maria(received), ..samples::channel(Flavor::MariaDb, 1) };
         ServerFacts {
@@ -511,7 +510,7 @@ fn all_ackers_are_awaited_after_a_long_drain() {
 /// (simulation seed 23030847).
 #[test]
 fn all_ackers_are_awaited_while_the_old_primary_is_back() {
-    use crate::core::{
+    use crate::{
         analysis::{Finding, Verdict},
         samples,
     };
@@ -554,8 +553,8 @@ fn next_leader_promotes_the_committed_candidate() {
     let recovery = world.recovery().id;
     world.commit(Change::TakeOver { recovery, evidence: vec![] });
     // A new decision would now prefer db3.
-    let rule = crate::model::policy::PromotionRule::Prefer;
-    let rule = crate::core::replicated::state::Rule { rule, by: "t".into(), until_ms: None };
+    let rule = quorate_model::policy::PromotionRule::Prefer;
+    let rule = crate::replicated::state::Rule { rule, by: "t".into(), until_ms: None };
     world.state.rules.insert(id(3), rule);
     world.machine = PromotionMachine::new(world.recovery().clone(), Policy::default(), world.now_ms);
     assert!(world.run(true));

@@ -8,18 +8,16 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    core::{
-        operation::promotion::{Context, Effect, PromotionMachine, Stage, StepPurpose},
-        replicated::{
-            Change,
-            recovery::{Ending, Revoked},
-        },
-        step::{Action, SourceOptions, Step, StepEnd},
-        structure::{MemberState, Target, starts::WriteMode},
-    },
-    model::{gtid::GtidSet, server::ServerId},
     mutant::{Mutant, is_injected},
+    operation::promotion::{Context, Effect, PromotionMachine, Stage, StepPurpose},
+    replicated::{
+        Change,
+        recovery::{Ending, Revoked},
+    },
+    step::{Action, SourceOptions, Step, StepEnd},
+    structure::{MemberState, Target, starts::WriteMode},
 };
+use quorate_model::{gtid::GtidSet, server::ServerId};
 
 /// Deadline for the replicas. Steps that have not succeeded by then are listed in the final reason.
 const UNDO_MAX_MS: u64 = 15_000;

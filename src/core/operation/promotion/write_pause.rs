@@ -2,7 +2,7 @@
 //! `switchover_pause_ms` limits everything from then to the point of no return. A switchover that is not
 //! ready in time is rolled back, so that writes resume on the old primary.
 
-use crate::core::operation::promotion::{Context, Effect, PromotionMachine, Stage};
+use crate::operation::promotion::{Context, Effect, PromotionMachine, Stage};
 
 /// The shortest timeout that a step gets. With less, it could time out before it is even sent.
 const MIN_STEP_TIMEOUT_MS: u64 = 50;

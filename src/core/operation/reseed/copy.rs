@@ -3,25 +3,23 @@
 
 use super::{Decision, NextAction, ReseedMachine, ReseedStep, Turn, fail, prepare::ensure_isolated, wait};
 use crate::{
-    core::{
-        plan::{
-            arrange::rules,
-            reseed::{
-                donor::{self, DonorRequest},
-                foreign_data, holds_only_copy,
-            },
-        },
-        replicated::{
-            reseed::{CopyAttempt, CopyStart, ReseedUpdate},
-            state::READINESS_LEVEL,
+    plan::{
+        arrange::rules,
+        reseed::{
+            donor::{self, DonorRequest},
+            foreign_data, holds_only_copy,
         },
     },
-    model::{
-        copy::{CloneState, CloneStatus},
-        facts::ServerFacts,
-        gtid::GtidSet,
-        server::{Flavor, Version},
+    replicated::{
+        reseed::{CopyAttempt, CopyStart, ReseedUpdate},
+        state::READINESS_LEVEL,
     },
+};
+use quorate_model::{
+    copy::{CloneState, CloneStatus},
+    facts::ServerFacts,
+    gtid::GtidSet,
+    server::{Flavor, Version},
 };
 
 /// The number of attempts after which a reseed fails.

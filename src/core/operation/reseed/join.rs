@@ -3,17 +3,15 @@
 
 use super::{Decision, NextAction, ReseedMachine, ReseedStep, Turn, ensure_fenced, fail, has_reached, wait};
 use crate::{
-    core::{
-        plan::{arrange::rules, durability, rejoin::FATAL_SOURCE_ERRORS},
-        replicated::reseed::{ReseedEnding, ReseedUpdate},
-        step::{Action, ServerCommand, SourceOptions},
-        structure::Member,
-    },
-    model::{
-        facts::{Channel, Receiver, ServerFacts},
-        gtid::GtidSet,
-        server::Flavor,
-    },
+    plan::{arrange::rules, durability, rejoin::FATAL_SOURCE_ERRORS},
+    replicated::reseed::{ReseedEnding, ReseedUpdate},
+    step::{Action, ServerCommand, SourceOptions},
+    structure::Member,
+};
+use quorate_model::{
+    facts::{Channel, Receiver, ServerFacts},
+    gtid::GtidSet,
+    server::Flavor,
 };
 
 /// The recipient has caught up when it reaches a position that the primary had at most this long ago.

@@ -3,18 +3,16 @@
 
 use super::{Decision, NextAction, ReseedMachine, ReseedStep, Turn, ensure_fenced, fail, wait};
 use crate::{
-    core::{
-        agreement::majority,
-        plan::{
-            arrange::rules,
-            durability,
-            reseed::{holds_only_copy, listed_replicas, unsaved_text},
-        },
-        replicated::reseed::ReseedUpdate,
-        step::{Action, ServerCommand},
+    agreement::majority,
+    plan::{
+        arrange::rules,
+        durability,
+        reseed::{holds_only_copy, listed_replicas, unsaved_text},
     },
-    model::facts::{Receiver, ServerFacts},
+    replicated::reseed::ReseedUpdate,
+    step::{Action, ServerCommand},
 };
+use quorate_model::facts::{Receiver, ServerFacts};
 
 pub(super) fn leave_semi_sync(turn: &Turn<'_>) -> Decision {
     turn.check_role()?;

@@ -2,18 +2,16 @@
 
 use super::{copy::ATTEMPTS_MAX, *};
 use crate::{
-    core::{
-        plan::reseed::tests::{Fixture, written},
-        replicated::{Change, Command, Outcome, reseed::SavedFile},
-        samples::{self, address, id},
-        step::ServerCommand,
-        structure::{Durability, MemberState},
-    },
-    model::{
-        copy::{CloneState, CloneStatus},
-        facts::{ListedReplica, Receiver},
-        server::ClusterId,
-    },
+    plan::reseed::tests::{Fixture, written},
+    replicated::{Change, Command, Outcome, reseed::SavedFile},
+    samples::{self, address, id},
+    step::ServerCommand,
+    structure::{Durability, MemberState},
+};
+use quorate_model::{
+    copy::{CloneState, CloneStatus},
+    facts::{ListedReplica, Receiver},
+    server::ClusterId,
 };
 
 const FLAVORS: [Flavor; 2] = [Flavor::MySql, Flavor::MariaDb];
@@ -356,7 +354,7 @@ fn a_refused_copy_leaves_the_data_complete_unless_an_earlier_attempt_ran() {
         (true, true, "has incomplete data"),
     ] {
         let mut fixture = Fixture::new(Flavor::MariaDb);
-        fixture.state.feature_level = crate::core::replicated::state::READINESS_LEVEL;
+        fixture.state.feature_level = crate::replicated::state::READINESS_LEVEL;
         fixture.facts(4).channels[0].delay_s = if is_plain_replica { 0 } else { 60 };
         let mut world = World { fixture, copies: false, index: 0, ..World::start(Flavor::MariaDb) };
         world.start_again();

@@ -9,15 +9,13 @@ use super::{
     job::MoveSpec,
 };
 use crate::{
-    core::{
-        plan::{
-            applied::stop_would_strand,
-            arrange::rules::{CATCH_UP_S, required_on_source},
-        },
-        step::{Action, SourceOptions},
+    plan::{
+        applied::stop_would_strand,
+        arrange::rules::{CATCH_UP_S, required_on_source},
     },
-    model::facts::{Channel, Receiver, ServerFacts},
+    step::{Action, SourceOptions},
 };
+use quorate_model::facts::{Channel, Receiver, ServerFacts};
 
 /// The first interval between polls of the new source. It doubles up to the maximum.
 const POLL_INTERVAL_MS: u64 = 2;

@@ -13,14 +13,12 @@ use super::{
     job::{CATCH_UP_MS, MoveSpec},
 };
 use crate::{
-    core::{
-        plan::arrange::rules::CATCH_UP_S,
-        replicated::State,
-        step::{Action, Coordinates, ServerCommand, SourceOptions},
-        structure::Target,
-    },
-    model::facts::{Channel, ServerFacts},
+    plan::arrange::rules::CATCH_UP_S,
+    replicated::State,
+    step::{Action, Coordinates, ServerCommand, SourceOptions},
+    structure::Target,
 };
+use quorate_model::facts::{Channel, ServerFacts};
 
 /// Interval between polls of a server that has not caught up yet.
 const POLL_INTERVAL_MS: u64 = 100;

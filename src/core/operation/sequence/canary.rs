@@ -4,10 +4,8 @@
 use super::{
     ActionFailure, ActionResult, FixedSequence, NextAction, STEP_TIMEOUT_MS, Sequence, SequenceContext,
 };
-use crate::{
-    core::{replicated::Change, step::Action, structure::CanaryCheck},
-    model::server::ClusterId,
-};
+use crate::{replicated::Change, step::Action, structure::CanaryCheck};
+use quorate_model::server::ClusterId;
 
 /// Timeout of the restart. The stop may be slow (2.0 s on MySQL while it connects to an unresponsive host),
 /// but only this step waits for it.

@@ -5,14 +5,12 @@ use super::{
     by_gtid::GtidMove, by_position::PositionMove, facts,
 };
 use crate::{
-    core::{
-        plan::arrange::rules::CATCH_UP_S,
-        replicated::{Job, JobKind, State},
-        step::Action,
-        structure::Target,
-    },
-    model::{facts::Channel, gtid::GtidSet, server::ServerId},
+    plan::arrange::rules::CATCH_UP_S,
+    replicated::{Job, JobKind, State},
+    step::Action,
+    structure::Target,
 };
+use quorate_model::{facts::Channel, gtid::GtidSet, server::ServerId};
 
 /// How long a new source may take to catch up with the moved replica, and a server to apply its relay log.
 pub const CATCH_UP_MS: u64 = CATCH_UP_S * 1_000;

@@ -5,24 +5,22 @@ use std::{collections::VecDeque, mem};
 
 use super::{ActionResult, NextAction, POINT_TIMEOUT_MS, STEP_TIMEOUT_MS, Sequence, SequenceContext, facts};
 use crate::{
-    core::{
-        plan::{
-            acker_placement,
-            manual::{self, ManualState},
-            rejoin::{
-                self, Comparison,
-                origin::{self, Circumstances},
-            },
-        },
-        replicated::{Change, Decision, State},
-        step::{Action, SourceOptions},
-        structure::{
-            Target,
-            rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
+    plan::{
+        acker_placement,
+        manual::{self, ManualState},
+        rejoin::{
+            self, Comparison,
+            origin::{self, Circumstances},
         },
     },
-    model::facts::ServerFacts,
+    replicated::{Change, Decision, State},
+    step::{Action, SourceOptions},
+    structure::{
+        Target,
+        rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
+    },
 };
+use quorate_model::facts::ServerFacts;
 
 /// One attempt to rejoin a server.
 pub struct Rejoin {

@@ -2,17 +2,15 @@
 
 use super::{rejoin::Rejoin, *};
 use crate::{
-    core::{
-        replicated::{Job, JobKind, Recovery, recovery::Waiver},
-        samples::{self, id},
-        step::{CoordinatePair, MarkerPosition, ServerCommand},
-        structure::{
-            CanaryCheck,
-            rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
-        },
+    replicated::{Job, JobKind, Recovery, recovery::Waiver},
+    samples::{self, id},
+    step::{CoordinatePair, MarkerPosition, ServerCommand},
+    structure::{
+        CanaryCheck,
+        rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
     },
-    model::{facts::Receiver, gtid::GtidSet, server::Flavor},
 };
+use quorate_model::{facts::Receiver, gtid::GtidSet, server::Flavor};
 
 fn state() -> State {
     let cluster = samples::cluster(Flavor::MySql, 4);

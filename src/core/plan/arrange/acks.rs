@@ -9,14 +9,12 @@ use super::{
     topology::{ClusterTopology, TopologyEntry},
 };
 use crate::{
-    core::{
-        refusal::Refusal,
-        replicated::{Job, JobKind},
-        step::ServerCommand,
-        structure::{MemberState, desired::SemiSyncGoal},
-    },
-    model::server::Flavor,
+    refusal::Refusal,
+    replicated::{Job, JobKind},
+    step::ServerCommand,
+    structure::{MemberState, desired::SemiSyncGoal},
 };
+use quorate_model::server::Flavor;
 
 /// Plans the jobs that make commits wait for `acks` acknowledgements. Zero switches semi-sync off.
 pub fn plan(topology: &ClusterTopology<'_>, acks: u32) -> Result<Plan, Refusal> {

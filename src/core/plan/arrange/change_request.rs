@@ -7,16 +7,14 @@ use super::{
     server_request,
 };
 use crate::{
-    core::{
-        plan::acker_placement,
-        refusal::{EPOCH, Refusal},
-        replicated::{Operation, State, command::StartOperation},
-        structure::Cluster,
-    },
-    model::{
-        facts::ServerFacts,
-        server::{ClusterId, ServerId},
-    },
+    plan::acker_placement,
+    refusal::{EPOCH, Refusal},
+    replicated::{Operation, State, command::StartOperation},
+    structure::Cluster,
+};
+use quorate_model::{
+    facts::ServerFacts,
+    server::{ClusterId, ServerId},
 };
 
 /// An operator's request, with server names resolved to IDs.
@@ -121,7 +119,8 @@ pub fn start(
 }
 
 /// Returns the recommendation that is shown with a request, whether or not it is a dry run.
-pub(crate) fn advice(state: &State, cluster: &Cluster, request: &ChangeRequest) -> Option<String> {
+#[doc(hidden)]
+pub fn advice(state: &State, cluster: &Cluster, request: &ChangeRequest) -> Option<String> {
     let ChangeRequest::SemiSync(acks @ 1..) = request else { return None };
     acker_placement::advice(state, cluster, *acks).map(|(what, fix)| format!("{what}. Recommended: {fix}"))
 }
@@ -185,10 +184,8 @@ pub use self::{ChangeRequest as Wish, ClusterReading as Reading};
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        core::samples::{self, id},
-        model::server::Flavor,
-    };
+    use crate::samples::{self, id};
+    use quorate_model::server::Flavor;
 
     /// Servers 2 to 4 reported the primary as their source; then `meanwhile` changes the record. Returns the
     /// number of planned stages.

@@ -2,12 +2,10 @@
 
 use super::{Plan, rules, topology::ClusterTopology};
 use crate::{
-    core::{
-        refusal::Refusal,
-        replicated::{Job, JobKind},
-    },
-    model::server::ServerId,
+    refusal::Refusal,
+    replicated::{Job, JobKind},
 };
+use quorate_model::server::ServerId;
 
 /// Plans the jobs that remove the servers' replication channels. A server that has replicas is refused,
 /// because they would stop receiving transactions.

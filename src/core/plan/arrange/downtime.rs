@@ -3,7 +3,7 @@
 use std::iter;
 
 use super::{ClusterTopology, TopologyEntry, rules};
-use crate::model::server::ServerId;
+use quorate_model::server::ServerId;
 
 /// How a possible source is affected by downtime, best first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -74,14 +74,12 @@ mod tests {
 
     use super::*;
     use crate::{
-        core::{
-            plan::arrange::{Edges, MoveRequest, move_request, orphans, plan},
-            replicated::State,
-            samples::{self, id},
-            structure::Suspension,
-        },
-        model::server::Flavor,
+        plan::arrange::{Edges, MoveRequest, move_request, orphans, plan},
+        replicated::State,
+        samples::{self, id},
+        structure::Suspension,
     };
+    use quorate_model::server::Flavor;
 
     /// Plans in a cluster in which server `n` replicates from `sources[n - 2]` and the servers `downtimes`
     /// are in downtime. Returns the numbers of the new sources.

@@ -7,15 +7,13 @@ use super::{
     topology::{ClusterTopology, TopologyEntry},
 };
 use crate::{
-    core::{
-        refusal::Refusal,
-        replicated::{Job, JobKind},
-        step::ServerCommand,
-    },
-    model::{
-        gtid::GtidSet,
-        server::{Flavor, ServerId},
-    },
+    refusal::Refusal,
+    replicated::{Job, JobKind},
+    step::ServerCommand,
+};
+use quorate_model::{
+    gtid::GtidSet,
+    server::{Flavor, ServerId},
 };
 
 /// The maximum number of empty transactions that one request commits.

@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{Edges, topology::ClusterTopology};
-use crate::model::{facts::Channel, server::ServerId};
+use quorate_model::{facts::Channel, server::ServerId};
 
 /// The order in which the moves of one request run.
 pub struct MoveOrder<'a> {

@@ -5,12 +5,10 @@ use super::{
     topology::{ClusterTopology, TopologyEntry},
 };
 use crate::{
-    core::{
-        refusal::Refusal,
-        replicated::{Job, JobKind, OperationStatus, State},
-    },
-    model::{server::ServerId, text::matches_wildcard},
+    refusal::Refusal,
+    replicated::{Job, JobKind, OperationStatus, State},
 };
+use quorate_model::{server::ServerId, text::matches_wildcard};
 
 /// A request to change the replication topology.
 #[derive(Debug, Clone, PartialEq)]

@@ -2,14 +2,12 @@
 
 use super::{ClusterTopology, Plan, rules};
 use crate::{
-    core::{
-        plan::manual::{self, ManualState},
-        replicated::{Job, JobKind},
-        step::ServerCommand,
-        structure::Durability,
-    },
-    model::server::{Flavor, ServerId},
+    plan::manual::{self, ManualState},
+    replicated::{Job, JobKind},
+    step::ServerCommand,
+    structure::Durability,
 };
+use quorate_model::server::{Flavor, ServerId};
 
 /// Returns the plan's warnings, one sentence each.
 pub fn for_plan(topology: &ClusterTopology<'_>, plan: &Plan) -> Vec<String> {

@@ -10,10 +10,8 @@ use super::{
     ClusterTopology, Edges, downtime, move_order::MoveOrder, rules::check_move_in_order,
     topology::TopologyEntry,
 };
-use crate::{
-    core::plan::manual,
-    model::{address::Address, gtid::GtidSet, server::ServerId},
-};
+use crate::plan::manual;
+use quorate_model::{address::Address, gtid::GtidSet, server::ServerId};
 
 /// The planned moves of orphaned replicas.
 #[derive(Debug, Default, PartialEq)]

@@ -6,15 +6,13 @@ use super::{
     topology::{ClusterTopology, TopologyEntry},
 };
 use crate::{
-    core::{
-        refusal::Refusal,
-        replicated::{Job, JobKind, State},
-        step::{ServerCommand, SourceOptions},
-    },
-    model::{
-        facts::{Receiver, ServerFacts},
-        server::ServerId,
-    },
+    refusal::Refusal,
+    replicated::{Job, JobKind, State},
+    step::{ServerCommand, SourceOptions},
+};
+use quorate_model::{
+    facts::{Receiver, ServerFacts},
+    server::ServerId,
 };
 
 /// Plans pairing the primary with `server` (`on`), or ending that pairing. Returns the plan and its

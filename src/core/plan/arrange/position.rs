@@ -3,7 +3,7 @@
 //! markers (see `operation::sequence::by_position`).
 
 use super::{move_order::MoveOrder, topology::TopologyEntry};
-use crate::model::{facts::ServerFacts, server::ServerId};
+use quorate_model::{facts::ServerFacts, server::ServerId};
 
 /// Returns the server whose coordinates translate the replica's position: the new source if it is the
 /// replica's sibling, or the old source if it replicates from the new one.

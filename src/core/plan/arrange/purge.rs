@@ -3,10 +3,8 @@
 //! does with `relay_log_recovery`.
 
 use super::topology::{ClusterTopology, TopologyEntry};
-use crate::{
-    core::{plan::applied::is_applied, refusal::Refusal},
-    model::gtid::GtidSet,
-};
+use crate::{plan::applied::is_applied, refusal::Refusal};
+use quorate_model::gtid::GtidSet;
 
 /// Returns the server's first binlog to keep: `until`, or if that is empty the oldest one that a replica
 /// still needs.
@@ -81,10 +79,8 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::{
-        core::samples::{self, id},
-        model::server::Flavor,
-    };
+    use crate::samples::{self, id};
+    use quorate_model::server::Flavor;
 
     #[test]
     fn binlogs_that_a_delayed_replica_has_not_executed_are_kept() {

@@ -10,16 +10,14 @@ use super::{
     topology::{ClusterTopology, TopologyEntry},
 };
 use crate::{
-    core::{
-        plan::applied::{has_delayed_relay_log, is_applied, stop_would_strand},
-        structure::{Cluster, MemberState},
-    },
-    model::{
-        binlog_export::ExportSelection,
-        facts::{Channel, ServerFacts},
-        gtid::GtidSet,
-        server::{Flavor, ServerId},
-    },
+    plan::applied::{has_delayed_relay_log, is_applied, stop_would_strand},
+    structure::{Cluster, MemberState},
+};
+use quorate_model::{
+    binlog_export::ExportSelection,
+    facts::{Channel, ServerFacts},
+    gtid::GtidSet,
+    server::{Flavor, ServerId},
 };
 
 /// The largest lag of a new source, in seconds, that a move waits for. The moved server receives nothing
@@ -66,7 +64,8 @@ pub fn errant_selection(facts: &ServerFacts, primary: &ServerFacts) -> ExportSel
 
 /// Like [`errant_selection`], and adds the transactions that a primary has lost, whatever their GTIDs stand for
 /// there now.
-pub(crate) fn unshared_selection(
+#[doc(hidden)]
+pub fn unshared_selection(
     cluster: &Cluster,
     server: &ServerId,
     facts: &ServerFacts,

@@ -5,16 +5,14 @@ use super::{
     topology::{ClusterTopology, TopologyEntry},
 };
 use crate::{
-    core::{
-        refusal::Refusal,
-        replicated::{
-            Job, JobKind, State,
-            state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
-        },
-        step::{ServerCommand, SourceOptions},
+    refusal::Refusal,
+    replicated::{
+        Job, JobKind, State,
+        state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
     },
-    model::{policy::OnWritableReplica, server::ServerId},
+    step::{ServerCommand, SourceOptions},
 };
+use quorate_model::{policy::OnWritableReplica, server::ServerId};
 
 /// An operator's request for one server.
 #[derive(Debug, Clone, PartialEq, Eq)]

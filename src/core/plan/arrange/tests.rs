@@ -3,19 +3,17 @@
 
 use super::*;
 use crate::{
-    core::{
-        replicated::{Operation, OperationStatus, State},
-        samples,
-        structure::{
-            Cluster, Durability, MemberState,
-            desired::{FOREVER_MS, SemiSyncGoal},
-        },
+    replicated::{Operation, OperationStatus, State},
+    samples,
+    structure::{
+        Cluster, Durability, MemberState,
+        desired::{FOREVER_MS, SemiSyncGoal},
     },
-    model::{
-        facts::{Receiver, ServerFacts},
-        gtid::GtidSet,
-        server::Flavor,
-    },
+};
+use quorate_model::{
+    facts::{Receiver, ServerFacts},
+    gtid::GtidSet,
+    server::Flavor,
 };
 
 /// Returns the next pseudo-random number below `limit` and advances `seed`.
@@ -78,7 +76,7 @@ fn any_topology_is_reached_without_an_intermediate_loop() {
             let n: u32 = id.0.rsplit('-').next().and_then(|n| n.parse().ok()).unwrap();
             if n == 1 { id.clone() } else { samples::id(2 + (n - 2 + shift) % (size - 1)) }
         };
-        let edge = |member: &crate::core::structure::Member| {
+        let edge = |member: &crate::structure::Member| {
             Some((rename(&member.server), rename(member.source.as_ref()?)))
         };
         let requested: Edges = other.members.values().filter_map(edge).collect();
@@ -121,8 +119,7 @@ fn no_replica_is_moved_to_a_source_that_purged_what_it_needs() {
             probed.purged = Some(of_primary(60 + random_below(&mut rng, 25)));
         }
         let (other, _) = random_topology(&mut rng, size);
-        let edge =
-            |member: &crate::core::structure::Member| Some((member.server.clone(), member.source.clone()?));
+        let edge = |member: &crate::structure::Member| Some((member.server.clone(), member.source.clone()?));
         let requested: Edges = other.members.values().filter_map(edge).collect();
         let needs_purged = |server: &ServerId, source: &ServerId| {
             let purged = facts[source].purged.as_ref().unwrap();
@@ -490,7 +487,7 @@ fn orphans_move_to_a_sibling_of_the_dead_source_in_their_datacenter() {
     facts.remove(&samples::id(2));
     let dead = BTreeSet::from([samples::id(2)]);
     let datacenter = |far: &'static [u32]| {
-        move |address: &crate::model::address::Address| {
+        move |address: &quorate_model::address::Address| {
             let is_far = far.iter().any(|n| address.to_string().starts_with(&format!("db{n}:")));
             Some(if is_far { "far" } else { "near" }.to_owned())
         }

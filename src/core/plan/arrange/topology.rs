@@ -3,17 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    core::{
-        plan::acker_placement,
-        refusal::Refusal,
-        replicated::{Operation, State},
-        structure::{Cluster, Member},
-    },
-    model::{
-        facts::{Channel, ServerFacts},
-        policy::OnWritableReplica,
-        server::ServerId,
-    },
+    plan::acker_placement,
+    refusal::Refusal,
+    replicated::{Operation, State},
+    structure::{Cluster, Member},
+};
+use quorate_model::{
+    facts::{Channel, ServerFacts},
+    policy::OnWritableReplica,
+    server::ServerId,
 };
 
 /// One server in the replication topology.

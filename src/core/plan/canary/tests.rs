@@ -2,15 +2,13 @@
 
 use super::*;
 use crate::{
-    core::{
-        replicated::recovery::Revoked,
-        samples::{self, id, set},
-        structure::{Durability, Member, MemberState, Suspension},
-    },
-    model::{
-        facts::Channel,
-        server::{ClusterId, Flavor},
-    },
+    replicated::recovery::Revoked,
+    samples::{self, id, set},
+    structure::{Durability, Member, MemberState, Suspension},
+};
+use quorate_model::{
+    facts::Channel,
+    server::{ClusterId, Flavor},
 };
 
 const PRIMARY: &str = "00000000-0000-0000-0000-000000000001";
@@ -167,7 +165,7 @@ fn each_rule_passes_a_replica_over() {
 fn a_second_canary_is_refused_until_the_first_has_finished() {
     let mut case = Case::new();
     // `settled`: the check has finished. `answered`: the primary has responded since.
-    let witness = |settled, answered| crate::core::structure::CanaryCheck {
+    let witness = |settled, answered| crate::structure::CanaryCheck {
         id: 9,
         target: member(3).target(),
         channel: String::new(),

@@ -2,19 +2,17 @@
 
 use super::{Candidate, DecisionInputs, eligibility::implied_by_position, revoked};
 use crate::{
-    core::{
-        plan::{acker_placement, watermarks},
-        refusal::Refusal,
-        replicated::{
-            recovery::{Decision, Recovery, RecoveryKind, Waiver},
-            state::{DESIRED_STATE_LEVEL, READINESS_LEVEL, State},
-        },
-        structure::{Cluster, Member},
+    plan::{acker_placement, watermarks},
+    refusal::Refusal,
+    replicated::{
+        recovery::{Decision, Recovery, RecoveryKind, Waiver},
+        state::{DESIRED_STATE_LEVEL, READINESS_LEVEL, State},
     },
-    model::{
-        facts::ServerFacts,
-        policy::{Ackers, TooFewAckers},
-    },
+    structure::{Cluster, Member},
+};
+use quorate_model::{
+    facts::ServerFacts,
+    policy::{Ackers, TooFewAckers},
 };
 
 /// Returns whether the member is a recorded acker of the old primary, and was read.

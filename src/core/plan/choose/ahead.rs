@@ -2,12 +2,10 @@
 
 use super::DecisionInputs;
 use crate::{
-    core::{
-        replicated::recovery::{Decision, Recovery},
-        structure::Target,
-    },
-    model::{facts::ServerFacts, gtid::GtidSet},
+    replicated::recovery::{Decision, Recovery},
+    structure::Target,
 };
+use quorate_model::{facts::ServerFacts, gtid::GtidSet};
 
 /// Returns the transactions by which a replica is ahead of the candidate. A binlog server holds no data, and
 /// is never ahead.

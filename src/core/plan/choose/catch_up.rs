@@ -6,19 +6,17 @@ use super::{
     Candidate, DecisionInputs, eligibility::implied_by_position, errant, left_alone, second_tier, union,
 };
 use crate::{
-    core::{
-        plan::applied::start_would_lose,
-        replicated::{
-            recovery::{CatchUp, Recovery, RecoveryKind},
-            state::{DESIRED_STATE_LEVEL, State},
-        },
-        structure::{Cluster, Member, MemberState},
+    plan::applied::start_would_lose,
+    replicated::{
+        recovery::{CatchUp, Recovery, RecoveryKind},
+        state::{DESIRED_STATE_LEVEL, State},
     },
-    model::{
-        facts::{Channel, ServerFacts},
-        gtid::GtidSet,
-        server::{Flavor, ServerId},
-    },
+    structure::{Cluster, Member, MemberState},
+};
+use quorate_model::{
+    facts::{Channel, ServerFacts},
+    gtid::GtidSet,
+    server::{Flavor, ServerId},
 };
 
 /// A replica that was read after its receiver had stopped.

@@ -7,17 +7,15 @@ use super::{
     left_alone, second_tier,
 };
 use crate::{
-    core::{
-        plan::{applied, watermarks},
-        replicated::{
-            recovery::{Recovery, RecoveryKind},
-            state::{DESIRED_STATE_LEVEL, State},
-        },
-        structure::{Cluster, Member, MemberState, Target},
-    },
-    model::{facts::ServerFacts, gtid::GtidSet, policy::PromotionRule},
     mutant::{Mutant, is_injected},
+    plan::{applied, watermarks},
+    replicated::{
+        recovery::{Recovery, RecoveryKind},
+        state::{DESIRED_STATE_LEVEL, State},
+    },
+    structure::{Cluster, Member, MemberState, Target},
 };
+use quorate_model::{facts::ServerFacts, gtid::GtidSet, policy::PromotionRule};
 
 /// Checks the conditions that every candidate must meet. The error is the reason shown to the operator.
 pub(super) fn eligible<'a>(

@@ -1,13 +1,11 @@
 //! Errant transactions that other servers may skip without losing any of the cluster's data.
 
 use super::DecisionInputs;
-use crate::{
-    core::replicated::{
-        recovery::{Ending, Recovery},
-        state::{DESIRED_STATE_LEVEL, State},
-    },
-    model::{facts::ServerFacts, gtid::GtidSet},
+use crate::replicated::{
+    recovery::{Ending, Recovery},
+    state::{DESIRED_STATE_LEVEL, State},
 };
+use quorate_model::{facts::ServerFacts, gtid::GtidSet};
 
 /// The maximum number of transactions to skip. More than this do not come from an occasional `FLUSH` or
 /// `ANALYZE`.

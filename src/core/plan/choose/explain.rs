@@ -1,10 +1,8 @@
 //! The sentences that say why one candidate was chosen and the others were not.
 
 use super::{Candidate, not_chosen};
-use crate::{
-    core::{refusal::Considered, replicated::recovery::RecoveryKind},
-    model::gtid::GtidSet,
-};
+use crate::{refusal::Considered, replicated::recovery::RecoveryKind};
+use quorate_model::gtid::GtidSet;
 
 /// Adds one sentence for each candidate to `considered`.
 pub(super) fn explain(

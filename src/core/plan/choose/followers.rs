@@ -2,12 +2,10 @@
 
 use super::{DecisionInputs, is_sibling};
 use crate::{
-    core::{
-        replicated::recovery::Recovery,
-        structure::{Cluster, Member},
-    },
-    model::{facts::ServerFacts, gtid::GtidSet},
+    replicated::recovery::Recovery,
+    structure::{Cluster, Member},
 };
+use quorate_model::{facts::ServerFacts, gtid::GtidSet};
 
 /// Returns the address and version of the future replica of `member` that has the oldest major version, if
 /// that is older than the member's own.

@@ -6,15 +6,13 @@ use std::collections::BTreeMap;
 
 use super::{Candidate, DecisionInputs, not_chosen};
 use crate::{
-    core::{
-        refusal::Considered,
-        replicated::{
-            recovery::{Recovery, RecoveryKind},
-            state::State,
-        },
+    refusal::Considered,
+    replicated::{
+        recovery::{Recovery, RecoveryKind},
+        state::State,
     },
-    model::{gtid::GtidSet, server::ServerId},
 };
+use quorate_model::{gtid::GtidSet, server::ServerId};
 
 /// The reasons not to promote a server, least serious first.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -2,13 +2,11 @@
 
 use super::DecisionInputs;
 use crate::{
-    core::{
-        plan::manual::{self, ManualState},
-        replicated::{Recovery, RecoveryKind, State, state::READINESS_LEVEL},
-        structure::{Cluster, Member},
-    },
-    model::server::ServerId,
+    plan::manual::{self, ManualState},
+    replicated::{Recovery, RecoveryKind, State, state::READINESS_LEVEL},
+    structure::{Cluster, Member},
 };
+use quorate_model::server::ServerId;
 
 /// Returns a member's manual state, unless the operator overrides it by naming the member as the candidate.
 pub(super) fn manual_state(

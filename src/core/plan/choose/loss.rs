@@ -3,18 +3,16 @@
 
 use super::{Candidate, DecisionInputs, eligibility::implied_by_position};
 use crate::{
-    core::{
-        plan::watermarks,
-        refusal::Refusal,
-        replicated::{
-            recovery::{Ending, Recovery, RecoveryKind, Waiver},
-            state::State,
-        },
-        structure::{Cluster, Durability, Member, MemberState},
-    },
-    model::{facts::ServerFacts, gtid::GtidSet, server::ServerId},
     mutant::{Mutant, is_injected},
+    plan::watermarks,
+    refusal::Refusal,
+    replicated::{
+        recovery::{Ending, Recovery, RecoveryKind, Waiver},
+        state::State,
+    },
+    structure::{Cluster, Durability, Member, MemberState},
 };
+use quorate_model::{facts::ServerFacts, gtid::GtidSet, server::ServerId};
 
 /// Checks that no acknowledged write can be missing (promise P6). Each write was acknowledged by k semi-sync
 /// replicas (ackers). If k or more ackers are unreachable, may have lost transactions, or have transactions
@@ -152,10 +150,8 @@ pub(super) fn check_lag(state: &State, recovery: &Recovery, best: &Candidate<'_>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        core::{plan::choose::decide, replicated::Decision, samples},
-        model::server::Flavor,
-    };
+    use crate::{plan::choose::decide, replicated::Decision, samples};
+    use quorate_model::server::Flavor;
 
     fn kept_under_semi_sync(flavor: Flavor, decision: Decision) -> Recovery {
         Recovery {

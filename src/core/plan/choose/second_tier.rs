@@ -5,12 +5,10 @@ use std::borrow::Cow;
 
 use super::DecisionInputs;
 use crate::{
-    core::{
-        replicated::recovery::Recovery,
-        structure::{Cluster, Member},
-    },
-    model::facts::Receiver,
+    replicated::recovery::Recovery,
+    structure::{Cluster, Member},
 };
+use quorate_model::facts::Receiver;
 
 /// Returns the member's source if the member is a second-tier replica that this recovery reads.
 pub fn source<'a>(cluster: &'a Cluster, recovery: &Recovery, member: &Member) -> Option<&'a Member> {

@@ -8,17 +8,15 @@ mod second_tier;
 
 use super::*;
 use crate::{
-    core::{
-        replicated::{recovery::PassedOver, state::Rule},
-        samples::{self, id, set},
-        structure::Suspension,
-    },
-    model::{
-        address::Address,
-        facts::Receiver,
-        policy::{Ackers, PromotionRule, TooFewAckers},
-        server::Flavor,
-    },
+    replicated::{recovery::PassedOver, state::Rule},
+    samples::{self, id, set},
+    structure::Suspension,
+};
+use quorate_model::{
+    address::Address,
+    facts::Receiver,
+    policy::{Ackers, PromotionRule, TooFewAckers},
+    server::Flavor,
 };
 
 const PRIMARY: &str = "00000000-0000-0000-0000-000000000001";

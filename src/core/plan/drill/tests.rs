@@ -3,20 +3,18 @@
 
 use super::*;
 use crate::{
-    core::{
-        refusal::Refusal,
-        replicated::{
-            Change, Command, EventKind, Outcome, Phase, StepRecord,
-            drill::{DRILLS_KEPT, DrillChange, DrillStart},
-            state::FEATURE_LEVEL,
-        },
-        samples::{self, id},
-        structure::{Durability, Suspension},
+    refusal::Refusal,
+    replicated::{
+        Change, Command, EventKind, Outcome, Phase, StepRecord,
+        drill::{DRILLS_KEPT, DrillChange, DrillStart},
+        state::FEATURE_LEVEL,
     },
-    model::{
-        facts::Receiver,
-        server::{ClusterId, Flavor},
-    },
+    samples::{self, id},
+    structure::{Durability, Suspension},
+};
+use quorate_model::{
+    facts::Receiver,
+    server::{ClusterId, Flavor},
 };
 
 struct World {
@@ -143,7 +141,7 @@ impl World {
     fn facts(&self) -> BTreeMap<ServerId, ServerFacts> {
         let cluster = &self.state.clusters[&cluster_id()];
         let written = samples::set(&format!("{}:1-9", id(1)));
-        let facts = |member: &crate::core::structure::Member| {
+        let facts = |member: &crate::structure::Member| {
             let n = member.identity.server_id;
             let mut facts = samples::facts(Flavor::MySql, if member.source.is_some() { 2 } else { 1 });
             let source = member.source.as_ref().map(|source| cluster.members[source].identity.server_id);

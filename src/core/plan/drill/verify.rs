@@ -4,15 +4,13 @@ use std::collections::BTreeMap;
 
 use super::DrillView;
 use crate::{
-    core::{
-        replicated::drill::DrillPhase,
-        structure::{Durability, Member},
-    },
-    model::{
-        facts::{Channel, ServerFacts},
-        gtid::GtidSet,
-        server::ServerId,
-    },
+    replicated::drill::DrillPhase,
+    structure::{Durability, Member},
+};
+use quorate_model::{
+    facts::{Channel, ServerFacts},
+    gtid::GtidSet,
+    server::ServerId,
 };
 
 /// The number of findings that a summary lists.

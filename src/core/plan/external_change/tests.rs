@@ -2,12 +2,10 @@
 //! `w` (writable) or `r` (read-only), followed by its source, `>2` if connected or `~2` if not.
 
 use super::*;
-use crate::{
-    core::samples::{self, id},
-    model::{
-        facts::{Channel, Receiver},
-        server::Flavor,
-    },
+use crate::samples::{self, id};
+use quorate_model::{
+    facts::{Channel, Receiver},
+    server::Flavor,
 };
 
 /// Returns a cluster of four members whose recorded primary is server 1.

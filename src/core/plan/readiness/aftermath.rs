@@ -8,23 +8,21 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use super::Probes;
 use crate::{
-    core::{
-        analysis::{
-            Finding,
-            observation::{Observation, ProbeResult},
-            problem::{self, NO_SERVERS, View},
-            receiver,
-        },
-        plan::choose::DecisionInputs,
-        replicated::{State, recovery::Revoked},
-        structure::{Cluster, Member},
+    analysis::{
+        Finding,
+        observation::{Observation, ProbeResult},
+        problem::{self, NO_SERVERS, View},
+        receiver,
     },
-    model::{
-        facts::{Receiver, ServerFacts},
-        gtid::GtidSet,
-        policy::Policy,
-        server::ServerId,
-    },
+    plan::choose::DecisionInputs,
+    replicated::{State, recovery::Revoked},
+    structure::{Cluster, Member},
+};
+use quorate_model::{
+    facts::{Receiver, ServerFacts},
+    gtid::GtidSet,
+    policy::Policy,
+    server::ServerId,
 };
 
 /// The error of an IO thread whose source refuses connections.

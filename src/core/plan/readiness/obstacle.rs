@@ -2,13 +2,11 @@
 
 use super::{Probes, aftermath::Present};
 use crate::{
-    core::{
-        refusal::{Considered, Refusal},
-        replicated::State,
-        structure::{Cluster, Durability, Member},
-    },
-    model::address::Address,
+    refusal::{Considered, Refusal},
+    replicated::State,
+    structure::{Cluster, Durability, Member},
 };
+use quorate_model::address::Address;
 
 /// The number of ruled-out candidates that a message lists. `quorate plan` lists all.
 const CANDIDATES_LISTED: usize = 4;

@@ -5,27 +5,25 @@ use std::sync::Arc;
 
 use super::{Answer, Nature, Obstacle, Probes, Readiness, aftermath::Present, evaluate};
 use crate::{
-    core::{
-        analysis::observation::ProbeResult,
-        plan::{
-            durability,
-            preview::{self, PreviewRequest},
-            revoked,
-        },
-        replicated::{Change, Command, Decision, Job, JobKind, RecoveryKind, State},
-        step::ServerCommand,
-        structure::{Cluster, Durability, MemberState},
+    analysis::observation::ProbeResult,
+    plan::{
+        durability,
+        preview::{self, PreviewRequest},
+        revoked,
     },
-    model::{
-        facts::{Channel, Receiver, ServerFacts},
-        gtid::GtidSet,
-        policy::PromotionRule,
-        server::{ClusterId, ServerId},
-    },
+    replicated::{Change, Command, Decision, Job, JobKind, RecoveryKind, State},
+    step::ServerCommand,
+    structure::{Cluster, Durability, MemberState},
+};
+use quorate_model::{
+    facts::{Channel, Receiver, ServerFacts},
+    gtid::GtidSet,
+    policy::PromotionRule,
+    server::{ClusterId, ServerId},
 };
 
 /// A cluster as it will be after some changes.
-pub(crate) struct Outlook {
+pub struct Outlook {
     /// The part of the replicated state that concerns the cluster.
     state: State,
     id: ClusterId,
@@ -38,7 +36,7 @@ pub(crate) struct Outlook {
 
 impl Outlook {
     /// Starts from the present. Returns `None` if the cluster has no primary.
-    pub(crate) fn new(state: &State, id: &ClusterId, probes: Probes) -> Option<Self> {
+    pub fn new(state: &State, id: &ClusterId, probes: Probes) -> Option<Self> {
         let primary = state.clusters.get(id)?.primary_member()?;
         let (state, id, before) = (state.excerpt(id), id.clone(), Readiness::default());
         let mut outlook = Self { state, id, probes, before, leaving: Vec::new() };
@@ -53,7 +51,7 @@ impl Outlook {
     }
 
     /// Applies a change of the replicated state.
-    pub(crate) fn apply(&mut self, change: Change) {
+    pub fn apply(&mut self, change: Change) {
         if let Change::SetDowntime { server, for_ms: Some(_), .. } = &change
             && self.cluster().primary.as_ref() != Some(server)
         {
@@ -65,7 +63,7 @@ impl Outlook {
     }
 
     /// Bars servers from promotion, as a drain does, and notes that they will be shut down.
-    pub(crate) fn drain<'a>(&mut self, servers: impl IntoIterator<Item = &'a ServerId>) {
+    pub fn drain<'a>(&mut self, servers: impl IntoIterator<Item = &'a ServerId>) {
         for server in servers {
             if !self.state.rules.contains_key(server) {
                 let (server, rule) = (server.clone(), PromotionRule::MustNot);
@@ -76,14 +74,14 @@ impl Outlook {
     }
 
     /// Notes that a server will be shut down, if it is a member in service.
-    pub(crate) fn take_out_of_service(&mut self, server: &ServerId) {
+    pub fn take_out_of_service(&mut self, server: &ServerId) {
         if self.cluster().members.get(server).is_some_and(|member| member.state == MemberState::Normal) {
             self.leaving.push(server.clone());
         }
     }
 
     /// Carries out the jobs of an operation.
-    pub(crate) fn run(&mut self, stages: &[Vec<Job>]) {
+    pub fn run(&mut self, stages: &[Vec<Job>]) {
         for Job { server, deed } in stages.iter().flatten() {
             match deed {
                 JobKind::Follow { to, .. } => self.set_source(server, Some(to)),
@@ -95,7 +93,7 @@ impl Outlook {
     }
 
     /// Switches over to the replica that would be chosen, if there is one.
-    pub(crate) fn switch_over_to_best(&mut self) {
+    pub fn switch_over_to_best(&mut self) {
         let (cluster, mut inputs) = (self.cluster(), self.probes.known.clone());
         let replicas = cluster.members.values().filter(|m| cluster.primary.as_ref() != Some(&m.server));
         inputs.facts =
@@ -114,7 +112,7 @@ impl Outlook {
     }
 
     /// Carries out the decision of a switchover.
-    pub(crate) fn switch_over(&mut self, decision: &Decision) {
+    pub fn switch_over(&mut self, decision: &Decision) {
         let (new, old) = (&decision.candidate.server, self.cluster().primary.clone());
         for sibling in &decision.siblings {
             self.set_source(&sibling.target.server, Some(new));
@@ -140,7 +138,7 @@ impl Outlook {
 
     /// Returns the warnings about the changes so far. A plan that prepares a shutdown also warns about faults
     /// that exist already, because it is the start of work that relies on failovers.
-    pub(crate) fn warnings(mut self) -> Vec<String> {
+    pub fn warnings(mut self) -> Vec<String> {
         let after = self.readiness();
         let leaving = std::mem::take(&mut self.leaving);
         let at_once = self.warning("after this change", &after, !leaving.is_empty());

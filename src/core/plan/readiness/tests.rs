@@ -1,120 +1,20 @@
 //! Cases of readiness and of the warnings in plans. `core::operation::promotion` tests that readiness agrees with
 //! real failovers.
 
-use std::sync::Arc;
-
 use super::{outlook::Outlook, *};
 use crate::{
-    core::{
-        analysis::observation::ProbeResult,
-        plan::watermarks::Watermark,
-        replicated::{Change, Job, JobKind, state::FEATURE_LEVEL},
-        samples::{self, id},
-        step::ServerCommand,
-        structure::Durability,
-    },
-    model::{
-        facts::{Receiver, ServerFacts},
-        gtid::GtidSet,
-        policy::PromotionRule,
-        server::{ClusterId, Flavor},
-    },
+    replicated::{Change, Job, JobKind},
+    samples::id,
+    step::ServerCommand,
+    structure::Durability,
+};
+use quorate_model::{
+    facts::Receiver,
+    policy::PromotionRule,
+    server::{ClusterId, Flavor},
 };
 
-pub(crate) const NOW_MS: u64 = 100_000;
-
-/// A healthy cluster in which every server has the primary's first ten transactions.
-pub(crate) struct Fixture {
-    pub state: State,
-    pub probes: Probes,
-}
-
-/// Returns the first transactions of server 1.
-pub(crate) fn written(flavor: Flavor, count: u64) -> GtidSet {
-    let text = match flavor {
-        Flavor::MySql => format!("{}:1-{count}", id(1)),
-        Flavor::MariaDb => format!("0-1-{count}"),
-    };
-    GtidSet::parse(flavor, &text).unwrap()
-}
-
-impl Fixture {
-    pub(crate) fn new(flavor: Flavor, servers: u32) -> Self {
-        let cluster = samples::cluster(flavor, servers);
-        let state = State {
-            feature_level: FEATURE_LEVEL,
-            voters: (1..=3).map(|n| (n, format!("i{n}"))).collect(),
-            clusters: [(cluster.id.clone(), cluster)].into(),
-            ..State::default()
-        };
-        let mut fixture = Self { state, probes: Probes { now_ms: NOW_MS, ..Probes::default() } };
-        for n in 1..=servers {
-            let observation = Observation {
-                answered_ms: Some(NOW_MS - 100),
-                last_attempt: Some((NOW_MS - 100, ProbeResult::Answered)),
-                facts: Some(Arc::new(samples::facts(flavor, n))),
-                ..Observation::default()
-            };
-            fixture.probes.observations.insert(id(n), observation);
-            fixture.probes.known.passing_all.insert(id(n));
-            fixture.set_position(n, 10);
-        }
-        fixture
-    }
-
-    /// Returns a MySQL cluster in which a commit waits for one of the replicas.
-    pub(crate) fn semi_sync(servers: u32) -> Self {
-        let mut fixture = Self::new(Flavor::MySql, servers);
-        fixture.cluster_mut().durability =
-            Durability::SemiSync { acks: 1, ackers: (2..=servers).map(id).collect() };
-        (2..=servers).for_each(|n| fixture.facts(n).semi_sync.replica_enabled = Some(true));
-        fixture
-    }
-
-    pub(crate) fn cluster(&self) -> &Cluster {
-        self.state.clusters.values().next().unwrap()
-    }
-
-    pub(crate) fn cluster_mut(&mut self) -> &mut Cluster {
-        self.state.clusters.values_mut().next().unwrap()
-    }
-
-    pub(crate) fn facts(&mut self, n: u32) -> &mut ServerFacts {
-        Arc::make_mut(self.probes.observations.get_mut(&id(n)).unwrap().facts.as_mut().unwrap())
-    }
-
-    /// Lets the last probe of server `n` show this many transactions.
-    pub(crate) fn set_position(&mut self, n: u32, count: u64) {
-        let held = written(self.cluster().flavor, count);
-        let facts = self.facts(n);
-        facts.executed = held.clone();
-        facts.channels.iter_mut().for_each(|channel| channel.received = held.clone());
-        if n == 1 {
-            self.probes.known.old_primary = Some(held.clone());
-        }
-        self.probes.known.marks.insert(id(n), Watermark { held, caught_up: [1].into() });
-    }
-
-    pub(crate) fn kill(&mut self, n: u32) {
-        self.probes.observations.get_mut(&id(n)).unwrap().last_attempt = Some((NOW_MS, ProbeResult::Refused));
-    }
-
-    /// Puts the servers into these datacenters, in order.
-    pub(crate) fn place(&mut self, datacenters: &[&str]) {
-        let placed = (1..).zip(datacenters).map(|(n, name)| (format!("db{n}"), (*name).to_owned()));
-        self.state.policy.datacenters = placed.collect();
-    }
-
-    pub(crate) fn readiness(&self) -> Readiness {
-        evaluate(&self.state, self.cluster(), &self.probes)
-    }
-
-    fn warning(&self, plan: impl FnOnce(&mut Outlook)) -> String {
-        let mut outlook = Outlook::new(&self.state, &ClusterId("c".into()), self.probes.clone()).unwrap();
-        plan(&mut outlook);
-        outlook.warnings().concat()
-    }
-}
+use super::fixture::*;
 
 fn reasons(answer: &Answer) -> Vec<&'static str> {
     answer.obstacles.iter().map(|obstacle| obstacle.cause.reason()).collect()

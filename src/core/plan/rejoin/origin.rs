@@ -4,17 +4,15 @@
 //! evidence for the whole time from the failure to the fence.
 
 use crate::{
-    core::{
-        plan::durability,
-        replicated::{Recovery, State, recovery::Waiver, state::READINESS_LEVEL},
-        structure::{
-            Member, Target,
-            rejoin_tasks::{RejoinCause, RejoinTask},
-            starts::ServerStart,
-        },
+    plan::durability,
+    replicated::{Recovery, State, recovery::Waiver, state::READINESS_LEVEL},
+    structure::{
+        Member, Target,
+        rejoin_tasks::{RejoinCause, RejoinTask},
+        starts::ServerStart,
     },
-    model::facts::{RESTART_DETECTABLE_UPTIME_S, ServerFacts},
 };
+use quorate_model::facts::{RESTART_DETECTABLE_UPTIME_S, ServerFacts};
 
 /// What the log shows about a replaced server.
 #[derive(Debug, Clone, Default)]
@@ -137,12 +135,10 @@ pub(crate) fn explain(task: &RejoinTask, known: &Circumstances, returned: &Serve
 mod tests {
     use super::*;
     use crate::{
-        core::{
-            replicated::{Decision, recovery::SpecialCases},
-            samples::{self, id},
-        },
-        model::{facts::SemiSync, gtid::GtidSet, server::Flavor},
+        replicated::{Decision, recovery::SpecialCases},
+        samples::{self, id},
     };
+    use quorate_model::{facts::SemiSync, gtid::GtidSet, server::Flavor};
 
     /// Server 1 was replaced by a failover that ran from 100 s to 101 s, and is compared at 200 s. It has run for
     /// a day, and its commits still wait for an acknowledgement.

@@ -4,17 +4,15 @@ use std::iter::successors;
 
 use super::Readings;
 use crate::{
-    core::{
-        plan::arrange::rules,
-        refusal::Considered,
-        replicated::State,
-        structure::{Cluster, Member, MemberState},
-    },
-    model::{
-        copy::CopyAccess,
-        facts::ServerFacts,
-        server::{Flavor, ServerId, Version},
-    },
+    plan::arrange::rules,
+    refusal::Considered,
+    replicated::State,
+    structure::{Cluster, Member, MemberState},
+};
+use quorate_model::{
+    copy::CopyAccess,
+    facts::ServerFacts,
+    server::{Flavor, ServerId, Version},
 };
 
 pub(super) const NO_CLONE_PLUGIN: &str =

@@ -2,15 +2,13 @@
 
 use super::*;
 use crate::{
-    core::{
-        samples::{self, address, id},
-        structure::{Durability, Suspension},
-    },
-    model::{
-        facts::{ListedReplica, Receiver},
-        grants::Grants,
-        server::ClusterId,
-    },
+    samples::{self, address, id},
+    structure::{Durability, Suspension},
+};
+use quorate_model::{
+    facts::{ListedReplica, Receiver},
+    grants::Grants,
+    server::ClusterId,
 };
 
 /// A cluster of four servers. `db1` is the primary, and `db4` is to be reseeded.

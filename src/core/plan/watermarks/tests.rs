@@ -1,10 +1,8 @@
 //! Tests when an acker's transactions can be trusted.
 
 use super::*;
-use crate::{
-    core::samples::{self, set},
-    model::server::Flavor,
-};
+use crate::samples::{self, set};
+use quorate_model::server::Flavor;
 
 const PRIMARY: &str = "00000000-0000-0000-0000-000000000001";
 

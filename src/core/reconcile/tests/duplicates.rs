@@ -5,12 +5,10 @@ use super::{
     world::{NOW_MS, World},
 };
 use crate::{
-    core::{
-        samples::{self, id},
-        structure::{Durability, duplicates::Duplicate},
-    },
-    model::facts::{DumpClient, ListedReplica, Receiver},
+    samples::{self, id},
+    structure::{Durability, duplicates::Duplicate},
 };
+use quorate_model::facts::{DumpClient, ListedReplica, Receiver};
 
 fn entry_at(n: u32) -> ListedReplica {
     ListedReplica { server_id: 2, address: Some(samples::address(n)), server_uuid: Some(id(2).0) }
@@ -30,7 +28,7 @@ fn copied(w: &mut World) {
     w.facts(2).channels[0].receiver = Receiver::Connecting;
 }
 
-fn copy(w: &mut World) -> &mut crate::model::facts::ServerFacts {
+fn copy(w: &mut World) -> &mut quorate_model::facts::ServerFacts {
     w.non_members.get_mut(&samples::address(4)).unwrap()
 }
 

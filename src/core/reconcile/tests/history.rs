@@ -5,14 +5,12 @@ use super::{
     world::{World, primary_gtids},
 };
 use crate::{
-    core::{
-        analysis::Code,
-        plan::watermarks::Watermark,
-        samples::{self, id},
-        structure::{Durability, desired::StoppedThreads, rewinds::Rewind, starts::WriteMode},
-    },
-    model::facts::Receiver,
+    analysis::Code,
+    plan::watermarks::Watermark,
+    samples::{self, id},
+    structure::{Durability, desired::StoppedThreads, rewinds::Rewind, starts::WriteMode},
 };
+use quorate_model::facts::Receiver;
 
 /// Restarts the primary, which has its first `last` transactions at the next probe.
 fn restarted_with(w: &mut World, last: u32) {

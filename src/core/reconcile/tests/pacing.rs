@@ -1,7 +1,7 @@
 //! Tests of when a rule that applies may act.
 
 use super::world::{NOW_MS, World};
-use crate::core::{
+use crate::{
     reconcile::{Memory, Outcome, affects_rules, next_pass_ms, reconcile},
     refusal::Refusal,
     samples,

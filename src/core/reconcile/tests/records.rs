@@ -5,12 +5,10 @@ use super::{
     world::{NOW_MS, World},
 };
 use crate::{
-    core::{
-        analysis::{Code, observation::ProbeResult},
-        samples::{self, id},
-    },
-    model::{facts::ListedReplica, server::Flavor},
+    analysis::{Code, observation::ProbeResult},
+    samples::{self, id},
 };
+use quorate_model::{facts::ListedReplica, server::Flavor};
 
 /// Makes the primary's `SHOW REPLICAS` list server `n` at the address of server 4.
 fn list_as_replica(w: &mut World, n: u32) {

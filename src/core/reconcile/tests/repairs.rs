@@ -2,18 +2,16 @@
 
 use super::{NOTHING, Table, world::World};
 use crate::{
-    core::{
-        analysis::Code,
-        replicated::{Ending, recovery::Revoked, state::Rule},
-        samples::{self, id},
-        structure::rejoin_tasks::RejoinTaskStage,
-    },
-    model::{
-        facts::Receiver,
-        ownership::OwnershipMarker,
-        policy::PromotionRule,
-        server::{ClusterId, Flavor, ReplicationGroup, ReplicationGroupKind},
-    },
+    analysis::Code,
+    replicated::{Ending, recovery::Revoked, state::Rule},
+    samples::{self, id},
+    structure::rejoin_tasks::RejoinTaskStage,
+};
+use quorate_model::{
+    facts::Receiver,
+    ownership::OwnershipMarker,
+    policy::PromotionRule,
+    server::{ClusterId, Flavor, ReplicationGroup, ReplicationGroupKind},
 };
 
 /// Kills server 2, the intermediate source of replica 3. All nodes see that.

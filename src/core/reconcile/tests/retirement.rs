@@ -4,7 +4,7 @@ use super::{
     NOTHING, Table,
     world::{NOW_MS, World, primary_gtids},
 };
-use crate::core::{
+use crate::{
     analysis::{Code, observation::ProbeResult},
     samples::id,
     structure::{Durability, retirement::RetirementCause, starts::WriteMode},

@@ -5,19 +5,17 @@ use super::{
     world::{World, primary_gtids},
 };
 use crate::{
-    core::{
-        analysis::Code,
-        samples::id,
-        structure::{
-            Durability, MemberState,
-            desired::SemiSyncGoal,
-            starts::{PrimaryRun, WriteMode},
-        },
+    analysis::Code,
+    samples::id,
+    structure::{
+        Durability, MemberState,
+        desired::SemiSyncGoal,
+        starts::{PrimaryRun, WriteMode},
     },
-    model::{
-        facts::Receiver,
-        policy::{Ackers, OnReadOnlyPrimary},
-    },
+};
+use quorate_model::{
+    facts::Receiver,
+    policy::{Ackers, OnReadOnlyPrimary},
 };
 
 const MAY_PERSIST: &str = "SYSTEM_VARIABLES_ADMIN, PERSIST_RO_VARIABLES_ADMIN";

@@ -7,35 +7,33 @@ use std::{
 };
 
 use crate::{
-    core::{
-        analysis::{
-            observation::{Observation, ProbeResult},
-            repairable::RepairableProblems,
-        },
-        plan::watermarks::Watermarks,
-        reconcile::{
-            ClusterView, GroupView, Response, Task,
-            context::{Context, GroupContext},
-            memory::History,
-            rules::{CLUSTER_RULES, GROUP_RULES},
-        },
-        replicated::{Decision, Ending, Phase, Recovery, State, state::FEATURE_LEVEL},
-        samples::{self, id},
-        structure::{
-            Cluster, Durability, Member, Suspension,
-            desired::{Desired, FOREVER_MS, SemiSyncGoal},
-            starts::{PrimaryRun, ServerStart, WriteMode},
-        },
+    analysis::{
+        observation::{Observation, ProbeResult},
+        repairable::RepairableProblems,
     },
-    model::{
-        access::{Access, Login},
-        address::Address,
-        boot::BootObservation,
-        facts::{SemiSync, ServerFacts},
-        grants::Grants,
-        gtid::GtidSet,
-        server::{Flavor, ServerId},
+    plan::watermarks::Watermarks,
+    reconcile::{
+        ClusterView, GroupView, Response, Task,
+        context::{Context, GroupContext},
+        memory::History,
+        rules::{CLUSTER_RULES, GROUP_RULES},
     },
+    replicated::{Decision, Ending, Phase, Recovery, State, state::FEATURE_LEVEL},
+    samples::{self, id},
+    structure::{
+        Cluster, Durability, Member, Suspension,
+        desired::{Desired, FOREVER_MS, SemiSyncGoal},
+        starts::{PrimaryRun, ServerStart, WriteMode},
+    },
+};
+use quorate_model::{
+    access::{Access, Login},
+    address::Address,
+    boot::BootObservation,
+    facts::{SemiSync, ServerFacts},
+    grants::Grants,
+    gtid::GtidSet,
+    server::{Flavor, ServerId},
 };
 
 pub const NOW_MS: u64 = 100_000;
@@ -318,7 +316,7 @@ impl World {
             log_now_ms: Some(NOW_MS),
             now_ms: NOW_MS,
         };
-        let mut reached = crate::core::reconcile::datacenters::Datacenters::default();
+        let mut reached = crate::reconcile::datacenters::Datacenters::default();
         reached.update(&self.state, self.view(NOW_MS).cluster, &self.history.unreachable);
         let cx = GroupContext { state: &self.state, view: &view, datacenters: &reached };
         let found = (rule.find)(&cx).into_iter().next()?;

@@ -3,17 +3,16 @@
 
 use super::{Applied, Context, members::unknown};
 use crate::{
-    core::{
-        refusal::{EPOCH, Refusal},
-        replicated::{EventKind, State},
-        structure::{Cluster, Durability, Member, duplicates::Duplicate, retirement::RetirementCause},
-    },
-    model::server::{ClusterId, ServerId},
+    refusal::{EPOCH, Refusal},
+    replicated::{EventKind, State},
+    structure::{Cluster, Durability, Member, duplicates::Duplicate, retirement::RetirementCause},
 };
+use quorate_model::server::{ClusterId, ServerId};
 
 impl State {
     /// Returns why a member cannot leave the record of ackers now, as far as the log shows.
-    pub(crate) fn retirement_refusal(&self, cluster: &Cluster, member: &Member) -> Option<Refusal> {
+    #[doc(hidden)]
+    pub fn retirement_refusal(&self, cluster: &Cluster, member: &Member) -> Option<Refusal> {
         let (server, address) = (&member.server, &member.address);
         if let Some(id) = cluster.slot {
             return Some(Refusal::SlotHeld { what: "recovery".into(), id });
@@ -142,13 +141,11 @@ impl State {
 #[cfg(test)]
 mod tests {
     use crate::{
-        core::{
-            replicated::{Change, Command, Outcome, State, state::READINESS_LEVEL},
-            samples::{self, id},
-            structure::{Durability, retirement::RetirementCause},
-        },
-        model::server::Flavor,
+        replicated::{Change, Command, Outcome, State, state::READINESS_LEVEL},
+        samples::{self, id},
+        structure::{Durability, retirement::RetirementCause},
     };
+    use quorate_model::server::Flavor;
 
     fn apply(state: &mut State, change: Change) -> Outcome {
         let command =

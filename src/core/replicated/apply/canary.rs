@@ -3,15 +3,13 @@
 
 use super::{Applied, Context, members::unknown};
 use crate::{
-    core::{
-        agreement,
-        analysis::Class,
-        refusal::{EPOCH, Refusal},
-        replicated::{audit::EventKind, command::StartCanaryCheck, recovery::RecoveryKind, state::State},
-        structure::{CanaryCheck, Cluster, MemberState},
-    },
-    model::server::{ClusterId, ServerId},
+    agreement,
+    analysis::Class,
+    refusal::{EPOCH, Refusal},
+    replicated::{audit::EventKind, command::StartCanaryCheck, recovery::RecoveryKind, state::State},
+    structure::{CanaryCheck, Cluster, MemberState},
 };
+use quorate_model::server::{ClusterId, ServerId};
 
 impl State {
     /// Starts a canary check. It needs a quorum, and is refused whenever an automatic failover would be.
@@ -129,7 +127,7 @@ impl State {
         if self.downtimes.contains_key(replica) {
             return Err("it is in downtime".into());
         }
-        if let crate::core::structure::Durability::SemiSync { acks, ackers } = &cluster.durability {
+        if let crate::structure::Durability::SemiSync { acks, ackers } = &cluster.durability {
             let left = ackers.iter().filter(|acker| *acker != replica).count();
             if left < *acks as usize {
                 return Err(format!(

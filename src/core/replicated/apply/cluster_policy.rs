@@ -4,14 +4,12 @@ use std::collections::BTreeMap;
 
 use super::{Applied, Context};
 use crate::{
-    core::{
-        refusal::Refusal,
-        replicated::{EventKind, State},
-    },
-    model::{
-        policy::{ClusterPolicy, Overrides, Policy},
-        server::ClusterId,
-    },
+    refusal::Refusal,
+    replicated::{EventKind, State},
+};
+use quorate_model::{
+    policy::{ClusterPolicy, Overrides, Policy},
+    server::ClusterId,
 };
 
 impl State {
@@ -64,12 +62,10 @@ impl State {
 mod tests {
     use super::*;
     use crate::{
-        core::{
-            replicated::{Change, Command, Outcome},
-            samples,
-        },
-        model::server::Flavor,
+        replicated::{Change, Command, Outcome},
+        samples,
     };
+    use quorate_model::server::Flavor;
 
     fn apply(state: &mut State, change: Change) -> Result<(), String> {
         let command =

@@ -2,18 +2,16 @@
 
 use super::members::unknown;
 use crate::{
-    core::{
-        agreement::{self, DatedVerdict, VoteContext},
-        refusal::Refusal,
-        replicated::{
-            recovery::{Decision, Recovery, RecoveryKind},
-            state::State,
-        },
-        structure::MemberState,
-    },
-    model::server::{ClusterId, ServerId},
+    agreement::{self, DatedVerdict, VoteContext},
     mutant::{Mutant, is_injected},
+    refusal::Refusal,
+    replicated::{
+        recovery::{Decision, Recovery, RecoveryKind},
+        state::State,
+    },
+    structure::MemberState,
 };
+use quorate_model::server::{ClusterId, ServerId};
 
 impl State {
     /// Checks that every server in a decision is a member, and that the candidate is in service and is not

@@ -4,21 +4,19 @@ use std::collections::BTreeMap;
 
 use super::{Applied, Context};
 use crate::{
-    core::{
-        refusal::{EPOCH, Refusal},
-        replicated::{
-            EventKind, Job, JobKind, Operation, OperationStatus, State,
-            state::{DESIRED_STATE_LEVEL, FIRST_FEATURE_LEVEL, READINESS_LEVEL},
-        },
-        step::ServerCommand,
-        structure::{
-            Cluster, Durability,
-            desired::{Desired, SemiSyncGoal, StoppedThreads},
-            starts::{PrimaryRun, ServerStart, WriteMode},
-        },
+    refusal::{EPOCH, Refusal},
+    replicated::{
+        EventKind, Job, JobKind, Operation, OperationStatus, State,
+        state::{DESIRED_STATE_LEVEL, FIRST_FEATURE_LEVEL, READINESS_LEVEL},
     },
-    model::server::{ClusterId, ServerId},
+    step::ServerCommand,
+    structure::{
+        Cluster, Durability,
+        desired::{Desired, SemiSyncGoal, StoppedThreads},
+        starts::{PrimaryRun, ServerStart, WriteMode},
+    },
 };
+use quorate_model::server::{ClusterId, ServerId};
 
 /// A new group raises its feature level within moments. A group whose first event is older than this was
 /// created by an earlier release and has been upgraded.
@@ -249,13 +247,11 @@ fn apply_operation_to_desired(desired: &mut Desired, cluster: &Cluster, operatio
 mod tests {
     use super::*;
     use crate::{
-        core::{
-            plan::arrange::Plan,
-            replicated::{Change, Command, Outcome},
-            samples::{self, id},
-        },
-        model::server::Flavor,
+        plan::arrange::Plan,
+        replicated::{Change, Command, Outcome},
+        samples::{self, id},
     };
+    use quorate_model::server::Flavor;
 
     fn state(feature_level: u32, durability: Durability) -> State {
         let cluster = Cluster { durability, ..samples::cluster(Flavor::MySql, 3) };

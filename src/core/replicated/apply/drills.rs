@@ -2,22 +2,20 @@
 
 use super::{Applied, Context, members::unknown};
 use crate::{
-    core::{
-        analysis::Class,
-        refusal::{EPOCH, Refusal},
-        replicated::{
-            audit::EventKind,
-            drill::{
-                DRILLS_KEPT, Drill, DrillChange, DrillEnd, DrillPhase, DrillStart, DrillVerdict, PhaseResult,
-                RunningDrill,
-            },
-            recovery::RecoveryKind,
-            state::State,
+    analysis::Class,
+    refusal::{EPOCH, Refusal},
+    replicated::{
+        audit::EventKind,
+        drill::{
+            DRILLS_KEPT, Drill, DrillChange, DrillEnd, DrillPhase, DrillStart, DrillVerdict, PhaseResult,
+            RunningDrill,
         },
-        structure::Cluster,
+        recovery::RecoveryKind,
+        state::State,
     },
-    model::server::ClusterId,
+    structure::Cluster,
 };
+use quorate_model::server::ClusterId;
 
 impl State {
     /// Returns the refusal if other work is running in the cluster, or if automatic failovers are suspended

@@ -2,7 +2,8 @@
 //! Quorate, never bad input, and a node that continued would act on an undefined state.
 
 use super::Context;
-use crate::{core::replicated::State, model::server::ClusterId};
+use crate::replicated::State;
+use quorate_model::server::ClusterId;
 
 impl State {
     /// Checks the clusters that the command changed. They are found through the events that it recorded.

@@ -2,17 +2,15 @@
 
 use super::{Applied, Context, members::unknown};
 use crate::{
-    core::{
-        refusal::{Refusal, format_seconds},
-        replicated::{
-            audit::EventKind,
-            operation::{JobKind, Operation},
-            state::{ServerLock, State},
-        },
-        structure::Cluster,
+    refusal::{Refusal, format_seconds},
+    replicated::{
+        audit::EventKind,
+        operation::{JobKind, Operation},
+        state::{ServerLock, State},
     },
-    model::server::ServerId,
+    structure::Cluster,
 };
+use quorate_model::server::ServerId;
 
 impl State {
     pub(super) fn lock_server(
@@ -76,13 +74,11 @@ impl State {
 mod tests {
     use super::*;
     use crate::{
-        core::{
-            replicated::RecoveryKind,
-            samples::{self, id},
-            structure::Suspension,
-        },
-        model::server::Flavor,
+        replicated::RecoveryKind,
+        samples::{self, id},
+        structure::Suspension,
     };
+    use quorate_model::server::Flavor;
 
     #[test]
     fn a_lock_refuses_a_switchover_but_no_step_of_a_failover() {

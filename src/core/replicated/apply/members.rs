@@ -2,20 +2,18 @@
 
 use super::{Applied, Context};
 use crate::{
-    core::{
-        refusal::{EPOCH, GENERATION, Refusal},
-        replicated::{
-            audit::EventKind,
-            state::{DESIRED_STATE_LEVEL, OWNERSHIP_MARKER_LEVEL, State},
-        },
-        structure::{
-            Cluster, Durability, Member, MemberState,
-            desired::Desired,
-            rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
-        },
+    refusal::{EPOCH, GENERATION, Refusal},
+    replicated::{
+        audit::EventKind,
+        state::{DESIRED_STATE_LEVEL, OWNERSHIP_MARKER_LEVEL, State},
     },
-    model::server::{ClusterId, Flavor, ServerId},
+    structure::{
+        Cluster, Durability, Member, MemberState,
+        desired::Desired,
+        rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
+    },
 };
+use quorate_model::server::{ClusterId, Flavor, ServerId};
 
 /// The discovered cluster that `Change::AdoptCluster` adds.
 pub(super) struct Adoption<'a> {
@@ -441,13 +439,11 @@ pub(super) fn unknown(what: &str, name: &str) -> Refusal {
 #[cfg(test)]
 mod tests {
     use crate::{
-        core::{
-            replicated::{Change, Command, State},
-            samples,
-            structure::rejoin_tasks::{RejoinTask, RejoinTaskStage},
-        },
-        model::server::Flavor,
+        replicated::{Change, Command, State},
+        samples,
+        structure::rejoin_tasks::{RejoinTask, RejoinTaskStage},
     };
+    use quorate_model::server::Flavor;
 
     /// Returns the state after replaced member 1 was recorded with a new `server_uid`, as after a change of
     /// network card.

@@ -2,18 +2,16 @@
 
 use super::{Applied, Context, members::unknown, operators::RecoveryMode};
 use crate::{
-    core::{
-        refusal::{EPOCH, Refusal},
-        replicated::{
-            audit::EventKind,
-            index::RecordKind,
-            observation::{Observation, ObservedFailure, Outcome},
-            state::State,
-        },
-        structure::{Cluster, Switch},
+    refusal::{EPOCH, Refusal},
+    replicated::{
+        audit::EventKind,
+        index::RecordKind,
+        observation::{Observation, ObservedFailure, Outcome},
+        state::State,
     },
-    model::server::{ClusterId, ServerId},
+    structure::{Cluster, Switch},
 };
+use quorate_model::server::{ClusterId, ServerId};
 
 impl State {
     /// Returns whether a cluster is in observe mode.
@@ -108,14 +106,12 @@ impl State {
 mod tests {
     use super::*;
     use crate::{
-        core::{
-            analysis::Code,
-            replicated::{Change, Command, Outcome as Answer, state::FEATURE_LEVEL},
-            samples,
-            structure::rejoin_tasks::RejoinCause,
-        },
-        model::server::Flavor,
+        analysis::Code,
+        replicated::{Change, Command, Outcome as Answer, state::FEATURE_LEVEL},
+        samples,
+        structure::rejoin_tasks::RejoinCause,
     };
+    use quorate_model::server::Flavor;
 
     fn apply(state: &mut State, index: u64, change: Change) -> Answer {
         let by = "anna".to_owned();

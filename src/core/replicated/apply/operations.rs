@@ -9,22 +9,20 @@ mod conflicts;
 
 use super::{Applied, Context, members::unknown};
 use crate::{
-    core::{
-        agreement::majority,
-        refusal::{EPOCH, Refusal},
-        replicated::{
-            audit::EventKind,
-            command::{REPAIR_LEVEL, StartOperation},
-            index::RecordKind,
-            operation::{Agreement, Job, JobKind, Operation, OperationStatus},
-            recovery::{Revoked, StepRecord},
-            state::State,
-        },
-        step::ServerCommand,
-        structure::{Cluster, Durability, MemberState},
+    agreement::majority,
+    refusal::{EPOCH, Refusal},
+    replicated::{
+        audit::EventKind,
+        command::{REPAIR_LEVEL, StartOperation},
+        index::RecordKind,
+        operation::{Agreement, Job, JobKind, Operation, OperationStatus},
+        recovery::{Revoked, StepRecord},
+        state::State,
     },
-    model::server::{ClusterId, ServerId},
+    step::ServerCommand,
+    structure::{Cluster, Durability, MemberState},
 };
+use quorate_model::server::{ClusterId, ServerId};
 
 /// The maximum number of jobs in one operation.
 const JOBS_MAX: usize = 2_000;
@@ -356,13 +354,11 @@ mod tests {
 
     use super::*;
     use crate::{
-        core::{
-            analysis::Code,
-            replicated::{Change, Command, Outcome, Recovery},
-            samples,
-        },
-        model::server::Flavor,
+        analysis::Code,
+        replicated::{Change, Command, Outcome, Recovery},
+        samples,
     };
+    use quorate_model::server::Flavor;
 
     /// Returns a state with cluster `c`: primary 1 and four direct replicas.
     fn state() -> State {

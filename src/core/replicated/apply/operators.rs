@@ -3,20 +3,18 @@
 
 use super::{Applied, Context, members::unknown};
 use crate::{
-    core::{
-        refusal::{Refusal, format_seconds},
-        replicated::{
-            audit::EventKind,
-            command::AckScope,
-            recovery::Acknowledgement,
-            state::{Rule, State},
-        },
-        structure::{Suspension, Switch},
+    refusal::{Refusal, format_seconds},
+    replicated::{
+        audit::EventKind,
+        command::AckScope,
+        recovery::Acknowledgement,
+        state::{Rule, State},
     },
-    model::{
-        policy::{Policy, PromotionRule},
-        server::{ClusterId, ServerId},
-    },
+    structure::{Suspension, Switch},
+};
+use quorate_model::{
+    policy::{Policy, PromotionRule},
+    server::{ClusterId, ServerId},
 };
 
 /// The setting of a recovery switch.

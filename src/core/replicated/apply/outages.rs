@@ -1,7 +1,7 @@
 //! Records a lost datacenter for the circuit breaker.
 
 use super::{Applied, Context};
-use crate::core::{
+use crate::{
     refusal::Refusal,
     replicated::{
         EventKind, Recovery, RecoveryKind, State,

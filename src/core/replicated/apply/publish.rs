@@ -8,18 +8,16 @@ use std::collections::BTreeMap;
 
 use super::{Applied, Context, members::unknown};
 use crate::{
-    core::{
-        refusal::Refusal,
-        replicated::{
-            audit::{AuditEntry, EventKind},
-            command::DeliveryStatus,
-            state::{DESIRED_STATE_LEVEL, State},
-        },
+    refusal::Refusal,
+    replicated::{
+        audit::{AuditEntry, EventKind},
+        command::DeliveryStatus,
+        state::{DESIRED_STATE_LEVEL, State},
     },
-    model::{
-        server::ClusterId,
-        sinks::{DeliveryFailure, EventId, Sink},
-    },
+};
+use quorate_model::{
+    server::ClusterId,
+    sinks::{DeliveryFailure, EventId, Sink},
 };
 
 /// The maximum number of characters that are kept of a sink's error message.
@@ -139,15 +137,13 @@ impl State {
 #[cfg(test)]
 mod tests {
     use crate::{
-        core::{
-            replicated::{Change, Command, EventKind, State, command::DeliveryStatus},
-            samples,
-        },
-        model::{
-            policy::Policy,
-            server::Flavor,
-            sinks::{EventId, Sink},
-        },
+        replicated::{Change, Command, EventKind, State, command::DeliveryStatus},
+        samples,
+    };
+    use quorate_model::{
+        policy::Policy,
+        server::Flavor,
+        sinks::{EventId, Sink},
     };
 
     /// A state with one cluster, and the next free log index.

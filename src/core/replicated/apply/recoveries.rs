@@ -4,25 +4,23 @@
 
 use super::{Applied, Context, members::unknown};
 use crate::{
-    core::{
-        agreement::DatedVerdict,
-        analysis::{Code, Finding, Verdict},
-        refusal::{Refusal, format_seconds},
-        replicated::{
-            audit::EventKind,
-            command::StartRecovery,
-            index::RecordKind,
-            recovery::{Decision, Ending, PassedOver, Phase, Recovery, RecoveryKind, StepRecord, Waiver},
-            state::{Cooldown, DESIRED_STATE_LEVEL, State},
-        },
-        structure::{
-            Durability, MemberState,
-            rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
-        },
-    },
-    model::server::ServerId,
+    agreement::DatedVerdict,
+    analysis::{Code, Finding, Verdict},
     mutant::{self, Mutant, is_injected},
+    refusal::{Refusal, format_seconds},
+    replicated::{
+        audit::EventKind,
+        command::StartRecovery,
+        index::RecordKind,
+        recovery::{Decision, Ending, PassedOver, Phase, Recovery, RecoveryKind, StepRecord, Waiver},
+        state::{Cooldown, DESIRED_STATE_LEVEL, State},
+    },
+    structure::{
+        Durability, MemberState,
+        rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
+    },
 };
+use quorate_model::server::ServerId;
 
 /// The maximum number of step records that are kept for one recovery.
 const STEPS_KEPT: usize = 200;

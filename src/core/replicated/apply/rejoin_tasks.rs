@@ -3,21 +3,19 @@
 
 use super::{Applied, Context, members::unknown};
 use crate::{
-    core::{
-        refusal::{EPOCH, Refusal},
-        replicated::{
-            audit::EventKind,
-            index::RecordKind,
-            state::{DESIRED_STATE_LEVEL, State},
-        },
-        structure::{
-            Durability, MemberState, Target,
-            rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage, quarantine_text},
-        },
-    },
-    model::server::{ClusterId, ServerId},
     mutant::{Mutant, is_injected},
+    refusal::{EPOCH, Refusal},
+    replicated::{
+        audit::EventKind,
+        index::RecordKind,
+        state::{DESIRED_STATE_LEVEL, State},
+    },
+    structure::{
+        Durability, MemberState, Target,
+        rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage, quarantine_text},
+    },
 };
+use quorate_model::server::{ClusterId, ServerId};
 
 /// The feature level from which on a server's downtime ends when it becomes the primary.
 const DOWNTIME_ENDS_LEVEL: u32 = 2;
@@ -261,16 +259,14 @@ fn stage_event(cause: RejoinCause, stage: &RejoinTaskStage) -> (EventKind, Strin
 #[cfg(test)]
 mod tests {
     use crate::{
-        core::{
-            replicated::{Change, Command, State, apply::Context},
-            samples,
-            structure::{
-                Durability, Suspension,
-                rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
-            },
+        replicated::{Change, Command, State, apply::Context},
+        samples,
+        structure::{
+            Durability, Suspension,
+            rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
         },
-        model::server::Flavor,
     };
+    use quorate_model::server::Flavor;
 
     /// Returns the durability after the rejoin task of server 1 has advanced to `stage`. Server 2 is the
     /// primary.

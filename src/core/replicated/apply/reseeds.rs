@@ -3,28 +3,26 @@
 
 use super::{Applied, Context, members::unknown};
 use crate::{
-    core::{
-        refusal::Refusal,
-        replicated::{
-            EventKind, Job, JobKind, State,
-            command::StartOperation,
-            reseed::{
-                CopyAttempt, CopyStart, PriorRole, Reseed, ReseedEnding, ReseedStage, ReseedUpdate,
-                SavedFile, StartReseed,
-            },
-            state::READINESS_LEVEL,
+    refusal::Refusal,
+    replicated::{
+        EventKind, Job, JobKind, State,
+        command::StartOperation,
+        reseed::{
+            CopyAttempt, CopyStart, PriorRole, Reseed, ReseedEnding, ReseedStage, ReseedUpdate, SavedFile,
+            StartReseed,
         },
-        step::ServerCommand,
-        structure::{
-            Cluster, Durability, Member, MemberState,
-            rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
-        },
+        state::READINESS_LEVEL,
     },
-    model::{
-        copy::CopyProgress,
-        gtid::GtidSet,
-        server::{ClusterId, ServerId},
+    step::ServerCommand,
+    structure::{
+        Cluster, Durability, Member, MemberState,
+        rejoin_tasks::{RejoinCause, RejoinTask, RejoinTaskStage},
     },
+};
+use quorate_model::{
+    copy::CopyProgress,
+    gtid::GtidSet,
+    server::{ClusterId, ServerId},
 };
 
 /// The number of records that are kept, unless more of them still hold a server.
@@ -444,7 +442,7 @@ impl State {
     }
 
     /// Removes the sentences that reseeds have written, for the state hash.
-    pub(in crate::core::replicated) fn clear_reseed_sentences(&mut self) {
+    pub(in crate::replicated) fn clear_reseed_sentences(&mut self) {
         for reseed in self.reseeds.values_mut() {
             reseed.message.clear();
             reseed.events.iter_mut().for_each(|(_, text)| text.clear());

@@ -1,13 +1,11 @@
 //! Removes what has expired in log time, and trims the histories to the limits in policy.
 
 use super::Context;
-use crate::{
-    core::replicated::{
-        EventKind, Recovery, State,
-        state::{Cooldown, FLEET_LEVEL},
-    },
-    model::server::ClusterId,
+use crate::replicated::{
+    EventKind, Recovery, State,
+    state::{Cooldown, FLEET_LEVEL},
 };
+use quorate_model::server::ClusterId;
 
 /// How long a cooldown that was lifted early is kept: 30 days.
 const LIFTED_KEPT_MS: u64 = 30 * 86_400_000;

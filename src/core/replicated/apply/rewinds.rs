@@ -3,15 +3,13 @@
 
 use super::{Applied, Context, members::unknown, recoveries::wrong_phase};
 use crate::{
-    core::{
-        refusal::Refusal,
-        replicated::{EventKind, Phase, State},
-        structure::rewinds::Rewind,
-    },
-    model::{
-        gtid::GtidSet,
-        server::{ClusterId, ServerId},
-    },
+    refusal::Refusal,
+    replicated::{EventKind, Phase, State},
+    structure::rewinds::Rewind,
+};
+use quorate_model::{
+    gtid::GtidSet,
+    server::{ClusterId, ServerId},
 };
 
 impl State {

@@ -2,7 +2,7 @@
 //! aborted one.
 
 use super::{Applied, Context, members::unknown, recoveries::wrong_phase};
-use crate::core::{
+use crate::{
     refusal::Refusal,
     replicated::{
         audit::EventKind,

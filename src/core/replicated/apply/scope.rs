@@ -1,7 +1,7 @@
 //! Tells the indexes which cluster a command is about. A command that changes other clusters as well records
 //! an event for each of them, or names them where it changes them.
 
-use crate::core::replicated::{Change, State};
+use crate::replicated::{Change, State};
 
 impl State {
     /// Marks what a change is about as changed, before the change is applied.

@@ -5,12 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Applied, Context};
 use crate::{
-    core::{
-        refusal::Refusal,
-        replicated::{audit::EventKind, state::State},
-    },
-    model::{server::ServerId, site::Site},
+    refusal::Refusal,
+    replicated::{audit::EventKind, state::State},
 };
+use quorate_model::{server::ServerId, site::Site};
 
 impl State {
     pub(super) fn record_sites(

@@ -1,7 +1,7 @@
 //! The checks that can refuse the start of a recovery.
 
 use super::members::unknown;
-use crate::core::{
+use crate::{
     agreement,
     analysis::{Class, Code},
     refusal::{EPOCH, Refusal},

@@ -4,15 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Applied, Context, members::unknown};
 use crate::{
-    core::{
-        refusal::Refusal,
-        replicated::{
-            audit::EventKind,
-            state::{State, Tags},
-        },
+    refusal::Refusal,
+    replicated::{
+        audit::EventKind,
+        state::{State, Tags},
     },
-    model::server::{ClusterId, ServerId},
 };
+use quorate_model::server::{ClusterId, ServerId};
 
 /// The maximum number of tags on one server or cluster.
 const TAGS_MAX: usize = 100;

@@ -2,16 +2,14 @@
 
 use super::*;
 use crate::{
-    core::{
-        analysis::Class,
-        replicated::{
-            Change, Command, Ending, EventKind, Outcome, RecoveryKind,
-            command::{AckScope, StartRecovery},
-        },
-        samples,
+    analysis::Class,
+    replicated::{
+        Change, Command, Ending, EventKind, Outcome, RecoveryKind,
+        command::{AckScope, StartRecovery},
     },
-    model::server::Flavor,
+    samples,
 };
+use quorate_model::server::Flavor;
 
 /// A state with its last log index and the time of the next command.
 struct Fleet {

@@ -1,12 +1,12 @@
 //! Properties of each kind of change: its feature level, whether it starts work on servers, and its name.
 
 use super::{Change, OPERATIONS_LEVEL, TAKE_BACK_LEVEL};
-use crate::core::replicated::reseed::ReseedUpdate;
-use crate::core::replicated::state::{
+use crate::replicated::reseed::ReseedUpdate;
+use crate::replicated::state::{
     DESIRED_STATE_LEVEL, FIRST_FEATURE_LEVEL, FLEET_LEVEL, OBSERVE_LEVEL, READINESS_LEVEL, RESEED_LEVEL,
     SINKS_LEVEL, SITES_LEVEL, TAGS_LEVEL,
 };
-use crate::model::policy::Policy;
+use quorate_model::policy::Policy;
 
 impl Change {
     /// Returns the change that raises the feature level to `level`.

@@ -6,18 +6,16 @@ use serde::{Deserialize, Serialize};
 
 use super::{AGREEMENT_LEVEL, OPERATIONS_LEVEL, REPAIR_LEVEL};
 use crate::{
-    core::{
-        agreement::DatedVerdict,
-        analysis::{Class, Code},
-        replicated::{
-            operation::{Agreement, Job, JobKind},
-            recovery::{RecoveryKind, Revoked, Waiver},
-            state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
-        },
-        step::ServerCommand,
+    agreement::DatedVerdict,
+    analysis::{Class, Code},
+    replicated::{
+        operation::{Agreement, Job, JobKind},
+        recovery::{RecoveryKind, Revoked, Waiver},
+        state::{DESIRED_STATE_LEVEL, READINESS_LEVEL},
     },
-    model::server::{ClusterId, ServerId},
+    step::ServerCommand,
 };
+use quorate_model::server::{ClusterId, ServerId};
 
 /// The feature level that introduced [`ServerCommand::RebuildWithout`] and [`ServerCommand::RenewAccount`].
 const REBUILD_LEVEL: u32 = 6;

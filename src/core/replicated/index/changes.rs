@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use crate::model::server::ClusterId;
+use quorate_model::server::ClusterId;
 
 /// The number of changes that the feed keeps. A reader that falls further behind gets [`Changed::All`].
 const CHANGES_KEPT: usize = 8_192;

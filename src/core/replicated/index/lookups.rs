@@ -4,14 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{RecordKind, Tables};
 use crate::{
-    core::{
-        replicated::{Operation, Recovery, State, observation::Observation, state::Cooldown},
-        structure::{Cluster, Member, rejoin_tasks::RejoinTask},
-    },
-    model::{
-        address::Address,
-        server::{ClusterId, ServerId},
-    },
+    replicated::{Operation, Recovery, State, observation::Observation, state::Cooldown},
+    structure::{Cluster, Member, rejoin_tasks::RejoinTask},
+};
+use quorate_model::{
+    address::Address,
+    server::{ClusterId, ServerId},
 };
 
 impl State {
@@ -33,10 +31,7 @@ impl State {
     }
 
     /// Returns the members whose host name begins with `prefix`, sorted by cluster and server id.
-    pub(in crate::core::replicated) fn members_by_host_prefix(
-        &self,
-        prefix: &str,
-    ) -> Vec<(&Cluster, &Member)> {
+    pub(in crate::replicated) fn members_by_host_prefix(&self, prefix: &str) -> Vec<(&Cluster, &Member)> {
         let clusters: Vec<&Cluster> = match self.indexes.tables() {
             Some(tables) => {
                 let from = tables.by_address.range(Address { host: prefix.to_owned(), port: 0 }..);
@@ -134,7 +129,7 @@ impl State {
     }
 
     /// Returns the clusters in which something may have expired.
-    pub(in crate::core::replicated) fn clusters_with_expiries(&self) -> Vec<ClusterId> {
+    pub(in crate::replicated) fn clusters_with_expiries(&self) -> Vec<ClusterId> {
         match self.indexes.tables() {
             Some(tables) => {
                 let due = tables.expiries.iter().take_while(|(at_ms, _)| *at_ms <= self.log_time_ms);
@@ -145,7 +140,7 @@ impl State {
     }
 
     /// Returns the log time of the next expiry in any cluster.
-    pub(in crate::core::replicated) fn next_cluster_expiry(&self) -> Option<u64> {
+    pub(in crate::replicated) fn next_cluster_expiry(&self) -> Option<u64> {
         match self.indexes.tables() {
             Some(tables) => tables.expiries.first().map(|(at_ms, _)| *at_ms),
             None => {

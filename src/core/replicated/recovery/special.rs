@@ -6,10 +6,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::Decision;
-use crate::{
-    core::{step::Action, structure::Target},
-    model::{address::Address, gtid::GtidSet, server::ServerId},
-};
+use crate::{step::Action, structure::Target};
+use quorate_model::{address::Address, gtid::GtidSet, server::ServerId};
 
 /// The special cases of one decision.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use openraft::raft::{AppendEntriesResponse, VoteRequest, VoteResponse};
+use crate::raft::messages::AppendResponse;
+use openraft::raft::{VoteRequest, VoteResponse};
 use tokio::net::TcpListener;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status, Streaming};
@@ -59,7 +60,6 @@ impl raft_server::Raft for ByzantineFollower {
 /// A leader that gets invalid responses from a learner stays the leader and reports the error in its status.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_append_responses_are_reported_and_the_leader_keeps_leading() {
-    type AppendResponse = AppendEntriesResponse<Types>;
     let encode = |response: &AppendResponse| rmp_serde::to_vec_named(response).expect("encode");
     for (name, responses, expected) in [
         ("nonsense", vec![vec![0xc1; 9]], "sent an invalid response"),

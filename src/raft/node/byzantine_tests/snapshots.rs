@@ -9,12 +9,12 @@ use tonic::transport::server::TcpIncoming;
 use tonic::{Response, Status};
 
 use super::{assert_rejected, assert_still_running, id, membership, start_follower};
-use crate::corrupt::{cases, corruptions};
 use crate::proto::raft::v1::raft_client::RaftClient;
 use crate::proto::raft::v1::{Frame, SnapshotPart, snapshot_part};
 use crate::raft::machine::SnapshotImage;
 use crate::raft::node::test_env::{TestEnv, eventually};
 use crate::raft::types::{LogId, NodeInfo, SnapshotMeta, StoredMembership, Vote};
+use test_support::corrupt::{cases, corruptions};
 
 fn header_part(
     vote: Vote,

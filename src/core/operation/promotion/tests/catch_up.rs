@@ -2,13 +2,11 @@
 
 use super::*;
 use crate::{
-    core::{
-        plan::{placement, second_step},
-        replicated::state::DESIRED_STATE_LEVEL,
-        structure::Suspension,
-    },
-    model::policy::DrainPolicy,
+    plan::{placement, second_step},
+    replicated::state::DESIRED_STATE_LEVEL,
+    structure::Suspension,
 };
+use quorate_model::policy::DrainPolicy;
 
 /// Returns a failover in which only db3, which is delayed, has received transactions 11 and 12.
 pub(super) fn delayed_donor(semi_sync: bool) -> World {
@@ -148,7 +146,7 @@ fn replicas_skip_purged_errant_transactions_before_they_are_pointed() {
 
 #[test]
 fn a_switchover_is_undone_when_its_fence_finds_a_prepared_xa_transaction() {
-    use crate::core::replicated::recovery::Waiver;
+    use crate::replicated::recovery::Waiver;
     for (waived, ending) in [(vec![], Ending::Cancelled), (vec![Waiver::PreparedXa], Ending::Succeeded)] {
         let mut world = World::new(RecoveryKind::Switchover, None);
         world.state.feature_level = DESIRED_STATE_LEVEL;

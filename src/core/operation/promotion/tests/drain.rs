@@ -1,7 +1,7 @@
 //! Tests of a candidate that does not apply its relay log in time.
 
 use super::*;
-use crate::model::policy::DrainPolicy;
+use quorate_model::policy::DrainPolicy;
 
 fn slow() -> StepEnd {
     StepEnd::Unknown { why: "still applying".into() }

@@ -1,7 +1,7 @@
 //! Tests that a dry run shows exactly the steps that the real run takes.
 
 use super::{super::*, world::*};
-use crate::core::{
+use crate::{
     plan::{choose::DecisionInputs, preview},
     replicated::recovery::Ending,
 };

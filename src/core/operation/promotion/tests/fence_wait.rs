@@ -1,7 +1,7 @@
 //! Tests of how long a failover waits for the fence. The start has the verdicts of nodes 1 and 2.
 
 use super::*;
-use crate::core::analysis::{Finding, PrimaryEvidence, Verdict};
+use crate::analysis::{Finding, PrimaryEvidence, Verdict};
 
 fn log(world: &mut World, verdict: Verdict) {
     world.state.verdicts.entry(verdict.cluster.clone()).or_default().insert(verdict.node, verdict);

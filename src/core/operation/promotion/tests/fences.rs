@@ -1,7 +1,7 @@
 //! Tests that a rollback lasts for as long as a fence can still take effect on the old primary.
 
 use super::*;
-use crate::core::plan::watermarks::Watermark;
+use crate::plan::watermarks::Watermark;
 
 fn frozen() -> StepEnd {
     StepEnd::Unknown { why: "no answer within 1500 ms".into() }

@@ -2,7 +2,7 @@
 //! waived.
 
 use super::*;
-use crate::core::replicated::recovery::Waiver;
+use crate::replicated::recovery::Waiver;
 
 fn forced(world: &World, waived: &[Waiver]) -> Change {
     let cluster = &world.state.clusters[&ClusterId("c".into())];
@@ -40,7 +40,7 @@ fn cooldown_blocks_a_forced_failover_unless_waived_or_acknowledged() {
     assert!(matches!(started, Outcome::Done { .. }), "{started:?}");
 
     std::mem::swap(&mut world.state, &mut acknowledged);
-    let scope = crate::core::replicated::command::AckScope::Recovery(recovery);
+    let scope = crate::replicated::command::AckScope::Recovery(recovery);
     world.commit(Change::Acknowledge { scope, comment: "looked".into() });
     let started = world.commit(forced(&world, &[Waiver::Verdict]));
     assert!(matches!(started, Outcome::Done { .. }), "{started:?}");

@@ -1,7 +1,7 @@
 //! Tests of a candidate with an incomplete transaction, and of what a failed recovery leaves behind.
 
 use super::*;
-use crate::core::structure::rejoin_tasks::RejoinTaskStage;
+use crate::structure::rejoin_tasks::RejoinTaskStage;
 
 /// Returns the result of a step that finds the applier inside the old primary's eleventh transaction.
 fn inside_transaction(facts: ServerFacts) -> StepEnd {
@@ -79,7 +79,7 @@ fn a_failed_recovery_points_the_ackers_back_unless_one_has_a_write_of_the_candid
         for action in ["verify_write", "make_read_only"] {
             world.ends.insert((action, id(2)), StepEnd::Unknown { why: "no response".into() });
         }
-        world.state.feature_level = crate::core::replicated::command::TAKE_BACK_LEVEL;
+        world.state.feature_level = crate::replicated::command::TAKE_BACK_LEVEL;
         let receive_a_write = |world: &mut World, action: &Action| {
             if has_written && matches!(action, Action::MakeReadOnly { .. }) {
                 let written = set("00000000-0000-0000-0000-000000000002:1");
@@ -98,7 +98,7 @@ fn a_failed_recovery_points_the_ackers_back_unless_one_has_a_write_of_the_candid
 
 /// Runs a recovery to its end. Server 2 dies at the point of no return.
 fn run_with_dying_candidate(world: &mut World) {
-    world.state.feature_level = crate::core::replicated::state::READINESS_LEVEL;
+    world.state.feature_level = crate::replicated::state::READINESS_LEVEL;
     pointed(world, |world, _| {
         if world.machine.stage() == Stage::Commit {
             for action in ["stop_receiver", "detach", "make_read_only", "point"] {
@@ -114,7 +114,7 @@ fn to_rejoin(world: &World) -> Vec<ServerId> {
         Change::IssueOrder { server, .. } => server,
         other => panic!("{other:?}"),
     };
-    crate::core::plan::placement::left_behind(&world.state).into_iter().map(server).collect()
+    crate::plan::placement::left_behind(&world.state).into_iter().map(server).collect()
 }
 
 /// Records that the last recovery has left `server` with `source`, and runs another failover without it.
@@ -180,7 +180,7 @@ fn a_candidate_that_dies_before_it_is_made_writable_is_given_up_and_rejoins() {
         assert_eq!(world.trace.contains(&"unfence db1".to_owned()), primary == 1, "{:?}", world.trace);
         assert_eq!(to_rejoin(&world), [id(2)]);
 
-        let task = crate::core::plan::placement::left_behind(&world.state).remove(0);
+        let task = crate::plan::placement::left_behind(&world.state).remove(0);
         let Outcome::Done { id: order, .. } = world.commit(task) else { panic!("no rejoin task") };
         for stage in [RejoinTaskStage::Rejoining, RejoinTaskStage::Rejoined] {
             world.commit(Change::AdvanceOrder { order, stage });

@@ -6,25 +6,23 @@ use proptest::{prelude::*, strategy::ValueTree as _, test_runner::TestRunner};
 
 use super::*;
 use crate::{
-    core::{
-        agreement::{self, DatedVerdict},
-        analysis::{
-            Verdict,
-            observation::{Observation, ProbeResult},
-            problem::{self, NO_SERVERS, View},
-        },
-        plan::{
-            preview::start_command,
-            readiness::{
-                self,
-                tests::{Fixture, NOW_MS, written},
-            },
-        },
-        replicated::state::{Cooldown, Rule},
-        structure::Suspension,
+    agreement::{self, DatedVerdict},
+    analysis::{
+        Verdict,
+        observation::{Observation, ProbeResult},
+        problem::{self, NO_SERVERS, View},
     },
-    model::policy::{PromotionRule, TooFewAckers},
+    plan::{
+        preview::start_command,
+        readiness::{
+            self,
+            fixture::{Fixture, NOW_MS, written},
+        },
+    },
+    replicated::state::{Cooldown, Rule},
+    structure::Suspension,
 };
+use quorate_model::policy::{PromotionRule, TooFewAckers};
 
 const CASES: usize = 3_000;
 /// The number of transactions that the primary has when it dies.

@@ -1,7 +1,7 @@
 //! Tests of the failover of a primary whose commits are stalled.
 
 use super::*;
-use crate::core::analysis::{Code, commit_stall::FENCE_WAS_BLOCKED};
+use crate::analysis::{Code, commit_stall::FENCE_WAS_BLOCKED};
 
 fn stalled_world(fence: StepEnd) -> World {
     let mut world = World::new(RecoveryKind::Failover, None);

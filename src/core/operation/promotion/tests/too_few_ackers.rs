@@ -1,10 +1,8 @@
 //! Tests of a semi-sync cluster whose new primary would have fewer ackers than a commit waits for.
 
 use super::*;
-use crate::{
-    core::replicated::{EventKind, recovery::Waiver},
-    model::policy::TooFewAckers,
-};
+use crate::replicated::{EventKind, recovery::Waiver};
+use quorate_model::policy::TooFewAckers;
 
 /// Returns a failover in which the candidate is the only acker.
 fn world(policy: TooFewAckers, waived: &[Waiver]) -> World {

@@ -4,23 +4,21 @@ pub(super) use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::super::*;
 pub(super) use crate::{
-    core::{
-        analysis::Class,
-        plan::watermarks::{self, Watermarks},
-        refusal::Refusal,
-        replicated::{Command, command::StartRecovery, recovery::Revoked},
-        samples::{self, dead, id, set},
-        step::StepReport,
-        structure::{
-            Durability, Member, MemberState,
-            rejoin_tasks::{RejoinTask, RejoinTaskStage},
-        },
+    analysis::Class,
+    plan::watermarks::{self, Watermarks},
+    refusal::Refusal,
+    replicated::{Command, command::StartRecovery, recovery::Revoked},
+    samples::{self, dead, id, set},
+    step::StepReport,
+    structure::{
+        Durability, Member, MemberState,
+        rejoin_tasks::{RejoinTask, RejoinTaskStage},
     },
-    model::{
-        address::Address,
-        facts::{Channel, Receiver, ServerFacts},
-        server::{ClusterId, Flavor},
-    },
+};
+pub(super) use quorate_model::{
+    address::Address,
+    facts::{Channel, Receiver, ServerFacts},
+    server::{ClusterId, Flavor},
 };
 
 pub(super) const OLD: &str = "00000000-0000-0000-0000-000000000001";

@@ -4,22 +4,20 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    core::{
-        plan::{
-            acker_placement,
-            arrange::{ClusterTopology, Plan, TopologyEntry},
-            manual,
-        },
-        refusal::Refusal,
-        replicated::{Job, JobKind, State},
-        step::ServerCommand,
-        structure::{Durability, MemberState, desired::SemiSyncGoal},
+    plan::{
+        acker_placement,
+        arrange::{ClusterTopology, Plan, TopologyEntry},
+        manual,
     },
-    model::{
-        facts::{Receiver, SemiSync},
-        policy::Ackers,
-        server::ServerId,
-    },
+    refusal::Refusal,
+    replicated::{Job, JobKind, State},
+    step::ServerCommand,
+    structure::{Durability, MemberState, desired::SemiSyncGoal},
+};
+use quorate_model::{
+    facts::{Receiver, SemiSync},
+    policy::Ackers,
+    server::ServerId,
 };
 
 /// A replica that has more transactions than this still to receive would keep commits waiting while it

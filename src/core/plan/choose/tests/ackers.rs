@@ -1,7 +1,7 @@
 //! Tests which replicas acknowledge the new primary's commits.
 
 use super::*;
-use crate::core::{replicated::state::READINESS_LEVEL, structure::retirement::RetirementCause};
+use crate::{replicated::state::READINESS_LEVEL, structure::retirement::RetirementCause};
 
 /// Returns a case in which `db1` and `db2` are in one datacenter, and only `db3` and `db4` acknowledge, each from
 /// a datacenter of its own.

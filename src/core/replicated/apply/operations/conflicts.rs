@@ -1,6 +1,6 @@
 //! Decides which operations of one cluster may run at the same time.
 
-use crate::core::{
+use crate::{
     refusal::Refusal,
     replicated::{
         operation::{Job, JobKind, Operation},

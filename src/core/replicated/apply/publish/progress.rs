@@ -2,12 +2,10 @@
 //! in `Cluster::untold`, from where it is reported as a problem.
 
 use super::{Context, ERROR_CHARS_MAX};
-use crate::{
-    core::replicated::{AuditEntry, EventKind, State, command::DeliveryStatus},
-    model::{
-        server::ClusterId,
-        sinks::{DeliveryFailure, Destination, EventId, Sink, SinkProgress},
-    },
+use crate::replicated::{AuditEntry, EventKind, State, command::DeliveryStatus};
+use quorate_model::{
+    server::ClusterId,
+    sinks::{DeliveryFailure, Destination, EventId, Sink, SinkProgress},
 };
 
 /// Returns the key of a cluster, or of the whole group, in [`SinkProgress::ahead`].

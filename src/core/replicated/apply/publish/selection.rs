@@ -1,12 +1,10 @@
 //! Selects events by the kind and the outcome of the change that they belong to.
 
 use crate::{
-    core::{
-        analysis::Code,
-        replicated::{AuditEntry, Ending, EventKind, Operation, OperationStatus, RecoveryKind, State},
-    },
-    model::sinks::{ChangeKind, ChangeOutcome, EventId, Hook},
+    analysis::Code,
+    replicated::{AuditEntry, Ending, EventKind, Operation, OperationStatus, RecoveryKind, State},
 };
+use quorate_model::sinks::{ChangeKind, ChangeOutcome, EventId, Hook};
 
 impl From<RecoveryKind> for ChangeKind {
     fn from(kind: RecoveryKind) -> Self {

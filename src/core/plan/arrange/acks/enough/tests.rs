@@ -4,17 +4,15 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::{
-    core::{
-        plan::arrange::{
-            MoveRequest, ServerRequest,
-            change_request::{self, ChangeRequest, ClusterReading},
-        },
-        replicated::state::READINESS_LEVEL,
-        samples::{self, id},
-        structure::{Cluster, Suspension},
+    plan::arrange::{
+        MoveRequest, ServerRequest,
+        change_request::{self, ChangeRequest, ClusterReading},
     },
-    model::{facts::ServerFacts, server::Flavor},
+    replicated::state::READINESS_LEVEL,
+    samples::{self, id},
+    structure::{Cluster, Suspension},
 };
+use quorate_model::{facts::ServerFacts, server::Flavor};
 
 type Facts = BTreeMap<ServerId, ServerFacts>;
 

@@ -1,0 +1,5 @@
+//! How test servers are set up. The harness and the live tests share this.
+
+pub mod my_cnf;
+pub mod release;
+pub mod scratch;

@@ -1,0 +1,39 @@
+//! Plain value types shared by all other modules: addresses, identities, GTID sets, probed facts and policy.
+//! This crate does no I/O, reads no clock and makes no decisions.
+
+pub mod access;
+pub mod address;
+pub mod binlog_export;
+pub mod binlog_transaction;
+pub mod boot;
+pub mod commits;
+mod compat;
+pub mod copy;
+pub mod datetime;
+pub mod duration;
+pub mod facts;
+pub mod filters;
+pub mod grants;
+pub mod gtid;
+pub mod guide;
+pub mod inventory;
+pub mod lag;
+pub mod ownership;
+pub mod policy;
+pub mod query;
+pub mod replication_tls;
+pub mod server;
+pub mod shell;
+pub mod sinks;
+pub mod site;
+pub mod suggest;
+pub mod text;
+pub mod upgrade;
+
+// Released names, kept for compatibility.
+#[doc(hidden)]
+#[deprecated = "renamed"]
+pub use self::{
+    binlog_transaction as written, datetime as civil, inventory as routine, ownership as claim,
+    suggest as near, text as words,
+};

@@ -1,0 +1,412 @@
+//! Checks the boundaries between modules: which module may import which (the table is in
+//! docs/ARCHITECTURE.md), where external crates are used, and that the core stays pure. The sources are read
+//! as text.
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    path::{Path, PathBuf},
+};
+
+/// Returns each module with the modules or submodules that the table allows it to import.
+fn allowed_imports() -> Vec<(String, Vec<String>)> {
+    let page = fs::read_to_string(root().join("docs/ARCHITECTURE.md")).expect("the page");
+    let table = page.split("| module | responsibility | may import |\n").nth(1).expect("the table of parts");
+    let rows = table.lines().skip(1).take_while(|line| line.starts_with('|'));
+    let names = |cell: &str| cell.split('`').skip(1).step_by(2).map(str::to_owned).collect::<Vec<_>>();
+    rows.map(|row| {
+        let cells: Vec<&str> = row.trim_matches('|').split('|').collect();
+        (names(cells[0]).remove(0), names(cells[2]))
+    })
+    .collect()
+}
+
+/// External crates, each with the only modules that may use it.
+const CRATES: &[(&str, &[&str])] = &[
+    ("sled", &["raft"]),
+    ("openraft", &["raft"]),
+    ("mysql_async", &["probe", "executor", "session"]),
+    ("clap", &["cli", "main"]),
+    ("toml", &["config", "cli"]),
+];
+
+/// Code that must not appear in `core` and `model`: I/O, clocks, randomness and async.
+const NEVER_IN_CORE: &[&str] = &[
+    "tokio",
+    "tonic",
+    "sled",
+    "mysql_async",
+    "openraft",
+    "async fn",
+    "async move",
+    "std::fs",
+    "std::net",
+    "std::env",
+    "std::thread",
+    "Instant::now",
+    "SystemTime",
+    "rand::",
+    "Uuid::new",
+    "Uuid::now",
+    "println!",
+    "tracing::",
+];
+
+/// The actors of `daemon`. The simulation runs these same files with its own ports.
+const ACTORS: &[&str] = &[
+    "actors",
+    "discovery",
+    "driver",
+    "fencer",
+    "group",
+    "leader",
+    "observer",
+    "peer",
+    "reconciler",
+    "reporter",
+    "context",
+];
+
+/// Files below the actors that the simulation does not run, because they use gRPC.
+const DAEMON_ONLY: &[&str] = &["daemon/peer/service"];
+
+/// Code that actors may reach only through `daemon::ports`, so that a simulation is deterministic: Raft,
+/// sessions, connections, clocks, timers, untracked tasks, randomness and hash order.
+const NEVER_IN_ACTORS: &[&str] = &[
+    "Raft",
+    "PeerClient",
+    "proto",
+    "tonic",
+    "Executor",
+    "probe::spawn",
+    "read_once",
+    "Session",
+    "Account",
+    "ports::host",
+    "ports::log",
+    "ports::peers",
+    "ports::servers",
+    "SystemTime",
+    "clock_gettime",
+    "tokio::spawn",
+    "time::sleep",
+    "time::timeout",
+    "timeout(",
+    "spawn(async",
+    "std::thread",
+    "Uuid",
+    "rand",
+    "HashMap",
+    "HashSet",
+    "futures::select",
+];
+
+/// A longer file has more than one job and should be split.
+const MAX_LINES: usize = 600;
+
+struct Source {
+    path: PathBuf,
+    part: String,
+    /// The text without comments.
+    code: String,
+    text: String,
+}
+
+fn root() -> PathBuf {
+    PathBuf::from(env!("CARGO_MANIFEST_DIR"))
+}
+
+fn files(folder: &Path, ending: &str) -> Vec<PathBuf> {
+    let Ok(entries) = fs::read_dir(folder) else { return Vec::new() };
+    let mut all = Vec::new();
+    for path in entries.map(|entry| entry.expect("an entry").path()) {
+        let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        if path.is_dir() {
+            if !matches!(name.as_str(), "target" | ".git") {
+                all.extend(files(&path, ending));
+            }
+        } else if name.ends_with(ending) {
+            all.push(path);
+        }
+    }
+    all.sort();
+    all
+}
+
+fn sources() -> Vec<Source> {
+    let src = root().join("src");
+    let sources: Vec<Source> = files(&src, ".rs")
+        .into_iter()
+        .map(|path| {
+            let inside = path.strip_prefix(&src).expect("found there").to_string_lossy().replace(".rs", "");
+            let part = inside.split('/').next().unwrap_or_default().to_owned();
+            let text = fs::read_to_string(&path).expect("a source file");
+            Source { code: without_comments(&text), part, path, text }
+        })
+        .collect();
+    assert!(sources.len() > 40, "the sources were not found");
+    sources
+}
+
+fn without_comments(text: &str) -> String {
+    text.lines()
+        .map(|line| line.split_once("//").map_or(line, |(code, _)| code))
+        .collect::<Vec<_>>()
+        .join("\n")
+}
+
+/// Returns the first two segments of every path that starts at the crate, in `use` trees and in code.
+fn crate_paths(code: &str, crate_name: &str) -> BTreeSet<String> {
+    let mut paths = BTreeSet::new();
+    for (at, _) in code.match_indices(&format!("{crate_name}::")) {
+        let before = code[..at].chars().next_back();
+        if before.is_some_and(|c| c.is_alphanumeric() || c == '_' || c == ':') {
+            continue;
+        }
+        let rest = &code[at + crate_name.len() + 2..];
+        for path in expand(rest, 2) {
+            paths.insert(path);
+        }
+    }
+    paths
+}
+
+/// Expands a `use` tree to the given depth. At depth 2, `a::{b, c::d}` yields `a::b` and `a::c`.
+fn expand(tree: &str, depth: usize) -> Vec<String> {
+    let tree = tree.trim_start();
+    if let Some(group) = tree.strip_prefix('{') {
+        return items(group).iter().flat_map(|item| expand(item, depth)).collect();
+    }
+    let name: String = tree.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
+    match tree[name.len()..].strip_prefix("::") {
+        Some(rest) if depth > 1 => {
+            let below = expand(rest, depth - 1);
+            match below.is_empty() {
+                true => vec![name],
+                false => below.into_iter().map(|b| format!("{name}::{b}")).collect(),
+            }
+        }
+        _ if name.is_empty() => vec![],
+        _ => vec![name],
+    }
+}
+
+/// Splits a `use` group at its top-level commas, up to its closing brace.
+fn items(group: &str) -> Vec<String> {
+    let (mut depth, mut items) = (0, vec![String::new()]);
+    for c in group.chars() {
+        match c {
+            '{' => depth += 1,
+            '}' if depth == 0 => break,
+            '}' => depth -= 1,
+            ',' if depth == 0 => {
+                items.push(String::new());
+                continue;
+            }
+            _ => {}
+        }
+        items.last_mut().expect("one at least").push(c);
+    }
+    items
+}
+
+#[test]
+fn use_trees_are_read() {
+    let code =
+        "use crate::{a::{b, c::d}, e};\nlet x = crate::borders::f::G::new(); pub(crate) use other_crate::z;";
+    let paths: Vec<String> = crate_paths(code, "crate").into_iter().collect();
+    assert_eq!(paths, ["a::b", "a::c", "e", "f::G"]);
+}
+
+#[test]
+fn imports_match_the_architecture_table() {
+    let (table, mut broken, mut used) = (allowed_imports(), Vec::new(), BTreeSet::new());
+    let parts: BTreeSet<&str> = table.iter().map(|(part, _)| part.as_str()).chain(["proto"]).collect();
+    for source in sources().iter().filter(|s| s.part != "lib" && s.part != "compat") {
+        let Some((part, allowed)) = table.iter().find(|(part, _)| *part == source.part) else {
+            broken.push(format!("{}: `{}` is not a module in the table", source.path.display(), source.part));
+            continue;
+        };
+        let name = if source.part == "main" { "quorate" } else { "crate" };
+        for path in crate_paths(&source.code, name) {
+            let to = path.split("::").next().unwrap_or_default();
+            if to == part || !parts.contains(to) {
+                continue;
+            }
+            match allowed.iter().find(|import| path == **import || path.starts_with(&format!("{import}::"))) {
+                Some(import) => drop(used.insert((part.clone(), import.clone()))),
+                None => broken.push(format!("{} imports {path}", source.path.display())),
+            }
+        }
+    }
+    assert!(broken.is_empty(), "not in the table of docs/ARCHITECTURE.md:\n{}", broken.join("\n"));
+    let all = table.iter().flat_map(|(part, to)| to.iter().map(move |to| (part.clone(), to.clone())));
+    let unused: Vec<_> = all.filter(|import| !used.contains(import)).collect();
+    assert!(unused.is_empty(), "docs/ARCHITECTURE.md allows imports that do not occur: {unused:?}");
+}
+
+/// docs/ARCHITECTURE.md lists the layers of `core` from the lowest up.
+#[test]
+fn core_layers_import_only_lower_layers() {
+    let page = fs::read_to_string(root().join("docs/ARCHITECTURE.md")).expect("the page");
+    let listing = page
+        .split("Each layer of `core` may import only the layers listed before it: ")
+        .nth(1)
+        .expect("the layers");
+    let listing = listing.split("\n\n").next().unwrap_or_default();
+    let layers: Vec<&str> = listing.split('`').skip(1).step_by(2).collect();
+    let (mut broken, mut seen) = (Vec::new(), BTreeSet::new());
+    for source in sources().iter().filter(|s| s.part == "core") {
+        let inside =
+            source.path.strip_prefix(root().join("src/core")).unwrap_or(Path::new("")).with_extension("");
+        let Some(layer_name) = inside.iter().next().map(|name| name.to_string_lossy().into_owned()) else {
+            continue;
+        };
+        if layer_name == "samples" || inside.iter().any(|name| name == "tests") {
+            continue;
+        }
+        let Some(own) = layers.iter().position(|layer| *layer == layer_name) else {
+            broken.push(format!("{}: `{layer_name}` is not a listed layer", source.path.display()));
+            continue;
+        };
+        seen.insert(own);
+        let code = source.code.split("#[cfg(test)]").next().unwrap_or_default();
+        for path in crate_paths(code, "crate") {
+            let to = path.strip_prefix("core::").unwrap_or_default();
+            if layers.iter().position(|layer| *layer == to).is_some_and(|at| at > own) {
+                broken.push(format!("{} imports {path}", source.path.display()));
+            }
+        }
+    }
+    assert!(broken.is_empty(), "{}", broken.join("\n"));
+    assert_eq!(seen.len(), layers.len(), "a layer without a source");
+}
+
+#[test]
+fn external_crates_stay_in_their_modules() {
+    let mut broken = Vec::new();
+    for source in sources() {
+        for (name, parts) in CRATES {
+            if uses(&source.code, name) && !parts.contains(&source.part.as_str()) {
+                broken.push(format!("{} uses {name}", source.path.display()));
+            }
+        }
+    }
+    assert!(broken.is_empty(), "{}", broken.join("\n"));
+}
+
+/// Returns whether the code has a path or `use` that starts with this crate.
+fn uses(code: &str, name: &str) -> bool {
+    code.match_indices(name).any(|(at, _)| {
+        let before = code[..at].chars().next_back();
+        let whole =
+            !before.is_some_and(|c| c.is_alphanumeric() || c == '_' || c == ':' || c == '"' || c == '.');
+        let after = &code[at + name.len()..];
+        whole && (after.starts_with("::") || (after.starts_with(';') && code[..at].ends_with("use ")))
+    })
+}
+
+#[test]
+fn the_core_is_pure() {
+    let mut broken = Vec::new();
+    for source in sources().iter().filter(|s| s.part == "core" || s.part == "model") {
+        for word in NEVER_IN_CORE.iter().filter(|word| source.code.contains(*word)) {
+            broken.push(format!("{} has `{word}`", source.path.display()));
+        }
+    }
+    assert!(broken.is_empty(), "{}", broken.join("\n"));
+}
+
+#[test]
+fn actors_do_io_only_through_ports() {
+    let (mut broken, mut actors, mut elsewhere) = (Vec::new(), 0, BTreeSet::new());
+    for source in sources() {
+        let path = source.path.strip_prefix(root().join("src")).expect("a source").with_extension("");
+        let mut parts = path.iter().map(|part| part.to_string_lossy());
+        let in_daemon = parts.next().is_some_and(|first| first == "daemon");
+        let actor = in_daemon && parts.next().is_some_and(|name| ACTORS.contains(&name.as_ref()));
+        // A test's fakes implement the ports.
+        let actor = actor && !path.ends_with("tests/fakes");
+        let mut found: Vec<&str> =
+            NEVER_IN_ACTORS.iter().copied().filter(|word| contains_identifier(&source.code, word)).collect();
+        // Actors must use `tokio::time::Instant`, which the simulation can control.
+        found.extend(crate_paths(&source.code, "std").contains("time::Instant").then_some("std Instant"));
+        if !actor || DAEMON_ONLY.iter().any(|file| path == Path::new(file)) {
+            elsewhere.extend(found);
+            continue;
+        }
+        actors += 1;
+        broken.extend(found.into_iter().map(|word| format!("{} has `{word}`", source.path.display())));
+        // Without `biased`, `select!` polls its branches in random order.
+        if source.code.matches("select!").count() != source.code.matches("biased;").count() {
+            broken.push(format!("{} has a `select!` in no fixed order", source.path.display()));
+        }
+    }
+    assert!(broken.is_empty(), "{}", broken.join("\n"));
+    // Guard against a vacuous pass: the actors were found, and the forbidden names do occur elsewhere.
+    assert!(actors >= ACTORS.len(), "{actors} files of actors");
+    for word in ["Raft", "PeerClient", "Executor", "Session", "tokio::spawn", "std Instant", "Uuid"] {
+        assert!(elsewhere.contains(word), "`{word}` was not seen anywhere");
+    }
+}
+
+/// Returns whether the code contains `name` as a whole identifier.
+fn contains_identifier(code: &str, name: &str) -> bool {
+    let part = |c: char| c.is_alphanumeric() || c == '_';
+    code.match_indices(name).any(|(at, _)| {
+        let before = code[..at].chars().next_back();
+        let after = code[at + name.len()..].chars().next();
+        !before.is_some_and(part) && !after.is_some_and(part)
+    })
+}
+
+#[test]
+fn files_have_a_module_comment_and_stay_short() {
+    let mut broken = Vec::new();
+    for source in sources() {
+        if !source.text.starts_with("//!") {
+            broken.push(format!("{} does not begin with `//!`", source.path.display()));
+        }
+        let lines = source.text.lines().count();
+        // `compat` is one flat list of forwarding methods, which splitting would not make clearer.
+        if lines > MAX_LINES && source.part != "compat" {
+            broken.push(format!("{} has {lines} lines", source.path.display()));
+        }
+        if source.path.ends_with("mod.rs") {
+            broken.push(format!("{}: use `name.rs` beside `name/`", source.path.display()));
+        }
+    }
+    assert!(broken.is_empty(), "{}", broken.join("\n"));
+}
+
+#[test]
+fn the_repository_stands_alone() {
+    let outside = concat!("../", "shared");
+    let mut broken = Vec::new();
+    for ending in [".rs", ".toml", ".md", ".proto", ".sh", ".py", ".json", ".txt", ".service", ".lock", "run"]
+    {
+        for path in files(&root(), ending) {
+            let text = fs::read_to_string(&path).unwrap_or_default();
+            if text.contains(outside) {
+                broken.push(path.display().to_string());
+            }
+        }
+    }
+    assert!(broken.is_empty(), "these refer to {outside}:\n{}", broken.join("\n"));
+}
+
+#[test]
+fn ring_is_the_only_provider_of_cryptography() {
+    let lock = fs::read_to_string(root().join("Cargo.lock")).expect("a committed lock file");
+    for unwanted in ["aws-lc-rs", "aws-lc-sys", "openssl", "openssl-sys", "native-tls"] {
+        assert!(!lock.contains(&format!("name = \"{unwanted}\"")), "{unwanted} is in Cargo.lock");
+    }
+    assert!(lock.contains("name = \"ring\""));
+}
+
+#[test]
+fn the_product_does_not_depend_on_the_chaos_harness() {
+    let manifest = fs::read_to_string(root().join("Cargo.toml")).expect("the manifest");
+    let dependencies = manifest.split("[dependencies]").nth(1).expect("it has dependencies");
+    assert!(!dependencies.lines().any(|line| line.starts_with("chaos")), "the product depends on its rig");
+}

@@ -1,0 +1,18 @@
+//! Code that several test programs share.
+#![allow(clippy::unwrap_used)] // a panic is how a test fails
+
+pub mod certificates;
+pub mod commands;
+pub mod corrupt;
+pub mod fleet;
+pub mod node;
+pub mod ports;
+pub mod states;
+
+use std::path::PathBuf;
+
+/// Returns the path of the program `quorate`. Cargo builds it beside the directory of the test programs.
+pub fn program() -> PathBuf {
+    let test = std::env::current_exe().unwrap();
+    test.ancestors().nth(2).unwrap().join("quorate")
+}
